@@ -2,7 +2,7 @@ import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-ru
 // All actions of the console. Buttons, menus and the command palette are generated from them, so they always offer the same.
 import { callApi, pathSegment, dryRun } from "./api.js";
 import { showError, note, openDialog } from "./dialog.js";
-import { bytes, exactBytes } from "./format.js";
+import { bytes, exactBytes, span } from "./format.js";
 import { Icon } from "./icons.js";
 import { openMenu } from "./palette.js";
 import { Text, outcome } from "./parts.js";
@@ -18,7 +18,7 @@ export function startAction({ run, order }, it) {
 /** Navigates to `to` if the page of the deleted object is still open. */
 const leavePage = (page, to) => place.value.path === page && go(to);
 const PERMANENTLY = { name: "now", label: "Delete permanently; this cannot be undone", kind: "check" };
-const binNotice = (what) => `The ${what} goes to the bin with its snapshots. You can restore it for up to 7 days, or until a disk is nearly full.`;
+const binNotice = (what) => `The ${what} goes to the bin with its snapshots. You can restore it for 7 days${all("pool").some((pool) => pool.reclaim_after_seconds != null) ? ", unless its pool deletes it early to free space" : ""}.`;
 const deletedNote = (name, { bin_entry }) => (bin_entry ? _jsxs(_Fragment, { children: [name, " is in the ", _jsx("a", { href: "/bin", children: "bin" })] }) : `${name} is deleted permanently`);
 const vmPath = (vm) => `/vms/${pathSegment(vm.name)}`;
 /** Returns a sentence with the volumes that deleting the VM keeps or deletes, or nothing if there are none. */
@@ -193,6 +193,7 @@ const setRebalancing = (verb, paused, about) => ({
         verb, act: async () => void (await callApi("PUT", rebalancingPath(pool), { paused })),
     }),
 });
+const reclaimDelays = (pool) => [...new Set([600, 3600, 86400, pool.reclaim_after_seconds ?? 600])].sort((a, b) => a - b);
 const giveUp = (what, path, typed) => ({
     title: `Mark ${what} as lost?`,
     about: "Its copies are rebuilt on other disks. If it comes back, its data is discarded.",
@@ -263,6 +264,19 @@ export const actions = {
     pool: [
         setRebalancing("Pause", true, "No further copies move to emptier disks. Rebuilds and evacuations continue."),
         setRebalancing("Resume", false, "Each copy is rebuilt on an emptier disk before it is dropped."),
+        {
+            label: "Early deletion…", role: "admin",
+            run: (pool) => openDialog({
+                title: `Delete early when a disk of pool ${pool.name} is short of space?`,
+                about: "Holdfast can delete the bin and older scheduled snapshots to keep writes going. A guest that rewrites its whole disk, as ransomware does, can then cause the deletion of the snapshots that would undo it.",
+                fields: [{
+                        name: "after", label: "Delete", kind: "choice", value: String(pool.reclaim_after_seconds ?? "never"),
+                        options: [["never", "Never; only raise an alarm"], ...reclaimDelays(pool).map((seconds) => [String(seconds), `After ${span(seconds * 1000)} of shortage`])],
+                    }],
+                verb: "Save",
+                act: async ({ after }) => void (await callApi("PUT", `/pools/${encodeURIComponent(pool.name)}/reclaim`, { after_seconds: after === "never" ? null : Number(after) })),
+            }),
+        },
     ],
     task: [
         { label: "Cancel", role: "operator", fits: (task) => task.state === "running", order: (task) => ["DELETE", `/tasks/${task.id}`, "Task cancelled"] },

@@ -25,6 +25,8 @@ export const Age = ({ at }) => at ? _jsx("time", { title: time(at), children: sp
 export const Text = ({ of }) => (_jsx(_Fragment, { children: of.split("`").map((part, at) => (at % 2 ? _jsx("code", { children: part }, at) : part)) }));
 /** Shows the outcome of a backup, a verification or a pruning. */
 export const Attempt = ({ of }) => of ? (_jsxs("div", { children: [_jsxs(State, { of: of.error ? "failed" : "done", children: [of.error ? "failed" : "succeeded", " ", time(of.ended_ms)] }), of.error && _jsx("p", { children: _jsx(Text, { of: of.error }) })] })) : (_jsx("span", { class: "dim", children: "none yet" }));
+/** Shows the damage that pauses a backup target's retention and pruning, if there is any. */
+export const Paused = ({ by }) => by ? _jsxs("div", { children: [_jsx(State, { of: "critical", children: "retention and pruning are paused" }), _jsx("p", { children: _jsx(Text, { of: by }) })] }) : null;
 /** A usage bar. */
 export function UsageBar({ free, size }) {
     const share = size ? 1 - free / size : 0;

@@ -1,7 +1,7 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
 import { Refused, allPages, callApi, pathSegment } from "./api.js";
 import { openDialog, showError } from "./dialog.js";
-import { time } from "./format.js";
+import { count, time } from "./format.js";
 import { go } from "./place.js";
 import { readSchedule, scheduleFields } from "./schedule.js";
 import { one } from "./store.js";
@@ -115,7 +115,7 @@ export const protections = (type, fits) => [
 const showPassword = (name, password) => openDialog({
     title: `Save the password of backup target ${name} now`,
     about: _jsxs(_Fragment, { children: [_jsx("b", { children: "Keep the password outside this cluster." }), " It is not shown again, and nothing can be restored without it.", _jsx("code", { class: "secret", children: password })] }),
-    verb: "Done", act: async () => `Backup target ${name} is added`,
+    verb: "Done", act: async () => `Backup target ${name} is added. Its repository was created`,
 });
 /** Builds the action that adds a backup target. The names of `credentials` are the keys that the API expects. */
 const addTarget = (label, about, hint, credentials = []) => ({
@@ -126,12 +126,13 @@ const addTarget = (label, about, hint, credentials = []) => ({
             { name: "name", label: "Name", required: true, hint: "letters, digits and hyphens" },
             { name: "location", label: "Location", required: true, hint }, ...credentials,
             { name: "password", label: "Password of the repository", kind: "secret", hint: "leave empty to create a repository with a random password" },
+            { name: "create", label: "Create a repository with this password", kind: "check", hint: "otherwise the repository must exist" },
         ],
         verb: "Add",
-        act: async ({ name, location, password, ...credentials }) => {
-            const added = await callApi("POST", "/backup-targets", { name, location, password, credentials });
+        act: async ({ name, location, password, create, ...credentials }) => {
+            const added = await callApi("POST", "/backup-targets", { name, location, password, create, credentials });
             if (!added.password)
-                return `Backup target ${added.name} is added`;
+                return `Backup target ${added.name} is added. Its repository was ${added.created ? "created" : `found, with ${count(added.backups, "backup")}`}`;
             showPassword(added.name, added.password);
         },
     }),

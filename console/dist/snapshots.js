@@ -2,7 +2,7 @@ import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-ru
 import { ActionButtons } from "./actions.js";
 import { useAnswer, useList } from "./answer.js";
 import { bytes, count, minute, time } from "./format.js";
-import { Attempt, Facts, Section, State, Text } from "./parts.js";
+import { Attempt, Facts, Paused, Section, State, Text } from "./parts.js";
 import { backupStatusOf, pathOf, snapshotActions, unscheduleBackups, unscheduleSnapshots } from "./protection.js";
 import { scheduleText } from "./schedule.js";
 import { lastTaskEnd, one } from "./store.js";
@@ -35,7 +35,7 @@ export function Snapshots({ of, volumes, tools }) {
 }
 export function BackupSummary({ of, tools }) {
     const statuses = useList(`/backups?type=${of.type}&name=${encodeURIComponent(of.name)}`, lastTaskEnd.value);
-    const { schedule, last_ms, next_ms, attempt } = backupStatusOf(statuses.is ?? [], of) ?? {};
+    const { schedule, last_ms, next_ms, attempt, damage } = backupStatusOf(statuses.is ?? [], of) ?? {};
     const link = _jsx("a", { href: `/backups?q=${encodeURIComponent(of.name)}`, children: "all backups" });
-    return (_jsxs(Section, { title: "Backups", tools: _jsxs(_Fragment, { children: [tools, schedule && _jsx(ActionButtons, { of: [unscheduleBackups], it: of }), link] }), children: [schedule && _jsxs("p", { children: ["Scheduled to ", schedule.target, " ", scheduleText(schedule.schedule), "."] }), schedule || last_ms || attempt ? (_jsx(Facts, { of: [["Last backup", last_ms ? time(last_ms) : "none"], ["Last attempt", attempt && _jsx(Attempt, { of: attempt })], ["Next backup", next_ms && time(next_ms)]] })) : (_jsx("p", { class: "empty", children: statuses.is ? "Not backed up." : _jsx(Text, { of: statuses.wrong?.message ?? "Loading…" }) }))] }));
+    return (_jsxs(Section, { title: "Backups", tools: _jsxs(_Fragment, { children: [tools, schedule && _jsx(ActionButtons, { of: [unscheduleBackups], it: of }), link] }), children: [schedule && _jsxs("p", { children: ["Scheduled to ", schedule.target, " ", scheduleText(schedule.schedule), "."] }), _jsx(Paused, { by: damage }), schedule || last_ms || attempt ? (_jsx(Facts, { of: [["Last backup", last_ms ? time(last_ms) : "none"], ["Last attempt", attempt && _jsx(Attempt, { of: attempt })], ["Next backup", next_ms && time(next_ms)]] })) : (_jsx("p", { class: "empty", children: statuses.is ? "Not backed up." : _jsx(Text, { of: statuses.wrong?.message ?? "Loading…" }) }))] }));
 }

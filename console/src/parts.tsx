@@ -52,6 +52,10 @@ export const Attempt = ({ of }: { of?: BackupAttempt | null }) =>
     <span class="dim">none yet</span>
   );
 
+/** Shows the damage that pauses a backup target's retention and pruning, if there is any. */
+export const Paused = ({ by }: { by?: string | null }) =>
+  by ? <div><State of="critical">retention and pruning are paused</State><p><Text of={by} /></p></div> : null;
+
 /** A usage bar. */
 export function UsageBar({ free, size }: { free: number; size: number }) {
   const share = size ? 1 - free / size : 0;

@@ -2,7 +2,7 @@
 import type { Action } from "./actions.js";
 import { Refused, allPages, callApi, pathSegment } from "./api.js";
 import { type Field, openDialog, showError } from "./dialog.js";
-import { time } from "./format.js";
+import { count, time } from "./format.js";
 import { go } from "./place.js";
 import { readSchedule, scheduleFields } from "./schedule.js";
 import { one } from "./store.js";
@@ -141,7 +141,7 @@ const showPassword = (name: string, password: string) =>
   openDialog({
     title: `Save the password of backup target ${name} now`,
     about: <><b>Keep the password outside this cluster.</b> It is not shown again, and nothing can be restored without it.<code class="secret">{password}</code></>,
-    verb: "Done", act: async () => `Backup target ${name} is added`,
+    verb: "Done", act: async () => `Backup target ${name} is added. Its repository was created`,
   });
 
 /** Builds the action that adds a backup target. The names of `credentials` are the keys that the API expects. */
@@ -154,11 +154,12 @@ const addTarget = (label: string, about: string, hint: string, credentials: Fiel
         { name: "name", label: "Name", required: true, hint: "letters, digits and hyphens" },
         { name: "location", label: "Location", required: true, hint }, ...credentials,
         { name: "password", label: "Password of the repository", kind: "secret", hint: "leave empty to create a repository with a random password" },
+        { name: "create", label: "Create a repository with this password", kind: "check", hint: "otherwise the repository must exist" },
       ],
       verb: "Add",
-      act: async ({ name, location, password, ...credentials }) => {
-        const added = await callApi<NewBackupTarget>("POST", "/backup-targets", { name, location, password, credentials });
-        if (!added.password) return `Backup target ${added.name} is added`;
+      act: async ({ name, location, password, create, ...credentials }) => {
+        const added = await callApi<NewBackupTarget>("POST", "/backup-targets", { name, location, password, create, credentials });
+        if (!added.password) return `Backup target ${added.name} is added. Its repository was ${added.created ? "created" : `found, with ${count(added.backups, "backup")}`}`;
         showPassword(added.name, added.password);
       },
     }),

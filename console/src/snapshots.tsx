@@ -3,7 +3,7 @@ import type { ComponentChildren } from "preact";
 import { ActionButtons } from "./actions.js";
 import { useAnswer, useList } from "./answer.js";
 import { bytes, count, minute, time } from "./format.js";
-import { Attempt, Facts, Section, State, Text } from "./parts.js";
+import { Attempt, Facts, Paused, Section, State, Text } from "./parts.js";
 import { type Named, backupStatusOf, pathOf, snapshotActions, unscheduleBackups, unscheduleSnapshots } from "./protection.js";
 import { scheduleText } from "./schedule.js";
 import { lastTaskEnd, one } from "./store.js";
@@ -49,11 +49,12 @@ export function Snapshots({ of, volumes, tools }: { of: Named; volumes: string[]
 
 export function BackupSummary({ of, tools }: { of: Named; tools: ComponentChildren }) {
   const statuses = useList<BackupStatus>(`/backups?type=${of.type}&name=${encodeURIComponent(of.name)}`, lastTaskEnd.value);
-  const { schedule, last_ms, next_ms, attempt } = backupStatusOf(statuses.is ?? [], of) ?? {};
+  const { schedule, last_ms, next_ms, attempt, damage } = backupStatusOf(statuses.is ?? [], of) ?? {};
   const link = <a href={`/backups?q=${encodeURIComponent(of.name)}`}>all backups</a>;
   return (
     <Section title="Backups" tools={<>{tools}{schedule && <ActionButtons of={[unscheduleBackups]} it={of} />}{link}</>}>
       {schedule && <p>Scheduled to {schedule.target} {scheduleText(schedule.schedule)}.</p>}
+      <Paused by={damage} />
       {schedule || last_ms || attempt ? (
         <Facts of={[["Last backup", last_ms ? time(last_ms) : "none"], ["Last attempt", attempt && <Attempt of={attempt} />], ["Next backup", next_ms && time(next_ms)]]} />
       ) : (

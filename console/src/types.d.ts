@@ -4,7 +4,7 @@
 export type Acknowledged = { actor: string; at_ms: number; };
 
 /** A request to add a backup target. */
-export type AddBackupTarget = { credentials?: Record<string, string>; location: string; name: string; password?: string | null; };
+export type AddBackupTarget = { create?: boolean; credentials?: Record<string, string>; location: string; name: string; password?: string | null; };
 
 /** A request to add a disk. */
 export type AddDisk = { path: string; pool?: string | null; size?: number | null; wipe?: boolean; };
@@ -40,7 +40,7 @@ export type ApiToken = { created_ms: number; expires_ms?: number | null; last_us
 export type ApiTokenList = { items: (ApiToken)[]; next?: string | null; revision: number; total: number; };
 
 /** A complete backup of a volume or a virtual machine. */
-export type Backup = { created_ms: number; id: string; name: string; scheduled: boolean; size: number; target: string; type: SubjectType; };
+export type Backup = { created_ms: number; id: string; name: string; scheduled: boolean; sequence: number; size: number; target: string; type: SubjectType; };
 
 /** The outcome of a backup, a verification or a pruning. */
 export type BackupAttempt = { ended_ms: number; error?: string | null; };
@@ -52,13 +52,13 @@ export type BackupList = { items: (Backup)[]; next?: string | null; revision: nu
 export type BackupSchedule = { schedule: Schedule; target: string; };
 
 /** The state of the backups of a volume or a virtual machine. */
-export type BackupStatus = { attempt?: BackupAttempt | null; last_ms?: number | null; name: string; next_ms?: number | null; schedule?: BackupSchedule | null; type: SubjectType; };
+export type BackupStatus = { attempt?: BackupAttempt | null; damage?: string | null; last_ms?: number | null; name: string; next_ms?: number | null; schedule?: BackupSchedule | null; type: SubjectType; };
 
 /** A page of a list. */
 export type BackupStatusList = { items: (BackupStatus)[]; next?: string | null; revision: number; total: number; };
 
 /** A repository in restic's format, outside the cluster. */
-export type BackupTarget = { location: string; name: string; pruned?: BackupAttempt | null; verified?: BackupAttempt | null; };
+export type BackupTarget = { damage?: string | null; location: string; name: string; pruned?: BackupAttempt | null; repository: string; verified?: BackupAttempt | null; };
 
 /** A page of a list. */
 export type BackupTargetList = { items: (BackupTarget)[]; next?: string | null; revision: number; total: number; };
@@ -88,7 +88,7 @@ export type Claim = { at_ms: number; evidence: (Evidence)[]; text: string; };
 export type CloudInit = { password_hash?: string | null; ssh_keys?: (string)[]; user?: string | null; user_data?: string | null; };
 
 /** The type of a problem. Scripts, mutes and rules can rely on these codes: new codes may be added, but existing ones never change their meaning. */
-export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-unverified" | "vm-unresponsive" | "vm-paused" | "host-without-kvm";
+export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-unverified" | "vm-unresponsive" | "vm-paused" | "host-without-kvm";
 
 /** The move of a segment's copy to an emptier disk. */
 export type CopyMove = { from: DiskFill; max_bytes: number; running: boolean; segment: number; to: DiskFill; volume: string; };
@@ -241,7 +241,7 @@ export type NetworkList = { items: (Network)[]; next?: string | null; revision: 
 export type NewApiToken = { created_ms: number; expires_ms?: number | null; last_used_ms?: number | null; name: string; role: Role; token: string; };
 
 /** A new backup target. */
-export type NewBackupTarget = { location: string; name: string; password?: string | null; pruned?: BackupAttempt | null; verified?: BackupAttempt | null; };
+export type NewBackupTarget = { backups: number; created: boolean; damage?: string | null; location: string; name: string; password?: string | null; pruned?: BackupAttempt | null; repository: string; verified?: BackupAttempt | null; };
 
 /** A member of the cluster. */
 export type Node = { address: string; copies: number; disks: number; id: number; incarnation: number; leader: boolean; maintenance?: boolean; name: string; owned_segments: number; quarantine_reason?: string | null; state: NodeState; };
@@ -262,7 +262,7 @@ export type ObjectType = "cluster" | "node" | "disk" | "pool" | "volume" | "vm" 
 export type Peer = { address: string; key: string; };
 
 /** A group of disks on which volumes are placed. */
-export type Pool = { balance?: BalanceState; disks: number; free: number; full_ms?: number | null; name: string; provisioned: number; size: number; used?: number; volumes: number; };
+export type Pool = { balance?: BalanceState; disks: number; free: number; full_ms?: number | null; name: string; provisioned: number; reclaim_after_seconds?: number | null; size: number; used?: number; volumes: number; };
 
 /** A page of a list. */
 export type PoolList = { items: (Pool)[]; next?: string | null; revision: number; total: number; };
@@ -320,6 +320,9 @@ export type SetMaintenance = { on: boolean; };
 
 /** A request to pause or resume the rebalancing of a pool. */
 export type SetRebalancing = { paused: boolean; };
+
+/** A request to allow or forbid early deletion in a pool. */
+export type SetReclaim = { after_seconds?: number | null; };
 
 /** A request to create or replace a notification target. */
 export type SetTarget = { min_severity?: Severity | null; via: Via; };

@@ -9,7 +9,8 @@ use crate::volume::require_confirmation;
 use crate::{output, task, value};
 use clap::{Args, Subcommand};
 use holdfast_api::backups::{
-    self, BackupAttempt, BackupReport, BackupSchedule, BackupStatus, RestoreBackup, VerifyReport,
+    self, BackupAttempt, BackupReport, BackupSchedule, BackupStatus, RestoreBackup, TargetReport,
+    VerifyReport,
 };
 use holdfast_api::size::show;
 use holdfast_api::snapshots::SubjectType;
@@ -90,10 +91,14 @@ A restored virtual machine gets new MAC addresses, a new UUID and a new cloud-in
     /// Read a backup back and compare it with the cluster's data; this also happens once a week
     #[command(after_help = "Examples:
   holdfast backup verify
-  holdfast backup verify web")]
+  holdfast backup verify web
+  holdfast backup verify --all --target offsite")]
     Verify {
         /// ID from `holdfast backup ls`, or a name for its latest backup [default: one backup in each target]
         backup: Option<String>,
+        /// Read all data of the target and list the damage; if there is none, paused retention and pruning resume
+        #[arg(long, conflicts_with = "backup")]
+        all: bool,
         #[command(flatten)]
         target: TargetOption,
     },
@@ -149,7 +154,7 @@ impl TargetOption {
         for target in self.all(client).await? {
             all.extend(client.backups(&target).await?);
         }
-        all.sort_by_key(|backup| backup.created_ms);
+        all.sort_by_key(|backup| backup.sequence);
         Ok(all)
     }
 
@@ -157,7 +162,7 @@ impl TargetOption {
     async fn find(&self, client: &Client, text: &str, by_name: bool) -> Result<backups::Backup, ApiError> {
         let all = self.backups(client).await?;
         let named = all.iter().filter(|backup| by_name && has_name(backup, text));
-        let named = named.max_by_key(|backup| (backup.subject_type == SubjectType::Vm, backup.created_ms));
+        let named = named.max_by_key(|backup| (backup.subject_type == SubjectType::Vm, backup.sequence));
         let by_id = || all.iter().find(|backup| text.len() >= SHORT_ID && backup.id.starts_with(text));
         named.or_else(by_id).cloned().ok_or_else(|| ApiError::not_found("backup", text))
     }
@@ -170,6 +175,10 @@ fn has_name(backup: &backups::Backup, text: &str) -> bool {
 fn describe(backup: &backups::Backup) -> String {
     let (id, noun, time) = (&backup.id, backup.subject_type.noun(), output::time(backup.created_ms));
     output::printable(&format!("Backup {id:.SHORT_ID$} of {noun} {} from {time}", backup.name))
+}
+
+fn count_text(backups: u64) -> String {
+    format!("{backups} backup{}", if backups == 1 { "" } else { "s" })
 }
 
 fn attempt_text(attempt: Option<&BackupAttempt>) -> String {
@@ -233,7 +242,8 @@ impl Backup {
                 );
                 output::done(json, &done, &text)
             }),
-            Backup::Verify { backup, target } => context.block_on(verify(client, backup, target, json)),
+            Backup::Verify { all: true, target, .. } => context.block_on(check(client, target, json)),
+            Backup::Verify { backup, target, .. } => context.block_on(verify(client, backup, target, json)),
             Backup::Rm { id, yes, target } => context.block_on(async {
                 let backup = target.find(client, &id, false).await?;
                 require_confirmation(yes, &backup.name, &format!("{} will be deleted.", describe(&backup)))?;
@@ -282,6 +292,18 @@ async fn verify(
     output::done(json, &all, &all.iter().map(line).collect::<Vec<_>>().join("\n"))
 }
 
+async fn check(client: &Client, target: TargetOption, json: bool) -> Result<(), Failure> {
+    let task = client.check_backup_target(&target.one(client).await?).await?;
+    let done: TargetReport =
+        report(client, task.id, json, "do not rely on this target until this command succeeds").await?;
+    let text = format!(
+        "Backup target {} is intact, with {}. Retention and pruning are active.",
+        done.target,
+        count_text(done.backups)
+    );
+    output::done(json, &done, &text)
+}
+
 async fn list(
     client: &Client,
     name: Option<String>,
@@ -321,7 +343,9 @@ async fn status(client: &Client, json: bool) -> Result<(), Failure> {
     let row = |s: BackupStatus| {
         let [last, next] = [s.last_ms, s.next_ms].map(|time| output::or_dash(time.map(output::time)));
         let schedule = s.schedule.map(|its| format!("to {} {}", its.target, schedule::text(its.schedule)));
-        let error = s.attempt.and_then(|attempt| attempt.error).unwrap_or_default();
+        let paused = s.damage.map(|damage| format!("retention is paused: {damage}"));
+        let errors = s.attempt.and_then(|attempt| attempt.error).into_iter().chain(paused);
+        let error = errors.collect::<Vec<_>>().join("; ");
         [s.name, s.subject_type.command().into(), last, next, output::or_dash(schedule), error]
     };
     let empty = "Nothing is backed up; see `holdfast backup schedule --help`.";

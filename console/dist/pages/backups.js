@@ -6,7 +6,7 @@ import { allPages, callApi, pathSegment } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { bytes, time } from "../format.js";
 import { Icon } from "../icons.js";
-import { Attempt, Tabs, Text } from "../parts.js";
+import { Attempt, Paused, Tabs, Text } from "../parts.js";
 import { param } from "../place.js";
 import { noun, pathOf, targetPath, unscheduleBackups } from "../protection.js";
 import { scheduleText } from "../schedule.js";
@@ -69,7 +69,7 @@ function Stored() {
     return (_jsxs(_Fragment, { children: [is?.failures.map((failure) => _jsxs("p", { class: "wrong", role: "alert", children: [_jsx(Icon, { of: "critical" }), _jsx("span", { children: _jsx(Text, { of: failure }) })] }, failure)), _jsx(Table, { title: "Backups", rows: is?.backups ?? [], id: (backup) => `${backup.target} ${backup.id}`, sort: "-created", empty: empty, act: (backup) => _jsx(ActionButtons, { of: backupActions, it: backup, name: `backup ${shortId(backup)} of ${backup.name}` }), columns: [
                     { title: "Name", by: (backup) => backup.name },
                     { title: "Type", by: (backup) => noun(backup.type), wide: true },
-                    { title: "Created", by: (backup) => backup.created_ms, show: (backup) => time(backup.created_ms), right: true },
+                    { title: "Created", by: (backup) => backup.sequence, show: (backup) => time(backup.created_ms), right: true },
                     { title: "Size", by: (backup) => backup.size, show: (backup) => bytes(backup.size), right: true, wide: true },
                     { title: "Kind", by: (backup) => (backup.scheduled ? "scheduled" : "manual"), wide: true },
                     { title: "Target", by: (backup) => backup.target, pick: true, wide: true },
@@ -84,11 +84,12 @@ function Statuses() {
             { title: "Schedule", by: ({ schedule }) => (schedule ? `to ${schedule.target} ${scheduleText(schedule.schedule)}` : "none") },
             { title: "Last backup", by: (status) => status.last_ms ?? 0, show: ({ last_ms }) => (last_ms ? time(last_ms) : "none"), right: true, wide: true },
             { title: "Next backup", by: (status) => status.next_ms ?? 0, show: ({ next_ms }) => next_ms && time(next_ms), right: true, wide: true },
-            { title: "Last attempt", by: ({ attempt }) => attempt?.error ?? "", show: ({ attempt }) => _jsx(Attempt, { of: attempt }) },
+            { title: "Last attempt", by: ({ attempt }) => attempt?.error ?? "", show: ({ attempt, damage }) => _jsxs(_Fragment, { children: [_jsx(Attempt, { of: attempt }), _jsx(Paused, { by: damage })] }) },
         ] }));
 }
 const targetActions = [
     { label: "Verify", role: "operator", order: ({ name }) => ["POST", `${targetPath(name)}/verify`, `Reading a backup in ${name} back`, {}] },
+    { label: "Verify all data", role: "operator", order: ({ name }) => ["POST", `${targetPath(name)}/check`, `Reading all data in ${name}`] },
     {
         label: "Remove…", role: "admin", isDangerous: true,
         run: ({ name }) => openDialog({
@@ -106,7 +107,7 @@ function Targets() {
     return (_jsx(Table, { title: "Backup targets", rows: targets.is ?? [], id: (target) => target.name, sort: "target", tools: _jsx(Creations, { of: "backup-target" }), texts: true, empty: targets.is ? "No targets yet. A target is a place outside the cluster that stores backups." : _jsx(Text, { of: targets.wrong?.message ?? "Loading…" }), act: (target) => _jsx(ActionButtons, { of: targetActions, it: target, name: target.name }), columns: [
             { title: "Target", by: (target) => target.name },
             { title: "Location", by: (target) => target.location },
-            { title: "Last verification", by: (target) => target.verified?.ended_ms ?? 0, show: (target) => _jsx(Attempt, { of: target.verified }) },
+            { title: "Last verification", by: (target) => target.verified?.ended_ms ?? 0, show: (target) => _jsxs(_Fragment, { children: [_jsx(Attempt, { of: target.verified }), _jsx(Paused, { by: target.damage })] }) },
             { title: "Last pruning", by: (target) => target.pruned?.ended_ms ?? 0, show: (target) => _jsx(Attempt, { of: target.pruned }), wide: true },
         ] }));
 }

@@ -44,5 +44,5 @@ export function Bin() {
                     { title: "Size", by: (entry) => entry.size, show: (entry) => bytes(entry.size), right: true, wide: true },
                     { title: "Deleted", by: (entry) => entry.deleted_ms, show: (entry) => _jsx(Age, { at: entry.deleted_ms }), right: true },
                     { title: "Expires", by: (entry) => entry.expires_ms, show: (entry) => time(entry.expires_ms), right: true, wide: true },
-                ] }), _jsx("p", { class: "empty", children: "Deleted volumes and VMs stay here for 7 days, or until a disk is nearly full." })] }));
+                ] }), _jsx("p", { class: "empty", children: "Deleted volumes and VMs stay here for 7 days." })] }));
 }

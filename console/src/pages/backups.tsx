@@ -5,7 +5,7 @@ import { type Refused, allPages, callApi, pathSegment } from "../api.js";
 import { type Field, openDialog } from "../dialog.js";
 import { bytes, time } from "../format.js";
 import { Icon } from "../icons.js";
-import { Attempt, Tabs, Text } from "../parts.js";
+import { Attempt, Paused, Tabs, Text } from "../parts.js";
 import { param } from "../place.js";
 import { noun, pathOf, targetPath, unscheduleBackups } from "../protection.js";
 import { scheduleText } from "../schedule.js";
@@ -88,7 +88,7 @@ function Stored() {
         columns={[
           { title: "Name", by: (backup) => backup.name },
           { title: "Type", by: (backup) => noun(backup.type), wide: true },
-          { title: "Created", by: (backup) => backup.created_ms, show: (backup) => time(backup.created_ms), right: true },
+          { title: "Created", by: (backup) => backup.sequence, show: (backup) => time(backup.created_ms), right: true },
           { title: "Size", by: (backup) => backup.size, show: (backup) => bytes(backup.size), right: true, wide: true },
           { title: "Kind", by: (backup) => (backup.scheduled ? "scheduled" : "manual"), wide: true },
           { title: "Target", by: (backup) => backup.target, pick: true, wide: true },
@@ -110,13 +110,14 @@ function Statuses() {
         { title: "Schedule", by: ({ schedule }) => (schedule ? `to ${schedule.target} ${scheduleText(schedule.schedule)}` : "none") },
         { title: "Last backup", by: (status) => status.last_ms ?? 0, show: ({ last_ms }) => (last_ms ? time(last_ms) : "none"), right: true, wide: true },
         { title: "Next backup", by: (status) => status.next_ms ?? 0, show: ({ next_ms }) => next_ms && time(next_ms), right: true, wide: true },
-        { title: "Last attempt", by: ({ attempt }) => attempt?.error ?? "", show: ({ attempt }) => <Attempt of={attempt} /> },
+        { title: "Last attempt", by: ({ attempt }) => attempt?.error ?? "", show: ({ attempt, damage }) => <><Attempt of={attempt} /><Paused by={damage} /></> },
       ]} />
   );
 }
 
 const targetActions: Action<BackupTarget>[] = [
   { label: "Verify", role: "operator", order: ({ name }) => ["POST", `${targetPath(name)}/verify`, `Reading a backup in ${name} back`, {}] },
+  { label: "Verify all data", role: "operator", order: ({ name }) => ["POST", `${targetPath(name)}/check`, `Reading all data in ${name}`] },
   {
     label: "Remove…", role: "admin", isDangerous: true,
     run: ({ name }) =>
@@ -140,7 +141,7 @@ function Targets() {
       columns={[
         { title: "Target", by: (target) => target.name },
         { title: "Location", by: (target) => target.location },
-        { title: "Last verification", by: (target) => target.verified?.ended_ms ?? 0, show: (target) => <Attempt of={target.verified} /> },
+        { title: "Last verification", by: (target) => target.verified?.ended_ms ?? 0, show: (target) => <><Attempt of={target.verified} /><Paused by={target.damage} /></> },
         { title: "Last pruning", by: (target) => target.pruned?.ended_ms ?? 0, show: (target) => <Attempt of={target.pruned} />, wide: true },
       ]} />
   );

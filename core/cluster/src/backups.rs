@@ -2,8 +2,12 @@
 //!
 //! The list of backups is not here. It is in the repository, so that it outlives the cluster.
 
-use crate::{ClusterMap, NewDisk, NewTask, NewVm, Schedule, Subject, TaskId, UnixSeconds};
-use alloc::{collections::BTreeMap, string::String, vec::Vec};
+use crate::{ClusterMap, Moment, NewDisk, NewTask, NewVm, Schedule, Subject, TaskId, UnixSeconds};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    string::String,
+    vec::Vec,
+};
 use core::fmt;
 use holdfast_types::{Growing, SnapshotId, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -23,6 +27,21 @@ pub struct BackupTarget {
     pub verified: Growing<Attempt>,
     /// The last attempt to free unused data.
     pub pruned: Growing<Attempt>,
+    /// The ID of the repository. Another repository at the location is refused.
+    pub repository: String,
+    /// Known damage. It pauses retention and pruning until a check has passed (docs/decisions/0063).
+    pub damage: Option<Growing<BackupDamage>>,
+}
+
+/// Damage in a repository. It concerns all backups there, because they share their chunks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupDamage {
+    /// The latest finding.
+    pub reason: String,
+    /// The map version of the latest finding.
+    pub version: u64,
+    /// The backups that are readable, but differ from their snapshots. A check fails while any of them exists.
+    pub differing: BTreeSet<String>,
 }
 
 impl fmt::Debug for BackupTarget {
@@ -46,8 +65,6 @@ pub struct BackupState {
     /// The name of the target that scheduled backups go to, and their schedule.
     pub schedule: Option<(String, Growing<Schedule>)>,
     pub last: Option<Growing<StoredBackup>>,
-    /// The reason why a backup failed its verification. Empty once a later one has passed.
-    pub fault: String,
     pub attempt: Growing<Attempt>,
 }
 
@@ -60,7 +77,9 @@ pub struct StoredBackup {
     /// The snapshots that have the same content, unless they were deleted.
     pub snapshots: Vec<SnapshotId>,
     /// The time of the content.
-    pub created: UnixSeconds,
+    pub created: Moment,
+    /// The backup's place in the order of all backups.
+    pub sequence: u64,
 }
 
 /// The work of a task with [`crate::TaskWork::Backup`].
@@ -87,6 +106,8 @@ pub enum BackupWork {
         backup: Option<String>,
     },
     Prune,
+    /// Reads the whole repository. Only this job can establish that damage is gone.
+    Check,
 }
 
 /// The object that a restore creates.
@@ -103,6 +124,8 @@ pub enum BackupCommand {
     AddTarget {
         name: String,
         target: Growing<BackupTarget>,
+        /// The highest sequence number of the backups that the repository has.
+        last_sequence: u64,
     },
     /// Forgets a target that no schedule or job uses. Its repository stays.
     RemoveTarget {
@@ -132,10 +155,18 @@ pub enum BackupCommand {
         backup: Growing<StoredBackup>,
         is_scheduled: bool,
     },
-    /// Records the verdict on a subject's last backup. After a fault, its next backup reads everything.
-    Verified {
-        subject: Subject,
-        fault: String,
+    /// Records damage in a target, and ends its pruning.
+    Damaged {
+        target: String,
+        reason: String,
+        /// A backup that differs from its snapshots. The next backup of its subject reads everything.
+        differing: Option<String>,
+        now: UnixSeconds,
+    },
+    /// Reports that a check has passed. It clears the damage that was known at map version `begun`.
+    Checked {
+        target: String,
+        begun: u64,
     },
     /// Drops the record and the snapshots of a backup that is about to be deleted.
     Forget {
@@ -147,7 +178,11 @@ impl BackupCommand {
     pub(crate) fn is_idempotent(&self) -> bool {
         matches!(
             self,
-            Self::SetSchedule { .. } | Self::Stored { .. } | Self::Verified { .. } | Self::Forget { .. }
+            Self::SetSchedule { .. }
+                | Self::Stored { .. }
+                | Self::Damaged { .. }
+                | Self::Checked { .. }
+                | Self::Forget { .. }
         )
     }
 }
@@ -159,12 +194,44 @@ impl ClusterMap {
         self.backup_jobs.iter().find(|(_, job)| fills(job)).map(|(task, _)| *task)
     }
 
+    /// Returns the damage that pauses retention and pruning in a target.
+    pub fn backup_damage(&self, target: &str) -> Option<&BackupDamage> {
+        self.backup_targets.get(target)?.damage.as_deref()
+    }
+
+    /// Returns the subjects whose last backup is in the target, each with that backup.
+    pub fn last_backups<'a>(&'a self, target: &'a str) -> impl Iterator<Item = (Subject, &'a StoredBackup)> {
+        let all =
+            self.backups.iter().filter_map(|(subject, state)| Some((*subject, &**state.last.as_ref()?)));
+        all.filter(move |(_, last)| last.target == target)
+    }
+
+    /// Returns the sequence number of a new backup. It exceeds those in all targets, and the `listed` ones of other
+    /// clusters. It follows the date where it can, which orders the backups of unrelated clusters.
+    pub fn next_backup_sequence(&self, date: UnixSeconds, listed: impl Iterator<Item = u64>) -> u64 {
+        listed.fold(self.last_backup_sequence, u64::max).saturating_add(1).max(date.0)
+    }
+
+    /// Returns those of a subject's scheduled backups in `target` that retention deletes. `all` lists them in their
+    /// order.
+    pub fn expired_backups<T>(&self, subject: Subject, target: &str, all: Vec<(T, Moment)>) -> Vec<T> {
+        let schedule = self.backups.get(&subject).and_then(|state| state.schedule.as_ref());
+        let schedule = schedule.filter(|(its, _)| its == target && self.backup_damage(target).is_none());
+        let Some((_, schedule)) = schedule else { return Vec::new() };
+        let (backups, times): (Vec<T>, Vec<Moment>) = all.into_iter().unzip();
+        backups.into_iter().zip(schedule.keeps(&times)).filter(|(_, keeps)| !keeps).map(|(b, _)| b).collect()
+    }
+
     /// Returns the running task that `job` would get in the way of.
     pub fn conflicting_task(&self, job: &BackupJob) -> Option<TaskId> {
         let conflicts = |other: &BackupJob| match (&job.work, &other.work) {
             (BackupWork::Store { subject: a, .. }, BackupWork::Store { subject: b, .. }) => a == b,
-            (BackupWork::Prune, BackupWork::Prune)
+            (BackupWork::Prune | BackupWork::Check, BackupWork::Prune | BackupWork::Check)
             | (BackupWork::Verify { .. }, BackupWork::Verify { .. }) => job.target == other.target,
+            // A backup that began before the repair may still use the damaged chunks, and the check would miss it.
+            (BackupWork::Check, BackupWork::Store { .. }) => {
+                job.target == other.target && self.backup_damage(&job.target).is_some()
+            }
             _ => false,
         };
         self.backup_jobs.iter().find(|(_, other)| conflicts(other)).map(|(task, _)| *task)

@@ -1,12 +1,13 @@
 //! The bin, which keeps deleted volumes and VMs for a while. Their volumes stay in the map under hidden names.
 
-use crate::{UnixSeconds, Vm};
+use crate::uptime::{MAX_STEP_SECONDS, tolerance};
+use crate::{UnixSeconds, Uptime, Vm};
 use alloc::{string::String, vec::Vec};
 use holdfast_types::{Growing, VolumeId};
 use serde::{Deserialize, Serialize};
 
 /// Time for which the bin keeps an entry while there is space.
-pub const BIN_SECONDS: u64 = 7 * 24 * 3600;
+const BIN_SECONDS: u64 = 7 * 24 * 3600;
 
 /// A deleted volume or VM.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,4 +17,13 @@ pub struct BinEntry {
     pub volumes: Vec<VolumeId>,
     /// The VM, without the volumes that outlive it. `None` for a single volume.
     pub vm: Option<Growing<Vm>>,
+    /// The cluster's uptime at the deletion.
+    pub uptime: Uptime,
+}
+
+impl BinEntry {
+    /// Returns the seconds of uptime until the entry expires. No wall clock can shorten them.
+    pub fn seconds_left(&self, now: Uptime) -> u64 {
+        (BIN_SECONDS + tolerance(MAX_STEP_SECONDS)).saturating_sub(now.since(self.uptime))
+    }
 }

@@ -133,6 +133,8 @@ pub enum CommandError {
     BackupTargetUsed { name: String, used_by: String },
     #[error("task {} is doing the same already", .0.0)]
     BackupRuns(crate::TaskId),
+    #[error("backup target {name} is not pruned while it has damage")]
+    BackupTargetDamaged { name: String },
     #[error("virtual machine {vm} already has the MAC address {mac} on network {network}")]
     MacTaken { mac: String, network: String, vm: String },
 }

@@ -44,16 +44,18 @@ mod segments;
 mod shortage;
 mod siblings;
 mod snapshots;
+mod uptime;
 mod vm;
 
 pub use abandoned::abandoned_sessions;
 pub use access::{ApiToken, IdempotentRequest, RequestKey, Role};
 pub use apply::apply;
 pub use backups::{
-    Attempt, BackupCommand, BackupJob, BackupState, BackupTarget, BackupWork, Restored, StoredBackup,
+    Attempt, BackupCommand, BackupDamage, BackupJob, BackupState, BackupTarget, BackupWork, Restored,
+    StoredBackup,
 };
 pub use balance::{MoveObstacle, plan_balance, start_balancing};
-pub use bin::{BIN_SECONDS, BinEntry};
+pub use bin::BinEntry;
 pub use command::{
     Command, CommandOf, CommandResult, FenceTarget, NewNode, NoBatch, ResultOf, SingleCommand, SingleResult,
 };
@@ -63,7 +65,7 @@ pub use error::{CommandError, NameFault};
 pub use failing::{DAMAGE_MEMORY_DAYS, DiskWear, FAILING_EXTENTS, Symptom};
 pub use format::Format;
 pub use holdfast_placement::BalanceMove;
-pub use holdfast_types::UnixSeconds;
+pub use holdfast_types::{UnixSeconds, Uptime};
 pub use limits::*;
 pub use loss::{Loss, losses, losses_without, segments_needing_disk};
 pub use map::*;
@@ -81,4 +83,5 @@ pub use segments::Segments;
 pub use shortage::{MAX_RECLAIMABLE, Reclaimable, RecoveryPoint, SHORTAGE_PERCENT};
 pub use siblings::SiblingSessions;
 pub use snapshots::{NewSnapshot, Rollback, SnapshotCommand, Subject};
+pub use uptime::Moment;
 pub use vm::*;

@@ -13,7 +13,7 @@ use holdfast_alarm::AlarmRegistry;
 use holdfast_types::{
     ChapSecret, ClusterId, DiskId, DiskIncarnation, Export, Exports, GatewayId, Growing, KeyHash, Lineage,
     NodeId, ProcessId, ProcessIncarnation, ReplicaRef, SegmentId, SegmentInfo, SegmentKey, SessionId,
-    UnixSeconds, VmId, VolumeId, write_quorum,
+    UnixSeconds, Uptime, VmId, VolumeId, write_quorum,
 };
 use serde::{Deserialize, Serialize};
 
@@ -112,6 +112,9 @@ pub struct ClusterMap {
     pub backups: BTreeMap<Subject, Growing<BackupState>>,
     /// The work of the running tasks that use a backup target.
     pub backup_jobs: BTreeMap<TaskId, BackupJob>,
+    /// The highest sequence number of the backups that this cluster has stored, or has found in a new target.
+    pub last_backup_sequence: u64,
+    pub uptime: Uptime,
 }
 
 /// A member of the cluster.

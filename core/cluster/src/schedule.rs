@@ -1,12 +1,19 @@
 //! Schedules, and the rules for how many of their results are kept.
+//!
+//! A run is due as soon as the wall clock or the cluster's uptime says so. A result is deleted only if both say so.
+//! A wrong clock can therefore cause additional results, but no loss (docs/decisions/0062).
 
-use crate::UnixSeconds;
+use crate::uptime::{MAX_STEP_SECONDS, tolerance};
+use crate::{Moment, UnixSeconds, Uptime};
 use alloc::{vec, vec::Vec};
 use serde::{Deserialize, Serialize};
 
 const DAY_SECONDS: u64 = 24 * 3600;
-/// Days from the Monday before 1970-01-01 to that day.
-const DAYS_AFTER_MONDAY: u64 = 3;
+const DAYS: Periods = Periods { seconds: DAY_SECONDS, offset: 0 };
+/// Weeks start on Monday. The first one was 1970-01-05.
+const WEEKS: Periods = Periods { seconds: 7 * DAY_SECONDS, offset: 4 * DAY_SECONDS };
+/// Least number of steps that the uptime makes between two runs.
+const STEPS_PER_INTERVAL: u64 = 10;
 
 /// A schedule of snapshots or backups.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,9 +23,9 @@ pub struct Schedule {
     pub offset_seconds: u64,
     pub retention: Retention,
     /// The time when the schedule was set.
-    pub since: UnixSeconds,
-    /// The time of the last result, even if that is deleted. Zero if there was none.
-    pub last_run: UnixSeconds,
+    pub since: Moment,
+    /// The time of the last result, even if that is deleted.
+    pub last_run: Option<Moment>,
 }
 
 /// The results to keep. A result is kept if any rule keeps it. Days and weeks are in UTC.
@@ -32,36 +39,118 @@ pub struct Retention {
     pub weekly: u16,
 }
 
+/// A division of the calendar into periods of equal length.
+#[derive(Clone, Copy)]
+struct Periods {
+    seconds: u64,
+    /// The start of some period, below `seconds`.
+    offset: u64,
+}
+
+impl Periods {
+    fn number(self, date: UnixSeconds) -> u64 {
+        date.0.saturating_add(self.seconds - self.offset) / self.seconds
+    }
+
+    fn seconds_left(self, date: UnixSeconds) -> u64 {
+        self.seconds - date.0.saturating_add(self.seconds - self.offset) % self.seconds
+    }
+}
+
 impl Schedule {
-    /// Returns the time when the next run is due. The first one is due at once.
-    pub fn due(&self) -> UnixSeconds {
-        let every = self.every_seconds.max(1);
-        let offset = self.offset_seconds % every;
-        let next = ((self.last_run.0 + every - offset) / every).saturating_mul(every).saturating_add(offset);
-        UnixSeconds(if self.last_run.0 == 0 { 0 } else { next }).max(self.since)
+    /// Returns the schedule as the map records it when it is set.
+    pub(crate) fn starting(&self, uptime: Uptime, last_run: Option<Moment>) -> Schedule {
+        Schedule { since: Moment { uptime, ..self.since }, last_run, ..*self }
+    }
+
+    /// Returns the date, on the clock of `now`, when the next run is due. The first one is due at once.
+    pub fn due(&self, now: Moment) -> UnixSeconds {
+        let after = |then: Moment, seconds: u64| {
+            let counted = now.uptime.since(then.uptime).saturating_sub(self.tolerance());
+            let elapsed = now.date.0.saturating_sub(then.date.0).max(counted);
+            now.date.0.saturating_add(seconds).saturating_sub(elapsed)
+        };
+        let next = self.last_run.map_or(0, |last| after(last, self.intervals().seconds_left(last.date)));
+        UnixSeconds(next.max(after(self.since, 0)))
     }
 
     /// Returns true if the next run should have ended by now.
-    pub fn is_overdue(&self, now: UnixSeconds) -> bool {
-        now.0 >= self.due().0.saturating_add((self.every_seconds / 2).clamp(30, DAY_SECONDS / 4))
+    pub fn is_overdue(&self, now: Moment) -> bool {
+        now.date.0 >= self.due(now).0.saturating_add((self.every_seconds / 2).clamp(30, DAY_SECONDS / 4))
+    }
+
+    /// Returns for each result whether it is kept. `results` are in the order of their creation, whatever their dates
+    /// are. The newest is always kept.
+    pub fn keeps(&self, results: &[Moment]) -> Vec<bool> {
+        let mut kept = self.retention.keeps_by_date(results);
+        // The difference between date and uptime is constant, unless a clock jumps or the cluster is off.
+        let (mut lowest, mut highest) = (i128::MAX, i128::MIN);
+        for (position, result) in results.iter().enumerate().rev() {
+            let difference = i128::from(result.date.0) - i128::from(result.uptime.0);
+            (lowest, highest) = (lowest.min(difference), highest.max(difference));
+            if !kept[position] && highest - lowest > self.tolerance().into() {
+                kept[position] = self.keeps_by_uptime(*result, &results[position + 1..]);
+            }
+        }
+        kept
+    }
+
+    /// Returns true if a rule would keep `result`, had the clock run evenly since then. Later results that fall
+    /// into one period then count as one.
+    fn keeps_by_uptime(&self, result: Moment, later: &[Moment]) -> bool {
+        // Each use takes the end of the tolerance that keeps more.
+        let date_after = |seconds: u64| UnixSeconds(result.date.0.saturating_add(seconds));
+        let earliest =
+            |other: &Moment| date_after(other.uptime.since(result.uptime).saturating_sub(self.tolerance()));
+        let latest =
+            |other: &Moment| date_after(other.uptime.since(result.uptime).saturating_add(self.tolerance()));
+        let is_among_latest = |count: u16, periods: Periods| {
+            let mut last = periods.number(result.date);
+            let numbers = later.iter().map(|other| periods.number(earliest(other)));
+            let new = numbers.filter(|number| core::mem::replace(&mut last, *number) != *number);
+            new.take(count.into()).count() < count.into()
+        };
+        let ends = |periods: Periods| {
+            let is_outside = |date| periods.number(date) != periods.number(result.date);
+            later.first().is_none_or(|next| is_outside(next.date) || is_outside(latest(next)))
+        };
+        let mut calendar = self.retention.calendar().into_iter();
+        is_among_latest(self.retention.last, self.intervals())
+            || calendar.any(|(count, periods)| ends(periods) && is_among_latest(count, periods))
+    }
+
+    /// Returns the periods at whose starts the runs are due.
+    fn intervals(&self) -> Periods {
+        let seconds = self.every_seconds.max(1);
+        Periods { seconds, offset: self.offset_seconds % seconds }
+    }
+
+    /// Returns the largest step of the uptime that this schedule can work with.
+    pub(crate) fn uptime_step(&self) -> u64 {
+        (self.every_seconds / STEPS_PER_INTERVAL).clamp(1, MAX_STEP_SECONDS)
+    }
+
+    fn tolerance(&self) -> u64 {
+        tolerance(self.uptime_step())
     }
 }
 
 impl Retention {
-    /// Returns the maximum number of results that the rules keep.
+    /// Returns the maximum number of results that the rules keep while the clocks are right.
     pub fn most(&self) -> usize {
         [self.last, self.daily, self.weekly].into_iter().map(usize::from).sum()
     }
 
-    /// Returns for each result whether it is kept. `times` lists the results, oldest first. The newest is always
-    /// kept.
-    pub fn keeps(&self, times: &[UnixSeconds]) -> Vec<bool> {
-        let mut kept = vec![false; times.len()];
+    fn calendar(&self) -> [(u16, Periods); 2] {
+        [(self.daily, DAYS), (self.weekly, WEEKS)]
+    }
+
+    fn keeps_by_date(&self, results: &[Moment]) -> Vec<bool> {
+        let mut kept = vec![false; results.len()];
         kept.iter_mut().rev().take(self.last.max(1).into()).for_each(|kept| *kept = true);
-        for (count, days) in [(self.daily, 1), (self.weekly, 7)] {
-            let period =
-                |i: usize| times.get(i).map(|time| (time.0 / DAY_SECONDS + DAYS_AFTER_MONDAY) / days);
-            let last_of_period = (0..times.len()).rev().filter(|i| period(*i) != period(i + 1));
+        for (count, periods) in self.calendar() {
+            let period = |i: usize| results.get(i).map(|result| periods.number(result.date));
+            let last_of_period = (0..results.len()).rev().filter(|i| period(*i) != period(i + 1));
             last_of_period.take(count.into()).for_each(|i| kept[i] = true);
         }
         kept
@@ -75,12 +164,17 @@ mod tests {
     /// Monday, 2026-12-21, 00:00 UTC.
     const MONDAY: u64 = 1_797_811_200;
 
+    fn right(date: u64) -> Moment {
+        Moment { date: UnixSeconds(date), uptime: Uptime(date - MONDAY / 2) }
+    }
+
     #[test]
     fn retention_keeps_the_last_result_of_each_day_and_week() {
         let hours = [-30, -2, 1, 9, 25, 26, 50, 51, 52];
-        let times = hours.map(|hour: i64| UnixSeconds(MONDAY.saturating_add_signed(hour * 3600)));
+        let times = hours.map(|hour: i64| right(MONDAY.saturating_add_signed(hour * 3600)));
         let kept = |last, daily, weekly| -> Vec<i64> {
-            let keeps = Retention { last, daily, weekly }.keeps(&times);
+            let retention = Retention { last, daily, weekly };
+            let keeps = Schedule { every_seconds: 3600, retention, ..Schedule::default() }.keeps(&times);
             hours.into_iter().zip(keeps).filter_map(|(hour, keeps)| keeps.then_some(hour)).collect()
         };
         assert_eq!(kept(2, 0, 0), [51, 52]);
@@ -92,8 +186,29 @@ mod tests {
     fn a_late_run_does_not_delay_the_next_one() {
         let schedule = Schedule { every_seconds: DAY_SECONDS, offset_seconds: 7200, ..Schedule::default() };
         let next = |seconds| {
-            Schedule { last_run: UnixSeconds(MONDAY + seconds), ..schedule.clone() }.due().0 - MONDAY
+            let now = right(MONDAY + seconds);
+            Schedule { last_run: Some(now), ..schedule.clone() }.due(now).0 - MONDAY
         };
         assert_eq!([next(7199), next(7200), next(9000)], [7200, DAY_SECONDS + 7200, DAY_SECONDS + 7200]);
+    }
+
+    #[test]
+    fn a_schedule_that_was_set_or_run_in_the_future_becomes_due_and_overdue() {
+        let ahead = Moment { date: UnixSeconds(MONDAY + 30 * DAY_SECONDS), ..right(MONDAY) };
+        let set = Schedule { every_seconds: DAY_SECONDS, since: ahead, ..Schedule::default() };
+        let run = Schedule { last_run: Some(ahead), ..set.clone() };
+        let first_hours = |schedule: &Schedule| {
+            let first = |holds: &dyn Fn(Moment) -> bool| (0..99).find(|h| holds(right(MONDAY + h * 3600)));
+            [first(&|now| schedule.due(now) <= now.date), first(&|now| schedule.is_overdue(now))]
+        };
+        assert_eq!([first_hours(&set), first_hours(&run)], [[Some(0), Some(7)], [Some(25), Some(31)]]);
+    }
+
+    #[test]
+    fn a_run_is_due_at_once_after_the_cluster_was_off() {
+        let last_run = Some(right(MONDAY));
+        let schedule = Schedule { every_seconds: DAY_SECONDS, last_run, ..Schedule::default() };
+        let now = Moment { date: UnixSeconds(MONDAY + 2 * DAY_SECONDS), ..right(MONDAY + 60) };
+        assert!(schedule.due(now) <= now.date);
     }
 }

@@ -1,6 +1,6 @@
 //! Commands and queries for snapshots, clones and rollbacks (docs/replication.md §5).
 
-use crate::{ClusterMap, NewTask, Reclaimable, Schedule, TaskId, UnixSeconds, Vm};
+use crate::{ClusterMap, NewTask, Reclaimable, Schedule, TaskId, UnixSeconds, Uptime, Vm};
 use alloc::{format, string::String, vec, vec::Vec};
 use holdfast_types::{
     DiskId, Growing, SEGMENT_BYTES, SegmentId, Snapshot, SnapshotId, SnapshotKind, SnapshotNumber, VmId,
@@ -63,6 +63,8 @@ pub enum SnapshotCommand {
     ReportReclaimable { disk: DiskId, items: Vec<Reclaimable> },
     /// Sets [`crate::Pool::reclaim_after_seconds`].
     SetReclaim { pool: String, after_seconds: Option<u32> },
+    /// Raises the cluster's uptime. A lower value is ignored.
+    CountUptime { to: Uptime },
 }
 
 impl SnapshotCommand {
@@ -76,6 +78,7 @@ impl SnapshotCommand {
                 | Self::DeleteFromBin { .. }
                 | Self::ReportReclaimable { .. }
                 | Self::SetReclaim { .. }
+                | Self::CountUptime { .. }
         )
     }
 }

@@ -4,6 +4,7 @@
 use crate::Decision;
 use crate::disks::{Balancer, FailingDisks};
 use crate::protection::SnapshotKeeper;
+use crate::uptime::UptimeCounter;
 use crate::vms::VmScheduler;
 use alloc::borrow::Cow;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -50,6 +51,7 @@ pub struct Leader {
     failing: FailingDisks,
     hosts: VmScheduler,
     snapshots: SnapshotKeeper,
+    uptime: UptimeCounter,
 }
 
 impl Leader {
@@ -63,6 +65,7 @@ impl Leader {
         self.balancer.observe_map(now, map);
         self.failing.observe_map(now, map);
         self.hosts.observe_map(now, map);
+        self.uptime.observe_map(now, map);
     }
 
     /// Returns the commands to propose now. `now` comes from a clock that stops while the host is suspended;
@@ -104,7 +107,8 @@ impl Leader {
         decision.commands.extend(self.hosts.migrations(clock, &next));
         decision.starts = self.hosts.plan(now, clock, &next);
         decision.commands.extend(decision.starts.iter().map(|start| start.command.clone()));
-        self.snapshots.plan(now, clock, &next, &mut decision);
+        self.snapshots.plan(now, &next, &mut decision);
+        decision.commands.extend(self.uptime.plan(now, &next));
         let known = known_to_all(map, seen);
         if known > map.format {
             decision.commands.push(SingleCommand::RaiseFormat { to: known });

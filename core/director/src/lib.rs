@@ -23,6 +23,7 @@ pub mod outage;
 pub mod protection;
 mod reclaim;
 pub mod schedules;
+mod uptime;
 pub mod vms;
 
 pub use candidacy::{Candidacy, is_majority};

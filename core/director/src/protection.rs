@@ -4,7 +4,7 @@ use crate::Decision;
 use crate::reclaim::Reclaimer;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{vec, vec::Vec};
-use holdfast_cluster::{BIN_SECONDS, ClusterMap, SingleCommand, SnapshotCommand, UnixSeconds};
+use holdfast_cluster::{ClusterMap, SingleCommand, SnapshotCommand};
 use holdfast_types::{Duration, SnapshotId, SnapshotKind, Time};
 
 /// Time for which a pending snapshot may hold up the writes of ordinary clients.
@@ -28,12 +28,12 @@ pub(crate) struct SnapshotKeeper {
 }
 
 impl SnapshotKeeper {
-    pub fn plan(&mut self, now: Time, clock: UnixSeconds, map: &ClusterMap, decision: &mut Decision) {
+    pub fn plan(&mut self, now: Time, map: &ClusterMap, decision: &mut Decision) {
         let mut commands = self.abandoned(now, map);
         if now >= self.next_cleanup {
             self.next_cleanup = now + CLEANUP_INTERVAL;
             commands.extend(self.unused_origins(now, map));
-            let expired = map.bin.iter().filter(|(_, entry)| clock.0 >= entry.deleted.0 + BIN_SECONDS);
+            let expired = map.bin.iter().filter(|(_, entry)| entry.seconds_left(map.uptime) == 0);
             commands.extend(
                 expired
                     .take(MAX_DELETIONS)

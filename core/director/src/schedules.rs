@@ -17,7 +17,7 @@ pub fn due_snapshots(map: &ClusterMap, node: NodeId, now: UnixSeconds) -> Vec<Su
     let up = nodes_up(map);
     let mine =
         map.snapshot_schedules.iter().filter(|(subject, _)| node_for(map, **subject, &up) == Some(node));
-    mine.filter(|(_, schedule)| schedule.due() <= now).map(|(s, _)| *s).collect()
+    mine.filter(|(_, schedule)| schedule.due(map.moment(now)) <= now).map(|(s, _)| *s).collect()
 }
 
 /// Returns the job that `node` must start now. The one that has been due longest comes first.
@@ -32,20 +32,20 @@ pub fn due_backup_job(map: &ClusterMap, node: NodeId, now: UnixSeconds) -> Optio
         map.backups.iter().filter(|(subject, _)| node_for(map, **subject, &up) == Some(node))
     {
         let Some((target, schedule)) = &state.schedule else { continue };
-        let retry = next(&state.attempt, 0, RETRY_SECONDS.min(schedule.every_seconds));
+        let retry = next(&state.attempt, now, 0, RETRY_SECONDS.min(schedule.every_seconds));
         let work = BackupWork::Store { subject, is_scheduled: true };
-        all.push((schedule.due().0.max(retry), BackupJob { target: target.clone(), work }));
+        all.push((schedule.due(map.moment(now)).0.max(retry), BackupJob { target: target.clone(), work }));
     }
     for (name, target) in map.backup_targets.iter().filter(|_| up.first() == Some(&node)) {
         let job = |work| BackupJob { target: name.clone(), work };
-        let first = target.created.0 + HOUR_SECONDS;
+        let first = after(target.created, HOUR_SECONDS, now);
         if target.is_used {
-            let verify = next(&target.verified, VERIFY_SECONDS, 6 * HOUR_SECONDS).max(first);
+            let verify = next(&target.verified, now, VERIFY_SECONDS, 6 * HOUR_SECONDS).max(first);
             all.push((verify, job(BackupWork::Verify { backup: None })));
-            all.push((
-                next(&target.pruned, PRUNE_SECONDS, 6 * HOUR_SECONDS).max(first),
-                job(BackupWork::Prune),
-            ));
+            if target.damage.is_none() {
+                let prune = next(&target.pruned, now, PRUNE_SECONDS, 6 * HOUR_SECONDS).max(first);
+                all.push((prune, job(BackupWork::Prune)));
+            }
         }
     }
     all.retain(|(due, job)| *due <= now.0 && map.conflicting_task(job).is_none());
@@ -53,8 +53,14 @@ pub fn due_backup_job(map: &ClusterMap, node: NodeId, now: UnixSeconds) -> Optio
 }
 
 /// Returns the earliest time for the attempt after `last`, given the pauses after a success and a failure.
-fn next(last: &Attempt, after_success: u64, after_failure: u64) -> u64 {
-    last.ended.0 + if last.error.is_empty() { after_success } else { after_failure }
+fn next(last: &Attempt, now: UnixSeconds, after_success: u64, after_failure: u64) -> u64 {
+    after(last.ended, if last.error.is_empty() { after_success } else { after_failure }, now)
+}
+
+/// Returns the end of a pause that began at `start`. A start that is more than the pause ahead of `now` comes from a
+/// wrong clock, and delays nothing.
+fn after(start: UnixSeconds, pause: u64, now: UnixSeconds) -> u64 {
+    if start.0 > now.0 + pause { 0 } else { start.0 + pause }
 }
 
 fn nodes_up(map: &ClusterMap) -> Vec<NodeId> {

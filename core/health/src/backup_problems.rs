@@ -1,8 +1,9 @@
 //! Problems of snapshots, rollbacks and backups.
 
-use alloc::{format, vec::Vec};
+use alloc::{format, string::String, vec::Vec};
 use holdfast_alarm::{Code, ObjectType, Problem, Subject};
-use holdfast_cluster::{self as cluster, ClusterMap, UnixSeconds};
+use holdfast_cluster::{self as cluster, BackupTarget, ClusterMap, UnixSeconds};
+use holdfast_types::Growing;
 
 pub(crate) fn check_backups(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> {
     let problem = |code, subject, what| {
@@ -10,7 +11,7 @@ pub(crate) fn check_backups(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> 
             if matches!(subject, cluster::Subject::Vm(_)) { ObjectType::Vm } else { ObjectType::Volume };
         Problem::new(code, Subject::new(kind, map.name_of(subject).unwrap_or_default()), what)
     };
-    let mut found = Vec::new();
+    let (now, mut found) = (map.moment(now), Vec::new());
     for (&subject, schedule) in &map.snapshot_schedules {
         if schedule.is_overdue(now) {
             let what = format!("the scheduled snapshot of {} is overdue", map.describe(subject));
@@ -34,21 +35,28 @@ pub(crate) fn check_backups(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> 
             );
             found.push(problem(Code::BackupOverdue, subject, what));
         }
-        if !state.fault.is_empty() {
-            let what =
-                format!("a backup of {} failed its verification: {}", map.describe(subject), state.fault);
-            found.push(
-                problem(Code::BackupUnverified, subject, what)
-                    .advice("back it up again, then run `holdfast backup verify`"),
-            );
-        }
     }
-    let failed = map.backup_targets.iter().filter(|(_, target)| !target.verified.error.is_empty());
-    let failed = failed
-        .map(|(name, t)| format!("the verification of backup target {name} failed: {}", t.verified.error));
-    let failed: Vec<_> = failed.collect();
-    if !failed.is_empty() && found.iter().all(|problem| problem.code != Code::BackupUnverified) {
-        found.push(Problem::new(Code::BackupUnverified, Subject::cluster(), failed.join("; ")));
-    }
+    found.extend(check_targets(map));
     found
+}
+
+/// Returns one problem for all targets that have damage, or whose last verification failed.
+fn check_targets(map: &ClusterMap) -> Option<Problem> {
+    let describe =
+        |(name, target): (&String, &Growing<BackupTarget>)| match (&target.damage, &target.verified.error) {
+            (Some(damage), _) => {
+                Some(format!("retention and pruning of backup target {name} are paused: {}", damage.reason))
+            }
+            (None, error) if error.is_empty() => None,
+            (None, error) => Some(format!("the verification of backup target {name} failed: {error}")),
+        };
+    let all: Vec<String> = map.backup_targets.iter().filter_map(describe).collect();
+    let problem = Problem::new(Code::BackupUnverified, Subject::cluster(), all.join("; "));
+    if map.backup_targets.values().any(|target| target.damage.is_some()) {
+        return Some(problem.advice(
+            "delete no backup yet, because new ones may share the damage; run `holdfast backup verify --all`, and \
+             follow \"Repair a damaged target\" in the manual",
+        ));
+    }
+    (!all.is_empty()).then_some(problem)
 }

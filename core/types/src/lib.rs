@@ -34,6 +34,6 @@ pub use record::{Record, RecordBody, RequestTag, WriteData};
 pub use segment::*;
 pub use session::*;
 pub use snapshot::*;
-pub use time::{Duration, Time, UnixSeconds};
+pub use time::{Duration, Time, UnixSeconds, Uptime};
 pub use unit::*;
 pub use version::*;

@@ -1,6 +1,6 @@
 //! The control plane's records of snapshots and clones (docs/replication.md §5).
 
-use crate::{Generation, Growing, UnixSeconds, VolumeId};
+use crate::{Generation, Growing, UnixSeconds, Uptime, VolumeId};
 use alloc::{string::String, vec::Vec};
 use serde::{Deserialize, Serialize};
 
@@ -84,6 +84,8 @@ pub struct Snapshot {
     pub is_doubtful: bool,
     /// For a part of a VM's snapshot, all volumes of that snapshot. Otherwise empty.
     pub group: Vec<VolumeId>,
+    /// The cluster's uptime when the snapshot was taken.
+    pub uptime: Uptime,
 }
 
 impl Snapshot {

@@ -68,13 +68,25 @@ impl Sub for Duration {
         Duration(self.0.saturating_sub(d.0))
     }
 }
-/// Seconds since 1970, by the clock of the node that proposed the control plane command. Used only for
-/// display and for token expiry.
+/// Seconds since 1970, by the clock of the node that proposed the control plane command. That clock may
+/// be wrong, so a date alone never orders or deletes data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct UnixSeconds(pub u64);
 
 impl UnixSeconds {
     pub const fn as_millis(self) -> u64 {
         self.0 * 1000
+    }
+}
+
+/// Seconds that the control plane's leaders have counted with their monotonic clocks. No wall clock affects it.
+/// It stands still while the cluster is off, and while nothing depends on it (docs/decisions/0062).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Uptime(pub u64);
+
+impl Uptime {
+    /// Returns the seconds since `earlier`, or zero if that is later.
+    pub const fn since(self, earlier: Uptime) -> u64 {
+        self.0.saturating_sub(earlier.0)
     }
 }

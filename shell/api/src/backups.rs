@@ -19,10 +19,14 @@ pub struct BackupTarget {
     pub name: String,
     /// A folder, or an address that starts with `s3:` or `sftp:`.
     pub location: String,
+    /// ID of the repository. Another repository at the location is refused.
+    pub repository: String,
     /// The last attempt to read a backup back; null if there was none.
     pub verified: Option<BackupAttempt>,
     /// The last attempt to free unused data; null if there was none.
     pub pruned: Option<BackupAttempt>,
+    /// The known damage; null if there is none. Retention and pruning are paused until a check has passed.
+    pub damage: Option<String>,
 }
 
 /// The outcome of a backup, a verification or a pruning.
@@ -45,6 +49,9 @@ pub struct AddBackupTarget {
     /// The password of an existing repository. If omitted, a repository with a random password is created.
     #[serde(default)]
     pub password: Option<String>,
+    /// True to create a repository with `password`. The location must not have one.
+    #[serde(default)]
+    pub create: bool,
     /// For S3: `access-key`, `secret-key` and optionally `region`. For SFTP: `key-file` and `known-hosts-file`, as
     /// paths on every node.
     #[serde(default)]
@@ -57,6 +64,10 @@ pub struct NewBackupTarget {
     /// The target.
     #[serde(flatten)]
     pub target: BackupTarget,
+    /// True if the repository was created, and false if it was found.
+    pub created: bool,
+    /// Number of backups in the repository.
+    pub backups: u64,
     /// The generated password, which is never shown again. Nothing can be restored without it.
     pub password: Option<String>,
 }
@@ -73,8 +84,10 @@ pub struct Backup {
     pub subject_type: SubjectType,
     /// The name that the object had.
     pub name: String,
-    /// Time of the content.
+    /// Time of the content, by a host's clock, which may have been wrong.
     pub created_ms: u64,
+    /// Place in the order of the backups of all targets. A later backup has a higher number, whatever its time is.
+    pub sequence: u64,
     /// Sum of the disks' sizes, in bytes.
     pub size: u64,
     /// True if a schedule made the backup. Retention deletes only these.
@@ -101,6 +114,15 @@ pub struct VerifyReport {
     pub compared: bool,
 }
 
+/// The result of a task that has read a whole repository and found it intact.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TargetReport {
+    /// Name of the target.
+    pub target: String,
+    /// Number of backups in it.
+    pub backups: u64,
+}
+
 /// The state of the backups of a volume or a virtual machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupStatus {
@@ -117,6 +139,8 @@ pub struct BackupStatus {
     pub next_ms: Option<u64>,
     /// The last attempt; null if none has ended.
     pub attempt: Option<BackupAttempt>,
+    /// The known damage in the object's target, which pauses retention; null if there is none.
+    pub damage: Option<String>,
 }
 
 /// A schedule of backups.
@@ -169,7 +193,7 @@ const TARGETS: Endpoint<(), ListQuery, Empty, List<BackupTarget>> =
 const ADD_TARGET: Endpoint<(), Empty, AddBackupTarget, NewBackupTarget> = Endpoint::post(
     "/v1/backup-targets",
     Role::Admin,
-    "Add a backup target, and create its repository if needed",
+    "Add a backup target, and create or open its repository",
 )
 .returns_secret();
 const REMOVE_TARGET: Endpoint<String, Empty, Empty, Empty> = Endpoint::delete(
@@ -199,6 +223,12 @@ const VERIFY: Endpoint<String, Empty, VerifyBackup, Task> = Endpoint::post(
     "Read a backup back and compare it; the result of the task is a VerifyReport",
 )
 .starts_task();
+const CHECK: Endpoint<String, Empty, Empty, Task> = Endpoint::post(
+    "/v1/backup-targets/{target}/check",
+    Role::Operator,
+    "Read all data of a target, and resume retention and pruning if it is intact; the result is a TargetReport",
+)
+.starts_task();
 const STATUS: Endpoint<(), ListQuery, Empty, List<BackupStatus>> =
     Endpoint::get("/v1/backups", "List the objects that have backups or a schedule, with the last outcome");
 const SCHEDULE: Endpoint<String, Empty, BackupSchedule, Empty> = Endpoint::put(
@@ -220,6 +250,7 @@ pub trait Backups {
     fn delete_backup(&self, target: String, backup: String) -> Answer<'_, ()>;
     fn restore_backup(&self, target: String, backup: String, request: RestoreBackup) -> Answer<'_, Task>;
     fn verify_backup(&self, target: String, request: VerifyBackup) -> Answer<'_, Task>;
+    fn check_backup_target(&self, target: String) -> Answer<'_, Task>;
     fn backup_status(&self, query: ListQuery) -> Answer<'_, List<BackupStatus>>;
     /// Sets or removes a schedule. `name` is as in [`CreateBackup`].
     fn schedule_backups(&self, name: String, schedule: Option<BackupSchedule>) -> Answer<'_, ()>;
@@ -235,6 +266,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(&DELETE, |ask| async move { ask.node.delete_backup(ask.path.0, ask.path.1).await.map(done) })
         .on(&RESTORE, |ask| async move { ask.node.restore_backup(ask.path.0, ask.path.1, ask.body).await })
         .on(&VERIFY, |ask| async move { ask.node.verify_backup(ask.path, ask.body).await })
+        .on(&CHECK, |ask| async move { ask.node.check_backup_target(ask.path).await })
         .on(&STATUS, |ask| async move { ask.node.backup_status(ask.query).await })
         .on(
             &SCHEDULE,
@@ -275,6 +307,10 @@ impl Client {
     /// See [`Backups::verify_backup`].
     pub async fn verify_backup(&self, target: &str, backup: Option<String>) -> Result<Task, ApiError> {
         self.send(&VERIFY, target.into(), &VerifyBackup { backup }).await
+    }
+    /// See [`Backups::check_backup_target`].
+    pub async fn check_backup_target(&self, target: &str) -> Result<Task, ApiError> {
+        self.ask(&CHECK, target.into()).await
     }
     /// Fetches all pages of [`Backups::backup_status`].
     pub async fn backup_status(&self) -> Result<Vec<BackupStatus>, ApiError> {

@@ -24,7 +24,7 @@ pub struct BinEntry {
     pub size: u64,
     /// Deletion time.
     pub deleted_ms: u64,
-    /// Time of the permanent deletion. A pool that allows early deletion may cause it sooner.
+    /// Estimated time of the permanent deletion. A pool that allows early deletion may cause it sooner.
     pub expires_ms: u64,
 }
 

@@ -165,6 +165,7 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         }
         E::ChainTooLong { .. } => (Refused, "clone an earlier volume of the chain, or restore a backup"),
         E::BadSchedule(_) => (Invalid, "choose another interval or retention"),
+        E::BackupTargetDamaged { .. } => (Conflict, "`holdfast backup verify --all` lists the damage"),
         E::BackupTargetUsed { .. } => {
             (Conflict, "wait for the task, or end the schedule with `holdfast backup schedule NAME --off`")
         }

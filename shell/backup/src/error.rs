@@ -12,6 +12,10 @@ pub enum ErrorKind {
     Invalid,
     /// The location has no repository.
     NoRepository,
+    /// The location has a repository, where a new one was to be created.
+    Exists,
+    /// The location has another repository than the expected one.
+    WrongRepository,
     WrongPassword,
     /// The repository has no backup with this ID.
     NoBackup,
@@ -38,9 +42,7 @@ impl Error {
     }
 
     pub(crate) fn damaged(detail: impl fmt::Display) -> Self {
-        let message =
-            format!("the repository is damaged: {detail}; examine it with `restic check --read-data`");
-        Self::new(ErrorKind::Damaged, message)
+        Self::new(ErrorKind::Damaged, format!("the repository is damaged: {detail}"))
     }
 
     pub(crate) fn disk(action: &str, disk: &str, offset: u64, cause: &std::io::Error) -> Self {

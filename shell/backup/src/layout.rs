@@ -88,6 +88,7 @@ pub(crate) fn backup_of(snapshot: &SnapshotFile) -> Option<Backup> {
         owner: value("owner")?.to_owned(),
         source: value("source")?.to_owned(),
         created: snapshot.time.timestamp().as_second().try_into().ok()?,
+        sequence: value("sequence")?.parse().ok()?,
         size: value("size")?.parse().ok()?,
     })
 }

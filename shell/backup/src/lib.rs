@@ -8,6 +8,7 @@
 
 #![forbid(unsafe_code)]
 
+mod check;
 mod error;
 mod folder;
 mod layout;
@@ -25,6 +26,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub use check::Findings;
 pub use error::{Error, ErrorKind};
 pub use layout::PART_BYTES;
 pub use repository::{Repository, Settings};
@@ -56,6 +58,8 @@ pub struct NewBackup {
     pub source: String,
     /// Time of the content, in seconds since 1970.
     pub created: u64,
+    /// Place in the order of backups. Times cannot give that order, because a clock may have been wrong.
+    pub sequence: u64,
     /// Text for the manifest, usually JSON. It is stored unchanged.
     pub description: String,
     /// ID of an earlier backup. It is ignored if it is missing, or has another name or owner.
@@ -83,6 +87,7 @@ pub struct Backup {
     pub owner: String,
     pub source: String,
     pub created: u64,
+    pub sequence: u64,
     /// Sum of the disks' sizes in bytes.
     pub size: u64,
 }

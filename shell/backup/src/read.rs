@@ -2,11 +2,11 @@
 //!
 //! A part that is missing or has a wrong length is an error, and never reads as zeros.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use rustic_core::TreeId;
 use rustic_core::repofile::{BlobType, Node};
+use rustic_core::{Id, TreeId};
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::{self, ManifestFile, PART_BYTES};
@@ -129,20 +129,7 @@ type Visitor<'a> = dyn FnMut(u64, u64, Option<&[u8]>) -> Result<()> + 'a;
 impl Opened<'_> {
     /// Checks that the index has every chunk, so that a restore does not fail half-way for a missing one.
     fn check_index(&self) -> Result<()> {
-        let check = |node: &Node| {
-            let mut chunks = node.content.iter().flatten();
-            chunks.try_for_each(|id| {
-                self.trees.repository.explain(self.trees.index.get_index_entry(id)).map(drop)
-            })
-        };
-        self.top.values().try_for_each(check)?;
-        for (index, disk) in self.manifest.disks.iter().enumerate() {
-            let groups = self.trees.folder(&self.top, &layout::disk_name(index))?;
-            for group in 0..layout::group_count(disk.size) {
-                self.trees.folder(&groups, &layout::group_name(group))?.values().try_for_each(check)?;
-            }
-        }
-        Ok(())
+        self.trees.check_chunks(&self.top, &self.manifest, &BTreeSet::new())
     }
 
     fn read_disk(&self, index: usize, visit: &mut Visitor<'_>) -> Result<()> {
@@ -206,6 +193,32 @@ impl<'a> Trees<'a> {
             return Err(Error::damaged("a manifest lists too many or too large disks"));
         }
         Ok(manifest)
+    }
+
+    /// Checks that the index has every chunk of a backup, and that none is in one of the `bad_packs`.
+    pub(crate) fn check_chunks(
+        &self,
+        top: &Entries,
+        manifest: &Manifest,
+        bad_packs: &BTreeSet<Id>,
+    ) -> Result<()> {
+        let check = |node: &Node| {
+            node.content.iter().flatten().try_for_each(|id| {
+                let pack = self.repository.explain(self.index.get_index_entry(id))?.pack;
+                match bad_packs.contains(&*pack) {
+                    true => Err(Error::damaged(format!("chunk {id} is in the damaged pack {pack}"))),
+                    false => Ok(()),
+                }
+            })
+        };
+        top.values().try_for_each(check)?;
+        for (index, disk) in manifest.disks.iter().enumerate() {
+            let groups = self.folder(top, &layout::disk_name(index))?;
+            for group in 0..layout::group_count(disk.size) {
+                self.folder(&groups, &layout::group_name(group))?.values().try_for_each(check)?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the content of a file, which must have the given length.

@@ -56,6 +56,8 @@ impl Default for Settings {
 /// An open repository. Use it for one operation at a time; open it again for parallel work.
 pub struct Repository {
     pub settings: Settings,
+    /// The random ID that the repository got at its creation.
+    pub id: String,
     pub(crate) storage: Arc<Storage>,
     /// The master key. Deriving it from the password is slow on purpose, so that happens once.
     key: Credentials,
@@ -68,8 +70,8 @@ impl std::fmt::Debug for Repository {
 }
 
 impl Repository {
-    /// Opens a repository, and creates it first if the location has none. Use this only for a new target.
-    pub fn create_or_open(target: &Target) -> std::result::Result<Self, Error> {
+    /// Creates a repository. Fails if the location has one.
+    pub fn create(target: &Target) -> std::result::Result<Self, Error> {
         contain_panics(|| Self::connect(target, true))
     }
 
@@ -78,7 +80,7 @@ impl Repository {
         contain_panics(|| Self::connect(target, false))
     }
 
-    fn connect(target: &Target, may_create: bool) -> Result<Self> {
+    fn connect(target: &Target, is_new: bool) -> Result<Self> {
         if target.password.is_empty() {
             return Err(Error::new(ErrorKind::Invalid, "the repository's password must not be empty"));
         }
@@ -100,7 +102,10 @@ impl Repository {
             );
             return Err(Error::new(ErrorKind::Damaged, message));
         }
-        if !has_config && !may_create {
+        if has_config && is_new {
+            return Err(Error::new(ErrorKind::Exists, format!("a repository exists at {location}")));
+        }
+        if !has_config && !is_new {
             let message = format!(
                 "there is no repository at {location}; check the location, and mount it if it is a share"
             );
@@ -118,15 +123,23 @@ impl Repository {
             config.set_datapack_size_limit = PACK_SIZE_MAX.parse().ok();
             closed.init(&password, &KeyOptions::default(), &config)
         });
-        let key = Credentials::Masterkey(opened.map_err(|error| storage.explain(&error))?.key());
-        Ok(Self { settings: Settings::default(), storage, key })
+        let opened = opened.map_err(|error| storage.explain(&error))?;
+        let id = opened.config().id.to_hex().to_string();
+        if let Some(expected) = target.repository.as_ref().filter(|expected| **expected != id) {
+            let message = format!(
+                "{location} has repository {id:.8}, but this target is repository {expected:.8}; mount the right \
+                 share, or add the location as a new target"
+            );
+            return Err(Error::new(ErrorKind::WrongRepository, message));
+        }
+        Ok(Self { settings: Settings::default(), id, storage, key: Credentials::Masterkey(opened.key()) })
     }
 
-    /// Returns the backups, oldest first. It reads one small file for each snapshot, and skips damaged ones.
+    /// Returns the backups by sequence number. It reads one small file for each snapshot, and skips damaged ones.
     pub fn list(&self) -> std::result::Result<Vec<Backup>, Error> {
         self.operation(|| {
             let mut backups: Vec<Backup> = self.snapshots()?.iter().filter_map(layout::backup_of).collect();
-            backups.sort_by_key(|backup| backup.created);
+            backups.sort_by_key(|backup| backup.sequence);
             Ok(backups)
         })
     }

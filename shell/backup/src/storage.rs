@@ -54,6 +54,25 @@ impl Storage {
         Error::damaged(text.trim_end_matches('.'))
     }
 
+    /// Reads like [`Files::read`]. A pack that fails although the storage answers is damage: only the index leads
+    /// to packs, and pruning removes a pack from the index long before it deletes it.
+    pub(crate) fn read(&self, kind: FileType, id: &Id, range: Option<(u32, u32)>) -> Result<Bytes> {
+        let read = || self.files.read(kind, id, range);
+        let error = match read() {
+            Err(error) if kind == FileType::Pack => error,
+            result => return result,
+        };
+        // An unmounted share has no keys, and an unreachable server gives no list.
+        let is_present = || self.files.list(FileType::Key).is_ok_and(|keys| !keys.is_empty());
+        if !is_present() {
+            return Err(error);
+        }
+        read().map_err(|error| match is_present() {
+            true => Error::damaged(format!("the file {} is missing or unreadable", file_name(kind, id))),
+            false => error,
+        })
+    }
+
     fn record<T>(&self, result: Result<T>) -> RusticResult<T> {
         result.map_err(|error| {
             let converted = RusticError::new(rustic_core::ErrorKind::Backend, error.message.clone());
@@ -73,7 +92,7 @@ impl ReadBackend for Storage {
     }
 
     fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
-        self.record(self.files.read(kind, id, None))
+        self.record(self.read(kind, id, None))
     }
 
     fn read_partial(
@@ -84,7 +103,7 @@ impl ReadBackend for Storage {
         offset: u32,
         length: u32,
     ) -> RusticResult<Bytes> {
-        self.record(self.files.read(kind, id, Some((offset, length))).and_then(|data| {
+        self.record(self.read(kind, id, Some((offset, length))).and_then(|data| {
             if data.len() == length as usize {
                 Ok(data)
             } else {

@@ -20,6 +20,8 @@ pub struct Target {
     /// server's identity only if `known-hosts-file` is given.
     #[serde(default)]
     pub credentials: BTreeMap<String, String>,
+    /// The ID that the repository must have. `None` accepts any repository that the password opens.
+    pub repository: Option<String>,
 }
 
 impl fmt::Debug for Target {

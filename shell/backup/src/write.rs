@@ -112,7 +112,13 @@ impl Repository {
 
     fn publish(&self, request: &NewBackup, mut snapshot: SnapshotFile) -> Result<Backup> {
         let size = request.disks.iter().map(|disk| disk.size).sum::<u64>().to_string();
-        let values = [("owner", &*request.owner), ("source", &request.source), ("size", &size)];
+        let sequence = request.sequence.to_string();
+        let values = [
+            ("owner", &*request.owner),
+            ("source", &request.source),
+            ("sequence", &sequence),
+            ("size", &size),
+        ];
         snapshot.tags = layout::tags(layout::COMPLETE, &values);
         let tree = snapshot.tree;
         self.explain(self.opened()?.save_snapshots(vec![snapshot]))?;

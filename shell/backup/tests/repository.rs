@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use holdfast_backup::{
-    Backup, DiskReader, DiskWriter, ErrorKind, NewBackup, NewDisk, PART_BYTES, Repository, Target,
+    Backup, DiskReader, DiskWriter, ErrorKind, Findings, NewBackup, NewDisk, PART_BYTES, Repository, Target,
     check_location,
 };
 use tempfile::TempDir;
@@ -107,7 +107,7 @@ impl DiskWriter for Image {
 
 fn target(location: impl Into<String>, credentials: &[(&str, &str)]) -> Target {
     let credentials = credentials.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
-    Target { location: location.into(), password: PASSWORD.into(), credentials }
+    Target { location: location.into(), password: PASSWORD.into(), credentials, repository: None }
 }
 
 fn in_folder(folder: &Path) -> Target {
@@ -116,7 +116,7 @@ fn in_folder(folder: &Path) -> Target {
 
 fn new_repository() -> (TempDir, Repository) {
     let folder = TempDir::new().unwrap();
-    let repository = Repository::create_or_open(&in_folder(folder.path())).unwrap();
+    let repository = Repository::create(&in_folder(folder.path())).unwrap();
     (folder, repository)
 }
 
@@ -132,6 +132,7 @@ fn request(created: u64, images: &[&Image]) -> NewBackup {
         owner: "cluster,7".into(),
         source: format!("snapshot {created}"),
         created,
+        sequence: created,
         description: r#"{"cpus": 2}"#.into(),
         parent: None,
         disks: images.iter().enumerate().map(disk).collect(),
@@ -374,6 +375,53 @@ fn verification_finds_a_differing_disk_and_a_flipped_bit() {
 }
 
 #[test]
+fn a_check_names_damaged_packs_even_if_no_backup_uses_them() {
+    let (folder, repository) = new_repository();
+    let bad = back_up(&repository, request(1, &[&Image::full(PART, 1)]));
+    back_up(&repository, request(2, &[&Image::full(BLOCK, 2)]));
+    let check = || repository.check(|_, _| {}).unwrap();
+    assert_eq!(check(), Findings::default());
+    let pack = files_in(&folder.path().join("data")).into_iter().max_by_key(|path| size_of(path)).unwrap();
+    let files = vec![pack.strip_prefix(folder.path()).unwrap().to_str().unwrap().to_owned()];
+    flip_a_byte(&pack);
+    let found = check();
+    assert!(found.files == files && found.backups.contains(&bad.id), "{found:?}");
+
+    fs::remove_file(&pack).unwrap();
+    assert_eq!(repository.verify(&bad.id, None, |_, _| {}).unwrap_err().kind, ErrorKind::Damaged);
+    assert_eq!(check(), found);
+    repository.forget(&found.backups).unwrap();
+    assert_eq!(check(), Findings { files, backups: Vec::new() });
+
+    let index = files_in(&folder.path().join("index")).remove(0);
+    flip_a_byte(&index);
+    assert_eq!(check().files, [index.strip_prefix(folder.path()).unwrap().to_str().unwrap()]);
+}
+
+#[test]
+fn a_share_that_vanishes_during_a_verification_is_no_damage() {
+    let (folder, repository) = new_repository();
+    let image = Image::full(6 * PART, 1);
+    let backup = back_up(&repository, request(1, &[&image]));
+    let (from, away) = (folder.path().to_owned(), TempDir::new().unwrap());
+    let to = away.path().join("share");
+    let hook = move |offset| if offset == 0 { fs::rename(&from, &to) } else { Ok(()) };
+    let expected = Arc::new(Image { before_read: Some(Arc::new(hook)), ..image });
+    let error = repository.verify(&backup.id, Some(vec![expected]), |_, _| {}).unwrap_err();
+    assert_eq!(error.kind, ErrorKind::Storage, "{error}");
+}
+
+#[test]
+fn another_repository_with_the_same_password_is_refused() {
+    let ((folder, repository), (other, _)) = (new_repository(), new_repository());
+    let open = |at: &TempDir| {
+        Repository::open(&Target { repository: Some(repository.id.clone()), ..in_folder(at.path()) })
+    };
+    assert_eq!(open(&folder).unwrap().id, repository.id);
+    assert_eq!(open(&other).unwrap_err().kind, ErrorKind::WrongRepository);
+}
+
+#[test]
 fn a_damaged_snapshot_hides_no_other_backup_and_stops_pruning() {
     let (folder, repository) = new_repository();
     let [bad, good] = [1, 2].map(|seed| back_up(&repository, request(seed, &[&Image::full(BLOCK, seed)])));
@@ -390,7 +438,7 @@ fn pruning_frees_forgotten_backups_and_old_checkpoints_but_no_foreign_snapshot()
     run(restic(folder.path()).arg("init"));
     run(restic(folder.path()).arg("backup").arg(foreign.path()));
     let foreign_id = run(restic(folder.path()).args(["list", "snapshots", "--quiet"]));
-    let mut repository = Repository::create_or_open(&in_folder(folder.path())).unwrap();
+    let mut repository = Repository::open(&in_folder(folder.path())).unwrap();
     let (old, new) = (Image::full(PART, 1), Image::full(PART, 2));
     let first = back_up(&repository, request(1, &[&old]));
     let second = back_up(&repository, request(2, &[&new]));
@@ -432,15 +480,15 @@ fn a_backup_survives_a_prune_that_marks_the_data_it_reuses() {
 fn a_wrong_password_and_a_missing_repository_are_refused() {
     let (folder, _) = new_repository();
     let wrong = Target { password: "hunter2".into(), ..in_folder(folder.path()) };
-    for error in [Repository::open(&wrong).unwrap_err(), Repository::create_or_open(&wrong).unwrap_err()] {
-        assert_eq!(error.kind, ErrorKind::WrongPassword);
-        assert!(!format!("{error} {wrong:?}").contains("hunter2"));
-    }
+    let error = Repository::open(&wrong).unwrap_err();
+    assert_eq!(error.kind, ErrorKind::WrongPassword);
+    assert!(!format!("{error} {wrong:?}").contains("hunter2"));
+    assert_eq!(Repository::create(&wrong).unwrap_err().kind, ErrorKind::Exists);
     let missing = folder.path().join("missing");
     assert_eq!(Repository::open(&in_folder(&missing)).unwrap_err().kind, ErrorKind::NoRepository);
     assert!(!missing.exists());
     fs::remove_file(folder.path().join("config")).unwrap();
-    assert_eq!(Repository::create_or_open(&in_folder(folder.path())).unwrap_err().kind, ErrorKind::Damaged);
+    assert_eq!(Repository::create(&in_folder(folder.path())).unwrap_err().kind, ErrorKind::Damaged);
 }
 
 #[test]
@@ -493,7 +541,7 @@ fn free_port() -> u16 {
 fn exercise(target: &Target) {
     assert_eq!(Repository::open(target).unwrap_err().kind, ErrorKind::NoRepository);
     let old = Image::full(3 * PART + 512, 1);
-    let first = back_up(&Repository::create_or_open(target).unwrap(), request(1, &[&old]));
+    let first = back_up(&Repository::create(target).unwrap(), request(1, &[&old]));
     let mut repository = Repository::open(target).unwrap();
     let new = old.with(PART, PART, 2);
     let second = back_up(&repository, incremental(&first, &new, &[PART..2 * PART]));
@@ -534,7 +582,7 @@ fn backups_work_over_sftp() {
     for (key, known, cause) in
         [("stranger", "host.known", "authenticate"), ("user", "stranger.known", "key mismatch")]
     {
-        let error = Repository::create_or_open(&login(key, known)).unwrap_err();
+        let error = Repository::create(&login(key, known)).unwrap_err();
         assert!(error.kind == ErrorKind::Storage && error.message.contains(cause), "{error}");
     }
     assert_eq!(Repository::open(&target(&location, &[])).unwrap_err().kind, ErrorKind::Invalid);
@@ -567,7 +615,7 @@ fn backups_work_over_s3() {
     exercise(&login("backup-secret"));
     let keys = [("AWS_ACCESS_KEY_ID", "backup-user"), ("AWS_SECRET_ACCESS_KEY", "backup-secret")];
     run(restic(&location).envs(keys).args(["check", "--read-data"]));
-    let error = Repository::create_or_open(&login("hunter2-hunter2")).unwrap_err();
+    let error = Repository::create(&login("hunter2-hunter2")).unwrap_err();
     assert!(error.kind == ErrorKind::Storage && error.message.contains("Signature"), "{error}");
     assert!(!error.message.contains("hunter2"));
 }

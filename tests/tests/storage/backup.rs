@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 const MIB: u64 = 1 << 20;
 
 /// Starts a cluster with a target, and returns the repository's folder and a file with its password.
-fn start(nodes: usize) -> (Cluster, PathBuf, PathBuf) {
+fn start(options: Options) -> (Cluster, PathBuf, PathBuf) {
     let environment = vec![("HOLDFAST_BACKUP_CHECKPOINT_BYTES".into(), (8 * MIB).to_string())];
-    let cluster = Cluster::with(Options { volume: "128M".into(), environment, ..Options::new(nodes) });
+    let cluster = Cluster::with(Options { volume: "128M".into(), environment, ..options });
     cluster.wait_for_snapshots();
     let (folder, file) = (cluster.folder().join("repository"), cluster.folder().join("password"));
     let added = cluster.json(1, &["backup", "target", "add", &folder.to_string_lossy()]);
@@ -31,7 +31,7 @@ fn backups(cluster: &Cluster) -> Vec<Value> {
 
 #[test]
 fn only_changes_are_read_and_a_backup_outlives_its_cluster() {
-    let (mut cluster, folder, password) = start(3);
+    let (mut cluster, folder, password) = start(Options::new(3));
     cluster.fill(VOLUME, 0..8192, 1);
     assert_eq!(cluster.json(1, &["backup", "now", VOLUME])["read_bytes"], 32 * MIB);
     cluster.fill(VOLUME, 5000..5010, 2);
@@ -67,14 +67,15 @@ fn only_changes_are_read_and_a_backup_outlives_its_cluster() {
     let other = Cluster::start(1);
     other.wait_for_snapshots();
     assert!(other.refused(1, &["backup", "target", "add", &from]).contains("--password-file"));
-    other.run(1, &format!("backup target add {from} --password-file {with}"));
+    let added = other.run(1, &format!("backup target add {from} --password-file {with}"));
+    assert!(added.contains("found, with 2 backups"), "{added}");
     other.run(1, "backup restore demo --as found");
     other.assert_content(1, "found", &content);
 }
 
 #[test]
 fn a_backup_that_is_interrupted_at_any_stage_is_continued() {
-    let (mut cluster, folder, _) = start(3);
+    let (mut cluster, folder, _) = start(Options::new(3));
     let blocks = 0..24576;
     cluster.fill(VOLUME, blocks.clone(), 1);
     let begin = |cluster: &Cluster| {
@@ -128,8 +129,8 @@ fn a_backup_that_is_interrupted_at_any_stage_is_continued() {
 }
 
 #[test]
-fn a_schedule_keeps_the_latest_backups_and_alarms_tell_of_damage_and_of_a_missing_target() {
-    let (cluster, folder, _) = start(1);
+fn a_schedule_keeps_the_latest_backups_and_an_alarm_tells_of_a_missing_target() {
+    let (cluster, folder, _) = start(Options::new(1));
     let has_alarm = |code: &str| cluster.run(1, "--json alarm ls").contains(code);
     cluster.fill(VOLUME, 0..512, 1);
     cluster.run(1, "backup now demo");
@@ -150,16 +151,133 @@ fn a_schedule_keeps_the_latest_backups_and_alarms_tell_of_damage_and_of_a_missin
     std::fs::rename(&folder, &moved).expect("a rename");
     until("the backup is overdue", LIMIT, || has_alarm("backup-overdue"));
     assert!(cluster.run(1, "backup status").contains("no repository"));
-    cluster.run(1, "backup schedule demo --off");
-    // A backup that was running may have created the folder again.
-    let _ = std::fs::remove_dir_all(&folder);
-    std::fs::rename(&moved, &folder).expect("a rename");
+}
 
+fn wait_idle(cluster: &Cluster) {
+    until("no task runs", LIMIT, || !cluster.run(1, "--json task ls").contains("\"running\""));
+}
+
+/// Makes one scheduled backup of a volume, which applies the retention. Returns its ID.
+fn run_schedule(cluster: &Cluster, volume: &str, keep: u16) -> String {
+    let newest = || ids(cluster).pop();
+    let before = newest();
+    cluster.run(1, &format!("backup schedule {volume} --every 300d --keep {keep}"));
+    until("a backup is stored", LIMIT, || newest() != before);
+    wait_idle(cluster);
+    cluster.run(1, &format!("backup schedule {volume} --off"));
+    newest().expect("a backup")
+}
+
+fn ids(cluster: &Cluster) -> Vec<String> {
+    backups(cluster).iter().map(|backup| backup["id"].as_str().expect("an ID")[..8].to_owned()).collect()
+}
+
+#[test]
+fn damage_pauses_retention_until_the_repair_in_the_manual_is_done() {
+    let (mut cluster, folder, password) = start(Options::new(1));
+    cluster.fill(VOLUME, 0..16, 1);
+    let good = run_schedule(&cluster, VOLUME, 2);
+    let old_packs = files(&folder.join("data"));
+    cluster.fill(VOLUME, 8192..10240, 2);
+    let bad = run_schedule(&cluster, VOLUME, 2);
     let size = |file: &PathBuf| file.metadata().map_or(0, |about| about.len());
-    let pack = files(&folder.join("data")).into_iter().max_by_key(size).expect("a pack");
+    let new_packs = files(&folder.join("data")).into_iter().filter(|pack| !old_packs.contains(pack));
+    let pack = new_packs.max_by_key(size).expect("a pack");
     let mut bytes = std::fs::read(&pack).expect("the pack");
     bytes[100] ^= 1;
     std::fs::write(&pack, bytes).expect("the pack");
     assert!(cluster.refused(1, &["backup", "verify"]).contains("damaged"));
-    until("the alarm is raised", LIMIT, || has_alarm("backup-unverified"));
+
+    cluster.kill(1);
+    cluster.start_node(1);
+    cluster.wait_healthy();
+    cluster.run(1, &format!("backup verify {good}"));
+    let third = run_schedule(&cluster, VOLUME, 2);
+    assert_eq!(ids(&cluster), [&*good, &bad, &third]);
+    until("the alarm tells of the pause", LIMIT, || cluster.run(1, "--json alarm ls").contains("are paused"));
+    for command in ["backup status", "backup target ls"] {
+        assert!(cluster.run(1, command).contains("paused"), "{command}");
+    }
+
+    let found = cluster.refused(1, &["backup", "verify", "--all"]);
+    let name = pack.strip_prefix(&folder).expect("a path").to_string_lossy();
+    assert!(found.contains(&*name) && found.contains(&third) && !found.contains(&good), "{found}");
+    std::fs::rename(&pack, cluster.folder().join("damaged")).expect("a rename");
+    let [from, with] = [&folder, &password].map(|path| path.to_string_lossy());
+    succeed("restic", &["--no-cache", "-r", &from, "-p", &with, "rebuild-index"]);
+    assert!(cluster.refused(1, &["backup", "verify", "--all"]).contains(&third));
+    cluster.run(1, "backup now demo");
+    assert!(cluster.run(1, "backup verify --all").contains("intact, with 4 backups"));
+    assert!(!cluster.run(1, "backup target ls").contains("paused"));
+    run_schedule(&cluster, VOLUME, 2);
+    assert_eq!(ids(&cluster).len(), 3, "two scheduled backups and the manual one are left");
+    cluster.run(1, &format!("backup restore {third} --as healed"));
+    cluster.assert_content(1, "healed", &[(0..16, 1), (8192..10240, 2)]);
+}
+
+#[test]
+fn a_vanished_backup_pauses_retention() {
+    let (cluster, folder, _) = start(Options::new(1));
+    let (first, second) = (run_schedule(&cluster, VOLUME, 2), run_schedule(&cluster, VOLUME, 2));
+    let is_second = |file: &PathBuf| file.to_string_lossy().contains(&format!("snapshots/{second}"));
+    std::fs::remove_file(files(&folder).into_iter().find(is_second).expect("its file")).expect("a deletion");
+    let third = run_schedule(&cluster, VOLUME, 1);
+    assert_eq!(ids(&cluster), [first, third]);
+    assert!(cluster.run(1, "backup status").contains(&format!("vanished: {second} of volume demo")));
+}
+
+#[test]
+fn an_unmounted_share_gets_no_repository_and_a_second_one_gets_no_backup() {
+    let (cluster, folder, password) = start(Options::new(1));
+    let (share, [at, with]) =
+        (folder.with_extension("share"), [&folder, &password].map(|p| p.to_string_lossy()));
+    let add = ["backup", "target", "add", &at, "--password-file", &with];
+    cluster.run(1, "backup now demo");
+    cluster.run(1, "backup target rm default --yes");
+    std::fs::rename(&folder, &share).expect("a rename");
+    assert!(cluster.refused(1, &add).contains("mount it"));
+    assert!(!folder.exists());
+
+    assert!(cluster.cli(1, &[&add[..], &["--create"]].concat()).contains("was created"));
+    std::fs::remove_dir_all(&folder).expect("a deletion");
+    std::fs::rename(&share, &folder).expect("a rename");
+    assert!(cluster.refused(1, &["backup", "now", VOLUME]).contains("mount the right share"));
+    cluster.run(1, "backup target rm default --yes");
+    assert!(cluster.cli(1, &add).contains("found, with 1 backup."));
+}
+
+#[test]
+fn a_clock_that_was_ahead_ends_no_schedule_reorders_no_backup_and_leaves_the_bin_alone() {
+    let (mut cluster, folder, password) = start(Options { clocks: true, ..Options::new(1) });
+    cluster.run(1, "volume create gone --size 1M");
+    cluster.run(1, "volume rm gone --yes");
+    cluster.fill(VOLUME, 0..16, 1);
+    cluster.set_clock(1, "+30d");
+    let ahead = cluster.json(1, &["backup", "now", VOLUME])["backup"]["created_ms"].as_u64().expect("a time");
+    cluster.run(1, "backup schedule demo --every 5s --keep 1");
+    let last = || cluster.json(1, &["backup", "status"])[0]["last_ms"].as_u64().expect("a time");
+    until("the schedule runs in the future", LIMIT, || last() >= ahead + 6000);
+    cluster.set_clock(1, "+0");
+    cluster.fill(VOLUME, 0..16, 2);
+    let mut seen = std::collections::BTreeSet::new();
+    until("the schedule continues, and its retention too", LIMIT, || {
+        seen.extend(Some(last()).filter(|last| *last < ahead));
+        seen.len() >= 2 && backups(&cluster).len() == 2
+    });
+    cluster.run(1, "backup schedule demo --off");
+    wait_idle(&cluster);
+    cluster.run(1, "bin restore gone");
+    cluster.kill_all();
+
+    // A new cluster knows nothing but the repository.
+    let other = Cluster::start(1);
+    other.wait_for_snapshots();
+    other.run(1, &format!("backup target add {} --password-file {}", folder.display(), password.display()));
+    other.run(1, "backup restore demo --as found");
+    other.assert_content(1, "found", &[(0..16, 2)]);
+    other.fill(VOLUME, 0..16, 3);
+    other.run(1, &format!("backup target add {} --name new", other.folder().join("new").display()));
+    other.run(1, "backup now demo --target new");
+    other.run(1, "backup restore demo --as newest");
+    other.assert_content(1, "newest", &[(0..16, 3)]);
 }

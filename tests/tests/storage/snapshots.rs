@@ -261,12 +261,12 @@ fn the_bin_returns_a_volume_with_its_snapshots_and_a_schedule_keeps_the_latest()
 
     cluster.run(1, "volume schedule old --every 5s --keep 2");
     let mut seen = std::collections::BTreeSet::new();
-    until("three scheduled snapshots were taken", LIMIT, || {
-        seen.extend(cluster.snapshots("old"));
-        seen.len() > 3
+    until("three scheduled snapshots were taken, and two are left", LIMIT, || {
+        let kept = cluster.snapshots("old");
+        assert_eq!(kept[0], "mine");
+        seen.extend(kept.clone());
+        seen.len() > 3 && kept.len() == 3
     });
-    let kept = cluster.snapshots("old");
-    assert!(kept.len() == 3 && kept[0] == "mine", "{kept:?}");
 
     cluster.run(1, "volume rm old --yes --disconnect");
     cluster.run(1, "bin rm old --yes");

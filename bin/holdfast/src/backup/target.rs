@@ -1,6 +1,6 @@
 //! `holdfast backup target`.
 
-use super::attempt_text;
+use super::{attempt_text, count_text};
 use crate::failure::Failure;
 use crate::global::Context;
 use crate::volume::require_confirmation;
@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 /// Manage the places outside the cluster where backups are stored
 #[derive(Subcommand)]
 pub enum Target {
-    /// Add a target, and create an encrypted repository there unless one exists
+    /// Add a target, with a new encrypted repository or, given its password, with an existing one
     #[command(after_help = "Examples:
   holdfast backup target add /mnt/backup/holdfast
   holdfast backup target add s3:https://s3.example.org/backups --access-key AKIA7 --secret-key-file secret.txt
@@ -48,9 +48,12 @@ pub struct Add {
     /// Target name
     #[arg(long, default_value = "default", value_parser = value::name)]
     name: String,
-    /// File with the repository's password [default: a new repository gets a random one]
+    /// File with the password of an existing repository [default: create a repository with a random password]
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
+    /// Create a repository with the password from --password-file
+    #[arg(long)]
+    create: bool,
     /// S3: the ID of the access key
     #[arg(long, value_name = "ID", requires = "secret_key_file")]
     access_key: Option<String>,
@@ -87,9 +90,17 @@ impl Add {
         let credentials: BTreeMap<_, _> =
             credentials.into_iter().filter_map(|(k, v)| Some((k.to_owned(), v?))).collect();
         let password = read_secret(self.password_file.as_deref())?;
-        let request = AddBackupTarget { name: self.name, location: self.location, password, credentials };
+        let request = AddBackupTarget {
+            name: self.name,
+            location: self.location,
+            password,
+            create: self.create,
+            credentials,
+        };
         let new = context.call(|c| async move { c.add_backup_target(&request).await })?;
-        let mut text = format!("Backup target {} is added.", new.target.name);
+        let how =
+            if new.created { "created".into() } else { format!("found, with {}", count_text(new.backups)) };
+        let mut text = format!("Backup target {} is added. Its repository was {how}.", new.target.name);
         text.extend(new.password.iter().map(|password| {
             format!(
                 " Its password is:\n\n    {password}\n\nKeep the password outside this cluster. It is not shown \
@@ -114,7 +125,10 @@ impl Target {
                         t.name.clone(),
                         t.location.clone(),
                         attempt_text(t.verified.as_ref()),
-                        attempt_text(t.pruned.as_ref()),
+                        match &t.damage {
+                            Some(damage) => format!("paused, like retention: {damage}"),
+                            None => attempt_text(t.pruned.as_ref()),
+                        },
                     ]
                 };
                 let empty = "No backup targets; `holdfast backup target add LOCATION` adds one.";

@@ -2,20 +2,26 @@
 
 use super::{Changed, Outcome, check_limit, check_name, check_text, snapshots, tasks, vms, volumes};
 use crate::{
-    Attempt, BackupCommand, BackupJob, BackupTarget, BackupWork, ClusterMap, CommandError, NewTask, NewVm,
-    NodeState, Restored, Schedule, SingleResult, StoredBackup, Subject, Task, TaskId, UnixSeconds,
+    Attempt, BackupCommand, BackupDamage, BackupJob, BackupTarget, BackupWork, ClusterMap, CommandError,
+    NewTask, NewVm, NodeState, Restored, Schedule, SingleResult, StoredBackup, Subject, Task, TaskId,
+    UnixSeconds,
 };
 use alloc::{format, string::String, vec, vec::Vec};
+use core::mem::take;
 use holdfast_types::{Growing, SnapshotId, SnapshotKind, VolumeId};
 
 const MAX_TARGETS: usize = 32;
 /// Maximum length of a location, a password or a credential.
 const MAX_TEXT_BYTES: usize = 1024;
 const MAX_CREDENTIALS: usize = 8;
+/// Length to which the description of damage is cut.
+const MAX_REASON_CHARS: usize = 2000;
 
 pub(super) fn apply(map: &mut ClusterMap, command: BackupCommand) -> Outcome {
     match command {
-        BackupCommand::AddTarget { name, target } => add_target(map, name, target),
+        BackupCommand::AddTarget { name, target, last_sequence } => {
+            add_target(map, name, target, last_sequence)
+        }
         BackupCommand::RemoveTarget { name } => remove_target(map, name),
         BackupCommand::SetSchedule { subject, schedule } => set_schedule(map, subject, schedule),
         BackupCommand::Begin { job, task, now } => begin(map, job, &task, now),
@@ -27,7 +33,10 @@ pub(super) fn apply(map: &mut ClusterMap, command: BackupCommand) -> Outcome {
             Ok((SingleResult::Task(task), Changed::Yes))
         }
         BackupCommand::Stored { subject, backup, is_scheduled } => stored(map, subject, backup, is_scheduled),
-        BackupCommand::Verified { subject, fault } => verified(map, subject, fault),
+        BackupCommand::Damaged { target, reason, differing, now } => {
+            damaged(map, &target, &reason, differing, now)
+        }
+        BackupCommand::Checked { target, begun } => checked(map, &target, begun),
         BackupCommand::Forget { backup } => forget(map, |last| last.id == backup),
     }
 }
@@ -39,7 +48,12 @@ fn check_target(map: &ClusterMap, name: &str) -> Result<(), CommandError> {
     }
 }
 
-fn add_target(map: &mut ClusterMap, name: String, target: Growing<BackupTarget>) -> Outcome {
+fn add_target(
+    map: &mut ClusterMap,
+    name: String,
+    target: Growing<BackupTarget>,
+    last_sequence: u64,
+) -> Outcome {
     check_name("backup target", &name)?;
     if let Some((other, _)) =
         map.backup_targets.iter().find(|(n, t)| **n == name || t.location == target.location)
@@ -50,10 +64,11 @@ fn add_target(map: &mut ClusterMap, name: String, target: Growing<BackupTarget>)
     check_limit("backup targets", map.backup_targets.len(), MAX_TARGETS)?;
     check_limit("credentials", target.credentials.len(), MAX_CREDENTIALS)?;
     let credentials = target.credentials.iter().flat_map(|(key, value)| [key, value]);
-    for text in [&target.location, &target.password].into_iter().chain(credentials) {
+    for text in [&target.location, &target.password, &target.repository].into_iter().chain(credentials) {
         check_text("setting of a backup target", text, MAX_TEXT_BYTES)?;
     }
     map.backup_targets.insert(name, target);
+    map.last_backup_sequence = map.last_backup_sequence.max(last_sequence);
     Ok((SingleResult::Done, Changed::Yes))
 }
 
@@ -77,7 +92,6 @@ fn forget(map: &mut ClusterMap, is_gone: impl Fn(&StoredBackup) -> bool) -> Outc
     for state in
         map.backups.values_mut().filter(|state| state.last.as_ref().is_some_and(|last| is_gone(last)))
     {
-        state.make_mut().fault.clear();
         unneeded.extend(state.make_mut().last.take().iter().flat_map(|last| &last.snapshots));
     }
     delete_snapshots(map, unneeded);
@@ -106,8 +120,8 @@ fn set_schedule(
         // The failures of another target must not delay this one.
         state.attempt = Growing::default();
     }
-    let last_run = old.map(|(_, old)| old.last_run).unwrap_or_default();
-    state.schedule = schedule.map(|(target, new)| (target, Schedule { last_run, ..*new }.into()));
+    let last_run = old.and_then(|(_, old)| old.last_run);
+    state.schedule = schedule.map(|(target, new)| (target, new.starting(map.uptime, last_run).into()));
     Ok((SingleResult::Done, Changed::Yes))
 }
 
@@ -115,6 +129,9 @@ fn begin(map: &mut ClusterMap, job: BackupJob, task: &NewTask, now: UnixSeconds)
     check_target(map, &job.target)?;
     if let BackupWork::Store { subject, .. } = job.work {
         snapshots::check_exists(map, subject)?;
+    }
+    if job.work == BackupWork::Prune && map.backup_damage(&job.target).is_some() {
+        return Err(CommandError::BackupTargetDamaged { name: job.target });
     }
     if let Some(task) = map.conflicting_task(&job) {
         return Err(CommandError::BackupRuns(task));
@@ -165,22 +182,45 @@ fn stored(
     delete_snapshots(map, unneeded);
     let state = map.backups.entry(subject).or_default().make_mut();
     if let Some((_, schedule)) = state.schedule.as_mut().filter(|s| is_scheduled && s.0 == backup.target) {
-        schedule.make_mut().last_run = backup.created;
+        schedule.make_mut().last_run = Some(backup.created);
     }
     map.backup_targets.entry(backup.target.clone()).and_modify(|target| target.make_mut().is_used = true);
+    map.last_backup_sequence = map.last_backup_sequence.max(backup.sequence);
     state.last = Some(backup);
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-fn verified(map: &mut ClusterMap, subject: Subject, fault: String) -> Outcome {
-    let Some(state) = map.backups.get_mut(&subject).map(Growing::make_mut) else {
-        return Ok((SingleResult::Done, Changed::No));
-    };
-    let base = state.last.as_mut().filter(|_| !fault.is_empty()).map(|last| &mut last.make_mut().snapshots);
-    let base = base.map(core::mem::take).unwrap_or_default();
-    state.fault = fault;
-    delete_snapshots(map, base);
+fn damaged(
+    map: &mut ClusterMap,
+    name: &str,
+    reason: &str,
+    differing: Option<String>,
+    now: UnixSeconds,
+) -> Outcome {
+    let Some(target) = map.backup_targets.get_mut(name) else { return Ok((SingleResult::Done, Changed::No)) };
+    let damage: &mut BackupDamage = target.make_mut().damage.get_or_insert_default().make_mut();
+    (damage.reason, damage.version) = (reason.chars().take(MAX_REASON_CHARS).collect(), map.version + 1);
+    // Only a subject's last backup has snapshots to differ from, and it loses them here. The set thus stays small.
+    damage.differing.extend(differing.clone());
+    let mut bases = Vec::new();
+    for state in map.backups.values_mut() {
+        if state.last.as_ref().is_some_and(|last| Some(&last.id) == differing.as_ref()) {
+            bases.extend(state.make_mut().last.iter_mut().flat_map(|l| take(&mut l.make_mut().snapshots)));
+        }
+    }
+    delete_snapshots(map, bases);
+    let pruning = map.backup_jobs.iter().find(|(_, job)| job.target == name && job.work == BackupWork::Prune);
+    if let Some((&task, _)) = pruning {
+        tasks::end(map, task, format!("stopped, because {reason}"), now)?;
+    }
     Ok((SingleResult::Done, Changed::Yes))
+}
+
+fn checked(map: &mut ClusterMap, name: &str, begun: u64) -> Outcome {
+    let target = map.backup_targets.get_mut(name);
+    let cleared =
+        target.and_then(|target| target.make_mut().damage.take_if(|damage| damage.version <= begun));
+    Ok((SingleResult::Done, if cleared.is_some() { Changed::Yes } else { Changed::No }))
 }
 
 /// Records the outcome of a task's job. A restored volume is released, or deleted after a failure.
@@ -193,12 +233,12 @@ pub(super) fn task_ended(map: &mut ClusterMap, task: TaskId, error: &str, now: U
     let was_cut_short = !error.is_empty() && !map.tasks.get(&task).is_some_and(|task| is_running(task));
     match work {
         // The end of a daemon says nothing about the repository. The job stays due, and another node starts it.
-        BackupWork::Verify { .. } | BackupWork::Prune if was_cut_short => {}
+        BackupWork::Verify { .. } | BackupWork::Check | BackupWork::Prune if was_cut_short => {}
         BackupWork::Store { subject, .. } if map.volumes_of(subject).is_empty() => {}
         BackupWork::Store { subject, .. } => {
             map.backups.entry(subject).or_default().make_mut().attempt = attempt
         }
-        BackupWork::Verify { .. } => {
+        BackupWork::Verify { .. } | BackupWork::Check => {
             drop(map.backup_targets.entry(target).and_modify(|t| t.make_mut().verified = attempt))
         }
         BackupWork::Prune => {

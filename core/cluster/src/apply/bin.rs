@@ -30,7 +30,7 @@ pub(super) fn add(map: &mut ClusterMap, subject: Subject, now: UnixSeconds) -> O
     };
     map.forget_schedules(subject);
     volumes.iter().for_each(|volume| volumes::hide(map, *volume));
-    map.bin.insert(map.version + 1, BinEntry { name, deleted: now, volumes, vm }.into());
+    map.bin.insert(map.version + 1, BinEntry { name, deleted: now, volumes, vm, uptime: map.uptime }.into());
     Ok((SingleResult::Done, Changed::Yes))
 }
 

@@ -6,8 +6,8 @@
 use super::volumes::{self, NewVolume};
 use super::{Changed, Outcome, bin, check_limit, check_name, rollback, shortage, vms};
 use crate::{
-    ClusterMap, CommandError, MAX_CLONE_DEPTH, MAX_SNAPSHOTS, MIN_SCHEDULE_SECONDS, NewSnapshot, Schedule,
-    SingleResult, SnapshotCommand, Subject, UnixSeconds, Volume,
+    ClusterMap, CommandError, MAX_CLONE_DEPTH, MAX_SNAPSHOTS, MIN_SCHEDULE_SECONDS, Moment, NewSnapshot,
+    Schedule, SingleResult, SnapshotCommand, Subject, UnixSeconds, Volume,
 };
 use alloc::collections::BTreeSet;
 use alloc::{format, string::String, vec::Vec};
@@ -40,6 +40,11 @@ pub(super) fn apply(map: &mut ClusterMap, command: SnapshotCommand) -> Outcome {
         SnapshotCommand::SetReclaim { pool, after_seconds } => {
             shortage::set_reclaim(map, pool, after_seconds)
         }
+        SnapshotCommand::CountUptime { to } if to <= map.uptime => Ok((SingleResult::Done, Changed::No)),
+        SnapshotCommand::CountUptime { to } => {
+            map.uptime = to;
+            Ok((SingleResult::Done, Changed::Yes))
+        }
     }
 }
 
@@ -70,6 +75,7 @@ fn begin(map: &mut ClusterMap, new: &NewSnapshot) -> Outcome {
             kind: new.kind,
             generation,
             created: new.now,
+            uptime: map.uptime,
             size: map.volumes[&volume].size,
             is_pending: true,
             group: group.clone(),
@@ -166,11 +172,11 @@ fn apply_retention(map: &mut ClusterMap, subject: Subject) {
     all.retain(|(s, _)| {
         s.kind == SnapshotKind::Scheduled && s.group.is_empty() != matches!(subject, Subject::Vm(_))
     });
-    let times: Vec<UnixSeconds> = all.iter().map(|(snapshot, _)| snapshot.created).collect();
+    let times: Vec<Moment> = all.iter().map(|(snapshot, _)| Moment::of(snapshot)).collect();
     let all: Vec<Vec<SnapshotId>> = all.into_iter().map(|(_, ids)| ids).collect();
     let Some(schedule) = map.snapshot_schedules.get_mut(&subject) else { return };
-    schedule.make_mut().last_run = times.last().copied().unwrap_or_default();
-    let expired = all.into_iter().zip(schedule.retention.keeps(&times)).filter(|(_, keeps)| !keeps);
+    schedule.make_mut().last_run = times.last().copied();
+    let expired = all.into_iter().zip(schedule.keeps(&times)).filter(|(_, keeps)| !keeps);
     let expired = expired.map(|(ids, _)| ids).filter(|ids| !ids.iter().any(|id| map.rollback_needs(*id)));
     let expired: Vec<SnapshotId> = expired.flatten().collect();
     delete(map, &expired);
@@ -236,8 +242,9 @@ pub(super) fn check_origin(map: &ClusterMap, origin: SnapshotId) -> Result<u64, 
 fn set_schedule(map: &mut ClusterMap, subject: Subject, schedule: Option<Growing<Schedule>>) -> Outcome {
     check_exists(map, subject)?;
     schedule.iter().try_for_each(|schedule| check_schedule(schedule))?;
-    let last_run = map.snapshot_schedules.remove(&subject).map(|old| old.last_run).unwrap_or_default();
-    map.snapshot_schedules.extend(schedule.map(|new| (subject, Schedule { last_run, ..*new }.into())));
+    let last_run = map.snapshot_schedules.remove(&subject).and_then(|old| old.last_run);
+    let schedule = schedule.map(|new| (subject, new.starting(map.uptime, last_run).into()));
+    map.snapshot_schedules.extend(schedule);
     Ok((SingleResult::Done, Changed::Yes))
 }
 

@@ -1,6 +1,8 @@
 //! Tests of the leader's decisions.
 
+mod clocks;
 mod common;
+mod damage;
 mod disks;
 mod ha;
 mod leader;

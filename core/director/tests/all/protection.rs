@@ -6,11 +6,11 @@ use holdfast_director::Leader;
 use holdfast_director::schedules::due_backup_job;
 use holdfast_types::{NodeId, SnapshotId, SnapshotKind, SnapshotNumber, SnapshotUsage, VolumeId};
 
-const HOUR: u64 = 3600;
-const DAY: u64 = 24 * HOUR;
-const DEMO: Subject = Subject::Volume(VolumeId(1));
+pub const HOUR: u64 = 3600;
+pub const DAY: u64 = 24 * HOUR;
+pub const DEMO: Subject = Subject::Volume(VolumeId(1));
 
-fn start() -> ClusterMap {
+pub fn start() -> ClusterMap {
     let mut map = cluster(3, 3, 1);
     must_apply(&mut map, Command::RaiseFormat { to: Format::KNOWN });
     map
@@ -24,14 +24,14 @@ fn begin(map: &mut ClusterMap, name: &str, kind: SnapshotKind, now: u64) -> Vec<
     }
 }
 
-fn take(map: &mut ClusterMap, name: &str, kind: SnapshotKind, now: u64) -> Vec<SnapshotId> {
+pub fn take(map: &mut ClusterMap, name: &str, kind: SnapshotKind, now: u64) -> Vec<SnapshotId> {
     let snapshots = begin(map, name, kind, now);
     let finish = SnapshotCommand::Finish { subject: DEMO, snapshots: snapshots.clone(), was_frozen: false };
     must_apply(map, Command::Snapshot(finish));
     snapshots
 }
 
-fn names(map: &ClusterMap) -> Vec<String> {
+pub fn names(map: &ClusterMap) -> Vec<String> {
     map.lineages[&VolumeId(1)].snapshots.iter().map(|snapshot| snapshot.name.clone()).collect()
 }
 
@@ -39,6 +39,7 @@ fn decide(leader: &mut Leader, map: &mut ClusterMap, seconds: u64) {
     leader.observe_map(at(seconds), map);
     let decision = leader.decide(at(seconds), UnixSeconds(seconds), map, &all_alive(map, Format::KNOWN));
     apply_decision(map, &decision);
+    leader.observe_map(at(seconds), map);
 }
 
 #[test]
@@ -70,7 +71,7 @@ impl Filling {
         for (now, (name, kind)) in (1..10).rev().zip(Self::ALL.split(' ').zip(kinds)) {
             take(&mut map, name, kind, now);
         }
-        let pool = DEFAULT_POOL.into();
+        let pool = "default".into();
         must_apply(&mut map, Command::Snapshot(SnapshotCommand::SetReclaim { pool, after_seconds }));
         Self { map, leader: Leader::new(TERMS), seconds: 0 }
     }
@@ -157,9 +158,9 @@ fn the_bin_keeps_a_volume_for_a_week_and_a_clone_keeps_its_origin_longer() {
     let (origin, now) = (take(&mut map, "base", SnapshotKind::Manual, 0)[0], UnixSeconds(0));
     must_apply(&mut map, Command::Snapshot(SnapshotCommand::Clone { origin, name: "clone".into(), now }));
     must_apply(&mut map, Command::Snapshot(SnapshotCommand::MoveToBin { subject: DEMO, now }));
-    decide(&mut leader, &mut map, 7 * DAY - 10);
+    (0..=7 * DAY).step_by(600).for_each(|seconds| decide(&mut leader, &mut map, seconds));
     assert_eq!(map.bin.len(), 1);
-    decide(&mut leader, &mut map, 7 * DAY);
+    (7 * DAY..7 * DAY + HOUR).step_by(600).for_each(|seconds| decide(&mut leader, &mut map, seconds));
     assert!(map.bin.is_empty() && map.snapshot(origin).is_some());
     let volume = map.volume_named("clone").expect("the clone stays").id;
     must_apply(&mut map, Command::DeleteVolume { volume });
@@ -171,13 +172,16 @@ fn in_two_weeks_backups_and_prunings_run_daily_and_verifications_weekly() {
     const BEGIN: u64 = 100 * DAY;
     let mut map = start();
     let target = BackupTarget { created: UnixSeconds(BEGIN), ..BackupTarget::default() }.into();
-    must_apply(&mut map, Command::Backup(BackupCommand::AddTarget { name: "nas".into(), target }));
+    must_apply(
+        &mut map,
+        Command::Backup(BackupCommand::AddTarget { name: "nas".into(), target, last_sequence: 0 }),
+    );
     let retention = Retention { last: 1, ..Retention::default() };
     let schedule = Schedule {
         every_seconds: DAY,
         offset_seconds: 0,
         retention,
-        since: UnixSeconds(BEGIN),
+        since: map.moment(UnixSeconds(BEGIN)),
         ..Schedule::default()
     };
     let schedule = Some(("nas".into(), schedule.into()));
@@ -200,8 +204,14 @@ fn in_two_weeks_backups_and_prunings_run_daily_and_verifications_weekly() {
             BackupWork::Store { .. } if attempts.is_empty() => error = "the share is full".into(),
             BackupWork::Store { subject, .. } => {
                 let snapshots = take(&mut map, &format!("b{seconds}"), SnapshotKind::Backup, seconds);
-                let backup =
-                    StoredBackup { target: job.target, id: String::new(), snapshots, created: now }.into();
+                let backup = StoredBackup {
+                    target: job.target,
+                    id: String::new(),
+                    snapshots,
+                    created: map.moment(now),
+                    sequence: 0,
+                }
+                .into();
                 must_apply(
                     &mut map,
                     Command::Backup(BackupCommand::Stored { subject, backup, is_scheduled: true }),

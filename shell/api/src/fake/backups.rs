@@ -15,14 +15,21 @@ use crate::tasks::Task;
 impl Backups for Fake {
     fn backup_targets(&self, query: ListQuery) -> Answer<'_, List<BackupTarget>> {
         let verified = Some(BackupAttempt { ended_ms: FIXED_TIME_MS, error: None });
-        let target =
-            BackupTarget { name: "default".into(), location: "/mnt/backup".into(), verified, pruned: None };
+        let target = BackupTarget {
+            name: "default".into(),
+            location: "/mnt/backup".into(),
+            repository: "7c1d".repeat(16),
+            verified,
+            ..BackupTarget::default()
+        };
         answer(query.page(vec![target], 12, |target| target.name.clone()))
     }
     fn add_backup_target(&self, request: AddBackupTarget) -> Answer<'_, NewBackupTarget> {
         let target =
             BackupTarget { name: request.name, location: request.location, ..BackupTarget::default() };
-        answer(Ok(NewBackupTarget { target, password: request.password.is_none().then(|| "5eed".repeat(8)) }))
+        let password = request.password.is_none().then(|| "5eed".repeat(8));
+        let created = request.create || password.is_some();
+        answer(Ok(NewBackupTarget { target, created, backups: (!created).into(), password }))
     }
     fn remove_backup_target(&self, _: String) -> Answer<'_, ()> {
         answer(Ok(()))
@@ -35,6 +42,7 @@ impl Backups for Fake {
             subject_type,
             name,
             created_ms: FIXED_TIME_MS,
+            sequence: FIXED_TIME_MS / 1000,
             size: 64 << 20,
             scheduled: true,
         };
@@ -52,6 +60,9 @@ impl Backups for Fake {
     fn verify_backup(&self, target: String, _: VerifyBackup) -> Answer<'_, Task> {
         answer(Ok(a_task(format!("verify a backup in target {target}"))))
     }
+    fn check_backup_target(&self, target: String) -> Answer<'_, Task> {
+        answer(Ok(a_task(format!("verify all data in backup target {target}"))))
+    }
     fn backup_status(&self, query: ListQuery) -> Answer<'_, List<BackupStatus>> {
         let status = BackupStatus {
             subject_type: SubjectType::Vm,
@@ -60,6 +71,7 @@ impl Backups for Fake {
             last_ms: Some(FIXED_TIME_MS),
             next_ms: Some(FIXED_TIME_MS + 86_400_000),
             attempt: Some(BackupAttempt { ended_ms: FIXED_TIME_MS, error: Some("the share is full".into()) }),
+            damage: None,
         };
         answer(query.page(vec![status], 12, |status| status.name.clone()))
     }

@@ -20,8 +20,6 @@ const PROGRAM: &str = "/proc/self/exe";
 const STALL_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The same for pruning, which reports no progress.
 const PRUNE_TIMEOUT: Duration = Duration::from_secs(12 * 3600);
-/// The kind of the error for a backup whose content is wrong.
-pub(super) const DAMAGED: ErrorKind = ErrorKind::Conflict;
 
 /// Runs a job and returns its result. Its progress becomes that of `task`. Dropping the future kills the process.
 pub(super) async fn run<T: DeserializeOwned>(
@@ -29,19 +27,36 @@ pub(super) async fn run<T: DeserializeOwned>(
     job: &Job,
     task: Option<TaskId>,
 ) -> Result<T, ApiError> {
+    outcome(shared, job, task).await?.map_err(api_error)
+}
+
+/// Works like [`run`], but keeps the job's own error apart from a failure of the process.
+pub(super) async fn outcome<T: DeserializeOwned>(
+    shared: &Shared,
+    job: &Job,
+    task: Option<TaskId>,
+) -> Result<Result<T, holdfast_backup::Error>, ApiError> {
     // The engine must know the exports before the worker asks for them.
     shared.data.input(Input::Map(shared.map()));
     let failed = |e| ApiError::new(ErrorKind::Internal, format!("the worker process failed: {e}"));
-    let result = converse(shared, job, task).await.map_err(failed)?.map_err(|error| {
-        let kind = match error.kind {
-            BackupError::Invalid | BackupError::WrongPassword => ErrorKind::Invalid,
-            BackupError::NoBackup => ErrorKind::NotFound,
-            BackupError::Damaged | BackupError::Differs => DAMAGED,
-            _ => ErrorKind::Refused,
-        };
-        ApiError::new(kind, error.message)
-    })?;
-    serde_json::from_value(result).map_err(|e| failed(e.into()))
+    match converse(shared, job, task).await.map_err(failed)? {
+        Ok(result) => serde_json::from_value(result).map(Ok).map_err(|e| failed(e.into())),
+        Err(error) => Ok(Err(error)),
+    }
+}
+
+pub(super) fn api_error(holdfast_backup::Error { kind, message }: holdfast_backup::Error) -> ApiError {
+    match kind {
+        BackupError::Invalid | BackupError::WrongPassword => ApiError::new(ErrorKind::Invalid, message),
+        BackupError::NoBackup => ApiError::new(ErrorKind::NotFound, message),
+        BackupError::Exists => ApiError::new(ErrorKind::Conflict, message)
+            .hint("to use it, give its password with --password-file and omit --create; or choose an empty location"),
+        BackupError::Damaged | BackupError::Differs => ApiError::new(ErrorKind::Conflict, message)
+            .hint("see \"Repair a damaged target\" in the manual"),
+        BackupError::NoRepository | BackupError::WrongRepository | BackupError::Storage | BackupError::Disk => {
+            ApiError::new(ErrorKind::Refused, message)
+        }
+    }
 }
 
 async fn converse(

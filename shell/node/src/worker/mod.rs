@@ -42,14 +42,14 @@ pub(crate) struct VolumeRollback {
 /// An operation on a backup repository. The docs name the result.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Operation {
-    /// Creates the repository unless it exists: `()`.
-    Create,
+    /// Opens the repository, or creates it if `is_new`. Returns its ID and its backups: `(String, Vec<Backup>)`.
+    Connect { is_new: bool },
     /// `Vec<Backup>`.
     List,
     /// `Manifest`.
     Manifest { backup: String },
     /// `(Backup, Statistics)`.
-    Store(Source),
+    Store(Box<Source>),
     /// Writes each disk, given by its position, to an export: `()`.
     Restore { backup: String, disks: Vec<(usize, String)> },
     /// Reads a backup back, and compares its disks with exports if there are any: `()`.
@@ -58,6 +58,8 @@ pub(crate) enum Operation {
     Forget { backups: Vec<String> },
     /// `()`.
     Prune,
+    /// `Findings`.
+    Check,
 }
 
 /// The content of a new backup. See [`holdfast_backup::NewBackup`].
@@ -67,6 +69,7 @@ pub(crate) struct Source {
     pub owner: String,
     pub source: String,
     pub created: u64,
+    pub sequence: u64,
     pub description: String,
     pub parent: Option<String>,
     pub disks: Vec<SourceDisk>,

@@ -48,18 +48,18 @@ impl DiskWriter for Nbd {
 
 pub(super) fn run(target: &Target, operation: Operation) -> Result<Value, Error> {
     let mut repository = match operation {
-        Operation::Create => Repository::create_or_open(target)?,
+        Operation::Connect { is_new: true } => Repository::create(target)?,
         _ => Repository::open(target)?,
     };
     if let Some(bytes) = std::env::var(CHECKPOINT_BYTES).ok().and_then(|text| text.parse().ok()) {
         repository.settings.checkpoint_bytes = bytes;
     }
     match operation {
-        Operation::Create => {}
+        Operation::Connect { .. } => return Ok(json!((&repository.id, repository.list()?))),
         Operation::List => return Ok(json!(repository.list()?)),
         Operation::Manifest { backup } => return Ok(json!(repository.manifest(&backup)?)),
         Operation::Store(source) => {
-            return Ok(json!(repository.backup(new_backup(source)?, report_progress)?));
+            return Ok(json!(repository.backup(new_backup(*source)?, report_progress)?));
         }
         Operation::Restore { backup, disks } => {
             for (position, export) in disks {
@@ -74,6 +74,7 @@ pub(super) fn run(target: &Target, operation: Operation) -> Result<Value, Error>
         }
         Operation::Forget { backups } => repository.forget(&backups)?,
         Operation::Prune => repository.prune()?,
+        Operation::Check => return Ok(json!(repository.check(report_progress)?)),
     }
     Ok(Value::Null)
 }
@@ -84,7 +85,7 @@ fn new_backup(source: Source) -> Result<NewBackup, Error> {
         let size = reader.lock().size;
         Ok(NewDisk { name, size, reader, changed })
     };
-    let Source { name, owner, source, created, description, parent, disks } = source;
+    let Source { name, owner, source, created, sequence, description, parent, disks } = source;
     let disks = disks.into_iter().map(disk).collect::<Result<_, Error>>()?;
-    Ok(NewBackup { name, owner, source, created, description, parent, disks })
+    Ok(NewBackup { name, owner, source, created, sequence, description, parent, disks })
 }

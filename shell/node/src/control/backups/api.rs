@@ -4,8 +4,8 @@ use super::{Description, Repository};
 use crate::config::DEFAULT_POOL;
 use crate::control::api::{NodeBackend, default_copies, unexpected_result};
 use crate::control::snapshots::{api_schedule, cluster_schedule, subject_type};
-use crate::control::unix_seconds;
 use crate::control::vms::blueprint::DiskSource;
+use crate::control::{unix_seconds, worker};
 use crate::worker::Operation;
 use holdfast_api::backend::Answer;
 use holdfast_api::backups::{
@@ -33,15 +33,29 @@ static REQUEST_WORKERS: Semaphore = Semaphore::const_new(2);
 impl Repository<'_> {
     /// Runs an operation for which an API client waits.
     async fn ask<T: DeserializeOwned>(&self, operation: Operation) -> Result<T, ApiError> {
+        self.in_time(self.run(operation)).await
+    }
+
+    async fn in_time<T>(&self, work: impl Future<Output = Result<T, ApiError>>) -> Result<T, ApiError> {
         let work = async {
             let _turn = REQUEST_WORKERS.acquire().await;
-            self.run(operation).await
+            work.await
         };
         timeout(REQUEST_TIMEOUT, work).await.map_err(|_| {
             let what =
                 format!("backup target {} did not answer within {} s", self.name, REQUEST_TIMEOUT.as_secs());
             ApiError::new(ErrorKind::Unknown, what).hint("check that this node's host reaches it")
         })?
+    }
+
+    /// Creates or opens the repository of a new target. Returns its ID and its backups.
+    async fn connect(&self, is_new: bool) -> Result<(String, Vec<holdfast_backup::Backup>), ApiError> {
+        self.in_time(self.outcome(Operation::Connect { is_new })).await?.map_err(|error| match error.kind {
+            holdfast_backup::ErrorKind::NoRepository => {
+                worker::api_error(error).hint("only if you want a new, empty repository there, add --create")
+            }
+            _ => worker::api_error(error),
+        })
     }
 }
 
@@ -64,19 +78,23 @@ fn attempt(attempt: &Attempt) -> Option<BackupAttempt> {
 
 fn target(name: &str, target: &cluster::BackupTarget) -> BackupTarget {
     let (verified, pruned) = (attempt(&target.verified), attempt(&target.pruned));
-    BackupTarget { name: name.into(), location: target.location.clone(), verified, pruned }
+    let (location, repository) = (target.location.clone(), target.repository.clone());
+    let damage = target.damage.as_ref().map(|damage| damage.reason.clone());
+    BackupTarget { name: name.into(), location, repository, verified, pruned, damage }
 }
 
 fn status(map: &ClusterMap, subject: Subject, state: &BackupState) -> BackupStatus {
     let schedule = state.schedule.as_ref();
+    let target = schedule.map(|(target, _)| target).or(state.last.as_ref().map(|last| &last.target));
     BackupStatus {
         subject_type: subject_type(subject),
         name: map.name_of(subject).unwrap_or_default().into(),
         schedule: schedule
             .map(|(target, s)| BackupSchedule { target: target.clone(), schedule: api_schedule(s) }),
-        last_ms: state.last.as_ref().map(|last| last.created.as_millis()),
-        next_ms: schedule.map(|(_, schedule)| schedule.due().as_millis()),
+        last_ms: state.last.as_ref().map(|last| last.created.date.as_millis()),
+        next_ms: schedule.map(|(_, schedule)| schedule.due(map.moment(unix_seconds())).as_millis()),
         attempt: attempt(&state.attempt),
+        damage: target.and_then(|target| map.backup_damage(target)).map(|damage| damage.reason.clone()),
     }
 }
 
@@ -130,6 +148,7 @@ impl NodeBackend {
                 format!("back up {} to target {}", map.describe(subject), job.target)
             }
             BackupWork::Prune => format!("free unused data in backup target {}", job.target),
+            BackupWork::Check => format!("verify all data in backup target {}", job.target),
             _ => format!("verify a backup in target {}", job.target),
         };
         let task = NewTask { work: TaskWork::Backup, ..self.new_task(&map, what) }.into();
@@ -144,7 +163,7 @@ impl NodeBackend {
     }
 
     async fn add_target(&self, request: AddBackupTarget) -> Result<NewBackupTarget, ApiError> {
-        let AddBackupTarget { name, location, password, credentials } = request;
+        let AddBackupTarget { name, location, password, create, credentials } = request;
         if location.starts_with("sftp:") && !credentials.contains_key("known-hosts-file") {
             let what = "SFTP needs a file with the server's public key, to recognise the server";
             return Err(ApiError::new(ErrorKind::Invalid, what)
@@ -152,22 +171,26 @@ impl NodeBackend {
         }
         let generated = password.is_none().then(new_password);
         let (password, created) = (password.or(generated.clone()).unwrap_or_default(), unix_seconds());
-        let new = cluster::BackupTarget { location, password, credentials, created, ..Default::default() };
-        let command =
-            Command::Backup(BackupCommand::AddTarget { name: name.clone(), target: new.clone().into() });
+        let mut new =
+            cluster::BackupTarget { location, password, credentials, created, ..Default::default() };
+        let add = |new: &cluster::BackupTarget, last_sequence| {
+            Command::Backup(BackupCommand::AddTarget {
+                name: name.clone(),
+                target: new.clone().into(),
+                last_sequence,
+            })
+        };
         // Check the request first. Nobody could open a repository that was created for a refused one.
-        self.may_propose(&command)?;
-        holdfast_cluster::apply(&mut ClusterMap::clone(&*self.confirmed_map().await?), command.clone())?;
-        let opened = Repository::new(&self.0, &name, &new).ask::<()>(Operation::Create).await;
-        opened.map_err(|error| match generated.is_some() && error.message.contains("password") {
-            true => ApiError::new(ErrorKind::Conflict, "a repository exists at this location")
-                .hint("give its password with --password-file, or choose an empty location"),
-            false => error,
-        })?;
-        self.propose(command).await?;
+        self.may_propose(&add(&new, 0))?;
+        holdfast_cluster::apply(&mut ClusterMap::clone(&*self.confirmed_map().await?), add(&new, 0))?;
+        let is_new = create || generated.is_some();
+        let (id, backups) = Repository::new(&self.0, &name, &new).connect(is_new).await?;
+        new.repository = id;
+        self.propose(add(&new, backups.last().map_or(0, |backup| backup.sequence))).await?;
         self.audit("backup-target-added", format!("backup target {name} added at {}", new.location));
         self.newest_map().await;
-        Ok(NewBackupTarget { target: target(&name, &new), password: generated })
+        let backups = backups.len() as u64;
+        Ok(NewBackupTarget { target: target(&name, &new), created: is_new, backups, password: generated })
     }
 
     async fn restore(
@@ -213,7 +236,7 @@ impl Backups for NodeBackend {
             let repository = Repository::find(&self.0, &map, &target)?;
             let all: Vec<holdfast_backup::Backup> = repository.ask(Operation::List).await?;
             let all = all.into_iter().map(|backup| repository.show(backup)).collect();
-            query.page(all, map.version, |backup: &Backup| format!("{:020}{}", backup.created_ms, backup.id))
+            query.page(all, map.version, |backup: &Backup| format!("{:020}{}", backup.sequence, backup.id))
         })
     }
     fn create_backup(&self, target: String, request: CreateBackup) -> Answer<'_, Task> {
@@ -251,8 +274,7 @@ impl Backups for NodeBackend {
             let listed = Repository::find(&self.0, &map, &target)?
                 .ask::<Vec<holdfast_backup::Backup>>(Operation::List)
                 .await;
-            let is_recorded =
-                map.backups.values().flat_map(|state| &state.last).any(|last| last.target == target);
+            let is_recorded = map.last_backups(&target).next().is_some();
             match (listed, &request.backup) {
                 (Ok(all), Some(id)) if all.iter().all(|backup| backup.id != *id) => {
                     Err(ApiError::not_found("backup", id))
@@ -271,6 +293,9 @@ impl Backups for NodeBackend {
                 }
             }
         })
+    }
+    fn check_backup_target(&self, target: String) -> Answer<'_, Task> {
+        Box::pin(self.begin_backup_job(BackupJob { target, work: BackupWork::Check }))
     }
     fn backup_status(&self, query: ListQuery) -> Answer<'_, List<BackupStatus>> {
         Box::pin(async move {

@@ -1,6 +1,7 @@
 //! Executes the tasks that use a backup target (docs/decisions/0059). A worker process moves the data.
 
 mod api;
+mod damage;
 mod store;
 
 use super::vms::blueprint::Blueprint;
@@ -11,7 +12,8 @@ use crate::worker::{Job, Operation};
 use holdfast_api::backups::{Backup, VerifyReport};
 use holdfast_api::snapshots::SubjectType;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{BackupCommand, BackupWork, ClusterMap, Command, StoredBackup, Subject, TaskId};
+use holdfast_backup::{Error, ErrorKind as BackupError};
+use holdfast_cluster::{BackupWork, ClusterMap, StoredBackup, TaskId};
 use holdfast_director::schedules::VERIFY_SECONDS;
 use holdfast_types::{SnapshotId, VolumeId};
 use serde::de::DeserializeOwned;
@@ -49,17 +51,37 @@ impl<'a> Repository<'a> {
     }
 
     fn new(shared: &'a Arc<Shared>, name: &'a str, target: &holdfast_cluster::BackupTarget) -> Self {
-        let holdfast_cluster::BackupTarget { location, password, credentials, .. } = target.clone();
-        Self { shared, name, target: holdfast_backup::Target { location, password, credentials }, task: None }
+        let holdfast_cluster::BackupTarget { location, password, credentials, repository, .. } =
+            target.clone();
+        // Only a target that is being added has no ID yet.
+        let repository = Some(repository).filter(|id| !id.is_empty());
+        let target = holdfast_backup::Target { location, password, credentials, repository };
+        Self { shared, name, target, task: None }
     }
 
     async fn run<T: DeserializeOwned>(&self, operation: Operation) -> Result<T, ApiError> {
-        worker::run(self.shared, &Job::Repository(self.target.clone(), operation), self.task).await
+        self.outcome(operation).await?.map_err(worker::api_error)
     }
 
-    /// Returns the backups, oldest first.
+    /// Runs an operation, and records the damage that it meets.
+    async fn outcome<T: DeserializeOwned>(&self, operation: Operation) -> Result<Result<T, Error>, ApiError> {
+        let job = Job::Repository(self.target.clone(), operation);
+        let result = worker::outcome(self.shared, &job, self.task).await?;
+        if let Err(Error { kind: BackupError::Damaged, message }) = &result
+            && self.target.repository.is_some()
+        {
+            self.record_damage(message, None).await;
+        }
+        Ok(result)
+    }
+
+    /// Returns the backups, oldest first. Records it as damage if the last backup of a subject has vanished.
     async fn list(&self) -> Result<Vec<holdfast_backup::Backup>, ApiError> {
-        self.run(Operation::List).await
+        let (all, vanished) = self.list_with_vanished().await?;
+        if let Some(reason) = vanished {
+            self.record_damage(&reason, None).await;
+        }
+        Ok(all)
     }
 
     fn show(&self, backup: holdfast_backup::Backup) -> Backup {
@@ -73,6 +95,7 @@ impl<'a> Repository<'a> {
             },
             name: backup.name,
             created_ms: backup.created.saturating_mul(1000),
+            sequence: backup.sequence,
             size: backup.size,
             scheduled: backup.source.starts_with(SCHEDULED_SOURCE),
         }
@@ -97,7 +120,8 @@ pub(super) async fn execute(
         BackupWork::Restore { backup, volumes } => {
             repository.restore(map, task, backup, volumes).await.map(|()| String::new())
         }
-        BackupWork::Prune => repository.run(Operation::Prune).await.map(|()| String::new()),
+        BackupWork::Prune => repository.prune().await.map(|()| String::new()),
+        BackupWork::Check => Ok(json!(repository.check(map).await?).to_string()),
     }
 }
 
@@ -118,17 +142,20 @@ impl Repository<'_> {
         self.run(Operation::Restore { backup: backup.into(), disks }).await
     }
 
-    /// Reads a backup back. Without `id`, takes the last backup of a subject with a fault, or else of another
-    /// subject each week. Returns `None` if the repository is rightly empty.
+    async fn prune(&self) -> Result<(), ApiError> {
+        // The data of a vanished backup looks unused, but a copy of its snapshot file would bring the backup back.
+        if let (_, Some(reason)) = self.list_with_vanished().await? {
+            return Err(self.fail_with_damage(reason).await);
+        }
+        self.run(Operation::Prune).await
+    }
+
+    /// Reads a backup back. Without `id`, takes the last backup of another subject each week. Returns `None` if the
+    /// repository is rightly empty.
     async fn verify(&self, map: &ClusterMap, id: Option<&str>) -> Result<Option<VerifyReport>, ApiError> {
-        let recorded =
-            map.backups.iter().filter_map(|(subject, state)| Some((*subject, &**state.last.as_ref()?)));
-        let recorded: Vec<(Subject, &StoredBackup)> =
-            recorded.filter(|(_, last)| last.target == self.name).collect();
-        let faulty = recorded.iter().find(|(subject, _)| !map.backups[subject].fault.is_empty());
-        let in_turn =
-            faulty.or(recorded.get((unix_seconds().0 / VERIFY_SECONDS) as usize % recorded.len().max(1)));
-        let (id, mut all) = (id.or(in_turn.map(|(_, last)| last.id.as_str())), self.list().await?);
+        let recorded: Vec<&StoredBackup> = map.last_backups(self.name).map(|(_, last)| last).collect();
+        let in_turn = recorded.get((unix_seconds().0 / VERIFY_SECONDS) as usize % recorded.len().max(1));
+        let (id, mut all) = (id.or(in_turn.map(|last| last.id.as_str())), self.list().await?);
         all.retain(|backup| id.is_none_or(|id| id == backup.id));
         let Some(backup) = all.pop() else {
             let missing = |id| {
@@ -136,20 +163,9 @@ impl Repository<'_> {
             };
             return id.map_or(Ok(None), |id| Err(missing(id)));
         };
-        let last = recorded.iter().find(|(_, last)| last.id == backup.id);
-        let result = self.read_back(map, &backup.id, last.map_or(&[], |(_, last)| &last.snapshots)).await;
-        let fault = match &result {
-            Ok(_) => Some(String::new()),
-            Err(error) => (error.kind == worker::DAMAGED).then(|| error.message.clone()),
-        };
-        if let Some((&(subject, _), fault)) = last.zip(fault) {
-            // This command is never refused.
-            let _ = self
-                .shared
-                .propose_until_done(Command::Backup(BackupCommand::Verified { subject, fault }))
-                .await;
-        }
-        Ok(Some(VerifyReport { compared: result?, backup: self.show(backup) }))
+        let last = recorded.iter().find(|last| last.id == backup.id);
+        let compared = self.read_back(map, &backup.id, last.map_or(&[], |last| &last.snapshots)).await?;
+        Ok(Some(VerifyReport { compared, backup: self.show(backup) }))
     }
 
     /// Reads a backup, and compares it with `snapshots` if they are intact. Returns true if it did.
@@ -164,13 +180,17 @@ impl Repository<'_> {
             let export = |id| Some(id).filter(is_intact).and_then(|id| snapshot_export(map, *id).ok());
             snapshots.iter().map(export).collect::<Option<Vec<String>>>().filter(|all| !all.is_empty())
         };
-        let verify = |expected| self.run::<()>(Operation::Verify { backup: backup.into(), expected });
-        match verify(exports(map)).await {
+        let verify = |expected| Operation::Verify { backup: backup.into(), expected };
+        let Err(error) = self.outcome::<()>(verify(exports(map))).await? else {
+            return Ok(exports(map).is_some());
+        };
+        if exports(map) != exports(&*self.shared.newest_map().await) {
             // The next backup has replaced the snapshots meanwhile. That says nothing against this one.
-            Err(_) if exports(map) != exports(&*self.shared.newest_map().await) => {
-                verify(None).await.map(|()| false)
-            }
-            result => result.map(|()| exports(map).is_some()),
+            return self.run(verify(None)).await.map(|()| false);
         }
+        if error.kind == BackupError::Differs {
+            self.record_damage(&error.message, Some(backup)).await;
+        }
+        Err(worker::api_error(error))
     }
 }

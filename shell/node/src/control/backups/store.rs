@@ -10,7 +10,9 @@ use crate::worker::{Operation, Source, SourceDisk};
 use holdfast_api::backups::BackupReport;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup::{Backup, Statistics};
-use holdfast_cluster::{BackupCommand, ClusterMap, Command, StoredBackup, Subject, UnixSeconds};
+use holdfast_cluster::{
+    BackupCommand, ClusterMap, Command, Moment, StoredBackup, Subject, UnixSeconds, Uptime,
+};
 use holdfast_types::{SnapshotId, SnapshotKind};
 use serde_json::json;
 
@@ -24,6 +26,12 @@ fn owner(map: &ClusterMap, subject: Subject) -> String {
         Subject::Vm(id) => format!("{VM_OWNER}{}.{}", map.cluster, id.0),
         Subject::Volume(id) => format!("volume.{}.{}", map.cluster, id.0),
     }
+}
+
+/// Returns the time of a backup's content. The source ends with the uptime of the cluster that stored it.
+fn moment(backup: &Backup) -> Moment {
+    let uptime = backup.source.rsplit('.').next().and_then(|text| text.parse().ok());
+    Moment { date: UnixSeconds(backup.created), uptime: Uptime(uptime.unwrap_or_default()) }
 }
 
 /// Returns the snapshots of a backup that was begun and never recorded.
@@ -64,15 +72,22 @@ impl Repository<'_> {
         ids: Vec<SnapshotId>,
         existing: &[Backup],
     ) -> Result<BackupReport, ApiError> {
-        let source = self.source(&*self.shared.wait_for_newest_map().await, subject, &ids).await?;
+        let source = self.source(&*self.shared.wait_for_newest_map().await, subject, &ids, existing).await?;
         let (backup, Statistics { read_bytes, added_bytes }) =
             match existing.iter().find(|b| b.source == source.source) {
                 // The interruption came after the repository had the backup.
                 Some(backup) => (backup.clone(), Statistics::default()),
-                None => self.run(Operation::Store(source)).await?,
+                None => self.run(Operation::Store(source.into())).await?,
             };
-        let (target, created) = (self.name.into(), UnixSeconds(backup.created));
-        let stored = StoredBackup { target, id: backup.id.clone(), snapshots: ids, created }.into();
+        let (target, created) = (self.name.into(), moment(&backup));
+        let stored = StoredBackup {
+            target,
+            id: backup.id.clone(),
+            snapshots: ids,
+            created,
+            sequence: backup.sequence,
+        }
+        .into();
         let backup = self.show(backup);
         let command = Command::Backup(BackupCommand::Stored {
             subject,
@@ -89,6 +104,7 @@ impl Repository<'_> {
         map: &ClusterMap,
         subject: Subject,
         ids: &[SnapshotId],
+        existing: &[Backup],
     ) -> Result<Source, ApiError> {
         let last = map
             .backups
@@ -123,9 +139,16 @@ impl Repository<'_> {
         let owner = owner(map, subject);
         Ok(Source {
             name: map.name_of(subject).unwrap_or_default().into(),
-            source: format!("{kind}{owner}.{}.{}", snapshot.generation.version(), snapshot.created.0),
+            source: format!(
+                "{kind}{owner}.{}.{}.{}",
+                snapshot.generation.version(),
+                snapshot.created.0,
+                snapshot.uptime.0
+            ),
             owner,
             created: snapshot.created.0,
+            sequence: map
+                .next_backup_sequence(snapshot.created, existing.iter().map(|backup| backup.sequence)),
             description: json!(Description { vm }).to_string(),
             parent: last.map(|last| last.id.clone()),
             disks,
@@ -134,16 +157,13 @@ impl Repository<'_> {
 
     /// Forgets the scheduled backups that the subject's schedule no longer keeps. The daily pruning frees their data.
     async fn apply_retention(&self, subject: Subject) -> Result<(), ApiError> {
+        let mut all = self.list().await?;
+        // Read the map last, so that it has the damage that the listing has found.
         let map = self.shared.wait_for_newest_map().await;
-        let schedule = map.backups.get(&subject).and_then(|state| state.schedule.as_ref());
-        let Some((_, schedule)) = schedule.filter(|(target, _)| target == self.name) else { return Ok(()) };
-        let (mut all, owner) = (self.list().await?, owner(&map, subject));
+        let owner = owner(&map, subject);
         all.retain(|backup| backup.owner == owner && backup.source.starts_with(SCHEDULED_SOURCE));
-        let keeps = schedule
-            .retention
-            .keeps(&all.iter().map(|backup| UnixSeconds(backup.created)).collect::<Vec<_>>());
-        let backups: Vec<String> =
-            all.into_iter().zip(keeps).filter(|(_, keeps)| !keeps).map(|(b, _)| b.id).collect();
+        let all = all.iter().map(|backup| (backup.id.clone(), moment(backup))).collect();
+        let backups = map.expired_backups(subject, self.name, all);
         if backups.is_empty() { Ok(()) } else { self.run(Operation::Forget { backups }).await }
     }
 }

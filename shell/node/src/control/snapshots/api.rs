@@ -11,7 +11,7 @@ use holdfast_api::snapshots::{
 use holdfast_api::tasks::Task;
 use holdfast_api::volumes::Volume;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Command, Retention, Schedule, SnapshotCommand, Subject};
+use holdfast_cluster::{ClusterMap, Command, Moment, Retention, Schedule, SnapshotCommand, Subject};
 use holdfast_types::{Growing, SnapshotId, SnapshotKind, SnapshotNumber};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -38,7 +38,9 @@ pub(in crate::control) fn api_schedule(schedule: &Schedule) -> api::Schedule {
 pub(in crate::control) fn cluster_schedule(schedule: api::Schedule) -> Growing<Schedule> {
     let api::Schedule { every_seconds, offset_seconds, keep, keep_daily, keep_weekly } = schedule;
     let retention = Retention { last: keep, daily: keep_daily, weekly: keep_weekly };
-    Schedule { every_seconds, offset_seconds, retention, since: unix_seconds(), ..Schedule::default() }.into()
+    // The control plane adds its uptime.
+    let since = Moment { date: unix_seconds(), ..Moment::default() };
+    Schedule { every_seconds, offset_seconds, retention, since, last_run: None }.into()
 }
 
 pub(super) fn find_subject(map: &ClusterMap, of: SubjectType, name: &str) -> Result<Subject, ApiError> {

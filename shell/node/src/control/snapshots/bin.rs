@@ -7,7 +7,7 @@ use holdfast_api::bin::{Bin, BinEntry, Deleted, RestoreFromBin};
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::snapshots::SubjectType;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{BIN_SECONDS, ClusterMap, Command, Format, SingleCommand, SnapshotCommand, Subject};
+use holdfast_cluster::{ClusterMap, Command, Format, SingleCommand, SnapshotCommand, Subject};
 
 fn entries(map: &ClusterMap) -> impl Iterator<Item = BinEntry> {
     map.bin.iter().map(|(id, entry)| BinEntry {
@@ -21,7 +21,7 @@ fn entries(map: &ClusterMap) -> impl Iterator<Item = BinEntry> {
             .map(|volume| volume.size)
             .sum(),
         deleted_ms: entry.deleted.as_millis(),
-        expires_ms: entry.deleted.as_millis() + BIN_SECONDS * 1000,
+        expires_ms: unix_seconds().as_millis() + entry.seconds_left(map.uptime) * 1000,
     })
 }
 

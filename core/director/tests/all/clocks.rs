@@ -1,0 +1,159 @@
+//! Tests that a wrong wall clock ends no schedule, and deletes no snapshot and no entry of the bin.
+
+use crate::common::*;
+use crate::protection::{DAY, DEMO, HOUR, names, start, take};
+use holdfast_cluster::*;
+use holdfast_director::Leader;
+use holdfast_director::schedules::{due_backup_job, due_snapshots};
+use holdfast_types::{NodeId, SnapshotKind, Time};
+use std::collections::BTreeSet;
+
+/// Monday, 2026-12-21, 00:00 UTC.
+const MONDAY: u64 = 1_797_811_200;
+const TICK: u64 = 600;
+/// The time when the clocks go wrong.
+const FAULT: u64 = 16 * DAY + 13 * HOUR;
+
+/// A clock's error in days, given the seconds since it went wrong.
+type Error = fn(u64) -> i64;
+
+const ERRORS: [(&str, Error); 8] = [
+    ("ahead for a moment", |since| if since < TICK { 30 } else { 0 }),
+    ("ahead for two days", |since| if since < 2 * DAY { 30 } else { 0 }),
+    ("behind for two days", |since| if since < 2 * DAY { -30 } else { 0 }),
+    ("one day behind for two days", |since| if since < 2 * DAY { -1 } else { 0 }),
+    // A lasting error of a part of a week would move the end of the week, and so choose other weekly snapshots.
+    ("behind for good", |_| -7),
+    ("ahead for good", |_| 350),
+    ("jumping to and fro", |since| if since < DAY { (since / TICK % 2 * 30) as i64 } else { 0 }),
+    ("racing", |since| if since < DAY { (1 + since / TICK * 7) as i64 } else { 0 }),
+];
+
+/// Lets the leader decide, and returns the number of its commands.
+fn decide(leader: &mut Leader, map: &mut ClusterMap, now: Time, clock: u64) -> usize {
+    let decision = leader.decide(now, UnixSeconds(clock), map, &all_alive(map, Format::KNOWN));
+    apply_decision(map, &decision);
+    leader.observe_map(now, map);
+    decision.commands.len()
+}
+
+/// Runs a schedule for 40 days. Returns the snapshots after each tick, each as the true time when it was taken.
+fn history(every_seconds: u64, retention: Retention, error: Error) -> Vec<BTreeSet<u64>> {
+    let (mut map, mut leader) = (start(), Leader::new(TERMS));
+    let since = map.moment(UnixSeconds(MONDAY));
+    let schedule = Some(Schedule { every_seconds, retention, since, ..Schedule::default() }.into());
+    must_apply(&mut map, Command::Snapshot(SnapshotCommand::SetSchedule { subject: DEMO, schedule }));
+    let tick = |seconds: u64| {
+        let days = seconds.checked_sub(FAULT).map_or(0, error);
+        let clock = (MONDAY + seconds).saturating_add_signed(days * DAY as i64);
+        decide(&mut leader, &mut map, at(seconds), clock);
+        if (1..=3).any(|node| !due_snapshots(&map, NodeId(node), UnixSeconds(clock)).is_empty()) {
+            take(&mut map, &seconds.to_string(), SnapshotKind::Scheduled, clock);
+        }
+        names(&map).iter().map(|name| name.parse().expect("a number")).collect()
+    };
+    (0..40 * DAY).step_by(TICK as usize).map(tick).collect()
+}
+
+#[test]
+fn a_wrong_clock_neither_ends_a_schedule_nor_deletes_a_snapshot_early() {
+    for (every, last, daily, weekly) in [(DAY, 5, 0, 0), (DAY, 0, 7, 0), (4 * HOUR, 3, 4, 2)] {
+        let retention = Retention { last, daily, weekly };
+        let right = history(every, retention, |_| 0);
+        assert!(right.iter().all(|kept| kept.len() <= retention.most()));
+        for (how, error) in ERRORS {
+            let wrong = history(every, retention, error);
+            let taken: BTreeSet<u64> = wrong.iter().flatten().copied().collect();
+            let longest = taken.iter().zip(taken.iter().skip(1).chain(&[40 * DAY])).map(|(a, b)| b - a).max();
+            assert!(longest <= Some(every + HOUR), "{how}: {longest:?} s without a run of {retention:?}");
+            for (tick, (right, wrong)) in right.iter().zip(&wrong).enumerate() {
+                let lost = right.iter().find(|time| taken.contains(time) && !wrong.contains(time));
+                assert_eq!(lost, None, "{how}: {retention:?} has {wrong:?} at tick {tick}");
+            }
+            assert_eq!(wrong.last(), right.last(), "{how}: {retention:?} returns to normal");
+        }
+    }
+}
+
+fn with_bin_entry(deleted: u64) -> ClusterMap {
+    let mut map = start();
+    let command = SnapshotCommand::MoveToBin { subject: DEMO, now: UnixSeconds(deleted) };
+    must_apply(&mut map, Command::Snapshot(command));
+    map
+}
+
+#[test]
+fn the_bin_keeps_an_entry_for_a_week_whatever_the_clocks_say_and_however_often_the_leader_restarts() {
+    for (deleted, clock) in [(0, MONDAY), (MONDAY, 2 * MONDAY), (2 * MONDAY, MONDAY)] {
+        let (mut map, mut leader, mut commands) = (with_bin_entry(deleted), Leader::new(TERMS), 0);
+        let expired = (0..8 * DAY).step_by(60).find(|seconds| {
+            if seconds % DAY == 0 {
+                leader = Leader::new(TERMS);
+            }
+            commands += decide(&mut leader, &mut map, at(seconds % DAY), clock + seconds);
+            map.bin.is_empty()
+        });
+        assert!(expired.is_some_and(|at| (7 * DAY..7 * DAY + 2 * HOUR).contains(&at)), "{expired:?}");
+        assert!(commands < 7 * 150, "{commands} commands");
+    }
+}
+
+#[test]
+fn the_uptime_counts_neither_idle_time_nor_time_without_a_quorum() {
+    let (mut map, mut leader) = (start(), Leader::new(TERMS));
+    assert_eq!([0, 30 * DAY].map(|seconds| decide(&mut leader, &mut map, at(seconds), MONDAY)), [0, 0]);
+    let mut map = with_bin_entry(MONDAY);
+    (0..100).for_each(|seconds| _ = decide(&mut leader, &mut map, at(30 * DAY + seconds), MONDAY));
+    assert_eq!(map.uptime, Uptime(600));
+}
+
+#[test]
+fn a_new_leader_continues_the_step_and_late_steps_do_not_add_up() {
+    let (mut map, mut nodes) = (with_bin_entry(MONDAY), [Leader::new(TERMS), Leader::new(TERMS)]);
+    for round in 0..20_000 {
+        let now = Time(round * 1_700_000_000);
+        decide(&mut nodes[round as usize / 100 % 2], &mut map, now, MONDAY);
+        nodes.iter_mut().for_each(|node| node.observe_map(now, &map));
+        let lag = (now.0 / 1_000_000_000).checked_sub(map.uptime.0);
+        assert!(lag.is_some_and(|lag| lag <= 602), "{lag:?} in round {round}");
+    }
+}
+
+#[test]
+fn attempts_that_are_dated_in_the_future_delay_no_job() {
+    let (mut map, ahead) = (start(), UnixSeconds(MONDAY + 30 * DAY));
+    let attempt = |error: &str| Attempt { ended: ahead, error: error.into() }.into();
+    let (verified, pruned) = (attempt(""), attempt("failed"));
+    let target = BackupTarget { created: ahead, is_used: true, verified, pruned, ..BackupTarget::default() };
+    map.backup_targets.insert("nas".into(), target.into());
+    let schedule = Schedule { every_seconds: DAY, since: map.moment(ahead), ..Schedule::default() };
+    let state = BackupState {
+        schedule: Some(("nas".into(), schedule.into())),
+        last: None,
+        attempt: attempt("failed"),
+    };
+    map.backups.insert(DEMO, state.into());
+    for task in 1..=3 {
+        let job = (1..=3).find_map(|node| due_backup_job(&map, NodeId(node), UnixSeconds(MONDAY)));
+        map.backup_jobs.insert(TaskId(task), job.expect("a backup, a verification and a pruning are due"));
+    }
+}
+
+#[test]
+fn a_new_backup_follows_those_in_all_targets_whatever_its_date_is() {
+    let (mut map, ahead) = (start(), MONDAY + 30 * DAY);
+    let next = |map: &ClusterMap, listed: &[u64]| {
+        map.next_backup_sequence(UnixSeconds(MONDAY), listed.iter().copied())
+    };
+    assert_eq!([next(&map, &[5]), next(&map, &[ahead])], [MONDAY, ahead + 1]);
+    let target = BackupTarget::default().into();
+    let add = BackupCommand::AddTarget { name: "old".into(), target, last_sequence: ahead };
+    must_apply(&mut map, Command::Backup(add));
+    assert_eq!(next(&map, &[]), ahead + 1);
+    let backup = StoredBackup { sequence: ahead + 1, ..StoredBackup::default() }.into();
+    must_apply(
+        &mut map,
+        Command::Backup(BackupCommand::Stored { subject: DEMO, backup, is_scheduled: false }),
+    );
+    assert_eq!(next(&map, &[]), ahead + 2);
+}

@@ -1,0 +1,101 @@
+//! Tests that damage in a backup target pauses its retention and its pruning until a check has passed.
+
+use crate::common::*;
+use crate::protection::{DAY, DEMO, names, start, take};
+use holdfast_cluster::*;
+use holdfast_director::schedules::due_backup_job;
+use holdfast_types::{NodeId, SnapshotKind, VolumeId};
+
+const NOW: UnixSeconds = UnixSeconds(100 * DAY);
+
+fn change(map: &mut ClusterMap, command: BackupCommand) {
+    must_apply(map, Command::Backup(command));
+}
+
+fn set_schedule(map: &mut ClusterMap, is_on: bool) {
+    let retention = Retention { last: 1, ..Retention::default() };
+    let schedule = Schedule { every_seconds: DAY, retention, ..Schedule::default() };
+    let schedule = is_on.then(|| ("nas".into(), schedule.into()));
+    change(map, BackupCommand::SetSchedule { subject: DEMO, schedule });
+}
+
+fn store(map: &mut ClusterMap, id: &str) {
+    let (snapshots, created) = (take(map, id, SnapshotKind::Backup, NOW.0), map.moment(NOW));
+    let backup = StoredBackup { target: "nas".into(), id: id.into(), snapshots, created, sequence: 0 }.into();
+    change(map, BackupCommand::Stored { subject: DEMO, backup, is_scheduled: true });
+}
+
+fn with_backup() -> ClusterMap {
+    let mut map = start();
+    let verified = Attempt { ended: NOW, error: String::new() }.into();
+    let target = BackupTarget { verified, ..BackupTarget::default() }.into();
+    change(&mut map, BackupCommand::AddTarget { name: "nas".into(), target, last_sequence: 0 });
+    set_schedule(&mut map, true);
+    store(&mut map, "first");
+    map
+}
+
+fn damage(map: &mut ClusterMap, differing: Option<&str>) {
+    let (reason, differing) = ("a bit has flipped".into(), differing.map(String::from));
+    change(map, BackupCommand::Damaged { target: "nas".into(), reason, differing, now: NOW });
+}
+
+fn begin(map: &mut ClusterMap, work: BackupWork) -> Result<TaskId, CommandError> {
+    let (node, job) = (NodeId(1), BackupJob { target: "nas".into(), work });
+    let task = NewTask { node, run: map.nodes[&node].incarnation, ..NewTask::default() }.into();
+    apply(map, Command::Backup(BackupCommand::Begin { job, task, now: NOW })).map(|_| TaskId(map.last_task))
+}
+
+fn prunes(map: &ClusterMap) -> bool {
+    due_backup_job(map, NodeId(1), NOW).is_some_and(|job| job.work == BackupWork::Prune)
+}
+
+fn expired(map: &ClusterMap) -> Vec<&'static str> {
+    map.expired_backups(DEMO, "nas", vec![("old", map.moment(NOW)), ("new", map.moment(NOW))])
+}
+
+#[test]
+fn only_a_check_that_began_after_the_last_finding_ends_the_pause() {
+    let mut map = with_backup();
+    assert!(prunes(&map) && expired(&map) == ["old"]);
+    let begun = map.version;
+    damage(&mut map, None);
+    change(&mut map, BackupCommand::Checked { target: "nas".into(), begun });
+    store(&mut map, "second");
+    let task = begin(&mut map, BackupWork::Verify { backup: None }).expect("a verification may run");
+    must_apply(&mut map, Command::EndTask { task, error: String::new(), now: NOW });
+    change(&mut map, BackupCommand::Forget { backup: "second".into() });
+    [false, true].into_iter().for_each(|is_on| set_schedule(&mut map, is_on));
+    assert!(!prunes(&map) && expired(&map).is_empty());
+
+    let mut without_volume = map.clone();
+    must_apply(&mut without_volume, Command::DeleteVolume { volume: VolumeId(1) });
+    let refusal = CommandError::BackupTargetDamaged { name: "nas".into() };
+    assert_eq!(begin(&mut without_volume, BackupWork::Prune), Err(refusal));
+
+    let begun = map.version;
+    change(&mut map, BackupCommand::Checked { target: "nas".into(), begun });
+    assert!(prunes(&map) && expired(&map) == ["old"]);
+}
+
+#[test]
+fn damage_ends_a_running_pruning_and_a_check_waits_for_running_backups() {
+    let mut map = with_backup();
+    let pruning = begin(&mut map, BackupWork::Prune).expect("nothing is damaged");
+    let storing =
+        begin(&mut map, BackupWork::Store { subject: DEMO, is_scheduled: false }).expect("a backup");
+    damage(&mut map, None);
+    assert_eq!(map.tasks[&pruning].error, "stopped, because a bit has flipped");
+    assert_eq!(begin(&mut map, BackupWork::Check), Err(CommandError::BackupRuns(storing)));
+}
+
+#[test]
+fn a_backup_keeps_its_snapshot_unless_it_differs_from_it() {
+    let mut map = with_backup();
+    damage(&mut map, None);
+    assert_eq!(names(&map), ["first"]);
+    damage(&mut map, Some("first"));
+    damage(&mut map, None);
+    assert!(names(&map).is_empty());
+    assert!(map.backup_damage("nas").is_some_and(|damage| damage.differing.contains("first")));
+}

@@ -1,0 +1,76 @@
+//! Records damage in a backup target, and runs the check that clears it (docs/decisions/0063).
+
+use super::Repository;
+use crate::control::{unix_seconds, worker};
+use crate::worker::Operation;
+use holdfast_api::ApiError;
+use holdfast_api::backups::TargetReport;
+use holdfast_backup::{Backup, Error, ErrorKind, Findings};
+use holdfast_cluster::{BackupCommand, ClusterMap, Command};
+
+/// Number of files, and of backups, that a message names.
+const MAX_NAMED: usize = 12;
+
+/// Returns a sentence that names some of `all`, or `None` if there are none.
+fn name_some(what: &str, all: impl IntoIterator<Item = String>) -> Option<String> {
+    let mut all = all.into_iter();
+    let named: Vec<String> = all.by_ref().take(MAX_NAMED).collect();
+    let more = Some(all.count()).filter(|count| *count > 0).map(|count| format!(" and {count} more"));
+    (!named.is_empty()).then(|| format!("{what}: {}{}", named.join(", "), more.unwrap_or_default()))
+}
+
+impl Repository<'_> {
+    /// Pauses the target's retention and pruning. `differing` is a backup that differs from its snapshots.
+    pub(super) async fn record_damage(&self, reason: &str, differing: Option<&str>) {
+        let (target, reason, differing) = (self.name.into(), reason.into(), differing.map(String::from));
+        let command = BackupCommand::Damaged { target, reason, differing, now: unix_seconds() };
+        // This command is never refused.
+        let _ = self.shared.propose_until_done(Command::Backup(command)).await;
+    }
+
+    pub(super) async fn fail_with_damage(&self, message: String) -> ApiError {
+        self.record_damage(&message, None).await;
+        worker::api_error(Error { kind: ErrorKind::Damaged, message })
+    }
+
+    /// Returns the backups, oldest first, and a description of the recorded last backups that are not among them.
+    pub(super) async fn list_with_vanished(&self) -> Result<(Vec<Backup>, Option<String>), ApiError> {
+        // A backup is recorded after it is stored, and its record is dropped before it is deleted. The repository
+        // must therefore have those that are recorded both before and after the listing.
+        let before = self.shared.wait_for_newest_map().await;
+        let all: Vec<Backup> = self.run(Operation::List).await?;
+        let after = self.shared.wait_for_newest_map().await;
+        let vanished = before.last_backups(self.name).filter(|(subject, last)| {
+            let now = after.backups.get(subject).and_then(|state| state.last.as_ref());
+            now.is_some_and(|now| now.id == last.id) && all.iter().all(|backup| backup.id != last.id)
+        });
+        let vanished =
+            vanished.map(|(subject, last)| format!("{:.8} of {}", last.id, after.describe(subject)));
+        let vanished = name_some("backups that have vanished", vanished);
+        Ok((all, vanished))
+    }
+
+    /// Reads the whole repository. If it is intact, clears the damage that `map` knows.
+    pub(super) async fn check(&self, map: &ClusterMap) -> Result<TargetReport, ApiError> {
+        let Findings { files, backups } = self.run(Operation::Check).await?;
+        let (all, vanished) = self.list_with_vanished().await?;
+        let differs = |id: &String| map.backup_damage(self.name).is_some_and(|d| d.differing.contains(id));
+        let affected = all.iter().filter(|backup| backups.contains(&backup.id) || differs(&backup.id));
+        let affected = name_some("affected backups", affected.map(|b| format!("{:.8} of {}", b.id, b.name)));
+        let found: Vec<String> =
+            [name_some("damaged files", files), affected, vanished].into_iter().flatten().collect();
+        if !found.is_empty() {
+            return Err(self.fail_with_damage(found.join("; ")).await);
+        }
+        let command = BackupCommand::Checked { target: self.name.into(), begun: map.version };
+        // This command is never refused.
+        let _ = self.shared.propose_until_done(Command::Backup(command)).await;
+        match self.shared.wait_for_newest_map().await.backup_damage(self.name) {
+            None => Ok(TargetReport { target: self.name.into(), backups: all.len() as u64 }),
+            Some(damage) => {
+                let message = format!("another job has found damage during the check: {}", damage.reason);
+                Err(worker::api_error(Error { kind: ErrorKind::Damaged, message }))
+            }
+        }
+    }
+}
