@@ -170,7 +170,14 @@ pub enum OpenError {
         /// The actual size of the device, in bytes.
         found: u64,
     },
-    /// The disk was formatted by another version.
+    /// The disk was formatted by a build whose format is no longer read.
+    #[error(
+        "the disk has format version {found}, and this build reads only version {known}; nothing was changed: \
+         copy its volumes out with the build that wrote it; to erase and reuse it, run `holdfast disk lost ID`, \
+         then `holdfast disk add PATH --wipe-disk`"
+    )]
+    ObsoleteVersion { found: u16, known: u16 },
+    /// The disk was formatted by a newer build.
     #[error("format version {found} is unknown to this version (it knows {known}): upgrade this node")]
     UnknownVersion {
         /// The format version on the disk.

@@ -239,13 +239,6 @@ impl Store {
         }
     }
 
-    /// Marks the disk so that builds without snapshots refuse to open it.
-    pub fn allow_snapshots(&mut self) {
-        if let Some(disk) = self.disk_mut().filter(|disk| !disk.superblock.has_snapshots) {
-            (disk.superblock.has_snapshots, disk.superblock_wanted) = (true, true);
-        }
-    }
-
     /// Sets the snapshots that a copy must keep. The blocks of all others are freed in the background.
     pub fn keep_snapshots(&mut self, key: SegmentKey, kept: &KeptSnapshots) {
         if let Some(disk) = self.disk_mut() {

@@ -21,8 +21,9 @@
 
 use crate::api::{DiskExpected, DiskIdentity, OpenError, OpenReport, StoreConfig, StoreOutput};
 use crate::disk::Disk;
+use crate::format::VERSION;
 use crate::format::journal::{Batch, BatchHeader, decode_batch, encode_batch, is_intact};
-use crate::format::superblock::{self, Superblock, SuperblockError};
+use crate::format::superblock::{Superblock, SuperblockError};
 use crate::layout::{BLOCK, PAGE_BYTES, layout};
 use crate::no_space::WriteRetries;
 use crate::replay::{FoundPage, FoundPages, Replay};
@@ -163,8 +164,6 @@ impl Recovery {
             layout,
             page_limit: 0,
             tail,
-            has_twins: true,
-            has_snapshots: false,
         });
         r.write_batch(out);
         Ok(r)
@@ -281,14 +280,16 @@ impl Recovery {
             return Err(OpenError::Io(DiskFault::Short));
         };
         let both = [Superblock::decode(a), Superblock::decode(b)];
-        // Refuse an unknown version even if the other superblock has a known version, because that superblock
-        // is older.
-        let newer = both.iter().find_map(|s| match s {
+        // Refuse another version even if only one superblock has it, because another build has written to the disk.
+        let other = both.iter().find_map(|s| match s {
             Err(SuperblockError::Version(v)) => Some(*v),
             _ => None,
         });
-        if let Some(found) = newer {
-            return Err(OpenError::UnknownVersion { found, known: superblock::VERSION });
+        if let Some(found) = other {
+            return Err(match found < VERSION {
+                true => OpenError::ObsoleteVersion { found, known: VERSION },
+                false => OpenError::UnknownVersion { found, known: VERSION },
+            });
         }
         let best = both.iter().filter_map(|s| s.as_ref().ok()).max_by_key(|s| s.generation).cloned();
         let Some(mut superblock) = best else {
@@ -496,7 +497,7 @@ impl Recovery {
 
     fn pages_read(&mut self, next: u32, data: &Bytes, out: &mut Vec<StoreOutput>) -> Result<(), OpenError> {
         let Some(superblock) = &self.superblock else { return Ok(()) };
-        let (nonce, has_twins) = (superblock.format_nonce, superblock.has_twins);
+        let nonce = superblock.format_nonce;
         let mut number = next;
         for both in data.chunks_exact(PAGE_BYTES as usize) {
             let slots = both.split_at(BLOCK_BYTES);
@@ -504,7 +505,7 @@ impl Recovery {
             let fault = |slot| self.page_reads.unreadable().iter().find(|(at, _)| *at == place(slot));
             let (first, second) = (fault(false), fault(true));
             let pair = [(slots.0, first.is_some()), (slots.1, second.is_some())];
-            let judged = evaluate_slots(pair, nonce, self.pages.durable, has_twins);
+            let judged = evaluate_slots(pair, nonce, self.pages.durable);
             if let (true, Some((_, fault))) = (judged.is_in_doubt, first.or(second)) {
                 return Err(OpenError::Io(*fault));
             }

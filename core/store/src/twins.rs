@@ -9,9 +9,6 @@
 //! valid page is always accepted, because its blocks were durable before it was written. A torn page contains
 //! nothing that the log lacks. In both cases the slots are repaired before the disk is used, so that they
 //! belong to the same extent again.
-//!
-//! Disks formatted before superblock version 4 may have a page in only one slot. On these disks, a slot with
-//! unidentifiable content counts as never written.
 
 use crate::format::page::{Page, PageSummary};
 use alloc::{boxed::Box, vec::Vec};
@@ -78,13 +75,7 @@ pub(crate) struct PageVerdict {
 /// - `nonce`: the disk's nonce, which is needed to decode a slot.
 /// - `durable`: the highest page sequence number that the journal records as flushed. A damaged page above it
 ///   is an interrupted write, not lost data.
-/// - `is_twin`: true if this disk's format fills both slots of every page in use.
-pub(crate) fn evaluate_slots(
-    slots: [(&[u8], bool); 2],
-    nonce: u64,
-    durable: u64,
-    is_twin: bool,
-) -> PageVerdict {
+pub(crate) fn evaluate_slots(slots: [(&[u8], bool); 2], nonce: u64, durable: u64) -> PageVerdict {
     let [a, b] = slots.map(|(block, _)| SlotContent::decode(block, nonce));
     let is_unreadable = slots.map(|(_, is_unreadable)| is_unreadable);
     let mut judged = PageVerdict::default();
@@ -96,7 +87,7 @@ pub(crate) fn evaluate_slots(
         _ => false,
     };
     for (slot, said, other) in [(false, &a, &b), (true, &b, &a)] {
-        let is_in_use = is_twin && matches!(other, SlotContent::Unidentifiable);
+        let is_in_use = matches!(other, SlotContent::Unidentifiable);
         let is_torn = |r: &PageSummary| r.sequence > counts.max(durable);
         match said {
             // Ignore a damaged slot that is not newer than the valid page in the other slot. It was due to be
@@ -113,7 +104,7 @@ pub(crate) fn evaluate_slots(
             // This slot is valid and needs nothing. The other slot holds a torn update and is repaired in its
             // own iteration.
             SlotContent::Page(_) if matches!(other, SlotContent::Damaged(r) if is_torn(r)) => {}
-            SlotContent::Page(page) if is_twin && !is_same && page.sequence == counts => {
+            SlotContent::Page(page) if !is_same && page.sequence == counts => {
                 if page.sequence > durable {
                     judged.repairs.push((!slot, SlotRepair::Copy));
                 } else {
@@ -122,8 +113,8 @@ pub(crate) fn evaluate_slots(
                 }
             }
             SlotContent::Unidentifiable if is_unreadable[usize::from(slot)] => match other {
-                SlotContent::Blank if is_twin => judged.repairs.push((slot, SlotRepair::Erase)),
-                _ => judged.is_in_doubt |= !is_twin || other.identity().is_none(),
+                SlotContent::Blank => judged.repairs.push((slot, SlotRepair::Erase)),
+                _ => judged.is_in_doubt |= other.identity().is_none(),
             },
             SlotContent::Page(_) | SlotContent::Blank | SlotContent::Unidentifiable => {}
         }
@@ -176,7 +167,7 @@ mod tests {
     type Outcome = (Option<(u32, u64)>, Vec<(u32, u64)>, Vec<(bool, SlotRepair)>);
     fn outcome(a: &[u8], b: &[u8]) -> Outcome {
         let [one, other] = [(a, b, false), (b, a, true)].map(|(a, b, turned)| {
-            let judged = evaluate_slots([(a, false), (b, false)], NONCE, DURABLE, true);
+            let judged = evaluate_slots([(a, false), (b, false)], NONCE, DURABLE);
             assert!(!judged.is_in_doubt);
             let mut mends: Vec<(bool, SlotRepair)> =
                 judged.repairs.into_iter().map(|(slot, mend)| (slot ^ turned, mend)).collect();
@@ -265,18 +256,13 @@ mod tests {
 
     #[test]
     fn an_unreadable_slot_is_of_the_extent_that_the_other_one_names() {
-        let judged = |other: &[u8], is_twin| {
-            evaluate_slots([(&nothing(), true), (other, false)], NONCE, DURABLE, is_twin)
-        };
-        let lost: Vec<ExtentIndex> = judged(&sound(1, 5), true).lost.iter().map(|r| r.extent).collect();
+        let judged = |other: &[u8]| evaluate_slots([(&nothing(), true), (other, false)], NONCE, DURABLE);
+        let lost: Vec<ExtentIndex> = judged(&sound(1, 5)).lost.iter().map(|r| r.extent).collect();
         assert_eq!(lost, [ExtentIndex(1)]);
-        assert_eq!(judged(&sound(1, 11), true).repairs, [(false, SlotRepair::Copy)]);
-        let unused = judged(&blank(), true);
+        assert_eq!(judged(&sound(1, 11)).repairs, [(false, SlotRepair::Copy)]);
+        let unused = judged(&blank());
         assert_eq!((unused.is_in_doubt, unused.repairs), (false, Vec::from([(false, SlotRepair::Erase)])));
-        assert!(judged(&nothing(), true).is_in_doubt);
-        // On older disks (`is_twin` is false), an unreadable slot always leaves the page in doubt. It may be
-        // the only slot written, or the other slot may be obsolete.
-        assert!(judged(&blank(), false).is_in_doubt && judged(&sound(1, 5), false).is_in_doubt);
+        assert!(judged(&nothing()).is_in_doubt);
     }
 
     #[test]
@@ -284,19 +270,8 @@ mod tests {
         let mut page = Page::empty(SegmentKey::default(), 1, ExtentIndex(1));
         page.sequence = 6;
         page.set(0, Lsn(3), None);
-        let judged = evaluate_slots([(&blank(), false), (&page.encode(NONCE), false)], NONCE, DURABLE, true);
+        let judged = evaluate_slots([(&blank(), false), (&page.encode(NONCE), false)], NONCE, DURABLE);
         assert_eq!(judged.lost, [PageSummary::from_page(&page)]);
         assert!(!judged.lost[0].has_blocks);
-    }
-
-    #[test]
-    fn older_formats_may_have_a_page_in_only_one_slot() {
-        for other in [blank(), nothing(), sound(2, 3)] {
-            let judged = evaluate_slots([(&sound(1, 6), false), (&other, false)], NONCE, DURABLE, false);
-            assert_eq!(
-                (judged.found, judged.lost, judged.repairs),
-                (Some((false, page(1, 6))), Vec::new(), Vec::new())
-            );
-        }
     }
 }

@@ -1,6 +1,7 @@
 //! Checks docs/formats.md against the code. Changing a field must change exactly the encoded bytes at its
 //! documented offset and size.
 
+use holdfast_store::format::VERSION;
 use holdfast_store::format::journal::{
     BATCH_HEADER_BYTES, BatchHeader, ENTRY_HEADER_BYTES, Entry, MAX_BATCH_BYTES, MAX_ENTRIES_BYTES,
     SegmentState, encode_batch, encode_entry,
@@ -88,16 +89,7 @@ fn superblock() -> Superblock {
     };
     let layout = Layout { size: 0, journal: 0..0, metadata: 0..0, extents: 0..0, grown: Vec::new() };
     let tail = BatchPosition { sequence: 0, offset: 0 };
-    Superblock {
-        generation: 0,
-        identity,
-        format_nonce: 0,
-        layout,
-        page_limit: 0,
-        tail,
-        has_twins: false,
-        has_snapshots: true,
-    }
+    Superblock { generation: 0, identity, format_nonce: 0, layout, page_limit: 0, tail }
 }
 
 #[test]
@@ -137,9 +129,10 @@ fn every_structure_on_a_disk_begins_as_drawn() {
     let zero = BatchPosition { sequence: 0, offset: 0 };
     let page = Page::empty(KEY, 0, ExtentIndex(0)).encode(0);
     let batch = encode_batch(0, zero, zero, 0, &[], 0, 0);
-    for (bytes, version) in [(superblock().encode(), 5), (batch, 3), (page, 2)] {
+    assert!(document().contains(&format!("| format version: {VERSION} |")));
+    for bytes in [superblock().encode(), batch, page] {
         assert_eq!(bytes[8..12], holdfast_checksum::crc32c(&bytes[12..]).to_le_bytes());
-        assert_eq!(bytes[12..14], [version, 0]);
+        assert_eq!(bytes[12..14], VERSION.to_le_bytes());
     }
 }
 

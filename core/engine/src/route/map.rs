@@ -128,10 +128,7 @@ impl Engine {
             let Some(lineage) = self.map.lineages.get(&of_volume[0].0.segment.volume) else { continue };
             let kept = lineage.kept();
             for (key, me) in of_volume {
-                self.with_store(now, me.disk, out, |store, _| {
-                    store.allow_snapshots();
-                    store.keep_snapshots(*key, &kept);
-                });
+                self.with_store(now, me.disk, out, |store, _| store.keep_snapshots(*key, &kept));
             }
         }
     }

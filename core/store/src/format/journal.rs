@@ -5,7 +5,7 @@
 //! The header records the batch's own offset, so that a copy of a batch inside user data is not mistaken for
 //! a batch.
 
-use super::{Put, Reader, has_magic, has_valid_checksum, write_checksum};
+use super::{Put, Reader, VERSION, has_magic, has_valid_checksum, write_checksum};
 use crate::ring::BatchPosition;
 use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
@@ -17,10 +17,6 @@ use holdfast_types::{
 use serde::{Deserialize, Serialize};
 
 const MAGIC: &[u8; 8] = b"HFJOURNL";
-/// Supported versions with their header sizes. Version 1 lacks the last header field, `pages`, which defaults
-/// to zero. Only version 3 allows a record's data to be stored outside its batch.
-const VERSIONS: [(u16, usize); 3] = [(1, 72), (2, BATCH_HEADER_BYTES), (VERSION, BATCH_HEADER_BYTES)];
-const VERSION: u16 = 3;
 /// Bytes before the entries.
 pub const BATCH_HEADER_BYTES: usize = 80;
 /// Bytes before an entry's own fields.
@@ -75,8 +71,7 @@ pub struct SegmentState {
     pub floor: Lsn,
     /// The deduplication state as of `trim`.
     pub repeats: DedupState,
-    /// The boundaries of snapshots up to `commit`. They follow the other fields, and only if there are any.
-    #[serde(skip)]
+    /// The boundaries of snapshots up to `commit`.
     pub boundaries: Vec<Boundary>,
 }
 
@@ -107,12 +102,7 @@ pub fn encode_entry(out: &mut Vec<u8>, key: SegmentKey, entry: &Entry) {
         }
         Entry::Seal(epoch) => out.u64(epoch.0),
         Entry::Cut(lsn) | Entry::Mark(lsn) => out.u64(lsn.0),
-        Entry::State(state) => {
-            put_postcard(out, state);
-            if !state.boundaries.is_empty() {
-                put_postcard(out, &state.boundaries);
-            }
-        }
+        Entry::State(state) => put_postcard(out, state),
     }
     let len = (out.len() - start - ENTRY_HEADER_BYTES) as u32;
     out[start..start + 4].copy_from_slice(&len.to_le_bytes());
@@ -124,14 +114,6 @@ fn put_postcard(out: &mut Vec<u8>, value: &impl Serialize) {
         // Serialising plain numbers and maps into a vector cannot fail.
         Err(_) => unreachable!("a segment's state has no part that cannot be encoded"),
     }
-}
-
-fn decode_state(body: &[u8]) -> Option<SegmentState> {
-    let (mut state, rest) = postcard::take_from_bytes::<SegmentState>(body).ok()?;
-    if !rest.is_empty() {
-        state.boundaries = postcard::from_bytes(rest).ok()?;
-    }
-    Some(state)
 }
 
 fn kind_and_flags(entry: &Entry) -> (u8, u8) {
@@ -210,7 +192,7 @@ fn decode_entry(r: &mut Reader<'_>) -> Option<(SegmentKey, Entry)> {
         KIND_SEAL => Entry::Seal(Epoch(r.u64()?)),
         KIND_CUT => Entry::Cut(Lsn(r.u64()?)),
         KIND_MARK => Entry::Mark(Lsn(r.u64()?)),
-        KIND_STATE => return Some((key, Entry::State(decode_state(body)?))),
+        KIND_STATE => return Some((key, Entry::State(postcard::from_bytes(body).ok()?))),
         _ => return None,
     };
     r.is_empty().then_some((key, entry))
@@ -274,8 +256,6 @@ pub struct BatchHeader {
     entries_end: u32,
     /// Extent pages up to this sequence number were durable when the batch was written.
     pub pages: u64,
-    /// Byte offset of the first entry within the batch.
-    entries_at: usize,
 }
 
 impl BatchHeader {
@@ -291,13 +271,14 @@ impl BatchHeader {
             return None;
         }
         let mut r = Reader::new(&block[12..]);
-        let version = r.u16()?;
-        let (_, entries_at) = VERSIONS.into_iter().find(|(known, _)| *known == version)?;
+        if r.u16()? != VERSION {
+            return None;
+        }
         r.u16()?;
         if r.u64()? != format_nonce {
             return None;
         }
-        let mut header = Self {
+        let header = Self {
             sequence: r.u64()?,
             offset: r.u64()?,
             tail: BatchPosition { sequence: r.u64()?, offset: r.u64()? },
@@ -305,15 +286,11 @@ impl BatchHeader {
             data_blocks: r.u32()?,
             entries: r.u32()?,
             entries_end: r.u32()?,
-            pages: 0,
-            entries_at,
+            pages: r.u64()?,
         };
-        if version > 1 {
-            header.pages = r.u64()?;
-        }
         let header_bytes = u64::from(header.header_blocks) * BLOCK_BYTES as u64;
         let sound = header.bytes() <= MAX_BATCH_BYTES
-            && (entries_at as u64..=header_bytes).contains(&u64::from(header.entries_end));
+            && (BATCH_HEADER_BYTES as u64..=header_bytes).contains(&u64::from(header.entries_end));
         sound.then_some(header)
     }
 
@@ -390,7 +367,7 @@ pub fn decode_batch(header: &BatchHeader, batch: &[u8]) -> Option<Batch> {
         return None;
     }
     let (head, data) = batch.split_at_checked(header.header_blocks as usize * BLOCK_BYTES)?;
-    let mut r = Reader::new(head.get(header.entries_at..header.entries_end as usize)?);
+    let mut r = Reader::new(head.get(BATCH_HEADER_BYTES..header.entries_end as usize)?);
     let (mut entries, mut damaged) = (Vec::new(), Vec::new());
     for _ in 0..header.entries {
         let (key, entry) = decode_entry(&mut r)?;
@@ -485,22 +462,6 @@ mod tests {
         assert_eq!(header.bytes(), 2 * BLOCK_BYTES as u64);
         assert_eq!(decode_batch(&header, &batch), Some(Batch { entries, damaged: Vec::new() }));
         assert_eq!(BatchHeader::peek(&batch[..BLOCK_BYTES], 0x56), None, "another formatting's");
-    }
-
-    #[test]
-    fn a_batch_of_version_1_tells_of_no_pages() {
-        let (batch, entries) = known();
-        let (head, data) = batch.split_at(BLOCK_BYTES);
-        let mut old = [&head[..72], &head[80..]].concat();
-        old.resize(BLOCK_BYTES, 0);
-        old[12..14].copy_from_slice(&1u16.to_le_bytes());
-        let end = u32::from_le_bytes([head[68], head[69], head[70], head[71]]) - 8;
-        old[68..72].copy_from_slice(&end.to_le_bytes());
-        write_checksum(&mut old);
-        let header = BatchHeader::peek(&old, 0x55).expect("it is a batch");
-        assert_eq!((header.sequence, header.pages), (20, 0));
-        let old = [&old, data].concat();
-        assert_eq!(decode_batch(&header, &old), Some(Batch { entries, damaged: Vec::new() }));
     }
 
     #[test]

@@ -10,7 +10,7 @@
 //! The extents from [`VERSION_EXTENT`] onwards hold old versions of blocks. In their pages, the field for a
 //! block's LSN holds the version's block index and snapshot range instead.
 
-use super::{Put, Reader, has_magic, has_valid_checksum, write_checksum};
+use super::{Put, Reader, VERSION, has_magic, has_valid_checksum, write_checksum};
 use alloc::{boxed::Box, vec::Vec};
 use holdfast_checksum::crc32c;
 use holdfast_types::{
@@ -19,8 +19,6 @@ use holdfast_types::{
 };
 
 const MAGIC: &[u8; 8] = b"HFEXTENT";
-/// The page format version. Version 1 has no header checksum.
-const VERSION: u16 = 2;
 /// Byte range of the header fields, which describe the page rather than its blocks. The header checksum
 /// follows this range.
 const HEADER_FIELDS: core::ops::Range<usize> = 12..76;
@@ -152,7 +150,7 @@ impl Page {
 
     fn fields(block: &[u8], format_nonce: u64) -> Option<Box<Self>> {
         let mut r = Reader::new(&block[12..]);
-        if !(1..=VERSION).contains(&r.u16()?) {
+        if r.u16()? != VERSION {
             return None;
         }
         r.u16()?;
@@ -188,8 +186,7 @@ impl Page {
             return None;
         }
         let sum = block[HEADER_FIELDS.end..].first_chunk().map(|sum| u32::from_le_bytes(*sum));
-        let has_sum = block[HEADER_FIELDS.start..].first_chunk() != Some(&1u16.to_le_bytes());
-        if has_sum && sum != Some(crc32c(&block[HEADER_FIELDS])) {
+        if sum != Some(crc32c(&block[HEADER_FIELDS])) {
             return None;
         }
         Self::fields(block, format_nonce).map(|page| PageSummary::from_page(&page))

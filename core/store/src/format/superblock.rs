@@ -5,7 +5,7 @@
 //! limits of both. It writes no page at or above either page limit, and overwrites no batch from either tail
 //! onwards.
 
-use super::{Put, Reader, has_magic, has_valid_checksum, write_checksum};
+use super::{Put, Reader, VERSION, has_magic, has_valid_checksum, write_checksum};
 use crate::api::DiskIdentity;
 use crate::layout::{GROWTHS_MAX, Layout, Region};
 use crate::ring::BatchPosition;
@@ -13,18 +13,6 @@ use alloc::vec::Vec;
 use holdfast_types::{BLOCK_BYTES, ClusterId, DiskId, DiskIncarnation, NodeId};
 
 const MAGIC: &[u8; 8] = b"HOLDFAST";
-/// The superblock format version.
-///
-/// - Version 2 added the list of regions that were appended when the device grew.
-/// - Version 3 changed no field. It locks out older builds, which would mistake a version 3 journal batch for
-///   the end of the log.
-/// - Version 4 added the `HAS_TWINS` flag.
-/// - Version 5 changed no field. It locks out older builds, which would overwrite the blocks of snapshots.
-pub(crate) const VERSION: u16 = 5;
-/// The version that is written until the cluster has agreed on snapshots, so that a node can be downgraded.
-const VERSION_WITHOUT_SNAPSHOTS: u16 = 4;
-/// The bit in the superblock's flags field that stores [`Superblock::has_twins`].
-const HAS_TWINS: u32 = 1;
 
 /// A decoded superblock.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,10 +28,6 @@ pub struct Superblock {
     /// The journal batch at which replay starts: a valid batch at or before the oldest one that is still
     /// needed.
     pub tail: BatchPosition,
-    /// True if the first write of a page fills both slots. False on disks formatted before version 4.
-    pub has_twins: bool,
-    /// True if the disk may hold snapshots and clones.
-    pub has_snapshots: bool,
 }
 
 /// The reason why a block is not a valid superblock.
@@ -53,7 +37,7 @@ pub enum SuperblockError {
     Blank,
     /// The block contains foreign data or a damaged superblock.
     Damaged,
-    /// The block is a superblock of an unknown version.
+    /// The block is a superblock of another version than [`VERSION`].
     Version(u16),
 }
 
@@ -63,7 +47,7 @@ impl Superblock {
         let mut b = Vec::with_capacity(BLOCK_BYTES);
         b.bytes(MAGIC);
         b.u32(0);
-        b.u16(if self.has_snapshots { VERSION } else { VERSION_WITHOUT_SNAPSHOTS });
+        b.u16(VERSION);
         b.u16(self.identity.node.0);
         b.u64(self.generation);
         b.u128(self.identity.cluster.0);
@@ -80,7 +64,7 @@ impl Superblock {
         b.u64(self.tail.sequence);
         b.u64(self.tail.offset);
         b.u32(self.layout.grown.len() as u32);
-        b.u32(if self.has_twins { HAS_TWINS } else { 0 });
+        b.u32(0);
         for range in self.layout.grown.iter().flat_map(|p| [&p.metadata, &p.extents]) {
             b.u64(range.start);
             b.u64(range.end);
@@ -100,13 +84,13 @@ impl Superblock {
         }
         let mut r = Reader::new(&block[12..]);
         let version = r.u16().ok_or(SuperblockError::Damaged)?;
-        if !(1..=VERSION).contains(&version) {
+        if version != VERSION {
             return Err(SuperblockError::Version(version));
         }
-        Self::fields(&mut r, version).filter(Self::is_sound).ok_or(SuperblockError::Damaged)
+        Self::fields(&mut r).filter(Self::is_sound).ok_or(SuperblockError::Damaged)
     }
 
-    fn fields(r: &mut Reader<'_>, version: u16) -> Option<Self> {
+    fn fields(r: &mut Reader<'_>) -> Option<Self> {
         let node = NodeId(r.u16()?);
         let generation = r.u64()?;
         let cluster = ClusterId(r.u128()?);
@@ -121,8 +105,8 @@ impl Superblock {
         let extents = r.u64()?..r.u64()?;
         let tail = BatchPosition { sequence: r.u64()?, offset: r.u64()? };
         let mut grown = Vec::new();
-        let (pieces, flags) = (r.u32()?, r.u32()?);
-        let pieces = if version > 1 { pieces as usize } else { 0 };
+        let pieces = r.u32()? as usize;
+        r.u32()?;
         for _ in 0..pieces.min(GROWTHS_MAX + 1) {
             grown.push(Region { metadata: r.u64()?..r.u64()?, extents: r.u64()?..r.u64()? });
         }
@@ -133,8 +117,6 @@ impl Superblock {
             layout: Layout { size, journal, metadata, extents, grown },
             page_limit,
             tail,
-            has_twins: version > 3 && flags & HAS_TWINS != 0,
-            has_snapshots: version > VERSION_WITHOUT_SNAPSHOTS,
         })
     }
 
@@ -164,8 +146,6 @@ mod tests {
             layout: layout(128 << 20, &StoreConfig::default()).expect("fits"),
             page_limit: 64,
             tail: BatchPosition { sequence: 9, offset: 0x2_0000 },
-            has_twins: true,
-            has_snapshots: false,
         }
     }
 
@@ -184,18 +164,6 @@ mod tests {
         ";
 
     #[test]
-    fn earlier_versions_are_read() {
-        let mut grown = known();
-        assert!(grown.layout.grow(1 << 30));
-        for (version, superblock) in [(1, known()), (2, grown.clone()), (3, grown)] {
-            let mut bytes = superblock.encode();
-            bytes[12] = version;
-            write_checksum(&mut bytes);
-            assert_eq!(Superblock::decode(&bytes), Ok(Superblock { has_twins: false, ..superblock }));
-        }
-    }
-
-    #[test]
     fn a_flipped_bit_anywhere_is_seen() {
         let bytes = known().encode();
         for at in (0..BLOCK_BYTES * 8).step_by(37) {
@@ -206,13 +174,15 @@ mod tests {
     }
 
     #[test]
-    fn blank_damaged_and_newer_are_told_apart() {
+    fn blank_damaged_and_other_versions_are_told_apart() {
         assert_eq!(Superblock::decode(&[0; BLOCK_BYTES]), Err(SuperblockError::Blank));
         assert_eq!(Superblock::decode(&[1; BLOCK_BYTES]), Err(SuperblockError::Damaged));
-        let mut newer = known().encode();
-        newer[12] = 6;
-        write_checksum(&mut newer);
-        assert_eq!(Superblock::decode(&newer), Err(SuperblockError::Version(6)));
+        for version in (0..VERSION).chain([VERSION + 1]) {
+            let mut other = known().encode();
+            other[12..14].copy_from_slice(&version.to_le_bytes());
+            write_checksum(&mut other);
+            assert_eq!(Superblock::decode(&other), Err(SuperblockError::Version(version)));
+        }
     }
 
     #[test]

@@ -268,29 +268,20 @@ fn a_page_that_is_found_damaged_later_costs_its_copy_and_not_the_disk() {
     }
 }
 
-/// A disk of version 4 must open if one slot of a page is unreadable and the other is blank. Used pages fill
-/// both slots, so this page was unused. A disk of version 3 must be refused, because the unreadable slot may
-/// be the only one that was written.
+/// Used pages fill both slots, so this page was unused.
 #[test]
-fn an_unreadable_slot_beside_a_blank_one_costs_nothing_unless_the_disk_is_of_an_earlier_formatting() {
-    for version in [4, 3] {
-        let mut rig = rig();
-        put(&mut rig, write(1, 1, 0, 4));
-        rig.idle();
-        let unused = slots(&rig).into_iter().max().expect("there are two") + 1;
-        [0, 1].into_iter().for_each(|n| as_version(&mut rig, n, version));
-        rig.disk.faults.reads.insert(unused);
-        rig.restart(Cut::KeepAll);
-        let opened = rig.opened.clone().expect("it came to an end");
-        if version == 3 {
-            assert_eq!(opened, Err(OpenError::Io(DiskFault::Io(61))));
-            continue;
-        }
-        let unreadable = opened.map(|report| report.unreadable);
-        assert_eq!(unreadable, Ok(vec![unused * BLOCK_BYTES as u64]));
-        assert_eq!(joined(rig.run(key(0), read(0, 4))), content(0, 4, 1));
-        assert!(rig.events.is_empty(), "{:?}", rig.events);
-    }
+fn an_unreadable_slot_beside_a_blank_one_costs_nothing() {
+    let mut rig = rig();
+    put(&mut rig, write(1, 1, 0, 4));
+    rig.idle();
+    let unused = slots(&rig).into_iter().max().expect("there are two") + 1;
+    rig.disk.faults.reads.insert(unused);
+    rig.restart(Cut::KeepAll);
+    let opened = rig.opened.clone().expect("it came to an end");
+    let unreadable = opened.map(|report| report.unreadable);
+    assert_eq!(unreadable, Ok(vec![unused * BLOCK_BYTES as u64]));
+    assert_eq!(joined(rig.run(key(0), read(0, 4))), content(0, 4, 1));
+    assert!(rig.events.is_empty(), "{:?}", rig.events);
 }
 
 #[test]

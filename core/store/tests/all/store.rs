@@ -539,27 +539,23 @@ fn a_digest_does_not_claim_a_later_state_because_one_block_was_looked_at_again()
     assert_eq!((at, blocks[1].lsn), (Lsn(2), Lsn(2)), "{blocks:?}");
 }
 
-/// Opening a disk must upgrade both superblocks to the current version, which locks out older builds. If an
-/// older build opened the disk, it would mistake newer journal batches for the end of the log.
 #[test]
-fn a_disk_of_an_earlier_version_is_renewed_in_both_superblocks_when_it_is_opened() {
-    let mut rig = rig();
-    put(&mut rig, write(1, 1, 0, 1));
-    rig.idle();
-    [0, 1].into_iter().for_each(|n| as_version(&mut rig, n, 1));
-    rig.restart(Cut::KeepAll);
-    assert!(matches!(rig.opened, Some(Ok(_))), "{:?}", rig.opened);
-    assert_eq!(joined(rig.run(key(0), read(0, 1))), content(0, 1, 1));
-    assert_eq!([0, 1].map(|n| rig.disk.peek(n)[12]), [4, 4]);
-    // A single superblock with a newer version is enough to refuse the disk, because the other superblock is
-    // outdated.
-    as_version(&mut rig, 1, 6);
-    rig.restart(Cut::KeepAll);
-    assert!(
-        matches!(rig.opened, Some(Err(OpenError::UnknownVersion { found: 6, known: 5 }))),
-        "{:?}",
-        rig.opened
-    );
+fn a_disk_of_another_format_version_is_refused_and_left_unchanged() {
+    let known = holdfast_store::format::VERSION;
+    let obsolete = (1..known).map(|found| (found, OpenError::ObsoleteVersion { found, known }));
+    for (version, error) in
+        obsolete.chain([(known + 1, OpenError::UnknownVersion { found: known + 1, known })])
+    {
+        for superblocks in [&[0, 1][..], &[0], &[1]] {
+            let mut rig = rig();
+            put(&mut rig, write(1, 1, 0, 1));
+            rig.idle();
+            superblocks.iter().for_each(|n| as_version(&mut rig, *n, version as u8));
+            let written = rig.disk.bytes_written;
+            rig.restart(Cut::KeepAll);
+            assert_eq!((rig.opened, rig.disk.bytes_written), (Some(Err(error)), written));
+        }
+    }
 }
 
 #[test]

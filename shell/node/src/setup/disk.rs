@@ -7,7 +7,7 @@ use crate::config::LocalDisk;
 use holdfast_api::size::{self, SizeError};
 use holdfast_disk::{DiskError, DiskErrorKind, OpenDisk};
 use holdfast_store::DiskIdentity;
-use holdfast_store::format::superblock::Superblock;
+use holdfast_store::format::superblock::{Superblock, SuperblockError};
 use holdfast_types::{BLOCK_BYTES, DiskId};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -94,6 +94,12 @@ pub enum RefusedReason {
         .0.disk, .0.node, .0.cluster
     )]
     Owned(Box<DiskIdentity>),
+    /// A build with another disk format has formatted the disk.
+    #[error(
+        "holds data already, in Holdfast's format version {0}, which this build does not read; use another disk, \
+         or add --wipe-disk to destroy that data"
+    )]
+    OtherFormat(u16),
     /// The disk is mounted, or another process holds its lock.
     #[error(
         "is in use by a Holdfast daemon or another process, or is mounted; nothing was written, use another disk"
@@ -129,6 +135,8 @@ pub enum RefusedReason {
 enum Content {
     Blank,
     Holdfast(DiskIdentity),
+    /// A Holdfast disk with this format version, which this build does not read.
+    OtherFormat(u16),
     Other,
 }
 
@@ -172,6 +180,7 @@ impl DiskSpec {
         }
         match content(&disk.read_head(HEAD_BYTES)?) {
             Content::Holdfast(owner) if !wipe => Err(RefusedReason::Owned(Box::new(owner))),
+            Content::OtherFormat(version) if !wipe => Err(RefusedReason::OtherFormat(version)),
             Content::Other if !wipe => Err(RefusedReason::HoldsData),
             content => Ok(Some((disk, content))),
         }
@@ -229,8 +238,13 @@ pub(crate) fn check_still_unused(disk: &LocalDisk, resumes: bool) -> Result<(), 
 
 fn content(head: &[u8]) -> Content {
     // The first two blocks each hold a copy of the superblock.
-    match head.chunks(BLOCK_BYTES).take(2).find_map(|block| Superblock::decode(block).ok()) {
-        Some(superblock) => Content::Holdfast(superblock.identity),
+    let recognise = |block| match Superblock::decode(block) {
+        Ok(superblock) => Some(Content::Holdfast(superblock.identity)),
+        Err(SuperblockError::Version(version)) => Some(Content::OtherFormat(version)),
+        Err(SuperblockError::Blank | SuperblockError::Damaged) => None,
+    };
+    match head.chunks(BLOCK_BYTES).take(2).find_map(recognise) {
+        Some(content) => content,
         None if head.iter().all(|byte| *byte == 0) => Content::Blank,
         None => Content::Other,
     }
