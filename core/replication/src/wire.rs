@@ -145,7 +145,7 @@ struct RecordHead {
 #[derive(Serialize, Deserialize)]
 enum KindHead {
     Start,
-    Write { range: BlockRange, crcs: Arc<[u32]> },
+    Write { range: BlockRange, checksums: Arc<[u32]> },
     Zero(BlockRange),
     Fence { gateway: GatewayId, session: Option<SessionId> },
 }
@@ -154,7 +154,7 @@ enum KindHead {
 struct BlockHead {
     block: BlockIndex,
     lsn: Lsn,
-    crc: u32,
+    checksum: u32,
     data: bool,
 }
 
@@ -253,7 +253,7 @@ fn record_heads(records: &[Record], payload: &mut Vec<Bytes>) -> Vec<RecordHead>
         RecordBody::Start => KindHead::Start,
         RecordBody::Write(w) => {
             payload.push(w.data.clone());
-            KindHead::Write { range: w.range, crcs: w.crcs.clone() }
+            KindHead::Write { range: w.range, checksums: w.checksums.clone() }
         }
         RecordBody::Zero(range) => KindHead::Zero(*range),
         RecordBody::Fence { gateway, session } => KindHead::Fence { gateway: *gateway, session: *session },
@@ -265,7 +265,7 @@ fn record_heads(records: &[Record], payload: &mut Vec<Bytes>) -> Vec<RecordHead>
 
 fn block_head(block: &ImageBlock, payload: &mut Vec<Bytes>) -> BlockHead {
     payload.extend(block.data.clone());
-    BlockHead { block: block.block, lsn: block.lsn, crc: block.crc, data: block.data.is_some() }
+    BlockHead { block: block.block, lsn: block.lsn, checksum: block.checksum, data: block.data.is_some() }
 }
 
 fn op_head(op: &SegmentOp, payload: &mut Vec<Bytes>) -> OpHead {
@@ -440,11 +440,11 @@ fn records_of(heads: Vec<RecordHead>, data: &mut PayloadReader) -> Result<Vec<Re
                 validate_range(range)?;
                 RecordBody::Zero(range)
             }
-            KindHead::Write { range, crcs } => {
+            KindHead::Write { range, checksums } => {
                 validate_range(range)?;
                 ensure(range.bytes() <= MAX_RECORD_BYTES, "range")?;
-                ensure(crcs.len() == range.count as usize, "checksums")?;
-                RecordBody::Write(WriteData { range, data: data.take(range.bytes())?, crcs })
+                ensure(checksums.len() == range.count as usize, "checksums")?;
+                RecordBody::Write(WriteData { range, data: data.take(range.bytes())?, checksums })
             }
             KindHead::Fence { gateway, session } => RecordBody::Fence { gateway, session },
         };
@@ -460,7 +460,7 @@ fn validate_range(range: BlockRange) -> Result<(), WireError> {
 fn block_of(head: BlockHead, data: &mut PayloadReader) -> Result<ImageBlock, WireError> {
     ensure(head.block.0 < STORED_BLOCKS, "block")?;
     let content = if head.data { Some(data.take(BLOCK_BYTES)?) } else { None };
-    Ok(ImageBlock { block: head.block, lsn: head.lsn, crc: head.crc, data: content })
+    Ok(ImageBlock { block: head.block, lsn: head.lsn, checksum: head.checksum, data: content })
 }
 
 fn op_of(head: OpHead, data: &mut PayloadReader) -> Result<SegmentOp, WireError> {

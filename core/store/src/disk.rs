@@ -20,7 +20,7 @@ use crate::throttle::Throttle;
 use crate::writeback::Round;
 use alloc::{collections::BTreeMap, collections::BTreeSet, vec::Vec};
 use bytes::Bytes;
-use holdfast_checksum::crc32c;
+use holdfast_checksum::block_checksum;
 use holdfast_types::{
     BLOCK_BYTES, BlockIndex, DiskDone, DiskFault, DiskOrder, DiskOrderKind, DiskToken, ImageBlock, Lsn,
     OrderToken, SegmentKey, StoreOrder, StoreOutcome, StoreRefusal, Time,
@@ -409,7 +409,8 @@ pub(crate) fn refuse(
 
 /// Returns the image blocks whose data does not match their checksum.
 pub(crate) fn bad_image_blocks<'a>(blocks: impl IntoIterator<Item = &'a ImageBlock>) -> Vec<BlockIndex> {
-    let is_bad =
-        |b: &&ImageBlock| b.data.as_ref().is_some_and(|d| d.len() != BLOCK_BYTES || crc32c(d) != b.crc);
+    let is_bad = |b: &&ImageBlock| {
+        b.data.as_ref().is_some_and(|d| d.len() != BLOCK_BYTES || block_checksum(d) != b.checksum)
+    };
     blocks.into_iter().filter(is_bad).map(|b| b.block).collect()
 }

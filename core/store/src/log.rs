@@ -305,7 +305,7 @@ fn damaged_record(records: &[Record]) -> Option<Lsn> {
     let is_damaged = |record: &&Record| {
         let RecordBody::Write(w) = &record.body else { return false };
         assert_eq!(w.data.len(), w.range.bytes(), "a write's data covers its range");
-        assert_eq!(w.crcs.len(), w.range.count as usize, "a write has a checksum for each block");
+        assert_eq!(w.checksums.len(), w.range.count as usize, "a write has a checksum for each block");
         !is_intact(w, &w.data)
     };
     records.iter().find(is_damaged).map(|r| r.position.lsn)

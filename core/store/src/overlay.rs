@@ -7,7 +7,7 @@
 
 use alloc::{collections::BTreeMap, vec::Vec};
 use bytes::Bytes;
-use holdfast_checksum::crc32c;
+use holdfast_checksum::block_checksum;
 use holdfast_types::{BLOCK_BYTES, BlockIndex, ExtentIndex, LOST_BLOCK, Lsn};
 
 /// The location of a block's data before writeback.
@@ -26,7 +26,7 @@ pub(crate) struct OverlayBlock {
     /// LSN of the record that produced this state.
     pub lsn: Lsn,
     /// The content's checksum.
-    pub crc: u32,
+    pub checksum: u32,
     pub content: Content,
     /// True if the block on disk is damaged and must be written even if the page already has the same LSN.
     pub heal: bool,
@@ -40,7 +40,7 @@ impl OverlayBlock {
     /// Returns true if another copy sent a placeholder because it could not read the block.
     pub(crate) fn is_lost(&self) -> bool {
         self.image
-            && matches!(&self.content, Content::Memory(data) if data[..] == LOST_BLOCK && crc32c(data) != self.crc)
+            && matches!(&self.content, Content::Memory(data) if data[..] == LOST_BLOCK && block_checksum(data) != self.checksum)
     }
 }
 
@@ -217,7 +217,7 @@ mod tests {
 
     fn data(lsn: u64) -> OverlayBlock {
         let content = Content::Memory(Bytes::from_static(&[0; BLOCK_BYTES]));
-        OverlayBlock { lsn: Lsn(lsn), crc: 0, content, heal: false, image: false, direct: None }
+        OverlayBlock { lsn: Lsn(lsn), checksum: 0, content, heal: false, image: false, direct: None }
     }
     const E: ExtentIndex = ExtentIndex(3);
 

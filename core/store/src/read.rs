@@ -15,7 +15,7 @@ use crate::slot::{Slot, SlotState, Source, digests, image, pieces, runs, slots_a
 use crate::snapshots::SnapshotJob;
 use alloc::{boxed::Box, collections::BTreeMap, collections::BTreeSet, vec, vec::Vec};
 use bytes::Bytes;
-use holdfast_checksum::crc32c;
+use holdfast_checksum::block_checksum;
 use holdfast_types::{
     BLOCK_BYTES, BlockIndex, BlockRange, DiskFault, DiskOrderKind, EXTENT_BLOCKS, ExtentIndex, ImageBlock,
     Lsn, OrderToken, Record, SegmentKey, StoreOutcome, StoreRefusal,
@@ -345,8 +345,8 @@ impl Disk {
             let slot = &mut job.slots[i];
             let SlotState::Reading(offset) = slot.state else { continue };
             let block = data.get(n * BLOCK_BYTES..(n + 1) * BLOCK_BYTES);
-            let sum = block.map_or(0, crc32c);
-            if block.is_some() && sum == slot.crc {
+            let sum = block.map_or(0, block_checksum);
+            if block.is_some() && sum == slot.checksum {
                 slot.state = SlotState::Piece { read, at: n * BLOCK_BYTES, all: data.clone() };
             } else {
                 slot.reads_alone |= splits;

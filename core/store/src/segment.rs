@@ -247,7 +247,7 @@ impl Segment {
             };
             let direct = direct.map(|start| start + at as u64);
             let block_state =
-                OverlayBlock { lsn, crc: w.crcs[i], content, heal: false, image: false, direct };
+                OverlayBlock { lsn, checksum: w.checksums[i], content, heal: false, image: false, direct };
             self.overlay.insert(block.extent(), block.in_extent(), block_state);
         }
     }
@@ -272,7 +272,8 @@ impl Segment {
             }
             for block in part.blocks() {
                 let content = Content::Absent;
-                let state = OverlayBlock { lsn, crc: 0, content, heal: false, image: false, direct: None };
+                let state =
+                    OverlayBlock { lsn, checksum: 0, content, heal: false, image: false, direct: None };
                 self.overlay.insert(extent, block.in_extent(), state);
             }
         }

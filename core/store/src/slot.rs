@@ -19,7 +19,7 @@ pub(crate) static ZEROS: [u8; 16 * BLOCK_BYTES] = [0; 16 * BLOCK_BYTES];
 pub(crate) struct Slot {
     pub block: BlockIndex,
     pub lsn: Lsn,
-    pub crc: u32,
+    pub checksum: u32,
     pub state: SlotState,
     /// LSN, disk offset and actual checksum of a read that failed verification.
     pub failed: Option<(Lsn, u64, u32)>,
@@ -45,7 +45,7 @@ pub(crate) enum SlotState {
 /// A block's committed state.
 pub(crate) struct View {
     pub lsn: Lsn,
-    pub crc: u32,
+    pub checksum: u32,
     pub source: Source,
 }
 
@@ -87,25 +87,25 @@ pub(crate) fn view_before(
             Some(Content::Memory(data)) => Source::Memory(data.clone()),
             Some(Content::Journal(at)) => Source::At(*at),
         };
-        return View { lsn, crc: block.map_or(0, |b| b.crc), source };
+        return View { lsn, checksum: block.map_or(0, |b| b.checksum), source };
     }
     let Some(page) = page.filter(|p| p.is_present(i)) else {
-        return View { lsn: of_page, crc: 0, source: Source::Absent };
+        return View { lsn: of_page, checksum: 0, source: Source::Absent };
     };
     let source = extent_at.map_or(Source::Lost, |at| Source::At(at + u64::from(i) * BLOCK));
-    View { lsn: of_page, crc: page.crcs[i as usize], source }
+    View { lsn: of_page, checksum: page.checksums[i as usize], source }
 }
 
 impl Slot {
     pub(crate) fn new(block: BlockIndex) -> Self {
-        Self { block, lsn: Lsn(0), crc: 0, state: SlotState::Pending, failed: None, reads_alone: false }
+        Self { block, lsn: Lsn(0), checksum: 0, state: SlotState::Pending, failed: None, reads_alone: false }
     }
 
     pub(crate) fn take(&mut self, view: View) {
         // For an absent block, keep the slot's LSN if it is higher. `slots_above` sets it to the segment's
         // `floor`.
         self.lsn = view.lsn.max(if matches!(view.source, Source::Absent) { self.lsn } else { Lsn(0) });
-        self.crc = view.crc;
+        self.checksum = view.checksum;
         self.state = match view.source {
             Source::Absent => SlotState::Absent,
             Source::Memory(data) => SlotState::Data(data),
@@ -173,7 +173,7 @@ pub(crate) fn image(slots: Vec<Slot>) -> Vec<ImageBlock> {
             SlotState::Bad(_) => Some(Bytes::from_static(&LOST_BLOCK)),
             _ => None,
         };
-        ImageBlock { block: s.block, lsn: s.lsn, crc: s.crc, data }
+        ImageBlock { block: s.block, lsn: s.lsn, checksum: s.checksum, data }
     };
     slots.into_iter().map(block).collect()
 }
@@ -181,7 +181,7 @@ pub(crate) fn image(slots: Vec<Slot>) -> Vec<ImageBlock> {
 pub(crate) fn digests(slots: &[Slot]) -> Vec<BlockDigest> {
     let digest = |s: &Slot| {
         let content = match &s.state {
-            SlotState::Data(_) | SlotState::Piece { .. } => BlockContent::Good(s.crc),
+            SlotState::Data(_) | SlotState::Piece { .. } => BlockContent::Good(s.checksum),
             SlotState::Bad(sum) => BlockContent::Bad(*sum),
             SlotState::Absent | SlotState::Pending | SlotState::Reading(_) => BlockContent::Absent,
         };

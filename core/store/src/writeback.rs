@@ -25,7 +25,7 @@ use crate::snapshots::{VersionPass, VersionRead};
 use alloc::{boxed::Box, collections::BTreeMap, collections::BTreeSet, collections::VecDeque, vec, vec::Vec};
 use bytes::Bytes;
 use core::ops::Range;
-use holdfast_checksum::crc32c;
+use holdfast_checksum::block_checksum;
 use holdfast_types::{
     BLOCK_BYTES, BlockIndex, DiskFault, DiskOrderKind, EXTENT_BLOCKS, ExtentIndex, Lsn, OrderToken,
     SegmentKey, StoreOutcome,
@@ -616,7 +616,7 @@ fn take_content(
 ) {
     for (n, (i, b)) in e.blocks[which].iter_mut().enumerate() {
         let content = data.slice(n * BLOCK_BYTES..(n + 1) * BLOCK_BYTES);
-        if crc32c(&content) != b.crc && segment.is_some_and(|s| s.entry(b.lsn).is_some()) {
+        if block_checksum(&content) != b.checksum && segment.is_some_and(|s| s.entry(b.lsn).is_some()) {
             let block = BlockIndex(e.extent.first_block().0 + *i);
             out.push(StoreOutput::Event(StoreEvent::DamagedContent { segment: e.key, block }));
         }
@@ -631,8 +631,8 @@ fn apply(page: &mut Page, whole: Option<Lsn>, blocks: &[(u32, OverlayBlock)]) {
         }
     }
     for (i, b) in blocks {
-        let crc = if matches!(b.content, Content::Absent) { None } else { Some(b.crc) };
-        page.set(*i, b.lsn, crc);
+        let checksum = if matches!(b.content, Content::Absent) { None } else { Some(b.checksum) };
+        page.set(*i, b.lsn, checksum);
     }
 }
 

@@ -212,7 +212,7 @@ pub struct ImageBlock {
     /// LSN of the record that last changed the block.
     pub lsn: Lsn,
     /// Checksum of `data`. Meaningless if `data` is `None`.
-    pub crc: u32,
+    pub checksum: u32,
     /// Content of the block. `None` is a tombstone for an absent block.
     pub data: Option<Bytes>,
 }
@@ -229,7 +229,7 @@ pub static LOST_BLOCK: [u8; crate::BLOCK_BYTES] = {
 };
 
 impl ImageBlock {
-    /// Returns true if the content is the placeholder [`LOST_BLOCK`], which need not match `crc`.
+    /// Returns true if the content is the placeholder [`LOST_BLOCK`], which need not match `checksum`.
     pub fn is_lost(&self) -> bool {
         self.data.as_deref() == Some(&LOST_BLOCK)
     }

@@ -44,8 +44,8 @@ pub struct WriteData {
     pub range: BlockRange,
     /// Block contents, `range.bytes()` long.
     pub data: Bytes,
-    /// The crc32c of each of the `range.count` blocks.
-    pub crcs: Arc<[u32]>,
+    /// The checksum of each of the `range.count` blocks.
+    pub checksums: Arc<[u32]>,
 }
 
 /// The identity of the request that produced a record.

@@ -21,7 +21,7 @@ pub struct Version {
     pub first: SnapshotNumber,
     /// The last snapshot of the range, inclusive.
     pub last: SnapshotNumber,
-    pub crc: u32,
+    pub checksum: u32,
 }
 
 impl Version {

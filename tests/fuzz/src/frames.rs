@@ -250,7 +250,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
             .header
     };
     let range = BlockRange::new(BlockIndex(9), 1);
-    let write = WriteData { range, data: vec![0; BLOCK_BYTES].into(), crcs: [1].into() };
+    let write = WriteData { range, data: vec![0; BLOCK_BYTES].into(), checksums: [1].into() };
     let bodies = [RecordBody::Start, RecordBody::Write(write), RecordBody::Zero(range)];
     let record = |(lsn, body)| Record { position: LogPosition::new(Epoch(1), Lsn(lsn)), body, request: None };
     let records = (1..).zip(bodies).map(record).collect();

@@ -173,7 +173,7 @@ fn the_extent_page_is_as_drawn() {
         ("compression", with(&|p| p.compression = u32::MAX)),
         ("checksum", summed),
         ("present", with(&|p| p.present.fill(u64::MAX))),
-        ("crc32c", with(&|p| p.crcs.fill(u32::MAX))),
+        ("checksum", with(&|p| p.checksums.fill(u32::MAX))),
         ("LSN", with(&|p| p.lsns.fill(Lsn(u64::MAX)))),
     ];
     compare(&fields(&section(&document(), "### Extent page"), 0), &encoded(&empty(), 0), cases);
@@ -240,7 +240,7 @@ fn tag() -> RequestTag {
 
 fn write_of_one_block() -> RecordBody {
     let range = BlockRange::new(BlockIndex(0), 1);
-    RecordBody::Write(WriteData { range, data: Default::default(), crcs: vec![0].into() })
+    RecordBody::Write(WriteData { range, data: Default::default(), checksums: vec![0].into() })
 }
 
 #[test]

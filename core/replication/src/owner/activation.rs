@@ -18,7 +18,7 @@ use crate::index::LogIndex;
 use crate::message::{Body, SealState};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use holdfast_checksum::crc32c;
+use holdfast_checksum::block_checksum;
 use holdfast_types::{
     BLOCK_BYTES, Duration, LogPosition, Record, RecordBody, ReplicaRef, SegmentCommand, Time,
 };
@@ -396,11 +396,11 @@ fn intact(record: &Record) -> bool {
     match &record.body {
         RecordBody::Write(w) => {
             w.data.len() == w.range.bytes()
-                && w.crcs.len() == w.range.count as usize
+                && w.checksums.len() == w.range.count as usize
                 && w.data
                     .chunks_exact(BLOCK_BYTES)
-                    .zip(w.crcs.iter())
-                    .all(|(block, crc)| crc32c(block) == *crc)
+                    .zip(w.checksums.iter())
+                    .all(|(block, checksum)| block_checksum(block) == *checksum)
         }
         RecordBody::Start | RecordBody::Zero(_) | RecordBody::Fence { .. } => true,
     }

@@ -94,7 +94,7 @@ impl CheckReport {
         let block = version.block;
         let digest = |content| BlockDigest { block, lsn: Lsn(0), content };
         let mut copies = alloc::vec![(copy, digest(BlockContent::Bad(0)))];
-        copies.extend(source.map(|source| (source, digest(BlockContent::Good(version.crc)))));
+        copies.extend(source.map(|source| (source, digest(BlockContent::Good(version.checksum)))));
         self.differing += 1;
         if self.differences.len() < MAX_DIFFERENCES {
             let healed = source.map(|_| copy).into_iter().collect();

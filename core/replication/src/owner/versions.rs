@@ -15,7 +15,7 @@ use super::{Owner, OwnerOutput};
 use crate::message::Body;
 use alloc::{vec, vec::Vec};
 use bytes::Bytes;
-use holdfast_checksum::crc32c;
+use holdfast_checksum::block_checksum;
 use holdfast_types::{Duration, LOST_BLOCK, Lsn, ReplicaRef, SnapshotAnswer, SnapshotOp, Time, Version};
 
 /// Time after which an unanswered request is sent again.
@@ -206,7 +206,7 @@ impl VersionSync {
         let Some(&copy) = self.waiting.last().filter(|_| versions.len() == data.len()) else { return };
         let all = versions.iter().copied().zip(data.iter().cloned());
         let (intact, unreadable): (Vec<_>, Vec<_>) =
-            all.partition(|(version, data)| crc32c(data) == version.crc);
+            all.partition(|(version, data)| block_checksum(data) == version.checksum);
         self.lacking = unreadable.into_iter().map(|(version, _)| version).collect();
         let (versions, data): (Vec<Version>, Vec<Bytes>) = intact.into_iter().unzip();
         if versions.is_empty() {

@@ -14,7 +14,7 @@ use crate::message::{SegmentOp, SegmentResult};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
-use holdfast_checksum::crc32c_blocks;
+use holdfast_checksum::block_checksums;
 use holdfast_types::{
     BLOCK_BYTES, BlockError, BlockIndex, BlockRange, DISCARD_EXTENT, RecordBody, RequestTag, Time, WriteData,
 };
@@ -191,8 +191,8 @@ fn write_body(offset: u64, pieces: &[Bytes], blocks: &BTreeMap<BlockIndex, Bytes
 }
 
 pub(super) fn write_data(range: BlockRange, data: Bytes) -> RecordBody {
-    let crcs = crc32c_blocks(&data, BLOCK_BYTES).into();
-    RecordBody::Write(WriteData { range, data, crcs })
+    let checksums = block_checksums(&data, BLOCK_BYTES).into();
+    RecordBody::Write(WriteData { range, data, checksums })
 }
 
 /// Builds the records for a zero request. Whole blocks become absent, and partial blocks are zeroed in the

@@ -5,7 +5,7 @@
 use super::{Peer, Replica, ReplicaOutput};
 use crate::message::Body;
 use alloc::vec::Vec;
-use holdfast_checksum::crc32c;
+use holdfast_checksum::block_checksum;
 use holdfast_types::{
     BlockIndex, ImageBlock, LOST_BLOCK, Lsn, SnapshotOp, StoreOrder, StoreOutcome, StoreRefusal, Time,
 };
@@ -110,7 +110,7 @@ impl Replica {
             SnapshotOp::Install { versions, data } => versions
                 .iter()
                 .zip(data)
-                .all(|(version, data)| crc32c(data) == version.crc || data[..] == LOST_BLOCK),
+                .all(|(version, data)| block_checksum(data) == version.checksum || data[..] == LOST_BLOCK),
             _ => true,
         }
     }
@@ -126,7 +126,7 @@ impl Replica {
             }
             (Service::Fetch { number, .. }, _) => Body::FetchReply { number, records: Vec::new() },
             (Service::Read { number, block, .. }, StoreOutcome::Image { blocks, .. }) => {
-                let unwritten = ImageBlock { block, lsn: Lsn(0), crc: 0, data: None };
+                let unwritten = ImageBlock { block, lsn: Lsn(0), checksum: 0, data: None };
                 let found = blocks.into_iter().find(|b| b.block == block).unwrap_or(unwritten);
                 Body::ReadReply { number, block: Some(found).filter(is_intact) }
             }
@@ -163,5 +163,5 @@ impl Replica {
 }
 
 fn is_intact(block: &ImageBlock) -> bool {
-    block.data.as_ref().is_none_or(|data| crc32c(data) == block.crc)
+    block.data.as_ref().is_none_or(|data| block_checksum(data) == block.checksum)
 }

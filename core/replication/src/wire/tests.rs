@@ -31,8 +31,8 @@ fn round_trip(message: &Message) {
 
 fn records() -> Vec<Record> {
     let data = Bytes::from(vec![5u8; 2 * BLOCK_BYTES]);
-    let crcs: Arc<[u32]> = Arc::from([1u32, 2].as_slice());
-    let write = WriteData { range: BlockRange::new(BlockIndex(9), 2), data, crcs };
+    let checksums: Arc<[u32]> = Arc::from([1u32, 2].as_slice());
+    let write = WriteData { range: BlockRange::new(BlockIndex(9), 2), data, checksums };
     let tag = RequestTag { gateway: gateway(), session: SessionId(8), seq: 5, low: 3 };
     let at = |lsn| LogPosition::new(Epoch(4), Lsn(lsn));
     vec![
@@ -52,7 +52,12 @@ fn records() -> Vec<Record> {
 }
 
 fn image() -> ImageBlock {
-    ImageBlock { block: BlockIndex(3), lsn: Lsn(6), crc: 9, data: Some(Bytes::from(vec![1; BLOCK_BYTES])) }
+    ImageBlock {
+        block: BlockIndex(3),
+        lsn: Lsn(6),
+        checksum: 9,
+        data: Some(Bytes::from(vec![1; BLOCK_BYTES])),
+    }
 }
 
 fn bodies() -> Vec<Body> {
@@ -64,7 +69,7 @@ fn bodies() -> Vec<Body> {
         dedup: Some(DedupTable::default()),
     };
     let digest = |block, content| BlockDigest { block: BlockIndex(block), lsn: Lsn(2), content };
-    let absent = ImageBlock { block: BlockIndex(4), lsn: Lsn(6), crc: 0, data: None };
+    let absent = ImageBlock { block: BlockIndex(4), lsn: Lsn(6), checksum: 0, data: None };
     vec![
         Body::Seal { with_dedup: true },
         Body::SealReply(seal.clone()),

@@ -2,7 +2,7 @@
 //! in submission order. Completed operations are durable, and pending operations are lost in a crash.
 
 use bytes::Bytes;
-use holdfast_checksum::crc32c;
+use holdfast_checksum::block_checksum;
 use holdfast_types::*;
 use std::collections::BTreeMap;
 
@@ -109,7 +109,7 @@ impl Store {
         let of = |(b, (lsn, data)): (&u32, &(Lsn, Option<Bytes>))| BlockDigest {
             block: BlockIndex(*b),
             lsn: *lsn,
-            content: data.as_ref().map_or(BlockContent::Absent, |d| BlockContent::Good(crc32c(d))),
+            content: data.as_ref().map_or(BlockContent::Absent, |d| BlockContent::Good(block_checksum(d))),
         };
         let blocks = self.blocks.range(first..first + EXTENT_BLOCKS).map(of).collect();
         StoreOutcome::Digest { at: self.committed, blocks }
@@ -121,7 +121,7 @@ impl Store {
         let of = |(b, (lsn, data)): (&u32, &(Lsn, Option<Bytes>))| ImageBlock {
             block: BlockIndex(*b),
             lsn: *lsn,
-            crc: data.as_ref().map_or(0, |d| crc32c(d)),
+            checksum: data.as_ref().map_or(0, |d| block_checksum(d)),
             data: data.clone(),
         };
         StoreOutcome::Image { at: self.committed, blocks: range.map(of).collect() }

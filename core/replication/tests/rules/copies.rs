@@ -2,7 +2,7 @@
 
 use crate::script::{at, copy, empty_record, key, milliseconds};
 use bytes::Bytes;
-use holdfast_checksum::crc32c;
+use holdfast_checksum::block_checksum;
 use holdfast_replication::{Body, Envelope, Replica, ReplicaConfig, ReplicaOutput, ReplicationEvent};
 use holdfast_types::*;
 
@@ -218,9 +218,9 @@ fn after_a_failed_flush_a_copy_acknowledges_nothing_any_more() {
 #[test]
 fn a_repair_read_supplies_only_an_intact_block() {
     let (block, data) = (BlockIndex(3), Bytes::from(vec![2; BLOCK_BYTES]));
-    let intact = ImageBlock { block, lsn: Lsn(5), crc: crc32c(&data), data: Some(data) };
+    let intact = ImageBlock { block, lsn: Lsn(5), checksum: block_checksum(&data), data: Some(data) };
     let lost = ImageBlock { data: Some(Bytes::from_static(&LOST_BLOCK)), ..intact.clone() };
-    let unwritten = ImageBlock { block, lsn: Lsn(0), crc: 0, data: None };
+    let unwritten = ImageBlock { block, lsn: Lsn(0), checksum: 0, data: None };
     let mut copy = Copy::settled();
     copy.deliver(NEW, 9, Body::Seal { with_dedup: false });
     copy.stored(1, StoreOutcome::Sealed);

@@ -203,7 +203,7 @@ fn nothing_is_merged_into_a_damaged_block_before_it_is_healed() {
     let Some(Body::Read { number, .. }) = script.fakes[&2].received.last().cloned() else {
         panic!("another copy is asked: {:?}", script.fakes[&2].received)
     };
-    let good = ImageBlock { block: BlockIndex(0), lsn: Lsn(1), crc: 0, data: Some(block(3)) };
+    let good = ImageBlock { block: BlockIndex(0), lsn: Lsn(1), checksum: 0, data: Some(block(3)) };
     script.reply_from(2, Body::ReadReply { number, block: Some(good) });
     let Some(Body::Heal { number, .. }) = script.fakes[&1].received.last().cloned() else {
         panic!("the own copy is healed: {:?}", script.fakes[&1].received)

@@ -156,7 +156,7 @@ fn encode_record(out: &mut Vec<u8>, record: &Record, commit: Lsn, data_block: u3
                 Some(at) => out.u64(at),
                 None => out.u32(data_block),
             }
-            w.crcs.iter().for_each(|c| out.u32(*c));
+            w.checksums.iter().for_each(|c| out.u32(*c));
         }
         RecordBody::Zero(range) => {
             out.u32(range.start.0);
@@ -220,8 +220,8 @@ fn decode_record(r: &mut Reader<'_>, kind: u8, flags: u8) -> Option<Entry> {
             if range.count > MAX_RECORD_BLOCKS {
                 return None;
             }
-            let crcs: Option<Vec<u32>> = (0..range.count).map(|_| r.u32()).collect();
-            RecordBody::Write(WriteData { range, data: Bytes::new(), crcs: Arc::from(crcs?) })
+            let checksums: Option<Vec<u32>> = (0..range.count).map(|_| r.u32()).collect();
+            RecordBody::Write(WriteData { range, data: Bytes::new(), checksums: Arc::from(checksums?) })
         }
         KIND_ZERO => RecordBody::Zero(range(r)?),
         _ => {
@@ -356,8 +356,9 @@ impl Batch {
 
 /// Returns true if `data` has the full length of the write and matches its checksums.
 pub fn is_intact(w: &WriteData, data: &[u8]) -> bool {
-    let mut blocks = data.chunks_exact(BLOCK_BYTES).zip(w.crcs.iter());
-    data.len() == w.range.bytes() && blocks.all(|(block, crc)| holdfast_checksum::crc32c(block) == *crc)
+    let mut blocks = data.chunks_exact(BLOCK_BYTES).zip(w.checksums.iter());
+    data.len() == w.range.bytes()
+        && blocks.all(|(block, checksum)| holdfast_checksum::block_checksum(block) == *checksum)
 }
 
 /// Decodes the entries of a completely read batch and verifies its data. Returns `None` if the entries are
@@ -389,7 +390,7 @@ pub fn decode_batch(header: &BatchHeader, batch: &[u8]) -> Option<Batch> {
 mod tests {
     use super::*;
     use crate::testing::Rng;
-    use holdfast_checksum::crc32c_blocks;
+    use holdfast_checksum::block_checksums;
     use holdfast_types::{SegmentId, SegmentIncarnation, VolumeId};
     use std::vec;
 
@@ -404,8 +405,8 @@ mod tests {
         let gateway = GatewayId { node: NodeId(4), incarnation: ProcessIncarnation(5) };
         let tag = RequestTag { gateway, session: SessionId(6), seq: 7, low: 8 };
         let data = Bytes::from(vec![9; BLOCK_BYTES]);
-        let crcs = crc32c_blocks(&data, BLOCK_BYTES).into();
-        let write = WriteData { range: BlockRange::new(BlockIndex(10), 1), data, crcs };
+        let checksums = block_checksums(&data, BLOCK_BYTES).into();
+        let write = WriteData { range: BlockRange::new(BlockIndex(10), 1), data, checksums };
         let bodies = [
             RecordBody::Start,
             RecordBody::Write(write),
@@ -468,7 +469,7 @@ mod tests {
     fn the_bytes_of_a_known_batch_do_not_change() {
         let (batch, _) = known();
         assert_eq!(crate::format::testing::hex(&batch[..272]), GOLDEN);
-        assert_eq!(holdfast_checksum::crc32c(&batch), GOLDEN_CRC);
+        assert_eq!(holdfast_checksum::block_checksum(&batch), GOLDEN_CHECKSUM);
     }
     const GOLDEN: &str = "\
         48464a4f55524e4c284107c1030000005500000000000000140000000000000000000200000000001200000000000000\
@@ -478,7 +479,7 @@ mod tests {
         0000070000000000000008000000000000000a0000000100000000000000e90a78892000000003000000010000000000\
         000002000000030000000e000000000000000300000000000000010000000000\
         ";
-    const GOLDEN_CRC: u32 = 2_150_922_616;
+    const GOLDEN_CHECKSUM: u32 = 2_150_922_616;
 
     #[test]
     fn a_flipped_bit_invalidates_all_entries_or_damages_one_records_data() {

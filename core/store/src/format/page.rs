@@ -54,8 +54,8 @@ pub struct Page {
     pub compression: u32,
     /// Bitmap of the blocks that hold data.
     pub present: [u64; BLOCKS / 64],
-    /// crc32c of each block that is present.
-    pub crcs: [u32; BLOCKS],
+    /// Checksum of each block that is present.
+    pub checksums: [u32; BLOCKS],
     /// LSN of the last change to each block, or zero if the block was never modified.
     pub lsns: [Lsn; BLOCKS],
 }
@@ -73,7 +73,7 @@ impl Page {
             key_id: 0,
             compression: 0,
             present: [0; BLOCKS / 64],
-            crcs: [0; BLOCKS],
+            checksums: [0; BLOCKS],
             lsns: [Lsn(0); BLOCKS],
         })
     }
@@ -97,20 +97,32 @@ impl Page {
             let packed = self.lsns[i as usize].0;
             let block = BlockIndex((packed >> (2 * SnapshotNumber::BITS)) as u32);
             let first = SnapshotNumber::unpack(packed >> SnapshotNumber::BITS);
-            (i, Version { block, first, last: SnapshotNumber::unpack(packed), crc: self.crcs[i as usize] })
+            (
+                i,
+                Version {
+                    block,
+                    first,
+                    last: SnapshotNumber::unpack(packed),
+                    checksum: self.checksums[i as usize],
+                },
+            )
         })
     }
     /// Stores a version at position `i`.
     pub fn set_version(&mut self, i: u32, version: Version) {
         let pack = |high: u64, low: SnapshotNumber| high << SnapshotNumber::BITS | u64::from(low.0);
-        self.set(i, Lsn(pack(pack(version.block.0.into(), version.first), version.last)), Some(version.crc));
+        self.set(
+            i,
+            Lsn(pack(pack(version.block.0.into(), version.first), version.last)),
+            Some(version.checksum),
+        );
     }
-    /// Marks block `i` as present with checksum `crc`, or as absent if `crc` is `None`.
-    pub fn set(&mut self, i: u32, lsn: Lsn, crc: Option<u32>) {
+    /// Marks block `i` as present with checksum `checksum`, or as absent if `checksum` is `None`.
+    pub fn set(&mut self, i: u32, lsn: Lsn, checksum: Option<u32>) {
         let bit = 1 << (i % 64);
         let word = &mut self.present[i as usize / 64];
-        *word = if crc.is_some() { *word | bit } else { *word & !bit };
-        self.crcs[i as usize] = crc.unwrap_or(0);
+        *word = if checksum.is_some() { *word | bit } else { *word & !bit };
+        self.checksums[i as usize] = checksum.unwrap_or(0);
         self.lsns[i as usize] = lsn;
     }
 
@@ -133,7 +145,7 @@ impl Page {
         b.u32(crc32c(&b[HEADER_FIELDS]));
         b.resize(TABLE_AT, 0);
         self.present.iter().for_each(|w| b.u64(*w));
-        self.crcs.iter().for_each(|c| b.u32(*c));
+        self.checksums.iter().for_each(|c| b.u32(*c));
         self.lsns.iter().for_each(|l| b.u64(l.0));
         b.resize(BLOCK_BYTES, 0);
         write_checksum(&mut b);
@@ -170,8 +182,8 @@ impl Page {
         for word in &mut page.present {
             *word = r.u64()?;
         }
-        for crc in &mut page.crcs {
-            *crc = r.u32()?;
+        for checksum in &mut page.checksums {
+            *checksum = r.u32()?;
         }
         for lsn in &mut page.lsns {
             *lsn = Lsn(r.u64()?);

@@ -275,7 +275,7 @@ impl Disk {
                         |extent| s.extents.get(&extent).is_some_and(|entry| entry.location.is_some());
                     match target.found {
                         _ if holds(slot, &version) => {}
-                        Some(found) if found.2.crc == version.crc && has_place(found.0) => {
+                        Some(found) if found.2.checksum == version.checksum && has_place(found.0) => {
                             install.rewritten.push((found, data))
                         }
                         found => {
@@ -326,7 +326,7 @@ fn is_present(slot: &Slot) -> bool {
 
 /// Returns true if the slot has the version's content, as far as it has been verified.
 fn holds(slot: &Slot, version: &Version) -> bool {
-    !matches!(slot.state, SlotState::Absent | SlotState::Bad(_)) && slot.crc == version.crc
+    !matches!(slot.state, SlotState::Absent | SlotState::Bad(_)) && slot.checksum == version.checksum
 }
 
 fn add_run(runs: &mut Vec<(u32, bool)>, count: u32, is_present: bool) {

@@ -90,7 +90,7 @@ impl Work {
                 block: e.extent.first_block().plus(i),
                 first: s.versions.boundary_before(page.lsns[i as usize]).snapshot.next(),
                 last: s.versions.boundary_before(lsn).snapshot,
-                crc: page.crcs[i as usize],
+                checksum: page.checksums[i as usize],
             };
             if s.versions.last_reader(&version).is_some() {
                 self.may_repeat |= lsn <= s.versions.repeats_until;
@@ -200,7 +200,7 @@ impl Work {
         }
         self.new.retain(|new| {
             let Some(reader) = s.versions.last_reader(&new.version) else { return false };
-            let is_same = |v: &Version| v.covers(reader) && v.crc == new.version.crc;
+            let is_same = |v: &Version| v.covers(reader) && v.checksum == new.version.checksum;
             !existing.get(&new.version.block).is_some_and(|all| all.iter().any(is_same))
         });
         has_removed

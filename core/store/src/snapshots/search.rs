@@ -102,7 +102,7 @@ impl Search {
                     let at = entry.location.map(|l| layout.extent_offset(l) + u64::from(position) * BLOCK);
                     slots[i].take(View {
                         lsn: Lsn(0),
-                        crc: version.crc,
+                        checksum: version.checksum,
                         source: at.map_or(Source::Lost, Source::At),
                     });
                     (self.targets[i].is_sought, self.targets[i].found) =

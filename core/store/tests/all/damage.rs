@@ -31,8 +31,8 @@ fn a_flipped_bit_is_found_told_and_healed() {
             && matches!(blocks[2].content, BlockContent::Good(_))
     );
     let data = content(3, 1, 1);
-    let crc = holdfast_checksum::crc32c(&data);
-    let block = ImageBlock { block: BlockIndex(3), lsn: Lsn(1), crc, data: Some(data) };
+    let checksum = holdfast_checksum::block_checksum(&data);
+    let block = ImageBlock { block: BlockIndex(3), lsn: Lsn(1), checksum, data: Some(data) };
     let older = ImageBlock { lsn: Lsn(7), ..block.clone() };
     assert_eq!(rig.run(key(0), StoreOrder::Heal { block: older }), StoreOutcome::Healed { replaced: false });
     assert_eq!(rig.run(key(0), StoreOrder::Heal { block }), StoreOutcome::Healed { replaced: true });
@@ -70,7 +70,7 @@ fn damage_in_the_journal_is_of_a_block_and_not_of_the_disk() {
         let block = ImageBlock {
             block: BlockIndex(2),
             lsn: Lsn(1),
-            crc: holdfast_checksum::crc32c(&data),
+            checksum: holdfast_checksum::block_checksum(&data),
             data: Some(data),
         };
         assert_eq!(rig.run(key(0), StoreOrder::Heal { block }), StoreOutcome::Healed { replaced: true });
@@ -175,7 +175,7 @@ fn a_damaged_page_makes_its_copy_incomplete_and_never_an_extent_of_zeros_or_of_o
             ImageBlock {
                 block: BlockIndex(block),
                 lsn,
-                crc: holdfast_checksum::crc32c(&data),
+                checksum: holdfast_checksum::block_checksum(&data),
                 data: Some(data),
             }
         };
@@ -208,8 +208,8 @@ fn a_block_that_is_damaged_in_the_journal_is_healed_before_it_is_in_place() {
     let [in_journal] = places[..] else { panic!("in the journal and nowhere else: {places:?}") };
     rig.disk.flip_bit(in_journal * BLOCK_BYTES as u64 + 9, 3);
     assert_eq!(rig.run(key(0), read(0, 4)), StoreOutcome::BadBlocks { blocks: vec![BlockIndex(2)] });
-    let crc = holdfast_checksum::crc32c(&data);
-    let block = ImageBlock { block: BlockIndex(2), lsn: Lsn(1), crc, data: Some(data) };
+    let checksum = holdfast_checksum::block_checksum(&data);
+    let block = ImageBlock { block: BlockIndex(2), lsn: Lsn(1), checksum, data: Some(data) };
     assert_eq!(rig.run(key(0), StoreOrder::Heal { block }), StoreOutcome::Healed { replaced: true });
     assert_eq!(joined(rig.run(key(0), read(0, 4))), content(0, 4, 1));
     rig.idle();

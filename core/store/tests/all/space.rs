@@ -1,7 +1,7 @@
 //! Tests for space reservations: how they are made, consumed, released and refused.
 
 use crate::common::*;
-use holdfast_checksum::crc32c;
+use holdfast_checksum::block_checksum;
 use holdfast_store::testing::{Cut, Rig};
 use holdfast_store::{StoreConfig, layout};
 use holdfast_types::*;
@@ -156,7 +156,7 @@ fn a_log_reset_during_writeback_takes_no_space_from_other_copies() {
 /// Returns a block with data, as another copy sends it during a resync.
 fn image_block(block: u32, lsn: u64) -> ImageBlock {
     let data = content(block, 1, lsn);
-    ImageBlock { block: BlockIndex(block), lsn: Lsn(lsn), crc: crc32c(&data), data: Some(data) }
+    ImageBlock { block: BlockIndex(block), lsn: Lsn(lsn), checksum: block_checksum(&data), data: Some(data) }
 }
 
 #[test]

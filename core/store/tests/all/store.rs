@@ -118,7 +118,7 @@ fn a_write_with_a_wrong_checksum_never_reaches_the_journal() {
     let mut rig = rig();
     let mut bad = write(1, 1, 4, 2);
     if let RecordBody::Write(w) = &mut bad.body {
-        w.crcs = vec![w.crcs[0], 1].into();
+        w.checksums = vec![w.checksums[0], 1].into();
     }
     let outcome = rig.run(key(0), append(vec![bad]));
     assert_eq!(outcome, StoreOutcome::Refused(StoreRefusal::Later));
@@ -180,7 +180,7 @@ fn appends_given_before_a_refusal_was_heard_of_are_refused_with_it() {
     rig.run(key(0), append(vec![write(1, 1, 0, 1), write(1, 2, 0, 1)]));
     let mut bad = write(2, 2, 0, 1);
     if let RecordBody::Write(w) = &mut bad.body {
-        w.crcs = vec![1].into();
+        w.checksums = vec![1].into();
     }
     let cut = StoreOrder::Append { cut_after: Some(Lsn(1)), records: vec![bad], sealed: Epoch(2) };
     let refused = StoreOutcome::Refused(StoreRefusal::Later);
@@ -245,10 +245,10 @@ fn a_learner_merges_images_and_records_in_any_order() {
     put(&mut rig, write(2, 11, 0, 1));
     let image = |block, lsn| {
         let data = content(block, 1, lsn);
-        let crc = holdfast_checksum::crc32c(&data);
-        ImageBlock { block: BlockIndex(block), lsn: Lsn(lsn), crc, data: Some(data) }
+        let checksum = holdfast_checksum::block_checksum(&data);
+        ImageBlock { block: BlockIndex(block), lsn: Lsn(lsn), checksum, data: Some(data) }
     };
-    let gone = ImageBlock { block: BlockIndex(2), lsn: Lsn(6), crc: 0, data: None };
+    let gone = ImageBlock { block: BlockIndex(2), lsn: Lsn(6), checksum: 0, data: None };
     // The highest LSN must win for each block. Block 0 of the image loses to record 11, block 1 replaces the
     // stored block, and block 3 arrives before its record 12.
     let blocks = vec![image(0, 9), image(1, 5), gone, image(3, 12)];

@@ -2,7 +2,7 @@
 #![allow(dead_code, reason = "each test file uses some of them")]
 
 use bytes::Bytes;
-use holdfast_checksum::crc32c_blocks;
+use holdfast_checksum::block_checksums;
 use holdfast_store::StoreConfig;
 use holdfast_store::testing::Rig;
 use holdfast_types::*;
@@ -36,9 +36,9 @@ pub fn content(block: u32, count: u32, lsn: u64) -> Bytes {
 
 pub fn write(epoch: u64, lsn: u64, block: u32, count: u32) -> Record {
     let data = content(block, count, lsn);
-    let crcs = crc32c_blocks(&data, BLOCK_BYTES).into();
+    let checksums = block_checksums(&data, BLOCK_BYTES).into();
     let range = BlockRange::new(BlockIndex(block), count);
-    record(epoch, lsn, RecordBody::Write(WriteData { range, data, crcs }))
+    record(epoch, lsn, RecordBody::Write(WriteData { range, data, checksums }))
 }
 
 pub fn zero(epoch: u64, lsn: u64, block: u32, count: u32) -> Record {
