@@ -10,6 +10,7 @@
 //! - `--small-disks` uses disks that occasionally fill up.
 //! - `--discards` makes clients also zero whole extents and segments.
 //! - `--wide` makes clients use more extents than a disk has pages.
+//! - `--one-checksum` makes clients write blocks that all have the same checksum.
 //! - `--mixed` derives the cluster, the workload and the faults from each seed.
 //! - `--agents` simulates the VM agents instead of the storage. It takes only seeds and `--verbose`.
 //! - `--seconds N` runs consecutive seeds for this long.

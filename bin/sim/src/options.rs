@@ -143,6 +143,9 @@ pub struct Options {
     pub discards: bool,
     /// True if clients use more extents than a disk has pages, so that stores must forget tombstones.
     pub wide: bool,
+    /// True if all whole blocks that clients write have the same checksum. Crashes then keep all writes, because
+    /// only a checksum can reveal a write that a power cut has lost.
+    pub one_checksum: bool,
     /// True to print the trace during the run.
     pub verbose: bool,
 }
@@ -176,8 +179,12 @@ impl Options {
         faults.extend(seed.is_multiple_of(4).then_some(FaultKind::Evacuate));
         let wide = rng.one_in(3);
         faults.extend(seed.is_multiple_of(8).then_some(FaultKind::Snapshots));
+        // A failed write may leave a batch with old data, which only a checksum reveals.
+        let one_checksum =
+            seed.is_multiple_of(16) && !faults.contains(&FaultKind::NoSpace) && !faults.contains(&Fail);
         Self {
             seed,
+            one_checksum,
             steps: 300 + rng.below(600),
             nodes: if rng.one_in(3) { 5 } else { 3 },
             disks: if rng.one_in(4) { 2 } else { 1 },
@@ -204,6 +211,7 @@ impl Default for Options {
             small_disks: false,
             discards: false,
             wide: false,
+            one_checksum: false,
             verbose: false,
         }
     }
@@ -250,6 +258,7 @@ pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<CommandLine,
             "--small-disks" => options.small_disks = true,
             "--discards" => options.discards = true,
             "--wide" => options.wide = true,
+            "--one-checksum" => options.one_checksum = true,
             "--mixed" => mixed = true,
             "--agents" => agents = true,
             "--seconds" => {

@@ -333,11 +333,12 @@ impl World {
 
     /// Kills a node's daemon. `cut` determines which unflushed writes its disks lose.
     pub fn crash(&mut self, node: NodeId, cut: Cut) {
+        let of_disks = if self.options.one_checksum { Cut::KeepAll } else { cut };
         let this = self.node(node);
         this.paused = None;
         this.stopping = false;
         let Some(process) = this.process.take() else { return };
-        this.disks.values_mut().for_each(|disk| disk.power_cut(cut));
+        this.disks.values_mut().for_each(|disk| disk.power_cut(of_disks));
         self.note(|| format!("fault: node {node} dies ({cut:?})"));
         self.net.died(&mut self.queue, &mut self.rng, node, cut != Cut::KeepAll);
         for connection in process.connections {

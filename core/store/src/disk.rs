@@ -8,6 +8,7 @@ use crate::api::{DiskActivity, StoreConfig, StoreEvent, StoreOutput, Usage};
 use crate::batch::{Completion, Journal, Queued, QueuedEntry};
 use crate::format::superblock::Superblock;
 use crate::no_space::WriteRetries;
+use crate::overtaken::Reads;
 use crate::pace::LatencyMonitor;
 use crate::pages::PageCache;
 use crate::read::{Job, JobKind};
@@ -17,7 +18,7 @@ use crate::silence::SilenceDetector;
 use crate::snapshots::Upkeep;
 use crate::space::Slots;
 use crate::throttle::Throttle;
-use crate::writeback::Round;
+use crate::writeback::{Round, bytes_of};
 use alloc::{collections::BTreeMap, collections::BTreeSet, vec::Vec};
 use bytes::Bytes;
 use holdfast_checksum::block_checksum;
@@ -103,8 +104,9 @@ pub(crate) struct Disk {
     /// round erases them.
     pub lost_pages: Vec<u32>,
     pub cache: PageCache,
-    /// In-flight disk requests. The flag is true for reads.
-    pub purposes: BTreeMap<DiskToken, (Purpose, bool)>,
+    /// In-flight disk requests. A read also has its disk offset.
+    pub purposes: BTreeMap<DiskToken, (Purpose, Option<u64>)>,
+    pub reads: Reads,
     pub silence: SilenceDetector,
     pub retries: WriteRetries,
     pub pace: LatencyMonitor,
@@ -152,10 +154,20 @@ impl Disk {
     pub(crate) fn submit_io(&mut self, kind: DiskOrderKind, purpose: Purpose, out: &mut Vec<StoreOutput>) {
         let token = DiskToken(self.next_token);
         self.next_token += 1;
-        let is_read = matches!(kind, DiskOrderKind::Read { .. });
-        self.silence.submitted(is_read);
+        let read_at = match kind {
+            DiskOrderKind::Read { offset, len } => {
+                self.reads.read_submitted(token, offset, len as u64);
+                Some(offset)
+            }
+            DiskOrderKind::Write { offset, .. } => {
+                self.reads.write_submitted(offset, bytes_of(&kind) as u64);
+                None
+            }
+            DiskOrderKind::Flush => None,
+        };
+        self.silence.submitted(read_at.is_some());
         self.retries.submitted(token, &kind);
-        self.purposes.insert(token, (purpose, is_read));
+        self.purposes.insert(token, (purpose, read_at));
         out.push(StoreOutput::Disk(DiskOrder { token, kind }));
     }
 
@@ -250,10 +262,12 @@ impl Disk {
             self.silence.completed(now, false, out);
             return;
         }
-        let Some((purpose, is_read)) = self.purposes.remove(&done.token) else { return };
+        let Some((purpose, read_at)) = self.purposes.remove(&done.token) else { return };
         if self.failed {
             return;
         }
+        let is_read = read_at.is_some();
+        let is_overtaken = read_at.is_some_and(|offset| self.reads.finish(done.token, offset));
         let waited = self.silence.completed(now, is_read, out);
         if is_read {
             self.pace.read(now, waited, out);
@@ -280,6 +294,7 @@ impl Disk {
             Purpose::Page { key, life, extent, sequence } => {
                 self.page_read(key, life, extent, sequence, done.result, out);
             }
+            Purpose::Blocks { job, read } if is_overtaken => self.repeat_read(job, read, out),
             Purpose::Blocks { job, read } => self.blocks_read(job, read, done.result, out),
             Purpose::Round { order, cost } => self.round_io_done(order, cost, done.result, out),
         }

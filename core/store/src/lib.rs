@@ -31,6 +31,7 @@ mod log;
 mod lost;
 mod no_space;
 mod overlay;
+mod overtaken;
 mod pace;
 mod pages;
 mod read;

@@ -49,6 +49,8 @@ impl OverlayBlock {
 pub(crate) struct Layer {
     /// LSN of the boundary before this layer, or zero.
     starts_after: Lsn,
+    /// Lower bound of the LSNs of all records that entered this layer, including those that were replaced since.
+    pub first: Lsn,
     /// LSN of a record that zeroed the whole extent. All blocks not in `blocks` are then absent.
     pub zeroed_at: Option<Lsn>,
     /// Blocks by their index in the extent.
@@ -82,12 +84,12 @@ impl Overlay {
         self.extents.get(&extent.0)
     }
 
-    /// Prepares the extent for a record that follows the boundary at LSN `boundary`. The caller must then add
+    /// Prepares the extent for record `lsn`, which follows the boundary at LSN `boundary`. The caller must then add
     /// the record's changes.
-    pub(crate) fn open_layer(&mut self, extent: ExtentIndex, boundary: Lsn) {
+    pub(crate) fn open_layer(&mut self, extent: ExtentIndex, lsn: Lsn, boundary: Lsn) {
         let layers = &mut self.extents.entry(extent.0).or_default().layers;
         if layers.last().is_none_or(|top| top.starts_after < boundary) {
-            layers.push(Layer { starts_after: boundary, ..Layer::default() });
+            layers.push(Layer { starts_after: boundary, first: lsn, ..Layer::default() });
         }
     }
 

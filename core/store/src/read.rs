@@ -1,9 +1,9 @@
 //! The read path. Each request becomes a job, which loads the extent's page and then *resolves* each block:
 //! it looks up whether the block is absent, in memory or on disk.
 //!
-//! A block that fails its checksum is resolved again, because writeback may have changed it during the read.
-//! If its LSN or location has changed, the job reads it again; otherwise the block is bad. A read that races
-//! with writeback therefore never reports false damage.
+//! A read that a write has overtaken is discarded, and its blocks are resolved again (`overtaken.rs`). A block
+//! that fails its checksum is also resolved again, because a later write may have replaced it. If its LSN and
+//! location are unchanged, the block is bad.
 
 use crate::api::StoreOutput;
 use crate::batch::RecordCopy;
@@ -320,6 +320,26 @@ impl Disk {
         for slot in job.slots.iter_mut().filter(|s| s.block.extent() == extent) {
             slot.state = SlotState::Bad(0);
         }
+    }
+
+    /// Discards a job's read that a write has overtaken, and looks up its blocks or its record again.
+    pub(crate) fn repeat_read(&mut self, id: u64, read: u64, out: &mut Vec<StoreOutput>) {
+        let Some(job) = self.jobs.get_mut(&id) else { return };
+        let Some(indices) = job.reads.remove(&read) else { return };
+        if matches!(job.kind, JobKind::Log { .. } | JobKind::Copy { .. }) {
+            indices.into_iter().for_each(|index| self.submit_record_read(id, index, out));
+            return self.job_step(id, out);
+        }
+        let mut again = BTreeSet::new();
+        for i in indices {
+            let slot = &mut job.slots[i];
+            if matches!(slot.state, SlotState::Reading(_)) {
+                slot.state = SlotState::Pending;
+                again.insert(slot.block.extent());
+            }
+        }
+        again.into_iter().for_each(|extent| self.resolve(id, extent, out));
+        self.job_step(id, out);
     }
 
     /// Handles a completed block read of a job.

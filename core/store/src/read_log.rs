@@ -103,8 +103,7 @@ impl Disk {
         if is_intact(w, &data) {
             w.data = data;
         } else {
-            // End the list before this record. Its data is damaged, or was trimmed and overwritten, so the
-            // log can no longer supply it.
+            // End the list before this record. Its data is damaged, so the log can no longer supply it.
             records.truncate(index);
         }
     }

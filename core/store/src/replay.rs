@@ -8,6 +8,7 @@ use crate::format::page::{Page, PageSummary};
 use crate::format::superblock::Superblock;
 use crate::log::journal_cost;
 use crate::no_space::WriteRetries;
+use crate::overtaken::Reads;
 use crate::pace::LatencyMonitor;
 use crate::pages::PageCache;
 use crate::ring::{BatchPosition, Ring};
@@ -209,6 +210,7 @@ impl Disk {
             lost_pages: Vec::new(),
             cache: PageCache::new(config.page_cache_bytes),
             purposes: BTreeMap::new(),
+            reads: Reads::default(),
             silence: SilenceDetector::default(),
             retries: WriteRetries::default(),
             pace: LatencyMonitor::new(Time(0)),

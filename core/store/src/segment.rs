@@ -237,7 +237,7 @@ impl Segment {
 
     fn overlay_write(&mut self, lsn: Lsn, w: &WriteData, journal: u64, direct: Option<u64>) {
         let boundary = self.versions.boundary_before(lsn).lsn;
-        w.range.extents().for_each(|extent| self.overlay.open_layer(extent, boundary));
+        w.range.extents().for_each(|extent| self.overlay.open_layer(extent, lsn, boundary));
         for (i, block) in w.range.blocks().enumerate() {
             let at = i * BLOCK_BYTES;
             let content = if w.data.is_empty() {
@@ -265,7 +265,7 @@ impl Segment {
                 self.floor = self.floor.max(lsn);
                 continue;
             }
-            self.overlay.open_layer(extent, self.versions.boundary_before(lsn).lsn);
+            self.overlay.open_layer(extent, lsn, self.versions.boundary_before(lsn).lsn);
             if part.count == EXTENT_BLOCKS {
                 self.overlay.clear_extent(extent, lsn);
                 continue;

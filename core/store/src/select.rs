@@ -161,6 +161,7 @@ impl Disk {
             life: s.life,
             extent: ExtentIndex(extent),
             old: s.extents.get(&extent).copied(),
+            first_change: overlay.map(|layer| layer.first).unwrap_or_default(),
             zeroed_at: whole,
             blocks,
             taken,

@@ -75,6 +75,8 @@ pub(crate) struct RoundExtent {
     pub extent: ExtentIndex,
     /// The extent's entry before the round.
     pub old: Option<ExtentEntry>,
+    /// The [`crate::overlay::Layer::first`] of the layer that the round writes.
+    pub first_change: Lsn,
     pub zeroed_at: Option<Lsn>,
     pub blocks: Vec<(u32, OverlayBlock)>,
     /// The blocks to remove from the overlay after the round, as (index, LSN, `heal` flag).
@@ -162,6 +164,12 @@ impl Round {
         let is_written = !matches!(self.stage, Stage::LoadingPages | Stage::LoadingContent);
         is_written
             && (self.versions.has(key) || self.extents.iter().any(|e| e.key == key && e.page.is_some()))
+    }
+    /// Returns true if the round has begun to replace the state that `block` got from record `lsn`. The versions
+    /// that snapshots need exist by then.
+    pub(crate) fn replaces(&self, key: SegmentKey, life: u64, block: BlockIndex, lsn: Lsn) -> bool {
+        let part = self.extents.iter().find(|e| e.key == key && e.life == life && e.extent == block.extent());
+        part.and_then(|e| e.page.as_ref()).is_some_and(|page| page.lsns[block.in_extent() as usize] > lsn)
     }
     /// Stops waiting for a dropped segment's commit position and state to become durable.
     pub(crate) fn forget_segment(&mut self, key: SegmentKey) {
@@ -594,7 +602,7 @@ impl Disk {
     }
 }
 
-fn bytes_of(kind: &DiskOrderKind) -> usize {
+pub(crate) fn bytes_of(kind: &DiskOrderKind) -> usize {
     match kind {
         DiskOrderKind::Read { len, .. } => *len,
         DiskOrderKind::Write { data, .. } => data.iter().map(Bytes::len).sum(),
@@ -605,8 +613,10 @@ fn bytes_of(kind: &DiskOrderKind) -> usize {
 /// Attaches `data`, which was read from the journal, to the blocks `which` of `e`.
 ///
 /// A checksum mismatch is reported but does not fail the disk. The block is written in place with its
-/// original checksum, so later reads detect the damage. A mismatch is not reported if the record has left the
-/// log or the copy was dropped, because the space may have been reused.
+/// original checksum, so later reads detect the damage.
+///
+/// If a record has left the log or the copy was dropped, the space may have been reused. The data may then belong
+/// to another block, so the round skips the extent.
 fn take_content(
     e: &mut RoundExtent,
     segment: Option<&Segment>,
@@ -614,9 +624,14 @@ fn take_content(
     data: &Bytes,
     out: &mut Vec<StoreOutput>,
 ) {
+    if e.blocks[which.clone()].iter().any(|(_, b)| segment.is_none_or(|s| s.entry(b.lsn).is_none())) {
+        // Keep the blocks, because other reads in flight refer to them by index.
+        e.page = None;
+        return;
+    }
     for (n, (i, b)) in e.blocks[which].iter_mut().enumerate() {
         let content = data.slice(n * BLOCK_BYTES..(n + 1) * BLOCK_BYTES);
-        if block_checksum(&content) != b.checksum && segment.is_some_and(|s| s.entry(b.lsn).is_some()) {
+        if block_checksum(&content) != b.checksum {
             let block = BlockIndex(e.extent.first_block().0 + *i);
             out.push(StoreOutput::Event(StoreEvent::DamagedContent { segment: e.key, block }));
         }

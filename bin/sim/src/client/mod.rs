@@ -13,6 +13,7 @@
 
 mod replies;
 
+use replies::content_of;
 pub(crate) use replies::value_of;
 
 use crate::event::Event;
@@ -398,7 +399,7 @@ impl World {
                 Verb::Write => {
                     self.watch.values += 1;
                     let value: Value = self.watch.values;
-                    data.extend(value.to_le_bytes().repeat(size / 8));
+                    data.extend(content_of(value, size, &self.options));
                     Action::Write(value)
                 }
             };
@@ -476,7 +477,7 @@ impl World {
         let (Some(connection), Protocol::Iscsi(iscsi)) = (this.connection, &mut this.protocol) else {
             return;
         };
-        let content = |value: Value| value.to_le_bytes().repeat(size / 8);
+        let content = |value: Value| content_of(value, size, &self.options);
         let cookie = this.next_cookie;
         this.next_cookie += 1;
         let bytes = iscsi.compare_and_write(cookie, offset, &content(expect), &content(write));

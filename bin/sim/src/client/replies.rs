@@ -4,12 +4,25 @@ use super::{ClientRole, NO_SPACE, NOT_PERMITTED, Request};
 use crate::failure::{Checker, Failure};
 use crate::history::Value;
 use crate::iscsi::{MISCOMPARE, NOT_BEGUN};
+use crate::options::Options;
 use crate::world::World;
 use bytes::Bytes;
-use holdfast_types::ConnectionId;
+use holdfast_store::testing::{colliding_block, colliding_number};
+use holdfast_types::{BLOCK_BYTES, ConnectionId};
+
+/// Returns the content of a cell of `size` bytes that holds `value`.
+pub(super) fn content_of(value: Value, size: usize, options: &Options) -> Vec<u8> {
+    match u32::try_from(value) {
+        Ok(number @ 1..) if options.one_checksum && size == BLOCK_BYTES => colliding_block(number).to_vec(),
+        _ => value.to_le_bytes().repeat(size / 8),
+    }
+}
 
 /// Returns the value that fills a cell. Fails if the cell mixes two writes.
 pub(crate) fn value_of(cell: &[u8]) -> Result<Value, Failure> {
+    if let Some(number) = colliding_number(cell) {
+        return Ok(number.into());
+    }
     let word = |bytes: &[u8]| bytes.iter().rev().fold(0, |v, b| v << 8 | Value::from(*b));
     let words: Vec<Value> = cell.chunks_exact(8).map(word).collect();
     match words.iter().all(|word| *word == words[0]) {

@@ -1,7 +1,7 @@
 //! Executes a [`SnapshotOp`] as a job. The job runs again from its start whenever it has nothing left to wait
 //! for, and keeps its progress in its slots.
 
-use super::search::{MissingPage, Search};
+use super::search::{MissingPage, Search, Searched};
 use super::usage::Census;
 use super::{ExtentSet, Install};
 use crate::api::StoreOutput;
@@ -34,6 +34,13 @@ pub(crate) struct SnapshotJob {
     gap_until: Option<Lsn>,
     /// The answer of an `Install` whose round has finished.
     installed: Option<SnapshotAnswer>,
+}
+
+impl SnapshotJob {
+    /// Returns true if the job reads the blocks that it finds.
+    fn needs_data(&self) -> bool {
+        !matches!(self.op, SnapshotOp::Status { .. } | SnapshotOp::Missing { verify: false, .. })
+    }
 }
 
 /// The reason why a job has no answer yet, or never will.
@@ -93,16 +100,16 @@ impl Disk {
         if let Stop::Refused(refusal) = stop {
             return answer_job(&job, SnapshotAnswer::Refused(refusal), out);
         }
-        let reading = job.slots.iter().filter(|slot| matches!(slot.state, SlotState::Reading(_)));
+        let needs_data = matches!(&job.kind, JobKind::Snapshot(state) if state.needs_data());
+        let reading =
+            job.slots.iter().filter(|slot| needs_data && matches!(slot.state, SlotState::Reading(_)));
         let extents: BTreeSet<ExtentIndex> = reading.map(|slot| slot.block.extent()).collect();
         job.waiting = u32::from(!matches!(stop, Stop::Page(_)));
         self.jobs.insert(id, job);
+        extents.into_iter().for_each(|extent| self.submit_reads(id, extent, out));
         match stop {
             Stop::Page(MissingPage(extent, entry)) => self.wait_for_page(id, extent, entry, out),
-            Stop::Read => {
-                extents.into_iter().for_each(|extent| self.submit_reads(id, extent, out));
-                self.job_step(id, out);
-            }
+            Stop::Read => self.job_step(id, out),
             Stop::Settle(lsn) => {
                 self.checkpoint.push((key, life, lsn));
                 self.upkeep.settling.push((id, lsn));
@@ -179,12 +186,13 @@ impl Disk {
                 }
             }
         }
+        let searched = Searched { key: job.key, segment: s, layout, round: self.round.as_ref() };
         match op {
             SnapshotOp::Read { snapshot, range } => {
                 if is_new {
                     *slots = add_range(search, s, *range, *snapshot)?;
                 }
-                search.resolve(slots, s, cache, layout)?;
+                search.resolve(slots, searched, cache)?;
                 read_blocks(core::mem::take(ensure_read(slots)?))
             }
             SnapshotOp::Status { snapshot, range } => {
@@ -195,7 +203,7 @@ impl Disk {
                     if slots.is_empty() && (is_used || versioned.contains(extent)) {
                         *slots = add_range(search, s, part, *snapshot)?;
                     }
-                    search.resolve(slots, s, cache, layout)?;
+                    search.resolve(slots, searched, cache)?;
                     add_run(runs, part.count - slots.len() as u32, false);
                     slots.drain(..).for_each(|slot| add_run(runs, 1, is_present(&slot)));
                     search.targets.clear();
@@ -247,7 +255,7 @@ impl Disk {
                 Ok(SnapshotAnswer::Listed { versions: Vec::new(), next: *from, moves })
             }
             SnapshotOp::Missing { versions, verify } => {
-                search.resolve(slots, s, cache, layout)?;
+                search.resolve(slots, searched, cache)?;
                 if *verify {
                     ensure_read(slots)?;
                 }
@@ -256,7 +264,7 @@ impl Disk {
                 Ok(SnapshotAnswer::Versions { versions, data: Vec::new() })
             }
             SnapshotOp::Fetch { versions } => {
-                search.resolve(slots, s, cache, layout)?;
+                search.resolve(slots, searched, cache)?;
                 let versions: Vec<Version> = positions.iter().map(|position| versions[*position]).collect();
                 let blocks = image(core::mem::take(ensure_read(slots)?)).into_iter();
                 let data =
@@ -264,7 +272,7 @@ impl Disk {
                 Ok(SnapshotAnswer::Versions { versions, data })
             }
             SnapshotOp::Install { versions, data } => {
-                search.resolve(slots, s, cache, layout)?;
+                search.resolve(slots, searched, cache)?;
                 let mut install =
                     Install { job: id, versions: Vec::new(), replaced: Vec::new(), rewritten: Vec::new() };
                 for ((slot, target), position) in

@@ -93,7 +93,7 @@ impl Work {
                 checksum: page.checksums[i as usize],
             };
             if s.versions.last_reader(&version).is_some() {
-                self.may_repeat |= lsn <= s.versions.repeats_until;
+                self.may_repeat |= e.first_change <= s.versions.repeats_until;
                 let source = block_source(old, i, layout);
                 self.new.push(NewVersion { version, source, part: Some(part), offset: 0 });
             }

@@ -1,16 +1,40 @@
 //! Finds the blocks that snapshots read. A snapshot reads the live state of a block if that state precedes its
 //! boundary. Otherwise it reads the version that covers it, or nothing.
 //!
+//! Writeback overwrites a live block before it writes the page. The page alone therefore does not show whether
+//! the block is still in place: the current round, or one that a crash interrupted, may have replaced it.
+//!
 //! The search needs one page at a time, so it also works with a page cache that cannot hold all candidates.
 
 use super::Summary;
 use crate::layout::{BLOCK, Layout};
+use crate::overlay::ExtentOverlay;
 use crate::pages::PageCache;
 use crate::segment::{ExtentEntry, Segment};
 use crate::slot::{Slot, SlotState, Source, View, view_before};
+use crate::writeback::Round;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use holdfast_types::{BlockIndex, Lsn, SnapshotNumber, Version};
+use holdfast_types::{BlockIndex, Lsn, SegmentKey, SnapshotNumber, Version};
+
+/// The copy that is searched.
+#[derive(Clone, Copy)]
+pub(super) struct Searched<'a> {
+    pub key: SegmentKey,
+    pub segment: &'a Segment,
+    pub layout: &'a Layout,
+    /// The disk's writeback round, if one is in progress.
+    pub round: Option<&'a Round>,
+}
+
+/// The result for a block if no version covers it.
+#[derive(Clone, Copy, Debug)]
+enum Fallback {
+    Absent,
+    Damaged,
+    /// The block is read in place. Without a version, no interrupted round has overwritten it.
+    InPlace,
+}
 
 /// The state of the search for one block. It belongs to the job's slot with the same index.
 #[derive(Debug)]
@@ -18,10 +42,10 @@ pub(super) struct Target {
     snapshot: SnapshotNumber,
     /// LSN of the snapshot's boundary.
     end: Lsn,
-    /// True while the block must be looked for among the versions.
-    is_sought: bool,
-    /// True if the live state failed its checksum. Writeback may have overwritten it after keeping a version.
-    has_failed_in_place: bool,
+    /// `Some` while the block must be looked for among the versions.
+    sought: Option<Fallback>,
+    /// True once a search has shown that no interrupted round has overwritten the live block.
+    has_survived_crash: bool,
     /// The version that was found, as (extent, position, version).
     pub found: Option<(u32, u32, Version)>,
 }
@@ -43,35 +67,36 @@ impl Search {
     /// Adds a block to the search. Returns `None` if the snapshot's boundary is not committed on this copy.
     pub fn add(&mut self, s: &Segment, block: BlockIndex, snapshot: SnapshotNumber) -> Option<Slot> {
         let end = s.versions.end_of(snapshot)?;
-        self.targets.push(Target {
-            snapshot,
-            end,
-            is_sought: false,
-            has_failed_in_place: false,
-            found: None,
-        });
+        self.targets.push(Target { snapshot, end, sought: None, has_survived_crash: false, found: None });
         Some(Slot::new(block))
     }
 
-    /// Resolves every pending slot.
+    /// Resolves every pending slot. The caller must start the reads at once, also if a page is missing, because
+    /// the places may be reused.
     pub fn resolve(
         &mut self,
         slots: &mut [Slot],
-        s: &Segment,
+        copy: Searched<'_>,
         cache: &mut PageCache,
-        layout: &Layout,
     ) -> Result<(), MissingPage> {
-        for (slot, target) in slots.iter_mut().zip(&mut self.targets) {
-            if matches!(slot.state, SlotState::Pending) && !target.is_sought {
-                resolve_live(slot, target, s, cache, layout)?;
+        while slots.iter().any(|slot| matches!(slot.state, SlotState::Pending)) {
+            for (slot, target) in slots.iter_mut().zip(&mut self.targets) {
+                if matches!(slot.state, SlotState::Pending) && target.sought.is_none() {
+                    resolve_live(slot, target, copy, cache)?;
+                    // A search that is under way has passed some version extents without looking for this block.
+                    self.cursor = if target.sought.is_some() { 0 } else { self.cursor };
+                }
+            }
+            self.resolve_versions(slots, copy.segment, cache, copy.layout)?;
+            for (slot, target) in slots.iter_mut().zip(&mut self.targets) {
+                match target.sought.take() {
+                    Some(Fallback::Absent) => slot.state = SlotState::Absent,
+                    Some(Fallback::Damaged) => slot.state = SlotState::Bad(0),
+                    Some(Fallback::InPlace) => target.has_survived_crash = true,
+                    None => {}
+                }
             }
         }
-        self.resolve_versions(slots, s, cache, layout)?;
-        for (slot, target) in slots.iter_mut().zip(&mut self.targets).filter(|(_, target)| target.is_sought) {
-            target.is_sought = false;
-            slot.state = if target.has_failed_in_place { SlotState::Bad(0) } else { SlotState::Absent };
-        }
-        self.cursor = 0;
         Ok(())
     }
 
@@ -82,7 +107,8 @@ impl Search {
         cache: &mut PageCache,
         layout: &Layout,
     ) -> Result<(), MissingPage> {
-        let sought = slots.iter().zip(&self.targets).enumerate().filter(|(_, (_, target))| target.is_sought);
+        let sought =
+            slots.iter().zip(&self.targets).enumerate().filter(|(_, (_, target))| target.sought.is_some());
         let mut sought: BTreeMap<(BlockIndex, usize), SnapshotNumber> =
             sought.map(|(i, (slot, target))| ((slot.block, i), target.snapshot)).collect();
         let wanted = Summary::of_all(sought.iter().map(|((block, _), n)| (block.extent(), *n, *n)));
@@ -105,8 +131,8 @@ impl Search {
                         checksum: version.checksum,
                         source: at.map_or(Source::Lost, Source::At),
                     });
-                    (self.targets[i].is_sought, self.targets[i].found) =
-                        (false, Some((extent, position, version)));
+                    (self.targets[i].sought, self.targets[i].found) =
+                        (None, Some((extent, position, version)));
                 }
             }
             if sought.is_empty() {
@@ -121,10 +147,10 @@ impl Search {
 fn resolve_live(
     slot: &mut Slot,
     target: &mut Target,
-    s: &Segment,
+    copy: Searched<'_>,
     cache: &mut PageCache,
-    layout: &Layout,
 ) -> Result<(), MissingPage> {
+    let Searched { key, segment: s, layout, round } = copy;
     let extent = slot.block.extent();
     let entry = s.extents.get(&extent.0).copied();
     let page = entry.map(|entry| cache.get(entry.page).ok_or(MissingPage(extent.0, entry))).transpose()?;
@@ -137,12 +163,30 @@ fn resolve_live(
     // An absent block may have been discarded after the boundary, if the copy has forgotten such tombstones.
     let is_current =
         view.lsn < target.end && (!matches!(view.source, Source::Absent) || s.floor < target.end);
-    if is_current && !target.has_failed_in_place {
-        slot.take(view);
-        target.has_failed_in_place = matches!(slot.state, SlotState::Bad(_));
-    }
-    if !is_current || target.has_failed_in_place {
-        (slot.state, target.is_sought, target.found) = (SlotState::Pending, true, None);
+    let i = slot.block.in_extent();
+    let overlay = s.overlay.extent(extent);
+    let is_in_place =
+        at.is_some_and(|at| matches!(view.source, Source::At(place) if place == at + u64::from(i) * BLOCK));
+    let is_due = |part: &&ExtentOverlay| {
+        is_in_place && part.block(i, Lsn(u64::MAX)).is_some_and(|(lsn, _)| lsn > view.lsn)
+    };
+    let may_repeat =
+        |part: &ExtentOverlay| part.layers.iter().any(|layer| layer.first <= s.versions.repeats_until);
+    target.sought = match overlay.filter(is_due) {
+        _ if !is_current => Some(Fallback::Absent),
+        Some(_) if round.is_some_and(|round| round.replaces(key, s.life, slot.block, view.lsn)) => {
+            Some(Fallback::Damaged)
+        }
+        Some(part) if may_repeat(part) && !target.has_survived_crash => Some(Fallback::InPlace),
+        _ => {
+            slot.take(view);
+            // A check repairs a snapshot's damaged live block by installing a version.
+            matches!(slot.state, SlotState::Bad(_)).then_some(Fallback::Damaged)
+        }
+    };
+    target.found = None;
+    if target.sought.is_some() {
+        slot.state = SlotState::Pending;
     }
     Ok(())
 }

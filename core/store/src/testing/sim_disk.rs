@@ -107,6 +107,10 @@ impl SimDisk {
     pub fn orders(&self) -> &[DiskOrder] {
         &self.waiting
     }
+    /// Removes the queued reads, so that a test can queue them again later.
+    pub fn take_reads(&mut self) -> Vec<DiskOrder> {
+        self.waiting.extract_if(.., |order| matches!(order.kind, DiskOrderKind::Read { .. })).collect()
+    }
     /// Returns the number of queued requests.
     pub fn waiting(&self) -> usize {
         self.waiting.len()

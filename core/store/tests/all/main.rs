@@ -5,6 +5,7 @@ mod common;
 mod damage;
 mod discards;
 mod dropped_copies;
+mod one_checksum;
 mod power;
 mod space;
 mod store;

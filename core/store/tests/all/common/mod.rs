@@ -45,6 +45,17 @@ pub fn zero(epoch: u64, lsn: u64, block: u32, count: u32) -> Record {
     record(epoch, lsn, RecordBody::Zero(BlockRange::new(BlockIndex(block), count)))
 }
 
+/// Returns the record at which a snapshot ends.
+pub fn boundary(lsn: u64, snapshot: u32) -> Record {
+    let gateway = Generation::new(lsn, SnapshotNumber(snapshot)).fence();
+    record(1, lsn, RecordBody::Fence { gateway, session: None })
+}
+
+pub fn read_snapshot(snapshot: u32, block: u32, count: u32) -> StoreOrder {
+    let range = BlockRange::new(BlockIndex(block), count);
+    StoreOrder::Snapshot(SnapshotOp::Read { snapshot: SnapshotNumber(snapshot), range })
+}
+
 pub fn record(epoch: u64, lsn: u64, body: RecordBody) -> Record {
     Record { position: LogPosition::new(Epoch(epoch), Lsn(lsn)), body, request: None }
 }
@@ -60,7 +71,9 @@ pub fn read(block: u32, count: u32) -> StoreOrder {
 
 pub fn joined(outcome: StoreOutcome) -> Vec<u8> {
     match outcome {
-        StoreOutcome::Read { data } => data.concat(),
+        StoreOutcome::Read { data } | StoreOutcome::Snapshot(SnapshotAnswer::Blocks { data, .. }) => {
+            data.concat()
+        }
         other => panic!("no data: {other:?}"),
     }
 }
