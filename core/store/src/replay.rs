@@ -267,7 +267,7 @@ impl Disk {
             s.empty_extents.insert(extent);
             self.dirty.insert(key);
         }
-        s.versions.extents.extend(versions.map(|summary| (extent, *summary)));
+        versions.into_iter().for_each(|summary| s.versions.adopt_extent(extent, *summary));
         s.extents.insert(extent, entry);
     }
 

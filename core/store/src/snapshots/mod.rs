@@ -133,6 +133,13 @@ impl Versions {
         (self.repeats_until, self.gap_until) = (last, gap_until);
     }
 
+    /// Adds a version extent that was found on the disk. A restart may have interrupted a compaction, which no
+    /// page records, so the copy checks for one as soon as it knows its snapshots.
+    pub(crate) fn adopt_extent(&mut self, extent: u32, summary: Summary) {
+        self.extents.insert(extent, summary);
+        self.is_fragmented = true;
+    }
+
     /// Records a committed fence. It is a boundary if it is the first to name a later snapshot.
     pub(crate) fn note_fence(&mut self, lsn: Lsn, gateway: GatewayId) {
         let snapshot = Generation::from_fence(gateway).unwrap_or_default().snapshot();

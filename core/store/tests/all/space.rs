@@ -360,3 +360,48 @@ fn no_extent_waits_for_others_that_are_written_all_the_time() {
         assert!(round < 20, "it waits: {usage:?}");
     }
 }
+
+#[test]
+fn the_space_of_a_deleted_snapshot_is_freed_despite_a_restart_at_any_time() {
+    const EXTENTS: u32 = 3;
+    let keep = |rig: &mut Rig, numbers: &[u32]| {
+        let numbers = numbers.iter().copied().map(SnapshotNumber).collect();
+        rig.store.keep_snapshots(key(0), &KeptSnapshots { known: SnapshotNumber(2), numbers });
+    };
+    for rounds in 0.. {
+        let mut rig = rig();
+        keep(&mut rig, &[1, 2]);
+        // Snapshot 1 holds one block of each extent, and snapshot 2 holds all. They share each version extent.
+        let mut lsn = 0;
+        for (snapshot, first, count) in [(1, 0, 1), (2, 1, EXTENT_BLOCKS - 1), (3, 0, EXTENT_BLOCKS)] {
+            for extent in 0..EXTENTS {
+                lsn += 1;
+                put(&mut rig, write(1, lsn, extent * EXTENT_BLOCKS + first, count));
+                rig.idle();
+            }
+            lsn += 1;
+            put(&mut rig, boundary(lsn, snapshot));
+        }
+        assert_eq!(rig.store.extents_of(key(0)), u64::from(2 * EXTENTS));
+        keep(&mut rig, &[1]);
+        for _ in 0..rounds {
+            rig.now = rig.now.max(rig.store.next_timer().unwrap_or_default());
+            rig.settle();
+        }
+        let is_over = rig.store.next_timer().is_none();
+        rig.restart(Cut::KeepAll);
+        keep(&mut rig, &[1]);
+        rig.idle();
+        assert_eq!(rig.store.extents_of(key(0)), u64::from(EXTENTS + 1), "after {rounds} rounds");
+        for extent in 0..EXTENTS {
+            let block = extent * EXTENT_BLOCKS;
+            assert_eq!(
+                joined(rig.run(key(0), read_snapshot(1, block, 1))),
+                content(block, 1, u64::from(extent) + 1)
+            );
+        }
+        if is_over {
+            return assert!(rounds > 2, "the compaction takes several rounds");
+        }
+    }
+}
