@@ -25,8 +25,6 @@ pub struct EngineStatus {
     pub owned: Vec<(SegmentKey, OwnerStatus)>,
     /// Copies on this node's disks.
     pub replicas: Vec<(SegmentKey, DiskId, ReplicaStatus)>,
-    /// See [`Engine::copy_reports`].
-    pub copy_reports: Vec<SingleCommand>,
     /// Latency counters of the owners and replicas.
     pub times: CopyTimes,
     pub sessions: Vec<SessionStatus>,
@@ -38,7 +36,20 @@ pub struct EngineStatus {
     pub snapshot_reads: u64,
 }
 
+/// The facts that a node reports to the control plane about its disks.
+#[derive(Clone, Debug)]
+pub struct DiskStatus {
+    pub disks: Vec<(DiskId, DiskPhase, Usage)>,
+    /// See [`Engine::copy_reports`].
+    pub copy_reports: Vec<SingleCommand>,
+}
+
 impl Engine {
+    /// Returns the state of the disks. Unlike [`Engine::status`], it builds no entry for each segment.
+    pub fn disk_status(&self) -> DiskStatus {
+        DiskStatus { disks: self.disk_usage(), copy_reports: self.copy_reports() }
+    }
+
     pub fn status(&self) -> EngineStatus {
         EngineStatus {
             node: self.config.node,
@@ -47,7 +58,6 @@ impl Engine {
             disks: self.disk_usage(),
             owned: self.copies.owners.iter().map(|(key, o)| (*key, o.owner.status())).collect(),
             replicas: self.copies.replicas.iter().map(|((key, disk), r)| (*key, *disk, r.status())).collect(),
-            copy_reports: self.copy_reports(),
             times: self.copies.times(),
             sessions: self.session_status(),
             waiting: self.gateway.in_flight(),

@@ -477,7 +477,7 @@ impl Disk {
         for r in batch.records {
             let in_batch = batch.data_offset + u64::from(r.data_block) * BLOCK_BYTES as u64;
             let data = r.direct.unwrap_or(in_batch);
-            let Some(s) = self.live_segment(r.key, r.life) else { continue };
+            let Some(s) = self.segments.get_mut(&r.key).filter(|s| s.life == r.life) else { continue };
             let committed = r.position.lsn <= s.commit;
             let Some(entry) = s.entry_mut(r.position.lsn).filter(|e| e.record.position == r.position) else {
                 continue;
@@ -496,7 +496,7 @@ impl Disk {
                 continue;
             }
             if freed < excess {
-                freed += s.evict_data(r.position.lsn, data);
+                freed += s.counting_dirty(&mut self.dirty_bytes, |s| s.evict_data(r.position.lsn, data));
             }
             if !r.copy {
                 s.durable = s.durable.max(r.position.lsn);

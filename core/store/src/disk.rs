@@ -134,6 +134,10 @@ pub(crate) struct Disk {
     pub last_commit: Time,
     /// Segments with data to write back.
     pub dirty: BTreeSet<SegmentKey>,
+    /// Bytes in memory that await writeback, in all overlays. See [`Segment::counting_dirty`].
+    pub dirty_bytes: u64,
+    /// Number of shadows of all segments.
+    pub shadow_count: usize,
     /// The last extent selected for a writeback round.
     pub last_selected: Option<(SegmentKey, u32)>,
     /// Bytes of record data that the logs hold in memory.
@@ -362,9 +366,10 @@ impl Disk {
         self.submit_io(kind, Purpose::Superblock { allows, ordered: now }, out);
     }
 
-    /// Returns the number of bytes in memory that await writeback.
-    pub(crate) fn dirty_bytes(&self) -> u64 {
-        self.dirty.iter().filter_map(|k| self.segments.get(k)).map(|s| s.overlay.bytes).sum()
+    /// Panics if a running total differs from the sum over all segments. Too slow to call for each request.
+    pub(crate) fn assert_totals(&self) {
+        let add = |(bytes, shadows), s: &Segment| (bytes + s.overlay.bytes, shadows + s.shadows.len());
+        assert_eq!((self.dirty_bytes, self.shadow_count), self.segments.values().fold((0, 0), add));
     }
 
     pub(crate) fn usage(&self) -> Usage {
@@ -375,7 +380,7 @@ impl Disk {
             pages_used: u64::from(self.pages.total() - self.pages.free()),
             journal_bytes: self.ring.capacity(),
             journal_used: self.ring.used(),
-            dirty_bytes: self.dirty_bytes(),
+            dirty_bytes: self.dirty_bytes,
             cached_bytes: self.cache.bytes(),
             is_silent: self.silence.is_silent(),
             is_slow: self.pace.is_slow(),

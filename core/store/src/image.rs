@@ -70,7 +70,9 @@ impl Disk {
                 image: true,
                 direct: None,
             };
-            s.overlay.insert(b.block.extent(), b.block.in_extent(), state);
+            s.counting_dirty(&mut self.dirty_bytes, |s| {
+                s.overlay.insert(b.block.extent(), b.block.in_extent(), state)
+            });
         }
         for extent in &with_data {
             self.pending_add(key, *extent);
@@ -109,7 +111,7 @@ impl Disk {
             image: true,
             direct: None,
         };
-        if s.overlay.insert(extent, i, state) {
+        if s.counting_dirty(&mut self.dirty_bytes, |s| s.overlay.insert(extent, i, state)) {
             *placed = true;
             job.waiting += 1;
             let key = job.key;

@@ -8,8 +8,8 @@ use crate::format::journal::{SegmentState, is_intact};
 use crate::segment::{LogEntry, Segment, written_extents};
 use alloc::{collections::BTreeSet, vec::Vec};
 use holdfast_types::{
-    BLOCK_BYTES, DedupState, Epoch, LogPosition, Lsn, MAX_RECORD_BYTES, OrderToken, Record, RecordBody,
-    SegmentKey, StoreOutcome, StoreRefusal, Time,
+    BLOCK_BYTES, DedupState, Epoch, ExtentIndex, LogPosition, Lsn, MAX_RECORD_BYTES, OrderToken, Record,
+    RecordBody, SegmentKey, StoreOutcome, StoreRefusal, Time,
 };
 
 impl Disk {
@@ -141,7 +141,7 @@ impl Disk {
             at = at.next();
             self.uncommitted -= s.entry(at).map_or(0, |e| journal_cost(&e.record));
         }
-        s.commit_up_to(lsn);
+        s.counting_dirty(&mut self.dirty_bytes, |s| s.commit_up_to(lsn));
         if s.overlay.is_empty() {
             self.settle(key);
         } else {
@@ -187,9 +187,11 @@ impl Disk {
         s.versions.gap_until = Some(base.lsn);
         // Discard committed data that is not written back, since a crash would lose it together with its
         // records. The data is newer than `incomplete_since`, so the resync images restore it.
-        let extents: Vec<u32> = s.overlay.extents.keys().copied().collect();
+        let extents: Vec<ExtentIndex> = s.overlay.extents.keys().copied().map(ExtentIndex).collect();
         for extent in extents {
-            s.overlay.remove(holdfast_types::ExtentIndex(extent), Lsn(u64::MAX), |_, b| !b.image);
+            s.counting_dirty(&mut self.dirty_bytes, |s| {
+                s.overlay.remove(extent, Lsn(u64::MAX), |_, b| !b.image)
+            });
         }
         s.state_queued = true;
         let state = s.state(true);
@@ -246,6 +248,7 @@ impl Disk {
         let life = s.life;
         let mut shadows: Vec<u32> =
             core::mem::take(&mut s.shadows).into_values().map(|s| s.location).collect();
+        self.shadow_count -= shadows.len();
         let is_of = |of: &&mut (SegmentKey, u64, u32)| (of.0, of.1) == (key, life);
         shadows.extend(self.retired_locations.extract_if(.., |of| is_of(&of)).map(|of| of.2));
         self.forget_entries(key, &gone, commit, settled);
@@ -257,6 +260,7 @@ impl Disk {
             self.promise_ended(key, s.life, extent);
         }
         self.dirty.remove(&key);
+        self.dirty_bytes -= s.overlay.bytes;
         self.fail_installs(s.versions.take_installs(), out);
         self.upkeep.keeping.remove(&key);
         // If postponed jobs wait for the dropped copy's extents, request a writeback round so that these jobs

@@ -228,6 +228,8 @@ impl Disk {
             writeback_due: false,
             last_commit: Time::default(),
             dirty: BTreeSet::new(),
+            dirty_bytes: 0,
+            shadow_count: 0,
             last_selected: None,
             log_memory: 0,
             uncommitted: 0,

@@ -199,6 +199,15 @@ impl Segment {
         state
     }
 
+    /// Calls `change`, and adds its effect on the overlay's memory to the disk's `total`. Every change of the
+    /// overlay must go through here.
+    pub(crate) fn counting_dirty<T>(&mut self, total: &mut u64, change: impl FnOnce(&mut Self) -> T) -> T {
+        *total -= self.overlay.bytes;
+        let result = change(self);
+        *total += self.overlay.bytes;
+        result
+    }
+
     /// Advances the commit position to `lsn`. The newly committed changes enter the overlay, where they await
     /// writeback.
     pub(crate) fn commit_up_to(&mut self, lsn: Lsn) {

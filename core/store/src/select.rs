@@ -29,7 +29,7 @@ impl Disk {
         let all = self.writeback_due
             || !self.checkpoint.is_empty()
             || !self.lost_pages.is_empty()
-            || (!self.dirty.is_empty() && (full || self.dirty_bytes() > half || self.log_memory > half));
+            || (!self.dirty.is_empty() && (full || self.dirty_bytes > half || self.log_memory > half));
         let upkeep = self.take_due_upkeep(now);
         if !all && self.extent_waiters.is_empty() && upkeep.is_empty() {
             return;
@@ -93,6 +93,9 @@ impl Disk {
     /// Selects from all dirty extents for a writeback round. Extents that jobs wait for go first. The rest
     /// are taken round-robin, so that busy extents cannot starve others whose records pin the journal's tail.
     fn select_all(&mut self) -> Vec<RoundExtent> {
+        if cfg!(debug_assertions) {
+            self.assert_totals();
+        }
         let segments = &self.segments;
         self.dirty.retain(|k| {
             segments.get(k).is_some_and(|s| !s.overlay.is_empty() || !s.empty_extents.is_empty())

@@ -52,8 +52,7 @@ pub(crate) struct Pointer {
 impl Disk {
     /// Returns true if another shadow can be allocated without using extents promised to records.
     fn can_allocate_shadow(&self, promised: u64) -> bool {
-        let taken: usize = self.segments.values().map(|s| s.shadows.len()).sum();
-        taken < MAX_SHADOWS
+        self.shadow_count < MAX_SHADOWS
             && self.spare_extents() > promised + u64::from(self.extents.total()) / MIN_FREE_DIVISOR
     }
 
@@ -77,7 +76,8 @@ impl Disk {
             _ => return None,
         };
         let s = self.segments.get_mut(&key)?;
-        s.shadows.insert(extent.0, Shadow { location, filled: start + w.range.count });
+        let shadow = Shadow { location, filled: start + w.range.count };
+        self.shadow_count += usize::from(s.shadows.insert(extent.0, shadow).is_none());
         s.point_to(location, w.range, record.position);
         let at = self.superblock.layout.extent_offset(location) + u64::from(start) * BLOCK_BYTES as u64;
         Some(at)
@@ -88,6 +88,7 @@ impl Disk {
     pub(crate) fn retire_shadow(&mut self, key: SegmentKey, extent: u32) {
         let Some(s) = self.segments.get_mut(&key) else { return };
         let Some(shadow) = s.shadows.remove(&extent) else { return };
+        self.shadow_count -= 1;
         self.retired_locations.push((key, s.life, shadow.location));
         self.free_retired_locations();
     }
@@ -174,6 +175,7 @@ impl Disk {
                     !s.pointers.contains_key(&location) && !is_place && self.extents.take_this(location);
                 if is_new && !s.shadows.contains_key(&extent) {
                     s.shadows.insert(extent, Shadow { location, filled: EXTENT_BLOCKS });
+                    self.shadow_count += 1;
                 } else if is_new {
                     self.retired_locations.push((*key, s.life, location));
                 }

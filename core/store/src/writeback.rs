@@ -204,7 +204,7 @@ impl Disk {
         if self.round.as_ref().is_none_or(|r| r.queued.is_empty()) {
             return;
         }
-        let pressed = self.dirty_bytes() > self.config.dirty_limit_bytes as u64;
+        let pressed = self.dirty_bytes > self.config.dirty_limit_bytes as u64;
         let limit = if pressed { IN_FLIGHT_PRESSED } else { IN_FLIGHT };
         let is_awaited = pressed || self.round_is_awaited();
         let Some(round) = self.round.as_mut().filter(|r| r.outstanding <= limit / 2) else { return };
@@ -425,7 +425,7 @@ impl Disk {
                 e.new_location = Some(location);
                 round.allocated += u64::from(e.replaced.is_none());
                 if let Some(s) = self.segments.get_mut(&e.key) {
-                    s.shadows.remove(&e.extent.0);
+                    self.shadow_count -= usize::from(s.shadows.remove(&e.extent.0).is_some());
                 }
             } else if has_data && page.location.is_none() {
                 let location = self.extents.take();
@@ -570,12 +570,14 @@ impl Disk {
             return;
         };
         let extent = e.extent;
-        s.overlay.remove(extent, e.zeroed_at.unwrap_or_default(), |i, b| {
+        let is_written = |i, b: &OverlayBlock| {
             e.taken.binary_search_by_key(&i, |t| t.0).is_ok_and(|n| {
                 let (_, lsn, heal) = e.taken[n];
                 b.lsn == lsn && (heal || !b.heal)
             })
-        });
+        };
+        let zeroed_at = e.zeroed_at.unwrap_or_default();
+        s.counting_dirty(&mut self.dirty_bytes, |s| s.overlay.remove(extent, zeroed_at, is_written));
         let Some(number) = e.page_number else {
             // No page was spare for these tombstones. The next state entry stores the floor before it trims
             // their records.

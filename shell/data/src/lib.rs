@@ -23,7 +23,7 @@ use crate::polling::{CONTENDED_YIELD, Polling, WaitFor};
 use crate::sessions::InitiatorSockets;
 use anyhow::Context;
 use holdfast_disk::{Backend, DiskSlot, Disks, OpenDisk};
-use holdfast_engine::status::EngineStatus;
+use holdfast_engine::status::{DiskStatus, EngineStatus};
 use holdfast_engine::{
     DiskOpen, Engine, EngineConfig, EngineEvent, FrontEndKind, Input, Output, Registration,
 };
@@ -129,6 +129,8 @@ pub enum Order {
     },
     /// Queries the engine's status.
     Status(oneshot::Sender<EngineStatus>),
+    /// Queries the state of the disks.
+    DiskStatus(oneshot::Sender<DiskStatus>),
     /// Replies when the engine has written back all data committed before [`Input::Checkpoint`].
     WhenCheckpointed(oneshot::Sender<()>),
 }
@@ -154,6 +156,12 @@ impl DataHandle {
     pub async fn status(&self) -> Option<EngineStatus> {
         let (answer, wait) = oneshot::channel();
         self.order(Order::Status(answer));
+        wait.await.ok()
+    }
+    /// Returns the state of the disks, or `None` if the data thread has exited.
+    pub async fn disk_status(&self) -> Option<DiskStatus> {
+        let (answer, wait) = oneshot::channel();
+        self.order(Order::DiskStatus(answer));
         wait.await.ok()
     }
     /// Returns whether the initiator of a session is still alive. `None` means unknown; the caller should
@@ -447,6 +455,7 @@ impl DataThread {
             }
             Order::Peers(peers) => self.links.set_peers(peers),
             Order::Status(answer) => drop(answer.send(self.engine.status())),
+            Order::DiskStatus(answer) => drop(answer.send(self.engine.disk_status())),
             Order::WhenCheckpointed(answer) => self.checkpoints.push(answer),
             Order::Attach { disk, file, open } => {
                 self.close_disk(disk);

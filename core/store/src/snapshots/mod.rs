@@ -273,7 +273,7 @@ impl Disk {
         let versions = &self.segments.get(&key).ok_or(StoreRefusal::Unknown)?.versions;
         let last = versions.boundary_before(Lsn(u64::MAX)).snapshot.max(versions.kept.known);
         let keeps_any = versions.kept.last_in(SnapshotNumber(1), last).is_some();
-        let (spare, pending) = (self.spare_extents(), self.dirty_bytes() / EXTENT_BYTES as u64);
+        let (spare, pending) = (self.spare_extents(), self.dirty_bytes / EXTENT_BYTES as u64);
         if !keeps_any || spare > 0 && spare + self.version_reserve() / 2 > pending {
             return Ok(spare);
         }

@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 pub async fn report(shared: Arc<Shared>) -> anyhow::Result<()> {
     loop {
         let _ = tokio::time::timeout(POLL_INTERVAL, shared.disk_health_changed.notified()).await;
-        let Some(status) = shared.data.status().await else { std::future::pending().await };
+        let Some(status) = shared.data.disk_status().await else { std::future::pending().await };
         let map = shared.map();
         for (id, phase, usage) in &status.disks {
             let Some(disk) = map.disks.get(id).filter(|d| in_use(d, *phase)) else { continue };
