@@ -92,3 +92,17 @@ fn the_first_run_does_not_format_a_disk_that_received_data_after_init() {
     let daemon = ["60", &binary().to_string_lossy(), "node", "run", "--dir", &dir.to_string_lossy()];
     assert_refused(run("timeout", &daemon), &disk, "holds data now");
 }
+
+#[test]
+fn a_disk_of_an_obsolete_format_is_refused_with_its_version() {
+    let cluster = Cluster::start(1);
+    let mut superblock = [0; BLOCK];
+    superblock[..8].copy_from_slice(b"HOLDFAST");
+    superblock[12] = 5;
+    let checksum = holdfast_checksum::crc32c(&superblock[12..]);
+    superblock[8..12].copy_from_slice(&checksum.to_le_bytes());
+    let disk = cluster.folder().join("obsolete.img");
+    let file = File::create(&disk).expect("the folder is writable");
+    file.set_len(1 << 30).and_then(|()| file.write_all_at(&superblock, 0)).expect("the file is writable");
+    assert_refused(cluster.try_cli(1, &["disk", "add", &disk.to_string_lossy()]), &disk, "format version 5");
+}

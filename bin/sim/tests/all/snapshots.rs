@@ -38,7 +38,7 @@ fn snapshots_survive_damaged_blocks() {
 #[test]
 fn snapshots_keep_their_content_if_all_blocks_have_one_checksum() {
     let others = [[Slow, Crash], [Away, Crash], [Hang, Slow], [Evacuate, Away], [BitFlip, Slow]];
-    run_with(11_400..11_475, &Options { one_checksum: true, ..Options::default() }, &others);
+    run_with(11_411..11_486, &Options { one_checksum: true, ..Options::default() }, &others);
 }
 
 #[test]
