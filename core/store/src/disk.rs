@@ -91,8 +91,8 @@ pub(crate) struct Disk {
     pub pages: Slots,
     /// Number of free extents set aside for writes in the log and for future writes.
     pub promised: u64,
-    /// The earliest expiry time of any reservation for future writes.
-    pub next_reservation_expiry: Time,
+    /// The reservations of all segments in the order in which they expire, as (time, segment, extent).
+    pub reservation_expiries: BTreeSet<(Time, SegmentKey, u32)>,
     pub page_sequence: u64,
     /// Pages with a sequence up to this one are durable.
     pub pages_durable: u64,
@@ -370,6 +370,8 @@ impl Disk {
     pub(crate) fn assert_totals(&self) {
         let add = |(bytes, shadows), s: &Segment| (bytes + s.overlay.bytes, shadows + s.shadows.len());
         assert_eq!((self.dirty_bytes, self.shadow_count), self.segments.values().fold((0, 0), add));
+        let reservations: usize = self.segments.values().map(|s| s.reservations.len()).sum();
+        assert_eq!(self.reservation_expiries.len(), reservations);
     }
 
     pub(crate) fn usage(&self) -> Usage {

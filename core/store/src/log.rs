@@ -259,6 +259,9 @@ impl Disk {
         for extent in claimed.into_iter().filter(|e| !s.has_location(*e)) {
             self.promise_ended(key, s.life, extent);
         }
+        for (extent, reservation) in &s.reservations {
+            self.reservation_expiries.remove(&(reservation.until, key, *extent));
+        }
         self.dirty.remove(&key);
         self.dirty_bytes -= s.overlay.bytes;
         self.fail_installs(s.versions.take_installs(), out);

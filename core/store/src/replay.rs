@@ -203,7 +203,7 @@ impl Disk {
             extents: Slots::new(superblock.layout.extent_count()),
             pages: Slots::new(superblock.layout.pages()),
             promised: 0,
-            next_reservation_expiry: Time::NEVER,
+            reservation_expiries: BTreeSet::new(),
             page_sequence: newest.max(durable),
             pages_durable: durable,
             unrecorded_losses: Vec::new(),

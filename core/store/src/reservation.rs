@@ -9,7 +9,7 @@ use crate::disk::{Disk, Purpose};
 use crate::log::journal_cost;
 use crate::segment::{LogEntry, Reservation, Segment, written_extents};
 use crate::writeback::Round;
-use alloc::{collections::BTreeSet, vec::Vec};
+use alloc::collections::BTreeSet;
 use holdfast_types::{Duration, Lsn, Record, RecordBody, SegmentKey, StoreRefusal, Time, VERSION_EXTENT};
 
 /// Time after which an unused space reservation is released. An owner normally uses a reservation as soon as
@@ -92,8 +92,9 @@ impl Disk {
             self.promised += 1;
         }
         let until = now + RESERVATION_TIMEOUT;
-        self.next_reservation_expiry = self.next_reservation_expiry.min(until);
         let kept = s.reservations.entry(extent).or_insert(Reservation { after, until });
+        self.reservation_expiries.remove(&(kept.until, key, extent));
+        self.reservation_expiries.insert((until, key, extent));
         *kept = Reservation { after: kept.after.max(after), until };
         s.empty_extents.remove(&extent);
         Ok(self.spare_extents())
@@ -104,26 +105,18 @@ impl Disk {
     pub(crate) fn consume_reservation(&mut self, key: SegmentKey, extent: u32, lsn: Lsn) {
         if let Some(s) = self.segments.get_mut(&key)
             && s.reservations.get(&extent).is_some_and(|k| lsn > k.after)
+            && let Some(used) = s.reservations.remove(&extent)
         {
-            s.reservations.remove(&extent);
+            self.reservation_expiries.remove(&(used.until, key, extent));
             self.claim_ended(key, extent);
         }
     }
 
     /// Releases reservations that were not used in time.
     pub(crate) fn expire_reservations(&mut self, now: Time) {
-        if now < self.next_reservation_expiry {
-            return;
-        }
-        let mut expired: Vec<(SegmentKey, u32)> = Vec::new();
-        self.next_reservation_expiry = Time::NEVER;
-        for (key, s) in &mut self.segments {
-            expired.extend(s.reservations.iter().filter(|(_, k)| k.until <= now).map(|(e, _)| (*key, *e)));
-            s.reservations.retain(|_, k| k.until > now);
-            let next = s.reservations.values().map(|k| k.until).min().unwrap_or(Time::NEVER);
-            self.next_reservation_expiry = self.next_reservation_expiry.min(next);
-        }
-        for (key, extent) in expired {
+        while let Some(&(_, key, extent)) = self.reservation_expiries.first().filter(|first| first.0 <= now) {
+            self.reservation_expiries.pop_first();
+            self.segments.entry(key).and_modify(|s| _ = s.reservations.remove(&extent));
             self.claim_ended(key, extent);
         }
     }
