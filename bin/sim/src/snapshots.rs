@@ -91,7 +91,7 @@ impl World {
         let pause = Duration::from_millis(1 + self.rng.below(MAX_PAUSE_MS));
         self.queue.after(pause, Event::SnapshotTurn);
         let (map, now) = (self.map(), self.queue.now());
-        self.snapshots.kept.retain(|id, _| map.snapshot(*id).is_some_and(|snapshot| snapshot.is_listed()));
+        self.forget_deleted_snapshots();
         if self.snapshots.reading.as_ref().is_some_and(|reading| now.since(reading.since) > READ_TIMEOUT) {
             self.stop_reading()?;
         }
@@ -114,6 +114,11 @@ impl World {
             _ => {}
         }
         Ok(())
+    }
+
+    fn forget_deleted_snapshots(&mut self) {
+        let map = self.map();
+        self.snapshots.kept.retain(|id, _| map.snapshot(*id).is_some_and(|snapshot| snapshot.is_listed()));
     }
 
     fn any_snapshot(&mut self) -> Option<SnapshotId> {
@@ -274,6 +279,7 @@ impl World {
     /// Reads every snapshot through every node.
     pub(crate) fn read_every_snapshot(&mut self) -> Result<(), Failure> {
         self.stop_reading()?;
+        self.forget_deleted_snapshots();
         let nodes: Vec<NodeId> = self.nodes.values().filter(|n| n.is_running()).map(|n| n.id).collect();
         for id in self.snapshots.kept.keys().copied().collect::<Vec<_>>() {
             for node in &nodes {
