@@ -44,7 +44,6 @@ impl Cluster {
             |n: u16| NewNode { name: format!("host{n}"), address: address(n), key: KeyHash([n as u8; 32]) };
         change(Command::Bootstrap { cluster: ClusterId(1), name: "scale".into(), first: node(1) });
         (2..=hosts).for_each(|n| change(Command::AddNode(node(n))));
-        change(Command::RaiseFormat { to: Format::KNOWN });
         let network = Network { name: NETWORK.into(), bridge: BRIDGE.into(), ..Network::default() };
         change(Command::CreateNetwork(network.into()));
         // The VMs use about two thirds of the memory.

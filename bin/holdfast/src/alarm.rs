@@ -170,7 +170,7 @@ fn parse_enum<T: serde::de::DeserializeOwned>(text: &str) -> Option<T> {
 }
 
 fn code(text: &str) -> Result<Code, String> {
-    let words = || Code::ALL.map(|code| code.entry().word).join(", ");
+    let words = || Code::ALL.each_ref().map(|code| code.entry().word).join(", ");
     Code::named(text).ok_or_else(|| format!("valid codes are {}", words()))
 }
 
@@ -246,7 +246,7 @@ impl Alarm {
                 }
                 let row = |mute: &alarms::Mute| {
                     let about = mute.subject.as_ref().map_or_else(|| "any".into(), ToString::to_string);
-                    let code = mute.code.map_or("any", |code| code.entry().word);
+                    let code = mute.code.as_ref().map_or("any", |code| code.entry().word);
                     [
                         mute.id.to_string(),
                         code.into(),

@@ -11,7 +11,7 @@ use crate::machine::DISK_NUMBER;
 use crate::nbd::{Nbd, ServerMessage, Verb};
 use crate::options::FaultKind;
 use crate::world::{VOLUME, World};
-use holdfast_cluster::{Command, CommandResult, Format, NewSnapshot, SnapshotCommand, Subject, UnixSeconds};
+use holdfast_cluster::{Command, CommandResult, NewSnapshot, SnapshotCommand, Subject, UnixSeconds};
 use holdfast_engine::{ClientKind, ConnectionInfo, FrontEndKind, Input};
 use holdfast_types::{
     ConnectionId, Duration, EXTENT_BYTES, NodeId, SEGMENT_BYTES, SegmentKey, SessionId, SnapshotId,
@@ -98,7 +98,7 @@ impl World {
         if self.snapshots.taking.is_some() {
             return self.continue_snapshot();
         }
-        if !self.faults.active || map.format < Format::SNAPSHOTS {
+        if !self.faults.active {
             return Ok(());
         }
         let any = self.any_snapshot();

@@ -86,10 +86,8 @@ pub enum Source {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MissingEvidence {
     /// A description of the missing evidence.
-    #[serde(alias = "what")]
     pub description: String,
     /// The question that the evidence would answer.
-    #[serde(alias = "decides")]
     pub would_show: String,
 }
 

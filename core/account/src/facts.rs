@@ -71,8 +71,6 @@ pub struct HostRecords {
 }
 
 /// An entry from a host's event log.
-///
-/// Nodes of different versions exchange this type as JSON, so the serialised names must not change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
     /// Time of the event, in Unix milliseconds.
@@ -82,13 +80,10 @@ pub struct Event {
     /// Event type, such as `vm-started`.
     pub kind: String,
     /// Human-readable description.
-    #[serde(rename = "what")]
     pub message: String,
     /// Human-readable reason.
-    #[serde(rename = "why")]
     pub reason: String,
     /// Machine-readable attributes.
-    #[serde(rename = "about")]
     pub subjects: BTreeMap<String, String>,
 }
 
@@ -113,8 +108,6 @@ pub struct RecordedPeriod {
     /// Identifier of the host's boot.
     pub boot: u32,
     /// Start time of the daemon, which identifies the daemon incarnation within the boot.
-    // Nodes of different versions exchange this field as JSON, so its serialised name must not change.
-    #[serde(rename = "began_ms")]
     pub started_ms: u64,
     /// Time of the first sample.
     pub from_ms: u64,

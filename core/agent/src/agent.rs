@@ -5,7 +5,7 @@ use crate::isolation::Isolation;
 use crate::{Action, Case, HostFeatures, Outcome, PROCESS_LOST, Role, Step, launch};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{string::String, sync::Arc, vec::Vec};
-use holdfast_cluster::{ClusterMap, DesiredState, Format, Vm, VmExitKind, VmStall};
+use holdfast_cluster::{ClusterMap, DesiredState, Vm, VmExitKind, VmStall};
 use holdfast_director::ha::may_run_elsewhere;
 use holdfast_types::{Duration, NodeId, ProcessId, Time};
 use holdfast_vm::{Launch, Lifecycle, PauseReason};
@@ -107,7 +107,7 @@ impl Agent {
             history.observe(now, &case);
             let mut actions = Vec::from_iter(history.lifecycle_action(&case));
             if let (Some(vm), Some(process)) = (vm, process) {
-                actions.extend(history.stall_report(now, map, vm, &case));
+                actions.extend(history.stall_report(now, vm, &case));
                 if runs_undisturbed(&case) {
                     actions
                         .extend((history.needs_clock && !process.launch.windows).then_some(Action::SetClock));
@@ -184,14 +184,14 @@ impl History {
         }
     }
 
-    fn stall_report(&self, now: Time, map: &ClusterMap, vm: &Vm, case: &Case<'_>) -> Option<Action> {
+    fn stall_report(&self, now: Time, vm: &Vm, case: &Case<'_>) -> Option<Action> {
         let has_disk_error = self.disk_error.is_some_and(|at| now.since(at) < RECOVERED_AFTER);
         let stall = case
             .is_unresponsive
             .then_some(VmStall::Unresponsive)
             .or(has_disk_error.then_some(VmStall::DiskError));
         let is_current = matches!(case.role, Some(Role::Active | Role::Sending)) && case.life?.is_alive();
-        let may_report = is_current && !case.is_cut_off && map.format >= Format::VM_HEALTH;
+        let may_report = is_current && !case.is_cut_off;
         (may_report && stall != vm.stall).then_some(Action::ReportStall(stall))
     }
 

@@ -97,6 +97,5 @@ pub fn launch(map: &ClusterMap, host: &HostFeatures, vm: &Vm, process: ProcessId
         kvm: host.kvm,
         windows: definition.windows,
         vhost: host.vhost,
-        disk_thread: true,
     }
 }

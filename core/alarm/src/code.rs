@@ -1,23 +1,21 @@
 //! Problem codes, and the table that describes each of them.
 //!
-//! The control plane stores a code by its position: append, never insert, and see `Format::of_alarm`.
+//! Codes are stored and sent by name, so a new code needs no new format. A name must never change.
 
-use crate::Severity;
-use serde::{Deserialize, Serialize};
+use crate::{Severity, UnknownCode};
 
 /// The type of a problem. Scripts, mutes and rules can rely on these codes: new codes may be added, but
 /// existing ones never change their meaning.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "kebab-case")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename_all = "kebab-case"))]
 pub enum Code {
+    /// A code of a later version.
+    #[cfg_attr(feature = "schema", schemars(skip))]
+    Unknown(UnknownCode),
     NoQuorum,
     ControlSlow,
-    #[serde(alias = "node-cast-out")]
     NodeRejected,
-    #[serde(alias = "control-forgotten")]
     ControlStateLost,
-    #[serde(alias = "writes-wait")]
     WritesBlocked,
     WritesInDoubt,
     DataLost,
@@ -32,29 +30,20 @@ pub enum Code {
     DiskSilent,
     DiskSlow,
     DiskPreparing,
-    #[serde(alias = "copies-homeless")]
     CopiesUnplaceable,
     CopiesMissing,
     PacketsLost,
     PathBroken,
-    #[serde(alias = "control-unwritten")]
     ControlWriteFailed,
     ControlWritesSlow,
-    #[serde(alias = "vm-crashes")]
     VmCrashing,
-    #[serde(alias = "vm-waits")]
     VmPending,
-    #[serde(alias = "ha-no-room")]
     HaNoCapacity,
     HaDisarmed,
-    #[serde(alias = "clock-off")]
     ClockSkew,
-    #[serde(alias = "certificate-ends")]
     CertificateExpiring,
-    #[serde(alias = "disk-fills-up")]
     DiskFilling,
     SpaceReclaimable,
-    #[serde(alias = "alarms-untold")]
     NotificationsFailing,
     CopiesDamaged,
     BlocksUnreadable,
@@ -70,9 +59,9 @@ pub enum Code {
 
 /// The description and defaults of a problem code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CodeInfo {
+pub struct CodeInfo<'a> {
     /// The code as text, such as `node-down`.
-    pub word: &'static str,
+    pub word: &'a str,
     /// Default severity.
     pub severity: Severity,
     /// Short heading.
@@ -139,9 +128,16 @@ impl Code {
     }
 
     /// Returns the description and defaults of this code.
-    pub const fn entry(self) -> CodeInfo {
+    pub fn entry(&self) -> CodeInfo<'_> {
         use Severity::{Critical, Info, Warning};
         let (word, severity, title, impact, advice) = match self {
+            Code::Unknown(unknown) => (
+                unknown.name(),
+                Warning,
+                "A later version of Holdfast found a problem",
+                "This version of Holdfast does not know the problem. Ask an upgraded node.",
+                "",
+            ),
             Code::NoQuorum => (
                 "no-quorum",
                 Critical,
@@ -475,6 +471,7 @@ impl Code {
 
     const fn hold_seconds(self) -> u64 {
         match self {
+            Code::Unknown(_) => 0,
             Code::NodeRejected
             | Code::NodeStopping
             | Code::NodeStopped
@@ -548,7 +545,6 @@ impl Code {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::string::ToString;
 
     #[test]
     fn each_code_has_one_word_and_is_found_by_it() {
@@ -557,9 +553,8 @@ mod tests {
         all.dedup();
         assert_eq!(all.len(), Code::ALL.len());
         for code in all {
-            // The API's names come from serde, while the table's names are written by hand. They must match.
-            let written = serde_json::to_value(code).expect("it can be written");
-            assert_eq!(written, code.entry().word.to_string());
+            // The API's schema derives its names from the variants, so they must match the table.
+            assert_eq!(code.entry().word.replace('-', ""), std::format!("{code:?}").to_lowercase());
             assert_eq!(Code::named(code.entry().word), Some(code));
         }
     }

@@ -43,6 +43,11 @@ impl Debouncer {
         let active: Vec<&Alarm> = book.active().collect();
         let (mut changed, mut ended) = (Vec::new(), Vec::new());
         for alarm in &active {
+            // This build cannot tell whether the problem of an unknown code has cleared. An acknowledgement
+            // releases the alarm, which would otherwise stay forever after a downgrade.
+            if matches!(alarm.code, Code::Unknown(_)) && alarm.acknowledged_by.is_empty() {
+                continue;
+            }
             let Some(&problem) = by_key.get(&alarm.key()) else {
                 // End the alarm once its problem has been absent for `CLEAR_SECONDS`. If this debouncer has
                 // never seen the problem, as after a leader change, count from now.
@@ -126,6 +131,21 @@ mod tests {
         };
         assert_eq!((look(5000, &[down(2)]), look(5020, &[down(2)])), (0, 1));
         assert_eq!((look(1000, &[]), look(1020, &[])), (1, 0));
+    }
+
+    #[test]
+    fn an_alarm_with_an_unknown_code_ends_only_after_it_is_acknowledged() {
+        let code = serde_json::from_str(r#""fan-broken""#).expect("any name is a code");
+        let (mut debouncer, mut book) = (Debouncer::default(), AlarmRegistry::default());
+        let raised = debouncer.evaluate(UnixSeconds(0), &[Problem { code, ..down(2) }], &book);
+        assert_eq!(book.apply(raised.expect("it is raised")), Ok(true));
+        let mut ends = |book: &AlarmRegistry, from: u64| {
+            (from..from + 100).any(|second| debouncer.evaluate(UnixSeconds(second), &[], book).is_some())
+        };
+        assert!(!ends(&book, 0));
+        let acknowledge = AlarmChange::Acknowledge { alarm: 1, who: "root".into(), now: UnixSeconds(100) };
+        assert_eq!(book.apply(acknowledge), Ok(true));
+        assert!(ends(&book, 100));
     }
 
     #[test]

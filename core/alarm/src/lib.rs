@@ -16,6 +16,7 @@ extern crate std;
 
 mod causes;
 mod code;
+mod code_name;
 mod debouncer;
 mod message;
 mod problem;
@@ -23,6 +24,7 @@ mod registry;
 
 pub use causes::Causes;
 pub use code::{Code, CodeInfo};
+pub use code_name::UnknownCode;
 pub use debouncer::Debouncer;
 pub use message::{COLLECT_SECONDS, Message, MessageKind, due_messages};
 pub use problem::{ObjectType, Problem, Severity, Subject};

@@ -64,7 +64,7 @@ pub enum ObjectType {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Subject {
     /// The type of the object.
-    #[serde(rename = "type", alias = "noun")]
+    #[serde(rename = "type")]
     pub object_type: ObjectType,
     /// The name or ID of the object. Empty for the cluster itself.
     pub id: String,

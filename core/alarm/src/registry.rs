@@ -164,21 +164,6 @@ pub enum AlarmChange {
     DeleteTarget { name: String },
 }
 
-impl AlarmChange {
-    /// Returns the codes that the change names.
-    pub fn codes(&self) -> Vec<Code> {
-        match self {
-            AlarmChange::Evaluated { raised, changed, .. } => raised
-                .iter()
-                .chain(changed.iter().map(|(_, problem)| problem))
-                .map(|problem| problem.code)
-                .collect(),
-            AlarmChange::Mute(mute) => mute.code.into_iter().collect(),
-            _ => Vec::new(),
-        }
-    }
-}
-
 /// Error for a change that refers to a nonexistent alarm, mute or target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EntryNotFound {

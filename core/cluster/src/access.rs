@@ -69,7 +69,7 @@ pub struct IdempotentRequest {
     pub status: u16,
     /// Body of the response.
     pub body: Vec<u8>,
-    /// The daemon that executes the request. `None` if an older build began it.
+    /// The daemon that executes the request. `None` if its node was not in the map.
     pub daemon: Option<(NodeId, ProcessIncarnation)>,
 }
 

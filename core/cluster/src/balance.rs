@@ -6,8 +6,8 @@
 use crate::mix::mix;
 use crate::outages::resyncing;
 use crate::{
-    ClusterMap, Disk, DiskState, FREE_SPACE_REPORT_FRACTION, Format, NodeState, Replacement,
-    ReplacementReason, SingleCommand, Volume,
+    ClusterMap, Disk, DiskState, FREE_SPACE_REPORT_FRACTION, NodeState, Replacement, ReplacementReason,
+    SingleCommand, Volume,
 };
 use alloc::vec::Vec;
 use holdfast_placement::{BalanceMove, DiskUsage, MovableSegment, USAGE_ERROR_PERCENT, balance, is_uneven};
@@ -21,8 +21,6 @@ const _: () = assert!(USAGE_ERROR_PERCENT * FREE_SPACE_REPORT_FRACTION >= 100);
 /// The reason why no copy of a pool moves automatically at the moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MoveObstacle {
-    /// Some node may run a build that does not know the commands.
-    OldFormat,
     /// A node with a disk in the pool is not up, or is in maintenance.
     NodeAway(NodeId),
     /// A segment of the pool lacks a copy, or copies are being rebuilt or evacuated in any pool.
@@ -51,9 +49,6 @@ impl ClusterMap {
 
     /// Returns the reason why the pool must not start a move that only improves it.
     pub fn move_obstacle(&self, pool: &str) -> Option<MoveObstacle> {
-        if self.format < Format::BALANCE {
-            return Some(MoveObstacle::OldFormat);
-        }
         let disks = || self.disks.values().filter(|d| d.pool == pool);
         let is_away = |node: &NodeId| {
             self.nodes.get(node).is_none_or(|n| n.state != NodeState::Up)

@@ -518,62 +518,7 @@ impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
         match self {
             // An older build could decode this one, but would then apply later commands by its own rules.
             CommandOf::RaiseFormat { to } => *to,
-            CommandOf::VmStalled { .. } => Format::VM_HEALTH,
-            CommandOf::CreateVm(new) if new.definition.windows || new.checked_after.is_some() => {
-                Format::VM_HEALTH
-            }
-            CommandOf::ChangeVm { change, .. } if change.windows.is_some() || change.upgrade_hardware => {
-                Format::VM_HEALTH
-            }
-            CommandOf::Snapshot(_) | CommandOf::Backup(_) => Format::SNAPSHOTS,
-            CommandOf::CreateVm(new) if !new.origins.is_empty() || !new.places.is_empty() => {
-                Format::SNAPSHOTS
-            }
-            CommandOf::CreateVm(new) if new.needs_devices_format() => Format::DEVICES,
-            CommandOf::CreateVm(new) if new.priority > 0 => Format::MIGRATION,
-            CommandOf::SetHostCapabilities { .. }
-            | CommandOf::CreateVm(_)
-            | CommandOf::DeleteVm { .. }
-            | CommandOf::SetVmDesiredState { .. }
-            | CommandOf::StartVm { .. }
-            | CommandOf::VmEnded { .. }
-            | CommandOf::CreateImage(_)
-            | CommandOf::DeleteImage { .. }
-            | CommandOf::EndTask { .. } => Format::VMS,
-            CommandOf::MigrateVm { .. }
-            | CommandOf::SwitchVm { .. }
-            | CommandOf::VmLoaded { .. }
-            | CommandOf::SetMaintenance { .. }
-            | CommandOf::DisarmHa { .. }
-            | CommandOf::CreateNetwork(_)
-            | CommandOf::DeleteNetwork { .. } => Format::MIGRATION,
-            CommandOf::ChangeVm { .. }
-            | CommandOf::AddVmDisk { .. }
-            | CommandOf::AddVmInterface { .. }
-            | CommandOf::RemoveVmDevice { .. }
-            | CommandOf::VmDeviceGone { .. } => Format::DEVICES,
-            CommandOf::CreateApiToken(_)
-            | CommandOf::DeleteApiToken { .. }
-            | CommandOf::ApiTokenUsed { .. }
-            | CommandOf::BeginTask { .. }
-            | CommandOf::TaskDone { .. }
-            | CommandOf::BeginRequest { .. }
-            | CommandOf::EndRequest { .. }
-            | CommandOf::ForgetRequest { .. }
-            | CommandOf::AtVersion { .. } => Format::ACCESS,
-            CommandOf::Alarm(change) => {
-                change.codes().into_iter().map(Format::of_alarm).fold(Format::ACCESS, Format::max)
-            }
-            CommandOf::ReportCopy { .. }
-            | CommandOf::ReportUnreadable { .. }
-            | CommandOf::EvacuateDisk { .. }
-            | CommandOf::MoveCopy { .. }
-            | CommandOf::RemoveCopy { .. } => Format::REPAIR,
-            CommandOf::BalanceCopy { .. }
-            | CommandOf::PauseBalancing { .. }
-            | CommandOf::ReportDamage { .. }
-            | CommandOf::EvacuateFailingDisk { .. } => Format::BALANCE,
-            CommandOf::Batch(commands) => {
+            CommandOf::Batch(commands) | CommandOf::AtVersion { commands, .. } => {
                 commands.as_ref().iter().map(SingleCommand::format).max().unwrap_or_default()
             }
             _ => Format::FIRST,

@@ -4,8 +4,8 @@
 //! disk does not show this, so its node reports it. The other in-sync copies of the segment then report too. The
 //! control plane can thus tell a segment that will repair itself from a segment that needs an operator.
 
+use crate::ClusterMap;
 use crate::loss::{NO_DISKS, remaining};
-use crate::{ClusterMap, Format};
 use alloc::collections::{BTreeMap, BTreeSet};
 use holdfast_types::{DiskId, LogPosition, ReplicaRef, SegmentId, SegmentInfo, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -40,7 +40,6 @@ impl ClusterMap {
     pub fn wants_report(&self, info: &SegmentInfo, copy: &ReplicaRef, is_damaged: bool) -> bool {
         let segment = info.key.segment;
         (is_damaged || self.copy_reports.contains_key(&segment))
-            && self.format >= Format::REPAIR
             && info.active.set.contains(copy)
             && !self.has_condition(segment, copy.disk, CopyCondition::LossAccepted)
     }

@@ -5,50 +5,27 @@
 //! format, and an older build rejects the map with an explicit error (docs/decisions/0036).
 
 use core::fmt;
-use holdfast_alarm::Code;
 use serde::{Deserialize, Serialize};
 
 /// A format version of the control plane's commands and map. Each version is a superset of the earlier ones.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Format(pub u16);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Format(pub u8);
 
 impl Format {
-    /// The initial format, implied when a map records none.
-    pub const FIRST: Format = Format(0);
-    /// Adds `RaiseFormat`, with which the cluster agrees on a format.
-    pub const AGREED: Format = Format(1);
-    /// Adds VMs.
-    pub const VMS: Format = Format(2);
-    /// Adds live migration and networks.
-    pub const MIGRATION: Format = Format(3);
-    /// Adds VM device changes, CD-ROMs, UEFI, and disks imported from files.
-    pub const DEVICES: Format = Format(4);
-    /// Adds named API tokens, idempotent requests, and the requester of a task.
-    pub const ACCESS: Format = Format(5);
-    /// Adds reports of damaged copies and unreadable blocks, and the evacuation of disks.
-    pub const REPAIR: Format = Format(6);
-    /// Adds the writer generation of a task that fills volumes, and the mark on volumes that outlive their VM.
-    pub const TASK_WRITERS: Format = Format(7);
-    /// Adds the balancing of pools, and the automatic evacuation of failing disks.
-    pub const BALANCE: Format = Format(8);
-    /// Adds snapshots, clones, schedules, the bin and backups.
-    pub const SNAPSHOTS: Format = Format(9);
-    /// Adds stalled VMs, Windows guests, stops that a start cannot undo, and unique MAC addresses.
-    pub const VM_HEALTH: Format = Format(10);
+    /// The format of a new cluster. Lower numbers mark the data of development builds, which is refused.
+    pub const FIRST: Format = Format(32);
     /// The latest format that this build supports.
-    pub const KNOWN: Format = Format::VM_HEALTH;
+    pub const KNOWN: Format = Format::FIRST;
 
-    /// Returns the first format that has an alarm code. Builds with an older format cannot decode the code.
-    pub fn of_alarm(code: Code) -> Format {
-        let last_codes = [
-            (Code::NotificationsFailing, Format::ACCESS),
-            (Code::BlocksUnreadable, Format::REPAIR),
-            (Code::DiskFailing, Format::BALANCE),
-            (Code::BackupUnverified, Format::SNAPSHOTS),
-            (Code::HostWithoutKvm, Format::VM_HEALTH),
-        ];
-        // A code that is not listed yet must not reach the map at all.
-        last_codes.into_iter().find(|(last, _)| code <= *last).map_or(Format(u16::MAX), |(_, format)| format)
+    /// Returns true if this build can read the format.
+    pub fn is_supported(self) -> bool {
+        (Format::FIRST..=Format::KNOWN).contains(&self)
+    }
+}
+
+impl Default for Format {
+    fn default() -> Self {
+        Format::FIRST
     }
 }
 
@@ -61,30 +38,42 @@ impl fmt::Display for Format {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Command, UnixSeconds};
-    use alloc::{string::String, vec};
-    use holdfast_alarm::{AlarmChange, Mute, Problem, Subject};
+    use crate::{Command, SingleCommand, UnixSeconds};
+    use alloc::{vec, vec::Vec};
+    use holdfast_alarm::{AlarmChange, AlarmRegistry, Code, Problem, Subject};
+    use holdfast_types::NodeId;
 
     #[test]
-    fn raising_the_format_locks_out_builds_that_lack_it() {
-        assert_eq!(Command::RaiseFormat { to: Format::KNOWN }.format(), Format::KNOWN);
+    fn an_alarm_with_an_unknown_code_is_applied_and_stored_under_its_name() {
+        let problem = Problem::new(Code::NodeDown, Subject::cluster(), "a".into());
+        let change = AlarmChange::Evaluated {
+            raised: vec![problem.clone(), problem],
+            changed: vec![],
+            ended: vec![],
+            now: UnixSeconds(1),
+        };
+        // Renaming the code in the encoded bytes gives what a later build would write.
+        let renamed = |mut bytes: Vec<u8>| {
+            while let Some(at) = bytes.windows(9).position(|name| name == b"node-down") {
+                bytes[at..at + 9].copy_from_slice(b"fans-dead");
+            }
+            bytes
+        };
+        let stored_after = |change: &[u8]| {
+            let mut registry = AlarmRegistry::default();
+            assert_eq!(registry.apply(postcard::from_bytes(change).expect("it is read")), Ok(true));
+            postcard::to_allocvec(&registry).expect("it can be written")
+        };
+        let change = postcard::to_allocvec(&change).expect("it can be written");
+        let (known, unknown) = (stored_after(&change), stored_after(&renamed(change)));
+        assert_ne!(unknown, known);
+        assert_eq!(unknown, renamed(known));
     }
 
     #[test]
-    fn every_alarm_code_has_a_format_and_so_has_every_command_that_names_it() {
-        for code in Code::ALL {
-            let format = Format::of_alarm(code);
-            assert!(format <= Format::KNOWN, "{code:?} needs a new format: list it in `Format::of_alarm`");
-            let (problem, now) = (Problem::new(code, Subject::cluster(), String::new()), UnixSeconds(0));
-            let (reason, actor) = (String::new(), String::new());
-            for change in [
-                AlarmChange::Evaluated { raised: vec![problem.clone()], changed: vec![], ended: vec![], now },
-                AlarmChange::Evaluated { raised: vec![], changed: vec![(1, problem)], ended: vec![], now },
-                AlarmChange::Mute(Mute { id: 0, code: Some(code), subject: None, until: now, reason, actor }),
-            ] {
-                assert_eq!(Command::Alarm(change.into()).format(), format, "{code:?}");
-            }
-        }
-        assert_eq!(Format::of_alarm(Code::CopiesDamaged), Format::REPAIR);
+    fn raising_the_format_locks_out_builds_that_lack_it() {
+        let (to, other) = (Format(Format::KNOWN.0 + 1), SingleCommand::RemoveNode { node: NodeId(1) });
+        assert_eq!(Command::Batch(vec![other.clone()]).format(), Format::FIRST);
+        assert_eq!(Command::Batch(vec![other, SingleCommand::RaiseFormat { to }]).format(), to);
     }
 }

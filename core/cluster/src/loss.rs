@@ -6,7 +6,7 @@
 //! Only an operator, never a planner, may decide to continue in that case.
 
 use crate::damage::copy_to_salvage;
-use crate::{ClusterMap, CopyCondition, Disk, DiskState, Format, Tombstone};
+use crate::{ClusterMap, CopyCondition, Disk, DiskState, Tombstone};
 use alloc::{collections::BTreeMap, collections::BTreeSet, string::String, sync::Arc, vec::Vec};
 use holdfast_types::{
     DiskId, Epoch, Grant, LogPosition, NodeId, ProcessIncarnation, ReplicaRef, SegmentId, SegmentInfo,
@@ -154,8 +154,7 @@ pub(crate) fn continue_with(map: &mut ClusterMap, segment: SegmentId, set: Vec<R
     assert!(!set.is_empty(), "S is never empty");
     let Some(info) = map.segments.get(&segment) else { return };
     let others = remaining(&map.disks, &info.members, &NO_DISKS).filter(|copy| !set.contains(copy));
-    // An earlier build would keep serving a member that has a tombstone.
-    for copy in others.filter(|_| map.format >= Format::REPAIR) {
+    for copy in others {
         let tombstone = map.tombstones.entry(info.key).or_insert_with(|| Tombstone { copies: Vec::new() });
         if !tombstone.copies.contains(&copy) {
             tombstone.copies.push(copy);

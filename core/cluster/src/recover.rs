@@ -15,7 +15,7 @@
 
 use crate::apply::snapshots::mark_doubtful;
 use crate::loss::{continue_with, disown, is_exchanging, too_few_survivors};
-use crate::{ClusterMap, DiskState, Format, NodeState};
+use crate::{ClusterMap, DiskState, NodeState};
 use alloc::{collections::BTreeSet, vec::Vec};
 use holdfast_types::{Generation, NodeId, ProcessIncarnation, SnapshotNumber};
 
@@ -48,9 +48,7 @@ pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<NodeId>) {
         }
         disown(map, segment, LEAP);
     }
-    if map.format >= Format::SNAPSHOTS {
-        skip_snapshots(map);
-    }
+    skip_snapshots(map);
     for node in map.nodes.values_mut().filter(|n| n.incarnation != ProcessIncarnation(0)) {
         node.highest_incarnation += LEAP;
         node.incarnation = ProcessIncarnation(node.highest_incarnation);

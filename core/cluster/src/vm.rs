@@ -187,7 +187,6 @@ pub struct VmDisk {
     /// True if the device is to be removed as soon as the guest releases it or exits.
     // Keep the serialised name `leaves`. The revision that the API reports for a VM is a hash of its settings
     // as JSON, so another name would change the revision.
-    #[serde(rename = "leaves")]
     pub detaching: bool,
     /// The file to import, on the host that runs the creation task. Empty if there is none.
     pub source: String,
@@ -210,7 +209,6 @@ pub struct Interface {
     /// See [`VmDisk::detaching`].
     // Keep the serialised name `leaves`. The revision that the API reports for a VM is a hash of its settings
     // as JSON, so another name would change the revision.
-    #[serde(rename = "leaves")]
     pub detaching: bool,
 }
 
@@ -353,16 +351,6 @@ pub struct NewVm {
     pub places: Vec<u8>,
     /// The map's `last_vm` when the failover capacity was checked. The command fails if a VM was created since.
     pub checked_after: Option<u64>,
-}
-
-impl NewVm {
-    /// Returns true if the VM uses features that builds before `Format::DEVICES` would ignore.
-    pub(crate) fn needs_devices_format(&self) -> bool {
-        let Definition { cdroms, boot, interfaces, .. } = &*self.definition;
-        let is_later = |disk: &Growing<NewDisk>| disk.sata || !disk.source.is_empty();
-        let has_own = !cdroms.is_empty() || !boot.is_empty() || interfaces.iter().any(|i| i.e1000e);
-        has_own || self.uefi.is_some() || self.disks.iter().any(is_later)
-    }
 }
 
 /// A volume to be created for a VM disk or an image.

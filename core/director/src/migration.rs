@@ -11,8 +11,8 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 use holdfast_cluster::{
-    ClusterMap, CommandOf, DesiredState, Format, HostCapabilities, NewTask, NodeState, SingleCommand,
-    UnixSeconds, Vm, VmExit, VmExitKind, VmRun, VmStall,
+    ClusterMap, CommandOf, DesiredState, HostCapabilities, NewTask, NodeState, SingleCommand, UnixSeconds,
+    Vm, VmExit, VmExitKind, VmRun, VmStall,
 };
 use holdfast_types::{NodeId, ProcessId, Time, VmId};
 
@@ -46,7 +46,7 @@ pub enum Obstacle {
     Qemu {
         /// The host's QEMU version.
         has: String,
-        /// The QEMU version that started the VM. Empty if it was not recorded.
+        /// The QEMU version that started the VM.
         needs: String,
     },
     /// The source and target hosts have different CPU models.
@@ -67,9 +67,6 @@ impl fmt::Display for Obstacle {
             Obstacle::Unsupported(why) | Obstacle::Network(why) => f.write_str(why),
             Obstacle::Memory { free, needs } => {
                 write!(f, "it has {free} MiB of memory free, but the VM needs {needs}")
-            }
-            Obstacle::Qemu { needs, .. } if needs.is_empty() => {
-                f.write_str("the VM was started by an earlier version of Holdfast: stop and start it once")
             }
             Obstacle::Qemu { has, needs } => {
                 write!(f, "it has QEMU {has}, but the VM was started with {needs}")
@@ -104,7 +101,7 @@ impl HostIndex<'_> {
             Some(_) => return Err(Obstacle::Unsupported(NO_UEFI.into())),
             None => {}
         }
-        if vm.hardware.is_empty() || !has_hardware(host, &vm.hardware) {
+        if !has_hardware(host, &vm.hardware) {
             return Err(Obstacle::Qemu { has: host.qemu.clone(), needs: vm.hardware.clone() });
         }
         let own = source.and_then(|source| map.hosts.get(&source));
@@ -219,9 +216,6 @@ impl VmScheduler {
     /// Returns `VmEnded` commands for migration processes on lost hosts, which cannot report the exit
     /// themselves.
     pub fn lost_migrations(&self, now: Time, clock: UnixSeconds, map: &ClusterMap) -> Vec<SingleCommand> {
-        if map.format < Format::MIGRATION {
-            return Vec::new();
-        }
         let lost = map.vms.values().filter_map(|vm| {
             let moving = vm.migration?;
             let target =

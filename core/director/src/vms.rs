@@ -11,8 +11,8 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::fmt;
 use holdfast_cluster::{
-    CRASH_RESET_SECONDS, ClusterMap, DesiredState, Format, NodeState, SingleCommand, Task, TaskId,
-    UnixSeconds, Vm, VmExit, VmExitKind, VmRun,
+    CRASH_RESET_SECONDS, ClusterMap, DesiredState, NodeState, SingleCommand, Task, TaskId, UnixSeconds, Vm,
+    VmExit, VmExitKind, VmRun,
 };
 use holdfast_types::{Duration, Growing, NodeId, Time, VmId};
 
@@ -160,9 +160,6 @@ impl VmScheduler {
 
     /// Returns the VMs to start now. `now` must use the same clock as [`VmScheduler::observe_map`].
     pub fn plan(&self, now: Time, clock: UnixSeconds, map: &ClusterMap) -> Vec<PlannedStart> {
-        if map.format < Format::VMS {
-            return Vec::new();
-        }
         let is_due = |vm: &Vm| {
             let has_host = vm.run.is_some_and(|run| {
                 !self.is_lost(now, map, run.node)

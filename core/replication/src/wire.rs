@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 /// Version of this format. Frames with any other version are rejected.
-pub const VERSION: u8 = 1;
+pub const VERSION: u8 = 2;
 /// Maximum number of records per message.
 pub const MAX_RECORDS: usize = 4096;
 /// Maximum bytes of data in a request or a reply.
@@ -70,6 +70,7 @@ enum Head {
     Request {
         id: RequestId,
         session: SessionId,
+        generation: Generation,
         low: u64,
         segment: SegmentKey,
         op: OpHead,
@@ -79,15 +80,6 @@ enum Head {
         segment: SegmentKey,
         epoch: Epoch,
         result: ResultHead,
-    },
-    /// A request to a VM's disk. Older builds do not know this variant.
-    VmRequest {
-        id: RequestId,
-        session: SessionId,
-        generation: Generation,
-        low: u64,
-        segment: SegmentKey,
-        op: OpHead,
     },
     SnapshotRequest {
         id: RequestId,
@@ -197,10 +189,7 @@ pub fn encode(message: &Message) -> Frame {
         Message::Request(r) => {
             let op = op_head(&r.op, &mut payload);
             let SegmentRequest { id, session, generation, low, segment, .. } = *r;
-            match generation {
-                Generation::NONE => Head::Request { id, session, low, segment, op },
-                _ => Head::VmRequest { id, session, generation, low, segment, op },
-            }
+            Head::Request { id, session, generation, low, segment, op }
         }
         Message::Reply(r) => {
             let result = result_head(&r.result, &mut payload);
@@ -326,11 +315,7 @@ pub fn decode(header: &[u8], payload: Bytes) -> Result<Message, WireError> {
         Head::Replication { segment, epoch, replica, body } => {
             Message::Replication(Envelope { segment, epoch, replica, body: body_of(body, &mut data)? })
         }
-        Head::Request { id, session, low, segment, op } => {
-            let (generation, op) = (Generation::NONE, op_of(op, &mut data)?);
-            Message::Request(SegmentRequest { id, session, generation, low, segment, op })
-        }
-        Head::VmRequest { id, session, generation, low, segment, op } => {
+        Head::Request { id, session, generation, low, segment, op } => {
             let op = op_of(op, &mut data)?;
             Message::Request(SegmentRequest { id, session, generation, low, segment, op })
         }

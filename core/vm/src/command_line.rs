@@ -57,9 +57,7 @@ pub fn command_line(launch: &Launch) -> Vec<String> {
     line.board(launch);
     line.sockets();
     line.fixed_devices();
-    if launch.disk_thread {
-        line.add("-object", format!("iothread,id={DISK_THREAD}"));
-    }
+    line.add("-object", format!("iothread,id={DISK_THREAD}"));
     for port in 0..DISK_PORTS {
         line.port("disk", port, port);
     }
@@ -67,7 +65,7 @@ pub fn command_line(launch: &Launch) -> Vec<String> {
         line.port("net", port, DISK_PORTS + port);
     }
     for (position, disk) in launch.disks.iter().enumerate() {
-        line.disk(launch, disk, boot_index(launch, Boot::Disk(position)));
+        line.disk(disk, boot_index(launch, Boot::Disk(position)));
     }
     for (position, interface) in launch.interfaces.iter().enumerate() {
         line.interface(launch, interface, boot_index(launch, Boot::Interface(position)));
@@ -116,7 +114,7 @@ pub fn disk_node(disk: &LaunchDisk, connection: &str) -> Value {
 }
 
 /// Returns the `device_add` arguments for a disk.
-pub fn disk_device(launch: &Launch, disk: &LaunchDisk, boot_index: Option<usize>) -> Value {
+pub fn disk_device(disk: &LaunchDisk, boot_index: Option<usize>) -> Value {
     let (slot, node) = (disk.slot, node_name(disk));
     let (driver, bus) = match (disk.cdrom, disk.sata) {
         (true, _) => ("ide-cd", format!("ide.{slot}")),
@@ -132,7 +130,7 @@ pub fn disk_device(launch: &Launch, disk: &LaunchDisk, boot_index: Option<usize>
         "werror": "stop",
         "rerror": "stop",
     });
-    if launch.disk_thread && !disk.cdrom && !disk.sata {
+    if !disk.cdrom && !disk.sata {
         device["iothread"] = DISK_THREAD.into();
     }
     if let Some(index) = boot_index {
@@ -314,11 +312,11 @@ impl Arguments {
         ));
     }
 
-    fn disk(&mut self, launch: &Launch, disk: &LaunchDisk, boot_index: Option<usize>) {
+    fn disk(&mut self, disk: &LaunchDisk, boot_index: Option<usize>) {
         let connection = connection_name(disk, 0);
         self.add("-blockdev", connection_node(disk, &connection).to_string());
         self.add("-blockdev", disk_node(disk, &connection).to_string());
-        self.device(disk_device(launch, disk, boot_index).to_string());
+        self.device(disk_device(disk, boot_index).to_string());
     }
 
     fn interface(&mut self, launch: &Launch, interface: &LaunchInterface, boot_index: Option<usize>) {

@@ -33,14 +33,9 @@ pub struct Launch {
     /// True for hardware virtualisation, false for CPU emulation.
     pub kvm: bool,
     /// True if the guest is Windows.
-    #[serde(default)]
     pub windows: bool,
     /// True if the host's kernel moves the packets of virtio interfaces on taps (vhost-net).
-    #[serde(default)]
     pub vhost: bool,
-    /// True if virtio disks are served by a thread of their own. Processes of earlier builds have no such thread.
-    #[serde(default)]
-    pub disk_thread: bool,
 }
 
 /// The firmware that a guest boots with.
@@ -72,7 +67,6 @@ pub struct LaunchDisk {
     /// True if the guest sees a CD-ROM.
     pub cdrom: bool,
     /// True if the guest sees a SATA disk, which needs no virtio driver.
-    #[serde(default)]
     pub sata: bool,
 }
 
@@ -84,7 +78,6 @@ pub struct LaunchInterface {
     pub mac: [u8; 6],
     pub network: LaunchNetwork,
     /// True if the guest sees an Intel 82574, which needs no virtio driver.
-    #[serde(default)]
     pub e1000e: bool,
 }
 

@@ -48,7 +48,6 @@ fn large() -> Launch {
         incoming: true,
         kvm: true,
         vhost: true,
-        disk_thread: true,
         ..small()
     }
 }

@@ -21,7 +21,6 @@ pub struct ApiToken {
     /// Expiry time; null if the token never expires.
     pub expires_ms: Option<u64>,
     /// Time of last use, accurate to one hour; null if no use has been recorded.
-    #[serde(alias = "used_ms")]
     pub last_used_ms: Option<u64>,
 }
 

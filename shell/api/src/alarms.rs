@@ -37,10 +37,8 @@ pub struct Alarm {
     /// Time until which notifications for this alarm are muted; null if they are not muted.
     pub muted_until_ms: Option<u64>,
     /// Time of the last notification about this alarm; null if none has been sent.
-    #[serde(alias = "told_ms")]
     pub notified_ms: Option<u64>,
     /// ID of the active alarm from which this one follows. Such an alarm gets no notification of its own.
-    #[serde(default)]
     pub caused_by: Option<u64>,
 }
 
@@ -48,7 +46,6 @@ pub struct Alarm {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Acknowledged {
     /// The user who acknowledged the alarm.
-    #[serde(alias = "who")]
     pub actor: String,
     /// Time of the acknowledgement.
     pub at_ms: u64,
@@ -68,7 +65,6 @@ pub struct Mute {
     /// The reason for the mute.
     pub reason: String,
     /// The user who created the mute.
-    #[serde(alias = "who")]
     pub actor: String,
 }
 
@@ -98,7 +94,6 @@ pub struct AlarmTarget {
     /// Destination address, with secrets removed.
     pub to: String,
     /// Minimum severity of the alarms sent to this target.
-    #[serde(alias = "least")]
     pub min_severity: Severity,
 }
 

@@ -32,7 +32,6 @@ pub struct BinEntry {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Deleted {
     /// ID of the entry in the bin; null if the deletion is permanent.
-    #[serde(default)]
     pub bin_entry: Option<u64>,
 }
 

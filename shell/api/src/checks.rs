@@ -15,12 +15,10 @@ pub struct CheckReport {
     /// Copies that could not be compared, and why.
     pub skipped: Vec<String>,
     /// Number of blocks that could not be compared, because they changed during every attempt.
-    #[serde(default, alias = "unsettled")]
     pub busy_blocks: u64,
     /// The differences found.
     pub findings: Vec<CheckFinding>,
     /// Number of differing blocks omitted from `findings`, which lists only the first thousand per segment.
-    #[serde(default, alias = "unlisted")]
     pub omitted_blocks: u64,
 }
 
@@ -38,9 +36,7 @@ pub struct CheckFinding {
     /// The disk that holds the differing copy.
     pub disk: String,
     /// Description of the fault, such as `wrong checksum` or `differs from the other copies`.
-    #[serde(alias = "what")]
     pub description: String,
     /// True if the blocks were repaired.
-    #[serde(alias = "healed")]
     pub repaired: bool,
 }

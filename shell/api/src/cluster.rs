@@ -36,7 +36,6 @@ pub struct Cluster {
     pub map_age_ms: Option<u64>,
     /// IDs of the nodes from which the responding node currently receives no messages. Empty while the
     /// control plane has a quorum.
-    #[serde(alias = "silent")]
     pub unreachable_nodes: Vec<u16>,
     /// Overall health.
     pub health: Health,

@@ -60,7 +60,6 @@ pub struct Disk {
     /// Number of segment copies on the disk.
     pub copies: u64,
     /// The disk's evacuation; null if none was requested.
-    #[serde(default)]
     pub evacuation: Option<Evacuation>,
 }
 

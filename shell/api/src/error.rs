@@ -231,8 +231,7 @@ mod tests {
         assert_eq!(written["type"], "/docs/errors/not-found");
         assert_eq!((&written["status"], &written["see"]), (&404.into(), &"/v1/vms".into()));
         assert_eq!(serde_json::from_value::<ApiError>(written).unwrap(), error);
-        // An error with only `kind` and `detail` must parse too, because an older version or a proxy may omit
-        // the other fields.
+        // An error with only `kind` and `detail` must parse too, because a proxy may omit the other fields.
         let short = serde_json::json!({"kind": "refused", "detail": "no"});
         assert_eq!(
             serde_json::from_value::<ApiError>(short).unwrap(),

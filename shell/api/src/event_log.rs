@@ -51,29 +51,6 @@ pub struct LogQuery {
     pub last: Option<usize>,
 }
 
-/// An event in the JSON form of the log files and of replies to other nodes. Other versions read this form,
-/// so it must not change when the API does.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct StoredEvent(#[serde(with = "StoredFields")] pub Event);
-
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "Event")]
-struct StoredFields {
-    seq: u64,
-    time_ms: u64,
-    node: u16,
-    level: EventLevel,
-    #[serde(rename = "who")]
-    actor: String,
-    kind: String,
-    #[serde(rename = "what")]
-    message: String,
-    #[serde(rename = "why", default, skip_serializing_if = "String::is_empty")]
-    reason: String,
-    #[serde(rename = "about", default, skip_serializing_if = "BTreeMap::is_empty")]
-    subjects: BTreeMap<String, String>,
-}
-
 /// An event to append to the log.
 #[derive(Clone, Debug, Default)]
 pub struct NewEvent {

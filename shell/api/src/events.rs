@@ -24,19 +24,17 @@ pub struct Event {
     pub level: EventLevel,
     /// The user or component that caused the event, such as `operator`, `control` (the control plane),
     /// `node 2` or an iSCSI initiator's `iqn.…`.
-    #[serde(alias = "who")]
     pub actor: String,
     /// Machine-readable event type, such as `volume-created` or `node-down`.
     pub kind: String,
     /// Human-readable description, in one line.
-    #[serde(alias = "what")]
     pub message: String,
     /// The reason for the event, if known.
-    #[serde(default, skip_serializing_if = "String::is_empty", alias = "why")]
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
     /// Machine-readable references to the affected objects. Each key is an object type, such as `vm` or
     /// `node`, and its value is the object's name or ID.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty", alias = "about")]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub subjects: BTreeMap<String, String>,
 }
 
@@ -79,7 +77,6 @@ pub struct Events {
     /// Cursor to pass as `after` to get later events.
     pub next: String,
     /// Nodes that did not respond. The list lacks their events.
-    #[serde(alias = "silent")]
     pub unreachable_nodes: Vec<u16>,
 }
 

@@ -245,7 +245,7 @@ impl Fake {
             authority_key: self.authority.key_pem(),
             admin_token: self.admin_token.to_string(),
             peers: [(1, Peer { address: "127.0.0.1:7400".into(), key: KeyHash([7; 32]) })].into(),
-            format: 0,
+            format: holdfast_cluster::Format::FIRST.0,
         })
     }
 

@@ -16,11 +16,9 @@ pub struct HaStatus {
     /// machines of a failed host are not restarted elsewhere.
     pub disarmed_until_ms: Option<u64>,
     /// Virtual machines that could not be restarted elsewhere if their host failed, grouped by host.
-    #[serde(alias = "without_a_place")]
     pub unprotected_vms: Vec<HostLoss>,
     /// True if the control plane has no majority, or would lose it with one more node. No virtual machine
     /// restarts without a majority.
-    #[serde(default)]
     pub failure_loses_majority: bool,
 }
 

@@ -63,8 +63,7 @@ pub struct JoinAnswer {
     pub peers: BTreeMap<u16, Peer>,
     /// Version of the data format that the control plane uses. The joining node must support this version to
     /// take part.
-    #[serde(default)]
-    pub format: u16,
+    pub format: u8,
 }
 
 /// The address and identity of a node.

@@ -6,8 +6,7 @@
 //!
 //! The server, the client and `--json` share the same types. Cluster and disk IDs are 32 hexadecimal digits,
 //! sizes are bytes, and times are milliseconds since 1970, UTC. Fields may be added, but are never renamed or
-//! given another meaning. A `serde(alias)` is a name from before the first release. It lets an upgraded
-//! command line read the responses of a daemon that has not been restarted yet.
+//! given another meaning.
 //!
 //! Every request gets a response within its limits or is rejected with a typed error. This crate changes no
 //! state on its own and knows nothing of volume internals. Forwarding to other nodes is left to the backend.

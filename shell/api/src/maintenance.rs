@@ -18,16 +18,12 @@ pub struct Maintenance {
     /// The virtual machines that are still on the node.
     pub vms: Vec<VmRelocation>,
     /// True if I/O to some volumes would wait while the node is stopped. The next two fields name them.
-    #[serde(alias = "is_needed")]
     pub stop_blocks_writes: bool,
     /// Volumes with one copy that have data on this node.
-    #[serde(default)]
     pub single_copy_volumes: Vec<String>,
     /// Volumes with several copies that need this node, because too few of their other copies are in sync.
-    #[serde(default)]
     pub degraded_volumes: Vec<String>,
     /// True if the control plane would have no majority while the node is stopped.
-    #[serde(default)]
     pub stop_loses_majority: bool,
 }
 
@@ -41,7 +37,6 @@ pub struct VmRelocation {
     /// ID of the migration task, once it has started.
     pub task: Option<u64>,
     /// The reason why the virtual machine cannot be relocated; null if it can.
-    #[serde(alias = "why")]
     pub reason: Option<String>,
 }
 

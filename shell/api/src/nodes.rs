@@ -49,7 +49,6 @@ pub struct Node {
     /// Number of segment copies on the node.
     pub copies: u64,
     /// True if the node is in maintenance mode and should run no virtual machines.
-    #[serde(default)]
     pub maintenance: bool,
     /// The reason why the node temporarily receives no virtual machines; absent if it is not quarantined.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -30,7 +30,8 @@ async fn error(Path(word): Path<String>) -> Result<Response, ApiError> {
 }
 
 async fn problem(Path(word): Path<String>) -> Result<Response, ApiError> {
-    let entry = Code::named(&word).ok_or_else(|| no_page(&word))?.entry();
+    let code = Code::named(&word).ok_or_else(|| no_page(&word))?;
+    let entry = code.entry();
     let advice = if entry.advice.is_empty() { "Nothing." } else { entry.advice };
     Ok(text(format!(
         "{}\n\nCode: {word}\nSeverity: {}\n\nWhat it means\n{}\n\nWhat to do\n{advice}\n",

@@ -22,19 +22,15 @@ pub struct Pool {
     /// Free space on the disks, in bytes.
     pub free: u64,
     /// Used bytes over all copies, including snapshots, the bin, journals and metadata.
-    #[serde(default)]
     pub used: u64,
     /// Time when the pool will be full at the last day's rate; null if it is not filling up, or that is unknown.
-    #[serde(default)]
     pub full_ms: Option<u64>,
     /// Provisioned bytes: the sum of each volume's size times its number of copies. Volumes are thin, so this
     /// may exceed `size`.
-    #[serde(alias = "promised")]
     pub provisioned: u64,
     /// Number of volumes.
     pub volumes: u32,
     /// State of the automatic rebalancing.
-    #[serde(default)]
     pub balance: BalanceState,
     /// Time for which a disk must be short of space before the bin and older scheduled snapshots are deleted; null
     /// if they are never deleted early.

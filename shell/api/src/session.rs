@@ -50,7 +50,6 @@ struct Session {
 impl Session {
     fn to_text(&self) -> String {
         let ConsoleUser { who, token, role } = &self.guest;
-        // Earlier builds take all that follows `token` for the token's name, and so reject the cookie.
         let kind = token.as_ref().map_or("host".into(), |id| format!("token.{id}"));
         format!("{role}.{}.{kind}.{who}", self.until)
     }

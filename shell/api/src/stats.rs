@@ -29,7 +29,6 @@ pub struct Stats {
     /// The charts.
     pub charts: Vec<Chart>,
     /// Nodes that did not respond. The charts lack their data.
-    #[serde(alias = "silent")]
     pub unreachable_nodes: Vec<u16>,
 }
 

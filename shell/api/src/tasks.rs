@@ -29,7 +29,6 @@ pub struct Task {
     /// Task ID.
     pub id: u64,
     /// Human-readable description.
-    #[serde(alias = "what")]
     pub description: String,
     /// The node that executes the task.
     pub node: u16,
@@ -40,16 +39,13 @@ pub struct Task {
     /// Error message, if the task failed.
     pub error: Option<String>,
     /// Start time.
-    #[serde(alias = "began_ms")]
     pub started_ms: u64,
     /// End time; null while the task is running.
     pub ended_ms: Option<u64>,
     /// The user who started the task; null if the cluster started it automatically.
-    #[serde(default, alias = "who")]
     pub actor: Option<String>,
     /// The task's result, if it has one. A volume check returns a `CheckReport`, a backup a `BackupReport`, and a
     /// verification a `VerifyReport`.
-    #[serde(default)]
     pub result: Option<serde_json::Value>,
 }
 

@@ -22,7 +22,6 @@ pub enum VmState {
     #[default]
     Stopped,
     /// The virtual machine should run, but cannot start yet; its `reason` field gives the cause.
-    #[serde(alias = "waiting")]
     Pending,
     /// The virtual machine's process is starting.
     Starting,
@@ -69,7 +68,6 @@ pub struct Vm {
     /// True for UEFI firmware, false for BIOS.
     pub uefi: bool,
     /// True if the guest is Windows.
-    #[serde(default)]
     pub windows: bool,
     /// Boot order.
     pub boot: Vec<BootDevice>,
@@ -80,19 +78,16 @@ pub struct Vm {
     /// Network interfaces.
     pub interfaces: Vec<VmInterface>,
     /// Settings that take effect at the next start, if they differ from the current ones.
-    #[serde(alias = "next")]
     pub pending_config: Option<VmPendingConfig>,
     /// ID of the task that creates the disks, while it is running.
     pub task: Option<u64>,
     /// Destination node of a migration in progress.
-    #[serde(alias = "migrates_to")]
     pub migration_target: Option<u16>,
     /// Details of the most recent stop.
     pub ended: Option<VmEnded>,
     /// Creation time.
     pub created_ms: u64,
     /// Revision for use with `If-Match`. Changes whenever the virtual machine's settings change.
-    #[serde(default)]
     pub revision: String,
 }
 
@@ -131,7 +126,6 @@ pub struct VmPendingConfig {
     /// Boot order.
     pub boot: Vec<BootDevice>,
     /// True if the guest is Windows.
-    #[serde(default)]
     pub windows: bool,
 }
 
@@ -167,13 +161,10 @@ pub struct VmDisk {
     /// The bus through which the guest sees the disk.
     pub bus: DiskBus,
     /// True if the running guest does not have the disk yet.
-    #[serde(default)]
     pub attaching: bool,
     /// True if removal is pending. The disk is detached when the guest releases it or stops.
-    #[serde(alias = "leaves")]
     pub detaching: bool,
     /// True if the volume existed before it was attached. It is kept when the virtual machine is deleted.
-    #[serde(default)]
     pub outlives_vm: bool,
 }
 
@@ -189,10 +180,8 @@ pub struct VmInterface {
     /// IP addresses, if a guest agent reports them.
     pub addresses: Vec<String>,
     /// True if the running guest does not have the interface yet.
-    #[serde(default)]
     pub attaching: bool,
     /// True if removal is pending. The interface is detached when the guest releases it or stops.
-    #[serde(alias = "leaves")]
     pub detaching: bool,
 }
 
@@ -200,10 +189,8 @@ pub struct VmInterface {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VmEnded {
     /// Cause: `stopped`, `shut-down` (by the guest), `crashed`, or `refused` (failed to start).
-    #[serde(alias = "how")]
     pub cause: String,
     /// Further details of the cause.
-    #[serde(alias = "why")]
     pub reason: String,
     /// The node on which the virtual machine stopped.
     pub node: u16,

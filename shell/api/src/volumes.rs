@@ -32,13 +32,10 @@ pub struct Volume {
     /// iSCSI qualified name.
     pub iqn: String,
     /// Revision for use with `If-Match`. Changes whenever the volume's settings, such as its size, change.
-    #[serde(default)]
     pub revision: String,
     /// Number of snapshots.
-    #[serde(default)]
     pub snapshots: u32,
     /// For a clone, its origin as `VOLUME@SNAPSHOT`, or as `VOLUME` if the snapshot has no name.
-    #[serde(default)]
     pub origin: Option<String>,
 }
 
@@ -106,7 +103,6 @@ pub enum CopyState {
     #[default]
     InSync,
     /// The copy is in the in-sync set, but its node or disk is unavailable.
-    #[serde(alias = "away")]
     Unavailable,
     /// The copy is being resynchronised.
     Resyncing,

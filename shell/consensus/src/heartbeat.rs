@@ -70,7 +70,7 @@ pub(crate) struct Beat {
     pub status: HeartbeatStatus,
     /// Padding that tests whether the network carries large packets. See [`filler`].
     pub filler: Bytes,
-    /// The latest format that the sender supports. Older builds neither send nor read this field.
+    /// The latest format that the sender supports.
     pub max_format: Format,
 }
 

@@ -88,7 +88,7 @@ pub enum Damage {
     /// The JSON envelope around the content, which holds the format version and checksum, is malformed.
     #[error("damaged (invalid first or last line)")]
     Malformed,
-    /// A newer version of Holdfast wrote the file.
+    /// Another version of Holdfast wrote the file.
     #[error("written in format {0}, which this version does not support")]
     Version(u32),
     /// The checksum does not match the content.
@@ -117,7 +117,7 @@ pub struct Checked {
 }
 
 /// Version of the envelope that [`write_checked`] writes.
-const ENVELOPE_VERSION: u32 = 1;
+const ENVELOPE_VERSION: u32 = 2;
 
 /// Returns the path where the previous version of a file is kept.
 pub fn previous_path(path: &Path) -> PathBuf {

@@ -96,7 +96,7 @@ pub enum Rejection {
     #[error("it does not know this node as a member, or has a different key for it")]
     NotAMember,
     /// The peer uses another protocol version.
-    #[error("it speaks version {0} of the protocol")]
+    #[error("it speaks version {0} of the protocol; run the same version of Holdfast on every node")]
     Version(u16),
     /// Any other TLS alert.
     #[error("TLS alert {0:?}")]

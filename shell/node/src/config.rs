@@ -11,7 +11,7 @@ mod file;
 
 use holdfast_api::token::{AdminToken, from_hex, to_hex};
 use holdfast_net::Roster;
-use holdfast_net::atomic::{self, CheckedError};
+use holdfast_net::atomic::{self, CheckedError, Damage};
 use holdfast_replication::ReadCheck;
 use holdfast_types::{ClusterId, DiskId, Duration, NodeId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -111,6 +111,20 @@ impl DataDir {
             Err(source) => return Err(ConfigError::Io { path, source }),
         };
         file::parse(&text).map_err(|(line, reason)| ConfigError::Invalid { path, line, reason })
+    }
+
+    /// Fails if a version with another format wrote the directory. Call this before changing any file or adopting
+    /// any VM, so that the other version finds everything as it left it.
+    pub fn check_format(&self) -> Result<(), ConfigError> {
+        for path in [self.members_file(), self.disks_file()] {
+            // Other errors are left to the code that needs the file.
+            if let Err(CheckedError::Corrupt { reason: Damage::Version(found), .. }) =
+                atomic::read_checked(&path)
+            {
+                return Err(ConfigError::OtherFormat { path, found });
+            }
+        }
+        Ok(())
     }
 
     pub fn load_admin_token(&self) -> Result<AdminToken, ConfigError> {
@@ -229,6 +243,12 @@ pub enum ConfigError {
     /// Another daemon has locked the directory.
     #[error("{dir} is in use by a running daemon; stop that daemon first")]
     InUse { dir: PathBuf },
+    /// A version with another format wrote the directory.
+    #[error(
+        "{path} has format {found}, which this version of Holdfast cannot read; run the version that wrote it, \
+         or start a new cluster with an empty data directory"
+    )]
+    OtherFormat { path: PathBuf, found: u32 },
     /// The configuration contains an error.
     #[error("{path}, line {line}: {reason}")]
     Invalid {

@@ -184,6 +184,7 @@ impl StoppedNode {
     pub fn open(dir: &Path) -> Result<Self, RecoverError> {
         let dir = DataDir::new(dir);
         dir.load_config()?;
+        dir.check_format()?;
         let lock = dir.lock()?;
         let node = Identity::load(&dir.identity())?.node();
         let control = StoppedControl::open(&dir.control(), node)?;

@@ -26,10 +26,10 @@ use holdfast_qemu::{DiskSockets, TRUSTED_SOCKET};
 use holdfast_replication::{OwnerConfig, ReplicaConfig};
 use holdfast_store::StoreConfig;
 use holdfast_types::{NodeId, ProcessId};
-use std::fs::{DirBuilder, Permissions};
+use std::fs::DirBuilder;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -66,6 +66,7 @@ async fn run_node(
 ) -> anyhow::Result<()> {
     let dir = DataDir::new(&options.dir);
     let config = dir.load_config()?;
+    dir.check_format()?;
     let _lock = dir.lock()?;
     let identity = Identity::load(&dir.identity())?;
     let node = identity.node();
@@ -219,8 +220,7 @@ fn portals(
     listeners.into_iter().map(portal).collect()
 }
 
-/// Creates the NBD socket for the daemon's helpers. Only root can traverse the directories above its own. It is
-/// world-writable for VM processes of earlier builds, whose sandboxes contain its directory.
+/// Creates the NBD socket for the daemon's helpers. It serves every volume, so its directory is private.
 fn trusted_portal(socket: &Path) -> anyhow::Result<Portal> {
     let bound = || {
         let folder = socket.parent().unwrap_or(socket);
@@ -231,10 +231,7 @@ fn trusted_portal(socket: &Path) -> anyhow::Result<Portal> {
         {
             return Err(error);
         }
-        let listener = UnixListener::bind(socket)?;
-        std::fs::set_permissions(folder, Permissions::from_mode(0o755))?;
-        std::fs::set_permissions(socket, Permissions::from_mode(0o666))?;
-        Ok(listener)
+        UnixListener::bind(socket)
     };
     let listener = bound().with_context(|| format!("cannot listen on {}", socket.display()))?;
     Ok(Portal { kind: FrontEndKind::Nbd, listener: PortalSocket::Unix(listener), this_host_only: true })

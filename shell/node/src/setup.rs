@@ -98,12 +98,12 @@ pub enum SetupError {
     /// The cluster's response is invalid.
     #[error("invalid response from the cluster: {0}; check that all hosts have the same Holdfast version")]
     BadResponse(BadJoinResponse),
-    /// The cluster uses a newer format than this version supports.
+    /// The cluster uses a format that this version does not support.
     #[error(
-        "this cluster requires a later version of Holdfast; install the cluster's version here and join again \
-         with the same token"
+        "this cluster has format {0}, which this version of Holdfast does not support; install the cluster's \
+         version here and join again with the same token"
     )]
-    VersionTooOld,
+    OtherFormat(Format),
     /// Certificates could not be made or stored.
     #[error(transparent)]
     Pki(#[from] PkiError),
@@ -232,8 +232,8 @@ struct Admitted {
 impl Admitted {
     fn read(answer: &JoinAnswer, token: &JoinToken) -> Result<Self, SetupError> {
         let bad = SetupError::BadResponse;
-        if answer.format > Format::KNOWN.0 {
-            return Err(SetupError::VersionTooOld);
+        if !Format(answer.format).is_supported() {
+            return Err(SetupError::OtherFormat(Format(answer.format)));
         }
         let authority = Authority::from_pem(&answer.authority, &answer.authority_key)
             .map_err(|e| bad(BadJoinResponse::Authority(e)))?;

@@ -61,7 +61,7 @@ impl Process {
         let connection = connection_name(disk, 0);
         self.execute("blockdev-add", connection_node(disk, &connection)).await?;
         self.execute("blockdev-add", disk_node(disk, &connection)).await?;
-        self.execute("device_add", disk_device(&self.launch(), disk, None)).await.map(drop)
+        self.execute("device_add", disk_device(disk, None)).await.map(drop)
     }
 
     async fn add_interface(&self, interface: &LaunchInterface) -> Result<(), CommandError> {

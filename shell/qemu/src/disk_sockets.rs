@@ -12,8 +12,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::{fmt, io};
 use tokio::sync::oneshot;
 
-/// The NBD socket that serves every volume, relative to the directory of the processes. The path is fixed, because
-/// processes that earlier builds started reconnect to it.
+/// The NBD socket that serves every volume, relative to the directory of the processes.
 pub const TRUSTED_SOCKET: &str = "disks/nbd.sock";
 
 /// A function that serves the disks of a process on a socket, until the sender of the channel is dropped.

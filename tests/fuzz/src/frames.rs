@@ -10,9 +10,8 @@ use bytes::Bytes;
 use futures::FutureExt;
 use holdfast_checksum::crc32c;
 use holdfast_cluster::{
-    AddedDisk, ApiToken, ClusterMap, Command, Definition, DesiredState, Format, HostCapabilities, Interface,
-    Network, NewDisk, NewImage, NewNode, NewTask, NewVm, Role, SingleCommand, TaskId, TokenHash, Uplink,
-    apply,
+    AddedDisk, ApiToken, ClusterMap, Command, Definition, DesiredState, HostCapabilities, Interface, Network,
+    NewDisk, NewImage, NewNode, NewTask, NewVm, Role, SingleCommand, TaskId, TokenHash, Uplink, apply,
 };
 use holdfast_consensus::testing::{self, Received};
 use holdfast_net::frame::MAX_PAYLOAD_BYTES;
@@ -207,7 +206,6 @@ static MAP: LazyLock<ClusterMap> = LazyLock::new(|| {
         Command::Bootstrap { cluster: ClusterId(1), name: "c".into(), first: node(1) },
         Command::AddNode(node(2)),
         Command::AddNode(node(3)),
-        Command::RaiseFormat { to: Format::KNOWN },
     ];
     for n in 1..=3 {
         let (node, address, pool) = (NodeId(n), format!("n{n}"), "default".into());
@@ -268,7 +266,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     for variant in 0..15 {
         seeds.push(single(
             MESSAGE,
-            &[&[wire::VERSION, 1][..], &id, &[1, 1], &key, &[variant, 0, 0x80, 4]].concat(),
+            &[&[wire::VERSION, 1][..], &id, &[1, 0, 1], &key, &[variant, 0, 0x80, 4]].concat(),
         ));
         seeds.push(single(MESSAGE, &[&[wire::VERSION, 2][..], &id, &key, &[1, variant]].concat()));
     }

@@ -45,7 +45,6 @@ fn a_leader_or_follower_that_renewed_its_certificate_next_year_is_accepted_today
     }
 }
 
-/// Earlier builds issued such a certificate while the clock was ahead.
 #[test]
 fn a_certificate_that_is_not_valid_yet_is_renewed() {
     let mut cluster = Cluster::start(3);

@@ -7,6 +7,7 @@ mod deaf;
 mod idle;
 mod load;
 mod node_backup;
+mod old_formats;
 mod partition;
 mod quorum;
 mod raft_state_lost;

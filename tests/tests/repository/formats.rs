@@ -376,6 +376,23 @@ fn bounds_and_versions_on_the_wire_are_as_drawn() {
     let text = section(&document(), "### Messages");
     assert!(text.contains(&format!("a version byte, {},", wire::VERSION)));
     assert!(text.contains(&format!("{} records (`MAX_RECORDS`)", wire::MAX_RECORDS)));
+    let control = section(&document(), "### Control plane requests");
+    assert!(control.contains(&format!("The first format is {}.", holdfast_cluster::Format::FIRST)));
+}
+
+#[test]
+fn the_snapshot_messages_are_numbered_as_drawn() {
+    use holdfast_replication::{Message, wire};
+    use holdfast_types::{RequestId, SnapshotAnswer, SnapshotOp};
+    let id = RequestId { gateway: gateway(), seq: 1 };
+    let rows = table(&section(&document(), "### Messages"), 0);
+    for (name, message) in [
+        ("request about", Message::SnapshotRequest { id, segment: KEY, op: SnapshotOp::Boundaries }),
+        ("reply about", Message::SnapshotReply { id, answer: SnapshotAnswer::Damaged(Vec::new()) }),
+    ] {
+        let row = rows.iter().find(|row| row[1].starts_with(name)).expect("the message is drawn");
+        assert_eq!(row[0], wire::encode(&message).header[1].to_string(), "{name}");
+    }
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! Tests of the source tree and of the test harness.
 
-mod enums;
 mod formats;
 mod harness;
 mod tidy;

@@ -68,15 +68,9 @@ fn curl_of(cluster: &Cluster) -> Option<String> {
     holdfast_tests::run("pgrep", &["-a", "-P", &cluster.pid(1).to_string(), "curl"]).ok()
 }
 
-fn start() -> Cluster {
-    let cluster = Cluster::start(1);
-    until("the cluster supports images", LIMIT, || !cluster.events("format-raised").is_empty());
-    cluster
-}
-
 #[test]
 fn a_cancelled_download_does_not_write_into_the_next_image_with_its_name() {
-    let cluster = start();
+    let cluster = Cluster::start(1);
     let cancelled = Download::start(&cluster, 0xaa);
     cluster.cli(1, &["task", "cancel", &cancelled.task]);
     let next = Download::start(&cluster, 0xbb);
@@ -92,7 +86,7 @@ fn a_cancelled_download_does_not_write_into_the_next_image_with_its_name() {
 
 #[test]
 fn cancelling_a_task_ends_its_download_and_removes_its_file() {
-    let cluster = start();
+    let cluster = Cluster::start(1);
     let download = Download::start(&cluster, 0xaa);
     let is_downloading = || curl_of(&cluster).is_some();
     assert!(is_downloading());
@@ -102,7 +96,7 @@ fn cancelling_a_task_ends_its_download_and_removes_its_file() {
 
 #[test]
 fn no_other_client_can_write_into_an_unfinished_image() {
-    let cluster = start();
+    let cluster = Cluster::start(1);
     let download = Download::start(&cluster, 0xaa);
     let mut other = Client::connect(cluster.address(1), "image-x", LIMIT).expect("the export opens");
     assert!(other.write(HALF as u64, &[0xbb; 4096]).is_err_and(|error| is_refusal(&error)));
@@ -112,7 +106,7 @@ fn no_other_client_can_write_into_an_unfinished_image() {
 
 #[test]
 fn the_secrets_in_an_images_url_appear_in_no_list_log_or_command_line() {
-    let cluster = start();
+    let cluster = Cluster::start(1);
     let download = Download::start(&cluster, 0xaa);
     let (url, mut shown) = (download.url.clone(), curl_of(&cluster).expect("curl is running"));
     assert!(download.finish(0));

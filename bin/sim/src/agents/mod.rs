@@ -198,7 +198,6 @@ fn add_host(node: NodeId) -> Vec<Command> {
             1 => Command::Bootstrap { cluster: ClusterId(1), name: "c".into(), first: new },
             _ => Command::AddNode(new),
         },
-        Command::RaiseFormat { to: Format::KNOWN },
         Command::NodeStarted { node, boot_nonce: 0, address: name },
         Command::AddDisk { disk, node, size: 10 << 30, path: "/disk".into(), pool, boot_nonce: 1 },
         Command::SetHostCapabilities { node, facts: facts.into() },

@@ -7,7 +7,7 @@
 use super::vms::{change as change_vm, check, create_volume, find, set_writer};
 use super::{Changed, Outcome, networks, rollback, snapshots, volumes};
 use crate::{
-    AddedDisk, Board, ClusterMap, CommandError, Definition, Format, Interface, MAX_VM_CDROMS, MAX_VM_CPUS,
+    AddedDisk, Board, ClusterMap, CommandError, Definition, Interface, MAX_VM_CDROMS, MAX_VM_CPUS,
     MAX_VM_DISKS, MAX_VM_INTERFACES, MAX_VM_MEMORY_MIB, SingleResult, Subject, Vm, VmChange, VmDevice,
     VmDisk, slot,
 };
@@ -79,8 +79,7 @@ pub(super) fn add_disk(map: &mut ClusterMap, id: VmId, disk: &AddedDisk) -> Outc
         Some(volume) => unused(map, volume)?,
     };
     set_writer(map, volume, process);
-    // Older builds lack the field, and all nodes must compute the same map.
-    let outlives_vm = disk.volume.is_some() && map.format >= Format::TASK_WRITERS;
+    let outlives_vm = disk.volume.is_some();
     change_vm(map, id, |vm| {
         let disk = VmDisk { volume, place, outlives_vm, ..VmDisk::default() };
         vm.definition.make_mut().disks.push(disk.into());
@@ -116,10 +115,8 @@ pub(super) fn add_interface(map: &mut ClusterMap, id: VmId, interface: Growing<I
 /// Checks that no VM has the MAC address of one of these interfaces on the same network. Each guest has a built-in
 /// network of its own.
 pub(super) fn check_macs_are_free(map: &ClusterMap, new: &[Growing<Interface>]) -> Result<(), CommandError> {
-    // Older builds accept duplicates, and all nodes must compute the same map.
-    let is_checked =
-        |interface: &&Growing<Interface>| !interface.network.is_empty() && map.format >= Format::VM_HEALTH;
-    for (position, interface) in new.iter().enumerate().filter(|(_, interface)| is_checked(interface)) {
+    for (position, interface) in new.iter().enumerate().filter(|(_, interface)| !interface.network.is_empty())
+    {
         let is_same =
             |other: &Growing<Interface>| other.mac == interface.mac && other.network == interface.network;
         let (mac, network) = (mac_text(interface.mac), interface.network.clone());

@@ -5,8 +5,8 @@ use super::{
     Changed, Outcome, access, backups, check_limit, check_name, check_text, migration, rollback, vms, volumes,
 };
 use crate::{
-    ClusterMap, CommandError, ENDED_TASKS, Format, Image, MAX_ANSWER_BYTES, MAX_IMAGES, MAX_TASKS, NewImage,
-    NewTask, SingleResult, Task, TaskId, UnixSeconds, Vm,
+    ClusterMap, CommandError, ENDED_TASKS, Image, MAX_ANSWER_BYTES, MAX_IMAGES, MAX_TASKS, NewImage, NewTask,
+    SingleResult, Task, TaskId, UnixSeconds, Vm,
 };
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -79,9 +79,7 @@ pub(super) fn end(map: &mut ClusterMap, id: TaskId, error: String, now: UnixSeco
 /// creation task has written it to a disk.
 fn finish_creation(map: &mut ClusterMap, id: VmId) {
     vms::change(map, id, |vm| (vm.creation_task, vm.seed) = (None, String::new()));
-    if map.format >= Format::TASK_WRITERS {
-        vms::assign_disks(map, id, None);
-    }
+    vms::assign_disks(map, id, None);
 }
 
 fn forget_oldest(map: &mut ClusterMap) {

@@ -6,7 +6,7 @@
 use super::volumes::{self, NewVolume};
 use super::{Changed, Outcome, check_limit, check_name, check_text, devices, migration, networks, tasks};
 use crate::{
-    CRASH_RESET_SECONDS, ClusterMap, CommandError, Definition, DesiredState, Format, HostCapabilities,
+    CRASH_RESET_SECONDS, ClusterMap, CommandError, Definition, DesiredState, HostCapabilities,
     MAX_SEED_BYTES, MAX_VM_DISKS, MAX_VM_INTERFACES, MAX_VM_SATA_DISKS, MAX_VMS, NewDisk, NewVm,
     RESTART_WINDOW_SECONDS, SingleResult, Subject, UnixSeconds, Vm, VmDisk, VmExit, VmExitKind, VmRun,
     VmStall, VolumeWriter,
@@ -145,8 +145,7 @@ pub(super) fn set_desired_state(
     if vm.wanted == wanted {
         return Ok((SingleResult::Done, Changed::No));
     }
-    // Older builds lack the field, and all nodes must compute the same map.
-    let stops = wanted == DesiredState::Stopped && vm.run.is_some() && map.format >= Format::VM_HEALTH;
+    let stops = wanted == DesiredState::Stopped && vm.run.is_some();
     change(map, id, |vm| {
         vm.is_stopping |= stops;
         if wanted == DesiredState::Running && vm.run.is_some() {
@@ -186,10 +185,7 @@ pub(super) fn start(
     devices::apply_pending_changes(map, id);
     let process = ProcessId(map.version + 1);
     let generation = assign_disks(map, id, Some(process));
-    // Leave `vm.hardware` empty until the cluster has agreed on `Format::MIGRATION`. Older builds lack the
-    // field, and all nodes must compute the same map.
-    let host = map.hosts.get(&node).filter(|_| map.format >= Format::MIGRATION);
-    let hardware = host.map(|host| hardware(&host.qemu)).unwrap_or_default();
+    let hardware = map.hosts.get(&node).map(|host| hardware(&host.qemu)).unwrap_or_default();
     change(map, id, |vm| {
         vm.run = Some(VmRun { process, node, generation, since: now, loading_memory: false });
         vm.hardware = vm.kept_hardware().map_or(hardware, String::from);
@@ -257,10 +253,7 @@ pub(super) fn make_read_only(map: &mut ClusterMap, volume: VolumeId) {
 
 /// Makes the task that fills a new volume its only writer. The end of the task fences it like a VM's process.
 pub(super) fn reserve_for_task(map: &mut ClusterMap, volume: VolumeId) {
-    // Older builds reserve nothing, and all nodes must compute the same map.
-    if map.format >= Format::TASK_WRITERS {
-        set_writer(map, volume, Some(ProcessId(map.version + 1)));
-    }
+    set_writer(map, volume, Some(ProcessId(map.version + 1)));
 }
 
 /// Assigns write access to the volume under a new generation. `None` lets any client write.

@@ -20,7 +20,6 @@ fn planned(map: &ClusterMap) -> Vec<Replacement> {
 /// disk of a new node if `node` is 4.
 fn uneven(node: u16) -> ClusterMap {
     let mut map = cluster(3, 3, 6);
-    must(&mut map, Command::RaiseFormat { to: Format::KNOWN });
     (1..=3).for_each(|n| set_used(&mut map, disk_of(n, 0), 6 << 30));
     if node == 4 {
         must(&mut map, Command::AddNode(new_node(4)));
@@ -56,7 +55,7 @@ fn a_copy_moves_within_its_node_or_to_a_new_node_and_the_owner_stays() {
 
 #[test]
 fn nothing_moves_while_a_host_is_away_or_copies_need_repair() {
-    use MoveObstacle::{NodeAway, OldFormat, Repair};
+    use MoveObstacle::{NodeAway, Repair};
     let (node, disk, incarnation) = (NodeId(3), disk_of(3, 0), DiskIncarnation(1));
     let run = ProcessIncarnation(1);
     for (command, obstacle) in [
@@ -71,8 +70,6 @@ fn nothing_moves_while_a_host_is_away_or_copies_need_repair() {
         must(&mut map, command);
         assert_eq!((map.move_obstacle(POOL), planned(&map)), (Some(obstacle), vec![]));
     }
-    let old = ClusterMap { format: Format::REPAIR, ..uneven(1) };
-    assert_eq!((old.move_obstacle(POOL), planned(&old)), (Some(OldFormat), vec![]));
 }
 
 #[test]
@@ -183,7 +180,6 @@ proptest! {
     ) {
         // The first disks have 10 GiB, and are full if all their segments are.
         let mut map = cluster(nodes, copies, (u64::from(nodes) * 10 / u64::from(copies)).min(30));
-        must(&mut map, Command::RaiseFormat { to: Format::KNOWN });
         for ((node, gib), nth) in added.into_iter().zip(1..) {
             let node = node % nodes + 1;
             add_disk(&mut map, node, nth);

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 
 fn current_cluster(nodes: u16, copies: u8) -> (ClusterMap, Vec<ReplicaRef>) {
     let mut map = cluster(nodes, copies, 1);
-    apply(&mut map, Command::RaiseFormat { to: Format::KNOWN }).expect("the format is known");
     let copies = info(&map, 0).members;
     (map, copies)
 }

@@ -215,7 +215,6 @@ fn lost_copies_are_rebuilt_before_working_ones_move() {
 #[test]
 fn a_recovery_during_an_exchange_reports_the_doubt_and_empties_the_new_copy() {
     let mut map = cluster(3, 1, 1);
-    apply(&mut map, Command::RaiseFormat { to: Format::KNOWN }).expect("the format is known");
     let old = info(&map, 0).members[0];
     add_disk(&mut map, old.node.0, 1);
     evacuate(&mut map, old.disk, true);

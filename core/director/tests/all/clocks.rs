@@ -31,7 +31,7 @@ const ERRORS: [(&str, Error); 8] = [
 
 /// Lets the leader decide, and returns the number of its commands.
 fn decide(leader: &mut Leader, map: &mut ClusterMap, now: Time, clock: u64) -> usize {
-    let decision = leader.decide(now, UnixSeconds(clock), map, &all_alive(map, Format::KNOWN));
+    let decision = leader.decide(now, UnixSeconds(clock), map, &all_alive(map));
     apply_decision(map, &decision);
     leader.observe_map(now, map);
     decision.commands.len()

@@ -17,7 +17,6 @@ struct Rig {
 impl Rig {
     fn new(terms: LeaderTimeouts) -> Self {
         let mut map = cluster(3, 3, 6);
-        must_apply(&mut map, Command::RaiseFormat { to: Format::KNOWN });
         (1..=3).for_each(|node| set_used(&mut map, disk_of(node, 0), 6 << 30));
         Self { map, leader: Leader::new(terms) }
     }
@@ -31,7 +30,7 @@ impl Rig {
 
     fn step(&mut self, seconds: u64) -> Decision {
         self.leader.observe_map(at(seconds), &self.map);
-        let seen = all_alive(&self.map, Format::KNOWN);
+        let seen = all_alive(&self.map);
         let decision = self.leader.decide(at(seconds), CLOCK, &self.map, &seen);
         apply_decision(&mut self.map, &decision);
         decision

@@ -64,7 +64,7 @@ fn a_host_starts_some_machines_at_a_time() {
     let mut map = cluster(1, 1, 1);
     vms(&mut map, &["a", "b", "c", "d", "e", "f"], 50);
     let mut leader = Leader::new(TERMS);
-    let seen = all_alive(&map, Format::KNOWN);
+    let seen = all_alive(&map);
     let mut starts = |map: &mut ClusterMap, clock: u64| {
         leader.observe_map(at(0), map);
         let decision = leader.decide(at(0), UnixSeconds(clock), map, &seen);
@@ -82,7 +82,7 @@ fn a_disarmed_cluster_starts_no_machine_of_a_dead_host() {
     must_apply(&mut map, Command::NodeDown { node: NodeId(1), incarnation });
     must_apply(&mut map, Command::DisarmHa { until: UnixSeconds(2000) });
     let mut leader = Leader::new(TERMS);
-    let mut seen = all_alive(&map, Format::KNOWN);
+    let mut seen = all_alive(&map);
     seen.get_mut(&NodeId(1)).unwrap().liveness = Liveness::Dead;
     leader.observe_map(at(0), &map);
     assert!(leader.decide(at(60), UnixSeconds(1999), &map, &seen).starts.is_empty());

@@ -12,13 +12,13 @@ fn nothing_is_proposed_while_all_is_well() {
     let map = cluster(3, 3, 3);
     let mut leader = Leader::new(TERMS);
     leader.observe_map(at(0), &map);
-    assert_eq!(leader.decide(at(1), CLOCK, &map, &all_alive(&map, Format::FIRST)), Decision::default());
+    assert_eq!(leader.decide(at(1), CLOCK, &map, &all_alive(&map)), Decision::default());
 }
 
 #[test]
 fn a_dead_node_is_down_and_its_segments_are_granted_in_one_batch_and_it_is_up_in_its_next_run_only() {
     let mut map = cluster(3, 3, 3);
-    let mut seen = all_alive(&map, Format::FIRST);
+    let mut seen = all_alive(&map);
     let owned = map.segments.values().filter(|s| s.granted.owner == NodeId(2)).count();
     seen.get_mut(&NodeId(2)).expect("it was seen").liveness = Liveness::Dead;
     let mut leader = Leader::new(TERMS);
@@ -42,7 +42,7 @@ fn a_dead_node_is_down_and_its_segments_are_granted_in_one_batch_and_it_is_up_in
 #[test]
 fn an_unactivated_grant_times_out_and_the_next_owner_gets_a_full_timeout() {
     let mut map = cluster(3, 3, 3);
-    let mut seen = all_alive(&map, Format::FIRST);
+    let mut seen = all_alive(&map);
     seen.get_mut(&NodeId(2)).expect("it was seen").liveness = Liveness::Dead;
     let mut leader = Leader::new(TERMS);
     let decision = leader.decide(at(0), CLOCK, &map, &seen);
@@ -57,14 +57,20 @@ fn an_unactivated_grant_times_out_and_the_next_owner_gets_a_full_timeout() {
 
 #[test]
 fn a_later_format_is_proposed_once_every_node_said_in_its_current_run_that_it_knows_it() {
+    let later = Format(Format::KNOWN.0 + 1);
+    let all_upgraded = |map: &ClusterMap| {
+        let mut seen = all_alive(map);
+        seen.values_mut().for_each(|node| node.max_format = later);
+        seen
+    };
     let mut map = cluster(3, 3, 3);
     let mut leader = Leader::new(TERMS);
-    let mut seen = all_alive(&map, Format::KNOWN);
-    seen.get_mut(&NodeId(3)).expect("it was seen").max_format = Format::FIRST;
+    let mut seen = all_upgraded(&map);
+    seen.get_mut(&NodeId(3)).expect("it was seen").max_format = Format::KNOWN;
     assert_eq!(leader.decide(at(1), CLOCK, &map, &seen).commands, [], "node 3 has an earlier build");
     seen.remove(&NodeId(3));
     assert_eq!(leader.decide(at(2), CLOCK, &map, &seen).commands, [], "nobody knows which build node 3 has");
-    seen = all_alive(&map, Format::KNOWN);
+    seen = all_upgraded(&map);
     seen.get_mut(&NodeId(3)).expect("it was seen").run = ProcessIncarnation(9);
     assert_eq!(
         leader.decide(at(3), CLOCK, &map, &seen).commands,
@@ -72,23 +78,19 @@ fn a_later_format_is_proposed_once_every_node_said_in_its_current_run_that_it_kn
         "it may have another build in this run"
     );
     apply(&mut map, Command::AddNode(new_node(4))).expect("a node");
-    assert_eq!(
-        leader.decide(at(4), CLOCK, &map, &all_alive(&map, Format::KNOWN)).commands,
-        [],
-        "node 4 never ran"
-    );
+    assert_eq!(leader.decide(at(4), CLOCK, &map, &all_upgraded(&map)).commands, [], "node 4 never ran");
     apply(&mut map, Command::RemoveNode { node: NodeId(4) }).expect("it never ran");
-    let decision = leader.decide(at(5), CLOCK, &map, &all_alive(&map, Format::KNOWN));
-    assert_eq!(decision.commands, [SingleCommand::RaiseFormat { to: Format::KNOWN }]);
-    let raised = DecisionOutcome { raised: Some(Format::KNOWN), ..DecisionOutcome::default() };
-    assert_eq!((apply_decision(&mut map, &decision), map.format), (raised, Format::KNOWN));
-    assert_eq!(leader.decide(at(6), CLOCK, &map, &all_alive(&map, Format::KNOWN)).commands, []);
+    let decision = leader.decide(at(5), CLOCK, &map, &all_upgraded(&map));
+    assert_eq!(decision.commands, [SingleCommand::RaiseFormat { to: later }]);
+    let raised = DecisionOutcome { raised: Some(later), ..DecisionOutcome::default() };
+    assert_eq!((apply_decision(&mut map, &decision), map.format), (raised, later));
+    assert_eq!(leader.decide(at(6), CLOCK, &map, &all_upgraded(&map)).commands, []);
 }
 
 #[test]
 fn an_unapplied_batch_has_an_empty_outcome() {
     let map = cluster(3, 3, 3);
-    let decision = Leader::new(TERMS).decide(at(1), CLOCK, &map, &all_alive(&map, Format::KNOWN));
+    let decision = Leader::new(TERMS).decide(at(1), CLOCK, &map, &all_alive(&map));
     assert_eq!(decision.outcome(&CommandResult::Done), DecisionOutcome::default());
 }
 

@@ -61,7 +61,7 @@ fn evacuation_migrates_two_vms_at_a_time_and_predicts_unplaceable_vms() {
     assert!(map.maintenance.is_empty(), "it was only asked");
     must_apply(&mut map, Command::SetMaintenance { node: NodeId(1), on: true, now: CLOCK });
     let mut leader = Leader::new(TERMS);
-    let seen = all_alive(&map, Format::KNOWN);
+    let seen = all_alive(&map);
     let mut moved = 0;
     for round in 0..4 {
         leader.observe_map(at(round), &map);
@@ -87,7 +87,7 @@ fn a_move_that_failed_is_begun_again_after_a_while() {
     let mut map = on_node_1(&["a"], 400);
     must_apply(&mut map, Command::SetMaintenance { node: NodeId(1), on: true, now: CLOCK });
     let mut leader = Leader::new(TERMS);
-    let seen = all_alive(&map, Format::KNOWN);
+    let seen = all_alive(&map);
     let mut moves = |map: &ClusterMap, clock: u64| {
         leader.observe_map(at(0), map);
         let commands = leader.decide(at(0), UnixSeconds(clock), map, &seen).commands;
@@ -122,7 +122,7 @@ fn a_machine_whose_target_is_lost_goes_on_where_it_came_from() {
     let incarnation = map.nodes[&NodeId(2)].incarnation;
     must_apply(&mut map, Command::NodeDown { node: NodeId(2), incarnation });
     let mut leader = Leader::new(TERMS);
-    let mut seen = all_alive(&map, Format::KNOWN);
+    let mut seen = all_alive(&map);
     seen.get_mut(&NodeId(2)).unwrap().liveness = Liveness::Dead;
     leader.observe_map(at(0), &map);
     assert!(leader.decide(at(9), CLOCK, &map, &seen).starts.is_empty());

@@ -12,7 +12,6 @@ pub const DEMO: Subject = Subject::Volume(VolumeId(1));
 
 pub fn start() -> ClusterMap {
     let mut map = cluster(3, 3, 1);
-    must_apply(&mut map, Command::RaiseFormat { to: Format::KNOWN });
     map
 }
 
@@ -37,7 +36,7 @@ pub fn names(map: &ClusterMap) -> Vec<String> {
 
 fn decide(leader: &mut Leader, map: &mut ClusterMap, seconds: u64) {
     leader.observe_map(at(seconds), map);
-    let decision = leader.decide(at(seconds), UnixSeconds(seconds), map, &all_alive(map, Format::KNOWN));
+    let decision = leader.decide(at(seconds), UnixSeconds(seconds), map, &all_alive(map));
     apply_decision(map, &decision);
     leader.observe_map(at(seconds), map);
 }

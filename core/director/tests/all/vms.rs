@@ -16,7 +16,7 @@ fn vms_start_where_memory_is_free_and_fail_over_after_the_timeout() {
     vms(&mut map, &["a", "b", "c", "d"], 400);
     let mut leader = Leader::new(TERMS);
     leader.observe_map(at(0), &map);
-    let seen = all_alive(&map, Format::KNOWN);
+    let seen = all_alive(&map);
     let decision = leader.decide(at(1), CLOCK, &map, &seen);
     let outcome = apply_decision(&mut map, &decision);
     let nodes: Vec<u16> = starts(&outcome).iter().map(|(_, node, _)| *node).collect();
@@ -55,7 +55,7 @@ fn the_vms_of_a_deliberately_stopped_daemon_fail_over_after_60_seconds() {
     // The time that the daemon takes to hand over its segments does not count.
     must_apply(&mut map, Command::NodeDown { node, incarnation });
     leader.observe_map(at(5), &map);
-    let mut seen = all_alive(&map, Format::KNOWN);
+    let mut seen = all_alive(&map);
     seen.get_mut(&node).expect("it was seen").liveness = Liveness::Dead;
     assert_eq!(leader.decide(Time(at(5 + 60).0 - 1), CLOCK, &map, &seen).starts, []);
     let decision = leader.decide(at(5 + 60), CLOCK, &map, &seen);
@@ -73,7 +73,7 @@ fn a_host_that_returns_late_keeps_the_vms_that_no_other_host_has_taken() {
     must_apply(&mut map, Command::NodeDown { node, incarnation });
     let mut leader = Leader::new(TERMS);
     leader.observe_map(at(0), &map);
-    let decision = leader.decide(at(100), CLOCK, &map, &all_alive(&map, Format::KNOWN));
+    let decision = leader.decide(at(100), CLOCK, &map, &all_alive(&map));
     apply_decision(&mut map, &decision);
     assert_eq!((map.nodes[&node].state, map.vms[&VmId(1)].run), (NodeState::Up, run));
 }
@@ -117,7 +117,7 @@ fn starts_and_crashes_that_a_wrong_clock_dated_next_year_delay_no_vm() {
     }
     let mut leader = Leader::new(TERMS);
     leader.observe_map(at(0), &map);
-    let decision = leader.decide(at(1), CLOCK, &map, &all_alive(&map, Format::KNOWN));
+    let decision = leader.decide(at(1), CLOCK, &map, &all_alive(&map));
     assert_eq!(starts(&apply_decision(&mut map, &decision)), [("e", 1, None)]);
 }
 
@@ -175,7 +175,6 @@ fn a_machine_starts_only_where_its_network_is_and_says_why_it_waits() {
 #[test]
 fn a_task_ends_with_the_run_of_its_daemon() {
     let mut map = cluster(3, 3, 3);
-    must_apply(&mut map, Command::RaiseFormat { to: Format::KNOWN });
     let disk = NewDisk {
         name: "image-i".into(),
         size: 1 << 20,
@@ -196,13 +195,13 @@ fn a_task_ends_with_the_run_of_its_daemon() {
         ),
     );
     let mut leader = Leader::new(TERMS);
-    let seen = all_alive(&map, Format::KNOWN);
+    let seen = all_alive(&map);
     assert_eq!(leader.decide(at(1), CLOCK, &map, &seen).commands, []);
     must_apply(
         &mut map,
         Command::NodeStarted { node: NodeId(2), boot_nonce: 99, address: "10.0.0.2".into() },
     );
-    let seen = all_alive(&map, Format::KNOWN);
+    let seen = all_alive(&map);
     let decision = leader.decide(at(2), CLOCK, &map, &seen);
     apply_decision(&mut map, &decision);
     assert!(

@@ -1,6 +1,6 @@
 //! The files of the event log: appending, rotation, retention and reading.
 
-use super::{EventLogError, StoredEvent};
+use super::EventLogError;
 use crate::events::{Event, EventLevel};
 use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
@@ -191,7 +191,7 @@ fn starts(folder: &Path) -> Result<Vec<u64>, EventLogError> {
 }
 
 fn line(event: &Event) -> io::Result<String> {
-    let json = serde_json::to_string(&StoredEvent(event.clone()))?;
+    let json = serde_json::to_string(event)?;
     Ok(format!("{:08x} {json}\n", holdfast_checksum::crc32c(json.as_bytes())))
 }
 
@@ -217,7 +217,7 @@ fn parse_line(line: &[u8]) -> Option<Event> {
     if crc != holdfast_checksum::crc32c(json.as_bytes()) {
         return None;
     }
-    serde_json::from_str(json).ok().map(|StoredEvent(event)| event)
+    serde_json::from_str(json).ok()
 }
 
 fn error(path: &Path, source: io::Error) -> EventLogError {

@@ -115,24 +115,6 @@ async fn a_follower_sees_old_and_new_events_once_each() {
 }
 
 #[test]
-fn a_line_of_an_earlier_version_is_written_and_read_unchanged() {
-    const LINE: &str = concat!(
-        r#"f78e36e9 {"seq":1,"time_ms":7,"node":3,"level":"info","who":"operator","kind":"test","#,
-        r#""what":"one","why":"asked","about":{"vm":"web"}}"#,
-        "\n"
-    );
-    let folder = tempfile::tempdir().unwrap();
-    let log = EventLog::open(folder.path(), 3).unwrap();
-    let subjects = BTreeMap::from([("vm".into(), "web".into())]);
-    log.append_at(NewEvent { reason: "asked".into(), subjects, ..event("one") }, 7);
-    let appended = log.tail(LogQuery::default()).unwrap();
-    drop(log);
-    assert_eq!(fs::read_to_string(only_file(folder.path())).unwrap(), LINE);
-    let log = EventLog::open(folder.path(), 3).unwrap();
-    assert_eq!(log.tail(LogQuery::default()).unwrap(), appended);
-}
-
-#[test]
 fn an_unreadable_file_is_skipped_and_its_numbers_are_not_reused() {
     let folder = tempfile::tempdir().unwrap();
     let log = EventLog::open(folder.path(), 1).unwrap();

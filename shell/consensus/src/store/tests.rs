@@ -98,15 +98,20 @@ fn a_database_in_use_is_refused_by_name() {
 }
 
 #[test]
-fn a_later_layout_and_a_later_value_are_refused_with_their_version() {
+fn another_layout_and_a_later_value_are_refused_with_their_version() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     open(&dir, 1).expect("a new database opens");
-    put(&dir, "vote", &[16 + 77, 0, 0, 0, 0, 1]);
+    put(&dir, "vote", &[77, 0, 0, 0, 0, 1]);
     let error = open(&dir, 1).expect_err("a later value");
     assert!(matches!(error, StoreError::UnknownVersion { found: 77, .. }), "{error}");
-    put(&dir, "identity", &[9, 0, 0, 0, 1, 0]);
-    let error = open(&dir, 1).expect_err("a later layout");
-    assert!(matches!(error, StoreError::UnknownVersion { found: 9, .. }), "{error}");
+    for layout in [1, 9] {
+        put(&dir, "identity", &[layout, 0, 0, 0, 1, 0]);
+        let error = open(&dir, 1).expect_err("another layout");
+        assert!(
+            matches!(error, StoreError::UnknownVersion { found, .. } if found == u32::from(layout)),
+            "{error}"
+        );
+    }
 }
 
 #[test]

@@ -40,7 +40,7 @@ pub(super) const GENERATION: &str = "generation";
 /// Key of the last transaction's sequence number, which shows which of the two files is newer.
 const NUMBER: &str = "number";
 /// Version of the table layout. The stored values are versioned separately (codec.rs).
-const LAYOUT_VERSION: u32 = 1;
+const LAYOUT_VERSION: u32 = 2;
 /// Capacity of the job queue. A small queue suffices, because openraft waits for each flush before it submits
 /// more writes.
 const QUEUE: usize = 64;
@@ -504,8 +504,7 @@ fn commit(database: &Database, jobs: &[Job], number: u64) -> Result<(), Failure>
     Ok(())
 }
 
-/// Returns the last transaction's sequence number. Returns zero if none is stored, as in a database from a
-/// build that did not mirror it in two files.
+/// Returns the last transaction's sequence number. Returns zero if none is stored, as in a new database.
 pub(super) fn number_in(meta: &impl ReadableTable<&'static str, &'static [u8]>) -> Result<u64, Failure> {
     let found = meta.get(NUMBER)?.map(|v| v.value().first_chunk::<8>().copied().unwrap_or_default());
     Ok(found.map_or(0, u64::from_le_bytes))
@@ -529,17 +528,15 @@ pub(super) struct LoadedFile {
 
 /// Opens or creates one database file, and reads all of it.
 pub(super) fn read_file(path: &Path, node: NodeId) -> Result<LoadedFile, StoreError> {
-    let mut database =
+    let database =
         Database::builder().create_with_file_format_v3(true).create(path).map_err(|e| open_error(path, e))?;
-    // Upgrade files from older builds, because the next redb version cannot read their format.
-    database.upgrade().map_err(|e| Failure::from(e).at(path))?;
     check_identity(&database, path, node)?;
     let (number, loaded) = read_all(&database).map_err(|e| match e {
         ReadError::Database(e) => Failure(e).at(path),
         ReadError::Codec { what, source } => match source {
             codec::CodecError::Version { found } => StoreError::UnknownVersion {
                 path: path.into(),
-                found: u32::from(codec::format_number(found)),
+                found: u32::from(found),
                 known: u32::from(Format::KNOWN.0),
             },
             other => StoreError::Corrupt { path: path.into(), what: format!("{what}: {other}") },
@@ -629,7 +626,6 @@ fn read_all(database: &Database) -> Result<(u64, Loaded), ReadError> {
         log: BTreeMap::new(),
     };
     // Report damage if the log was purged beyond the snapshot, because acknowledged entries are then missing.
-    // An older build could leave this state by crashing between the purge and storing the snapshot.
     let covered = loaded.snapshot.as_ref().and_then(|snapshot| snapshot.meta.last_log_id);
     if let Some(purged) = loaded.purged
         && Some(purged) > covered

@@ -3,6 +3,7 @@
 
 use crate::common::{Cluster, timings};
 use holdfast_cluster::{Command, CommandResult, Format, NodeState, TokenHash, UnixSeconds};
+use holdfast_consensus::StoppedControl;
 use holdfast_types::*;
 use std::time::Instant;
 
@@ -159,9 +160,10 @@ fn a_node_that_was_cut_off_is_up_again_when_it_is_heard() {
 #[test]
 fn the_cluster_goes_on_to_a_later_format_when_its_last_host_has_been_upgraded() {
     let mut cluster = Cluster::new(3, timings());
-    let earlier = |n: u16| if n == 3 { Format::FIRST } else { Format::KNOWN };
+    let later = Format(Format::KNOWN.0 + 1);
+    let build = |n: u16| if n == 3 { Format::KNOWN } else { later };
     for n in 1..=3 {
-        drop(cluster.run_build(n, 100 + u64::from(n), earlier(n)));
+        drop(cluster.run_build(n, 100 + u64::from(n), build(n)));
     }
     for n in 1..=3 {
         (1..=3).filter(|from| *from != n).for_each(|from| cluster.wait_beat(n, from));
@@ -169,21 +171,18 @@ fn the_cluster_goes_on_to_a_later_format_when_its_last_host_has_been_upgraded() 
     // Use a command as a barrier: the leader's earlier proposals are committed before it.
     let token = Command::CreateToken { hash: TokenHash([1; 32]), expires: UnixSeconds(1) };
     cluster.propose(1, token).expect("it is decided");
-    assert_eq!(cluster.map(1).format, Format::FIRST, "node 3 could not read it");
+    assert_eq!(cluster.map(1).format, Format::KNOWN, "node 3 could not read it");
     cluster.kill(3);
     cluster.start(3);
-    drop(cluster.run_node(3, 999));
-    cluster.wait("the later format, on every node", |c| {
-        (1..=3).all(|n| c.map(n).format == Format::KNOWN).then_some(())
-    });
-    // Restart each node to check that it can read its database in the new format.
+    drop(cluster.run_build(3, 999, later));
+    cluster
+        .wait("the later format, on every node", |c| (1..=3).all(|n| c.map(n).format == later).then_some(()));
+    // This build only claimed to know the format, so it must refuse the databases from now on.
+    (1..=3).for_each(|n| cluster.kill(n));
     for n in 1..=3 {
-        cluster.kill(n);
-        cluster.start(n);
-        assert!(cluster.map(n).format <= Format::KNOWN);
+        let error = StoppedControl::open(&cluster.node_dir(n), NodeId(n)).err().expect("it is refused");
+        assert!(error.to_string().contains(&format!("has format version {later}")), "{error}");
     }
-    cluster.leader();
-    cluster.wait("the map as it was", |c| (1..=3).all(|n| c.map(n).format == Format::KNOWN).then_some(()));
 }
 
 #[test]

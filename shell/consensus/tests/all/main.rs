@@ -5,4 +5,3 @@ mod director;
 mod group;
 mod raft_state_lost;
 mod recover;
-mod versions;

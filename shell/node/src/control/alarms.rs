@@ -16,7 +16,7 @@ use super::api::NodeBackend;
 use super::node_requests::{NodeAnswer, NodeRequest};
 use super::{Shared, health, unix_ms, unix_seconds, view};
 use holdfast_alarm::{AlarmChange, AlarmRegistry, Debouncer, Message, MessageKind, Problem, due_messages};
-use holdfast_cluster::{ClusterMap, Command, Format};
+use holdfast_cluster::{ClusterMap, Command};
 use holdfast_health::{HostFacts, SegmentHealth, SpaceHistory};
 use holdfast_types::{Growing, NodeId, UnixSeconds};
 use std::collections::BTreeMap;
@@ -92,9 +92,6 @@ impl Notifier {
         let shared = self.shared.clone();
         let (alone, now) = (view::Connectivity::now(&shared), unix_seconds());
         let map = view::observed_map(&shared);
-        if map.format < Format::ACCESS {
-            return;
-        }
         if alone.lost_majority() {
             let heard = map.nodes.keys().find(|node| !alone.silent.contains(node));
             let speaks = heard == Some(&shared.node) && alone.age.is_some_and(|age| age >= NO_QUORUM_GRACE);
@@ -122,9 +119,7 @@ impl Notifier {
             return;
         }
         self.poll_hosts().await;
-        let mut problems = self.problems(&map);
-        // During an upgrade, some nodes cannot decode the newest codes yet.
-        problems.retain(|problem| Format::of_alarm(problem.code) <= map.format);
+        let problems = self.problems(&map);
         let book = map.alarms.clone().unwrap_or_default();
         if let Some(change) = self.debouncer.evaluate(now, &problems, &book) {
             log(&shared, &book, &change);

@@ -107,7 +107,7 @@ impl NodeBackend {
     }
 
     pub(super) async fn propose(&self, command: Command) -> Result<CommandResult, ApiError> {
-        self.may_propose(&command)?;
+        self.check_membership()?;
         match self.caller().dry_run {
             true => self.simulate(command).await,
             false => self.0.control.propose(command).await.map_err(api_error),
@@ -151,7 +151,7 @@ impl NodeBackend {
                     );
                 }
             };
-            self.may_propose(&command)?;
+            self.check_membership()?;
             let result = match self.caller().dry_run {
                 true => self.simulate(command).await?,
                 false => match self.0.control.propose(command).await {
@@ -170,22 +170,8 @@ impl NodeBackend {
         .hint("try again in a moment"))
     }
 
-    /// Fails if this node is no longer a member, or if some node may run a version that cannot read
-    /// `command`.
-    pub(super) fn may_propose(&self, command: &Command) -> Result<(), ApiError> {
-        self.check_membership()?;
-        if command.format() <= self.0.map().format {
-            return Ok(());
-        }
-        let what = "not all nodes have reported a version that supports this request";
-        Err(ApiError::new(ErrorKind::Unavailable, what).hint(
-            "try again in a moment; upgrade nodes that run an earlier version, and remove \
-                permanently lost nodes",
-        ))
-    }
-
     /// Fails with an explanation if this node is no longer a cluster member.
-    fn check_membership(&self) -> Result<(), ApiError> {
+    pub(super) fn check_membership(&self) -> Result<(), ApiError> {
         match group::exclusion(*self.0.control.membership_status().borrow()) {
             Some(cast_out) => Err(ApiError::new(ErrorKind::Refused, cast_out.why)),
             None => Ok(()),

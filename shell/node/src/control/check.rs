@@ -14,8 +14,8 @@ use holdfast_engine::Input;
 use holdfast_types::{
     BLOCK_BYTES, BlockContent, Duration as Pace, NodeId, SEGMENT_BYTES, SegmentInfo, SegmentKey, VolumeId,
 };
-use serde::{Deserialize, Serialize, Serializer};
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -41,39 +41,10 @@ pub(super) struct SegmentCheckResult {
     /// Nodes whose copies were not compared.
     skipped: BTreeSet<NodeId>,
     /// Number of blocks that could not be compared because writes kept changing them.
-    #[serde(default)]
     unsettled: u64,
-    #[serde(serialize_with = "serialize_findings")]
     pub(super) findings: Vec<CheckFinding>,
     /// Number of further differing blocks that did not fit into `findings`.
-    #[serde(default)]
     pub(super) unlisted: u64,
-}
-
-/// Gives the fields of a report or of findings the names that they have in the cluster map and between nodes,
-/// where other versions read them. The API types accept these names as aliases.
-fn with_stored_names(value: Value) -> Value {
-    let stored = |name: String| match name.as_str() {
-        "busy_blocks" => "unsettled".into(),
-        "omitted_blocks" => "unlisted".into(),
-        "description" => "what".into(),
-        "repaired" => "healed".into(),
-        _ => name,
-    };
-    match value {
-        Value::Array(items) => items.into_iter().map(with_stored_names).collect(),
-        Value::Object(fields) => fields.into_iter().map(|(k, v)| (stored(k), with_stored_names(v))).collect(),
-        other => other,
-    }
-}
-
-fn serialize_findings<S: Serializer>(findings: &[CheckFinding], serializer: S) -> Result<S::Ok, S::Error> {
-    with_stored_names(json!(findings)).serialize(serializer)
-}
-
-/// Converts a report stored in the cluster map to its API form. Returns `None` if `stored` is not a report.
-pub(super) fn api_report(stored: &str) -> Option<Value> {
-    serde_json::from_str::<CheckReport>(stored).ok().map(|report| json!(report))
 }
 
 /// Compares the copies of a segment, pausing for at least `pace` between extents. Returns `None` if this node
@@ -158,7 +129,7 @@ pub(super) async fn volume(shared: &Arc<Shared>, id: VolumeId, task: TaskId) -> 
     }
     let map = shared.map();
     report.skipped = skipped.iter().map(|node| why_skipped(&map, *node)).collect();
-    Ok(with_stored_names(json!(report)).to_string())
+    Ok(json!(report).to_string())
 }
 
 /// Checks one segment on its owner, retrying a few times if the owner changes.
@@ -205,20 +176,6 @@ fn why_skipped(map: &ClusterMap, node: NodeId) -> String {
 mod tests {
     use super::*;
     use holdfast_types::{KeyHash, ProcessIncarnation};
-
-    #[test]
-    fn stored_reports_and_replies_to_other_nodes_keep_their_field_names() {
-        let findings = json!([
-            {"segment": 0, "offset": 0, "len": 4096, "node": 1, "disk": "d", "what": "bad", "healed": true}
-        ]);
-        let mut old = json!({"bytes": 9, "skipped": [], "unsettled": 2, "findings": findings, "unlisted": 3});
-        assert_eq!(json!(serde_json::from_value::<SegmentCheckResult>(old.clone()).unwrap()), old);
-        old["volume"] = json!("demo");
-        old["segments"] = json!(1);
-        let report = api_report(&old.to_string()).unwrap();
-        assert_eq!(report["omitted_blocks"], 3);
-        assert_eq!(with_stored_names(report), old);
-    }
 
     fn map(states: &[NodeState]) -> ClusterMap {
         let mut map = ClusterMap::default();

@@ -6,7 +6,7 @@
 //! changes by 1% of its size. Damaged copies, damaged extents and unreadable blocks are reported too.
 
 use super::{Shared, unix_seconds};
-use holdfast_cluster::{Command, Disk, DiskState, FAILING_EXTENTS, Format, MAX_BATCH, SingleCommand};
+use holdfast_cluster::{Command, Disk, DiskState, FAILING_EXTENTS, MAX_BATCH, SingleCommand};
 use holdfast_engine::EngineEvent;
 use holdfast_engine::route::disks::DiskPhase;
 use holdfast_replication::ReplicationEvent;
@@ -81,7 +81,7 @@ async fn report_damage(shared: &Shared) {
     let found = std::mem::take(&mut *shared.damage.lock().unwrap_or_else(|e| e.into_inner()));
     let (map, now) = (shared.map(), unix_seconds());
     for (disk, extents) in found {
-        if map.format >= Format::BALANCE && map.wants_damage_reports(disk) {
+        if map.wants_damage_reports(disk) {
             let report = |(segment, extent)| SingleCommand::ReportDamage { disk, segment, extent, now };
             try_propose(shared, Command::Batch(extents.into_iter().map(report).collect())).await;
         }
@@ -91,7 +91,7 @@ async fn report_damage(shared: &Shared) {
 /// Tells the control plane whether a segment has a block that no copy can read, unless it knows that already.
 pub async fn report_unreadable(shared: &Shared, segment: SegmentId, unreadable: bool) {
     let map = shared.map();
-    if map.format >= Format::REPAIR && map.unreadable_segments.contains(&segment) != unreadable {
+    if map.unreadable_segments.contains(&segment) != unreadable {
         try_propose(shared, Command::ReportUnreadable { segment, unreadable }).await;
     }
 }

@@ -86,9 +86,6 @@ pub(super) fn would_lose_data(error: &anyhow::Error) -> bool {
 }
 
 /// Refuses to open a failed disk whose data is still needed, because opening would reformat the disk.
-///
-/// The check cannot be added to the control plane's state machine. Raft log entries that older versions
-/// accepted must still give the same result when they are replayed.
 fn check_needed(map: &ClusterMap, disk: DiskId) -> Result<(), CommandError> {
     let has_failed = map.disks.get(&disk).is_some_and(|d| d.state == DiskState::Failed);
     match if has_failed { segments_needing_disk(map, disk) } else { 0 } {

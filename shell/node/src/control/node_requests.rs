@@ -8,7 +8,8 @@ use super::vms::{ProcessReport, guest_agent};
 use super::{Shared, admin, fences, members, sessions, snapshots, unix_ms, why};
 use crate::liveness::rpc::RpcKind;
 use bytes::Bytes;
-use holdfast_api::event_log::{LogQuery, StoredEvent};
+use holdfast_api::event_log::LogQuery;
+use holdfast_api::events::Event;
 use holdfast_api::tasks::Progress;
 use holdfast_api::volumes::{ResyncProgress, Session};
 use holdfast_api::{ApiError, ErrorKind};
@@ -79,7 +80,7 @@ pub(super) enum NodeAnswer {
     /// Load statistics for each time step. `None` if the flight recorder cannot be read.
     Stats(Option<Vec<holdfast_recorder::Sums>>),
     /// The requested events. `None` if the event log cannot be read.
-    Events(Option<Vec<StoredEvent>>),
+    Events(Option<Vec<Event>>),
     /// The host's clock in Unix milliseconds, and its certificate expiry in Unix seconds.
     Host {
         clock_ms: u64,
@@ -95,12 +96,9 @@ pub(super) enum NodeAnswer {
 pub(crate) struct NodeReport {
     pub(super) sessions: Vec<Session>,
     pub(super) resyncs: Vec<Resync>,
-    #[serde(default)]
     pub(super) preparing: Vec<PreparingDisk>,
-    #[serde(default)]
     pub(super) vms: Vec<ProcessReport>,
     /// Progress of the node's tasks, by task ID.
-    #[serde(default)]
     pub(super) tasks: Vec<(u64, Progress)>,
 }
 
@@ -140,8 +138,7 @@ pub async fn handle_request(shared: &Arc<Shared>, request: Bytes) -> Bytes {
         Ok(NodeRequest::Events(query)) => {
             let log = shared.events.log().clone();
             let read = tokio::task::spawn_blocking(move || log.tail(query)).await;
-            let events = read.ok().and_then(Result::ok);
-            NodeAnswer::Events(events.map(|events| events.into_iter().map(StoredEvent).collect()))
+            NodeAnswer::Events(read.ok().and_then(Result::ok))
         }
         Ok(NodeRequest::Host) => {
             let ends = shared.identity.expires_at().and_then(|ends| ends.duration_since(UNIX_EPOCH).ok());

@@ -78,7 +78,7 @@ impl NodeBackend {
         command: Command,
         pool: &str,
     ) -> Result<CommandResult, ApiError> {
-        self.may_propose(&command)?;
+        self.check_membership()?;
         if self.caller().dry_run {
             return self.simulate(command).await;
         }

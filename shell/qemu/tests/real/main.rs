@@ -97,7 +97,6 @@ fn launch(process: u64) -> Launch {
         generation: 1,
         cpus: 1,
         memory_mib: 64,
-        disk_thread: true,
         ..Launch::default()
     }
 }

@@ -109,7 +109,6 @@ fn cpu_and_memory_changes_take_effect_at_the_next_start() {
 #[test]
 fn a_volume_that_existed_before_it_was_attached_outlives_the_vm() {
     let mut map = cluster(3);
-    ok(&mut map, Command::RaiseFormat { to: Format::TASK_WRITERS });
     let (name, pool) = ("archive".into(), "default".into());
     ok(&mut map, Command::CreateVolume { name, size: 1 << 30, copies: 1, pool, created: NOW });
     ok(&mut map, new_vm("web", &["web"], false));

@@ -24,7 +24,6 @@ fn loaded(process: ProcessId) -> Command {
 /// Starts migrating a VM from node 1 to node 2. Returns the map, the source and the target.
 fn moving() -> (ClusterMap, VmRun, Migration) {
     let mut map = cluster(3);
-    ok(&mut map, Command::RaiseFormat { to: Format::MIGRATION });
     ok(&mut map, new_vm("web", &["web", "data"], false));
     ok(&mut map, start(1, None, 1));
     let source = run_of(&map);

@@ -147,7 +147,6 @@ fn a_start_while_the_guest_shuts_down_is_a_start_and_a_later_shutdown_is_the_gue
 #[test]
 fn the_task_that_fills_a_disk_is_its_only_writer_until_it_ends() {
     let mut map = cluster(3);
-    ok(&mut map, Command::RaiseFormat { to: Format::TASK_WRITERS });
     ok(&mut map, new_vm("web", &["web"], true));
     let filling = *map.writers[&VolumeId(1)];
     assert!(filling.process.is_some_and(|process| process != ProcessId::NOBODY));

@@ -26,8 +26,8 @@ pub fn at(seconds: u64) -> Time {
 }
 
 /// Returns observations in which every node is alive and supports the format `knows`.
-pub fn all_alive(map: &ClusterMap, knows: Format) -> BTreeMap<NodeId, NodeObservation> {
-    let alive = |run| NodeObservation { liveness: Liveness::Alive, run, max_format: knows };
+pub fn all_alive(map: &ClusterMap) -> BTreeMap<NodeId, NodeObservation> {
+    let alive = |run| NodeObservation { liveness: Liveness::Alive, run, max_format: Format::KNOWN };
     map.nodes.values().map(|n| (n.id, alive(n.incarnation))).collect()
 }
 
@@ -40,7 +40,6 @@ pub fn apply_decision(map: &mut ClusterMap, decision: &Decision) -> DecisionOutc
 pub fn vms(map: &mut ClusterMap, names: &[&str], memory_mib: u32) {
     let facts =
         HostCapabilities { cpus: 4, memory_mib: 2600, qemu: "7.2".into(), ..HostCapabilities::default() };
-    must_apply(map, Command::RaiseFormat { to: Format::KNOWN });
     for node in map.nodes.keys().copied().collect::<Vec<_>>() {
         must_apply(map, Command::SetHostCapabilities { node, facts: facts.clone().into() });
     }

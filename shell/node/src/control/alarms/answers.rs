@@ -161,6 +161,11 @@ impl Alarms for NodeBackend {
             if !(1..=MAX_MUTE_SECONDS).contains(&seconds) {
                 return invalid("seconds", "a mute must last between 1 second and 30 days");
             }
+            if let Some(holdfast_alarm::Code::Unknown(unknown)) = code {
+                let what =
+                    format!("this node knows no problem code {:?}; check the spelling", unknown.name());
+                return invalid("code", &what);
+            }
             if reason.trim().is_empty() || reason.len() > 500 {
                 return invalid("reason", "a mute needs a reason of 1 to 500 characters");
             }
@@ -168,7 +173,7 @@ impl Alarms for NodeBackend {
             let mute =
                 holdfast_alarm::Mute { id: 0, code, subject, until, reason: reason.clone(), actor: who };
             self.propose_alarm_change(AlarmChange::Mute(mute)).await?;
-            let which = code.map_or("all alarms", |code| code.entry().word);
+            let which = code.as_ref().map_or("all alarms", |code| code.entry().word);
             self.audit("alarms-muted", format!("{which} muted for {seconds} s: {reason}"));
             Ok(())
         })

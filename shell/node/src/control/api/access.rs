@@ -8,9 +8,7 @@ use holdfast_api::idempotency::{IdempotencyLookup, IdempotencyStore};
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::token::{AdminToken, Secret};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{
-    Command, CommandError, Format, IdempotentRequest, RequestKey, TokenHash, UnixSeconds,
-};
+use holdfast_cluster::{Command, CommandError, IdempotentRequest, RequestKey, TokenHash, UnixSeconds};
 use holdfast_net::CaPin;
 use holdfast_net::pin::random;
 
@@ -91,8 +89,7 @@ impl IdempotencyStore for NodeBackend {
             random(&mut bytes);
             let (key, attempt) = (RequestKey(key), u64::from_le_bytes(bytes));
             let (map, node) = (self.0.map(), self.0.node);
-            // Older builds lack the field, and all nodes must compute the same map.
-            let run = map.nodes.get(&node).map(|n| n.incarnation).filter(|_| map.format >= Format::VM_HEALTH);
+            let run = map.nodes.get(&node).map(|n| n.incarnation);
             let request = IdempotentRequest {
                 daemon: run.map(|run| (node, run)),
                 request_hash: asked,

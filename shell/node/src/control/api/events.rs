@@ -33,7 +33,7 @@ impl NodeBackend {
         let Answers { answered, silent } =
             self.ask_nodes(&map, nodes.collect(), REPLY_TIMEOUT, request, read).await;
         let silent = silent.iter().map(|node| node.0).collect();
-        let mut items: Vec<Event> = answered.into_values().flatten().map(|stored| stored.0).collect();
+        let mut items: Vec<Event> = answered.into_values().flatten().collect();
         let mut next = read_to.clone();
         items.iter().for_each(|event| next.advance(event));
         items.retain(|event| {

@@ -34,7 +34,6 @@ pub(in crate::control) fn state(map: &ClusterMap, pool: &str) -> (BalanceState, 
     }
     let reason = match map.move_obstacle(pool) {
         None => return moving,
-        Some(MoveObstacle::OldFormat) => "not all nodes have reported a version that can rebalance".into(),
         Some(MoveObstacle::NodeAway(node)) => format!("node {node} is not up, or is in maintenance"),
         Some(MoveObstacle::Repair) => "copies must first be rebuilt or evacuated".into(),
     };

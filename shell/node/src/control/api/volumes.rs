@@ -180,7 +180,7 @@ impl Volumes for NodeBackend {
                 self.check_unused(volume, "--disconnect").await?;
             }
             let revision = |map: &ClusterMap| map.volumes.get(&volume).map(view::volume_revision);
-            self.propose_if_match(revision, self.delete_command(Subject::Volume(volume), request.now)?)
+            self.propose_if_match(revision, Self::delete_command(Subject::Volume(volume), request.now))
                 .await?;
             self.audit("volume-deleted", format!("volume {name} deleted"));
             Ok(self.show_deleted(Subject::Volume(volume)).await)

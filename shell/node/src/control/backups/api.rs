@@ -181,7 +181,7 @@ impl NodeBackend {
             })
         };
         // Check the request first. Nobody could open a repository that was created for a refused one.
-        self.may_propose(&add(&new, 0))?;
+        self.check_membership()?;
         holdfast_cluster::apply(&mut ClusterMap::clone(&*self.confirmed_map().await?), add(&new, 0))?;
         let is_new = create || generated.is_some();
         let (id, backups) = Repository::new(&self.0, &name, &new).connect(is_new).await?;

@@ -7,7 +7,7 @@ use holdfast_api::bin::{Bin, BinEntry, Deleted, RestoreFromBin};
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::snapshots::SubjectType;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Command, Format, SingleCommand, SnapshotCommand, Subject};
+use holdfast_cluster::{ClusterMap, Command, SingleCommand, SnapshotCommand, Subject};
 
 fn entries(map: &ClusterMap) -> impl Iterator<Item = BinEntry> {
     map.bin.iter().map(|(id, entry)| BinEntry {
@@ -37,23 +37,12 @@ fn find(map: &ClusterMap, text: &str) -> Result<BinEntry, ApiError> {
 }
 
 impl NodeBackend {
-    /// Returns the command that deletes a subject. Fails if the bin is wanted, but not all nodes support it.
-    pub(in crate::control) fn delete_command(
-        &self,
-        subject: Subject,
-        is_permanent: bool,
-    ) -> Result<SingleCommand, ApiError> {
+    /// Returns the command that deletes a subject, or moves it to the bin.
+    pub(in crate::control) fn delete_command(subject: Subject, is_permanent: bool) -> SingleCommand {
         match subject {
-            Subject::Volume(volume) if is_permanent => Ok(SingleCommand::DeleteVolume { volume }),
-            Subject::Vm(vm) if is_permanent => Ok(SingleCommand::DeleteVm { vm }),
-            _ if self.0.map().format >= Format::SNAPSHOTS => {
-                Ok(SingleCommand::Snapshot(SnapshotCommand::MoveToBin { subject, now: unix_seconds() }))
-            }
-            _ => Err(ApiError::new(
-                ErrorKind::Unavailable,
-                "not all nodes have reported a version that has the bin",
-            )
-            .hint("try again when all nodes are upgraded, or delete permanently with --now")),
+            Subject::Volume(volume) if is_permanent => SingleCommand::DeleteVolume { volume },
+            Subject::Vm(vm) if is_permanent => SingleCommand::DeleteVm { vm },
+            _ => SingleCommand::Snapshot(SnapshotCommand::MoveToBin { subject, now: unix_seconds() }),
         }
     }
 

@@ -11,7 +11,7 @@ use holdfast_api::snapshots::{CreateClone, SubjectType};
 use holdfast_api::tasks::Task;
 use holdfast_api::volumes::Volume;
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, Format, NewDisk, NewVm, SnapshotCommand, Subject,
+    ClusterMap, Command, CommandError, CommandResult, NewDisk, NewVm, SnapshotCommand, Subject,
 };
 use holdfast_types::{SnapshotId, SnapshotKind};
 
@@ -81,8 +81,7 @@ impl NodeBackend {
         let map = self.newest_map().await;
         let source = map.images.get(image).and_then(|image| map.volumes.get(&image.volume));
         let source = source.filter(|source| source.pool == disk.pool && source.copies >= disk.copies);
-        let Some(subject) = source.filter(|_| map.format >= Format::SNAPSHOTS).map(|v| Subject::Volume(v.id))
-        else {
+        let Some(subject) = source.map(|v| Subject::Volume(v.id)) else {
             return Ok(None);
         };
         let found = match find_snapshot(&map, subject, IMAGE_SNAPSHOT) {

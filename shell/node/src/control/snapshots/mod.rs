@@ -54,7 +54,7 @@ pub(super) async fn take(
 ) -> Result<Vec<SnapshotId>, ApiError> {
     let (backend, map) = (NodeBackend::new(shared), shared.map());
     let new = NewSnapshot { subject, name, kind, now: unix_seconds() };
-    backend.may_propose(&Command::Snapshot(SnapshotCommand::Begin(new.clone().into())))?;
+    backend.check_membership()?;
     // Only a VM's host can freeze its guest, and knows when the guest's writes belong after the snapshot.
     let host = run_of(&map, subject).map(|run| run.node);
     let host = host.filter(|host| map.nodes.get(host).is_some_and(|node| node.state.is_responsive()));

@@ -18,8 +18,8 @@ use holdfast_api::vms::{
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, Definition, DesiredState, Format, Interface, NewDisk,
-    NewVm, SingleCommand, Subject, USER_NETWORK, VmExit, VmExitKind, VmStall,
+    ClusterMap, Command, CommandError, CommandResult, Definition, DesiredState, Interface, NewDisk, NewVm,
+    SingleCommand, Subject, USER_NETWORK, VmExit, VmExitKind, VmStall,
 };
 use holdfast_director::ha::has_failover_capacity_for;
 use holdfast_director::{HostIndex, migration, needed_mib, usable_mib};
@@ -172,7 +172,7 @@ impl NodeBackend {
                     "give the VM less memory, add a host, or accept the risk with --overcommit; see `holdfast ha status`",
                 ));
             }
-            new.checked_after = (map.format >= Format::VM_HEALTH).then_some(map.last_vm);
+            new.checked_after = Some(map.last_vm);
             match self.propose_volume(Command::CreateVm(new.clone().into()), pool).await {
                 Err(error) if error.kind == ErrorKind::Changed => {}
                 result => return result.map(drop),
@@ -185,7 +185,7 @@ impl NodeBackend {
     async fn remove_vm(&self, name: &str, DeleteVm { force, now }: DeleteVm) -> Result<Deleted, ApiError> {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, name)?;
-        let (id, delete) = (vm.id, self.delete_command(Subject::Vm(vm.id), now)?);
+        let (id, delete) = (vm.id, Self::delete_command(Subject::Vm(vm.id), now));
         if vm.run.is_some() && !force {
             return Err(CommandError::VmRuns { name: name.into() }.into());
         }
@@ -365,8 +365,7 @@ pub(super) fn seed(
 pub(super) fn fits_a_host(map: &ClusterMap, memory: u64) -> Result<(), ApiError> {
     let Some(largest) = map.hosts.values().map(|host| usable_mib(host) << 20).max() else {
         let what = "no host has reported yet whether it can run virtual machines";
-        return Err(ApiError::new(ErrorKind::Unavailable, what)
-            .hint("try again in a moment; during an upgrade, wait until all nodes are upgraded"));
+        return Err(ApiError::new(ErrorKind::Unavailable, what).hint("try again in a moment"));
     };
     if let Some(host) =
         map.hosts.values().next().filter(|_| map.hosts.values().all(|host| !host.lacks.is_empty()))

@@ -10,8 +10,8 @@ use holdfast_api::vm_devices::{AddVmDisk, ChangeVm, RemoveVmDisk, VmDevices};
 use holdfast_api::vms::{BootDevice, CreateInterface, InterfaceModel, Vm};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    AddedDisk, BootFrom, ClusterMap, Command, Format, Interface, NewDisk, SingleCommand, USER_NETWORK,
-    VmChange, VmDevice,
+    AddedDisk, BootFrom, ClusterMap, Command, Interface, NewDisk, SingleCommand, USER_NETWORK, VmChange,
+    VmDevice,
 };
 use holdfast_types::VmId;
 use std::time::Duration;
@@ -102,11 +102,6 @@ impl NodeBackend {
             }
             (_, size) => size.unwrap_or_default(),
         };
-        if known.is_some() && map.format < Format::TASK_WRITERS {
-            let what =
-                format!("until all nodes are upgraded, deleting the VM would also delete volume {volume}");
-            return Err(ApiError::new(ErrorKind::Unavailable, what).hint("upgrade the remaining nodes first"));
-        }
         // Other clients lose their write access to the volume.
         if let Some(volume) = known.filter(|_| !request.force) {
             self.check_unused(volume, "--force").await?;
@@ -169,7 +164,7 @@ impl NodeBackend {
         }
         if delete {
             self.check_unused(id, &format!("--disconnect to `holdfast volume rm {volume}`")).await?;
-            self.propose_one(self.delete_command(holdfast_cluster::Subject::Volume(id), false)?).await?;
+            self.propose_one(Self::delete_command(holdfast_cluster::Subject::Volume(id), false)).await?;
             self.audit("volume-deleted", format!("volume {volume} deleted"));
         }
         Ok(vm)

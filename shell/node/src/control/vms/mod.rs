@@ -24,7 +24,7 @@ pub mod view;
 use super::{RETRY_DELAY, Shared, unix_seconds};
 use holdfast_agent::{Agent, HEARTBEAT_TIMEOUT, HostFeatures, LocalProcess, PLAN_INTERVAL};
 use holdfast_api::tasks::Progress;
-use holdfast_cluster::{ClusterMap, Command, Format, HostCapabilities as Facts, TaskId};
+use holdfast_cluster::{ClusterMap, Command, HostCapabilities as Facts, TaskId};
 use holdfast_qemu::{BridgeStatus, GuestInterface, Hypervisor, Process, Processes, UEFI_CODE};
 use holdfast_types::{ProcessId, Time};
 use holdfast_vm::{Launch, Lifecycle, PauseReason};
@@ -159,7 +159,7 @@ impl LocalVms {
             // report.
             let said = tokio::spawn(async move { process.addresses().await });
             let said = timeout(ADDRESS_TIMEOUT, said).await.ok().and_then(Result::ok);
-            let slots = Some(Slots::of(&launch));
+            let slots = Slots::of(&launch);
             ProcessReport { process: launch.process, state, interfaces: said.unwrap_or_default(), slots }
         };
         futures::future::join_all(self.all().into_iter().flatten().map(report)).await
@@ -172,11 +172,8 @@ pub struct ProcessReport {
     pub process: u64,
     pub state: ProcessState,
     /// The network addresses that the guest reports.
-    #[serde(default)]
     pub interfaces: Vec<GuestInterface>,
-    /// `None` in the report of an earlier version.
-    #[serde(default)]
-    pub slots: Option<Slots>,
+    pub slots: Slots,
 }
 
 /// The slots in which a process has a device, with one bit for each.
@@ -275,7 +272,7 @@ pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
         let map = maps.borrow_and_update().clone();
         let known = map.hosts.get(&shared.node);
         let facts = host_capabilities(&shared, &host, &resets, &map);
-        if map.format >= Format::VMS && known.is_none_or(|known| **known != facts) {
+        if known.is_none_or(|known| **known != facts) {
             let command = Command::SetHostCapabilities { node: shared.node, facts: facts.into() };
             if let Err(error) = shared.control.propose(command).await {
                 tracing::debug!(%error, "cannot report this host's VM resources to the control plane yet");
@@ -319,14 +316,10 @@ fn host_capabilities(shared: &Shared, host: &Hypervisor, resets: &[u64], map: &C
             .unavailable_reason()
             .or_else(|| boots::quarantine_reason(resets, unix_seconds().0))
             .unwrap_or_default(),
-        // Leave this field empty until the map's format shows that all nodes support it. Older versions do
-        // not know the field, and all nodes must compute the same map.
-        processor: if map.format >= Format::MIGRATION { host.processor.clone() } else { String::new() },
+        processor: host.processor.clone(),
         bridges,
         bridge_errors: missing,
-        // Report UEFI only once the map's format shows that all nodes know this field, so that they all
-        // compute the same map.
-        uefi: host.uefi && map.format >= Format::DEVICES,
+        uefi: host.uefi,
     }
 }
 

@@ -8,7 +8,7 @@ use holdfast_api::ApiError;
 use holdfast_api::backend::Answer;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::tasks::{Task, Tasks, Wait};
-use holdfast_cluster::{ClusterMap, Command, Format, NewTask, TaskId, TaskWork};
+use holdfast_cluster::{ClusterMap, Command, NewTask, TaskId, TaskWork};
 use holdfast_types::Growing;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,10 +26,8 @@ impl NodeBackend {
     /// Builds a task that is assigned to this node's current daemon incarnation.
     pub(in crate::control) fn new_task(&self, map: &ClusterMap, what: String) -> NewTask {
         let run = map.nodes.get(&self.0.node).map(|n| n.incarnation).unwrap_or_default();
-        // Leave `actor` empty until the map's format shows that all nodes support it. Older versions do not
-        // know the field, and all nodes must compute the same map.
-        let who = if map.format >= Format::ACCESS { self.caller().who.clone() } else { String::new() };
-        NewTask { description: what, node: self.0.node, run, actor: who, ..NewTask::default() }
+        let actor = self.caller().who.clone();
+        NewTask { description: what, node: self.0.node, run, actor, ..NewTask::default() }
     }
 
     /// Returns the API representation of a task that was just created.

@@ -32,9 +32,8 @@ pub(crate) fn vm(
 ) -> Vm {
     let (state, reason) = state(map, hosts, vm, reports, clock, has_majority);
     let process = report_of(vm, reports);
-    let lacks = |of: fn(Slots) -> u32, slot| {
-        process.and_then(|p| p.slots).is_some_and(|has| of(has) & Slots::bit(slot) == 0)
-    };
+    let lacks =
+        |of: fn(Slots) -> u32, slot| process.is_some_and(|process| of(process.slots) & Slots::bit(slot) == 0);
     let disk = |position, disk: &holdfast_cluster::VmDisk| {
         let volume = map.volumes.get(&disk.volume);
         VmDisk {
@@ -263,10 +262,7 @@ pub(crate) fn task(task: &holdfast_cluster::Task, progress: Option<Progress>) ->
         started_ms: task.started.as_millis(),
         ended_ms: task.ended.map(|at| at.as_millis()),
         actor: Some(task.actor.clone()).filter(|who| !who.is_empty()),
-        result: match task.work {
-            holdfast_cluster::TaskWork::Check(_) => crate::control::check::api_report(&task.result),
-            _ => serde_json::from_str(&task.result).ok(),
-        },
+        result: serde_json::from_str(&task.result).ok(),
     }
 }
 
