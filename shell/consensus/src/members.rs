@@ -350,7 +350,7 @@ mod tests {
         // except the leader.
         let answer = ask(3, Request::Vote(candidate(7, 3))).await;
         assert!(matches!(&answer, Response::Vote(v) if !v.vote_granted), "{answer:?}");
-        control.raft.shutdown().await.expect("it ends");
+        control.stop().await;
         drop(control);
         // Check that the vote was persisted.
         let file = std::fs::File::open(dir.path().join("control.redb")).expect("the database");
