@@ -4,7 +4,7 @@
 export type Acknowledged = { actor: string; at_ms: number; };
 
 /** A request to add a backup target. */
-export type AddBackupTarget = { create?: boolean; credentials?: Record<string, string>; location: string; name: string; password?: string | null; };
+export type AddBackupTarget = { credentials?: Record<string, string>; location: string; name: string; password?: string | null; };
 
 /** A request to add a disk. */
 export type AddDisk = { path: string; pool?: string | null; size?: number | null; wipe?: boolean; };
@@ -40,7 +40,7 @@ export type ApiToken = { created_ms: number; expires_ms?: number | null; last_us
 export type ApiTokenList = { items: (ApiToken)[]; next?: string | null; revision: number; total: number; };
 
 /** A complete backup of a volume or a virtual machine. */
-export type Backup = { created_ms: number; id: string; name: string; scheduled: boolean; sequence: number; size: number; target: string; type: SubjectType; };
+export type Backup = { created_ms: number; id: string; name: string; scheduled: boolean; size: number; target: string; type: SubjectType; };
 
 /** The outcome of a backup, a verification or a pruning. */
 export type BackupAttempt = { ended_ms: number; error?: string | null; };
@@ -52,13 +52,13 @@ export type BackupList = { items: (Backup)[]; next?: string | null; revision: nu
 export type BackupSchedule = { schedule: Schedule; target: string; };
 
 /** The state of the backups of a volume or a virtual machine. */
-export type BackupStatus = { attempt?: BackupAttempt | null; damage?: string | null; last_ms?: number | null; name: string; next_ms?: number | null; schedule?: BackupSchedule | null; type: SubjectType; };
+export type BackupStatus = { attempt?: BackupAttempt | null; last_ms?: number | null; name: string; next_ms?: number | null; schedule?: BackupSchedule | null; type: SubjectType; };
 
 /** A page of a list. */
 export type BackupStatusList = { items: (BackupStatus)[]; next?: string | null; revision: number; total: number; };
 
 /** A repository in restic's format, outside the cluster. */
-export type BackupTarget = { damage?: string | null; location: string; name: string; pruned?: BackupAttempt | null; repository: string; verified?: BackupAttempt | null; };
+export type BackupTarget = { location: string; name: string; pruned?: BackupAttempt | null; verified?: BackupAttempt | null; };
 
 /** A page of a list. */
 export type BackupTargetList = { items: (BackupTarget)[]; next?: string | null; revision: number; total: number; };
@@ -181,7 +181,7 @@ export type FreezeVm = { seconds: number; };
 export type Frozen = { file_systems: number; };
 
 /** The current state of high availability. */
-export type HaStatus = { disarmed_until_ms?: number | null; failure_loses_majority?: boolean; unprotected_vms: (HostLoss)[]; };
+export type HaStatus = { disarmed_until_ms?: number | null; failure_loses_majority: boolean; unprotected_vms: (HostLoss)[]; };
 
 /** Overall storage health of a cluster or volume. */
 export type Health = "healthy" | "degraded" | "stalled";
@@ -199,7 +199,7 @@ export type ImageList = { items: (Image)[]; next?: string | null; revision: numb
 export type InterfaceModel = "virtio" | "e1000e";
 
 /** The identity and credentials issued to a newly admitted node. */
-export type JoinAnswer = { admin_token: string; authority: string; authority_key: string; certificate: string; cluster: string; cluster_name: string; format?: number; node: number; peers: Record<string, unknown>; };
+export type JoinAnswer = { admin_token: string; authority: string; authority_key: string; certificate: string; cluster: string; cluster_name: string; format: number; node: number; peers: Record<string, unknown>; };
 
 /** A node's request to join the cluster, authorised by the secret of a join token. */
 export type JoinRequest = { address: string; disks_to_wipe?: (string)[]; name: string; node_port: number; public_key: string; secret: string; };
@@ -211,7 +211,7 @@ export type Line = { name: string; points: (number | null)[]; };
 export type LoginLink = { expires_ms: number; role: Role; url: string; };
 
 /** The maintenance state of a node. For a dry run, this is a prediction. */
-export type Maintenance = { degraded_volumes?: (string)[]; node: number; since_ms?: number | null; single_copy_volumes?: (string)[]; stop_blocks_writes: boolean; stop_loses_majority?: boolean; vms: (VmRelocation)[]; };
+export type Maintenance = { degraded_volumes: (string)[]; node: number; since_ms?: number | null; single_copy_volumes: (string)[]; stop_blocks_writes: boolean; stop_loses_majority: boolean; vms: (VmRelocation)[]; };
 
 /** The identity of the caller. */
 export type Me = { actor: string; role: Role; until_ms?: number | null; };
@@ -241,13 +241,13 @@ export type NetworkList = { items: (Network)[]; next?: string | null; revision: 
 export type NewApiToken = { created_ms: number; expires_ms?: number | null; last_used_ms?: number | null; name: string; role: Role; token: string; };
 
 /** A new backup target. */
-export type NewBackupTarget = { backups: number; created: boolean; damage?: string | null; location: string; name: string; password?: string | null; pruned?: BackupAttempt | null; repository: string; verified?: BackupAttempt | null; };
+export type NewBackupTarget = { location: string; name: string; password?: string | null; pruned?: BackupAttempt | null; verified?: BackupAttempt | null; };
 
 /** A member of the cluster. */
-export type Node = { address: string; copies: number; disks: number; id: number; incarnation: number; leader: boolean; maintenance?: boolean; name: string; owned_segments: number; quarantine_reason?: string | null; state: NodeState; };
+export type Node = { address: string; copies: number; disks: number; id: number; incarnation: number; leader: boolean; maintenance: boolean; name: string; owned_segments: number; quarantine_reason?: string | null; state: NodeState; };
 
 /** A node with its disks. */
-export type NodeDetail = { address: string; api?: string | null; attached: (Disk)[]; copies: number; disks: number; id: number; incarnation: number; iscsi?: string | null; leader: boolean; maintenance?: boolean; name: string; nbd?: string | null; owned_segments: number; quarantine_reason?: string | null; sessions: (Session)[]; state: NodeState; };
+export type NodeDetail = { address: string; api?: string | null; attached: (Disk)[]; copies: number; disks: number; id: number; incarnation: number; iscsi?: string | null; leader: boolean; maintenance: boolean; name: string; nbd?: string | null; owned_segments: number; quarantine_reason?: string | null; sessions: (Session)[]; state: NodeState; };
 
 /** A page of a list. */
 export type NodeList = { items: (Node)[]; next?: string | null; revision: number; total: number; };
@@ -262,7 +262,7 @@ export type ObjectType = "cluster" | "node" | "disk" | "pool" | "volume" | "vm" 
 export type Peer = { address: string; key: string; };
 
 /** A group of disks on which volumes are placed. */
-export type Pool = { balance?: BalanceState; disks: number; free: number; full_ms?: number | null; name: string; provisioned: number; reclaim_after_seconds?: number | null; size: number; used?: number; volumes: number; };
+export type Pool = { balance: BalanceState; disks: number; free: number; full_ms?: number | null; name: string; provisioned: number; reclaim_after_seconds?: number | null; size: number; used: number; volumes: number; };
 
 /** A page of a list. */
 export type PoolList = { items: (Pool)[]; next?: string | null; revision: number; total: number; };
@@ -382,22 +382,22 @@ export type VerifyBackup = { backup?: string | null; };
 export type Via = { mail: { from: string; password?: string; server: string; to: (string)[]; user?: string; }; } | { webhook: { secret?: string; url: string; }; } | { chat: { url: string; }; } | { alertmanager: { url: string; }; };
 
 /** A virtual machine. */
-export type Vm = { boot: (BootDevice)[]; cdroms: (string)[]; cpus: number; created_ms: number; disks: (VmDisk)[]; ended?: VmEnded | null; generation: number; high_availability: boolean; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; node?: number | null; pending_config?: VmPendingConfig | null; priority: number; reason?: string | null; revision?: string; state: VmState; task?: number | null; uefi: boolean; uuid: string; windows?: boolean; };
+export type Vm = { boot: (BootDevice)[]; cdroms: (string)[]; cpus: number; created_ms: number; disks: (VmDisk)[]; ended?: VmEnded | null; generation: number; high_availability: boolean; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; node?: number | null; pending_config?: VmPendingConfig | null; priority: number; reason?: string | null; revision: string; state: VmState; task?: number | null; uefi: boolean; uuid: string; windows: boolean; };
 
 /** A disk of a virtual machine. */
-export type VmDisk = { attaching?: boolean; bus: DiskBus; detaching: boolean; outlives_vm?: boolean; size: number; volume: string; };
+export type VmDisk = { attaching: boolean; bus: DiskBus; detaching: boolean; outlives_vm: boolean; size: number; volume: string; };
 
 /** Details of how a virtual machine stopped. */
 export type VmEnded = { at_ms: number; cause: string; node: number; reason: string; };
 
 /** A network interface of a virtual machine. */
-export type VmInterface = { addresses: (string)[]; attaching?: boolean; detaching: boolean; mac: string; model: InterfaceModel; network: string; };
+export type VmInterface = { addresses: (string)[]; attaching: boolean; detaching: boolean; mac: string; model: InterfaceModel; network: string; };
 
 /** A page of a list. */
 export type VmList = { items: (Vm)[]; next?: string | null; revision: number; total: number; };
 
 /** Settings that take effect at the next start of a virtual machine. */
-export type VmPendingConfig = { boot: (BootDevice)[]; cdroms: (string)[]; cpus: number; memory: number; windows?: boolean; };
+export type VmPendingConfig = { boot: (BootDevice)[]; cdroms: (string)[]; cpus: number; memory: number; windows: boolean; };
 
 /** The planned destination of a virtual machine that has to leave its node. */
 export type VmRelocation = { reason?: string | null; task?: number | null; to?: number | null; vm: string; };
@@ -406,10 +406,10 @@ export type VmRelocation = { reason?: string | null; task?: number | null; to?: 
 export type VmState = "creating" | "stopped" | "pending" | "starting" | "running" | "paused" | "shutting-down" | "unknown";
 
 /** A volume. */
-export type Volume = { copies: number; created_ms: number; health: Health; id: number; iqn: string; name: string; origin?: string | null; pool: string; revision?: string; size: number; snapshots?: number; };
+export type Volume = { copies: number; created_ms: number; health: Health; id: number; iqn: string; name: string; origin?: string | null; pool: string; revision: string; size: number; snapshots: number; };
 
 /** A volume with details of its segments and sessions. */
-export type VolumeDetail = { copies: number; created_ms: number; health: Health; id: number; iqn: string; name: string; origin?: string | null; pool: string; revision?: string; segments: (Segment)[]; sessions: (Session)[]; size: number; snapshots?: number; urls: (VolumeUrls)[]; };
+export type VolumeDetail = { copies: number; created_ms: number; health: Health; id: number; iqn: string; name: string; origin?: string | null; pool: string; revision: string; segments: (Segment)[]; sessions: (Session)[]; size: number; snapshots: number; urls: (VolumeUrls)[]; };
 
 /** A page of a list. */
 export type VolumeList = { items: (Volume)[]; next?: string | null; revision: number; total: number; };

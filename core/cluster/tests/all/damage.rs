@@ -7,7 +7,7 @@ use holdfast_types::*;
 use std::collections::BTreeSet;
 
 fn current_cluster(nodes: u16, copies: u8) -> (ClusterMap, Vec<ReplicaRef>) {
-    let mut map = cluster(nodes, copies, 1);
+    let map = cluster(nodes, copies, 1);
     let copies = info(&map, 0).members;
     (map, copies)
 }

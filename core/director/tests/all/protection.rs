@@ -11,8 +11,7 @@ pub const DAY: u64 = 24 * HOUR;
 pub const DEMO: Subject = Subject::Volume(VolumeId(1));
 
 pub fn start() -> ClusterMap {
-    let mut map = cluster(3, 3, 1);
-    map
+    cluster(3, 3, 1)
 }
 
 fn begin(map: &mut ClusterMap, name: &str, kind: SnapshotKind, now: u64) -> Vec<SnapshotId> {
