@@ -346,6 +346,8 @@ pub struct Usage {
     /// Extents available for new data. Zero means that the disk is full and only existing data can be
     /// changed.
     pub extents_for_new_data: u64,
+    /// True while the file system or thin pool below the disk is full. No extent is then available for new data.
+    pub is_backing_full: bool,
     pub pages_used: u64,
     /// The journal ring's size in bytes.
     pub journal_bytes: u64,

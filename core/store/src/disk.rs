@@ -379,6 +379,7 @@ impl Disk {
             extents_total: self.extents.total().into(),
             extents_free: u64::from(self.extents.free()) + self.retired_locations.len() as u64,
             extents_for_new_data: self.spare_extents(),
+            is_backing_full: self.retries.is_backing_full(),
             pages_used: u64::from(self.pages.total() - self.pages.free()),
             journal_bytes: self.ring.capacity(),
             journal_used: self.ring.used(),

@@ -36,7 +36,7 @@ async fn measure(shared: &Shared, map: &ClusterMap, disk: &Disk) -> Vec<Reclaima
     if !disk.serves() || disk.shortfall(disk.free) == 0 {
         return Vec::new();
     }
-    let disks = shared.data.status().await.map(|status| status.disks).unwrap_or_default();
+    let disks = shared.data.disk_status().await.map(|status| status.disks).unwrap_or_default();
     if !disks.iter().any(|(id, _, usage)| *id == disk.id && lacks_extents(disk, usage)) {
         return Vec::new();
     }
@@ -47,7 +47,8 @@ async fn measure(shared: &Shared, map: &ClusterMap, disk: &Disk) -> Vec<Reclaima
 /// Returns true if the disk's own extents are used up. It also reports no free space while the file system or thin
 /// pool below it is full, but no deletion helps then.
 fn lacks_extents(disk: &Disk, usage: &Usage) -> bool {
-    usage.extents_total > 0 && disk.shortfall(usage.extents_free * EXTENT_BYTES as u64) > 0
+    let free = usage.extents_for_new_data * EXTENT_BYTES as u64;
+    usage.extents_total > 0 && !usage.is_backing_full && disk.shortfall(free) > 0
 }
 
 #[cfg(test)]
@@ -70,9 +71,9 @@ mod tests {
             pool: "default".into(),
             slow: false,
         };
-        let usage = |extents_free| Usage { extents_total: 900, extents_free, ..Usage::default() };
-        assert!(!lacks_extents(&disk, &usage(800)));
+        let usage = |is_backing_full| Usage { extents_total: 900, is_backing_full, ..Usage::default() };
+        assert!(!lacks_extents(&disk, &usage(true)));
         assert!(!lacks_extents(&disk, &Usage::default()), "the disk is not open yet");
-        assert!(lacks_extents(&disk, &usage(50)));
+        assert!(lacks_extents(&disk, &usage(false)));
     }
 }
