@@ -4,7 +4,7 @@
 export type Acknowledged = { actor: string; at_ms: number; };
 
 /** A request to add a backup target. */
-export type AddBackupTarget = { credentials?: Record<string, string>; location: string; name: string; password?: string | null; };
+export type AddBackupTarget = { create?: boolean; credentials?: Record<string, string>; location: string; name: string; password?: string | null; };
 
 /** A request to add a disk. */
 export type AddDisk = { path: string; pool?: string | null; size?: number | null; wipe?: boolean; };
@@ -40,7 +40,7 @@ export type ApiToken = { created_ms: number; expires_ms?: number | null; last_us
 export type ApiTokenList = { items: (ApiToken)[]; next?: string | null; revision: number; total: number; };
 
 /** A complete backup of a volume or a virtual machine. */
-export type Backup = { created_ms: number; id: string; name: string; scheduled: boolean; size: number; target: string; type: SubjectType; };
+export type Backup = { created_ms: number; id: string; name: string; scheduled: boolean; sequence: number; size: number; target: string; type: SubjectType; };
 
 /** The outcome of a backup, a verification or a pruning. */
 export type BackupAttempt = { ended_ms: number; error?: string | null; };
@@ -52,13 +52,13 @@ export type BackupList = { items: (Backup)[]; next?: string | null; revision: nu
 export type BackupSchedule = { schedule: Schedule; target: string; };
 
 /** The state of the backups of a volume or a virtual machine. */
-export type BackupStatus = { attempt?: BackupAttempt | null; last_ms?: number | null; name: string; next_ms?: number | null; schedule?: BackupSchedule | null; type: SubjectType; };
+export type BackupStatus = { attempt?: BackupAttempt | null; damage?: string | null; last_ms?: number | null; name: string; next_ms?: number | null; schedule?: BackupSchedule | null; type: SubjectType; };
 
 /** A page of a list. */
 export type BackupStatusList = { items: (BackupStatus)[]; next?: string | null; revision: number; total: number; };
 
 /** A repository in restic's format, outside the cluster. */
-export type BackupTarget = { location: string; name: string; pruned?: BackupAttempt | null; verified?: BackupAttempt | null; };
+export type BackupTarget = { damage?: string | null; location: string; name: string; pruned?: BackupAttempt | null; repository: string; verified?: BackupAttempt | null; };
 
 /** A page of a list. */
 export type BackupTargetList = { items: (BackupTarget)[]; next?: string | null; revision: number; total: number; };
@@ -241,7 +241,7 @@ export type NetworkList = { items: (Network)[]; next?: string | null; revision: 
 export type NewApiToken = { created_ms: number; expires_ms?: number | null; last_used_ms?: number | null; name: string; role: Role; token: string; };
 
 /** A new backup target. */
-export type NewBackupTarget = { location: string; name: string; password?: string | null; pruned?: BackupAttempt | null; verified?: BackupAttempt | null; };
+export type NewBackupTarget = { backups: number; created: boolean; damage?: string | null; location: string; name: string; password?: string | null; pruned?: BackupAttempt | null; repository: string; verified?: BackupAttempt | null; };
 
 /** A member of the cluster. */
 export type Node = { address: string; copies: number; disks: number; id: number; incarnation: number; leader: boolean; maintenance: boolean; name: string; owned_segments: number; quarantine_reason?: string | null; state: NodeState; };
