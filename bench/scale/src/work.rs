@@ -9,7 +9,7 @@ use holdfast_cluster::SingleCommand;
 use holdfast_director::ha::has_failover_capacity_for;
 use holdfast_health::{HealthFacts, SegmentHealth, problems};
 use holdfast_node::control::view;
-use holdfast_node::control::vms::{ProcessReport, ProcessState, view::Reports};
+use holdfast_node::control::vms::{ProcessReport, ProcessState, Slots, view::Reports};
 use holdfast_node::control::watch::WatchedState;
 use holdfast_types::NodeId;
 use std::collections::BTreeMap;
@@ -39,7 +39,7 @@ pub fn console_update(cluster: &Cluster) -> Duration {
     let (map, mut reports) = (&cluster.map, Reports::new());
     for run in map.vms.values().filter_map(|vm| vm.run) {
         let report = ProcessReport {
-            slots: None,
+            slots: Slots { disks: u32::MAX, interfaces: u32::MAX },
             process: run.process.0,
             state: ProcessState::Running,
             interfaces: Vec::new(),

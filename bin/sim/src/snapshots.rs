@@ -90,7 +90,7 @@ impl World {
     pub(crate) fn step_snapshots(&mut self) -> Result<(), Failure> {
         let pause = Duration::from_millis(1 + self.rng.below(MAX_PAUSE_MS));
         self.queue.after(pause, Event::SnapshotTurn);
-        let (map, now) = (self.map(), self.queue.now());
+        let now = self.queue.now();
         self.forget_deleted_snapshots();
         if self.snapshots.reading.as_ref().is_some_and(|reading| now.since(reading.since) > READ_TIMEOUT) {
             self.stop_reading()?;
