@@ -27,6 +27,8 @@ pub struct BackupTarget {
     pub verified: Growing<Attempt>,
     /// The last attempt to free unused data.
     pub pruned: Growing<Attempt>,
+    /// The last task that had begun when a job ended that may have marked data as unused.
+    pub last_task_at_marking: u64,
     /// The ID of the repository. Another repository at the location is refused.
     pub repository: String,
     /// Known damage. It pauses retention and pruning until a check has passed (docs/decisions/0063).
@@ -108,6 +110,13 @@ pub enum BackupWork {
     Prune,
     /// Reads the whole repository. Only this job can establish that damage is gone.
     Check,
+}
+
+impl BackupWork {
+    /// Returns true if the job may mark data as unused. Jobs that read do so while they recover marked data.
+    pub(crate) fn may_mark(&self) -> bool {
+        !matches!(self, Self::Store { .. })
+    }
 }
 
 /// The object that a restore creates.
@@ -224,7 +233,7 @@ impl ClusterMap {
 
     /// Returns the running task that `job` would get in the way of.
     pub fn conflicting_task(&self, job: &BackupJob) -> Option<TaskId> {
-        let conflicts = |other: &BackupJob| match (&job.work, &other.work) {
+        let conflicts = |task: TaskId, other: &BackupJob| match (&job.work, &other.work) {
             (BackupWork::Store { subject: a, .. }, BackupWork::Store { subject: b, .. }) => a == b,
             (BackupWork::Prune | BackupWork::Check, BackupWork::Prune | BackupWork::Check)
             | (BackupWork::Verify { .. }, BackupWork::Verify { .. }) => job.target == other.target,
@@ -232,8 +241,18 @@ impl ClusterMap {
             (BackupWork::Check, BackupWork::Store { .. }) => {
                 job.target == other.target && self.backup_damage(&job.target).is_some()
             }
+            // Pruning deletes marked data by its date, and a running backup's data looks unused. No clock may decide that.
+            (BackupWork::Prune, BackupWork::Store { .. }) => {
+                job.target == other.target && self.may_have_marked_data(&job.target, task)
+            }
             _ => false,
         };
-        self.backup_jobs.iter().find(|(_, other)| conflicts(other)).map(|(task, _)| *task)
+        self.backup_jobs.iter().find(|(task, other)| conflicts(**task, other)).map(|(task, _)| *task)
+    }
+
+    /// Returns true if a job that marks data has run in the target at any time since `backup` began.
+    fn may_have_marked_data(&self, target: &str, backup: TaskId) -> bool {
+        self.backup_targets.get(target).is_some_and(|target| backup.0 <= target.last_task_at_marking)
+            || self.backup_jobs.values().any(|job| job.target == target && job.work.may_mark())
     }
 }

@@ -231,6 +231,9 @@ pub(super) fn task_ended(map: &mut ClusterMap, task: TaskId, error: &str, now: U
         map.nodes.get(&task.node).is_some_and(|n| n.incarnation == task.run && n.state == NodeState::Up)
     };
     let was_cut_short = !error.is_empty() && !map.tasks.get(&task).is_some_and(|task| is_running(task));
+    if let Some(marked) = map.backup_targets.get_mut(&target).filter(|_| work.may_mark()) {
+        marked.make_mut().last_task_at_marking = map.last_task;
+    }
     match work {
         // The end of a daemon says nothing about the repository. The job stays due, and another node starts it.
         BackupWork::Verify { .. } | BackupWork::Check | BackupWork::Prune if was_cut_short => {}

@@ -99,3 +99,20 @@ fn a_backup_keeps_its_snapshot_unless_it_differs_from_it() {
     assert!(names(&map).is_empty());
     assert!(map.backup_damage("nas").is_some_and(|damage| damage.differing.contains("first")));
 }
+
+/// With a wrong clock, the first pruning would give its marks an old date, and the second would delete that data.
+#[test]
+fn a_running_backup_sees_at_most_one_pruning() {
+    let mut map = with_backup();
+    let end = |map: &mut ClusterMap, task| {
+        must_apply(map, Command::EndTask { task, error: String::new(), now: NOW });
+    };
+    let store = BackupWork::Store { subject: DEMO, is_scheduled: false };
+    let backup = begin(&mut map, store.clone()).expect("a backup");
+    let pruning = begin(&mut map, BackupWork::Prune).expect("the first pruning only marks its data");
+    end(&mut map, pruning);
+    assert_eq!(begin(&mut map, BackupWork::Prune), Err(CommandError::BackupRuns(backup)));
+    end(&mut map, backup);
+    begin(&mut map, store).expect("the next backup");
+    begin(&mut map, BackupWork::Prune).expect("later backups do not starve the pruning");
+}
