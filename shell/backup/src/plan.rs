@@ -2,7 +2,8 @@
 //!
 //! Rustic reuses a file if a parent snapshot has one with the same path, size and modification time. Each run
 //! therefore gives the parts that it reads a unique time, its *stamp*. A reused part keeps its stamp, so a
-//! path and a stamp always identify one content. An unreadable parent or checkpoint only causes more reading.
+//! path and a stamp always identify one content. An unreadable parent or checkpoint causes more reading,
+//! and counts as bypassed damage.
 
 use rustic_core::jiff::Timestamp;
 use rustic_core::repofile::SnapshotFile;
@@ -31,8 +32,9 @@ pub(crate) fn plan(
 ) -> Result<Vec<Vec<Part>>> {
     let mut plan: Vec<Vec<Part>> =
         request.disks.iter().map(|disk| vec![Part::Unread; layout::part_count(disk.size) as usize]).collect();
-    if let Some(top) = parent.and_then(|parent| trees.top(parent.tree, &request.name).ok())
-        && let Ok(manifest) = trees.manifest(&top)
+    let top_of = |snapshot: &SnapshotFile| trees.repository.bypass(trees.top(snapshot.tree, &request.name));
+    if let Some(top) = parent.and_then(top_of)
+        && let Some(manifest) = trees.repository.bypass(trees.manifest(&top))
     {
         for (index, (disk, old)) in request.disks.iter().zip(&manifest.disks).enumerate() {
             let Some(changed) = disk.changed.as_ref().filter(|_| disk.name == old.name) else { continue };
@@ -44,7 +46,7 @@ pub(crate) fn plan(
             }
         }
     }
-    for top in checkpoints.iter().filter_map(|checkpoint| trees.top(checkpoint.tree, &request.name).ok()) {
+    for top in checkpoints.iter().filter_map(top_of) {
         for (index, disk) in request.disks.iter().enumerate() {
             adopt(trees, &top, index, disk.size, &mut plan[index]);
         }
@@ -55,10 +57,14 @@ pub(crate) fn plan(
 
 /// Takes over the parts that a snapshot has with the right length.
 fn adopt(trees: &Trees<'_>, top: &Entries, disk: usize, size: u64, parts: &mut [Part]) {
-    let Ok(groups) = trees.folder(top, &layout::disk_name(disk)) else { return };
+    // A checkpoint has only some of the disks.
+    let folder = |parent: &Entries, name: String| {
+        parent.contains_key(&name).then(|| trees.repository.bypass(trees.folder(parent, &name)))?
+    };
+    let Some(groups) = folder(top, layout::disk_name(disk)) else { return };
     let numbers = groups.keys().filter_map(|name| name.parse::<u64>().ok());
     for group in numbers.filter(|group| *group < layout::group_count(size)) {
-        let Ok(entries) = trees.folder(&groups, &layout::group_name(group)) else { continue };
+        let Some(entries) = folder(&groups, layout::group_name(group)) else { continue };
         for part in layout::parts_of_group(size, group) {
             let Some(node) = entries.get(&layout::part_name(part)) else { continue };
             let length = layout::part_length(size, part);

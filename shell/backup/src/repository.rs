@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use rustic_core::jiff::{Span, Timestamp};
@@ -17,7 +17,7 @@ use rustic_core::{
 use crate::error::{Error, ErrorKind, Result};
 use crate::folder::Folder;
 use crate::rclone::Rclone;
-use crate::storage::{Files, Storage};
+use crate::storage::{Files, Storage, file_name};
 use crate::target::{Location, Target};
 use crate::{Backup, layout};
 
@@ -61,6 +61,7 @@ pub struct Repository {
     pub(crate) storage: Arc<Storage>,
     /// The master key. Deriving it from the password is slow on purpose, so that happens once.
     key: Credentials,
+    bypassed_damage: OnceLock<Error>,
 }
 
 impl std::fmt::Debug for Repository {
@@ -128,14 +129,31 @@ impl Repository {
         if let Some(expected) = target.repository.as_ref().filter(|expected| **expected != id) {
             let message = format!(
                 "{location} has repository {id:.8}, but this target is repository {expected:.8}; mount the right \
-                 share, or add the location as a new target"
+                 share; to use this repository instead, end the target's schedules, remove the target and add it again"
             );
             return Err(Error::new(ErrorKind::WrongRepository, message));
         }
-        Ok(Self { settings: Settings::default(), id, storage, key: Credentials::Masterkey(opened.key()) })
+        let key = Credentials::Masterkey(opened.key());
+        Ok(Self { settings: Settings::default(), id, storage, key, bypassed_damage: OnceLock::new() })
     }
 
-    /// Returns the backups by sequence number. It reads one small file for each snapshot, and skips damaged ones.
+    /// Returns the first damage that an operation has met without failing. Even a new backup may share it.
+    pub fn bypassed_damage(&self) -> Option<&Error> {
+        self.bypassed_damage.get()
+    }
+
+    /// Turns an error into `None`, and remembers it if it is damage.
+    pub(crate) fn bypass<T>(&self, result: Result<T>) -> Option<T> {
+        result
+            .map_err(|error| {
+                if error.kind == ErrorKind::Damaged {
+                    self.bypassed_damage.get_or_init(|| error);
+                }
+            })
+            .ok()
+    }
+
+    /// Returns the backups by sequence number. It reads one small file for each snapshot, and bypasses damaged ones.
     pub fn list(&self) -> std::result::Result<Vec<Backup>, Error> {
         self.operation(|| {
             let mut backups: Vec<Backup> = self.snapshots()?.iter().filter_map(layout::backup_of).collect();
@@ -186,16 +204,19 @@ impl Repository {
     /// Returns all snapshots that can be decoded, including checkpoints and foreign ones.
     pub(crate) fn snapshots(&self) -> Result<Vec<SnapshotFile>> {
         let repository = self.opened()?;
-        let mut loaded: BTreeMap<SnapshotId, SnapshotFile> =
-            self.explain(repository.stream_files::<SnapshotFile>())?.flatten().collect();
-        if self.storage.take_failure().is_some() {
+        let results: Vec<_> = self.explain(repository.stream_files::<SnapshotFile>())?.collect();
+        let count = results.len();
+        let mut loaded: BTreeMap<SnapshotId, SnapshotFile> = results.into_iter().flatten().collect();
+        if self.storage.take_failure().is_some() || loaded.len() < count {
             // Another host may have removed a snapshot meanwhile. Only the remaining ones must be readable.
             for (id, _) in self.storage.files.list(FileType::Snapshot)? {
                 if !loaded.contains_key(&id.into()) {
-                    loaded.extend(
-                        repository.get_file::<SnapshotFile>(&id.into()).map(|file| (id.into(), file)),
-                    );
+                    let file = repository.get_file::<SnapshotFile>(&id.into());
                     self.storage.take_failure().map_or(Ok(()), Err)?;
+                    let wrong = |_| {
+                        Error::damaged(format!("the file {} is wrong", file_name(FileType::Snapshot, &id)))
+                    };
+                    loaded.extend(self.bypass(file.map_err(wrong)).map(|file| (id.into(), file)));
                 }
             }
         }

@@ -422,11 +422,26 @@ fn another_repository_with_the_same_password_is_refused() {
 }
 
 #[test]
+fn a_backup_that_cannot_read_its_parent_reports_the_damage() {
+    let (folder, repository) = new_repository();
+    let image = Image::full(2 * PART, 1);
+    let parent = back_up(&repository, request(1, &[&image]));
+    let parent = back_up(&repository, incremental(&parent, &image, &[]));
+    assert_eq!(repository.bypassed_damage(), None);
+    let packs = files_in(&folder.path().join("data"));
+    packs.iter().filter(|pack| size_of(pack) < PART).for_each(|trees| fs::remove_file(trees).unwrap());
+    let result = repository.backup(incremental(&parent, &image, &[]), |_, _| {});
+    assert!(result.is_ok() && repository.bypassed_damage().is_some(), "{result:?}");
+}
+
+#[test]
 fn a_damaged_snapshot_hides_no_other_backup_and_stops_pruning() {
     let (folder, repository) = new_repository();
     let [bad, good] = [1, 2].map(|seed| back_up(&repository, request(seed, &[&Image::full(BLOCK, seed)])));
+    assert_eq!(repository.bypassed_damage(), None);
     flip_a_byte(&folder.path().join("snapshots").join(&bad.id));
     assert_eq!(repository.list().unwrap(), [good]);
+    assert!(repository.bypassed_damage().is_some_and(|damage| damage.message.contains(&bad.id)));
     assert_eq!(repository.manifest(&bad.id).unwrap_err().kind, ErrorKind::Damaged);
     assert_eq!(repository.prune().unwrap_err().kind, ErrorKind::Damaged);
 }

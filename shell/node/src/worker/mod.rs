@@ -23,6 +23,7 @@ const NICENESS: i32 = 10;
 pub(crate) enum Job {
     /// Result: `()`.
     Rollback(Vec<VolumeRollback>),
+    /// Result: that of the operation, and the damage that it has bypassed, as `(_, Option<String>)`.
     Repository(Target, Operation),
 }
 

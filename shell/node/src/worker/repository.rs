@@ -54,6 +54,11 @@ pub(super) fn run(target: &Target, operation: Operation) -> Result<Value, Error>
     if let Some(bytes) = std::env::var(CHECKPOINT_BYTES).ok().and_then(|text| text.parse().ok()) {
         repository.settings.checkpoint_bytes = bytes;
     }
+    let result = execute(&repository, operation)?;
+    Ok(json!((result, repository.bypassed_damage().map(|damage| &damage.message))))
+}
+
+fn execute(repository: &Repository, operation: Operation) -> Result<Value, Error> {
     match operation {
         Operation::Connect { .. } => return Ok(json!((&repository.id, repository.list()?))),
         Operation::List => return Ok(json!(repository.list()?)),

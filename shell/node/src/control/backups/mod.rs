@@ -66,11 +66,14 @@ impl<'a> Repository<'a> {
     /// Runs an operation, and records the damage that it meets.
     async fn outcome<T: DeserializeOwned>(&self, operation: Operation) -> Result<Result<T, Error>, ApiError> {
         let job = Job::Repository(self.target.clone(), operation);
-        let result = worker::outcome(self.shared, &job, self.task).await?;
-        if let Err(Error { kind: BackupError::Damaged, message }) = &result
-            && self.target.repository.is_some()
-        {
-            self.record_damage(message, None).await;
+        let result: Result<(T, Option<String>), Error> =
+            worker::outcome(self.shared, &job, self.task).await?;
+        let (result, damage) = match result {
+            Ok((result, bypassed)) => (Ok(result), bypassed),
+            Err(error) => (Err(error.clone()), (error.kind == BackupError::Damaged).then_some(error.message)),
+        };
+        if let Some(reason) = damage.filter(|_| self.target.repository.is_some()) {
+            self.record_damage(&reason, None).await;
         }
         Ok(result)
     }
