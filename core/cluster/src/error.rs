@@ -135,6 +135,8 @@ pub enum CommandError {
     BackupRuns(crate::TaskId),
     #[error("backup target {name} is not pruned while it has damage")]
     BackupTargetDamaged { name: String },
+    #[error("backup target {target} already has this location or this repository")]
+    RepositoryTaken { target: String },
     #[error("virtual machine {vm} already has the MAC address {mac} on network {network}")]
     MacTaken { mac: String, network: String, vm: String },
 }

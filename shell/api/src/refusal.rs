@@ -166,6 +166,9 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         E::ChainTooLong { .. } => (Refused, "clone an earlier volume of the chain, or restore a backup"),
         E::BadSchedule(_) => (Invalid, "choose another interval or retention"),
         E::BackupTargetDamaged { .. } => (Conflict, "`holdfast backup verify --all` lists the damage"),
+        E::RepositoryTaken { .. } => {
+            (Conflict, "use that target, or remove it first with `holdfast backup target rm`")
+        }
         E::BackupTargetUsed { .. } => {
             (Conflict, "wait for the task, or end the schedule with `holdfast backup schedule NAME --off`")
         }

@@ -82,13 +82,15 @@ pub(crate) fn backup_of(snapshot: &SnapshotFile) -> Option<Backup> {
         return None;
     }
     let value = |key: &str| snapshot.tags.iter().find_map(|tag| tag.strip_prefix(key)?.strip_prefix('='));
+    let created = snapshot.time.timestamp().as_second().try_into().ok()?;
     Some(Backup {
         id: snapshot.id.to_hex().to_string(),
         name: snapshot.paths.iter().next()?.strip_prefix('/')?.to_owned(),
         owner: value("owner")?.to_owned(),
         source: value("source")?.to_owned(),
-        created: snapshot.time.timestamp().as_second().try_into().ok()?,
-        sequence: value("sequence")?.parse().ok()?,
+        created,
+        // A backup must never be hidden only because its place in the order is unknown.
+        sequence: value("sequence").and_then(|text| text.parse().ok()).unwrap_or(created),
         size: value("size")?.parse().ok()?,
     })
 }

@@ -435,6 +435,14 @@ fn a_backup_that_cannot_read_its_parent_reports_the_damage() {
 }
 
 #[test]
+fn a_backup_without_a_sequence_number_is_ordered_by_its_date() {
+    let (folder, repository) = new_repository();
+    back_up(&repository, NewBackup { sequence: 9, ..request(5, &[&Image::full(BLOCK, 1)]) });
+    run(restic(folder.path()).args(["tag", "--remove", "sequence=9"]));
+    assert_eq!(repository.list().unwrap().iter().map(|backup| backup.sequence).collect::<Vec<_>>(), [5]);
+}
+
+#[test]
 fn a_damaged_snapshot_hides_no_other_backup_and_stops_pruning() {
     let (folder, repository) = new_repository();
     let [bad, good] = [1, 2].map(|seed| back_up(&repository, request(seed, &[&Image::full(BLOCK, seed)])));

@@ -55,11 +55,16 @@ fn add_target(
     last_sequence: u64,
 ) -> Outcome {
     check_name("backup target", &name)?;
-    if let Some((other, _)) =
-        map.backup_targets.iter().find(|(n, t)| **n == name || t.location == target.location)
-    {
-        let what = if *other == name { "backup target" } else { "backup target with the same location" };
-        return Err(CommandError::NameTaken { what: what.into(), name: other.clone() });
+    if map.backup_targets.contains_key(&name) {
+        return Err(CommandError::NameTaken { what: "backup target".into(), name });
+    }
+    // Damage and running jobs are recorded by target, so a repository must have only one.
+    let is_same = |other: &BackupTarget| {
+        other.location == target.location
+            || !other.repository.is_empty() && other.repository == target.repository
+    };
+    if let Some((other, _)) = map.backup_targets.iter().find(|(_, other)| is_same(other)) {
+        return Err(CommandError::RepositoryTaken { target: other.clone() });
     }
     check_limit("backup targets", map.backup_targets.len(), MAX_TARGETS)?;
     check_limit("credentials", target.credentials.len(), MAX_CREDENTIALS)?;

@@ -116,3 +116,16 @@ fn a_running_backup_sees_at_most_one_pruning() {
     begin(&mut map, store).expect("the next backup");
     begin(&mut map, BackupWork::Prune).expect("later backups do not starve the pruning");
 }
+
+#[test]
+fn a_repository_cannot_be_added_under_a_second_name() {
+    let mut map = start();
+    let mut add = |name: &str, location: &str| {
+        let target =
+            BackupTarget { location: location.into(), repository: "7f".into(), ..BackupTarget::default() };
+        let add = BackupCommand::AddTarget { name: name.into(), target: target.into(), last_sequence: 0 };
+        apply(&mut map, Command::Backup(add)).map(drop)
+    };
+    assert_eq!(add("nas", "/repo"), Ok(()));
+    assert_eq!(add("twin", "/repo/"), Err(CommandError::RepositoryTaken { target: "nas".into() }));
+}
