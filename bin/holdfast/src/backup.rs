@@ -99,6 +99,9 @@ A restored virtual machine gets new MAC addresses, a new UUID and a new cloud-in
         /// Read all data of the target and list the damage; if there is none, paused retention and pruning resume
         #[arg(long, conflicts_with = "backup")]
         all: bool,
+        /// With --all: give up the backups that have vanished from the target; pruning then deletes their data
+        #[arg(long, requires = "all", conflicts_with = "backup")]
+        accept_loss: bool,
         #[command(flatten)]
         target: TargetOption,
     },
@@ -242,7 +245,9 @@ impl Backup {
                 );
                 output::done(json, &done, &text)
             }),
-            Backup::Verify { all: true, target, .. } => context.block_on(check(client, target, json)),
+            Backup::Verify { all: true, accept_loss, target, .. } => {
+                context.block_on(check(client, target, accept_loss, json))
+            }
             Backup::Verify { backup, target, .. } => context.block_on(verify(client, backup, target, json)),
             Backup::Rm { id, yes, target } => context.block_on(async {
                 let backup = target.find(client, &id, false).await?;
@@ -292,8 +297,12 @@ async fn verify(
     output::done(json, &all, &all.iter().map(line).collect::<Vec<_>>().join("\n"))
 }
 
-async fn check(client: &Client, target: TargetOption, json: bool) -> Result<(), Failure> {
-    let task = client.check_backup_target(&target.one(client).await?).await?;
+async fn check(client: &Client, target: TargetOption, accept_loss: bool, json: bool) -> Result<(), Failure> {
+    let target = target.one(client).await?;
+    if accept_loss {
+        client.accept_backup_loss(&target).await?;
+    }
+    let task = client.check_backup_target(&target).await?;
     let done: TargetReport =
         report(client, task.id, json, "do not rely on this target until this command succeeds").await?;
     let text = format!(

@@ -12,6 +12,9 @@ use core::fmt;
 use holdfast_types::{Growing, SnapshotId, VolumeId};
 use serde::{Deserialize, Serialize};
 
+/// Maximum number of vanished backups that a target remembers.
+pub const MAX_VANISHED_BACKUPS: usize = 1000;
+
 /// A repository outside the cluster.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupTarget {
@@ -44,6 +47,8 @@ pub struct BackupDamage {
     pub version: u64,
     /// The backups that are readable, but differ from their snapshots. A check fails while any of them exists.
     pub differing: BTreeSet<String>,
+    /// The backups that have vanished, each with a description. A check fails until they are back or given up.
+    pub vanished: BTreeMap<String, String>,
 }
 
 impl fmt::Debug for BackupTarget {
@@ -170,7 +175,13 @@ pub enum BackupCommand {
         reason: String,
         /// A backup that differs from its snapshots. The next backup of its subject reads everything.
         differing: Option<String>,
+        /// See [`BackupDamage::vanished`].
+        vanished: BTreeMap<String, String>,
         now: UnixSeconds,
+    },
+    /// Gives up the backups that have vanished from a target, so that a check can pass without them.
+    AcceptLoss {
+        target: String,
     },
     /// Reports that a check has passed. It clears the damage that was known at map version `begun`.
     Checked {

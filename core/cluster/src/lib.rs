@@ -51,8 +51,8 @@ pub use abandoned::abandoned_sessions;
 pub use access::{ApiToken, IdempotentRequest, RequestKey, Role};
 pub use apply::apply;
 pub use backups::{
-    Attempt, BackupCommand, BackupDamage, BackupJob, BackupState, BackupTarget, BackupWork, Restored,
-    StoredBackup,
+    Attempt, BackupCommand, BackupDamage, BackupJob, BackupState, BackupTarget, BackupWork,
+    MAX_VANISHED_BACKUPS, Restored, StoredBackup,
 };
 pub use balance::{MoveObstacle, plan_balance, start_balancing};
 pub use bin::BinEntry;

@@ -211,6 +211,11 @@ const CREATE: Endpoint<String, Empty, CreateBackup, Task> = Endpoint::post(
 .starts_task();
 const DELETE: Endpoint<(String, String), Empty, Empty, Empty> =
     Endpoint::delete("/v1/backup-targets/{target}/backups/{backup}", Role::Admin, "Delete a backup");
+const ACCEPT_LOSS: Endpoint<String, Empty, Empty, Empty> = Endpoint::delete(
+    "/v1/backup-targets/{target}/vanished",
+    Role::Admin,
+    "Give up the backups that have vanished from a target, so that a check can pass and their data is pruned",
+);
 const RESTORE: Endpoint<(String, String), Empty, RestoreBackup, Task> = Endpoint::post(
     "/v1/backup-targets/{target}/backups/{backup}/restore",
     Role::Admin,
@@ -251,6 +256,7 @@ pub trait Backups {
     fn restore_backup(&self, target: String, backup: String, request: RestoreBackup) -> Answer<'_, Task>;
     fn verify_backup(&self, target: String, request: VerifyBackup) -> Answer<'_, Task>;
     fn check_backup_target(&self, target: String) -> Answer<'_, Task>;
+    fn accept_backup_loss(&self, target: String) -> Answer<'_, ()>;
     fn backup_status(&self, query: ListQuery) -> Answer<'_, List<BackupStatus>>;
     /// Sets or removes a schedule. `name` is as in [`CreateBackup`].
     fn schedule_backups(&self, name: String, schedule: Option<BackupSchedule>) -> Answer<'_, ()>;
@@ -267,6 +273,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(&RESTORE, |ask| async move { ask.node.restore_backup(ask.path.0, ask.path.1, ask.body).await })
         .on(&VERIFY, |ask| async move { ask.node.verify_backup(ask.path, ask.body).await })
         .on(&CHECK, |ask| async move { ask.node.check_backup_target(ask.path).await })
+        .on(&ACCEPT_LOSS, |ask| async move { ask.node.accept_backup_loss(ask.path).await.map(done) })
         .on(&STATUS, |ask| async move { ask.node.backup_status(ask.query).await })
         .on(
             &SCHEDULE,
@@ -287,6 +294,10 @@ impl Client {
     /// See [`Backups::remove_backup_target`].
     pub async fn remove_backup_target(&self, target: &str) -> Result<Empty, ApiError> {
         self.ask(&REMOVE_TARGET, target.into()).await
+    }
+    /// See [`Backups::accept_backup_loss`].
+    pub async fn accept_backup_loss(&self, target: &str) -> Result<Empty, ApiError> {
+        self.ask(&ACCEPT_LOSS, target.into()).await
     }
     /// Fetches all pages of [`Backups::backups`].
     pub async fn backups(&self, target: &str) -> Result<Vec<Backup>, ApiError> {

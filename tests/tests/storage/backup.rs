@@ -224,6 +224,11 @@ fn a_vanished_backup_pauses_retention() {
     let third = run_schedule(&cluster, VOLUME, 1);
     assert_eq!(ids(&cluster), [first, third]);
     assert!(cluster.run(1, "backup status").contains(&format!("vanished: {second} of volume demo")));
+    assert!(
+        cluster.refused(1, &["backup", "verify", "--all"]).contains(&second),
+        "the third one hides nothing"
+    );
+    assert!(cluster.run(1, "backup verify --all --accept-loss").contains("is intact"));
 }
 
 #[test]

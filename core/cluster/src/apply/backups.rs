@@ -3,10 +3,10 @@
 use super::{Changed, Outcome, check_limit, check_name, check_text, snapshots, tasks, vms, volumes};
 use crate::{
     Attempt, BackupCommand, BackupDamage, BackupJob, BackupTarget, BackupWork, ClusterMap, CommandError,
-    NewTask, NewVm, NodeState, Restored, Schedule, SingleResult, StoredBackup, Subject, Task, TaskId,
-    UnixSeconds,
+    MAX_VANISHED_BACKUPS, NewTask, NewVm, NodeState, Restored, Schedule, SingleResult, StoredBackup, Subject,
+    Task, TaskId, UnixSeconds,
 };
-use alloc::{format, string::String, vec, vec::Vec};
+use alloc::{collections::BTreeMap, format, string::String, vec, vec::Vec};
 use core::mem::take;
 use holdfast_types::{Growing, SnapshotId, SnapshotKind, VolumeId};
 
@@ -33,9 +33,10 @@ pub(super) fn apply(map: &mut ClusterMap, command: BackupCommand) -> Outcome {
             Ok((SingleResult::Task(task), Changed::Yes))
         }
         BackupCommand::Stored { subject, backup, is_scheduled } => stored(map, subject, backup, is_scheduled),
-        BackupCommand::Damaged { target, reason, differing, now } => {
-            damaged(map, &target, &reason, differing, now)
+        BackupCommand::Damaged { target, reason, differing, vanished, now } => {
+            damaged(map, &target, &reason, differing, vanished, now)
         }
+        BackupCommand::AcceptLoss { target } => accept_loss(map, &target),
         BackupCommand::Checked { target, begun } => checked(map, &target, begun),
         BackupCommand::Forget { backup } => forget(map, |last| last.id == backup),
     }
@@ -200,6 +201,7 @@ fn damaged(
     name: &str,
     reason: &str,
     differing: Option<String>,
+    vanished: BTreeMap<String, String>,
     now: UnixSeconds,
 ) -> Outcome {
     let Some(target) = map.backup_targets.get_mut(name) else { return Ok((SingleResult::Done, Changed::No)) };
@@ -207,6 +209,8 @@ fn damaged(
     (damage.reason, damage.version) = (reason.chars().take(MAX_REASON_CHARS).collect(), map.version + 1);
     // Only a subject's last backup has snapshots to differ from, and it loses them here. The set thus stays small.
     damage.differing.extend(differing.clone());
+    let room = MAX_VANISHED_BACKUPS.saturating_sub(damage.vanished.len());
+    damage.vanished.extend(vanished.into_iter().take(room));
     let mut bases = Vec::new();
     for state in map.backups.values_mut() {
         if state.last.as_ref().is_some_and(|last| Some(&last.id) == differing.as_ref()) {
@@ -219,6 +223,13 @@ fn damaged(
         tasks::end(map, task, format!("stopped, because {reason}"), now)?;
     }
     Ok((SingleResult::Done, Changed::Yes))
+}
+
+fn accept_loss(map: &mut ClusterMap, name: &str) -> Outcome {
+    check_target(map, name)?;
+    let damage = map.backup_targets.get_mut(name).and_then(|target| target.make_mut().damage.as_mut());
+    let vanished = damage.map(|damage| take(&mut damage.make_mut().vanished)).unwrap_or_default();
+    forget(map, |last| vanished.contains_key(&last.id))
 }
 
 fn checked(map: &mut ClusterMap, name: &str, begun: u64) -> Outcome {

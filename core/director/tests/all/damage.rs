@@ -37,7 +37,16 @@ fn with_backup() -> ClusterMap {
 
 fn damage(map: &mut ClusterMap, differing: Option<&str>) {
     let (reason, differing) = ("a bit has flipped".into(), differing.map(String::from));
-    change(map, BackupCommand::Damaged { target: "nas".into(), reason, differing, now: NOW });
+    change(
+        map,
+        BackupCommand::Damaged {
+            target: "nas".into(),
+            reason,
+            differing,
+            vanished: Default::default(),
+            now: NOW,
+        },
+    );
 }
 
 fn begin(map: &mut ClusterMap, work: BackupWork) -> Result<TaskId, CommandError> {

@@ -60,6 +60,9 @@ impl Backups for Fake {
     fn verify_backup(&self, target: String, _: VerifyBackup) -> Answer<'_, Task> {
         answer(Ok(a_task(format!("verify a backup in target {target}"))))
     }
+    fn accept_backup_loss(&self, _: String) -> Answer<'_, ()> {
+        answer(Ok(()))
+    }
     fn check_backup_target(&self, target: String) -> Answer<'_, Task> {
         answer(Ok(a_task(format!("verify all data in backup target {target}"))))
     }

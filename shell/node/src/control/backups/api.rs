@@ -294,6 +294,16 @@ impl Backups for NodeBackend {
             }
         })
     }
+    fn accept_backup_loss(&self, target: String) -> Answer<'_, ()> {
+        Box::pin(async move {
+            self.propose(Command::Backup(BackupCommand::AcceptLoss { target: target.clone() })).await?;
+            self.audit(
+                "backup-loss-accepted",
+                format!("the backups that have vanished from target {target} were given up"),
+            );
+            Ok(())
+        })
+    }
     fn check_backup_target(&self, target: String) -> Answer<'_, Task> {
         Box::pin(self.begin_backup_job(BackupJob { target, work: BackupWork::Check }))
     }

@@ -6,7 +6,8 @@ use crate::worker::Operation;
 use holdfast_api::ApiError;
 use holdfast_api::backups::TargetReport;
 use holdfast_backup::{Backup, Error, ErrorKind, Findings};
-use holdfast_cluster::{BackupCommand, ClusterMap, Command};
+use holdfast_cluster::{BackupCommand, ClusterMap, Command, MAX_VANISHED_BACKUPS};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of files, and of backups, that a message names.
 const MAX_NAMED: usize = 12;
@@ -19,35 +20,58 @@ fn name_some(what: &str, all: impl IntoIterator<Item = String>) -> Option<String
     (!named.is_empty()).then(|| format!("{what}: {}{}", named.join(", "), more.unwrap_or_default()))
 }
 
+/// Backups that the repository should have but lacks: the ID and a description of each.
+type Vanished = BTreeMap<String, String>;
+
+fn describe(vanished: &Vanished) -> Option<String> {
+    name_some("backups that have vanished", vanished.values().cloned())
+}
+
 impl Repository<'_> {
     /// Pauses the target's retention and pruning. `differing` is a backup that differs from its snapshots.
     pub(super) async fn record_damage(&self, reason: &str, differing: Option<&str>) {
-        let (target, reason, differing) = (self.name.into(), reason.into(), differing.map(String::from));
-        let command = BackupCommand::Damaged { target, reason, differing, now: unix_seconds() };
+        self.propose_damage(reason.into(), differing.map(String::from), Vanished::new()).await;
+    }
+
+    async fn propose_damage(&self, reason: String, differing: Option<String>, vanished: Vanished) {
+        let (target, now) = (self.name.into(), unix_seconds());
+        let command = BackupCommand::Damaged { target, reason, differing, vanished, now };
         // This command is never refused.
         let _ = self.shared.propose_until_done(Command::Backup(command)).await;
     }
 
-    pub(super) async fn fail_with_damage(&self, message: String) -> ApiError {
-        self.record_damage(&message, None).await;
-        worker::api_error(Error { kind: ErrorKind::Damaged, message })
-    }
-
-    /// Returns the backups, oldest first, and a description of the recorded last backups that are not among them.
+    /// Returns the backups, oldest first, and a description of those that have vanished. Records these as damage.
     pub(super) async fn list_with_vanished(&self) -> Result<(Vec<Backup>, Option<String>), ApiError> {
         // A backup is recorded after it is stored, and its record is dropped before it is deleted. The repository
         // must therefore have those that are recorded both before and after the listing.
         let before = self.shared.wait_for_newest_map().await;
         let all: Vec<Backup> = self.run(Operation::List).await?;
         let after = self.shared.wait_for_newest_map().await;
-        let vanished = before.last_backups(self.name).filter(|(subject, last)| {
-            let now = after.backups.get(subject).and_then(|state| state.last.as_ref());
-            now.is_some_and(|now| now.id == last.id) && all.iter().all(|backup| backup.id != last.id)
+        let recorded = before.last_backups(self.name).filter(|(subject, last)| {
+            after
+                .backups
+                .get(subject)
+                .and_then(|state| state.last.as_ref())
+                .is_some_and(|now| now.id == last.id)
         });
-        let vanished =
-            vanished.map(|(subject, last)| format!("{:.8} of {}", last.id, after.describe(subject)));
-        let vanished = name_some("backups that have vanished", vanished);
-        Ok((all, vanished))
+        let recorded = recorded.map(|(subject, last)| {
+            (last.id.clone(), format!("{:.8} of {}", last.id, after.describe(subject)))
+        });
+        // A later backup replaces the record of a vanished one, so the damage remembers it.
+        let known = after.backup_damage(self.name).map(|damage| damage.vanished.clone()).unwrap_or_default();
+        let listed: BTreeSet<&String> = all.iter().map(|backup| &backup.id).collect();
+        let missing = known.clone().into_iter().chain(recorded).filter(|(id, _)| !listed.contains(id));
+        let vanished: Vanished = missing.take(MAX_VANISHED_BACKUPS).collect();
+        let reason = describe(&vanished);
+        if let Some(reason) = reason.clone().filter(|_| vanished.keys().any(|id| !known.contains_key(id))) {
+            self.propose_damage(reason, None, vanished).await;
+        }
+        Ok((all, reason))
+    }
+
+    pub(super) async fn fail_with_damage(&self, message: String) -> ApiError {
+        self.record_damage(&message, None).await;
+        worker::api_error(Error { kind: ErrorKind::Damaged, message })
     }
 
     /// Reads the whole repository. If it is intact, clears the damage that `map` knows.

@@ -80,11 +80,7 @@ impl<'a> Repository<'a> {
 
     /// Returns the backups, oldest first. Records it as damage if the last backup of a subject has vanished.
     async fn list(&self) -> Result<Vec<holdfast_backup::Backup>, ApiError> {
-        let (all, vanished) = self.list_with_vanished().await?;
-        if let Some(reason) = vanished {
-            self.record_damage(&reason, None).await;
-        }
-        Ok(all)
+        Ok(self.list_with_vanished().await?.0)
     }
 
     fn show(&self, backup: holdfast_backup::Backup) -> Backup {
