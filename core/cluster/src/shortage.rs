@@ -6,7 +6,8 @@ use crate::{BackupWork, ClusterMap, Disk};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, vec::Vec};
 use holdfast_types::{
-    BLOCK_BYTES, DiskId, SegmentId, SnapshotId, SnapshotKind, SnapshotNumber, SnapshotUsage, VolumeId,
+    BLOCK_BYTES, DiskId, EXTENT_BLOCKS, SegmentId, SnapshotId, SnapshotKind, SnapshotNumber, SnapshotUsage,
+    VolumeId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -21,13 +22,15 @@ pub enum RecoveryPoint {
     BinEntry(u64),
     /// The parts of one snapshot: one for a volume, or one for each disk of a VM.
     Snapshot(Vec<SnapshotId>),
+    /// A snapshot with all older ones of its volumes. They share blocks, which are freed only with the last of them.
+    SnapshotsUpTo(Vec<SnapshotId>),
 }
 
 /// A recovery point whose deletion would free space on a disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reclaimable {
     pub point: RecoveryPoint,
-    /// Lower bound of the bytes that the disk would gain.
+    /// Bytes that the disk would gain.
     pub bytes: u64,
 }
 
@@ -56,45 +59,99 @@ impl ClusterMap {
         segments.filter(|s| s.members.iter().any(|copy| copy.disk == disk)).map(|s| s.key.segment).collect()
     }
 
-    /// Returns the largest recovery points, given the usage of the snapshots in a disk's segments. Blocks that
-    /// several snapshots share count for none of them.
+    /// Returns the largest recovery points, given the usage of the snapshots in a disk's segments. Leaves out those
+    /// that would not free an extent.
     pub fn sum_reclaimable(&self, usage: &[(VolumeId, SnapshotUsage)]) -> Vec<Reclaimable> {
-        let (mut of_snapshot, mut of_volume) = (BTreeMap::new(), BTreeMap::new());
+        let (mut exclusive, mut held_last) = (BTreeMap::new(), BTreeMap::new());
         for &(volume, ref part) in usage {
-            let blocks = if part.snapshot == SnapshotNumber::LIVE { part.blocks } else { part.exclusive };
-            *of_snapshot.entry(SnapshotId { volume, number: part.snapshot }).or_insert(0) +=
-                u64::from(blocks);
-            *of_volume.entry(volume).or_insert(0) += u64::from(blocks);
+            let id = SnapshotId { volume, number: part.snapshot };
+            *exclusive.entry(id).or_insert(0) += u64::from(part.exclusive);
+            *held_last.entry(id).or_insert(0) += u64::from(part.held_last);
         }
-        let measure = |point| {
-            let blocks: u64 = match &point {
-                RecoveryPoint::Snapshot(ids) => ids.iter().filter_map(|id| of_snapshot.get(id)).sum(),
-                entry => self.volumes_in(entry).iter().filter_map(|volume| of_volume.get(volume)).sum(),
-            };
-            Reclaimable { point, bytes: blocks * BLOCK_BYTES as u64 }
+        let sum = |of: &BTreeMap<SnapshotId, u64>, ids: &[SnapshotId]| {
+            ids.iter().filter_map(|id| of.get(id)).sum::<u64>()
         };
-        let mut all: Vec<_> =
-            self.recovery_points().into_iter().map(measure).filter(|r| r.bytes > 0).collect();
+        let up_to = |id: SnapshotId| {
+            held_last
+                .range(SnapshotId { number: SnapshotNumber(0), ..id }..=id)
+                .map(|(_, blocks)| blocks)
+                .sum::<u64>()
+        };
+        let mut points = self.recovery_points();
+        let ends_sharing =
+            |ids: &[SnapshotId]| sum(&held_last, ids) >= sum(&exclusive, ids) + u64::from(EXTENT_BLOCKS);
+        points.extend(self.sharing_snapshots(&points, ends_sharing));
+        let measure = |point| {
+            let live = |volume| SnapshotId { volume, number: SnapshotNumber::LIVE };
+            let blocks: u64 = match &point {
+                RecoveryPoint::Snapshot(ids) => sum(&exclusive, ids),
+                RecoveryPoint::SnapshotsUpTo(ids) => ids.iter().copied().map(up_to).sum(),
+                RecoveryPoint::BinEntry(_) => self.volumes_in(&point).into_iter().map(live).map(up_to).sum(),
+            };
+            (blocks >= EXTENT_BLOCKS.into())
+                .then_some(Reclaimable { point, bytes: blocks * BLOCK_BYTES as u64 })
+        };
+        let mut all: Vec<_> = points.into_iter().filter_map(measure).collect();
         all.sort_by_key(|item| core::cmp::Reverse(item.bytes));
         all.truncate(MAX_RECLAIMABLE);
         all
+    }
+
+    /// Returns, for each volume, the shortest and the longest run of its oldest snapshots that frees shared blocks.
+    fn sharing_snapshots(
+        &self,
+        points: &[RecoveryPoint],
+        ends_sharing: impl Fn(&[SnapshotId]) -> bool,
+    ) -> BTreeSet<RecoveryPoint> {
+        let (users, mut runs) = (Users::new(self), BTreeMap::<_, Vec<RecoveryPoint>>::new());
+        for point in points {
+            if let RecoveryPoint::Snapshot(ids) = point
+                && ends_sharing(ids)
+            {
+                runs.entry(ids.first().map(|id| id.volume))
+                    .or_default()
+                    .push(RecoveryPoint::SnapshotsUpTo(ids.clone()));
+            }
+        }
+        let ends = runs.values().flat_map(|all| {
+            let mut deletable = all.iter().filter(|run| users.can_delete(run));
+            [deletable.next(), deletable.next_back()]
+        });
+        ends.flatten().cloned().collect()
+    }
+
+    /// Returns the snapshots that a recovery point consists of. An entry of the bin has none.
+    pub fn snapshots_in(&self, point: &RecoveryPoint) -> Vec<SnapshotId> {
+        let with_older = |&id: &SnapshotId| {
+            let all = self.lineages.get(&id.volume).into_iter().flat_map(|lineage| &lineage.snapshots);
+            all.map(move |s| SnapshotId { number: s.number, ..id })
+                .take_while(move |older| *older < id)
+                .chain([id])
+        };
+        match point {
+            RecoveryPoint::BinEntry(_) => Vec::new(),
+            RecoveryPoint::Snapshot(ids) => ids.clone(),
+            RecoveryPoint::SnapshotsUpTo(ids) => ids.iter().flat_map(with_older).collect(),
+        }
     }
 
     /// Returns the volumes that lose something if a recovery point is deleted.
     pub fn volumes_in(&self, point: &RecoveryPoint) -> Vec<VolumeId> {
         match point {
             RecoveryPoint::BinEntry(id) => self.bin.get(id).map(|e| e.volumes.clone()).unwrap_or_default(),
-            RecoveryPoint::Snapshot(ids) => ids.iter().map(|id| id.volume).collect(),
+            RecoveryPoint::Snapshot(ids) | RecoveryPoint::SnapshotsUpTo(ids) => {
+                ids.iter().map(|id| id.volume).collect()
+            }
         }
     }
 
     /// Describes a recovery point for messages, such as `snapshot web@monday`. Returns `None` if it is gone.
     pub fn describe_point(&self, point: &RecoveryPoint) -> Option<String> {
+        let name = |ids: &[SnapshotId]| self.export_name(ids.first()?.export_id());
         Some(match point {
             RecoveryPoint::BinEntry(id) => format!("bin entry {}", self.bin.get(id)?.name),
-            RecoveryPoint::Snapshot(ids) => {
-                format!("snapshot {}", self.export_name(ids.first()?.export_id())?)
-            }
+            RecoveryPoint::Snapshot(ids) => format!("snapshot {}", name(ids)?),
+            RecoveryPoint::SnapshotsUpTo(ids) => format!("snapshot {} with all older ones", name(ids)?),
         })
     }
 
@@ -146,7 +203,7 @@ impl<'a> Users<'a> {
             RecoveryPoint::BinEntry(id) => {
                 self.map.bin.get(id).is_some_and(|e| e.volumes.iter().all(|v| !self.cloned.contains(v)))
             }
-            RecoveryPoint::Snapshot(ids) => ids.iter().all(is_unused),
+            _ => self.map.snapshots_in(point).iter().all(is_unused),
         }
     }
 }

@@ -7,17 +7,23 @@ use holdfast_types::{DiskId, Duration, SnapshotId, SnapshotKind, Time, VolumeId}
 
 /// Minimum time between two rounds of deletions for one disk. The disk frees the space in the background.
 const FREEING_TIME: Duration = Duration::from_secs(300);
+/// Longest time between two plans of one leader. After a longer gap, it cannot know that a shortage has lasted.
+const MAX_GAP: Duration = Duration::from_secs(30);
 
 /// The leader's timers for disks that are short of space.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reclaimer {
     /// For each such disk, the start of its current wait, and the minimum length of that wait.
     waits: BTreeMap<DiskId, (Time, Duration)>,
+    planned_at: Time,
 }
 
 impl Reclaimer {
     /// Returns the deletions that are due, each with a description for the event log.
     pub fn plan(&mut self, now: Time, map: &ClusterMap) -> Vec<(SnapshotCommand, String)> {
+        if now.since(core::mem::replace(&mut self.planned_at, now)) > MAX_GAP {
+            self.waits.clear();
+        }
         let before = core::mem::take(&mut self.waits);
         let mut chosen: BTreeMap<&RecoveryPoint, &Disk> = BTreeMap::new();
         for disk in map.reclaimable.keys().filter_map(|id| map.disks.get(id)) {
@@ -49,7 +55,9 @@ fn choose<'a>(map: &'a ClusterMap, disk: &Disk) -> Vec<&'a RecoveryPoint> {
     // Order by map version, which no clock can change.
     items.sort_by_key(|item| match &item.point {
         RecoveryPoint::BinEntry(version) => Some(*version),
-        RecoveryPoint::Snapshot(ids) => map.snapshot(*ids.first()?).map(|s| s.generation.version()),
+        RecoveryPoint::Snapshot(ids) | RecoveryPoint::SnapshotsUpTo(ids) => {
+            map.snapshot(*ids.first()?).map(|s| s.generation.version())
+        }
     });
     let mut free = disk.free;
     let needed = items.into_iter().take_while(|item| {
@@ -69,17 +77,13 @@ fn is_expendable(map: &ClusterMap, point: &RecoveryPoint) -> bool {
         let mut scheduled = listed.filter(|snapshot| snapshot.kind == SnapshotKind::Scheduled);
         scheduled.any(|snapshot| snapshot.number == id.number) && scheduled.next().is_some()
     };
-    map.volumes_in(point).iter().all(allows)
-        && match point {
-            RecoveryPoint::BinEntry(_) => true,
-            RecoveryPoint::Snapshot(ids) => ids.iter().all(has_successor),
-        }
+    map.volumes_in(point).iter().all(allows) && map.snapshots_in(point).iter().all(has_successor)
 }
 
 fn deletion(map: &ClusterMap, point: &RecoveryPoint, disk: &Disk) -> Option<(SnapshotCommand, String)> {
     let command = match point {
         RecoveryPoint::BinEntry(entry) => SnapshotCommand::DeleteFromBin { entry: *entry },
-        RecoveryPoint::Snapshot(ids) => SnapshotCommand::Delete { snapshots: ids.clone() },
+        _ => SnapshotCommand::Delete { snapshots: map.snapshots_in(point) },
     };
     let (what, path, node) = (map.describe_point(point)?, &disk.path, disk.node);
     Some((command, format!("{what} was deleted, because disk {path} of node {node} is short of space")))

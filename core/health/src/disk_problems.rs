@@ -57,7 +57,7 @@ fn short_of_space(map: &ClusterMap, disk: &Disk) -> Option<Problem> {
         |item: &&Reclaimable| Some(format!("{} ({})", map.describe_point(&item.point)?, size(item.bytes)));
     let mut list: Vec<String> = items.iter().take(MAX_NAMED).filter_map(describe).collect();
     if let Some(others) = items.get(MAX_NAMED..).filter(|others| !others.is_empty()) {
-        list.push(format!("{} more ({})", others.len(), size(others.iter().map(|item| item.bytes).sum())));
+        list.push(format!("and {} more", others.len()));
     }
     let what =
         format!("has {} left; deleting these would free space there: {}", size(disk.free), list.join(", "));

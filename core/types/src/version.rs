@@ -129,6 +129,9 @@ pub struct SnapshotUsage {
     pub blocks: u32,
     /// The part of `blocks` that neither another snapshot nor the live volume holds.
     pub exclusive: u32,
+    /// The blocks of disk space that this state is the latest to hold. They are free once it and all older ones are
+    /// deleted. The live volume holds whole extents.
+    pub held_last: u32,
 }
 
 #[cfg(test)]

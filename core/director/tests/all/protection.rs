@@ -84,7 +84,15 @@ impl Filling {
         assert_eq!(self.map.segments_with_recovery_points(disk.id).len(), 1);
         let usage = self.map.lineages[&VolumeId(1)].snapshots.iter().map(|snapshot| {
             let exclusive = if snapshot.name == "empty" { 0 } else { (disk.size / 50 / 4096) as u32 };
-            (VolumeId(1), SnapshotUsage { snapshot: snapshot.number, blocks: u32::MAX, exclusive })
+            (
+                VolumeId(1),
+                SnapshotUsage {
+                    snapshot: snapshot.number,
+                    blocks: u32::MAX,
+                    exclusive,
+                    held_last: exclusive,
+                },
+            )
         });
         let items = self.map.sum_reclaimable(&usage.collect::<Vec<_>>());
         must_apply(
@@ -138,6 +146,37 @@ fn a_lasting_shortage_costs_only_older_scheduled_snapshots_that_hold_space() {
         "the disk gets time to free the space"
     );
     assert_eq!(cluster.left_after(HOUR, 0), "mine base empty new");
+}
+
+#[test]
+fn a_node_that_leads_again_waits_again() {
+    let mut cluster = Filling::new(Some(60));
+    cluster.measure();
+    cluster.left_after(10, 0);
+    cluster.seconds += HOUR;
+    assert_eq!(cluster.left_after(50, 0), Filling::ALL);
+}
+
+#[test]
+fn snapshots_that_share_their_blocks_are_listed_and_deleted_together() {
+    let mut cluster = Filling::new(Some(60));
+    let delete =
+        [1, 2].map(|number| SnapshotId { volume: VolumeId(1), number: SnapshotNumber(number) }).into();
+    must_apply(&mut cluster.map, Command::Snapshot(SnapshotCommand::Delete { snapshots: delete }));
+    // The guest rewrote its disk after `old`, and again after `new`.
+    let shared = |number| SnapshotUsage {
+        snapshot: SnapshotNumber(number),
+        blocks: 512,
+        exclusive: 0,
+        held_last: 512,
+    };
+    let items = cluster.map.sum_reclaimable(&[(VolumeId(1), shared(4)), (VolumeId(1), shared(6))]);
+    let listed = items.iter().map(|item| (cluster.map.describe_point(&item.point), item.bytes >> 20));
+    let with_older = |name| Some(format!("snapshot demo@{name} with all older ones"));
+    assert_eq!(listed.collect::<Vec<_>>(), [(with_older("new"), 4), (with_older("old"), 2)]);
+    let disk = cluster.disk().id;
+    must_apply(&mut cluster.map, Command::Snapshot(SnapshotCommand::ReportReclaimable { disk, items }));
+    assert_eq!(cluster.left_after(HOUR, 0), "middle new");
 }
 
 #[test]

@@ -15,6 +15,7 @@ pub(super) struct Census {
     /// For each snapshot, the number of its blocks minus the number of the previous snapshot's blocks.
     steps: Vec<i64>,
     exclusive: Vec<u32>,
+    held_last: Vec<u32>,
     /// The next extent to count.
     cursor: u32,
 }
@@ -22,7 +23,13 @@ pub(super) struct Census {
 impl Census {
     pub fn new(versions: &Versions) -> Self {
         let numbers: Vec<_> = versions.kept.numbers.iter().copied().chain([SnapshotNumber::LIVE]).collect();
-        Self { steps: vec![0; numbers.len() + 1], exclusive: vec![0; numbers.len()], numbers, cursor: 0 }
+        Self {
+            steps: vec![0; numbers.len() + 1],
+            exclusive: vec![0; numbers.len()],
+            held_last: vec![0; numbers.len()],
+            numbers,
+            cursor: 0,
+        }
     }
 
     pub fn run(&mut self, s: &Segment, cache: &mut PageCache) -> Result<Vec<SnapshotUsage>, MissingPage> {
@@ -33,6 +40,9 @@ impl Census {
             for (_, version) in page.versions().filter(|(_, v)| v.block.extent() != DISCARD_EXTENT) {
                 self.count(version.first, version.last);
             }
+            if page.extent < VERSION_EXTENT {
+                self.held_last[self.numbers.len() - 1] += EXTENT_BLOCKS;
+            }
             for i in (0..EXTENT_BLOCKS).filter(|i| page.extent < VERSION_EXTENT && page.is_present(*i)) {
                 let first = s.versions.boundary_before(page.lsns[i as usize]).snapshot.next();
                 self.count(first, SnapshotNumber::LIVE);
@@ -41,7 +51,12 @@ impl Census {
         let mut blocks = 0;
         let usage = |(i, snapshot): (usize, &SnapshotNumber)| {
             blocks += self.steps[i];
-            SnapshotUsage { snapshot: *snapshot, blocks: blocks as u32, exclusive: self.exclusive[i] }
+            SnapshotUsage {
+                snapshot: *snapshot,
+                blocks: blocks as u32,
+                exclusive: self.exclusive[i],
+                held_last: self.held_last[i],
+            }
         };
         Ok(self.numbers.iter().enumerate().map(usage).collect())
     }
@@ -51,6 +66,9 @@ impl Census {
         let end = self.numbers.partition_point(|number| *number <= last).max(start);
         self.steps[start] += 1;
         self.steps[end] -= 1;
+        if start < end && end < self.numbers.len() {
+            self.held_last[end - 1] += 1;
+        }
         if end == start + 1 {
             self.exclusive[start] += 1;
         }

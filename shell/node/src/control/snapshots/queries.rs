@@ -8,8 +8,7 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::ClusterMap;
 use holdfast_engine::{Input, SnapshotQuery};
 use holdfast_types::{
-    BLOCK_BYTES, EXTENT_BYTES, SEGMENT_BYTES, SegmentId, SnapshotAnswer, SnapshotId, SnapshotNumber,
-    SnapshotUsage, VolumeId,
+    BLOCK_BYTES, EXTENT_BYTES, SEGMENT_BYTES, SegmentId, SnapshotAnswer, SnapshotId, SnapshotUsage, VolumeId,
 };
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -124,9 +123,9 @@ pub(super) async fn segment_usage(
         if let Ok(Some(SnapshotAnswer::Usage(parts))) =
             ask_segment(shared, segment, SnapshotQuery::Usage).await
         {
-            let holds_space =
-                |part: &SnapshotUsage| part.exclusive > 0 || part.snapshot == SnapshotNumber::LIVE;
-            all.extend(parts.into_iter().filter(holds_space).map(|part| (segment.volume, part)));
+            all.extend(
+                parts.into_iter().filter(|part| part.held_last > 0).map(|part| (segment.volume, part)),
+            );
         }
     }
     all
