@@ -50,10 +50,13 @@ impl Control {
         result
     }
 
-    /// Records the request if it is a leader's.
+    /// Records the request if it is a current leader's.
     pub(crate) fn note_leader(&self, request: &Request) {
         let core = |duration: Duration| holdfast_types::Duration(duration.as_nanos() as u64);
-        if matches!(request, Request::Append(_) | Request::Snapshot(_)) {
+        // A deposed leader may not have learnt of the new term, and must not hold up the next election.
+        let term = self.raft.metrics().borrow().current_term;
+        let is_current = request.vote().is_some_and(|vote| vote.leader_id.term >= term);
+        if is_current && matches!(request, Request::Append(_) | Request::Snapshot(_)) {
             self.with_candidacy(|candidacy, now| {
                 candidacy.leader_heard(now, core(self.timings().election_max));
                 if matches!(request, Request::Snapshot(chunk) if !chunk.done) {
