@@ -263,7 +263,8 @@ wait_ready() {
     until holdfast "$n" status --json >/dev/null 2>&1; do
         if ! daemon_pid "$n" >/dev/null || [ $SECONDS -ge $deadline ]; then
             tail -n 5 "$(node_dir "$n")/daemon.log" >&2
-            daemon_pid "$n" >/dev/null || fail "node $n's daemon ended; its log is $(node_dir "$n")/daemon.log"
+            daemon_pid "$n" >/dev/null ||
+                fail "node $n's daemon ended; its log is $(node_dir "$n")/daemon.log; ./x clean removes a cluster that an older build has made"
             fail "node $n did not come up within $READY_SECONDS s; its log is $(node_dir "$n")/daemon.log"
         fi
         sleep 0.1
@@ -492,6 +493,7 @@ status() {
 run_holdfast() {
     local n running= needs_cluster=yes
     case ${1:-} in
+    help | completions | manual | config | recording) needs_cluster=no ;;
     diagnose | collect)
         needs_cluster=no
         if [ ! -x "$(binary)" ] || [ ! -x "$(binary)-diagnose" ]; then
@@ -500,11 +502,11 @@ run_holdfast() {
         fi ;;
     esac
     [ -x "$(binary)" ] || fail "holdfast is not built; ./x up builds it"
-    case " $* " in *" --dir"* | *" --node"* | *" --help "* | *" -h "* | " help "* | *" --version "* | "  ") needs_cluster=no ;; esac
+    case " $* " in *" --dir"* | *" --node"* | *" --help "* | *" -h "* | *" --version "* | "  ") needs_cluster=no ;; esac
     for n in $(node_numbers); do if daemon_pid "$n" >/dev/null; then running=${running:-$n}; fi; done
     local program; program=$(binary)
     cd "$called_from"
-    [ -n "$running${HOLDFAST_DIR:-}" ] || [ $needs_cluster = no ] || say "x: no node of the demo cluster is running; ./x up starts it" >&2
+    [ -n "$running${HOLDFAST_DIR:-}" ] || [ $needs_cluster = no ] || fail "no node of the demo cluster is running; ./x up starts it"
     HOLDFAST_DIR=${HOLDFAST_DIR:-$(node_dir "${running:-1}")} exec "$program" "$@"
 }
 
