@@ -163,7 +163,7 @@ fn the_console_undoes_writes_and_a_deletion() {
     });
 
     click(&mut browser, "header.page", "Delete…");
-    browser.wait_text(&["up to 7 days"]);
+    browser.wait_text(&["restore it for 7 days"]);
     click(&mut browser, "dialog[open]", "Delete");
     browser.wait_text(&["is in the bin"]);
     browser.open(&format!("https://{}:7402/bin", cluster.address(1)));

@@ -597,8 +597,8 @@ fn looks_binary(block: &[u8]) -> bool {
     let head = &block[..block.len().min(4096)];
     let control = head.iter().filter(|b| matches!(**b, 1..=8 | 14..=26 | 28..=31 | 127)).count();
     let changes = head.windows(2).filter(|w| (w[0] == 0) != (w[1] == 0)).count();
-    // A disk of Holdfast starts with this magic and a version, and then has mostly zeros.
-    let is_disk = head.starts_with(b"HOLDFAST") && head.get(9) == Some(&0);
+    // A disk of Holdfast starts with this magic, a checksum and a small 16-bit version, and then has mostly zeros.
+    let is_disk = head.starts_with(b"HOLDFAST") && head.get(13) == Some(&0);
     is_disk || control * 20 > head.len() || changes * 8 > head.len()
 }
 

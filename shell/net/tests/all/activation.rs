@@ -45,7 +45,11 @@ fn sockets_of_systemd_are_taken_over_by_name_and_by_address() {
         .args(["-l", &first.to_string(), "-l", &second.to_string(), "--fdname=first:second"])
         .args(["-E", &format!("{INSIDE}={first}")])
         .arg(me)
-        .args(["--exact", "sockets_of_systemd_are_taken_over_by_name_and_by_address", "--test-threads=1"])
+        .args([
+            "--exact",
+            "activation::sockets_of_systemd_are_taken_over_by_name_and_by_address",
+            "--test-threads=1",
+        ])
         .stdout(Stdio::null())
         .spawn()
         .expect("systemd-socket-activate is part of the package systemd");

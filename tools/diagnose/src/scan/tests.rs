@@ -314,6 +314,6 @@ fn parallel_search_gives_identical_results() {
 
 #[test]
 fn a_disk_file_is_not_read_as_a_log() {
-    assert!(looks_binary(&[&b"HOLDFAST\x06"[..], &[0; 4087]].concat()));
+    assert!(looks_binary(&[&b"HOLDFASTcrc!\x06"[..], &[0; 4083]].concat()));
     assert!(!looks_binary(b"HOLDFAST_DIR=/srv/holdfast\n"));
 }
