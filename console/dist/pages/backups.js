@@ -91,6 +91,15 @@ const targetActions = [
     { label: "Verify", role: "operator", order: ({ name }) => ["POST", `${targetPath(name)}/verify`, `Reading a backup in ${name} back`, {}] },
     { label: "Verify all data", role: "operator", order: ({ name }) => ["POST", `${targetPath(name)}/check`, `Reading all data in ${name}`] },
     {
+        label: "Give up vanished backups…", role: "admin", isDangerous: true, fits: ({ damage }) => Boolean(damage),
+        run: ({ name }) => openDialog({
+            title: `Give up the backups that have vanished from ${name}?`,
+            about: "A verification of all data can then pass without them, and pruning deletes their data. If you have a copy of their files, put it back instead.",
+            typed: name, verb: "Give up", isDangerous: true,
+            act: async () => void (await callApi("DELETE", `${targetPath(name)}/vanished`)),
+        }),
+    },
+    {
         label: "Remove…", role: "admin", isDangerous: true,
         run: ({ name }) => openDialog({
             title: `Remove backup target ${name}?`, about: "Its repository stays. The cluster forgets the password, without which nothing can be restored.",
