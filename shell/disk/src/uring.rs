@@ -22,6 +22,9 @@ pub(crate) const IN_FLIGHT_MAX: usize = 1024;
 const DROP_WAIT: Duration = Duration::from_secs(5);
 /// The io_uring_enter(2) flag that delivers completions.
 const ENTER_GETEVENTS: u32 = 1;
+/// Number of requests whose deferred work one plain call is sure to finish. Recent kernels stop after 20 items
+/// (IO_LOCAL_TW_DEFAULT_MAX). They signal neither the rest, nor work that is queued behind it.
+const DEFERRED_PER_CALL: usize = 8;
 
 pub(crate) struct Uring {
     ring: IoUring,
@@ -32,6 +35,8 @@ pub(crate) struct Uring {
     free: Vec<usize>,
     /// True if the kernel did not accept all entries, so the rest must be submitted again.
     unsent: bool,
+    /// True if the kernel may hold deferred work that it will not signal.
+    may_have_leftover: bool,
 }
 
 /// Checks that the kernel allows a ring with the required features.
@@ -53,7 +58,7 @@ impl Uring {
         let ring = build(IN_FLIGHT_MAX as u32)?;
         let event = Event::new()?;
         ring.submitter().register_eventfd(event.as_fd().as_raw_fd())?;
-        Ok(Uring { ring, event, jobs: Vec::new(), free: Vec::new(), unsent: false })
+        Ok(Uring { ring, event, jobs: Vec::new(), free: Vec::new(), unsent: false, may_have_leftover: false })
     }
 
     pub(crate) fn push(&mut self, job: Job) {
@@ -63,6 +68,7 @@ impl Uring {
         });
         assert!(self.jobs.len() <= IN_FLIGHT_MAX, "the caller bounds what is in flight");
         self.jobs[index] = Some(job);
+        self.may_have_leftover |= self.in_flight() > DEFERRED_PER_CALL;
         self.push_call(index);
     }
 
@@ -117,8 +123,26 @@ impl Uring {
         }
     }
 
+    /// Runs all deferred work without blocking. The number of completions to wait for raises the kernel's limit.
+    fn run_all_deferred(&mut self) {
+        let no_wait = types::Timespec::new();
+        // The result is at best a timeout, and the caller looks at the completion queue anyway.
+        let _ = self
+            .ring
+            .submitter()
+            .submit_with_args(2 * IN_FLIGHT_MAX, &types::SubmitArgs::new().timespec(&no_wait));
+        self.may_have_leftover = self.in_flight() > DEFERRED_PER_CALL;
+    }
+
+    /// Returns false only if the eventfd will signal the next completion.
     pub(crate) fn has_done(&mut self) -> bool {
         self.run_deferred();
+        if self.may_have_leftover
+            && self.ring.completion().is_empty()
+            && self.ring.params().is_setup_single_issuer()
+        {
+            self.run_all_deferred();
+        }
         self.unsent || !self.ring.completion().is_empty()
     }
 

@@ -46,7 +46,12 @@ async fn finish(disks: &mut Disks) -> BTreeMap<u64, Result<Bytes, DiskFault>> {
     disks.kick();
     let mut done: Vec<(DiskSlot, DiskDone)> = Vec::new();
     while disks.in_flight() > 0 {
-        tokio::time::timeout(Duration::from_secs(30), disks.wait()).await.expect("orders get done");
+        // The timer comes first. Otherwise its wake-up would stand in for a lost one, and the test would pass.
+        tokio::select! {
+            biased;
+            () = tokio::time::sleep(Duration::from_secs(30)) => panic!("[timeout] no completion woke the thread"),
+            () = disks.wait() => {}
+        }
         disks.poll(&mut done);
     }
     let count = done.len();
