@@ -46,7 +46,7 @@ fn a_guest_that_a_full_disk_has_paused_raises_an_alarm_and_continues_by_itself()
     let mut pulse = HeartbeatReader::connect(&cluster, 1, "web");
     pulse.wait_newer_than(0);
     // The guest verifies blocks all over its first disk, so the test writes to a second one.
-    cluster.cli(1, &["vm", "disk", "add", "web", "--size", "64M"]);
+    cluster.cli(1, &["vm", "disk", "add", "web", "--size", "128M"]);
     let mut console = Console::open(&cluster, 1, "web");
     console.type_text("until [ -b /dev/vdb ]; do sleep 0.1; done; echo \"is\" attached\n");
     console.wait_for("is attached");
@@ -54,7 +54,9 @@ fn a_guest_that_a_full_disk_has_paused_raises_an_alarm_and_continues_by_itself()
     let filled = run("fio", &["--name=fill", "--ioengine=nbd", &uri, "--rw=write", "--bs=1M", "--iodepth=4"]);
     assert!(filled.is_err(), "the volume is larger than the free space");
 
-    console.type_text("dd if=/dev/urandom of=/dev/vdb bs=1M count=32 conv=fsync && echo \"has\" written\n");
+    // A disk that has refused a write can regain tens of MiB when its writeback ends, so the guest writes far more.
+    console.type_text("head -c 4194304 /dev/urandom >/tmp/r; for i in $(seq 32); do cat /tmp/r; done | ");
+    console.type_text("dd of=/dev/vdb bs=1M conv=fsync && echo \"has\" written\n");
     until("the guest is paused, and an alarm tells", LIMIT, || {
         cluster.vm("web")["state"] == "paused" && has_alarm(&cluster, "vm-paused")
     });
