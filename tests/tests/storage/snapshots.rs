@@ -281,7 +281,7 @@ fn a_pool_that_fills_up_refuses_writes_and_harms_no_snapshot() {
     let uri = format!("--uri={}", cluster.nbd(1).replace(VOLUME, "filler"));
     succeed("fio", &["--name=fill", "--ioengine=nbd", &uri, "--rw=write", "--bs=1M", "--iodepth=4"]);
     cluster.run(1, "volume create scratch --size 8M");
-    // One block of each extent, which still takes the whole extent.
+    // The volume gets one block in each extent, and each block takes a whole extent.
     (0..8).for_each(|extent| cluster.fill("scratch", extent * EXTENT_BLOCKS..extent * EXTENT_BLOCKS + 1, 1));
     cluster.run(1, "volume rm scratch --yes --disconnect");
     let (blocks, mut client) = (48 * EXTENT_BLOCKS, cluster.open(1, VOLUME));
