@@ -158,10 +158,10 @@ pub enum Body {
         /// Digests in block order.
         blocks: Vec<BlockDigest>,
     },
-    /// Reserves disk space for writes to `extent` whose LSN is above `after`.
+    /// Reserves disk space for records whose LSN is above `after`.
     ReserveSpace {
         number: u64,
-        extent: ExtentIndex,
+        wanted: holdfast_types::WantedSpace,
         /// The owner's last LSN.
         after: Lsn,
     },
@@ -171,6 +171,8 @@ pub enum Body {
         refusal: Option<holdfast_types::StoreRefusal>,
         /// Number of extents that remain free for new data.
         spare: u64,
+        /// See [`holdfast_types::StoreOutcome::SpaceReserved`].
+        credit: u32,
     },
     /// Marks the learner as complete, after the resync has copied and compared all changed extents.
     Finish {

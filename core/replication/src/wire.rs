@@ -16,7 +16,7 @@ use holdfast_types::{
     BLOCK_BYTES, BlockError, BlockIndex, BlockRange, BlockReply, DISCARD_EXTENT, EXTENT_BLOCKS, Epoch,
     GatewayId, Generation, ImageBlock, LogPosition, Lsn, MAX_RECORD_BYTES, Record, RecordBody, ReplicaRef,
     RequestId, RequestTag, SECTOR_BYTES, SEGMENT_BYTES, STORED_BLOCKS, SegmentKey, SessionId, SnapshotAnswer,
-    SnapshotOp, StatusRange, VERSION_EXTENT, WriteData,
+    SnapshotOp, StatusRange, WantedSpace, WriteData,
 };
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -400,7 +400,12 @@ fn validate_plain(body: &Body) -> Result<(), WireError> {
         Body::Need { index } => ensure(index.is_valid(), "index"),
         Body::Read { block, .. } => ensure(block.0 < STORED_BLOCKS, "block"),
         Body::Digest { extent, .. } => ensure(*extent <= DISCARD_EXTENT, "extent"),
-        Body::ReserveSpace { extent, .. } => ensure(*extent <= VERSION_EXTENT, "extent"),
+        Body::ReserveSpace { wanted: WantedSpace::Extent(extent), .. } => {
+            ensure(*extent <= DISCARD_EXTENT, "extent")
+        }
+        Body::ReserveSpace { wanted: WantedSpace::Versions { range, .. }, .. } => {
+            ensure(range.in_segment(), "range")
+        }
         Body::DigestReply { blocks, .. } => {
             let rising = blocks.windows(2).all(|w| w[0].block < w[1].block);
             let inside = blocks.last().is_none_or(|b| b.block.0 < STORED_BLOCKS);

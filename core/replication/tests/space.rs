@@ -29,6 +29,10 @@ struct Scene {
     asked: Vec<u32>,
     /// Number of free extents that each copy reports.
     spare: u64,
+    /// The largest range for whose versions the copies have space.
+    version_blocks: u32,
+    credits_asked: u32,
+    generation: Generation,
     seq: u64,
 }
 
@@ -68,6 +72,9 @@ impl Scene {
             replies: BTreeMap::new(),
             asked: Vec::new(),
             spare: 2,
+            version_blocks: EXTENT_BLOCKS,
+            credits_asked: 0,
+            generation: Generation::NONE,
             seq: 0,
         };
         scene.process_outputs(out);
@@ -121,7 +128,12 @@ impl Scene {
                 Body::Appended { matched: self.last[&to.0].lsn, committed: commit }
             }
             Body::Lease { number } => Body::LeaseReply { number, granted: true },
-            Body::ReserveSpace { number, extent, .. } => {
+            Body::ReserveSpace { number, wanted: WantedSpace::Versions { range, .. }, .. } => {
+                self.credits_asked += u32::from(to == NodeId(1));
+                let refusal = (range.count > self.version_blocks).then_some(StoreRefusal::Full);
+                Body::ReserveSpaceReply { number, refusal, spare: self.spare, credit: 4 * u32::from(to.0) }
+            }
+            Body::ReserveSpace { number, wanted: WantedSpace::Extent(extent), .. } => {
                 if to == NodeId(1) {
                     self.asked.push(extent.0);
                 }
@@ -131,7 +143,7 @@ impl Scene {
                     SpaceReply::Later => (Some(StoreRefusal::Later), 0),
                     SpaceReply::Nothing => return,
                 };
-                Body::ReserveSpaceReply { number, refusal, spare }
+                Body::ReserveSpaceReply { number, refusal, spare, credit: 0 }
             }
             body => panic!("{body:?}"),
         };
@@ -143,7 +155,7 @@ impl Scene {
         let request = SegmentRequest {
             id,
             session: SessionId(1),
-            generation: Generation::NONE,
+            generation: self.generation,
             low,
             segment: SegmentKey::default(),
             op,
@@ -159,6 +171,13 @@ impl Scene {
         self.seq += 1;
         self.request(self.seq, 1, op);
         self.seq
+    }
+    fn take_snapshot(&mut self, number: u32) {
+        self.generation = Generation::new(number.into(), SnapshotNumber(number));
+        let mut out = Vec::new();
+        self.owner.fence(self.now, self.generation.fence(), None, number.into(), &mut out);
+        self.owner.pump(self.now, &mut out);
+        self.process_outputs(out);
     }
     fn write(&mut self, extent: u64) -> u64 {
         self.submit(write(extent))
@@ -337,4 +356,29 @@ fn a_new_grant_redirects_writes_that_wait_for_space() {
     scene.owner.info_changed(scene.now, &info, &mut out);
     scene.process_outputs(out);
     assert_eq!(scene.replies.get(&seq), Some(&SegmentResult::NotOwner));
+}
+
+#[test]
+fn a_discard_beyond_the_space_for_versions_is_refused_before_it_is_logged() {
+    let mut scene = Scene::new();
+    scene.take_snapshot(1);
+    let discards = [1, 2].map(|extents| scene.submit(SegmentOp::Zero { offset: 0, len: extents * EXTENT }));
+    let write = scene.write(0);
+    assert_eq!(discards.map(|seq| (scene.reply(seq), scene.logged(seq))), [("done", 1), ("no space", 0)]);
+    assert_eq!(scene.reply(write), "done");
+}
+
+#[test]
+fn the_smallest_credit_of_the_copies_counts_and_a_snapshot_voids_it() {
+    let mut scene = Scene::new();
+    scene.take_snapshot(1);
+    let write = |scene: &mut Scene| {
+        let seq = scene.write(0);
+        (scene.reply(seq), scene.credits_asked)
+    };
+    // The credit is four blocks, and is renewed when half of it is used.
+    assert_eq!([(); 3].map(|()| write(&mut scene)), [("done", 1), ("done", 1), ("done", 2)]);
+    scene.version_blocks = 0;
+    scene.take_snapshot(2);
+    assert_eq!(write(&mut scene), ("no space", 3));
 }

@@ -35,7 +35,7 @@ pub struct StoreConfig {
     /// Memory for extent pages that are not being changed.
     pub page_cache_bytes: usize,
     /// Memory for the data of records, committed or not, that have not been written back. Data beyond this
-    /// limit is read from the journal when needed.
+    /// limit is read from the journal when needed. Discards wait while dirty data exceeds the sum of both limits.
     pub log_memory_bytes: usize,
     /// Amount of journal to retain even after writeback, so that a briefly unreachable copy can catch up from
     /// the log.
@@ -353,7 +353,7 @@ pub struct Usage {
     pub journal_bytes: u64,
     /// Bytes in use in the journal ring.
     pub journal_used: u64,
-    /// Committed data in memory that has not been written back.
+    /// Memory of committed data and discards that have not been written back.
     pub dirty_bytes: u64,
     /// Memory of cached pages.
     pub cached_bytes: u64,

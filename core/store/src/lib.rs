@@ -6,6 +6,7 @@
 //! - A request that completed with `Appended`, `Sealed`, `Installed`, `Reset` or `Completed` survives a power
 //!   cut.
 //! - Only committed records are written in place.
+//! - A record that was appended can be written back, also after a restart (`space/mod.rs`).
 //! - Every block that the store returns has passed its checksum.
 //! - A failed write or flush fails the disk permanently, unless the write only lacked space (`no_space.rs`).
 //!
@@ -22,51 +23,35 @@ extern crate alloc;
 extern crate std;
 
 pub mod api;
-mod batch;
+mod device;
 mod disk;
 pub mod format;
-mod image;
+mod jobs;
+mod journal;
 pub mod layout;
 mod log;
-mod lost;
-mod no_space;
 mod overlay;
-mod overtaken;
-mod pace;
 mod pages;
-mod read;
-mod read_log;
-mod reclaim;
 mod recovery;
-mod replay;
-mod reservation;
-mod ring;
 mod segment;
-mod select;
-mod shadow;
-mod silence;
-mod slot;
 mod snapshots;
 mod space;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
-mod throttle;
-mod twins;
-mod unreadable;
 mod writeback;
 
 pub use api::*;
+pub use device::{CLEAN_PERIODS, SILENT_AFTER, SLOW_FROM};
+pub use journal::BatchPosition;
 pub use layout::{FormatError, Layout, layout};
-pub use pace::{CLEAN_PERIODS, SLOW_FROM};
-pub use ring::BatchPosition;
-pub use silence::SILENT_AFTER;
+#[cfg(any(test, feature = "testing"))]
+pub use space::SpaceError;
 
 use alloc::{boxed::Box, vec::Vec};
 use disk::{Disk, refuse};
 use holdfast_types::{
     DiskDone, KeptSnapshots, OrderToken, ReplicaState, SegmentKey, StoreOrder, StoreRefusal, Time,
 };
-use pace::LatencyMonitor;
 use recovery::{Progress, Recovery};
 
 /// The store of one disk.
@@ -158,8 +143,7 @@ impl Store {
                 self.phase = Phase::Refused;
                 out.push(StoreOutput::OpenFailed(error));
             }
-            Progress::Open(mut disk, report) => {
-                (disk.last_commit, disk.pace) = (now, LatencyMonitor::new(now));
+            Progress::Open(disk, report) => {
                 self.phase = Phase::Open(disk);
                 out.push(StoreOutput::Opened(report));
             }
@@ -181,46 +165,24 @@ impl Store {
 
     /// Handles the expiry of the deadline returned by [`Store::next_timer`].
     pub fn timer(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
-        let disk = match &mut self.phase {
-            Phase::Open(disk) => disk,
+        match &mut self.phase {
+            Phase::Open(disk) => disk.timer(now, out),
             Phase::Opening(recovery) => {
                 recovery.retries.timer(now, out);
-                return recovery.silence.timer(now, out);
+                recovery.silence.timer(now, out);
             }
-            Phase::Refused => return,
-        };
-        disk.silence.timer(now, out);
-        (0..disk.retries.timer(now, out)).for_each(|_| disk.silence.submitted(false));
-        let writes_back = disk.idle_until().is_some_and(|t| t <= now);
-        let probes = disk.probe_at().is_some_and(|t| t <= now);
-        let goes_on = disk.throttled_until().into_iter().chain(disk.upkeep_at()).any(|t| t <= now);
-        disk.writeback_due |= writes_back;
-        disk.superblock_wanted |= probes;
-        if writes_back || probes || goes_on {
-            disk.pump(now, out);
+            Phase::Refused => {}
         }
     }
 
     /// Returns the time at which to call [`Store::timer`], or `None` if no timer is needed.
     pub fn next_timer(&self) -> Option<Time> {
-        let disk = match &self.phase {
-            Phase::Open(disk) => disk,
-            Phase::Opening(recovery) => {
-                return recovery.silence.next_timer().into_iter().chain(recovery.retries.next_timer()).min();
-            }
+        let times = match &self.phase {
+            Phase::Open(disk) => [disk.next_work(), disk.device.next_timer()],
+            Phase::Opening(recovery) => [recovery.silence.next_timer(), recovery.retries.next_timer()],
             Phase::Refused => return None,
         };
-        [
-            disk.idle_until(),
-            disk.throttled_until(),
-            disk.upkeep_at(),
-            disk.probe_at(),
-            disk.silence.next_timer(),
-            disk.retries.next_timer(),
-        ]
-        .into_iter()
-        .flatten()
-        .min()
+        times.into_iter().flatten().min()
     }
 
     /// Creates an empty copy of a segment unless one exists. The copy becomes durable together with its first
@@ -250,7 +212,7 @@ impl Store {
     /// Lets an incomplete copy become complete although it may lack versions. Only a salvage does this.
     pub fn accept_missing_versions(&mut self, key: SegmentKey) {
         if let Some(segment) = self.disk_mut().and_then(|disk| disk.segments.get_mut(&key)) {
-            segment.versions.gap_until = None;
+            segment.versions.accept_gap();
         }
     }
 
@@ -266,18 +228,18 @@ impl Store {
 
     /// Returns true if the disk is open and has not failed.
     pub fn is_open(&self) -> bool {
-        self.disk().is_some_and(|d| !d.failed)
+        self.disk().is_some_and(|d| !d.device.has_failed())
     }
 
     /// Returns true if the open disk has stopped completing its outstanding requests.
     pub fn is_silent(&self) -> bool {
-        self.disk().is_some_and(|d| d.silence.is_silent())
+        self.disk().is_some_and(|d| d.device.is_silent())
     }
 
     /// Returns the disk's identity, or `None` if it is not known.
     pub fn identity(&self) -> Option<DiskIdentity> {
         match &self.phase {
-            Phase::Open(disk) => Some(disk.superblock.identity),
+            Phase::Open(disk) => Some(disk.journal.superblock().identity),
             Phase::Opening(recovery) => recovery.identity(),
             Phase::Refused => None,
         }
@@ -295,7 +257,7 @@ impl Store {
     /// Returns the number of disk extents allocated to the segment's copy.
     pub fn extents_of(&self, segment: SegmentKey) -> u64 {
         let copy = self.disk().and_then(|d| d.segments.get(&segment));
-        copy.map_or(0, |s| s.extents.values().filter(|e| e.location.is_some()).count() as u64)
+        copy.map_or(0, segment::Segment::located_extents)
     }
 
     /// Starts writing back all currently committed data, for a clean shutdown. [`Store::is_checkpointed`]
@@ -310,6 +272,22 @@ impl Store {
     /// Returns true if all data committed before the call to [`Store::checkpoint`] has been written back,
     /// or cannot be. The journal holds the data in either case.
     pub fn is_checkpointed(&self) -> bool {
-        self.disk().is_none_or(|d| d.failed || d.retries.is_backing_full() || d.checkpoint.is_empty())
+        self.disk().is_none_or(|d| {
+            d.device.has_failed() || d.device.is_backing_full() || d.writeback.is_checkpointed()
+        })
+    }
+}
+
+#[cfg(any(test, feature = "testing"))]
+impl Store {
+    /// Checks from scratch that the free space covers the worst-case need of all unapplied records.
+    pub fn check_space(&self) -> Result<(), SpaceError> {
+        self.disk().filter(|d| !d.device.has_failed()).map_or(Ok(()), Disk::check_space)
+    }
+
+    /// Returns true if no committed record waits for writeback.
+    pub fn is_settled(&self) -> bool {
+        let disk = self.disk().filter(|d| !d.device.has_failed());
+        disk.is_none_or(|d| d.segments.values().all(|s| s.overlay.is_empty()))
     }
 }

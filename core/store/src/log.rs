@@ -1,15 +1,15 @@
 //! Requests that change a segment's log: seal, append, truncate and commit, and creating or dropping a copy.
-//! Space for an extent is reserved as soon as a record enters the log, so a commit never runs out of space.
+//! A record is charged for its space when it enters the log, so a commit never runs out of space.
 
 use crate::api::{StoreEvent, StoreOutput};
-use crate::batch::{Completion, QueuedEntry};
 use crate::disk::Disk;
 use crate::format::journal::{SegmentState, is_intact};
-use crate::segment::{LogEntry, Segment, written_extents};
-use alloc::{collections::BTreeSet, vec::Vec};
+use crate::journal::{Completion, QueuedEntry};
+use crate::segment::{LogEntry, Segment};
+use alloc::vec::Vec;
 use holdfast_types::{
-    BLOCK_BYTES, DedupState, Epoch, ExtentIndex, LogPosition, Lsn, MAX_RECORD_BYTES, OrderToken, Record,
-    RecordBody, SegmentKey, StoreOutcome, StoreRefusal, Time,
+    DedupState, Epoch, ExtentIndex, LogPosition, Lsn, MAX_RECORD_BYTES, OrderToken, Record, RecordBody,
+    SegmentKey, StoreOutcome, StoreRefusal, Time,
 };
 
 impl Disk {
@@ -19,7 +19,7 @@ impl Disk {
         s.sealed = s.sealed.max(epoch);
         let (life, epoch) = (s.life, s.sealed);
         let done = Completion::Order { key, token, outcome: StoreOutcome::Sealed };
-        self.queue(key, life, QueuedEntry::Seal(epoch), Some(done));
+        self.journal.queue(key, life, QueuedEntry::Seal(epoch), Some(done));
     }
 
     pub(crate) fn append(
@@ -43,65 +43,69 @@ impl Disk {
         if !follows {
             return Err(StoreRefusal::Later);
         }
-        let fits = match damaged_record(&records) {
-            Some(lsn) => {
-                out.push(StoreOutput::Event(StoreEvent::DamagedRecord { segment: key, lsn }));
-                Err(StoreRefusal::Later)
-            }
-            None => self.fits(key, &records),
-        };
-        let fresh = fits.map_err(|refusal| {
-            let refusal = if refusal == StoreRefusal::Full { self.refuse_for_space() } else { refusal };
+        let cut = cut_after.filter(|after| *after < s.last().lsn);
+        if let Err(refusal) = self.accept(key, cut, &records, out) {
             self.refusing.insert(key, refusal);
-            refusal
-        })?;
-        self.ensure_state_entry(key);
-        if let Some(after) = cut_after {
-            self.cut(key, after);
+            return Err(refusal);
         }
+        self.ensure_state_entry(key);
+        cut.into_iter().for_each(|after| self.cut(key, after));
         let Some(s) = self.segments.get_mut(&key) else { return Ok(()) };
-        let life = s.life;
+        let (life, last) = (s.life, records.last().map_or(s.last(), |record| record.position));
+        let mut done = Some(Completion::Order { key, token, outcome: StoreOutcome::Appended { last } });
         if sealed > s.sealed || records.is_empty() {
             s.sealed = s.sealed.max(sealed);
-            let epoch = s.sealed;
-            self.queue(key, life, QueuedEntry::Seal(epoch), None);
+            self.journal.queue(key, life, QueuedEntry::Seal(s.sealed), done.take_if(|_| records.is_empty()));
         }
         for record in records {
-            self.log_record(key, life, record, fresh);
+            let done = done.take_if(|_| record.position == last);
+            self.log_record(key, life, record, done);
         }
-        let last = self.segments.get(&key).map(Segment::last).unwrap_or_default();
-        if let Some(queued) = self.journal.normal.back_mut() {
-            debug_assert!(queued.done.is_none());
-            queued.done = Some(Completion::Order { key, token, outcome: StoreOutcome::Appended { last } });
-        }
+        self.release_unclaimed(key);
         Ok(())
     }
 
-    /// Adds a record to the log and queues it for the journal. `fresh` is the number of new disk extents that
-    /// the whole append needs, whether or not `self.promised` counts them yet.
-    fn log_record(&mut self, key: SegmentKey, life: u64, record: Record, fresh: u64) {
+    /// Checks that the journal, the memory and the disk can take `records`, and charges them for their space.
+    fn accept(
+        &mut self,
+        key: SegmentKey,
+        cut: Option<Lsn>,
+        records: &[Record],
+        out: &mut Vec<StoreOutput>,
+    ) -> Result<(), StoreRefusal> {
+        if let Some(lsn) = damaged_record(records) {
+            out.push(StoreOutput::Event(StoreEvent::DamagedRecord { segment: key, lsn }));
+            return Err(StoreRefusal::Later);
+        }
+        // Refuse records that would only queue up, so that the owner learns why this copy lags.
+        if self.device.retries_batch() || self.device.is_backing_full() && self.journal.is_blocked() {
+            return Err(StoreRefusal::Full);
+        }
+        // Data beyond its memory limit is evicted, but tombstones cannot be. Discards must wait for writeback.
+        let memory_limit = (self.config.log_memory_bytes + self.config.dirty_limit_bytes) as u64;
+        let has_discard = records.iter().any(|record| matches!(record.body, RecordBody::Zero(_)));
+        if has_discard && self.dirty_bytes > memory_limit || !self.journal.has_room_for(records) {
+            return Err(StoreRefusal::Later);
+        }
+        self.admit_records(key, cut, records)
+    }
+
+    /// Adds a record to the log and queues it for the journal.
+    fn log_record(&mut self, key: SegmentKey, life: u64, record: Record, done: Option<Completion>) {
         assert!(record.data_bytes() <= MAX_RECORD_BYTES, "a longer request is split by the gateway");
         assert!(record.range().is_none_or(|r| r.in_segment()), "a record lies in its segment");
-        let direct = self.place_directly(key, &record, fresh);
+        let direct = self.place_directly(key, &record);
         let Some(s) = self.segments.get_mut(&key) else { return };
         assert_eq!(record.position.lsn, s.last().lsn.next(), "records follow each other");
         self.log_memory += record.data_bytes() as u64;
-        self.uncommitted += journal_cost(&record);
+        self.journal.add_uncommitted(&record);
         s.log.push_back(LogEntry { record: record.clone(), place: None, direct });
-        let lsn = record.position.lsn;
-        for extent in written_extents(&record) {
-            self.pending_add(key, extent.0);
-            self.consume_reservation(key, extent.0, lsn);
-        }
-        self.queue(key, life, QueuedEntry::Record { record, direct }, None);
+        self.journal.queue(key, life, QueuedEntry::Record { record, direct }, done);
     }
 
     /// Removes records after `after` from the log.
-    pub(crate) fn cut(&mut self, key: SegmentKey, after: Lsn) {
+    fn cut(&mut self, key: SegmentKey, after: Lsn) {
         let Some(s) = self.segments.get_mut(&key) else { return };
-        if after >= s.last().lsn {
-            return;
-        }
         assert!(after >= s.commit, "a committed record is never cut");
         let life = s.life;
         s.durable = s.durable.min(after);
@@ -110,43 +114,35 @@ impl Disk {
         let oldest = gone.iter().filter_map(|e| e.place).map(|p| p.batch.sequence).min();
         let hold = oldest.map(|sequence| self.journal.hold(sequence));
         let pointing = direct_positions(&gone);
-        self.queue(
+        self.journal.queue(
             key,
             life,
             QueuedEntry::Cut(after),
             Some(Completion::Cut { key, life, gone: pointing, hold }),
         );
-        self.forget_entries(key, &gone, Lsn(0), Lsn(0));
+        self.forget_entries(&gone, Lsn(0));
     }
 
-    /// Updates the memory, journal and space accounting for entries that were removed from the log.
-    pub(crate) fn forget_entries(&mut self, key: SegmentKey, gone: &[LogEntry], commit: Lsn, settled: Lsn) {
+    /// Updates the memory and journal accounting for entries that were removed from the log.
+    fn forget_entries(&mut self, gone: &[LogEntry], commit: Lsn) {
         for entry in gone {
             self.log_memory -= entry.record.data_bytes() as u64;
             if entry.record.position.lsn > commit {
-                self.uncommitted -= journal_cost(&entry.record);
-            }
-            if entry.record.position.lsn > settled {
-                for extent in written_extents(&entry.record) {
-                    self.pending_remove(key, extent.0);
-                }
+                self.journal.remove_uncommitted(&entry.record);
             }
         }
     }
 
     pub(crate) fn commit(&mut self, now: Time, key: SegmentKey, lsn: Lsn) {
         let Some(s) = self.segments.get_mut(&key) else { return };
-        let mut at = s.commit;
-        while at < lsn.min(s.last().lsn) {
-            at = at.next();
-            self.uncommitted -= s.entry(at).map_or(0, |e| journal_cost(&e.record));
+        for entry in (s.commit.0 + 1..=lsn.0).map_while(|lsn| s.entry(Lsn(lsn))) {
+            self.journal.remove_uncommitted(&entry.record);
         }
         s.counting_dirty(&mut self.dirty_bytes, |s| s.commit_up_to(lsn));
         if s.overlay.is_empty() {
             self.settle(key);
         } else {
-            self.dirty.insert(key);
-            self.last_commit = now;
+            self.writeback.note_commit(now, key);
         }
     }
 
@@ -155,28 +151,22 @@ impl Disk {
         let Some(s) = self.segments.get_mut(&key) else { return };
         let oldest = s.overlay.oldest().map_or(u64::MAX, |l| l.0 - 1);
         let to = s.commit.min(s.durable).min(Lsn(oldest));
-        let mut extents = Vec::new();
         while s.settled < to {
             let next = s.settled.next();
             s.settled = next;
             let Some(entry) = s.entry_mut(next) else { continue };
-            extents.extend(written_extents(&entry.record).map(|e| e.0));
             if let RecordBody::Write(w) = &mut entry.record.body {
                 self.log_memory -= core::mem::take(&mut w.data).len() as u64;
             }
-        }
-        for extent in extents {
-            self.pending_remove(key, extent);
         }
     }
 
     pub(crate) fn reset(&mut self, key: SegmentKey, token: OrderToken, base: LogPosition, sealed: Epoch) {
         let Some(s) = self.segments.get_mut(&key) else { return };
         let (life, commit, settled) = (s.life, s.commit, s.settled);
-        let mut oldest = s.oldest_batch();
-        if let (Some(stated), oldest) = (s.state_batch, &mut oldest) {
-            *oldest = Some(oldest.map_or(stated, |o| o.min(stated)));
-        }
+        let oldest = s.oldest_batch().into_iter().chain(s.state_batch).min();
+        self.space.forget_log(key, s);
+        self.writeback.forget_log(key);
         let gone: Vec<LogEntry> = s.log.drain(..).collect();
         s.sealed = s.sealed.max(sealed);
         let since = s.incomplete_since.unwrap_or(settled);
@@ -184,44 +174,53 @@ impl Disk {
         s.trim = base;
         (s.commit, s.durable, s.settled, s.marked) = (base.lsn, base.lsn, base.lsn, base.lsn);
         s.repeats = DedupState::default();
-        s.versions.gap_until = Some(base.lsn);
+        s.versions.open_gap(base.lsn);
         // Discard committed data that is not written back, since a crash would lose it together with its
         // records. The data is newer than `incomplete_since`, so the resync images restore it.
         let extents: Vec<ExtentIndex> = s.overlay.extents.keys().copied().map(ExtentIndex).collect();
         for extent in extents {
             s.counting_dirty(&mut self.dirty_bytes, |s| {
-                s.overlay.remove(extent, Lsn(u64::MAX), |_, b| !b.image)
+                s.overlay.remove(extent, Lsn(u64::MAX), Lsn(u64::MAX), |_, b| !b.image)
             });
         }
-        s.state_queued = true;
-        let state = s.state(true);
         let hold = oldest.map(|sequence| self.journal.hold(sequence));
-        let pointing = direct_positions(&gone);
-        let done = Completion::State { key, life, trim: Lsn(0), hold };
-        self.queue(key, life, QueuedEntry::State(state), Some(done));
-        if !pointing.is_empty() {
-            let done = Completion::Cut { key, life, gone: pointing, hold: None };
-            self.queue(key, life, QueuedEntry::Seal(sealed), Some(done));
-        }
-        self.forget_entries(key, &gone, commit, settled);
+        self.journal.queue_state(key, s, true, hold);
+        let done = Completion::Cut { key, life, gone: direct_positions(&gone), hold: None };
+        self.journal.queue(key, life, QueuedEntry::Seal(sealed), Some(done));
+        self.forget_entries(&gone, commit);
+        self.release_unclaimed(key);
         let done = Completion::Order { key, token, outcome: StoreOutcome::Reset { since } };
-        self.queue(key, life, QueuedEntry::Seal(sealed), Some(done));
+        self.journal.queue(key, life, QueuedEntry::Seal(sealed), Some(done));
     }
 
-    pub(crate) fn complete(&mut self, key: SegmentKey, token: OrderToken, repeats: DedupState) {
-        let Some(s) = self.segments.get_mut(&key) else { return };
+    pub(crate) fn complete(
+        &mut self,
+        key: SegmentKey,
+        token: OrderToken,
+        repeats: DedupState,
+    ) -> Result<(), StoreRefusal> {
+        if self.segments[&key].versions.is_incomplete() {
+            return Err(StoreRefusal::Later);
+        }
+        self.close_gap(key)?;
+        let s = self.segments.get_mut(&key).ok_or(StoreRefusal::Unknown)?;
         s.incomplete_since = None;
-        s.versions.gap_until = None;
         // A resync does not deliver every tombstone.
         s.floor = s.floor.max(s.commit);
         let since_base = core::mem::replace(&mut s.repeats, repeats);
         merge_dedup_state(&mut s.repeats, since_base);
-        s.state_queued = true;
-        let (life, state, sealed) = (s.life, s.state(false), s.sealed);
-        let done = Completion::State { key, life, trim: Lsn(0), hold: None };
-        self.queue(key, life, QueuedEntry::State(state), Some(done));
+        self.journal.queue_state(key, s, false, None);
         let done = Completion::Order { key, token, outcome: StoreOutcome::Completed };
-        self.queue(key, life, QueuedEntry::Seal(sealed), Some(done));
+        self.journal.queue(key, s.life, QueuedEntry::Seal(s.sealed), Some(done));
+        Ok(())
+    }
+
+    /// Queues the copy's first state entry if necessary. The state must precede all other journal entries of
+    /// the copy.
+    pub(crate) fn ensure_state_entry(&mut self, key: SegmentKey) {
+        if let Some(s) = self.segments.get_mut(&key).filter(|s| s.state_batch.is_none() && !s.state_queued) {
+            self.journal.queue_state(key, s, false, None);
+        }
     }
 
     /// Creates an empty copy unless one exists.
@@ -235,57 +234,27 @@ impl Disk {
 
     /// Drops a copy. Once the drop is durable, the space is freed and `Dropped` is reported.
     pub(crate) fn drop_segment(&mut self, key: SegmentKey, out: &mut Vec<StoreOutput>) {
-        let Some(s) = self.segments.get_mut(&key) else {
-            if !self.failed && !self.journal.dropping().any(|k| k == key) {
+        let Some(mut s) = self.segments.remove(&key) else {
+            if !self.device.has_failed() && !self.journal.is_dropping(key) {
                 out.push(StoreOutput::Dropped { segment: key });
             }
             return;
         };
-        let (commit, settled) = (s.commit, s.settled);
-        let mut oldest = s.oldest_batch();
-        oldest = [oldest, s.state_batch, self.journal.cancel_states(key)].into_iter().flatten().min();
-        let gone: Vec<LogEntry> = s.log.drain(..).collect();
-        let life = s.life;
-        let mut shadows: Vec<u32> =
-            core::mem::take(&mut s.shadows).into_values().map(|s| s.location).collect();
-        self.shadow_count -= shadows.len();
-        let is_of = |of: &&mut (SegmentKey, u64, u32)| (of.0, of.1) == (key, life);
-        shadows.extend(self.retired_locations.extract_if(.., |of| is_of(&of)).map(|of| of.2));
-        self.forget_entries(key, &gone, commit, settled);
-        let Some(mut s) = self.segments.remove(&key) else { return };
-        // Release the disk space that is still promised to this copy, for reservations and for resync blocks
-        // that await writeback.
-        let claimed: BTreeSet<u32> = s.pending.keys().chain(s.reservations.keys()).copied().collect();
-        for extent in claimed.into_iter().filter(|e| !s.has_location(*e)) {
-            self.promise_ended(key, s.life, extent);
-        }
-        for (extent, reservation) in &s.reservations {
-            self.reservation_expiries.remove(&(reservation.until, key, *extent));
-        }
-        self.dirty.remove(&key);
+        let oldest =
+            [s.oldest_batch(), s.state_batch, self.journal.cancel_states(key)].into_iter().flatten().min();
+        self.forget_entries(s.log.make_contiguous(), s.commit);
         self.dirty_bytes -= s.overlay.bytes;
+        self.space.forget_copy(key, &s);
+        self.writeback.forget_copy(key);
+        s.extents.values().for_each(|entry| self.cache.remove(entry.page));
         self.fail_installs(s.versions.take_installs(), out);
-        self.upkeep.keeping.remove(&key);
-        // If postponed jobs wait for the dropped copy's extents, request a writeback round so that these jobs
-        // complete.
-        self.writeback_due |= self.postponed.keys().any(|(k, _)| *k == key);
-        if let Some(round) = &mut self.round {
-            round.forget_segment(key);
-        }
-        let extents: Vec<_> = core::mem::take(&mut s.extents).into_values().collect();
-        for entry in &extents {
-            self.cache.remove(entry.page);
-        }
         if s.state_batch.is_some() || s.state_queued {
             let state = SegmentState { life: s.life, dropped: true, ..SegmentState::default() };
-            let hold = oldest.map(|sequence| self.journal.hold(sequence));
-            let done = Completion::Dropped { key, hold, extents, shadows };
-            self.queue(key, s.life, QueuedEntry::State(state), Some(done));
+            let done = Completion::Dropped { key, hold: oldest.map(|sequence| self.journal.hold(sequence)) };
+            self.journal.queue(key, s.life, QueuedEntry::State(state), Some(done));
         } else {
-            assert!(
-                extents.is_empty() && shadows.is_empty(),
-                "a copy without a durable state has nothing in place"
-            );
+            assert!(s.extents.is_empty(), "a copy without a durable state has nothing in place");
+            self.space.release_hold();
             out.push(StoreOutput::Dropped { segment: key });
         }
     }
@@ -294,16 +263,6 @@ impl Disk {
 /// Returns the positions of the records whose data is outside the journal.
 fn direct_positions(records: &[LogEntry]) -> Vec<LogPosition> {
     records.iter().filter(|e| e.direct.is_some()).map(|e| e.record.position).collect()
-}
-
-/// Returns the journal bytes that a record needs in the worst case, when it is alone in its batch: its data
-/// plus a header block.
-pub(crate) fn journal_cost(record: &Record) -> u64 {
-    let data = match &record.body {
-        RecordBody::Write(w) => w.range.bytes(),
-        _ => 0,
-    };
-    (data + BLOCK_BYTES) as u64
 }
 
 /// Returns the LSN of the first record whose data fails its checksums. If journalled, the record would look

@@ -10,6 +10,9 @@ use bytes::Bytes;
 use holdfast_checksum::block_checksum;
 use holdfast_types::{BLOCK_BYTES, BlockIndex, ExtentIndex, LOST_BLOCK, Lsn};
 
+/// Memory that one discarded block takes in the overlay, in bytes.
+const TOMBSTONE_BYTES: u64 = 128;
+
 /// The location of a block's data before writeback.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Content {
@@ -51,6 +54,8 @@ pub(crate) struct Layer {
     starts_after: Lsn,
     /// Lower bound of the LSNs of all records that entered this layer, including those that were replaced since.
     pub first: Lsn,
+    /// LSN of the last record that entered this layer, or zero once a page says that it is applied.
+    pub last: Lsn,
     /// LSN of a record that zeroed the whole extent. All blocks not in `blocks` are then absent.
     pub zeroed_at: Option<Lsn>,
     /// Blocks by their index in the extent.
@@ -68,12 +73,16 @@ pub(crate) struct ExtentOverlay {
 #[derive(Debug, Default)]
 pub(crate) struct Overlay {
     pub extents: BTreeMap<u32, ExtentOverlay>,
-    /// Bytes of content in memory.
+    /// Bytes of data and of tombstones in memory.
     pub bytes: u64,
 }
 
 fn memory_bytes(block: &OverlayBlock) -> u64 {
-    if matches!(block.content, Content::Memory(_)) { BLOCK_BYTES as u64 } else { 0 }
+    match block.content {
+        Content::Memory(_) => BLOCK_BYTES as u64,
+        Content::Absent => TOMBSTONE_BYTES,
+        Content::Journal(_) => 0,
+    }
 }
 
 impl Overlay {
@@ -88,8 +97,9 @@ impl Overlay {
     /// the record's changes.
     pub(crate) fn open_layer(&mut self, extent: ExtentIndex, lsn: Lsn, boundary: Lsn) {
         let layers = &mut self.extents.entry(extent.0).or_default().layers;
-        if layers.last().is_none_or(|top| top.starts_after < boundary) {
-            layers.push(Layer { starts_after: boundary, first: lsn, ..Layer::default() });
+        match layers.last_mut().filter(|top| top.starts_after >= boundary) {
+            Some(top) => top.last = lsn,
+            None => layers.push(Layer { starts_after: boundary, first: lsn, last: lsn, ..Layer::default() }),
         }
     }
 
@@ -144,11 +154,12 @@ impl Overlay {
     }
 
     /// Removes the blocks for which `gone` returns true. `gone` receives the block's index in the extent and
-    /// its state. Also clears the extent's `zeroed_at` if it is at most `whole_up_to`.
+    /// its state. Also clears the extent's `zeroed_at` if it is at most `whole_up_to`, and `last` if it is at most `applied`.
     pub(crate) fn remove(
         &mut self,
         extent: ExtentIndex,
         whole_up_to: Lsn,
+        applied: Lsn,
         mut gone: impl FnMut(u32, &OverlayBlock) -> bool,
     ) {
         let Some(part) = self.extents.get_mut(&extent.0) else { return };
@@ -160,7 +171,8 @@ impl Overlay {
                 stays
             });
             layer.zeroed_at = layer.zeroed_at.filter(|w| *w > whole_up_to);
-            !layer.blocks.is_empty() || layer.zeroed_at.is_some()
+            layer.last = if layer.last > applied { layer.last } else { Lsn(0) };
+            !layer.blocks.is_empty() || layer.zeroed_at.is_some() || layer.last > Lsn(0)
         });
         if part.layers.is_empty() {
             self.extents.remove(&extent.0);
@@ -174,7 +186,7 @@ impl Overlay {
             .flat_map(|part| &part.layers)
             .flat_map(|e| {
                 let blocks = e.blocks.values().filter(|b| !b.image).map(|b| b.lsn);
-                blocks.chain(e.zeroed_at)
+                blocks.chain(e.zeroed_at).chain((e.last > Lsn(0)).then_some(e.last))
             })
             .min()
     }
@@ -243,9 +255,9 @@ mod tests {
         o.insert(E, 1, data(2));
         o.insert(E, 2, data(3));
         assert_eq!((o.bytes, o.oldest()), (2 * BLOCK_BYTES as u64, Some(Lsn(2))));
-        o.remove(E, Lsn(0), |i, _| i == 1);
+        o.remove(E, Lsn(0), Lsn(0), |i, _| i == 1);
         assert_eq!(o.bytes, BLOCK_BYTES as u64);
-        o.remove(E, Lsn(0), |_, _| true);
+        o.remove(E, Lsn(0), Lsn(0), |_, _| true);
         assert!(o.is_empty() && o.bytes == 0);
     }
 }

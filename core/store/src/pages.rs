@@ -34,6 +34,11 @@ impl PageCache {
         Some(page)
     }
 
+    #[cfg(any(test, feature = "testing"))]
+    pub(crate) fn peek(&self, number: u32) -> Option<&Page> {
+        self.pages.get(&number).map(|(_, page)| &**page)
+    }
+
     /// Adds or replaces a page. Evicts the least recently used page if the cache is full.
     pub(crate) fn put(&mut self, number: u32, page: Box<Page>) {
         self.remove(number);

@@ -4,15 +4,14 @@
 
 use crate::format::journal::SegmentState;
 use crate::format::page::Page;
+use crate::journal::BatchPosition;
 use crate::overlay::{Content, Overlay, OverlayBlock};
-use crate::ring::BatchPosition;
-use crate::shadow::{Pointer, Shadow};
 use crate::snapshots::Versions;
+use crate::space::Shadows;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
-use alloc::vec::Vec;
 use holdfast_types::{
     BLOCK_BYTES, BlockIndex, BlockRange, DedupState, EXTENT_BLOCKS, Epoch, ExtentIndex, Generation,
-    LogPosition, Lsn, Record, RecordBody, ReplicaState, Time, WriteData,
+    LogPosition, Lsn, Record, RecordBody, ReplicaState, WriteData,
 };
 
 /// The location of a record in the journal.
@@ -45,6 +44,8 @@ pub(crate) struct ExtentEntry {
     pub location: Option<u32>,
     /// The highest LSN of any block in the extent.
     pub newest: Lsn,
+    /// See [`Page::applied`].
+    pub applied: Lsn,
     /// Number of blocks that hold data.
     pub present: u32,
     /// The page's sequence number. A page that is read back with a different number is stale.
@@ -62,20 +63,12 @@ impl ExtentEntry {
             slot,
             location: page.location,
             newest: page.newest(),
+            applied: page.applied,
             present: page.present_count(),
             sequence: page.sequence,
             is_lost: false,
         }
     }
-}
-
-/// A space reservation for future records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Reservation {
-    /// The reservation applies to records after this LSN.
-    pub after: Lsn,
-    /// The expiry time.
-    pub until: Time,
 }
 
 /// A segment's copy.
@@ -98,20 +91,11 @@ pub(crate) struct Segment {
     pub repeats: DedupState,
     pub log: VecDeque<LogEntry>,
     pub overlay: Overlay,
+    /// Use [`Segment::set_extent`] to change a location.
     pub extents: BTreeMap<u32, ExtentEntry>,
-    /// Number of writes per extent, from the log or from a resync, that have not been written back.
-    pub pending: BTreeMap<u32, u32>,
-    /// Extents with space reserved for a write that has not arrived yet.
-    pub reservations: BTreeMap<u32, Reservation>,
-    /// Disk extents that receive data which bypasses the journal, by extent index. No page references them
-    /// yet.
-    pub shadows: BTreeMap<u32, Shadow>,
-    /// The blocks outside the journal that hold the data of log records, by disk extent. They must not be
-    /// overwritten.
-    pub pointers: BTreeMap<u32, Vec<Pointer>>,
-    /// Extents in which writeback skipped blocks, because writing them would overwrite data that a record
-    /// points to.
-    pub blocked_extents: BTreeSet<u32>,
+    /// Number of `extents` that have a location.
+    located: u64,
+    pub shadows: Shadows,
     /// Allocated extents without any present block. The next writeback round frees them.
     pub empty_extents: BTreeSet<u32>,
     pub versions: Versions,
@@ -143,18 +127,30 @@ impl Segment {
         usize::try_from(lsn.0.checked_sub(self.trim.lsn.0 + 1)?).ok()
     }
 
+    pub(crate) fn set_extent(&mut self, extent: u32, entry: ExtentEntry) {
+        self.located += u64::from(entry.location.is_some());
+        self.located -=
+            u64::from(self.extents.insert(extent, entry).is_some_and(|old| old.location.is_some()));
+    }
+    pub(crate) fn located_extents(&self) -> u64 {
+        self.located
+    }
     /// Returns true if a disk extent is allocated for `extent`.
     pub(crate) fn has_location(&self, extent: u32) -> bool {
         self.extents.get(&extent).is_some_and(|e| e.location.is_some())
     }
-    /// Returns true if writing to `extent` needs a disk extent that is neither allocated nor promised yet.
-    pub(crate) fn needs_location(&self, extent: u32) -> bool {
-        !self.claims(extent) && !self.has_location(extent)
+
+    /// Returns the records that have not been written back to all their extents.
+    pub(crate) fn unsettled(&self) -> impl Iterator<Item = &Record> {
+        self.log.range((self.settled.0 - self.trim.lsn.0) as usize..).map(|entry| &entry.record)
     }
-    /// Returns true if a pending write or a reservation needs the space that is allocated or promised to
-    /// `extent`.
-    pub(crate) fn claims(&self, extent: u32) -> bool {
-        self.pending.contains_key(&extent) || self.reservations.contains_key(&extent)
+    fn is_applied(&self, extent: ExtentIndex, lsn: Lsn) -> bool {
+        self.extents.get(&extent.0).is_some_and(|entry| entry.applied >= lsn)
+    }
+    /// Returns the blocks that a record changes, by extent, except where the page contains the record already.
+    pub(crate) fn unapplied_parts(&self, record: &Record) -> impl Iterator<Item = (ExtentIndex, BlockRange)> {
+        let parts = record.range().into_iter().flat_map(by_extent);
+        parts.filter(|(extent, _)| !self.is_applied(*extent, record.position.lsn))
     }
 
     /// Returns the current state, for a state entry in the journal.
@@ -165,11 +161,13 @@ impl Segment {
             reset,
             sealed: self.sealed,
             trim: self.trim,
+            applied: self.settled,
             commit: self.commit.min(self.last().lsn),
             incomplete_since: self.incomplete_since,
             floor: self.floor,
             repeats: self.repeats.clone(),
             boundaries: self.versions.boundaries.clone(),
+            deleted_until: self.versions.deleted_until(),
         }
     }
 
@@ -246,18 +244,30 @@ impl Segment {
 
     fn overlay_write(&mut self, lsn: Lsn, w: &WriteData, journal: u64, direct: Option<u64>) {
         let boundary = self.versions.boundary_before(lsn).lsn;
-        w.range.extents().for_each(|extent| self.overlay.open_layer(extent, lsn, boundary));
-        for (i, block) in w.range.blocks().enumerate() {
-            let at = i * BLOCK_BYTES;
-            let content = if w.data.is_empty() {
-                Content::Journal(journal + at as u64)
-            } else {
-                Content::Memory(w.data.slice(at..at + BLOCK_BYTES))
-            };
-            let direct = direct.map(|start| start + at as u64);
-            let block_state =
-                OverlayBlock { lsn, checksum: w.checksums[i], content, heal: false, image: false, direct };
-            self.overlay.insert(block.extent(), block.in_extent(), block_state);
+        for (extent, part) in by_extent(w.range) {
+            if self.is_applied(extent, lsn) {
+                continue;
+            }
+            self.overlay.open_layer(extent, lsn, boundary);
+            for block in part.blocks() {
+                let i = (block.0 - w.range.start.0) as usize;
+                let at = i * BLOCK_BYTES;
+                let content = if w.data.is_empty() {
+                    Content::Journal(journal + at as u64)
+                } else {
+                    Content::Memory(w.data.slice(at..at + BLOCK_BYTES))
+                };
+                let direct = direct.map(|start| start + at as u64);
+                let state = OverlayBlock {
+                    lsn,
+                    checksum: w.checksums[i],
+                    content,
+                    heal: false,
+                    image: false,
+                    direct,
+                };
+                self.overlay.insert(extent, block.in_extent(), state);
+            }
         }
     }
 
@@ -272,6 +282,8 @@ impl Segment {
                 || self.overlay.extent(extent).is_some();
             if !known {
                 self.floor = self.floor.max(lsn);
+            }
+            if !known || self.is_applied(extent, lsn) {
                 continue;
             }
             self.overlay.open_layer(extent, lsn, self.versions.boundary_before(lsn).lsn);
@@ -347,13 +359,4 @@ pub(crate) fn by_extent(range: BlockRange) -> impl Iterator<Item = (ExtentIndex,
         at = stop;
         Some((extent, part))
     })
-}
-
-/// Returns the extents that a record writes data to.
-pub(crate) fn written_extents(record: &Record) -> impl Iterator<Item = ExtentIndex> {
-    let range = match &record.body {
-        RecordBody::Write(w) => w.range,
-        _ => BlockRange::new(BlockIndex(0), 0),
-    };
-    range.extents()
 }

@@ -6,7 +6,7 @@
 
 use crate::{
     BlockIndex, BlockRange, Epoch, ExtentIndex, GatewayId, LogPosition, Lsn, Record, SessionId,
-    SnapshotAnswer, SnapshotOp,
+    SnapshotAnswer, SnapshotNumber, SnapshotOp,
 };
 use alloc::{collections::BTreeMap, vec::Vec};
 use bytes::Bytes;
@@ -33,6 +33,22 @@ pub struct OrderToken {
     pub number: u64,
 }
 
+/// The space that an owner asks a copy to reserve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WantedSpace {
+    /// A place for an extent's data.
+    Extent(ExtentIndex),
+    /// Places for the old versions of blocks that change after the boundary of `snapshot`, which is the last one in
+    /// the owner's log. This replaces the previous such reservation.
+    Versions {
+        snapshot: SnapshotNumber,
+        /// The blocks of one waiting request, if any. The copy knows how many of them can need a version.
+        range: BlockRange,
+        /// The least number of blocks that other requests may change.
+        blocks: u32,
+    },
+}
+
 /// An operation that a store executes on a segment's copy. Every operation except `Commit` has exactly one
 /// outcome. Operations on the same segment take effect in submission order.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,13 +73,13 @@ pub enum StoreOrder {
         /// The highest committed LSN. Never decreases and never exceeds the end of the log.
         lsn: Lsn,
     },
-    /// Reserves disk space for writes to `extent` whose LSN is above `after`. The reservation is held in
+    /// Reserves disk space for records whose LSN is above `after`. The reservation is held in
     /// memory only, and expires within seconds if unused.
     ///
     /// Outcome: `SpaceReserved` or `Refused`. The refusal is `Full` if there is no space, or `Later` if space
     /// is about to be freed.
     ReserveSpace {
-        extent: ExtentIndex,
+        wanted: WantedSpace,
         /// The last LSN in the owner's log when it requested the space. Records up to this LSN do not consume
         /// the reservation.
         after: Lsn,
@@ -129,6 +145,8 @@ pub enum StoreOutcome {
     SpaceReserved {
         /// Number of extents that remain free for new data.
         spare: u64,
+        /// For versions, the number of blocks that records may change apart from the named range.
+        credit: u32,
     },
     /// The data that was read.
     Read {

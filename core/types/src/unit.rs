@@ -27,8 +27,7 @@ pub const SEGMENT_EXTENTS: u32 = (SEGMENT_BYTES / EXTENT_BYTES as u64) as u32;
 pub const DISCARD_EXTENT: ExtentIndex = ExtentIndex(SEGMENT_EXTENTS);
 /// Blocks that a log record can address: the segment's data and [`DISCARD_EXTENT`].
 pub const STORED_BLOCKS: u32 = SEGMENT_BLOCKS + EXTENT_BLOCKS;
-/// The first of the extents in which a store keeps old versions of blocks. In a space reservation, it stands
-/// for all of them.
+/// The first of the extents in which a store keeps old versions of blocks.
 pub const VERSION_EXTENT: ExtentIndex = ExtentIndex(SEGMENT_EXTENTS + 1);
 /// Bits in one block of [`DISCARD_EXTENT`].
 pub const DISCARD_BITS_PER_BLOCK: u32 = BLOCK_BYTES as u32 * 8;

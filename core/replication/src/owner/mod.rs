@@ -51,7 +51,7 @@ pub use check::{CheckDifference, CheckReport, DifferenceKind};
 use copy::Copy;
 use holdfast_types::{
     ActiveConfig, Epoch, Lsn, NodeId, ProcessIncarnation, ReplicaRef, SegmentCommand, SegmentCommandResult,
-    SegmentInfo, SegmentKey, StoreOrder, StoreOutcome, Time, seal_quorum, write_quorum,
+    SegmentInfo, SegmentKey, SnapshotNumber, StoreOrder, StoreOutcome, Time, seal_quorum, write_quorum,
 };
 use laggard::Proposals;
 use lease::Leases;
@@ -273,8 +273,8 @@ impl Owner {
                 self.check_digest(now, copy, number, at, &blocks, out);
                 self.resync_digest(now, copy, number, at, blocks, out);
             }
-            Body::ReserveSpaceReply { number, refusal, spare } => {
-                self.reservation_replied(now, copy, number, refusal, spare, out);
+            Body::ReserveSpaceReply { number, refusal, spare, credit } => {
+                self.reservation_replied(now, copy, number, refusal.map_or(Ok(credit), Err), spare, out);
             }
             Body::SnapshotReply { number, answer } => {
                 self.check_versions_answered(now, number, &answer, out);
@@ -452,7 +452,11 @@ impl Owner {
     }
     /// Returns true if the log has ever had the boundary of a snapshot.
     fn had_snapshots(&self) -> bool {
-        self.dedup.latest_writer().is_some_and(|latest| latest.generation.snapshot().0 > 0)
+        self.last_snapshot() > SnapshotNumber::NONE
+    }
+    /// Returns the snapshot of the last boundary in the log.
+    fn last_snapshot(&self) -> SnapshotNumber {
+        self.dedup.latest_writer().map_or(SnapshotNumber::NONE, |latest| latest.generation.snapshot())
     }
     fn active(&self) -> bool {
         matches!(self.phase, Phase::Active)

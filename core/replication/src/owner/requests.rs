@@ -295,12 +295,13 @@ impl Owner {
                 break;
             }
             let needed = super::space::needed_extents(&front.request.op, self.has_origin);
+            let changed = super::space::changed_blocks(&front.request.op);
             let Some(is_admitted) = self.admit_front(now, out) else { break };
-            let needed = needed.chain(self.had_snapshots().then_some(holdfast_types::VERSION_EXTENT));
             if !is_admitted {
                 continue;
             }
-            if !self.ensure_space(now, needed, out) || self.requests.front_would_overtake() {
+            let has_credit = !self.had_snapshots() || self.ensure_credit(now, changed, out);
+            if !self.ensure_space(now, needed, out) || !has_credit || self.requests.front_would_overtake() {
                 self.requests.set_aside();
                 continue;
             }

@@ -14,8 +14,8 @@
 //! not abandoned for the sake of new data (docs/decisions/0006). As elsewhere, the owner does not wait for
 //! unresponsive copies.
 //!
-//! With snapshots, any write may need space for the old versions of its blocks. The owner then also asks for
-//! [`VERSION_EXTENT`], and asks again before [`VERSION_BUDGET_BYTES`] are used up.
+//! With snapshots, any write or discard may need space for the old versions of its blocks. The copies then grant
+//! a [`Credit`] in blocks, which the owner renews before it is used up.
 
 use super::requests::QueuedRequest;
 use super::{Owner, OwnerOutput};
@@ -25,7 +25,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use holdfast_types::{
     BlockError, BlockRange, DISCARD_EXTENT, Duration, ExtentIndex, RecordBody, ReplicaRef, SEGMENT_EXTENTS,
-    StoreRefusal, Time, VERSION_EXTENT, WriteData,
+    StoreRefusal, Time, VERSION_EXTENT, WantedSpace, WriteData,
 };
 
 /// Maximum time to wait for an unresponsive copy if a write quorum of other copies has reserved the space.
@@ -39,8 +39,6 @@ const RESERVATION_TTL: Duration = Duration::from_secs(5);
 /// Threshold for reserving the next extent ahead of a write. Every in-sync copy must report more free extents
 /// than this.
 const RESERVE_AHEAD_MIN_FREE: u64 = 64;
-/// Bytes that may be written or discarded after the copies have confirmed that they have space for versions.
-const VERSION_BUDGET_BYTES: usize = 8 << 20;
 
 /// State of an extent for which the copies have space.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -49,11 +47,27 @@ enum Reservation {
     Used,
 }
 
+/// The changes for whose versions the copies have space.
+#[derive(Debug, Default)]
+struct Credit {
+    /// The value up to which `Reservations::changed_blocks` may grow.
+    limit: u64,
+    /// The value from which the credit is renewed.
+    renew_from: u64,
+    /// The blocks of a request that may be logged once, even beyond `limit`.
+    range: Option<BlockRange>,
+    until: Time,
+}
+
 /// A reservation request that is in flight to the copies.
 #[derive(Debug)]
 struct ReservationRequest {
     number: u64,
-    answers: BTreeMap<ReplicaRef, Option<StoreRefusal>>,
+    /// For a credit, the blocks of the request that waits for it, and `Reservations::changed_blocks` at the start.
+    range: Option<BlockRange>,
+    changed_blocks: u64,
+    /// The credits that copies have granted, or their refusals.
+    answers: BTreeMap<ReplicaRef, Result<u32, StoreRefusal>>,
     /// Deadline after which unresponsive copies are ignored. `None` once it has passed.
     grace: Option<Time>,
     /// The time when a copy first replied that it will have space soon.
@@ -62,15 +76,16 @@ struct ReservationRequest {
     step: Duration,
 }
 
-/// Space reservations by extent. Only [`VERSION_EXTENT`] can be in both maps, while it is renewed.
+/// Space reservations by extent. In `pending`, [`VERSION_EXTENT`] stands for the credit.
 #[derive(Debug, Default)]
 pub(crate) struct Reservations {
     pending: BTreeMap<ExtentIndex, ReservationRequest>,
     open: BTreeMap<ExtentIndex, Reservation>,
     /// True if a pending request was resolved, so that writes waiting for space should be requeued.
     decided: bool,
-    /// Bytes written or discarded since the reservation for versions was last renewed.
-    version_bytes: usize,
+    credit: Credit,
+    /// Number of blocks that this owner's records have written or discarded.
+    changed_blocks: u64,
 }
 
 impl Reservations {
@@ -81,25 +96,22 @@ impl Reservations {
             None => false,
         }
     }
-    /// Returns true if half of the bytes or of the time for versions is used up.
-    fn needs_renewal(&self, now: Time) -> bool {
-        let is_aging = !self.is_open(now + Duration(RESERVATION_TTL.0 / 2), VERSION_EXTENT);
-        is_aging || self.version_bytes >= VERSION_BUDGET_BYTES / 2
-    }
     fn opened(&mut self, extent: ExtentIndex, open: Reservation) {
         self.decided |= self.pending.remove(&extent).is_some();
-        if extent == VERSION_EXTENT {
-            self.version_bytes = 0;
-        }
         self.open.insert(extent, open);
+    }
+    /// Voids the answers to a pending request, and sends it again.
+    fn ask_again(&mut self, now: Time, extent: ExtentIndex) {
+        if let Some(ask) = self.pending.get_mut(&extent) {
+            (ask.number, ask.resend_at) = (0, now);
+            ask.answers.clear();
+        }
     }
     /// Updates the reservations for a record that is appended to the log.
     pub(crate) fn note_appended(&mut self, now: Time, body: &RecordBody) {
         if let RecordBody::Write(WriteData { range, .. }) | RecordBody::Zero(range) = body {
-            self.version_bytes += range.bytes();
-            if self.version_bytes >= VERSION_BUDGET_BYTES {
-                self.open.remove(&VERSION_EXTENT);
-            }
+            self.changed_blocks += u64::from(range.count);
+            self.credit.range.take_if(|granted| granted.overlaps(*range));
         }
         match body {
             RecordBody::Write(w) => {
@@ -114,14 +126,14 @@ impl Reservations {
                     // Forget the extent's reservation, because this discard may free the extent. Also resend
                     // any pending reservation request, so that it covers the writes after the discard.
                     self.open.remove(&extent);
-                    if let Some(ask) = self.pending.get_mut(&extent) {
-                        (ask.number, ask.resend_at) = (0, now);
-                        ask.answers.clear();
-                    }
+                    self.ask_again(now, extent);
                 }
             }
             // A fence may begin a snapshot, which the copies did not know of when they answered.
-            RecordBody::Fence { .. } => drop(self.open.remove(&VERSION_EXTENT)),
+            RecordBody::Fence { .. } => {
+                self.credit = Credit::default();
+                self.ask_again(now, VERSION_EXTENT);
+            }
             RecordBody::Start => {}
         }
     }
@@ -147,7 +159,29 @@ pub(super) fn needed_extents(op: &SegmentOp, has_origin: bool) -> impl Iterator<
     written.extents().chain(others)
 }
 
+/// Returns the blocks that a write or a discard changes. The few blocks that hold a clone's discard bits are left
+/// to the copies' emergency reserve.
+pub(super) fn changed_blocks(op: &SegmentOp) -> BlockRange {
+    let (offset, len) = op.span();
+    BlockRange::covering(offset, len)
+}
+
 impl Owner {
+    /// Returns true if the copies have space for the versions of `range`. Otherwise asks them for it.
+    pub(super) fn ensure_credit(&mut self, now: Time, range: BlockRange, out: &mut Vec<OwnerOutput>) -> bool {
+        let Reservations { credit, changed_blocks, .. } = &self.reservations;
+        let fits = changed_blocks + u64::from(range.count) <= credit.limit || credit.range == Some(range);
+        let is_covered = fits && now < credit.until;
+        let is_aging = now + Duration(RESERVATION_TTL.0 / 2) >= credit.until;
+        if !is_covered {
+            self.request_reservation(now, VERSION_EXTENT, Some(range), out);
+        } else if credit.range != Some(range) && (is_aging || *changed_blocks >= credit.renew_from) {
+            // Renew early, so that writes need not wait for the slowest copy.
+            self.request_reservation(now, VERSION_EXTENT, None, out);
+        }
+        is_covered
+    }
+
     /// Returns true if all `needed` extents have space, and requests any missing reservations.
     pub(super) fn ensure_space(
         &mut self,
@@ -160,12 +194,9 @@ impl Owner {
             if !self.reservations.is_open(now, extent) {
                 all = false;
                 self.reservations.open.remove(&extent);
-                self.request_reservation(now, extent, out);
-            } else if extent != VERSION_EXTENT {
+                self.request_reservation(now, extent, None, out);
+            } else {
                 self.reserve_ahead(now, extent, out);
-            } else if self.reservations.needs_renewal(now) {
-                // Renew early, so that writes need not wait for the slowest copy.
-                self.request_reservation(now, extent, out);
             }
         }
         all
@@ -181,16 +212,24 @@ impl Owner {
             && !self.reservations.open.contains_key(&next)
             && self.copies.values().all(|c| !c.counts || c.spare > RESERVE_AHEAD_MIN_FREE)
         {
-            self.request_reservation(now, next, out);
+            self.request_reservation(now, next, None, out);
         }
     }
 
-    fn request_reservation(&mut self, now: Time, extent: ExtentIndex, out: &mut Vec<OwnerOutput>) {
+    fn request_reservation(
+        &mut self,
+        now: Time,
+        extent: ExtentIndex,
+        range: Option<BlockRange>,
+        out: &mut Vec<OwnerOutput>,
+    ) {
         if self.reservations.pending.contains_key(&extent) {
             return;
         }
         let ask = ReservationRequest {
             number: 0,
+            range,
+            changed_blocks: self.reservations.changed_blocks,
             answers: BTreeMap::new(),
             grace: Some(now + GRACE),
             later_since: None,
@@ -204,7 +243,18 @@ impl Owner {
     /// Sends or resends a reservation request to every reachable copy in the in-sync set S.
     fn send_reservation(&mut self, now: Time, extent: ExtentIndex, out: &mut Vec<OwnerOutput>) {
         let (number, after, max) = (self.number(), self.log.last().lsn, self.config.resend_max);
-        let Some(ask) = self.reservations.pending.get_mut(&extent) else { return };
+        let snapshot = self.last_snapshot();
+        let Reservations { pending, credit, changed_blocks, .. } = &mut self.reservations;
+        let Some(ask) = pending.get_mut(&extent) else { return };
+        let wanted = if extent == VERSION_EXTENT {
+            // The new reservation replaces the old one on the copies, so it must include what is left of that.
+            let left = credit.limit.saturating_sub(*changed_blocks);
+            let blocks = if now < credit.until { left as u32 } else { 0 };
+            credit.range = None;
+            WantedSpace::Versions { snapshot, range: ask.range.unwrap_or(BlockRange::covering(0, 0)), blocks }
+        } else {
+            WantedSpace::Extent(extent)
+        };
         ask.number = number;
         ask.resend_at = now + ask.step;
         if ask.later_since.is_none() {
@@ -213,7 +263,7 @@ impl Owner {
         let copies: Vec<ReplicaRef> =
             self.copies.values().filter(|c| c.counts && c.up).map(|c| c.replica).collect();
         for copy in copies {
-            self.send(copy, Body::ReserveSpace { number, extent, after }, out);
+            self.send(copy, Body::ReserveSpace { number, wanted, after }, out);
         }
     }
 
@@ -222,16 +272,16 @@ impl Owner {
         now: Time,
         copy: ReplicaRef,
         number: u64,
-        refusal: Option<StoreRefusal>,
+        answer: Result<u32, StoreRefusal>,
         spare: u64,
         out: &mut Vec<OwnerOutput>,
     ) {
         // A disk without space for versions is not full yet for other volumes.
         let is_for_versions =
             self.reservations.pending.get(&VERSION_EXTENT).is_some_and(|ask| ask.number == number);
-        if refusal == Some(StoreRefusal::Full) && !is_for_versions {
+        if answer == Err(StoreRefusal::Full) && !is_for_versions {
             self.note_full(copy, true, out);
-        } else if refusal.is_none() && spare > 0 {
+        } else if answer.is_ok() && spare > 0 {
             self.note_full(copy, false, out);
         }
         if let Some(c) = self.copies.get_mut(&copy) {
@@ -241,7 +291,7 @@ impl Owner {
         else {
             return;
         };
-        ask.answers.insert(copy, refusal);
+        ask.answers.insert(copy, answer);
         let extent = *extent;
         self.resolve_reservation(now, extent, out);
         self.advance(now, out);
@@ -262,11 +312,8 @@ impl Owner {
         let w = self.write_quorum_size();
         let Some(ask) = self.reservations.pending.get_mut(&extent) else { return };
         let counted = self.copies.values().filter(|c| c.counts);
-        let answers: Vec<StoreRefusal> = counted
-            .clone()
-            .filter(|c| c.up)
-            .filter_map(|c| ask.answers.get(&c.replica).copied().flatten())
-            .collect();
+        let answers: Vec<StoreRefusal> =
+            counted.clone().filter(|c| c.up).filter_map(|c| ask.answers.get(&c.replica)?.err()).collect();
         if answers.contains(&StoreRefusal::Full) {
             return self.fail_reservation(extent, out);
         }
@@ -278,7 +325,8 @@ impl Owner {
             }
             return;
         }
-        let keep = counted.clone().filter(|c| ask.answers.get(&c.replica) == Some(&None)).count();
+        let credits = counted.clone().filter_map(|c| ask.answers.get(&c.replica)?.ok());
+        let (keep, credit) = (credits.clone().count(), u64::from(credits.min().unwrap_or(0)));
         let answered = |c: &&super::Copy| ask.answers.contains_key(&c.replica);
         let awaited = counted.filter(|c| c.up && !c.silent && !answered(c)).count();
         if keep < w || (awaited > 0 && ask.grace.is_some_and(|at| now < at)) {
@@ -287,17 +335,25 @@ impl Owner {
         for c in self.copies.values_mut().filter(|c| c.counts && !ask.answers.contains_key(&c.replica)) {
             c.silent = true;
         }
-        self.reservations.opened(extent, Reservation::Reserved { until: now + RESERVATION_TTL });
+        let (until, start, range) = (now + RESERVATION_TTL, ask.changed_blocks, ask.range);
+        if extent != VERSION_EXTENT {
+            return self.reservations.opened(extent, Reservation::Reserved { until });
+        }
+        self.reservations.credit =
+            Credit { limit: start + credit, renew_from: start + credit / 2, range, until };
+        self.reservations.decided |= self.reservations.pending.remove(&extent).is_some();
     }
 
-    /// Fails the writes that wait for space in this extent. These writes are not in any log.
+    /// Fails the writes that wait for space in this extent, or for at least the refused credit. These writes are not
+    /// in any log.
     fn fail_reservation(&mut self, extent: ExtentIndex, out: &mut Vec<OwnerOutput>) {
-        self.reservations.pending.remove(&extent);
+        let refused = self.reservations.pending.remove(&extent).and_then(|ask| ask.range);
         self.reservations.open.remove(&extent);
         self.reservations.decided = true;
         let has_origin = self.has_origin;
         let waits = |w: &QueuedRequest| {
-            extent == VERSION_EXTENT || needed_extents(&w.request.op, has_origin).any(|e| e == extent)
+            refused.is_some_and(|range| changed_blocks(&w.request.op).count >= range.count)
+                || needed_extents(&w.request.op, has_origin).any(|e| e == extent)
         };
         for waiting in self.requests.take_awaiting_space(waits) {
             self.requests.note_failed(waiting.request.id, BlockError::NoSpace);

@@ -87,8 +87,8 @@ impl Replica {
             Body::Digest { number, extent } => {
                 (Service::Digest { peer, number }, StoreOrder::Digest { extent })
             }
-            Body::ReserveSpace { number, extent, after } => {
-                (Service::ReserveSpace { peer, number }, StoreOrder::ReserveSpace { extent, after })
+            Body::ReserveSpace { number, wanted, after } => {
+                (Service::ReserveSpace { peer, number }, StoreOrder::ReserveSpace { wanted, after })
             }
             Body::Snapshot { number, op } if self.accepts(&op) => {
                 self.keeps_versions |= matches!(op, SnapshotOp::Resume { .. });
@@ -145,11 +145,11 @@ impl Replica {
             (Service::Digest { number, .. }, StoreOutcome::Digest { at, blocks }) => {
                 Body::DigestReply { number, at, blocks }
             }
-            (Service::ReserveSpace { number, .. }, StoreOutcome::SpaceReserved { spare }) => {
-                Body::ReserveSpaceReply { number, refusal: None, spare }
+            (Service::ReserveSpace { number, .. }, StoreOutcome::SpaceReserved { spare, credit }) => {
+                Body::ReserveSpaceReply { number, refusal: None, spare, credit }
             }
             (Service::ReserveSpace { number, .. }, StoreOutcome::Refused(refusal)) => {
-                Body::ReserveSpaceReply { number, refusal: Some(refusal), spare: 0 }
+                Body::ReserveSpaceReply { number, refusal: Some(refusal), spare: 0, credit: 0 }
             }
             (Service::Snapshot { number, .. }, outcome) => {
                 Body::SnapshotReply { number, answer: outcome.into_snapshot_answer() }

@@ -155,7 +155,7 @@ impl Store {
                 commits.extend(new);
                 return None;
             }
-            StoreOrder::ReserveSpace { .. } => StoreOutcome::SpaceReserved { spare: 1 },
+            StoreOrder::ReserveSpace { .. } => StoreOutcome::SpaceReserved { spare: 1, credit: 256 },
             StoreOrder::Read { range } => self.read(range),
             StoreOrder::Status { range } => StoreOutcome::Status { runs: vec![(range.count, true)] },
             StoreOrder::ReadLog { after, .. } => {

@@ -197,7 +197,10 @@ impl Script {
         // Grant every space reservation, even on a silent copy. These tests cover the steps of a write that
         // follow the reservation.
         if let Body::ReserveSpace { number, .. } = message.body {
-            return Some((to.0, Body::ReserveSpaceReply { number, refusal: None, spare: 1 << 20 }));
+            return Some((
+                to.0,
+                Body::ReserveSpaceReply { number, refusal: None, spare: 1 << 20, credit: 256 },
+            ));
         }
         if fake.silent {
             return None;

@@ -6,13 +6,13 @@
 //! a batch.
 
 use super::{Put, Reader, VERSION, has_magic, has_valid_checksum, write_checksum};
-use crate::ring::BatchPosition;
+use crate::journal::BatchPosition;
 use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
 use holdfast_types::{
     BLOCK_BYTES, BlockIndex, BlockRange, Boundary, DedupState, Epoch, GatewayId, LogPosition, Lsn,
     MAX_RECORD_BYTES, NodeId, ProcessIncarnation, Record, RecordBody, RequestTag, SegmentKey, SessionId,
-    WriteData,
+    SnapshotNumber, WriteData,
 };
 use serde::{Deserialize, Serialize};
 
@@ -63,6 +63,8 @@ pub struct SegmentState {
     pub sealed: Epoch,
     /// The position up to which records have been written to the extents and removed from the log.
     pub trim: LogPosition,
+    /// The LSN up to which the pages contain all records. Replay skips them; they stay in the log for other copies.
+    pub applied: Lsn,
     /// The LSN up to which records are committed.
     pub commit: Lsn,
     /// See [`holdfast_types::ReplicaState`].
@@ -73,6 +75,8 @@ pub struct SegmentState {
     pub repeats: DedupState,
     /// The boundaries of snapshots up to `commit`.
     pub boundaries: Vec<Boundary>,
+    /// All snapshots up to this one are deleted.
+    pub deleted_until: SnapshotNumber,
 }
 
 const KIND_START: u8 = 1;
@@ -472,14 +476,14 @@ mod tests {
         assert_eq!(holdfast_checksum::block_checksum(&batch), GOLDEN_CHECKSUM);
     }
     const GOLDEN: &str = "\
-        48464a4f55524e4cc1084391060000005500000000000000140000000000000000000200000000001200000000000000\
-        000001000000000001000000010000000a000000a1020000070000000000000018000000010000000100000000000000\
+        48464a4f55524e4ce0901900070000005500000000000000140000000000000000000200000000001200000000000000\
+        000001000000000001000000010000000a000000a3020000070000000000000018000000010000000100000000000000\
         02000000030000000e00000000000000010000000000000001000000000000004a000000020100000100000000000000\
         02000000030000000e000000000000000200000000000000010000000000000004000500000000000000060000000000\
         0000070000000000000008000000000000000a00000001000000000000005287b92c2000000003000000010000000000\
         000002000000030000000e000000000000000300000000000000010000000000\
         ";
-    const GOLDEN_CHECKSUM: u32 = 4_191_295_035;
+    const GOLDEN_CHECKSUM: u32 = 2462707324;
 
     #[test]
     fn a_flipped_bit_invalidates_all_entries_or_damages_one_records_data() {

@@ -11,7 +11,7 @@ use holdfast_checksum::crc32c;
 use holdfast_types::{SegmentId, SegmentIncarnation, SegmentKey, VolumeId};
 
 /// The version of all structures on a disk. Lower versions were never released, and no build reads them any more.
-pub const VERSION: u16 = 6;
+pub const VERSION: u16 = 7;
 
 /// Offset of the checksum. The checksummed bytes start at `CRC_COVERS_FROM`.
 const CRC_AT: usize = 8;

@@ -14,8 +14,8 @@ use super::{Put, Reader, VERSION, has_magic, has_valid_checksum, write_checksum}
 use alloc::{boxed::Box, vec::Vec};
 use holdfast_checksum::crc32c;
 use holdfast_types::{
-    BLOCK_BYTES, BlockIndex, EXTENT_BLOCKS, ExtentIndex, Lsn, STORED_BLOCKS, SegmentKey, SnapshotNumber,
-    VERSION_EXTENT, Version,
+    BLOCK_BYTES, BlockIndex, BlockRange, EXTENT_BLOCKS, ExtentIndex, Lsn, STORED_BLOCKS, SegmentKey,
+    SnapshotNumber, VERSION_EXTENT, Version,
 };
 
 const MAGIC: &[u8; 8] = b"HFEXTENT";
@@ -32,6 +32,30 @@ const NO_LOCATION: u32 = u32::MAX;
 /// Upper bound of extent indexes, which keeps their block indexes within 32 bits.
 pub(crate) const MAX_EXTENTS: u32 = 1 << 23;
 const _: () = assert!(STORED_BLOCKS.ilog2() + 1 + 2 * SnapshotNumber::BITS <= u64::BITS);
+
+/// A set of an extent's blocks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct BlockSet([u64; BLOCKS / 64]);
+
+impl BlockSet {
+    /// Adds blocks that lie in one extent.
+    pub(crate) fn insert(&mut self, range: BlockRange) {
+        let start = range.start.in_extent();
+        for (word, base) in self.0.iter_mut().zip((0..).step_by(64)) {
+            let below = |end: u32| !u64::MAX.unbounded_shl(end.saturating_sub(base));
+            *word |= below(start + range.count) & !below(start);
+        }
+    }
+    pub(crate) fn and(self, other: BlockSet) -> BlockSet {
+        BlockSet(core::array::from_fn(|i| self.0[i] & other.0[i]))
+    }
+    pub(crate) fn without(self, other: BlockSet) -> BlockSet {
+        BlockSet(core::array::from_fn(|i| self.0[i] & !other.0[i]))
+    }
+    pub(crate) fn count(self) -> u32 {
+        self.0.iter().map(|word| word.count_ones()).sum()
+    }
+}
 
 /// A decoded extent page.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,6 +76,8 @@ pub struct Page {
     pub key_id: u32,
     /// Compression method, or zero if the blocks are not compressed.
     pub compression: u32,
+    /// The LSN up to which this page contains all records that change the extent.
+    pub applied: Lsn,
     /// Bitmap of the blocks that hold data.
     pub present: [u64; BLOCKS / 64],
     /// Checksum of each block that is present.
@@ -72,6 +98,7 @@ impl Page {
             references: 1,
             key_id: 0,
             compression: 0,
+            applied: Lsn(0),
             present: [0; BLOCKS / 64],
             checksums: [0; BLOCKS],
             lsns: [Lsn(0); BLOCKS],
@@ -84,7 +111,12 @@ impl Page {
     }
     /// Returns the number of blocks that hold data.
     pub fn present_count(&self) -> u32 {
-        self.present.iter().map(|w| w.count_ones()).sum()
+        BlockSet(self.present).count()
+    }
+    /// Returns the blocks that hold data from before `lsn`.
+    pub(crate) fn blocks_before(&self, lsn: Lsn) -> BlockSet {
+        let older = |word: usize| (0..64).map(|bit| u64::from(self.lsns[word * 64 + bit] < lsn) << bit).sum();
+        BlockSet(core::array::from_fn(older)).and(BlockSet(self.present))
     }
     /// Returns the highest LSN of any block. Versions have none.
     pub fn newest(&self) -> Lsn {
@@ -143,6 +175,7 @@ impl Page {
         b.u32(self.key_id);
         b.u32(self.compression);
         b.u32(crc32c(&b[HEADER_FIELDS]));
+        b.u64(self.applied.0);
         b.resize(TABLE_AT, 0);
         self.present.iter().for_each(|w| b.u64(*w));
         self.checksums.iter().for_each(|c| b.u32(*c));
@@ -178,6 +211,9 @@ impl Page {
         page.sequence = sequence;
         page.location = Some(r.u32()?).filter(|l| *l != NO_LOCATION);
         (page.references, page.key_id, page.compression) = (r.u32()?, r.u32()?, r.u32()?);
+        // Skip the header checksum.
+        r.u32()?;
+        page.applied = Lsn(r.u64()?);
         let mut r = Reader::new(&block[TABLE_AT..]);
         for word in &mut page.present {
             *word = r.u64()?;
@@ -246,7 +282,7 @@ mod tests {
             incarnation: SegmentIncarnation(7),
         };
         let mut page = Page::empty(key, 8, ExtentIndex(9));
-        page.sequence = 10;
+        (page.sequence, page.applied) = (10, Lsn(15));
         page.location = Some(11);
         page.set(0, Lsn(12), Some(0xdead_beef));
         page.set(1, Lsn(13), None);
@@ -263,8 +299,8 @@ mod tests {
         assert_eq!(Page::decode(&bytes, 0x55), Some(known()));
     }
     const GOLDEN: &str = "\
-        4846455854454e540e5a7b930600000055000000000000000a0000000000000005000000000000000600000007000000\
-        0800000000000000090000000b0000000100000000000000000000008877807600000000000000000000000000000000\
+        4846455854454e54d9c979ef0700000055000000000000000a0000000000000005000000000000000600000007000000\
+        0800000000000000090000000b0000000100000000000000000000008a988e020f000000000000000000000000000000\
         000000000000000000000000000000000000000000000000000000000000000001000000000000000000000000000000\
         00000000000000000000000000000080efbeadde00000000\
         ";

@@ -1,14 +1,14 @@
 //! Executes a [`SnapshotOp`] as a job. The job runs again from its start whenever it has nothing left to wait
 //! for, and keeps its progress in its slots.
 
+use super::Install;
 use super::search::{MissingPage, Search, Searched};
 use super::usage::Census;
-use super::{ExtentSet, Install};
 use crate::api::StoreOutput;
 use crate::disk::Disk;
-use crate::read::{Job, JobKind};
+use crate::jobs::slot::{Slot, SlotState, image, pieces};
+use crate::jobs::{Job, JobKind};
 use crate::segment::{Segment, by_extent};
-use crate::slot::{Slot, SlotState, image, pieces};
 use alloc::{boxed::Box, collections::BTreeSet, vec::Vec};
 use bytes::Bytes;
 use holdfast_types::{
@@ -73,7 +73,7 @@ impl Disk {
     ) {
         let Some(s) = self.segments.get_mut(&key) else { return };
         if matches!(op, SnapshotOp::List { .. }) {
-            s.versions.listed_until = now + LISTING_PAUSE;
+            s.versions.paused_until = now + LISTING_PAUSE;
         }
         let job = SnapshotJob {
             op,
@@ -105,14 +105,14 @@ impl Disk {
             job.slots.iter().filter(|slot| needs_data && matches!(slot.state, SlotState::Reading(_)));
         let extents: BTreeSet<ExtentIndex> = reading.map(|slot| slot.block.extent()).collect();
         job.waiting = u32::from(!matches!(stop, Stop::Page(_)));
-        self.jobs.insert(id, job);
+        self.jobs.put_back(id, job);
         extents.into_iter().for_each(|extent| self.submit_reads(id, extent, out));
         match stop {
             Stop::Page(MissingPage(extent, entry)) => self.wait_for_page(id, extent, entry, out),
             Stop::Read => self.job_step(id, out),
             Stop::Settle(lsn) => {
-                self.checkpoint.push((key, life, lsn));
-                self.upkeep.settling.push((id, lsn));
+                self.writeback.checkpoint_to(key, life, lsn);
+                self.upkeep.settling.push((id, key, life, lsn));
             }
             Stop::Install(install) => {
                 self.segments.entry(key).and_modify(|s| s.versions.installs.push(install));
@@ -124,13 +124,11 @@ impl Disk {
 
     /// Resumes the jobs whose copy has been written back far enough, or was dropped.
     pub(crate) fn resume_settled_jobs(&mut self, out: &mut Vec<StoreOutput>) {
-        let (jobs, segments) = (&self.jobs, &self.segments);
-        let is_ready = |(id, lsn): &mut (u64, Lsn)| {
-            let copy = jobs.get(id).and_then(|job| segments.get(&job.key).filter(|s| s.life == job.life));
-            copy.is_none_or(|s| s.settled >= *lsn)
+        let is_ready = |(_, key, life, lsn): &mut (u64, SegmentKey, u64, Lsn)| {
+            self.segments.get(key).is_none_or(|s| s.life != *life || s.settled >= *lsn)
         };
-        let ready: Vec<(u64, Lsn)> = self.upkeep.settling.extract_if(.., is_ready).collect();
-        ready.into_iter().for_each(|(id, _)| self.job_step(id, out));
+        let ready: Vec<u64> = self.upkeep.settling.extract_if(.., is_ready).map(|(id, ..)| id).collect();
+        ready.into_iter().for_each(|id| self.job_step(id, out));
     }
 
     /// Answers an `Install` job after its round.
@@ -149,7 +147,6 @@ impl Disk {
     }
 
     fn run_snapshot_job(&mut self, id: u64, job: &mut Job) -> Result<SnapshotAnswer, Stop> {
-        let has_space = self.available_extents() > self.reserve() + self.version_reserve() / 2;
         let s = self.segments.get_mut(&job.key).filter(|s| s.life == job.life);
         let (Some(s), JobKind::Snapshot(state)) = (s, &mut job.kind) else {
             return Err(Stop::Refused(StoreRefusal::Unknown));
@@ -164,7 +161,7 @@ impl Disk {
         if let SnapshotOp::Read { snapshot, .. }
         | SnapshotOp::Status { snapshot, .. }
         | SnapshotOp::Changed { since: snapshot, .. } = op
-            && s.versions.kept.last_in(*snapshot, *snapshot).is_none()
+            && s.versions.last_kept(*snapshot, *snapshot).is_none()
         {
             // The snapshot is deleted, so its versions may be gone.
             return Err(Stop::Refused(StoreRefusal::Unknown));
@@ -173,7 +170,7 @@ impl Disk {
             return Ok(answer);
         }
         let is_new = !core::mem::replace(has_begun, true);
-        let (slots, cache, layout) = (&mut job.slots, &mut self.cache, &self.superblock.layout);
+        let (slots, cache, layout) = (&mut job.slots, &mut self.cache, &self.layout);
         if let SnapshotOp::Missing { versions, .. }
         | SnapshotOp::Fetch { versions }
         | SnapshotOp::Install { versions, .. } = op
@@ -186,7 +183,7 @@ impl Disk {
                 }
             }
         }
-        let searched = Searched { key: job.key, segment: s, layout, round: self.round.as_ref() };
+        let searched = Searched { key: job.key, segment: s, layout, round: self.writeback.round() };
         match op {
             SnapshotOp::Read { snapshot, range } => {
                 if is_new {
@@ -197,10 +194,9 @@ impl Disk {
             }
             SnapshotOp::Status { snapshot, range } => {
                 s.versions.end_of(*snapshot).ok_or(NOT_YET)?;
-                let versioned = versioned_extents(s, *snapshot);
                 for (extent, part) in by_extent(*range) {
                     let is_used = s.extents.contains_key(&extent.0) || s.overlay.extent(extent).is_some();
-                    if slots.is_empty() && (is_used || versioned.contains(extent)) {
+                    if slots.is_empty() && (is_used || s.versions.index.has_versions(extent.0, *snapshot)) {
                         *slots = add_range(search, s, part, *snapshot)?;
                     }
                     search.resolve(slots, searched, cache)?;
@@ -232,9 +228,10 @@ impl Disk {
                 if boundaries.last().is_some_and(|boundary| boundary.lsn > s.commit) {
                     return Err(NOT_YET);
                 }
-                s.versions.add_boundaries(boundaries);
-                s.versions.gap_until = None;
-                Ok(SnapshotAnswer::Resumed(s.commit))
+                s.versions.add_boundaries(boundaries, s.settled);
+                let commit = s.commit;
+                self.close_gap(job.key).map_err(Stop::Refused)?;
+                Ok(SnapshotAnswer::Resumed(commit))
             }
             SnapshotOp::List { after, .. } if s.commit < *after => Err(NOT_YET),
             SnapshotOp::List { after, .. } if s.settled < *after => Err(Stop::Settle(*after)),
@@ -296,11 +293,8 @@ impl Disk {
                     return Ok(SnapshotAnswer::Installed);
                 }
                 s.versions.expect_repeats(s.last().lsn);
-                Err(if has_space || install.versions.is_empty() {
-                    Stop::Install(install)
-                } else {
-                    Stop::Refused(StoreRefusal::Full)
-                })
+                self.admit_versions(job.key, install.versions.len() as u64).map_err(Stop::Refused)?;
+                Err(Stop::Install(install))
             }
         }
     }
@@ -358,23 +352,11 @@ fn read_blocks(mut slots: Vec<Slot>) -> Result<SnapshotAnswer, Stop> {
     Ok(SnapshotAnswer::Blocks { runs, data })
 }
 
-/// Returns the extents that may have a version for `snapshot` or a later one.
-fn versioned_extents(s: &Segment, snapshot: SnapshotNumber) -> ExtentSet {
-    let mut set = ExtentSet::default();
-    s.versions
-        .extents
-        .values()
-        .filter(|held| held.last >= snapshot)
-        .for_each(|held| set.add_all(&held.extents));
-    set
-}
-
 fn changed(s: &Segment, since: SnapshotNumber) -> Option<Vec<ExtentIndex>> {
     let end = s.versions.end_of(since)?;
-    // A discard whose tombstone was forgotten shows only in the version that it left.
-    let discarded = if s.floor > end { versioned_extents(s, since) } else { ExtentSet::default() };
     let is_changed = |extent: &ExtentIndex| {
-        discarded.contains(*extent)
+        // A discard whose tombstone was forgotten shows only in the version that it left.
+        s.floor > end && s.versions.index.has_versions(extent.0, since)
             || s.extents.get(&extent.0).is_some_and(|entry| entry.newest > end)
             || s.overlay.extent(*extent).is_some_and(|part| part.newest() > end)
     };

@@ -2,91 +2,39 @@
 //!
 //! Live blocks stay where they are. Before writeback overwrites a block that a snapshot needs, it copies the
 //! block to a *version extent*. That extent's page names the block and the range of snapshots of each version.
-//! Memory holds only a [`Summary`] of each version extent.
 //!
+//! - [`index`] knows in memory which page holds a version.
 //! - [`pass`] copies, frees and compacts versions, as a stage of a writeback round.
 //! - [`search`] finds the block that a snapshot reads.
 //! - [`job`] executes requests.
 
+mod index;
 mod job;
 mod pass;
 mod plan;
 mod search;
 mod usage;
 
+pub(crate) use index::PageIndex;
 pub(crate) use job::SnapshotJob;
 pub(crate) use pass::{VersionPass, VersionRead};
 
 use crate::disk::Disk;
-use crate::format::page::Page;
+use crate::format::page::BlockSet;
+use crate::segment::Segment;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use holdfast_types::{
-    Boundary, Duration, EXTENT_BYTES, ExtentIndex, GatewayId, Generation, KeptSnapshots, Lsn, SegmentKey,
-    SnapshotNumber, StoreRefusal, Time, VERSION_EXTENT, Version,
+    BlockIndex, BlockRange, Boundary, Duration, EXTENT_BLOCKS, GatewayId, Generation, KeptSnapshots, Lsn,
+    Record, RecordBody, SegmentKey, SnapshotNumber, Time, Version,
 };
+use index::Index;
 
 /// Pause between two rounds that free or compact versions, which leaves the disk to clients.
 const UPKEEP_PAUSE: Duration = Duration::from_millis(20);
 /// Maximum number of copies whose versions one round frees or compacts.
 const UPKEEP_SEGMENTS: usize = 4;
-/// Extents that stay free for the versions of accepted writes, in addition to the journal's size.
-const RESERVE_EXTENTS: u64 = 64;
-/// Divisor for the largest share of a disk that stays free for versions.
-const RESERVE_DIVISOR: u64 = 32;
-/// Extents that stay free even on a small disk, up to a quarter of it. One owner may write 8 MiB without asking.
-const MIN_RESERVE_EXTENTS: u64 = 24;
-
-/// A set of a segment's extents.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ExtentSet([u64; (VERSION_EXTENT.0 as usize).div_ceil(64)]);
-
-impl ExtentSet {
-    fn insert(&mut self, extent: ExtentIndex) {
-        if let Some(word) = self.0.get_mut(extent.0 as usize / 64) {
-            *word |= 1 << (extent.0 % 64);
-        }
-    }
-    fn contains(&self, extent: ExtentIndex) -> bool {
-        self.0.get(extent.0 as usize / 64).is_some_and(|word| word >> (extent.0 % 64) & 1 == 1)
-    }
-    fn intersects(&self, other: &ExtentSet) -> bool {
-        self.0.iter().zip(&other.0).any(|(a, b)| a & b != 0)
-    }
-    fn add_all(&mut self, other: &ExtentSet) {
-        self.0.iter_mut().zip(&other.0).for_each(|(a, b)| *a |= b);
-    }
-}
-
-/// The extents and the range of snapshots that some versions belong to.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Summary {
-    extents: ExtentSet,
-    first: SnapshotNumber,
-    last: SnapshotNumber,
-}
-
-impl Summary {
-    /// Summarises a version extent. Returns `None` if the page lists no version.
-    pub(crate) fn of(page: &Page) -> Option<Summary> {
-        Self::of_all(page.versions().map(|(_, v)| (v.block.extent(), v.first, v.last)))
-    }
-
-    fn of_all(all: impl Iterator<Item = (ExtentIndex, SnapshotNumber, SnapshotNumber)>) -> Option<Summary> {
-        let mut summary = None;
-        for (extent, first, last) in all {
-            let s = summary.get_or_insert(Summary { extents: ExtentSet::default(), first, last });
-            s.extents.insert(extent);
-            (s.first, s.last) = (s.first.min(first), s.last.max(last));
-        }
-        summary
-    }
-
-    fn overlaps(&self, other: &Summary) -> bool {
-        self.first <= other.last && other.first <= self.last && self.extents.intersects(&other.extents)
-    }
-}
 
 /// Versions from another copy that wait for a writeback round.
 #[derive(Debug)]
@@ -105,53 +53,103 @@ pub(crate) struct Versions {
     /// The committed boundaries that kept snapshots end at, and the last one, in ascending order.
     pub boundaries: Vec<Boundary>,
     kept: KeptSnapshots,
-    /// The version extents that are in use.
-    pub extents: BTreeMap<u32, Summary>,
+    /// All snapshots up to this one are deleted.
+    deleted_until: SnapshotNumber,
+    /// The `deleted_until` of the last durable state entry. Records are charged by this one, because a restart
+    /// returns to it.
+    recorded_until: SnapshotNumber,
+    index: Index,
     /// The LSN up to which this copy may have missed records. While this is set, the copy cannot know which
     /// snapshots read a block, and keeps no new versions.
     pub gap_until: Option<Lsn>,
     /// Records up to this LSN may have been partly written back before. Their versions may exist already.
     repeats_until: Lsn,
-    /// True if the last round found no space for a version.
-    pub lacks_space: bool,
+    committed_at_opening: Lsn,
+    /// True if a salvage has accepted that versions are missing.
+    is_gap_accepted: bool,
     /// Version extents that may hold versions of deleted snapshots.
     to_sweep: BTreeSet<u32>,
     /// True if a compaction may free an extent.
     is_fragmented: bool,
-    /// The time until which compaction pauses, because an owner is listing the versions.
-    listed_until: Time,
+    /// The time until which compaction pauses, because an owner is listing the versions or records need the room.
+    paused_until: Time,
     /// A version extent whose versions have all been copied to others. The next round frees it.
     vacated: Option<u32>,
-    /// Number of vacated extents that were freed. A search that sees it change may have missed a version.
+    /// Number of vacated extents that were freed. A listing that sees it change may have missed a version.
     moves: u64,
     installs: Vec<Install>,
 }
 
 impl Versions {
     /// Completes the state that was read from the disk. `last` is the end of the log.
-    pub(crate) fn note_opened(&mut self, last: Lsn, gap_until: Option<Lsn>) {
-        (self.repeats_until, self.gap_until) = (last, gap_until);
+    pub(crate) fn note_opened(&mut self, commit: Lsn, last: Lsn, gap_until: Option<Lsn>) {
+        (self.committed_at_opening, self.repeats_until, self.gap_until) = (commit, last, gap_until);
     }
 
     /// Adds a version extent that was found on the disk. A restart may have interrupted a compaction, which no
     /// page records, so the copy checks for one as soon as it knows its snapshots.
-    pub(crate) fn adopt_extent(&mut self, extent: u32, summary: Summary) {
-        self.extents.insert(extent, summary);
+    pub(crate) fn adopt_extent(&mut self, extent: u32, versions: PageIndex, has_location: bool) {
+        self.index.set(extent, Some(versions), has_location);
         self.is_fragmented = true;
     }
 
-    /// Records a committed fence. It is a boundary if it is the first to name a later snapshot.
-    pub(crate) fn note_fence(&mut self, lsn: Lsn, gateway: GatewayId) {
-        let snapshot = Generation::from_fence(gateway).unwrap_or_default().snapshot();
-        if snapshot > self.boundary_before(Lsn(u64::MAX)).snapshot {
-            self.boundaries.push(Boundary { lsn, snapshot });
+    /// Forgets the versions of an extent whose page is lost.
+    pub(crate) fn forget_extent(&mut self, extent: u32) {
+        self.index.set(extent, None, false);
+    }
+
+    /// Returns the number of free positions in the version extents.
+    pub(crate) fn room(&self) -> u64 {
+        self.index.room()
+    }
+
+    pub(crate) fn deleted_until(&self) -> SnapshotNumber {
+        self.deleted_until
+    }
+    /// Notes that a durable state entry says that all snapshots up to `snapshot` are deleted.
+    pub(crate) fn note_deleted(&mut self, snapshot: SnapshotNumber) {
+        self.recorded_until = self.recorded_until.max(snapshot);
+        self.deleted_until = self.deleted_until.max(snapshot);
+    }
+    /// Returns true if all snapshots up to `snapshot` are durably deleted.
+    pub(crate) fn has_deleted(&self, snapshot: SnapshotNumber) -> bool {
+        snapshot <= self.recorded_until
+    }
+    /// Returns true if a change after the boundary of `snapshot` may need versions.
+    pub(crate) fn may_keep(&self, snapshot: SnapshotNumber) -> bool {
+        self.gap_until.is_none() && !self.has_deleted(snapshot)
+    }
+
+    /// Returns those of an extent's `blocks` that have no version which ends at `boundary`.
+    pub(crate) fn without_version(&self, extent: u32, boundary: Boundary, blocks: BlockSet) -> BlockSet {
+        let (start, end, mut versioned) =
+            (extent * EXTENT_BLOCKS, (extent + 1) * EXTENT_BLOCKS, BlockSet::default());
+        for run in self.index.ending_with(boundary.snapshot, start..end) {
+            let first = run.start.max(start);
+            versioned.insert(BlockRange::new(BlockIndex(first), run.end.min(end) - first));
         }
+        blocks.without(versioned)
+    }
+
+    /// Returns the last boundary before a record, committed or not. `logged` carries the uncommitted one from each
+    /// record of the log to the next.
+    pub(crate) fn follow(&self, logged: &mut Boundary, record: &Record) -> Boundary {
+        let before = self.boundary_before(record.position.lsn).max(*logged);
+        if let RecordBody::Fence { gateway, .. } = record.body {
+            *logged = next_boundary(before, record.position.lsn, gateway).unwrap_or(*logged);
+        }
+        before
+    }
+
+    /// Records a committed fence.
+    pub(crate) fn note_fence(&mut self, lsn: Lsn, gateway: GatewayId) {
+        self.boundaries.extend(next_boundary(self.boundary_before(Lsn(u64::MAX)), lsn, gateway));
     }
 
     /// Returns the last boundary before `lsn`, or a boundary of zeros.
     pub(crate) fn boundary_before(&self, lsn: Lsn) -> Boundary {
         let earlier = &self.boundaries[..self.boundaries.partition_point(|b| b.lsn < lsn)];
-        earlier.last().copied().unwrap_or(Boundary { lsn: Lsn(0), snapshot: SnapshotNumber::NONE })
+        earlier.last().copied().unwrap_or_default()
     }
 
     /// Returns the LSN at which a snapshot ends, or `None` if its boundary is not committed here.
@@ -164,12 +162,27 @@ impl Versions {
 
     /// Returns the last kept snapshot that reads the version.
     fn last_reader(&self, version: &Version) -> Option<SnapshotNumber> {
-        self.kept.last_in(version.first, version.last)
+        self.last_kept(version.first, version.last)
+    }
+
+    /// Returns the highest kept snapshot from `first` to `last`.
+    fn last_kept(&self, first: SnapshotNumber, last: SnapshotNumber) -> Option<SnapshotNumber> {
+        self.kept.last_in(first.max(self.deleted_until.next()), last)
     }
 
     /// Returns true if the copy may lack versions that only a resync can supply.
     pub(crate) fn is_incomplete(&self) -> bool {
-        self.gap_until.is_some() && !self.boundaries.is_empty()
+        self.gap_until.is_some() && !self.is_gap_accepted && !self.boundaries.is_empty()
+    }
+
+    /// Notes that the log restarts after `base`.
+    pub(crate) fn open_gap(&mut self, base: Lsn) {
+        (self.gap_until, self.is_gap_accepted, self.committed_at_opening) = (Some(base), false, Lsn(0));
+    }
+
+    /// Lets the copy become complete without the versions that it may have missed so far.
+    pub(crate) fn accept_gap(&mut self) {
+        self.is_gap_accepted = true;
     }
 
     /// Notes that the versions of records up to `lsn` may exist although their blocks were not overwritten.
@@ -183,28 +196,41 @@ impl Versions {
 
     /// Adds the boundaries that the owner knows. A fence after a gap may have been mistaken for a boundary; the
     /// real one precedes it.
-    fn add_boundaries(&mut self, boundaries: &[Boundary]) {
+    fn add_boundaries(&mut self, boundaries: &[Boundary], settled: Lsn) {
         self.boundaries.extend(boundaries);
         self.boundaries.sort_unstable();
         self.boundaries.dedup_by(|later, earlier| later.snapshot <= earlier.snapshot);
-        self.forget_unused_boundaries();
+        self.forget_unused_boundaries(settled);
     }
 
-    fn forget_unused_boundaries(&mut self) {
-        let (last, mut previous) = (self.boundaries.last().copied(), SnapshotNumber::NONE);
+    /// Forgets the boundaries at which no kept snapshot ends, except those that precede records after `settled`.
+    fn forget_unused_boundaries(&mut self, settled: Lsn) {
+        let (needed, mut previous) = (self.boundary_before(settled.next()), SnapshotNumber::NONE);
         self.boundaries.retain(|boundary| {
             let first = core::mem::replace(&mut previous, boundary.snapshot).next();
-            Some(*boundary) == last || self.kept.last_in(first, boundary.snapshot).is_some()
+            *boundary >= needed || self.kept.last_in(first, boundary.snapshot).is_some()
         });
     }
 
     /// Returns the time from which versions can be freed or compacted, if there is such work.
     fn upkeep_from(&self) -> Option<Time> {
         match self.to_sweep.is_empty() && self.vacated.is_none() {
-            true => self.is_fragmented.then_some(self.listed_until),
+            true => self.is_fragmented.then_some(self.paused_until),
             false => Some(Time(0)),
         }
     }
+}
+
+/// Returns true if the versions of deleted snapshots may be freed. Records are not charged for versions that an
+/// interrupted round has stored, so these must outlast the records: a restart may not know of the deletion.
+fn may_free_versions(s: &Segment) -> bool {
+    s.settled >= s.versions.committed_at_opening
+}
+
+/// Returns the boundary that a fence makes after `last`. A fence is one if it is the first to name a later snapshot.
+fn next_boundary(last: Boundary, lsn: Lsn, gateway: GatewayId) -> Option<Boundary> {
+    let snapshot = Generation::from_fence(gateway).unwrap_or_default().snapshot();
+    (snapshot > last.snapshot).then_some(Boundary { lsn, snapshot })
 }
 
 /// A disk's background work on versions.
@@ -212,13 +238,11 @@ impl Versions {
 pub(crate) struct Upkeep {
     /// Copies that may have versions to free or compact.
     segments: BTreeSet<SegmentKey>,
-    /// Copies whose volume has snapshots.
-    pub keeping: BTreeSet<SegmentKey>,
     /// Copies with versions to install.
     installing: BTreeSet<SegmentKey>,
     not_before: Time,
-    /// Jobs that wait until their copy has written back all records up to an LSN.
-    settling: Vec<(u64, Lsn)>,
+    /// Jobs that wait until their copy has written back all records up to an LSN, as (job, segment, life, LSN).
+    settling: Vec<(u64, SegmentKey, u64, Lsn)>,
 }
 
 impl Upkeep {
@@ -229,13 +253,11 @@ impl Upkeep {
 
 impl Disk {
     pub(crate) fn keep_snapshots(&mut self, key: SegmentKey, kept: &KeptSnapshots) {
-        let versions = self.segments.get_mut(&key).map(|s| &mut s.versions);
-        let Some(versions) = versions.filter(|versions| versions.kept != *kept) else { return };
-        if kept.numbers.is_empty() {
-            self.upkeep.keeping.remove(&key);
-        } else {
-            self.upkeep.keeping.insert(key);
-        }
+        let Some(s) = self.segments.get_mut(&key).filter(|s| s.versions.kept != *kept) else { return };
+        let versions = &mut s.versions;
+        let deleted_until =
+            kept.numbers.first().map_or(kept.known, |oldest| SnapshotNumber(oldest.0.saturating_sub(1)));
+        versions.deleted_until = versions.deleted_until.max(deleted_until);
         let before = core::mem::replace(&mut versions.kept, kept.clone());
         let is_deleted = |number: &SnapshotNumber| kept.numbers.binary_search(number).is_err();
         let mut deleted: Vec<SnapshotNumber> = before.numbers.iter().copied().filter(is_deleted).collect();
@@ -243,52 +265,35 @@ impl Disk {
         let created = kept.numbers.iter().filter(|number| **number > before.known).count();
         let has_unlisted = (created as u32) < kept.known.0.saturating_sub(before.known.0);
         deleted.push(SnapshotNumber::LIVE);
-        for (extent, summary) in &versions.extents {
-            let next_deleted = deleted[deleted.partition_point(|number| *number < summary.first)];
-            if next_deleted <= summary.last || has_unlisted && summary.last > before.known {
-                versions.to_sweep.insert(*extent);
+        for (extent, first, last) in versions.index.ranges() {
+            let next_deleted = deleted[deleted.partition_point(|number| *number < first)];
+            if next_deleted <= last || has_unlisted && last > before.known {
+                versions.to_sweep.insert(extent);
             }
         }
-        versions.forget_unused_boundaries();
-        versions.lacks_space = false;
+        versions.forget_unused_boundaries(s.settled);
         if versions.upkeep_from().is_some() {
             self.upkeep.segments.insert(key);
         }
+        self.deletions_recorded(key, SnapshotNumber::NONE);
     }
 
-    /// Returns the number of extents that only versions may use. Writes that were accepted need them, and would
-    /// otherwise stay in the journal until it is full.
-    pub(crate) fn version_reserve(&self) -> u64 {
-        if self.upkeep.keeping.is_empty() {
-            return 0;
+    /// Notes that a copy's state has durably recorded the deletion of all snapshots up to `until`, and queues
+    /// another state entry if more are deleted.
+    pub(crate) fn deletions_recorded(&mut self, key: SegmentKey, until: SnapshotNumber) {
+        let Some(s) = self.segments.get_mut(&key) else { return };
+        if !s.versions.has_deleted(until) {
+            s.versions.note_deleted(until);
+            self.space.note_deletions(key, s);
         }
-        let total = u64::from(self.extents.total());
-        let wanted = self.ring.capacity() / EXTENT_BYTES as u64 + RESERVE_EXTENTS;
-        wanted.min(total / RESERVE_DIVISOR).max(MIN_RESERVE_EXTENTS.min(total / 4))
-    }
-
-    /// Checks that the disk has space for the versions of further writes. Returns the number of extents that are
-    /// available for new data.
-    pub(crate) fn check_version_space(&mut self, key: SegmentKey) -> Result<u64, StoreRefusal> {
-        let versions = &self.segments.get(&key).ok_or(StoreRefusal::Unknown)?.versions;
-        let last = versions.boundary_before(Lsn(u64::MAX)).snapshot.max(versions.kept.known);
-        let keeps_any = versions.kept.last_in(SnapshotNumber(1), last).is_some();
-        let (spare, pending) = (self.spare_extents(), self.dirty_bytes / EXTENT_BYTES as u64);
-        if !keeps_any || spare > 0 && spare + self.version_reserve() / 2 > pending {
-            return Ok(spare);
+        if !s.versions.has_deleted(s.versions.deleted_until) && s.state_batch.is_some() && !s.state_queued {
+            self.rewrite_state(key, None);
         }
-        if spare > 0 {
-            // Writeback will show how much of the dirty data needs versions.
-            self.writeback_due = true;
-            return Err(StoreRefusal::Later);
-        }
-        Err(self.refuse_for_space())
     }
 
     /// Returns the time at which a round should free or compact versions.
     pub(crate) fn upkeep_at(&self) -> Option<Time> {
-        let is_idle = !self.failed && self.round.is_none() && self.unrecorded_losses.is_empty();
-        let segments = self.upkeep.segments.iter().take_while(|_| is_idle);
+        let segments = self.upkeep.segments.iter().take_while(|_| self.writeback.is_idle());
         let mut earliest = None;
         for from in segments.filter_map(|key| self.segments.get(key)?.versions.upkeep_from()) {
             if from <= self.upkeep.not_before {
@@ -310,7 +315,13 @@ impl Disk {
             let from = |key: &SegmentKey| segments.get(key)?.versions.upkeep_from();
             upkeep.segments.retain(|key| from(key).is_some());
             let ready = upkeep.segments.iter().filter(|key| from(key) <= Some(now));
-            due.extend(ready.take(UPKEEP_SEGMENTS).map(|key| (*key, true)));
+            for key in ready.take(UPKEEP_SEGMENTS) {
+                if may_free_versions(&segments[key]) {
+                    due.insert(*key, true);
+                } else {
+                    self.writeback.request_round();
+                }
+            }
             upkeep.not_before = now + UPKEEP_PAUSE;
         }
         due

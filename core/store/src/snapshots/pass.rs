@@ -11,14 +11,14 @@
 //!
 //! A damaged block is copied with its original checksum, so that a check can repair it.
 
-use super::Summary;
+use super::PageIndex;
 use super::plan::{OpenPage, Work};
 use crate::api::{DiskActivity, StoreOutput};
 use crate::disk::Disk;
 use crate::format::page::{MAX_EXTENTS, Page};
+use crate::jobs::slot::Source;
 use crate::layout::BLOCK;
 use crate::segment::ExtentEntry;
-use crate::slot::Source;
 use crate::writeback::{Round, RoundOrder, WRITE_BLOCKS};
 use alloc::collections::BTreeMap;
 use alloc::{boxed::Box, vec, vec::Vec};
@@ -26,12 +26,13 @@ use bytes::Bytes;
 use core::{fmt, ops::Range};
 use holdfast_types::{
     BLOCK_BYTES, DiskOrderKind, EXTENT_BLOCKS, ExtentIndex, LOST_BLOCK, SegmentKey, SnapshotAnswer,
-    StoreRefusal, VERSION_EXTENT,
+    StoreRefusal, Time, VERSION_EXTENT,
 };
 
 /// The next step of a pass.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Step {
+    #[default]
     Plan,
     Place,
     WriteData,
@@ -57,11 +58,15 @@ pub(crate) enum VersionRead {
 }
 
 /// The state of the stage.
+#[derive(Default)]
 pub(crate) struct VersionPass {
+    started: Time,
     step: Step,
     /// The result of [`Disk::take_due_upkeep`].
     due: BTreeMap<SegmentKey, bool>,
     work: Vec<Work>,
+    /// The copies that `work` has had, each with its life ID and its number of versions from other copies.
+    copies: BTreeMap<SegmentKey, (u64, u64)>,
 }
 
 impl fmt::Debug for VersionPass {
@@ -71,45 +76,44 @@ impl fmt::Debug for VersionPass {
 }
 
 impl VersionPass {
-    pub(crate) fn new(due: BTreeMap<SegmentKey, bool>) -> Self {
-        Self { step: Step::Plan, due, work: Vec::new() }
+    pub(crate) fn new(started: Time, due: BTreeMap<SegmentKey, bool>) -> Self {
+        Self { started, due, ..Self::default() }
     }
     pub(crate) fn is_done(&self) -> bool {
         self.step == Step::Done
     }
     pub(crate) fn has(&self, key: SegmentKey) -> bool {
-        self.work.iter().any(|work| work.key == key)
+        self.copies.contains_key(&key)
     }
-    /// Returns true if the pass must wait for superblocks that allow its pages to be written.
-    pub(crate) fn waits_for_page_limit(&self, limit: u32) -> bool {
-        self.step == Step::WritePages && self.highest_page() >= Some(limit)
-    }
-    fn highest_page(&self) -> Option<u32> {
-        self.work.iter().flat_map(|work| work.pages.values()).map(|open| open.number).max()
+    /// Returns the copies whose version extents may have changed, as (segment, life, number of installed versions).
+    pub(crate) fn changed_copies(&self) -> impl Iterator<Item = (SegmentKey, u64, u64)> {
+        self.copies.iter().map(|(key, (life, installed))| (*key, *life, *installed))
     }
 }
 
 impl Disk {
-    /// Takes the next step. The round has no request queued or in flight.
-    pub(crate) fn advance_version_pass(&mut self, out: &mut Vec<StoreOutput>) {
-        let Some(mut round) = self.round.take() else { return };
+    /// Takes the next step. The round has no request queued or in flight. Returns false if the pass must wait for
+    /// superblocks that allow its pages to be written.
+    pub(crate) fn advance_version_pass(&mut self, round: &mut Round, out: &mut Vec<StoreOutput>) -> bool {
         let step = round.versions.step;
+        let pages = round.versions.work.iter().flat_map(|work| work.pages.values());
+        if !self.journal.allow_pages(pages.map(|open| open.number).max()) && step == Step::WritePages {
+            return false;
+        }
         let mut work = core::mem::take(&mut round.versions.work);
         let has_data = work.iter().any(|work| !work.new.is_empty());
         let has_pages = work.iter().flat_map(|work| work.pages.values()).any(|open| open.is_changed);
         round.versions.step = match step {
             Step::Plan => {
-                work = self.plan_versions(&mut round);
+                work = self.plan_versions(round);
                 if work.is_empty() { Step::Done } else { Step::Place }
             }
             Step::Place => {
-                work.iter_mut()
-                    .enumerate()
-                    .for_each(|(index, work)| self.place_versions(index, work, &mut round));
+                work.iter_mut().enumerate().for_each(|(index, work)| self.place_versions(index, work, round));
                 Step::WriteData
             }
             Step::WriteData => {
-                work.iter_mut().for_each(|work| queue_writes(work, &mut round));
+                work.iter_mut().for_each(|work| queue_writes(work, round));
                 if has_data { Step::FlushData } else { Step::WritePages }
             }
             Step::FlushData | Step::FlushPages => {
@@ -126,14 +130,13 @@ impl Disk {
                 if has_pages { Step::FlushPages } else { Step::Finish }
             }
             Step::Finish | Step::Done => {
-                self.pages_durable = self.page_sequence;
+                self.writeback.note_pages_flushed();
                 work.drain(..).for_each(|work| self.finish_versions(work, out));
                 Step::Done
             }
         };
         round.versions.work = work;
-        self.raise_page_limit(round.versions.highest_page());
-        self.round = Some(round);
+        true
     }
 
     fn plan_versions(&mut self, round: &mut Round) -> Vec<Work> {
@@ -142,22 +145,29 @@ impl Disk {
             let Some(s) = self.segments.get(&e.key).filter(|s| s.life == e.life) else { continue };
             if s.versions.gap_until.is_none() && !s.versions.boundaries.is_empty() {
                 let work = all.entry(e.key).or_insert_with(|| Work::new(e.key, s));
-                work.keep_overwritten(part, e, s, &self.superblock.layout);
+                work.keep_overwritten(part, e, s, &self.layout);
             }
         }
         all.retain(|_, work| !work.new.is_empty());
         for key in round.versions.due.keys() {
             let Some(s) = self.segments.get_mut(key) else { continue };
             let work = all.entry(*key).or_insert_with(|| Work::new(*key, s));
-            s.versions.take_installs().into_iter().for_each(|install| work.install(install));
+            let installed = s.versions.take_installs().into_iter().map(|install| work.install(install)).sum();
+            round.versions.copies.insert(*key, (s.life, installed));
         }
         for (index, (key, work)) in all.iter_mut().enumerate() {
             let Some(s) = self.segments.get_mut(key) else { continue };
-            work.choose_pages(s, round.versions.due.get(key) == Some(&true));
+            round.versions.copies.entry(*key).or_insert((s.life, 0));
+            work.choose_pages(
+                round.versions.started,
+                s,
+                &mut self.space,
+                round.versions.due.get(key) == Some(&true),
+            );
             for (extent, open) in &mut work.pages {
                 open.page = self.cache.get(open.number).cloned().map(Box::new);
                 if let (None, Some(old)) = (&open.page, open.old) {
-                    let offset = self.superblock.layout.page_offset(old.page, old.slot);
+                    let offset = self.layout.page_offset(old.page, old.slot);
                     let read = RoundOrder::Version(VersionRead::Page { work: index, extent: *extent });
                     round.queued.push_back((DiskOrderKind::Read { offset, len: BLOCK_BYTES }, read));
                 }
@@ -169,18 +179,16 @@ impl Disk {
     /// Handles a completed read of the pass. `data` is `None` if the read failed.
     pub(crate) fn version_read(
         &mut self,
+        round: &mut Round,
         read: &VersionRead,
-        cost: usize,
         data: Option<Bytes>,
         out: &mut Vec<StoreOutput>,
     ) {
-        let Some(round) = &mut self.round else { return };
-        round.outstanding -= cost;
         match read {
             VersionRead::Page { work, extent } => {
                 let work = &mut round.versions.work[*work];
                 let (key, life) = (work.key, work.life);
-                let page = data.and_then(|data| Page::decode(&data, self.superblock.format_nonce));
+                let page = data.and_then(|data| Page::decode(&data, self.nonce()));
                 let is_current =
                     |open: &&mut OpenPage| page.as_ref().map(|p| p.sequence) == open.old.map(|o| o.sequence);
                 if let Some(open) = work.pages.get_mut(extent).filter(is_current) {
@@ -207,7 +215,6 @@ impl Disk {
                 }
             }
         }
-        self.advance_round(out);
     }
 
     /// Updates the pages in memory, assigns a position to each new version, and queues the reads of their content.
@@ -216,7 +223,7 @@ impl Disk {
             work.new.clear();
             return work.pages.clear();
         };
-        s.versions.is_fragmented |= work.remove_unneeded(s, &self.superblock.layout);
+        s.versions.is_fragmented |= work.remove_unneeded(s, &self.layout);
         // Moved versions must leave their extent, and a vacated extent is about to be freed.
         let closed = [work.compacted, work.vacated, s.versions.vacated];
         let mut extents: Vec<u32> =
@@ -230,8 +237,7 @@ impl Disk {
             // The disk may have refused the page's location when it was opened.
             let is_valid =
                 |location: &u32| old.is_none_or(|old| old.present == 0 || old.location == Some(*location));
-            let Some(start) = page.location.filter(is_valid).map(|l| self.superblock.layout.extent_offset(l))
-            else {
+            let Some(start) = page.location.filter(is_valid).map(|l| self.layout.extent_offset(l)) else {
                 continue;
             };
             let free: Vec<u32> = (0..EXTENT_BLOCKS).filter(|i| !page.is_present(*i)).collect();
@@ -241,9 +247,12 @@ impl Disk {
                 (placed, *is_changed) = (placed + 1, true);
             }
         }
-        work.lacks_space = placed < work.new.len();
-        work.new.drain(placed..).filter_map(|new| new.part).for_each(|part| round.extents[part].postpone());
-        work.add_rewrites(&self.superblock.layout);
+        work.is_partial = placed < work.new.len();
+        work.new
+            .drain(placed..)
+            .filter_map(|new| new.part)
+            .for_each(|part| round.extents[part].is_withdrawn = true);
+        work.add_rewrites(&self.layout);
         for page in
             work.pages.values_mut().filter(|open| open.is_changed).filter_map(|open| open.page.as_mut())
         {
@@ -261,9 +270,9 @@ impl Disk {
         }
     }
 
-    /// Allocates an empty version extent and adds it to the work. Returns `None` if the disk is full.
+    /// Allocates an empty version extent and adds it to the work.
     fn add_version_extent(&mut self, work: &mut Work) -> Option<u32> {
-        let s = self.segments.get(&work.key).filter(|_| self.available_extents() > 0)?;
+        let s = self.segments.get(&work.key)?;
         let is_unused = |extent: &u32| {
             let is_empty =
                 |entry: &ExtentEntry| entry.location.is_none() && entry.present == 0 && !entry.is_lost;
@@ -274,9 +283,10 @@ impl Disk {
         };
         let extent = (VERSION_EXTENT.0..MAX_EXTENTS).find(is_unused)?;
         let old = s.extents.get(&extent).copied();
-        let number = old.map(|old| old.page).or_else(|| self.pages.take())?;
+        let (location, number) = self.space.allocate_version_extent(work.key, old.is_none())?;
+        let number = old.map(|old| old.page).or(number)?;
         let mut page = Page::empty(work.key, work.life, ExtentIndex(extent));
-        page.location = self.extents.take();
+        page.location = location;
         work.pages.insert(extent, OpenPage { old, number, page: Some(page), is_changed: true });
         Some(extent)
     }
@@ -289,25 +299,20 @@ impl Disk {
             let Some(page) = open.page else { continue };
             let old_location = open.old.and_then(|old| old.location);
             let Some(s) = &mut segment else {
-                // The copy was dropped during the pass. The drop itself frees what existed before.
+                // The copy was dropped during the pass. The drop has retired what existed before.
                 let is_new = open.old.is_none_or(|old| old.present == 0);
-                page.location.filter(|_| is_new).into_iter().for_each(|l| self.extents.release(l));
-                open.old.is_none().then(|| self.pages.release(open.number));
+                let number = open.old.is_none().then_some(open.number);
+                self.space.retire(work.key, work.life, page.location.filter(|_| is_new), number);
                 continue;
             };
             let mut entry = ExtentEntry::new(open.number, open.old.is_some_and(|old| !old.slot), &page);
             if open.old.is_some_and(|old| old.present > 0) {
                 entry.location = entry.location.and(old_location);
             }
-            s.extents.insert(extent, entry);
+            s.set_extent(extent, entry);
             s.empty_extents.remove(&extent);
-            match Summary::of(&page) {
-                Some(summary) => drop(s.versions.extents.insert(extent, summary)),
-                None => {
-                    s.versions.extents.remove(&extent);
-                    old_location.into_iter().for_each(|location| self.extents.release(location));
-                }
-            }
+            s.versions.index.set(extent, PageIndex::of(&page), entry.location.is_some());
+            self.space.retire(work.key, work.life, old_location.filter(|_| entry.present == 0), None);
             if s.versions.kept != work.kept {
                 s.versions.to_sweep.insert(extent);
             }
@@ -316,19 +321,15 @@ impl Disk {
         if let Some(s) = segment {
             let versions = &mut s.versions;
             versions.moves += u64::from(work.vacated.is_some());
-            let vacated = work
-                .compacted
-                .filter(|e| has_source && !work.lacks_space && versions.extents.contains_key(e));
+            let vacated =
+                work.compacted.filter(|e| has_source && !work.is_partial && versions.index.contains(*e));
             versions.vacated = vacated.or(versions.vacated.filter(|_| work.vacated.is_none()));
-            versions.lacks_space = work.lacks_space;
-            if work.lacks_space {
-                versions.expect_repeats(s.commit);
-            }
+            versions.vacated.into_iter().for_each(|extent| versions.index.close(extent));
             self.upkeep.segments.extend(versions.upkeep_from().map(|_| work.key));
         }
         for job in work.jobs {
-            let answer = if work.lacks_space {
-                SnapshotAnswer::Refused(StoreRefusal::Full)
+            let answer = if work.is_partial {
+                SnapshotAnswer::Refused(StoreRefusal::Later)
             } else {
                 SnapshotAnswer::Installed
             };

@@ -1,21 +1,22 @@
 //! Decides what a [`super::VersionPass`] does for one copy: which versions it adds, removes and moves, and which
 //! pages it needs for that. This module performs no I/O.
 
-use super::{Install, Summary};
+use super::Install;
 use crate::format::page::Page;
+use crate::jobs::slot::Source;
 use crate::layout::{BLOCK, Layout};
 use crate::segment::{ExtentEntry, Segment};
-use crate::slot::Source;
+use crate::space::Space;
 use crate::writeback::RoundExtent;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
-use holdfast_types::{BlockIndex, EXTENT_BLOCKS, KeptSnapshots, Lsn, SegmentKey, Version};
+use holdfast_types::{BlockIndex, Duration, EXTENT_BLOCKS, KeptSnapshots, Lsn, SegmentKey, Time, Version};
 
 /// Maximum number of pages that one pass checks for versions of deleted snapshots, per copy.
 const SWEEP_PAGES: usize = 64;
-/// Maximum number of partly filled extents that one pass adds versions to, per copy.
-const FILL_PAGES: usize = 64;
+/// Time for which compaction pauses if records may need the free positions that it would use.
+const CROWDED_PAUSE: Duration = Duration::from_secs(1);
 
 /// A version that the pass stores.
 pub(super) struct NewVersion {
@@ -57,8 +58,8 @@ pub(super) struct Work {
     pub vacated: Option<u32>,
     /// True if some of the new versions may exist already.
     may_repeat: bool,
-    /// True if some versions found no space.
-    pub lacks_space: bool,
+    /// True if some versions found no place. This needs a damaged page or a reset during the round.
+    pub is_partial: bool,
 }
 
 impl Work {
@@ -75,13 +76,13 @@ impl Work {
             compacted: None,
             vacated: None,
             may_repeat: false,
-            lacks_space: false,
+            is_partial: false,
         }
     }
 
     /// Adds the blocks that snapshots need and that the round's extent number `part` overwrites or discards.
     pub fn keep_overwritten(&mut self, part: usize, e: &RoundExtent, s: &Segment, layout: &Layout) {
-        let (Some(page), Some(old)) = (&e.page, e.old) else { return };
+        let (Some(page), Some(old), false) = (&e.page, e.old, e.is_withdrawn) else { return };
         let written = e.blocks.iter().filter(|(_, b)| !b.image).map(|(i, b)| (*i, b.lsn));
         let zeroed = e.zeroed_at.into_iter().flat_map(|lsn| (0..EXTENT_BLOCKS).map(move |i| (i, lsn)));
         let successors: BTreeMap<u32, Lsn> = written.chain(zeroed).collect();
@@ -100,58 +101,60 @@ impl Work {
         }
     }
 
-    pub fn install(&mut self, install: Install) {
+    /// Adds versions from another copy, and returns the number that they were charged for.
+    pub fn install(&mut self, install: Install) -> u64 {
+        let count = install.versions.len() as u64;
         self.jobs.push(install.job);
         self.replaced.extend(install.replaced);
         self.rewritten.extend(install.rewritten);
         let new =
             |(version, data)| NewVersion { version, source: Source::Memory(data), part: None, offset: 0 };
         self.new.extend(install.versions.into_iter().map(new));
+        count
     }
 
     /// Chooses the pages to read. `upkeep` allows freeing and compaction.
-    pub fn choose_pages(&mut self, s: &mut Segment, upkeep: bool) {
+    pub fn choose_pages(&mut self, now: Time, s: &mut Segment, space: &mut Space, upkeep: bool) {
         let mut wanted: BTreeSet<u32> = self.replaced.iter().map(|(extent, ..)| *extent).collect();
         wanted.extend(self.rewritten.iter().map(|((extent, ..), _)| *extent));
         let versions = &mut s.versions;
         // A damaged page belongs to the ordinary part of the round, which frees its extent.
         let entry = |extent: u32| s.extents.get(&extent).filter(|_| !s.empty_extents.contains(&extent));
-        let fillable = versions.extents.keys().filter(|extent| versions.vacated != Some(**extent));
-        let partial = fillable
-            .filter_map(|extent| Some((entry(*extent).filter(|e| e.location.is_some())?.present, *extent)));
-        let mut partial: Vec<(u32, u32)> = partial.filter(|(present, _)| *present < EXTENT_BLOCKS).collect();
-        partial.sort_unstable();
-        partial.truncate(FILL_PAGES);
         let mut needed = self.new.len() as u32;
         if upkeep {
             self.vacated = versions.vacated;
             wanted.extend(core::iter::from_fn(|| versions.to_sweep.pop_first()).take(SWEEP_PAGES));
         }
         if upkeep && wanted.is_empty() && needed == 0 {
-            let room: u32 = partial.iter().skip(1).map(|(present, _)| EXTENT_BLOCKS - present).sum();
-            versions.is_fragmented = partial.first().is_some_and(|(present, _)| *present <= room);
-            if versions.is_fragmented {
-                let (present, extent) = partial.remove(0);
-                (needed, self.compacted) = (present, Some(extent));
+            let fits = |_: &(u32, u32)| versions.index.room() >= EXTENT_BLOCKS.into();
+            let emptiest = versions.index.partial().next().filter(fits);
+            versions.is_fragmented = emptiest.is_some();
+            match emptiest {
+                Some((present, extent)) if space.begin_compaction(self.key) => {
+                    (needed, self.compacted) = (present, Some(extent))
+                }
+                Some(_) => versions.paused_until = now + CROWDED_PAUSE,
+                None => {}
             }
         }
-        for (present, extent) in partial {
-            if needed > 0 {
-                wanted.insert(extent);
-                needed = needed.saturating_sub(EXTENT_BLOCKS - present);
-            }
-        }
-        let readers =
-            self.new.iter().filter_map(|new| Some((new.version.block, versions.last_reader(&new.version)?)));
-        if self.may_repeat
-            && let Some(repeated) = Summary::of_all(readers.map(|(block, n)| (block.extent(), n, n)))
+        for (present, extent) in
+            versions.index.partial().filter(|(_, extent)| self.compacted != Some(*extent))
         {
-            wanted.extend(
-                versions.extents.iter().filter(|(_, held)| held.overlaps(&repeated)).map(|(i, _)| *i),
-            );
+            if needed == 0 {
+                break;
+            }
+            wanted.insert(extent);
+            needed = needed.saturating_sub(EXTENT_BLOCKS - present);
+        }
+        if self.may_repeat {
+            let sought = self
+                .new
+                .iter()
+                .filter_map(|new| Some((versions.last_reader(&new.version)?, new.version.block)));
+            wanted.extend(versions.index.find(sought).into_values());
         }
         for extent in wanted.into_iter().chain(self.compacted).chain(self.vacated) {
-            if let Some(old) = entry(extent).filter(|_| versions.extents.contains_key(&extent)) {
+            if let Some(old) = entry(extent).filter(|_| versions.index.contains(extent)) {
                 self.pages.insert(
                     extent,
                     OpenPage { old: Some(*old), number: old.page, page: None, is_changed: false },
@@ -183,7 +186,7 @@ impl Work {
             let (Some(page), Some(old)) = (&mut open.page, open.old) else { continue };
             for (i, version) in page.versions().collect::<Vec<_>>() {
                 let is_gone = self.vacated == Some(*extent) || self.replaced.contains(&(*extent, i, version));
-                if is_gone || s.versions.last_reader(&version).is_none() {
+                if is_gone || super::may_free_versions(s) && s.versions.last_reader(&version).is_none() {
                     page.set(i, Lsn(0), None);
                     (open.is_changed, has_removed) = (true, true);
                 } else if self.compacted == Some(*extent) {

@@ -4,14 +4,14 @@
 //! Writeback overwrites a live block before it writes the page. The page alone therefore does not show whether
 //! the block is still in place: the current round, or one that a crash interrupted, may have replaced it.
 //!
-//! The search needs one page at a time, so it also works with a page cache that cannot hold all candidates.
+//! A block costs at most three disk reads: the live extent's page, one version extent's page, and the data. The
+//! search needs one page at a time, so it also works with a small page cache.
 
-use super::Summary;
+use crate::jobs::slot::{Slot, SlotState, Source, View, view_before};
 use crate::layout::{BLOCK, Layout};
 use crate::overlay::ExtentOverlay;
 use crate::pages::PageCache;
 use crate::segment::{ExtentEntry, Segment};
-use crate::slot::{Slot, SlotState, Source, View, view_before};
 use crate::writeback::Round;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -54,10 +54,10 @@ pub(super) struct Target {
 #[derive(Debug, Default)]
 pub(super) struct Search {
     pub targets: Vec<Target>,
-    /// The next version extent to read.
-    cursor: u32,
-    /// The copy's `Versions::moves` when the search began.
-    moves: u64,
+    /// The targets that are still to be looked for, by the version extent that may hold them.
+    holders: BTreeMap<u32, Vec<usize>>,
+    /// The number of changes of the copy's index for which `holders` is valid.
+    indexed_at: Option<u64>,
 }
 
 /// A page that must be read before the search can continue.
@@ -83,8 +83,7 @@ impl Search {
             for (slot, target) in slots.iter_mut().zip(&mut self.targets) {
                 if matches!(slot.state, SlotState::Pending) && target.sought.is_none() {
                     resolve_live(slot, target, copy, cache)?;
-                    // A search that is under way has passed some version extents without looking for this block.
-                    self.cursor = if target.sought.is_some() { 0 } else { self.cursor };
+                    self.indexed_at.take_if(|_| target.sought.is_some());
                 }
             }
             self.resolve_versions(slots, copy.segment, cache, copy.layout)?;
@@ -107,36 +106,35 @@ impl Search {
         cache: &mut PageCache,
         layout: &Layout,
     ) -> Result<(), MissingPage> {
-        let sought =
-            slots.iter().zip(&self.targets).enumerate().filter(|(_, (_, target))| target.sought.is_some());
-        let mut sought: BTreeMap<(BlockIndex, usize), SnapshotNumber> =
-            sought.map(|(i, (slot, target))| ((slot.block, i), target.snapshot)).collect();
-        let wanted = Summary::of_all(sought.iter().map(|((block, _), n)| (block.extent(), *n, *n)));
-        let Some(wanted) = wanted else { return Ok(()) };
-        if core::mem::replace(&mut self.moves, s.versions.moves) != s.versions.moves {
-            self.cursor = 0;
-        }
-        let candidates = s.versions.extents.range(self.cursor..).filter(|(_, held)| held.overlaps(&wanted));
-        for (extent, entry) in candidates.filter_map(|(extent, _)| Some((*extent, *s.extents.get(extent)?))) {
-            self.cursor = extent;
-            let page = cache.get(entry.page).ok_or(MissingPage(extent, entry))?;
-            for (position, version) in
-                page.versions().filter(|(_, v)| wanted.extents.contains(v.block.extent()))
-            {
-                let readers = (version.block, 0)..=(version.block, usize::MAX);
-                for ((_, i), _) in sought.extract_if(readers, |_, snapshot| version.covers(*snapshot)) {
-                    let at = entry.location.map(|l| layout.extent_offset(l) + u64::from(position) * BLOCK);
-                    slots[i].take(View {
-                        lsn: Lsn(0),
-                        checksum: version.checksum,
-                        source: at.map_or(Source::Lost, Source::At),
-                    });
-                    (self.targets[i].sought, self.targets[i].found) =
-                        (None, Some((extent, position, version)));
-                }
+        let index = &s.versions.index;
+        if self.indexed_at.replace(index.changes()) != Some(index.changes()) {
+            let all = slots
+                .iter()
+                .zip(&self.targets)
+                .enumerate()
+                .filter(|(_, (_, target))| target.sought.is_some());
+            let sought = all.map(|(i, (slot, target))| (i, (target.snapshot, slot.block)));
+            let found = index.find(sought.clone().map(|(_, key)| key));
+            self.holders.clear();
+            for (i, extent) in sought.filter_map(|(i, key)| Some((i, *found.get(&key)?))) {
+                self.holders.entry(extent).or_default().push(i);
             }
-            if sought.is_empty() {
-                break;
+        }
+        while let Some(holder) = self.holders.first_entry() {
+            let (extent, entry) = (*holder.key(), s.extents[holder.key()]);
+            let page = cache.get(entry.page).ok_or(MissingPage(extent, entry))?;
+            let versions: Vec<(u32, Version)> = page.versions().collect();
+            for i in holder.remove() {
+                let (slot, target) = (&mut slots[i], &mut self.targets[i]);
+                let is_read = |(_, v): &&(u32, Version)| v.block == slot.block && v.covers(target.snapshot);
+                let Some(&(position, version)) = versions.iter().find(is_read) else { continue };
+                let at = entry.location.map(|l| layout.extent_offset(l) + u64::from(position) * BLOCK);
+                slot.take(View {
+                    lsn: Lsn(0),
+                    checksum: version.checksum,
+                    source: at.map_or(Source::Lost, Source::At),
+                });
+                (target.sought, target.found) = (None, Some((extent, position, version)));
             }
         }
         Ok(())

@@ -1,7 +1,6 @@
 //! A test rig: a store on a simulated disk with a simulated clock, driven one request at a time.
 
 use super::{Cut, SimDisk};
-use crate::disk::Disk;
 use crate::{DiskExpected, DiskIdentity, OpenError, OpenReport, Store, StoreConfig, StoreEvent, StoreOutput};
 use alloc::{collections::BTreeMap, vec::Vec};
 use holdfast_types::{
@@ -82,7 +81,7 @@ impl Rig {
     pub fn call(&mut self, f: impl FnOnce(&mut Store, Time, &mut Vec<StoreOutput>)) {
         let mut out = Vec::new();
         f(&mut self.store, self.now, &mut out);
-        self.store.disk().into_iter().for_each(Disk::assert_totals);
+        assert_eq!(self.store.check_space(), Ok(()));
         self.take(out);
     }
 

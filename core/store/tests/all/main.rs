@@ -7,5 +7,6 @@ mod discards;
 mod dropped_copies;
 mod one_checksum;
 mod power;
+mod snapshots;
 mod space;
 mod store;

@@ -1,5 +1,6 @@
 //! Random requests and power cuts, checked against a model. Acknowledged data must survive, reads must be
-//! correct, no space may leak, and no power cut may be reported as damage.
+//! correct, no space may leak, and no power cut may be reported as damage. The rig checks the invariant of the
+//! disk's space after every step.
 
 use crate::common::*;
 use holdfast_store::layout::GROWTH_MIN_BYTES;
@@ -7,6 +8,7 @@ use holdfast_store::testing::{Cut, Rig, Rng};
 use holdfast_store::{StoreConfig, StoreEvent};
 use holdfast_types::*;
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 const SEGMENTS: u32 = 3;
 const BLOCKS: u64 = 5 * EXTENT_BLOCKS as u64;
@@ -27,6 +29,9 @@ struct Model {
     reads: BTreeMap<u64, (BlockRange, u64)>,
     /// The block at which the sequential write stream continues.
     stream: u32,
+    /// The highest snapshot number that was assigned, and the snapshots that are not deleted.
+    last_snapshot: u32,
+    kept: Vec<u32>,
 }
 
 /// Returns the LSN of the write that `block` holds at commit position `commit`, or `None` if the block is
@@ -38,13 +43,24 @@ fn holder(log: &[Record], block: u32, commit: u64) -> Option<u64> {
 }
 
 impl Model {
-    fn check_read(&self, range: BlockRange, from: u64, data: &[u8]) {
+    /// Returns the LSN at which a snapshot ends, if its boundary is committed.
+    fn end_of(&self, snapshot: u32) -> Option<u64> {
+        let ends = |r: &&Record| match r.body {
+            RecordBody::Fence { gateway, .. } => {
+                Generation::from_fence(gateway).is_some_and(|g| g.snapshot().0 >= snapshot)
+            }
+            _ => false,
+        };
+        self.log[..self.commit as usize].iter().find(ends).map(|r| r.position.lsn.0)
+    }
+
+    fn check_read(&self, range: BlockRange, commits: RangeInclusive<u64>, data: &[u8]) {
         for (block, got) in range.blocks().zip(data.chunks_exact(BLOCK_BYTES)) {
-            let fits = (from..=self.commit).any(|commit| match holder(&self.log, block.0, commit) {
+            let fits = commits.clone().any(|commit| match holder(&self.log, block.0, commit) {
                 Some(lsn) => got == content(block.0, 1, lsn),
                 None => got.iter().all(|b| *b == 0),
             });
-            assert!(fits, "block {} at commit {from}..{}: {:?}", block.0, self.commit, &got[..8]);
+            assert!(fits, "block {} at commits {commits:?}: {:?}", block.0, &got[..8]);
         }
     }
 }
@@ -53,10 +69,13 @@ struct Run {
     rig: Rig,
     rng: Rng,
     models: Vec<Model>,
+    /// True if the copies take snapshots, on a disk that is too small for all of them.
+    is_crowded: bool,
+    full_refusals: u32,
 }
 
 impl Run {
-    fn new(seed: u64) -> Self {
+    fn new(seed: u64, is_crowded: bool) -> Self {
         let mut rng = Rng(seed);
         let config = StoreConfig {
             dirty_limit_bytes: (128 + rng.below(1024) as usize) << 10,
@@ -65,16 +84,23 @@ impl Run {
             direct_from_blocks: 1 + rng.below(16) as u32,
             ..small()
         };
-        let mut rig = Rig::format(48 * MIB, config, seed);
+        let size = if is_crowded { 30 + rng.below(12) } else { 48 };
+        let mut rig = Rig::format(size * MIB, config, seed);
         for n in 0..SEGMENTS {
             rig.call(|s, now, _| s.create_replica(now, key(n)));
         }
         let models = (0..SEGMENTS).map(|_| Model { epoch: 1, ..Model::default() }).collect();
-        Self { rig, rng, models }
+        Self { rig, rng, models, is_crowded, full_refusals: 0 }
     }
 
     fn random_record(&mut self, n: usize, lsn: u64) -> Record {
         let epoch = self.models[n].epoch;
+        if self.is_crowded && self.rng.one_in(12) {
+            let m = &mut self.models[n];
+            m.last_snapshot += 1;
+            m.kept.push(m.last_snapshot);
+            return record(epoch, lsn, boundary(lsn, m.last_snapshot).body);
+        }
         if self.rng.one_in(3) {
             return self.next_of_stream(n, lsn);
         }
@@ -85,6 +111,9 @@ impl Run {
             0 => record(epoch, lsn, RecordBody::Start),
             1 => zero(epoch, lsn, block, count),
             2 => zero(epoch, lsn, block / EXTENT_BLOCKS * EXTENT_BLOCKS, EXTENT_BLOCKS),
+            3 if self.is_crowded => {
+                zero(epoch, lsn, block / EXTENT_BLOCKS * EXTENT_BLOCKS + 1, EXTENT_BLOCKS - 1)
+            }
             _ => write(epoch, lsn, block, count),
         }
     }
@@ -129,7 +158,8 @@ impl Run {
         self.models[n].appends.insert(number, last);
         if let Some(StoreOutcome::Refused(refusal)) = self.rig.outcomes.get(&number) {
             // A refused append leaves the log unchanged.
-            assert_eq!(*refusal, StoreRefusal::Later);
+            assert!(*refusal == StoreRefusal::Later || self.is_crowded && *refusal == StoreRefusal::Full);
+            self.full_refusals += u32::from(*refusal == StoreRefusal::Full);
             self.rig.outcomes.remove(&number);
             let m = &mut self.models[n];
             m.appends.remove(&number);
@@ -160,7 +190,7 @@ impl Run {
             for number in read {
                 let (range, from) = m.reads.remove(&number).expect("listed just now");
                 let outcome = self.rig.outcomes.remove(&number).expect("filtered just now");
-                m.check_read(range, from, &joined(outcome));
+                m.check_read(range, from..=m.commit, &joined(outcome));
             }
             if let Some((number, epoch)) = m.sealed_order
                 && self.rig.outcomes.remove(&number).is_some()
@@ -179,6 +209,7 @@ impl Run {
         let n = self.rng.below(u64::from(SEGMENTS)) as usize;
         let k = key(n as u32);
         match self.rng.below(20) {
+            0 if self.is_crowded => self.act_on_snapshots(n),
             0..7 => self.append(n),
             7..11 => {
                 let m = &mut self.models[n];
@@ -204,9 +235,14 @@ impl Run {
                 // accounting must stay correct.
                 let extent = ExtentIndex((self.rng.below(BLOCKS) / u64::from(EXTENT_BLOCKS)) as u32);
                 let after = Lsn((self.models[n].log.len() as u64 + 3).saturating_sub(self.rng.below(6)));
-                let number = self.rig.order(k, StoreOrder::ReserveSpace { extent, after });
+                let number = self
+                    .rig
+                    .order(k, StoreOrder::ReserveSpace { wanted: WantedSpace::Extent(extent), after });
                 let outcome = self.rig.outcomes.remove(&number);
-                assert!(matches!(outcome, Some(StoreOutcome::SpaceReserved { .. })), "{outcome:?}");
+                assert!(
+                    self.is_crowded || matches!(outcome, Some(StoreOutcome::SpaceReserved { .. })),
+                    "{outcome:?}"
+                );
                 self.rig.now += Duration::from_secs(self.rng.below(5));
             }
             15 => {
@@ -229,7 +265,7 @@ impl Run {
         let cut = [Cut::LoseAll, Cut::Torn, Cut::KeepAll][self.rng.below(3) as usize];
         // Sometimes grow the device, and sometimes cut the power again during recovery, possibly before the
         // new size is recorded.
-        if self.rng.one_in(8) {
+        if self.rng.one_in(8) && !self.is_crowded {
             self.rig.disk.resize(self.rig.disk.size() + GROWTH_MIN_BYTES);
         }
         if self.rng.one_in(3) {
@@ -263,7 +299,7 @@ impl Run {
             // position.
             let range = BlockRange::new(BlockIndex(0), BLOCKS as u32);
             let outcome = self.rig.run(k, StoreOrder::Read { range });
-            self.models[n].check_read(range, state.applied.0, &joined(outcome));
+            self.models[n].check_read(range, state.applied.0..=self.models[n].commit, &joined(outcome));
             let (state, records) = self.whole_log(k);
             assert_eq!(records.last().map_or(state.trim.lsn, |r| r.position.lsn), state.last.lsn);
             let first = state.trim.lsn.0 as usize;
@@ -280,6 +316,7 @@ impl Run {
             m.epoch = m.epoch.max(state.sealed.0) + 1;
             let lsn = Lsn(m.commit);
             self.rig.order(k, StoreOrder::Commit { lsn });
+            self.keep_snapshots(n);
         }
         self.check_all();
     }
@@ -301,13 +338,49 @@ impl Run {
             let range = BlockRange::new(BlockIndex(0), BLOCKS as u32);
             let outcome = self.rig.run(key(n as u32), StoreOrder::Read { range });
             let m = &self.models[n];
-            m.check_read(range, m.commit, &joined(outcome));
+            m.check_read(range, m.commit..=m.commit, &joined(outcome));
+            m.kept.clone().into_iter().for_each(|snapshot| self.check_snapshot(n, snapshot, range));
+        }
+    }
+
+    fn check_snapshot(&mut self, n: usize, snapshot: u32, range: BlockRange) {
+        let Some(end) = self.models[n].end_of(snapshot) else { return };
+        let outcome = self.rig.run(key(n as u32), read_snapshot(snapshot, range.start.0, range.count));
+        self.models[n].check_read(range, end..=end, &snapshot_content(outcome));
+    }
+
+    fn keep_snapshots(&mut self, n: usize) {
+        let m = &self.models[n];
+        self.rig.call(|store, _, _| store.keep_snapshots(key(n as u32), &kept(m.last_snapshot, &m.kept)));
+    }
+
+    /// Deletes a snapshot, reads one, or reserves space for versions.
+    fn act_on_snapshots(&mut self, n: usize) {
+        let m = &mut self.models[n];
+        let position = self.rng.below(m.kept.len() as u64 + 1) as usize;
+        let range =
+            BlockRange::new(BlockIndex(self.rng.below(BLOCKS) as u32), 1 + self.rng.below(300) as u32);
+        match (m.kept.get(position).copied(), self.rng.below(4)) {
+            (Some(_), 0) => {
+                m.kept.remove(position);
+                self.keep_snapshots(n);
+            }
+            (Some(snapshot), 1) => self.check_snapshot(n, snapshot, range),
+            _ => {
+                let wanted =
+                    WantedSpace::Versions { snapshot: SnapshotNumber(m.last_snapshot), range, blocks: 0 };
+                let order = StoreOrder::ReserveSpace { wanted, after: Lsn(m.log.len() as u64) };
+                let number = self.rig.order(key(n as u32), order);
+                self.rig.outcomes.remove(&number);
+            }
         }
     }
 
     fn finish(&mut self) {
         self.rig.settle();
         self.take_outcomes();
+        self.rig.idle();
+        assert!(self.rig.store.is_settled(), "writeback finishes without any deletion");
         self.check_all();
         for n in 0..SEGMENTS {
             self.rig.call(|s, now, out| s.drop_replica(now, key(n), out));
@@ -333,21 +406,32 @@ impl Run {
     }
 }
 
-#[test]
-fn acknowledged_data_survives_power_cuts_at_any_moment() {
-    let (from, to) = match std::env::var("HOLDFAST_SEED").ok().and_then(|s| s.parse::<u64>().ok()) {
-        Some(seed) => (seed, seed + 1),
-        None => (0, 24),
-    };
-    for seed in from..to {
+/// Plays the fixed seeds, or those in `HOLDFAST_SEED` (`N` or `FROM..TO`). Returns the number of `Full` refusals.
+fn play(fixed: Vec<u64>, is_crowded: bool) -> u32 {
+    let chosen = std::env::var("HOLDFAST_SEED").ok().and_then(|seeds| {
+        let (from, to) = seeds.split_once("..").unwrap_or((&seeds, &seeds));
+        Some(from.parse().ok()?..=to.parse().ok()?)
+    });
+    let play_seed = |seed: u64| {
         println!("HOLDFAST_SEED={seed}");
-        let mut run = Run::new(seed);
+        let mut run = Run::new(seed, is_crowded);
         for _ in 0..4 {
-            for _ in 0..150 {
-                run.act();
-            }
+            (0..150).for_each(|_| run.act());
             run.power_cut();
         }
         run.finish();
-    }
+        run.full_refusals
+    };
+    chosen.map_or(fixed, Iterator::collect).into_iter().map(play_seed).sum()
+}
+
+#[test]
+fn acknowledged_data_survives_power_cuts_at_any_moment() {
+    play((0..24).collect(), false);
+}
+
+#[test]
+fn snapshots_and_promises_of_space_survive_power_cuts_on_a_nearly_full_disk() {
+    // Seed 134 deletes a snapshot whose versions an interrupted round has stored.
+    assert!(play((0..11).chain([134]).collect(), true) > 0, "the disk was never full");
 }

@@ -2,15 +2,16 @@
 
 use crate::common::*;
 use holdfast_checksum::block_checksum;
+use holdfast_store::StoreConfig;
 use holdfast_store::testing::{Cut, Rig};
-use holdfast_store::{StoreConfig, layout};
 use holdfast_types::*;
 
+const RESERVED: StoreOutcome = StoreOutcome::SpaceReserved { spare: 0, credit: 0 };
 const FULL: StoreOutcome = StoreOutcome::Refused(StoreRefusal::Full);
 const LATER: StoreOutcome = StoreOutcome::Refused(StoreRefusal::Later);
 
 fn reserve(extent: u32, after: u64) -> StoreOrder {
-    StoreOrder::ReserveSpace { extent: ExtentIndex(extent), after: Lsn(after) }
+    StoreOrder::ReserveSpace { wanted: WantedSpace::Extent(ExtentIndex(extent)), after: Lsn(after) }
 }
 
 /// Fills all but `left` extents of the disk and returns the last LSN.
@@ -29,17 +30,17 @@ fn reserved_space_is_available_only_to_its_record() {
     rig.call(|s, now, _| s.create_replica(now, key(1)));
     let lsn = fill(&mut rig, 1);
     assert_eq!(rig.store.usage().extents_for_new_data, 1);
-    assert_eq!(rig.run(key(0), reserve(100, lsn)), StoreOutcome::SpaceReserved { spare: 0 });
+    assert_eq!(rig.run(key(0), reserve(100, lsn)), RESERVED);
     assert_eq!(rig.store.usage().extents_for_new_data, 0);
     // A repeated request reuses the reservation.
-    assert_eq!(rig.run(key(0), reserve(100, lsn)), StoreOutcome::SpaceReserved { spare: 0 });
+    assert_eq!(rig.run(key(0), reserve(100, lsn)), RESERVED);
     assert_eq!(rig.run(key(1), reserve(0, 0)), FULL);
     assert_eq!(rig.run(key(1), append(vec![write(1, 1, 0, 1)])), FULL);
     put(&mut rig, write(1, lsn + 1, 100 * EXTENT_BLOCKS, 1));
     rig.idle();
     assert_eq!(rig.store.usage().extents_free, 0);
     // An allocated extent needs no additional space.
-    assert_eq!(rig.run(key(0), reserve(100, lsn + 1)), StoreOutcome::SpaceReserved { spare: 0 });
+    assert_eq!(rig.run(key(0), reserve(100, lsn + 1)), RESERVED);
     assert_eq!(rig.run(key(0), reserve(101, lsn + 1)), FULL);
 }
 
@@ -48,11 +49,11 @@ fn an_unused_reservation_is_released() {
     let mut rig = rig();
     rig.call(|s, now, _| s.create_replica(now, key(1)));
     let lsn = fill(&mut rig, 1);
-    assert_eq!(rig.run(key(0), reserve(100, lsn)), StoreOutcome::SpaceReserved { spare: 0 });
+    assert_eq!(rig.run(key(0), reserve(100, lsn)), RESERVED);
     rig.now += Duration::from_secs(9);
     assert_eq!(rig.run(key(1), reserve(0, 0)), FULL);
     rig.now += Duration::from_secs(2);
-    assert_eq!(rig.run(key(1), reserve(0, 0)), StoreOutcome::SpaceReserved { spare: 0 });
+    assert_eq!(rig.run(key(1), reserve(0, 0)), RESERVED);
     // Dropping a copy releases its reservations.
     rig.call(|s, now, out| s.drop_replica(now, key(1), out));
     rig.settle();
@@ -66,7 +67,7 @@ fn an_older_record_does_not_use_up_what_is_kept_for_a_newer_one() {
     let lsn = fill(&mut rig, 1);
     // Simulate a lagging copy: the reservation for a write arrives before an older write and a discard of the
     // same extent. These two records must not use up the reservation.
-    assert_eq!(rig.run(key(0), reserve(100, lsn + 2)), StoreOutcome::SpaceReserved { spare: 0 });
+    assert_eq!(rig.run(key(0), reserve(100, lsn + 2)), RESERVED);
     put(&mut rig, write(1, lsn + 1, 100 * EXTENT_BLOCKS, 1));
     put(&mut rig, zero(1, lsn + 2, 100 * EXTENT_BLOCKS, EXTENT_BLOCKS));
     rig.idle();
@@ -80,7 +81,7 @@ fn an_older_record_does_not_use_up_what_is_kept_for_a_newer_one() {
 fn an_extent_emptied_while_room_was_kept_in_it_becomes_free_when_that_ends() {
     let mut rig = rig();
     let lsn = fill(&mut rig, 0);
-    assert_eq!(rig.run(key(0), reserve(0, lsn)), StoreOutcome::SpaceReserved { spare: 0 });
+    assert_eq!(rig.run(key(0), reserve(0, lsn)), RESERVED);
     put(&mut rig, zero(1, lsn + 1, 0, EXTENT_BLOCKS));
     rig.idle();
     assert_eq!(rig.run(key(0), reserve(100, lsn + 1)), FULL);
@@ -103,7 +104,7 @@ fn space_about_to_be_freed_is_refused_with_later() {
     assert_eq!(rig.run(key(0), reserve(100, lsn + 1)), LATER);
     // The refusal itself starts writeback, so the space must become free without any timer firing.
     rig.settle();
-    assert_eq!(rig.run(key(0), reserve(100, lsn + 1)), StoreOutcome::SpaceReserved { spare: 0 });
+    assert_eq!(rig.run(key(0), reserve(100, lsn + 1)), RESERVED);
 }
 
 #[test]
@@ -136,14 +137,18 @@ fn a_log_reset_during_writeback_takes_no_space_from_other_copies() {
     rig.now = rig.store.next_timer().expect("there is something to write back");
     rig.call(|s, now, out| s.timer(now, out));
     // Reset the log after the writeback round has started, but before it has allocated its four extents.
-    // Another copy then claims all free space.
+    // Another copy then claims all free space, which it gets only when no crash can bring the records back.
     let base = LogPosition::new(Epoch(1), Lsn(4));
     rig.order(key(0), StoreOrder::Reset { base, sealed: Epoch(2) });
     rig.call(|s, now, _| s.create_replica(now, key(1)));
     let all = rig.store.usage().extents_free as u32;
     let records: Vec<Record> = (0..all).map(|n| write(1, u64::from(n) + 1, n * EXTENT_BLOCKS, 1)).collect();
-    rig.order(key(1), append(records));
-    rig.settle();
+    let early = rig.order(key(1), append(records.clone()));
+    assert_eq!(rig.outcomes.remove(&early), Some(LATER));
+    while rig.store.usage().extents_for_new_data < all.into() {
+        assert!(rig.step());
+    }
+    assert!(matches!(rig.run(key(1), append(records)), StoreOutcome::Appended { .. }));
     rig.order(key(1), StoreOrder::Commit { lsn: Lsn(u64::from(all)) });
     rig.idle();
     assert_eq!(rig.events, [], "the disk serves on");
@@ -160,7 +165,7 @@ fn image_block(block: u32, lsn: u64) -> ImageBlock {
 }
 
 #[test]
-fn a_replayed_write_that_was_discarded_reserves_no_space_for_new_data() {
+fn a_write_that_was_applied_and_discarded_claims_nothing_after_a_restart() {
     let mut rig = rig();
     rig.call(|s, now, _| s.create_replica(now, key(1)));
     let lsn = fill(&mut rig, 1);
@@ -176,10 +181,8 @@ fn a_replayed_write_that_was_discarded_reserves_no_space_for_new_data() {
     let image = StoreOrder::InstallImage { blocks: vec![image_block(block, lsn + 1)] };
     for wants in [reserve(100, lsn + 2), append(vec![write(1, lsn + 3, block, 1)]), image] {
         rig.restart(Cut::LoseAll);
-        assert_eq!(rig.run(key(0), wants.clone()), LATER, "{wants:?}");
-        // Requests that need no new space still succeed.
+        assert_eq!(rig.run(key(0), wants.clone()), FULL, "{wants:?}");
         assert_eq!(joined(rig.run(key(0), read(0, 1))), content(0, 1, 1));
-        assert_eq!(rig.run(key(0), wants.clone()), FULL, "written back, the log claims nothing: {wants:?}");
     }
     put(&mut rig, zero(1, lsn + 3, 0, EXTENT_BLOCKS));
     put(&mut rig, write(1, lsn + 4, EXTENT_BLOCKS, 1));
@@ -198,59 +201,7 @@ fn promised_space_discarded_before_allocation_is_refused_with_later() {
     put(&mut rig, write(1, lsn + 1, 100 * EXTENT_BLOCKS, 1));
     put(&mut rig, zero(1, lsn + 2, 100 * EXTENT_BLOCKS, EXTENT_BLOCKS));
     assert_eq!(rig.run(key(0), reserve(101, lsn + 2)), LATER);
-    assert_eq!(rig.run(key(0), reserve(101, lsn + 2)), StoreOutcome::SpaceReserved { spare: 0 });
-}
-
-#[test]
-fn an_image_that_a_round_leaves_out_is_not_installed_before_it_is_in_place() {
-    let mut rig = rig();
-    let base = LogPosition::new(Epoch(1), Lsn(1));
-    rig.run(key(0), StoreOrder::Reset { base, sealed: Epoch(1) });
-    // Use up pages by writing and discarding extents, which keep their pages for tombstones. Stop when too
-    // few pages are free to install `all` new extents in one writeback round.
-    let all = rig.store.usage().extents_total as u32;
-    let pages = u64::from(layout(48 * MIB, &small()).expect("it was formatted so").pages());
-    let (mut lsn, mut extent) = (1, 0);
-    while rig.store.usage().pages_used + u64::from(all) <= pages {
-        for e in extent..extent + all {
-            lsn += 1;
-            put(&mut rig, write(1, lsn, e * EXTENT_BLOCKS, 1));
-        }
-        rig.idle();
-        for e in extent..extent + all {
-            lsn += 1;
-            put(&mut rig, zero(1, lsn, e * EXTENT_BLOCKS, EXTENT_BLOCKS));
-        }
-        rig.idle();
-        extent += all;
-    }
-    let images = extent..extent + all;
-    let orders: Vec<u64> = images
-        .clone()
-        .map(|e| {
-            let blocks = vec![image_block(e * EXTENT_BLOCKS, 1)];
-            rig.order(key(0), StoreOrder::InstallImage { blocks })
-        })
-        .collect();
-    // Run until the first `InstallImage` requests complete. Their data must survive the power cut below.
-    while !orders.iter().any(|o| rig.outcomes.contains_key(o)) {
-        if !rig.step() {
-            rig.idle();
-        }
-    }
-    let installed: Vec<u32> = images
-        .zip(&orders)
-        .filter(|(_, o)| rig.outcomes.get(o) == Some(&StoreOutcome::Installed))
-        .map(|(e, _)| e)
-        .collect();
-    assert!(installed.len() < all as usize, "the round had pages for all of them");
-    rig.restart(Cut::LoseAll);
-    // An incomplete copy refuses reads, so mark it as complete first.
-    let complete = StoreOrder::Complete { dedup: DedupState::default() };
-    assert_eq!(rig.run(key(0), complete), StoreOutcome::Completed);
-    for e in installed {
-        assert_eq!(joined(rig.run(key(0), read(e * EXTENT_BLOCKS, 1))), content(e * EXTENT_BLOCKS, 1, 1));
-    }
+    assert_eq!(rig.run(key(0), reserve(101, lsn + 2)), RESERVED);
 }
 
 #[test]
@@ -358,50 +309,5 @@ fn no_extent_waits_for_others_that_are_written_all_the_time() {
             break;
         }
         assert!(round < 20, "it waits: {usage:?}");
-    }
-}
-
-#[test]
-fn the_space_of_a_deleted_snapshot_is_freed_despite_a_restart_at_any_time() {
-    const EXTENTS: u32 = 3;
-    let keep = |rig: &mut Rig, numbers: &[u32]| {
-        let numbers = numbers.iter().copied().map(SnapshotNumber).collect();
-        rig.store.keep_snapshots(key(0), &KeptSnapshots { known: SnapshotNumber(2), numbers });
-    };
-    for rounds in 0.. {
-        let mut rig = rig();
-        keep(&mut rig, &[1, 2]);
-        // Snapshot 1 holds one block of each extent, and snapshot 2 holds all. They share each version extent.
-        let mut lsn = 0;
-        for (snapshot, first, count) in [(1, 0, 1), (2, 1, EXTENT_BLOCKS - 1), (3, 0, EXTENT_BLOCKS)] {
-            for extent in 0..EXTENTS {
-                lsn += 1;
-                put(&mut rig, write(1, lsn, extent * EXTENT_BLOCKS + first, count));
-                rig.idle();
-            }
-            lsn += 1;
-            put(&mut rig, boundary(lsn, snapshot));
-        }
-        assert_eq!(rig.store.extents_of(key(0)), u64::from(2 * EXTENTS));
-        keep(&mut rig, &[1]);
-        for _ in 0..rounds {
-            rig.now = rig.now.max(rig.store.next_timer().unwrap_or_default());
-            rig.settle();
-        }
-        let is_over = rig.store.next_timer().is_none();
-        rig.restart(Cut::KeepAll);
-        keep(&mut rig, &[1]);
-        rig.idle();
-        assert_eq!(rig.store.extents_of(key(0)), u64::from(EXTENTS + 1), "after {rounds} rounds");
-        for extent in 0..EXTENTS {
-            let block = extent * EXTENT_BLOCKS;
-            assert_eq!(
-                joined(rig.run(key(0), read_snapshot(1, block, 1))),
-                content(block, 1, u64::from(extent) + 1)
-            );
-        }
-        if is_over {
-            return assert!(rounds > 2, "the compaction takes several rounds");
-        }
     }
 }

@@ -111,3 +111,24 @@ pub fn as_version(rig: &mut Rig, superblock: u64, version: u8) {
         }
     }
 }
+
+/// Returns the snapshots `numbers` of a volume that has had `known` snapshots.
+pub fn kept(known: u32, numbers: &[u32]) -> KeptSnapshots {
+    KeptSnapshots {
+        known: SnapshotNumber(known),
+        numbers: numbers.iter().copied().map(SnapshotNumber).collect(),
+    }
+}
+
+/// Returns the blocks of a snapshot's read, with zeros for the absent ones.
+pub fn snapshot_content(outcome: StoreOutcome) -> Vec<u8> {
+    let StoreOutcome::Snapshot(SnapshotAnswer::Blocks { runs, data }) = outcome else {
+        panic!("no data: {outcome:?}")
+    };
+    let (data, mut all) = (data.concat(), Vec::new());
+    let mut blocks = data.chunks(BLOCK_BYTES);
+    for is_present in runs.into_iter().flat_map(|(count, is_present)| (0..count).map(move |_| is_present)) {
+        all.extend_from_slice(if is_present { blocks.next().expect("a block") } else { &[0; BLOCK_BYTES] });
+    }
+    all
+}

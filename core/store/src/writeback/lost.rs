@@ -11,10 +11,10 @@
 //! otherwise leave no evidence of the loss after a restart.
 
 use crate::api::{StoreEvent, StoreOutput};
-use crate::batch::Urgent;
 use crate::disk::Disk;
 use crate::format::page::{Page, PageSummary};
-use crate::replay::FoundPage;
+use crate::recovery::FoundPage;
+use crate::segment::Segment;
 use alloc::{boxed::Box, vec::Vec};
 use holdfast_types::{ExtentIndex, Lsn, SegmentKey};
 
@@ -42,8 +42,8 @@ impl Disk {
         }
         found.retain(|f| !f.belongs_to(key, life, extent));
         self.make_incomplete(key, life);
-        if self.pages.take_this(page) {
-            self.lost_pages.push(page);
+        if self.space.adopt_page(page) {
+            self.writeback.lost_pages.push(page);
         }
         out.push(StoreOutput::Event(StoreEvent::PageDamaged { page, segment: key, extent }));
     }
@@ -62,24 +62,21 @@ impl Disk {
         entry.is_lost = true;
         let entry = *entry;
         s.empty_extents.insert(extent.0);
-        s.versions.extents.remove(&extent.0);
+        s.versions.forget_extent(extent.0);
         let mut empty = Page::empty(key, life, extent);
-        empty.location = entry.location;
+        (empty.location, empty.applied) = (entry.location, entry.applied);
         self.cache.put(entry.page, empty.clone());
-        self.dirty.insert(key);
+        self.writeback.note_dirty(key);
         self.make_incomplete(key, life);
         out.push(StoreOutput::Event(StoreEvent::PageDamaged { page: entry.page, segment: key, extent }));
         Some(empty)
     }
 
     fn make_incomplete(&mut self, key: SegmentKey, life: u64) {
-        let next = self.ring.next().sequence;
-        let Some(s) = self.live_segment(key, life).filter(|s| s.incomplete_since != Some(Lsn(0))) else {
-            return;
-        };
+        let is_news = |s: &&mut Segment| s.life == life && s.incomplete_since != Some(Lsn(0));
+        let Some(s) = self.segments.get_mut(&key).filter(is_news) else { return };
         s.incomplete_since = Some(Lsn(0));
-        s.state_queued = true;
-        self.journal.urgent.push_back(Urgent::State { key, life, hold: None });
-        self.unrecorded_losses.push((key, life, next));
+        self.journal.queue_urgent_state(key, s, None);
+        self.writeback.unrecorded_losses.push((key, life, self.journal.next_sequence()));
     }
 }

@@ -5,13 +5,18 @@
 //! that fails its checksum is also resolved again, because a later write may have replaced it. If its LSN and
 //! location are unchanged, the block is bad.
 
+mod image;
+mod log;
+pub(crate) mod slot;
+
+pub(crate) use log::needs_data_read;
+
 use crate::api::StoreOutput;
-use crate::batch::RecordCopy;
-use crate::disk::{Disk, Purpose, bad_image_blocks, refuse};
+use crate::device::Purpose;
+use crate::disk::{Disk, bad_image_blocks, refuse};
 use crate::format::page::Page;
 use crate::layout::BLOCK;
 use crate::segment::{ExtentEntry, by_extent};
-use crate::slot::{Slot, SlotState, Source, digests, image, pieces, runs, slots_above, view};
 use crate::snapshots::SnapshotJob;
 use alloc::{boxed::Box, collections::BTreeMap, collections::BTreeSet, vec, vec::Vec};
 use bytes::Bytes;
@@ -20,6 +25,7 @@ use holdfast_types::{
     BLOCK_BYTES, BlockIndex, BlockRange, DiskFault, DiskOrderKind, EXTENT_BLOCKS, ExtentIndex, ImageBlock,
     Lsn, OrderToken, Record, SegmentKey, StoreOutcome, StoreRefusal,
 };
+use slot::{Slot, SlotState, Source, digests, image, pieces, runs, slots_above, view};
 
 /// The operation that a job performs.
 #[derive(Debug)]
@@ -85,6 +91,33 @@ pub(crate) struct Job {
     pub at: Lsn,
 }
 
+/// The jobs in progress on a disk.
+#[derive(Debug, Default)]
+pub(crate) struct Jobs {
+    running: BTreeMap<u64, Job>,
+    next_id: u64,
+    /// Jobs that wait for an extent's page.
+    page_waiters: BTreeMap<(SegmentKey, u32), Vec<u64>>,
+}
+
+impl Jobs {
+    pub(crate) fn get_mut(&mut self, id: &u64) -> Option<&mut Job> {
+        self.running.get_mut(id)
+    }
+    /// Takes back a job that has not finished after all.
+    pub(crate) fn put_back(&mut self, id: u64, job: Job) {
+        self.running.insert(id, job);
+    }
+    /// Returns true if a job reads records of the segment in order to copy them forward.
+    pub(crate) fn reads_copies(&self, key: SegmentKey) -> bool {
+        self.running.values().any(|job| job.key == key && matches!(job.kind, JobKind::Copy { .. }))
+    }
+    /// Abandons all jobs on a failed disk, and returns their requests.
+    pub(crate) fn abandon(&mut self) -> Vec<(SegmentKey, OrderToken)> {
+        core::mem::take(self).running.into_values().filter_map(|job| Some((job.key, job.token?))).collect()
+    }
+}
+
 impl Disk {
     pub(crate) fn new_job(
         &mut self,
@@ -93,8 +126,8 @@ impl Disk {
         kind: JobKind,
     ) -> Option<u64> {
         let life = self.segments.get(&key)?.life;
-        let id = self.next_job;
-        self.next_job += 1;
+        let id = self.jobs.next_id;
+        self.jobs.next_id += 1;
         let job = Job {
             key,
             life,
@@ -106,7 +139,7 @@ impl Disk {
             next_read: 0,
             at: Lsn(0),
         };
-        self.jobs.insert(id, job);
+        self.jobs.running.insert(id, job);
         Some(id)
     }
 
@@ -152,8 +185,7 @@ impl Disk {
         let Some(job) = self.jobs.get_mut(&id) else { return };
         job.slots = slots;
         if let Some(extent) = force {
-            self.extent_waiters.entry((key, extent)).or_default().push(id);
-            return;
+            return self.writeback.wait_for(key, extent, id);
         }
         for extent in range.extents() {
             self.resolve(id, extent, out);
@@ -194,7 +226,7 @@ impl Disk {
         if let (Some(entry), None) = (entry, page) {
             return self.wait_for_page(id, extent.0, entry, out);
         }
-        let at = entry.and_then(|e| e.location).map(|l| self.superblock.layout.extent_offset(l));
+        let at = entry.and_then(|e| e.location).map(|l| self.layout.extent_offset(l));
         match &mut job.kind {
             JobKind::Status { range, present } => {
                 let part = by_extent(*range).find(|(e, _)| *e == extent).map(|(_, p)| p);
@@ -252,7 +284,7 @@ impl Disk {
             job.reads.insert(read, run);
         }
         for (read, offset, len) in orders {
-            self.submit_io(DiskOrderKind::Read { offset, len }, Purpose::Blocks { job: id, read }, out);
+            self.device.submit(DiskOrderKind::Read { offset, len }, Purpose::Blocks { job: id, read }, out);
         }
     }
 
@@ -267,12 +299,12 @@ impl Disk {
         let Some(job) = self.jobs.get_mut(&id) else { return };
         job.waiting += 1;
         let (key, life) = (job.key, job.life);
-        let waiters = self.page_waiters.entry((key, extent)).or_default();
+        let waiters = self.jobs.page_waiters.entry((key, extent)).or_default();
         waiters.push(id);
         if waiters.len() == 1 {
-            let offset = self.superblock.layout.page_offset(entry.page, entry.slot);
+            let offset = self.layout.page_offset(entry.page, entry.slot);
             let purpose = Purpose::Page { key, life, extent, sequence: entry.sequence };
-            self.submit_io(DiskOrderKind::Read { offset, len: BLOCK_BYTES }, purpose, out);
+            self.device.submit(DiskOrderKind::Read { offset, len: BLOCK_BYTES }, purpose, out);
         }
     }
 
@@ -286,8 +318,8 @@ impl Disk {
         result: Result<Bytes, DiskFault>,
         out: &mut Vec<StoreOutput>,
     ) {
-        let jobs = self.page_waiters.remove(&(key, extent)).unwrap_or_default();
-        let nonce = self.superblock.format_nonce;
+        let jobs = self.jobs.page_waiters.remove(&(key, extent)).unwrap_or_default();
+        let nonce = self.nonce();
         let entry = self.live_segment(key, life).and_then(|s| s.extents.get(&extent)).copied();
         let current = entry.filter(|e| e.sequence == sequence);
         let mut damaged = false;
@@ -382,7 +414,7 @@ impl Disk {
     }
 
     fn finish_job(&mut self, id: u64, out: &mut Vec<StoreOutput>) {
-        let Some(job) = self.jobs.remove(&id) else { return };
+        let Some(job) = self.jobs.running.remove(&id) else { return };
         let (key, life, token) = (job.key, job.life, job.token);
         let alive = self.live_segment(key, life).is_some();
         let is_bad = |s: &Slot| matches!(s.state, SlotState::Bad(_));
@@ -394,7 +426,7 @@ impl Disk {
                     self.copy_forward_failed(key, first);
                 }
                 for record in records {
-                    self.journal.copies.push_back(RecordCopy { key, life, record });
+                    self.journal.queue_copy(key, life, record);
                 }
                 return;
             }
@@ -402,7 +434,7 @@ impl Disk {
             _ if !alive => StoreOutcome::Refused(StoreRefusal::Unknown),
             JobKind::Log { records } => StoreOutcome::Log { records },
             JobKind::Install { extents } => {
-                extents.into_iter().for_each(|e| self.pending_remove(key, e));
+                self.release_images(key, &extents);
                 StoreOutcome::Installed
             }
             JobKind::Digest { .. } => StoreOutcome::Digest { at: job.at, blocks: digests(&job.slots) },

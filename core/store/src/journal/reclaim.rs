@@ -3,24 +3,22 @@
 //! *copied forward*: written again at the head of the ring.
 
 use crate::api::StoreOutput;
-use crate::batch::{RecordCopy, Urgent};
 use crate::disk::Disk;
-use crate::read::JobKind;
-use crate::read_log::needs_data_read;
+use crate::jobs::needs_data_read;
 use crate::segment::LogEntry;
 use alloc::vec::Vec;
 use holdfast_types::{Lsn, SegmentKey};
 
 /// Divisor for the tolerated waste: ring space that is neither free nor used by uncommitted records. Copying
 /// forward stops once waste is at most `1 / WASTE_SHARE` of the ring.
-pub(crate) const WASTE_SHARE: u64 = 8;
+pub(super) const WASTE_SHARE: u64 = 8;
 
 impl Disk {
     /// Returns the number of ring bytes to retain when there is no space pressure.
-    pub(crate) fn ring_target(&self) -> u64 {
+    pub(super) fn ring_target(&self) -> u64 {
         // Retain at least an eighth of the ring. Reclaiming old batches requires rewriting the segment states
         // in them, which should be rare.
-        self.config.log_retain_bytes.clamp(self.ring.capacity() / 8, self.ring.capacity() / 2)
+        self.config.log_retain_bytes.clamp(self.journal.ring.capacity() / 8, self.journal.ring.capacity() / 2)
     }
 
     /// Advances the tail if the ring is too full, and schedules the matching superblock update.
@@ -28,19 +26,19 @@ impl Disk {
         // If a request is waiting for ring space, lower the target. This gives up records that are retained
         // only so that lagging copies can catch up.
         let blocked = self.journal.blocked;
-        let target = if blocked { self.ring.capacity() / 8 } else { self.ring_target() };
-        let written = self.ring.total() - self.journal.reclaimed_at;
+        let target = if blocked { self.journal.ring.capacity() / 8 } else { self.ring_target() };
+        let written = self.journal.ring.total() - self.journal.reclaimed_at;
         let due = blocked || (self.journal.reclaim_due && written >= target / 16);
         if !due {
             return;
         }
         self.journal.reclaim_due = false;
-        self.journal.reclaimed_at = self.ring.total();
-        if self.ring.used_with_direct() > target {
+        self.journal.reclaimed_at = self.journal.ring.total();
+        if self.journal.ring.used_with_direct() > target {
             // Keep the newest batches, up to three quarters of the target. Also count data that bypassed the
             // journal, so that bypassing changes neither the length of the retained log nor the time to open
             // the disk.
-            let keep_from = self.ring.within_with_direct(target / 4 * 3);
+            let keep_from = self.journal.ring.within_with_direct(target / 4 * 3);
             let keys: Vec<SegmentKey> = self.segments.keys().copied().collect();
             for key in &keys {
                 self.release_old_batches(*key, keep_from);
@@ -48,17 +46,18 @@ impl Disk {
             self.advance_tail();
             // If space is still short, rewrite the oldest uncommitted records at the head so that the tail
             // can advance. This can free only `waste`, so skip it if there is little waste.
-            let pressed = blocked || self.ring.used() > self.ring.capacity() / 4 * 3;
-            let waste = self.ring.used().saturating_sub(self.uncommitted);
-            if pressed && waste > self.ring.capacity() / WASTE_SHARE && self.journal.copies.is_empty() {
-                let oldest = self.ring.used().saturating_sub(self.max_batch());
-                let before = self.ring.within(oldest);
+            let pressed = blocked || self.journal.ring.used() > self.journal.ring.capacity() / 4 * 3;
+            let waste = self.journal.ring.used().saturating_sub(self.journal.uncommitted);
+            if pressed && waste > self.journal.ring.capacity() / WASTE_SHARE && self.journal.copies.is_empty()
+            {
+                let oldest = self.journal.ring.used().saturating_sub(self.journal.max_batch());
+                let before = self.journal.ring.within(oldest);
                 keys.into_iter().for_each(|key| self.copy_forward(key, before, out));
             }
         }
-        let reclaimable = self.ring.reclaimable();
-        if reclaimable > 0 && (blocked || reclaimable > self.ring.capacity() / 8) {
-            self.superblock_wanted = true;
+        let reclaimable = self.journal.ring.reclaimable();
+        if reclaimable > 0 && (blocked || reclaimable > self.journal.ring.capacity() / 8) {
+            self.journal.request_superblock();
         }
     }
 
@@ -68,8 +67,8 @@ impl Disk {
         let oldest = of_segments.chain(holds).flatten().min().unwrap_or(u64::MAX);
         // Keep the tail before the batch in flight. The tail may be written to the superblock, so it must be
         // a durable batch.
-        let durable = self.journal.writing().map_or(u64::MAX, |sequence| sequence - 1);
-        self.ring.advance_tail(oldest.min(durable));
+        let durable = self.journal.in_flight.as_ref().map_or(u64::MAX, |batch| batch.place.sequence - 1);
+        self.journal.ring.advance_tail(oldest.min(durable));
     }
 
     /// Removes a segment's dependencies on batches before `keep_from`, as far as possible.
@@ -80,7 +79,7 @@ impl Disk {
             .iter()
             .any(|e| is_old(&e) && e.record.position.lsn > s.settled && e.record.position.lsn <= s.commit)
         {
-            self.writeback_due = true;
+            self.writeback.request_round();
         }
         if s.state_batch.is_none() || s.state_queued {
             return;
@@ -100,10 +99,8 @@ impl Disk {
         let Some(s) = self.segments.get_mut(&key) else { return };
         let oldest = [s.oldest_batch(), s.state_batch].into_iter().flatten().min();
         trim.into_iter().for_each(|lsn| s.trim_to(lsn));
-        s.state_queued = true;
-        let life = s.life;
         let hold = oldest.map(|b| self.journal.hold(b));
-        self.journal.urgent.push_back(Urgent::State { key, life, hold });
+        self.journal.queue_urgent_state(key, s, hold);
     }
 
     /// Copies a segment's uncommitted records from batches before `before` to the head of the journal, so
@@ -117,20 +114,16 @@ impl Disk {
             if needs_data_read(&entry.record) && entry.direct.is_none() {
                 missing = missing.or(Some(entry.record.position.lsn));
             } else {
-                self.journal.copies.push_back(RecordCopy { key, life, record: entry.record.clone() });
+                self.journal.queue_copy(key, life, entry.record.clone());
             }
         }
-        if let Some(lsn) = missing.filter(|_| !self.is_reading_copies(key)) {
-            self.start_copy(key, Lsn(lsn.0 - 1), self.max_batch() as usize, out);
+        if let Some(lsn) = missing.filter(|_| !self.jobs.reads_copies(key)) {
+            self.start_copy(key, lsn, out);
         }
-    }
-
-    fn is_reading_copies(&self, key: SegmentKey) -> bool {
-        self.jobs.values().any(|j| j.key == key && matches!(j.kind, JobKind::Copy { .. }))
     }
 
     /// Returns true if records of the segment are about to be copied forward.
     pub(crate) fn is_copying(&self, key: SegmentKey) -> bool {
-        self.is_reading_copies(key) || self.journal.copies.iter().any(|c| c.key == key)
+        self.jobs.reads_copies(key) || self.journal.copies.iter().any(|c| c.key == key)
     }
 }

@@ -3,114 +3,21 @@
 //! at a time, and the next batch takes all entries queued in the meantime. An isolated one-block write
 //! therefore costs two journal blocks: one for the header and one for the data.
 
-use crate::api::{JournalTimes, StoreOutput};
-use crate::disk::{Disk, Purpose};
+use super::{
+    BatchPosition, Completion, LEFT_BY_COPIES, LEFT_BY_ORDERS, Queued, QueuedEntry, RecordCopy, Urgent,
+};
+use crate::api::StoreOutput;
+use crate::device::Purpose;
+use crate::disk::Disk;
 use crate::format::journal::{
-    BATCH_HEADER_BYTES, Entry, MAX_BATCH_BYTES, MAX_ENTRIES_BYTES, SegmentState, encode_batch, encode_entry,
+    BATCH_HEADER_BYTES, Entry, MAX_BATCH_BYTES, MAX_ENTRIES_BYTES, encode_batch, encode_entry,
 };
-use crate::layout::{BLOCK, MIN_JOURNAL_BYTES};
-use crate::read_log::needs_data_read;
-use crate::reclaim::WASTE_SHARE;
-use crate::ring::BatchPosition;
-use crate::segment::{ExtentEntry, RecordLocation};
-use alloc::{collections::BTreeMap, collections::BTreeSet, collections::VecDeque, vec, vec::Vec};
+use crate::jobs::needs_data_read;
+use crate::layout::BLOCK;
+use crate::segment::RecordLocation;
+use alloc::{collections::BTreeMap, collections::BTreeSet, vec, vec::Vec};
 use bytes::Bytes;
-use holdfast_types::{
-    BLOCK_BYTES, DiskOrderKind, Epoch, LogPosition, Lsn, MAX_RECORD_BYTES, OrderToken, Record, RecordBody,
-    SegmentKey, StoreOutcome, Time,
-};
-
-/// Minimum number of maximum-size batches that fit in a ring.
-const MIN_BATCHES: u64 = 14;
-/// Ring space, in maximum-size batches, that requests must leave free for the store's internal entries.
-/// Likewise, records that are copied forward in the ring must leave `LEFT_BY_COPIES` batches free for
-/// `Urgent` entries.
-const LEFT_BY_ORDERS: u64 = 3;
-const LEFT_BY_COPIES: u64 = 1;
-const _: () = assert!(MIN_JOURNAL_BYTES / MIN_BATCHES > MAX_RECORD_BYTES as u64 + 4 * BLOCK);
-const _: () = assert!(MIN_BATCHES > MIN_BATCHES / WASTE_SHARE + 2 * (LEFT_BY_ORDERS + 1) + 2);
-
-/// A journal entry that a request needs to make durable.
-#[derive(Debug)]
-pub(crate) enum QueuedEntry {
-    /// A record. `direct` is the disk offset for its data if the data bypasses the journal.
-    Record {
-        record: Record,
-        direct: Option<u64>,
-    },
-    Seal(Epoch),
-    Cut(Lsn),
-    State(SegmentState),
-}
-
-#[derive(Debug)]
-pub(crate) struct Queued {
-    pub key: SegmentKey,
-    pub life: u64,
-    pub entry: QueuedEntry,
-    pub done: Option<Completion>,
-}
-
-impl Queued {
-    fn holds_the_tail(&self) -> bool {
-        use Completion::{Cut, Dropped, State};
-        matches!(&self.done, Some(Cut { hold, .. } | State { hold, .. } | Dropped { hold, .. }) if hold.is_some())
-    }
-}
-
-/// An internal journal entry. The content is determined when the batch is built.
-#[derive(Clone, Debug)]
-pub(crate) enum Urgent {
-    /// A segment's state. `hold` is an ID from [`Journal::hold`], which is released once the entry is
-    /// durable.
-    State { key: SegmentKey, life: u64, hold: Option<u64> },
-    /// A segment's commit position.
-    Mark { key: SegmentKey, life: u64 },
-}
-
-/// A record to copy forward in the journal, so that it does not pin the tail of the ring.
-#[derive(Debug)]
-pub(crate) struct RecordCopy {
-    pub key: SegmentKey,
-    pub life: u64,
-    pub record: Record,
-}
-
-/// An action to perform when a batch becomes durable.
-#[derive(Debug)]
-pub(crate) enum Completion {
-    Order {
-        key: SegmentKey,
-        token: OrderToken,
-        outcome: StoreOutcome,
-    },
-    /// Completion of a log truncation. `gone` lists the removed records whose data is outside the journal.
-    /// They can no longer reappear after a crash, so their blocks may be reused.
-    Cut {
-        key: SegmentKey,
-        life: u64,
-        gone: Vec<LogPosition>,
-        hold: Option<u64>,
-    },
-    /// Completion of a state entry. Records up to `trim` can no longer reappear after a crash.
-    State {
-        key: SegmentKey,
-        life: u64,
-        trim: Lsn,
-        hold: Option<u64>,
-    },
-    Mark {
-        key: SegmentKey,
-        life: u64,
-        lsn: Lsn,
-    },
-    Dropped {
-        key: SegmentKey,
-        hold: Option<u64>,
-        extents: Vec<ExtentEntry>,
-        shadows: Vec<u32>,
-    },
-}
+use holdfast_types::{BLOCK_BYTES, DiskOrderKind, LogPosition, Lsn, Record, RecordBody, SegmentKey, Time};
 
 /// A record of the batch in flight.
 #[derive(Debug)]
@@ -124,86 +31,17 @@ struct InFlightRecord {
 }
 
 #[derive(Debug)]
-struct InFlight {
-    place: BatchPosition,
+pub(super) struct InFlight {
+    pub place: BatchPosition,
     data_offset: u64,
     records: Vec<InFlightRecord>,
-    completions: Vec<Completion>,
+    pub completions: Vec<Completion>,
     ordered: Time,
     /// Number of outstanding disk requests for the batch. If `flush` is set, a flush follows them.
     outstanding: usize,
     flush: bool,
     /// Length of the batch in the journal.
     bytes: u64,
-}
-
-/// The journal's queued entries, its batch in flight, and the holds that keep old batches from being
-/// overwritten.
-#[derive(Debug, Default)]
-pub(crate) struct Journal {
-    pub urgent: VecDeque<Urgent>,
-    pub copies: VecDeque<RecordCopy>,
-    pub normal: VecDeque<Queued>,
-    in_flight: Option<InFlight>,
-    /// Sequence numbers of batches that must be retained until a later entry is durable, by hold ID.
-    pub holds: BTreeMap<u64, u64>,
-    next_hold: u64,
-    /// True if an entry is waiting for space in the ring.
-    pub blocked: bool,
-    /// The value of `Ring::total` at the last attempt to reclaim journal space.
-    pub reclaimed_at: u64,
-    /// True if an attempt to reclaim journal space is due, because old batches may no longer be needed.
-    pub reclaim_due: bool,
-    pub times: JournalTimes,
-}
-
-impl Journal {
-    /// Keeps batch `sequence` and all later batches from being reclaimed. Returns the hold ID to pass to
-    /// `release`.
-    pub(crate) fn hold(&mut self, sequence: u64) -> u64 {
-        self.next_hold += 1;
-        self.holds.insert(self.next_hold, sequence);
-        self.next_hold
-    }
-    /// Releases a hold on the tail, once the entry that required it is durable.
-    fn release(&mut self, hold: Option<u64>) {
-        hold.map(|h| self.holds.remove(&h));
-    }
-    /// Releases the holds of the queued state entries of a dropped copy, which will never be written. Returns
-    /// the oldest batch that they held.
-    pub(crate) fn cancel_states(&mut self, of: SegmentKey) -> Option<u64> {
-        let held = |urgent: &Urgent| match urgent {
-            Urgent::State { key, hold: Some(hold), .. } if *key == of => self.holds.remove(hold),
-            _ => None,
-        };
-        self.urgent.iter().filter_map(held).min()
-    }
-    /// Returns the sequence number of the batch in flight.
-    pub(crate) fn writing(&self) -> Option<u64> {
-        self.in_flight.as_ref().map(|b| b.place.sequence)
-    }
-    /// Returns the copies whose drop is not durable yet.
-    pub(crate) fn dropping(&self) -> impl Iterator<Item = SegmentKey> {
-        let in_flight = self.in_flight.iter().flat_map(|b| &b.completions);
-        let queued = self.normal.iter().filter_map(|q| q.done.as_ref()).chain(in_flight);
-        queued.filter_map(|c| if let Completion::Dropped { key, .. } = c { Some(*key) } else { None })
-    }
-    /// Returns the requests that have not completed yet.
-    pub(crate) fn waiting_orders(&self) -> Vec<(SegmentKey, OrderToken)> {
-        let in_flight = self.in_flight.iter().flat_map(|b| &b.completions);
-        let queued = self.normal.iter().filter_map(|q| q.done.as_ref());
-        let order = |c: &Completion| match c {
-            Completion::Order { key, token, .. } => Some((*key, *token)),
-            _ => None,
-        };
-        in_flight.chain(queued).filter_map(order).collect()
-    }
-    pub(crate) fn clear(&mut self) {
-        self.urgent.clear();
-        self.copies.clear();
-        self.normal.clear();
-        self.in_flight = None;
-    }
 }
 
 /// A batch under construction.
@@ -268,37 +106,23 @@ impl Builder {
 }
 
 impl Disk {
-    /// Returns the maximum batch size for this ring, in bytes.
-    pub(crate) fn max_batch(&self) -> u64 {
-        MAX_BATCH_BYTES.min(self.ring.capacity() / MIN_BATCHES)
-    }
-
-    /// Returns the number of ring bytes that uncommitted records may occupy.
-    ///
-    /// The limit leaves contiguous room for one batch plus the reserve for internal entries. This room is
-    /// counted twice, because the free space may be split in two where the ring wraps.
-    pub(crate) fn uncommitted_limit(&self) -> u64 {
-        let capacity = self.ring.capacity();
-        capacity - capacity / WASTE_SHARE - 2 * (LEFT_BY_ORDERS + 1) * self.max_batch()
-    }
-
     /// Writes the next batch if entries are queued and no batch is in flight.
     pub(crate) fn write_batch(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
         if self.journal.in_flight.is_some() {
             return;
         }
-        let room = self.ring.contiguous_free();
-        let limit = self.max_batch().min(room);
+        let room = self.journal.ring.contiguous_free();
+        let limit = self.journal.max_batch().min(room);
         // Fill the batch by priority: internal entries, then records copied forward, then requests. The first
         // two kinds free ring space but need space themselves, so each lower priority must leave some room.
-        let left_by = |batches: u64| limit.min(room.saturating_sub(batches * self.max_batch()));
+        let left_by = |batches: u64| limit.min(room.saturating_sub(batches * self.journal.max_batch()));
         let (copy_limit, order_limit) = (left_by(LEFT_BY_COPIES), left_by(LEFT_BY_ORDERS));
         let mut builder = Builder::default();
         self.take_urgent(&mut builder, limit);
         self.take_copies(&mut builder, copy_limit);
         // If space is short and a queued entry pins the ring's tail, let requests use part of the reserved
         // room. The tail cannot advance until that entry is durable, so space would otherwise never be freed.
-        let is_short = order_limit < self.max_batch();
+        let is_short = order_limit < self.journal.max_batch();
         let is_pressed = is_short && self.journal.normal.iter().any(Queued::holds_the_tail);
         self.take_orders(&mut builder, if is_pressed { copy_limit } else { order_limit });
         let waiting = self.journal.urgent.len() + self.journal.copies.len() + self.journal.normal.len();
@@ -309,23 +133,25 @@ impl Disk {
             return;
         }
         let len = builder.len();
-        let Some(place) = self.ring.place(len) else { unreachable!("a batch is made for the room there is") };
-        let nonce = self.superblock.format_nonce;
-        let tail = self.ring.tail();
+        let Some(place) = self.journal.ring.place(len) else {
+            unreachable!("a batch is made for the room there is")
+        };
+        let nonce = self.nonce();
+        let tail = self.journal.ring.tail();
         let header = Bytes::from(encode_batch(
             nonce,
             place,
             tail,
-            self.pages_durable,
+            self.writeback.pages_durable(),
             &builder.entries,
             builder.count,
             builder.data_blocks,
         ));
-        self.ring.take(place, len);
+        self.journal.ring.take(place, len);
         // Count at least one block for each record. Dozens of discards fit into a block, and the retained log
         // would otherwise hold millions of them in memory.
         let least = builder.records.len() as u64 * BLOCK;
-        self.ring.add_direct_bytes(builder.direct_bytes.max(least.saturating_sub(len)));
+        self.journal.ring.add_direct_bytes(builder.direct_bytes.max(least.saturating_sub(len)));
         self.journal.in_flight = Some(InFlight {
             place,
             data_offset: place.offset + header.len() as u64,
@@ -343,9 +169,9 @@ impl Disk {
         // batch and the data outside it; `batch_step` then flushes them together.
         let durable = builder.direct.is_empty();
         for (offset, data) in builder.direct {
-            self.submit_io(DiskOrderKind::Write { offset, data, durable: false }, Purpose::Batch, out);
+            self.device.submit(DiskOrderKind::Write { offset, data, durable: false }, Purpose::Batch, out);
         }
-        self.submit_io(DiskOrderKind::Write { offset: place.offset, data, durable }, Purpose::Batch, out);
+        self.device.submit(DiskOrderKind::Write { offset: place.offset, data, durable }, Purpose::Batch, out);
     }
 
     /// Handles the completion of one disk request of the batch in flight.
@@ -357,7 +183,7 @@ impl Disk {
         }
         if core::mem::take(&mut batch.flush) {
             batch.outstanding = 1;
-            return self.submit_io(DiskOrderKind::Flush, Purpose::Batch, out);
+            return self.device.submit(DiskOrderKind::Flush, Purpose::Batch, out);
         }
         self.batch_done(now, out);
     }
@@ -367,8 +193,9 @@ impl Disk {
             let added = match urgent {
                 Urgent::State { key, life, hold } => self.live_segment(key, life).is_none_or(|s| {
                     let (state, trim) = (s.state(false), s.trim.lsn);
+                    let deleted_until = state.deleted_until;
                     builder.push(key, &Entry::State(state), limit) && {
-                        builder.completions.push(Completion::State { key, life, trim, hold });
+                        builder.completions.push(Completion::State { key, life, trim, deleted_until, hold });
                         true
                     }
                 }),
@@ -466,9 +293,9 @@ impl Disk {
         times.records += batch.records.len() as u64;
         let took = now.since(batch.ordered);
         times.flush = times.flush + took;
-        self.pace.wrote(now, took, out);
+        self.device.note_write(now, took, out);
         if !batch.records.is_empty() {
-            self.throttle.batch_done(now, batch.bytes);
+            self.writeback.note_batch(now, batch.bytes);
         }
         // If the logs exceed their memory limit, evict the excess from this batch's records. Older data stays
         // in memory, because writeback will need it sooner.
@@ -510,32 +337,30 @@ impl Disk {
         for completion in batch.completions {
             self.complete_entry(batch.place.sequence, completion, out);
         }
-        if self.ring.used_with_direct() > self.ring_target() {
+        if self.journal.ring.used_with_direct() > self.ring_target() {
             self.journal.reclaim_due = true;
         }
     }
 
     fn complete_entry(&mut self, sequence: u64, completion: Completion, out: &mut Vec<StoreOutput>) {
         match completion {
-            Completion::Order { key, token, outcome } => match (&mut self.round, &outcome) {
-                (Some(round), StoreOutcome::Reset { .. }) if round.extents.iter().any(|e| e.key == key) => {
-                    round.resets.push((key, token, outcome));
-                }
-                _ => out.push(StoreOutput::Done { segment: key, token, outcome }),
-            },
+            Completion::Order { key, token, outcome } => {
+                let outcome = self.writeback.pass_outcome(key, token, outcome);
+                out.extend(outcome.map(|outcome| StoreOutput::Done { segment: key, token, outcome }));
+            }
             Completion::Cut { key, life, gone, hold } => {
                 self.journal.release(hold);
+                self.space.release_hold();
                 self.forget_pointers(key, life, |record| gone.contains(&record));
             }
-            Completion::State { key, life, trim, hold } => {
+            Completion::State { key, life, trim, deleted_until, hold } => {
                 if let Some(s) = self.live_segment(key, life) {
-                    s.state_batch = Some(sequence);
-                    s.state_queued = false;
+                    (s.state_batch, s.state_queued) = (Some(sequence), false);
+                    self.deletions_recorded(key, deleted_until);
                 }
                 self.journal.release(hold);
                 self.forget_pointers(key, life, |record| record.lsn <= trim);
-                self.unrecorded_losses.retain(|of| (of.0, of.1) != (key, life) || of.2 > sequence);
-                self.round_state_durable(key, sequence, out);
+                self.round_state_durable(key, life, sequence, out);
             }
             Completion::Mark { key, life, lsn } => {
                 if let Some(s) = self.live_segment(key, life) {
@@ -543,15 +368,10 @@ impl Disk {
                 }
                 self.round_mark_durable(key, out);
             }
-            Completion::Dropped { key, hold, extents, shadows } => {
+            Completion::Dropped { key, hold } => {
                 self.journal.release(hold);
-                extents.iter().for_each(|entry| self.pages.release(entry.page));
-                let places: Vec<u32> =
-                    extents.into_iter().filter_map(|entry| entry.location).chain(shadows).collect();
-                match self.round.as_mut().filter(|round| round.may_write_to(key)) {
-                    Some(round) => round.dropped.extend(places),
-                    None => places.into_iter().for_each(|location| self.extents.release(location)),
-                }
+                self.space.release_hold();
+                self.free_retired();
                 out.push(StoreOutput::Dropped { segment: key });
             }
         }

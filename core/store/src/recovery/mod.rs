@@ -19,23 +19,26 @@
 //! Limitation: damage to the very last batch is indistinguishable from a torn write. The replicas notice that
 //! records are missing (replication.md H20).
 
+mod replay;
+mod twins;
+
+pub(crate) use replay::FoundPage;
+
 use crate::api::{DiskExpected, DiskIdentity, OpenError, OpenReport, StoreConfig, StoreOutput};
+use crate::device::{Device, MAX_UNREADABLE_PAGES, ReadStep, RecoveryReads, SilenceDetector, WriteRetries};
 use crate::disk::Disk;
 use crate::format::VERSION;
 use crate::format::journal::{Batch, BatchHeader, decode_batch, encode_batch, is_intact};
 use crate::format::superblock::{Superblock, SuperblockError};
+use crate::jobs::slot::ZEROS;
+use crate::journal::{BatchPosition, Journal, Ring};
 use crate::layout::{BLOCK, PAGE_BYTES, layout};
-use crate::no_space::WriteRetries;
-use crate::replay::{FoundPage, FoundPages, Replay};
-use crate::ring::{BatchPosition, Ring};
-use crate::select::ROUND_EXTENTS;
-use crate::silence::SilenceDetector;
-use crate::slot::ZEROS;
-use crate::twins::{SlotRepair, evaluate_slots};
-use crate::unreadable::{MAX_UNREADABLE_PAGES, ReadStep, RecoveryReads};
+use crate::writeback::ROUND_EXTENTS;
 use alloc::{vec, vec::Vec};
 use bytes::Bytes;
 use holdfast_types::{BLOCK_BYTES, DiskDone, DiskFault, DiskOrder, DiskOrderKind, DiskToken, Time};
+use replay::{FoundPages, Recovered, Replay};
+use twins::{SlotRepair, evaluate_slots};
 
 /// Number of bytes per read.
 const CHUNK: u64 = 1 << 20;
@@ -124,6 +127,8 @@ pub(crate) struct Recovery {
     /// The batch that ends the log, if its header is valid and only its data is not intact.
     bad_data_batch: Option<(BatchHeader, Batch)>,
     tail: u64,
+    /// The result of replaying `batches`. `None` before that, and on a new disk.
+    recovered: Option<Recovered>,
     pages: FoundPages,
     /// Page slots to repair, as (disk offset, new content).
     repairs: Vec<(u64, Bytes)>,
@@ -193,6 +198,7 @@ impl Recovery {
             before_last: None,
             bad_data_batch: None,
             tail: 0,
+            recovered: None,
             pages: FoundPages::default(),
             repairs: Vec::new(),
             grown_from: None,
@@ -262,7 +268,7 @@ impl Recovery {
                 self.write_superblock(1, out);
                 Ok(())
             }
-            Stage::Superblock { left: 0 } => return self.finish(out),
+            Stage::Superblock { left: 0 } => return self.finish(now, out),
             Stage::Superblock { left } => {
                 self.write_superblock(left - 1, out);
                 Ok(())
@@ -458,7 +464,7 @@ impl Recovery {
         let journal = superblock.layout.journal.clone();
         let capacity = journal.end - journal.start;
         if at >= PROOF_WINDOW.min(capacity) {
-            self.stage = Stage::Pages { next: 0 };
+            self.replay()?;
             return self.read_pages(0, out);
         }
         let offset = journal.start + (self.expected.offset - journal.start + at) % capacity;
@@ -480,6 +486,22 @@ impl Recovery {
             }
         }
         self.read_window(at + data.len() as u64, out)
+    }
+
+    fn replay(&mut self) -> Result<(), OpenError> {
+        let (mut replay, mut damaged) = (Replay::default(), Vec::new());
+        for (place, data, batch) in self.batches.drain(..).filter(|(place, ..)| place.sequence >= self.tail) {
+            replay.batch(place, data, batch.entries);
+            damaged.extend(batch.damaged.into_iter().map(|(key, position)| (key, position, place)));
+        }
+        let recovered = replay.finish().ok_or(self.corrupt(self.expected))?;
+        if let Some((.., place)) =
+            damaged.into_iter().find(|(key, at, place)| recovered.needs(*key, *at, *place))
+        {
+            return Err(self.corrupt(place));
+        }
+        self.recovered = Some(recovered);
+        Ok(())
     }
 
     fn read_pages(&mut self, next: u32, out: &mut Vec<StoreOutput>) -> Result<(), OpenError> {
@@ -519,8 +541,8 @@ impl Recovery {
                 };
                 self.repairs.push((place(slot), content));
             }
-            if let Some((slot, page)) = judged.found {
-                self.pages.found.push(FoundPage::new(number, slot, &page));
+            if let Some(((slot, page), recovered)) = judged.found.zip(self.recovered.as_ref()) {
+                self.pages.found.push(recovered.describe(number, slot, &page));
             }
             number += 1;
         }
@@ -549,7 +571,7 @@ impl Recovery {
             // block cannot contain any.
             return self.write_superblock(1, out);
         };
-        let tail = if self.batches.is_empty() { place } else { ring.tail() };
+        let tail = if self.recovered.is_none() { place } else { ring.tail() };
         let batch = encode_batch(superblock.format_nonce, place, tail, self.pages.durable, &[], 0, 0);
         ring.take(place, BLOCK);
         let kind =
@@ -570,32 +592,20 @@ impl Recovery {
         self.order(DiskOrderKind::Write { offset, data, durable: true }, out);
     }
 
-    fn finish(&mut self, out: &mut Vec<StoreOutput>) -> Progress {
+    fn finish(&mut self, now: Time, out: &mut Vec<StoreOutput>) -> Progress {
         self.stage = Stage::Over;
         let (Some(superblock), Some(mut ring)) = (self.superblock.take(), self.ring.take()) else {
             return Progress::Pending;
         };
         ring.advance_hint(superblock.tail);
         let identity = superblock.identity;
-        let mut replay = Replay::default();
-        let mut damaged = Vec::new();
-        for (place, data, batch) in core::mem::take(&mut self.batches) {
-            if place.sequence >= self.tail {
-                replay.batch(place, data, batch.entries);
-                damaged.extend(batch.damaged.into_iter().map(|(key, position)| (key, position, place)));
-            }
-        }
-        let records_replayed = replay.records;
-        let Some(segments) = replay.finish() else { return Progress::Failed(self.corrupt(self.expected)) };
-        if let Some((.., place)) =
-            damaged.into_iter().find(|(key, at, place)| segments.needs(*key, *at, *place))
-        {
-            return Progress::Failed(self.corrupt(place));
-        }
+        let recovered = self.recovered.take().unwrap_or_default();
+        let records_replayed = recovered.records;
         let pages = core::mem::take(&mut self.pages);
         let unreadable = self.reads.unreadable().iter().chain(self.page_reads.unreadable());
         let unreadable = unreadable.map(|(at, _)| *at).collect();
-        let disk = Disk::opened(self.config, superblock, ring, segments, pages, self.token, out);
+        let (device, journal) = (Device::new(now, self.token), Journal::new(ring, superblock));
+        let disk = Disk::opened(now, self.config, device, journal, recovered, pages, out);
         let report = OpenReport {
             identity,
             previous_boot_nonce: self.previous_boot_nonce,

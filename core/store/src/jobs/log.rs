@@ -1,9 +1,10 @@
 //! Reading log records back, either for a lagging copy or to copy them forward in the journal.
 
+use super::JobKind;
 use crate::api::StoreOutput;
-use crate::disk::{Disk, Purpose};
+use crate::device::Purpose;
+use crate::disk::Disk;
 use crate::format::journal::is_intact;
-use crate::read::JobKind;
 use alloc::{vec, vec::Vec};
 use bytes::Bytes;
 use holdfast_types::{DiskFault, DiskOrderKind, Lsn, OrderToken, Record, RecordBody, SegmentKey};
@@ -31,15 +32,9 @@ impl Disk {
     /// Starts reading records in order to rewrite them at the head of the journal. These are uncommitted
     /// records whose data is no longer in memory, or records that pin blocks outside the journal
     /// (`shadow.rs`).
-    pub(crate) fn start_copy(
-        &mut self,
-        key: SegmentKey,
-        after: Lsn,
-        max_bytes: usize,
-        out: &mut Vec<StoreOutput>,
-    ) {
-        let records = self.collect_records(key, after, max_bytes);
-        let Some(id) = self.new_job(key, None, JobKind::Copy { first: after.next(), records }) else {
+    pub(crate) fn start_copy(&mut self, key: SegmentKey, first: Lsn, out: &mut Vec<StoreOutput>) {
+        let records = self.collect_records(key, Lsn(first.0 - 1), self.journal.max_batch() as usize);
+        let Some(id) = self.new_job(key, None, JobKind::Copy { first, records }) else {
             return;
         };
         self.submit_record_reads(id, out);
@@ -66,7 +61,7 @@ impl Disk {
     }
 
     pub(crate) fn submit_record_reads(&mut self, id: u64, out: &mut Vec<StoreOutput>) {
-        let Some(job) = self.jobs.get(&id) else { return };
+        let Some(job) = self.jobs.running.get(&id) else { return };
         let (JobKind::Log { records } | JobKind::Copy { records, .. }) = &job.kind else { return };
         let missing: Vec<usize> = (0..records.len()).filter(|i| needs_data_read(&records[*i])).collect();
         for index in missing {
@@ -92,7 +87,7 @@ impl Disk {
         job.waiting += 1;
         job.reads.insert(read, vec![index]);
         let kind = DiskOrderKind::Read { offset: place.data, len: range.bytes() };
-        self.submit_io(kind, Purpose::Blocks { job: id, read }, out);
+        self.device.submit(kind, Purpose::Blocks { job: id, read }, out);
     }
 
     pub(crate) fn record_read(&mut self, id: u64, index: usize, result: Result<Bytes, DiskFault>) {

@@ -2,10 +2,10 @@
 //! damaged blocks. Like committed records, the blocks wait in the in-memory overlay for writeback. A request
 //! completes when its extents have been written back.
 
+use super::JobKind;
 use crate::api::StoreOutput;
 use crate::disk::{Disk, bad_image_blocks, refuse};
 use crate::overlay::{Content, OverlayBlock};
-use crate::read::JobKind;
 use alloc::{collections::BTreeSet, vec::Vec};
 use holdfast_types::{
     BlockRange, EXTENT_BLOCKS, ExtentIndex, ImageBlock, Lsn, OrderToken, SEGMENT_EXTENTS, SegmentKey,
@@ -43,17 +43,11 @@ impl Disk {
             let outcome = StoreOutcome::BadBlocks { blocks: bad };
             return out.push(StoreOutput::Done { segment: key, token, outcome });
         }
-        let Some(s) = self.segments.get(&key) else { return };
         let extents: BTreeSet<u32> = blocks.iter().map(|b| b.block.extent().0).collect();
-        let with_data: BTreeSet<u32> =
-            blocks.iter().filter(|b| b.data.is_some()).map(|b| b.block.extent().0).collect();
-        let fresh = with_data.iter().filter(|e| s.needs_location(**e)).count() as u64;
-        let placeless = with_data.iter().any(|e| !s.has_location(*e));
-        if self.retries.is_backing_full()
-            || fresh > self.spare_extents()
-            || (placeless && self.has_unbacked_promises())
-        {
-            let refusal = self.refuse_for_space();
+        let has_data =
+            |extent: &u32| blocks.iter().any(|b| b.data.is_some() && b.block.extent().0 == *extent);
+        let with_data: Vec<u32> = extents.iter().copied().filter(has_data).collect();
+        if let Err(refusal) = self.admit_images(key, &with_data) {
             return refuse(key, token, refusal, out);
         }
         // Make sure that the journal records this copy. Recovery ignores the pages of a copy that has no
@@ -74,17 +68,14 @@ impl Disk {
                 s.overlay.insert(b.block.extent(), b.block.in_extent(), state)
             });
         }
-        for extent in &with_data {
-            self.pending_add(key, *extent);
-        }
-        self.dirty.insert(key);
-        let kind = JobKind::Install { extents: with_data.into_iter().collect() };
+        self.writeback.note_dirty(key);
+        let kind = JobKind::Install { extents: with_data };
         let Some(id) = self.new_job(key, Some(token), kind) else { return };
         if let Some(job) = self.jobs.get_mut(&id) {
             job.waiting += extents.len() as u32;
         }
         for extent in extents {
-            self.extent_waiters.entry((key, extent)).or_default().push(id);
+            self.writeback.wait_for(key, extent, id);
         }
         self.job_step(id, out);
     }
@@ -114,9 +105,8 @@ impl Disk {
         if s.counting_dirty(&mut self.dirty_bytes, |s| s.overlay.insert(extent, i, state)) {
             *placed = true;
             job.waiting += 1;
-            let key = job.key;
-            self.dirty.insert(key);
-            self.extent_waiters.entry((key, extent.0)).or_default().push(id);
+            self.writeback.note_dirty(job.key);
+            self.writeback.wait_for(job.key, extent.0, id);
         }
     }
 }

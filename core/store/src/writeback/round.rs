@@ -1,4 +1,4 @@
-//! Writeback: writing committed data in place, in rounds. A round selects some dirty data and then:
+//! A writeback round. It selects some dirty data and then:
 //! 1. writes the commit position to the journal;
 //! 2. reads the pages and any data that is only in the journal;
 //! 3. copies the old blocks that snapshots need (`snapshots/pass.rs`);
@@ -14,26 +14,24 @@
 //! The commit position goes first because a crash can leave a new block with an old page. Journal replay then
 //! restores the block as committed.
 
+use super::Waiters;
 use crate::api::{DiskActivity, StoreEvent, StoreOutput};
-use crate::disk::{Disk, Purpose};
+use crate::device::{Purpose, UNREADABLE, bytes_of};
+use crate::disk::Disk;
 use crate::format::page::Page;
+use crate::jobs::slot::ZEROS;
 use crate::overlay::{Content, OverlayBlock};
 use crate::segment::{ExtentEntry, Segment};
-use crate::shadow::{ExtentPlan, WritebackTarget};
-use crate::slot::ZEROS;
 use crate::snapshots::{VersionPass, VersionRead};
+use crate::space::{ExtentPlan, WritebackTarget};
 use alloc::{boxed::Box, collections::BTreeMap, collections::BTreeSet, collections::VecDeque, vec, vec::Vec};
 use bytes::Bytes;
 use core::ops::Range;
 use holdfast_checksum::block_checksum;
 use holdfast_types::{
     BLOCK_BYTES, BlockIndex, DiskFault, DiskOrderKind, EXTENT_BLOCKS, ExtentIndex, Lsn, OrderToken,
-    SegmentKey, StoreOutcome,
+    SegmentKey, StoreOutcome, Time, VERSION_EXTENT,
 };
-
-/// Increment for the superblock's `page_limit`, which must be raised before higher-numbered pages are
-/// written. A large step keeps superblock writes rare.
-const PAGE_LIMIT_STEP: u32 = 1024;
 
 /// Maximum bytes of writeback I/O in flight. The limit is small so that client requests are not delayed for
 /// long. `IN_FLIGHT_PRESSED` applies when dirty data exceeds its limit, because writers are then outpacing
@@ -56,8 +54,9 @@ pub(crate) enum RoundOrder {
     Flush,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stage {
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Stage {
+    #[default]
     LoadingPages,
     LoadingContent,
     KeepingVersions,
@@ -68,7 +67,7 @@ pub(crate) enum Stage {
 }
 
 /// The work for one extent in a writeback round.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct RoundExtent {
     pub key: SegmentKey,
     pub life: u64,
@@ -77,6 +76,8 @@ pub(crate) struct RoundExtent {
     pub old: Option<ExtentEntry>,
     /// The [`crate::overlay::Layer::first`] of the layer that the round writes.
     pub first_change: Lsn,
+    /// The LSN up to which the round applies all records of the extent.
+    pub applied: Lsn,
     pub zeroed_at: Option<Lsn>,
     pub blocks: Vec<(u32, OverlayBlock)>,
     /// The blocks to remove from the overlay after the round, as (index, LSN, `heal` flag).
@@ -86,13 +87,12 @@ pub(crate) struct RoundExtent {
     /// The disk extent that received direct writes (`shadow.rs`), if this round makes it the extent's
     /// location.
     pub shadow: Option<u32>,
+    /// The disk extent that the round has made the extent's location.
     pub new_location: Option<u32>,
-    /// True if the pending writes and reservations that needed `new_location` have since ended. The location
-    /// then no longer counts in `Round::allocated`.
-    pub unpromised: bool,
-    pub freed_location: Option<u32>,
-    /// The extent's previous location, if `shadow` replaced it.
-    pub replaced: Option<u32>,
+    /// The extent's previous location, if the round empties or replaces it.
+    pub old_location: Option<u32>,
+    /// True if the round must leave the extent alone, for example because its log was reset.
+    pub is_withdrawn: bool,
     /// True if some blocks were deferred to a later round.
     pub has_deferred_blocks: bool,
     /// True if the overlay has changes from after a later boundary, which need further rounds.
@@ -104,66 +104,45 @@ impl RoundExtent {
     fn next_slot(&self) -> Option<bool> {
         self.old.filter(|old| !old.is_lost).map(|old| !old.slot)
     }
-    /// Excludes the extent from this round. Must be called before anything is allocated for it.
-    pub(crate) fn postpone(&mut self) {
-        self.page = None;
-        self.blocks.clear();
-    }
 }
 
 /// A writeback round.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Round {
-    pub stage: Stage,
+    pub(super) stage: Stage,
     pub extents: Vec<RoundExtent>,
     /// Requests of the current stage that have not been submitted yet.
     pub queued: VecDeque<(DiskOrderKind, RoundOrder)>,
     /// Total cost of the requests in flight.
-    pub outstanding: usize,
-    pub marks: BTreeSet<SegmentKey>,
+    pub(super) outstanding: usize,
+    /// Segments whose commit position must be durable before blocks are written.
+    pub(super) marks: BTreeSet<SegmentKey>,
     /// Segments whose new state must be durable before pages are written or erased, with the first batch that
     /// can hold it.
-    pub states: BTreeMap<SegmentKey, u64>,
+    pub(super) states: BTreeMap<SegmentKey, u64>,
     /// Pages to erase: damaged pages, and pages with only tombstones that `fold_tombstones` removed.
-    pub erased: Vec<u32>,
+    pub(super) erased: Vec<u32>,
     /// The older slots of the tombstone pages in `erased`. They are erased one flush earlier, so that a power
     /// cut cannot leave only the version from before the discard.
-    pub outdated_slots: Vec<(u32, bool)>,
+    pub(super) outdated_slots: Vec<(u32, bool)>,
     /// The jobs that wait for an extent of the round.
-    pub waiters: BTreeMap<(SegmentKey, u32), Vec<u64>>,
-    /// The outcomes of log resets that wait for the round. A reset hides the round's blocks from digests until
-    /// they are in place, so a resync could miss a block that was discarded since.
-    pub resets: Vec<(SegmentKey, OrderToken, StoreOutcome)>,
-    /// Disk extents of copies that were dropped during the round. They are freed only afterwards, so that
-    /// in-flight writes cannot overwrite the data of their next user.
-    pub dropped: Vec<u32>,
-    /// Number of disk extents that this round has allocated and that `Disk::promised` still includes. Space
-    /// accounting uses this number to avoid counting them twice.
-    pub allocated: u64,
-    pub wrote_data: bool,
+    pub(super) waiters: Waiters,
+    /// The outcomes of log resets that wait for the round.
+    pub(super) resets: Vec<(SegmentKey, OrderToken, StoreOutcome)>,
+    pub(super) wrote_data: bool,
     pub versions: VersionPass,
 }
 
 impl Round {
-    pub(crate) fn allocated(&self) -> u64 {
-        self.allocated
-    }
-    /// Updates `allocated` when `Disk::promised` stops counting `extent`, if this round has allocated a
-    /// location for that extent.
-    pub(crate) fn promise_ended(&mut self, key: SegmentKey, life: u64, extent: u32) {
-        let part = self.extents.iter_mut().find(|e| e.key == key && e.life == life && e.extent.0 == extent);
-        let takes_a_promise =
-            |e: &&mut RoundExtent| e.new_location.is_some() && e.replaced.is_none() && !e.unpromised;
-        if let Some(part) = part.filter(takes_a_promise) {
-            part.unpromised = true;
-            self.allocated -= 1;
-        }
-    }
     /// Returns true if the round may have writes to disk extents of this segment.
-    pub(crate) fn may_write_to(&self, key: SegmentKey) -> bool {
+    pub(super) fn may_write_to(&self, key: SegmentKey) -> bool {
         let is_written = !matches!(self.stage, Stage::LoadingPages | Stage::LoadingContent);
         is_written
             && (self.versions.has(key) || self.extents.iter().any(|e| e.key == key && e.page.is_some()))
+    }
+    #[cfg(any(test, feature = "testing"))]
+    pub(super) fn erases_lost_pages(&self) -> bool {
+        self.erased.len() > self.outdated_slots.len()
     }
     /// Returns true if the round has begun to replace the state that `block` got from record `lsn`. The versions
     /// that snapshots need exist by then.
@@ -172,15 +151,15 @@ impl Round {
         part.and_then(|e| e.page.as_ref()).is_some_and(|page| page.lsns[block.in_extent() as usize] > lsn)
     }
     /// Stops waiting for a dropped segment's commit position and state to become durable.
-    pub(crate) fn forget_segment(&mut self, key: SegmentKey) {
+    pub(super) fn forget_copy(&mut self, key: SegmentKey) {
         self.marks.remove(&key);
         self.states.remove(&key);
     }
 }
 
 impl Disk {
-    pub(crate) fn load_pages(&mut self) {
-        let Some(mut round) = self.round.take() else { return };
+    pub(super) fn load_pages(&mut self) {
+        let Some(mut round) = self.writeback.round.take() else { return };
         for (index, e) in round.extents.iter_mut().enumerate() {
             let Some(old) = e.old else {
                 e.page = Some(Page::empty(e.key, e.life, e.extent));
@@ -191,28 +170,30 @@ impl Disk {
                 e.page = Some(Box::new(page.clone()));
                 continue;
             }
-            let offset = self.superblock.layout.page_offset(old.page, old.slot);
+            let offset = self.layout.page_offset(old.page, old.slot);
             let kind = DiskOrderKind::Read { offset, len: BLOCK_BYTES };
             round.queued.push_back((kind, RoundOrder::Page { index }));
         }
-        self.round = Some(round);
+        self.writeback.round = Some(round);
     }
 
     /// Submits queued disk requests of the writeback round. Waits until the I/O in flight has fallen to half
     /// its limit, because fewer, larger bursts are cheaper.
     fn feed_round(&mut self, out: &mut Vec<StoreOutput>) {
-        if self.round.as_ref().is_none_or(|r| r.queued.is_empty()) {
+        if self.writeback.round.as_ref().is_none_or(|r| r.queued.is_empty()) {
             return;
         }
         let pressed = self.dirty_bytes > self.config.dirty_limit_bytes as u64;
         let limit = if pressed { IN_FLIGHT_PRESSED } else { IN_FLIGHT };
         let is_awaited = pressed || self.round_is_awaited();
-        let Some(round) = self.round.as_mut().filter(|r| r.outstanding <= limit / 2) else { return };
+        let Some(round) = self.writeback.round.as_mut().filter(|r| r.outstanding <= limit / 2) else {
+            return;
+        };
         let is_held = round.stage == Stage::WritingData && !is_awaited;
         let mut orders = Vec::new();
         while round.outstanding < limit
             && let Some((kind, _)) = round.queued.front()
-            && (!is_held || self.throttle.admits(bytes_of(kind)))
+            && (!is_held || self.writeback.throttle.admits(bytes_of(kind)))
             && let Some((kind, order)) = round.queued.pop_front()
         {
             let cost = bytes_of(&kind).max(MIN_REQUEST_COST);
@@ -220,21 +201,34 @@ impl Disk {
             orders.push((kind, Purpose::Round { order, cost }));
         }
         for (kind, purpose) in orders {
-            self.submit_io(kind, purpose, out);
+            self.device.submit(kind, purpose, out);
         }
+    }
+
+    /// Continues the round, and lifts the throttle first if no client writes any more.
+    pub(crate) fn resume_round(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
+        self.writeback.throttle.open_if_idle(now);
+        self.advance_round(out);
     }
 
     /// Notifies the round that a segment's commit position is durable.
     pub(crate) fn round_mark_durable(&mut self, key: SegmentKey, out: &mut Vec<StoreOutput>) {
-        if let Some(round) = &mut self.round {
+        if let Some(round) = &mut self.writeback.round {
             round.marks.remove(&key);
         }
         self.advance_round(out);
     }
 
     /// Notifies the round that a segment's state is durable.
-    pub(crate) fn round_state_durable(&mut self, key: SegmentKey, batch: u64, out: &mut Vec<StoreOutput>) {
-        if let Some(round) = &mut self.round
+    pub(crate) fn round_state_durable(
+        &mut self,
+        key: SegmentKey,
+        life: u64,
+        batch: u64,
+        out: &mut Vec<StoreOutput>,
+    ) {
+        self.writeback.unrecorded_losses.retain(|of| (of.0, of.1) != (key, life) || of.2 > batch);
+        if let Some(round) = &mut self.writeback.round
             && round.states.get(&key).is_some_and(|first| *first <= batch)
         {
             round.states.remove(&key);
@@ -250,65 +244,79 @@ impl Disk {
         result: Result<Bytes, DiskFault>,
         out: &mut Vec<StoreOutput>,
     ) {
-        let activity = match &order {
-            RoundOrder::Page { .. } | RoundOrder::Journal { .. } => DiskActivity::ReadBack,
-            RoundOrder::Version(read) => return self.version_read(read, cost, result.ok(), out),
-            RoundOrder::Write(activity) => *activity,
-            RoundOrder::Flush => DiskActivity::Flush,
-        };
-        let data = match (result, &order) {
-            (Ok(data), _) => data,
-            // Treat an unreadable page like a damaged one.
-            (Err(_), RoundOrder::Page { .. }) => Bytes::new(),
-            (Err(fault), RoundOrder::Journal { index, first, count }) if self.is_block_fault(fault) => {
-                return self.read_blockwise(*index, *first, *count, cost, out);
-            }
-            (Err(fault), _) => return self.fail(activity, Some(fault), out),
-        };
-        let nonce = self.superblock.format_nonce;
-        let Some(round) = &mut self.round else { return };
+        let Some(mut round) = self.writeback.round.take() else { return };
         round.outstanding -= cost;
-        let mut lost = None;
-        let sound = match order {
-            RoundOrder::Page { index } => {
-                let e = &mut round.extents[index];
-                let sequence = e.old.map_or(0, |o| o.sequence);
-                e.page = Page::decode(&data, nonce).filter(|p| p.sequence == sequence);
-                lost = e.page.is_none().then_some((index, e.key, e.life, e.extent));
-                true
+        let failure = match (order, result) {
+            (RoundOrder::Write(activity), result) => result.err().map(|fault| (activity, Some(fault))),
+            (RoundOrder::Flush, result) => result.err().map(|fault| (DiskActivity::Flush, Some(fault))),
+            (RoundOrder::Journal { index, first, count }, result) => {
+                let read = self.content_read(&mut round, index, first..first + count, result, out);
+                read.err().map(|fault| (DiskActivity::ReadBack, fault))
             }
-            RoundOrder::Journal { index, first, count } => {
-                let fits = data.len() == count * BLOCK_BYTES;
-                if fits {
-                    let e = &mut round.extents[index];
-                    let segment = self.segments.get(&e.key).filter(|s| s.life == e.life);
-                    take_content(e, segment, first..first + count, &data, out);
-                }
-                fits
+            (RoundOrder::Page { index }, result) => {
+                // Treat an unreadable page like a damaged one.
+                self.round_page_read(&mut round, index, &result.unwrap_or_default(), out);
+                None
             }
-            RoundOrder::Write(_) | RoundOrder::Version(_) | RoundOrder::Flush => true,
+            (RoundOrder::Version(read), result) => {
+                self.version_read(&mut round, &read, result.ok(), out);
+                None
+            }
         };
-        if !sound {
-            return self.fail(activity, None, out);
+        self.writeback.round = Some(round);
+        match failure {
+            Some((activity, fault)) => self.fail(activity, fault, out),
+            None => self.advance_round(out),
         }
-        if let Some((index, key, life, extent)) = lost {
-            let empty = self.page_lost(key, life, extent, out);
-            let first = self.unrecorded_losses.iter().find(|of| (of.0, of.1) == (key, life)).map(|of| of.2);
-            if let Some(round) = &mut self.round {
-                let e = &mut round.extents[index];
-                e.page = empty;
-                e.old = e.old.map(|old| ExtentEntry { is_lost: true, ..old });
-                round.states.extend(first.map(|first| (key, first)));
+    }
+
+    fn round_page_read(&mut self, round: &mut Round, index: usize, data: &[u8], out: &mut Vec<StoreOutput>) {
+        let e = &mut round.extents[index];
+        e.page = Page::decode(data, self.nonce())
+            .filter(|page| Some(page.sequence) == e.old.map(|old| old.sequence));
+        if e.page.is_none() {
+            e.page = self.page_lost(e.key, e.life, e.extent, out);
+            e.old = e.old.map(|old| ExtentEntry { is_lost: true, ..old });
+            let loss = self.writeback.unrecorded_losses.iter().find(|of| (of.0, of.1) == (e.key, e.life));
+            round.states.extend(loss.map(|(key, _, first)| (*key, *first)));
+        }
+    }
+
+    /// Handles a read of the journal for the blocks `which` of the round's extent number `index`. A failed read is
+    /// repeated block by block, and an unreadable block is treated as damaged. An error fails the disk.
+    fn content_read(
+        &mut self,
+        round: &mut Round,
+        index: usize,
+        which: Range<usize>,
+        result: Result<Bytes, DiskFault>,
+        out: &mut Vec<StoreOutput>,
+    ) -> Result<(), Option<DiskFault>> {
+        let e = &mut round.extents[index];
+        let data = match result {
+            Ok(data) if data.len() == which.len() * BLOCK_BYTES => data,
+            Ok(_) => return Err(None),
+            Err(fault) if !self.device.tolerates(fault, which.len()) => return Err(Some(fault)),
+            Err(_) if which.len() == 1 => Bytes::from_static(&UNREADABLE),
+            Err(_) => {
+                for first in which {
+                    let Content::Journal(offset) = e.blocks[first].1.content else { continue };
+                    let kind = DiskOrderKind::Read { offset, len: BLOCK_BYTES };
+                    round.queued.push_back((kind, RoundOrder::Journal { index, first, count: 1 }));
+                }
+                return Ok(());
             }
-        }
-        self.advance_round(out);
+        };
+        take_content(e, self.segments.get(&e.key).filter(|s| s.life == e.life), which, &data, out);
+        Ok(())
     }
 
     /// Advances the round through its stages until it has to wait.
     pub(crate) fn advance_round(&mut self, out: &mut Vec<StoreOutput>) {
         loop {
             self.feed_round(out);
-            let Some(round) = self.round.as_mut().filter(|r| r.outstanding == 0 && r.queued.is_empty())
+            let Some(round) =
+                self.writeback.round.as_mut().filter(|r| r.outstanding == 0 && r.queued.is_empty())
             else {
                 return;
             };
@@ -323,8 +331,14 @@ impl Disk {
                     round.stage = Stage::WritingData;
                     self.write_data();
                 }
-                Stage::KeepingVersions if round.versions.waits_for_page_limit(self.page_limit) => return,
-                Stage::KeepingVersions => self.advance_version_pass(out),
+                Stage::KeepingVersions => {
+                    let Some(mut round) = self.writeback.round.take() else { return };
+                    let has_advanced = self.advance_version_pass(&mut round, out);
+                    self.writeback.round = Some(round);
+                    if !has_advanced {
+                        return;
+                    }
+                }
                 Stage::WritingData => {
                     round.stage = Stage::FlushingData;
                     if round.wrote_data {
@@ -333,7 +347,7 @@ impl Disk {
                 }
                 Stage::FlushingData => {
                     let highest = round.extents.iter().filter_map(|e| e.page_number).max();
-                    if highest.is_some_and(|p| p >= self.page_limit) {
+                    if !self.journal.allow_pages(highest) {
                         return;
                     }
                     round.stage = Stage::WritingPages;
@@ -351,7 +365,7 @@ impl Disk {
     /// Removes blocks from the round that are already up to date in their extents. Queues reads for the data
     /// that is only in the journal.
     fn load_content(&mut self, out: &mut Vec<StoreOutput>) {
-        let Some(mut round) = self.round.take() else { return };
+        let Some(mut round) = self.writeback.round.take() else { return };
         let (mut reads, mut in_the_way) = (Vec::new(), BTreeMap::new());
         for (index, e) in round.extents.iter_mut().enumerate() {
             let Some(page) = &e.page else { continue };
@@ -360,14 +374,14 @@ impl Disk {
             });
             let Some(s) = self.segments.get_mut(&e.key).filter(|s| s.life == e.life) else { continue };
             let ExtentPlan { target, record_to_unpin: in_place, needs_full_round: later } =
-                e.choose(s, &self.superblock.layout);
+                e.choose(s, &self.layout);
             if let Some(lsn) = in_place {
                 let first = in_the_way.entry(e.key).or_insert(lsn);
                 *first = lsn.min(*first);
             }
-            self.writeback_due |= later;
+            self.writeback.is_due |= later;
             if e.has_deferred_blocks && e.taken.is_empty() && e.zeroed_at.is_none() {
-                e.postpone();
+                e.page = None;
                 continue;
             }
             let mut run: Option<(u64, usize, usize)> = None;
@@ -391,77 +405,31 @@ impl Disk {
             let kind = DiskOrderKind::Read { offset, len: count * BLOCK_BYTES };
             round.queued.push_back((kind, RoundOrder::Journal { index, first, count }));
         }
-        self.round = Some(round);
+        self.writeback.round = Some(round);
         in_the_way.into_iter().for_each(|(key, lsn)| self.unpin_records(key, lsn, out));
     }
 
     /// Changes the pages in memory and writes the blocks.
     fn write_data(&mut self) {
-        let is_backed = !self.has_unbacked_promises();
-        let Some(mut round) = self.round.take() else { return };
+        let Some(mut round) = self.writeback.round.take() else { return };
         let mut writes = Vec::new();
         for e in &mut round.extents {
-            let Some(page) = &mut e.page else { continue };
-            let has_data = e.blocks.iter().any(|(_, b)| !matches!(b.content, Content::Absent));
-            // `None` means that the copy was dropped, and its disk extents may have been reused.
-            let segment = self.segments.get(&e.key).filter(|s| s.life == e.life);
-            let claimed = segment.map(|s| s.claims(e.extent.0));
-            // Postpone an extent that needs a page while none is free. Its data stays in memory and in the
-            // journal until a page with only tombstones is freed.
-            let no_page = has_data && e.page_number.is_none() && self.pages.free() == 0;
-            // Also postpone the extent if its log was reset or dropped during the round, which released the
-            // space set aside for it. The data is obsolete, and allocating a disk extent for it would take
-            // space from other writes.
-            let unpromised = has_data && page.location.is_none() && claimed != Some(true);
-            let shadow_is_gone =
-                e.shadow.is_some() && segment.and_then(|s| s.shadow_of(e.extent)) != e.shadow;
-            if segment.is_none() || no_page || unpromised || shadow_is_gone {
-                self.segments.get_mut(&e.key).into_iter().for_each(|s| s.versions.expect_repeats(s.commit));
-                e.postpone();
-                continue;
+            if self.change_page(e).is_none() {
+                e.page = None;
             }
-            if has_data && let Some(location) = e.shadow {
-                e.replaced = page.location.replace(location);
-                e.new_location = Some(location);
-                round.allocated += u64::from(e.replaced.is_none());
-                if let Some(s) = self.segments.get_mut(&e.key) {
-                    self.shadow_count -= usize::from(s.shadows.remove(&e.extent.0).is_some());
-                }
-            } else if has_data && page.location.is_none() {
-                let location = self.extents.take();
-                debug_assert!(location.is_some() || !is_backed, "there is an extent where one was promised");
-                if location.is_none() {
-                    // No disk extent is free, so postpone this extent until its data is discarded. This
-                    // happens after a restart, if the replayed log holds a write that was later discarded and
-                    // whose disk extent was reused.
-                    e.postpone();
-                    continue;
-                }
-                (page.location, e.new_location) = (location, location);
-                round.allocated += 1;
-            }
-            apply(page, e.zeroed_at, &e.blocks);
-            if page.present_count() == 0 && claimed == Some(false) {
-                e.freed_location = page.location.take();
-            }
-            if e.page_number.is_none() {
-                // Give a page to an extent with only tombstones only if more pages than disk extents are
-                // free. Each free disk extent may still need a page for data.
-                let spare = has_data || self.pages.free() > self.extents.free();
-                e.page_number = if spare { self.pages.take() } else { None };
-            }
+            let Some(page) = &e.page else { continue };
             if let Some(location) = page.location {
-                let start = self.superblock.layout.extent_offset(location);
+                let start = self.layout.extent_offset(location);
                 let mut blocks = core::mem::take(&mut e.blocks);
                 let target = WritebackTarget { location, start };
                 blocks.retain(|(i, b)| !target.has(*i, b));
                 in_place_writes(start, blocks, &mut writes);
             }
         }
-        self.raise_page_limit(round.extents.iter().filter_map(|e| e.page_number).max());
+        self.journal.allow_pages(round.extents.iter().filter_map(|e| e.page_number).max());
         for (page, slot) in &round.outdated_slots {
             writes.push((
-                self.superblock.layout.page_offset(*page, *slot),
+                self.layout.page_offset(*page, *slot),
                 vec![Bytes::from_static(&ZEROS[..BLOCK_BYTES])],
             ));
         }
@@ -470,31 +438,58 @@ impl Disk {
             let kind = DiskOrderKind::Write { offset, data, durable: false };
             round.queued.push_back((kind, RoundOrder::Write(DiskActivity::Data)));
         }
-        self.round = Some(round);
+        self.writeback.round = Some(round);
     }
 
-    /// Requests a superblock that allows pages up to `highest` to be written.
-    pub(crate) fn raise_page_limit(&mut self, highest: Option<u32>) {
-        if let Some(highest) = highest.filter(|p| *p >= self.superblock.page_limit) {
-            let limit = (highest + 1).next_multiple_of(PAGE_LIMIT_STEP).min(self.pages.total());
-            self.superblock.page_limit = limit;
-            self.superblock_wanted = true;
+    /// Applies the round's changes to an extent's page, and takes the space that was promised for them. Returns
+    /// `None` if the round must skip the extent.
+    fn change_page(&mut self, e: &mut RoundExtent) -> Option<()> {
+        let (key, extent, page) = (e.key, e.extent.0, e.page.as_mut()?);
+        let s = self.segments.get_mut(&key).filter(|s| s.life == e.life)?;
+        let has_data = e.blocks.iter().any(|(_, b)| !matches!(b.content, Content::Absent));
+        let is_wanted = self.space.wants_location(key, extent);
+        let shadow = e.shadow.filter(|_| has_data);
+        // A write that was discarded again needs its page too, so that replay knows that it is applied.
+        let lacks =
+            (has_data && page.location.is_none() && shadow.is_none(), e.page_number.is_none() && is_wanted);
+        let is_current = !e.is_withdrawn
+            && (is_wanted || !lacks.0)
+            && e.shadow.is_none_or(|l| s.shadow_of(e.extent) == Some(l));
+        let Some((location, number)) =
+            is_current.then(|| self.space.allocate(key, s, extent, lacks.0, lacks.1)).flatten()
+        else {
+            s.versions.expect_repeats(s.commit);
+            return None;
+        };
+        shadow.into_iter().for_each(|_| self.space.promote_shadow(key, s, extent));
+        e.page_number = e.page_number.or(number).or_else(|| self.space.allocate_spare_page());
+        e.new_location = shadow.or(location);
+        e.old_location = e.new_location.and_then(|location| page.location.replace(location));
+        apply(page, e.zeroed_at, &e.blocks);
+        page.applied = page.applied.max(e.applied);
+        if page.present_count() == 0 && !is_wanted {
+            // Give the location up at once, so that a write that arrives during the round is charged for a new one.
+            e.old_location = page.location.take();
+            if let Some(entry) = s.extents.get(&extent) {
+                s.set_extent(extent, ExtentEntry { location: None, ..*entry });
+            }
         }
+        Some(())
     }
 
     /// Assigns the next sequence number to `page`, and returns the request that writes it to `slot`. `None`
     /// selects both slots.
     pub(crate) fn page_write(&mut self, page: &mut Page, number: u32, slot: Option<bool>) -> DiskOrderKind {
-        self.page_sequence += 1;
-        page.sequence = self.page_sequence;
-        let encoded = Bytes::from(page.encode(self.superblock.format_nonce));
+        self.writeback.page_sequence += 1;
+        page.sequence = self.writeback.page_sequence;
+        let encoded = Bytes::from(page.encode(self.nonce()));
         let data = vec![encoded; if slot.is_some() { 1 } else { 2 }];
-        let offset = self.superblock.layout.page_offset(number, slot.unwrap_or(false));
+        let offset = self.layout.page_offset(number, slot.unwrap_or(false));
         DiskOrderKind::Write { offset, data, durable: false }
     }
 
     fn write_pages(&mut self) {
-        let Some(mut round) = self.round.take() else { return };
+        let Some(mut round) = self.writeback.round.take() else { return };
         for e in &mut round.extents {
             let slot = e.next_slot();
             let (Some(page), Some(number)) = (&mut e.page, e.page_number) else { continue };
@@ -503,19 +498,18 @@ impl Disk {
         }
         for page in &round.erased {
             let data = vec![Bytes::from_static(&ZEROS[..2 * BLOCK_BYTES])];
-            let offset = self.superblock.layout.page_offset(*page, false);
+            let offset = self.layout.page_offset(*page, false);
             let kind = DiskOrderKind::Write { offset, data, durable: false };
             round.queued.push_back((kind, RoundOrder::Write(DiskActivity::Metadata)));
         }
-        self.round = Some(round);
+        self.writeback.round = Some(round);
     }
 
     /// Finishes a round after all its writes are durable.
     fn finish_round(&mut self, out: &mut Vec<StoreOutput>) {
-        let Some(round) = self.round.take() else { return };
-        self.pages_durable = self.page_sequence;
-        round.erased.into_iter().for_each(|page| self.pages.release(page));
-        round.dropped.into_iter().for_each(|location| self.extents.release(location));
+        let Some(round) = self.writeback.round.take() else { return };
+        self.writeback.note_pages_flushed();
+        round.erased.iter().for_each(|page| self.space.release_page(*page));
         let (mut keys, mut waiters) = (BTreeSet::new(), round.waiters);
         let mut progress = BTreeSet::new();
         for e in round.extents {
@@ -528,31 +522,39 @@ impl Disk {
         }
         let resets = round.resets.into_iter();
         out.extend(resets.map(|(segment, token, outcome)| StoreOutput::Done { segment, token, outcome }));
+        for (key, life, installed) in round.versions.changed_copies() {
+            let copy = self.segments.get(&key).filter(|s| s.life == life);
+            copy.into_iter().for_each(|s| self.space.note_versions(key, s, installed));
+        }
         for key in keys {
             self.settle(key);
+            self.release_unclaimed(key);
             if self.segments.get(&key).is_none_or(|s| s.overlay.is_empty() && s.empty_extents.is_empty()) {
-                self.dirty.remove(&key);
+                self.writeback.dirty.remove(&key);
             }
         }
+        let has_advanced = !progress.is_empty() || !round.erased.is_empty();
         progress.into_iter().for_each(|key| self.retry_blocked_extents(key));
-        self.free_retired_locations();
-        self.journal.reclaim_due = true;
+        self.free_retired();
+        // New data lacks pages until a round has freed those of tombstones.
+        self.writeback.is_due |= has_advanced && self.space.page_shortage() == Some(true);
+        self.journal.request_reclaim();
         for id in waiters.into_values().flatten() {
             self.extent_written(id, out);
         }
     }
 
     /// Keeps an extent's jobs waiting if the round skipped some of its data, or left its later layers.
-    fn keep_waiting(&mut self, e: &RoundExtent, waiters: &mut BTreeMap<(SegmentKey, u32), Vec<u64>>) {
+    fn keep_waiting(&mut self, e: &RoundExtent, waiters: &mut Waiters) {
         let segment = self.segments.get(&e.key).filter(|s| s.life == e.life);
         let is_left_out = (e.page.is_none() || e.has_deferred_blocks)
             && segment.is_some_and(|s| s.overlay.extent(e.extent).is_some());
         let goes_on = e.has_later_layers && !is_left_out;
-        self.writeback_due |= goes_on;
+        self.writeback.is_due |= goes_on;
         if (is_left_out || goes_on)
             && let Some(jobs) = waiters.remove(&(e.key, e.extent.0))
         {
-            let waiting = if goes_on { &mut self.extent_waiters } else { &mut self.postponed };
+            let waiting = if goes_on { &mut self.writeback.waiters } else { &mut self.writeback.blocked };
             waiting.entry((e.key, e.extent.0)).or_default().extend(jobs);
         }
     }
@@ -561,12 +563,9 @@ impl Disk {
         let slot = e.next_slot().unwrap_or(false);
         let Some(page) = e.page else { return };
         let Some(s) = self.segments.get_mut(&e.key).filter(|s| s.life == e.life) else {
-            // The copy was dropped during the round, so free the page and the disk extent that this round
-            // allocated. The drop itself frees those that existed before.
-            if let (None, Some(number)) = (e.old, e.page_number) {
-                self.pages.release(number);
-            }
-            e.new_location.into_iter().for_each(|l| self.extents.release(l));
+            // The copy was dropped during the round. The drop has retired only what its entries named.
+            self.space.retire(e.key, e.life, e.new_location, e.page_number.filter(|_| e.old.is_none()));
+            self.space.retire(e.key, e.life, e.old_location.filter(|_| e.new_location.is_none()), None);
             return;
         };
         let extent = e.extent;
@@ -577,38 +576,28 @@ impl Disk {
             })
         };
         let zeroed_at = e.zeroed_at.unwrap_or_default();
-        s.counting_dirty(&mut self.dirty_bytes, |s| s.overlay.remove(extent, zeroed_at, is_written));
+        s.counting_dirty(&mut self.dirty_bytes, |s| {
+            s.overlay.remove(extent, zeroed_at, page.applied, is_written)
+        });
         let Some(number) = e.page_number else {
             // No page was spare for these tombstones. The next state entry stores the floor before it trims
             // their records.
             s.floor = s.floor.max(page.newest());
             return;
         };
-        let is_pending = s.claims(extent.0);
         let entry = ExtentEntry::new(number, slot, &page);
-        s.extents.insert(extent.0, entry);
-        if entry.present == 0 && entry.location.is_some() && !is_pending {
+        s.set_extent(extent.0, entry);
+        self.space.note_page(e.key, s, extent.0, |boundary| page.blocks_before(boundary.lsn));
+        if entry.present == 0 && entry.location.is_some() && !self.space.wants_location(e.key, extent.0) {
             s.empty_extents.insert(extent.0);
         } else {
             s.empty_extents.remove(&extent.0);
         }
+        if extent >= VERSION_EXTENT {
+            self.space.note_versions(e.key, s, 0);
+        }
         self.cache.put(number, page);
-        if e.new_location.is_some() && e.replaced.is_none() && is_pending {
-            self.promised -= 1;
-        }
-        self.retired_locations.extend(e.replaced.map(|location| (e.key, e.life, location)));
-        if let Some(location) = e.freed_location {
-            self.retired_locations.push((e.key, e.life, location));
-            self.promised += u64::from(is_pending);
-        }
-    }
-}
-
-pub(crate) fn bytes_of(kind: &DiskOrderKind) -> usize {
-    match kind {
-        DiskOrderKind::Read { len, .. } => *len,
-        DiskOrderKind::Write { data, .. } => data.iter().map(Bytes::len).sum(),
-        DiskOrderKind::Flush => 0,
+        self.space.retire(e.key, e.life, e.old_location, None);
     }
 }
 

@@ -7,27 +7,23 @@
 //! because other copies have their content. Beyond these limits the disk fails. The whole device may be
 //! unreadable, so its content is best left untouched.
 
-use crate::api::StoreOutput;
-use crate::disk::Disk;
 use crate::layout::BLOCK;
-use crate::overlay::{Content, OverlayBlock};
-use crate::writeback::RoundOrder;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use holdfast_types::{BLOCK_BYTES, DiskFault, DiskOrderKind};
+use holdfast_types::{BLOCK_BYTES, DiskFault};
 
 /// Placeholder for an unreadable block. The pattern is neither blank nor a valid on-disk structure.
-static UNREADABLE: [u8; BLOCK_BYTES] = [0xff; BLOCK_BYTES];
+pub(crate) static UNREADABLE: [u8; BLOCK_BYTES] = [0xff; BLOCK_BYTES];
 
 /// Linux error codes that indicate a media error: EIO, ENODATA, EILSEQ.
 const MEDIUM_ERRORS: [i32; 3] = [5, 61, 84];
 
 /// Maximum number of unreadable journal blocks that writeback tolerates while the disk is open.
-const MAX_UNREADABLE_BLOCKS: u32 = 16;
+pub(super) const MAX_UNREADABLE_BLOCKS: u32 = 16;
 /// Maximum number of unreadable page slots that are tolerated when opening a disk.
 pub(crate) const MAX_UNREADABLE_PAGES: usize = 16;
 
-fn is_medium_error(fault: DiskFault) -> bool {
+pub(super) fn is_medium_error(fault: DiskFault) -> bool {
     matches!(fault, DiskFault::Io(errno) if MEDIUM_ERRORS.contains(&errno))
 }
 
@@ -105,42 +101,6 @@ impl RecoveryReads {
         let next = apart.offset + apart.data.len() as u64;
         self.blockwise = Some(apart);
         Ok(ReadStep::Next(next, BLOCK))
-    }
-}
-
-impl Disk {
-    /// Returns true if `fault` can be treated as damage to a block instead of a failure of the disk.
-    pub(crate) fn is_block_fault(&self, fault: DiskFault) -> bool {
-        is_medium_error(fault) && self.unreadable < MAX_UNREADABLE_BLOCKS
-    }
-
-    /// Retries a failed writeback read of journal data block by block. An unreadable block is treated as
-    /// damaged.
-    pub(crate) fn read_blockwise(
-        &mut self,
-        index: usize,
-        first: usize,
-        count: usize,
-        cost: usize,
-        out: &mut Vec<StoreOutput>,
-    ) {
-        if count == 1 {
-            self.unreadable += 1;
-            let order = RoundOrder::Journal { index, first, count };
-            return self.round_io_done(order, cost, Ok(Bytes::from_static(&UNREADABLE)), out);
-        }
-        let Some(round) = &mut self.round else { return };
-        round.outstanding -= cost;
-        for n in first..first + count {
-            let Some((_, OverlayBlock { content: Content::Journal(offset), .. })) =
-                round.extents[index].blocks.get(n)
-            else {
-                continue;
-            };
-            let kind = DiskOrderKind::Read { offset: *offset, len: BLOCK_BYTES };
-            round.queued.push_back((kind, RoundOrder::Journal { index, first: n, count: 1 }));
-        }
-        self.advance_round(out);
     }
 }
 

@@ -5,8 +5,6 @@
 //! Each batch therefore allows writeback to write 1.25 times the batch's size. This is enough for a writeback
 //! round to finish before the next is due. There is no limit while no client writes.
 
-use crate::disk::Disk;
-use crate::writeback::{Round, Stage};
 use holdfast_types::{Duration, Time};
 
 /// Time without a journalled record after which clients count as idle.
@@ -50,26 +48,6 @@ impl Throttle {
         let admits = *allowed > 0;
         *allowed = allowed.saturating_sub(bytes as u64);
         admits
-    }
-}
-
-impl Disk {
-    /// Returns the time at which a throttled writeback round resumes.
-    pub(crate) fn throttled_until(&self) -> Option<Time> {
-        let Throttle::Limited { until, .. } = self.throttle else { return None };
-        let waits = |round: &Round| round.stage == Stage::WritingData && !round.queued.is_empty();
-        self.round.as_ref().filter(|round| !self.failed && waits(round)).map(|_| until)
-    }
-
-    /// Returns true if a request or a checkpoint is waiting for writeback, or if the ring needs the space
-    /// that writeback frees.
-    pub(crate) fn round_is_awaited(&self) -> bool {
-        self.ring.used() > self.ring.capacity() / 2
-            || self.journal.blocked
-            || self.space_wanted
-            || !self.checkpoint.is_empty()
-            || !self.extent_waiters.is_empty()
-            || self.round.as_ref().is_some_and(|round| !round.waiters.is_empty())
     }
 }
 

@@ -1,24 +1,19 @@
 //! Reconstruction of the segments from journal entries and extent pages. This module performs no I/O.
 
 use crate::api::{StoreConfig, StoreOutput};
-use crate::batch::Journal;
-use crate::disk::{Disk, WriteLimits};
+use crate::device::Device;
+use crate::disk::Disk;
 use crate::format::journal::{Entry, SegmentState};
-use crate::format::page::{Page, PageSummary};
-use crate::format::superblock::Superblock;
-use crate::log::journal_cost;
-use crate::no_space::WriteRetries;
-use crate::overtaken::Reads;
-use crate::pace::LatencyMonitor;
+use crate::format::page::{BlockSet, Page, PageSummary};
+use crate::jobs::Jobs;
+use crate::journal::{BatchPosition, Journal};
 use crate::pages::PageCache;
-use crate::ring::{BatchPosition, Ring};
-use crate::segment::{ExtentEntry, LogEntry, RecordLocation, Segment, written_extents};
-use crate::silence::SilenceDetector;
-use crate::snapshots::{Summary, Upkeep};
-use crate::space::Slots;
-use crate::throttle::Throttle;
-use alloc::{collections::BTreeMap, collections::BTreeSet, collections::VecDeque, vec::Vec};
-use holdfast_types::{BLOCK_BYTES, ExtentIndex, LogPosition, Lsn, SegmentKey, Time};
+use crate::segment::{ExtentEntry, LogEntry, RecordLocation, Segment};
+use crate::snapshots::{PageIndex, Upkeep};
+use crate::space::Space;
+use crate::writeback::Writeback;
+use alloc::{boxed::Box, collections::BTreeMap, collections::BTreeSet, vec::Vec};
+use holdfast_types::{BLOCK_BYTES, Boundary, ExtentIndex, LogPosition, Lsn, RecordBody, SegmentKey, Time};
 
 /// A valid page found while opening the disk.
 #[derive(Debug)]
@@ -27,20 +22,13 @@ pub(crate) struct FoundPage {
     life: u64,
     extent: u32,
     entry: ExtentEntry,
-    versions: Option<alloc::boxed::Box<Summary>>,
+    versions: Option<Box<PageIndex>>,
+    /// For an extent whose records may need versions: its present blocks, and those of them that precede the last
+    /// boundary before its newest block.
+    blocks: Option<Box<[BlockSet; 2]>>,
 }
 
 impl FoundPage {
-    pub(crate) fn new(number: u32, slot: bool, page: &Page) -> Self {
-        let entry = ExtentEntry::new(number, slot, page);
-        Self {
-            key: page.key,
-            life: page.life,
-            extent: page.extent.0,
-            entry,
-            versions: Summary::of(page).map(Into::into),
-        }
-    }
     pub(crate) fn belongs_to(&self, key: SegmentKey, life: u64, extent: ExtentIndex) -> bool {
         (self.key, self.life, self.extent) == (key, life, extent.0)
     }
@@ -76,8 +64,7 @@ struct Replayed {
 pub(crate) struct Replay {
     segments: BTreeMap<SegmentKey, Replayed>,
     life: u64,
-    /// Number of records replayed.
-    pub records: u64,
+    records: u64,
 }
 
 impl Replay {
@@ -124,7 +111,8 @@ impl Replay {
         s.life = state.life;
         s.state_batch = Some(batch.sequence);
         s.sealed = s.sealed.max(state.sealed);
-        s.trim = state.trim;
+        (s.trim, s.settled) = (state.trim, state.applied);
+        s.versions.note_deleted(state.deleted_until);
         s.incomplete_since = state.incomplete_since;
         s.floor = state.floor;
         s.repeats = state.repeats;
@@ -134,7 +122,7 @@ impl Replay {
     /// Returns the segments, each with a contiguous log after its trim position. Returns `None` if a segment
     /// has a gap or no state entry, which means that the journal is corrupt.
     pub(crate) fn finish(self) -> Option<Recovered> {
-        let mut segments = BTreeMap::new();
+        let (mut segments, mut versioned) = (BTreeMap::new(), BTreeSet::new());
         for (key, mut r) in self.segments {
             r.segment.state_batch?;
             let mut s = r.segment;
@@ -148,23 +136,49 @@ impl Replay {
                 s.log.push_back(entry);
             }
             let last = s.last().lsn;
-            (s.commit, s.settled, s.durable) = (s.trim.lsn, s.trim.lsn, last);
-            s.marked = r.commit.min(last);
-            s.versions.note_opened(last, s.incomplete_since.map(|_| s.trim.lsn));
+            s.settled = s.settled.clamp(s.trim.lsn, last);
+            (s.commit, s.durable, s.marked) = (s.settled, last, r.commit.min(last));
+            s.versions.note_opened(s.marked, last, s.incomplete_since.map(|_| s.trim.lsn));
+            let (mut logged, mut fences) = (Boundary::default(), Vec::new());
+            for record in s.unsettled() {
+                if s.versions.may_keep(s.versions.follow(&mut logged, record).snapshot) {
+                    versioned.extend(s.unapplied_parts(record).map(|(extent, _)| (key, extent)));
+                }
+                if let (RecordBody::Fence { gateway, .. }, true) =
+                    (&record.body, record.position.lsn <= s.marked)
+                {
+                    fences.push((record.position.lsn, *gateway));
+                }
+            }
+            fences.into_iter().for_each(|(lsn, gateway)| s.versions.note_fence(lsn, gateway));
             segments.insert(key, s);
         }
-        Some(Recovered { segments, life: self.life })
+        Some(Recovered { segments, versioned, life: self.life, records: self.records })
     }
 }
 
 /// The segments recovered from the journal, before their committed records are applied.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Recovered {
     segments: BTreeMap<SegmentKey, Segment>,
+    /// The extents whose records may need versions.
+    versioned: BTreeSet<(SegmentKey, ExtentIndex)>,
     life: u64,
+    /// Number of records that were read back.
+    pub records: u64,
 }
 
 impl Recovered {
+    /// Returns what the open disk must know about a valid page.
+    pub(crate) fn describe(&self, number: u32, slot: bool, page: &Page) -> FoundPage {
+        let entry = ExtentEntry::new(number, slot, page);
+        let copy = self.segments.get(&page.key).filter(|_| self.versioned.contains(&(page.key, page.extent)));
+        let ends = copy.map(|s| [Lsn(u64::MAX), s.versions.boundary_before(entry.newest).lsn]);
+        let blocks = ends.map(|ends| Box::new(ends.map(|lsn| page.blocks_before(lsn))));
+        let versions = PageIndex::of(page).map(Box::new);
+        FoundPage { key: page.key, life: page.life, extent: page.extent.0, entry, versions, blocks }
+    }
+
     /// Returns true if recovery cannot tolerate damage to this record's data in `batch`. This is the case if
     /// the log stores the record there and it is not known to be committed. This copy may be part of the
     /// quorum that acknowledged the record.
@@ -179,112 +193,78 @@ impl Recovered {
 impl Disk {
     /// Builds an open disk from the recovered segments and pages.
     pub(crate) fn opened(
+        now: Time,
         config: StoreConfig,
-        superblock: Superblock,
-        ring: Ring,
+        device: Device,
+        journal: Journal,
         recovered: Recovered,
         pages: FoundPages,
-        last_token: u64,
         out: &mut Vec<StoreOutput>,
     ) -> Disk {
         let FoundPages { mut found, durable, newest, lost } = pages;
         let life = found.iter().map(|f| f.life).max().unwrap_or(0).max(recovered.life);
         let mut disk = Disk {
             config,
-            // Recovery wrote the same limits to both superblocks.
-            newer_limits: WriteLimits::from_superblock(&superblock),
-            page_limit: superblock.page_limit,
-            superblock_in_flight: false,
-            superblock_wanted: false,
-            ring,
-            journal: Journal::default(),
+            layout: journal.superblock().layout.clone(),
+            device,
+            space: Space::new(&journal.superblock().layout),
+            journal,
+            cache: PageCache::new(config.page_cache_bytes),
+            jobs: Jobs::default(),
+            writeback: Writeback::new(now, newest.max(durable), durable),
+            upkeep: Upkeep::default(),
             segments: recovered.segments,
             next_life: life + 1,
-            extents: Slots::new(superblock.layout.extent_count()),
-            pages: Slots::new(superblock.layout.pages()),
-            promised: 0,
-            reservation_expiries: BTreeSet::new(),
-            page_sequence: newest.max(durable),
-            pages_durable: durable,
-            unrecorded_losses: Vec::new(),
-            lost_pages: Vec::new(),
-            cache: PageCache::new(config.page_cache_bytes),
-            purposes: BTreeMap::new(),
-            reads: Reads::default(),
-            silence: SilenceDetector::default(),
-            retries: WriteRetries::default(),
-            pace: LatencyMonitor::new(Time(0)),
-            next_token: last_token + 1,
-            jobs: BTreeMap::new(),
-            next_job: 0,
-            page_waiters: BTreeMap::new(),
-            extent_waiters: BTreeMap::new(),
-            postponed: BTreeMap::new(),
-            round: None,
-            throttle: Throttle::default(),
-            retired_locations: Vec::new(),
-            space_wanted: false,
-            checkpoint: Vec::new(),
-            writeback_due: false,
-            last_commit: Time::default(),
-            dirty: BTreeSet::new(),
             dirty_bytes: 0,
-            shadow_count: 0,
-            last_selected: None,
             log_memory: 0,
-            uncommitted: 0,
             refusing: BTreeMap::new(),
-            upkeep: Upkeep::default(),
-            unreadable: 0,
-            failed: false,
-            superblock,
         };
         for (page, remains) in lost {
             disk.page_lost_at_open(page, &remains, &mut found, out);
         }
         // Adopt the newest pages first, so that the newer page wins if two claim the same extent.
         found.sort_by_key(|f| core::cmp::Reverse(f.entry.sequence));
-        for f in found {
-            disk.adopt_page(f);
-        }
-        disk.adopt_shadows();
+        found.retain_mut(|page| disk.adopt_page(page).is_some() && page.blocks.is_some());
         let keys: Vec<SegmentKey> = disk.segments.keys().copied().collect();
         for key in keys {
-            disk.adopt_log(key);
+            let s = &disk.segments[&key];
+            s.unsettled().for_each(|record| disk.journal.add_uncommitted(record));
+            disk.space.adopt_log(key, s);
+            disk.commit(now, key, s.marked);
         }
+        // Charge exactly. An interrupted round may have stored versions, which must not count twice.
+        for FoundPage { key, extent, entry, blocks, .. } in found {
+            let (s, [present, older]) = (&disk.segments[&key], *blocks.unwrap_or_default());
+            disk.space.note_page(key, s, extent, |boundary| {
+                s.versions.without_version(
+                    extent,
+                    boundary,
+                    if boundary.lsn > entry.newest { present } else { older },
+                )
+            });
+        }
+        disk.adopt_shadows();
         disk
     }
 
-    /// Attaches a page to its copy. A page that belongs to no live copy is obsolete and stays free.
-    fn adopt_page(&mut self, found: FoundPage) {
-        let FoundPage { key, life, extent, mut entry, versions } = found;
-        let Some(s) = self.segments.get_mut(&key).filter(|s| s.life == life) else { return };
-        if s.extents.contains_key(&extent) || !self.pages.take_this(entry.page) {
-            return;
+    /// Attaches a page to its copy. Returns `None` if the page is obsolete; it then stays free.
+    fn adopt_page(&mut self, found: &mut FoundPage) -> Option<()> {
+        let FoundPage { key, life, extent, mut entry, .. } = *found;
+        let s = self.segments.get_mut(&key).filter(|s| s.life == life)?;
+        if s.extents.contains_key(&extent) || !self.space.adopt_page(entry.page) {
+            return None;
         }
         // Drop a location that is invalid or already taken. The extent's blocks then read as bad and are
         // repaired one by one.
-        entry.location = entry.location.filter(|l| self.extents.take_this(*l));
+        entry.location = entry.location.filter(|location| self.space.adopt_location(*location));
         if entry.present == 0 && entry.location.is_some() {
             s.empty_extents.insert(extent);
-            self.dirty.insert(key);
+            self.writeback.note_dirty(key);
         }
-        versions.into_iter().for_each(|summary| s.versions.adopt_extent(extent, *summary));
-        s.extents.insert(extent, entry);
-    }
-
-    fn adopt_log(&mut self, key: SegmentKey) {
-        let Some(s) = self.segments.get(&key) else { return };
-        let log: &VecDeque<LogEntry> = &s.log;
-        let mut extents = Vec::new();
-        for entry in log {
-            self.uncommitted += journal_cost(&entry.record);
-            extents.extend(written_extents(&entry.record).map(|e| e.0));
+        if let Some(versions) = found.versions.take() {
+            s.versions.adopt_extent(extent, *versions, entry.location.is_some());
         }
-        let commit = s.marked;
-        for extent in extents {
-            self.pending_add(key, extent);
-        }
-        self.commit(Time::default(), key, commit);
+        s.set_extent(extent, entry);
+        Some(())
     }
 }

@@ -13,6 +13,7 @@
 //! and the record's data is first copied to the journal (`unpin_records`). An unused disk extent is freed
 //! once no record points to it.
 
+use super::Retired;
 use crate::api::StoreOutput;
 use crate::disk::Disk;
 use crate::format::page::Page;
@@ -20,7 +21,7 @@ use crate::layout::Layout;
 use crate::overlay::{Content, OverlayBlock};
 use crate::segment::Segment;
 use crate::writeback::RoundExtent;
-use alloc::{collections::BTreeSet, vec::Vec};
+use alloc::{collections::BTreeMap, collections::BTreeSet, vec::Vec};
 use holdfast_types::{
     BLOCK_BYTES, BlockRange, EXTENT_BLOCKS, ExtentIndex, LogPosition, Lsn, Record, RecordBody, SegmentKey,
 };
@@ -35,34 +36,64 @@ const MIN_FREE_DIVISOR: u64 = 16;
 /// A disk extent that receives data which bypasses the journal. Writeback may later make it the regular
 /// location of that data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Shadow {
-    pub location: u32,
+struct Shadow {
+    location: u32,
     /// Number of blocks from the start of the shadow that are written or queued for writing.
-    pub filled: u32,
+    filled: u32,
 }
 
 /// The blocks of a disk extent that a log record points to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Pointer {
+struct Pointer {
     start: u32,
     count: u32,
     record: LogPosition,
 }
 
+/// The disk extents of one copy that hold the data of log records.
+#[derive(Debug, Default)]
+pub(crate) struct Shadows {
+    /// The shadows by extent index.
+    open: BTreeMap<u32, Shadow>,
+    /// The pinned blocks by disk extent.
+    pointers: BTreeMap<u32, Vec<Pointer>>,
+    /// Extents in which writeback skipped blocks because their places are pinned.
+    blocked: BTreeSet<u32>,
+}
+
+impl Shadows {
+    pub(super) fn extents(&self) -> impl Iterator<Item = u32> {
+        self.open.keys().copied()
+    }
+    pub(super) fn locations(&self) -> impl Iterator<Item = u32> {
+        self.open.values().map(|shadow| shadow.location)
+    }
+    pub(super) fn is_pinned(&self, location: u32) -> bool {
+        self.pointers.contains_key(&location)
+    }
+}
+
+impl super::Space {
+    /// Lets an extent's shadow become its location.
+    pub(crate) fn promote_shadow(&mut self, key: SegmentKey, s: &mut Segment, extent: u32) {
+        self.shadows -= usize::from(s.shadows.open.remove(&extent).is_some());
+        self.edit(key, |claims| claims.note_allocated(s, extent, true, false));
+    }
+}
+
 impl Disk {
     /// Returns true if another shadow can be allocated without using extents promised to records.
-    fn can_allocate_shadow(&self, promised: u64) -> bool {
-        self.shadow_count < MAX_SHADOWS
-            && self.spare_extents() > promised + u64::from(self.extents.total()) / MIN_FREE_DIVISOR
+    fn can_allocate_shadow(&self) -> bool {
+        self.space.shadows < MAX_SHADOWS
+            && self.spare_extents() > u64::from(self.space.extents.total()) / MIN_FREE_DIVISOR
     }
 
     /// Allocates space outside the journal for a record's data, in the extent's [`Shadow`]. Returns the disk
-    /// offset, or `None` if the data must be journalled. `fresh` is the number of new disk extents that the
-    /// whole append needs.
-    pub(crate) fn place_directly(&mut self, key: SegmentKey, record: &Record, fresh: u64) -> Option<u64> {
+    /// offset, or `None` if the data must be journalled.
+    pub(crate) fn place_directly(&mut self, key: SegmentKey, record: &Record) -> Option<u64> {
         let RecordBody::Write(w) = &record.body else { return None };
         let (extent, start) = (w.range.start.extent(), w.range.start.in_extent());
-        if self.retries.is_backing_full() {
+        if self.device.is_backing_full() {
             // A direct write would block the journal, which may still be writable.
             return None;
         }
@@ -70,63 +101,54 @@ impl Disk {
             return None;
         }
         let s = self.segments.get(&key).filter(|s| s.incomplete_since.is_none())?;
-        let location = match s.shadows.get(&extent.0) {
+        let location = match s.shadows.open.get(&extent.0) {
             Some(shadow) if shadow.filled == start => shadow.location,
-            None if start == 0 && self.can_allocate_shadow(fresh) => self.extents.take()?,
+            None if start == 0 && self.can_allocate_shadow() => self.space.extents.take()?,
             _ => return None,
         };
         let s = self.segments.get_mut(&key)?;
         let shadow = Shadow { location, filled: start + w.range.count };
-        self.shadow_count += usize::from(s.shadows.insert(extent.0, shadow).is_none());
+        self.space.shadows += usize::from(s.shadows.open.insert(extent.0, shadow).is_none());
         s.point_to(location, w.range, record.position);
-        let at = self.superblock.layout.extent_offset(location) + u64::from(start) * BLOCK_BYTES as u64;
+        let at = self.layout.extent_offset(location) + u64::from(start) * BLOCK_BYTES as u64;
         Some(at)
     }
 
     /// Gives up the [`Shadow`] of an extent that has no more pending writes. Its disk extent is freed once no
     /// record points to it.
-    pub(crate) fn retire_shadow(&mut self, key: SegmentKey, extent: u32) {
+    pub(super) fn retire_shadow(&mut self, key: SegmentKey, extent: u32) {
         let Some(s) = self.segments.get_mut(&key) else { return };
-        let Some(shadow) = s.shadows.remove(&extent) else { return };
-        self.shadow_count -= 1;
-        self.retired_locations.push((key, s.life, shadow.location));
-        self.free_retired_locations();
-    }
-
-    /// Frees the retired disk extents that no record points to any more.
-    pub(crate) fn free_retired_locations(&mut self) {
-        let segments = &self.segments;
-        let is_free = |(key, life, location): &mut (SegmentKey, u64, u32)| {
-            segments.get(key).is_none_or(|s| s.life != *life || !s.pointers.contains_key(location))
-        };
-        let free: Vec<u32> = self.retired_locations.extract_if(.., is_free).map(|of| of.2).collect();
-        free.into_iter().for_each(|location| self.extents.release(location));
+        let Some(shadow) = s.shadows.open.remove(&extent) else { return };
+        self.space.shadows -= 1;
+        self.space.retire(key, s.life, Some(shadow.location), None);
     }
 
     /// Unpins the blocks that hold the data of the records selected by `gone`. The caller ensures that
     /// journal replay after a crash can no longer refer to these blocks.
     pub(crate) fn forget_pointers(&mut self, key: SegmentKey, life: u64, gone: impl Fn(LogPosition) -> bool) {
-        let Some(s) = self.live_segment(key, life).filter(|s| !s.pointers.is_empty()) else { return };
-        s.pointers.retain(|_, pointers| {
+        let Some(s) = self.live_segment(key, life).filter(|s| !s.shadows.pointers.is_empty()) else { return };
+        s.shadows.pointers.retain(|_, pointers| {
             pointers.retain(|p| !gone(p.record));
             !pointers.is_empty()
         });
         self.retry_blocked_extents(key);
-        self.free_retired_locations();
+        self.free_retired();
     }
 
     /// Schedules another writeback attempt for a segment's blocked extents, whose blocks may no longer be
     /// pinned.
     pub(crate) fn retry_blocked_extents(&mut self, key: SegmentKey) {
-        let held = self.segments.get_mut(&key).map(|s| core::mem::take(&mut s.blocked_extents));
-        self.writeback_due |= held.is_some_and(|held| !held.is_empty());
+        let held = self.segments.get_mut(&key).map(|s| core::mem::take(&mut s.shadows.blocked));
+        if held.is_some_and(|held| !held.is_empty()) {
+            self.writeback.request_round();
+        }
     }
 
     /// Starts copying the data of the written-back record `lsn` and some of its successors into the journal.
     /// The extent blocks that hold this data may then be overwritten.
     pub(crate) fn unpin_records(&mut self, key: SegmentKey, lsn: Lsn, out: &mut Vec<StoreOutput>) {
         if !self.is_copying(key) {
-            self.start_copy(key, Lsn(lsn.0 - 1), self.max_batch() as usize, out);
+            self.start_copy(key, lsn, out);
         }
     }
 
@@ -143,23 +165,23 @@ impl Disk {
     /// Starts copying record data from retired disk extents into the journal, so that these extents can be
     /// freed. Does so only while the disk is out of space.
     pub(crate) fn unpin_retired_locations(&mut self, out: &mut Vec<StoreOutput>) {
-        self.space_wanted = self.space_wanted && self.spare_extents() == 0;
-        if !self.space_wanted {
+        self.space.is_wanted = self.space.is_wanted && self.spare_extents() == 0;
+        if !self.space.is_wanted {
             return;
         }
-        let oldest = |(key, life, location): &(SegmentKey, u64, u32)| {
+        let oldest = |Retired { key, life, location, .. }: &Retired| {
             let s = self.segments.get(key).filter(|s| s.life == *life)?;
-            let lsn = s.pointers.get(location)?.iter().map(|p| p.record.lsn).min()?;
+            let lsn = s.shadows.pointers.get(location.as_ref()?)?.iter().map(|p| p.record.lsn).min()?;
             (lsn <= s.settled).then_some((*key, lsn))
         };
-        let records: Vec<(SegmentKey, Lsn)> = self.retired_locations.iter().filter_map(oldest).collect();
+        let records: Vec<(SegmentKey, Lsn)> = self.space.retired.iter().filter_map(oldest).collect();
         records.into_iter().for_each(|(key, lsn)| self.unpin_records(key, lsn, out));
     }
 
     /// Recovers the shadows when opening a disk: the disk extents that records reference but no page does. If
     /// an extent has several, the disk extent with the newest record becomes its shadow.
     pub(crate) fn adopt_shadows(&mut self) {
-        let layout = &self.superblock.layout;
+        let layout = &self.layout;
         for (key, s) in &mut self.segments {
             let mut pointing: Vec<(LogPosition, u32, BlockRange)> = Vec::new();
             for entry in &s.log {
@@ -171,13 +193,15 @@ impl Disk {
             for (record, location, range) in pointing.into_iter().rev() {
                 let extent = range.start.extent().0;
                 let is_place = s.extents.get(&extent).is_some_and(|e| e.location == Some(location));
-                let is_new =
-                    !s.pointers.contains_key(&location) && !is_place && self.extents.take_this(location);
-                if is_new && !s.shadows.contains_key(&extent) {
-                    s.shadows.insert(extent, Shadow { location, filled: EXTENT_BLOCKS });
-                    self.shadow_count += 1;
+                let is_new = !s.shadows.pointers.contains_key(&location)
+                    && !is_place
+                    && self.space.extents.take_this(location);
+                if is_new && !s.shadows.open.contains_key(&extent) && self.space.wants_location(*key, extent)
+                {
+                    s.shadows.open.insert(extent, Shadow { location, filled: EXTENT_BLOCKS });
+                    self.space.shadows += 1;
                 } else if is_new {
-                    self.retired_locations.push((*key, s.life, location));
+                    self.space.retire(*key, s.life, Some(location), None);
                 }
                 s.point_to(location, range, record);
             }
@@ -188,12 +212,14 @@ impl Disk {
 impl Segment {
     /// Returns the location of an extent's shadow.
     pub(crate) fn shadow_of(&self, extent: ExtentIndex) -> Option<u32> {
-        self.shadows.get(&extent.0).map(|s| s.location)
+        self.shadows.open.get(&extent.0).map(|s| s.location)
     }
 
-    /// Returns true if writeback should wait because the extent's shadow is not yet full and committed.
-    pub(crate) fn is_filling(&self, extent: u32) -> bool {
-        self.shadows.get(&extent).is_some_and(|s| s.filled < EXTENT_BLOCKS || !self.is_committed(s.location))
+    /// Returns true if writeback should wait, because the extent's shadow is not yet full and committed, or
+    /// because records pin its blocks.
+    pub(crate) fn is_better_written_later(&self, extent: u32) -> bool {
+        let is_filling = |s: &Shadow| s.filled < EXTENT_BLOCKS || !self.is_committed(s.location);
+        self.shadows.open.get(&extent).is_some_and(is_filling) || self.shadows.blocked.contains(&extent)
     }
 
     /// Returns true if all records that point to `location` are committed and durable. Writeback must not use
@@ -206,18 +232,18 @@ impl Segment {
     /// Records that the data of `record` for `range` is stored in disk extent `location`.
     fn point_to(&mut self, location: u32, range: BlockRange, record: LogPosition) {
         let pointer = Pointer { start: range.start.in_extent(), count: range.count, record };
-        self.pointers.entry(location).or_default().push(pointer);
+        self.shadows.pointers.entry(location).or_default().push(pointer);
     }
 
     /// Returns the last record that points to disk extent `location`.
     fn pointed_to_by(&self, location: u32) -> Option<Lsn> {
-        self.pointers.get(&location)?.iter().map(|p| p.record.lsn).max()
+        self.shadows.pointers.get(&location)?.iter().map(|p| p.record.lsn).max()
     }
 
     /// Returns the last record that points to block `i` of disk extent `location`.
     fn block_pointed_to_by(&self, location: u32, i: u32) -> Option<Lsn> {
         let holds = |p: &&Pointer| (p.start..p.start + p.count).contains(&i);
-        self.pointers.get(&location)?.iter().filter(holds).map(|p| p.record.lsn).max()
+        self.shadows.pointers.get(&location)?.iter().filter(holds).map(|p| p.record.lsn).max()
     }
 }
 
@@ -260,16 +286,17 @@ impl RoundExtent {
                 choice.needs_full_round = true;
             }
         }
-        self.blocks.retain(|(i, _)| !left.contains(i));
+        let deferred = self.blocks.extract_if(.., |(i, _)| left.contains(i)).filter(|(_, b)| !b.image);
+        self.applied = deferred.map(|(_, b)| Lsn(b.lsn.0 - 1)).fold(self.applied, Lsn::min);
         self.taken.retain(|(i, ..)| !left.contains(i));
         self.has_deferred_blocks = !left.is_empty();
-        if let (Some(_), Some(shadow)) = (self.shadow, s.shadows.get_mut(&self.extent.0)) {
+        if let (Some(_), Some(shadow)) = (self.shadow, s.shadows.open.get_mut(&self.extent.0)) {
             // The shadow becomes the extent's location, so it accepts no more direct writes.
             shadow.filled = EXTENT_BLOCKS;
         }
         // Request a round over all dirty extents only when this extent first becomes blocked, not on every
         // attempt.
-        let is_new = self.has_deferred_blocks && s.blocked_extents.insert(self.extent.0);
+        let is_new = self.has_deferred_blocks && s.shadows.blocked.insert(self.extent.0);
         choice.needs_full_round &= is_new;
         choice
     }

@@ -1,0 +1,180 @@
+//! The requests in flight on a disk, and what their completions show about the device's health.
+
+mod no_space;
+mod overtaken;
+mod pace;
+mod silence;
+mod unreadable;
+
+pub(crate) use no_space::WriteRetries;
+pub use pace::{CLEAN_PERIODS, SLOW_FROM};
+pub use silence::SILENT_AFTER;
+pub(crate) use silence::SilenceDetector;
+pub(crate) use unreadable::{MAX_UNREADABLE_PAGES, ReadStep, RecoveryReads, UNREADABLE};
+
+use crate::api::StoreOutput;
+use crate::writeback::RoundOrder;
+use alloc::{collections::BTreeMap, vec::Vec};
+use bytes::Bytes;
+use holdfast_types::{DiskDone, DiskFault, DiskOrder, DiskOrderKind, DiskToken, Duration, SegmentKey, Time};
+use overtaken::Reads;
+use pace::LatencyMonitor;
+
+/// The purpose of a disk I/O request.
+#[derive(Debug)]
+pub(crate) enum Purpose {
+    /// The journal batch in flight.
+    Batch,
+    Superblock {
+        ordered: Time,
+    },
+    /// A read of an extent page that jobs wait for.
+    Page {
+        key: SegmentKey,
+        life: u64,
+        extent: u32,
+        sequence: u64,
+    },
+    /// A read of data blocks for a job.
+    Blocks {
+        job: u64,
+        read: u64,
+    },
+    /// A request of the current writeback round. `cost` counts against the round's in-flight limit.
+    Round {
+        order: RoundOrder,
+        cost: usize,
+    },
+}
+
+/// The block device of an open disk.
+#[derive(Debug)]
+pub(crate) struct Device {
+    last_token: u64,
+    /// The requests in flight. A read also has its disk offset.
+    in_flight: BTreeMap<DiskToken, (Purpose, Option<u64>)>,
+    reads: Reads,
+    silence: SilenceDetector,
+    retries: WriteRetries,
+    pace: LatencyMonitor,
+    /// Number of journal blocks that writeback could not read.
+    unreadable_blocks: u32,
+    has_failed: bool,
+}
+
+impl Device {
+    pub(crate) fn new(now: Time, last_token: u64) -> Self {
+        Self {
+            last_token,
+            in_flight: BTreeMap::new(),
+            reads: Reads::default(),
+            silence: SilenceDetector::default(),
+            retries: WriteRetries::default(),
+            pace: LatencyMonitor::new(now),
+            unreadable_blocks: 0,
+            has_failed: false,
+        }
+    }
+
+    /// Submits a request and remembers `purpose` for its completion.
+    pub(crate) fn submit(&mut self, kind: DiskOrderKind, purpose: Purpose, out: &mut Vec<StoreOutput>) {
+        self.last_token += 1;
+        let token = DiskToken(self.last_token);
+        let read_at = match kind {
+            DiskOrderKind::Read { offset, len } => {
+                self.reads.read_submitted(token, offset, len as u64);
+                Some(offset)
+            }
+            DiskOrderKind::Write { offset, .. } => {
+                self.reads.write_submitted(offset, bytes_of(&kind) as u64);
+                None
+            }
+            DiskOrderKind::Flush => None,
+        };
+        self.silence.submitted(read_at.is_some());
+        self.retries.submitted(token, &kind);
+        self.in_flight.insert(token, (purpose, read_at));
+        out.push(StoreOutput::Disk(DiskOrder { token, kind }));
+    }
+
+    /// Handles a completion. Returns the request's purpose, and true if it is a read that a write has overtaken.
+    /// Returns `None` if the request will be retried or the disk has failed.
+    pub(crate) fn complete(
+        &mut self,
+        now: Time,
+        done: &DiskDone,
+        out: &mut Vec<StoreOutput>,
+    ) -> Option<(Purpose, bool)> {
+        if self.retries.will_retry(now, done, out) {
+            self.silence.completed(now, false, out);
+            return None;
+        }
+        let (purpose, read_at) = self.in_flight.remove(&done.token).filter(|_| !self.has_failed)?;
+        let waited = self.silence.completed(now, read_at.is_some(), out);
+        if read_at.is_some() {
+            self.pace.read(now, waited, out);
+        }
+        Some((purpose, read_at.is_some_and(|offset| self.reads.finish(done.token, offset))))
+    }
+
+    /// Records how long a durable write took.
+    pub(crate) fn note_write(&mut self, now: Time, took: Duration, out: &mut Vec<StoreOutput>) {
+        self.pace.wrote(now, took, out);
+    }
+
+    /// Returns true if a failed read of `blocks` blocks counts as damage to blocks, not as a failure of the disk.
+    pub(crate) fn tolerates(&mut self, fault: DiskFault, blocks: usize) -> bool {
+        self.unreadable_blocks += u32::from(blocks == 1);
+        unreadable::is_medium_error(fault) && self.unreadable_blocks <= unreadable::MAX_UNREADABLE_BLOCKS
+    }
+
+    /// Marks the device as permanently failed. Returns false if it had failed before.
+    pub(crate) fn fail(&mut self) -> bool {
+        (self.silence, self.retries) = Default::default();
+        !core::mem::replace(&mut self.has_failed, true)
+    }
+
+    pub(crate) fn burst_ended(&mut self, now: Time) {
+        self.silence.burst_ended(now);
+    }
+
+    pub(crate) fn timer(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
+        self.silence.timer(now, out);
+        (0..self.retries.timer(now, out)).for_each(|_| self.silence.submitted(false));
+    }
+
+    pub(crate) fn next_timer(&self) -> Option<Time> {
+        self.silence.next_timer().into_iter().chain(self.retries.next_timer()).min()
+    }
+
+    /// Returns the time of the next probe write. Probes detect that a slow device has recovered, even while
+    /// it is idle.
+    pub(crate) fn probe_at(&self) -> Option<Time> {
+        self.pace.probe_at().filter(|_| self.in_flight.is_empty())
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+    pub(crate) fn is_silent(&self) -> bool {
+        self.silence.is_silent()
+    }
+    pub(crate) fn is_slow(&self) -> bool {
+        self.pace.is_slow()
+    }
+    pub(crate) fn is_backing_full(&self) -> bool {
+        self.retries.is_backing_full()
+    }
+    /// Returns true if the journal batch in flight lacks space in the file system or thin pool.
+    pub(crate) fn retries_batch(&self) -> bool {
+        self.retries.refused().any(|token| matches!(self.in_flight.get(token), Some((Purpose::Batch, _))))
+    }
+}
+
+pub(crate) fn bytes_of(kind: &DiskOrderKind) -> usize {
+    match kind {
+        DiskOrderKind::Read { len, .. } => *len,
+        DiskOrderKind::Write { data, .. } => data.iter().map(Bytes::len).sum(),
+        DiskOrderKind::Flush => 0,
+    }
+}

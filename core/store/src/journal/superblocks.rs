@@ -1,0 +1,91 @@
+//! The two superblocks of an open disk. They limit which parts of the journal and of the pages may be written.
+//! The store obeys the older one, because recovery relies on that one if the newer one is damaged.
+
+use super::{BatchPosition, Journal};
+use crate::api::StoreOutput;
+use crate::device::{Device, Purpose};
+use crate::format::superblock::Superblock;
+use crate::layout::BLOCK;
+use alloc::{vec, vec::Vec};
+use bytes::Bytes;
+use holdfast_types::{DiskOrderKind, Time};
+
+/// Increment for the `page_limit`. A large step keeps superblock writes rare.
+const PAGE_LIMIT_STEP: u32 = 1024;
+
+/// The limits in one superblock.
+#[derive(Clone, Copy, Debug)]
+struct WriteLimits {
+    /// Batches before this one may be overwritten.
+    hint: BatchPosition,
+    /// Pages below this number may be written.
+    page_limit: u32,
+}
+
+#[derive(Debug)]
+pub(super) struct Superblocks {
+    /// The content of the next superblock.
+    next: Superblock,
+    in_flight: Option<WriteLimits>,
+    /// The limits in the newer durable superblock.
+    newer: WriteLimits,
+    /// Pages below this number may be written according to both durable superblocks.
+    page_limit: u32,
+    is_wanted: bool,
+}
+
+impl Superblocks {
+    /// Starts from `superblock`, whose limits recovery has written to both places.
+    pub(super) fn new(superblock: Superblock) -> Self {
+        let newer = WriteLimits { hint: superblock.tail, page_limit: superblock.page_limit };
+        Self { next: superblock, in_flight: None, newer, page_limit: newer.page_limit, is_wanted: false }
+    }
+}
+
+impl Journal {
+    pub(crate) fn superblock(&self) -> &Superblock {
+        &self.superblocks.next
+    }
+
+    pub(crate) fn request_superblock(&mut self) {
+        self.superblocks.is_wanted = true;
+    }
+
+    /// Returns true if the pages up to `highest` may be written. Otherwise requests superblocks that allow it.
+    pub(crate) fn allow_pages(&mut self, highest: Option<u32>) -> bool {
+        let Superblocks { next, page_limit, is_wanted, .. } = &mut self.superblocks;
+        if let Some(highest) = highest.filter(|page| *page >= next.page_limit) {
+            next.page_limit = (highest + 1).next_multiple_of(PAGE_LIMIT_STEP).min(next.layout.pages());
+            *is_wanted = true;
+        }
+        highest < Some(*page_limit)
+    }
+
+    /// Overwrites the older superblock, if that was requested and no such write is in flight.
+    pub(crate) fn write_superblock(&mut self, now: Time, device: &mut Device, out: &mut Vec<StoreOutput>) {
+        let Superblocks { next, in_flight: in_flight @ None, is_wanted: is_wanted @ true, .. } =
+            &mut self.superblocks
+        else {
+            return;
+        };
+        (next.generation, next.tail) = (next.generation + 1, self.ring.tail());
+        (*is_wanted, *in_flight) =
+            (false, Some(WriteLimits { hint: next.tail, page_limit: next.page_limit }));
+        let (offset, data) = (next.generation % 2 * BLOCK, vec![Bytes::from(next.encode())]);
+        device.submit(
+            DiskOrderKind::Write { offset, data, durable: true },
+            Purpose::Superblock { ordered: now },
+            out,
+        );
+    }
+
+    /// Applies the limits of the previous superblock, which has just become the older one.
+    pub(crate) fn superblock_written(&mut self) {
+        let superblocks = &mut self.superblocks;
+        let Some(written) = superblocks.in_flight.take() else { return };
+        let older = core::mem::replace(&mut superblocks.newer, written);
+        self.ring.advance_hint(older.hint);
+        superblocks.page_limit = older.page_limit;
+        superblocks.is_wanted |= older.page_limit < superblocks.next.page_limit;
+    }
+}

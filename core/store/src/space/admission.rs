@@ -1,0 +1,183 @@
+//! Accepts or refuses everything that needs space: records, images, versions from other copies, and the
+//! reservations with which an owner makes sure that it creates only records that its copies can store.
+
+use super::Claims;
+use crate::disk::Disk;
+use crate::segment::Segment;
+use holdfast_types::{
+    Duration, EXTENT_BLOCKS, Lsn, Record, RecordBody, SegmentKey, StoreOutcome, StoreRefusal, Time,
+    VERSION_EXTENT, WantedSpace,
+};
+
+/// Time after which an unused reservation is released. An owner normally uses a reservation as soon as all
+/// copies have replied, or else renews it.
+const RESERVATION_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of versions in a credit, unless the owner needs more.
+const MAX_CREDIT_BLOCKS: u64 = 2048;
+/// Divisor for the share of the spare space that one credit may take, unless the owner needs more.
+const CREDIT_DIVISOR: u64 = 8;
+
+impl Disk {
+    /// Returns the number of extents that new data may use.
+    pub(crate) fn spare_extents(&self) -> u64 {
+        self.space.available().saturating_sub(self.spared_extents())
+    }
+
+    /// Returns the number of available extents that only the records of complete copies may use.
+    fn spared_extents(&self) -> u64 {
+        if self.device.is_backing_full() { u64::MAX } else { self.space.reserve() }
+    }
+
+    /// Changes a copy's claims, or returns the refusal. See [`super::Space::try_edit`] for the numbers.
+    fn admit(
+        &mut self,
+        key: SegmentKey,
+        most: u64,
+        spared: u64,
+        change: impl Fn(&mut Claims, &Segment),
+    ) -> Result<(), StoreRefusal> {
+        let s = self.segments.get(&key).ok_or(StoreRefusal::Unknown)?;
+        match self.space.try_edit(key, most, spared, |claims| change(claims, s)) {
+            true => Ok(()),
+            false => Err(self.refuse_for_space()),
+        }
+    }
+
+    /// Charges `records`, which follow the log after it is truncated at `cut`. After a truncation, the caller must
+    /// call [`super::Space::release_hold`].
+    pub(crate) fn admit_records(
+        &mut self,
+        key: SegmentKey,
+        cut: Option<Lsn>,
+        records: &[Record],
+    ) -> Result<(), StoreRefusal> {
+        // The owner makes no reservations on a learner, so a learner has none to lose.
+        let is_learner = self.segments.get(&key).is_some_and(|s| s.incomplete_since.is_some());
+        let spared = if is_learner { self.space.reserve() } else { 0 };
+        let most =
+            records.iter().filter_map(Record::range).map(|range| 2 * range.extents().count() as u64).sum();
+        let before = self.space.promised;
+        self.admit(key, most, spared, |claims, s| {
+            cut.into_iter().for_each(|after| claims.cut(s, after));
+            records.iter().for_each(|record| claims.charge(s, record));
+        })?;
+        cut.into_iter().for_each(|_| self.space.hold(before));
+        Ok(())
+    }
+
+    /// Charges an image with data for each of `extents`, until [`Disk::release_images`].
+    pub(crate) fn admit_images(&mut self, key: SegmentKey, extents: &[u32]) -> Result<(), StoreRefusal> {
+        if self.device.is_backing_full() {
+            return Err(StoreRefusal::Full);
+        }
+        self.admit(key, extents.len() as u64, self.spared_extents(), |claims, s| {
+            extents.iter().for_each(|extent| claims.count_images(s, *extent, 1));
+        })
+    }
+
+    pub(crate) fn release_images(&mut self, key: SegmentKey, extents: &[u32]) {
+        let Some(s) = self.segments.get(&key) else { return };
+        self.space.edit(key, |claims| extents.iter().for_each(|extent| claims.count_images(s, *extent, -1)));
+        self.release_unclaimed(key);
+    }
+
+    /// Charges versions from another copy, until [`super::Space::note_versions`].
+    pub(crate) fn admit_versions(&mut self, key: SegmentKey, count: u64) -> Result<(), StoreRefusal> {
+        self.admit(key, count, self.spared_extents(), |claims, _| claims.installs += count)
+    }
+
+    /// Lets a learner keep versions from now on, if there is space for those that its log needs.
+    pub(crate) fn close_gap(&mut self, key: SegmentKey) -> Result<(), StoreRefusal> {
+        let Some(gap) = self.segments.get_mut(&key).and_then(|s| s.versions.gap_until.take()) else {
+            return Ok(());
+        };
+        let admitted = self.admit(key, u64::MAX, 0, |claims, s| claims.charge_log(s));
+        if admitted.is_err() {
+            // Nothing is charged while the gap lasts, so writeback will shorten the log.
+            self.segments.entry(key).and_modify(|s| s.versions.gap_until = Some(gap));
+            self.writeback.request_round();
+        }
+        admitted.map_err(|_| StoreRefusal::Later)
+    }
+
+    /// Reserves space for records after `after`.
+    pub(crate) fn reserve_space(
+        &mut self,
+        now: Time,
+        key: SegmentKey,
+        wanted: WantedSpace,
+        after: Lsn,
+    ) -> Result<StoreOutcome, StoreRefusal> {
+        self.expire_reservations(now);
+        let (until, spared) = (now + RESERVATION_TIMEOUT, self.spared_extents());
+        let credit = match wanted {
+            WantedSpace::Extent(extent) => {
+                self.admit(key, 1, spared, |claims, s| claims.reserve_extent(s, extent.0, after, until))?;
+                self.space.expiries.push_back((until, key, extent.0));
+                0
+            }
+            WantedSpace::Versions { snapshot, .. } if self.segments[&key].versions.has_deleted(snapshot) => {
+                MAX_CREDIT_BLOCKS
+            }
+            WantedSpace::Versions { .. } if self.device.is_backing_full() => return Err(StoreRefusal::Full),
+            WantedSpace::Versions { snapshot, range, blocks } => {
+                let share = self.spare_extents() * u64::from(EXTENT_BLOCKS) / CREDIT_DIVISOR;
+                let credit = share.min(MAX_CREDIT_BLOCKS).max(blocks.into());
+                let most = (credit + u64::from(range.count)).div_ceil(EXTENT_BLOCKS.into());
+                self.admit(key, most, spared, |claims, s| {
+                    claims.reserve_versions(
+                        s,
+                        credit + claims.versions_for(s, range, snapshot),
+                        after,
+                        until,
+                    );
+                })?;
+                self.space.expiries.push_back((until, key, VERSION_EXTENT.0));
+                credit
+            }
+        };
+        Ok(StoreOutcome::SpaceReserved { spare: self.spare_extents(), credit: credit as u32 })
+    }
+
+    /// Releases reservations that were not used in time.
+    pub(crate) fn expire_reservations(&mut self, now: Time) {
+        while let Some((_, key, extent)) = self.space.expiries.pop_front_if(|(until, ..)| *until <= now) {
+            let Some(s) = self.segments.get(&key) else { continue };
+            self.space.edit(key, |claims| claims.expire(s, extent, now));
+            self.release_unclaimed(key);
+        }
+    }
+
+    /// Returns the refusal for a request that lacks space. If extents can be freed soon, starts freeing them
+    /// and returns `Later`; otherwise returns `Full`.
+    fn refuse_for_space(&mut self) -> StoreRefusal {
+        if self.device.is_backing_full() || !self.will_free_extents() {
+            return StoreRefusal::Full;
+        }
+        self.space.is_wanted = true;
+        self.writeback.request_round();
+        StoreRefusal::Later
+    }
+
+    /// Returns true if extents may become available soon, for example because:
+    /// - Discarded data still occupies an extent or is promised one.
+    /// - An extent temporarily occupies a second disk extent, its shadow (`shadow.rs`).
+    /// - Records are charged for versions that they may not need.
+    fn will_free_extents(&self) -> bool {
+        let space = &self.space;
+        let frees = |(key, s): (&SegmentKey, &Segment)| {
+            let holds = |extent: u32| s.has_location(extent) || space.wants_location(*key, extent);
+            let mut uncommitted = s.log.iter().rev().take_while(|e| e.record.position.lsn > s.commit);
+            !s.empty_extents.is_empty()
+                || s.shadows.extents().any(|extent| s.has_location(extent))
+                || s.overlay.extents.iter().any(|(extent, part)| holds(*extent) && part.discards_data())
+                || uncommitted.any(|e| matches!(e.record.body, RecordBody::Zero(_)))
+        };
+        space.holds > 0
+            || !space.retired.is_empty()
+            || space.page_shortage() == Some(true)
+            || self.upkeep.is_freeing()
+            || space.copies.values().any(Claims::may_shrink)
+            || self.segments.iter().any(frees)
+    }
+}

@@ -1,0 +1,87 @@
+//! Checks the invariant of [`super::Space`] from scratch. This is too slow for anything but tests.
+
+use super::{Claims, Need};
+use crate::disk::Disk;
+use crate::format::page::BlockSet;
+use crate::segment::Segment;
+use alloc::collections::BTreeMap;
+use holdfast_types::{Boundary, Lsn, RecordBody, SegmentKey};
+use thiserror::Error;
+
+/// A fault in the accounting of a disk's space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum SpaceError {
+    #[error("{} extents and {} pages are promised, but only {} and {} are free", .promised.0, .promised.1, .free.0, .free.1)]
+    Overdrawn { promised: (u64, u64), free: (u64, u64) },
+    #[error("write {lsn} of {segment:?} is not applied and not charged")]
+    UnchargedWrite { segment: SegmentKey, lsn: Lsn },
+    #[error("{segment:?} needs at least {needed} versions, but is charged for {charged}")]
+    UnchargedVersions { segment: SegmentKey, needed: u64, charged: u64 },
+    #[error("a running total of {0} is wrong")]
+    WrongTotal(&'static str),
+}
+
+impl Disk {
+    pub(crate) fn check_space(&self) -> Result<(), SpaceError> {
+        let (space, no_claims) = (&self.space, Claims::default());
+        let (mut promised, mut shadows, mut dirty_bytes, mut is_damaged) = (space.held, 0, 0, false);
+        for (key, s) in &self.segments {
+            let claims = space.copies.get(key).unwrap_or(&no_claims);
+            self.check_claims(*key, s, claims)?;
+            if s.extents.values().filter(|entry| entry.location.is_some()).count() as u64
+                != s.located_extents()
+            {
+                return Err(SpaceError::WrongTotal("a copy's extents"));
+            }
+            promised = promised.plus(claims.need());
+            shadows += s.shadows.extents().count();
+            dirty_bytes += s.overlay.bytes;
+            is_damaged |= s.incomplete_since == Some(Lsn(0)) && s.extents.values().any(|entry| entry.is_lost);
+        }
+        let totals = [
+            (promised == space.promised && space.copies.values().all(Claims::has_right_sums), "promises"),
+            (shadows == space.shadows, "shadows"),
+            (dirty_bytes == self.dirty_bytes, "dirty bytes"),
+        ];
+        if let Some((_, what)) = totals.into_iter().find(|(is_right, _)| !is_right) {
+            return Err(SpaceError::WrongTotal(what));
+        }
+        // A damaged page keeps its space from others until the next round has replaced or erased it.
+        if promised.minus(space.free()) == Need::default() || is_damaged || self.writeback.has_lost_pages() {
+            return Ok(());
+        }
+        let pair = |need: Need| (need.extents, need.pages);
+        Err(SpaceError::Overdrawn { promised: pair(promised), free: pair(space.free()) })
+    }
+
+    /// Derives from the log what a copy needs, and compares its claims with that. Versions are counted only for
+    /// extents whose page is cached.
+    fn check_claims(&self, segment: SegmentKey, s: &Segment, claims: &Claims) -> Result<(), SpaceError> {
+        let (mut logged, mut covered) = (Boundary::default(), BTreeMap::<u32, (Boundary, BlockSet)>::new());
+        for record in s.unsettled() {
+            let after = s.versions.follow(&mut logged, record);
+            for (extent, part) in s.unapplied_parts(record) {
+                if matches!(record.body, RecordBody::Write(_)) && !claims.includes(extent.0, record) {
+                    return Err(SpaceError::UnchargedWrite { segment, lsn: record.position.lsn });
+                }
+                let (first, blocks) = covered.entry(extent.0).or_insert((after, BlockSet::default()));
+                (*first == after).then(|| blocks.insert(part));
+            }
+        }
+        let mut needed = 0;
+        for (extent, (after, blocks)) in
+            covered.into_iter().filter(|(_, (after, _))| s.versions.may_keep(after.snapshot))
+        {
+            let Some(page) = s.extents.get(&extent).and_then(|entry| self.cache.peek(entry.page)) else {
+                continue;
+            };
+            needed += u64::from(
+                blocks.and(s.versions.without_version(extent, after, page.blocks_before(after.lsn))).count(),
+            );
+        }
+        match claims.versions() {
+            charged if charged < needed => Err(SpaceError::UnchargedVersions { segment, needed, charged }),
+            _ => Ok(()),
+        }
+    }
+}

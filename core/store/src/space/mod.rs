@@ -1,0 +1,322 @@
+//! The only owner of a disk's extents and pages (docs/decisions/0065). It keeps one invariant:
+//!
+//! **The free extents and pages cover the worst-case need of every record that is not durably applied.**
+//!
+//! A record is charged when it is appended, and never credited with what it may free. Its charge ends, and what it
+//! has freed becomes reusable, when a durable page or state entry says that it is applied. Replay skips such
+//! records, so it never needs more than the first execution had, and writeback never lacks space.
+//!
+//! - [`claims`] computes one copy's need.
+//! - [`admission`] accepts or refuses what adds to it.
+//! - [`shadow`] lends free extents to bulk writes.
+
+mod admission;
+#[cfg(any(test, feature = "testing"))]
+mod check;
+mod claims;
+mod shadow;
+mod slots;
+
+#[cfg(any(test, feature = "testing"))]
+pub use check::SpaceError;
+pub(crate) use shadow::{ExtentPlan, Shadows, WritebackTarget};
+
+use crate::disk::Disk;
+use crate::format::page::BlockSet;
+use crate::layout::Layout;
+use crate::segment::Segment;
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+use claims::{Claims, Need};
+use holdfast_types::{Boundary, EXTENT_BLOCKS, Lsn, SegmentKey, Time};
+use slots::Slots;
+
+/// Divisor for the share of a disk's extents that forms the emergency reserve, up to `MAX_RESERVE_EXTENTS`.
+const RESERVE_DIVISOR: u64 = 64;
+const MAX_RESERVE_EXTENTS: u64 = 16;
+
+/// A disk extent or a page that its copy no longer uses, but that a crash or a write in flight could still touch.
+#[derive(Clone, Copy, Debug)]
+struct Retired {
+    key: SegmentKey,
+    life: u64,
+    location: Option<u32>,
+    page: Option<u32>,
+}
+
+/// The extents and pages of a disk.
+#[derive(Debug)]
+pub(crate) struct Space {
+    extents: Slots,
+    pages: Slots,
+    copies: BTreeMap<SegmentKey, Claims>,
+    /// The need of all copies, plus `held`.
+    promised: Need,
+    /// The need of records that have left the log, and that a crash would bring back. It is released when the
+    /// last of `holds` journal entries is durable.
+    held: Need,
+    holds: u32,
+    /// The times at which reservations may expire, in ascending order, as (time, segment, extent).
+    expiries: VecDeque<(Time, SegmentKey, u32)>,
+    retired: Vec<Retired>,
+    /// Number of shadows of all copies.
+    shadows: usize,
+    /// True after a request was refused for lack of space, until there is some again.
+    is_wanted: bool,
+}
+
+impl Space {
+    pub(crate) fn new(layout: &Layout) -> Self {
+        Self {
+            extents: Slots::new(layout.extent_count()),
+            pages: Slots::new(layout.pages()),
+            copies: BTreeMap::new(),
+            promised: Need::default(),
+            held: Need::default(),
+            holds: 0,
+            expiries: VecDeque::new(),
+            retired: Vec::new(),
+            shadows: 0,
+            is_wanted: false,
+        }
+    }
+
+    /// Returns the numbers of all extents, of those that no copy holds, and of used pages.
+    pub(crate) fn counts(&self) -> (u64, u64, u64) {
+        let retired = self.retired.iter().filter(|retired| retired.location.is_some()).count() as u64;
+        (
+            self.extents.total().into(),
+            self.free().extents + retired,
+            u64::from(self.pages.total()) - self.free().pages,
+        )
+    }
+
+    fn free(&self) -> Need {
+        Need { extents: self.extents.free().into(), pages: self.pages.free().into() }
+    }
+
+    /// Returns the number of extents, each with a page, that are neither allocated nor promised.
+    fn available(&self) -> u64 {
+        let left = self.free().minus(self.promised);
+        left.extents.min(left.pages)
+    }
+
+    /// Returns the size of the emergency reserve in extents. It serves only records whose reservation was lost
+    /// through a restart or the loss of their owner.
+    fn reserve(&self) -> u64 {
+        (u64::from(self.extents.total()) / RESERVE_DIVISOR).min(MAX_RESERVE_EXTENTS)
+    }
+
+    /// Changes a copy's claims, whatever they need afterwards.
+    fn edit<T>(&mut self, key: SegmentKey, change: impl FnOnce(&mut Claims) -> T) -> T {
+        let claims = self.copies.entry(key).or_default();
+        let before = claims.need();
+        let result = change(claims);
+        self.promised = self.promised.minus(before).plus(claims.need());
+        result
+    }
+
+    /// Changes a copy's claims if they need no more afterwards, or leave `spared` extents available. `most` is an
+    /// upper bound of the further extents that they need.
+    fn try_edit(&mut self, key: SegmentKey, most: u64, spared: u64, change: impl Fn(&mut Claims)) -> bool {
+        if self.available() < most.saturating_add(spared) {
+            let mut trial = self.copies.get(&key).cloned().unwrap_or_default();
+            let before = trial.need();
+            change(&mut trial);
+            let more = trial.need().minus(before);
+            let left = self.free().minus(self.promised).minus(Need { extents: spared, pages: spared });
+            if more.minus(left) != Need::default() {
+                return false;
+            }
+        }
+        self.edit(key, change);
+        true
+    }
+
+    /// Keeps promising `before` until the journal entry that has lowered the need is durable.
+    fn hold(&mut self, before: Need) {
+        let released = before.minus(self.promised);
+        (self.held, self.promised) = (self.held.plus(released), self.promised.plus(released));
+        self.holds += 1;
+    }
+
+    /// Notes that the entry of a truncation, a reset or a drop is durable.
+    pub(crate) fn release_hold(&mut self) {
+        self.holds -= 1;
+        if self.holds == 0 {
+            self.promised = self.promised.minus(core::mem::take(&mut self.held));
+        }
+    }
+
+    /// Releases the claims of a log that is about to be reset. The caller must call [`Space::release_hold`].
+    pub(crate) fn forget_log(&mut self, key: SegmentKey, s: &Segment) {
+        let before = self.promised;
+        self.edit(key, |claims| claims.cut(s, Lsn(0)));
+        self.hold(before);
+    }
+
+    /// Releases the claims of a dropped copy and retires all that it holds. The caller must call
+    /// [`Space::release_hold`].
+    pub(crate) fn forget_copy(&mut self, key: SegmentKey, s: &Segment) {
+        let before = self.promised;
+        self.promised = before.minus(self.copies.remove(&key).unwrap_or_default().need());
+        self.hold(before);
+        s.extents.values().for_each(|entry| self.retire(key, s.life, entry.location, Some(entry.page)));
+        for location in s.shadows.locations() {
+            self.shadows -= 1;
+            self.retire(key, s.life, Some(location), None);
+        }
+    }
+
+    /// Marks a page as used while the disk is opened. Returns false if it is used already or does not exist.
+    pub(crate) fn adopt_page(&mut self, page: u32) -> bool {
+        self.pages.take_this(page)
+    }
+    /// Works like [`Space::adopt_page`] for a disk extent.
+    pub(crate) fn adopt_location(&mut self, location: u32) -> bool {
+        self.extents.take_this(location)
+    }
+    /// Charges the log of a copy that was found on the disk.
+    pub(crate) fn adopt_log(&mut self, key: SegmentKey, s: &Segment) {
+        self.edit(key, |claims| claims.charge_log(s));
+        self.note_versions(key, s, 0);
+    }
+
+    /// Returns true if a record, an image or a reservation needs the extent's page.
+    pub(crate) fn is_claimed(&self, key: SegmentKey, extent: u32) -> bool {
+        self.copies.get(&key).is_some_and(|claims| claims.has(extent))
+    }
+    /// Returns true if a write, an image or a reservation needs a disk extent for the extent.
+    pub(crate) fn wants_location(&self, key: SegmentKey, extent: u32) -> bool {
+        self.copies.get(&key).is_some_and(|claims| claims.wants_location(extent))
+    }
+    pub(crate) fn is_wanted(&self) -> bool {
+        self.is_wanted
+    }
+
+    /// Takes a disk extent and a page, as far as they are asked for. Takes nothing unless both are free.
+    fn take(&mut self, location: bool, page: bool) -> Option<(Option<u32>, Option<u32>)> {
+        let need = Need { extents: location.into(), pages: page.into() };
+        let taken = |slots: &mut Slots, is_needed: bool| is_needed.then(|| slots.take()).flatten();
+        (need.minus(self.free()) == Need::default())
+            .then(|| (taken(&mut self.extents, location), taken(&mut self.pages, page)))
+    }
+
+    /// Allocates the disk extent and the page that were promised to an extent, as far as they are asked for.
+    /// Returns `None` only if damage to pages has broken the promise.
+    pub(crate) fn allocate(
+        &mut self,
+        key: SegmentKey,
+        s: &Segment,
+        extent: u32,
+        location: bool,
+        page: bool,
+    ) -> Option<(Option<u32>, Option<u32>)> {
+        let taken = self.take(location, page)?;
+        self.edit(key, |claims| claims.note_allocated(s, extent, location, page));
+        Some(taken)
+    }
+
+    /// Allocates a page for tombstones, but only while each free disk extent still has a page.
+    pub(crate) fn allocate_spare_page(&mut self) -> Option<u32> {
+        let is_spare = self.free().pages > self.free().extents.max(self.promised.pages);
+        is_spare.then(|| self.pages.take())?
+    }
+
+    /// Allocates a version extent, and a page for it if one is asked for. Returns `None` if the copy has no claim
+    /// to one and none is available.
+    pub(crate) fn allocate_version_extent(
+        &mut self,
+        key: SegmentKey,
+        page: bool,
+    ) -> Option<(Option<u32>, Option<u32>)> {
+        let is_promised = self.copies.get(&key).is_some_and(|claims| claims.version_extents() > 0);
+        let taken = (is_promised || self.available() > 0).then(|| self.take(true, page))??;
+        self.edit(key, |claims| claims.room += u64::from(EXTENT_BLOCKS));
+        Some(taken)
+    }
+
+    /// Sets aside the free positions that a compaction fills or closes. Returns false if records may need them.
+    pub(crate) fn begin_compaction(&mut self, key: SegmentKey) -> bool {
+        self.try_edit(key, 1, 0, |claims| claims.room = claims.room.saturating_sub(EXTENT_BLOCKS.into()))
+    }
+
+    /// Notes that an extent's page is durable. See [`Claims::note_page`].
+    pub(crate) fn note_page(
+        &mut self,
+        key: SegmentKey,
+        s: &Segment,
+        extent: u32,
+        older: impl FnOnce(Boundary) -> BlockSet,
+    ) {
+        self.edit(key, |claims| claims.note_page(s, extent, older));
+    }
+
+    /// Notes that a copy's version extents have changed, and that `installed` versions no longer wait. The pages
+    /// of the extents that the new versions came from must be durable.
+    pub(crate) fn note_versions(&mut self, key: SegmentKey, s: &Segment, installed: u64) {
+        self.edit(key, |claims| {
+            (claims.room, claims.installs) = (s.versions.room(), claims.installs - installed)
+        });
+    }
+
+    /// Notes that a state entry has durably recorded the deletion of snapshots.
+    pub(crate) fn note_deletions(&mut self, key: SegmentKey, s: &Segment) {
+        self.edit(key, |claims| claims.note_deletions(s));
+    }
+
+    /// Hands back a disk extent, a page or both. [`Disk::free_retired`] frees them as soon as that is safe.
+    pub(crate) fn retire(&mut self, key: SegmentKey, life: u64, location: Option<u32>, page: Option<u32>) {
+        if location.is_some() || page.is_some() {
+            self.retired.push(Retired { key, life, location, page });
+        }
+    }
+
+    /// Frees a page that has been erased.
+    pub(crate) fn release_page(&mut self, page: u32) {
+        self.pages.release(page);
+    }
+
+    /// Returns `Some` if pages that hold only tombstones should be freed, with true if new data needs them.
+    pub(crate) fn page_shortage(&self) -> Option<bool> {
+        let (free, spare) = (self.free(), u64::from(self.pages.total() - self.extents.total()));
+        (free.pages < free.extents + spare / 2).then_some(free.pages < free.extents)
+    }
+}
+
+impl Disk {
+    /// Frees the retired space that no record points to, no round may write to, and no crash can give back to a
+    /// dropped copy.
+    pub(crate) fn free_retired(&mut self) {
+        let mut verdicts = BTreeMap::new();
+        let is_free = |r: &mut Retired| {
+            let copy = self.segments.get(&r.key).filter(|s| s.life == r.life);
+            let is_busy = *verdicts.entry((r.key, r.life)).or_insert_with(|| {
+                self.writeback.may_write_to(r.key) || copy.is_none() && self.journal.is_dropping(r.key)
+            });
+            !is_busy && !copy.zip(r.location).is_some_and(|(s, location)| s.shadows.is_pinned(location))
+        };
+        let Space { retired, extents, pages, .. } = &mut self.space;
+        for Retired { location, page, .. } in retired.extract_if(.., is_free) {
+            location.into_iter().for_each(|location| extents.release(location));
+            page.into_iter().for_each(|page| pages.release(page));
+        }
+    }
+
+    /// Handles the extents of a copy that no longer want a location: gives up their shadows, and lets writeback
+    /// free those that are empty.
+    pub(crate) fn release_unclaimed(&mut self, key: SegmentKey) {
+        let ended = self.space.copies.get_mut(&key).map(|claims| core::mem::take(&mut claims.ended));
+        for extent in ended.into_iter().flatten() {
+            let Some(s) = self.segments.get_mut(&key).filter(|_| !self.space.wants_location(key, extent))
+            else {
+                continue;
+            };
+            if s.extents.get(&extent).is_some_and(|entry| entry.location.is_some() && entry.present == 0) {
+                s.empty_extents.insert(extent);
+                self.writeback.note_dirty(key);
+            }
+            self.retire_shadow(key, extent);
+        }
+    }
+}

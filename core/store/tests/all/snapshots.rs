@@ -1,0 +1,286 @@
+//! Tests of the space that snapshots need, and of the cost of reading them.
+
+use crate::common::*;
+use holdfast_store::StoreConfig;
+use holdfast_store::testing::{Cut, Rig, Rng};
+use holdfast_types::*;
+
+/// Appends and commits records for segment 0, and remembers the last LSN.
+struct Writer {
+    rig: Rig,
+    lsn: u64,
+}
+
+impl Writer {
+    fn new(mib: u64, config: StoreConfig) -> Self {
+        let mut rig = Rig::format(mib * MIB, config, 1);
+        (0..2).for_each(|n| rig.call(|s, now, _| s.create_replica(now, key(n))));
+        Self { rig, lsn: 0 }
+    }
+
+    fn put(&mut self, record: impl FnOnce(u64) -> Record) {
+        self.lsn += 1;
+        put(&mut self.rig, record(self.lsn));
+    }
+
+    /// Offers a record until the store takes it or is sure that it does not fit. Returns true if it was taken.
+    fn offer(&mut self, record: impl Fn(u64) -> Record) -> bool {
+        for _ in 0..10 {
+            match self.rig.run(key(0), append(vec![record(self.lsn + 1)])) {
+                StoreOutcome::Refused(StoreRefusal::Later) => self.rig.idle(),
+                StoreOutcome::Refused(StoreRefusal::Full) => return false,
+                outcome => {
+                    assert!(matches!(outcome, StoreOutcome::Appended { .. }), "{outcome:?}");
+                    self.lsn += 1;
+                    self.rig.order(key(0), StoreOrder::Commit { lsn: Lsn(self.lsn) });
+                    return true;
+                }
+            }
+        }
+        panic!("an idle store keeps saying later");
+    }
+
+    /// Lets segment 1 take all but `left` of the free extents, and returns its last LSN.
+    fn crowd(&mut self, left: u64) -> u64 {
+        self.rig.idle();
+        let count = self.spare() - left;
+        let records = (1..=count).map(|lsn| write(1, lsn, lsn as u32 * EXTENT_BLOCKS, 1)).collect();
+        assert!(matches!(self.rig.run(key(1), append(records)), StoreOutcome::Appended { .. }));
+        self.rig.order(key(1), StoreOrder::Commit { lsn: Lsn(count) });
+        self.rig.idle();
+        count
+    }
+
+    fn spare(&self) -> u64 {
+        self.rig.store.usage().extents_for_new_data
+    }
+
+    fn keep(&mut self, known: u32, numbers: &[u32]) {
+        self.rig.call(|store, _, _| store.keep_snapshots(key(0), &kept(known, numbers)));
+    }
+
+    fn reserve(&mut self, range: BlockRange, after: u64) -> StoreOutcome {
+        let wanted = WantedSpace::Versions { snapshot: SnapshotNumber(1), range, blocks: 0 };
+        self.rig.run(key(0), StoreOrder::ReserveSpace { wanted, after: Lsn(after) })
+    }
+}
+
+/// Returns a store with snapshot 1 of `extents` full extents, and `left` free extents.
+fn with_snapshot(extents: u32, left: u64) -> (Writer, u64) {
+    let mut w = Writer::new(64, StoreConfig { direct_from_blocks: u32::MAX, ..small() });
+    (0..extents).for_each(|e| w.put(|lsn| write(1, lsn, e * EXTENT_BLOCKS, EXTENT_BLOCKS)));
+    w.put(|lsn| boundary(lsn, 1));
+    w.keep(1, &[1]);
+    let other = w.crowd(left);
+    (w, other)
+}
+
+fn extents(first: u32, count: u32) -> BlockRange {
+    BlockRange::new(BlockIndex(first * EXTENT_BLOCKS), count * EXTENT_BLOCKS)
+}
+
+#[test]
+fn a_restart_does_not_repeat_writes_whose_space_others_have_taken() {
+    // The second case frees the pages of the discarded extents too, so that only the state entry is left.
+    for passes in [1, 5] {
+        let mut w = Writer::new(64, StoreConfig { log_retain_bytes: 8 * MIB, ..small() });
+        for pass in 0..passes {
+            let (range, snapshot) = (extents(pass * 30, 30), pass + 1);
+            range
+                .extents()
+                .collect::<Vec<_>>()
+                .iter()
+                .rev()
+                .for_each(|e| w.put(|lsn| write(1, lsn, e.first_block().0, 1)));
+            w.put(|lsn| boundary(lsn, snapshot));
+            w.rig.idle();
+            w.put(|lsn| zero(1, lsn, range.start.0, range.count));
+            w.keep(snapshot, &[]);
+            w.rig.idle();
+        }
+        w.crowd(10);
+        w.rig.restart(Cut::LoseAll);
+        assert_eq!(
+            w.rig.store.replica_state(key(0)).map(|state| state.trim.lsn),
+            Some(Lsn(0)),
+            "the log is kept"
+        );
+        assert_eq!(w.spare(), 10);
+        w.rig.idle();
+        assert!(w.rig.store.is_settled());
+        assert_eq!(w.spare(), 10);
+    }
+}
+
+#[test]
+fn a_discard_whose_versions_do_not_fit_is_refused_and_stops_nobody() {
+    let (mut w, other) = with_snapshot(16, 4);
+    let trim = |w: &mut Writer, e: u32| w.offer(|lsn| zero(1, lsn, e * EXTENT_BLOCKS + 1, EXTENT_BLOCKS - 1));
+    assert_eq!((0..16).filter(|e| trim(&mut w, *e)).count(), 4);
+    // The other segment writes three times the journal's size over its own blocks.
+    for lsn in other + 1..=other + 48 {
+        let outcome = w.rig.run(key(1), append(vec![write(1, lsn, EXTENT_BLOCKS, EXTENT_BLOCKS)]));
+        assert!(matches!(outcome, StoreOutcome::Appended { .. }), "{outcome:?}");
+        w.rig.order(key(1), StoreOrder::Commit { lsn: Lsn(lsn) });
+    }
+    assert_eq!(joined(w.rig.run(key(0), read_snapshot(1, 0, EXTENT_BLOCKS))), content(0, EXTENT_BLOCKS, 1));
+    // A deletion makes the discards free of charge, also after a restart that precedes the next map.
+    w.keep(1, &[]);
+    w.rig.idle();
+    assert!((0..16).all(|e| trim(&mut w, e)));
+    w.rig.restart(Cut::LoseAll);
+    w.rig.idle();
+    assert!(w.rig.store.is_settled());
+    assert_eq!(w.spare(), 4);
+}
+
+#[test]
+fn versions_that_fill_the_disk_exactly_are_stored_despite_a_power_cut_at_any_step() {
+    for (steps, cut) in
+        (0..).flat_map(|steps| [Cut::LoseAll, Cut::Torn, Cut::KeepAll].map(|cut| (steps, cut)))
+    {
+        let (mut w, _) = with_snapshot(2, 2);
+        (0..2).for_each(|e| w.put(|lsn| zero(1, lsn, e * EXTENT_BLOCKS + 1, EXTENT_BLOCKS - 1)));
+        w.rig.call(|store, now, out| store.checkpoint(now, out));
+        let is_over = !(0..steps).all(|_| w.rig.step());
+        w.rig.restart(cut);
+        w.rig.order(key(0), StoreOrder::Commit { lsn: Lsn(w.lsn) });
+        w.rig.idle();
+        assert!(w.rig.store.is_settled(), "{cut:?} after {steps} steps");
+        let all = [content(0, EXTENT_BLOCKS, 1), content(EXTENT_BLOCKS, EXTENT_BLOCKS, 2)].concat();
+        assert!(joined(w.rig.run(key(0), read_snapshot(1, 0, 2 * EXTENT_BLOCKS))) == all);
+        if is_over {
+            return assert!(steps > 10);
+        }
+    }
+}
+
+#[test]
+fn a_credit_keeps_its_space_from_others_and_counts_only_blocks_that_exist() {
+    let (mut w, other) = with_snapshot(8, 3);
+    let is_reserved = |outcome: StoreOutcome| matches!(outcome, StoreOutcome::SpaceReserved { .. });
+    assert_eq!(w.reserve(extents(0, 4), w.lsn), StoreOutcome::Refused(StoreRefusal::Full));
+    assert!(is_reserved(w.reserve(extents(6, 500), w.lsn)), "only two of these extents hold data");
+    let new_data = append(vec![write(1, other + 1, 0, 1)]);
+    assert_eq!(w.rig.run(key(1), new_data), StoreOutcome::Refused(StoreRefusal::Full));
+    // The first discard is still on its way when the owner asks for the second one.
+    assert!(!is_reserved(w.reserve(extents(0, 2), w.lsn + 1)));
+    w.put(|lsn| zero(1, lsn, 6 * EXTENT_BLOCKS, 500 * EXTENT_BLOCKS));
+}
+
+#[test]
+fn a_reset_keeps_a_round_from_overwriting_blocks_without_their_versions() {
+    for steps in 0..12 {
+        let (mut w, _) = with_snapshot(1, 4);
+        w.put(|lsn| write(1, lsn, 0, 1));
+        // After a restart, the round needs no journal entry that the reset could share a batch with.
+        w.put(|lsn| record(1, lsn, RecordBody::Start));
+        w.rig.restart(Cut::LoseAll);
+        w.rig.call(|store, now, out| store.checkpoint(now, out));
+        w.rig.order(key(0), StoreOrder::Reset { base: LogPosition::new(Epoch(2), Lsn(9)), sealed: Epoch(2) });
+        // Nobody pumps the store, so the reset does not reach the journal.
+        for _ in 0..steps {
+            let Some(done) = w.rig.disk.step() else { break };
+            w.rig.call(|store, now, out| store.disk_done(now, done, out));
+        }
+        w.rig.restart(Cut::KeepAll);
+        w.rig.idle();
+        assert!(
+            snapshot_content(w.rig.run(key(0), read_snapshot(1, 0, 1))) == content(0, 1, 1),
+            "after {steps} steps"
+        );
+    }
+}
+
+#[test]
+fn a_block_of_any_snapshot_costs_at_most_three_disk_reads() {
+    const SNAPSHOTS: u32 = 40;
+    const BLOCKS: u32 = 4 * EXTENT_BLOCKS;
+    let (mut w, mut rng) = (Writer::new(64, small()), Rng(1));
+    let (mut live, mut states) = (vec![None; BLOCKS as usize], Vec::new());
+    for snapshot in 1..=SNAPSHOTS {
+        for _ in 0..60 {
+            let block = rng.below(u64::from(BLOCKS - 4)) as u32;
+            w.put(|lsn| write(1, lsn, block, 4));
+            live[block as usize..][..4].fill(Some(w.lsn));
+        }
+        w.put(|lsn| boundary(lsn, snapshot));
+        states.push(live.clone());
+    }
+    w.rig.idle();
+    assert!(w.rig.store.extents_of(key(0)) > 30, "the versions need more pages than the cache holds");
+    for (snapshot, state) in (1..).zip(states) {
+        for block in (0..20).map(|_| rng.below(BLOCKS.into()) as u32) {
+            let (number, mut reads) = (w.rig.order(key(0), read_snapshot(snapshot, block, 1)), 0);
+            while !w.rig.outcomes.contains_key(&number) {
+                reads += u32::from(w.rig.step());
+            }
+            let expected =
+                state[block as usize].map_or(vec![0; BLOCK_BYTES], |lsn| content(block, 1, lsn).to_vec());
+            assert!(snapshot_content(w.rig.outcomes.remove(&number).unwrap()) == expected);
+            assert!(reads <= 3, "{reads} reads for block {block} of snapshot {snapshot}");
+        }
+    }
+}
+
+#[test]
+fn partial_discards_wait_when_their_tombstones_exceed_the_memory_limit() {
+    let mut w = Writer::new(128, small());
+    (0..100).for_each(|e| w.put(|lsn| write(1, lsn, e * EXTENT_BLOCKS, 1)));
+    w.rig.idle();
+    // The disk completes nothing, so writeback cannot make room.
+    let accepted = (0..100).take_while(|e| {
+        let lsn = w.lsn + 1 + u64::from(*e);
+        let number =
+            w.rig.order(key(0), append(vec![zero(1, lsn, e * EXTENT_BLOCKS + 1, EXTENT_BLOCKS - 1)]));
+        w.rig.order(key(0), StoreOrder::Commit { lsn: Lsn(lsn) });
+        !w.rig.outcomes.contains_key(&number)
+    });
+    let accepted = accepted.count() as u64;
+    assert!((1..30).contains(&accepted), "{accepted} discards of 32 KiB each fit into 768 KiB");
+    w.lsn += accepted;
+    w.rig.settle();
+    assert!(w.offer(|lsn| zero(1, lsn, 99 * EXTENT_BLOCKS + 1, EXTENT_BLOCKS - 1)));
+}
+
+#[test]
+fn the_space_of_a_deleted_snapshot_is_freed_despite_a_restart_at_any_time() {
+    const EXTENTS: u32 = 3;
+    let keep = |rig: &mut Rig, numbers: &[u32]| rig.store.keep_snapshots(key(0), &kept(2, numbers));
+    for rounds in 0.. {
+        let mut rig = rig();
+        keep(&mut rig, &[1, 2]);
+        // Snapshot 1 holds one block of each extent, and snapshot 2 holds all. They share each version extent.
+        let mut lsn = 0;
+        for (snapshot, first, count) in [(1, 0, 1), (2, 1, EXTENT_BLOCKS - 1), (3, 0, EXTENT_BLOCKS)] {
+            for extent in 0..EXTENTS {
+                lsn += 1;
+                put(&mut rig, write(1, lsn, extent * EXTENT_BLOCKS + first, count));
+                rig.idle();
+            }
+            lsn += 1;
+            put(&mut rig, boundary(lsn, snapshot));
+        }
+        assert_eq!(rig.store.extents_of(key(0)), u64::from(2 * EXTENTS));
+        keep(&mut rig, &[1]);
+        for _ in 0..rounds {
+            rig.now = rig.now.max(rig.store.next_timer().unwrap_or_default());
+            rig.settle();
+        }
+        let is_over = rig.store.next_timer().is_none();
+        rig.restart(Cut::KeepAll);
+        keep(&mut rig, &[1]);
+        rig.idle();
+        assert_eq!(rig.store.extents_of(key(0)), u64::from(EXTENTS + 1), "after {rounds} rounds");
+        for extent in 0..EXTENTS {
+            let block = extent * EXTENT_BLOCKS;
+            assert_eq!(
+                joined(rig.run(key(0), read_snapshot(1, block, 1))),
+                content(block, 1, u64::from(extent) + 1)
+            );
+        }
+        if is_over {
+            return assert!(rounds > 2, "the compaction takes several rounds");
+        }
+    }
+}
