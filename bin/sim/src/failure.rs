@@ -28,6 +28,12 @@ pub enum Checker {
     NoError,
     /// A snapshot never changes, and its space is freed when it is deleted.
     Snapshots,
+    /// A rollback that succeeds leaves its volume equal to the snapshot.
+    Rollbacks,
+    /// After every input, each disk's free space covers the worst-case need of its records.
+    Space,
+    /// After all faults have healed, each disk writes back all committed records although nothing is deleted.
+    Settling,
     /// The engine does not panic.
     NoPanic,
 }
@@ -39,6 +45,9 @@ impl fmt::Display for Checker {
             Checker::Durability => "durability",
             Checker::Progress => "progress",
             Checker::Snapshots => "snapshots",
+            Checker::Rollbacks => "rollbacks",
+            Checker::Space => "space",
+            Checker::Settling => "settling",
             Checker::EqualCopies => "equal copies",
             Checker::BoundedMemory => "bounded memory",
             Checker::OneOwner => "one owner",

@@ -193,6 +193,7 @@ impl World {
                 self.pause_balancing(paused);
             }
             FaultKind::Snapshots => self.clone_some_snapshot(),
+            FaultKind::Rollbacks => self.begin_rollback(),
             FaultKind::Vms => self.reassign_vm(),
             FaultKind::Away => self.leave_during_burst(lasts),
             FaultKind::NoSpace => self.fill_file_systems(lasts),

@@ -1,5 +1,6 @@
-//! The final phase of a run. All faults heal, every request must complete, and every copy must resync. The
-//! simulator then reads all cells through every gateway, checks the history and compares the copies.
+//! The final phase of a run. All faults heal, every disk must settle without any deletion, every request must
+//! complete, and every copy must resync. The simulator then reads all cells through every gateway, checks
+//! the history and compares the copies.
 
 use crate::failure::{Checker, Failure};
 use crate::nbd::Verb;
@@ -41,11 +42,22 @@ impl World {
         self.recover_vm();
         let idle =
             |w: &World| w.clients.iter().all(|c| c.is_ready() && c.outstanding() == 0 || !w.has_volume(c));
-        self.run_until(ANSWERED_WITHIN, "every request is answered", idle)?;
-        if self.options.wide && self.options.faults.contains(&crate::FaultKind::Snapshots) {
+        self.end_rollback("the run ends")?;
+        let is_idle = self.comes_true(ANSWERED_WITHIN, idle)?;
+        // The copies first need time to learn which of their records are committed.
+        self.run_for(WRITTEN_BACK_WITHIN)?;
+        self.check_that_disks_settle()?;
+        let may_be_filled = self.options.wide && self.options.faults.contains(&crate::FaultKind::Snapshots);
+        let may_wait = !is_idle && may_be_filled && self.has_full_disk();
+        self.watch.waited_for_space += u64::from(may_wait);
+        if may_be_filled && (is_idle || may_wait) {
             // A disk that snapshots have filled accepts no changes, so its copies lag until they are deleted.
             self.read_every_snapshot()?;
             self.delete_every_snapshot();
+        }
+        if !is_idle {
+            let limit = if may_wait { ANSWERED_WITHIN } else { Duration::ZERO };
+            self.run_until(limit, "every request is answered", idle)?;
         }
         // Wait until recent discards have freed their space. Only then is it clear which copies lack space.
         self.run_for(WRITTEN_BACK_WITHIN)?;
@@ -63,6 +75,7 @@ impl World {
         self.compare_copies()?;
         // The reads and the comparison may have found more damage.
         self.run_until_healthy()?;
+        self.check_that_disks_settle()?;
         self.check_that_deleted_snapshots_are_freed()
     }
 

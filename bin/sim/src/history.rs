@@ -22,8 +22,8 @@ const MAX_EXPLANATIONS: usize = 1_000_000;
 /// distinguishes these values, so merging them shrinks the search.
 const UNOBSERVED: Value = Value::MAX;
 
-/// The client number under which snapshots and clones appear.
-const OPERATOR: usize = 9999;
+/// The client number under which snapshots, clones and rollbacks appear.
+pub(crate) const OPERATOR: usize = 9999;
 
 /// The kind of an operation, with its values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

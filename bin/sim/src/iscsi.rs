@@ -3,7 +3,7 @@
 //!
 //! Source: RFC 7143 11 (PDUs), SBC-4 5.3 (COMPARE AND WRITE), SPC-4 4.5 (sense data).
 
-use crate::client::NO_SPACE;
+use crate::client::{NO_SPACE, NOT_PERMITTED};
 use crate::nbd::ServerMessage;
 use bytes::{Buf, Bytes, BytesMut};
 use holdfast_types::SECTOR_BYTES;
@@ -182,6 +182,9 @@ impl Iscsi {
             (CHECK_CONDITION, [0x70 | 0xf0, _, key, ..]) if key & 0xf == 0xe => MISCOMPARE,
             (CHECK_CONDITION, [0x70 | 0xf0, _, key, ..]) if key & 0xf == 6 => NOT_BEGUN,
             (CHECK_CONDITION, [0x70 | 0xf0, _, 7, _, _, _, _, _, _, _, _, _, 0x27, 0x07, ..]) => NO_SPACE,
+            (CHECK_CONDITION, [0x70 | 0xf0, _, 7, _, _, _, _, _, _, _, _, _, 0x27, 0x00, ..]) => {
+                NOT_PERMITTED
+            }
             _ => 0x1000 + u32::from(status) + sense.get(2).map_or(0, |k| u32::from(*k) << 16),
         };
         ServerMessage::Reply { cookie: tag.into(), error, data: if error == 0 { data } else { Bytes::new() } }

@@ -5,11 +5,17 @@ use holdfast_types::{BLOCK_BYTES, EXTENT_BYTES, SECTOR_BYTES, SEGMENT_BYTES};
 
 /// The extents that [`Layout::wide`] adds. They outnumber the pages of a simulated disk.
 const WIDE_EXTENTS: std::ops::Range<u64> = 16..144;
+/// The extents that clients of [`Layout::dense`] fill completely.
+const DENSE_EXTENTS: std::ops::Range<u64> = 16..24;
+/// Number of blocks at the start of a dense extent that are not part of its body.
+const HEAD_BLOCKS: u64 = 2;
 
 /// The offset and size of each cell. Cells form groups of adjacent, equally sized cells.
 #[derive(Clone, Debug)]
 pub struct Layout {
     cells: Vec<(u64, usize)>,
+    /// The first and last cell of each body. A body is an extent without its first few blocks.
+    bodies: Vec<(usize, usize)>,
 }
 
 impl Default for Layout {
@@ -26,7 +32,7 @@ impl Default for Layout {
         let borders = [far + 4 * block, far + EXTENT_BYTES as u64, SEGMENT_BYTES + 4 * block];
         let around = borders.iter().flat_map(|at| (0..4).map(move |n| at - 2 * sector + n * sector));
         cells.extend((0..8).map(|n| far + n * sector).chain(around).map(|at| (at, SECTOR_BYTES)));
-        Self { cells }
+        Self { cells, bodies: Vec::new() }
     }
 }
 
@@ -37,6 +43,23 @@ impl Layout {
         let starts = WIDE_EXTENTS.map(|extent| extent * EXTENT_BYTES as u64);
         layout.cells.extend(starts.flat_map(|at| [at, at + BLOCK_BYTES as u64]).map(|at| (at, BLOCK_BYTES)));
         layout
+    }
+
+    /// Adds bodies to some extents of [`Layout::wide`]. Clients write and trim a body as a whole, so that a
+    /// snapshot needs about one extent for its versions, while the trim frees none.
+    pub(crate) fn dense() -> Self {
+        let (mut layout, block) = (Self::wide(), BLOCK_BYTES as u64);
+        for start in DENSE_EXTENTS.map(|extent| extent * EXTENT_BYTES as u64) {
+            layout.bodies.push((layout.len(), layout.len() + 1));
+            let ends = [start + HEAD_BLOCKS * block, start + EXTENT_BYTES as u64 - block];
+            layout.cells.extend(ends.map(|at| (at, BLOCK_BYTES)));
+        }
+        layout
+    }
+
+    /// Returns the first and last cell of each body.
+    pub(crate) fn bodies(&self) -> &[(usize, usize)] {
+        &self.bodies
     }
 
     /// Returns a cell's offset and size in bytes.

@@ -1,7 +1,7 @@
 //! Runs the simulator.
 //!
 //! ```text
-//! cargo run -p holdfast-sim -- --seed N [--steps M] [--nodes 1|3|5] [--disks 1..4] [--faults crash,partition,pause,hang,slow,bitflip,control,disconnect,gone,move,stop,volumes,lost,fail,unreadable,add,abort,vms,away,nospace,blackout,lastcopy,evacuate,balance|none]
+//! cargo run -p holdfast-sim -- --seed N [--steps M] [--nodes 1|3|5] [--disks 1..4] [--faults crash,partition,pause,hang,slow,bitflip,control,disconnect,gone,move,stop,volumes,lost,fail,unreadable,add,abort,vms,away,nospace,blackout,lastcopy,evacuate,balance,snapshots,rollbacks|none]
 //! cargo run -p holdfast-sim -- --seeds A..B ...
 //! ```
 //!
@@ -10,6 +10,7 @@
 //! - `--small-disks` uses disks that occasionally fill up.
 //! - `--discards` makes clients also zero whole extents and segments.
 //! - `--wide` makes clients use more extents than a disk has pages.
+//! - `--nearly-full` adds to `--wide` smaller disks, and clients that fill extents and trim most of each.
 //! - `--one-checksum` makes clients write blocks that all have the same checksum.
 //! - `--mixed` derives the cluster, the workload and the faults from each seed.
 //! - `--agents` simulates the VM agents instead of the storage. It takes only seeds and `--verbose`.

@@ -59,10 +59,12 @@ pub enum FaultKind {
     Balance,
     /// An operator takes, reads, clones and deletes snapshots.
     Snapshots,
+    /// The operator also rolls volumes back while clients use them. Requires `Snapshots`.
+    Rollbacks,
 }
 
 impl FaultKind {
-    pub const ALL: [FaultKind; 25] = [
+    pub const ALL: [FaultKind; 26] = [
         FaultKind::Crash,
         FaultKind::Partition,
         FaultKind::Pause,
@@ -88,6 +90,7 @@ impl FaultKind {
         FaultKind::Evacuate,
         FaultKind::Balance,
         FaultKind::Snapshots,
+        FaultKind::Rollbacks,
     ];
 
     /// Returns the name used in `--faults`.
@@ -118,6 +121,7 @@ impl FaultKind {
             FaultKind::Evacuate => "evacuate",
             FaultKind::Balance => "balance",
             FaultKind::Snapshots => "snapshots",
+            FaultKind::Rollbacks => "rollbacks",
         }
     }
 }
@@ -143,6 +147,9 @@ pub struct Options {
     pub discards: bool,
     /// True if clients use more extents than a disk has pages, so that stores must forget tombstones.
     pub wide: bool,
+    /// True if the disks are full for much of the run. Clients also fill whole extents, and trim all but a few
+    /// blocks of each. Requires `wide`.
+    pub nearly_full: bool,
     /// True if all whole blocks that clients write have the same checksum. Crashes then keep all writes, because
     /// only a checksum can reveal a write that a power cut has lost.
     pub one_checksum: bool,
@@ -165,20 +172,30 @@ impl Options {
     /// more than all faults together, which rarely let the cluster reach a deep state (Groce et al., "Swarm
     /// Testing", 2012).
     pub fn mixed(seed: u64) -> Self {
-        use FaultKind::{BitFlip, Blackout, Fail, Gone, LastCopy, Lost, Unreadable};
+        use FaultKind::{
+            BitFlip, Blackout, Crash, Fail, Gone, LastCopy, Lost, Rollbacks, Snapshots, Unreadable,
+        };
         // These faults destroy data. Combining two groups could legitimately lose a write.
         const DESTRUCTIVE: [&[FaultKind]; 6] =
             [&[BitFlip, Unreadable], &[Gone], &[Lost], &[Fail], &[Blackout], &[LastCopy]];
         let mut rng = Rng(seed);
         let harmless = FaultKind::ALL.into_iter().filter(|kind| !DESTRUCTIVE.concat().contains(kind));
-        let undrawn = [FaultKind::Evacuate, FaultKind::Balance, FaultKind::Snapshots];
+        let undrawn = [FaultKind::Evacuate, FaultKind::Balance, Snapshots, Rollbacks];
         let harmless = harmless.filter(|kind| !undrawn.contains(kind));
         let mut faults: BTreeSet<FaultKind> = harmless.filter(|_| rng.one_in(4)).collect();
-        faults.extend(DESTRUCTIVE.get(rng.below(9) as usize).copied().unwrap_or(&[FaultKind::Crash]));
+        faults.extend(DESTRUCTIVE.get(rng.below(9) as usize).copied().unwrap_or(&[Crash]));
         // Decide this without a draw, so that the seeds in failed_seeds.txt keep their runs.
         faults.extend(seed.is_multiple_of(4).then_some(FaultKind::Evacuate));
-        let wide = rng.one_in(3);
-        faults.extend(seed.is_multiple_of(8).then_some(FaultKind::Snapshots));
+        // A good third of the seeds have these remainders, which the oldest seeds in failed_seeds.txt lack.
+        let nearly_full = [0, 6, 7, 9, 13, 15].contains(&(seed % 17));
+        let wide = rng.one_in(3) || nearly_full;
+        faults.extend(seed.is_multiple_of(8).then_some(Snapshots));
+        faults.extend(seed.is_multiple_of(32).then_some(Rollbacks));
+        if nearly_full {
+            // A restart makes a store execute its log again, when other data may have taken the space.
+            faults.extend([Snapshots, Crash]);
+            faults.extend(seed.is_multiple_of(2).then_some(Rollbacks));
+        }
         // A failed write may leave a batch with old data, which only a checksum reveals.
         let one_checksum =
             seed.is_multiple_of(16) && !faults.contains(&FaultKind::NoSpace) && !faults.contains(&Fail);
@@ -192,6 +209,7 @@ impl Options {
             small_disks: !wide && rng.one_in(5) && !seed.is_multiple_of(8),
             discards: wide || rng.one_in(2),
             wide,
+            nearly_full,
             ..Self::default()
         }
     }
@@ -211,6 +229,7 @@ impl Default for Options {
             small_disks: false,
             discards: false,
             wide: false,
+            nearly_full: false,
             one_checksum: false,
             verbose: false,
         }
@@ -258,6 +277,7 @@ pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<CommandLine,
             "--small-disks" => options.small_disks = true,
             "--discards" => options.discards = true,
             "--wide" => options.wide = true,
+            "--nearly-full" => (options.nearly_full, options.wide) = (true, true),
             "--one-checksum" => options.one_checksum = true,
             "--mixed" => mixed = true,
             "--agents" => agents = true,
@@ -312,6 +332,12 @@ mod tests {
         assert_eq!(line.options.faults, BTreeSet::from([FaultKind::Crash, FaultKind::BitFlip]));
         assert_eq!(read("--seed 3").expect("it is valid").end, 4);
         assert!(read("--faults none").expect("it is valid").options.faults.is_empty());
+    }
+
+    #[test]
+    fn a_third_of_the_mixed_seeds_have_snapshots_on_nearly_full_disks() {
+        let is_full = |options: &Options| options.nearly_full && options.has_any(&[FaultKind::Snapshots]);
+        assert!((0..300).map(Options::mixed).filter(is_full).count() >= 100);
     }
 
     #[test]

@@ -40,6 +40,10 @@ pub struct Summary {
     pub snapshots_read: u64,
     /// Clones created during the fault phase.
     pub clones: u64,
+    /// Rollbacks that succeeded.
+    pub rollbacks: u64,
+    /// 1 if requests waited at the end of the run until snapshots were deleted, otherwise 0.
+    pub waited_for_space: u64,
     /// Completed planned stops.
     pub stopped: u64,
     /// Operations that were still unanswered when a newer session or VM process superseded them.
@@ -86,12 +90,14 @@ impl fmt::Display for Summary {
             kept_out,
             snapshots_read,
             clones,
+            rollbacks,
+            waited_for_space,
             ..
         } = self;
         write!(
             f,
             "{answered} answers, {refused} refused, {activations} activations, {resyncs} resyncs, {swapped} compared and \
-             written, {checks} checks, {superseded} superseded, {aborted} aborted, {stopped} stopped, {vms_taken_over} machines taken over, {kept_out} writes kept out of them, {volumes} volumes, {snapshots_read} snapshots read, {clones} clones, {said_lost} taken for \
+             written, {checks} checks, {superseded} superseded, {aborted} aborted, {stopped} stopped, {vms_taken_over} machines taken over, {kept_out} writes kept out of them, {volumes} volumes, {snapshots_read} snapshots read, {clones} clones, {rollbacks} rollbacks, {waited_for_space} waits for space, {said_lost} taken for \
              lost, {damaged} blocks damaged, {added} disks added, {replaced} placed anew, {moved_for_room} of them for room, \
              {without_room} without room in {} ms",
             self.simulated_ms
@@ -147,6 +153,8 @@ impl World {
             volumes: self.watch.volumes,
             snapshots_read: self.watch.snapshots_read,
             clones: self.watch.clones,
+            rollbacks: self.watch.rollbacks,
+            waited_for_space: self.watch.waited_for_space,
             replaced: self.watch.replaced,
             evacuated: self.watch.evacuated,
             balanced: self.watch.balanced,

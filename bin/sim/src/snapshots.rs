@@ -8,11 +8,12 @@ use crate::event::Event;
 use crate::failure::{Checker, Failure};
 use crate::history::Value;
 use crate::machine::DISK_NUMBER;
-use crate::nbd::{Nbd, ServerMessage, Verb};
+use crate::nbd::ServerMessage;
 use crate::options::FaultKind;
+use crate::session::Session;
 use crate::world::{VOLUME, World};
 use holdfast_cluster::{Command, CommandResult, NewSnapshot, SnapshotCommand, Subject, UnixSeconds};
-use holdfast_engine::{ClientKind, ConnectionInfo, FrontEndKind, Input};
+use holdfast_engine::Input;
 use holdfast_types::{
     ConnectionId, Duration, EXTENT_BYTES, NodeId, SEGMENT_BYTES, SegmentKey, SessionId, SnapshotId,
     SnapshotKind, Time,
@@ -65,18 +66,14 @@ struct Taking {
 #[derive(Debug)]
 struct Reading {
     id: SnapshotId,
-    node: NodeId,
-    /// The daemon incarnation that has the connection.
-    process: u64,
-    connection: ConnectionId,
-    nbd: Nbd,
+    session: Session,
     since: Time,
     values: BTreeMap<u64, Value>,
 }
 
 impl Snapshots {
     pub(crate) fn is_reading_from(&self, connection: ConnectionId) -> bool {
-        self.reading.as_ref().is_some_and(|reading| reading.connection == connection)
+        self.reading.as_ref().is_some_and(|reading| reading.session.connection == connection)
     }
 
     pub(crate) fn fenced(&mut self, number: u64, done: bool) {
@@ -95,6 +92,7 @@ impl World {
         if self.snapshots.reading.as_ref().is_some_and(|reading| now.since(reading.since) > READ_TIMEOUT) {
             self.stop_reading()?;
         }
+        self.step_rollback()?;
         if self.snapshots.taking.is_some() {
             return self.continue_snapshot();
         }
@@ -132,6 +130,29 @@ impl World {
         Some((id, self.snapshots.kept[&id].values.clone()?))
     }
 
+    /// Returns a random snapshot of the main volume or of the operator's, with the simulator's ID of that volume
+    /// and with its values, if these are known.
+    pub(crate) fn any_rollback_target(&mut self) -> Option<(SnapshotId, u64, Vec<Value>)> {
+        let (id, values) = self.any_known_snapshot()?;
+        let number = (self.snapshots.kept[&id].first_cell / self.layout.len()) as u64;
+        (number != DISK_NUMBER).then_some((id, number, values))
+    }
+
+    /// Returns a snapshot's values. If they are not known yet, reads them as soon as the operator is free to.
+    pub(crate) fn ask_for_values(
+        &mut self,
+        id: SnapshotId,
+        node: NodeId,
+    ) -> Result<Option<Vec<Value>>, Failure> {
+        let Some(values) = self.snapshots.kept.get(&id).map(|taken| taken.values.clone()) else {
+            return Ok(None);
+        };
+        if values.is_none() && self.snapshots.reading.is_none() {
+            self.begin_reading(id, node)?;
+        }
+        Ok(values)
+    }
+
     /// Returns `None` if the control plane is unavailable or refuses.
     pub(crate) fn apply_snapshot_command(&mut self, command: SnapshotCommand) -> Option<CommandResult> {
         let result =
@@ -146,13 +167,27 @@ impl World {
         subjects.extend(self.operator.current.map(|(number, volume)| (number, Subject::Volume(volume))));
         subjects.extend(self.machine.vm.map(|(vm, _)| (DISK_NUMBER, Subject::Vm(vm))));
         let (number, subject) = subjects[self.rng.below(subjects.len() as u64) as usize];
+        self.begin_snapshot_of(number, subject, SnapshotKind::Manual);
+    }
+
+    /// Begins a snapshot of the volume with the simulator's ID `number`. Returns `None` if the operator is taking
+    /// another one, or if the control plane does not accept it.
+    pub(crate) fn begin_snapshot_of(
+        &mut self,
+        number: u64,
+        subject: Subject,
+        kind: SnapshotKind,
+    ) -> Option<SnapshotId> {
+        if self.snapshots.taking.is_some() {
+            return None;
+        }
         self.snapshots.next += 1;
         let name = format!("s{}", self.snapshots.next);
-        let new = NewSnapshot { subject, name, kind: SnapshotKind::Manual, now: UnixSeconds(0) };
-        let Some(CommandResult::Snapshots(ids)) =
-            self.apply_snapshot_command(SnapshotCommand::Begin(new.into()))
+        let new = NewSnapshot { subject, name, kind, now: UnixSeconds(0) };
+        let CommandResult::Snapshots(ids) =
+            self.apply_snapshot_command(SnapshotCommand::Begin(new.into()))?
         else {
-            return;
+            return None;
         };
         let mut unfenced = BTreeMap::new();
         for segment in self.map().segments_of(ids[0].volume) {
@@ -162,6 +197,7 @@ impl World {
         let (first_cell, begun) = (number as usize * self.layout.len(), self.history.moment());
         let taken = Taken { first_cell, period: begun..begun, values: None };
         self.snapshots.taking = Some(Taking { subject, id: ids[0], taken, unfenced });
+        Some(ids[0])
     }
 
     /// Fences one more segment, or finishes the snapshot. Clients run between any two fences.
@@ -197,39 +233,24 @@ impl World {
         else {
             return Ok(());
         };
-        let connection = ConnectionId(self.next_connection);
-        self.next_connection += 1;
         self.note(|| format!("operator reads {name} through node {node}"));
-        let (process, since, nbd) = (self.nodes[&node].run, self.queue.now(), Nbd::new(name));
-        self.snapshots.reading =
-            Some(Reading { id, node, process, connection, nbd, since, values: BTreeMap::new() });
-        let (kind, client) = (FrontEndKind::Nbd, ClientKind::Trusted);
-        let opening = ConnectionInfo { kind, client, portal: String::new(), entropy: [0; 32] };
-        self.input(node, Input::SessionOpened { connection, opening })
-    }
-
-    fn is_connected(&self, reading: &Reading) -> bool {
-        self.nodes[&reading.node].is_running() && self.nodes[&reading.node].run == reading.process
+        let (session, since) = (self.open_session(node, name)?, self.queue.now());
+        self.snapshots.reading = Some(Reading { id, session, since, values: BTreeMap::new() });
+        Ok(())
     }
 
     fn stop_reading(&mut self) -> Result<(), Failure> {
-        match self.snapshots.reading.take().filter(|reading| self.is_connected(reading)) {
-            Some(reading) => self.input(reading.node, Input::SessionClosed(reading.connection)),
-            None => Ok(()),
-        }
+        self.snapshots.reading.take().map_or(Ok(()), |reading| self.close_session(&reading.session))
     }
 
     /// Handles bytes from the gateway through which a snapshot is being read.
     pub(crate) fn snapshot_bytes(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         let Some(mut reading) = self.snapshots.reading.take() else { return Ok(()) };
         let is_listed = self.map().snapshot(reading.id).is_some_and(|snapshot| snapshot.is_listed());
-        let (mut send, mut has_ended) = (Vec::new(), !self.is_connected(&reading));
-        for message in reading.nbd.received(bytes, &mut send) {
+        let (mut send, mut has_ended) = (Vec::new(), !self.is_connected(&reading.session));
+        for message in reading.session.nbd.received(bytes, &mut send) {
             match message {
-                ServerMessage::Ready => send.extend((0..self.layout.len()).map(|cell| {
-                    let (offset, size) = self.layout.cell(cell);
-                    reading.nbd.command(Verb::Read, cell as u64, offset, size as u32, &[])
-                })),
+                ServerMessage::Ready => send.extend(reading.session.read_all(&self.layout)),
                 ServerMessage::Reply { cookie, error: 0, data } => {
                     reading.values.extend([(cookie, value_of(&data)?)])
                 }
@@ -249,14 +270,12 @@ impl World {
             self.compare_snapshot(reading.id, reading.values.values().copied().collect())?;
             has_ended = true;
         }
-        let (node, connection) = (reading.node, reading.connection);
-        self.snapshots.reading = Some(reading);
-        match has_ended {
-            true => self.stop_reading(),
-            false => send
-                .into_iter()
-                .try_for_each(|bytes| self.input(node, Input::SessionBytes { connection, bytes })),
+        if has_ended {
+            return self.close_session(&reading.session);
         }
+        self.send_in_session(&reading.session, send)?;
+        self.snapshots.reading = Some(reading);
+        Ok(())
     }
 
     fn compare_snapshot(&mut self, id: SnapshotId, values: Vec<Value>) -> Result<(), Failure> {
@@ -297,12 +316,16 @@ impl World {
         Ok(())
     }
 
+    /// Deletes all snapshots but those that an interrupted rollback needs.
     pub(crate) fn delete_every_snapshot(&mut self) {
-        let snapshots = std::mem::take(&mut self.snapshots.kept).into_keys().collect();
+        let map = self.map();
+        let unneeded = self.snapshots.kept.extract_if(.., |id, _| !map.rollback_needs(*id));
+        let snapshots = unneeded.map(|(id, _)| id).collect();
         self.apply_snapshot_command(SnapshotCommand::Delete { snapshots });
     }
 
-    /// Deletes all snapshots and clones. No copy may then have more extents than its cells need.
+    /// Deletes all snapshots and clones. No copy may then have more extents than its cells need, unless an
+    /// interrupted rollback keeps a snapshot of its volume.
     pub(crate) fn check_that_deleted_snapshots_are_freed(&mut self) -> Result<(), Failure> {
         if !self.options.faults.contains(&FaultKind::Snapshots) {
             return Ok(());
@@ -313,7 +336,8 @@ impl World {
         let extents: BTreeSet<(u64, u64)> =
             offsets.map(|at| (at / SEGMENT_BYTES, at / EXTENT_BYTES as u64)).collect();
         self.run_until(FREED_WITHIN, "the space of deleted snapshots is free", |w| {
-            w.control.map.segments.values().all(|info| {
+            let map = &w.control.map;
+            map.segments.values().filter(|s| !map.rollbacks.contains_key(&s.key.segment.volume)).all(|info| {
                 let needed =
                     extents.iter().filter(|(segment, _)| *segment == u64::from(info.key.segment.index));
                 info.active

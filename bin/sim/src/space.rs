@@ -1,13 +1,18 @@
 //! Reports disk health and free space to the control plane, as the daemon does. Also determines which copies
 //! fit on no disk at the end of a run. This uses the real disk usage, not the control plane's view.
+//!
+//! The checks of the stores' space accounting are here too.
 
 use crate::disk::node_of;
+use crate::failure::{Checker, Failure};
 use crate::options::FaultKind;
 use crate::world::World;
 use holdfast_cluster::{Command, DiskState};
 use holdfast_engine::route::disks::DiskPhase;
-use holdfast_store::Usage;
+use holdfast_store::testing::Rng;
+use holdfast_store::{Store, Usage};
 use holdfast_types::{DiskId, Duration, NodeId, ReplicaRef, SEGMENT_BYTES, SegmentInfo, SegmentKey};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Capacity of a disk in extents when `--small-disks` is set. Clients write to more extents than this, so
@@ -16,6 +21,10 @@ use std::sync::Arc;
 const SMALL_DISK_EXTENTS: u32 = 4;
 /// Size of a whole segment in extents when `--wide` is set. Clients can then fill any disk with one segment.
 const WIDE_SEGMENT_EXTENTS: u32 = 64;
+/// Capacities of a disk in extents when `--nearly-full` is set.
+const NEARLY_FULL_EXTENTS: Range<u64> = 24..46;
+/// Timeout for all disks to open and to write back their committed records.
+const SETTLED_WITHIN: Duration = Duration::from_secs(30);
 /// Interval between disk status reports.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -31,14 +40,53 @@ impl World {
         SEGMENT_BYTES / (self.segment_extents() - 1)
     }
 
-    /// Returns a node's disk capacity in extents, or `None` unless small disks are enabled. With an odd seed,
-    /// node 5 gets twice the capacity, so that it can take over a copy from a full disk.
+    /// Returns a node's disk capacity in extents, or `None` if it has the usual size. With small disks and an odd
+    /// seed, node 5 gets twice the capacity, so that it can take over a copy from a full disk.
     pub(crate) fn extents_of_small_disk(&self, node: u16) -> Option<u32> {
+        if self.options.nearly_full {
+            let Range { start, end } = NEARLY_FULL_EXTENTS;
+            return Some((start + Rng(self.options.seed).below(end - start)) as u32);
+        }
         // A sole in-sync copy on the larger disk could outgrow `segment_extents`.
         let may_be_sole = self.options.has_any(&[FaultKind::LastCopy, FaultKind::Volumes]);
         let roomy = node == 5 && !may_be_sole && !self.options.seed.is_multiple_of(2);
         let extents = if roomy { 2 * SMALL_DISK_EXTENTS } else { SMALL_DISK_EXTENTS };
         self.options.small_disks.then_some(extents)
+    }
+
+    /// Checks that the free space of a node's disks covers their records. An opening ends with an input too.
+    pub(crate) fn check_space(&self, node: NodeId) -> Result<(), Failure> {
+        let mut stores = self.nodes[&node].process.iter().flat_map(|process| process.engine.stores());
+        stores.try_for_each(|(disk, store)| {
+            store.check_space().map_err(|error| Failure::new(Checker::Space, format!("disk {disk}: {error}")))
+        })
+    }
+
+    /// Returns the store of each disk that is not lost, or `None` for a disk that is not open.
+    fn stores(&self) -> impl Iterator<Item = (DiskId, Option<&Store>)> {
+        let disks = self.nodes.values().flat_map(|node| node.disks.keys().map(move |disk| (node, *disk)));
+        let disks =
+            disks.filter(|(_, disk)| !self.lost_copies(*disk) && !self.faults.declared_lost.contains(disk));
+        disks.map(|(node, disk)| {
+            let mut stores = node.process.iter().flat_map(|process| process.engine.stores());
+            (disk, stores.find(|(id, store)| *id == disk && store.is_open()).map(|(_, store)| store))
+        })
+    }
+
+    /// Waits until every disk is open and has written back all its committed records.
+    pub(crate) fn check_that_disks_settle(&mut self) -> Result<(), Failure> {
+        let unsettled = |w: &World| {
+            w.stores().find(|(_, store)| !store.is_some_and(Store::is_settled)).map(|(disk, _)| disk)
+        };
+        self.comes_true(SETTLED_WITHIN, |w| unsettled(w).is_none())?;
+        let Some(disk) = unsettled(self) else { return Ok(()) };
+        let detail = format!("disk {disk} does not write back its committed records; {}", self.describe());
+        Err(Failure::new(Checker::Settling, detail))
+    }
+
+    /// Returns true if a disk has no space for new data.
+    pub(crate) fn has_full_disk(&self) -> bool {
+        self.stores().any(|(_, store)| store.is_some_and(|store| store.usage().extents_for_new_data == 0))
     }
 
     /// Reports changes in disk health, free space and damage for the nodes that can reach the control plane.

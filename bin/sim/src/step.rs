@@ -79,6 +79,9 @@ impl World {
             Event::ToClient { connection, bytes } if self.snapshots.is_reading_from(connection) => {
                 self.snapshot_bytes(&bytes)
             }
+            Event::ToClient { connection, bytes } if self.rollbacks.is_writing_to(connection) => {
+                self.rollback_bytes(&bytes)
+            }
             Event::ToClient { connection, bytes } => self.client_bytes(connection, &bytes),
             Event::Hangup(connection) => {
                 self.client_hangup(connection);
@@ -161,6 +164,7 @@ impl World {
         let mut outputs = Vec::new();
         process.engine.handle(local, input, &mut outputs);
         process.engine.pump(local, &mut outputs);
+        self.check_space(node)?;
         for output in outputs {
             self.execute_output(node, output)?;
         }
@@ -255,7 +259,7 @@ impl World {
             Output::SessionFenced { number, done } if number >= FIRST_SNAPSHOT_FENCE => {
                 self.snapshots.fenced(number, done)
             }
-            Output::SnapshotsQueried { .. } => {}
+            Output::SnapshotsQueried { number, answer } => self.rollbacks.listed(number, answer),
             Output::SessionFenced { number, done } => self.fence_answered(node, number, done),
         }
         Ok(())

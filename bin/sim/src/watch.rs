@@ -58,6 +58,10 @@ pub struct Watch {
     pub snapshots_read: u64,
     /// Clones created by the operator.
     pub clones: u64,
+    /// Rollbacks that succeeded.
+    pub rollbacks: u64,
+    /// 1 if requests waited at the end of the run until snapshots were deleted.
+    pub waited_for_space: u64,
     /// Completed planned stops.
     pub stopped: u64,
     /// Operations that were still unanswered when a newer session or VM process superseded them.

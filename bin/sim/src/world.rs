@@ -14,6 +14,7 @@ use crate::net::Net;
 use crate::node::{Clock, MAX_DRIFT_PPM, Node, Process};
 use crate::operator::Operator;
 use crate::options::{FaultKind, Options};
+use crate::rollbacks::Rollbacks;
 use crate::snapshots::Snapshots;
 use crate::watch::Watch;
 use holdfast_cluster::{ClusterMap, Command, NewNode, UnixSeconds};
@@ -70,6 +71,7 @@ pub struct World {
     pub(crate) operator: Operator,
     pub(crate) machine: SimVm,
     pub(crate) snapshots: Snapshots,
+    pub(crate) rollbacks: Rollbacks,
     pub(crate) next_connection: u64,
     pub(crate) timers: u64,
 }
@@ -84,7 +86,11 @@ impl World {
             net: Net::default(),
             control: Control::default(),
             clients: Vec::new(),
-            layout: if options.wide { Layout::wide() } else { Layout::default() },
+            layout: match (options.nearly_full, options.wide) {
+                (true, _) => Layout::dense(),
+                (false, true) => Layout::wide(),
+                (false, false) => Layout::default(),
+            },
             history: History::default(),
             faults: Faults::default(),
             trace: Trace::new(options.verbose),
@@ -96,6 +102,7 @@ impl World {
             operator: Operator::default(),
             machine: SimVm::default(),
             snapshots: Snapshots::default(),
+            rollbacks: Rollbacks::default(),
             next_connection: 1,
             timers: 0,
             options: options.clone(),
@@ -401,23 +408,33 @@ impl World {
         what: &str,
         is_so: impl Fn(&World) -> bool,
     ) -> Result<(), Failure> {
-        let until = self.queue.now() + limit;
-        while !is_so(self) {
-            let Some(event) = self.queue.next(until) else {
-                let waiting: usize = self.clients.iter().map(Client::outstanding).sum();
-                let detail = format!(
-                    "after {:.1} s it is not so that {what}; {waiting} requests wait; {}",
-                    limit.as_secs_f64(),
-                    self.describe()
-                );
-                return Err(Failure::new(Checker::Progress, detail));
-            };
-            self.handle_event(event)?;
+        if self.comes_true(limit, is_so)? {
+            return Ok(());
         }
-        Ok(())
+        let waiting: usize = self.clients.iter().map(Client::outstanding).sum();
+        let detail = format!(
+            "after {:.1} s it is not so that {what}; {waiting} requests wait; {}",
+            limit.as_secs_f64(),
+            self.describe()
+        );
+        Err(Failure::new(Checker::Progress, detail))
     }
 
-    fn describe(&self) -> String {
+    /// Processes events until the condition holds. Returns false if `limit` passes first.
+    pub(crate) fn comes_true(
+        &mut self,
+        limit: Duration,
+        is_so: impl Fn(&World) -> bool,
+    ) -> Result<bool, Failure> {
+        let until = self.queue.now() + limit;
+        while !is_so(self) {
+            let Some(event) = self.queue.next(until) else { return Ok(false) };
+            self.handle_event(event)?;
+        }
+        Ok(true)
+    }
+
+    pub(crate) fn describe(&self) -> String {
         let mut text = String::new();
         for info in self.control.map.segments.values() {
             text += &format!("\n  {info:?}");

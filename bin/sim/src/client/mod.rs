@@ -13,8 +13,7 @@
 
 mod replies;
 
-use replies::content_of;
-pub(crate) use replies::value_of;
+pub(crate) use replies::{content_of, value_of};
 
 use crate::event::Event;
 use crate::failure::{Checker, Failure};
@@ -29,7 +28,7 @@ use bytes::Bytes;
 use holdfast_engine::FrontEndKind;
 use holdfast_iscsi::IQN_PREFIX;
 use holdfast_types::{
-    ConnectionId, Duration, EXTENT_BYTES, Generation, NodeId, ProcessId, SECTOR_BYTES, Time,
+    BLOCK_BYTES, ConnectionId, Duration, EXTENT_BYTES, Generation, NodeId, ProcessId, SECTOR_BYTES, Time,
 };
 use std::collections::BTreeMap;
 
@@ -41,11 +40,15 @@ const CHECK_ONE_IN: u64 = 40;
 /// up to twice this value.
 const FAILOVER_TIMEOUT: Duration = Duration::from_millis(300);
 /// NBD's "operation not permitted".
-const NOT_PERMITTED: u32 = 1;
+pub(crate) const NOT_PERMITTED: u32 = 1;
 /// NBD's "no space left on device".
 pub(crate) const NO_SPACE: u32 = 28;
 /// With discards enabled, one in this many requests is a discard.
 const DISCARD_ONE_IN: u64 = 12;
+/// On nearly full disks, one in this many requests fills the body of an extent.
+const FILL_ONE_IN: u64 = 16;
+/// On nearly full disks, one in this many requests begins a trim of all bodies.
+const TRIM_ONE_IN: u64 = 60;
 /// With aborts enabled, one in this many requests is aborted.
 const ABORT_ONE_IN: u64 = 4;
 /// Maximum number of cells (blocks or sectors under test) that one read or write covers.
@@ -358,8 +361,12 @@ impl World {
                 _ => self.request(client, Verb::Read, first, 1, false),
             };
         }
+        if self.options.nearly_full && self.change_bodies(client) {
+            return;
+        }
         if self.options.discards && self.rng.one_in(DISCARD_ONE_IN) {
-            return self.discard(client, first);
+            let other = self.rng.below(self.layout.len() as u64) as usize;
+            return self.change_range(client, (first, other), 0);
         }
         let boots = self.clients[client].next_boot_cell;
         if self.clients[client].is_guest() && boots < self.layout.len() {
@@ -439,9 +446,24 @@ impl World {
         self.send_to_server(connection, bytes);
     }
 
-    /// Zeroes the whole range between cell `one` and another random cell.
-    fn discard(&mut self, client: usize, one: usize) {
-        let other = self.rng.below(self.layout.len() as u64) as usize;
+    /// Sometimes fills the body of one extent, or trims all bodies at once as `fstrim` does. Returns true if it did.
+    fn change_bodies(&mut self, client: usize) -> bool {
+        let bodies = self.layout.bodies().to_vec();
+        if self.rng.one_in(FILL_ONE_IN) {
+            let body = bodies[self.rng.below(bodies.len() as u64) as usize];
+            self.watch.values += 1;
+            self.change_range(client, body, self.watch.values);
+        } else if self.rng.one_in(TRIM_ONE_IN) {
+            bodies.into_iter().for_each(|body| self.change_range(client, body, 0));
+        } else {
+            return false;
+        }
+        true
+    }
+
+    /// Writes `value` to the whole range between two cells. Zero discards the range. Any other value needs a range
+    /// of whole blocks.
+    fn change_range(&mut self, client: usize, (one, other): (usize, usize), value: Value) {
         let (offset, len, cells) = self.layout.between(one, other);
         let sent = self.queue.now();
         let named: Vec<usize> = cells.iter().map(|cell| self.history_cell(client, *cell)).collect();
@@ -453,15 +475,22 @@ impl World {
         let (Some(connection), Protocol::Nbd(nbd)) = (this.connection, &mut this.protocol) else { return };
         let cookie = this.next_cookie;
         this.next_cookie += 1;
-        let bytes = nbd.command(Verb::WriteZeroes, cookie, offset, len, &[]);
+        let bytes = if value == 0 {
+            nbd.command(Verb::WriteZeroes, cookie, offset, len, &[])
+        } else {
+            let data = content_of(value, BLOCK_BYTES, &self.options).repeat(len as usize / BLOCK_BYTES);
+            nbd.command(Verb::Write, cookie, offset, len, &data)
+        };
         let whole = is_in_one_extent(offset, len);
-        let ticket = |cell: &usize| self.history.sent(client, *cell, Action::Write(0), false);
+        let ticket = |cell: &usize| self.history.sent(client, *cell, Action::Write(value), false);
         let tickets = named.iter().map(ticket).collect();
         let (size, writes) = (SECTOR_BYTES, true);
         let request = Request { tickets, sent, whole, size, cell: None, writes, bytes: bytes.clone(), stake };
         this.requests.insert(cookie, request);
         self.note(|| {
-            format!("client {client} sends {cookie}: zeroes {len} bytes from {offset}, cells {cells:?}")
+            format!(
+                "client {client} sends {cookie}: value {value} for {len} bytes from {offset}, cells {cells:?}"
+            )
         });
         self.send_to_server(connection, bytes);
     }

@@ -11,7 +11,7 @@ use holdfast_store::testing::{colliding_block, colliding_number};
 use holdfast_types::{BLOCK_BYTES, ConnectionId};
 
 /// Returns the content of a cell of `size` bytes that holds `value`.
-pub(super) fn content_of(value: Value, size: usize, options: &Options) -> Vec<u8> {
+pub(crate) fn content_of(value: Value, size: usize, options: &Options) -> Vec<u8> {
     match u32::try_from(value) {
         Ok(number @ 1..) if options.one_checksum && size == BLOCK_BYTES => colliding_block(number).to_vec(),
         _ => value.to_le_bytes().repeat(size / 8),
@@ -68,9 +68,11 @@ impl World {
             refused.into_iter().for_each(|ticket| self.history.refused(ticket));
             return Ok(());
         }
-        if error == NOT_PERMITTED && self.clients[client].role == ClientRole::Bystander && request.writes {
-            self.note(|| format!("client {client}: the machine runs, {cookie} is refused"));
-            self.watch.kept_out += 1;
+        let is_bystander = self.clients[client].role == ClientRole::Bystander;
+        let is_held = is_bystander || self.rollbacks.may_refuse(self.clients[client].volume, request.sent);
+        if error == NOT_PERMITTED && is_held && request.writes {
+            self.note(|| format!("client {client}: the volume has another writer, {cookie} is refused"));
+            self.watch.kept_out += u64::from(is_bystander);
             // A rejected request within one extent (`whole`) had no effect. A request that spans extents may
             // have partly taken effect, so record only that it can have no further effect.
             for ticket in request.tickets {

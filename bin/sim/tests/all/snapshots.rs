@@ -49,3 +49,27 @@ fn snapshots_survive_full_disks() {
         &[[Crash, Away], [NoSpace, Crash]],
     );
 }
+
+/// Runs seeds with rollbacks, and returns the number of writes that were refused for lack of space.
+fn roll_back(all: Range<u64>, base: &Options, others: &[FaultKind]) -> u64 {
+    let (mut rollbacks, mut refused) = (0, 0);
+    for (seed, other) in seeds(all).zip(others.iter().cycle()) {
+        let faults = [Snapshots, Rollbacks, Crash, *other].into();
+        let summary = run(&Options { seed, faults, steps: 600, discards: true, ..base.clone() });
+        (rollbacks, refused) = (rollbacks + summary.rollbacks, refused + summary.refused);
+    }
+    assert_happened("a rollback succeeded", rollbacks, 20);
+    refused
+}
+
+#[test]
+fn a_rollback_restores_the_snapshot_while_clients_write_and_nodes_fail() {
+    roll_back(11_500..11_560, &Options::default(), &[Partition, Control, Move, Pause]);
+}
+
+#[test]
+fn nearly_full_disks_settle_after_trims_rollbacks_and_restarts() {
+    let base = Options { wide: true, nearly_full: true, ..Options::default() };
+    let refused = roll_back(11_600..11_645, &base, &[Stop, Partition, Volumes]);
+    assert_happened("a full disk refused a write", refused, 1000);
+}

@@ -199,6 +199,11 @@ impl Engine {
         self.disks.slots.iter().map(|(disk, s)| (*disk, s.phase, s.store.usage())).collect()
     }
 
+    /// Returns the store of each attached disk.
+    pub fn stores(&self) -> impl Iterator<Item = (DiskId, &Store)> {
+        self.disks.slots.iter().map(|(disk, s)| (*disk, &s.store))
+    }
+
     /// Returns the number of extents that the segment's copy uses on `disk`.
     pub fn extents_of(&self, segment: SegmentKey, disk: DiskId) -> u64 {
         self.disks.slots.get(&disk).map_or(0, |s| s.store.extents_of(segment))

@@ -1,0 +1,295 @@
+//! Rolls volumes back while their clients keep running, with the steps of the daemon's task (docs/decisions/0058).
+//!
+//! The task takes a snapshot of the current state, and asks the copies which extents differ from the wanted
+//! snapshot. It overwrites the cells that differ in these extents, and [`crate::history`] records those writes.
+//! The volume must then equal the wanted snapshot. That holds only if the list was complete, and if no write of
+//! a client took effect after the task's snapshot.
+
+use crate::client::{NO_SPACE, content_of, value_of};
+use crate::failure::{Checker, Failure};
+use crate::history::{Action, OPERATOR, Ticket, Value};
+use crate::nbd::{ServerMessage, Verb};
+use crate::session::Session;
+use crate::world::{VOLUME_BYTES, World};
+use bytes::Bytes;
+use holdfast_cluster::{
+    Command, CommandResult, NewTask, SnapshotCommand, Subject, TaskId, TaskWork, UnixSeconds,
+};
+use holdfast_engine::{Input, SnapshotQuery};
+use holdfast_types::{
+    ConnectionId, Duration, EXTENT_BYTES, NodeId, SEGMENT_BYTES, SegmentId, SnapshotAnswer, SnapshotId,
+    SnapshotKind, Time, VolumeId,
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Time after which a task is given up, which leaves its volume read-only if it has begun.
+const TASK_TIMEOUT: Duration = Duration::from_secs(5);
+/// Odds that the operator tries to mend an interrupted rollback: one in this many turns.
+const RETRY_ONE_IN: u64 = 8;
+
+/// The state of the operator's rollbacks.
+#[derive(Debug, Default)]
+pub(crate) struct Rollbacks {
+    task: Option<Task>,
+    /// The volumes that have been rolled back, by the simulator's ID.
+    held: BTreeMap<u64, Hold>,
+    /// Counter for the numbers of queries.
+    next: u64,
+}
+
+/// The last period in which a volume refused the writes of its clients.
+#[derive(Clone, Copy, Debug)]
+enum Hold {
+    /// The cluster map has a rollback of the volume.
+    InMap(VolumeId),
+    /// The map has none from this version on, but some gateway has an older map.
+    Ending(u64),
+    Ended(Time),
+}
+
+#[derive(Debug)]
+struct Task {
+    id: TaskId,
+    node: NodeId,
+    /// The daemon incarnation that executes the task.
+    process: u64,
+    since: Time,
+    /// The simulator's ID of the volume.
+    number: u64,
+    wanted: SnapshotId,
+    values: Vec<Value>,
+    stage: Stage,
+}
+
+#[derive(Debug)]
+enum Stage {
+    Begun,
+    /// The snapshot of the current state is being taken and read.
+    Keeping(SnapshotId),
+    Listing {
+        /// The values of the current state.
+        current: Vec<Value>,
+        /// The index of each segment that has not answered, by the number of the query.
+        unanswered: BTreeMap<u64, u32>,
+        /// The listed extents, counted from the start of the volume.
+        changed: BTreeSet<u64>,
+    },
+    Copying(Copying),
+}
+
+#[derive(Debug)]
+struct Copying {
+    session: Session,
+    /// The cells that differ.
+    cells: Vec<usize>,
+    /// The unanswered writes, by cookie.
+    writes: BTreeMap<u64, Ticket>,
+    /// Number of cells that were read back after the last write.
+    verified: usize,
+}
+
+impl Rollbacks {
+    pub(crate) fn is_writing_to(&self, connection: ConnectionId) -> bool {
+        let stage = self.task.as_ref().map(|task| &task.stage);
+        matches!(stage, Some(Stage::Copying(copying)) if copying.session.connection == connection)
+    }
+
+    /// Returns true if a rollback explains the refusal of a write that was sent to this volume at this time.
+    pub(crate) fn may_refuse(&self, number: u64, sent: Time) -> bool {
+        self.held.get(&number).is_some_and(|hold| !matches!(hold, Hold::Ended(at) if *at < sent))
+    }
+
+    /// Handles the answer to a query. The task times out if a segment gave none.
+    pub(crate) fn listed(&mut self, number: u64, answer: Option<SnapshotAnswer>) {
+        if let Some(Task { stage: Stage::Listing { unanswered, changed, .. }, .. }) = &mut self.task
+            && let Some(SnapshotAnswer::Changed(extents)) = answer
+            && let Some(index) = unanswered.remove(&number)
+        {
+            let first = u64::from(index) * SEGMENT_BYTES / EXTENT_BYTES as u64;
+            changed.extend(extents.iter().map(|extent| first + u64::from(extent.0)));
+        }
+    }
+}
+
+impl World {
+    /// Begins a rollback to a random snapshot, unless one is running.
+    pub(crate) fn begin_rollback(&mut self) {
+        let node = NodeId(1 + self.rng.below(self.nodes.len() as u64) as u16);
+        let run = self.nodes[&node].process.as_ref().and_then(|process| process.incarnation);
+        let Some(run) = run.filter(|_| self.rollbacks.task.is_none() && self.reaches_control(node)) else {
+            return;
+        };
+        let Some((wanted, number, values)) = self.any_rollback_target() else { return };
+        let work = TaskWork::Rollback(Subject::Volume(wanted.volume));
+        let task = NewTask { node, run, work, ..NewTask::default() }.into();
+        let command = SnapshotCommand::Rollback { snapshots: vec![wanted], task, now: UnixSeconds(0) };
+        let Some(CommandResult::Task(id)) = self.apply_snapshot_command(command) else { return };
+        let (process, since, stage) = (self.nodes[&node].run, self.queue.now(), Stage::Begun);
+        self.rollbacks.task = Some(Task { id, node, process, since, number, wanted, values, stage });
+        self.rollbacks.held.insert(number, Hold::InMap(wanted.volume));
+    }
+
+    /// Advances the running rollback, if any, by one stage.
+    pub(crate) fn step_rollback(&mut self) -> Result<(), Failure> {
+        self.watch_holds();
+        let Some(task) = &self.rollbacks.task else {
+            if self.faults.active && !self.control.map.rollbacks.is_empty() && self.rng.one_in(RETRY_ONE_IN) {
+                self.begin_rollback();
+            }
+            return Ok(());
+        };
+        let is_late = self.queue.now().since(task.since) > TASK_TIMEOUT;
+        if is_late || !self.holds_volume(task) || self.nodes[&task.node].run != task.process {
+            return self.end_rollback("the task was given up");
+        }
+        if self.reaches_control(task.node)
+            && let Some(mut task) = self.rollbacks.task.take()
+        {
+            let queries = self.advance(&mut task)?;
+            let node = task.node;
+            // A copy on the same node may answer at once.
+            self.rollbacks.task = Some(task);
+            queries.into_iter().try_for_each(|query| self.input(node, query))?;
+        }
+        Ok(())
+    }
+
+    fn watch_holds(&mut self) {
+        let (map, now) = (&self.control.map, self.queue.now());
+        let oldest = self.nodes.values().flat_map(|node| &node.process).map(|process| process.map).min();
+        for hold in self.rollbacks.held.values_mut() {
+            match *hold {
+                Hold::InMap(volume) if !map.rollbacks.contains_key(&volume) => {
+                    *hold = Hold::Ending(map.version)
+                }
+                Hold::Ending(version) if oldest >= Some(version) => *hold = Hold::Ended(now),
+                _ => {}
+            }
+        }
+    }
+
+    fn holds_volume(&self, task: &Task) -> bool {
+        self.control.map.rollbacks.get(&task.wanted.volume).is_some_and(|r| r.task == Some(task.id))
+    }
+
+    /// Moves the task to its next stage if the current one is complete. Returns the inputs for the task's node.
+    fn advance(&mut self, task: &mut Task) -> Result<Vec<Input>, Failure> {
+        let (map, volume) = (self.map(), task.wanted.volume);
+        match &task.stage {
+            Stage::Begun => {
+                let begun =
+                    self.begin_snapshot_of(task.number, Subject::Volume(volume), SnapshotKind::Rollback);
+                task.stage = begun.map_or(Stage::Begun, Stage::Keeping);
+            }
+            &Stage::Keeping(id) => {
+                let Some(current) = self.ask_for_values(id, task.node)? else { return Ok(Vec::new()) };
+                let query = SnapshotQuery::Changed { since: task.wanted.number, until: id.number };
+                let (mut inputs, mut unanswered) = (vec![Input::Map(map)], BTreeMap::new());
+                for index in 0..(VOLUME_BYTES / SEGMENT_BYTES) as u32 {
+                    self.rollbacks.next += 1;
+                    let (number, segment) = (self.rollbacks.next, SegmentId { volume, index });
+                    unanswered.insert(number, index);
+                    inputs.push(Input::QuerySnapshots { number, segment, query });
+                }
+                task.stage = Stage::Listing { current, unanswered, changed: BTreeSet::new() };
+                return Ok(inputs);
+            }
+            Stage::Listing { current, unanswered, changed } if unanswered.is_empty() => {
+                let is_listed =
+                    |cell: usize| changed.contains(&(self.layout.cell(cell).0 / EXTENT_BYTES as u64));
+                let differs = |cell: &usize| is_listed(*cell) && current[*cell] != task.values[*cell];
+                let cells = (0..self.layout.len()).filter(differs).collect();
+                let writer = map.writers.get(&volume).and_then(|writer| writer.process);
+                let Some((name, writer)) = map.export_name(volume).zip(writer) else { return Ok(Vec::new()) };
+                let session =
+                    self.open_session(task.node, format!("{name}={}@task.{}", volume.0, writer.0))?;
+                task.stage = Stage::Copying(Copying { session, cells, writes: BTreeMap::new(), verified: 0 });
+            }
+            Stage::Listing { .. } | Stage::Copying(_) => {}
+        }
+        Ok(Vec::new())
+    }
+
+    /// Handles bytes from the gateway through which the task writes.
+    pub(crate) fn rollback_bytes(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+        let Some(mut task) = self.rollbacks.task.take() else { return Ok(()) };
+        let end =
+            if self.holds_volume(&task) { self.copy(&mut task, bytes)? } else { Some("the task has ended") };
+        self.rollbacks.task = Some(task);
+        end.map_or(Ok(()), |error| self.end_rollback(error))
+    }
+
+    /// Writes the cells that differ, and then reads all cells back. Returns the task's error when it has ended,
+    /// which is empty after a success.
+    fn copy(&mut self, task: &mut Task, bytes: &[u8]) -> Result<Option<&'static str>, Failure> {
+        let Stage::Copying(copying) = &mut task.stage else { return Ok(None) };
+        if !self.is_connected(&copying.session) {
+            return Ok(Some("the node has stopped"));
+        }
+        let (mut send, first_cell) = (Vec::new(), task.number as usize * self.layout.len());
+        for message in copying.session.nbd.received(bytes, &mut send) {
+            match message {
+                ServerMessage::Ready => send.extend(self.write_cells(copying, first_cell, &task.values)),
+                ServerMessage::Reply { cookie, error: 0, data } => {
+                    let Some(ticket) = copying.writes.remove(&cookie) else {
+                        let (value, wanted) = (value_of(&data)?, task.values[cookie as usize]);
+                        if value != wanted {
+                            let detail =
+                                format!("cell {cookie} is {value}, but {wanted} in {:?}", task.wanted);
+                            return Err(Failure::new(Checker::Rollbacks, detail));
+                        }
+                        copying.verified += 1;
+                        continue;
+                    };
+                    self.history.answered(ticket, None);
+                }
+                ServerMessage::Reply { error: NO_SPACE, .. } if self.options.may_lack_space() => {
+                    return Ok(Some("a disk is full"));
+                }
+                ServerMessage::Reply { .. } if !self.faults.destroyed.is_empty() => {
+                    return Ok(Some("a block is lost"));
+                }
+                other => {
+                    return Err(Failure::new(
+                        Checker::NoError,
+                        format!("rolling back to {:?}: {other:?}", task.wanted),
+                    ));
+                }
+            }
+            if copying.writes.is_empty() {
+                send.extend(copying.session.read_all(&self.layout));
+            }
+        }
+        self.send_in_session(&copying.session, send)?;
+        Ok((copying.verified == self.layout.len()).then_some(""))
+    }
+
+    fn write_cells(&mut self, copying: &mut Copying, first_cell: usize, values: &[Value]) -> Vec<Bytes> {
+        let write = |&cell: &usize| {
+            // The reads have the cookies below these.
+            let ((offset, size), cookie) = (self.layout.cell(cell), (self.layout.len() + cell) as u64);
+            let ticket = self.history.sent(OPERATOR, first_cell + cell, Action::Write(values[cell]), false);
+            copying.writes.insert(cookie, ticket);
+            let (verb, data) = match values[cell] {
+                0 => (Verb::WriteZeroes, Vec::new()),
+                value => (Verb::Write, content_of(value, size, &self.options)),
+            };
+            copying.session.nbd.command(verb, cookie, offset, size as u32, &data)
+        };
+        copying.cells.iter().map(write).collect()
+    }
+
+    /// Ends the running task, if any. An empty error stands for success. After an error, the task's unanswered
+    /// writes may still take effect.
+    pub(crate) fn end_rollback(&mut self, error: &str) -> Result<(), Failure> {
+        let Some(task) = self.rollbacks.task.take() else { return Ok(()) };
+        let result =
+            self.control.apply(Command::EndTask { task: task.id, error: error.into(), now: UnixSeconds(0) });
+        self.note(|| format!("operator: the rollback to {:?} ends ({error:?}) -> {result:?}", task.wanted));
+        self.watch.rollbacks += u64::from(error.is_empty());
+        match task.stage {
+            Stage::Copying(copying) => self.close_session(&copying.session),
+            _ => Ok(()),
+        }
+    }
+}

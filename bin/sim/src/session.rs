@@ -1,0 +1,59 @@
+//! NBD sessions of the simulated operator, which reads snapshots and rolls volumes back.
+
+use crate::failure::Failure;
+use crate::layout::Layout;
+use crate::nbd::{Nbd, Verb};
+use crate::world::World;
+use bytes::Bytes;
+use holdfast_engine::{ClientKind, ConnectionInfo, FrontEndKind, Input};
+use holdfast_types::{ConnectionId, NodeId};
+
+/// A session with one gateway. It never reconnects.
+#[derive(Debug)]
+pub(crate) struct Session {
+    node: NodeId,
+    /// The daemon incarnation that has the connection.
+    process: u64,
+    pub(crate) connection: ConnectionId,
+    pub(crate) nbd: Nbd,
+}
+
+impl Session {
+    /// Encodes a read of each cell. The cell's number is the cookie.
+    pub(crate) fn read_all(&mut self, layout: &Layout) -> Vec<Bytes> {
+        let read = |cell: usize| {
+            let (offset, size) = layout.cell(cell);
+            self.nbd.command(Verb::Read, cell as u64, offset, size as u32, &[])
+        };
+        (0..layout.len()).map(read).collect()
+    }
+}
+
+impl World {
+    /// Connects to a running node. The gateway's greeting arrives as a later event.
+    pub(crate) fn open_session(&mut self, node: NodeId, export: String) -> Result<Session, Failure> {
+        let connection = ConnectionId(self.next_connection);
+        self.next_connection += 1;
+        let (kind, client) = (FrontEndKind::Nbd, ClientKind::Trusted);
+        let opening = ConnectionInfo { kind, client, portal: String::new(), entropy: [0; 32] };
+        self.input(node, Input::SessionOpened { connection, opening })?;
+        Ok(Session { node, process: self.nodes[&node].run, connection, nbd: Nbd::new(export) })
+    }
+
+    pub(crate) fn is_connected(&self, session: &Session) -> bool {
+        self.nodes[&session.node].is_running() && self.nodes[&session.node].run == session.process
+    }
+
+    pub(crate) fn send_in_session(&mut self, session: &Session, all: Vec<Bytes>) -> Result<(), Failure> {
+        let connection = session.connection;
+        all.into_iter()
+            .try_for_each(|bytes| self.input(session.node, Input::SessionBytes { connection, bytes }))
+    }
+
+    pub(crate) fn close_session(&mut self, session: &Session) -> Result<(), Failure> {
+        match self.is_connected(session) {
+            true => self.input(session.node, Input::SessionClosed(session.connection)),
+            false => Ok(()),
+        }
+    }
+}
