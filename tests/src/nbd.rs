@@ -18,6 +18,8 @@ const REP_INFO: u32 = 3;
 const FIXED_NEWSTYLE_NO_ZEROES: u32 = 3;
 /// Maximum length of an option reply, in bytes.
 const OPTION_MAX: u32 = 1 << 16;
+/// The error code for "no space left on device".
+pub const NO_SPACE: u32 = 28;
 
 /// An NBD request type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

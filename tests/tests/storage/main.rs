@@ -15,6 +15,7 @@ mod late_writes;
 mod new_sessions;
 mod power;
 mod quorum_reads;
+mod random_histories;
 mod replace;
 mod resync;
 mod resync_resume;

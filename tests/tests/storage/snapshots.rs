@@ -1,7 +1,7 @@
 //! Tests snapshots, clones, rollbacks and the bin with real daemons and initiators.
 
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
-use holdfast_tests::nbd::{Client, is_refusal, refused_with};
+use holdfast_tests::nbd::{Client, NO_SPACE, is_refusal, refused_with};
 use holdfast_tests::pattern::{self, BLOCK, content, version_of};
 use holdfast_tests::record::record_measurement;
 use holdfast_tests::snapshots::EXTENT_BLOCKS;
@@ -15,7 +15,6 @@ use std::time::{Duration, Instant};
 const SEGMENT_BLOCKS: u64 = 1 << 18;
 /// Number of blocks that the [`Chain`] writes in turn: one extent in each of two segments.
 const CHAIN_BLOCKS: u64 = 2 * EXTENT_BLOCKS;
-const NO_SPACE: u32 = 28;
 
 fn start(options: Options) -> Cluster {
     let cluster = Cluster::with(options);
