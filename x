@@ -56,11 +56,11 @@ Development:
   test             check formatting, clippy and project conventions, then run the tests; lists those that it skips
   lint             check formatting, clippy, project conventions and dependencies
   sim              run the simulator's tests with all fixed seeds, and then new seeds
-    --minutes N      time for the new seeds (default: 2)
+    --minutes N      time for the new seeds, which use one core (default: 2); taskset -c 0 ./x sim confines the rest too
   fuzz [TARGET]    fuzz the parsers that face a network, and store the corpus: iscsi, nbd, frames, http (default: all)
     --minutes N      time for each target (default: 20)
   stalls           measure how long I/O and VMs stall after failures, and check that against the goals
-  snapshots        test snapshots, clones and backups under faults, and measure their cost (about 10 minutes)
+  snapshots        test snapshots, clones and backups under faults, and measure their cost (about 15 minutes)
   disasters        test how VMs survive host, disk and network failures (about 15 minutes)
   scale [HOSTS]    measure the control plane's work for clusters of 5 to HOSTS hosts (default: 100; about 8 minutes)
   soak             test that no running node is declared dead, with many daemons and killed leaders
@@ -682,14 +682,16 @@ keep_what_failed() {
     while mountpoint -q "$at"; do umount -l "$at"; done
 }
 
-# Runs the simulator for $1 seconds, with seeds that no earlier run has used.
+# Runs the simulator for $1 seconds on one core, with seeds that no earlier run has used. Prints each failure at once.
 try_new_seeds() {
-    local report status=0
+    local line status=0
     say "" "Simulating new seeds for $1 s"
-    report=$("$(target_dir)/release/holdfast-sim" --mixed --seed "$(date +%s)000" --seconds "$1") || status=1
-    grep -E '^(FAILED|[0-9]+ runs)' <<<"$report" | cut -c -200
+    "$(target_dir)/release/holdfast-sim" --mixed --seed "$(date +%s)000" --seconds "$1" |
+        grep --line-buffered -E '^(FAILED|[0-9]+ runs)' | while IFS= read -r line; do
+            say "${line:0:200}"
+            sed -n 's/^FAILED seed \([0-9]*\):.*/\1/p' <<<"$line" >>bin/sim/tests/failed_seeds.txt
+        done || status=1
     [ $status != 0 ] || return 0
-    sed -n 's/^FAILED seed \([0-9]*\):.*/\1/p' <<<"$report" >>bin/sim/tests/failed_seeds.txt
     say "The seeds were added to bin/sim/tests/failed_seeds.txt. To see a trace:" \
         "  cargo run -p holdfast-sim -- --mixed --verbose --seed N"
     return 1
@@ -783,6 +785,10 @@ snapshots() {
     export HOLDFAST_SNAPSHOT_ROUNDS=8
     cargo nextest run --workspace --locked "${WITH_CLIPPY[@]}" --retries 0 \
         -E 'package(holdfast-tests) and test(/^(snapshots|vm_snapshots|backup)::/)'
+    local seed=${HOLDFAST_HISTORY_SEED:-$(date +%s)}
+    say "" "Running random histories; HOLDFAST_HISTORY_SEED=$seed ./x snapshots repeats them"
+    HOLDFAST_HISTORY_SEED=$seed HOLDFAST_HISTORY_ROUNDS=15 HOLDFAST_HISTORY_MIB=64 \
+        cargo nextest run --workspace --locked "${WITH_CLIPPY[@]}" --retries 0 -E 'test(/^random_histories::/)'
     # The measurements run without nextest, whose time limits are too short for them.
     cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test scenarios snapshot_figures:: -- --ignored --nocapture --test-threads 1 |
         sed -un 's/.*figure: //p; /FAILED/p'
@@ -890,15 +896,17 @@ bench_diagnose() {
 }
 
 sim() {
-    local minutes=2
+    local minutes=2 failed=0
     if [ $# -gt 0 ]; then
         [ $# = 2 ] && [ "$1" = --minutes ] && [[ $2 =~ ^[1-9][0-9]{0,4}$ ]] || bad "sim takes --minutes and a number, such as --minutes 60"
         minutes=$2
     fi
     install_toolchain
     # This also builds the simulator's program.
-    HOLDFAST_SIM_SEARCH=1 cargo test --release --locked -p holdfast-sim -p holdfast-cluster
+    cargo test --release --locked -p holdfast-sim -p holdfast-cluster --no-run
+    HOLDFAST_SIM_SEARCH=1 cargo test --release --locked -p holdfast-sim -p holdfast-cluster --no-fail-fast || failed=1
     try_new_seeds $((minutes * 60))
+    [ $failed = 0 ] || fail "the new seeds passed, but a test with fixed seeds failed; see the output above"
 }
 
 fuzz() {

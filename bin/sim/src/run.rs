@@ -108,7 +108,7 @@ impl fmt::Display for Summary {
 /// Runs one complete simulation with `options.seed`.
 pub fn run_seed(options: &Options) -> Result<Summary, Report> {
     let report = |failure, trace| Report { seed: options.seed, failure, trace };
-    let mut world = match World::new(options) {
+    let mut world = match without_panic(|| World::new(options)) {
         Ok(world) => world,
         Err(failure) => return Err(report(failure, Vec::new())),
     };
@@ -120,7 +120,11 @@ pub fn run_seed(options: &Options) -> Result<Summary, Report> {
 
 /// Runs a scenario and converts a panic into a [`Failure`].
 pub fn drive(world: &mut World, run: impl FnOnce(&mut World) -> Result<(), Failure>) -> Result<(), Failure> {
-    match catch_unwind(AssertUnwindSafe(|| run(world))) {
+    without_panic(|| run(world))
+}
+
+fn without_panic<T>(run: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
+    match catch_unwind(AssertUnwindSafe(run)) {
         Ok(result) => result,
         Err(panic) => {
             let text = panic.downcast_ref::<String>().map(String::as_str);
