@@ -348,3 +348,19 @@ impl World {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Options;
+
+    #[test]
+    fn a_snapshot_that_was_deleted_a_moment_ago_need_not_be_readable() -> Result<(), Failure> {
+        let mut world = World::new(&Options { faults: [FaultKind::Snapshots].into(), ..Options::default() })?;
+        world.begin_snapshot();
+        world.run_until(Duration::from_secs(10), "a snapshot is taken", |w| !w.snapshots.kept.is_empty())?;
+        let snapshots = world.snapshots.kept.keys().copied().collect();
+        assert!(world.apply_snapshot_command(SnapshotCommand::Delete { snapshots }).is_some());
+        world.read_every_snapshot()
+    }
+}
