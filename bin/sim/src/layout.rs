@@ -5,17 +5,15 @@ use holdfast_types::{BLOCK_BYTES, EXTENT_BYTES, SECTOR_BYTES, SEGMENT_BYTES};
 
 /// The extents that [`Layout::wide`] adds. They outnumber the pages of a simulated disk.
 const WIDE_EXTENTS: std::ops::Range<u64> = 16..144;
-/// The extents that clients of [`Layout::dense`] fill completely.
-const DENSE_EXTENTS: std::ops::Range<u64> = 16..24;
-/// Number of blocks at the start of a dense extent that are not part of its body.
-const HEAD_BLOCKS: u64 = 2;
+/// The extents of the second segment that [`Layout::dense`] adds.
+const DENSE_EXTENTS: std::ops::Range<u64> = 16..34;
 
 /// The offset and size of each cell. Cells form groups of adjacent, equally sized cells.
 #[derive(Clone, Debug)]
 pub struct Layout {
     cells: Vec<(u64, usize)>,
-    /// The first and last cell of each body. A body is an extent without its first few blocks.
-    bodies: Vec<(usize, usize)>,
+    /// The first cell of each extent that clients fill completely. These extents have the last cells.
+    dense: Vec<usize>,
 }
 
 impl Default for Layout {
@@ -32,7 +30,7 @@ impl Default for Layout {
         let borders = [far + 4 * block, far + EXTENT_BYTES as u64, SEGMENT_BYTES + 4 * block];
         let around = borders.iter().flat_map(|at| (0..4).map(move |n| at - 2 * sector + n * sector));
         cells.extend((0..8).map(|n| far + n * sector).chain(around).map(|at| (at, SECTOR_BYTES)));
-        Self { cells, bodies: Vec::new() }
+        Self { cells, dense: Vec::new() }
     }
 }
 
@@ -45,21 +43,25 @@ impl Layout {
         layout
     }
 
-    /// Adds bodies to some extents of [`Layout::wide`]. Clients write and trim a body as a whole, so that a
-    /// snapshot needs about one extent for its versions, while the trim frees none.
+    /// Adds extents to [`Layout::wide`] that have three cells each: their first, second and last block.
     pub(crate) fn dense() -> Self {
         let (mut layout, block) = (Self::wide(), BLOCK_BYTES as u64);
-        for start in DENSE_EXTENTS.map(|extent| extent * EXTENT_BYTES as u64) {
-            layout.bodies.push((layout.len(), layout.len() + 1));
-            let ends = [start + HEAD_BLOCKS * block, start + EXTENT_BYTES as u64 - block];
-            layout.cells.extend(ends.map(|at| (at, BLOCK_BYTES)));
+        for start in DENSE_EXTENTS.map(|extent| SEGMENT_BYTES + extent * EXTENT_BYTES as u64) {
+            layout.dense.push(layout.len());
+            let blocks = [start, start + block, start + EXTENT_BYTES as u64 - block];
+            layout.cells.extend(blocks.map(|at| (at, BLOCK_BYTES)));
         }
         layout
     }
 
-    /// Returns the first and last cell of each body.
-    pub(crate) fn bodies(&self) -> &[(usize, usize)] {
-        &self.bodies
+    /// Returns the three cells of each dense extent.
+    pub(crate) fn dense_extents(&self) -> Vec<[usize; 3]> {
+        self.dense.iter().map(|first| [*first, first + 1, first + 2]).collect()
+    }
+
+    /// Returns the number of cells before the dense extents.
+    pub(crate) fn sparse_len(&self) -> usize {
+        self.dense.first().copied().unwrap_or(self.len())
     }
 
     /// Returns a cell's offset and size in bytes.

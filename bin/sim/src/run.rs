@@ -1,9 +1,12 @@
 //! Runs one seed: setup, client requests during faults, and the final checks.
 
+use crate::client::{Client, ClientRole};
 use crate::failure::{Checker, Failure, Report};
 use crate::options::Options;
 use crate::world::World;
-use holdfast_types::Duration;
+use holdfast_engine::FrontEndKind;
+use holdfast_store::testing::Cut;
+use holdfast_types::{Duration, NodeId};
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -12,6 +15,8 @@ const MAX_FAULT_PHASE: Duration = Duration::from_secs(120);
 /// Maximum pause between two actions of a client, in microseconds. Together with the number of requests, this
 /// determines for how long faults are injected.
 const MAX_THINK_US: u64 = 200_000;
+/// Maximum time from the last trim on nearly full disks to the restart, in milliseconds.
+const MAX_STRAIN_MS: u64 = 2000;
 
 /// Statistics of a successful run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -176,6 +181,26 @@ impl World {
         while self.watch.requests_left > 0 && self.queue.now() < until {
             self.run_for(Duration::from_millis(50))?;
         }
+        if self.options.nearly_full {
+            self.strain_full_disks()?;
+        }
         self.finish()
+    }
+
+    /// Ends the workload with a trim and often with a restart of all nodes. The operator would soon mend a disk
+    /// that these stop at an earlier time, by deleting a snapshot.
+    fn strain_full_disks(&mut self) -> Result<(), Failure> {
+        self.faults.active = false;
+        let can_trim =
+            |c: &Client| c.role() == ClientRole::User && c.kind() == FrontEndKind::Nbd && c.is_ready();
+        if let Some(client) = self.clients.iter().position(can_trim) {
+            self.trim_dense_extents(client);
+        }
+        let pause = Duration::from_millis(self.rng.below(MAX_STRAIN_MS));
+        self.run_for(pause)?;
+        if self.faults.victim.is_none() && !self.rng.one_in(3) {
+            (1..=self.options.nodes).for_each(|node| self.crash(NodeId(node), Cut::Torn));
+        }
+        Ok(())
     }
 }

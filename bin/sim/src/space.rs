@@ -22,7 +22,7 @@ const SMALL_DISK_EXTENTS: u32 = 4;
 /// Size of a whole segment in extents when `--wide` is set. Clients can then fill any disk with one segment.
 const WIDE_SEGMENT_EXTENTS: u32 = 64;
 /// Capacities of a disk in extents when `--nearly-full` is set.
-const NEARLY_FULL_EXTENTS: Range<u64> = 24..46;
+const NEARLY_FULL_EXTENTS: Range<u64> = 36..WIDE_SEGMENT_EXTENTS as u64;
 /// Timeout for all disks to open and to write back their committed records.
 const SETTLED_WITHIN: Duration = Duration::from_secs(30);
 /// Interval between disk status reports.

@@ -136,7 +136,7 @@ impl World {
         let config = self.engine_config();
         let extents =
             |size: &u64| holdfast_store::layout(*size, &config.store).map_or(0, |l| l.extent_count());
-        let holding = |count| (0..DISK_BYTES).step_by(1 << 20).find(|size| extents(size) == count);
+        let holding = |count| (0..SNAPSHOT_DISK_BYTES).step_by(1 << 20).find(|size| extents(size) == count);
         for n in 1..=self.options.nodes {
             let node = NodeId(n);
             let small = self.extents_of_small_disk(n).and_then(holding);

@@ -45,10 +45,10 @@ pub(crate) const NOT_PERMITTED: u32 = 1;
 pub(crate) const NO_SPACE: u32 = 28;
 /// With discards enabled, one in this many requests is a discard.
 const DISCARD_ONE_IN: u64 = 12;
-/// On nearly full disks, one in this many requests fills the body of an extent.
-const FILL_ONE_IN: u64 = 16;
-/// On nearly full disks, one in this many requests begins a trim of all bodies.
-const TRIM_ONE_IN: u64 = 60;
+/// On nearly full disks, one in this many requests fills a dense extent, trims all of them, or empties one.
+const FILL_ONE_IN: u64 = 8;
+const TRIM_ONE_IN: u64 = 300;
+const EMPTY_ONE_IN: u64 = 60;
 /// With aborts enabled, one in this many requests is aborted.
 const ABORT_ONE_IN: u64 = 4;
 /// Maximum number of cells (blocks or sectors under test) that one read or write covers.
@@ -361,12 +361,12 @@ impl World {
                 _ => self.request(client, Verb::Read, first, 1, false),
             };
         }
-        if self.options.nearly_full && self.change_bodies(client) {
+        if self.options.nearly_full && self.change_dense_extents(client) {
             return;
         }
         if self.options.discards && self.rng.one_in(DISCARD_ONE_IN) {
-            let other = self.rng.below(self.layout.len() as u64) as usize;
-            return self.change_range(client, (first, other), 0);
+            let other = self.rng.below(self.layout.sparse_len() as u64) as usize;
+            return self.change_range(client, (first % self.layout.sparse_len(), other), 0);
         }
         let boots = self.clients[client].next_boot_cell;
         if self.clients[client].is_guest() && boots < self.layout.len() {
@@ -446,19 +446,29 @@ impl World {
         self.send_to_server(connection, bytes);
     }
 
-    /// Sometimes fills the body of one extent, or trims all bodies at once as `fstrim` does. Returns true if it did.
-    fn change_bodies(&mut self, client: usize) -> bool {
-        let bodies = self.layout.bodies().to_vec();
+    /// Sometimes changes dense extents, and then returns true.
+    fn change_dense_extents(&mut self, client: usize) -> bool {
+        let extents = self.layout.dense_extents();
+        let [first, _, last] = extents[self.rng.below(extents.len() as u64) as usize];
         if self.rng.one_in(FILL_ONE_IN) {
-            let body = bodies[self.rng.below(bodies.len() as u64) as usize];
             self.watch.values += 1;
-            self.change_range(client, body, self.watch.values);
+            self.change_range(client, (first, last), self.watch.values);
         } else if self.rng.one_in(TRIM_ONE_IN) {
-            bodies.into_iter().for_each(|body| self.change_range(client, body, 0));
+            self.trim_dense_extents(client);
+        } else if self.rng.one_in(EMPTY_ONE_IN) {
+            self.change_range(client, (first, last), 0);
         } else {
             return false;
         }
         true
+    }
+
+    /// Discards all but one block of each dense extent, as `fstrim` may. That frees no extent, while a snapshot needs
+    /// almost one for each.
+    pub(crate) fn trim_dense_extents(&mut self, client: usize) {
+        for [_, second, last] in self.layout.dense_extents() {
+            self.change_range(client, (second, last), 0);
+        }
     }
 
     /// Writes `value` to the whole range between two cells. Zero discards the range. Any other value needs a range

@@ -24,13 +24,12 @@ pub(crate) fn value_of(cell: &[u8]) -> Result<Value, Failure> {
         return Ok(number.into());
     }
     let word = |bytes: &[u8]| bytes.iter().rev().fold(0, |v, b| v << 8 | Value::from(*b));
-    let words: Vec<Value> = cell.chunks_exact(8).map(word).collect();
-    match words.iter().all(|word| *word == words[0]) {
-        true => Ok(words[0]),
-        false => {
-            Err(Failure::new(Checker::Linearizability, format!("a read returned a torn cell: {words:?}")))
-        }
+    // All words are equal if a shift by one word changes nothing.
+    if cell[8..] == cell[..cell.len() - 8] {
+        return Ok(word(&cell[..8]));
     }
+    let words: Vec<Value> = cell.chunks_exact(8).map(word).collect();
+    Err(Failure::new(Checker::Linearizability, format!("a read returned a torn cell: {words:?}")))
 }
 
 impl World {
