@@ -15,7 +15,7 @@ use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::nbd::{Client, Command, NO_SPACE, is_refusal, refused_with};
 use holdfast_tests::pattern::{self, BLOCK};
 use holdfast_tests::snapshots::EXTENT_BLOCKS;
-use holdfast_tests::wait::{LIMIT, TIMEOUT_MARK, timed_out};
+use holdfast_tests::wait::{LIMIT, TIMEOUT_MARK, holds_within, timed_out};
 use holdfast_tests::{fail_run, until, wait_for};
 use model::{BORDER, Change, EXTENT, Image, Random};
 use std::collections::BTreeMap;
@@ -308,13 +308,19 @@ impl History {
         let mut client = self.cluster.open(self.gateway, BALLAST);
         // A rollback needs the most: a new extent and one of versions for each extent of the volume.
         let ample = 2 * self.first_size + MARGIN_EXTENTS;
-        let count = (ample + MARGIN_EXTENTS).saturating_sub(self.room()).min(self.ballast);
-        self.ballast -= count;
-        if count > 0 && !is_accepted(client.trim(self.ballast * EXTENT, (count * EXTENT) as u32), "a discard")
-        {
-            fail_run("a discard in a volume without snapshots was refused for lack of space");
+        // Versions that the disks have yet to write may take some of the space, so one discard may be too little.
+        while self.ballast > 0 {
+            let count = (ample + MARGIN_EXTENTS).saturating_sub(self.room()).clamp(1, self.ballast);
+            self.ballast -= count;
+            if !is_accepted(client.trim(self.ballast * EXTENT, (count * EXTENT) as u32), "a discard") {
+                fail_run("a discard in a volume without snapshots was refused for lack of space");
+            }
+            if holds_within(PATIENCE, || self.room() >= ample) {
+                return;
+            }
+            println!("  {} extents are free after {count} were discarded", self.room());
         }
-        until("the disks free the discarded ballast", LIMIT, || self.room() >= ample);
+        until("the disks free the space of the whole ballast", LIMIT, || self.room() >= ample);
     }
 
     /// Checks that a lack of space is possible, and that it has not stopped the disks.
