@@ -288,9 +288,11 @@ impl Owner {
                 continue;
             }
             let uncommitted = self.log.last().lsn.0 - self.commit.0;
+            // The others may commit without the local copy, but a record stays in memory until that copy has it.
+            let stored = self.copies.get(&self.own).map_or(self.commit, |own| own.matched.min(self.commit));
             if self.set.len() < self.min_copies
                 || uncommitted >= self.config.in_flight_records as u64
-                || self.log.bytes_after(self.commit) >= self.config.in_flight_bytes
+                || self.log.bytes_after(stored) >= self.config.in_flight_bytes
             {
                 break;
             }

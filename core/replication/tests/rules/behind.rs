@@ -66,6 +66,20 @@ fn data_in_flight_and_retained_for_an_unresponsive_copy_is_bounded() {
 }
 
 #[test]
+fn writes_wait_while_the_local_copy_lacks_too_many_records() {
+    let mut setting = setting();
+    setting.config.in_flight_bytes = 40 << 10;
+    let mut script = setting.active();
+    script.fakes.get_mut(&1).expect("it is a copy").silent = true;
+    (1..=WRITES).for_each(|seq| script.request(write(seq, seq as u8)));
+    assert!(script.done(1), "the other two copies are a quorum");
+    let held = script.owner.status().log_bytes;
+    assert!(held <= 48 << 10 && !script.answered(WRITES), "{held} bytes of records are in memory");
+    script.unmute(1);
+    assert!(script.done(WRITES));
+}
+
+#[test]
 fn owners_share_the_retention_limit() {
     let mut script = behind();
     assert!(script.owner.retained_bytes() > 12 << 10);
