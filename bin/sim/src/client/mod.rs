@@ -65,7 +65,7 @@ const GUEST_ENDS_ONE_IN: u64 = 400;
 struct Request {
     tickets: Vec<Ticket>,
     sent: Time,
-    /// True if the request is within one extent and therefore takes effect atomically.
+    /// True if a refusal means that the request had no effect: it is within one extent, and was sent only once.
     whole: bool,
     size: usize,
     /// Index of the cell (block or sector under test) for a single-cell read or a COMPARE AND WRITE. The

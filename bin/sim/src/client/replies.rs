@@ -110,6 +110,8 @@ impl World {
         let this = &mut self.clients[client];
         let machine = &self.machine;
         this.requests.values_mut().filter_map(|r| r.stake.as_mut()).for_each(|s| machine.on_retransmit(s));
+        // The earlier transmission may have taken effect, even if this one is refused.
+        this.requests.values_mut().for_each(|request| request.whole = false);
         let again: Vec<Bytes> = this.requests.values().map(|r| r.bytes.clone()).collect();
         again.into_iter().for_each(|bytes| self.send_to_server(connection, bytes));
     }
