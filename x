@@ -60,7 +60,7 @@ Development:
   fuzz [TARGET]    fuzz the parsers that face a network, and store the corpus: iscsi, nbd, frames, http (default: all)
     --minutes N      time for each target (default: 20)
   stalls           measure how long I/O and VMs stall after failures, and check that against the goals
-  snapshots        test snapshots, clones and backups under faults, and measure their cost (about 15 minutes)
+  snapshots        test snapshots, clones and backups under faults, and measure their cost (over 10 minutes)
   disasters        test how VMs survive host, disk and network failures (about 15 minutes)
   scale [HOSTS]    measure the control plane's work for clusters of 5 to HOSTS hosts (default: 100; about 8 minutes)
   soak             test that no running node is declared dead, with many daemons and killed leaders
@@ -787,9 +787,9 @@ snapshots() {
         -E 'package(holdfast-tests) and test(/^(snapshots|vm_snapshots|backup)::/)'
     local seed=${HOLDFAST_HISTORY_SEED:-$(date +%s)}
     say "" "Running random histories; HOLDFAST_HISTORY_SEED=$seed ./x snapshots repeats them"
+    # The histories and the measurements run without nextest, whose time limits are too short for them.
     HOLDFAST_HISTORY_SEED=$seed HOLDFAST_HISTORY_ROUNDS=15 HOLDFAST_HISTORY_MIB=64 \
-        cargo nextest run --workspace --locked "${WITH_CLIPPY[@]}" --retries 0 -E 'test(/^random_histories::/)'
-    # The measurements run without nextest, whose time limits are too short for them.
+        cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test storage random_histories::
     cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test scenarios snapshot_figures:: -- --ignored --nocapture --test-threads 1 |
         sed -un 's/.*figure: //p; /FAILED/p'
     grep 'with snapshots' "$HOLDFAST_RECORD/figures"
