@@ -42,7 +42,7 @@ groups:
           severity: warning
         annotations:
           summary: "The disks of {{ $labels.instance }} will be full within a week at the current rate"
-          description: "Add a disk, or run fstrim in the guests to release unused space."
+          description: "Add a disk, or delete snapshots, entries of the bin or volumes. fstrim in a guest helps only if its volume has no snapshots or clones."
       - alert: HoldfastWatchdog
         expr: vector(1)
         labels:

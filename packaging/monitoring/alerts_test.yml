@@ -58,4 +58,4 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: The disks of a will be full within a week at the current rate
-              description: Add a disk, or run fstrim in the guests to release unused space.
+              description: Add a disk, or delete snapshots, entries of the bin or volumes. fstrim in a guest helps only if its volume has no snapshots or clones.

@@ -227,18 +227,20 @@ impl Code {
                 "disk-full",
                 Critical,
                 "A disk is full",
-                "Writes of new data to volumes with copies on this disk fail with \"no space\". Overwrites \
-                 and reads continue.",
-                "writes of new data fail with \"no space\" until you free space; discard data (fstrim in the \
-                 guest, blkdiscard) or delete a volume with copies on this disk; if the file system or thin \
-                 pool under the disk is full, free space there instead",
+                "Writes of new data to volumes with copies on this disk fail with \"no space\". Reads continue. \
+                 Overwrites and discards continue only in volumes without snapshots or clones.",
+                "writes of new data fail with \"no space\" until you free space; delete snapshots, entries of the \
+                 bin or volumes (`holdfast volume rm --now`) with copies on this disk; fstrim in a guest helps \
+                 only if its volume has no snapshots or clones; if the file system or thin pool under the disk \
+                 is full, free space there instead",
             ),
             Code::DiskNearlyFull => (
                 "disk-nearly-full",
                 Warning,
                 "A disk is nearly full",
                 "No new volumes are placed on the disk. Once it is full, writes of new data fail.",
-                "discard unused data (fstrim in the guest) or add a disk before writes fail",
+                "before writes fail, add a disk, or delete snapshots, entries of the bin or volumes; fstrim in a \
+                 guest helps only if its volume has no snapshots or clones",
             ),
             Code::DiskFailed => (
                 "disk-failed",
@@ -375,7 +377,8 @@ impl Code {
                 Warning,
                 "A disk will be full within a week at the current rate",
                 "Once it is full, writes of new data fail.",
-                "add a disk, or discard unused data (fstrim in the guest)",
+                "add a disk, or delete snapshots, entries of the bin or volumes; fstrim in a guest helps only if \
+                 its volume has no snapshots or clones",
             ),
             Code::SpaceReclaimable => (
                 "space-reclaimable",

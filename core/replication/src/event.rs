@@ -192,7 +192,7 @@ impl fmt::Display for ReplicationEvent {
             }
             E::DiskFull { replica } => write!(
                 f,
-                "disk of node {} is full: new data is refused with \"no space\"; discard data (fstrim) or delete volumes",
+                "disk of node {} is full: new data is refused with \"no space\"; `holdfast status` says how to free space",
                 on(replica)
             ),
             E::SpaceAvailable { replica } => write!(f, "disk of node {} has free space again", on(replica)),
