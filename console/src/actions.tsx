@@ -236,7 +236,7 @@ const evacuationPlan = ({ vms, degraded_volumes, single_copy_volumes, stop_loses
 const diskEvacuationPlan = ({ copies, evacuation, pool }: Disk) => (
   <>
     <p>Copies to move: {copies}.</p>
-    {!!evacuation?.unmovable_copies && <p class="wrong"><Icon of="warning" /> No other disk can take {evacuation.unmovable_copies} of them. They stay until you add a disk to pool {pool}, on this host or on a host without a copy of their segments.</p>}
+    {!!evacuation?.unmovable_copies && <p class="wrong"><Icon of="warning" /> No other disk can take {evacuation.unmovable_copies} of them. They hold about {bytes(evacuation.unmovable_bytes)}, and {bytes(evacuation.available_bytes)} are available. They stay until you free space or add a disk to pool {pool}, on this host or on a host without a copy of their segments.</p>}
   </>
 );
 

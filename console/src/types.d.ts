@@ -157,7 +157,7 @@ export type Empty = Record<string, unknown>;
 export type ErrorKind = "invalid" | "not-found" | "conflict" | "changed" | "refused" | "unauthorized" | "forbidden" | "token-used" | "token-expired" | "unavailable" | "unknown" | "unreachable" | "internal";
 
 /** The state of a disk's evacuation. */
-export type Evacuation = { unmovable_copies: number; };
+export type Evacuation = { available_bytes: number; unmovable_bytes: number; unmovable_copies: number; };
 
 /** An entry in a node's event log. */
 export type Event = { actor: string; kind: string; level: EventLevel; message: string; node: number; reason?: string; seq: number; subjects?: Record<string, string>; time_ms: number; };

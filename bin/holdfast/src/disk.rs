@@ -169,15 +169,17 @@ fn evacuation_text(d: &disks::Disk, dry_run: bool) -> String {
 
 /// Returns a line that explains why an evacuation cannot finish, or nothing if it can.
 fn unmovable_text(d: &disks::Disk) -> String {
-    match d.evacuation.map_or(0, |e| e.unmovable_copies) {
-        0 => String::new(),
-        copies => format!(
-            "\nNo other disk can take {copies} of its copies. A copy needs 1 GiB free on a disk in pool {}, on \
-             node {} or on a running node without a copy of its segment. Add such a disk with `holdfast disk \
-             add`; the evacuation then continues by itself.",
-            d.pool, d.node
-        ),
-    }
+    let Some(evacuation) = d.evacuation.filter(|e| e.unmovable_copies > 0) else { return String::new() };
+    format!(
+        "\nNo other disk can take {} of its copies. They hold about {}, and {} are available. A copy needs a disk \
+         in pool {}, on node {} or on a running node without a copy of its segment. Free space on such a disk, or \
+         add one with `holdfast disk add`; the evacuation then continues by itself.",
+        evacuation.unmovable_copies,
+        show(evacuation.unmovable_bytes),
+        show(evacuation.available_bytes),
+        d.pool,
+        d.node
+    )
 }
 
 pub const COLUMNS: [&str; 8] = ["DISK", "NODE", "STATE", "POOL", "SIZE", "FREE", "COPIES", "PATH"];

@@ -79,8 +79,8 @@ pub struct Control {
     /// Time without a response after which a node is declared down.
     pub down_after: Duration,
     answered: BTreeMap<NodeId, Time>,
-    /// The time of the last disk status report.
-    pub(crate) last_disk_report: Time,
+    /// The time of the last disk status report. A time in the future suspends the reports.
+    pub last_disk_report: Time,
     /// The director's state.
     pub leader: Leader,
 }

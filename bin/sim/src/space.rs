@@ -97,7 +97,10 @@ impl World {
         }
         self.control.last_disk_report = now;
         let engines = answers.iter().flat_map(|n| &self.nodes[n].process).map(|process| &process.engine);
-        for command in engines.flat_map(|engine| engine.copy_reports()).collect::<Vec<_>>() {
+        let sizes = engines.clone().flat_map(|engine| engine.owned_extents());
+        let sizes = sizes.map(|(segment, extents)| (segment, extents * self.claimed_extent_bytes()));
+        let reports = engines.flat_map(|engine| engine.copy_reports()).chain(self.map().size_report(sizes));
+        for command in reports.collect::<Vec<_>>() {
             let result = self.control.apply(command.clone());
             self.note(|| format!("control: {command:?} -> {result:?}"));
         }
@@ -169,7 +172,7 @@ impl World {
     }
 
     /// Returns true if the copy's disk is lost or too full for the segment's data, and no eligible disk has
-    /// space for a whole segment.
+    /// space for it.
     fn is_unplaceable(&self, info: &SegmentInfo, copy: &ReplicaRef) -> bool {
         let spare = |disk: DiskId| self.usage(disk).map(|(_, usage)| usage.extents_for_new_data);
         let is_lost = self.lost_copies(copy.disk);
@@ -179,21 +182,28 @@ impl World {
             None => return false,
         };
         let held = info.active.set.iter().map(|r| self.extents_of(info.key, r)).max().unwrap_or_default();
-        let fits = !is_lost && held <= self.extents_of(info.key, copy) + own_spare;
+        let is_paused = self.map().is_paused_copy(info.key.segment, copy.disk);
+        let fits = !is_lost && !is_paused && held <= self.extents_of(info.key, copy) + own_spare;
         !fits && !self.has_place(info, copy)
     }
 
-    /// Returns true if another disk may take the copy and has space for a whole segment.
+    /// Returns true if another disk may take the copy and has space for it.
     fn has_place(&self, info: &SegmentInfo, copy: &ReplicaRef) -> bool {
         let spare = |disk: DiskId| self.usage(disk).map(|(_, usage)| usage.extents_for_new_data);
-        let takes_whole = |disk: &DiskId| {
+        let held = info.active.set.iter().map(|r| self.extents_of(info.key, r)).max().unwrap_or_default();
+        // The control plane leaves a reserve free, and allows for the errors of its reports.
+        let needed = |disk: &DiskId| {
+            let reserve = self.map().disks.get(disk).map_or(0, |d| 2 * d.job_reserve());
+            held + held.div_ceil(3).max(2) + reserve.div_ceil(self.claimed_extent_bytes())
+        };
+        let takes_it = |disk: &DiskId| {
             *disk != copy.disk
                 && !self.control.map.evacuating.contains(disk)
                 && info.members.iter().all(|m| m == copy || m.node != node_of(*disk))
                 && !self.lost_copies(*disk)
-                && spare(*disk).is_none_or(|spare| spare >= self.segment_extents())
+                && spare(*disk).is_none_or(|spare| spare >= needed(disk))
         };
-        self.nodes.values().flat_map(|n| n.disks.keys()).any(takes_whole)
+        self.nodes.values().flat_map(|n| n.disks.keys()).any(takes_it)
     }
 
     /// Returns the number of extents that a copy occupies on its disk.

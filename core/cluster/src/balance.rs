@@ -5,6 +5,7 @@
 
 use crate::mix::mix;
 use crate::outages::resyncing;
+use crate::space::Room;
 use crate::{
     ClusterMap, Disk, DiskState, FREE_SPACE_REPORT_FRACTION, NodeState, Replacement, ReplacementReason,
     SingleCommand, Volume,
@@ -35,7 +36,7 @@ impl ClusterMap {
 
     /// Returns true if the pool's disks differ by more than balancing tolerates.
     pub fn is_uneven(&self, pool: &str) -> bool {
-        is_uneven(&usages(self, pool))
+        is_uneven(&usages(self, pool, |_| 0))
     }
 
     /// Returns the pool's balancing moves that are in progress.
@@ -69,23 +70,24 @@ impl ClusterMap {
             || resyncing(self).any(|(key, _)| !self.balancing.contains_key(&key.segment));
         needs_repair.then_some(MoveObstacle::Repair)
     }
-}
 
-impl Volume {
-    /// Returns an upper bound of the space that one copy of the segment uses.
-    pub fn max_segment_bytes(&self, index: u32) -> u64 {
-        let rest = self.size.saturating_sub(u64::from(index) * SEGMENT_BYTES);
-        rest.min(SEGMENT_BYTES).next_multiple_of(EXTENT_BYTES as u64)
+    /// Returns the size that balancing assumes for a copy. It is at least the segment's length, because clients can
+    /// fill a thin segment while it moves.
+    pub fn max_move_bytes(&self, volume: &Volume, index: u32) -> u64 {
+        let rest = volume.size.saturating_sub(u64::from(index) * SEGMENT_BYTES);
+        let length = rest.min(SEGMENT_BYTES).next_multiple_of(EXTENT_BYTES as u64);
+        length.max(self.max_copy_bytes(SegmentId { volume: volume.id, index }))
     }
 }
 
 /// Returns up to `limit` moves that would balance the pool, even if it is paused or has a [`MoveObstacle`].
 /// `turn` selects the segments that are tried first, which spreads the moves over the volumes.
 pub fn plan_balance(map: &ClusterMap, pool: &str, turn: u64, limit: usize) -> Vec<BalanceMove> {
-    let disks = usages(map, pool);
-    if !is_uneven(&disks) {
+    if !map.is_uneven(pool) {
         return Vec::new();
     }
+    let room = Room::new(map);
+    let disks = usages(map, pool, |d| if map.is_good_target(d) { room.on(d.id) } else { 0 });
     let volumes: Vec<&Volume> = map.volumes.values().filter(|volume| volume.pool == pool).collect();
     let segments = rotated(&volumes, mix(0, turn)).flat_map(|volume| {
         rotated(map.segments.of_volume(volume.id), mix(volume.id.0, turn)).map(move |info| (*volume, info))
@@ -93,7 +95,7 @@ pub fn plan_balance(map: &ClusterMap, pool: &str, turn: u64, limit: usize) -> Ve
     let movable = segments.take(MAX_SEARCHED_SEGMENTS).filter(|(_, info)| may_balance(map, info));
     let movable = movable.map(|(volume, info)| MovableSegment {
         key: info.key,
-        max_bytes: volume.max_segment_bytes(info.key.segment.index),
+        max_bytes: map.max_move_bytes(volume, info.key.segment.index),
         owner: info.granted.owner,
         copies: &info.members,
     });
@@ -123,12 +125,12 @@ pub(crate) fn may_balance(map: &ClusterMap, info: &SegmentInfo) -> bool {
         && !map.unreadable_segments.contains(&info.key.segment)
 }
 
-fn usages(map: &ClusterMap, pool: &str) -> Vec<DiskUsage> {
+fn usages(map: &ClusterMap, pool: &str, room: impl Fn(&Disk) -> u64) -> Vec<DiskUsage> {
     let usage = |d: &Disk| DiskUsage {
         replica: ReplicaRef { node: d.node, disk: d.id, incarnation: d.incarnation },
         size: d.size,
         used: d.used(),
-        may_receive: map.is_good_target(d),
+        room: room(d),
     };
     map.disks_to_balance(pool).map(usage).collect()
 }

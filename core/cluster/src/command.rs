@@ -481,6 +481,14 @@ pub enum CommandOf<B> {
         process: ProcessId,
         stall: Option<crate::VmStall>,
     },
+    /// Reports the extents that the owners' copies of segments hold. See [`crate::ClusterMap::size_report`].
+    ReportSizes(Vec<(SegmentId, u32)>),
+    /// Sets space aside for a running task until it ends, or fails with `NoSpace`. A task claims each volume
+    /// once; later claims for that volume are ignored.
+    ClaimSpace {
+        task: TaskId,
+        need: crate::SpaceNeed,
+    },
 }
 
 impl<B: AsRef<[SingleCommand]>> CommandOf<B> {

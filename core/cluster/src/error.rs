@@ -1,8 +1,8 @@
 //! Errors for rejected commands. Each points to a problem that the command's proposer must correct. The
 //! messages are written for users and state the problem and the allowed values.
 
-use crate::TaskId;
-use alloc::{format, string::String};
+use crate::{Shortage, TaskId};
+use alloc::{boxed::Box, format, string::String};
 use holdfast_types::{ClusterId, DiskId, NodeId, SegmentKey, Size, VmId, VolumeId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -139,6 +139,8 @@ pub enum CommandError {
     RepositoryTaken { target: String },
     #[error("virtual machine {vm} already has the MAC address {mac} on network {network}")]
     MacTaken { mac: String, network: String, vm: String },
+    #[error("too little space: the job {0}")]
+    NoSpace(Box<Shortage>),
 }
 
 fn copies_text(copies: u8) -> String {

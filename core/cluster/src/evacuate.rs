@@ -55,12 +55,12 @@ pub(crate) fn finish_move(
     if !has_extra_member(map, info) {
         return None;
     }
-    // A move for balance is optional, so it does not wait for a target that is away or has filled up.
+    // The old copy still works, so no move takes a disk's last space. A move for balance is optional, so it does
+    // not wait for a target that is away either.
     let is_abandoned = |m: &ReplicaRef| {
-        let has_space = map.disks.get(&m.disk).is_some_and(|d| d.state == DiskState::Ok);
-        map.balancing.contains_key(&info.key.segment)
-            && info.active.set.len() >= wanted_copies(map, info)
-            && !(has_space && map.reachable(m))
+        let is_full = map.disks.get(&m.disk).is_some_and(|d| d.state == DiskState::Full);
+        let is_optional = map.balancing.contains_key(&info.key.segment);
+        info.active.set.len() >= wanted_copies(map, info) && (is_full || is_optional && !map.reachable(m))
     };
     // Try the newest member first, because it is likely to hold the least data.
     let mut dispensable = info.members.iter().rev().filter(|m| is_dispensable(map, info, m));

@@ -1,9 +1,10 @@
 //! Recognises disks that are about to fail, and decides whether one may be evacuated automatically
 //! (docs/decisions/0057).
 
+use crate::space::Room;
 use crate::{ClusterMap, Disk, DiskState, UnixSeconds};
 use alloc::{collections::BTreeMap, vec::Vec};
-use holdfast_types::{DiskId, ExtentIndex, NodeId, SEGMENT_BYTES, SegmentId};
+use holdfast_types::{DiskId, ExtentIndex, NodeId, SegmentId};
 use serde::{Deserialize, Serialize};
 
 /// Number of damaged extents from which a disk counts as failing. A single defect touches only a few.
@@ -72,21 +73,21 @@ impl ClusterMap {
     }
 }
 
-/// Returns true if every copy on `disk` has a target with space to spare. All copies are assumed to have the
-/// same size.
+/// Returns true if every copy on `disk` has a target with space to spare.
 fn has_room_elsewhere(map: &ClusterMap, disk: &Disk) -> bool {
-    let spare = |d: &Disk| d.free.saturating_sub((d.size / RESERVE_FRACTION).max(SEGMENT_BYTES));
+    let room = Room::new(map);
+    let spare = |d: &Disk| (room.on(d.id) + d.job_reserve()).saturating_sub(d.size / RESERVE_FRACTION);
     let others = map.disks_to_balance(&disk.pool).filter(|d| d.id != disk.id && map.is_good_target(d));
     let mut targets: Vec<(NodeId, u64)> = others.map(|d| (d.node, spare(d))).collect();
     // An evacuation fills the other disks of the same node first, so those must suffice.
     if targets.iter().any(|(node, _)| *node == disk.node) {
         targets.retain(|(node, _)| *node == disk.node);
     }
-    let bytes = disk.used().div_ceil(map.copies_on_disk(disk).max(1)).clamp(1, SEGMENT_BYTES);
     let on_node = map.segments.on_node(disk.node);
     on_node.filter(|info| info.members.iter().any(|m| m.disk == disk.id)).all(|info| {
         let is_free = |node: NodeId| node == disk.node || info.members.iter().all(|m| m.node != node);
-        let target = targets.iter_mut().find(|(node, spare)| *spare >= bytes && is_free(*node));
+        let (bytes, most) = (map.copy_bytes(info.key.segment), map.max_copy_bytes(info.key.segment));
+        let target = targets.iter_mut().find(|(node, spare)| *spare >= most && is_free(*node));
         target.map(|(_, spare)| *spare -= bytes).is_some()
     })
 }

@@ -44,6 +44,7 @@ mod segments;
 mod shortage;
 mod siblings;
 mod snapshots;
+mod space;
 mod uptime;
 mod vm;
 
@@ -75,7 +76,7 @@ pub use paths::{PathChange, PathConfig, PathEvent, PathFault, Paths};
 pub use plan::{BlockedSegment, ControlPlan, plan_grants};
 pub use recover::recover;
 pub use replace::{
-    Replacement, ReplacementPlan, ReplacementReason, Unplaced, plan_replacements, unmovable_copies,
+    Replacement, ReplacementPlan, ReplacementReason, Unplaced, Waiting, plan_replacements, unmovable_copies,
 };
 pub use schedule::{Retention, Schedule};
 pub use scrub::due_for_scrub;
@@ -83,5 +84,6 @@ pub use segments::Segments;
 pub use shortage::{MAX_RECLAIMABLE, Reclaimable, RecoveryPoint, SHORTAGE_PERCENT};
 pub use siblings::SiblingSessions;
 pub use snapshots::{NewSnapshot, Rollback, SnapshotCommand, Subject};
+pub use space::{Shortage, SpaceNeed, VolumeSpace};
 pub use uptime::Moment;
 pub use vm::*;

@@ -115,6 +115,10 @@ pub struct ClusterMap {
     /// The highest sequence number of the backups that this cluster has stored, or has found in a new target.
     pub last_backup_sequence: u64,
     pub uptime: Uptime,
+    /// The sizes of each volume's copies. Use [`ClusterMap::copy_bytes`].
+    pub volume_space: BTreeMap<VolumeId, Growing<crate::VolumeSpace>>,
+    /// The sizes to which running tasks will make the copies of segments grow.
+    pub space_claims: BTreeMap<TaskId, Growing<crate::SpaceNeed>>,
 }
 
 /// A member of the cluster.
@@ -197,12 +201,12 @@ impl Disk {
     /// Returns true if `free` differs enough from the recorded value to be reported. The threshold keeps the
     /// reports from filling the Raft log.
     pub fn should_report_free(&self, free: u64) -> bool {
-        let is_far = free.abs_diff(self.free) >= (self.size / FREE_SPACE_REPORT_FRACTION).max(1);
+        let is_far = free.abs_diff(self.free) >= self.report_step();
         is_far || (free == 0) != (self.free == 0)
     }
-    /// Returns a lower bound of the free space, allowing for changes too small to be reported.
-    pub fn free_lower_bound(&self) -> u64 {
-        self.free.saturating_sub(self.size / FREE_SPACE_REPORT_FRACTION)
+    /// Returns the smallest change of the free space that is reported.
+    pub(crate) fn report_step(&self) -> u64 {
+        (self.size / FREE_SPACE_REPORT_FRACTION).max(1)
     }
 }
 

@@ -8,8 +8,8 @@
 //! a replacement disk, because the smaller S survives one more loss. Another disk then replaces the copy
 //! among the members, and the owner resyncs it like any learner.
 //!
-//! A copy outside S also counts as lost if it cannot be rebuilt because its disk stays full. It moves only to
-//! a disk with space for a whole segment, so that it does not fill one disk after another. Only one copy
+//! A copy is placed only on a disk that has room for it ([`crate::space`]). A copy outside S also counts as
+//! lost if its disk stays full, or becomes nearly full while the copy is built from nothing. Only one copy
 //! leaves a disk at a time, because the freed space may suffice for the next. Copies in S move to free
 //! space only through [`crate::balance`].
 //!
@@ -20,12 +20,16 @@
 
 use crate::evacuate::{finish_move, has_extra_member, wanted_copies};
 use crate::outages::resyncing;
-use crate::{ClusterMap, DiskState, ExpiredOutages, NodeState, SingleCommand, candidates::candidates};
+use crate::space::Room;
+use crate::{
+    ClusterMap, DiskState, ExpiredOutages, NodeState, Shortage, SingleCommand, candidates::candidates,
+};
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
+use core::cell::LazyCell;
 use holdfast_placement::{Candidate, replacement};
 use holdfast_types::{
-    DiskId, GrantReason, NodeId, ReplicaRef, SEGMENT_BYTES, SegmentCommand, SegmentInfo, SegmentKey,
-    seal_quorum, write_quorum,
+    DiskId, GrantReason, NodeId, ReplicaRef, SegmentCommand, SegmentId, SegmentInfo, SegmentKey, seal_quorum,
+    write_quorum,
 };
 
 /// Number of resyncing copies in the cluster at which no further replacement is started.
@@ -68,6 +72,40 @@ pub struct Unplaced {
     pub reason: ReplacementReason,
 }
 
+/// The figures of some copies that no disk can take.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Waiting {
+    pub copies: u64,
+    /// The sum of their reported sizes.
+    pub bytes: u64,
+    /// The lack of space for the largest copy, on the roomiest disk that may take it. `None` if no disk may.
+    pub shortage: Option<Shortage>,
+}
+
+impl Waiting {
+    /// Returns the figures of lost copies.
+    pub fn of_unplaced(map: &ClusterMap, unplaced: &[&Unplaced]) -> Self {
+        let copies: Vec<_> = unplaced.iter().map(|u| (u.segment.segment, u.copy)).collect();
+        Self::new(map, &copies, &Room::beside_tasks(map))
+    }
+
+    fn new(map: &ClusterMap, copies: &[(SegmentId, ReplicaRef)], room: &Room) -> Self {
+        let shortage = |(segment, from): &(SegmentId, ReplicaRef)| {
+            let (info, pool) = (map.segments.get(segment)?, &map.volumes.get(&segment.volume)?.pool);
+            // Nearly full disks are no candidates, but their figures tell the operator where to free space.
+            let usable = map.disks_to_balance(pool).filter(|d| map.nodes[&d.node].state == NodeState::Up);
+            let is_apart = |node| info.members.iter().all(|m| m == from || m.node != node);
+            let targets = usable.filter(|d| is_apart(d.node));
+            room.shortage(targets.max_by_key(|d| (room.on(d.id), d.free))?.id, map.max_copy_bytes(*segment))
+        };
+        Self {
+            copies: copies.len() as u64,
+            bytes: copies.iter().map(|(segment, _)| map.copy_bytes(*segment)).sum(),
+            shortage: copies.iter().max_by_key(|(segment, _)| map.copy_bytes(*segment)).and_then(shortage),
+        }
+    }
+}
+
 /// The reason why a copy must be replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplacementReason {
@@ -92,9 +130,9 @@ pub fn plan_replacements(map: &ClusterMap, given_up: &ExpiredOutages) -> Replace
     let mut plan = ReplacementPlan::default();
     let waits = too_many_nodes_down(map);
     let running = resyncing(map).filter(|copy| !given_up.resyncs.contains(copy)).count();
-    let mut room = MAX_REBUILDS.saturating_sub(running);
+    let mut slots = MAX_REBUILDS.saturating_sub(running);
     let mut pools: BTreeMap<&str, Vec<Candidate>> = BTreeMap::new();
-    let mut building = building(map);
+    let mut room = LazyCell::new(|| Room::new(map));
     let mut to_move = Vec::new();
     'segments: for info in map.segments_to_repair().filter(|info| is_served(map, info)) {
         let may_drop = plan.drops.len() < MAX_DROPS;
@@ -117,7 +155,7 @@ pub fn plan_replacements(map: &ClusterMap, given_up: &ExpiredOutages) -> Replace
             }
             let Some(volume) = map.volumes.get(&info.key.segment.volume) else { continue };
             let disks = pools.entry(&volume.pool).or_insert_with(|| candidates(map, &volume.pool));
-            if !has_place(map, info, from, reason, disks, &building) {
+            if first_place(map, info, from, disks, &room).is_none() {
                 let (segment, copy, pool) = (info.key, *from, volume.pool.clone());
                 plan.unplaced.push(Unplaced { segment, copy, pool, reason });
                 continue;
@@ -125,14 +163,14 @@ pub fn plan_replacements(map: &ClusterMap, given_up: &ExpiredOutages) -> Replace
             let is_in_set = info.active.set.iter().any(|r| r.disk == from.disk);
             if drops
                 || is_in_set
-                || room == 0
+                || slots == 0
                 || reason == ReplacementReason::NoRoom && is_freeing_space(map, &plan, from.disk)
             {
                 continue;
             }
-            let Some(to) = place(map, info, from, reason, disks, &building) else { continue };
-            room -= 1;
-            count_new_copy(to, disks, &mut building);
+            let Some(to) = place(map, info, from, disks, &room) else { continue };
+            slots -= 1;
+            count_new_copy(to, map.max_copy_bytes(info.key.segment), disks, &mut room);
             let (segment, expect) = (info.key, info.granted.epoch);
             let command = SingleCommand::ReplaceCopy { segment, expect, from: *from, to };
             plan.replacements.push(Replacement { command, segment, from: *from, to, reason });
@@ -152,34 +190,37 @@ pub fn plan_replacements(map: &ClusterMap, given_up: &ExpiredOutages) -> Replace
         let reason = ReplacementReason::Evacuating;
         let (from, to) = copies_to_move(map, info)
             .filter(|from| map.reachable(from))
-            .find_map(|from| Some((*from, place(map, info, from, reason, disks, &building)?)))?;
-        count_new_copy(to, disks, &mut building);
+            .find_map(|from| Some((*from, place(map, info, from, disks, &room)?)))?;
+        count_new_copy(to, map.max_copy_bytes(info.key.segment), disks, &mut room);
         let (segment, expect) = (info.key, info.granted.epoch);
         let command = SingleCommand::MoveCopy { segment, expect, from, to };
         Some(Replacement { command, segment, from, to, reason })
     });
-    plan.replacements.extend(moves.take(room));
+    plan.replacements.extend(moves.take(slots));
     plan
 }
 
-/// Counts, for each evacuating disk, the copies that no other disk can take.
-pub fn unmovable_copies(map: &ClusterMap) -> BTreeMap<DiskId, u64> {
-    let mut unmovable = BTreeMap::new();
-    let mut pools: BTreeMap<&str, Vec<Candidate>> = BTreeMap::new();
+/// Returns, for each evacuating disk, the copies that would be left when the other disks have taken all they can.
+pub fn unmovable_copies(map: &ClusterMap) -> BTreeMap<DiskId, Waiting> {
     if map.evacuating.is_empty() {
-        return unmovable;
+        return BTreeMap::new();
     }
+    let mut unmovable: BTreeMap<DiskId, Vec<_>> = BTreeMap::new();
+    let mut pools: BTreeMap<&str, Vec<Candidate>> = BTreeMap::new();
+    // Ignore the copies that are being built. A part of each is already missing from the free space.
+    let mut room = Room::beside_tasks(map);
     for info in map.segments_to_repair() {
+        let segment = info.key.segment;
         for from in copies_to_move(map, info) {
-            let Some(volume) = map.volumes.get(&info.key.segment.volume) else { continue };
+            let Some(volume) = map.volumes.get(&segment.volume) else { continue };
             let disks = pools.entry(&volume.pool).or_insert_with(|| candidates(map, &volume.pool));
-            // Ignore the space reserved for copies that are being built. They may need far less of it.
-            if !has_place(map, info, from, ReplacementReason::Evacuating, disks, &BTreeMap::new()) {
-                *unmovable.entry(from.disk).or_default() += 1;
+            match first_place(map, info, from, disks, &room) {
+                Some(to) => room.promise(to.disk, map.copy_bytes(segment)),
+                None => unmovable.entry(from.disk).or_default().push((segment, *from)),
             }
         }
     }
-    unmovable
+    unmovable.into_iter().map(|(disk, copies)| (disk, Waiting::new(map, &copies, &room))).collect()
 }
 
 /// Returns the segment's copies on evacuating disks, unless one of its copies is already moving.
@@ -188,9 +229,9 @@ fn copies_to_move<'a>(map: &'a ClusterMap, info: &'a SegmentInfo) -> impl Iterat
 }
 
 /// Accounts for a planned copy, so that the rest of the plan sees the added load.
-fn count_new_copy(to: ReplicaRef, disks: &mut [Candidate], building: &mut BTreeMap<DiskId, u64>) {
+fn count_new_copy(to: ReplicaRef, bytes: u64, disks: &mut [Candidate], room: &mut Room) {
     disks.iter_mut().filter(|d| d.replica == to).for_each(|d| d.copies += 1);
-    *building.entry(to.disk).or_default() += 1;
+    room.promise(to.disk, bytes);
 }
 
 /// Returns the reason why the copy is lost, or `None` if it is healthy or may return soon.
@@ -211,6 +252,7 @@ fn reason(
         }
         DiskState::Missing => Some(ReplacementReason::Missing),
         DiskState::Silent => given_up.disks.contains(&copy.disk).then_some(ReplacementReason::Silent),
+        DiskState::Full if map.is_paused_copy(segment.segment, copy.disk) => Some(ReplacementReason::NoRoom),
         DiskState::Full if disk.free == 0 && given_up.copies.contains(&(segment, *copy)) => {
             Some(ReplacementReason::NoRoom)
         }
@@ -237,52 +279,40 @@ fn is_served(map: &ClusterMap, info: &SegmentInfo) -> bool {
         && owner.is_some_and(|n| n.state == NodeState::Up && n.incarnation == info.granted.owner_incarnation)
 }
 
-/// Counts, per disk, the copies that are not yet in the in-sync set S. Each may still grow to a whole
-/// segment.
-fn building(map: &ClusterMap) -> BTreeMap<DiskId, u64> {
-    let mut building: BTreeMap<DiskId, u64> = BTreeMap::new();
-    for info in map.unsettled_segments() {
-        for copy in info.members.iter().filter(|m| !info.active.set.contains(m)) {
-            *building.entry(copy.disk).or_default() += 1;
-        }
-    }
-    building
-}
-
-/// Returns true if [`place`] would find a disk. This is much faster, because it stops at the first such disk.
-fn has_place(
+/// Returns a disk if [`place`] would find one. This is much faster, because it stops at the first such disk.
+fn first_place(
     map: &ClusterMap,
     info: &SegmentInfo,
     from: &ReplicaRef,
-    reason: ReplacementReason,
     disks: &[Candidate],
-    building: &BTreeMap<DiskId, u64>,
-) -> bool {
-    disks.chunks(1).any(|disk| place(map, info, from, reason, disk, building).is_some())
+    room: &Room,
+) -> Option<ReplicaRef> {
+    let (others, fits) = (other_nodes(info, from), fits(map, info, room));
+    disks.iter().filter(fits).find_map(|disk| replacement([disk], from, &others))
 }
 
-/// Chooses a replacement disk with space for a whole segment. Falls back to any disk that is not full, unless
-/// the copy is moving for lack of space or is still working.
+/// Chooses the best of the disks that have room for the copy.
 fn place(
     map: &ClusterMap,
     info: &SegmentInfo,
     from: &ReplicaRef,
-    reason: ReplacementReason,
     disks: &[Candidate],
-    building: &BTreeMap<DiskId, u64>,
+    room: &Room,
 ) -> Option<ReplicaRef> {
-    let others: Vec<NodeId> = info.members.iter().filter(|m| *m != from).map(|m| m.node).collect();
-    let unfreed = map.tombstones.get(&info.key);
-    let holds = |disk: DiskId| unfreed.is_some_and(|t| t.copies.iter().any(|c| c.disk == disk));
-    let any = || disks.iter().filter(|d| !holds(d.replica.disk));
-    let takes_whole = |disk: DiskId| {
-        let copies = building.get(&disk).copied().unwrap_or_default() + 1;
-        map.disks.get(&disk).is_some_and(|d| d.free_lower_bound() / SEGMENT_BYTES >= copies)
-    };
-    let roomy = any().filter(|d| takes_whole(d.replica.disk));
-    let needs_room = matches!(reason, ReplacementReason::NoRoom | ReplacementReason::Evacuating);
-    let fallback = || replacement(any(), from, &others).filter(|_| !needs_room);
-    replacement(roomy, from, &others).or_else(fallback)
+    replacement(disks.iter().filter(fits(map, info, room)), from, &other_nodes(info, from))
+}
+
+fn other_nodes(info: &SegmentInfo, from: &ReplicaRef) -> Vec<NodeId> {
+    info.members.iter().filter(|m| *m != from).map(|m| m.node).collect()
+}
+
+/// Returns the test whether a disk has room for a copy of the segment, and holds no unfreed one.
+fn fits(map: &ClusterMap, info: &SegmentInfo, room: &Room) -> impl Fn(&&Candidate) -> bool {
+    let (bytes, unfreed) = (map.max_copy_bytes(info.key.segment), map.tombstones.get(&info.key));
+    move |candidate| {
+        let disk = candidate.replica.disk;
+        room.on(disk) >= bytes && unfreed.is_none_or(|t| t.copies.iter().all(|c| c.disk != disk))
+    }
 }
 
 /// Returns a grant that drops one copy on a lost or emptied disk from the in-sync set S.

@@ -33,6 +33,8 @@ pub struct Rollback {
     pub task: Option<TaskId>,
     /// True once the task may have changed the volume. An interruption then leaves the volume read-only.
     pub has_begun: bool,
+    /// The task's snapshot of the current state, until the task has its space. It is deleted if the task ends first.
+    pub unused_snapshot: Option<SnapshotNumber>,
 }
 
 /// A change to snapshots, clones, schedules or the bin. The order of variants is part of the log format.

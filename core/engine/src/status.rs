@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use holdfast_cluster::SingleCommand;
 use holdfast_replication::{OwnerStatus, ReplicaStatus};
 use holdfast_store::Usage;
-use holdfast_types::{DiskId, NodeId, ProcessIncarnation, SegmentKey, VolumeId};
+use holdfast_types::{DiskId, EXTENT_BYTES, NodeId, ProcessIncarnation, SegmentId, SegmentKey, VolumeId};
 
 /// A snapshot of the engine's state.
 #[derive(Clone, Debug)]
@@ -42,12 +42,29 @@ pub struct DiskStatus {
     pub disks: Vec<(DiskId, DiskPhase, Usage)>,
     /// See [`Engine::copy_reports`].
     pub copy_reports: Vec<SingleCommand>,
+    /// The sizes of owned segments that the cluster map lacks.
+    pub size_report: Option<SingleCommand>,
 }
 
 impl Engine {
     /// Returns the state of the disks. Unlike [`Engine::status`], it builds no entry for each segment.
     pub fn disk_status(&self) -> DiskStatus {
-        DiskStatus { disks: self.disk_usage(), copy_reports: self.copy_reports() }
+        let sizes = self.owned_extents().map(|(segment, extents)| (segment, extents * EXTENT_BYTES as u64));
+        DiskStatus {
+            disks: self.disk_usage(),
+            copy_reports: self.copy_reports(),
+            size_report: self.map.size_report(sizes),
+        }
+    }
+
+    /// Returns the extents that the local copy of each owned segment holds. Skips copies that lack data.
+    pub fn owned_extents(&self) -> impl Iterator<Item = (SegmentId, u64)> {
+        self.copies.owners.iter().filter_map(|(key, owned)| {
+            let replica = self.copies.replicas.get(&(*key, owned.disk))?;
+            let store = &self.disks.slots.get(&owned.disk)?.store;
+            let is_whole = store.is_open() && replica.status().incomplete_since.is_none();
+            is_whole.then(|| (key.segment, store.extents_of(*key)))
+        })
     }
 
     pub fn status(&self) -> EngineStatus {

@@ -7,8 +7,9 @@ use alloc::vec::Vec;
 use holdfast_alarm::{Code, ObjectType, Problem, Subject};
 use holdfast_cluster::{
     ClusterMap, DAMAGE_MEMORY_DAYS, Disk, DiskState, ExpiredOutages, FAILING_EXTENTS, NodeState, Reclaimable,
-    ReplacementReason, Symptom, Unplaced, plan_replacements, segments_to_salvage, unmovable_copies,
+    ReplacementReason, Symptom, Unplaced, Waiting, plan_replacements, segments_to_salvage, unmovable_copies,
 };
+use holdfast_types::Size;
 
 /// Number of recovery points that a problem names.
 const MAX_NAMED: usize = 5;
@@ -18,9 +19,7 @@ pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
         let (code, what) = match disk.state {
             DiskState::Ok => return None,
             DiskState::Full if disk.free == 0 => (Code::DiskFull, "is full".into()),
-            DiskState::Full => {
-                (Code::DiskNearlyFull, format!("is nearly full ({} MiB left)", disk.free >> 20))
-            }
+            DiskState::Full => (Code::DiskNearlyFull, format!("is nearly full ({} left)", Size(disk.free))),
             DiskState::Failed => (Code::DiskFailed, "has failed".into()),
             DiskState::Missing => (Code::DiskMissing, "is missing or cannot be used".into()),
             DiskState::Silent => (Code::DiskSilent, "does not answer".into()),
@@ -54,22 +53,14 @@ pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
 fn short_of_space(map: &ClusterMap, disk: &Disk) -> Option<Problem> {
     let items = map.reclaimable_on(disk);
     let describe =
-        |item: &&Reclaimable| Some(format!("{} ({})", map.describe_point(&item.point)?, size(item.bytes)));
+        |item: &&Reclaimable| Some(format!("{} ({})", map.describe_point(&item.point)?, Size(item.bytes)));
     let mut list: Vec<String> = items.iter().take(MAX_NAMED).filter_map(describe).collect();
     if let Some(others) = items.get(MAX_NAMED..).filter(|others| !others.is_empty()) {
         list.push(format!("and {} more", others.len()));
     }
     let what =
-        format!("has {} left; deleting these would free space there: {}", size(disk.free), list.join(", "));
+        format!("has {} left; deleting these would free space there: {}", Size(disk.free), list.join(", "));
     (!list.is_empty()).then(|| problem(Code::SpaceReclaimable, disk, what))
-}
-
-fn size(bytes: u64) -> String {
-    match bytes {
-        ..0x10_0000 => format!("{} KiB", bytes >> 10),
-        0x10_0000..0x4000_0000 => format!("{} MiB", bytes >> 20),
-        _ => format!("{:.1} GiB", bytes as f64 / f64::from(1 << 30)),
-    }
 }
 
 /// Returns the problem of a disk that still serves, but seems about to fail.
@@ -132,25 +123,37 @@ pub(crate) fn problem(code: Code, disk: &Disk, what: String) -> Problem {
 /// disks, on nodes that are down, and on full disks.
 pub(crate) fn unplaceable_copies(map: &ClusterMap) -> Vec<Problem> {
     let down = map.nodes.values().filter(|n| n.state == NodeState::Down).map(|n| n.id).collect();
-    unplaced_problems(&plan_replacements(map, &ExpiredOutages::without_grace_period(map, down)).unplaced)
+    unplaced_problems(map, &plan_replacements(map, &ExpiredOutages::without_grace_period(map, down)).unplaced)
 }
 
 /// Returns a problem for each evacuating disk with copies that no other disk can take.
 pub(crate) fn blocked_evacuations(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
-    unmovable_copies(map).into_iter().filter_map(|(disk, copies)| {
+    unmovable_copies(map).into_iter().filter_map(|(disk, waiting)| {
         let disk = map.disks.get(&disk)?;
-        let what = format!("cannot be evacuated: no other disk can take {copies} of its copies");
+        let what =
+            format!("cannot be evacuated: no other disk can take {} of its copies{}", waiting.copies, figures(&waiting));
         Some(problem(Code::CopiesUnplaceable, disk, what).advice(format!(
-            "a copy needs 1 GiB free on a disk in pool '{}', on node {} or on a running node without a copy \
-             of its segment; add such a disk with `holdfast disk add`",
+            "a copy needs a disk with enough space in pool '{}', on node {} or on a running node without a copy \
+             of its segment; free space on such a disk, or add one with `holdfast disk add`",
             disk.pool, disk.node
         )))
     })
 }
 
+/// Returns the end of a summary that says how much space the copies need, and how much there is.
+fn figures(waiting: &Waiting) -> String {
+    let data =
+        if waiting.bytes == 0 { String::new() } else { format!(" (about {} of data)", Size(waiting.bytes)) };
+    match &waiting.shortage {
+        Some(shortage) if waiting.copies == 1 => format!("{data}; it {shortage}"),
+        Some(shortage) => format!("{data}; the largest {shortage}"),
+        None => data,
+    }
+}
+
 /// Summarises the copies for which no new disk was found. Returns at most two problems: one for lost copies,
 /// and one for copies on full disks.
-pub fn unplaced_problems(unplaced: &[Unplaced]) -> Vec<Problem> {
+pub fn unplaced_problems(map: &ClusterMap, unplaced: &[Unplaced]) -> Vec<Problem> {
     let (short, gone): (Vec<&Unplaced>, Vec<&Unplaced>) =
         unplaced.iter().partition(|u| u.reason == ReplacementReason::NoRoom);
     let pools = |of: &[&Unplaced]| {
@@ -164,21 +167,26 @@ pub fn unplaced_problems(unplaced: &[Unplaced]) -> Vec<Problem> {
         pools.iter().map(add).collect::<Vec<_>>().join("; ")
     };
     let mut found = Vec::new();
-    let mut add = |what, advice: String| {
+    let mut add = |what: String, of: &[&Unplaced], first_advice: &str| {
+        let what = what + &figures(&Waiting::of_unplaced(map, of));
+        let advice = format!("{first_advice}{}", pools(of));
         found.push(Problem::new(Code::CopiesUnplaceable, Subject::cluster(), what).advice(advice));
     };
     match gone.len() {
         0 => {}
-        1 => add("1 lost copy has no disk to be rebuilt on".into(), pools(&gone)),
-        n => add(format!("{n} lost copies have no disk to be rebuilt on"), pools(&gone)),
+        1 => add("1 lost copy has no disk to be rebuilt on".into(), &gone, ""),
+        n => add(format!("{n} lost copies have no disk to be rebuilt on"), &gone, ""),
     }
-    let advice = || format!("discard data (fstrim) or {}", pools(&short));
+    let delete = "delete snapshots, volumes or entries of the bin, or ";
     match short.len() {
         0 => {}
-        1 => add("1 copy is not in sync, its disk is full, and no other disk has space".into(), advice()),
+        1 => {
+            add("1 copy is not in sync, its disk is full, and no other disk has space".into(), &short, delete)
+        }
         n => add(
             format!("{n} copies are not in sync, their disks are full, and no other disk has space"),
-            advice(),
+            &short,
+            delete,
         ),
     }
     found
@@ -191,22 +199,38 @@ mod tests {
     use std::string::ToString;
 
     #[test]
+    fn copies_without_room_are_reported_with_the_bytes_needed_and_free() {
+        let (disk, needed, free) = ("disk /dev/sdb of node 2".into(), 9 << 30, 5 << 30);
+        let shortage =
+            Some(holdfast_cluster::Shortage { disk, needed, free, reserve: 1 << 30, promised: 2 << 30 });
+        assert_eq!(
+            figures(&Waiting { copies: 2, bytes: 10 << 30, shortage }),
+            " (about 10 GiB of data); the largest needs 9 GiB, but disk /dev/sdb of node 2 has 5 GiB free and \
+             keeps 1 GiB for other writes and 2 GiB for other jobs"
+        );
+    }
+
+    #[test]
     fn copies_without_a_place_are_told_apart_by_what_they_lack() {
         let copy = ReplicaRef { node: NodeId(1), disk: DiskId(1), incarnation: DiskIncarnation(1) };
         let lacks =
             |pool: &str, reason| Unplaced { segment: SegmentKey::default(), copy, pool: pool.into(), reason };
-        assert_eq!(unplaced_problems(&[]), Vec::new());
-        let found = unplaced_problems(&[
-            lacks("a", ReplacementReason::NoRoom),
-            lacks("b", ReplacementReason::Away),
-            lacks("a", ReplacementReason::NoRoom),
-        ]);
+        let map = ClusterMap::default();
+        assert_eq!(unplaced_problems(&map, &[]), Vec::new());
+        let found = unplaced_problems(
+            &map,
+            &[
+                lacks("a", ReplacementReason::NoRoom),
+                lacks("b", ReplacementReason::Away),
+                lacks("a", ReplacementReason::NoRoom),
+            ],
+        );
         let lines: Vec<String> = found.iter().map(ToString::to_string).collect();
         assert_eq!(lines.len(), 2, "{lines:?}");
         let gone = "1 lost copy has no disk to be rebuilt on: add a disk to pool 'b'";
         assert!(lines[0].starts_with(gone), "{lines:?}");
         let short =
-            "2 copies are not in sync, their disks are full, and no other disk has space: discard data";
+            "2 copies are not in sync, their disks are full, and no other disk has space: delete snapshots";
         assert!(lines[1].starts_with(short) && lines[1].contains("pool 'a'"), "{lines:?}");
         assert_eq!(lines[1].matches("pool 'a'").count(), 1, "each pool once: {lines:?}");
     }

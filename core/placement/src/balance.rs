@@ -28,15 +28,15 @@ pub struct DiskUsage {
     pub size: u64,
     /// Used bytes, as last reported.
     pub used: u64,
-    /// False if the disk may only give copies away.
-    pub may_receive: bool,
+    /// Bytes that new copies may use. Zero if the disk may only give copies away.
+    pub room: u64,
 }
 
 /// A healthy segment whose copies may move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MovableSegment<'a> {
     pub key: SegmentKey,
-    /// Upper bound of the space that one copy uses.
+    /// Upper bound of the space that one copy uses. With snapshots, it can far exceed the segment's length.
     pub max_bytes: u64,
     pub owner: NodeId,
     pub copies: &'a [ReplicaRef],
@@ -68,6 +68,10 @@ impl<'a> Estimate<'a> {
 
     fn most_fill(&self) -> u64 {
         fill(self.most_used, self.disk.size)
+    }
+
+    fn room(&self) -> u64 {
+        self.disk.room.saturating_sub(self.most_used - self.disk.used)
     }
 
     /// Returns how much fuller this disk is than `target`, unless the difference is tolerated.
@@ -121,19 +125,20 @@ fn next_move<'a>(
 ) -> Option<(&'a MovableSegment<'a>, ReplicaRef, ReplicaRef)> {
     let mut sources: Vec<&Estimate> = disks.iter().collect();
     sources.sort_by_cached_key(|source| (Reverse(source.least_fill()), source.disk.replica));
-    let mut targets: Vec<&Estimate> = disks.iter().filter(|target| target.disk.may_receive).collect();
+    let mut targets: Vec<&Estimate> = disks.iter().filter(|target| target.room() > 0).collect();
     targets.sort_by_cached_key(|target| (target.most_fill(), target.disk.replica));
     sources.into_iter().find_map(|source| {
         let from = source.disk.replica;
         let segments = on_disk.get(&from.disk)?;
         let search = |may_change_owner: bool| {
-            let mut emptier = targets.iter().map_while(|target| Some((target.disk, source.gap_to(target)?)));
+            let mut emptier = targets.iter().map_while(|target| Some((target, source.gap_to(target)?)));
             emptier.find_map(|(target, gap)| {
-                let (to, smaller) = (target.replica, target.size.min(source.disk.size));
+                let (to, smaller) = (target.disk.replica, target.disk.size.min(source.disk.size));
                 let fits = |segment: &&&MovableSegment| {
                     let changes_owner = segment.owner == from.node && to.node != from.node;
                     (may_change_owner || !changes_owner)
                         && segment.copies.iter().all(|copy| *copy == from || copy.node != to.node)
+                        && segment.max_bytes <= target.room()
                         && fill(segment.max_bytes, smaller) + 2 * USAGE_ERROR_PERCENT * PERCENT < gap
                 };
                 Some((*segments.iter().find(fits)?, from, to))

@@ -13,7 +13,7 @@ fn copy(disk: u16) -> ReplicaRef {
 type Row = (u16, u64, u64);
 
 fn usage(&(disk, size, used): &Row) -> DiskUsage {
-    DiskUsage { replica: copy(disk), size: size << 30, used: used << 30, may_receive: true }
+    DiskUsage { replica: copy(disk), size: size << 30, used: used << 30, room: (size - used) << 30 }
 }
 
 /// Draws a plan as "segment:from>to". Each segment lists its disks, with the owner's first.
@@ -89,7 +89,9 @@ fn the_owners_copy_leaves_its_node_last() {
 }
 
 #[test]
-fn a_disk_that_may_not_receive_gets_nothing() {
-    let closed = DiskUsage { may_receive: false, ..usage(&(11, 100, 0)) };
-    assert_eq!(plan(&[usage(&(10, 100, 60)), closed], ON_10), "");
+fn a_disk_gets_no_more_than_it_has_room_for() {
+    for (room, expected) in [(0, ""), ((1 << 30) - 1, ""), (2 << 30, "0:10>11 1:10>11")] {
+        let target = DiskUsage { room, ..usage(&(11, 100, 0)) };
+        assert_eq!(plan(&[usage(&(10, 100, 60)), target], ON_10), expected);
+    }
 }

@@ -66,9 +66,13 @@ pub struct Disk {
 /// The state of a disk's evacuation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Evacuation {
-    /// Number of copies that no other disk can take. A copy needs 1 GiB free on a disk of the same pool, on
+    /// Number of copies that no other disk can take. A copy needs enough space on a disk of the same pool, on
     /// the same node or on a running node without a copy of its segment.
     pub unmovable_copies: u64,
+    /// Approximate size of these copies in bytes, with their snapshots.
+    pub unmovable_bytes: u64,
+    /// Bytes that the roomiest such disk has left for the largest of these copies.
+    pub available_bytes: u64,
 }
 
 /// A request to start or cancel the evacuation of a disk.

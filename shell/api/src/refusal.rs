@@ -77,6 +77,14 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         }
         E::NotEnoughDisks { .. } => (Refused, "start the nodes that are down; `holdfast node ls` lists them"),
         E::PoolTooSmall { .. } => (Refused, "choose a smaller size, or add disks with `holdfast disk add`"),
+        E::NoSpace(shortage) if shortage.needed + shortage.reserve <= shortage.free => (
+            Refused,
+            "try again when the other jobs have ended; see `holdfast task ls` and `holdfast status`",
+        ),
+        E::NoSpace(_) => (
+            Refused,
+            "delete snapshots, entries of the bin or volumes, or add a disk with `holdfast disk add`",
+        ),
         E::CannotShrink { .. } => (Refused, "create a smaller volume and copy the data to it"),
         E::LimitReached { .. } => {
             (Refused, "remove those that you no longer need; unused join tokens expire within a day")

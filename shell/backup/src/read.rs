@@ -3,6 +3,7 @@
 //! A part that is missing or has a wrong length is an error, and never reads as zeros.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use rustic_core::repofile::{BlobType, Node};
@@ -39,6 +40,14 @@ impl Repository {
     /// Returns the description and the disks of a backup. It loads the repository's index.
     pub fn manifest(&self, id: &str) -> std::result::Result<Manifest, Error> {
         self.operation(|| Ok(self.open_backup(id, |_| Ok(()))?.manifest))
+    }
+
+    /// Returns, for each disk of a backup, ascending byte ranges outside of which a restore writes nothing.
+    pub fn data_ranges(&self, id: &str) -> std::result::Result<Vec<Vec<Range<u64>>>, Error> {
+        self.operation(|| {
+            let backup = self.open_backup(id, Opened::check_index)?;
+            (0..backup.manifest.disks.len()).map(|index| backup.data_ranges(index)).collect()
+        })
     }
 
     /// Writes a disk of a backup, counted from zero. `progress` receives the finished and the total bytes.
@@ -130,6 +139,25 @@ impl Opened<'_> {
     /// Checks that the index has every chunk, so that a restore does not fail half-way for a missing one.
     fn check_index(&self) -> Result<()> {
         self.trees.check_chunks(&self.top, &self.manifest, &BTreeSet::new())
+    }
+
+    fn data_ranges(&self, index: usize) -> Result<Vec<Range<u64>>> {
+        let (size, mut ranges) = (self.manifest.disks[index].size, Vec::<Range<u64>>::new());
+        let groups = self.trees.folder(&self.top, &layout::disk_name(index))?;
+        for group in 0..layout::group_count(size) {
+            let entries = self.trees.folder(&groups, &layout::group_name(group))?;
+            for part in layout::parts_of_group(size, group) {
+                if layout::is_hole(entry(&entries, &layout::part_name(part))?) {
+                    continue;
+                }
+                let (start, length) = (part * PART_BYTES, layout::part_length(size, part));
+                match ranges.last_mut() {
+                    Some(last) if last.end == start => last.end += length,
+                    _ => ranges.push(start..start + length),
+                }
+            }
+        }
+        Ok(ranges)
     }
 
     fn read_disk(&self, index: usize, visit: &mut Visitor<'_>) -> Result<()> {

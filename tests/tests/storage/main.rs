@@ -24,4 +24,5 @@ mod scrub;
 mod silent;
 mod slow;
 mod snapshots;
+mod space;
 mod wipe;

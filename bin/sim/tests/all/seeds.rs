@@ -441,12 +441,11 @@ fn a_returning_node_frees_its_replaced_copies() {
     }
 }
 
-/// A node crashes, and its copy is reassigned to a disk that is too full to hold it. The node then returns
-/// and frees its old copy. Its now empty disk must take over a copy, of either segment, that does not fit
-/// elsewhere.
+/// A node crashes while the other disks are too full for its copy. The copy must wait instead of filling one of
+/// them, until the node returns.
 #[test]
-fn a_disk_that_is_empty_again_takes_a_copy_that_lacked_room() {
-    let mut moved = 0;
+fn a_lost_copy_waits_while_no_disk_has_room_for_it() {
+    let mut waited = 0;
     for seed in seeds(285..305) {
         let faults = BTreeSet::from([FaultKind::Gone]);
         let options = Options { seed, nodes: 5, small_disks: true, faults, ..Options::default() };
@@ -463,9 +462,9 @@ fn a_disk_that_is_empty_again_takes_a_copy_that_lacked_room() {
             let lost = members.iter().copied().find(|n| *n != owner && others(world, *n) == 1);
             let lost = lost.expect("one that carries nothing else");
             world.crash(lost, Cut::LoseAll);
-            let replaced =
-                |w: &World| w.map().segments.values().all(|s| s.members.iter().all(|m| m.node != lost));
-            world.run_until(Duration::from_secs(60), "its copy is placed anew", replaced)?;
+            // This is longer than any grace period.
+            world.run_for(Duration::from_secs(20))?;
+            waited += u64::from(world.map().segments.on_node(lost).next().is_some());
             world.start(lost);
             // `finish` checks that no copy lacks space while an eligible disk could hold it.
             world.finish()
@@ -473,9 +472,8 @@ fn a_disk_that_is_empty_again_takes_a_copy_that_lacked_room() {
         if let Err(failure) = result {
             panic!("{}\nseed {seed}: {failure}", world.trace.lines().join("\n"));
         }
-        moved += world.watch.moved_for_room;
     }
-    assert_happened("a copy lacked room", moved, 1);
+    assert_happened("a copy waited for room", waited, 1);
 }
 
 #[test]

@@ -3,11 +3,12 @@
 use holdfast_cluster::Command;
 use holdfast_director::{ACTIVATION_TIMEOUT, Leader, LeaderTimeouts};
 use holdfast_sim::disk::disk_id;
+use holdfast_sim::faults::PermanentLoss;
 use holdfast_sim::nbd::Verb;
 use holdfast_sim::run::drive;
 use holdfast_sim::{Failure, FaultKind, Options, World};
 use holdfast_store::testing::{Cut, Rng};
-use holdfast_types::{Duration, NodeId, SegmentInfo};
+use holdfast_types::{Duration, NodeId, SegmentInfo, Time};
 use std::ops::Range;
 
 /// The NBD client that sends the scripted requests.
@@ -73,6 +74,24 @@ fn trim_while_node_3_is_down(world: &mut World) -> Result<(), Failure> {
         each(world, Verb::WriteZeroes, cells.to_vec())?;
     }
     outrun_the_log(world)
+}
+
+#[test]
+fn a_rebuild_pauses_while_its_disk_is_nearly_full() {
+    play(0..1, Options { nodes: 4, ..with(FaultKind::Gone) }, |world| {
+        let before = first_segment(world).members;
+        let new = |w: &World| first_segment(w).members.into_iter().find(|copy| !before.contains(copy));
+        world.lose(PermanentLoss::Disk(before[2].disk));
+        world.run_until(LIMIT, "the copy is placed anew", |w| new(w).is_some())?;
+        let copy = new(world).expect("it was placed");
+        let (disk, size) = (copy.disk, world.map().disks[&copy.disk].size);
+        world.control.apply(Command::DiskFree { disk, size, free: 1 }).expect("a report");
+        world.control.last_disk_report = Time(u64::MAX);
+        each(world, Verb::Write, 0..2)?;
+        assert!(!first_segment(world).active.set.contains(&copy));
+        world.control.last_disk_report = Time(0);
+        run_until_set_has(world, 3)
+    });
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! are not in the in-sync set S until a grant lists them (replication.md H5, H20, H21).
 
 use super::nodes::{count_segments_with_copy, forget_tombstones};
-use super::{Changed, Outcome, check_limit, check_path, wear};
+use super::{Changed, Outcome, check_limit, check_path, space, wear};
 use crate::{ClusterMap, CommandError, Disk, DiskState, MAX_DISKS, SingleResult};
 use alloc::{string::String, vec::Vec};
 use holdfast_types::{DiskId, DiskIncarnation, NodeId};
@@ -198,6 +198,7 @@ fn start_next_incarnation(map: &mut ClusterMap, disk: DiskId) {
         map.segments.update(segment, |info| {
             info.members.iter_mut().filter(|m| m.disk == disk).for_each(|m| m.incarnation = now);
         });
+        space::copy_begun(map, segment, disk);
     }
     // Remove the disk from all tombstones, because it is now empty and has no copies left to free.
     forget_tombstones(map, |copy| copy.disk == disk);

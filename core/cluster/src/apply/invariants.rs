@@ -3,7 +3,7 @@
 
 use crate::{ClusterMap, DiskState};
 use alloc::collections::BTreeSet;
-use holdfast_types::{ReplicaRef, SegmentInfo};
+use holdfast_types::{ReplicaRef, SegmentId, SegmentInfo};
 
 /// Panics when an invariant does not hold.
 pub(crate) fn check(map: &ClusterMap) {
@@ -44,6 +44,15 @@ pub(crate) fn check(map: &ClusterMap) {
         assert!(map.volumes.contains_key(volume), "records are deleted with their volume")
     });
     assert!(map.clones().all(|(_, origin)| map.snapshot(origin).is_some()), "the origin of a clone exists");
+    for (&volume, space) in &map.volume_space {
+        assert!(map.volumes.contains_key(&volume), "sizes are deleted with their volume");
+        for &(index, disk) in &space.new_copies {
+            let members = &map.segments[&SegmentId { volume, index }].members;
+            assert!(members.iter().any(|m| m.disk == disk), "a new copy is a member");
+        }
+    }
+    let is_running = |id| map.tasks.get(id).is_some_and(|task| task.ended.is_none());
+    assert!(map.space_claims.keys().all(is_running), "a claim ends with its task");
     for node in map.nodes.values() {
         assert!(node.incarnation.0 <= node.highest_incarnation, "no run that was not given out");
         assert!(node.id.0 < map.next_node, "numbers are never reused");

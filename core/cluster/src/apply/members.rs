@@ -6,7 +6,7 @@
 //! A copy that leaves is listed in a tombstone, so it is freed even if its disk returns later. Until then, no
 //! copy of the segment is placed on that disk.
 
-use super::Changed;
+use super::{Changed, space};
 use crate::balance::may_balance;
 use crate::evacuate::{has_extra_member, is_dispensable};
 use crate::{ClusterMap, DiskState, NodeState, SingleResult, Tombstone};
@@ -38,6 +38,7 @@ pub(super) fn replace(
     map.segments.update(segment.segment, |info| {
         info.members.iter_mut().filter(|m| **m == from).for_each(|m| *m = to);
     });
+    space::copy_begun(map, segment.segment, to.disk);
     release(map, segment, from);
     DONE
 }
@@ -61,6 +62,7 @@ pub(super) fn start_move(
         return REFUSED;
     }
     map.segments.update(segment.segment, |info| info.members.push(to));
+    space::copy_begun(map, segment.segment, to.disk);
     DONE
 }
 
@@ -84,6 +86,7 @@ pub(super) fn start_balancing(
         return REFUSED;
     }
     map.segments.update(segment.segment, |info| info.members.push(to));
+    space::copy_begun(map, segment.segment, to.disk);
     map.balancing.insert(segment.segment, from.disk);
     DONE
 }
@@ -109,6 +112,7 @@ pub(super) fn remove(
 pub(super) fn release(map: &mut ClusterMap, segment: SegmentKey, copy: ReplicaRef) {
     map.segments.update(segment.segment, |info| info.members.retain(|m| *m != copy));
     let id = segment.segment;
+    space::members_changed(map, id);
     if map.balancing.get(&id) == Some(&copy.disk) || !has_extra_member(map, &map.segments[&id]) {
         map.balancing.remove(&id);
     }

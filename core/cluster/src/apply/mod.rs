@@ -22,6 +22,7 @@ mod segments;
 mod sessions;
 mod shortage;
 pub(crate) mod snapshots;
+mod space;
 mod tasks;
 mod tokens;
 mod vms;
@@ -196,6 +197,8 @@ fn route<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Outcome {
         CommandOf::Snapshot(command) => snapshots::apply(map, command),
         CommandOf::Backup(command) => backups::apply(map, command),
         CommandOf::VmStalled { vm, process, stall } => Ok(vms::stalled(map, vm, process, stall)),
+        CommandOf::ReportSizes(sizes) => space::report_sizes(map, sizes),
+        CommandOf::ClaimSpace { task, need } => space::claim(map, task, need),
     }
 }
 

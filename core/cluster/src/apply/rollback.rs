@@ -1,11 +1,11 @@
 //! Command handlers for rollbacks (docs/decisions/0058).
 //!
-//! The rollback's task is the only writer of the volumes. It takes a snapshot of their current state, and then
-//! overwrites the blocks that differ. If it is interrupted while writing, the volumes stay read-only until
-//! another rollback succeeds.
+//! The rollback's task is the only writer of the volumes. It takes a snapshot of their current state, claims its
+//! space, and then overwrites the blocks that differ. If it ends before the claim, it leaves no trace. If it is
+//! interrupted while writing, the volumes stay read-only until another rollback succeeds.
 
 use super::vms::set_writer;
-use super::{Changed, Outcome, tasks};
+use super::{Changed, Outcome, snapshots, tasks};
 use crate::{ClusterMap, CommandError, NewTask, Rollback, SingleResult, TaskId, UnixSeconds};
 use alloc::vec::Vec;
 use holdfast_types::{ProcessId, SnapshotId, VolumeId};
@@ -51,24 +51,36 @@ pub(super) fn begin(
     let task = tasks::begin(map, task, now)?;
     for id in snapshots {
         let has_begun = map.rollbacks.contains_key(&id.volume);
-        map.rollbacks.insert(id.volume, Rollback { snapshot: id.number, task: Some(task), has_begun }.into());
+        let rollback = Rollback { snapshot: id.number, task: Some(task), has_begun, unused_snapshot: None };
+        map.rollbacks.insert(id.volume, rollback.into());
         set_writer(map, id.volume, Some(ProcessId(map.version + 1)));
     }
     Ok((SingleResult::Task(task), Changed::Yes))
 }
 
+/// Records that a task may write from now on.
+pub(super) fn task_has_space(map: &mut ClusterMap, task: TaskId) {
+    for rollback in map.rollbacks.values_mut().filter(|rollback| rollback.task == Some(task)) {
+        let rollback = rollback.make_mut();
+        (rollback.has_begun, rollback.unused_snapshot) = (true, None);
+    }
+}
+
 /// Takes the volumes from a task that has ended.
 pub(super) fn task_ended(map: &mut ClusterMap, task: TaskId, has_failed: bool) {
     let of_task = map.rollbacks.iter().filter(|(_, rollback)| rollback.task == Some(task));
-    let of_task: Vec<(VolumeId, bool)> =
-        of_task.map(|(volume, rollback)| (*volume, rollback.has_begun)).collect();
-    for (volume, has_begun) in of_task {
-        if has_failed && has_begun {
-            map.rollbacks.entry(volume).and_modify(|rollback| rollback.make_mut().task = None);
+    let of_task: Vec<(VolumeId, Rollback)> =
+        of_task.map(|(volume, rollback)| (*volume, Rollback::clone(rollback))).collect();
+    for (volume, rollback) in of_task {
+        if has_failed && rollback.has_begun {
+            map.rollbacks.insert(volume, Rollback { task: None, unused_snapshot: None, ..rollback }.into());
             set_writer(map, volume, Some(ProcessId::NOBODY));
         } else {
             map.rollbacks.remove(&volume);
             set_writer(map, volume, None);
+        }
+        if let Some(number) = rollback.unused_snapshot {
+            snapshots::delete(map, &[SnapshotId { volume, number }]);
         }
     }
 }

@@ -133,6 +133,7 @@ fn execute(map: &mut ClusterMap, command: SegmentCommand) {
                 members::release(map, segment, copy);
             }
             damage::activated(map, segment.segment);
+            super::space::members_changed(map, segment.segment);
         }
     }
 }

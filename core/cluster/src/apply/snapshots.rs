@@ -142,7 +142,7 @@ fn finish(map: &mut ClusterMap, subject: Subject, ids: &[SnapshotId], was_frozen
         release_writers(map, *id);
         change(map, *id, |snapshot| (snapshot.is_pending, snapshot.was_frozen) = (false, was_frozen));
         if let Some(rollback) = map.rollbacks.get_mut(&id.volume).filter(|_| kind == SnapshotKind::Rollback) {
-            rollback.make_mut().has_begun = true;
+            rollback.make_mut().unused_snapshot = Some(id.number);
         }
     }
     if kind == SnapshotKind::Scheduled {

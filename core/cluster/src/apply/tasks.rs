@@ -59,6 +59,7 @@ pub(super) fn end(map: &mut ClusterMap, id: TaskId, error: String, now: UnixSeco
     if has_failed {
         migration::task_failed(map, id, now);
     }
+    map.space_claims.remove(&id);
     rollback::task_ended(map, id, has_failed);
     backups::task_ended(map, id, &error, now);
     let image = map.images.values().find(|image| image.creation_task == Some(id));

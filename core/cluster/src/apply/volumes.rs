@@ -150,6 +150,7 @@ pub(super) fn drop_if_unneeded(map: &mut ClusterMap, volume: VolumeId) {
         }
     }
     map.writers.remove(&volume);
+    map.volume_space.remove(&volume);
     let origin = map.lineages.remove(&volume).and_then(|lineage| lineage.origin);
     if let Some(origin) =
         origin.filter(|id| map.snapshot(*id).is_some_and(|s| s.kind == SnapshotKind::Origin))

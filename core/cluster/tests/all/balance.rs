@@ -121,9 +121,19 @@ fn a_deleted_volume_ends_its_moves() {
     assert!(map.has_tombstone(segment, &to) && map.balancing.is_empty());
 }
 
+#[test]
+fn a_copy_whose_versions_would_reverse_the_imbalance_stays() {
+    let mut map = cluster(1, 1, 1);
+    add_disk(&mut map, 1, 1);
+    set_used(&mut map, disk_of(1, 0), 4 << 30);
+    assert_eq!(planned(&map).len(), 1);
+    set_size(&mut map, 0, 4 << 30);
+    assert_eq!(planned(&map), []);
+}
+
 /// The real usage of the disks, which the planner knows only from inexact reports.
 struct Contents {
-    /// Bytes in each segment.
+    /// Bytes in each segment, versions included.
     written: Vec<u64>,
     /// The error of a report, in thousandths of the disk's size.
     errors: Vec<i64>,
@@ -139,6 +149,14 @@ impl Contents {
     }
 
     fn report(&self, map: &mut ClusterMap, turn: usize) {
+        // An earlier size stays in the map unless the real one differs enough.
+        let segments: Vec<SegmentId> = map.segments.values().map(|info| info.key.segment).collect();
+        for ((segment, bytes), error) in segments.iter().zip(&self.written).zip(self.errors.iter().cycle()) {
+            set_size(map, segment.index, bytes.saturating_add_signed(*bytes as i64 / 50 * error));
+        }
+        if let Some(report) = map.size_report(segments.into_iter().zip(self.written.iter().copied())) {
+            apply(map, report).expect("a report");
+        }
         for ((disk, used), error) in self.used(map).into_iter().zip(self.errors.iter().cycle().skip(turn)) {
             let size = map.disks[&disk].size;
             set_used(map, disk, used.saturating_add_signed(size as i64 / 1000 * error).min(size));
@@ -157,14 +175,16 @@ impl Contents {
 /// Returns true if some copy could still move to a much emptier disk. This is a slow second opinion.
 fn has_obvious_move(map: &ClusterMap) -> bool {
     let fill = |d: &Disk, bytes: u64| bytes as f64 / d.size as f64;
-    let helps = |from: &Disk, to: &Disk| {
-        let step = fill(from, SEGMENT_BYTES).max(fill(to, SEGMENT_BYTES));
+    let helps = |info: &SegmentInfo, from: &Disk, to: &Disk| {
+        let bytes = map.max_copy_bytes(info.key.segment).max(SEGMENT_BYTES);
+        let step = fill(from, bytes).max(fill(to, bytes));
         fill(from, from.used()) - fill(to, to.used()) > (step + 0.021).max(0.101)
+            && bytes + to.job_reserve() <= to.free
     };
     map.segments.values().any(|info| {
         info.members.iter().any(|from| {
             let is_free = |to: &&Disk| info.members.iter().all(|m| m == from || m.node != to.node);
-            map.disks.values().filter(is_free).any(|to| helps(&map.disks[&from.disk], to))
+            map.disks.values().filter(is_free).any(|to| helps(info, &map.disks[&from.disk], to))
         })
     })
 }
@@ -176,15 +196,22 @@ proptest! {
         copies in 1..=3u8,
         added in prop::collection::vec((0..5u16, 2..60u64), 1..5),
         written in prop::collection::vec(prop_oneof![Just(0), Just(SEGMENT_BYTES), 0..SEGMENT_BYTES], 30),
+        // Snapshots make copies, and the disks for them, this many times larger.
+        scale in prop_oneof![Just(1), 2..100u64],
         errors in prop::collection::vec(-10..=10i64, 7),
     ) {
-        // The first disks have 10 GiB, and are full if all their segments are.
+        // The first disks are full if all their copies have the largest size.
         let mut map = cluster(nodes, copies, (u64::from(nodes) * 10 / u64::from(copies)).min(30));
+        let resize = |map: &mut ClusterMap, disk, gib: u64| {
+            must(map, Command::DiskFree { disk, size: (gib * scale) << 30, free: (gib * scale) << 30 });
+        };
+        (1..=nodes).for_each(|node| resize(&mut map, disk_of(node, 0), 10));
         for ((node, gib), nth) in added.into_iter().zip(1..) {
             let node = node % nodes + 1;
             add_disk(&mut map, node, nth);
-            must(&mut map, Command::DiskFree { disk: disk_of(node, nth), size: gib << 30, free: gib << 30 });
+            resize(&mut map, disk_of(node, nth), gib);
         }
+        let written = written.into_iter().map(|bytes| (bytes * scale).next_multiple_of(1 << 20)).collect();
         let contents = Contents { written, errors };
         for turn in 0.. {
             prop_assert!(turn < 200, "copies keep moving");
@@ -194,7 +221,7 @@ proptest! {
             if moves.is_empty() {
                 break;
             }
-            let has_data = moves.iter().any(|m| contents.written[m.segment.segment.index as usize] > 1 << 20);
+            let has_data = moves.iter().any(|m| contents.written[m.segment.segment.index as usize] > scale << 20);
             for planned in moves {
                 prop_assert_eq!(propose(&mut map, planned.command), DONE);
             }

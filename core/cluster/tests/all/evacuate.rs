@@ -75,6 +75,10 @@ fn moving(nodes: u16) -> (ClusterMap, ReplicaRef, ReplicaRef) {
     (map, old, new)
 }
 
+fn unmovable(map: &ClusterMap) -> std::collections::BTreeMap<DiskId, u64> {
+    unmovable_copies(map).into_iter().map(|(disk, waiting)| (disk, waiting.copies)).collect()
+}
+
 #[test]
 fn every_copy_moves_without_a_loss_of_redundancy_and_the_disk_can_then_be_removed() {
     for (copies, to_same_node) in (1..=3).flat_map(|copies| [(copies, true), (copies, false)]) {
@@ -102,15 +106,16 @@ fn every_copy_moves_without_a_loss_of_redundancy_and_the_disk_can_then_be_remove
 #[test]
 fn copies_without_a_place_stay_in_sync_and_move_once_a_disk_has_space() {
     let mut map = cluster(3, 3, 2);
+    (0..2).for_each(|index| set_size(&mut map, index, 1 << 30));
     let (old, new) = (disk_of(1, 0), disk_of(1, 1));
     evacuate(&mut map, old, true);
-    assert_eq!((plan(&map), unmovable_copies(&map)), (ReplacementPlan::default(), [(old, 2)].into()));
+    assert_eq!((plan(&map), unmovable(&map)), (ReplacementPlan::default(), [(old, 2)].into()));
     add_disk(&mut map, 1, 1);
     let free = |free| Command::DiskFree { disk: new, size: 10 << 30, free };
     apply(&mut map, free(900 << 20)).expect("a report");
-    assert_eq!((plan(&map), unmovable_copies(&map)), (ReplacementPlan::default(), [(old, 2)].into()));
+    assert_eq!((plan(&map), unmovable(&map)), (ReplacementPlan::default(), [(old, 2)].into()));
     apply(&mut map, free(5 << 30)).expect("a report");
-    assert_eq!(unmovable_copies(&map), [].into());
+    assert_eq!(unmovable(&map), [].into());
     settle(&mut map, 3);
     assert_eq!(copies_on(&map, new), 2);
 }
@@ -122,7 +127,7 @@ fn a_copy_without_a_place_does_not_hold_up_another_copy_of_its_segment() {
     (1..=3).for_each(|node| evacuate(&mut map, disk_of(node, 0), true));
     settle(&mut map, 3);
     assert_eq!(copies_on(&map, disk_of(2, 1)), 3);
-    assert_eq!(unmovable_copies(&map), [(disk_of(1, 0), 3), (disk_of(3, 0), 3)].into());
+    assert_eq!(unmovable(&map), [(disk_of(1, 0), 3), (disk_of(3, 0), 3)].into());
 }
 
 #[test]

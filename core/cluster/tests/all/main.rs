@@ -9,3 +9,4 @@ mod random;
 mod recover;
 mod replace;
 mod scrub;
+mod space;

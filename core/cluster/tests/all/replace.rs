@@ -379,9 +379,10 @@ fn a_copy_that_lacks_room_moves_after_the_wait_to_a_disk_with_room_for_all_of_it
     let early = expired_at(&mut patience, 79, &map);
     assert_eq!(plan_replacements(&map, &early), ReplacementPlan::default(), "there may be room again");
     let late = expired_at(&mut patience, 80, &map);
-    // Exactly 1 GiB of free space on the target disk must not suffice. The disk also needs 1% of its size as
-    // a margin for unreported changes in free space.
-    free(&mut map, to, 1 << 30);
+    // The target needs space for unreported growth of the copy, and keeps its reserve.
+    set_size(&mut map, 0, 1 << 30);
+    let enough = (1152 << 20) + map.disks[&to].job_reserve();
+    free(&mut map, to, enough - 1);
     let plan = plan_replacements(&map, &late);
     let reasons: Vec<_> = plan.unplaced.iter().map(|u| (u.copy.disk, u.reason)).collect();
     assert_eq!(
@@ -389,7 +390,7 @@ fn a_copy_that_lacks_room_moves_after_the_wait_to_a_disk_with_room_for_all_of_it
         (vec![(from, ReplacementReason::NoRoom)], vec![]),
         "it would fill that, too"
     );
-    free(&mut map, to, (1 << 30) + (10 << 30) / 100);
+    free(&mut map, to, enough);
     let plan = plan_replacements(&map, &late);
     assert_eq!((plan.drops.len(), plan.unplaced.len(), plan.replacements.len()), (0, 0, 1), "{plan:?}");
     let r = plan.replacements[0].clone();
@@ -458,7 +459,8 @@ fn one_copy_at_a_time_leaves_a_full_disk_and_a_target_is_not_promised_twice() {
     on_it.iter().for_each(|i| leave(&mut map, *i, node));
     let full = disk_of(node, 0);
     free(&mut map, full, 0);
-    // Give every other disk space for exactly one whole segment.
+    // Give every other disk space for exactly one copy.
+    (0..10).for_each(|index| set_size(&mut map, index, 1 << 30));
     (1..=5).filter(|n| *n != node).for_each(|n| free(&mut map, disk_of(n, 0), 2 << 30));
     let all = ExpiredOutages::without_grace_period(&map, BTreeSet::new());
     assert_eq!(all.copies.len(), on_it.len());

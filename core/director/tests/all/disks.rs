@@ -118,6 +118,7 @@ fn damage_counts_once_per_extent_and_is_forgotten() {
 #[test]
 fn a_failing_disk_waits_for_a_target_with_room_and_for_all_hosts() {
     let mut rig = Rig::with_spares(&[2]);
+    (0..6).for_each(|index| set_size(&mut rig.map, index, 960 << 20));
     rig.damage(1, 0..FAILING_EXTENTS, 0);
     assert_eq!(rig.evacuating(0), [], "node 2 has a copy of each segment");
     add_disk(&mut rig.map, 1, 1);

@@ -88,7 +88,9 @@ impl Engine {
         let mine = |r: &&ReplicaRef| r.node == node;
         let members = changed.infos.iter().flat_map(|s| s.members.iter().filter(mine).map(|r| (s.key, *r)));
         let is_usable = |(key, r): &(SegmentKey, ReplicaRef)| {
-            self.disk_in_use(r.disk) == Some(r.incarnation) && !self.map.has_tombstone(*key, r)
+            self.disk_in_use(r.disk) == Some(r.incarnation)
+                && !self.map.has_tombstone(*key, r)
+                && !self.map.is_paused_copy(key.segment, r.disk)
         };
         let wanted: Vec<(SegmentKey, ReplicaRef)> = members.filter(is_usable).collect();
         let keep: BTreeSet<_> = wanted.iter().map(|(key, r)| (*key, r.disk)).collect();

@@ -3,7 +3,8 @@
 //!
 //! A disk that hangs, becomes slow or recovers is reported immediately. Free space is reported less often, to
 //! keep the Raft log small. A report is sent when a disk becomes full, stops being full, or its free space
-//! changes by 1% of its size. Damaged copies, damaged extents and unreadable blocks are reported too.
+//! changes by 1% of its size. The sizes of owned segments, damaged copies, damaged extents and unreadable
+//! blocks are reported too.
 
 use super::{Shared, unix_seconds};
 use holdfast_cluster::{Command, Disk, DiskState, FAILING_EXTENTS, MAX_BATCH, SingleCommand};
@@ -23,6 +24,10 @@ pub async fn report(shared: Arc<Shared>) -> anyhow::Result<()> {
     loop {
         let _ = tokio::time::timeout(POLL_INTERVAL, shared.disk_health_changed.notified()).await;
         let Some(status) = shared.data.disk_status().await else { std::future::pending().await };
+        // Report sizes first, so that no plan explains the used space by copies that seem smaller than they are.
+        if let Some(report) = status.size_report {
+            try_propose(&shared, Command::Batch(vec![report])).await;
+        }
         let map = shared.map();
         for (id, phase, usage) in &status.disks {
             let Some(disk) = map.disks.get(id).filter(|d| in_use(d, *phase)) else { continue };

@@ -466,7 +466,7 @@ impl Events {
     }
 
     /// Logs an event from the director.
-    pub fn director(&self, event: &DirectorEvent) {
+    pub fn director(&self, map: &holdfast_cluster::ClusterMap, event: &DirectorEvent) {
         match event {
             DirectorEvent::Liveness { node, liveness } => {
                 let liveness = format!("{liveness:?}").to_lowercase();
@@ -577,7 +577,7 @@ impl Events {
                     ),
                     many => format!("no disk is available to rebuild {} lost copies", many.len()),
                 };
-                let why = unplaced_problems(unplaced)
+                let why = unplaced_problems(map, unplaced)
                     .iter()
                     .map(ToString::to_string)
                     .collect::<Vec<_>>()

@@ -29,6 +29,7 @@ mod repeats;
 pub mod scrub;
 pub mod sessions;
 mod snapshots;
+mod space;
 pub mod stop;
 mod usage;
 pub mod view;
@@ -341,7 +342,7 @@ async fn direct(shared: &Shared, liveness: Liveness, incarnation: ProcessIncarna
     let director = Director::new(shared.control.clone(), shared.heartbeats.clone(), config, events);
     let log = async {
         while let Some(event) = directed.recv().await {
-            shared.events.director(&event);
+            shared.events.director(&shared.map(), &event);
         }
         Ok(())
     };

@@ -8,7 +8,7 @@ use holdfast_api::cluster::{Cluster, SegmentCounts, Status};
 use holdfast_api::volumes::{CopyState, VolumeUrls};
 use holdfast_api::{disks, nodes as api_nodes, pools as api_pools, volumes};
 use holdfast_checksum::crc32c;
-use holdfast_cluster::{ClusterMap, DiskState, NodeState, unmovable_copies};
+use holdfast_cluster::{ClusterMap, DiskState, NodeState, Waiting, unmovable_copies};
 use holdfast_health::{Health, SegmentHealth, UnhealthySegments, health};
 use holdfast_types::{DiskId, NodeId, ReplicaRef, SegmentInfo};
 use serde::Serialize;
@@ -75,11 +75,17 @@ pub fn disk(map: &ClusterMap, disk: &holdfast_cluster::Disk) -> disks::Disk {
 fn disk_with(
     map: &ClusterMap,
     disk: &holdfast_cluster::Disk,
-    unmovable: &OnceCell<BTreeMap<DiskId, u64>>,
+    unmovable: &OnceCell<BTreeMap<DiskId, Waiting>>,
 ) -> disks::Disk {
     let copies = map.copies_on_disk(disk);
-    let evacuation = map.evacuating.contains(&disk.id).then(|| disks::Evacuation {
-        unmovable_copies: unmovable.get_or_init(|| unmovable_copies(map)).get(&disk.id).copied().unwrap_or(0),
+    let evacuation = map.evacuating.contains(&disk.id).then(|| {
+        let waiting =
+            unmovable.get_or_init(|| unmovable_copies(map)).get(&disk.id).cloned().unwrap_or_default();
+        disks::Evacuation {
+            unmovable_copies: waiting.copies,
+            unmovable_bytes: waiting.bytes,
+            available_bytes: waiting.shortage.map_or(0, |shortage| shortage.available()),
+        }
     });
     disks::Disk {
         id: disk.id.to_string(),

@@ -11,7 +11,7 @@ mod rollback;
 use holdfast_api::tasks::Progress;
 use holdfast_backup::{Error, ErrorKind, Target};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::io::{self, Read, Write};
 use std::ops::Range;
 
@@ -23,12 +23,15 @@ const NICENESS: i32 = 10;
 pub(crate) enum Job {
     /// Result: `()`.
     Rollback(Vec<VolumeRollback>),
+    /// Compares like a rollback, but writes nothing. Result: for each volume, the bytes that the rollback would add
+    /// to a copy, by segment index, as `Vec<BTreeMap<u32, u64>>`.
+    MeasureRollback(Vec<VolumeRollback>),
     /// Result: that of the operation, and the damage that it has bypassed, as `(_, Option<String>)`.
     Repository(Target, Operation),
 }
 
 /// The return of one volume to a snapshot.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct VolumeRollback {
     /// The export to write.
     pub volume: String,
@@ -49,6 +52,8 @@ pub(crate) enum Operation {
     List,
     /// `Manifest`.
     Manifest { backup: String },
+    /// The byte ranges of each disk that a restore may write: `Vec<Vec<Range<u64>>>`.
+    DataRanges { backup: String },
     /// `(Backup, Statistics)`.
     Store(Box<Source>),
     /// Writes each disk, given by its position, to an export: `()`.
@@ -107,6 +112,9 @@ pub fn run() -> io::Result<()> {
     });
     let done = match job {
         Job::Rollback(volumes) => rollback::run(&volumes).map(|()| Value::Null).map_err(volume_error),
+        Job::MeasureRollback(volumes) => {
+            rollback::measure(&volumes).map(|bytes| json!(bytes)).map_err(volume_error)
+        }
         Job::Repository(target, operation) => repository::run(&target, operation),
     };
     send(&Report::Done(done))

@@ -63,6 +63,7 @@ fn execute(repository: &Repository, operation: Operation) -> Result<Value, Error
         Operation::Connect { .. } => return Ok(json!((&repository.id, repository.list()?))),
         Operation::List => return Ok(json!(repository.list()?)),
         Operation::Manifest { backup } => return Ok(json!(repository.manifest(&backup)?)),
+        Operation::DataRanges { backup } => return Ok(json!(repository.data_ranges(&backup)?)),
         Operation::Store(source) => {
             return Ok(json!(repository.backup(new_backup(*source)?, report_progress)?));
         }

@@ -1,8 +1,9 @@
-//! Overwrites the blocks of a volume that differ from a snapshot.
+//! Overwrites the blocks of a volume that differ from a snapshot, or measures the space that this takes.
 
 use super::nbd::Nbd;
 use super::{VolumeRollback, report_progress};
-use holdfast_types::{BLOCK_BYTES, EXTENT_BYTES};
+use holdfast_types::{BLOCK_BYTES, EXTENT_BYTES, SEGMENT_BYTES};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,15 +20,39 @@ enum Change {
 }
 
 pub(super) fn run(volumes: &[VolumeRollback]) -> io::Result<()> {
+    for_each_extent(volumes, |_, copier, extent| copier.write(extent))
+}
+
+/// Returns, for each volume, the bytes that [`run`] would add to a copy, by segment index.
+pub(super) fn measure(volumes: &[VolumeRollback]) -> io::Result<Vec<BTreeMap<u32, u64>>> {
+    let sums = Mutex::new(vec![BTreeMap::new(); volumes.len()]);
+    for_each_extent(volumes, |position, _, extent| {
+        if let bytes @ 1.. = extent.needed_bytes() {
+            let index = (extent.offset / SEGMENT_BYTES) as u32;
+            *sums.lock().unwrap_or_else(|e| e.into_inner())[position].entry(index).or_default() += bytes;
+        }
+        Ok(())
+    })?;
+    Ok(sums.into_inner().unwrap_or_else(|e| e.into_inner()))
+}
+
+/// Reads each extent that may differ, and passes it to `visit` with the position of its volume.
+fn for_each_extent(
+    volumes: &[VolumeRollback],
+    visit: impl Fn(usize, &mut Copier, &Extent) -> io::Result<()> + Sync,
+) -> io::Result<()> {
     let total = volumes.iter().flat_map(|volume| &volume.changed).map(|range| range.end - range.start).sum();
     let done = AtomicU64::new(0);
-    for volume in volumes.iter().filter(|volume| !volume.changed.is_empty()) {
+    for (position, volume) in volumes.iter().enumerate().filter(|(_, volume)| !volume.changed.is_empty()) {
         let offsets = Mutex::new(volume.changed.iter().flat_map(|range| range.clone().step_by(EXTENT_BYTES)));
         let next = || offsets.lock().unwrap_or_else(|e| e.into_inner()).next();
         let work = || {
             let mut copier = Copier::connect(volume)?;
             while let Some(offset) = next() {
-                let len = copier.copy_extent(offset).inspect_err(|_| while next().is_some() {})?;
+                let visited = copier.read(offset).and_then(|extent| {
+                    visit(position, &mut copier, &extent).map(|()| extent.current.len() as u64)
+                });
+                let len = visited.inspect_err(|_| while next().is_some() {})?;
                 report_progress(done.fetch_add(len, Ordering::Relaxed) + len, total);
             }
             Ok(())
@@ -40,6 +65,34 @@ pub(super) fn run(volumes: &[VolumeRollback]) -> io::Result<()> {
         })?;
     }
     Ok(())
+}
+
+/// The current and the wanted content of one extent.
+struct Extent {
+    offset: u64,
+    current: Vec<u8>,
+    wanted: Vec<u8>,
+}
+
+impl Extent {
+    fn changes(&self) -> Vec<Change> {
+        let change = |(current, wanted): (&[u8], &[u8])| match wanted {
+            _ if current == wanted => Change::None,
+            _ if wanted == [0; BLOCK_BYTES] => Change::Zero,
+            _ => Change::Write,
+        };
+        self.current.chunks(BLOCK_BYTES).zip(self.wanted.chunks(BLOCK_BYTES)).map(change).collect()
+    }
+
+    /// Returns an upper bound of the space that the changes take. Each replaced block is kept as a version. A block
+    /// of zeros may belong to an extent that has no space yet.
+    fn needed_bytes(&self) -> u64 {
+        let blocks = self.current.chunks(BLOCK_BYTES).zip(self.changes());
+        let replaced: Vec<&[u8]> =
+            blocks.filter(|(_, change)| *change != Change::None).map(|(block, _)| block).collect();
+        let may_be_new = replaced.iter().any(|block| **block == [0; BLOCK_BYTES]);
+        (if may_be_new { EXTENT_BYTES } else { replaced.len() * BLOCK_BYTES }) as u64
+    }
 }
 
 struct Copier {
@@ -57,29 +110,25 @@ impl Copier {
         })
     }
 
-    /// Returns the extent's length in bytes.
-    fn copy_extent(&mut self, offset: u64) -> io::Result<u64> {
+    fn read(&mut self, offset: u64) -> io::Result<Extent> {
         let len = self.current.size.saturating_sub(offset).min(EXTENT_BYTES as u64) as usize;
         let (mut current, mut wanted) = (vec![0; len], vec![0; len]);
         self.current.read(offset, &mut current)?;
         self.wanted.read(offset, &mut wanted)?;
-        let change = |(current, wanted): (&[u8], &[u8])| match wanted {
-            _ if current == wanted => Change::None,
-            _ if wanted == [0; BLOCK_BYTES] => Change::Zero,
-            _ => Change::Write,
-        };
-        let changes: Vec<Change> =
-            current.chunks(BLOCK_BYTES).zip(wanted.chunks(BLOCK_BYTES)).map(change).collect();
+        Ok(Extent { offset, current, wanted })
+    }
+
+    fn write(&mut self, extent: &Extent) -> io::Result<()> {
         let mut start = 0;
-        for run in changes.chunk_by(|a, b| a == b) {
-            let (at, bytes) = (offset + start as u64, run.len() * BLOCK_BYTES);
+        for run in extent.changes().chunk_by(|a, b| a == b) {
+            let (at, bytes) = (extent.offset + start as u64, run.len() * BLOCK_BYTES);
             match run[0] {
                 Change::None => {}
                 Change::Zero => self.volume.write_zeros(at, bytes as u32)?,
-                Change::Write => self.volume.write(at, &wanted[start..start + bytes])?,
+                Change::Write => self.volume.write(at, &extent.wanted[start..start + bytes])?,
             }
             start += bytes;
         }
-        Ok(len as u64)
+        Ok(())
     }
 }

@@ -104,6 +104,12 @@ pub fn set_used(map: &mut ClusterMap, disk: DiskId, used: u64) {
     apply(map, Command::DiskFree { disk, size, free: size - used }).expect("the disk exists");
 }
 
+/// Reports the size of a segment's copies.
+pub fn set_size(map: &mut ClusterMap, index: u32, bytes: u64) {
+    let size = (SegmentId { volume: VolumeId(1), index }, (bytes / EXTENT_BYTES as u64) as u32);
+    apply(map, Command::ReportSizes(vec![size])).expect("a report");
+}
+
 /// Completes the moves in progress, as the owners and the leader would. Asserts that no in-sync set shrinks
 /// below the volume's number of copies.
 pub fn finish_moves(map: &mut ClusterMap) {

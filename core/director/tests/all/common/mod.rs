@@ -4,7 +4,7 @@
 #[path = "../../../../cluster/tests/all/common/mod.rs"]
 mod clusters;
 
-pub use clusters::{add_disk, cluster, disk_of, finish_moves, free_tombstones, new_node, set_used};
+pub use clusters::{add_disk, cluster, disk_of, finish_moves, free_tombstones, new_node, set_size, set_used};
 use holdfast_cluster::*;
 use holdfast_director::{
     ACTIVATION_TIMEOUT, BALANCE_PAUSE, Decision, DecisionOutcome, LeaderTimeouts, NodeObservation,

@@ -28,8 +28,8 @@ pub(in crate::control) fn state(map: &ClusterMap, pool: &str) -> (BalanceState, 
         return (BalanceState::Balanced, "the disks are about equally full".into());
     }
     if plan_balance(map, pool, 0, 1).is_empty() {
-        let reason = "no move would help: the emptier disks are too small, slow or failing, or their nodes \
-                      already have a copy of each segment; add a disk to the node with the fullest disk";
+        let reason = "no move would help: the emptier disks are too small for the copies, slow or failing, or \
+                      their nodes already have a copy of each segment; add a disk to the node with the fullest disk";
         return (BalanceState::Uneven, reason.into());
     }
     let reason = match map.move_obstacle(pool) {
@@ -72,7 +72,7 @@ fn copy_move(map: &ClusterMap, copy: BalanceMove, running: bool) -> Option<CopyM
         segment: index,
         from: disk_fill(map.disks.get(&copy.from.disk)?),
         to: disk_fill(map.disks.get(&copy.to.disk)?),
-        max_bytes: volume.max_segment_bytes(index),
+        max_bytes: map.max_move_bytes(volume, index),
         running,
     })
 }

@@ -7,18 +7,19 @@ mod store;
 use super::vms::blueprint::Blueprint;
 use super::vms::images;
 use super::worker::{self, deleted, snapshot_export, task_export};
-use super::{Shared, unix_seconds};
+use super::{Shared, space, unix_seconds};
 use crate::worker::{Job, Operation};
 use holdfast_api::backups::{Backup, VerifyReport};
 use holdfast_api::snapshots::SubjectType;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup::{Error, ErrorKind as BackupError};
-use holdfast_cluster::{BackupWork, ClusterMap, StoredBackup, TaskId};
+use holdfast_cluster::{BackupWork, ClusterMap, SpaceNeed, StoredBackup, TaskId};
 use holdfast_director::schedules::VERIFY_SECONDS;
 use holdfast_types::{SnapshotId, VolumeId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// The start of a backup's `owner` if it is of a VM. The rest is the cluster's ID and the VM's.
@@ -132,6 +133,12 @@ impl Repository<'_> {
         backup: &str,
         volumes: &[(VolumeId, u16)],
     ) -> Result<(), ApiError> {
+        let ranges: Vec<Vec<Range<u64>>> = self.run(Operation::DataRanges { backup: backup.into() }).await?;
+        let mut need = SpaceNeed::default();
+        for &(volume, position) in volumes {
+            need.add_ranges(volume, ranges.get(usize::from(position)).into_iter().flatten().cloned());
+        }
+        space::claim(self.shared, task, need).await?;
         if map.vms.values().any(|vm| vm.creation_task == Some(task)) {
             // Write the VM's new cloud-init seed.
             images::fill(self.shared, map, task).await.map_err(|e| ApiError::new(ErrorKind::Refused, e))?;

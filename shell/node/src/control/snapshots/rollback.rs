@@ -4,15 +4,17 @@ use super::api::find_whole_snapshot;
 use super::{queries, run_of, take, timed_name};
 use crate::control::api::{NodeBackend, unexpected_result};
 use crate::control::worker::{self, deleted, snapshot_export, task_export};
-use crate::control::{Shared, unix_seconds};
+use crate::control::{Shared, space, unix_seconds};
 use crate::worker::{Job, VolumeRollback};
 use holdfast_api::snapshots::Rollback;
 use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    Command, DesiredState, NewTask, ResultOf, SingleCommand, SnapshotCommand, Subject, TaskId, TaskWork,
+    Command, CommandError, DesiredState, NewTask, ResultOf, SingleCommand, SnapshotCommand, SpaceNeed,
+    Subject, TaskId, TaskWork,
 };
-use holdfast_types::{SnapshotId, SnapshotKind};
+use holdfast_types::{SegmentId, SnapshotId, SnapshotKind};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 impl NodeBackend {
@@ -27,8 +29,8 @@ impl NodeBackend {
         let what = format!("roll {} back to snapshot {name}", map.describe(subject));
         let task = NewTask { work: TaskWork::Rollback(subject), ..self.new_task(&map, what) }.into();
         let volumes: Vec<_> = snapshots.iter().map(|id| id.volume).collect();
-        let mut commands =
-            vec![SingleCommand::Snapshot(SnapshotCommand::Rollback { snapshots, task, now: unix_seconds() })];
+        let begin = SnapshotCommand::Rollback { snapshots: snapshots.clone(), task, now: unix_seconds() };
+        let mut commands = vec![SingleCommand::Snapshot(begin)];
         let wanted = |vm, wanted| SingleCommand::SetVmDesiredState { vm, wanted, now: unix_seconds() };
         match (subject, run_of(&map, subject)) {
             (Subject::Vm(_), Some(_)) if !request.restart => {
@@ -38,6 +40,11 @@ impl NodeBackend {
                 );
             }
             (Subject::Vm(vm), Some(_)) => {
+                if !self.caller().dry_run {
+                    // The check must delete its snapshot even if the client goes away.
+                    let check = tokio::spawn(check_before_stop(self.0.clone(), subject, snapshots));
+                    check.await.map_err(|_| unexpected_result())??;
+                }
                 self.propose_one(wanted(vm, DesiredState::Stopped)).await?;
                 self.wait_for_exit(vm, "stopped for a rollback").await?;
                 // The VM starts when the rollback has ended, or at once if the rollback is refused.
@@ -63,24 +70,80 @@ impl NodeBackend {
     }
 }
 
-/// Keeps the current state as a snapshot, and then overwrites the blocks that differ from the wanted one.
+/// Fails if the rollback of a running VM may lack space, so that the VM is not stopped in vain.
+async fn check_before_stop(
+    shared: Arc<Shared>,
+    subject: Subject,
+    wanted: Vec<SnapshotId>,
+) -> Result<(), ApiError> {
+    let (map, mut need) = (shared.newest_map().await, SpaceNeed::default());
+    for volume in wanted.iter().filter_map(|id| map.volumes.get(&id.volume)) {
+        need.add_ranges(volume.id, std::iter::once(0..volume.size));
+    }
+    if map.check_space(&need).is_ok() {
+        return Ok(());
+    }
+    let taken = keep_current_state(&shared, subject).await?;
+    let estimate = async {
+        let (map, mut need) = (shared.wait_for_newest_map().await, SpaceNeed::default());
+        for &id in &wanted {
+            need.add_ranges(id.volume, queries::changed(&shared, &map, id, part_of(&taken, id)?).await?);
+        }
+        Ok::<_, ApiError>(need)
+    };
+    let need = estimate.await;
+    NodeBackend::new(&shared)
+        .propose(Command::Snapshot(SnapshotCommand::Delete { snapshots: taken }))
+        .await?;
+    shared.map().check_space(&need?).map_err(|shortage| {
+        ApiError::from(CommandError::NoSpace(shortage.into())).hint(
+            "this is an estimate; free space, or shut the VM down and roll back again for an exact count",
+        )
+    })
+}
+
+async fn keep_current_state(shared: &Arc<Shared>, subject: Subject) -> Result<Vec<SnapshotId>, ApiError> {
+    let name = timed_name(&shared.map(), subject, "before-rollback-");
+    take(shared, subject, name, SnapshotKind::Rollback).await
+}
+
+/// Returns the part of a snapshot that is of the same volume as `other`.
+fn part_of(parts: &[SnapshotId], other: SnapshotId) -> Result<SnapshotId, ApiError> {
+    parts.iter().find(|id| id.volume == other.volume).copied().ok_or_else(deleted)
+}
+
+/// Keeps the current state as a snapshot, claims the space, and then overwrites the blocks that differ from the
+/// wanted snapshot.
 pub(in crate::control) async fn execute(
     shared: &Arc<Shared>,
     subject: Subject,
     task: TaskId,
 ) -> Result<(), ApiError> {
-    let name = timed_name(&shared.map(), subject, "before-rollback-");
-    let taken = take(shared, subject, name, SnapshotKind::Rollback).await?;
-    let (map, mut volumes) = (shared.wait_for_newest_map().await, Vec::new());
+    let taken = keep_current_state(shared, subject).await?;
+    let map = shared.wait_for_newest_map().await;
+    let (mut ids, mut volumes, mut need) = (Vec::new(), Vec::new(), SpaceNeed::default());
     for (&volume, rollback) in map.rollbacks.iter().filter(|(_, rollback)| rollback.task == Some(task)) {
-        let current = *taken.iter().find(|id| id.volume == volume).ok_or_else(deleted)?;
         let wanted = SnapshotId { volume, number: rollback.snapshot };
+        let current = part_of(&taken, wanted)?;
+        let changed = queries::changed(shared, &map, wanted, current).await?;
+        need.add_ranges(volume, changed.iter().cloned());
+        ids.push(volume);
         volumes.push(VolumeRollback {
             volume: task_export(&map, volume)?,
             current: snapshot_export(&map, current)?,
             wanted: snapshot_export(&map, wanted)?,
-            changed: queries::changed(shared, &map, wanted, current).await?,
+            changed,
         });
     }
+    if shared.map().check_space(&need).is_err() {
+        // The estimate counts whole extents, of which few blocks may differ. An exact count must read them all.
+        let job = Job::MeasureRollback(volumes.clone());
+        let measured: Vec<BTreeMap<u32, u64>> = worker::run(shared, &job, Some(task)).await?;
+        need = SpaceNeed::default();
+        for (volume, segments) in ids.into_iter().zip(measured) {
+            segments.into_iter().for_each(|(index, bytes)| need.add(SegmentId { volume, index }, bytes));
+        }
+    }
+    space::claim(shared, task, need).await?;
     worker::run(shared, &Job::Rollback(volumes), Some(task)).await
 }

@@ -5,11 +5,12 @@
 //! Copy tasks are recorded in the cluster map and started from it, not from the API request. A task therefore
 //! runs even if the API client has disconnected or never received a response.
 
+use super::allocation::{self, Import};
 use super::{catalogue, fetch, view};
 use crate::config::DEFAULT_POOL;
 use crate::control::api::{NodeBackend, default_copies, unexpected_result};
 use crate::control::curl::without_secrets;
-use crate::control::{Shared, unix_seconds, view as cluster_view};
+use crate::control::{Shared, space, unix_seconds, view as cluster_view};
 use holdfast_api::backend::Answer;
 use holdfast_api::images::{AddImage, Image, Images, is_url};
 use holdfast_api::list::{List, ListQuery};
@@ -26,7 +27,7 @@ use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::Child;
 
-const PROGRAM: &str = "qemu-img";
+pub(super) const PROGRAM: &str = "qemu-img";
 /// The extension of a task's temporary file.
 const TEMPORARY: &str = "part";
 /// Supported formats of source files.
@@ -167,12 +168,12 @@ pub(super) async fn probe_file(path: &str) -> Result<(u64, String), ApiError> {
     }
 }
 
-fn not_installed(error: &io::Error) -> ApiError {
+pub(super) fn not_installed(error: &io::Error) -> ApiError {
     ApiError::new(ErrorKind::Refused, format!("cannot run {PROGRAM} on this host: {error}"))
         .hint("apt-get install qemu-utils")
 }
 
-fn last_line(text: &[u8]) -> String {
+pub(super) fn last_line(text: &[u8]) -> String {
     let text = String::from_utf8_lossy(text);
     text.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("no error message").to_owned()
 }
@@ -265,10 +266,19 @@ pub(super) async fn remove_temporary_files(shared: &Shared) {
 }
 
 /// Writes the initial content to the volumes of the image or VM that `task` creates. Stops as soon as the
-/// task is cancelled or one of the volumes is deleted.
+/// task is cancelled, one of the volumes is deleted, or the space runs out.
 pub(in crate::control) async fn fill(shared: &Shared, map: &ClusterMap, task: TaskId) -> Result<(), String> {
     let all = volumes_to_fill(map, task).ok_or("the volume or image to copy no longer exists")?;
+    // The size of a download's content is known only afterwards.
+    let local = all.iter().filter_map(|(volume, content)| match content {
+        Content::Source { source, format, .. } if !is_url(source) => {
+            Some(Import { source, format, volume: volume.id })
+        }
+        _ => None,
+    });
+    let local: Vec<Import> = local.collect();
     let copy = async {
+        allocation::claim(shared, task, &local).await?;
         for (volume, content) in &all {
             match content {
                 Content::Seed(seed) => write_seed(shared, task, seed, volume).await?,
@@ -287,6 +297,7 @@ pub(in crate::control) async fn fill(shared: &Shared, map: &ClusterMap, task: Ta
     let done = tokio::select! {
         done = copy => done,
         _ = deleted => Err("cancelled".to_owned()),
+        error = space::exhausted(shared, task) => Err(error.to_string()),
     };
     // Ignore the error, because the temporary file may never have been created.
     let _ = tokio::fs::remove_file(temporary_file(shared, task)).await;
@@ -310,6 +321,7 @@ async fn import(
     fetch::verify(&file, checksum).await?;
     // Only the first bytes were probed so far. Validate the complete file.
     probe_file(&path).await.map_err(|e| e.to_string())?;
+    allocation::claim(shared, task, &[Import { source: &path, format, volume: volume.id }]).await?;
     convert(shared, task, &path, format, volume).await
 }
 

@@ -3,6 +3,7 @@
 //!
 //! QEMU processes outlive the daemon. A restarted daemon adopts them before it plans anything.
 
+mod allocation;
 pub mod backend;
 pub(super) mod blueprint;
 pub mod boots;

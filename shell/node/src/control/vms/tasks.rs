@@ -3,7 +3,7 @@
 use super::{images, migration, view};
 use crate::control::api::{NodeBackend, unexpected_result};
 use crate::control::snapshots::rollback;
-use crate::control::{Shared, backups, check, unix_seconds, view as cluster_view};
+use crate::control::{Shared, backups, check, space, unix_seconds, view as cluster_view};
 use holdfast_api::ApiError;
 use holdfast_api::backend::Answer;
 use holdfast_api::list::{List, ListQuery};
@@ -104,7 +104,7 @@ async fn execute(shared: Arc<Shared>, map: Arc<ClusterMap>, task: TaskId) {
     shared.vms.progress.lock().unwrap_or_else(|e| e.into_inner()).remove(&task.0);
 }
 
-/// Runs `work`, and drops it if the task is cancelled.
+/// Runs `work`, and drops it if the task is cancelled or its space runs out.
 async fn until_ended<T>(
     shared: &Shared,
     task: TaskId,
@@ -113,6 +113,7 @@ async fn until_ended<T>(
     let mut maps = shared.control.map();
     tokio::select! {
         done = work => done.map_err(|error| error.to_string()),
+        error = space::exhausted(shared, task) => Err(error.to_string()),
         _ = maps.wait_for(|map| map.tasks.get(&task).is_none_or(|task| task.ended.is_some())) => Err("cancelled".into()),
     }
 }

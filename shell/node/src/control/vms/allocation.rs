@@ -1,0 +1,91 @@
+//! Measures the space that disk images need, and claims it for the task that copies them.
+
+use super::images::{PROGRAM, last_line, not_installed};
+use crate::control::{Shared, space};
+use holdfast_cluster::{SpaceNeed, TaskId};
+use holdfast_types::{EXTENT_BYTES, VolumeId};
+use serde::Deserialize;
+use std::io::{self, SeekFrom};
+use std::ops::Range;
+use std::path::Path;
+use tokio::io::{AsyncReadExt, AsyncSeekExt};
+
+/// A file or an NBD export that is copied to a new volume.
+pub(super) struct Import<'a> {
+    pub source: &'a str,
+    pub format: &'a str,
+    pub volume: VolumeId,
+}
+
+/// An entry in the output of `qemu-img map`.
+#[derive(Deserialize)]
+struct Run {
+    start: u64,
+    length: u64,
+    zero: bool,
+}
+
+/// Claims the space for all imports at once, so that none begins unless all fit.
+pub(super) async fn claim(shared: &Shared, task: TaskId, imports: &[Import<'_>]) -> Result<(), String> {
+    if imports.is_empty() {
+        return Ok(());
+    }
+    let mut allocated = Vec::new();
+    for import in imports {
+        allocated.push(allocated_ranges(shared, import).await?);
+    }
+    let need = |allocated: &[Vec<Range<u64>>]| {
+        let mut need = SpaceNeed::default();
+        imports
+            .iter()
+            .zip(allocated)
+            .for_each(|(import, ranges)| need.add_ranges(import.volume, ranges.clone()));
+        need
+    };
+    if shared.newest_map().await.check_space(&need(&allocated)).is_err() {
+        // A block device or a preallocated file may hold mostly zeros, which are not copied. Only reading tells.
+        for (import, ranges) in imports.iter().zip(&mut allocated) {
+            if import.format == "raw" && Path::new(import.source).is_absolute() {
+                *ranges = without_zeros(import.source, ranges)
+                    .await
+                    .map_err(|e| format!("{}: {e}", import.source))?;
+            }
+        }
+    }
+    space::claim(shared, task, need(&allocated)).await.map_err(|e| e.to_string())
+}
+
+/// Returns the ranges that are not known to read as zeros.
+async fn allocated_ranges(shared: &Shared, import: &Import<'_>) -> Result<Vec<Range<u64>>, String> {
+    let mut command = tokio::process::Command::new(PROGRAM);
+    command.args(["map", "--output=json", "-f", import.format, import.source]);
+    let output = command.current_dir(shared.dir.vms()).kill_on_drop(true).output().await;
+    let output = output.map_err(|e| not_installed(&e).to_string())?;
+    if !output.status.success() {
+        return Err(last_line(&output.stderr));
+    }
+    // A fragmented image has millions of entries, which must not hold up the control thread.
+    let parse = move || {
+        let runs: Vec<Run> = serde_json::from_slice(&output.stdout)
+            .map_err(|e| format!("cannot parse the output of {PROGRAM}: {e}"))?;
+        Ok(runs.iter().filter(|run| !run.zero).map(|run| run.start..run.start + run.length).collect())
+    };
+    tokio::task::spawn_blocking(parse).await.map_err(|e| e.to_string())?
+}
+
+/// Returns the parts of the ranges that hold anything but zeros. No part crosses the end of an extent.
+async fn without_zeros(path: &str, ranges: &[Range<u64>]) -> io::Result<Vec<Range<u64>>> {
+    let (mut file, zeros) = (tokio::fs::File::open(path).await?, vec![0; EXTENT_BYTES]);
+    let (mut found, mut data) = (Vec::new(), Vec::with_capacity(EXTENT_BYTES));
+    for range in ranges {
+        let mut start = file.seek(SeekFrom::Start(range.start)).await?;
+        while start < range.end {
+            let end = (start + 1).next_multiple_of(EXTENT_BYTES as u64).min(range.end);
+            data.clear();
+            (&mut file).take(end - start).read_to_end(&mut data).await?;
+            found.extend((data != zeros[..data.len()]).then_some(start..end));
+            start = end;
+        }
+    }
+    Ok(found)
+}
