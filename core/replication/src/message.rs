@@ -315,6 +315,12 @@ pub enum SegmentOp {
         offset: u64,
         len: u64,
     },
+    /// Writes the range's current content again, so that a clone no longer inherits it. Blocks of zeros are left
+    /// as they are. The range must fit into one record.
+    Rewrite {
+        offset: u64,
+        len: u32,
+    },
 }
 
 impl SegmentOp {
@@ -323,17 +329,26 @@ impl SegmentOp {
         match self {
             SegmentOp::Write { data, .. } => data.iter().map(Bytes::len).sum(),
             SegmentOp::CompareAndWrite { compare, data, .. } => compare.len() + data.len(),
-            SegmentOp::Read { .. } | SegmentOp::Zero { .. } | SegmentOp::Status { .. } => 0,
+            SegmentOp::Read { .. }
+            | SegmentOp::Zero { .. }
+            | SegmentOp::Status { .. }
+            | SegmentOp::Rewrite { .. } => 0,
         }
     }
     /// Returns true if the operation does not modify the segment.
     pub fn is_read(&self) -> bool {
         matches!(self, SegmentOp::Read { .. } | SegmentOp::Status { .. })
     }
+    /// Returns true for a [`Self::Rewrite`]. It changes no content, so no writer generation applies to it.
+    pub fn is_rewrite(&self) -> bool {
+        matches!(self, SegmentOp::Rewrite { .. })
+    }
     /// Returns the offset and length in bytes.
     pub fn span(&self) -> (u64, u64) {
         match self {
-            SegmentOp::Read { offset, len } => (*offset, u64::from(*len)),
+            SegmentOp::Read { offset, len } | SegmentOp::Rewrite { offset, len } => {
+                (*offset, u64::from(*len))
+            }
             SegmentOp::Write { offset, .. } => (*offset, self.data_bytes() as u64),
             SegmentOp::Zero { offset, len } | SegmentOp::Status { offset, len } => (*offset, *len),
             SegmentOp::CompareAndWrite { offset, data, .. } => (*offset, data.len() as u64),

@@ -157,6 +157,7 @@ enum OpHead {
     Zero { offset: u64, len: u64 },
     CompareAndWrite { offset: u64, len: u32 },
     Status { offset: u64, len: u64 },
+    Rewrite { offset: u64, len: u32 },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -270,6 +271,7 @@ fn op_head(op: &SegmentOp, payload: &mut Vec<Bytes>) -> OpHead {
             OpHead::CompareAndWrite { offset: *offset, len: data.len() as u32 }
         }
         SegmentOp::Status { offset, len } => OpHead::Status { offset: *offset, len: *len },
+        SegmentOp::Rewrite { offset, len } => OpHead::Rewrite { offset: *offset, len: *len },
     }
 }
 
@@ -465,6 +467,7 @@ fn op_of(head: OpHead, data: &mut PayloadReader) -> Result<SegmentOp, WireError>
             SegmentOp::CompareAndWrite { offset, compare, data }
         }
         OpHead::Status { offset, len } => SegmentOp::Status { offset, len },
+        OpHead::Rewrite { offset, len } => SegmentOp::Rewrite { offset, len },
     };
     ensure(op_is_valid(&op), "request")?;
     Ok(op)
@@ -478,7 +481,9 @@ pub(crate) fn op_is_valid(op: &SegmentOp) -> bool {
     let fits = || match op {
         SegmentOp::Read { len, .. } => *len as usize <= MAX_REQUEST_BYTES,
         // A write must fit into a single record.
-        SegmentOp::Write { .. } => BlockRange::covering(offset, len).bytes() <= MAX_RECORD_BYTES,
+        SegmentOp::Write { .. } | SegmentOp::Rewrite { .. } => {
+            BlockRange::covering(offset, len).bytes() <= MAX_RECORD_BYTES
+        }
         SegmentOp::CompareAndWrite { compare, data, .. } => {
             let block = BLOCK_BYTES as u64;
             compare.len() == data.len() && len <= block && offset % block + len <= block

@@ -25,7 +25,8 @@ pub(crate) enum Purpose {
     Data { to: NodeId, id: RequestId, offset: u64, len: u64 },
     /// An allocation status request.
     Status { to: NodeId, id: RequestId, offset: u64, len: u64 },
-    /// A partial-block write or a compare that needs the block's current content.
+    /// A partial-block write or a compare that needs the block's current content, or a rewrite that needs that of
+    /// the blocks from `block` on.
     Merge { merge: u64, block: BlockIndex },
 }
 
@@ -231,9 +232,9 @@ impl Owner {
                 self.prove(now, to, id, SegmentResult::Ok(data_reply(data, offset, len)), read.probe, out);
             }
             Purpose::Merge { merge, block } => {
-                let mut whole = BytesMut::with_capacity(BLOCK_BYTES);
+                let mut whole = BytesMut::with_capacity(read.range.bytes());
                 data.iter().for_each(|piece| whole.extend_from_slice(piece));
-                let good = (whole.len() == BLOCK_BYTES).then(|| whole.freeze());
+                let good = (whole.len() == read.range.bytes()).then(|| whole.freeze());
                 self.merge_read(now, (merge, block), good, out);
             }
             Purpose::Status { .. } => {}

@@ -326,6 +326,9 @@ impl Owner {
     /// is committed.
     fn admit_front(&mut self, now: Time, out: &mut Vec<OwnerOutput>) -> Option<bool> {
         let request = &self.requests.front()?.request;
+        if request.op.is_rewrite() {
+            return Some(true);
+        }
         match self.admit(now, request.generation, false) {
             Admission::Now => Some(true),
             Admission::Later => None,

@@ -147,7 +147,7 @@ pub(super) fn needed_extents(op: &SegmentOp, has_origin: bool) -> impl Iterator<
     let (offset, len) = op.span();
     let (mut written, mut others) = (BlockRange::covering(0, 0), Vec::new());
     match op {
-        SegmentOp::Write { .. } | SegmentOp::CompareAndWrite { .. } => {
+        SegmentOp::Write { .. } | SegmentOp::CompareAndWrite { .. } | SegmentOp::Rewrite { .. } => {
             written = BlockRange::covering(offset, len)
         }
         SegmentOp::Zero { .. } if has_origin => {

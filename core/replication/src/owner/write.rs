@@ -3,6 +3,9 @@
 //! A record changes whole blocks. A write that covers its first or last block only partly is therefore merged
 //! with that block's committed content. The block's checksum is verified first (replication.md H17).
 //!
+//! A rewrite is a merge with nothing. No other write enters the log between its read and its records, so it
+//! cannot undo a client's write or discard (docs/decisions/0067).
+//!
 //! A request may produce several records. Only the last carries the `RequestTag` that marks the request as
 //! done. If a log truncation removes that record, a retry executes the whole request again. This is safe
 //! because the earlier records hold only data that the retry also writes.
@@ -16,10 +19,11 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 use holdfast_checksum::block_checksums;
 use holdfast_types::{
-    BLOCK_BYTES, BlockError, BlockIndex, BlockRange, DISCARD_EXTENT, RecordBody, RequestTag, Time, WriteData,
+    BLOCK_BYTES, BlockError, BlockIndex, BlockRange, BlockReply, DISCARD_EXTENT, RecordBody, RequestTag,
+    Time, WriteData,
 };
 
-/// The blocks that the first queued write covers only partially.
+/// The blocks that the first queued write covers only partially. A rewrite has one entry with all its blocks.
 #[derive(Debug)]
 pub(crate) struct Merge {
     /// ID of this merge, used to ignore blocks that were read for an earlier merge.
@@ -59,7 +63,11 @@ impl Owner {
         let is_discard = self.has_origin && matches!(front.request.op, SegmentOp::Zero { .. });
         let bits = whole_blocks(offset, len).filter(|_| is_discard).map(BlockRange::discard_bits);
         blocks.extend(bits.into_iter().flat_map(BlockRange::blocks));
-        if blocks.is_empty() {
+        let reads: Vec<BlockRange> = match front.request.op.is_rewrite() {
+            true => alloc::vec![range],
+            false => blocks.into_iter().map(|block| BlockRange::new(block, 1)).collect(),
+        };
+        if reads.is_empty() {
             if let Some(waiting) = self.requests.pop() {
                 self.append_request(now, waiting, &BTreeMap::new());
             }
@@ -71,9 +79,9 @@ impl Owner {
         }
         let merge = self.number();
         self.requests.merge =
-            Some(Merge { number: merge, blocks: blocks.iter().map(|b| (*b, None)).collect() });
-        for block in blocks {
-            self.read_blocks(now, BlockRange::new(block, 1), Purpose::Merge { merge, block }, out);
+            Some(Merge { number: merge, blocks: reads.iter().map(|read| (read.start, None)).collect() });
+        for read in reads {
+            self.read_blocks(now, read, Purpose::Merge { merge, block: read.start }, out);
         }
         false
     }
@@ -120,6 +128,9 @@ impl Owner {
             // Report the miscompare only after confirming ownership, as for a read. If a newer owner exists,
             // it may have written matching data.
             self.prove_miscompare(now, waiting.to, waiting.request.id, at, out);
+        } else if waiting.request.op.is_rewrite() && blocks.values().all(|data| is_zero(data)) {
+            // A deposed owner may say so too: a committed block of zeros never needs the origin again.
+            self.reply(waiting.to, waiting.request.id, SegmentResult::Ok(BlockReply::Done), out);
         } else {
             self.append_request(now, waiting, &blocks);
         }
@@ -142,6 +153,9 @@ impl Owner {
                 alloc::vec![write_body(*offset, core::slice::from_ref(data), blocks)]
             }
             SegmentOp::Zero { offset, len } => zero_bodies(*offset, *len, blocks, self.has_origin),
+            SegmentOp::Rewrite { .. } => {
+                blocks.iter().flat_map(|(first, data)| rewrite_bodies(*first, data)).collect()
+            }
             SegmentOp::Read { .. } | SegmentOp::Status { .. } => Vec::new(),
         };
         let count = bodies.len();
@@ -195,6 +209,27 @@ pub(super) fn write_data(range: BlockRange, data: Bytes) -> RecordBody {
     RecordBody::Write(WriteData { range, data, checksums })
 }
 
+fn is_zero(data: &[u8]) -> bool {
+    data.iter().all(|byte| *byte == 0)
+}
+
+/// Builds a record for each run of blocks that are not zeros. A discarded block thus stays discarded.
+fn rewrite_bodies(first: BlockIndex, data: &[u8]) -> Vec<RecordBody> {
+    let zeros: Vec<bool> = data.chunks(BLOCK_BYTES).map(is_zero).collect();
+    let (mut bodies, mut done) = (Vec::new(), 0);
+    for run in zeros.chunk_by(|a, b| a == b) {
+        if !run[0] {
+            let range = BlockRange::new(first.plus(done as u32), run.len() as u32);
+            bodies.push(write_data(
+                range,
+                Bytes::copy_from_slice(&data[done * BLOCK_BYTES..][..range.bytes()]),
+            ));
+        }
+        done += run.len();
+    }
+    bodies
+}
+
 /// Builds the records for a zero request. Whole blocks become absent, and partial blocks are zeroed in the
 /// covered part.
 fn zero_bodies(
@@ -214,7 +249,7 @@ fn zero_bodies(
         let range = BlockRange::new(*block, 1);
         // Log a block that is now all zeros as `Zero` instead of as a write. An unallocated block then stays
         // unallocated, so a discard needs no space. In a clone, it would show the origin's data again.
-        let body = match !has_origin && data.iter().all(|b| *b == 0) {
+        let body = match !has_origin && is_zero(&data) {
             true => RecordBody::Zero(range),
             false => write_data(range, data.freeze()),
         };

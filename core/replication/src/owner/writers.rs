@@ -48,6 +48,6 @@ impl Owner {
     /// Returns true if a later generation has appeared while the request was in progress.
     pub(super) fn is_superseded(&self, request: &SegmentRequest) -> bool {
         let latest = self.dedup.latest_writer();
-        latest.is_some_and(|latest| request.generation < latest.generation)
+        !request.op.is_rewrite() && latest.is_some_and(|latest| request.generation < latest.generation)
     }
 }

@@ -133,6 +133,7 @@ fn every_request_and_reply_comes_back_the_same() {
         SegmentOp::Read { offset: 512, len: 1024 },
         SegmentOp::Write { offset: 512, data: vec![data.clone()] },
         SegmentOp::Zero { offset: 0, len: SEGMENT_BYTES },
+        SegmentOp::Rewrite { offset: 4096, len: 8192 },
         SegmentOp::CompareAndWrite { offset: 4096, compare: data.slice(..512), data: data.slice(512..) },
         SegmentOp::Status { offset: 0, len: 4096 },
     ];

@@ -16,6 +16,7 @@ mod copies;
 mod full_disk;
 mod reads;
 mod resync;
+mod rewrites;
 mod script;
 mod writers;
 mod writes;
