@@ -7,7 +7,7 @@ import { Icon } from "./icons.js";
 import { openMenu } from "./palette.js";
 import { Text, outcome } from "./parts.js";
 import { go, place } from "./place.js";
-import { protections, targetCreations } from "./protection.js";
+import { freedNote, protections, targetCreations } from "./protection.js";
 import { all, cluster, readOnlyReason, may, nodeName } from "./store.js";
 export function startAction({ run, order }, it) {
     if (!order)
@@ -19,7 +19,7 @@ export function startAction({ run, order }, it) {
 const leavePage = (page, to) => place.value.path === page && go(to);
 const PERMANENTLY = { name: "now", label: "Delete permanently; this cannot be undone", kind: "check" };
 const binNotice = (what) => `The ${what} goes to the bin with its snapshots. You can restore it for 7 days${all("pool").some((pool) => pool.reclaim_after_seconds != null) ? ", unless its pool deletes it early to free space" : ""}.`;
-const deletedNote = (name, { bin_entry }) => (bin_entry ? _jsxs(_Fragment, { children: [name, " is in the ", _jsx("a", { href: "/bin", children: "bin" })] }) : `${name} is deleted permanently`);
+const deletedNote = (name, deleted) => (deleted.bin_entry ? _jsxs(_Fragment, { children: [name, " is in the ", _jsx("a", { href: "/bin", children: "bin" })] }) : freedNote(`${name} is deleted permanently`, deleted));
 const vmPath = (vm) => `/vms/${pathSegment(vm.name)}`;
 /** Returns a sentence with the volumes that deleting the VM keeps or deletes, or nothing if there are none. */
 function listDisks(vm, heading, kept) {
@@ -152,6 +152,18 @@ const volumeActions = [
     },
     { label: "Check", role: "operator", isHeavy: true, order: (volume) => ["POST", `${volumePath(volume)}/check`, `Checking all copies of ${volume.name}`] },
     ...protections("volume"),
+    {
+        label: "Flatten…", role: "admin", fits: (volume) => !!volume.origin,
+        run: (volume) => openDialog({
+            title: `Flatten ${volume.name}?`,
+            about: `The volume copies the blocks that it inherits from ${volume.origin}, and stays in use. Its existing snapshots keep reading the origin until they are deleted.`,
+            verb: "Flatten",
+            act: async () => {
+                await callApi("POST", `${volumePath(volume)}/flatten`);
+                return `Flattening ${volume.name}`;
+            },
+        }),
+    },
     {
         label: "Salvage…", role: "admin", isDangerous: true, fits: (volume) => volume.health === "stalled",
         run: (volume) => openDialog({
@@ -313,7 +325,7 @@ export const actions = {
             label: "Delete…", role: "admin", isDangerous: true,
             run: (image) => openDialog({
                 title: `Delete the image ${image.name}?`, about: "VMs created from it are not affected.", verb: "Delete", isDangerous: true,
-                act: async () => void (await callApi("DELETE", `/images/${pathSegment(image.name)}`)),
+                act: async () => freedNote(`Image ${image.name} is deleted`, await callApi("DELETE", `/images/${pathSegment(image.name)}`)),
             }),
         },
     ],

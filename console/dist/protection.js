@@ -23,13 +23,19 @@ const takeSnapshot = (of) => openDialog({
         return `Snapshot ${name} is taken${frozen ? ", with its file systems frozen" : ""}`;
     },
 });
-const clone = (of, snapshot) => openDialog({
+/** Describes an object that keeps deleted data in use, such as `clone test`. */
+export const holderText = ({ type, name }) => `${type.replace("-", " ")} ${name}`;
+/** Returns the notification of a permanent deletion. It names what keeps the space in use. */
+export const freedNote = (what, { held_by }) => held_by.length ? _jsxs(_Fragment, { children: [what, ", but its space is ", _jsx("a", { href: "/bin", children: "held" }), " by ", held_by.length === 1 ? holderText(held_by[0]) : count(held_by.length, "object")] }) : what;
+/** Returns the consent that is needed to leave out some disks of a VM's snapshot. */
+const leaveOut = (disks) => disks.length ? [{ name: "partial", label: `Leave out what was detached or deleted since: ${disks.join(", ")}`, kind: "check", required: true }] : [];
+const clone = (of, snapshot, missing = []) => openDialog({
     title: snapshot ? `Clone snapshot ${snapshot} of ${of.name}` : `Clone ${of.name}`,
     about: `The clone shares all blocks with its origin until it writes them.${of.type === "vm" ? " It is stopped, and has new MAC addresses and a new UUID." : ""}`,
-    fields: [{ name: "name", label: "Name of the clone", required: true }],
+    fields: [{ name: "name", label: "Name of the clone", required: true }, ...leaveOut(missing)],
     verb: "Clone",
-    act: async ({ name }) => {
-        await callApi("POST", `${pathOf(of)}/clone`, { name, snapshot });
+    act: async ({ name, partial }) => {
+        await callApi("POST", `${pathOf(of)}/clone`, { name, snapshot, partial });
         go(pathOf({ type: of.type, name: String(name) }));
     },
 });
@@ -41,7 +47,7 @@ function rollBack(of, snapshot) {
     openDialog({
         title: `Roll ${of.name} back to ${snapshot.name}?`,
         about: `The ${noun(of.type)} returns to its data from ${time(snapshot.created_ms)}. The current data is kept as a new snapshot.${snapshot.doubtful ? " This snapshot may be inconsistent after a salvage or recovery." : ""}`,
-        fields: [field], verb: "Roll back", isDangerous: true,
+        fields: [field, ...leaveOut([...snapshot.detached, ...snapshot.missing])], verb: "Roll back", isDangerous: true,
         act: async (values) => {
             await callApi("POST", `${pathOf(of)}/snapshots/${pathSegment(snapshot.name)}/rollback`, values);
             return `Rolling ${of.name} back to ${snapshot.name}`;
@@ -50,15 +56,12 @@ function rollBack(of, snapshot) {
 }
 const deleteSnapshot = (of, { name, clones, kind }) => openDialog({
     title: `Delete snapshot ${name} of ${of.name}?`,
-    about: `This cannot be undone.${clones.length ? " Its clones stay." : ""}${kind === "backup" ? " The next backup then reads all data again." : ""}`,
+    about: `This cannot be undone.${clones.length ? " Its clones stay, and keep its space in use." : ""}${kind === "backup" ? " The next backup then reads all data again." : ""}`,
     typed: name, verb: "Delete", isDangerous: true,
-    act: async () => {
-        await callApi("DELETE", `${pathOf(of)}/snapshots/${pathSegment(name)}`);
-        return `Snapshot ${name} is deleted`;
-    },
+    act: async () => freedNote(`Snapshot ${name} is deleted`, await callApi("DELETE", `${pathOf(of)}/snapshots/${pathSegment(name)}`)),
 });
 export const snapshotActions = (of) => [
-    { label: "Clone…", role: "admin", run: (snapshot) => clone(of, snapshot.name) },
+    { label: "Clone…", role: "admin", run: (snapshot) => clone(of, snapshot.name, snapshot.missing) },
     { label: "Roll back…", role: "admin", isDangerous: true, run: (snapshot) => rollBack(of, snapshot) },
     { label: "Delete…", role: "admin", isDangerous: true, run: (snapshot) => deleteSnapshot(of, snapshot) },
 ];

@@ -12,7 +12,8 @@ export function Origin({ of }) {
     const [volume = ""] = of.split("@");
     return one("volume", volume) ? _jsx("a", { href: `/volumes/${volume}`, children: of }) : _jsx(_Fragment, { children: of });
 }
-const notes = ({ frozen, clones }) => [frozen && "file systems frozen", clones.length && `origin of ${clones.length === 1 ? clones[0] : count(clones.length, "clone")}`].filter(Boolean).join(", ");
+const notes = ({ frozen, clones, detached, missing }) => [frozen && "file systems frozen", clones.length && `origin of ${clones.length === 1 ? clones[0] : count(clones.length, "clone")}`,
+    detached.length && `includes detached ${detached.join(" and ")}`, missing.length && `lacks ${missing.join(" and ")}`].filter(Boolean).join(", ");
 export function Snapshots({ of, volumes, tools }) {
     // Also reload each minute: a schedule that replaces a snapshot leaves the count as it is.
     const again = [volumes.map((name) => one("volume", name)?.snapshots), lastTaskEnd.value, minute.value];

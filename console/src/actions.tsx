@@ -6,7 +6,7 @@ import { Icon } from "./icons.js";
 import { openMenu } from "./palette.js";
 import { Text, outcome } from "./parts.js";
 import { go, place } from "./place.js";
-import { protections, targetCreations } from "./protection.js";
+import { freedNote, protections, targetCreations } from "./protection.js";
 import { type ObjectType, type Objects, all, cluster, readOnlyReason, may, nodeName } from "./store.js";
 import type { Deleted, Disk, HaStatus, Maintenance, NewApiToken, Pool, Rebalancing, Role, Task, Token, Vm, Volume } from "./types.js";
 
@@ -40,7 +40,7 @@ const leavePage = (page: string, to: string) => place.value.path === page && go(
 
 const PERMANENTLY: Field = { name: "now", label: "Delete permanently; this cannot be undone", kind: "check" };
 const binNotice = (what: string) => `The ${what} goes to the bin with its snapshots. You can restore it for 7 days${all("pool").some((pool) => pool.reclaim_after_seconds != null) ? ", unless its pool deletes it early to free space" : ""}.`;
-const deletedNote = (name: string, { bin_entry }: Deleted) => (bin_entry ? <>{name} is in the <a href="/bin">bin</a></> : `${name} is deleted permanently`);
+const deletedNote = (name: string, deleted: Deleted) => (deleted.bin_entry ? <>{name} is in the <a href="/bin">bin</a></> : freedNote(`${name} is deleted permanently`, deleted));
 
 const vmPath = (vm: Vm) => `/vms/${pathSegment(vm.name)}`;
 
@@ -191,6 +191,19 @@ const volumeActions: Action<Volume>[] = [
   },
   { label: "Check", role: "operator", isHeavy: true, order: (volume) => ["POST", `${volumePath(volume)}/check`, `Checking all copies of ${volume.name}`] },
   ...protections<Volume>("volume"),
+  {
+    label: "Flatten…", role: "admin", fits: (volume) => !!volume.origin,
+    run: (volume) =>
+      openDialog({
+        title: `Flatten ${volume.name}?`,
+        about: `The volume copies the blocks that it inherits from ${volume.origin}, and stays in use. Its existing snapshots keep reading the origin until they are deleted.`,
+        verb: "Flatten",
+        act: async () => {
+          await callApi("POST", `${volumePath(volume)}/flatten`);
+          return `Flattening ${volume.name}`;
+        },
+      }),
+  },
   {
     label: "Salvage…", role: "admin", isDangerous: true, fits: (volume) => volume.health === "stalled",
     run: (volume) =>
@@ -393,7 +406,7 @@ export const actions: { [N in ObjectType]?: Action<Objects[N]>[] } = {
       run: (image) =>
         openDialog({
           title: `Delete the image ${image.name}?`, about: "VMs created from it are not affected.", verb: "Delete", isDangerous: true,
-          act: async () => void (await callApi("DELETE", `/images/${pathSegment(image.name)}`)),
+          act: async () => freedNote(`Image ${image.name} is deleted`, await callApi<Deleted>("DELETE", `/images/${pathSegment(image.name)}`)),
         }),
     },
   ],

@@ -6,7 +6,7 @@ import { count, time } from "./format.js";
 import { go } from "./place.js";
 import { readSchedule, scheduleFields } from "./schedule.js";
 import { one } from "./store.js";
-import type { BackupStatus, BackupTarget, NewBackupTarget, Snapshot, SnapshotList, SubjectType } from "./types.js";
+import type { BackupStatus, BackupTarget, Deleted, Holder, NewBackupTarget, Snapshot, SnapshotList, SubjectType } from "./types.js";
 
 /** A volume or a VM, by its name. */
 export interface Named {
@@ -36,14 +36,25 @@ const takeSnapshot = (of: Named) =>
     },
   });
 
-const clone = (of: Named, snapshot?: string) =>
+/** Describes an object that keeps deleted data in use, such as `clone test`. */
+export const holderText = ({ type, name }: Holder) => `${type.replace("-", " ")} ${name}`;
+
+/** Returns the notification of a permanent deletion. It names what keeps the space in use. */
+export const freedNote = (what: string, { held_by }: Deleted) =>
+  held_by.length ? <>{what}, but its space is <a href="/bin">held</a> by {held_by.length === 1 ? holderText(held_by[0]!) : count(held_by.length, "object")}</> : what;
+
+/** Returns the consent that is needed to leave out some disks of a VM's snapshot. */
+const leaveOut = (disks: string[]): Field[] =>
+  disks.length ? [{ name: "partial", label: `Leave out what was detached or deleted since: ${disks.join(", ")}`, kind: "check", required: true }] : [];
+
+const clone = (of: Named, snapshot?: string, missing: string[] = []) =>
   openDialog({
     title: snapshot ? `Clone snapshot ${snapshot} of ${of.name}` : `Clone ${of.name}`,
     about: `The clone shares all blocks with its origin until it writes them.${of.type === "vm" ? " It is stopped, and has new MAC addresses and a new UUID." : ""}`,
-    fields: [{ name: "name", label: "Name of the clone", required: true }],
+    fields: [{ name: "name", label: "Name of the clone", required: true }, ...leaveOut(missing)],
     verb: "Clone",
-    act: async ({ name }) => {
-      await callApi("POST", `${pathOf(of)}/clone`, { name, snapshot });
+    act: async ({ name, partial }) => {
+      await callApi("POST", `${pathOf(of)}/clone`, { name, snapshot, partial });
       go(pathOf({ type: of.type, name: String(name) }));
     },
   });
@@ -56,7 +67,7 @@ function rollBack(of: Named, snapshot: Snapshot) {
   openDialog({
     title: `Roll ${of.name} back to ${snapshot.name}?`,
     about: `The ${noun(of.type)} returns to its data from ${time(snapshot.created_ms)}. The current data is kept as a new snapshot.${snapshot.doubtful ? " This snapshot may be inconsistent after a salvage or recovery." : ""}`,
-    fields: [field], verb: "Roll back", isDangerous: true,
+    fields: [field, ...leaveOut([...snapshot.detached, ...snapshot.missing])], verb: "Roll back", isDangerous: true,
     act: async (values) => {
       await callApi("POST", `${pathOf(of)}/snapshots/${pathSegment(snapshot.name)}/rollback`, values);
       return `Rolling ${of.name} back to ${snapshot.name}`;
@@ -67,16 +78,13 @@ function rollBack(of: Named, snapshot: Snapshot) {
 const deleteSnapshot = (of: Named, { name, clones, kind }: Snapshot) =>
   openDialog({
     title: `Delete snapshot ${name} of ${of.name}?`,
-    about: `This cannot be undone.${clones.length ? " Its clones stay." : ""}${kind === "backup" ? " The next backup then reads all data again." : ""}`,
+    about: `This cannot be undone.${clones.length ? " Its clones stay, and keep its space in use." : ""}${kind === "backup" ? " The next backup then reads all data again." : ""}`,
     typed: name, verb: "Delete", isDangerous: true,
-    act: async () => {
-      await callApi("DELETE", `${pathOf(of)}/snapshots/${pathSegment(name)}`);
-      return `Snapshot ${name} is deleted`;
-    },
+    act: async () => freedNote(`Snapshot ${name} is deleted`, await callApi<Deleted>("DELETE", `${pathOf(of)}/snapshots/${pathSegment(name)}`)),
   });
 
 export const snapshotActions = (of: Named): Action<Snapshot>[] => [
-  { label: "Clone…", role: "admin", run: (snapshot) => clone(of, snapshot.name) },
+  { label: "Clone…", role: "admin", run: (snapshot) => clone(of, snapshot.name, snapshot.missing) },
   { label: "Roll back…", role: "admin", isDangerous: true, run: (snapshot) => rollBack(of, snapshot) },
   { label: "Delete…", role: "admin", isDangerous: true, run: (snapshot) => deleteSnapshot(of, snapshot) },
 ];

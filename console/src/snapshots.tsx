@@ -16,8 +16,9 @@ export function Origin({ of }: { of: string }) {
   return one("volume", volume) ? <a href={`/volumes/${volume}`}>{of}</a> : <>{of}</>;
 }
 
-const notes = ({ frozen, clones }: Snapshot) =>
-  [frozen && "file systems frozen", clones.length && `origin of ${clones.length === 1 ? clones[0] : count(clones.length, "clone")}`].filter(Boolean).join(", ");
+const notes = ({ frozen, clones, detached, missing }: Snapshot) =>
+  [frozen && "file systems frozen", clones.length && `origin of ${clones.length === 1 ? clones[0] : count(clones.length, "clone")}`,
+    detached.length && `includes detached ${detached.join(" and ")}`, missing.length && `lacks ${missing.join(" and ")}`].filter(Boolean).join(", ");
 
 export function Snapshots({ of, volumes, tools }: { of: Named; volumes: string[]; tools: ComponentChildren }) {
   // Also reload each minute: a schedule that replaces a snapshot leaves the count as it is.

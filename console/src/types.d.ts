@@ -67,7 +67,7 @@ export type BackupTargetList = { items: (BackupTarget)[]; next?: string | null; 
 export type BalanceState = "balanced" | "rebalancing" | "waiting" | "uneven" | "paused";
 
 /** A deleted volume or virtual machine that can be restored. */
-export type BinEntry = { deleted_ms: number; expires_ms: number; id: number; name: string; size: number; type: SubjectType; };
+export type BinEntry = { deleted_ms: number; expires_ms: number; held_by: (Holder)[]; id: number; name: string; size: number; type: SubjectType; };
 
 /** A page of a list. */
 export type BinEntryList = { items: (BinEntry)[]; next?: string | null; revision: number; total: number; };
@@ -103,7 +103,7 @@ export type CreateApiToken = { days?: number | null; name: string; role?: Role; 
 export type CreateBackup = { name: string; };
 
 /** A request to create a clone, which shares all blocks with its origin until it writes them. */
-export type CreateClone = { name: string; snapshot?: string | null; };
+export type CreateClone = { name: string; partial?: boolean; snapshot?: string | null; };
 
 /** A disk of a new virtual machine. */
 export type CreateDisk = { bus?: DiskBus; size?: number | null; source?: string | null; };
@@ -129,8 +129,8 @@ export type CreateVolume = { copies?: number | null; name: string; pool?: string
 /** A request to declare a node or disk permanently lost. */
 export type DeclareLost = { accept_loss?: boolean; };
 
-/** The result of deleting a volume or a virtual machine. */
-export type Deleted = { bin_entry?: number | null; };
+/** The result of deleting a volume, a virtual machine, an image, a snapshot or an entry of the bin. */
+export type Deleted = { bin_entry?: number | null; held_by: (Holder)[]; };
 
 /** A request to disarm high availability, or to arm it again. */
 export type Disarm = { seconds: number; };
@@ -185,6 +185,18 @@ export type HaStatus = { disarmed_until_ms?: number | null; failure_loses_majori
 
 /** Overall storage health of a cluster or volume. */
 export type Health = "healthy" | "degraded" | "stalled";
+
+/** Space that stays in use only because clones read it. */
+export type HeldSpace = { bytes?: number | null; copies: number; deleted: boolean; held_by: (Holder)[]; pool: string; volume: string; };
+
+/** The space that only clones keep in use. */
+export type HeldSpaceList = { items: (HeldSpace)[]; };
+
+/** An object that reads blocks of its origin, and so keeps them from being freed. */
+export type Holder = { name: string; type: HolderType; };
+
+/** The kind of object that holds space. It tells how to release the space. */
+export type HolderType = "clone" | "snapshot" | "bin-entry";
 
 /** The predicted effect of a host failure. */
 export type HostLoss = { node: number; vms: (VmRelocation)[]; };
@@ -292,7 +304,7 @@ export type ResyncProgress = { done_bytes: number; kind: string; total_bytes: nu
 export type Role = "viewer" | "operator" | "admin";
 
 /** A request to return to a snapshot. The current state is kept as a new snapshot. */
-export type Rollback = { force?: boolean; restart?: boolean; };
+export type Rollback = { force?: boolean; partial?: boolean; restart?: boolean; };
 
 /** A schedule of snapshots or backups. A result is kept if any rule keeps it. Days and weeks are in UTC. */
 export type Schedule = { every_seconds: number; keep?: number; keep_daily?: number; keep_weekly?: number; offset_seconds?: number; };
@@ -331,7 +343,7 @@ export type SetTarget = { min_severity?: Severity | null; via: Via; };
 export type Severity = "info" | "warning" | "critical";
 
 /** A read-only state of a volume, or of all disks of a virtual machine at one instant. */
-export type Snapshot = { clones: (string)[]; created_ms: number; doubtful: boolean; frozen: boolean; kind: SnapshotKind; name: string; usage?: SpaceUsage | null; volumes: (string)[]; };
+export type Snapshot = { clones: (string)[]; created_ms: number; detached: (string)[]; doubtful: boolean; frozen: boolean; kind: SnapshotKind; missing: (string)[]; name: string; reads_origin: boolean; usage?: SpaceUsage | null; volumes: (string)[]; };
 
 /** The reason why a snapshot was taken. */
 export type SnapshotKind = "manual" | "scheduled" | "rollback" | "backup";

@@ -5,7 +5,7 @@ use crate::global::Context;
 use crate::volume::require_confirmation;
 use crate::{output, value};
 use clap::Subcommand;
-use holdfast_api::bin::{BinEntry, Deleted};
+use holdfast_api::bin::{BinEntry, Deleted, HeldSpace, Holder};
 use holdfast_api::size::show;
 
 /// List and restore deleted volumes and virtual machines
@@ -15,6 +15,13 @@ pub enum Bin {
     #[command(after_help = "Examples:
   holdfast bin ls")]
     Ls,
+    /// List the space of deleted volumes, images and snapshots that clones keep in use
+    #[command(after_help = "Examples:
+  holdfast bin held
+
+SPACE is for one copy. It is freed when nothing under HELD BY is left: flatten a clone with
+`holdfast volume flatten`, and delete a snapshot or a bin entry.")]
+    Held,
     /// Restore a deleted object with its snapshots; a virtual machine is stopped afterwards
     #[command(after_help = "Examples:
   holdfast bin restore web
@@ -28,7 +35,7 @@ Schedules of snapshots and backups are not restored.")]
         #[arg(long = "as", value_name = "NAME", value_parser = value::name)]
         name: Option<String>,
     },
-    /// Delete an object permanently, and free its space
+    /// Delete an object permanently, and free its space unless clones hold it
     #[command(after_help = "Examples:
   holdfast bin rm scratch --yes")]
     Rm {
@@ -57,11 +64,17 @@ impl Bin {
                         show(e.size),
                         deleted,
                         expires,
+                        output::or_dash((!e.held_by.is_empty()).then(|| Holder::list(&e.held_by))),
                     ]
                 };
-                let head = ["ID", "TYPE", "NAME", "SIZE", "DELETED", "EXPIRES"];
-                output::table(head, all.iter().map(row).collect(), "The bin is empty.")
+                let head = ["ID", "TYPE", "NAME", "SIZE", "DELETED", "EXPIRES", "HELD BY"];
+                output::table(head, all.iter().map(row).collect(), "The bin is empty.")?;
+                match context.call(|c| async move { c.held_space(false).await })?.items.is_empty() {
+                    true => Ok(()),
+                    false => output::line("\nClones hold further space; `holdfast bin held` lists it."),
+                }
             }
+            Bin::Held => held(context),
             Bin::Restore { entry, name } => {
                 let done = context.call(|c| async move { c.restore_from_bin(&entry, name).await })?;
                 output::done(
@@ -78,15 +91,48 @@ impl Bin {
                     &format!("This deletes {entry} from the bin, with all its data."),
                 )?;
                 let done = context.call(|c| async move { c.delete_from_bin(entry).await })?;
-                output::done(context.json(), &done, &format!("{entry} is deleted permanently."))
+                output::done(
+                    context.json(),
+                    &done,
+                    &format!("{entry} is deleted permanently.{}", deleted_text(&done)),
+                )
             }
         }
     }
 }
 
-/// Returns the sentence that tells how to undo a deletion, or an empty string.
-pub fn undo_text(deleted: Deleted) -> String {
-    let text =
+fn held(context: &Context) -> Result<(), Failure> {
+    let list = context.call(|c| async move { c.held_space(true).await })?;
+    if context.json() {
+        return output::json(&list);
+    }
+    let row = |held: &HeldSpace| {
+        let kept = if held.deleted { "deleted volume" } else { "nameless snapshots" };
+        let bytes = output::or_dash(held.bytes.map(show));
+        [
+            held.volume.clone(),
+            kept.into(),
+            held.pool.clone(),
+            bytes,
+            held.copies.to_string(),
+            Holder::list(&held.held_by),
+        ]
+    };
+    let head = ["VOLUME", "KEPT", "POOL", "SPACE", "COPIES", "HELD BY"];
+    output::table(head, list.items.iter().map(row).collect(), "Clones hold no deleted data.")
+}
+
+/// Returns the sentences that tell how to undo a deletion, and what holds its space. They begin with a space.
+pub fn deleted_text(deleted: &Deleted) -> String {
+    let undo =
         |id| format!(" It stays in the bin for up to 7 days: `holdfast bin restore {id}` brings it back.");
-    deleted.bin_entry.map(text).unwrap_or_default()
+    let mut text = deleted.bin_entry.map(undo).unwrap_or_default();
+    if !deleted.held_by.is_empty() {
+        let even = if deleted.bin_entry.is_some() { ", not even after that" } else { "" };
+        text += &format!(
+            " Its space is not freed{even}: it is held by {}. `holdfast bin held --help` tells how to free it.",
+            Holder::list(&deleted.held_by)
+        );
+    }
+    text
 }

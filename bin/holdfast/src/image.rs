@@ -89,7 +89,11 @@ impl Image {
                 crate::volume::require_confirmation(yes, &name, &format!("This deletes image {name}."))?;
                 let asked = name.clone();
                 let done = context.call(|c| async move { c.delete_image(&asked).await })?;
-                output::done(context.json(), &done, &format!("Image {name} is deleted."))
+                output::done(
+                    context.json(),
+                    &done,
+                    &format!("Image {name} is deleted.{}", crate::bin::deleted_text(&done)),
+                )
             }
         }
     }

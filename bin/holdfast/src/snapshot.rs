@@ -39,7 +39,10 @@ impl Take {
             return output::done(
                 context.json(),
                 &done,
-                &format!("Snapshot {snapshot} of {noun} {name} is deleted."),
+                &format!(
+                    "Snapshot {snapshot} of {noun} {name} is deleted.{}",
+                    crate::bin::deleted_text(&done)
+                ),
             );
         }
         let request = CreateSnapshot { name: self.snapshot };
@@ -91,7 +94,11 @@ fn notes(snapshot: &Snapshot) -> String {
     };
     let frozen = snapshot.frozen.then(|| "file systems frozen".into());
     let doubtful = snapshot.doubtful.then(|| "may be inconsistent after a salvage or recovery".into());
-    [frozen, clones, doubtful].into_iter().flatten().collect::<Vec<String>>().join(", ")
+    let disks =
+        |what: &str, names: &[String]| (!names.is_empty()).then(|| format!("{what} {}", names.join(" and ")));
+    let (detached, missing) =
+        (disks("includes detached", &snapshot.detached), disks("lacks", &snapshot.missing));
+    [frozen, clones, doubtful, detached, missing].into_iter().flatten().collect::<Vec<String>>().join(", ")
 }
 
 /// Arguments of `rollback`.
@@ -109,11 +116,17 @@ pub struct Rollback {
 }
 
 impl Rollback {
-    pub fn run(self, context: &Context, of: SubjectType, restart: bool) -> Result<(), Failure> {
+    pub fn run(
+        self,
+        context: &Context,
+        of: SubjectType,
+        (restart, partial): (bool, bool),
+    ) -> Result<(), Failure> {
         let (Self { name, snapshot, force }, client) = (self, context.client()?);
         context.block_on(async {
-            let begun =
-                client.roll_back(of, &name, &snapshot, snapshots::Rollback { restart, force }).await?;
+            let begun = client
+                .roll_back(of, &name, &snapshot, snapshots::Rollback { restart, force, partial })
+                .await?;
             let done =
                 task::follow(&client, begun.id, context.json()).await.map_err(|failure| match failure {
                     Failure::Api(error) => error.hint("remove the cause, then run the rollback again").into(),
@@ -122,10 +135,16 @@ impl Rollback {
             let all = client.snapshots(of, &name, false).await?.items;
             let previous = all.iter().rfind(|snapshot| snapshot.kind == snapshots::SnapshotKind::Rollback);
             let kept = previous.map(|kept| format!(" Its previous state is snapshot {}.", kept.name));
+            let wanted = all.iter().filter(|other| other.name == snapshot);
+            let left_out: Vec<&str> =
+                wanted.flat_map(|s| s.detached.iter().chain(&s.missing)).map(String::as_str).collect();
+            let left_out =
+                (!left_out.is_empty()).then(|| format!(" Disks left out: {}.", left_out.join(", ")));
             let text = format!(
-                "The {} {name} is back at snapshot {snapshot}.{}",
+                "The {} {name} is back at snapshot {snapshot}.{}{}",
                 of.noun(),
-                kept.unwrap_or_default()
+                kept.unwrap_or_default(),
+                left_out.unwrap_or_default()
             );
             output::done(context.json(), &done, &text)
         })
@@ -152,9 +171,37 @@ fn origin(text: &str) -> Result<(String, Option<String>), String> {
 
 impl Clone {
     /// Returns the name of the original, and the request.
-    pub fn into_request(self) -> (String, CreateClone) {
-        (self.origin.0, CreateClone { name: self.name, snapshot: self.origin.1 })
+    pub fn into_request(self, partial: bool) -> (String, CreateClone) {
+        (self.origin.0, CreateClone { name: self.name, snapshot: self.origin.1, partial })
     }
+}
+
+/// Runs `volume flatten`.
+pub fn flatten(context: &Context, name: &str) -> Result<(), Failure> {
+    let client = context.client()?;
+    context.block_on(async {
+        let begun = client.flatten_volume(name).await?;
+        let done =
+            task::follow(&client, begun.id, context.json()).await.map_err(|failure| match failure {
+                Failure::Api(error) => {
+                    error.hint("the volume is intact; remove the cause, then run the command again").into()
+                }
+                other => other,
+            })?;
+        let older = client.snapshots(SubjectType::Volume, name, false).await?.items;
+        let older: Vec<&str> = older.iter().filter(|s| s.reads_origin).map(|s| s.name.as_str()).collect();
+        let mut text = format!("Volume {name} no longer needs its origin.");
+        if !older.is_empty() {
+            text += &format!(
+                " These of its snapshots keep the origin until you delete them: {}.",
+                older.join(", ")
+            );
+        }
+        if !client.held_space(false).await?.items.is_empty() {
+            text += " `holdfast bin held` lists the space that clones still hold.";
+        }
+        output::done(context.json(), &done, &text)
+    })
 }
 
 /// Arguments of `schedule`.

@@ -167,6 +167,9 @@ includes neither the memory nor the settings of the machine.")]
         /// If the machine is running, stop it like cutting the power, and start it afterwards
         #[arg(long)]
         restart: bool,
+        /// Leave out the disks that were detached or deleted since the snapshot
+        #[arg(long)]
+        partial: bool,
     },
     /// Create a stopped copy of a virtual machine that shares the blocks of its disks
     #[command(after_help = "Examples:
@@ -174,7 +177,13 @@ includes neither the memory nor the settings of the machine.")]
   holdfast vm clone web@before-update web-test
 
 The clone gets new MAC addresses, a new UUID and a new cloud-init ID.")]
-    Clone(snapshot::Clone),
+    Clone {
+        #[command(flatten)]
+        clone: snapshot::Clone,
+        /// Leave out the disks that were deleted since the snapshot
+        #[arg(long)]
+        partial: bool,
+    },
     /// Take snapshots of a virtual machine regularly, and delete the old ones
     #[command(after_help = "Examples:
   holdfast vm schedule web --every 4h --keep 12 --keep-daily 7
@@ -394,10 +403,12 @@ impl Vm {
             Vm::Console { name } => context.block_on(open_console(&client, &name)),
             Vm::Snapshot(take) => take.run(context, SubjectType::Vm),
             Vm::Snapshots(list) => list.run(context, SubjectType::Vm),
-            Vm::Rollback { rollback, restart } => rollback.run(context, SubjectType::Vm, restart),
+            Vm::Rollback { rollback, restart, partial } => {
+                rollback.run(context, SubjectType::Vm, (restart, partial))
+            }
             Vm::Schedule(schedule) => schedule.run(context, SubjectType::Vm),
-            Vm::Clone(clone) => context.block_on(async {
-                let (name, request) = clone.into_request();
+            Vm::Clone { clone, partial } => context.block_on(async {
+                let (name, request) = clone.into_request(partial);
                 task::follow(&client, client.clone_vm(&name, &request).await?.id, context.json()).await?;
                 print_state(&client.vm(&request.name).await?, context.json())
             }),
@@ -422,7 +433,7 @@ fn remove(context: &Context, name: &str, yes: bool, request: vms::DeleteVm) -> R
     let asked = name.to_owned();
     let done = context.call(|c| async move { c.delete_vm(&asked, request).await })?;
     let deleted = volumes("Volumes deleted", false);
-    let undo = crate::bin::undo_text(done);
+    let undo = crate::bin::deleted_text(&done);
     output::done(context.json(), &done, &format!("Virtual machine {name} is deleted.{undo}{deleted}{kept}"))
 }
 

@@ -80,6 +80,17 @@ Deleting a snapshot frees its EXCLUSIVE bytes. Sizes are for one copy.")]
   holdfast volume clone demo@before-update test
   holdfast volume clone demo test")]
     Clone(snapshot::Clone),
+    /// Copy the blocks that a clone inherits, so that it no longer needs its origin; it may be in use
+    #[command(after_help = "Examples:
+  holdfast volume flatten test
+
+After an interruption, run the command again; it continues with the remaining blocks. Snapshots
+that the clone already has keep reading the origin until they are deleted.")]
+    Flatten {
+        /// Name of the clone
+        #[arg(value_parser = value::name)]
+        name: String,
+    },
     /// Take snapshots of a volume regularly, and delete the old ones
     #[command(after_help = "Examples:
   holdfast volume schedule demo --every 4h --keep 12 --keep-daily 7
@@ -134,7 +145,7 @@ does. It also refuses while a node is down or does not answer, because that node
         /// are closed
         #[arg(long)]
         disconnect: bool,
-        /// Delete permanently and free the space, instead of keeping it in the bin for 7 days
+        /// Delete permanently, instead of keeping it in the bin for 7 days
         #[arg(long)]
         now: bool,
     },
@@ -169,13 +180,14 @@ impl Volume {
             }
             Volume::Snapshot(take) => take.run(context, SubjectType::Volume),
             Volume::Snapshots(list) => list.run(context, SubjectType::Volume),
-            Volume::Rollback(rollback) => rollback.run(context, SubjectType::Volume, false),
+            Volume::Rollback(rollback) => rollback.run(context, SubjectType::Volume, (false, false)),
             Volume::Schedule(schedule) => schedule.run(context, SubjectType::Volume),
             Volume::Clone(clone) => {
-                let (name, request) = clone.into_request();
+                let (name, request) = clone.into_request(false);
                 let volume = context.call(|c| async move { c.clone_volume(&name, &request).await })?;
                 changed(context, &volume, "is created")
             }
+            Volume::Flatten { name } => snapshot::flatten(context, &name),
             Volume::Check { name } => check::run(context, &name),
             Volume::Salvage { name, yes } => {
                 require_confirmation(
@@ -197,7 +209,7 @@ impl Volume {
                 output::done(
                     context.json(),
                     &done,
-                    &format!("Volume {name} is deleted.{}", bin::undo_text(done)),
+                    &format!("Volume {name} is deleted.{}", bin::deleted_text(&done)),
                 )
             }
         }

@@ -114,6 +114,8 @@ fn tables_are_as_recorded() {
         "vm schedule web --every 4h --keep 12 --keep-daily 7",
         "vm schedule web --off",
         "bin ls",
+        "bin held",
+        "volume flatten demo",
         "bin restore scratch --as found",
         "bin rm scratch --yes",
         "backup target add /mnt/backup",
@@ -197,9 +199,12 @@ fn json_is_what_the_api_says() {
     assert_eq!(value("node ls --json")[1]["state"], "down");
     assert_eq!(value("volume show demo --json")["segments"][0]["copies"][1]["state"], "resyncing");
     assert_eq!(value("volume check demo --json")["findings"], serde_json::json!([]));
-    assert_eq!(value("volume rm demo --yes --json"), serde_json::json!({ "bin_entry": 41 }));
+    assert_eq!(value("volume rm demo --yes --json"), serde_json::json!({ "bin_entry": 41, "held_by": [] }));
     cluster.ok("volume create busy --size 4G");
-    assert_eq!(value("volume rm busy --yes --disconnect --json"), serde_json::json!({ "bin_entry": 41 }));
+    assert_eq!(
+        value("volume rm busy --yes --disconnect --json"),
+        serde_json::json!({ "bin_entry": 41, "held_by": [] })
+    );
     let output = run(&cluster.dir(), "volume show demo --json");
     let error: serde_json::Value = serde_json::from_slice(&output.stderr).unwrap();
     assert_eq!((output.status.code(), &error["kind"]), (Some(1), &"not-found".into()));

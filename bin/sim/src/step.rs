@@ -260,6 +260,7 @@ impl World {
                 self.snapshots.fenced(number, done)
             }
             Output::SnapshotsQueried { number, answer } => self.rollbacks.listed(number, answer),
+            Output::Rewritten { .. } => {}
             Output::SessionFenced { number, done } => self.fence_answered(node, number, done),
         }
         Ok(())

@@ -1,14 +1,15 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
-// The bin: deleted volumes and VMs that can be restored.
+// The bin: deleted volumes and VMs that can be restored, and deleted data that clones keep in use.
 import { ActionButtons } from "../actions.js";
-import { useList } from "../answer.js";
+import { useAnswer, useList } from "../answer.js";
 import { callApi } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { bytes, minute, time } from "../format.js";
-import { Age, Text } from "../parts.js";
-import { noun, pathOf } from "../protection.js";
-import { all } from "../store.js";
+import { Age, Section, Text } from "../parts.js";
+import { freedNote, holderText, noun, pathOf } from "../protection.js";
+import { all, lastTaskEnd } from "../store.js";
 import { Table } from "../table.js";
+const holdersText = (holders) => holders.map(holderText).join(", ");
 const entryActions = [
     {
         label: "Restore…", role: "admin",
@@ -25,16 +26,28 @@ const entryActions = [
     },
     {
         label: "Delete permanently…", role: "admin", isDangerous: true,
-        run: ({ id, name }) => openDialog({
-            title: `Delete ${name} permanently?`, about: "This deletes all its data and snapshots, and cannot be undone.",
+        run: ({ id, name, held_by }) => openDialog({
+            title: `Delete ${name} permanently?`,
+            about: `This deletes all its data and snapshots, and cannot be undone.${held_by.length ? ` Its space is not freed: it is held by ${holdersText(held_by)}.` : ""}`,
             typed: name, verb: "Delete", isDangerous: true,
-            act: async () => {
-                await callApi("DELETE", `/bin/${id}`);
-                return `${name} is deleted permanently`;
-            },
+            act: async () => freedNote(`${name} is deleted permanently`, await callApi("DELETE", `/bin/${id}`)),
         }),
     },
 ];
+function HeldSpace({ entries }) {
+    const list = useAnswer("/held-space", [entries, all("volume").length, lastTaskEnd.value, minute.value]);
+    const items = list.is?.items ?? [];
+    // Fetch the sizes separately and less often, because counting them reads the metadata of every segment.
+    const sized = useAnswer(items.length ? "/held-space?sizes=true" : undefined, items.map(({ volume, deleted }) => [volume, deleted]));
+    const sizes = new Map(sized.is?.items.map((held) => [held.volume, held.bytes]));
+    const link = (holder) => (holder.type === "bin-entry" ? holderText(holder) : _jsx("a", { href: `/volumes/${holder.name.split("@")[0]}`, children: holderText(holder) }));
+    return (_jsxs(Section, { title: "Held by clones", children: [_jsx(Table, { rows: items, id: (held) => held.volume, empty: list.is ? "Clones hold no deleted data." : _jsx(Text, { of: list.wrong?.message ?? "Loading…" }), columns: [
+                    { title: "Volume", by: (held) => held.volume },
+                    { title: "Kept", by: (held) => (held.deleted ? "deleted volume" : "nameless snapshots"), wide: true },
+                    { title: "Space per copy", by: (held) => sizes.get(held.volume) ?? 0, show: ({ volume }) => (sizes.get(volume) == null ? _jsx("span", { class: "dim", children: "\u2013" }) : bytes(sizes.get(volume))), right: true },
+                    { title: "Held by", by: (held) => holdersText(held.held_by), show: (held) => _jsx(_Fragment, { children: held.held_by.map((holder, position) => _jsxs(_Fragment, { children: [position > 0 && ", ", link(holder)] })) }) },
+                ] }), items.length > 0 && _jsx("p", { class: "empty", children: "To free the space, flatten these clones, and delete these snapshots and bin entries." })] }));
+}
 export function Bin() {
     // Also reload each minute: the watch stream does not report that an entry has expired.
     const entries = useList("/bin", [all("volume").length, all("vm").length, minute.value]);
@@ -44,5 +57,6 @@ export function Bin() {
                     { title: "Size", by: (entry) => entry.size, show: (entry) => bytes(entry.size), right: true, wide: true },
                     { title: "Deleted", by: (entry) => entry.deleted_ms, show: (entry) => _jsx(Age, { at: entry.deleted_ms }), right: true },
                     { title: "Expires", by: (entry) => entry.expires_ms, show: (entry) => time(entry.expires_ms), right: true, wide: true },
-                ] }), _jsx("p", { class: "empty", children: "Deleted volumes and VMs stay here for 7 days." })] }));
+                    { title: "Held by", by: (entry) => holdersText(entry.held_by), wide: true },
+                ] }), _jsx("p", { class: "empty", children: "Deleted volumes and VMs stay here for 7 days." }), _jsx(HeldSpace, { entries: entries.is?.length })] }));
 }

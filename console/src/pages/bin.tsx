@@ -1,14 +1,16 @@
-// The bin: deleted volumes and VMs that can be restored.
+// The bin: deleted volumes and VMs that can be restored, and deleted data that clones keep in use.
 import { type Action, ActionButtons } from "../actions.js";
-import { useList } from "../answer.js";
+import { useAnswer, useList } from "../answer.js";
 import { callApi } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { bytes, minute, time } from "../format.js";
-import { Age, Text } from "../parts.js";
-import { noun, pathOf } from "../protection.js";
-import { all } from "../store.js";
+import { Age, Section, Text } from "../parts.js";
+import { freedNote, holderText, noun, pathOf } from "../protection.js";
+import { all, lastTaskEnd } from "../store.js";
 import { Table } from "../table.js";
-import type { BinEntry } from "../types.js";
+import type { BinEntry, Deleted, HeldSpaceList, Holder } from "../types.js";
+
+const holdersText = (holders: Holder[]) => holders.map(holderText).join(", ");
 
 const entryActions: Action<BinEntry>[] = [
   {
@@ -27,17 +29,36 @@ const entryActions: Action<BinEntry>[] = [
   },
   {
     label: "Delete permanently…", role: "admin", isDangerous: true,
-    run: ({ id, name }) =>
+    run: ({ id, name, held_by }) =>
       openDialog({
-        title: `Delete ${name} permanently?`, about: "This deletes all its data and snapshots, and cannot be undone.",
+        title: `Delete ${name} permanently?`,
+        about: `This deletes all its data and snapshots, and cannot be undone.${held_by.length ? ` Its space is not freed: it is held by ${holdersText(held_by)}.` : ""}`,
         typed: name, verb: "Delete", isDangerous: true,
-        act: async () => {
-          await callApi("DELETE", `/bin/${id}`);
-          return `${name} is deleted permanently`;
-        },
+        act: async () => freedNote(`${name} is deleted permanently`, await callApi<Deleted>("DELETE", `/bin/${id}`)),
       }),
   },
 ];
+
+function HeldSpace({ entries }: { entries?: number }) {
+  const list = useAnswer<HeldSpaceList>("/held-space", [entries, all("volume").length, lastTaskEnd.value, minute.value]);
+  const items = list.is?.items ?? [];
+  // Fetch the sizes separately and less often, because counting them reads the metadata of every segment.
+  const sized = useAnswer<HeldSpaceList>(items.length ? "/held-space?sizes=true" : undefined, items.map(({ volume, deleted }) => [volume, deleted]));
+  const sizes = new Map(sized.is?.items.map((held) => [held.volume, held.bytes]));
+  const link = (holder: Holder) => (holder.type === "bin-entry" ? holderText(holder) : <a href={`/volumes/${holder.name.split("@")[0]}`}>{holderText(holder)}</a>);
+  return (
+    <Section title="Held by clones">
+      <Table rows={items} id={(held) => held.volume} empty={list.is ? "Clones hold no deleted data." : <Text of={list.wrong?.message ?? "Loading…"} />}
+        columns={[
+          { title: "Volume", by: (held) => held.volume },
+          { title: "Kept", by: (held) => (held.deleted ? "deleted volume" : "nameless snapshots"), wide: true },
+          { title: "Space per copy", by: (held) => sizes.get(held.volume) ?? 0, show: ({ volume }) => (sizes.get(volume) == null ? <span class="dim">–</span> : bytes(sizes.get(volume)!)), right: true },
+          { title: "Held by", by: (held) => holdersText(held.held_by), show: (held) => <>{held.held_by.map((holder, position) => <>{position > 0 && ", "}{link(holder)}</>)}</> },
+        ]} />
+      {items.length > 0 && <p class="empty">To free the space, flatten these clones, and delete these snapshots and bin entries.</p>}
+    </Section>
+  );
+}
 
 export function Bin() {
   // Also reload each minute: the watch stream does not report that an entry has expired.
@@ -53,8 +74,10 @@ export function Bin() {
           { title: "Size", by: (entry) => entry.size, show: (entry) => bytes(entry.size), right: true, wide: true },
           { title: "Deleted", by: (entry) => entry.deleted_ms, show: (entry) => <Age at={entry.deleted_ms} />, right: true },
           { title: "Expires", by: (entry) => entry.expires_ms, show: (entry) => time(entry.expires_ms), right: true, wide: true },
+          { title: "Held by", by: (entry) => holdersText(entry.held_by), wide: true },
         ]} />
       <p class="empty">Deleted volumes and VMs stay here for 7 days.</p>
+      <HeldSpace entries={entries.is?.length} />
     </>
   );
 }

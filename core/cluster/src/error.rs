@@ -127,6 +127,10 @@ pub enum CommandError {
     RollbackUnfinished { name: String },
     #[error("a chain of clones can have at most {max} links")]
     ChainTooLong { max: usize },
+    #[error("volume {name} is not a clone, or is flattened already")]
+    NotAClone { name: String },
+    #[error("volume {name} was salvaged while it was flattened, and may have lost copied blocks")]
+    SalvagedMeanwhile { name: String },
     #[error("a schedule {0}")]
     BadSchedule(String),
     #[error("backup target {name} is used by {used_by}")]

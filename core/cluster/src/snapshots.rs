@@ -1,10 +1,10 @@
 //! Commands and queries for snapshots, clones and rollbacks (docs/replication.md §5).
 
 use crate::{ClusterMap, NewTask, Reclaimable, Schedule, TaskId, UnixSeconds, Uptime, Vm};
+use alloc::collections::BTreeMap;
 use alloc::{format, string::String, vec, vec::Vec};
 use holdfast_types::{
-    DiskId, Growing, SEGMENT_BYTES, SegmentId, Snapshot, SnapshotId, SnapshotKind, SnapshotNumber, VmId,
-    VolumeId,
+    DiskId, Growing, SEGMENT_BYTES, Snapshot, SnapshotId, SnapshotKind, SnapshotNumber, VmId, VolumeId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -37,6 +37,15 @@ pub struct Rollback {
     pub unused_snapshot: Option<SnapshotNumber>,
 }
 
+/// A disk of a VM's snapshot that a rollback or a clone cannot simply use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeftOut {
+    /// The volume has its part of the snapshot, but no longer belongs to the VM.
+    Detached(VolumeId),
+    /// The volume, or its part of the snapshot, was deleted.
+    Deleted(VolumeId),
+}
+
 /// A change to snapshots, clones, schedules or the bin. The order of variants is part of the log format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SnapshotCommand {
@@ -67,6 +76,9 @@ pub enum SnapshotCommand {
     SetReclaim { pool: String, after_seconds: Option<u32> },
     /// Raises the cluster's uptime. A lower value is ignored.
     CountUptime { to: Uptime },
+    /// Reports that a clone has copied all blocks that it inherited. `salvages` is the lineage's count from before
+    /// the first block was looked at.
+    Flattened { volume: VolumeId, salvages: u32 },
 }
 
 impl SnapshotCommand {
@@ -81,6 +93,7 @@ impl SnapshotCommand {
                 | Self::ReportReclaimable { .. }
                 | Self::SetReclaim { .. }
                 | Self::CountUptime { .. }
+                | Self::Flattened { .. }
         )
     }
 }
@@ -90,14 +103,19 @@ impl ClusterMap {
         self.lineages.get(&id.volume)?.get(id.number)
     }
 
-    /// Returns the snapshot from which a clone's segment inherits its blocks. Segments that were added to the
-    /// clone later have none.
-    pub fn origin_of(&self, segment: SegmentId) -> Option<SnapshotId> {
-        let origin = self.lineages.get(&segment.volume)?.origin?;
-        (u64::from(segment.index) * SEGMENT_BYTES < self.snapshot(origin)?.size).then_some(origin)
+    /// Returns the snapshot from which a state of a clone inherits the blocks of segment `index`. Segments that
+    /// were added to the clone later have none.
+    pub fn origin_of(&self, state: SnapshotId, index: u32) -> Option<SnapshotId> {
+        let origin = self.origin_at(state)?;
+        (u64::from(index) * SEGMENT_BYTES < self.snapshot(origin)?.size).then_some(origin)
     }
 
-    /// Returns each clone with its origin.
+    /// Returns the origin of a snapshot, or of a volume's current content for [`SnapshotId::live`].
+    pub fn origin_at(&self, state: SnapshotId) -> Option<SnapshotId> {
+        self.lineages.get(&state.volume)?.origin_at(state.number)
+    }
+
+    /// Returns each clone with its origin, including flattened clones whose older snapshots still read it.
     pub fn clones(&self) -> impl Iterator<Item = (VolumeId, SnapshotId)> {
         self.lineages.iter().filter_map(|(volume, lineage)| Some((*volume, lineage.origin?)))
     }
@@ -134,27 +152,62 @@ impl ClusterMap {
         format!("{kind} {}", self.name_of(subject).unwrap_or("(deleted)"))
     }
 
-    /// Returns the subject's listed snapshots, oldest first. Each has one ID for every volume that it includes.
-    ///
-    /// The snapshots of a VM are those of its first disk, with the snapshots of its other volumes that were taken
-    /// by the same command.
+    /// Returns the subject's volumes, and the former disks of a VM that may have parts of its snapshots.
+    pub fn volumes_with_snapshots_of(&self, subject: Subject) -> Vec<VolumeId> {
+        let mut volumes = self.volumes_of(subject);
+        if let Subject::Vm(id) = subject {
+            let detached = self.vms.get(&id).into_iter().flat_map(|vm| &vm.detached);
+            let is_other =
+                |volume: &&VolumeId| self.volumes.contains_key(volume) && !volumes.contains(volume);
+            volumes.extend(Vec::from_iter(detached.filter(is_other).copied()));
+        }
+        volumes
+    }
+
+    /// Returns the subject's listed snapshots, oldest first. Each has one ID for every volume that still has its
+    /// part, in the order in which the VM had the disks.
     pub fn snapshots_of(&self, subject: Subject) -> Vec<(&Snapshot, Vec<SnapshotId>)> {
-        let volumes = self.volumes_of(subject);
-        let taken_with = |snapshot: &Snapshot, volume: &VolumeId| {
-            let all = &self.lineages.get(volume)?.snapshots;
-            let found =
-                all.binary_search_by_key(&snapshot.generation.version(), |other| other.generation.version());
-            found
-                .ok()
-                .filter(|i| all[*i].is_listed())
-                .map(|i| SnapshotId { volume: *volume, number: all[i].number })
+        // The parts of a snapshot have the same map version.
+        let mut all: BTreeMap<(u64, SnapshotNumber), (&Snapshot, Vec<SnapshotId>)> = BTreeMap::new();
+        for volume in self.volumes_with_snapshots_of(subject) {
+            for snapshot in self.lineages.get(&volume).into_iter().flat_map(|lineage| lineage.listed()) {
+                let number = match subject {
+                    Subject::Volume(_) => snapshot.number,
+                    Subject::Vm(vm) if snapshot.is_of_vm(vm) => SnapshotNumber::NONE,
+                    Subject::Vm(_) => continue,
+                };
+                let (_, ids) =
+                    all.entry((snapshot.generation.version(), number)).or_insert((snapshot, Vec::new()));
+                ids.push(SnapshotId { volume, number: snapshot.number });
+            }
+        }
+        for (snapshot, ids) in all.values_mut() {
+            ids.sort_by_key(|id| snapshot.group.iter().position(|volume| *volume == id.volume));
+        }
+        all.into_values().collect()
+    }
+
+    /// Returns the disks that a VM had in one of its [`Self::snapshots_of`], and that are detached or deleted now.
+    pub fn left_out(&self, subject: Subject, ids: &[SnapshotId]) -> Vec<LeftOut> {
+        let first =
+            ids.first().and_then(|id| self.snapshot(*id)).filter(|_| matches!(subject, Subject::Vm(_)));
+        let attached = self.volumes_of(subject);
+        let judge = |&volume: &VolumeId| match ids.iter().any(|id| id.volume == volume) {
+            true => (!attached.contains(&volume)).then_some(LeftOut::Detached(volume)),
+            false => Some(LeftOut::Deleted(volume)),
         };
-        let first = volumes.first().and_then(|volume| self.lineages.get(volume));
-        let listed = first.into_iter().flat_map(|lineage| lineage.listed());
-        listed
-            .filter(|snapshot| matches!(subject, Subject::Volume(_)) || !snapshot.group.is_empty())
-            .map(|snapshot| (snapshot, volumes.iter().filter_map(|v| taken_with(snapshot, v)).collect()))
-            .collect()
+        first.into_iter().flat_map(|snapshot| &snapshot.group).filter_map(judge).collect()
+    }
+
+    /// Returns the new [`Vm::detached`] of a VM that loses the disks `volumes`.
+    pub(crate) fn detached_after(&self, vm: &Vm, volumes: &[VolumeId]) -> Vec<VolumeId> {
+        let has_part = |volume: &VolumeId| {
+            self.lineages
+                .get(volume)
+                .is_some_and(|lineage| lineage.snapshots.iter().any(|s| s.is_of_vm(vm.id)))
+        };
+        let earlier = vm.detached.iter().filter(|volume| !volumes.contains(volume));
+        earlier.chain(volumes).copied().filter(has_part).collect()
     }
 
     /// Removes the schedules of a subject that is being deleted, and the record of its backups.

@@ -4,7 +4,8 @@
 use crate::UnixSeconds;
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use holdfast_types::{
-    Generation, Growing, NodeId, ProcessId, ProcessIncarnation, SnapshotId, VmId, VolumeId,
+    Attachment, DiskRole, Generation, Growing, NodeId, ProcessId, ProcessIncarnation, SnapshotId, VmId,
+    VolumeId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -70,6 +71,8 @@ pub struct Vm {
     pub stall: Option<VmStall>,
     /// True if a Windows guest gets its host's newest virtual hardware at its next start.
     pub upgrades_hardware: bool,
+    /// Former disks that had a part of one of the VM's snapshots when a disk was last detached.
+    pub detached: Vec<VolumeId>,
 }
 
 /// The reason why a guest makes no progress although its process exists.
@@ -94,6 +97,18 @@ impl Vm {
     /// Returns the memory size that the VM will have at its next start, in MiB.
     pub fn memory_at_start(&self) -> u32 {
         self.pending_config.as_ref().map_or(self.definition.memory_mib, |next| next.memory_mib)
+    }
+    /// Returns each of the VM's volumes with the way in which it is attached.
+    pub fn attachments(&self) -> impl Iterator<Item = (VolumeId, Attachment)> {
+        let (vm, definition) = (self.id, &self.definition);
+        let disks = definition.disks.iter().enumerate().map(move |(position, disk)| {
+            // Only the seed is created read-only.
+            let role = if disk.read_only && !disk.outlives_vm { DiskRole::Seed } else { DiskRole::Disk };
+            let slot = slot(disk.place, position);
+            (disk.volume, Attachment { vm, role, slot, sata: disk.sata, read_only: disk.read_only })
+        });
+        let uefi = Attachment { vm, role: DiskRole::Uefi, ..Attachment::default() };
+        disks.chain(definition.uefi.map(|volume| (volume, uefi)))
     }
     /// Returns true if the device is attached, even if it is marked for removal.
     pub fn has_device(&self, device: VmDevice) -> bool {
@@ -356,6 +371,7 @@ pub struct NewVm {
 /// A volume to be created for a VM disk or an image.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewDisk {
+    /// The volume's name. For a new VM or image it is only a wish: see [`crate::ClusterMap::free_volume_name`].
     pub name: String,
     /// Size in bytes.
     pub size: u64,
@@ -447,6 +463,8 @@ pub enum TaskWork {
     Rollback(crate::Subject),
     /// The task uses a backup target. The details are in [`crate::ClusterMap::backup_jobs`].
     Backup,
+    /// The task copies the blocks that a clone inherits.
+    Flatten(VolumeId),
 }
 
 /// A task to be started.

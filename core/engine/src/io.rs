@@ -12,9 +12,9 @@ use holdfast_replication::wire::Frame;
 use holdfast_replication::{CheckReport, ReplicationEvent};
 use holdfast_store::{DiskIdentity, OpenError, OpenReport, StoreEvent};
 use holdfast_types::{
-    CloseReason, ConnectionId, DiskDone, DiskId, DiskOrder, Duration, GatewayId, NodeId, ProcessId,
-    ProcessIncarnation, SegmentCommand, SegmentCommandResult, SegmentId, SegmentKey, SessionId,
-    SnapshotAnswer, SnapshotNumber, VolumeId,
+    BlockError, BlockRange, CloseReason, ConnectionId, DiskDone, DiskId, DiskOrder, Duration, GatewayId,
+    NodeId, ProcessId, ProcessIncarnation, SegmentCommand, SegmentCommandResult, SegmentId, SegmentKey,
+    SessionId, SnapshotAnswer, SnapshotNumber, VolumeId,
 };
 
 /// A protocol that initiators speak.
@@ -136,6 +136,14 @@ pub enum Input {
         segment: SegmentId,
         query: SnapshotQuery,
     },
+    /// Copies the blocks of a range that a clone inherits into the clone. Waits for the owner, like any write.
+    Rewrite {
+        /// Number that is returned in [`Output::Rewritten`].
+        number: u64,
+        segment: SegmentId,
+        /// Blocks within one extent.
+        range: BlockRange,
+    },
     /// Writes all currently committed data back to the extents.
     Checkpoint,
     /// The deadline returned by `next_timer` has been reached.
@@ -149,6 +157,10 @@ pub enum SnapshotQuery {
     Changed { since: SnapshotNumber, until: SnapshotNumber },
     /// Answer: [`SnapshotAnswer::Usage`].
     Usage,
+    /// Finds the blocks that the volume itself has. Answer: [`SnapshotAnswer::Blocks`], without data.
+    Own,
+    /// Finds at least the blocks that the volume reads from its origin. Answer: as for `Own`.
+    Inherited,
 }
 
 /// The send queue for a frame to a peer. Separate queues keep bulk transfers from delaying client I/O.
@@ -265,6 +277,8 @@ pub enum Output {
         /// `None` if the snapshots are gone, or no copy answered in time.
         answer: Option<SnapshotAnswer>,
     },
+    /// The response to an [`Input::Rewrite`].
+    Rewritten { number: u64, result: Result<(), BlockError> },
     /// An entry for the event log.
     Event(EngineEvent),
 }

@@ -162,6 +162,15 @@ impl Engine {
             Input::QuerySnapshots { number, segment, query } => {
                 self.query_snapshots(now, number, segment, query, out)
             }
+            Input::Rewrite { number, segment, range } => match self
+                .map
+                .segments
+                .get(&segment)
+                .map(|info| info.key)
+            {
+                Some(key) => self.with_gateway(out, |gateway, o| gateway.rewrite(now, number, key, range, o)),
+                None => out.push(Output::Rewritten { number, result: Err(holdfast_types::BlockError::Gone) }),
+            },
             Input::Checkpoint => self.checkpoint(now, out),
             Input::Timer => self.timer(now, out),
         }
@@ -199,6 +208,9 @@ impl Engine {
                 Work::Message(message) => self.deliver(now, self.config.node, message, out),
                 Work::Moved(session) => self.session_moved(now, ConnectionId(session.0), out),
                 Work::ReviewWrites => self.review_writes(now, out),
+                Work::Complete { session: gateway::OWN_SESSION, tag, result } => {
+                    out.push(Output::Rewritten { number: tag, result: result.map(drop) })
+                }
                 Work::Complete { session, tag, result } => {
                     self.session_completed(now, session, tag, result, out)
                 }

@@ -1,6 +1,6 @@
 //! The control plane's records of snapshots and clones (docs/replication.md §5).
 
-use crate::{Generation, Growing, UnixSeconds, Uptime, VolumeId};
+use crate::{Generation, Growing, UnixSeconds, Uptime, VmId, VolumeId};
 use alloc::{string::String, vec::Vec};
 use serde::{Deserialize, Serialize};
 
@@ -37,6 +37,11 @@ pub struct SnapshotId {
 const EXPORT_FLAG: u64 = 1 << 63;
 
 impl SnapshotId {
+    /// Returns the ID that stands for the volume's current content.
+    pub const fn live(volume: VolumeId) -> SnapshotId {
+        SnapshotId { volume, number: SnapshotNumber::LIVE }
+    }
+
     /// Returns the ID under which sessions address the snapshot, as if it were a volume.
     pub const fn export_id(self) -> VolumeId {
         VolumeId(EXPORT_FLAG | self.volume.0 << SnapshotNumber::BITS | self.number.0 as u64)
@@ -64,6 +69,28 @@ pub enum SnapshotKind {
     Origin,
 }
 
+/// The purpose of a VM's volume.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum DiskRole {
+    #[default]
+    Disk,
+    /// The cloud-init seed. A new VM must have it as its last disk.
+    Seed,
+    Uefi,
+}
+
+/// The way in which a volume was attached when its VM's snapshot was taken.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attachment {
+    pub vm: VmId,
+    pub role: DiskRole,
+    /// The device's slot, counted from 0.
+    pub slot: u8,
+    pub sata: bool,
+    pub read_only: bool,
+}
+
 /// A read-only state of a volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
@@ -86,9 +113,15 @@ pub struct Snapshot {
     pub group: Vec<VolumeId>,
     /// The cluster's uptime when the snapshot was taken.
     pub uptime: Uptime,
+    /// `None` unless this is a part of a VM's snapshot.
+    pub attachment: Option<Attachment>,
 }
 
 impl Snapshot {
+    pub fn is_of_vm(&self, vm: VmId) -> bool {
+        self.attachment.is_some_and(|attachment| attachment.vm == vm)
+    }
+
     /// Returns true if users can see and read the snapshot.
     pub fn is_listed(&self) -> bool {
         !self.is_pending && self.kind != SnapshotKind::Origin
@@ -98,15 +131,25 @@ impl Snapshot {
 /// The origin and the snapshots of a volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lineage {
-    /// The snapshot that supplies the blocks which the volume has never changed. `None` unless it is a clone.
+    /// The snapshot that supplies the blocks which the volume has never changed. `None` unless it is a clone. A
+    /// flattened clone keeps it until its snapshots up to `flattened_after` are deleted.
     pub origin: Option<SnapshotId>,
     /// The highest number that was assigned, even if that snapshot is deleted.
     pub last: SnapshotNumber,
     /// The snapshots in ascending order of their numbers.
     pub snapshots: Vec<Growing<Snapshot>>,
+    /// The last snapshot that reads `origin`, once the clone is flattened (docs/decisions/0067).
+    pub flattened_after: Option<SnapshotNumber>,
+    /// Number of salvages and recoveries that may have lost acknowledged writes.
+    pub salvages: u32,
 }
 
 impl Lineage {
+    /// Returns the origin that a snapshot reads, or that the volume reads for [`SnapshotNumber::LIVE`].
+    pub fn origin_at(&self, state: SnapshotNumber) -> Option<SnapshotId> {
+        self.origin.filter(|_| self.flattened_after.is_none_or(|last| state <= last))
+    }
+
     pub fn get(&self, number: SnapshotNumber) -> Option<&Snapshot> {
         let position = self.snapshots.binary_search_by_key(&number, |snapshot| snapshot.number).ok()?;
         Some(&self.snapshots[position])

@@ -2,13 +2,16 @@
 
 use crate::backend::Answer;
 use crate::client::Client;
-use crate::endpoint::{Empty, Endpoint, Role, done};
+use crate::endpoint::{Empty, Endpoint, Role};
 use crate::error::ApiError;
 use crate::list::{List, ListQuery};
 use crate::routes::Routes;
-use crate::snapshots::SubjectType;
+use crate::snapshots::{SnapshotQuery, SubjectType};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+/// Maximum number of holders that a message names.
+const MAX_SHOWN_HOLDERS: usize = 8;
 
 /// A deleted volume or virtual machine that can be restored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -26,13 +29,81 @@ pub struct BinEntry {
     pub deleted_ms: u64,
     /// Estimated time of the permanent deletion. A pool that allows early deletion may cause it sooner.
     pub expires_ms: u64,
+    /// The objects that would keep the entry's space in use after its permanent deletion.
+    pub held_by: Vec<Holder>,
 }
 
-/// The result of deleting a volume or a virtual machine.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// The kind of object that holds space. It tells how to release the space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum HolderType {
+    /// A clone. Flatten it, or delete it permanently.
+    Clone,
+    /// A snapshot that a clone got before it was flattened. Delete it.
+    Snapshot,
+    /// A clone in the bin. Delete the entry, or let it expire.
+    BinEntry,
+}
+
+/// An object that reads blocks of its origin, and so keeps them from being freed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Holder {
+    /// The kind of object.
+    #[serde(rename = "type")]
+    pub holder_type: HolderType,
+    /// The name of the volume or the bin entry, or `VOLUME@SNAPSHOT`.
+    pub name: String,
+}
+
+impl Holder {
+    /// Lists holders for a message, such as `clone test, snapshot web@monday`.
+    pub fn list(holders: &[Holder]) -> String {
+        let describe = |holder: &Holder| match holder.holder_type {
+            HolderType::Clone => format!("clone {}", holder.name),
+            HolderType::Snapshot => format!("snapshot {}", holder.name),
+            HolderType::BinEntry => format!("bin entry {}", holder.name),
+        };
+        let shown: Vec<String> = holders.iter().take(MAX_SHOWN_HOLDERS).map(describe).collect();
+        match holders.len() - shown.len() {
+            0 => shown.join(", "),
+            more => format!("{} and {more} more", shown.join(", ")),
+        }
+    }
+}
+
+/// Space that stays in use only because clones read it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct HeldSpace {
+    /// The volume that stores the blocks. A deleted volume or image is called `NAME~ID`.
+    pub volume: String,
+    /// True if the volume is deleted permanently. Otherwise the space is that of its snapshots without a name: deleted
+    /// ones, and those that were taken for a clone.
+    pub deleted: bool,
+    /// The pool that stores the volume.
+    pub pool: String,
+    /// Number of copies.
+    pub copies: u8,
+    /// Bytes that each copy frees at least when no holder is left; null unless `sizes` was requested and every segment
+    /// answered.
+    pub bytes: Option<u64>,
+    /// The objects that keep the space in use.
+    pub held_by: Vec<Holder>,
+}
+
+/// The space that only clones keep in use.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct HeldSpaceList {
+    /// An entry for each volume with such space.
+    pub items: Vec<HeldSpace>,
+}
+
+/// The result of deleting a volume, a virtual machine, an image, a snapshot or an entry of the bin.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Deleted {
     /// ID of the entry in the bin; null if the deletion is permanent.
     pub bin_entry: Option<u64>,
+    /// The objects that keep the space in use, even after a permanent deletion.
+    pub held_by: Vec<Holder>,
 }
 
 /// A request to take an entry out of the bin.
@@ -51,7 +122,11 @@ const RESTORE: Endpoint<String, Empty, RestoreFromBin, BinEntry> = Endpoint::pos
     Role::Admin,
     "Restore an entry of the bin, by ID or name; a virtual machine is stopped",
 );
-const DELETE: Endpoint<String, Empty, Empty, Empty> =
+const HELD: Endpoint<(), SnapshotQuery, Empty, HeldSpaceList> = Endpoint::get(
+    "/v1/held-space",
+    "List the space of deleted volumes, images and snapshots that clones keep in use",
+);
+const DELETE: Endpoint<String, Empty, Empty, Deleted> =
     Endpoint::delete("/v1/bin/{entry}", Role::Admin, "Delete an entry of the bin permanently, by ID or name");
 
 /// Operations on the bin. `entry` is an ID, or a name that only one entry has.
@@ -59,14 +134,16 @@ pub trait Bin {
     fn bin(&self, query: ListQuery) -> Answer<'_, List<BinEntry>>;
     /// Returns the former entry, with the object's new name.
     fn restore_from_bin(&self, entry: String, request: RestoreFromBin) -> Answer<'_, BinEntry>;
-    fn delete_from_bin(&self, entry: String) -> Answer<'_, ()>;
+    fn delete_from_bin(&self, entry: String) -> Answer<'_, Deleted>;
+    fn held_space(&self, query: SnapshotQuery) -> Answer<'_, HeldSpaceList>;
 }
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(&BIN, |ask| async move { ask.node.bin(ask.query).await })
         .on(&RESTORE, |ask| async move { ask.node.restore_from_bin(ask.path, ask.body).await })
-        .on(&DELETE, |ask| async move { ask.node.delete_from_bin(ask.path).await.map(done) })
+        .on(&DELETE, |ask| async move { ask.node.delete_from_bin(ask.path).await })
+        .on(&HELD, |ask| async move { ask.node.held_space(ask.query).await })
 }
 
 impl Client {
@@ -79,7 +156,11 @@ impl Client {
         self.send(&RESTORE, entry.into(), &RestoreFromBin { name }).await
     }
     /// See [`Bin::delete_from_bin`].
-    pub async fn delete_from_bin(&self, entry: &str) -> Result<Empty, ApiError> {
+    pub async fn delete_from_bin(&self, entry: &str) -> Result<Deleted, ApiError> {
         self.ask(&DELETE, entry.into()).await
+    }
+    /// See [`Bin::held_space`].
+    pub async fn held_space(&self, sizes: bool) -> Result<HeldSpaceList, ApiError> {
+        self.query(&HELD, (), &SnapshotQuery { sizes }).await
     }
 }

@@ -413,7 +413,9 @@ impl Volumes for Fake {
                 self.detail(&name).and_then(|d| Err(ApiError::in_use(&name, &d.sessions, "--disconnect"))),
             );
         }
-        let deleted = self.a_volume(&name).map(|_| Deleted { bin_entry: (!request.now).then_some(41) });
+        let deleted = self
+            .a_volume(&name)
+            .map(|_| Deleted { bin_entry: (!request.now).then_some(41), held_by: Vec::new() });
         self.state().volumes.remove(&name);
         answer(deleted)
     }

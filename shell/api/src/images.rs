@@ -1,8 +1,9 @@
 //! Disk images from which VMs are created.
 
 use crate::backend::Answer;
+use crate::bin::Deleted;
 use crate::client::Client;
-use crate::endpoint::{Empty, Endpoint, Role, done};
+use crate::endpoint::{Empty, Endpoint, Role};
 use crate::error::ApiError;
 use crate::list::{List, ListQuery};
 use crate::routes::Routes;
@@ -59,7 +60,7 @@ const IMAGES: Endpoint<(), ListQuery, Empty, List<Image>> =
     Endpoint::get("/v1/images", "List images, sorted by name");
 const ADD: Endpoint<(), Empty, AddImage, Task> =
     Endpoint::post("/v1/images", Role::Admin, "Create an image from a file or URL").starts_task();
-const DELETE: Endpoint<String, Empty, Empty, Empty> = Endpoint::delete(
+const DELETE: Endpoint<String, Empty, Empty, Deleted> = Endpoint::delete(
     "/v1/images/{image}",
     Role::Admin,
     "Delete an image; virtual machines created from it are not affected",
@@ -73,14 +74,14 @@ pub trait Images {
     /// Starts importing an image from a file or URL.
     fn add_image(&self, request: AddImage) -> Answer<'_, Task>;
     /// Deletes an image. VMs created from it are not affected.
-    fn delete_image(&self, name: String) -> Answer<'_, ()>;
+    fn delete_image(&self, name: String) -> Answer<'_, Deleted>;
 }
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(&IMAGES, |ask| async move { ask.node.images(ask.query).await })
         .on(&ADD, |ask| async move { ask.node.add_image(ask.body).await })
-        .on(&DELETE, |ask| async move { ask.node.delete_image(ask.path).await.map(done) })
+        .on(&DELETE, |ask| async move { ask.node.delete_image(ask.path).await })
 }
 
 impl Client {
@@ -93,7 +94,7 @@ impl Client {
         self.send(&ADD, (), request).await
     }
     /// See [`Images::delete_image`].
-    pub async fn delete_image(&self, name: &str) -> Result<Empty, ApiError> {
+    pub async fn delete_image(&self, name: &str) -> Result<Deleted, ApiError> {
         self.ask(&DELETE, name.into()).await
     }
 }

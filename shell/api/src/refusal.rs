@@ -171,7 +171,13 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
                 format!("run the rollback again; `holdfast volume snapshots {name}` lists the choices"),
             );
         }
-        E::ChainTooLong { .. } => (Refused, "clone an earlier volume of the chain, or restore a backup"),
+        E::ChainTooLong { .. } => {
+            (Refused, "run `holdfast volume flatten` on the volume, and clone its current state")
+        }
+        E::NotAClone { .. } => {
+            (Conflict, "`holdfast bin held` shows what still holds the space of an origin")
+        }
+        E::SalvagedMeanwhile { .. } => (Conflict, "flatten the volume again"),
         E::BadSchedule(_) => (Invalid, "choose another interval or retention"),
         E::BackupTargetDamaged { .. } => (Conflict, "`holdfast backup verify --all` lists the damage"),
         E::RepositoryTaken { .. } => {

@@ -1,6 +1,7 @@
 //! API types and endpoints for the snapshots, clones and rollbacks of volumes and VMs.
 
 use crate::backend::Answer;
+use crate::bin::Deleted;
 use crate::client::Client;
 use crate::endpoint::{Empty, Endpoint, Role, done};
 use crate::error::ApiError;
@@ -58,10 +59,17 @@ pub struct Snapshot {
     pub created_ms: u64,
     /// Names of the volumes that the snapshot includes.
     pub volumes: Vec<String>,
+    /// The part of `volumes` that the virtual machine no longer has as disks.
+    pub detached: Vec<String>,
+    /// The disks that the virtual machine had, and whose part of the snapshot was deleted. A volume that no longer exists
+    /// is given as `~ID`.
+    pub missing: Vec<String>,
     /// True if the guest's file systems were frozen. Otherwise they are as after a power cut.
     pub frozen: bool,
     /// True after a salvage or a recovery of the cluster. Parts of the snapshot may be from another instant.
     pub doubtful: bool,
+    /// True if the snapshot inherits blocks from an origin. Flattening the clone does not change that.
+    pub reads_origin: bool,
     /// Names of the volumes that were cloned from the snapshot.
     pub clones: Vec<String>,
     /// Space taken; null unless `sizes` was requested and every segment answered.
@@ -127,6 +135,9 @@ pub struct Rollback {
     /// Proceed even if initiators are connected or a node does not answer. Their caches are then wrong.
     #[serde(default)]
     pub force: bool,
+    /// Proceed without the snapshot's `detached` and `missing` disks.
+    #[serde(default)]
+    pub partial: bool,
 }
 
 /// A request to create a clone, which shares all blocks with its origin until it writes them.
@@ -138,13 +149,16 @@ pub struct CreateClone {
     /// The snapshot to clone. Defaults to the current state.
     #[serde(default)]
     pub snapshot: Option<String>,
+    /// Proceed without the snapshot's `missing` disks.
+    #[serde(default)]
+    pub partial: bool,
 }
 
 /// The endpoints that volumes and VMs have in common.
 struct Endpoints {
     list: Endpoint<String, SnapshotQuery, Empty, SnapshotList>,
     create: Endpoint<String, Empty, CreateSnapshot, Snapshot>,
-    delete: Endpoint<(String, String), Empty, Empty, Empty>,
+    delete: Endpoint<(String, String), Empty, Empty, Deleted>,
     rollback: Endpoint<(String, String), Empty, Rollback, Task>,
     schedule: Endpoint<String, Empty, Schedule, Empty>,
     unschedule: Endpoint<String, Empty, Empty, Empty>,
@@ -188,6 +202,12 @@ static OF_VOLUME: Endpoints = endpoints!("/v1/volumes/{volume}", "volume");
 static OF_VM: Endpoints = endpoints!("/v1/vms/{vm}", "virtual machine");
 const CLONE_VOLUME: Endpoint<String, Empty, CreateClone, Volume> =
     Endpoint::post("/v1/volumes/{volume}/clone", Role::Admin, "Clone a volume or one of its snapshots");
+const FLATTEN: Endpoint<String, Empty, Empty, Task> = Endpoint::post(
+    "/v1/volumes/{volume}/flatten",
+    Role::Admin,
+    "Copy the blocks that a clone inherits, so that it no longer needs its origin; the clone may be in use",
+)
+.starts_task();
 const CLONE_VM: Endpoint<String, Empty, CreateClone, Task> = Endpoint::post(
     "/v1/vms/{vm}/clone",
     Role::Admin,
@@ -226,7 +246,7 @@ pub trait Snapshots {
     /// Returns when the snapshot is complete.
     fn create_snapshot(&self, of: SubjectType, name: String, request: CreateSnapshot)
     -> Answer<'_, Snapshot>;
-    fn delete_snapshot(&self, of: SubjectType, name: String, snapshot: String) -> Answer<'_, ()>;
+    fn delete_snapshot(&self, of: SubjectType, name: String, snapshot: String) -> Answer<'_, Deleted>;
     fn roll_back(
         &self,
         of: SubjectType,
@@ -239,6 +259,7 @@ pub trait Snapshots {
     -> Answer<'_, ()>;
     fn clone_volume(&self, name: String, request: CreateClone) -> Answer<'_, Volume>;
     fn clone_vm(&self, name: String, request: CreateClone) -> Answer<'_, Task>;
+    fn flatten_volume(&self, name: String) -> Answer<'_, Task>;
 }
 
 pub(crate) fn routes(routes: Routes) -> Routes {
@@ -247,9 +268,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         routes
             .on(list, move |ask| async move { ask.node.snapshots(of, ask.path, ask.query).await })
             .on(create, move |ask| async move { ask.node.create_snapshot(of, ask.path, ask.body).await })
-            .on(delete, move |ask| async move {
-                ask.node.delete_snapshot(of, ask.path.0, ask.path.1).await.map(done)
-            })
+            .on(delete, move |ask| async move { ask.node.delete_snapshot(of, ask.path.0, ask.path.1).await })
             .on(
                 rollback,
                 move |ask| async move { ask.node.roll_back(of, ask.path.0, ask.path.1, ask.body).await },
@@ -265,6 +284,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .into_iter()
         .fold(routes, add)
         .on(&CLONE_VOLUME, |ask| async move { ask.node.clone_volume(ask.path, ask.body).await })
+        .on(&FLATTEN, |ask| async move { ask.node.flatten_volume(ask.path).await })
         .on(&CLONE_VM, |ask| async move { ask.node.clone_vm(ask.path, ask.body).await })
 }
 
@@ -293,7 +313,7 @@ impl Client {
         of: SubjectType,
         name: &str,
         snapshot: &str,
-    ) -> Result<Empty, ApiError> {
+    ) -> Result<Deleted, ApiError> {
         self.ask(&of.endpoints().delete, (name.into(), snapshot.into())).await
     }
     /// See [`Snapshots::roll_back`].
@@ -321,6 +341,10 @@ impl Client {
     /// See [`Snapshots::clone_volume`].
     pub async fn clone_volume(&self, name: &str, request: &CreateClone) -> Result<Volume, ApiError> {
         self.send(&CLONE_VOLUME, name.into(), request).await
+    }
+    /// See [`Snapshots::flatten_volume`].
+    pub async fn flatten_volume(&self, name: &str) -> Result<Task, ApiError> {
+        self.ask(&FLATTEN, name.into()).await
     }
     /// See [`Snapshots::clone_vm`].
     pub async fn clone_vm(&self, name: &str, request: &CreateClone) -> Result<Task, ApiError> {

@@ -35,7 +35,8 @@ pub struct Volume {
     pub revision: String,
     /// Number of snapshots.
     pub snapshots: u32,
-    /// For a clone, its origin as `VOLUME@SNAPSHOT`, or as `VOLUME` if the snapshot has no name.
+    /// For a clone, its origin as `VOLUME@SNAPSHOT`, or as `VOLUME` if the snapshot has no name. Null once the
+    /// clone is flattened.
     pub origin: Option<String>,
 }
 

@@ -81,6 +81,12 @@ pub enum Report {
         number: u64,
         answer: Option<holdfast_types::SnapshotAnswer>,
     },
+    /// The result of a rewrite of a clone's blocks.
+    Rewritten {
+        /// The request ID.
+        number: u64,
+        result: Result<(), holdfast_types::BlockError>,
+    },
     /// An event for the event log.
     Event(EngineEvent),
 }
@@ -503,6 +509,7 @@ impl DataThread {
             Output::CloseDisk(disk) => return self.close_disk(disk),
             Output::Checked { number, report } => Report::Checked { number, report },
             Output::SnapshotsQueried { number, answer } => Report::SnapshotsQueried { number, answer },
+            Output::Rewritten { number, result } => Report::Rewritten { number, result },
             Output::Event(event) => Report::Event(event),
         };
         // If the control thread has exited, the process is exiting too; ignore the error.

@@ -136,6 +136,7 @@ async fn run_node(
         checks: Mutex::default(),
         fences: Default::default(),
         snapshot_queries: Default::default(),
+        rewrites: Default::default(),
         disks: tokio::sync::Mutex::new(LocalDisks::default()),
         adding: Mutex::default(),
         disk_health_changed: Notify::new(),

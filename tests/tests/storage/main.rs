@@ -7,6 +7,7 @@ mod conformance;
 mod disk_files;
 mod evacuate;
 mod failover;
+mod flatten;
 mod garbage;
 mod incident;
 mod initiators;

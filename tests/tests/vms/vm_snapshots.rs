@@ -71,7 +71,9 @@ fn a_running_vm_is_snapshotted_migrated_rolled_back_cloned_and_restored() {
     cluster.run(1, "vm clone web@after-update copy");
     cluster.run(1, &format!("volume snapshot {disk} before-update --rm --yes"));
     assert!(
-        cluster.refused(1, &["vm", "clone", "web@before-update", "half"]).contains("was deleted on volume")
+        cluster
+            .refused(1, &["vm", "clone", "web@before-update", "half"])
+            .contains("on disk web-2 was deleted")
     );
     cluster.run(1, "vm rm web --force --yes");
     cluster.run(1, "bin restore web");
@@ -93,4 +95,25 @@ fn a_running_vm_is_snapshotted_migrated_rolled_back_cloned_and_restored() {
         beats.wait_more(&beat, 5);
         cluster.run(1, &format!("vm stop {name}"));
     }
+}
+
+#[test]
+fn a_rollback_or_clone_never_leaves_out_a_disk_unless_it_is_told_to() {
+    let cluster = Cluster::start(1);
+    cluster.wait_for_snapshots();
+    cluster.add_image();
+    cluster.run(1, "vm run tiny db --memory 128M --stopped");
+    cluster.run(1, "vm disk add db --size 8M");
+    cluster.fill("db-2", 0..1, 1);
+    cluster.run(1, "vm snapshot db good");
+    cluster.run(1, "vm disk rm db db-2");
+    cluster.fill("db-2", 0..1, 2);
+    assert!(
+        cluster.refused(1, &["vm", "rollback", "db", "good", "--force"]).contains("disk db-2 is detached")
+    );
+    assert!(cluster.run(1, "vm rollback db good --force --partial").contains("left out: db-2"));
+    cluster.assert_content(1, "db-2", &[(0..1, 2)]);
+    cluster.run(1, "vm clone db@good db-2");
+    assert_eq!(cluster.vm("db-2")["disks"][0]["volume"], "db-2-alt");
+    cluster.assert_content(1, "db-2-2", &[(0..1, 1)]);
 }

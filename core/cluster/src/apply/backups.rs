@@ -184,6 +184,10 @@ fn stored(
         earlier.map(|s| SnapshotId { volume: new.volume, number: s.number }).collect::<Vec<_>>()
     };
     let mut unneeded: Vec<SnapshotId> = backup.snapshots.iter().flat_map(earlier).collect();
+    // The previous backup may include a disk that was detached since.
+    let previous =
+        map.backups.get(&subject).into_iter().flat_map(|state| &state.last).flat_map(|l| &l.snapshots);
+    unneeded.extend(previous.filter(|old| backup.snapshots.iter().all(|new| new.volume != old.volume)));
     unneeded.retain(|id| !kept.contains(id));
     delete_snapshots(map, unneeded);
     let state = map.backups.entry(subject).or_default().make_mut();

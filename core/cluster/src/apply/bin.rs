@@ -4,9 +4,8 @@ use super::{Changed, Outcome, check_limit, check_name, networks, snapshots, vms,
 use crate::{
     BinEntry, ClusterMap, CommandError, DesiredState, MAX_VMS, SingleResult, Subject, UnixSeconds, Vm, slot,
 };
-use alloc::collections::BTreeSet;
-use alloc::{format, string::String, string::ToString, vec, vec::Vec};
-use holdfast_types::{Growing, VolumeId};
+use alloc::{format, string::ToString, vec, vec::Vec};
+use holdfast_types::Growing;
 
 pub(super) fn add(map: &mut ClusterMap, subject: Subject, now: UnixSeconds) -> Outcome {
     snapshots::check_exists(map, subject)?;
@@ -25,7 +24,10 @@ pub(super) fn add(map: &mut ClusterMap, subject: Subject, now: UnixSeconds) -> O
                 // The VM either cannot be deleted yet, or has no data of its own to keep.
                 return vms::delete(map, id);
             }
-            (vm.definition.own_volumes().collect(), map.vms.remove(&id).map(without_attached_volumes))
+            (
+                vm.definition.own_volumes().collect(),
+                map.vms.remove(&id).map(|vm| without_attached_volumes(map, vm)),
+            )
         }
     };
     map.forget_schedules(subject);
@@ -34,7 +36,9 @@ pub(super) fn add(map: &mut ClusterMap, subject: Subject, now: UnixSeconds) -> O
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-fn without_attached_volumes(mut vm: Growing<Vm>) -> Growing<Vm> {
+fn without_attached_volumes(map: &ClusterMap, mut vm: Growing<Vm>) -> Growing<Vm> {
+    let attached = vm.definition.disks.iter().filter(|disk| disk.outlives_vm).map(|disk| disk.volume);
+    vm.make_mut().detached = map.detached_after(&vm, &Vec::from_iter(attached));
     vm.make_mut().wanted = DesiredState::Stopped;
     let disks = &mut vm.make_mut().definition.make_mut().disks;
     for (position, disk) in disks.iter_mut().enumerate() {
@@ -48,23 +52,19 @@ pub(super) fn restore(map: &mut ClusterMap, id: u64, name: &str) -> Outcome {
     let entry = map.bin.get(&id).cloned();
     let entry =
         entry.ok_or_else(|| CommandError::NoSuchName { what: "bin entry".into(), name: id.to_string() })?;
-    let new_name = |volume: &VolumeId| {
-        let old = map.volumes[volume].plain_name();
-        old.strip_prefix(&entry.name).map_or_else(|| old.into(), |suffix| format!("{name}{suffix}"))
-    };
-    let names: Vec<String> = entry.volumes.iter().map(new_name).collect();
-    if let Some(vm) = &entry.vm {
-        check_vm(map, vm, name)?;
-    }
-    let mut seen = BTreeSet::new();
-    for name in &names {
-        check_name("volume", name)?;
-        if map.volume_named(name).is_some() || !seen.insert(name) {
-            return Err(CommandError::NameTaken { what: "volume".into(), name: name.clone() });
+    match &entry.vm {
+        Some(vm) => check_vm(map, vm, name)?,
+        None if map.volume_named(name).is_some() => {
+            return Err(CommandError::NameTaken { what: "volume".into(), name: name.into() });
         }
+        None => check_name("volume", name)?,
     }
-    for (volume, name) in entry.volumes.iter().zip(names) {
-        map.volumes.entry(*volume).and_modify(|volume| volume.name = name);
+    for volume in &entry.volumes {
+        let old = map.volumes[volume].plain_name();
+        let wanted =
+            old.strip_prefix(&entry.name).map_or_else(|| old.into(), |suffix| format!("{name}{suffix}"));
+        let free = map.free_volume_name(name, &wanted);
+        map.volumes.entry(*volume).and_modify(|volume| volume.name = free);
     }
     if let Some(mut vm) = entry.vm.clone() {
         vm.make_mut().name = name.into();

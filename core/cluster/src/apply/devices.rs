@@ -207,8 +207,10 @@ fn detach_marked(map: &mut ClusterMap, id: VmId, is_meant: impl Fn(VmDevice) -> 
     if volumes.is_empty() && !interfaces.iter().any(|i| interface_goes(i)) {
         return;
     }
+    let detached = map.detached_after(vm, &volumes);
     volumes.iter().for_each(|volume| set_writer(map, *volume, None));
     change_vm(map, id, |vm| {
+        vm.detached = detached;
         let Definition { disks, interfaces, .. } = vm.definition.make_mut();
         // Store each device's current slot in `place` first. Otherwise a slot that derives from the list
         // position would shift when an earlier device is removed.

@@ -53,6 +53,10 @@ pub(crate) fn check(map: &ClusterMap) {
     }
     let is_running = |id| map.tasks.get(id).is_some_and(|task| task.ended.is_none());
     assert!(map.space_claims.keys().all(is_running), "a claim ends with its task");
+    for lineage in map.lineages.values().filter(|lineage| lineage.flattened_after.is_some()) {
+        let is_read = lineage.snapshots.iter().any(|snapshot| lineage.origin_at(snapshot.number).is_some());
+        assert!(is_read, "a flattened clone keeps its origin only for its snapshots");
+    }
     for node in map.nodes.values() {
         assert!(node.incarnation.0 <= node.highest_incarnation, "no run that was not given out");
         assert!(node.id.0 < map.next_node, "numbers are never reused");

@@ -9,7 +9,7 @@ use crate::{
     ClusterMap, CommandError, MAX_CLONE_DEPTH, MAX_SNAPSHOTS, MIN_SCHEDULE_SECONDS, Moment, NewSnapshot,
     Schedule, SingleResult, SnapshotCommand, Subject, UnixSeconds, Volume,
 };
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, vec::Vec};
 use holdfast_types::{Generation, Growing, Snapshot, SnapshotId, SnapshotKind, SnapshotNumber, VolumeId};
 
@@ -40,6 +40,7 @@ pub(super) fn apply(map: &mut ClusterMap, command: SnapshotCommand) -> Outcome {
         SnapshotCommand::SetReclaim { pool, after_seconds } => {
             shortage::set_reclaim(map, pool, after_seconds)
         }
+        SnapshotCommand::Flattened { volume, salvages } => flattened(map, volume, salvages),
         SnapshotCommand::CountUptime { to } if to <= map.uptime => Ok((SingleResult::Done, Changed::No)),
         SnapshotCommand::CountUptime { to } => {
             map.uptime = to;
@@ -63,7 +64,18 @@ fn begin(map: &mut ClusterMap, new: &NewSnapshot) -> Outcome {
     }
     let volumes = map.volumes_of(new.subject);
     volumes.iter().try_for_each(|volume| check_can_snapshot(map, &map.volumes[volume], new))?;
-    let group = if matches!(new.subject, Subject::Vm(_)) { volumes.clone() } else { Vec::new() };
+    let vm = if let Subject::Vm(id) = new.subject { map.vms.get(&id) } else { None };
+    // Only disks that were detached since may have a snapshot with this name.
+    if let Some(vm) = vm.filter(|vm| !vm.detached.is_empty())
+        && map.snapshots_of(new.subject).iter().any(|(snapshot, _)| snapshot.name == new.name)
+    {
+        return Err(CommandError::NameTaken {
+            what: "snapshot".into(),
+            name: format!("{}@{}", vm.name, new.name),
+        });
+    }
+    let attachments: BTreeMap<_, _> = vm.into_iter().flat_map(|vm| vm.attachments()).collect();
+    let group = if vm.is_some() { volumes.clone() } else { Vec::new() };
     let mut ids = Vec::new();
     for volume in volumes {
         let lineage = map.lineages.entry(volume).or_default().make_mut();
@@ -79,6 +91,7 @@ fn begin(map: &mut ClusterMap, new: &NewSnapshot) -> Outcome {
             size: map.volumes[&volume].size,
             is_pending: true,
             group: group.clone(),
+            attachment: attachments.get(&volume).copied(),
             ..Snapshot::default()
         };
         lineage.snapshots.push(snapshot.into());
@@ -185,11 +198,48 @@ fn apply_retention(map: &mut ClusterMap, subject: Subject) {
 /// Deletes snapshots, and hidden volumes that then have none left. A snapshot with clones becomes their
 /// nameless origin instead.
 pub(super) fn delete(map: &mut ClusterMap, ids: &[SnapshotId]) -> (SingleResult, Changed) {
-    let changed = if ids.iter().any(|id| map.snapshot(*id).is_some()) { Changed::Yes } else { Changed::No };
+    let changes = |id: &SnapshotId| {
+        let has_clones = || map.clones().any(|(_, origin)| origin == *id);
+        map.snapshot(*id).is_some_and(|snapshot| snapshot.kind != SnapshotKind::Origin || !has_clones())
+    };
+    let changed = if ids.iter().any(changes) { Changed::Yes } else { Changed::No };
     remove(map, ids);
     let volumes: BTreeSet<VolumeId> = ids.iter().map(|id| id.volume).collect();
     volumes.into_iter().for_each(|volume| volumes::drop_if_unneeded(map, volume));
     (SingleResult::Done, changed)
+}
+
+/// Ends a clone's dependence on its origin. Its existing snapshots may lack copied blocks, so they keep the origin.
+fn flattened(map: &mut ClusterMap, volume: VolumeId, salvages: u32) -> Outcome {
+    let name = map.volumes.get(&volume).ok_or(CommandError::NoSuchVolume(volume))?.name.clone();
+    let lineage = map.lineages.get_mut(&volume).filter(|l| l.origin_at(SnapshotNumber::LIVE).is_some());
+    let Some(lineage) = lineage else { return Ok((SingleResult::Done, Changed::No)) };
+    if lineage.salvages != salvages {
+        return Err(CommandError::SalvagedMeanwhile { name });
+    }
+    lineage.make_mut().flattened_after = Some(lineage.last);
+    release_unread_origin(map, volume);
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+/// Removes the origin of a flattened clone, once none of the clone's snapshots reads it.
+pub(super) fn release_unread_origin(map: &mut ClusterMap, volume: VolumeId) {
+    let Some(lineage) = map.lineages.get_mut(&volume).filter(|l| l.flattened_after.is_some()) else { return };
+    if lineage.snapshots.first().is_none_or(|oldest| lineage.origin_at(oldest.number).is_none()) {
+        let lineage = lineage.make_mut();
+        lineage.flattened_after = None;
+        let origin = lineage.origin.take();
+        delete_if_nameless(map, origin);
+    }
+}
+
+/// Deletes the origin that a clone has given up, unless it has a name or other clones.
+pub(super) fn delete_if_nameless(map: &mut ClusterMap, origin: Option<SnapshotId>) {
+    if let Some(origin) =
+        origin.filter(|id| map.snapshot(*id).is_some_and(|s| s.kind == SnapshotKind::Origin))
+    {
+        delete(map, &[origin]);
+    }
 }
 
 fn remove(map: &mut ClusterMap, ids: &[SnapshotId]) {
@@ -219,8 +269,9 @@ pub(super) fn remove_all(map: &mut ClusterMap, volume: VolumeId) {
 
 /// Marks a volume's snapshots after acknowledged writes may have been lost.
 pub(crate) fn mark_doubtful(map: &mut ClusterMap, volume: VolumeId) {
-    let all = map.lineages.get_mut(&volume).into_iter().flat_map(|lineage| &mut lineage.make_mut().snapshots);
-    all.for_each(|snapshot| snapshot.make_mut().is_doubtful = true);
+    let Some(lineage) = map.lineages.get_mut(&volume).map(Growing::make_mut) else { return };
+    lineage.salvages = lineage.salvages.wrapping_add(1);
+    lineage.snapshots.iter_mut().for_each(|snapshot| snapshot.make_mut().is_doubtful = true);
 }
 
 fn clone(map: &mut ClusterMap, origin: SnapshotId, name: String, created: UnixSeconds) -> Outcome {
@@ -232,7 +283,7 @@ fn clone(map: &mut ClusterMap, origin: SnapshotId, name: String, created: UnixSe
 /// Checks that a snapshot can get another clone, and returns its size.
 pub(super) fn check_origin(map: &ClusterMap, origin: SnapshotId) -> Result<u64, CommandError> {
     let snapshot = map.snapshot(origin).filter(|s| !s.is_pending).ok_or(CommandError::SnapshotGone)?;
-    let chain = core::iter::successors(Some(origin), |link| map.lineages.get(&link.volume)?.origin);
+    let chain = core::iter::successors(Some(origin), |link| map.origin_at(*link));
     match chain.count() <= MAX_CLONE_DEPTH {
         true => Ok(snapshot.size),
         false => Err(CommandError::ChainTooLong { max: MAX_CLONE_DEPTH }),

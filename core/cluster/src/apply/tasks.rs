@@ -97,7 +97,7 @@ pub(super) fn create_image(map: &mut ClusterMap, new: &NewImage) -> Outcome {
     }
     check_limit("images", map.images.len(), MAX_IMAGES)?;
     check_task_limit(map)?;
-    let volume = vms::create_volume(map, &new.disk, None, new.created)?;
+    let volume = vms::create_derived_volume(map, &new.disk.name, &new.disk, None, new.created)?;
     let task = begin(map, &new.task, new.created)?;
     vms::reserve_for_task(map, volume);
     let NewImage { name, source, format, checksum, created, .. } = new.clone();

@@ -6,10 +6,12 @@ use holdfast_types::*;
 use std::string::ToString;
 
 mod access;
+mod clones;
 mod devices;
 mod migration;
 mod networks;
 mod sessions;
+mod vm_snapshots;
 mod vms;
 
 fn run(map: &mut ClusterMap, command: Command) -> Result<CommandResult, CommandError> {

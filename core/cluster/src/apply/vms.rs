@@ -49,7 +49,7 @@ fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
     let mut definition = new.definition.clone();
     let origin = |position: usize| new.origins.get(position).copied().flatten();
     for (position, disk) in new.disks.iter().enumerate() {
-        let volume = create_volume(map, disk, origin(position), new.created)?;
+        let volume = create_derived_volume(map, &new.name, disk, origin(position), new.created)?;
         let place = new.places.get(position).copied().unwrap_or(0);
         let NewDisk { read_only, sata, source, format, .. } = NewDisk::clone(disk);
         let disk = VmDisk { volume, read_only, place, sata, source, format, ..VmDisk::default() };
@@ -57,7 +57,7 @@ fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
     }
     if let Some(variables) = &new.uefi {
         definition.make_mut().uefi =
-            Some(create_volume(map, variables, origin(new.disks.len()), new.created)?);
+            Some(create_derived_volume(map, &new.name, variables, origin(new.disks.len()), new.created)?);
     }
     let made_by = new.task.as_ref().map(|task| tasks::begin(map, task, new.created)).transpose()?;
     if made_by.is_some() {
@@ -96,6 +96,18 @@ pub(super) fn check(what: &str, given: u64, min: u64, max: u64) -> Result<(), Co
         true => Ok(()),
         false => Err(CommandError::BadVm { what: what.to_string(), given, min, max }),
     }
+}
+
+/// Works like [`create_volume`] for a name that was derived from `owner`, and may be taken or too long.
+pub(super) fn create_derived_volume(
+    map: &mut ClusterMap,
+    owner: &str,
+    disk: &NewDisk,
+    origin: Option<SnapshotId>,
+    created: UnixSeconds,
+) -> Result<VolumeId, CommandError> {
+    let name = map.free_volume_name(owner, &disk.name);
+    create_volume(map, &NewDisk { name, ..disk.clone() }, origin, created)
 }
 
 /// Creates a volume that belongs to a VM or an image.

@@ -11,7 +11,7 @@ use alloc::{format, string::String, sync::Arc, vec::Vec};
 use holdfast_placement::{Placement, place_segments};
 use holdfast_types::{
     ActiveConfig, BLOCK_BYTES, ClusterId, DiskId, Epoch, Grant, Lineage, LogPosition, SEGMENT_BYTES,
-    SegmentId, SegmentIncarnation, SegmentInfo, SegmentKey, SnapshotId, SnapshotKind, VolumeId,
+    SegmentId, SegmentIncarnation, SegmentInfo, SegmentKey, SnapshotId, VolumeId,
 };
 
 /// A volume to be created.
@@ -125,13 +125,14 @@ pub(super) fn hide(map: &mut ClusterMap, volume: VolumeId) {
     map.forget_schedules(Subject::Volume(volume));
 }
 
-/// Removes a hidden volume that is not in the bin and has no clones. Its own origin may then be unneeded too.
+/// Removes a hidden volume that is not in the bin and has no clones. Its own origin may then be unneeded too,
+/// and so may that of a flattened clone which stays.
 pub(super) fn drop_if_unneeded(map: &mut ClusterMap, volume: VolumeId) {
     let is_needed = map.volumes.get(&volume).is_none_or(|v| !v.is_hidden())
         || map.lineages.get(&volume).is_some_and(|lineage| !lineage.snapshots.is_empty())
         || map.bin.values().any(|entry| entry.volumes.contains(&volume));
     if is_needed {
-        return;
+        return snapshots::release_unread_origin(map, volume);
     }
     map.volumes.remove(&volume);
     for info in map.segments.remove_volume(volume) {
@@ -152,16 +153,12 @@ pub(super) fn drop_if_unneeded(map: &mut ClusterMap, volume: VolumeId) {
     map.writers.remove(&volume);
     map.volume_space.remove(&volume);
     let origin = map.lineages.remove(&volume).and_then(|lineage| lineage.origin);
-    if let Some(origin) =
-        origin.filter(|id| map.snapshot(*id).is_some_and(|s| s.kind == SnapshotKind::Origin))
-    {
-        snapshots::delete(map, &[origin]);
-    }
+    snapshots::delete_if_nameless(map, origin);
 }
 
 /// Returns the bytes of a clone that its origin can supply.
 fn inherited_bytes(map: &ClusterMap, volume: VolumeId) -> u64 {
-    let origin = map.lineages.get(&volume).and_then(|lineage| map.snapshot(lineage.origin?));
+    let origin = map.origin_at(SnapshotId::live(volume)).and_then(|origin| map.snapshot(origin));
     origin.map_or(0, |origin| origin.size)
 }
 

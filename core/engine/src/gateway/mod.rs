@@ -26,7 +26,7 @@ use alloc::vec::Vec;
 use flush::Flushes;
 use holdfast_replication::{SegmentOp, SegmentReply, SegmentRequest, SegmentResult};
 use holdfast_types::{
-    BlockError, BlockRequest, BlockResult, Duration, Epoch, GatewayId, Generation, NodeId,
+    BlockError, BlockRange, BlockRequest, BlockResult, Duration, Epoch, GatewayId, Generation, NodeId,
     ProcessIncarnation, RequestId, SECTOR_BYTES, SegmentId, SegmentKey, SessionId, Time, VolumeId,
 };
 use traffic::{Io, VolumeTraffic};
@@ -43,6 +43,9 @@ const WRITE_SEQ_WINDOW: u64 = 512;
 /// First sequence number for reads. Reads are numbered separately, so that they do not use up
 /// `WRITE_SEQ_WINDOW`. They need no such window, because owners deduplicate only writes.
 const READ_SEQ_BASE: u64 = 1 << 63;
+
+/// The session of the node's own requests. No connection has this number.
+pub const OWN_SESSION: SessionId = SessionId(u64::MAX);
 
 /// The destination of a segment's requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -154,6 +157,26 @@ struct Part {
 }
 
 impl Part {
+    fn new(
+        (request, index): (u64, usize),
+        session: SessionId,
+        generation: Generation,
+        op: SegmentOp,
+    ) -> Self {
+        let (sent, not_before) = (None, Time(0));
+        Part {
+            request,
+            index,
+            session,
+            generation,
+            op,
+            sent,
+            not_before,
+            abandoned: false,
+            superseded_by: None,
+        }
+    }
+
     /// Replaces an abandoned write with a one-sector read at the same offset. The request then changes
     /// nothing, but still completes only when the segment is available (docs/decisions/0033).
     fn replace_with_read(&mut self) {
@@ -282,23 +305,37 @@ impl Gateway {
         for (index, piece) in pieces.into_iter().enumerate() {
             match key(SegmentId { volume: volume.0, index: piece.segment }) {
                 Some(key) => {
-                    let part = Part {
-                        request: number,
-                        index,
-                        session,
-                        generation,
-                        op: piece.op,
-                        sent: None,
-                        not_before: Time(0),
-                        abandoned: false,
-                        superseded_by: None,
-                    };
+                    let part = Part::new((number, index), session, generation, piece.op);
                     self.queues.entry(key).or_default().waiting.push_back(part);
                     self.send(now, key, out);
                 }
                 None => self.part_done(now, number, index, Err(BlockError::Gone), out),
             }
         }
+    }
+
+    /// Sends a [`SegmentOp::Rewrite`] for the node itself. It completes as `tag` of [`OWN_SESSION`].
+    pub fn rewrite(
+        &mut self,
+        now: Time,
+        tag: u64,
+        key: SegmentKey,
+        range: BlockRange,
+        out: &mut Vec<GatewayOutput>,
+    ) {
+        let (number, session, volume) = (self.next_request, OWN_SESSION, key.segment.volume);
+        self.next_request += 1;
+        let results = alloc::vec![None];
+        let asked = Request { volume, began: now, io: None, session, tag, write: false, results, left: 1 };
+        self.requests.insert(number, asked);
+        let op = SegmentOp::Rewrite { offset: range.start.byte_offset(), len: range.bytes() as u32 };
+        self.queues.entry(key).or_default().waiting.push_back(Part::new(
+            (number, 0),
+            session,
+            Generation::NONE,
+            op,
+        ));
+        self.send(now, key, out);
     }
 
     /// Handles a request that the initiator has abandoned.

@@ -1,7 +1,7 @@
 //! Turns the requests of owners, sessions and the shell into tasks, and delivers their results.
 
 use super::Reader;
-use super::layers::{Assembled, LayeredRead};
+use super::layers::{Assembled, LayeredRead, Wanted};
 use super::task::{Done, Task};
 use crate::gateway::split;
 use crate::io::{Output, Outputs, SnapshotQuery};
@@ -9,9 +9,9 @@ use crate::{Engine, Work};
 use alloc::{vec, vec::Vec};
 use holdfast_replication::{SegmentOp, data_reply, status_reply};
 use holdfast_types::{
-    BlockError, BlockRange, BlockRequest, BlockResult, DISCARD_EXTENT, DiskId, Duration, Epoch, OrderSource,
-    OrderToken, SegmentId, SegmentKey, SessionId, SnapshotAnswer, SnapshotId, SnapshotNumber, StoreOrder,
-    StoreOutcome, StoreRefusal, Time,
+    BlockError, BlockIndex, BlockRange, BlockRequest, BlockResult, DISCARD_EXTENT, DiskId, Duration, Epoch,
+    OrderSource, OrderToken, SEGMENT_BLOCKS, SegmentId, SegmentKey, SessionId, SnapshotAnswer, SnapshotId,
+    SnapshotNumber, SnapshotOp, StoreOrder, StoreOutcome, StoreRefusal, Time,
 };
 
 /// Time after which a query of the shell fails.
@@ -76,11 +76,12 @@ impl Engine {
     ) -> bool {
         let (StoreOrder::Read { range } | StoreOrder::Status { range }) = order else { return false };
         let segment = copy.0.segment;
-        if self.map.origin_of(segment).is_none() || range.start.extent() == DISCARD_EXTENT {
+        let live = SnapshotId::live(segment.volume);
+        if self.map.origin_of(live, segment.index).is_none() || range.start.extent() == DISCARD_EXTENT {
             return false;
         }
-        let live = SnapshotId { volume: segment.volume, number: SnapshotNumber::LIVE };
-        let read = LayeredRead::new(live, segment.index, *range, matches!(order, StoreOrder::Read { .. }));
+        let wanted = if matches!(order, StoreOrder::Read { .. }) { Wanted::Data } else { Wanted::Status };
+        let read = LayeredRead::new(live, segment.index, *range, wanted, &self.map);
         self.start_task(now, Client::Owner { copy, epoch, number }, Task::Read(read), out);
         true
     }
@@ -111,9 +112,15 @@ impl Engine {
             .insert(request, SessionRequest { session, tag, results: vec![None; pieces.len()] });
         for (part, piece) in pieces.into_iter().enumerate() {
             let (offset, len) = piece.op.span();
-            let wants_data = matches!(piece.op, SegmentOp::Read { .. });
-            let read =
-                LayeredRead::new(snapshot, piece.segment, BlockRange::covering(offset, len), wants_data);
+            let wanted =
+                if matches!(piece.op, SegmentOp::Read { .. }) { Wanted::Data } else { Wanted::Status };
+            let read = LayeredRead::new(
+                snapshot,
+                piece.segment,
+                BlockRange::covering(offset, len),
+                wanted,
+                &self.map,
+            );
             self.start_task(now, Client::Session { request, part, offset, len }, Task::Read(read), out);
         }
     }
@@ -126,9 +133,17 @@ impl Engine {
         query: SnapshotQuery,
         out: &mut Outputs,
     ) {
+        let range = BlockRange::new(BlockIndex(0), SEGMENT_BLOCKS);
         let task = match query {
             SnapshotQuery::Changed { since, until } => Task::changes(segment, since, until),
-            SnapshotQuery::Usage => Task::Usage(segment),
+            SnapshotQuery::Usage => Task::Single(segment, SnapshotOp::Usage),
+            SnapshotQuery::Own => {
+                Task::Single(segment, SnapshotOp::Status { snapshot: SnapshotNumber::LIVE, range })
+            }
+            SnapshotQuery::Inherited => {
+                let live = SnapshotId::live(segment.volume);
+                Task::Read(LayeredRead::new(live, segment.index, range, Wanted::Inherited, &self.map))
+            }
         };
         self.start_task(now, Client::Shell { number, until: now + QUERY_TIMEOUT }, task, out);
     }
@@ -142,7 +157,13 @@ impl Engine {
     ) {
         match (client, result) {
             (Client::Shell { number, .. }, result) => {
-                let answer = if let Ok(Done::Query(answer)) = result { Some(answer) } else { None };
+                let answer = match result {
+                    Ok(Done::Query(answer)) => Some(answer),
+                    Ok(Done::Read(Assembled::Status(runs))) => {
+                        Some(SnapshotAnswer::Blocks { runs, data: Vec::new() })
+                    }
+                    Ok(Done::Read(Assembled::Data(_))) | Err(_) => None,
+                };
                 out.push(Output::SnapshotsQueried { number, answer });
             }
             (Client::Owner { .. }, Ok(Done::Read(Assembled::Data(data)))) => {

@@ -7,7 +7,7 @@
 use alloc::{vec, vec::Vec};
 use bytes::Bytes;
 use holdfast_cluster::ClusterMap;
-use holdfast_types::{BLOCK_BYTES, BlockRange, DISCARD_BITS_PER_BLOCK, SegmentId, SnapshotId, SnapshotOp};
+use holdfast_types::{BLOCK_BYTES, BlockRange, DISCARD_BITS_PER_BLOCK, SnapshotId, SnapshotOp};
 
 static ZEROS: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
 
@@ -16,12 +16,27 @@ enum Block {
     /// No layer has decided about the block yet.
     Open,
     Present,
-    Discarded,
+    /// The block is discarded, or does not count for [`Wanted::Inherited`].
+    Absent,
+}
+
+/// The result that a [`LayeredRead`] assembles.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Wanted {
+    Data,
+    Status,
+    /// The status in which only the blocks of origins are present.
+    Inherited,
 }
 
 /// A read of blocks, or of their allocation status, through all layers.
 #[derive(Debug)]
 pub(super) struct LayeredRead {
+    /// The first layer.
+    top: SnapshotId,
+    /// True if `top` had an origin when the read began.
+    had_origin: bool,
+    wanted: Wanted,
     pub layer: SnapshotId,
     /// The segment's index in every layer.
     pub index: u32,
@@ -42,10 +57,21 @@ pub(super) enum Assembled {
 }
 
 impl LayeredRead {
-    pub fn new(layer: SnapshotId, index: u32, range: BlockRange, wants_data: bool) -> Self {
-        let count = range.count as usize;
-        let data = wants_data.then(|| vec![Bytes::from_static(&ZEROS); count]);
-        Self { layer, index, range, blocks: vec![Block::Open; count], data, wants_bits: false }
+    pub fn new(top: SnapshotId, index: u32, range: BlockRange, wanted: Wanted, map: &ClusterMap) -> Self {
+        let (count, had_origin) = (range.count as usize, map.origin_of(top, index).is_some());
+        let data = (wanted == Wanted::Data).then(|| vec![Bytes::from_static(&ZEROS); count]);
+        let blocks = vec![Block::Open; count];
+        Self { top, had_origin, wanted, layer: top, index, range, blocks, data, wants_bits: false }
+    }
+
+    /// Starts over and returns true if the clone was flattened since the read began. A block that was absent may
+    /// have been copied meanwhile, and the origin may be gone. The caller must drop the outstanding answer.
+    pub fn restart_if_flattened(&mut self, map: &ClusterMap) -> bool {
+        let is_outdated = self.had_origin && map.origin_of(self.top, self.index).is_none();
+        if is_outdated {
+            *self = Self::new(self.top, self.index, self.range, self.wanted, map);
+        }
+        is_outdated
     }
 
     /// Returns the smallest range with all open blocks.
@@ -73,12 +99,12 @@ impl LayeredRead {
     ) -> Option<Assembled> {
         let asked = self.open_range().unwrap_or(self.range);
         let skipped = (asked.start.0 - self.range.start.0) as usize;
-        let origin = map.origin_of(SegmentId { volume: self.layer.volume, index: self.index });
+        let origin = map.origin_of(self.layer, self.index);
         if core::mem::take(&mut self.wants_bits) {
             let (bits, first) = (expand(runs, data), asked.start.0 % DISCARD_BITS_PER_BLOCK);
             let blocks = self.blocks[skipped..].iter_mut().zip(first..first + asked.count);
             for (block, _) in blocks.filter(|(block, bit)| **block == Block::Open && is_set(&bits, *bit)) {
-                *block = Block::Discarded;
+                *block = Block::Absent;
             }
             self.layer = origin.unwrap_or(self.layer);
         } else if self.data.is_some()
@@ -88,12 +114,13 @@ impl LayeredRead {
             return Some(Assembled::Data(data));
         } else {
             let mut content = split_blocks(data);
+            let counts = self.wanted != Wanted::Inherited || self.layer != self.top;
             for (i, _) in
                 (skipped..self.blocks.len()).zip(presence(runs)).filter(|(_, is_present)| *is_present)
             {
                 let content = content.next();
                 if self.blocks[i] == Block::Open {
-                    self.blocks[i] = Block::Present;
+                    self.blocks[i] = if counts { Block::Present } else { Block::Absent };
                     self.data.iter_mut().zip(content).for_each(|(data, content)| data[i] = content);
                 }
             }
@@ -131,4 +158,45 @@ pub(super) fn expand(runs: &[(u32, bool)], data: Vec<Bytes>) -> Vec<Bytes> {
 fn is_set(blocks: &[Bytes], bit: u32) -> bool {
     let block = blocks.get((bit / DISCARD_BITS_PER_BLOCK) as usize);
     block.is_some_and(|block| block[bit as usize / 8 % BLOCK_BYTES] >> (bit % 8) & 1 == 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holdfast_types::{BlockIndex, Lineage, Snapshot, SnapshotNumber, VolumeId};
+
+    const ORIGIN: SnapshotId = SnapshotId { volume: VolumeId(1), number: SnapshotNumber(1) };
+    const CLONE: SnapshotId = SnapshotId::live(VolumeId(2));
+
+    fn map(flattened_after: Option<SnapshotNumber>) -> ClusterMap {
+        let mut map = ClusterMap::default();
+        let snapshots = vec![Snapshot { number: ORIGIN.number, size: 1 << 20, ..Snapshot::default() }.into()];
+        map.lineages.insert(ORIGIN.volume, Lineage { snapshots, ..Lineage::default() }.into());
+        let clone = Lineage { origin: Some(ORIGIN), flattened_after, ..Lineage::default() };
+        map.lineages.insert(CLONE.volume, clone.into());
+        map
+    }
+
+    #[test]
+    fn a_block_is_inherited_unless_the_clone_has_written_or_discarded_it() {
+        let (map, range) = (map(None), BlockRange::new(BlockIndex(0), 4));
+        let mut read = LayeredRead::new(CLONE, 0, range, Wanted::Inherited, &map);
+        assert!(read.answered(&[(1, true), (3, false)], Vec::new(), &map).is_none());
+        let mut bits = vec![0; BLOCK_BYTES];
+        bits[0] = 0b10;
+        assert!(read.answered(&[(1, true)], vec![bits.into()], &map).is_none());
+        let done = read.answered(&[(1, true), (1, false)], Vec::new(), &map);
+        assert!(matches!(done, Some(Assembled::Status(runs)) if runs == [(2, false), (1, true), (1, false)]));
+    }
+
+    #[test]
+    fn a_read_that_found_a_block_absent_asks_the_clone_again_once_it_is_flattened() {
+        let (before, after, range) =
+            (map(None), map(Some(SnapshotNumber(3))), BlockRange::new(BlockIndex(0), 1));
+        let mut read = LayeredRead::new(CLONE, 0, range, Wanted::Data, &before);
+        assert!(read.answered(&[(1, false)], Vec::new(), &before).is_none());
+        assert!(!read.restart_if_flattened(&before) && read.restart_if_flattened(&after));
+        assert_eq!((read.layer, read.request()), (CLONE, SnapshotOp::Read { snapshot: CLONE.number, range }));
+        assert!(!read.restart_if_flattened(&after));
+    }
 }

@@ -82,6 +82,9 @@ impl Engine {
 
     fn ask_copy(&mut self, now: Time, number: u64, mut job: Job, out: &mut Outputs) {
         let (id, map) = (self.read_id(number), self.map.clone());
+        if job.task.restart_if_flattened(&map) {
+            return self.start_task(now, job.client, job.task, out);
+        }
         let (segment, op) = job.task.request();
         let info =
             map.segments.get(&segment).filter(|_| !job.task.is_gone(&map) && !job.client.has_expired(now));
@@ -131,14 +134,16 @@ impl Engine {
             return;
         }
         let Some(mut job) = self.reader.jobs.remove(&id.seq) else { return };
-        if job.task.is_gone(&self.map) {
+        if job.task.restart_if_flattened(&self.map) {
+            self.start_task(now, job.client, job.task, out);
+        } else if job.task.is_gone(&self.map) {
             self.finish_task(now, job.client, Err(BlockError::Gone), out);
         } else if job.task.accepts(&answer) {
             match job.task.answered(answer, &self.map) {
                 Some(done) => self.finish_task(now, job.client, Ok(done), out),
                 None => self.start_task(now, job.client, job.task, out),
             }
-        } else if is_live(&job.task.request().1) {
+        } else if matches!(job.client, Client::Owner { .. }) && is_live(&job.task.request().1) {
             self.fail_own_read(now, job.client, answer, out);
         } else {
             job.damaged.extend(matches!(answer, SnapshotAnswer::Damaged(_)).then_some(from));
@@ -154,7 +159,7 @@ impl Engine {
     }
 }
 
-/// Returns true for a read of a clone's own blocks, which only its owner's copy may answer.
+/// Returns true for a read of a clone's own blocks. If the owner asks, only its own copy may answer.
 fn is_live(op: &SnapshotOp) -> bool {
     matches!(
         op,

@@ -14,7 +14,8 @@ use holdfast_types::{
 pub(super) enum Task {
     Read(LayeredRead),
     Changes(Changes),
-    Usage(SegmentId),
+    /// A request whose answer is the result.
+    Single(SegmentId, SnapshotOp),
 }
 
 /// The search for the extents in which two snapshots differ.
@@ -44,7 +45,7 @@ impl Task {
     pub fn request(&self) -> (SegmentId, SnapshotOp) {
         match self {
             Task::Read(read) => (SegmentId { volume: read.layer.volume, index: read.index }, read.request()),
-            Task::Usage(segment) => (*segment, SnapshotOp::Usage),
+            Task::Single(segment, op) => (*segment, op.clone()),
             Task::Changes(changes) => (changes.segment, changes.request()),
         }
     }
@@ -57,8 +58,13 @@ impl Task {
         match self {
             Task::Read(read) => lacks(read.layer.volume, read.layer.number),
             Task::Changes(c) => lacks(c.segment.volume, c.since) || lacks(c.segment.volume, c.until),
-            Task::Usage(_) => false,
+            Task::Single(..) => false,
         }
+    }
+
+    /// See [`LayeredRead::restart_if_flattened`].
+    pub fn restart_if_flattened(&mut self, map: &ClusterMap) -> bool {
+        if let Task::Read(read) = self { read.restart_if_flattened(map) } else { false }
     }
 
     /// Returns true if `answer` has the kind and the size that the request demands.

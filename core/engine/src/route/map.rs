@@ -13,7 +13,8 @@ use alloc::vec::Vec;
 use holdfast_cluster::{ClusterMap, NodeState};
 use holdfast_replication::{Owner, Replica};
 use holdfast_types::{
-    DiskId, GatewayId, NodeId, ProcessIncarnation, ReplicaRef, SegmentInfo, SegmentKey, Time,
+    DiskId, GatewayId, NodeId, ProcessIncarnation, ReplicaRef, SegmentInfo, SegmentKey, SnapshotId,
+    SnapshotNumber, Time,
 };
 
 impl Engine {
@@ -176,7 +177,9 @@ impl Engine {
         let config = self.config.owner.clone();
         let mut owner = Owner::new(now, self.config.node, info, &self.links, config, &mut orders);
         owner.disk_silent(self.disks.slots.get(&own.disk).is_some_and(|slot| slot.store.is_silent()));
-        if self.map.origin_of(info.key.segment).is_some() {
+        // A flattened clone marks its discards while older snapshots exist, because `Changed` compares the marks.
+        let oldest = SnapshotId { volume: info.key.segment.volume, number: SnapshotNumber::NONE };
+        if self.map.origin_of(oldest, info.key.segment.index).is_some() {
             owner.note_origin();
         }
         let (disk, epoch) = (own.disk, grant.epoch);

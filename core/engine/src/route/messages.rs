@@ -73,7 +73,10 @@ impl Engine {
         if !request.op.is_read() && gateway_is_dead(&self.map, request.id.gateway) {
             self.fence_gateway(now, request.segment, request.id.gateway, out);
         }
-        self.follow.note(now, request.segment, from);
+        // A rewrite must not draw the segment away from its client.
+        if !request.op.is_rewrite() {
+            self.follow.note(now, request.segment, from);
+        }
         self.with_owner(now, request.segment, out, |owner, o| owner.request(now, from, request, o));
     }
 

@@ -3,7 +3,7 @@
 use super::vms::a_task;
 use super::{FIXED_TIME_MS, Fake, answer};
 use crate::backend::Answer;
-use crate::bin::{Bin, BinEntry, RestoreFromBin};
+use crate::bin::{Bin, BinEntry, Deleted, HeldSpace, HeldSpaceList, Holder, HolderType, RestoreFromBin};
 use crate::list::{List, ListQuery};
 use crate::snapshots::{
     CreateClone, CreateSnapshot, Rollback, Schedule, Snapshot, SnapshotList, SnapshotQuery, Snapshots,
@@ -29,8 +29,8 @@ impl Snapshots for Fake {
     fn create_snapshot(&self, _: SubjectType, name: String, request: CreateSnapshot) -> Answer<'_, Snapshot> {
         answer(Ok(snapshot(name, request.name.unwrap_or_else(|| "20260102-030405".into()))))
     }
-    fn delete_snapshot(&self, _: SubjectType, _: String, _: String) -> Answer<'_, ()> {
-        answer(Ok(()))
+    fn delete_snapshot(&self, _: SubjectType, _: String, _: String) -> Answer<'_, Deleted> {
+        answer(Ok(Deleted { bin_entry: None, held_by: holders() }))
     }
     fn roll_back(&self, _: SubjectType, name: String, snapshot: String, _: Rollback) -> Answer<'_, Task> {
         answer(Ok(a_task(format!("roll {name} back to snapshot {snapshot}"))))
@@ -41,14 +41,29 @@ impl Snapshots for Fake {
     fn clone_volume(&self, name: String, request: CreateClone) -> Answer<'_, Volume> {
         answer(self.a_volume(&name).map(|volume| Volume { name: request.name, origin: Some(name), ..volume }))
     }
+    fn flatten_volume(&self, name: String) -> Answer<'_, Task> {
+        answer(Ok(a_task(format!("flatten volume {name}"))))
+    }
     fn clone_vm(&self, name: String, _: CreateClone) -> Answer<'_, Task> {
         answer(Ok(a_task(format!("clone virtual machine {name}"))))
     }
 }
 
+fn holders() -> Vec<Holder> {
+    vec![Holder { holder_type: HolderType::Clone, name: "test".into() }]
+}
+
 fn entry(name: String) -> BinEntry {
     let (deleted_ms, expires_ms) = (FIXED_TIME_MS, FIXED_TIME_MS + 7 * 86_400_000);
-    BinEntry { id: 41, subject_type: SubjectType::Volume, name, size: 1 << 30, deleted_ms, expires_ms }
+    BinEntry {
+        id: 41,
+        subject_type: SubjectType::Volume,
+        name,
+        size: 1 << 30,
+        deleted_ms,
+        expires_ms,
+        held_by: holders(),
+    }
 }
 
 impl Bin for Fake {
@@ -58,7 +73,12 @@ impl Bin for Fake {
     fn restore_from_bin(&self, old: String, request: RestoreFromBin) -> Answer<'_, BinEntry> {
         answer(Ok(entry(request.name.unwrap_or(old))))
     }
-    fn delete_from_bin(&self, _: String) -> Answer<'_, ()> {
-        answer(Ok(()))
+    fn delete_from_bin(&self, _: String) -> Answer<'_, Deleted> {
+        answer(Ok(Deleted { bin_entry: None, held_by: holders() }))
+    }
+    fn held_space(&self, query: SnapshotQuery) -> Answer<'_, HeldSpaceList> {
+        let (volume, pool, bytes) = ("base~3".into(), "default".into(), query.sizes.then_some(3 << 20));
+        let held = HeldSpace { volume, deleted: true, pool, copies: 3, bytes, held_by: holders() };
+        answer(Ok(HeldSpaceList { items: vec![held] }))
     }
 }

@@ -74,7 +74,7 @@ impl Vms for Fake {
         answer(Ok(a_task(format!("copy image {} to the disk of {}", request.image, request.name))))
     }
     fn delete_vm(&self, name: String, request: DeleteVm) -> Answer<'_, Deleted> {
-        answer(find(&name).map(|_| Deleted { bin_entry: (!request.now).then_some(41) }))
+        answer(find(&name).map(|_| Deleted { bin_entry: (!request.now).then_some(41), held_by: Vec::new() }))
     }
     fn act_on_vm(&self, name: String, action: VmAction) -> Answer<'_, Vm> {
         let state = match action {
@@ -148,8 +148,8 @@ impl Images for Fake {
     fn add_image(&self, request: AddImage) -> Answer<'_, Task> {
         answer(Ok(a_task(format!("make image {}", request.name))))
     }
-    fn delete_image(&self, _name: String) -> Answer<'_, ()> {
-        answer(Ok(()))
+    fn delete_image(&self, _name: String) -> Answer<'_, Deleted> {
+        answer(Ok(Deleted::default()))
     }
 }
 

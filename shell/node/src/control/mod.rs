@@ -100,6 +100,7 @@ pub struct Shared {
     /// Session fences that the engine is writing to segment logs.
     pub fences: fences::Fences,
     pub snapshot_queries: snapshots::queries::Queries,
+    pub rewrites: snapshots::queries::Replies<Result<(), holdfast_types::BlockError>>,
     /// This node's disks and the nonces with which they were opened.
     pub disks: tokio::sync::Mutex<LocalDisks>,
     /// The disk that is being added through the API. `Weak::upgrade` returns `None` when no disk is being
@@ -545,6 +546,7 @@ async fn handle_reports(
                 }
             }
             Report::SnapshotsQueried { number, answer } => shared.snapshot_queries.complete(number, answer),
+            Report::Rewritten { number, result } => shared.rewrites.complete(number, result),
             Report::Event(event) => {
                 shared.events.engine(&event);
                 disk_reports::note_damage(&shared, &event);

@@ -182,7 +182,9 @@ fn volume_with_health(
     health: Health,
 ) -> volumes::Volume {
     let lineage = map.lineages.get(&volume.id);
-    let origin = lineage.and_then(|lineage| map.export_name(lineage.origin?.export_id()));
+    let origin = map
+        .origin_at(holdfast_types::SnapshotId::live(volume.id))
+        .and_then(|id| map.export_name(id.export_id()));
     volumes::Volume {
         id: volume.id.0,
         name: volume.name.clone(),

@@ -7,18 +7,18 @@ fn vm(map: &ClusterMap) -> &Vm {
     &map.vms[&VmId(1)]
 }
 
-fn add(name: &str) -> Command {
+pub(super) fn add(name: &str) -> Command {
     let new =
         NewDisk { name: name.into(), size: 1 << 30, copies: 1, pool: "default".into(), ..NewDisk::default() };
     Command::AddVmDisk { vm: VmId(1), disk: AddedDisk { new, created: NOW, ..AddedDisk::default() }.into() }
 }
 
-fn attach(volume: u64) -> Command {
+pub(super) fn attach(volume: u64) -> Command {
     let volume = Some(VolumeId(volume));
     Command::AddVmDisk { vm: VmId(1), disk: AddedDisk { volume, ..AddedDisk::default() }.into() }
 }
 
-fn remove(volume: u64) -> Command {
+pub(super) fn remove(volume: u64) -> Command {
     Command::RemoveVmDevice { vm: VmId(1), device: VmDevice::Disk(VolumeId(volume)) }
 }
 

@@ -182,8 +182,9 @@ impl Volumes for NodeBackend {
             let revision = |map: &ClusterMap| map.volumes.get(&volume).map(view::volume_revision);
             self.propose_if_match(revision, Self::delete_command(Subject::Volume(volume), request.now))
                 .await?;
-            self.audit("volume-deleted", format!("volume {name} deleted"));
-            Ok(self.show_deleted(Subject::Volume(volume)).await)
+            let deleted = self.show_deleted(&[volume]).await;
+            self.audit("volume-deleted", format!("volume {name} deleted{}", snapshots::held_note(&deleted)));
+            Ok(deleted)
         })
     }
     fn salvage_volume(&self, name: String) -> Answer<'_, ()> {

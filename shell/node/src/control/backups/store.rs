@@ -39,7 +39,7 @@ fn interrupted(map: &ClusterMap, subject: Subject) -> Option<Vec<SnapshotId>> {
     let (_, ids) =
         map.snapshots_of(subject).into_iter().rfind(|(snapshot, _)| snapshot.kind == SnapshotKind::Backup)?;
     let mut recorded = map.backups.values().flat_map(|state| &state.last).flat_map(|last| &last.snapshots);
-    let is_usable = ids.len() == map.volumes_of(subject).len()
+    let is_usable = ids.iter().map(|id| id.volume).eq(map.volumes_of(subject))
         && ids.iter().all(|id| map.snapshot(*id).is_some_and(|snapshot| !snapshot.is_doubtful));
     (is_usable && !recorded.any(|id| ids.contains(id))).then_some(ids)
 }
@@ -127,10 +127,9 @@ impl Repository<'_> {
             let name = map.export_name(id.volume).ok_or_else(deleted)?;
             disks.push(SourceDisk { name, export: snapshot_export(map, id)?, changed });
         }
-        let volumes: Vec<_> = ids.iter().map(|id| id.volume).collect();
         let vm = match subject {
             Subject::Vm(id) => {
-                Some(map.vms.get(&id).and_then(|vm| Blueprint::of(map, vm, &volumes)).ok_or_else(deleted)?)
+                Some(map.vms.get(&id).and_then(|vm| Blueprint::of(map, vm, ids)).ok_or_else(deleted)?)
             }
             Subject::Volume(_) => None,
         };

@@ -1,9 +1,11 @@
 //! API handlers for snapshots and their schedules.
 
+use super::held::{api_holders, held_note};
 use super::{queries, take, timed_name};
 use crate::control::api::{NodeBackend, unexpected_result};
 use crate::control::unix_seconds;
 use holdfast_api::backend::Answer;
+use holdfast_api::bin::Deleted;
 use holdfast_api::snapshots::{
     self as api, CreateClone, CreateSnapshot, Rollback, SnapshotList, SnapshotQuery, Snapshots, SpaceUsage,
     SubjectType,
@@ -11,14 +13,23 @@ use holdfast_api::snapshots::{
 use holdfast_api::tasks::Task;
 use holdfast_api::volumes::Volume;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Command, Moment, Retention, Schedule, SnapshotCommand, Subject};
-use holdfast_types::{Growing, SnapshotId, SnapshotKind, SnapshotNumber};
+use holdfast_cluster::{
+    ClusterMap, Command, Holders, LeftOut, Moment, Retention, Schedule, SnapshotCommand, Subject,
+};
+use holdfast_types::{Growing, SnapshotId, SnapshotKind, VolumeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::timeout;
 
 /// Time after which snapshots are listed without their sizes.
-const USAGE_TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const USAGE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The operation for which a snapshot is looked up.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Clone,
+    Rollback,
+}
 
 pub(in crate::control) fn subject_type(subject: Subject) -> SubjectType {
     if matches!(subject, Subject::Vm(_)) { SubjectType::Vm } else { SubjectType::Volume }
@@ -65,19 +76,45 @@ pub(super) fn find_snapshot(
     })
 }
 
-/// Works like [`find_snapshot`], but fails if somebody has deleted the part of one of the VM's disks.
+/// Returns the name of a volume, or `~ID` if it no longer exists.
+fn volume_name(map: &ClusterMap, volume: VolumeId) -> String {
+    map.export_name(volume).unwrap_or_else(|| format!("~{}", volume.0))
+}
+
+/// Works like [`find_snapshot`], but never leaves out a disk unless `partial` allows it. A clone can use a disk that
+/// was detached since. A rollback cannot, because the volume may have other users now.
 pub(super) fn find_whole_snapshot(
     map: &ClusterMap,
     subject: Subject,
     name: &str,
+    (purpose, partial): (Purpose, bool),
 ) -> Result<Vec<SnapshotId>, ApiError> {
-    let ids = find_snapshot(map, subject, name)?;
-    let group = ids.first().and_then(|id| map.snapshot(*id)).map_or(&[][..], |snapshot| &snapshot.group);
-    let lacks = |volume: &_| group.contains(volume) && ids.iter().all(|id| id.volume != *volume);
-    let Some(volume) = map.volumes_of(subject).into_iter().find(lacks) else { return Ok(ids) };
-    let what = format!("snapshot {name} was deleted on {}", map.describe(Subject::Volume(volume)));
-    Err(ApiError::new(ErrorKind::Conflict, what)
-        .hint("use another snapshot, or use this one for single volumes"))
+    let (mut ids, mut faults) = (find_snapshot(map, subject, name)?, Vec::new());
+    for left_out in map.left_out(subject, &ids) {
+        match left_out {
+            LeftOut::Detached(_) if purpose == Purpose::Clone => {}
+            LeftOut::Detached(volume) => {
+                ids.retain(|id| id.volume != volume);
+                faults.push(format!("disk {} is detached", volume_name(map, volume)));
+            }
+            LeftOut::Deleted(volume) => {
+                faults.push(format!("its part on disk {} was deleted", volume_name(map, volume)))
+            }
+        }
+    }
+    if faults.is_empty() || partial && !ids.is_empty() {
+        return Ok(ids);
+    }
+    let what = format!(
+        "snapshot {name} of {} cannot be used whole: {}",
+        map.describe(subject),
+        faults.join(", and ")
+    );
+    Err(ApiError::new(ErrorKind::Conflict, what).hint(match purpose {
+        Purpose::Clone => "add --partial to clone the other disks, or use another snapshot",
+        Purpose::Rollback if ids.is_empty() => "attach its disks again with `holdfast vm disk add`, or clone the snapshot",
+        Purpose::Rollback => "attach a detached disk again with `holdfast vm disk add`, or add --partial to roll back only the other disks",
+    }))
 }
 
 fn list(
@@ -93,7 +130,11 @@ fn list(
         };
         usage.map(|usage| ids.iter().filter_map(|id| usage.get(id)).fold(SpaceUsage::default(), add))
     };
-    let volumes = map.volumes_of(subject);
+    let volumes = map.volumes_with_snapshots_of(subject);
+    let left_out = |ids: &[SnapshotId], is_wanted: fn(&LeftOut) -> bool| {
+        let name = |(LeftOut::Detached(volume) | LeftOut::Deleted(volume))| volume_name(map, volume);
+        map.left_out(subject, ids).into_iter().filter(is_wanted).map(name).collect()
+    };
     let mut clones: BTreeMap<SnapshotId, Vec<String>> = BTreeMap::new();
     for (clone, origin) in map.clones().filter(|(_, origin)| volumes.contains(&origin.volume)) {
         clones.entry(origin).or_default().extend(map.export_name(clone));
@@ -108,13 +149,15 @@ fn list(
         },
         created_ms: snapshot.created.as_millis(),
         volumes: ids.iter().filter_map(|id| map.export_name(id.volume)).collect(),
+        detached: left_out(&ids, |disk| matches!(disk, LeftOut::Detached(_))),
+        missing: left_out(&ids, |disk| matches!(disk, LeftOut::Deleted(_))),
         frozen: snapshot.was_frozen,
         doubtful: ids.iter().filter_map(|id| map.snapshot(*id)).any(|snapshot| snapshot.is_doubtful),
+        reads_origin: ids.iter().any(|id| map.origin_at(*id).is_some()),
         clones: ids.iter().filter_map(|id| clones.get(id)).flatten().cloned().collect(),
         usage: sum(&ids),
     });
-    let live: Vec<_> =
-        volumes.iter().map(|&volume| SnapshotId { volume, number: SnapshotNumber::LIVE }).collect();
+    let live: Vec<_> = map.volumes_of(subject).into_iter().map(SnapshotId::live).collect();
     let schedule = map.snapshot_schedules.get(&subject).map(|schedule| api_schedule(schedule));
     SnapshotList { items: items.collect(), current: sum(&live), schedule }
 }
@@ -125,9 +168,12 @@ impl Snapshots for NodeBackend {
             let map = self.newest_map().await;
             let subject = find_subject(&map, of, &name)?;
             let usage = match query.sizes {
-                true => {
-                    timeout(USAGE_TIMEOUT, queries::usage(&self.0, &map, &map.volumes_of(subject))).await.ok()
-                }
+                true => timeout(
+                    USAGE_TIMEOUT,
+                    queries::usage(&self.0, &map, &map.volumes_with_snapshots_of(subject)),
+                )
+                .await
+                .ok(),
                 false => None,
             };
             Ok(list(&map, subject, usage.flatten().as_ref()))
@@ -149,17 +195,20 @@ impl Snapshots for NodeBackend {
             all.into_iter().find(|snapshot| snapshot.name == name).ok_or_else(unexpected_result)
         })
     }
-    fn delete_snapshot(&self, of: SubjectType, name: String, snapshot: String) -> Answer<'_, ()> {
+    fn delete_snapshot(&self, of: SubjectType, name: String, snapshot: String) -> Answer<'_, Deleted> {
         Box::pin(async move {
             let map = self.newest_map().await;
             let subject = find_subject(&map, of, &name)?;
             let snapshots = find_snapshot(&map, subject, &snapshot)?;
-            self.propose(Command::Snapshot(SnapshotCommand::Delete { snapshots })).await?;
+            self.propose(Command::Snapshot(SnapshotCommand::Delete { snapshots: snapshots.clone() })).await?;
+            let after = self.newest_map().await;
+            let held_by = api_holders(&after, &Holders::new(&after).of_snapshots(snapshots));
+            let deleted = Deleted { bin_entry: None, held_by };
             self.audit(
                 "snapshot-deleted",
-                format!("snapshot {snapshot} of {} deleted", map.describe(subject)),
+                format!("snapshot {snapshot} of {} deleted{}", map.describe(subject), held_note(&deleted)),
             );
-            Ok(())
+            Ok(deleted)
         })
     }
     fn roll_back(
@@ -194,6 +243,9 @@ impl Snapshots for NodeBackend {
     }
     fn clone_volume(&self, name: String, request: CreateClone) -> Answer<'_, Volume> {
         Box::pin(self.make_volume_clone(name, request))
+    }
+    fn flatten_volume(&self, name: String) -> Answer<'_, Task> {
+        Box::pin(self.begin_flatten(name))
     }
     fn clone_vm(&self, name: String, request: CreateClone) -> Answer<'_, Task> {
         Box::pin(self.make_vm_clone(name, request))

@@ -1,16 +1,19 @@
 //! API handlers for the bin.
 
+use super::held::{self, api_holders, held_note};
 use crate::control::api::NodeBackend;
 use crate::control::{unix_seconds, view};
 use holdfast_api::backend::Answer;
-use holdfast_api::bin::{Bin, BinEntry, Deleted, RestoreFromBin};
+use holdfast_api::bin::{Bin, BinEntry, Deleted, HeldSpaceList, RestoreFromBin};
 use holdfast_api::list::{List, ListQuery};
-use holdfast_api::snapshots::SubjectType;
+use holdfast_api::snapshots::{SnapshotQuery, SubjectType};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Command, SingleCommand, SnapshotCommand, Subject};
+use holdfast_cluster::{ClusterMap, Command, Holders, SingleCommand, SnapshotCommand, Subject};
+use holdfast_types::VolumeId;
 
 fn entries(map: &ClusterMap) -> impl Iterator<Item = BinEntry> {
-    map.bin.iter().map(|(id, entry)| BinEntry {
+    let holders = Holders::new(map);
+    map.bin.iter().map(move |(id, entry)| BinEntry {
         id: *id,
         subject_type: if entry.vm.is_some() { SubjectType::Vm } else { SubjectType::Volume },
         name: entry.name.clone(),
@@ -22,6 +25,7 @@ fn entries(map: &ClusterMap) -> impl Iterator<Item = BinEntry> {
             .sum(),
         deleted_ms: entry.deleted.as_millis(),
         expires_ms: unix_seconds().as_millis() + entry.seconds_left(map.uptime) * 1000,
+        held_by: api_holders(map, &holders.of_volumes(&entry.volumes)),
     })
 }
 
@@ -46,15 +50,14 @@ impl NodeBackend {
         }
     }
 
-    /// Reports where a deleted subject is. Also updates the local map, so that the next request to this node no
-    /// longer finds the subject.
-    pub(in crate::control) async fn show_deleted(&self, subject: Subject) -> Deleted {
+    /// Reports where deleted volumes are, and what holds their space. Also updates the local map, so that the next
+    /// request to this node no longer finds them.
+    pub(in crate::control) async fn show_deleted(&self, volumes: &[VolumeId]) -> Deleted {
         let map = self.newest_map().await;
-        let found = map.bin.iter().find(|(_, entry)| match subject {
-            Subject::Volume(volume) => entry.volumes.contains(&volume),
-            Subject::Vm(id) => entry.vm.as_ref().is_some_and(|vm| vm.id == id),
-        });
-        Deleted { bin_entry: found.map(|(id, _)| *id) }
+        let found =
+            map.bin.iter().find(|(_, entry)| volumes.iter().any(|volume| entry.volumes.contains(volume)));
+        let held_by = api_holders(&map, &Holders::new(&map).of_volumes(volumes));
+        Deleted { bin_entry: found.map(|(id, _)| *id), held_by }
     }
 }
 
@@ -76,13 +79,19 @@ impl Bin for NodeBackend {
             Ok(BinEntry { name, ..entry })
         })
     }
-    fn delete_from_bin(&self, entry: String) -> Answer<'_, ()> {
+    fn delete_from_bin(&self, entry: String) -> Answer<'_, Deleted> {
         Box::pin(async move {
-            let BinEntry { id, subject_type, name, .. } = find(&*self.newest_map().await, &entry)?;
+            let map = self.newest_map().await;
+            let BinEntry { id, subject_type, name, .. } = find(&map, &entry)?;
+            let volumes = map.bin.get(&id).map_or(&[][..], |entry| &entry.volumes);
             self.propose(Command::Snapshot(SnapshotCommand::DeleteFromBin { entry: id })).await?;
-            self.audit("bin-deleted", format!("{} {name} deleted from the bin", subject_type.noun()));
-            self.newest_map().await;
-            Ok(())
+            let deleted = self.show_deleted(volumes).await;
+            let (noun, note) = (subject_type.noun(), held_note(&deleted));
+            self.audit("bin-deleted", format!("{noun} {name} deleted from the bin{note}"));
+            Ok(deleted)
         })
+    }
+    fn held_space(&self, query: SnapshotQuery) -> Answer<'_, HeldSpaceList> {
+        Box::pin(async move { Ok(held::list(&self.0, &view::observed_map(&self.0), query.sizes).await) })
     }
 }

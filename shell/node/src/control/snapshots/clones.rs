@@ -1,6 +1,6 @@
 //! Creates clones of volumes, VMs and images (docs/decisions/0056).
 
-use super::api::{find_snapshot, find_subject, find_whole_snapshot};
+use super::api::{Purpose, find_snapshot, find_subject, find_whole_snapshot};
 use super::take;
 use crate::control::api::{NodeBackend, unexpected_result};
 use crate::control::vms::blueprint::{Blueprint, DiskSource};
@@ -26,11 +26,15 @@ impl NodeBackend {
         subject: Subject,
         request: &CreateClone,
     ) -> Result<Vec<SnapshotId>, ApiError> {
-        if map.volume_named(&request.name).is_some() {
-            return Err(CommandError::NameTaken { what: "volume".into(), name: request.name.clone() }.into());
+        let (what, is_taken) = match subject {
+            Subject::Volume(_) => ("volume", map.volume_named(&request.name).is_some()),
+            Subject::Vm(_) => ("virtual machine", map.vm_named(&request.name).is_some()),
+        };
+        if is_taken {
+            return Err(CommandError::NameTaken { what: what.into(), name: request.name.clone() }.into());
         }
         match &request.snapshot {
-            Some(name) => find_whole_snapshot(map, subject, name),
+            Some(name) => find_whole_snapshot(map, subject, name, (Purpose::Clone, request.partial)),
             None => take(&self.0, subject, String::new(), SnapshotKind::Origin).await,
         }
     }
@@ -54,7 +58,7 @@ impl NodeBackend {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, &name)?;
         let origins = self.origin(&map, Subject::Vm(vm.id), &request).await?;
-        let (map, volumes) = (self.newest_map().await, Vec::from_iter(origins.iter().map(|id| id.volume)));
+        let map = self.newest_map().await;
         let source = |origin: &SnapshotId| {
             let (volume, size) = (map.volumes.get(&origin.volume)?, map.snapshot(*origin)?.size);
             Some(DiskSource { size, pool: volume.pool.clone(), copies: volume.copies, origin: Some(*origin) })
@@ -62,7 +66,7 @@ impl NodeBackend {
         let sources: Vec<DiskSource> =
             origins.iter().map(source).collect::<Option<_>>().ok_or_else(deleted)?;
         let (new, _) =
-            Blueprint::of(&map, vm, &volumes).ok_or_else(deleted)?.new_vm(&map, &request.name, &sources)?;
+            Blueprint::of(&map, vm, &origins).ok_or_else(deleted)?.new_vm(&map, &request.name, &sources)?;
         let what = format!("clone virtual machine {name} as {}", request.name);
         let new = NewVm { task: Some(self.new_task(&map, what.clone()).into()), ..new };
         self.propose(Command::CreateVm(new.into())).await?;

@@ -3,6 +3,8 @@
 mod api;
 mod bin;
 mod clones;
+pub(super) mod flatten;
+mod held;
 pub(super) mod queries;
 pub(super) mod rollback;
 pub(super) mod schedules;
@@ -27,6 +29,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 pub(super) use api::{api_schedule, cluster_schedule, subject_type};
+pub(super) use held::held_note;
 
 /// Time to wait for another snapshot of the same volume, or for its segments to accept writes.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,7 +43,7 @@ pub(super) fn timed_name(map: &ClusterMap, subject: Subject, prefix: &str) -> St
     let ((year, month, day), (hour, minute, second)) = (now.to_calendar_date(), now.to_hms());
     let stem = format!("{prefix}{year}{:02}{day:02}-{hour:02}{minute:02}{second:02}", u8::from(month));
     let lineages: Vec<_> =
-        map.volumes_of(subject).iter().filter_map(|volume| map.lineages.get(volume)).collect();
+        map.volumes_with_snapshots_of(subject).iter().filter_map(|volume| map.lineages.get(volume)).collect();
     let mut names = std::iter::once(stem.clone()).chain((2..).map(|number| format!("{stem}-{number}")));
     names.find(|name| lineages.iter().all(|lineage| lineage.named(name).is_none())).unwrap_or_default()
 }

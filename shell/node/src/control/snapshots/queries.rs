@@ -18,30 +18,41 @@ use tokio::sync::oneshot;
 
 const MAX_CONCURRENT_QUERIES: usize = 16;
 
-type Answers = BTreeMap<u64, oneshot::Sender<Option<SnapshotAnswer>>>;
+/// The reply channels of the requests that the engine is running, by request ID.
+pub struct Replies<T>(Mutex<BTreeMap<u64, oneshot::Sender<T>>>);
 
-/// The reply channels of the queries that the engine is running, by request ID.
-#[derive(Default)]
-pub struct Queries(Mutex<Answers>);
+pub type Queries = Replies<Option<SnapshotAnswer>>;
 
-impl Queries {
-    fn lock(&self) -> MutexGuard<'_, Answers> {
+impl<T> Default for Replies<T> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<T> Replies<T> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, oneshot::Sender<T>>> {
         self.0.lock().unwrap_or_else(|e| e.into_inner())
     }
 
-    pub(in crate::control) fn complete(&self, number: u64, answer: Option<SnapshotAnswer>) {
+    /// Returns a new request ID, and the channel of its reply.
+    pub(super) fn expect(&self) -> (u64, oneshot::Receiver<T>) {
+        let (number, (send, reply)) = (NEXT_REQUEST_ID.fetch_add(1, Ordering::Relaxed), oneshot::channel());
+        self.lock().insert(number, send);
+        (number, reply)
+    }
+
+    pub(in crate::control) fn complete(&self, number: u64, answer: T) {
         // The caller may have stopped waiting.
         let _ = self.lock().remove(&number).map(|caller| caller.send(answer));
     }
 }
 
-fn ask_segment(
+pub(super) fn ask_segment(
     shared: &Shared,
     segment: SegmentId,
     query: SnapshotQuery,
 ) -> oneshot::Receiver<Option<SnapshotAnswer>> {
-    let (number, (send, answer)) = (NEXT_REQUEST_ID.fetch_add(1, Ordering::Relaxed), oneshot::channel());
-    shared.snapshot_queries.lock().insert(number, send);
+    let (number, answer) = shared.snapshot_queries.expect();
     shared.data.input(Input::QuerySnapshots { number, segment, query });
     answer
 }
@@ -92,6 +103,20 @@ pub(in crate::control) async fn changed(
     Ok(ranges)
 }
 
+/// Returns the usage of each snapshot in each segment of a volume.
+pub(super) async fn volume_usage(
+    shared: &Shared,
+    map: &ClusterMap,
+    volume: VolumeId,
+) -> Option<Vec<SnapshotUsage>> {
+    let mut all = Vec::new();
+    for answer in ask(shared, volume, map.volumes.get(&volume)?.size, SnapshotQuery::Usage).await? {
+        let SnapshotAnswer::Usage(parts) = answer else { return None };
+        all.extend(parts);
+    }
+    Some(all)
+}
+
 /// Returns the space of each snapshot of the volumes. The number `LIVE` stands for a volume's current state.
 pub(super) async fn usage(
     shared: &Shared,
@@ -100,14 +125,11 @@ pub(super) async fn usage(
 ) -> Option<BTreeMap<SnapshotId, SpaceUsage>> {
     let mut all: BTreeMap<SnapshotId, SpaceUsage> = BTreeMap::new();
     for &volume in volumes {
-        for answer in ask(shared, volume, map.volumes.get(&volume)?.size, SnapshotQuery::Usage).await? {
-            let SnapshotAnswer::Usage(parts) = answer else { return None };
-            for part in parts {
-                let sum = all.entry(SnapshotId { volume, number: part.snapshot }).or_default();
-                sum.total += u64::from(part.blocks) * BLOCK_BYTES as u64;
-                sum.exclusive += u64::from(part.exclusive) * BLOCK_BYTES as u64;
-                sum.shared = sum.total - sum.exclusive;
-            }
+        for part in volume_usage(shared, map, volume).await? {
+            let sum = all.entry(SnapshotId { volume, number: part.snapshot }).or_default();
+            sum.total += u64::from(part.blocks) * BLOCK_BYTES as u64;
+            sum.exclusive += u64::from(part.exclusive) * BLOCK_BYTES as u64;
+            sum.shared = sum.total - sum.exclusive;
         }
     }
     Some(all)

@@ -1,6 +1,6 @@
 //! Starts and executes rollbacks (docs/decisions/0058).
 
-use super::api::find_whole_snapshot;
+use super::api::{Purpose, find_whole_snapshot};
 use super::{queries, run_of, take, timed_name};
 use crate::control::api::{NodeBackend, unexpected_result};
 use crate::control::worker::{self, deleted, snapshot_export, task_export};
@@ -25,7 +25,7 @@ impl NodeBackend {
         request: Rollback,
     ) -> Result<Task, ApiError> {
         let map = self.newest_map().await;
-        let snapshots = find_whole_snapshot(&map, subject, name)?;
+        let snapshots = find_whole_snapshot(&map, subject, name, (Purpose::Rollback, request.partial))?;
         let what = format!("roll {} back to snapshot {name}", map.describe(subject));
         let task = NewTask { work: TaskWork::Rollback(subject), ..self.new_task(&map, what) }.into();
         let volumes: Vec<_> = snapshots.iter().map(|id| id.volume).collect();

@@ -198,8 +198,10 @@ impl NodeBackend {
         self.propose_if_match(|map| map.vms.get(&id).map(|vm| view::revision(vm)), want).await?;
         self.wait_for_exit(id, "deleted by force").await?;
         self.propose_one(delete).await?;
-        self.audit("vm-deleted", format!("virtual machine {name} and its own disks deleted"));
-        Ok(self.show_deleted(Subject::Vm(id)).await)
+        let deleted = self.show_deleted(&Vec::from_iter(vm.definition.own_volumes())).await;
+        let note = crate::control::snapshots::held_note(&deleted);
+        self.audit("vm-deleted", format!("virtual machine {name} and its own disks deleted{note}"));
+        Ok(deleted)
     }
 
     /// Waits until a VM that was told to stop has no process. `why` is recorded if its host does not answer.

@@ -8,7 +8,7 @@ use crate::control::unix_seconds;
 use holdfast_api::ApiError;
 use holdfast_api::vms::{BootDevice, CloudInit};
 use holdfast_cluster::{ClusterMap, Definition, Interface, NewDisk, NewVm, Vm, slot};
-use holdfast_types::{SnapshotId, VolumeId};
+use holdfast_types::{Attachment, DiskRole, SnapshotId};
 use holdfast_vm::{mac_text, uuid_text};
 use serde::{Deserialize, Serialize};
 
@@ -36,20 +36,10 @@ pub(in crate::control) struct Blueprint {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Disk {
-    role: Role,
+    role: DiskRole,
     slot: u8,
     sata: bool,
     read_only: bool,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-enum Role {
-    #[default]
-    Disk,
-    /// The cloud-init seed. A new VM must have it as its last disk.
-    Seed,
-    Uefi,
 }
 
 /// A network interface.
@@ -73,19 +63,12 @@ pub(in crate::control) struct DiskSource {
 }
 
 impl Blueprint {
-    /// Describes a VM with these of its volumes. Returns `None` if one of them is no longer attached.
-    pub fn of(map: &ClusterMap, vm: &Vm, volumes: &[VolumeId]) -> Option<Blueprint> {
+    /// Describes a VM with the disks of one of its snapshots. Returns `None` if a part of the snapshot is gone.
+    pub fn of(map: &ClusterMap, vm: &Vm, parts: &[SnapshotId]) -> Option<Blueprint> {
         let definition = &vm.definition;
-        let disk = |volume: &VolumeId| {
-            if definition.uefi == Some(*volume) {
-                return Some(Disk { role: Role::Uefi, ..Disk::default() });
-            }
-            let (position, disk) =
-                definition.disks.iter().enumerate().find(|(_, disk)| disk.volume == *volume)?;
-            let is_seed =
-                disk.read_only && !disk.outlives_vm && map.volumes.get(volume)?.name.ends_with("-seed");
-            let role = if is_seed { Role::Seed } else { Role::Disk };
-            Some(Disk { role, slot: slot(disk.place, position), sata: disk.sata, read_only: disk.read_only })
+        let disk = |part: &SnapshotId| {
+            let Attachment { role, slot, sata, read_only, .. } = map.snapshot(*part)?.attachment?;
+            Some(Disk { role, slot, sata, read_only })
         };
         let interfaces =
             definition.interfaces.iter().enumerate().filter(|(_, interface)| !interface.detaching);
@@ -105,7 +88,7 @@ impl Blueprint {
             windows: board.windows,
             high_availability: !vm.pinned,
             priority: vm.priority,
-            disks: volumes.iter().map(disk).collect::<Option<_>>()?,
+            disks: parts.iter().map(disk).collect::<Option<_>>()?,
             interfaces: interfaces.collect(),
         })
     }
@@ -149,19 +132,19 @@ impl Blueprint {
             let mut disk =
                 NewDisk { name: name.into(), size, copies, pool, read_only, sata, ..NewDisk::default() };
             match role {
-                Role::Disk if new.disks.is_empty() => {}
-                Role::Disk => disk.name += &format!("-{}", new.disks.len() + 1),
-                Role::Seed => {
+                DiskRole::Disk if new.disks.is_empty() => {}
+                DiskRole::Disk => disk.name += &format!("-{}", new.disks.len() + 1),
+                DiskRole::Seed => {
                     let cloud_init = CloudInit { user_data: Some(USER_DATA.into()), ..CloudInit::default() };
                     (new.seed, disk.size) =
                         seed(name, new.uuid, Some(&cloud_init), &new.definition.interfaces)?;
                     disk.name += "-seed";
                 }
-                Role::Uefi => disk.name += "-uefi",
+                DiskRole::Uefi => disk.name += "-uefi",
             }
-            new.origins.push(source.origin.filter(|_| role != Role::Seed));
-            positions.push((role != Role::Seed).then_some(position));
-            if role == Role::Uefi {
+            new.origins.push(source.origin.filter(|_| role != DiskRole::Seed));
+            positions.push((role != DiskRole::Seed).then_some(position));
+            if role == DiskRole::Uefi {
                 new.uefi = Some(disk);
             } else {
                 new.disks.push(disk.into());

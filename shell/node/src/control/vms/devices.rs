@@ -88,7 +88,7 @@ impl NodeBackend {
     async fn add_disk_to_vm(&self, name: &str, request: AddVmDisk) -> Result<Vm, ApiError> {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, name)?.id;
-        let volume = request.volume.unwrap_or_else(|| free_name(&map, name));
+        let volume = request.volume.unwrap_or_else(|| map.next_disk_name(name));
         let known = map.volume_named(&volume).map(|volume| volume.id);
         let size = match (known, request.size) {
             (Some(_), Some(_)) => {
@@ -181,13 +181,6 @@ impl NodeBackend {
 fn not_released(name: &str, what: &str) -> ApiError {
     ApiError::new(ErrorKind::Conflict, format!("the guest of {name} has not released {what} yet"))
         .hint("the device is detached when the guest releases it or the VM stops")
-}
-
-/// Returns the first unused volume name for an additional disk of `vm`. For a VM named `web`, tries `web-2`,
-/// `web-3` and so on.
-fn free_name(map: &ClusterMap, vm: &str) -> String {
-    let names = (2..).map(|number| format!("{vm}-{number}"));
-    names.into_iter().find(|name| map.volume_named(name).is_none()).unwrap_or_default()
 }
 
 impl VmDevices for NodeBackend {

@@ -10,8 +10,10 @@ use super::{catalogue, fetch, view};
 use crate::config::DEFAULT_POOL;
 use crate::control::api::{NodeBackend, default_copies, unexpected_result};
 use crate::control::curl::without_secrets;
+use crate::control::snapshots::held_note;
 use crate::control::{Shared, space, unix_seconds, view as cluster_view};
 use holdfast_api::backend::Answer;
+use holdfast_api::bin::Deleted;
 use holdfast_api::images::{AddImage, Image, Images, is_url};
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::tasks::{Progress, Task};
@@ -384,12 +386,13 @@ impl Images for NodeBackend {
     fn add_image(&self, request: AddImage) -> Answer<'_, Task> {
         Box::pin(self.make_image(request))
     }
-    fn delete_image(&self, name: String) -> Answer<'_, ()> {
+    fn delete_image(&self, name: String) -> Answer<'_, Deleted> {
         Box::pin(async move {
+            let volume = self.newest_map().await.images.get(&name).map(|image| image.volume);
             self.propose(Command::DeleteImage { name: name.clone() }).await?;
-            self.audit("image-deleted", format!("image {name} deleted"));
-            self.newest_map().await;
-            Ok(())
+            let deleted = self.show_deleted(volume.as_slice()).await;
+            self.audit("image-deleted", format!("image {name} deleted{}", held_note(&deleted)));
+            Ok(deleted)
         })
     }
 }

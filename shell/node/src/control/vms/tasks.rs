@@ -2,7 +2,7 @@
 
 use super::{images, migration, view};
 use crate::control::api::{NodeBackend, unexpected_result};
-use crate::control::snapshots::rollback;
+use crate::control::snapshots::{flatten, rollback};
 use crate::control::{Shared, backups, check, space, unix_seconds, view as cluster_view};
 use holdfast_api::ApiError;
 use holdfast_api::backend::Answer;
@@ -81,6 +81,9 @@ async fn execute(shared: Arc<Shared>, map: Arc<ClusterMap>, task: TaskId) {
             until_ended(&shared, task, rollback::execute(&shared, subject, task))
                 .await
                 .map(|()| String::new())
+        }
+        (TaskWork::Flatten(volume), _) => {
+            until_ended(&shared, task, flatten::execute(&shared, volume, task)).await.map(|()| String::new())
         }
         (TaskWork::Backup, _) => until_ended(&shared, task, backups::execute(&shared, &map, task)).await,
         (TaskWork::Implicit, Some(leaves)) => migration::send(&shared, &leaves).await.map(|()| String::new()),

@@ -1,0 +1,86 @@
+//! Tests for the disks of a VM's snapshots, and for the names of a VM's volumes.
+
+use super::clones::take;
+use super::devices::{add, attach, remove};
+use super::vms::{NOW, new_vm};
+use super::*;
+
+const WEB: Subject = Subject::Vm(VmId(1));
+
+fn listed(map: &ClusterMap, subject: Subject) -> Vec<(String, Vec<u64>)> {
+    let all = map.snapshots_of(subject).into_iter();
+    all.map(|(snapshot, ids)| (snapshot.name.clone(), ids.iter().map(|id| id.volume.0).collect())).collect()
+}
+
+fn disk_names(map: &ClusterMap, vm: &str) -> Vec<String> {
+    let volumes = map.vm_named(vm).expect("the VM exists").definition.volumes();
+    volumes.map(|volume| map.volumes[&volume].name.clone()).collect()
+}
+
+#[test]
+fn a_snapshot_keeps_its_disks_and_their_slots_when_all_disks_are_replaced() {
+    let mut map = cluster(3);
+    ok(&mut map, new_vm("web", &["a", "b"], false));
+    let ids = take(&mut map, WEB, "good", SnapshotKind::Manual);
+    for command in [add("c"), remove(1), remove(2)] {
+        ok(&mut map, command);
+    }
+    assert_eq!(listed(&map, WEB), [("good".into(), vec![1, 2])]);
+    let again = NewSnapshot { subject: WEB, name: "good".into(), kind: SnapshotKind::Manual, now: NOW };
+    assert!(refused(&mut map, Command::Snapshot(SnapshotCommand::Begin(again.into()))).contains("web@good"));
+    assert_eq!(map.left_out(WEB, &ids), [1, 2].map(|volume| LeftOut::Detached(VolumeId(volume))));
+
+    ok(&mut map, attach(2));
+    assert_eq!(listed(&map, WEB), [("good".into(), vec![1, 2])]);
+    assert_eq!(map.snapshot(ids[1]).and_then(|part| part.attachment).map(|disk| disk.slot), Some(1));
+    ok(&mut map, Command::DeleteVolume { volume: VolumeId(1) });
+    assert_eq!(listed(&map, WEB), [("good".into(), vec![2])]);
+    assert_eq!(map.left_out(WEB, &ids[1..]), [LeftOut::Deleted(VolumeId(1))]);
+}
+
+#[test]
+fn a_disk_does_not_bring_its_snapshots_to_another_vm_and_they_still_expire() {
+    let mut map = cluster(3);
+    ok(&mut map, new_vm("web", &["a", "b"], false));
+    ok(&mut map, new_vm("mail", &["c"], false));
+    let retention = Retention { last: 1, daily: 0, weekly: 0 };
+    let schedule = Schedule { every_seconds: 3600, retention, ..Schedule::default() };
+    map.snapshot_schedules.insert(WEB, schedule.into());
+    take(&mut map, WEB, "first", SnapshotKind::Scheduled);
+    ok(&mut map, remove(2));
+    let disk = AddedDisk { volume: Some(VolumeId(2)), ..AddedDisk::default() }.into();
+    ok(&mut map, Command::AddVmDisk { vm: VmId(2), disk });
+    ok(&mut map, Command::RemoveVmDevice { vm: VmId(2), device: VmDevice::Disk(VolumeId(3)) });
+    assert_eq!(listed(&map, Subject::Vm(VmId(2))), []);
+    take(&mut map, WEB, "second", SnapshotKind::Scheduled);
+    assert_eq!(listed(&map, Subject::Volume(VolumeId(2))), []);
+}
+
+#[test]
+fn derived_names_that_are_taken_or_too_long_get_a_fallback() {
+    let mut map = cluster(3);
+    for name in ["db", "db-2", "db-2-alt"] {
+        ok(&mut map, create(name, 1 << 20, 1));
+    }
+    ok(&mut map, new_vm("db", &["db", "db-2", "db-uefi"], false));
+    assert_eq!(disk_names(&map, "db"), ["db-alt", "db-2-alt2", "db-uefi"]);
+    assert_eq!(map.next_disk_name("db"), "db-3");
+
+    let (stem, long) = ("a".repeat(57), format!("{}-abcde", "a".repeat(57)));
+    ok(&mut map, new_vm(&long, &[&long, &format!("{long}-2"), &format!("{long}-seed")], false));
+    assert_eq!(disk_names(&map, &long), [long.clone(), format!("{stem}-abc-2"), format!("{stem}-seed")]);
+    assert_eq!(map.next_disk_name(&long), format!("{stem}-abc-3"));
+    let image = format!("image-{long}");
+    assert_eq!(map.free_volume_name(&image, &image), format!("image-{stem}"));
+}
+
+#[test]
+fn a_vm_returns_from_the_bin_although_the_name_of_a_disk_was_taken() {
+    let mut map = cluster(3);
+    ok(&mut map, new_vm("db", &["db", "db-2"], false));
+    ok(&mut map, Command::Snapshot(SnapshotCommand::MoveToBin { subject: WEB, now: NOW }));
+    let entry = map.version;
+    ok(&mut map, create("db-2", 1 << 20, 1));
+    ok(&mut map, Command::Snapshot(SnapshotCommand::RestoreFromBin { entry, name: "db".into() }));
+    assert_eq!(disk_names(&map, "db"), ["db", "db-2-alt"]);
+}

@@ -1,0 +1,76 @@
+//! Plans the flattening of a clone, which copies the blocks that it inherits (docs/decisions/0067).
+
+use crate::{ClusterMap, CommandError};
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use holdfast_types::{
+    BlockIndex, BlockRange, EXTENT_BLOCKS, EXTENT_BYTES, ExtentIndex, SegmentId, SnapshotId, VolumeId,
+};
+
+/// The work in one segment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FlattenPlan {
+    /// The blocks to rewrite. No range crosses the border of an extent.
+    pub ranges: Vec<BlockRange>,
+}
+
+/// Returns the present blocks of a segment's runs of `(block count, present)`, cut at the borders of extents.
+fn present_ranges(runs: &[(u32, bool)]) -> Vec<BlockRange> {
+    let (mut ranges, mut at) = (Vec::new(), 0);
+    for &(count, is_present) in runs {
+        let end = at + count;
+        while is_present && at < end {
+            let stop = end.min((at + 1).next_multiple_of(EXTENT_BLOCKS));
+            ranges.push(BlockRange::new(BlockIndex(at), stop - at));
+            at = stop;
+        }
+        at = end;
+    }
+    ranges
+}
+
+impl FlattenPlan {
+    /// Plans from the runs of `(block count, present)` that describe the inherited blocks.
+    pub fn new(inherited: &[(u32, bool)]) -> Self {
+        Self { ranges: present_ranges(inherited) }
+    }
+
+    pub fn bytes_to_copy(&self) -> u64 {
+        self.ranges.iter().map(|range| range.bytes() as u64).sum()
+    }
+
+    /// Returns the space that each copy needs, given the runs of the clone's own blocks. Disks allocate whole
+    /// extents. An absent block has no old version to keep.
+    pub fn bytes_needed(&self, own: &[(u32, bool)]) -> u64 {
+        let extents = |ranges: &[BlockRange]| -> BTreeSet<ExtentIndex> {
+            ranges.iter().map(|range| range.start.extent()).collect()
+        };
+        extents(&self.ranges).difference(&extents(&present_ranges(own))).count() as u64 * EXTENT_BYTES as u64
+    }
+}
+
+impl ClusterMap {
+    /// Returns the segments that may inherit blocks. Fails unless the volume reads from an origin.
+    pub fn segments_to_flatten(&self, volume: VolumeId) -> Result<Vec<SegmentId>, CommandError> {
+        let name = &self.volumes.get(&volume).ok_or(CommandError::NoSuchVolume(volume))?.name;
+        let live = SnapshotId::live(volume);
+        self.origin_at(live).ok_or_else(|| CommandError::NotAClone { name: name.clone() })?;
+        let segments = self.segments_of(volume).map(|info| info.key.segment);
+        Ok(segments.filter(|segment| self.origin_of(live, segment.index).is_some()).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_extents_that_the_clone_lacks_need_space() {
+        let plan = FlattenPlan::new(&[(250, false), (300, true), (1000, false), (1, true)]);
+        let ranges: Vec<_> = plan.ranges.iter().map(|range| (range.start.0, range.count)).collect();
+        assert_eq!(ranges, [(250, 6), (256, 256), (512, 38), (1550, 1)]);
+        assert_eq!(plan.bytes_to_copy(), 301 * 4096);
+        assert_eq!(plan.bytes_needed(&[(2000, false)]), 4 << 20);
+        assert_eq!(plan.bytes_needed(&[(1, true), (800, false), (1, true)]), 3 << 20);
+    }
+}

@@ -1,0 +1,109 @@
+//! Makes a clone independent of its origin (docs/decisions/0067).
+//!
+//! The task keeps no state. It asks which blocks are still inherited, so another run continues where one has ended.
+
+use super::api::find_subject;
+use super::queries::ask_segment;
+use crate::control::api::{NodeBackend, unexpected_result};
+use crate::control::worker::deleted;
+use crate::control::{Shared, space, unix_seconds};
+use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_api::snapshots::SubjectType;
+use holdfast_api::tasks::{Progress, Task};
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_cluster::{
+    Command, CommandResult, FlattenPlan, NewTask, SnapshotCommand, SpaceNeed, TaskId, TaskWork,
+};
+use holdfast_engine::{Input, SnapshotQuery};
+use holdfast_types::{BlockRange, SEGMENT_BYTES, SegmentId, SnapshotAnswer, VolumeId};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Number of segments that are flattened at once. Each has one request in flight, because clients queue behind it.
+const CONCURRENT_SEGMENTS: usize = 4;
+
+impl NodeBackend {
+    pub(super) async fn begin_flatten(&self, name: String) -> Result<Task, ApiError> {
+        let map = self.newest_map().await;
+        let volume =
+            *map.volumes_of(find_subject(&map, SubjectType::Volume, &name)?).first().ok_or_else(deleted)?;
+        map.segments_to_flatten(volume)?;
+        let task = NewTask {
+            work: TaskWork::Flatten(volume),
+            ..self.new_task(&map, format!("flatten volume {name}"))
+        };
+        let command = Command::BeginTask { task: task.into(), now: unix_seconds() };
+        let CommandResult::Task(id) = self.propose(command).await? else { return Err(unexpected_result()) };
+        self.audit(
+            "volume-flattened",
+            format!("volume {name} was requested to become independent of its origin"),
+        );
+        self.show_new_task(id).await
+    }
+}
+
+pub(in crate::control) async fn execute(
+    shared: &Arc<Shared>,
+    volume: VolumeId,
+    task: TaskId,
+) -> Result<(), ApiError> {
+    let map = shared.wait_for_newest_map().await;
+    shared.data.input(Input::Map(map.clone()));
+    let segments = map.segments_to_flatten(volume)?;
+    let salvages = map.lineages.get(&volume).ok_or_else(deleted)?.salvages;
+    let measure = |segment| async move {
+        let plan = plan(shared, segment).await?;
+        let own = blocks(shared, segment, SnapshotQuery::Own).await?;
+        Ok::<_, ApiError>((plan.bytes_to_copy(), (segment, plan.bytes_needed(&own))))
+    };
+    let measured = stream::iter(segments.clone()).map(measure).buffered(CONCURRENT_SEGMENTS);
+    let (to_copy, needs): (Vec<u64>, Vec<(SegmentId, u64)>) = measured.try_collect().await?;
+    let mut need = SpaceNeed::default();
+    needs.into_iter().for_each(|(segment, bytes)| need.add(segment, bytes));
+    space::claim(shared, task, need).await?;
+    let (done, total_bytes) = (&AtomicU64::new(0), to_copy.iter().sum());
+    // Plan each segment again, because the plans of a large volume would take much memory.
+    let copy = |segment| async move {
+        for range in plan(shared, segment).await?.ranges {
+            rewrite(shared, segment, range).await?;
+            let bytes = range.bytes() as u64;
+            let done_bytes = (done.fetch_add(bytes, Ordering::Relaxed) + bytes).min(total_bytes);
+            shared.vms.set_progress(task, Progress { done_bytes, total_bytes });
+        }
+        Ok::<_, ApiError>(())
+    };
+    stream::iter(segments).map(copy).buffer_unordered(CONCURRENT_SEGMENTS).try_collect::<()>().await?;
+    let command = Command::Snapshot(SnapshotCommand::Flattened { volume, salvages });
+    let recorded = shared.propose_until_done(command).await;
+    recorded.map(drop).map_err(|error| ApiError::new(ErrorKind::Refused, error.to_string()))
+}
+
+async fn plan(shared: &Shared, segment: SegmentId) -> Result<FlattenPlan, ApiError> {
+    Ok(FlattenPlan::new(&blocks(shared, segment, SnapshotQuery::Inherited).await?))
+}
+
+/// Returns runs of `(block count, present)` that cover a segment.
+async fn blocks(
+    shared: &Shared,
+    segment: SegmentId,
+    query: SnapshotQuery,
+) -> Result<Vec<(u32, bool)>, ApiError> {
+    match ask_segment(shared, segment, query).await {
+        Ok(Some(SnapshotAnswer::Blocks { runs, .. })) => Ok(runs),
+        _ if !shared.map().volumes.contains_key(&segment.volume) => Err(deleted()),
+        _ => {
+            let what =
+                format!("no copy of segment {} of the volume, or of its origin, answers", segment.index);
+            Err(ApiError::new(ErrorKind::Unavailable, what))
+        }
+    }
+}
+
+async fn rewrite(shared: &Shared, segment: SegmentId, range: BlockRange) -> Result<(), ApiError> {
+    let (number, reply) = shared.rewrites.expect();
+    shared.data.input(Input::Rewrite { number, segment, range });
+    reply.await.map_err(|_| unexpected_result())?.map_err(|error| {
+        let offset = u64::from(segment.index) * SEGMENT_BYTES + range.start.byte_offset();
+        ApiError::new(ErrorKind::Refused, format!("cannot copy the blocks at byte {offset}: {error}"))
+    })
+}
