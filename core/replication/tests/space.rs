@@ -31,6 +31,8 @@ struct Scene {
     spare: u64,
     /// The largest range for whose versions the copies have space.
     version_blocks: u32,
+    /// The credit that copy 1 grants. The others grant more.
+    credit: u32,
     credits_asked: u32,
     generation: Generation,
     seq: u64,
@@ -73,6 +75,7 @@ impl Scene {
             asked: Vec::new(),
             spare: 2,
             version_blocks: EXTENT_BLOCKS,
+            credit: 4,
             credits_asked: 0,
             generation: Generation::NONE,
             seq: 0,
@@ -130,8 +133,14 @@ impl Scene {
             Body::Lease { number } => Body::LeaseReply { number, granted: true },
             Body::ReserveSpace { number, wanted: WantedSpace::Versions { range, .. }, .. } => {
                 self.credits_asked += u32::from(to == NodeId(1));
+                assert!(self.credits_asked < 100, "the owner asks without end");
                 let refusal = (range.count > self.version_blocks).then_some(StoreRefusal::Full);
-                Body::ReserveSpaceReply { number, refusal, spare: self.spare, credit: 4 * u32::from(to.0) }
+                Body::ReserveSpaceReply {
+                    number,
+                    refusal,
+                    spare: self.spare,
+                    credit: self.credit * u32::from(to.0),
+                }
             }
             Body::ReserveSpace { number, wanted: WantedSpace::Extent(extent), .. } => {
                 if to == NodeId(1) {
@@ -381,4 +390,16 @@ fn the_smallest_credit_of_the_copies_counts_and_a_snapshot_voids_it() {
     scene.version_blocks = 0;
     scene.take_snapshot(2);
     assert_eq!(write(&mut scene), ("no space", 3));
+}
+
+#[test]
+fn writes_that_wait_for_extents_do_not_compete_for_the_last_credit() {
+    let mut scene = Scene::new();
+    scene.take_snapshot(1);
+    scene.credit = 0;
+    scene.space_replies.insert(2, SpaceReply::Later);
+    let writes = [scene.write(0), scene.write(1)];
+    scene.space_replies.insert(2, SpaceReply::Reserved);
+    scene.wait(Duration::from_secs(1));
+    assert_eq!(writes.map(|seq| scene.reply(seq)), ["done"; 2]);
 }

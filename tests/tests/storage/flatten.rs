@@ -99,9 +99,9 @@ fn a_clone_is_flattened_under_writes_and_kills_and_its_origin_is_freed() {
     assert!(cluster.run(1, "volume snapshot child early --rm --yes").contains("held by clone grandchild"));
     cluster.run(1, "volume flatten grandchild");
     assert_eq!(cluster.json(1, &["bin", "held"])["items"], json!([]));
-    // Each clone has as much data as the origin had. A store may hold a few extents beyond that.
+    // Each clone has as much data as the origin had. The child also has its discard bits.
     until("the origin's space is free", LIMIT, || {
-        (1..=3).all(|node| cluster.allocated(node) < 2 * (EXTENTS + 1) + EXTENTS / 4)
+        (1..=3).all(|node| cluster.allocated(node) == 2 * (EXTENTS + 1) + 1)
     });
 
     cluster.assert_content(3, "grandchild", &early);

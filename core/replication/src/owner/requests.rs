@@ -302,8 +302,9 @@ impl Owner {
             if !is_admitted {
                 continue;
             }
-            let has_credit = !self.had_snapshots() || self.ensure_credit(now, changed, out);
-            if !self.ensure_space(now, needed, out) || !has_credit || self.requests.front_would_overtake() {
+            // Ask for credit last. Requests that cannot use it yet would take it from each other without end.
+            let is_ready = self.ensure_space(now, needed, out) && !self.requests.front_would_overtake();
+            if !is_ready || self.had_snapshots() && !self.ensure_credit(now, changed, out) {
                 self.requests.set_aside();
                 continue;
             }

@@ -52,8 +52,8 @@ enum Reservation {
 struct Credit {
     /// The value up to which `Reservations::changed_blocks` may grow.
     limit: u64,
-    /// The value from which the credit is renewed.
-    renew_from: u64,
+    /// The value from which the credit is renewed. `None` once that has been tried.
+    renew_from: Option<u64>,
     /// The blocks of a request that may be logged once, even beyond `limit`.
     range: Option<BlockRange>,
     until: Time,
@@ -169,13 +169,14 @@ pub(super) fn changed_blocks(op: &SegmentOp) -> BlockRange {
 impl Owner {
     /// Returns true if the copies have space for the versions of `range`. Otherwise asks them for it.
     pub(super) fn ensure_credit(&mut self, now: Time, range: BlockRange, out: &mut Vec<OwnerOutput>) -> bool {
-        let Reservations { credit, changed_blocks, .. } = &self.reservations;
-        let fits = changed_blocks + u64::from(range.count) <= credit.limit || credit.range == Some(range);
+        let Reservations { credit, changed_blocks, .. } = &mut self.reservations;
+        let fits = *changed_blocks + u64::from(range.count) <= credit.limit || credit.range == Some(range);
         let is_covered = fits && now < credit.until;
         let is_aging = now + Duration(RESERVATION_TTL.0 / 2) >= credit.until;
+        let is_due = |from: &mut u64| credit.range != Some(range) && (is_aging || changed_blocks >= from);
         if !is_covered {
             self.request_reservation(now, VERSION_EXTENT, Some(range), out);
-        } else if credit.range != Some(range) && (is_aging || *changed_blocks >= credit.renew_from) {
+        } else if credit.renew_from.take_if(is_due).is_some() {
             // Renew early, so that writes need not wait for the slowest copy.
             self.request_reservation(now, VERSION_EXTENT, None, out);
         }
@@ -340,7 +341,7 @@ impl Owner {
             return self.reservations.opened(extent, Reservation::Reserved { until });
         }
         self.reservations.credit =
-            Credit { limit: start + credit, renew_from: start + credit / 2, range, until };
+            Credit { limit: start + credit, renew_from: Some(start + credit.div_ceil(2)), range, until };
         self.reservations.decided |= self.reservations.pending.remove(&extent).is_some();
     }
 
