@@ -242,9 +242,11 @@ fn space_is_reserved_once_per_extent_and_again_after_a_discard() {
 }
 
 #[test]
-fn the_next_extent_is_asked_for_ahead_while_there_is_plenty() {
+fn the_next_extent_is_asked_for_ahead_of_sequential_writes_while_there_is_plenty() {
     let mut scene = Scene::new();
     scene.spare = 1000;
+    [0, 2, 4].into_iter().for_each(|extent| _ = scene.write(extent));
+    assert_eq!(std::mem::take(&mut scene.asked), [0, 2, 4], "scattered writes reserve nothing ahead");
     scene.write(5);
     scene.write(5);
     assert_eq!(scene.asked, [5, 6]);
@@ -256,10 +258,10 @@ fn the_next_extent_is_asked_for_ahead_while_there_is_plenty() {
     // An old unused reservation is requested again, because the copies may have released it.
     scene.wait(Duration::from_secs(6));
     scene.spare = 1000;
-    scene.write(9);
+    scene.write(8);
     scene.wait(Duration::from_secs(6));
-    scene.write(10);
-    assert_eq!(scene.asked, [5, 6, 7, 9, 10, 10, 11]);
+    scene.write(9);
+    assert_eq!(scene.asked, [5, 6, 7, 8, 9, 9, 10]);
 }
 
 #[test]

@@ -188,19 +188,22 @@ impl Disk {
 
     /// Returns the time at which background work is due.
     pub(crate) fn next_work(&self) -> Option<Time> {
-        let times = [self.idle_until(), self.throttled_until(), self.upkeep_at(), self.device.probe_at()];
+        let times = [
+            self.idle_until(),
+            self.throttled_until(),
+            self.upkeep_at(),
+            self.device.probe_at(),
+            self.space.next_expiry(),
+        ];
         times.into_iter().flatten().min().filter(|_| !self.device.has_failed())
     }
 
     pub(crate) fn usage(&self) -> Usage {
-        let (extents_total, extents_free, pages_used) = self.space.counts();
+        let (space, is_backing_full) = (self.space.usage(), self.device.is_backing_full());
         let (journal_bytes, journal_used, journal) = self.journal.usage();
         Usage {
-            extents_total,
-            extents_free,
-            extents_for_new_data: self.spare_extents(),
-            is_backing_full: self.device.is_backing_full(),
-            pages_used,
+            extents_for_new_data: if is_backing_full { 0 } else { space.extents_for_new_data },
+            is_backing_full,
             journal_bytes,
             journal_used,
             dirty_bytes: self.dirty_bytes,
@@ -208,6 +211,7 @@ impl Disk {
             is_silent: self.device.is_silent(),
             is_slow: self.device.is_slow(),
             journal,
+            ..space
         }
     }
 }

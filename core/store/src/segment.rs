@@ -3,7 +3,7 @@
 //! later.
 
 use crate::format::journal::SegmentState;
-use crate::format::page::Page;
+use crate::format::page::{BlockSet, Page};
 use crate::journal::BatchPosition;
 use crate::overlay::{Content, Overlay, OverlayBlock};
 use crate::snapshots::Versions;
@@ -48,6 +48,8 @@ pub(crate) struct ExtentEntry {
     pub applied: Lsn,
     /// Number of blocks that hold data.
     pub present: u32,
+    /// Upper bound of the number of present blocks that precede the last boundary before `newest`.
+    pub older: u16,
     /// The page's sequence number. A page that is read back with a different number is stale.
     pub sequence: u64,
     /// True if the page was found damaged or unreadable since the disk was opened. Its replacement is written
@@ -65,6 +67,7 @@ impl ExtentEntry {
             newest: page.newest(),
             applied: page.applied,
             present: page.present_count(),
+            older: page.present_count() as u16,
             sequence: page.sequence,
             is_lost: false,
         }
@@ -125,6 +128,14 @@ impl Segment {
     }
     fn index(&self, lsn: Lsn) -> Option<usize> {
         usize::try_from(lsn.0.checked_sub(self.trim.lsn.0 + 1)?).ok()
+    }
+
+    /// Returns the page's blocks that precede the last boundary before its newest block. That boundary is unknown
+    /// during a gap and beyond the committed LSN `known`, so all blocks count then.
+    pub(crate) fn older_blocks(&self, page: &Page, known: Lsn) -> BlockSet {
+        let newest = page.newest();
+        let is_known = newest <= known && self.versions.gap_until.is_none();
+        page.blocks_before(if is_known { self.versions.boundary_before(newest).lsn } else { Lsn(u64::MAX) })
     }
 
     pub(crate) fn set_extent(&mut self, extent: u32, entry: ExtentEntry) {

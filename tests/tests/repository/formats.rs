@@ -172,6 +172,7 @@ fn the_extent_page_is_as_drawn() {
         ("key", with(&|p| p.key_id = u32::MAX)),
         ("compression", with(&|p| p.compression = u32::MAX)),
         ("checksum", summed),
+        ("applied", with(&|p| p.applied = Lsn(u64::MAX))),
         ("present", with(&|p| p.present.fill(u64::MAX))),
         ("checksum", with(&|p| p.checksums.fill(u32::MAX))),
         ("LSN", with(&|p| p.lsns.fill(Lsn(u64::MAX)))),

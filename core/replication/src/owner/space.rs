@@ -204,11 +204,14 @@ impl Owner {
     }
 
     /// Reserves the next extent on the first write to `extent`, so that sequential writes need not wait. Does
-    /// nothing when free space is low.
+    /// nothing when free space is low, or for scattered writes, whose unused reservations would fill the disk.
     fn reserve_ahead(&mut self, now: Time, extent: ExtentIndex, out: &mut Vec<OwnerOutput>) {
         let first = matches!(self.reservations.open.get(&extent), Some(Reservation::Reserved { .. }));
         let next = ExtentIndex(extent.0 + 1);
+        let previous =
+            extent.0.checked_sub(1).and_then(|previous| self.reservations.open.get(&ExtentIndex(previous)));
         if first
+            && previous == Some(&Reservation::Used)
             && next.0 < SEGMENT_EXTENTS
             && !self.reservations.open.contains_key(&next)
             && self.copies.values().all(|c| !c.counts || c.spare > RESERVE_AHEAD_MIN_FREE)

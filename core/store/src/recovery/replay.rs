@@ -171,10 +171,10 @@ pub(crate) struct Recovered {
 impl Recovered {
     /// Returns what the open disk must know about a valid page.
     pub(crate) fn describe(&self, number: u32, slot: bool, page: &Page) -> FoundPage {
-        let entry = ExtentEntry::new(number, slot, page);
-        let copy = self.segments.get(&page.key).filter(|_| self.versioned.contains(&(page.key, page.extent)));
-        let ends = copy.map(|s| [Lsn(u64::MAX), s.versions.boundary_before(entry.newest).lsn]);
-        let blocks = ends.map(|ends| Box::new(ends.map(|lsn| page.blocks_before(lsn))));
+        let older = self.segments.get(&page.key).map(|s| s.older_blocks(page, s.marked)).unwrap_or_default();
+        let entry = ExtentEntry { older: older.count() as u16, ..ExtentEntry::new(number, slot, page) };
+        let is_versioned = self.versioned.contains(&(page.key, page.extent));
+        let blocks = is_versioned.then(|| Box::new([page.blocks_before(Lsn(u64::MAX)), older]));
         let versions = PageIndex::of(page).map(Box::new);
         FoundPage { key: page.key, life: page.life, extent: page.extent.0, entry, versions, blocks }
     }

@@ -66,7 +66,7 @@ impl PageIndex {
     }
 }
 
-/// What the index knows about a version extent, apart from its blocks.
+/// The facts about a version extent, apart from its blocks.
 #[derive(Debug)]
 struct Summary {
     first: SnapshotNumber,

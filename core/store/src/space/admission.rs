@@ -5,8 +5,8 @@ use super::Claims;
 use crate::disk::Disk;
 use crate::segment::Segment;
 use holdfast_types::{
-    Duration, EXTENT_BLOCKS, Lsn, Record, RecordBody, SegmentKey, StoreOutcome, StoreRefusal, Time,
-    VERSION_EXTENT, WantedSpace,
+    DISCARD_EXTENT, Duration, EXTENT_BLOCKS, Lsn, Record, RecordBody, SegmentKey, StoreOutcome, StoreRefusal,
+    Time, VERSION_EXTENT, WantedSpace,
 };
 
 /// Time after which an unused reservation is released. An owner normally uses a reservation as soon as all
@@ -14,12 +14,13 @@ use holdfast_types::{
 const RESERVATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of versions in a credit, unless the owner needs more.
 const MAX_CREDIT_BLOCKS: u64 = 2048;
-/// Divisor for the share of the spare space that one credit may take, unless the owner needs more.
+/// Divisor for the share of the spare space that all credits together may take, unless their owners need more.
+/// One credit takes the same share of what the others have left of that.
 const CREDIT_DIVISOR: u64 = 8;
 
 impl Disk {
     /// Returns the number of extents that new data may use.
-    pub(crate) fn spare_extents(&self) -> u64 {
+    pub(super) fn spare_extents(&self) -> u64 {
         self.space.available().saturating_sub(self.spared_extents())
     }
 
@@ -39,7 +40,7 @@ impl Disk {
         let s = self.segments.get(&key).ok_or(StoreRefusal::Unknown)?;
         match self.space.try_edit(key, most, spared, |claims| change(claims, s)) {
             true => Ok(()),
-            false => Err(self.refuse_for_space()),
+            false => Err(self.refuse_for_space(most)),
         }
     }
 
@@ -112,6 +113,8 @@ impl Disk {
         let (until, spared) = (now + RESERVATION_TIMEOUT, self.spared_extents());
         let credit = match wanted {
             WantedSpace::Extent(extent) => {
+                // A clone needs its discard bits in order to free space.
+                let spared = if extent == DISCARD_EXTENT { spared / 2 } else { spared };
                 self.admit(key, 1, spared, |claims, s| claims.reserve_extent(s, extent.0, after, until))?;
                 self.space.expiries.push_back((until, key, extent.0));
                 0
@@ -121,7 +124,12 @@ impl Disk {
             }
             WantedSpace::Versions { .. } if self.device.is_backing_full() => return Err(StoreRefusal::Full),
             WantedSpace::Versions { snapshot, range, blocks } => {
-                let share = self.spare_extents() * u64::from(EXTENT_BLOCKS) / CREDIT_DIVISOR;
+                let own = self.space.copies.get(&key);
+                let (own, room) =
+                    own.map_or((0, 0), |claims| (claims.credited_extents(), claims.spare_room()));
+                let all = (self.spare_extents() + self.space.credited) / CREDIT_DIVISOR;
+                let extents = all.saturating_sub(self.space.credited - own).div_ceil(CREDIT_DIVISOR);
+                let share = (extents * u64::from(EXTENT_BLOCKS)).max(room.saturating_sub(range.count.into()));
                 let credit = share.min(MAX_CREDIT_BLOCKS).max(blocks.into());
                 let most = (credit + u64::from(range.count)).div_ceil(EXTENT_BLOCKS.into());
                 self.admit(key, most, spared, |claims, s| {
@@ -148,13 +156,13 @@ impl Disk {
         }
     }
 
-    /// Returns the refusal for a request that lacks space. If extents can be freed soon, starts freeing them
+    /// Returns the refusal for a request that may need `wanted` extents. If extents can be freed soon, starts freeing them
     /// and returns `Later`; otherwise returns `Full`.
-    fn refuse_for_space(&mut self) -> StoreRefusal {
+    fn refuse_for_space(&mut self, wanted: u64) -> StoreRefusal {
         if self.device.is_backing_full() || !self.will_free_extents() {
             return StoreRefusal::Full;
         }
-        self.space.is_wanted = true;
+        self.space.wanted = self.space.wanted.max(wanted);
         self.writeback.request_round();
         StoreRefusal::Later
     }

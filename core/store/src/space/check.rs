@@ -40,6 +40,7 @@ impl Disk {
         }
         let totals = [
             (promised == space.promised && space.copies.values().all(Claims::has_right_sums), "promises"),
+            (space.copies.values().map(Claims::credited_extents).sum::<u64>() == space.credited, "credits"),
             (shadows == space.shadows, "shadows"),
             (dirty_bytes == self.dirty_bytes, "dirty bytes"),
         ];

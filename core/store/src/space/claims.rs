@@ -1,7 +1,7 @@
 //! The worst-case need for space of one copy's unapplied records, its installs and its owner's reservations.
 //!
 //! A write needs a disk extent and a page, unless its extent has them. After a snapshot's boundary, a write or a
-//! discard also needs a version of each older block that it covers. Memory knows only how many blocks an extent
+//! discard also needs a version of each older block that it covers. Memory knows only how many such blocks an extent
 //! holds, so the need starts as an upper bound and shrinks when writeback has seen the page.
 
 use crate::format::page::BlockSet;
@@ -110,6 +110,17 @@ impl Claims {
         (self.versions + self.installs + credit).saturating_sub(self.room).div_ceil(EXTENT_BLOCKS.into())
     }
 
+    /// Returns how many of [`Claims::version_extents`] only the credits need.
+    pub(super) fn credited_extents(&self) -> u64 {
+        self.version_extents()
+            - (self.versions + self.installs).saturating_sub(self.room).div_ceil(EXTENT_BLOCKS.into())
+    }
+
+    /// Returns the number of free positions that no record or install needs.
+    pub(super) fn spare_room(&self) -> u64 {
+        self.room.saturating_sub(self.versions + self.installs)
+    }
+
     pub(super) fn need(&self) -> Need {
         let versions = self.version_extents();
         self.live.plus(Need { extents: versions, pages: versions })
@@ -155,7 +166,10 @@ impl Claims {
             Some(group) => group.older,
             None if !s.versions.may_keep(after.snapshot) => 0,
             None if claim.is_some_and(Claim::expects_data) => EXTENT_BLOCKS,
-            None => s.extents.get(&extent).map_or(0, |entry| entry.present),
+            None => s
+                .extents
+                .get(&extent)
+                .map_or(0, |e| if after.lsn > e.newest { e.present } else { e.older.into() }),
         }
     }
 

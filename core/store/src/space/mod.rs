@@ -21,6 +21,7 @@ mod slots;
 pub use check::SpaceError;
 pub(crate) use shadow::{ExtentPlan, Shadows, WritebackTarget};
 
+use crate::api::Usage;
 use crate::disk::Disk;
 use crate::format::page::BlockSet;
 use crate::layout::Layout;
@@ -52,6 +53,8 @@ pub(crate) struct Space {
     copies: BTreeMap<SegmentKey, Claims>,
     /// The need of all copies, plus `held`.
     promised: Need,
+    /// Number of promised extents that only credits need.
+    credited: u64,
     /// The need of records that have left the log, and that a crash would bring back. It is released when the
     /// last of `holds` journal entries is durable.
     held: Need,
@@ -61,8 +64,8 @@ pub(crate) struct Space {
     retired: Vec<Retired>,
     /// Number of shadows of all copies.
     shadows: usize,
-    /// True after a request was refused for lack of space, until there is some again.
-    is_wanted: bool,
+    /// Number of spare extents that a refused request may need, or zero once that request no longer matters.
+    wanted: u64,
 }
 
 impl Space {
@@ -72,23 +75,33 @@ impl Space {
             pages: Slots::new(layout.pages()),
             copies: BTreeMap::new(),
             promised: Need::default(),
+            credited: 0,
             held: Need::default(),
             holds: 0,
             expiries: VecDeque::new(),
             retired: Vec::new(),
             shadows: 0,
-            is_wanted: false,
+            wanted: 0,
         }
     }
 
-    /// Returns the numbers of all extents, of those that no copy holds, and of used pages.
-    pub(crate) fn counts(&self) -> (u64, u64, u64) {
+    /// Returns the figures of [`Usage`] that concern extents and pages. Retired extents count as free, because a
+    /// request that lacks them gets them freed.
+    pub(crate) fn usage(&self) -> Usage {
+        let (free, left) = (self.free(), self.free().minus(self.promised));
         let retired = self.retired.iter().filter(|retired| retired.location.is_some()).count() as u64;
-        (
-            self.extents.total().into(),
-            self.free().extents + retired,
-            u64::from(self.pages.total()) - self.free().pages,
-        )
+        Usage {
+            extents_total: self.extents.total().into(),
+            extents_free: free.extents + retired,
+            extents_for_new_data: (left.extents + retired).min(left.pages).saturating_sub(self.reserve()),
+            pages_used: u64::from(self.pages.total()) - free.pages,
+            ..Usage::default()
+        }
+    }
+
+    /// Returns the time at which the next reservation may expire.
+    pub(crate) fn next_expiry(&self) -> Option<Time> {
+        self.expiries.front().map(|(until, ..)| *until)
     }
 
     fn free(&self) -> Need {
@@ -110,8 +123,9 @@ impl Space {
     /// Changes a copy's claims, whatever they need afterwards.
     fn edit<T>(&mut self, key: SegmentKey, change: impl FnOnce(&mut Claims) -> T) -> T {
         let claims = self.copies.entry(key).or_default();
-        let before = claims.need();
+        let (before, credited) = (claims.need(), claims.credited_extents());
         let result = change(claims);
+        self.credited = self.credited - credited + claims.credited_extents();
         self.promised = self.promised.minus(before).plus(claims.need());
         result
     }
@@ -159,7 +173,8 @@ impl Space {
     /// [`Space::release_hold`].
     pub(crate) fn forget_copy(&mut self, key: SegmentKey, s: &Segment) {
         let before = self.promised;
-        self.promised = before.minus(self.copies.remove(&key).unwrap_or_default().need());
+        self.edit(key, |claims| *claims = Claims::default());
+        self.copies.remove(&key);
         self.hold(before);
         s.extents.values().for_each(|entry| self.retire(key, s.life, entry.location, Some(entry.page)));
         for location in s.shadows.locations() {
@@ -191,7 +206,7 @@ impl Space {
         self.copies.get(&key).is_some_and(|claims| claims.wants_location(extent))
     }
     pub(crate) fn is_wanted(&self) -> bool {
-        self.is_wanted
+        self.wanted > 0
     }
 
     /// Takes a disk extent and a page, as far as they are asked for. Takes nothing unless both are free.

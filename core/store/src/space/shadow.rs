@@ -121,6 +121,7 @@ impl Disk {
         let Some(shadow) = s.shadows.open.remove(&extent) else { return };
         self.space.shadows -= 1;
         self.space.retire(key, s.life, Some(shadow.location), None);
+        self.free_retired();
     }
 
     /// Unpins the blocks that hold the data of the records selected by `gone`. The caller ensures that
@@ -163,10 +164,12 @@ impl Disk {
     }
 
     /// Starts copying record data from retired disk extents into the journal, so that these extents can be
-    /// freed. Does so only while the disk is out of space.
+    /// freed. Does so only while a refused request lacks them.
     pub(crate) fn unpin_retired_locations(&mut self, out: &mut Vec<StoreOutput>) {
-        self.space.is_wanted = self.space.is_wanted && self.spare_extents() == 0;
-        if !self.space.is_wanted {
+        let may_free = !self.space.retired.is_empty() || self.writeback.is_busy();
+        let spare = self.spare_extents();
+        if spare >= self.space.wanted || spare > 0 && !may_free {
+            self.space.wanted = 0;
             return;
         }
         let oldest = |Retired { key, life, location, .. }: &Retired| {

@@ -126,11 +126,12 @@ impl Rig {
         outcome.expect("just checked")
     }
 
-    /// Lets the timers fire until there are none.
+    /// Lets the timers fire until there are none, apart from those of reservations, which are far off.
     pub fn idle(&mut self) {
         for _ in 0..100 {
             self.settle();
-            let Some(time) = self.store.next_timer() else { return };
+            let soon = self.now + Duration::from_secs(5);
+            let Some(time) = self.store.next_timer().filter(|time| *time < soon) else { return };
             self.now = self.now.max(time);
             self.call(|s, now, out| s.timer(now, out));
         }

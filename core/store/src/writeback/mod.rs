@@ -66,6 +66,10 @@ impl Writeback {
     pub(crate) fn is_idle(&self) -> bool {
         self.round.is_none() && self.unrecorded_losses.is_empty()
     }
+    /// Returns true if a round is running or requested.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.round.is_some() || self.is_due
+    }
     pub(crate) fn is_checkpointed(&self) -> bool {
         self.checkpoint.is_empty()
     }

@@ -585,7 +585,8 @@ impl Disk {
             s.floor = s.floor.max(page.newest());
             return;
         };
-        let entry = ExtentEntry::new(number, slot, &page);
+        let older = s.older_blocks(&page, s.commit).count() as u16;
+        let entry = ExtentEntry { older, ..ExtentEntry::new(number, slot, &page) };
         s.set_extent(extent.0, entry);
         self.space.note_page(e.key, s, extent.0, |boundary| page.blocks_before(boundary.lsn));
         if entry.present == 0 && entry.location.is_some() && !self.space.wants_location(e.key, extent.0) {

@@ -157,7 +157,7 @@ fn versions_that_fill_the_disk_exactly_are_stored_despite_a_power_cut_at_any_ste
 
 #[test]
 fn a_credit_keeps_its_space_from_others_and_counts_only_blocks_that_exist() {
-    let (mut w, other) = with_snapshot(8, 3);
+    let (mut w, other) = with_snapshot(8, 2);
     let is_reserved = |outcome: StoreOutcome| matches!(outcome, StoreOutcome::SpaceReserved { .. });
     assert_eq!(w.reserve(extents(0, 4), w.lsn), StoreOutcome::Refused(StoreRefusal::Full));
     assert!(is_reserved(w.reserve(extents(6, 500), w.lsn)), "only two of these extents hold data");
@@ -166,6 +166,66 @@ fn a_credit_keeps_its_space_from_others_and_counts_only_blocks_that_exist() {
     // The first discard is still on its way when the owner asks for the second one.
     assert!(!is_reserved(w.reserve(extents(0, 2), w.lsn + 1)));
     w.put(|lsn| zero(1, lsn, 6 * EXTENT_BLOCKS, 500 * EXTENT_BLOCKS));
+}
+
+#[test]
+fn data_that_is_newer_than_the_snapshot_can_be_discarded_on_a_full_disk() {
+    for restarts in [false, true] {
+        let (mut w, _) = with_snapshot(1, 8);
+        (1..9).for_each(|e| w.put(|lsn| write(1, lsn, e * EXTENT_BLOCKS, EXTENT_BLOCKS)));
+        w.rig.idle();
+        if restarts {
+            w.rig.restart(Cut::LoseAll);
+        }
+        assert_eq!(w.spare(), 0);
+        assert!(matches!(w.reserve(extents(1, 8), w.lsn), StoreOutcome::SpaceReserved { .. }));
+        w.put(|lsn| zero(1, lsn, EXTENT_BLOCKS, 8 * EXTENT_BLOCKS));
+        w.rig.idle();
+        assert_eq!(w.spare(), 8);
+    }
+}
+
+#[test]
+fn all_credits_together_take_an_eighth_of_the_space_and_expire_on_an_idle_disk() {
+    let mut w = Writer::new(128, small());
+    let before = w.spare();
+    for n in 0..40 {
+        w.rig.call(|s, now, _| s.create_replica(now, key(n)));
+        let wanted = WantedSpace::Versions { snapshot: SnapshotNumber(1), range: extents(0, 0), blocks: 0 };
+        w.rig.run(key(n), StoreOrder::ReserveSpace { wanted, after: Lsn(0) });
+    }
+    assert_eq!(w.spare(), before - before / 8);
+    while let Some(time) = w.rig.store.next_timer() {
+        w.rig.now = time;
+        w.rig.call(|store, now, out| store.timer(now, out));
+    }
+    assert_eq!(w.spare(), before);
+}
+
+#[test]
+fn a_large_request_gets_the_discarded_extents_that_the_log_still_points_to() {
+    let mut w = Writer::new(64, StoreConfig { log_retain_bytes: 8 * MIB, ..small() });
+    (0..20).for_each(|e| w.put(|lsn| write(1, lsn, e * EXTENT_BLOCKS, 16)));
+    w.crowd(2);
+    w.put(|lsn| zero(1, lsn, 0, 20 * EXTENT_BLOCKS));
+    w.rig.idle();
+    assert_eq!(w.spare(), 22);
+    let first = w.lsn + 1;
+    let records =
+        append((0..15).map(|n| write(1, first + u64::from(n), (100 + n) * EXTENT_BLOCKS, 1)).collect());
+    assert_eq!(w.rig.run(key(0), records.clone()), StoreOutcome::Refused(StoreRefusal::Later));
+    assert!(matches!(w.rig.run(key(0), records), StoreOutcome::Appended { .. }));
+}
+
+#[test]
+fn a_clone_gets_the_extent_for_its_discard_bits_on_a_full_disk() {
+    let mut w = Writer::new(256, small());
+    w.crowd(0);
+    let mut reserve = |extent| {
+        w.rig.run(key(0), StoreOrder::ReserveSpace { wanted: WantedSpace::Extent(extent), after: Lsn(0) })
+    };
+    assert_eq!(reserve(ExtentIndex(0)), StoreOutcome::Refused(StoreRefusal::Full));
+    assert!(matches!(reserve(DISCARD_EXTENT), StoreOutcome::SpaceReserved { .. }));
 }
 
 #[test]
