@@ -8,6 +8,7 @@ use crate::{output, task, value};
 use clap::Args;
 use holdfast_api::size::show;
 use holdfast_api::snapshots::{self, CreateClone, CreateSnapshot, Snapshot, SpaceUsage, SubjectType};
+use holdfast_api::{ApiError, Client, ErrorKind};
 
 /// Arguments of `snapshot`.
 #[derive(Args)]
@@ -132,7 +133,7 @@ impl Rollback {
                     Failure::Api(error) => error.hint("remove the cause, then run the rollback again").into(),
                     other => other,
                 })?;
-            let all = client.snapshots(of, &name, false).await?.items;
+            let all = snapshots_after_task(&client, of, &name).await?;
             let previous = all.iter().rfind(|snapshot| snapshot.kind == snapshots::SnapshotKind::Rollback);
             let kept = previous.map(|kept| format!(" Its previous state is snapshot {}.", kept.name));
             let wanted = all.iter().filter(|other| other.name == snapshot);
@@ -148,6 +149,18 @@ impl Rollback {
             );
             output::done(context.json(), &done, &text)
         })
+    }
+}
+
+/// Returns the snapshots for the report of a task. The task has succeeded even if its subject was deleted since.
+async fn snapshots_after_task(
+    client: &Client,
+    of: SubjectType,
+    name: &str,
+) -> Result<Vec<Snapshot>, ApiError> {
+    match client.snapshots(of, name, false).await {
+        Err(error) if error.kind == ErrorKind::NotFound => Ok(Vec::new()),
+        list => Ok(list?.items),
     }
 }
 
@@ -183,12 +196,12 @@ pub fn flatten(context: &Context, name: &str) -> Result<(), Failure> {
         let begun = client.flatten_volume(name).await?;
         let done =
             task::follow(&client, begun.id, context.json()).await.map_err(|failure| match failure {
-                Failure::Api(error) => {
-                    error.hint("the volume is intact; remove the cause, then run the command again").into()
-                }
+                Failure::Api(error) => error
+                    .hint("flattening changes no content; remove the cause, then run the command again")
+                    .into(),
                 other => other,
             })?;
-        let older = client.snapshots(SubjectType::Volume, name, false).await?.items;
+        let older = snapshots_after_task(&client, SubjectType::Volume, name).await?;
         let older: Vec<&str> = older.iter().filter(|s| s.reads_origin).map(|s| s.name.as_str()).collect();
         let mut text = format!("Volume {name} no longer needs its origin.");
         if !older.is_empty() {

@@ -3,9 +3,7 @@
 use crate::{ClusterMap, CommandError};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use holdfast_types::{
-    BlockIndex, BlockRange, EXTENT_BLOCKS, EXTENT_BYTES, ExtentIndex, SegmentId, SnapshotId, VolumeId,
-};
+use holdfast_types::{BlockIndex, BlockRange, EXTENT_BLOCKS, ExtentIndex, SegmentId, SnapshotId, VolumeId};
 
 /// The work in one segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,13 +37,13 @@ impl FlattenPlan {
         self.ranges.iter().map(|range| range.bytes() as u64).sum()
     }
 
-    /// Returns the space that each copy needs, given the runs of the clone's own blocks. Disks allocate whole
-    /// extents. An absent block has no old version to keep.
-    pub fn bytes_needed(&self, own: &[(u32, bool)]) -> u64 {
+    /// Returns the extents that each copy must allocate, unless they hold only zeros. `own` has the runs of the
+    /// clone's own blocks. An absent block has no old version to keep, so nothing else needs space.
+    pub fn new_extents(&self, own: &[(u32, bool)]) -> Vec<ExtentIndex> {
         let extents = |ranges: &[BlockRange]| -> BTreeSet<ExtentIndex> {
             ranges.iter().map(|range| range.start.extent()).collect()
         };
-        extents(&self.ranges).difference(&extents(&present_ranges(own))).count() as u64 * EXTENT_BYTES as u64
+        extents(&self.ranges).difference(&extents(&present_ranges(own))).copied().collect()
     }
 }
 
@@ -70,7 +68,7 @@ mod tests {
         let ranges: Vec<_> = plan.ranges.iter().map(|range| (range.start.0, range.count)).collect();
         assert_eq!(ranges, [(250, 6), (256, 256), (512, 38), (1550, 1)]);
         assert_eq!(plan.bytes_to_copy(), 301 * 4096);
-        assert_eq!(plan.bytes_needed(&[(2000, false)]), 4 << 20);
-        assert_eq!(plan.bytes_needed(&[(1, true), (800, false), (1, true)]), 3 << 20);
+        assert_eq!(plan.new_extents(&[(2000, false)]), [0, 1, 2, 6].map(ExtentIndex));
+        assert_eq!(plan.new_extents(&[(1, true), (800, false), (1, true)]), [1, 2, 6].map(ExtentIndex));
     }
 }

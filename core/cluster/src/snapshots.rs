@@ -34,7 +34,8 @@ pub struct Rollback {
     /// True once the task may have changed the volume. An interruption then leaves the volume read-only.
     pub has_begun: bool,
     /// The task's snapshot of the current state, until the task has its space. It is deleted if the task ends first.
-    pub unused_snapshot: Option<SnapshotNumber>,
+    /// It has a part on each disk of a VM, also on those that are not rolled back.
+    pub unused_snapshot: Vec<SnapshotId>,
 }
 
 /// A disk of a VM's snapshot that a rollback or a clone cannot simply use.
@@ -188,10 +189,13 @@ impl ClusterMap {
     }
 
     /// Returns the disks that a VM had in one of its [`Self::snapshots_of`], and that are detached or deleted now.
+    /// A disk that the guest has yet to release counts as detached, because stopping the VM detaches it.
     pub fn left_out(&self, subject: Subject, ids: &[SnapshotId]) -> Vec<LeftOut> {
-        let first =
-            ids.first().and_then(|id| self.snapshot(*id)).filter(|_| matches!(subject, Subject::Vm(_)));
-        let attached = self.volumes_of(subject);
+        let Subject::Vm(vm) = subject else { return Vec::new() };
+        let first = ids.first().and_then(|id| self.snapshot(*id));
+        let mut attached = self.volumes_of(subject);
+        let disks = || self.vms.get(&vm).into_iter().flat_map(|vm| &vm.definition.disks);
+        attached.retain(|volume| !disks().any(|disk| disk.volume == *volume && disk.detaching));
         let judge = |&volume: &VolumeId| match ids.iter().any(|id| id.volume == volume) {
             true => (!attached.contains(&volume)).then_some(LeftOut::Detached(volume)),
             false => Some(LeftOut::Deleted(volume)),

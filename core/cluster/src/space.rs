@@ -76,6 +76,7 @@ fn extents(bytes: u64) -> u32 {
 pub struct Shortage {
     /// The disk's description for people.
     pub disk: String,
+    /// An upper bound of what the job writes.
     pub needed: u64,
     pub free: u64,
     /// The part of `free` that no job may use.
@@ -95,7 +96,11 @@ impl Shortage {
 impl fmt::Display for Shortage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [needed, free, reserve] = [self.needed, self.free, self.reserve].map(Size);
-        write!(f, "needs {needed}, but {} has {free} free and keeps {reserve} for other writes", self.disk)?;
+        write!(
+            f,
+            "needs up to {needed}, but {} has {free} free and keeps {reserve} for other writes",
+            self.disk
+        )?;
         match self.promised {
             0 => Ok(()),
             promised => write!(f, " and {} for other jobs", Size(promised)),

@@ -205,7 +205,7 @@ mod tests {
             Some(holdfast_cluster::Shortage { disk, needed, free, reserve: 1 << 30, promised: 2 << 30 });
         assert_eq!(
             figures(&Waiting { copies: 2, bytes: 10 << 30, shortage }),
-            " (about 10 GiB of data); the largest needs 9 GiB, but disk /dev/sdb of node 2 has 5 GiB free and \
+            " (about 10 GiB of data); the largest needs up to 9 GiB, but disk /dev/sdb of node 2 has 5 GiB free and \
              keeps 1 GiB for other writes and 2 GiB for other jobs"
         );
     }

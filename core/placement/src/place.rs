@@ -1,8 +1,9 @@
-//! Places the copies of new segments. Each copy goes to a different node, on the disk with the fewest copies
-//! relative to its size. The chosen node that owns the fewest segments becomes the owner.
+//! Places the copies of new segments. Each copy goes to a different node. Among the disks with room for it, it goes
+//! to the one with the fewest copies relative to its size. The chosen node that owns the fewest segments becomes the
+//! owner.
 
 use alloc::{collections::BTreeMap, vec::Vec};
-use holdfast_types::{NodeId, ReplicaRef, write_quorum};
+use holdfast_types::{DiskId, NodeId, ReplicaRef, write_quorum};
 use thiserror::Error;
 
 /// A disk that may take a copy.
@@ -37,13 +38,14 @@ pub struct PlaceError {
     pub need_up: usize,
 }
 
-/// Plans `count` segments with `copies` copies each. `owned` is the number of segments that each node already
-/// owns.
+/// Plans segments of the given `lengths` in bytes, with `copies` copies each. `room` returns the bytes that new data
+/// may use on a disk. `owned` is the number of segments that each node already owns.
 pub fn place_segments(
     candidates: &[Candidate],
+    room: impl Fn(DiskId) -> u64,
     owned: &BTreeMap<NodeId, u64>,
     copies: usize,
-    count: u32,
+    lengths: impl IntoIterator<Item = u64>,
 ) -> Result<Vec<Placement>, PlaceError> {
     assert!(copies > 0, "a segment has at least one copy");
     let mut disks = candidates.to_vec();
@@ -55,11 +57,14 @@ pub fn place_segments(
         return Err(PlaceError { need: copies, have: nodes.len(), up, need_up });
     }
     let mut owned = owned.clone();
-    let mut plan = Vec::with_capacity(count as usize);
-    for _ in 0..count {
+    let mut spaces: Vec<Space> =
+        disks.iter().map(|d| Space { room: room(d.replica.disk), planned: 0 }).collect();
+    let mut plan = Vec::new();
+    for length in lengths {
         let mut chosen: Placement = Vec::with_capacity(copies);
         for _ in 0..copies {
-            let best = least_loaded(&disks, &chosen);
+            let best = least_loaded(&disks, |index| spaces[index].overcommit(length), &chosen);
+            spaces[best].planned += length;
             disks[best].copies += 1;
             chosen.push(disks[best].replica);
         }
@@ -71,19 +76,32 @@ pub fn place_segments(
     Ok(plan)
 }
 
-/// Returns the index of the best disk on a node not yet chosen. Prefers nodes that are up, then disks that
-/// are not slow, then the fewest copies relative to size.
-fn least_loaded(disks: &[Candidate], chosen: &[ReplicaRef]) -> usize {
-    let free = |d: &Candidate| !chosen.iter().any(|c| c.node == d.replica.node);
-    let mut best: Option<usize> = None;
-    for (i, disk) in disks.iter().enumerate().filter(|(_, d)| free(d)) {
-        best = match best {
-            Some(b) if !lighter(disk, &disks[b]) => Some(b),
-            _ => Some(i),
-        };
+/// The room of a disk, and the bytes that the plan puts on it if its segments are written in full.
+struct Space {
+    room: u64,
+    planned: u64,
+}
+
+impl Space {
+    /// Returns how many times the plan needs the room with one more segment: 1 if it fits, otherwise 2, 4, 8 and so
+    /// on. The steps are coarse, so that a thin volume spreads evenly over disks with similar room.
+    fn overcommit(&self, length: u64) -> u64 {
+        (self.planned + length).div_ceil(self.room.max(1)).next_power_of_two()
     }
+}
+
+/// Returns the index of the best disk on a node not yet chosen. Prefers nodes that are up, then disks that
+/// are not slow, then the lowest `overcommit`, then the fewest copies relative to size.
+fn least_loaded(disks: &[Candidate], overcommit: impl Fn(usize) -> u64, chosen: &[ReplicaRef]) -> usize {
+    let free = |d: &Candidate| !chosen.iter().any(|c| c.node == d.replica.node);
+    let ranked =
+        disks.iter().enumerate().filter(|(_, d)| free(d)).map(|(i, d)| ((!d.up, d.slow, overcommit(i)), i));
+    let best = ranked.reduce(|best, other| {
+        let is_better = other.0 < best.0 || other.0 == best.0 && lighter(&disks[other.1], &disks[best.1]);
+        if is_better { other } else { best }
+    });
     // The caller checked that there are at least as many nodes as copies, so an unchosen node remains.
-    best.expect("a node is left")
+    best.expect("a node is left").1
 }
 
 /// Returns true if `a` is a better disk for a new copy than `b`. Prefers a node that is up, then a disk that
@@ -111,11 +129,45 @@ fn least_owning(chosen: &[ReplicaRef], owned: &BTreeMap<NodeId, u64>, disks: &[C
 mod tests {
     use super::*;
     use alloc::{format, string::String, vec};
-    use holdfast_types::{DiskId, DiskIncarnation};
+    use holdfast_types::{DiskIncarnation, SEGMENT_BYTES};
 
     fn disk(node: u16, id: u128, gib: u64, copies: u64) -> Candidate {
         let replica = ReplicaRef { node: NodeId(node), disk: DiskId(id), incarnation: DiskIncarnation(1) };
         Candidate { replica, size: gib << 30, copies, up: true, slow: false }
+    }
+
+    /// Plans whole segments on disks that have room for all.
+    fn place(
+        disks: &[Candidate],
+        owned: &BTreeMap<NodeId, u64>,
+        copies: usize,
+        count: usize,
+    ) -> Result<Vec<Placement>, PlaceError> {
+        place_segments(disks, |_| u64::MAX, owned, copies, vec![SEGMENT_BYTES; count])
+    }
+
+    /// Returns the number of segments that each of two equal disks gets. They have `(copies, MiB of room)`.
+    fn shares(state: [(u64, u64); 2], mib: u64, count: usize) -> [usize; 2] {
+        let disks = [disk(1, 0, 1024, state[0].0), disk(1, 1, 1024, state[1].0)];
+        let room = |id: DiskId| state[id.0 as usize].1 << 20;
+        let plan = place_segments(&disks, room, &BTreeMap::new(), 1, vec![mib << 20; count]).expect("a node");
+        [0, 1].map(|id| plan.iter().filter(|copies| copies[0].disk == DiskId(id)).count())
+    }
+
+    #[test]
+    fn a_disk_with_room_comes_before_a_disk_with_few_copies() {
+        assert_eq!(shares([(1, 299), (50, 300)], 300, 1), [0, 1]);
+        assert_eq!(shares([(1, 300), (50, 900)], 300, 1), [1, 0], "both have room");
+        assert_eq!(shares([(1, 94), (50, 895)], 1024, 1), [0, 1], "neither has room for all of it");
+        assert_eq!(shares([(0, 10 << 10), (0, 90 << 10)], 1024, 100), [10, 90], "it fits only in this way");
+    }
+
+    #[test]
+    fn a_large_thin_volume_spreads_evenly_unless_a_disk_has_far_less_room() {
+        assert_eq!(shares([(0, 500 << 10), (0, 900 << 10)], 1024, 800), [400, 400]);
+        assert_eq!(shares([(0, 800 << 10), (0, 900 << 10)], 1024, 3000), [1500, 1500]);
+        assert_eq!(shares([(0, 2 << 10), (0, 900 << 10)], 1024, 3000), [8, 2992]);
+        assert_eq!(shares([(0, 0), (0, 0)], 1024, 10), [5, 5]);
     }
 
     fn drawn(plan: &[Placement]) -> String {
@@ -128,7 +180,7 @@ mod tests {
     #[test]
     fn three_equal_nodes_get_equal_shares_of_copies_and_ownership() {
         let disks = vec![disk(1, 10, 6, 0), disk(2, 20, 6, 0), disk(3, 30, 6, 0)];
-        let plan = place_segments(&disks, &BTreeMap::new(), 3, 4).expect("enough nodes");
+        let plan = place(&disks, &BTreeMap::new(), 3, 4).expect("enough nodes");
         assert_eq!(drawn(&plan), "1:10 2:20 3:30\n2:20 1:10 3:30\n3:30 2:20 1:10\n1:10 2:20 3:30");
     }
 
@@ -136,16 +188,16 @@ mod tests {
     fn a_slow_disk_takes_copies_last_and_owns_last() {
         let mut disks = vec![disk(1, 10, 6, 0), disk(2, 20, 6, 0), disk(3, 30, 6, 5), disk(4, 40, 6, 5)];
         disks[0].slow = true;
-        let plan = place_segments(&disks, &BTreeMap::new(), 3, 1).expect("enough nodes");
+        let plan = place(&disks, &BTreeMap::new(), 3, 1).expect("enough nodes");
         assert_eq!(drawn(&plan), "2:20 3:30 4:40");
-        let plan = place_segments(&disks[..3], &BTreeMap::from([(NodeId(2), 9), (NodeId(3), 8)]), 3, 1);
+        let plan = place(&disks[..3], &BTreeMap::from([(NodeId(2), 9), (NodeId(3), 8)]), 3, 1);
         assert_eq!(drawn(&plan.expect("enough nodes")), "3:30 2:20 1:10");
     }
 
     #[test]
     fn a_disk_twice_as_large_takes_twice_as_many_copies() {
         let disks = vec![disk(1, 10, 12, 0), disk(2, 20, 6, 0), disk(3, 30, 6, 0)];
-        let plan = place_segments(&disks, &BTreeMap::new(), 1, 8).expect("enough nodes");
+        let plan = place(&disks, &BTreeMap::new(), 1, 8).expect("enough nodes");
         let on = |id| plan.iter().flatten().filter(|c| c.disk == DiskId(id)).count();
         assert_eq!((on(10), on(20), on(30)), (4, 2, 2));
     }
@@ -153,15 +205,15 @@ mod tests {
     #[test]
     fn the_order_of_candidates_does_not_change_the_plan() {
         let mut disks = vec![disk(1, 10, 6, 3), disk(1, 11, 9, 0), disk(2, 20, 6, 1), disk(3, 30, 7, 0)];
-        let plan = place_segments(&disks, &BTreeMap::new(), 2, 9);
+        let plan = place(&disks, &BTreeMap::new(), 2, 9);
         disks.reverse();
-        assert_eq!(plan, place_segments(&disks, &BTreeMap::new(), 2, 9));
+        assert_eq!(plan, place(&disks, &BTreeMap::new(), 2, 9));
     }
 
     #[test]
     fn no_two_copies_share_a_node() {
         let disks = vec![disk(1, 10, 60, 0), disk(1, 11, 60, 0), disk(2, 20, 1, 0)];
-        let plan = place_segments(&disks, &BTreeMap::new(), 2, 20).expect("enough nodes");
+        let plan = place(&disks, &BTreeMap::new(), 2, 20).expect("enough nodes");
         assert!(plan.iter().all(|p| p[0].node != p[1].node));
     }
 
@@ -169,17 +221,17 @@ mod tests {
     fn a_node_that_is_down_takes_a_minority_and_owns_nothing() {
         let mut disks = vec![disk(1, 10, 6, 0), disk(2, 20, 6, 0), disk(3, 30, 6, 0)];
         disks[0].up = false;
-        let plan = place_segments(&disks, &BTreeMap::new(), 3, 2).expect("two of three are up");
+        let plan = place(&disks, &BTreeMap::new(), 3, 2).expect("two of three are up");
         assert_eq!(drawn(&plan), "2:20 3:30 1:10\n3:30 2:20 1:10");
         disks[1].up = false;
         let refused = PlaceError { need: 3, have: 3, up: 1, need_up: 2 };
-        assert_eq!(place_segments(&disks, &BTreeMap::new(), 3, 2), Err(refused));
+        assert_eq!(place(&disks, &BTreeMap::new(), 3, 2), Err(refused));
     }
 
     #[test]
     fn too_few_nodes_are_refused_with_their_number() {
         let disks = vec![disk(1, 10, 6, 0), disk(1, 11, 6, 0)];
         let refused = PlaceError { need: 2, have: 1, up: 1, need_up: 2 };
-        assert_eq!(place_segments(&disks, &BTreeMap::new(), 2, 1), Err(refused));
+        assert_eq!(place(&disks, &BTreeMap::new(), 2, 1), Err(refused));
     }
 }

@@ -168,7 +168,9 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         E::RollbackUnfinished { name } => {
             return (
                 Conflict,
-                format!("run the rollback again; `holdfast volume snapshots {name}` lists the choices"),
+                format!(
+                    "run the rollback again, to a snapshot that includes this volume; `holdfast volume snapshots {name}` lists them"
+                ),
             );
         }
         E::ChainTooLong { .. } => {

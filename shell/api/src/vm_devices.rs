@@ -2,6 +2,7 @@
 //! at the next start.
 
 use crate::backend::Answer;
+use crate::bin::Deleted;
 use crate::client::Client;
 use crate::endpoint::{Empty, Endpoint, Role};
 use crate::error::ApiError;
@@ -71,6 +72,15 @@ pub struct RemoveVmDisk {
     pub delete: bool,
 }
 
+/// A virtual machine after one of its disks was detached.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct VmAfterDetach {
+    #[serde(flatten)]
+    pub vm: Vm,
+    /// The result of deleting the disk's volume; null if it was kept.
+    pub deleted: Option<Deleted>,
+}
+
 const CHANGE: Endpoint<String, Empty, ChangeVm, Vm> =
     Endpoint::patch("/v1/vms/{vm}", Role::Admin, "Change a virtual machine's settings").dry_run().if_match();
 const ADD_DISK: Endpoint<String, Empty, AddVmDisk, Vm> = Endpoint::post(
@@ -79,7 +89,7 @@ const ADD_DISK: Endpoint<String, Empty, AddVmDisk, Vm> = Endpoint::post(
     "Attach a disk to a running or stopped virtual machine",
 )
 .dry_run();
-const REMOVE_DISK: Endpoint<(String, String), RemoveVmDisk, Empty, Vm> = Endpoint::delete(
+const REMOVE_DISK: Endpoint<(String, String), RemoveVmDisk, Empty, VmAfterDetach> = Endpoint::delete(
     "/v1/vms/{vm}/disks/{volume}",
     Role::Admin,
     "Detach a disk, identified by its volume, once the guest releases it",
@@ -103,7 +113,12 @@ pub trait VmDevices {
     /// Attaches a disk. The VM may be running.
     fn add_vm_disk(&self, name: String, request: AddVmDisk) -> Answer<'_, Vm>;
     /// Detaches the disk backed by `volume` once the guest releases it.
-    fn remove_vm_disk(&self, name: String, volume: String, request: RemoveVmDisk) -> Answer<'_, Vm>;
+    fn remove_vm_disk(
+        &self,
+        name: String,
+        volume: String,
+        request: RemoveVmDisk,
+    ) -> Answer<'_, VmAfterDetach>;
     /// Attaches a network interface. The VM may be running.
     fn add_vm_interface(&self, name: String, request: CreateInterface) -> Answer<'_, Vm>;
     /// Detaches the interface with this MAC address once the guest releases it.
@@ -135,7 +150,12 @@ impl Client {
         self.send(&ADD_DISK, name.into(), request).await
     }
     /// See [`VmDevices::remove_vm_disk`].
-    pub async fn remove_vm_disk(&self, name: &str, volume: &str, delete: bool) -> Result<Vm, ApiError> {
+    pub async fn remove_vm_disk(
+        &self,
+        name: &str,
+        volume: &str,
+        delete: bool,
+    ) -> Result<VmAfterDetach, ApiError> {
         self.query(&REMOVE_DISK, (name.into(), volume.into()), &RemoveVmDisk { delete }).await
     }
     /// See [`VmDevices::add_vm_interface`].

@@ -129,6 +129,6 @@ fn a_flattening_that_lacks_space_is_refused_before_it_copies() {
         cluster.json(1, &["disk", "ls"])[0]["free"].as_u64().is_some_and(|free| free < extents << 20)
     });
     let refusal = cluster.refused(1, &["volume", "flatten", "child"]);
-    assert!(refusal.contains(&format!("needs {extents} MiB")), "{refusal}");
+    assert!(refusal.contains(&format!("needs up to {extents} MiB")), "{refusal}");
     assert_eq!(cluster.json(1, &["volume", "snapshots", "child"])["current"]["total"], 0);
 }

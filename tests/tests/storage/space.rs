@@ -37,6 +37,10 @@ fn jobs_that_do_not_fit_are_refused_with_figures_and_those_that_only_seem_large_
     cluster.run(1, "backup now demo");
     touch(&cluster, VOLUME, JOB_EXTENTS, 3);
     until("the versions are written", LIMIT, || cluster.allocated(1) > 2 * JOB_EXTENTS);
+    cluster.run(1, "volume create wiped --size 64M");
+    let (mut wiped, allocated) = (cluster.open(1, "wiped"), cluster.allocated(1));
+    (0..JOB_EXTENTS).for_each(|extent| wiped.write(extent * MIB, &[0; BLOCK]).expect("a write"));
+    until("the zeros have their extents", LIMIT, || cluster.allocated(1) >= allocated + JOB_EXTENTS);
     cluster.run(1, "volume create ballast --size 1G");
     touch(&cluster, "ballast", cluster.metric(1, "holdfast_extents_for_new_data") as u64 - LEFT_EXTENTS, 1);
     until("the free space is reported", LIMIT, || reported_free(&cluster) < (LEFT_EXTENTS + 11) * MIB);
@@ -55,7 +59,7 @@ fn jobs_that_do_not_fit_are_refused_with_figures_and_those_that_only_seem_large_
     ] {
         let said = cluster.refused(1, &job.split(' ').collect::<Vec<_>>());
         assert!(
-            said.contains("the job needs 24 MiB, but disk") && said.contains("MiB free"),
+            said.contains("the job needs up to 24 MiB, but disk") && said.contains("MiB free"),
             "{job}: {said}"
         );
         assert_eq!(state(), before, "{job}");
@@ -64,6 +68,12 @@ fn jobs_that_do_not_fit_are_refused_with_figures_and_those_that_only_seem_large_
     cluster.fill(VOLUME, 0..1, 4);
 
     cluster.run(1, &format!("image add zeros {}", path("zeros.raw")));
+    let mut convert = std::process::Command::new("qemu-img");
+    convert.args(["convert", "-S", "0", "-O", "qcow2", &path("zeros.raw"), &path("zeros.qcow2")]);
+    assert!(convert.status().expect("qemu-img runs").success());
+    cluster.run(1, &format!("image add preallocated {}", path("zeros.qcow2")));
+    cluster.run(1, "volume clone wiped flat");
+    cluster.run(1, "volume flatten flat");
     cluster.run(1, "volume rollback demo recent --force");
     cluster.assert_content(1, VOLUME, &[(blocks, 2)]);
 

@@ -57,7 +57,8 @@ fn disks_and_interfaces_come_and_go_under_a_running_guest() {
     );
     cluster.cli(1, &["vm", "disk", "add", "web", "--volume", "web-2"]);
     until("the guest has it again", LIMIT, || guest("head -n 1 /dev/vdb").contains("kept"));
-    cluster.cli(1, &["vm", "disk", "rm", "web", "web-2", "--delete", "--yes"]);
+    let said = cluster.run(1, "vm disk rm web web-2 --delete --yes");
+    assert!(said.contains("Volume web-2 is deleted. It stays in the bin"), "{said}");
     let volumes = cluster.json(1, &["volume", "ls"]);
     assert!(volumes.as_array().expect("a list").iter().all(|v| v["name"] != "web-2"), "{volumes}");
 

@@ -117,3 +117,16 @@ fn a_rollback_or_clone_never_leaves_out_a_disk_unless_it_is_told_to() {
     assert_eq!(cluster.vm("db-2")["disks"][0]["volume"], "db-2-alt");
     cluster.assert_content(1, "db-2-2", &[(0..1, 1)]);
 }
+
+#[test]
+fn the_rollback_of_a_running_vm_needs_no_space_for_the_empty_part_of_a_grown_disk() {
+    let cluster = Cluster::start(1);
+    cluster.wait_for_snapshots();
+    cluster.add_image();
+    cluster.run(1, "vm run tiny db --memory 128M --stopped");
+    cluster.run(1, "vm disk add db --size 8M");
+    cluster.run(1, "vm snapshot db good");
+    cluster.run(1, "volume resize db-2 --size 2G");
+    cluster.run(1, "vm start db");
+    cluster.run(1, "vm rollback db good --restart");
+}

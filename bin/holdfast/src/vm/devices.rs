@@ -147,7 +147,7 @@ Unmount the disk in the guest first. The volume is kept unless you pass --delete
         /// Volume that backs the disk
         #[arg(value_parser = value::name)]
         volume: String,
-        /// Also delete the volume and its data
+        /// Also delete the volume; it stays in the bin for up to 7 days
         #[arg(long)]
         delete: bool,
         /// Skip the confirmation prompt; required without a terminal
@@ -158,20 +158,25 @@ Unmount the disk in the guest first. The volume is kept unless you pass --delete
 
 impl Disk {
     pub(super) fn run(self, context: &Context) -> Result<(), Failure> {
-        let vm = match self {
+        match self {
             Disk::Add { name, volume, size, copies, pool, force } => {
                 let request = AddVmDisk { volume, size, copies, pool, force };
-                context.call(|c| async move { c.add_vm_disk(&name, &request).await })?
+                show(context, &context.call(|c| async move { c.add_vm_disk(&name, &request).await })?)
             }
             Disk::Rm { name, volume, delete, yes } => {
                 if delete {
                     let what = format!("This deletes volume {volume} and all its data.");
                     crate::volume::require_confirmation(yes, &volume, &what)?;
                 }
-                context.call(|c| async move { c.remove_vm_disk(&name, &volume, delete).await })?
+                let volume = &volume;
+                let done = context.call(|c| async move { c.remove_vm_disk(&name, volume, delete).await })?;
+                let mut text = super::text(&done.vm);
+                if let Some(deleted) = &done.deleted {
+                    text += &format!("\n\nVolume {volume} is deleted.{}", crate::bin::deleted_text(deleted));
+                }
+                output::done(context.json(), &done, &text)
             }
-        };
-        show(context, &vm)
+        }
     }
 }
 

@@ -4,11 +4,13 @@
 //! space, and then overwrites the blocks that differ. If it ends before the claim, it leaves no trace. If it is
 //! interrupted while writing, the volumes stay read-only until another rollback succeeds.
 
-use super::vms::set_writer;
+use super::vms::{self, set_writer};
 use super::{Changed, Outcome, snapshots, tasks};
-use crate::{ClusterMap, CommandError, NewTask, Rollback, SingleResult, TaskId, UnixSeconds};
-use alloc::vec::Vec;
-use holdfast_types::{ProcessId, SnapshotId, VolumeId};
+use crate::{
+    ClusterMap, CommandError, NewTask, Rollback, SingleResult, Subject, TaskId, TaskWork, UnixSeconds,
+};
+use alloc::{format, vec::Vec};
+use holdfast_types::{ProcessId, SnapshotId, VmId, VolumeId};
 
 /// Fails if the volume is being rolled back, or its rollback was interrupted.
 pub(super) fn check_none(map: &ClusterMap, volume: VolumeId) -> Result<(), CommandError> {
@@ -48,21 +50,50 @@ pub(super) fn begin(
             _ => {}
         }
     }
+    if let TaskWork::Rollback(Subject::Vm(vm)) = task.work {
+        check_disks(map, vm, snapshots)?;
+    }
     let task = tasks::begin(map, task, now)?;
     for id in snapshots {
         let has_begun = map.rollbacks.contains_key(&id.volume);
-        let rollback = Rollback { snapshot: id.number, task: Some(task), has_begun, unused_snapshot: None };
+        let rollback =
+            Rollback { snapshot: id.number, task: Some(task), has_begun, unused_snapshot: Vec::new() };
         map.rollbacks.insert(id.volume, rollback.into());
         set_writer(map, id.volume, Some(ProcessId(map.version + 1)));
     }
     Ok((SingleResult::Task(task), Changed::Yes))
 }
 
+/// Fails if a VM has lost a disk of the snapshot, or if an unfinished rollback would remain on another disk.
+fn check_disks(map: &ClusterMap, vm: VmId, snapshots: &[SnapshotId]) -> Result<(), CommandError> {
+    let vm = vms::find(map, vm)?;
+    if let Some(id) = snapshots.iter().find(|id| vm.definition.volumes().all(|volume| volume != id.volume)) {
+        let what = format!("disk {}", map.volumes[&id.volume].name);
+        return Err(CommandError::NoSuchDevice { vm: vm.name.clone(), what });
+    }
+    let mut others = vm.definition.volumes().filter(|volume| snapshots.iter().all(|id| id.volume != *volume));
+    others.try_for_each(|volume| check_none(map, volume))
+}
+
+/// Gives the snapshot of the current state to its rollback. Deletes it if the task has ended meanwhile.
+pub(super) fn snapshot_taken(map: &mut ClusterMap, parts: &[SnapshotId]) {
+    let mut is_needed = false;
+    for part in parts {
+        if let Some(rollback) = map.rollbacks.get_mut(&part.volume).filter(|r| r.task.is_some()) {
+            rollback.make_mut().unused_snapshot.extend(parts);
+            is_needed = true;
+        }
+    }
+    if !is_needed {
+        snapshots::delete(map, parts);
+    }
+}
+
 /// Records that a task may write from now on.
 pub(super) fn task_has_space(map: &mut ClusterMap, task: TaskId) {
     for rollback in map.rollbacks.values_mut().filter(|rollback| rollback.task == Some(task)) {
         let rollback = rollback.make_mut();
-        (rollback.has_begun, rollback.unused_snapshot) = (true, None);
+        (rollback.has_begun, rollback.unused_snapshot) = (true, Vec::new());
     }
 }
 
@@ -71,16 +102,15 @@ pub(super) fn task_ended(map: &mut ClusterMap, task: TaskId, has_failed: bool) {
     let of_task = map.rollbacks.iter().filter(|(_, rollback)| rollback.task == Some(task));
     let of_task: Vec<(VolumeId, Rollback)> =
         of_task.map(|(volume, rollback)| (*volume, Rollback::clone(rollback))).collect();
-    for (volume, rollback) in of_task {
+    for (volume, mut rollback) in of_task {
+        let unused = core::mem::take(&mut rollback.unused_snapshot);
         if has_failed && rollback.has_begun {
-            map.rollbacks.insert(volume, Rollback { task: None, unused_snapshot: None, ..rollback }.into());
+            map.rollbacks.insert(volume, Rollback { task: None, ..rollback }.into());
             set_writer(map, volume, Some(ProcessId::NOBODY));
         } else {
             map.rollbacks.remove(&volume);
             set_writer(map, volume, None);
         }
-        if let Some(number) = rollback.unused_snapshot {
-            snapshots::delete(map, &[SnapshotId { volume, number }]);
-        }
+        snapshots::delete(map, &unused);
     }
 }

@@ -154,12 +154,11 @@ fn finish(map: &mut ClusterMap, subject: Subject, ids: &[SnapshotId], was_frozen
     for id in ids {
         release_writers(map, *id);
         change(map, *id, |snapshot| (snapshot.is_pending, snapshot.was_frozen) = (false, was_frozen));
-        if let Some(rollback) = map.rollbacks.get_mut(&id.volume).filter(|_| kind == SnapshotKind::Rollback) {
-            rollback.make_mut().unused_snapshot = Some(id.number);
-        }
     }
-    if kind == SnapshotKind::Scheduled {
-        apply_retention(map, subject);
+    match kind {
+        SnapshotKind::Scheduled => apply_retention(map, subject),
+        SnapshotKind::Rollback => rollback::snapshot_taken(map, ids),
+        _ => {}
     }
     Ok((SingleResult::Done, Changed::Yes))
 }

@@ -3,6 +3,7 @@
 
 use super::{Changed, Outcome, check_limit, check_name, snapshots};
 use crate::mix::mix;
+use crate::space::Room;
 use crate::{
     ClusterMap, CommandError, MAX_COPIES, MAX_POOLS, MAX_VOLUME_BYTES, OVERCOMMIT, Pool, SingleResult,
     Subject, Tombstone, UnixSeconds, Volume, candidates::candidates,
@@ -61,7 +62,7 @@ pub(super) fn create(map: &mut ClusterMap, new: NewVolume) -> Outcome {
         return Err(CommandError::CannotShrink { name: new.name, current: inherited, asked: new.size });
     }
     check_capacity(map, &new.pool, new.copies, (new.size, inherited), None)?;
-    let plan = plan_segments(map, &new.pool, new.copies, segment_count(new.size))?;
+    let plan = plan_segments(map, &new.pool, new.copies, 0, new.size)?;
     map.next_volume += 1;
     let unique_id = unique_id(map.cluster, id);
     add_segments(map, id, new.copies, 0, plan);
@@ -83,7 +84,7 @@ pub(super) fn resize(map: &mut ClusterMap, volume: VolumeId, size: u64) -> Outco
     let have = segment_count(v.size);
     let copies = v.copies;
     check_capacity(map, &v.pool, copies, (size, inherited_bytes(map, volume)), Some(volume))?;
-    let plan = plan_segments(map, &v.pool, copies, segment_count(size) - have)?;
+    let plan = plan_segments(map, &v.pool, copies, have, size)?;
     add_segments(map, volume, copies, have, plan);
     if let Some(v) = map.volumes.get_mut(&volume) {
         v.size = size;
@@ -241,15 +242,20 @@ fn check_capacity(
     })
 }
 
+/// Places the segments of a volume of `size` bytes, from the index `first` on.
 fn plan_segments(
     map: &ClusterMap,
     pool: &str,
     copies: u8,
-    count: u32,
+    first: u32,
+    size: u64,
 ) -> Result<Vec<Placement>, CommandError> {
     let owned = map.owned_by_node();
     let candidates = candidates(map, pool);
-    place_segments(&candidates, &owned, usize::from(copies), count).map_err(|e| {
+    let room = Room::new(map);
+    let lengths =
+        (first..segment_count(size)).map(|index| SEGMENT_BYTES.min(size - u64::from(index) * SEGMENT_BYTES));
+    place_segments(&candidates, |disk| room.on(disk), &owned, usize::from(copies), lengths).map_err(|e| {
         CommandError::NotEnoughDisks {
             pool: pool.into(),
             copies,

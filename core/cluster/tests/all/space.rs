@@ -70,7 +70,7 @@ fn a_refusal_has_the_figures_of_the_disk_that_lacks_most_and_changes_nothing() {
     let refused = apply(&mut map, Command::ClaimSpace { task, need: both }).expect_err("it does not fit");
     assert_eq!(
         refused.to_string(),
-        "too little space: the job needs 300 MiB, but disk /dev/sd0 of node 2 has 512 MiB free and keeps \
+        "too little space: the job needs up to 300 MiB, but disk /dev/sd0 of node 2 has 512 MiB free and keeps \
          422.40 MiB for other writes"
     );
     assert_eq!(map, before);
@@ -246,4 +246,23 @@ fn balancing_and_evacuation_leave_a_task_its_space() {
     fail(&mut evacuating, task);
     assert_eq!(plan_balance(&map, "default", 0, 1)[0].to.disk, empty);
     assert_eq!(plan(&evacuating).replacements[0].to.disk, empty);
+}
+
+#[test]
+fn new_segments_avoid_a_disk_whose_room_is_used_or_claimed() {
+    let (mut map, first, second) = (cluster(1, 1, 1), disk_of(1, 0), disk_of(1, 1));
+    add_disk(&mut map, 1, 1);
+    let create = |map: &mut ClusterMap, name: &str, size| {
+        let (name, pool) = (name.into(), "default".into());
+        let command = Command::CreateVolume { name, size, copies: 1, pool, created: NOW };
+        let CommandResult::Volume(volume) = must(map, command) else { panic!("it creates a volume") };
+        map.segments[&SegmentId { volume, index: 0 }].members[0].disk
+    };
+    set_room(&mut map, first, 100 * MIB);
+    assert_eq!(["a", "b", "c"].map(|name| create(&mut map, name, 300 * MIB)), [second; 3]);
+    assert_eq!(create(&mut map, "small", 100 * MIB), first);
+    set_room(&mut map, first, GIB);
+    let task = new_task(&mut map);
+    assert_eq!(claim(&mut map, task, need(0, 900 * MIB)), Ok(()));
+    assert_eq!(create(&mut map, "d", 300 * MIB), second);
 }

@@ -15,7 +15,7 @@ const RESERVATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of versions in a credit, unless the owner needs more.
 const MAX_CREDIT_BLOCKS: u64 = 2048;
 /// Divisor for the share of the spare space that all credits together may take, unless their owners need more.
-/// One credit takes the same share of what the others have left of that.
+/// A single credit takes the same share of what the others have left of that.
 const CREDIT_DIVISOR: u64 = 8;
 
 impl Disk {

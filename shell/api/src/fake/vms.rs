@@ -12,7 +12,7 @@ use crate::list::{List, ListQuery};
 use crate::maintenance::{Maintenance, Maintenances, SetMaintenance, VmRelocation};
 use crate::stats::{Chart, Line, Statistics, Stats, StatsQuery, Unit};
 use crate::tasks::{Progress, Task, TaskState, Tasks, Wait};
-use crate::vm_devices::{AddVmDisk, ChangeVm, RemoveVmDisk, VmDevices};
+use crate::vm_devices::{AddVmDisk, ChangeVm, RemoveVmDisk, VmAfterDetach, VmDevices};
 use crate::vms::{
     CreateInterface, CreateVm, DeleteVm, FreezeVm, Frozen, MigrateVm, Vm, VmAction, VmDisk, VmState, Vms,
 };
@@ -120,8 +120,13 @@ impl VmDevices for Fake {
     fn add_vm_disk(&self, name: String, _request: AddVmDisk) -> Answer<'_, Vm> {
         answer(find(&name))
     }
-    fn remove_vm_disk(&self, name: String, _volume: String, _request: RemoveVmDisk) -> Answer<'_, Vm> {
-        answer(find(&name))
+    fn remove_vm_disk(
+        &self,
+        name: String,
+        _volume: String,
+        _request: RemoveVmDisk,
+    ) -> Answer<'_, VmAfterDetach> {
+        answer(find(&name).map(|vm| VmAfterDetach { vm, deleted: None }))
     }
     fn add_vm_interface(&self, name: String, _request: CreateInterface) -> Answer<'_, Vm> {
         answer(find(&name))

@@ -90,6 +90,11 @@ pub(super) fn snapshot_export(map: &ClusterMap, id: SnapshotId) -> Result<String
     Ok(format!("{name}={}", id.export_id().0))
 }
 
+/// Returns the NBD export from which a volume's current state is read.
+pub(super) fn volume_export(map: &ClusterMap, volume: VolumeId) -> Result<String, ApiError> {
+    Ok(format!("{}={}", map.export_name(volume).ok_or_else(deleted)?, volume.0))
+}
+
 /// Returns the NBD export through which the task that holds a volume writes it.
 pub(super) fn task_export(map: &ClusterMap, volume: VolumeId) -> Result<String, ApiError> {
     let writer = map.writers.get(&volume).and_then(|writer| writer.process);

@@ -1,4 +1,4 @@
-//! The worker: a child process of the daemon that moves bulk data for one backup, restore or rollback.
+//! The worker: a child process of the daemon that moves bulk data for one backup, restore or rollback, or counts it.
 //!
 //! A worker may need much memory, and may hang on a dead share. As a process, it can be killed, and cannot harm the
 //! daemon. It reads one [`Job`] from its standard input, and writes [`Report`]s as JSON lines. It exits when its
@@ -10,6 +10,7 @@ mod rollback;
 
 use holdfast_api::tasks::Progress;
 use holdfast_backup::{Error, ErrorKind, Target};
+use holdfast_types::{EXTENT_BYTES, ExtentIndex, SEGMENT_BYTES};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::io::{self, Read, Write};
@@ -26,6 +27,8 @@ pub(crate) enum Job {
     /// Compares like a rollback, but writes nothing. Result: for each volume, the bytes that the rollback would add
     /// to a copy, by segment index, as `Vec<BTreeMap<u32, u64>>`.
     MeasureRollback(Vec<VolumeRollback>),
+    /// Reads extents of one segment. Result: the bytes of those that hold anything but zeros, as `u64`.
+    CountData { export: String, segment: u32, extents: Vec<ExtentIndex> },
     /// Result: that of the operation, and the damage that it has bypassed, as `(_, Option<String>)`.
     Repository(Target, Operation),
 }
@@ -115,9 +118,25 @@ pub fn run() -> io::Result<()> {
         Job::MeasureRollback(volumes) => {
             rollback::measure(&volumes).map(|bytes| json!(bytes)).map_err(volume_error)
         }
+        Job::CountData { export, segment, extents } => {
+            count_data(&export, segment, &extents).map(|bytes| json!(bytes)).map_err(volume_error)
+        }
         Job::Repository(target, operation) => repository::run(&target, operation),
     };
     send(&Report::Done(done))
+}
+
+fn count_data(export: &str, segment: u32, extents: &[ExtentIndex]) -> io::Result<u64> {
+    let (mut volume, mut bytes) = (nbd::Nbd::connect(export)?, 0);
+    let (mut data, zeros) = (vec![0; EXTENT_BYTES], vec![0; EXTENT_BYTES]);
+    for extent in extents {
+        volume.read(
+            u64::from(segment) * SEGMENT_BYTES + u64::from(extent.0) * EXTENT_BYTES as u64,
+            &mut data,
+        )?;
+        bytes += if data == zeros { 0 } else { EXTENT_BYTES as u64 };
+    }
+    Ok(bytes)
 }
 
 fn send(report: &Report) -> io::Result<()> {

@@ -2,7 +2,7 @@
 
 use super::clones::take;
 use super::devices::{add, attach, remove};
-use super::vms::{NOW, new_vm};
+use super::vms::{NOW, new_vm, start};
 use super::*;
 
 const WEB: Subject = Subject::Vm(VmId(1));
@@ -10,6 +10,66 @@ const WEB: Subject = Subject::Vm(VmId(1));
 fn listed(map: &ClusterMap, subject: Subject) -> Vec<(String, Vec<u64>)> {
     let all = map.snapshots_of(subject).into_iter();
     all.map(|(snapshot, ids)| (snapshot.name.clone(), ids.iter().map(|id| id.volume.0).collect())).collect()
+}
+
+fn roll_back(snapshots: &[SnapshotId]) -> Command {
+    let task = NewTask { work: TaskWork::Rollback(WEB), ..NewTask::default() }.into();
+    Command::Snapshot(SnapshotCommand::Rollback { snapshots: snapshots.to_vec(), task, now: NOW })
+}
+
+fn cancel(map: &mut ClusterMap) {
+    let task = TaskId(map.last_task);
+    ok(map, Command::EndTask { task, error: "cancelled".into(), now: NOW });
+}
+
+/// Returns a map with a VM, and a snapshot that lacks the VM's second disk.
+fn with_later_disk() -> (ClusterMap, Vec<SnapshotId>) {
+    let mut map = cluster(3);
+    ok(&mut map, new_vm("web", &["a"], false));
+    let old = take(&mut map, WEB, "old", SnapshotKind::Manual);
+    ok(&mut map, add("later"));
+    (map, old)
+}
+
+#[test]
+fn a_rollback_that_ends_before_its_claim_leaves_no_snapshot_on_any_disk() {
+    let (mut map, old) = with_later_disk();
+    ok(&mut map, roll_back(&old));
+    take(&mut map, WEB, "before", SnapshotKind::Rollback);
+    assert_eq!(listed(&map, WEB), [("old".into(), vec![1]), ("before".into(), vec![1, 2])]);
+    cancel(&mut map);
+    assert_eq!(listed(&map, WEB), [("old".into(), vec![1])]);
+
+    ok(&mut map, roll_back(&old));
+    cancel(&mut map);
+    take(&mut map, WEB, "late", SnapshotKind::Rollback);
+    assert_eq!(listed(&map, WEB), [("old".into(), vec![1])]);
+}
+
+#[test]
+fn a_rollback_must_include_each_disk_whose_rollback_was_interrupted() {
+    let (mut map, old) = with_later_disk();
+    let both = take(&mut map, WEB, "both", SnapshotKind::Manual);
+    ok(&mut map, roll_back(&both));
+    let task = TaskId(map.last_task);
+    ok(&mut map, Command::ClaimSpace { task, need: SpaceNeed::default() });
+    cancel(&mut map);
+    assert!(refused(&mut map, roll_back(&old)).contains("the rollback of volume later was interrupted"));
+    ok(&mut map, roll_back(&both));
+}
+
+#[test]
+fn a_disk_is_left_out_of_a_rollback_as_soon_as_its_detaching_is_requested() {
+    let (mut map, _) = with_later_disk();
+    let both = take(&mut map, WEB, "both", SnapshotKind::Manual);
+    let mut stopped = map.clone();
+    ok(&mut map, start(1, None, 1));
+    assert_eq!(map.left_out(WEB, &both), []);
+    ok(&mut map, remove(2));
+    assert_eq!(map.left_out(WEB, &both), [LeftOut::Detached(VolumeId(2))]);
+
+    ok(&mut stopped, remove(2));
+    assert!(refused(&mut stopped, roll_back(&both)).contains("web has no disk later"));
 }
 
 fn disk_names(map: &ClusterMap, vm: &str) -> Vec<String> {

@@ -95,7 +95,9 @@ pub(super) fn find_whole_snapshot(
             LeftOut::Detached(_) if purpose == Purpose::Clone => {}
             LeftOut::Detached(volume) => {
                 ids.retain(|id| id.volume != volume);
-                faults.push(format!("disk {} is detached", volume_name(map, volume)));
+                let state =
+                    if map.volumes_of(subject).contains(&volume) { "being detached" } else { "detached" };
+                faults.push(format!("disk {} is {state}", volume_name(map, volume)));
             }
             LeftOut::Deleted(volume) => {
                 faults.push(format!("its part on disk {} was deleted", volume_name(map, volume)))

@@ -11,7 +11,7 @@ use holdfast_api::snapshots::{CreateClone, SubjectType};
 use holdfast_api::tasks::Task;
 use holdfast_api::volumes::Volume;
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, NewDisk, NewVm, SnapshotCommand, Subject,
+    ClusterMap, Command, CommandError, CommandResult, NewDisk, NewVm, SnapshotCommand, Subject, Vm,
 };
 use holdfast_types::{SnapshotId, SnapshotKind};
 
@@ -39,6 +39,14 @@ impl NodeBackend {
         }
     }
 
+    /// Deletes the snapshot that [`Self::origin`] took for a clone that failed. It stays if it has a clone after all.
+    async fn release_origin(&self, request: &CreateClone, snapshots: Vec<SnapshotId>) {
+        if request.snapshot.is_none() {
+            // Ignore the error, because the leader deletes an unused origin later.
+            let _ = self.propose(Command::Snapshot(SnapshotCommand::Delete { snapshots })).await;
+        }
+    }
+
     pub(super) async fn make_volume_clone(
         &self,
         name: String,
@@ -48,7 +56,11 @@ impl NodeBackend {
         let origin = self.origin(&map, find_subject(&map, SubjectType::Volume, &name)?, &request).await?;
         let (origin, now) = (*origin.first().ok_or_else(deleted)?, unix_seconds());
         let command = Command::Snapshot(SnapshotCommand::Clone { origin, name: request.name.clone(), now });
-        let CommandResult::Volume(id) = self.propose(command).await? else { return Err(unexpected_result()) };
+        let created = self.propose(command).await;
+        if created.is_err() {
+            self.release_origin(&request, vec![origin]).await;
+        }
+        let CommandResult::Volume(id) = created? else { return Err(unexpected_result()) };
         self.audit("volume-created", format!("volume {} created as a clone of {name}", request.name));
         let map = self.newest_map().await;
         map.volumes.get(&id).map(|volume| view::volume(&map, volume)).ok_or_else(deleted)
@@ -58,7 +70,20 @@ impl NodeBackend {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, &name)?;
         let origins = self.origin(&map, Subject::Vm(vm.id), &request).await?;
-        let map = self.newest_map().await;
+        let created = self.create_vm_from(vm, &origins, &request).await;
+        if created.is_err() {
+            self.release_origin(&request, origins).await;
+        }
+        created
+    }
+
+    async fn create_vm_from(
+        &self,
+        vm: &Vm,
+        origins: &[SnapshotId],
+        request: &CreateClone,
+    ) -> Result<Task, ApiError> {
+        let (map, name) = (self.newest_map().await, &vm.name);
         let source = |origin: &SnapshotId| {
             let (volume, size) = (map.volumes.get(&origin.volume)?, map.snapshot(*origin)?.size);
             Some(DiskSource { size, pool: volume.pool.clone(), copies: volume.copies, origin: Some(*origin) })
@@ -66,7 +91,7 @@ impl NodeBackend {
         let sources: Vec<DiskSource> =
             origins.iter().map(source).collect::<Option<_>>().ok_or_else(deleted)?;
         let (new, _) =
-            Blueprint::of(&map, vm, &origins).ok_or_else(deleted)?.new_vm(&map, &request.name, &sources)?;
+            Blueprint::of(&map, vm, origins).ok_or_else(deleted)?.new_vm(&map, &request.name, &sources)?;
         let what = format!("clone virtual machine {name} as {}", request.name);
         let new = NewVm { task: Some(self.new_task(&map, what.clone()).into()), ..new };
         self.propose(Command::CreateVm(new.into())).await?;

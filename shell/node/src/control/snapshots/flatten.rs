@@ -3,19 +3,20 @@
 //! The task keeps no state. It asks which blocks are still inherited, so another run continues where one has ended.
 
 use super::api::find_subject;
-use super::queries::ask_segment;
+use super::queries::blocks;
 use crate::control::api::{NodeBackend, unexpected_result};
-use crate::control::worker::deleted;
+use crate::control::worker::{self, deleted, volume_export};
 use crate::control::{Shared, space, unix_seconds};
+use crate::worker::Job;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_api::snapshots::SubjectType;
 use holdfast_api::tasks::{Progress, Task};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    Command, CommandResult, FlattenPlan, NewTask, SnapshotCommand, SpaceNeed, TaskId, TaskWork,
+    Command, CommandResult, FlattenPlan, NewTask, SnapshotCommand, SpaceNeed, Subject, TaskId, TaskWork,
 };
 use holdfast_engine::{Input, SnapshotQuery};
-use holdfast_types::{BlockRange, SEGMENT_BYTES, SegmentId, SnapshotAnswer, VolumeId};
+use holdfast_types::{BlockRange, EXTENT_BYTES, ExtentIndex, SEGMENT_BYTES, SegmentId, VolumeId};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -42,11 +43,23 @@ impl NodeBackend {
     }
 }
 
+/// Flattens the volume. Stops if it is deleted, because copies into the bin would only take space.
 pub(in crate::control) async fn execute(
     shared: &Arc<Shared>,
     volume: VolumeId,
     task: TaskId,
 ) -> Result<(), ApiError> {
+    let mut maps = shared.control.map();
+    tokio::select! {
+        biased;
+        _ = maps.wait_for(|map| map.volumes_of(Subject::Volume(volume)).is_empty()) => {
+            Err(ApiError::new(ErrorKind::NotFound, "the volume was deleted meanwhile"))
+        }
+        done = flatten(shared, volume, task) => done,
+    }
+}
+
+async fn flatten(shared: &Arc<Shared>, volume: VolumeId, task: TaskId) -> Result<(), ApiError> {
     let map = shared.wait_for_newest_map().await;
     shared.data.input(Input::Map(map.clone()));
     let segments = map.segments_to_flatten(volume)?;
@@ -54,12 +67,24 @@ pub(in crate::control) async fn execute(
     let measure = |segment| async move {
         let plan = plan(shared, segment).await?;
         let own = blocks(shared, segment, SnapshotQuery::Own).await?;
-        Ok::<_, ApiError>((plan.bytes_to_copy(), (segment, plan.bytes_needed(&own))))
+        Ok::<_, ApiError>((plan.bytes_to_copy(), (segment, plan.new_extents(&own))))
     };
     let measured = stream::iter(segments.clone()).map(measure).buffered(CONCURRENT_SEGMENTS);
-    let (to_copy, needs): (Vec<u64>, Vec<(SegmentId, u64)>) = measured.try_collect().await?;
+    let (to_copy, new_extents): (Vec<u64>, Vec<(SegmentId, Vec<ExtentIndex>)>) =
+        measured.try_collect().await?;
     let mut need = SpaceNeed::default();
-    needs.into_iter().for_each(|(segment, bytes)| need.add(segment, bytes));
+    new_extents
+        .iter()
+        .for_each(|(segment, extents)| need.add(*segment, (extents.len() * EXTENT_BYTES) as u64));
+    if shared.map().check_space(&need).is_err() {
+        // The origin may hold written zeros, which are not copied. Only reading tells.
+        need = SpaceNeed::default();
+        for (segment, extents) in new_extents.into_iter().filter(|(_, extents)| !extents.is_empty()) {
+            let job =
+                Job::CountData { export: volume_export(&map, volume)?, segment: segment.index, extents };
+            need.add(segment, worker::run(shared, &job, None).await?);
+        }
+    }
     space::claim(shared, task, need).await?;
     let (done, total_bytes) = (&AtomicU64::new(0), to_copy.iter().sum());
     // Plan each segment again, because the plans of a large volume would take much memory.
@@ -80,23 +105,6 @@ pub(in crate::control) async fn execute(
 
 async fn plan(shared: &Shared, segment: SegmentId) -> Result<FlattenPlan, ApiError> {
     Ok(FlattenPlan::new(&blocks(shared, segment, SnapshotQuery::Inherited).await?))
-}
-
-/// Returns runs of `(block count, present)` that cover a segment.
-async fn blocks(
-    shared: &Shared,
-    segment: SegmentId,
-    query: SnapshotQuery,
-) -> Result<Vec<(u32, bool)>, ApiError> {
-    match ask_segment(shared, segment, query).await {
-        Ok(Some(SnapshotAnswer::Blocks { runs, .. })) => Ok(runs),
-        _ if !shared.map().volumes.contains_key(&segment.volume) => Err(deleted()),
-        _ => {
-            let what =
-                format!("no copy of segment {} of the volume, or of its origin, answers", segment.index);
-            Err(ApiError::new(ErrorKind::Unavailable, what))
-        }
-    }
 }
 
 async fn rewrite(shared: &Shared, segment: SegmentId, range: BlockRange) -> Result<(), ApiError> {

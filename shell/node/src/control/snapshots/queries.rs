@@ -2,6 +2,7 @@
 
 use crate::control::Shared;
 use crate::control::api::NEXT_REQUEST_ID;
+use crate::control::worker::deleted;
 use futures::{StreamExt, stream};
 use holdfast_api::snapshots::SpaceUsage;
 use holdfast_api::{ApiError, ErrorKind};
@@ -55,6 +56,23 @@ pub(super) fn ask_segment(
     let (number, answer) = shared.snapshot_queries.expect();
     shared.data.input(Input::QuerySnapshots { number, segment, query });
     answer
+}
+
+/// Returns runs of `(block count, present)` that cover a segment.
+pub(super) async fn blocks(
+    shared: &Shared,
+    segment: SegmentId,
+    query: SnapshotQuery,
+) -> Result<Vec<(u32, bool)>, ApiError> {
+    match ask_segment(shared, segment, query).await {
+        Ok(Some(SnapshotAnswer::Blocks { runs, .. })) => Ok(runs),
+        _ if !shared.map().volumes.contains_key(&segment.volume) => Err(deleted()),
+        _ => {
+            let what =
+                format!("no copy of segment {} of the volume, or of its origin, answers", segment.index);
+            Err(ApiError::new(ErrorKind::Unavailable, what))
+        }
+    }
 }
 
 /// Asks each segment in the first `bytes` of a volume. Returns the answers in order, or `None` if one is missing.

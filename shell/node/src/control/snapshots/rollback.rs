@@ -10,10 +10,11 @@ use holdfast_api::snapshots::Rollback;
 use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    Command, CommandError, DesiredState, NewTask, ResultOf, SingleCommand, SnapshotCommand, SpaceNeed,
-    Subject, TaskId, TaskWork,
+    ClusterMap, Command, CommandError, DesiredState, NewTask, ResultOf, SingleCommand, SnapshotCommand,
+    SpaceNeed, Subject, TaskId, TaskWork,
 };
-use holdfast_types::{SegmentId, SnapshotId, SnapshotKind};
+use holdfast_engine::SnapshotQuery;
+use holdfast_types::{BLOCK_BYTES, SEGMENT_BYTES, SegmentId, SnapshotId, SnapshotKind};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -83,11 +84,12 @@ async fn check_before_stop(
     if map.check_space(&need).is_ok() {
         return Ok(());
     }
-    let taken = keep_current_state(&shared, subject).await?;
+    // The leader deletes a nameless snapshot if this node fails.
+    let taken = take(&shared, subject, String::new(), SnapshotKind::Origin).await?;
     let estimate = async {
         let (map, mut need) = (shared.wait_for_newest_map().await, SpaceNeed::default());
         for &id in &wanted {
-            need.add_ranges(id.volume, queries::changed(&shared, &map, id, part_of(&taken, id)?).await?);
+            add_estimate(&shared, &map, (id, part_of(&taken, id)?), &mut need).await?;
         }
         Ok::<_, ApiError>(need)
     };
@@ -102,9 +104,23 @@ async fn check_before_stop(
     })
 }
 
-async fn keep_current_state(shared: &Arc<Shared>, subject: Subject) -> Result<Vec<SnapshotId>, ApiError> {
-    let name = timed_name(&shared.map(), subject, "before-rollback-");
-    take(shared, subject, name, SnapshotKind::Rollback).await
+/// Adds an upper bound of the space for a volume's return from `current` to `wanted`, without reading data.
+async fn add_estimate(
+    shared: &Shared,
+    map: &ClusterMap,
+    (wanted, current): (SnapshotId, SnapshotId),
+    need: &mut SpaceNeed,
+) -> Result<(), ApiError> {
+    let old_end = map.snapshot(wanted).ok_or_else(deleted)?.size.next_multiple_of(SEGMENT_BYTES);
+    let changed = queries::changed(shared, map, wanted, current).await?;
+    need.add_ranges(wanted.volume, changed.into_iter().map(|range| range.start..range.end.min(old_end)));
+    // The segments that a resize has added return to zeros, so only their data is replaced.
+    for info in map.segments_of(wanted.volume).skip((old_end / SEGMENT_BYTES) as usize) {
+        let runs = queries::blocks(shared, info.key.segment, SnapshotQuery::Own).await?;
+        let blocks: u32 = runs.iter().filter(|(_, is_present)| *is_present).map(|(count, _)| count).sum();
+        need.add(info.key.segment, u64::from(blocks) * BLOCK_BYTES as u64);
+    }
+    Ok(())
 }
 
 /// Returns the part of a snapshot that is of the same volume as `other`.
@@ -119,7 +135,8 @@ pub(in crate::control) async fn execute(
     subject: Subject,
     task: TaskId,
 ) -> Result<(), ApiError> {
-    let taken = keep_current_state(shared, subject).await?;
+    let name = timed_name(&shared.map(), subject, "before-rollback-");
+    let taken = take(shared, subject, name, SnapshotKind::Rollback).await?;
     let map = shared.wait_for_newest_map().await;
     let (mut ids, mut volumes, mut need) = (Vec::new(), Vec::new(), SpaceNeed::default());
     for (&volume, rollback) in map.rollbacks.iter().filter(|(_, rollback)| rollback.task == Some(task)) {

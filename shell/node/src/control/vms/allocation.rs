@@ -23,6 +23,14 @@ struct Run {
     start: u64,
     length: u64,
     zero: bool,
+    /// The position in the file, if the data is stored there as it is. Images of several files are refused earlier.
+    offset: Option<u64>,
+}
+
+impl Run {
+    fn range(&self) -> Range<u64> {
+        self.start..self.start + self.length
+    }
 }
 
 /// Claims the space for all imports at once, so that none begins unless all fit.
@@ -32,21 +40,21 @@ pub(super) async fn claim(shared: &Shared, task: TaskId, imports: &[Import<'_>])
     }
     let mut allocated = Vec::new();
     for import in imports {
-        allocated.push(allocated_ranges(shared, import).await?);
+        allocated.push(allocated_runs(shared, import).await?);
     }
-    let need = |allocated: &[Vec<Range<u64>>]| {
+    let need = |allocated: &[Vec<Run>]| {
         let mut need = SpaceNeed::default();
         imports
             .iter()
             .zip(allocated)
-            .for_each(|(import, ranges)| need.add_ranges(import.volume, ranges.clone()));
+            .for_each(|(import, runs)| need.add_ranges(import.volume, runs.iter().map(Run::range)));
         need
     };
     if shared.newest_map().await.check_space(&need(&allocated)).is_err() {
         // A block device or a preallocated file may hold mostly zeros, which are not copied. Only reading tells.
-        for (import, ranges) in imports.iter().zip(&mut allocated) {
-            if import.format == "raw" && Path::new(import.source).is_absolute() {
-                *ranges = without_zeros(import.source, ranges)
+        for (import, runs) in imports.iter().zip(&mut allocated) {
+            if Path::new(import.source).is_absolute() {
+                *runs = without_zeros(import.source, std::mem::take(runs))
                     .await
                     .map_err(|e| format!("{}: {e}", import.source))?;
             }
@@ -55,8 +63,8 @@ pub(super) async fn claim(shared: &Shared, task: TaskId, imports: &[Import<'_>])
     space::claim(shared, task, need(&allocated)).await.map_err(|e| e.to_string())
 }
 
-/// Returns the ranges that are not known to read as zeros.
-async fn allocated_ranges(shared: &Shared, import: &Import<'_>) -> Result<Vec<Range<u64>>, String> {
+/// Returns the runs that are not known to read as zeros.
+async fn allocated_runs(shared: &Shared, import: &Import<'_>) -> Result<Vec<Run>, String> {
     let mut command = tokio::process::Command::new(PROGRAM);
     command.args(["map", "--output=json", "-f", import.format, import.source]);
     let output = command.current_dir(shared.dir.vms()).kill_on_drop(true).output().await;
@@ -68,23 +76,33 @@ async fn allocated_ranges(shared: &Shared, import: &Import<'_>) -> Result<Vec<Ra
     let parse = move || {
         let runs: Vec<Run> = serde_json::from_slice(&output.stdout)
             .map_err(|e| format!("cannot parse the output of {PROGRAM}: {e}"))?;
-        Ok(runs.iter().filter(|run| !run.zero).map(|run| run.start..run.start + run.length).collect())
+        Ok(runs.into_iter().filter(|run| !run.zero).collect())
     };
     tokio::task::spawn_blocking(parse).await.map_err(|e| e.to_string())?
 }
 
-/// Returns the parts of the ranges that hold anything but zeros. No part crosses the end of an extent.
-async fn without_zeros(path: &str, ranges: &[Range<u64>]) -> io::Result<Vec<Range<u64>>> {
+/// Returns the parts of the runs that may hold anything but zeros. Compressed runs are not read, and count in full.
+async fn without_zeros(path: &str, runs: Vec<Run>) -> io::Result<Vec<Run>> {
     let (mut file, zeros) = (tokio::fs::File::open(path).await?, vec![0; EXTENT_BYTES]);
     let (mut found, mut data) = (Vec::new(), Vec::with_capacity(EXTENT_BYTES));
-    for range in ranges {
-        let mut start = file.seek(SeekFrom::Start(range.start)).await?;
-        while start < range.end {
-            let end = (start + 1).next_multiple_of(EXTENT_BYTES as u64).min(range.end);
+    for run in runs {
+        let Some(offset) = run.offset else {
+            found.push(run);
+            continue;
+        };
+        file.seek(SeekFrom::Start(offset)).await?;
+        let Range { mut start, end } = run.range();
+        while start < end {
+            let length = (start + 1).next_multiple_of(EXTENT_BYTES as u64).min(end) - start;
             data.clear();
-            (&mut file).take(end - start).read_to_end(&mut data).await?;
-            found.extend((data != zeros[..data.len()]).then_some(start..end));
-            start = end;
+            (&mut file).take(length).read_to_end(&mut data).await?;
+            found.extend((data != zeros[..data.len()]).then_some(Run {
+                start,
+                length,
+                zero: false,
+                offset: None,
+            }));
+            start += length;
         }
     }
     Ok(found)

@@ -4,9 +4,10 @@ use super::backend::{fits_a_host, new_mac};
 use super::view;
 use crate::config::DEFAULT_POOL;
 use crate::control::api::{NodeBackend, default_copies};
+use crate::control::snapshots::held_note;
 use crate::control::unix_seconds;
 use holdfast_api::backend::Answer;
-use holdfast_api::vm_devices::{AddVmDisk, ChangeVm, RemoveVmDisk, VmDevices};
+use holdfast_api::vm_devices::{AddVmDisk, ChangeVm, RemoveVmDisk, VmAfterDetach, VmDevices};
 use holdfast_api::vms::{BootDevice, CreateInterface, InterfaceModel, Vm};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
@@ -153,7 +154,12 @@ impl NodeBackend {
         Ok(timeout(DETACH_TIMEOUT, maps.wait_for(|map| !has(map))).await.is_ok())
     }
 
-    async fn remove_disk_of_vm(&self, name: &str, volume: &str, delete: bool) -> Result<Vm, ApiError> {
+    async fn remove_disk_of_vm(
+        &self,
+        name: &str,
+        volume: &str,
+        delete: bool,
+    ) -> Result<VmAfterDetach, ApiError> {
         let map = self.newest_map().await;
         let id = map.volume_named(volume).map(|volume| volume.id);
         let id = id.ok_or_else(|| ApiError::not_found("volume", volume))?;
@@ -162,12 +168,14 @@ impl NodeBackend {
         if !is_gone {
             return Err(not_released(name, &format!("disk {volume}")));
         }
-        if delete {
-            self.check_unused(id, &format!("--disconnect to `holdfast volume rm {volume}`")).await?;
-            self.propose_one(Self::delete_command(holdfast_cluster::Subject::Volume(id), false)).await?;
-            self.audit("volume-deleted", format!("volume {volume} deleted"));
+        if !delete {
+            return Ok(VmAfterDetach { vm, deleted: None });
         }
-        Ok(vm)
+        self.check_unused(id, &format!("--disconnect to `holdfast volume rm {volume}`")).await?;
+        self.propose_one(Self::delete_command(holdfast_cluster::Subject::Volume(id), false)).await?;
+        let deleted = self.show_deleted(&[id]).await;
+        self.audit("volume-deleted", format!("volume {volume} deleted{}", held_note(&deleted)));
+        Ok(VmAfterDetach { vm, deleted: Some(deleted) })
     }
 
     async fn remove_interface_of_vm(&self, name: &str, mac: &str) -> Result<Vm, ApiError> {
@@ -190,7 +198,12 @@ impl VmDevices for NodeBackend {
     fn add_vm_disk(&self, name: String, request: AddVmDisk) -> Answer<'_, Vm> {
         Box::pin(async move { self.add_disk_to_vm(&name, request).await })
     }
-    fn remove_vm_disk(&self, name: String, volume: String, request: RemoveVmDisk) -> Answer<'_, Vm> {
+    fn remove_vm_disk(
+        &self,
+        name: String,
+        volume: String,
+        request: RemoveVmDisk,
+    ) -> Answer<'_, VmAfterDetach> {
         Box::pin(async move { self.remove_disk_of_vm(&name, &volume, request.delete).await })
     }
     fn add_vm_interface(&self, name: String, request: CreateInterface) -> Answer<'_, Vm> {
