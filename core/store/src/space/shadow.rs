@@ -74,10 +74,10 @@ impl Shadows {
 }
 
 impl super::Space {
-    /// Lets an extent's shadow become its location.
-    pub(crate) fn promote_shadow(&mut self, key: SegmentKey, s: &mut Segment, extent: u32) {
+    /// Lets an extent's shadow become its location. The extent that was promised to its records stays promised until
+    /// the page is durable: after a crash, the shadow is still taken, and the records need that extent again.
+    pub(crate) fn promote_shadow(&mut self, s: &mut Segment, extent: u32) {
         self.shadows -= usize::from(s.shadows.open.remove(&extent).is_some());
-        self.edit(key, |claims| claims.note_allocated(s, extent, true, false));
     }
 }
 

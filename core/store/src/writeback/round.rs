@@ -461,7 +461,7 @@ impl Disk {
             s.versions.expect_repeats(s.commit);
             return None;
         };
-        shadow.into_iter().for_each(|_| self.space.promote_shadow(key, s, extent));
+        shadow.into_iter().for_each(|_| self.space.promote_shadow(s, extent));
         e.page_number = e.page_number.or(number).or_else(|| self.space.allocate_spare_page());
         e.new_location = shadow.or(location);
         e.old_location = e.new_location.and_then(|location| page.location.replace(location));
