@@ -65,8 +65,9 @@ pub enum SnapshotOp {
     /// Answer: `Boundaries`.
     Boundaries,
     /// Tells a learner that its live blocks are current, so that it keeps versions from now on. `base` is the
-    /// LSN at which this resync began. Answer: `Resumed`.
-    Resume { base: Lsn, boundaries: Vec<Boundary> },
+    /// LSN at which this resync began. The comparison has skipped the blocks that the records up to `after` change,
+    /// so the learner must write those back first. Answer: `Resumed`.
+    Resume { base: Lsn, after: Lsn, boundaries: Vec<Boundary> },
     /// Lists the first group of versions from position `from`, after all records up to `after` have been
     /// written back. Answer: `Listed`.
     List { from: u32, after: Lsn },

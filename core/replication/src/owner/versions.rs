@@ -134,6 +134,7 @@ impl VersionSync {
             (SnapshotOp::Boundaries, SnapshotAnswer::Boundaries(boundaries)) => {
                 let op = SnapshotOp::Resume {
                     base: self.base.unwrap_or_default(),
+                    after: self.after,
                     boundaries: boundaries.clone(),
                 };
                 self.ask(now, self.targets[0], op);

@@ -214,6 +214,9 @@ impl Disk {
                 .map(SnapshotAnswer::Changed)
                 .ok_or(NOT_YET),
             SnapshotOp::Boundaries => Ok(SnapshotAnswer::Boundaries(s.versions.boundaries.clone())),
+            SnapshotOp::Resume { after, .. } | SnapshotOp::List { after, .. } if s.commit < *after => {
+                Err(NOT_YET)
+            }
             SnapshotOp::Usage | SnapshotOp::Resume { .. } if is_new && s.settled < s.commit => {
                 Err(Stop::Settle(s.commit))
             }
@@ -233,7 +236,6 @@ impl Disk {
                 self.close_gap(job.key).map_err(Stop::Refused)?;
                 Ok(SnapshotAnswer::Resumed(commit))
             }
-            SnapshotOp::List { after, .. } if s.commit < *after => Err(NOT_YET),
             SnapshotOp::List { after, .. } if s.settled < *after => Err(Stop::Settle(*after)),
             SnapshotOp::List { from, .. } => {
                 let moves = s.versions.moves;

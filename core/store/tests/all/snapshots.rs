@@ -156,6 +156,42 @@ fn versions_that_fill_the_disk_exactly_are_stored_despite_a_power_cut_at_any_ste
 }
 
 #[test]
+fn direct_writes_keep_their_promised_space_until_their_pages_are_durable() {
+    for steps in 0..12 {
+        let mut w = Writer::new(64, small());
+        (0..8).for_each(|e| w.put(|lsn| write(1, lsn, e * EXTENT_BLOCKS, 32)));
+        w.rig.call(|store, now, out| store.checkpoint(now, out));
+        (0..steps).for_each(|_| _ = w.rig.step());
+        // Another copy takes all the space that it can get. The power fails as soon as its records are durable.
+        let records = (1..=w.spare()).map(|lsn| write(1, lsn, lsn as u32 * EXTENT_BLOCKS, 1)).collect();
+        let number = w.rig.order(key(1), append(records));
+        while !w.rig.outcomes.contains_key(&number) {
+            w.rig.step();
+        }
+        w.rig.restart(Cut::LoseAll);
+        assert_eq!(w.rig.store.check_space(), Ok(()), "after {steps} steps");
+    }
+}
+
+#[test]
+fn a_learner_keeps_versions_only_after_the_records_that_its_comparison_has_skipped() {
+    let (mut w, _) = with_snapshot(1, 4);
+    // The learner misses record 3, which discards block 0, and record 4, which is the boundary of snapshot 2.
+    w.rig.run(key(0), StoreOrder::Reset { base: LogPosition::new(Epoch(1), Lsn(4)), sealed: Epoch(1) });
+    w.lsn = 4;
+    w.keep(2, &[2]);
+    // The comparison has skipped the stale block, because record 5 changes it.
+    let boundaries = vec![Boundary { lsn: Lsn(4), snapshot: SnapshotNumber(2) }];
+    let resume = StoreOrder::Snapshot(SnapshotOp::Resume { base: Lsn(4), after: Lsn(5), boundaries });
+    let later = StoreOutcome::Snapshot(SnapshotAnswer::Refused(StoreRefusal::Later));
+    assert_eq!(w.rig.run(key(0), resume.clone()), later);
+    w.put(|lsn| write(1, lsn, 0, 1));
+    assert_eq!(w.rig.run(key(0), resume), StoreOutcome::Snapshot(SnapshotAnswer::Resumed(Lsn(5))));
+    w.rig.run(key(0), StoreOrder::Complete { dedup: DedupState::default() });
+    assert!(snapshot_content(w.rig.run(key(0), read_snapshot(2, 0, 1))) == [0; BLOCK_BYTES]);
+}
+
+#[test]
 fn a_credit_keeps_its_space_from_others_and_counts_only_blocks_that_exist() {
     let (mut w, other) = with_snapshot(8, 2);
     let is_reserved = |outcome: StoreOutcome| matches!(outcome, StoreOutcome::SpaceReserved { .. });
