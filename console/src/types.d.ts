@@ -396,6 +396,9 @@ export type Via = { mail: { from: string; password?: string; server: string; to:
 /** A virtual machine. */
 export type Vm = { boot: (BootDevice)[]; cdroms: (string)[]; cpus: number; created_ms: number; disks: (VmDisk)[]; ended?: VmEnded | null; generation: number; high_availability: boolean; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; node?: number | null; pending_config?: VmPendingConfig | null; priority: number; reason?: string | null; revision: string; state: VmState; task?: number | null; uefi: boolean; uuid: string; windows: boolean; };
 
+/** A virtual machine after one of its disks was detached. */
+export type VmAfterDetach = { boot: (BootDevice)[]; cdroms: (string)[]; cpus: number; created_ms: number; deleted?: Deleted | null; disks: (VmDisk)[]; ended?: VmEnded | null; generation: number; high_availability: boolean; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; node?: number | null; pending_config?: VmPendingConfig | null; priority: number; reason?: string | null; revision: string; state: VmState; task?: number | null; uefi: boolean; uuid: string; windows: boolean; };
+
 /** A disk of a virtual machine. */
 export type VmDisk = { attaching: boolean; bus: DiskBus; detaching: boolean; outlives_vm: boolean; size: number; volume: string; };
 
