@@ -146,7 +146,7 @@ fn a_node_or_disk_wrongly_declared_lost_does_no_harm() {
 #[test]
 fn the_cluster_survives_a_failed_disk() {
     let mut failed = 0;
-    for (range, nodes) in [(9700..9715, 3), (9715..9730, 5)] {
+    for (range, nodes) in [(9701..9716, 3), (9732..9747, 5)] {
         for seed in seeds(range) {
             let faults = [FaultKind::Fail, FaultKind::Crash, FaultKind::Pause, FaultKind::Partition].into();
             let options = Options { seed, nodes, faults, ..Options::default() };

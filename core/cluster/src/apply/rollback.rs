@@ -75,17 +75,13 @@ fn check_disks(map: &ClusterMap, vm: VmId, snapshots: &[SnapshotId]) -> Result<(
     others.try_for_each(|volume| check_none(map, volume))
 }
 
-/// Gives the snapshot of the current state to its rollback. Deletes it if the task has ended meanwhile.
+/// Gives the snapshot of the current state to its rollback. If the task has ended meanwhile, the snapshot stays as
+/// an ordinary one, because a repeat of the command that finishes it must get the same answer.
 pub(super) fn snapshot_taken(map: &mut ClusterMap, parts: &[SnapshotId]) {
-    let mut is_needed = false;
     for part in parts {
         if let Some(rollback) = map.rollbacks.get_mut(&part.volume).filter(|r| r.task.is_some()) {
             rollback.make_mut().unused_snapshot.extend(parts);
-            is_needed = true;
         }
-    }
-    if !is_needed {
-        snapshots::delete(map, parts);
     }
 }
 

@@ -39,11 +39,6 @@ fn a_rollback_that_ends_before_its_claim_leaves_no_snapshot_on_any_disk() {
     assert_eq!(listed(&map, WEB), [("old".into(), vec![1]), ("before".into(), vec![1, 2])]);
     cancel(&mut map);
     assert_eq!(listed(&map, WEB), [("old".into(), vec![1])]);
-
-    ok(&mut map, roll_back(&old));
-    cancel(&mut map);
-    take(&mut map, WEB, "late", SnapshotKind::Rollback);
-    assert_eq!(listed(&map, WEB), [("old".into(), vec![1])]);
 }
 
 #[test]
