@@ -74,6 +74,8 @@ fn jobs_that_do_not_fit_are_refused_with_figures_and_those_that_only_seem_large_
     cluster.run(1, &format!("image add preallocated {}", path("zeros.qcow2")));
     cluster.run(1, "volume clone wiped flat");
     cluster.run(1, "volume flatten flat");
+    let left = cluster.metric(1, "holdfast_extents_for_new_data") as u64;
+    assert!(left > LEFT_EXTENTS - JOB_EXTENTS / 2, "the zeros have taken space: {left} extents are left");
     cluster.run(1, "volume rollback demo recent --force");
     cluster.assert_content(1, VOLUME, &[(blocks, 2)]);
 

@@ -27,8 +27,8 @@ pub(crate) enum Job {
     /// Compares like a rollback, but writes nothing. Result: for each volume, the bytes that the rollback would add
     /// to a copy, by segment index, as `Vec<BTreeMap<u32, u64>>`.
     MeasureRollback(Vec<VolumeRollback>),
-    /// Reads extents of one segment. Result: the bytes of those that hold anything but zeros, as `u64`.
-    CountData { export: String, segment: u32, extents: Vec<ExtentIndex> },
+    /// Reads extents of one segment. Result: those that hold only zeros, in the same order, as `Vec<ExtentIndex>`.
+    FindZeros { export: String, segment: u32, extents: Vec<ExtentIndex> },
     /// Result: that of the operation, and the damage that it has bypassed, as `(_, Option<String>)`.
     Repository(Target, Operation),
 }
@@ -118,25 +118,25 @@ pub fn run() -> io::Result<()> {
         Job::MeasureRollback(volumes) => {
             rollback::measure(&volumes).map(|bytes| json!(bytes)).map_err(volume_error)
         }
-        Job::CountData { export, segment, extents } => {
-            count_data(&export, segment, &extents).map(|bytes| json!(bytes)).map_err(volume_error)
+        Job::FindZeros { export, segment, extents } => {
+            find_zeros(&export, segment, &extents).map(|found| json!(found)).map_err(volume_error)
         }
         Job::Repository(target, operation) => repository::run(&target, operation),
     };
     send(&Report::Done(done))
 }
 
-fn count_data(export: &str, segment: u32, extents: &[ExtentIndex]) -> io::Result<u64> {
-    let (mut volume, mut bytes) = (nbd::Nbd::connect(export)?, 0);
+fn find_zeros(export: &str, segment: u32, extents: &[ExtentIndex]) -> io::Result<Vec<ExtentIndex>> {
+    let (mut volume, mut found) = (nbd::Nbd::connect(export)?, Vec::new());
     let (mut data, zeros) = (vec![0; EXTENT_BYTES], vec![0; EXTENT_BYTES]);
     for extent in extents {
         volume.read(
             u64::from(segment) * SEGMENT_BYTES + u64::from(extent.0) * EXTENT_BYTES as u64,
             &mut data,
         )?;
-        bytes += if data == zeros { 0 } else { EXTENT_BYTES as u64 };
+        found.extend((data == zeros).then_some(*extent));
     }
-    Ok(bytes)
+    Ok(found)
 }
 
 fn send(report: &Report) -> io::Result<()> {

@@ -17,6 +17,7 @@ use holdfast_cluster::{
 };
 use holdfast_engine::{Input, SnapshotQuery};
 use holdfast_types::{BlockRange, EXTENT_BYTES, ExtentIndex, SEGMENT_BYTES, SegmentId, VolumeId};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -72,7 +73,7 @@ async fn flatten(shared: &Arc<Shared>, volume: VolumeId, task: TaskId) -> Result
     let measured = stream::iter(segments.clone()).map(measure).buffered(CONCURRENT_SEGMENTS);
     let (to_copy, new_extents): (Vec<u64>, Vec<(SegmentId, Vec<ExtentIndex>)>) =
         measured.try_collect().await?;
-    let mut need = SpaceNeed::default();
+    let (mut need, mut zeroed) = (SpaceNeed::default(), BTreeMap::<SegmentId, Vec<ExtentIndex>>::new());
     new_extents
         .iter()
         .for_each(|(segment, extents)| need.add(*segment, (extents.len() * EXTENT_BYTES) as u64));
@@ -80,17 +81,22 @@ async fn flatten(shared: &Arc<Shared>, volume: VolumeId, task: TaskId) -> Result
         // The origin may hold written zeros, which are not copied. Only reading tells.
         need = SpaceNeed::default();
         for (segment, extents) in new_extents.into_iter().filter(|(_, extents)| !extents.is_empty()) {
-            let job =
-                Job::CountData { export: volume_export(&map, volume)?, segment: segment.index, extents };
-            need.add(segment, worker::run(shared, &job, None).await?);
+            let (export, count) = (volume_export(&map, volume)?, extents.len());
+            let job = Job::FindZeros { export, segment: segment.index, extents };
+            let zeros: Vec<ExtentIndex> = worker::run(shared, &job, None).await?;
+            need.add(segment, ((count - zeros.len()) * EXTENT_BYTES) as u64);
+            zeroed.insert(segment, zeros);
         }
     }
     space::claim(shared, task, need).await?;
-    let (done, total_bytes) = (&AtomicU64::new(0), to_copy.iter().sum());
+    let (done, total_bytes, zeroed) = (&AtomicU64::new(0), to_copy.iter().sum(), &zeroed);
     // Plan each segment again, because the plans of a large volume would take much memory.
     let copy = |segment| async move {
         for range in plan(shared, segment).await?.ranges {
-            rewrite(shared, segment, range).await?;
+            // Even a rewrite of zeros reserves its extent for some seconds, and the claim does not cover these.
+            if zeroed.get(&segment).is_none_or(|zeros| zeros.binary_search(&range.start.extent()).is_err()) {
+                rewrite(shared, segment, range).await?;
+            }
             let bytes = range.bytes() as u64;
             let done_bytes = (done.fetch_add(bytes, Ordering::Relaxed) + bytes).min(total_bytes);
             shared.vms.set_progress(task, Progress { done_bytes, total_bytes });
