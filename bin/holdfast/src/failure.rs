@@ -89,6 +89,14 @@ pub enum Failure {
 }
 
 impl Failure {
+    /// Adds the next step to an error of the API. Other failures stay as they are.
+    pub fn hint(self, hint: &str) -> Self {
+        match self {
+            Failure::Api(error) => error.hint(hint).into(),
+            other => other,
+        }
+    }
+
     fn exit_code(&self) -> u8 {
         match self {
             Failure::Api(e) => e.kind.exit_code(),

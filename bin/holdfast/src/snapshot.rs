@@ -128,11 +128,9 @@ impl Rollback {
             let begun = client
                 .roll_back(of, &name, &snapshot, snapshots::Rollback { restart, force, partial })
                 .await?;
-            let done =
-                task::follow(&client, begun.id, context.json()).await.map_err(|failure| match failure {
-                    Failure::Api(error) => error.hint("remove the cause, then run the rollback again").into(),
-                    other => other,
-                })?;
+            let done = task::follow(&client, begun.id, context.json())
+                .await
+                .map_err(|failure| failure.hint("remove the cause, then run the rollback again"))?;
             let all = snapshots_after_task(&client, of, &name).await?;
             let previous = all.iter().rfind(|snapshot| snapshot.kind == snapshots::SnapshotKind::Rollback);
             let kept = previous.map(|kept| format!(" Its previous state is snapshot {}.", kept.name));
@@ -194,13 +192,9 @@ pub fn flatten(context: &Context, name: &str) -> Result<(), Failure> {
     let client = context.client()?;
     context.block_on(async {
         let begun = client.flatten_volume(name).await?;
-        let done =
-            task::follow(&client, begun.id, context.json()).await.map_err(|failure| match failure {
-                Failure::Api(error) => error
-                    .hint("flattening changes no content; remove the cause, then run the command again")
-                    .into(),
-                other => other,
-            })?;
+        let done = task::follow(&client, begun.id, context.json()).await.map_err(|failure| {
+            failure.hint("flattening changes no content; remove the cause, then run the command again")
+        })?;
         let older = snapshots_after_task(&client, SubjectType::Volume, name).await?;
         let older: Vec<&str> = older.iter().filter(|s| s.reads_origin).map(|s| s.name.as_str()).collect();
         let mut text = format!("Volume {name} no longer needs its origin.");

@@ -3,7 +3,7 @@
 use crate::{ClusterMap, CommandError};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use holdfast_types::{BlockIndex, BlockRange, EXTENT_BLOCKS, ExtentIndex, SegmentId, SnapshotId, VolumeId};
+use holdfast_types::{BlockIndex, BlockRange, ExtentIndex, SegmentId, SnapshotId, VolumeId};
 
 /// The work in one segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,13 +16,10 @@ pub struct FlattenPlan {
 fn present_ranges(runs: &[(u32, bool)]) -> Vec<BlockRange> {
     let (mut ranges, mut at) = (Vec::new(), 0);
     for &(count, is_present) in runs {
-        let end = at + count;
-        while is_present && at < end {
-            let stop = end.min((at + 1).next_multiple_of(EXTENT_BLOCKS));
-            ranges.push(BlockRange::new(BlockIndex(at), stop - at));
-            at = stop;
+        if is_present {
+            ranges.extend(BlockRange::new(BlockIndex(at), count).by_extent().map(|(_, part)| part));
         }
-        at = end;
+        at += count;
     }
     ranges
 }

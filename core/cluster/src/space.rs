@@ -170,9 +170,13 @@ impl<'a> Room<'a> {
 impl ClusterMap {
     /// Returns the size of one copy as last reported, versions included.
     pub fn copy_bytes(&self, segment: SegmentId) -> u64 {
-        let extents =
-            self.volume_space.get(&segment.volume).and_then(|space| space.extents.get(&segment.index));
-        extents.map_or(0, |extents| u64::from(*extents) * EXTENT)
+        u64::from(self.copy_extents(segment)) * EXTENT
+    }
+
+    /// Returns [`Self::copy_bytes`] in extents.
+    pub(crate) fn copy_extents(&self, segment: SegmentId) -> u32 {
+        let space = self.volume_space.get(&segment.volume);
+        space.and_then(|space| space.extents.get(&segment.index)).copied().unwrap_or(0)
     }
 
     /// Returns an upper bound of one copy's size, which allows for growth that is too small to be reported.

@@ -10,8 +10,8 @@ use crate::snapshots::Versions;
 use crate::space::Shadows;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use holdfast_types::{
-    BLOCK_BYTES, BlockIndex, BlockRange, DedupState, EXTENT_BLOCKS, Epoch, ExtentIndex, Generation,
-    LogPosition, Lsn, Record, RecordBody, ReplicaState, WriteData,
+    BLOCK_BYTES, BlockRange, DedupState, EXTENT_BLOCKS, Epoch, ExtentIndex, Generation, LogPosition, Lsn,
+    Record, RecordBody, ReplicaState, WriteData,
 };
 
 /// The location of a record in the journal.
@@ -160,7 +160,7 @@ impl Segment {
     }
     /// Returns the blocks that a record changes, by extent, except where the page contains the record already.
     pub(crate) fn unapplied_parts(&self, record: &Record) -> impl Iterator<Item = (ExtentIndex, BlockRange)> {
-        let parts = record.range().into_iter().flat_map(by_extent);
+        let parts = record.range().into_iter().flat_map(BlockRange::by_extent);
         parts.filter(|(extent, _)| !self.is_applied(*extent, record.position.lsn))
     }
 
@@ -255,7 +255,7 @@ impl Segment {
 
     fn overlay_write(&mut self, lsn: Lsn, w: &WriteData, journal: u64, direct: Option<u64>) {
         let boundary = self.versions.boundary_before(lsn).lsn;
-        for (extent, part) in by_extent(w.range) {
+        for (extent, part) in w.range.by_extent() {
             if self.is_applied(extent, lsn) {
                 continue;
             }
@@ -287,7 +287,7 @@ impl Segment {
     /// A complete copy skips extents in which it has no content, and only raises its `floor`.
     /// An incomplete copy skips none, because a resync may still deliver older data.
     fn overlay_zero(&mut self, lsn: Lsn, range: BlockRange) {
-        for (extent, part) in by_extent(range) {
+        for (extent, part) in range.by_extent() {
             let known = self.incomplete_since.is_some()
                 || self.extents.contains_key(&extent.0)
                 || self.overlay.extent(extent).is_some();
@@ -354,20 +354,4 @@ impl Segment {
     pub(crate) fn oldest_batch(&self) -> Option<u64> {
         self.log.iter().filter_map(|e| e.place).map(|p| p.batch.sequence).min()
     }
-}
-
-/// Splits a block range at extent boundaries.
-pub(crate) fn by_extent(range: BlockRange) -> impl Iterator<Item = (ExtentIndex, BlockRange)> {
-    let end = range.end().0;
-    let mut at = range.start.0;
-    core::iter::from_fn(move || {
-        if at >= end {
-            return None;
-        }
-        let extent = BlockIndex(at).extent();
-        let stop = end.min(extent.first_block().0 + EXTENT_BLOCKS);
-        let part = BlockRange::new(BlockIndex(at), stop - at);
-        at = stop;
-        Some((extent, part))
-    })
 }

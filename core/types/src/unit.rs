@@ -102,6 +102,20 @@ impl BlockRange {
         let end = if self.count == 0 { first } else { self.end().0.div_ceil(EXTENT_BLOCKS) };
         (first..end).map(ExtentIndex)
     }
+    /// Splits the range at the borders of extents.
+    pub fn by_extent(self) -> impl Iterator<Item = (ExtentIndex, BlockRange)> {
+        let (mut at, end) = (self.start.0, self.end().0);
+        core::iter::from_fn(move || {
+            if at >= end {
+                return None;
+            }
+            let extent = BlockIndex(at).extent();
+            let stop = end.min(extent.first_block().0 + EXTENT_BLOCKS);
+            let part = BlockRange::new(BlockIndex(at), stop - at);
+            at = stop;
+            Some((extent, part))
+        })
+    }
     /// Returns true if the range fits within a segment's [`STORED_BLOCKS`].
     pub const fn in_segment(self) -> bool {
         self.start.0 <= STORED_BLOCKS && self.count <= STORED_BLOCKS - self.start.0

@@ -133,7 +133,7 @@ async fn run_node(
         refusals,
         data,
         events,
-        checks: Mutex::default(),
+        checks: Default::default(),
         fences: Default::default(),
         snapshot_queries: Default::default(),
         rewrites: Default::default(),

@@ -33,6 +33,7 @@ fn guest(address: &str, stop: &AtomicBool) -> BTreeMap<u64, u64> {
             Err(error) if is_refusal(&error) => fail_run(format!("block {block}: {error}")),
             other => other.expect("the guest's node stays up"),
         }
+        // This waits for nothing. At full speed, the guest would soon leave no inherited block to flatten.
         std::thread::sleep(std::time::Duration::from_millis(5));
     }
     versions

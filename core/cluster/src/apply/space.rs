@@ -8,7 +8,7 @@ use holdfast_types::{DiskId, SegmentId};
 pub(super) fn report_sizes(map: &mut ClusterMap, sizes: Vec<(SegmentId, u32)>) -> Outcome {
     let mut changed = Changed::No;
     for (segment, extents) in sizes {
-        if map.segments.contains_key(&segment) && extents != reported_extents(map, segment) {
+        if map.segments.contains_key(&segment) && extents != map.copy_extents(segment) {
             let known = &mut map.volume_space.entry(segment.volume).or_default().make_mut().extents;
             match extents {
                 0 => known.remove(&segment.index),
@@ -18,11 +18,6 @@ pub(super) fn report_sizes(map: &mut ClusterMap, sizes: Vec<(SegmentId, u32)>) -
         }
     }
     Ok((SingleResult::Done, changed))
-}
-
-fn reported_extents(map: &ClusterMap, segment: SegmentId) -> u32 {
-    let space = map.volume_space.get(&segment.volume);
-    space.and_then(|space| space.extents.get(&segment.index)).copied().unwrap_or(0)
 }
 
 pub(super) fn claim(map: &mut ClusterMap, task: TaskId, mut need: SpaceNeed) -> Outcome {
@@ -37,7 +32,7 @@ pub(super) fn claim(map: &mut ClusterMap, task: TaskId, mut need: SpaceNeed) -> 
     // Record the sizes that the segments will reach. The claim then shrinks as their owners report the growth.
     for (&volume, list) in &mut need.extents {
         for (index, extents) in (0..).zip(list).filter(|(_, extents)| **extents > 0) {
-            *extents = extents.saturating_add(reported_extents(map, SegmentId { volume, index }));
+            *extents = extents.saturating_add(map.copy_extents(SegmentId { volume, index }));
         }
     }
     map.space_claims.entry(task).or_default().make_mut().extents.extend(need.extents);

@@ -16,7 +16,7 @@ use crate::device::Purpose;
 use crate::disk::{Disk, bad_image_blocks, refuse};
 use crate::format::page::Page;
 use crate::layout::BLOCK;
-use crate::segment::{ExtentEntry, by_extent};
+use crate::segment::ExtentEntry;
 use crate::snapshots::SnapshotJob;
 use alloc::{boxed::Box, collections::BTreeMap, collections::BTreeSet, vec, vec::Vec};
 use bytes::Bytes;
@@ -229,7 +229,7 @@ impl Disk {
         let at = entry.and_then(|e| e.location).map(|l| self.layout.extent_offset(l));
         match &mut job.kind {
             JobKind::Status { range, present } => {
-                let part = by_extent(*range).find(|(e, _)| *e == extent).map(|(_, p)| p);
+                let part = range.by_extent().find(|(e, _)| *e == extent).map(|(_, p)| p);
                 let bits = present.entry(extent.0).or_default();
                 for i in part.into_iter().flat_map(BlockRange::blocks).map(BlockIndex::in_extent) {
                     let absent = matches!(view(segment, page, at, extent, i).source, Source::Absent);

@@ -8,7 +8,7 @@ use crate::api::StoreOutput;
 use crate::disk::Disk;
 use crate::jobs::slot::{Slot, SlotState, image, pieces};
 use crate::jobs::{Job, JobKind};
-use crate::segment::{Segment, by_extent};
+use crate::segment::Segment;
 use alloc::{boxed::Box, collections::BTreeSet, vec::Vec};
 use bytes::Bytes;
 use holdfast_types::{
@@ -194,7 +194,7 @@ impl Disk {
             }
             SnapshotOp::Status { snapshot, range } => {
                 s.versions.end_of(*snapshot).ok_or(NOT_YET)?;
-                for (extent, part) in by_extent(*range) {
+                for (extent, part) in range.by_extent() {
                     let is_used = s.extents.contains_key(&extent.0) || s.overlay.extent(extent).is_some();
                     if slots.is_empty() && (is_used || s.versions.index.has_versions(extent.0, *snapshot)) {
                         *slots = add_range(search, s, part, *snapshot)?;

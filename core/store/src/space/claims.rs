@@ -5,7 +5,7 @@
 //! holds, so the need starts as an upper bound and shrinks when writeback has seen the page.
 
 use crate::format::page::BlockSet;
-use crate::segment::{ExtentEntry, Segment, by_extent};
+use crate::segment::{ExtentEntry, Segment};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use holdfast_types::{
@@ -288,7 +288,7 @@ impl Claims {
             // This copy lags, so it does not know what precedes the boundary.
             return range.count.into();
         }
-        by_extent(range).map(|(e, part)| u64::from(part.count.min(self.older_blocks(s, e.0, after)))).sum()
+        range.by_extent().map(|(e, part)| u64::from(part.count.min(self.older_blocks(s, e.0, after)))).sum()
     }
 
     /// Reserves `blocks` versions for the records after `after`. Earlier credits remain only for earlier records

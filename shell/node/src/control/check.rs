@@ -3,7 +3,7 @@
 //! The check waits for copies whose node has only just restarted. The report lists any copy that was still
 //! skipped, with advice for the operator.
 
-use super::api::{NEXT_REQUEST_ID, NodeBackend};
+use super::api::NodeBackend;
 use super::node_requests::{NodeAnswer, NodeRequest};
 use super::{Shared, disk_reports};
 use holdfast_api::checks::{CheckFinding, CheckReport};
@@ -18,9 +18,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 /// Maximum number of findings listed in a report. Further findings are only counted.
@@ -54,9 +52,7 @@ pub(super) async fn check_local(
     segment: SegmentKey,
     pace: Pace,
 ) -> Option<SegmentCheckResult> {
-    let (answer, wait) = oneshot::channel();
-    let number = NEXT_REQUEST_ID.fetch_add(1, Ordering::Relaxed);
-    shared.checks.lock().unwrap_or_else(|e| e.into_inner()).insert(number, answer);
+    let (number, wait) = shared.checks.expect();
     shared.data.input(Input::Check { number, segment, pace });
     let report = wait.await.ok()??;
     if let Some(unreadable) = report.has_unreadable_block() {

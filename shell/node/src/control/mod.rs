@@ -26,6 +26,7 @@ pub mod proposals;
 mod recorder;
 pub mod refusals;
 mod repeats;
+mod replies;
 pub mod scrub;
 pub mod sessions;
 mod snapshots;
@@ -57,11 +58,12 @@ use holdfast_net::{Identity, Listener, Purpose, Refusals};
 use holdfast_replication::ReplicationEvent;
 use holdfast_store::StoreEvent;
 use holdfast_types::{DiskId, ExtentIndex, NodeId, ProcessIncarnation, SegmentId, SegmentKey};
+use replies::Replies;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::{Notify, mpsc};
 
 /// Number of retries to open a disk before the failure is reported.
 const ATTACH_TRIES: u32 = 10;
@@ -96,11 +98,11 @@ pub struct Shared {
     pub data: DataHandle,
     pub events: Events,
     /// Reply channels for the segment checks that the engine is running, by request ID.
-    pub checks: Mutex<BTreeMap<u64, oneshot::Sender<Option<holdfast_replication::CheckReport>>>>,
+    pub checks: Replies<Option<holdfast_replication::CheckReport>>,
     /// Session fences that the engine is writing to segment logs.
     pub fences: fences::Fences,
-    pub snapshot_queries: snapshots::queries::Queries,
-    pub rewrites: snapshots::queries::Replies<Result<(), holdfast_types::BlockError>>,
+    pub snapshot_queries: Replies<Option<holdfast_types::SnapshotAnswer>>,
+    pub rewrites: Replies<Result<(), holdfast_types::BlockError>>,
     /// This node's disks and the nonces with which they were opened.
     pub disks: tokio::sync::Mutex<LocalDisks>,
     /// The disk that is being added through the API. `Weak::upgrade` returns `None` when no disk is being
@@ -539,12 +541,7 @@ async fn handle_reports(
                 let shared = shared.clone();
                 tokio::spawn(async move { refuse_disk(&shared, disk, &error.to_string()).await });
             }
-            Report::Checked { number, report } => {
-                let check = shared.checks.lock().unwrap_or_else(|e| e.into_inner()).remove(&number);
-                if let Some(check) = check {
-                    let _ = check.send(report);
-                }
-            }
+            Report::Checked { number, report } => shared.checks.complete(number, report),
             Report::SnapshotsQueried { number, answer } => shared.snapshot_queries.complete(number, answer),
             Report::Rewritten { number, result } => shared.rewrites.complete(number, result),
             Report::Event(event) => {

@@ -86,8 +86,7 @@ async fn converse(
 
 /// Returns the NBD export of a snapshot. The name includes the ID, so it never opens another snapshot.
 pub(super) fn snapshot_export(map: &ClusterMap, id: SnapshotId) -> Result<String, ApiError> {
-    let name = map.export_name(id.export_id()).ok_or_else(deleted)?;
-    Ok(format!("{name}={}", id.export_id().0))
+    volume_export(map, id.export_id())
 }
 
 /// Returns the NBD export from which a volume's current state is read.

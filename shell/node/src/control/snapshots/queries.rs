@@ -1,7 +1,6 @@
 //! Asks the copies of segments what snapshots contain.
 
 use crate::control::Shared;
-use crate::control::api::NEXT_REQUEST_ID;
 use crate::control::worker::deleted;
 use futures::{StreamExt, stream};
 use holdfast_api::snapshots::SpaceUsage;
@@ -13,42 +12,11 @@ use holdfast_types::{
 };
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::atomic::Ordering;
-use std::sync::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 const MAX_CONCURRENT_QUERIES: usize = 16;
 
-/// The reply channels of the requests that the engine is running, by request ID.
-pub struct Replies<T>(Mutex<BTreeMap<u64, oneshot::Sender<T>>>);
-
-pub type Queries = Replies<Option<SnapshotAnswer>>;
-
-impl<T> Default for Replies<T> {
-    fn default() -> Self {
-        Self(Mutex::default())
-    }
-}
-
-impl<T> Replies<T> {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, oneshot::Sender<T>>> {
-        self.0.lock().unwrap_or_else(|e| e.into_inner())
-    }
-
-    /// Returns a new request ID, and the channel of its reply.
-    pub(super) fn expect(&self) -> (u64, oneshot::Receiver<T>) {
-        let (number, (send, reply)) = (NEXT_REQUEST_ID.fetch_add(1, Ordering::Relaxed), oneshot::channel());
-        self.lock().insert(number, send);
-        (number, reply)
-    }
-
-    pub(in crate::control) fn complete(&self, number: u64, answer: T) {
-        // The caller may have stopped waiting.
-        let _ = self.lock().remove(&number).map(|caller| caller.send(answer));
-    }
-}
-
-pub(super) fn ask_segment(
+fn ask_segment(
     shared: &Shared,
     segment: SegmentId,
     query: SnapshotQuery,

@@ -1,0 +1,34 @@
+//! Passes the engine's answers to the tasks that wait for them.
+
+use super::api::NEXT_REQUEST_ID;
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::sync::{Mutex, MutexGuard};
+use tokio::sync::oneshot;
+
+/// The reply channels of the requests that the engine is running, by request ID.
+pub struct Replies<T>(Mutex<BTreeMap<u64, oneshot::Sender<T>>>);
+
+impl<T> Default for Replies<T> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<T> Replies<T> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, oneshot::Sender<T>>> {
+        self.0.lock().unwrap_or_else(|e| e.into_inner())
+    }
+
+    /// Returns a new request ID, and the channel of its reply.
+    pub(super) fn expect(&self) -> (u64, oneshot::Receiver<T>) {
+        let (number, (send, reply)) = (NEXT_REQUEST_ID.fetch_add(1, Ordering::Relaxed), oneshot::channel());
+        self.lock().insert(number, send);
+        (number, reply)
+    }
+
+    pub(super) fn complete(&self, number: u64, answer: T) {
+        // The caller may have stopped waiting.
+        let _ = self.lock().remove(&number).map(|caller| caller.send(answer));
+    }
+}
