@@ -13,7 +13,7 @@ use crate::session::Session;
 use crate::world::{VOLUME_BYTES, World};
 use bytes::Bytes;
 use holdfast_cluster::{
-    Command, CommandResult, NewTask, SnapshotCommand, Subject, TaskId, TaskWork, UnixSeconds,
+    Command, CommandResult, NewTask, SnapshotCommand, SpaceNeed, Subject, TaskId, TaskWork, UnixSeconds,
 };
 use holdfast_engine::{Input, SnapshotQuery};
 use holdfast_types::{
@@ -201,6 +201,11 @@ impl World {
                 let cells = (0..self.layout.len()).filter(differs).collect();
                 let writer = map.writers.get(&volume).and_then(|writer| writer.process);
                 let Some((name, writer)) = map.export_name(volume).zip(writer) else { return Ok(Vec::new()) };
+                // The task claims nothing, so that rollbacks also meet disks that fill up while they write.
+                let claim = Command::ClaimSpace { task: task.id, need: SpaceNeed::default() };
+                if self.control.apply(claim).is_err() {
+                    return Ok(Vec::new());
+                }
                 let session =
                     self.open_session(task.node, format!("{name}={}@task.{}", volume.0, writer.0))?;
                 task.stage = Stage::Copying(Copying { session, cells, writes: BTreeMap::new(), verified: 0 });
