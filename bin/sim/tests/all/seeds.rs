@@ -522,7 +522,9 @@ fn a_healing_that_is_not_due_changes_nothing() {
 /// Replays the `--mixed` seeds that have failed before. `./x sim` appends to the list.
 #[test]
 fn seeds_that_once_failed_pass() {
-    for seed in include_str!("../failed_seeds.txt").lines() {
+    // A seed plays another history after most changes, so the newest seeds are worth the most.
+    let count = if runs_all_seeds() { usize::MAX } else { 5 };
+    for seed in include_str!("../failed_seeds.txt").lines().rev().take(count) {
         run(&Options::mixed(seed.parse().expect("a seed on each line")));
     }
 }

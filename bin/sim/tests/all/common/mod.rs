@@ -12,10 +12,10 @@ pub fn runs_all_seeds() -> bool {
     std::env::var_os(SEARCH).is_some()
 }
 
-/// Returns all seeds under `./x sim`. Otherwise returns the first fifteenth, to keep the normal test suite
+/// Returns all seeds under `./x sim`. Otherwise returns the first twenty-fifth, to keep the normal test suite
 /// fast.
 pub fn seeds(all: Range<u64>) -> Range<u64> {
-    let few = (all.end - all.start).div_ceil(15);
+    let few = (all.end - all.start).div_ceil(25);
     if runs_all_seeds() { all } else { all.start..all.end.min(all.start + few) }
 }
 
