@@ -4,8 +4,8 @@
 //! Volume creation waits for these disks if it needs them, so operators can ignore this step. Only the node
 //! itself knows which disks it is preparing, so all running nodes are queried.
 
-use super::Shared;
 use super::api::{NodeBackend, api_error};
+use super::{Shared, view};
 use holdfast_api::ApiError;
 use holdfast_api::client::ANSWER_TIMEOUT;
 use holdfast_api::disks::{Disk, DiskState};
@@ -15,6 +15,7 @@ use holdfast_types::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -134,10 +135,17 @@ impl NodeBackend {
         (reports.answered.into_values().flat_map(|r| r.preparing).collect(), reports.silent)
     }
 
-    /// Returns the API representation of all disks that are still being prepared.
-    pub(super) async fn preparing_disks(&self, map: &ClusterMap) -> Vec<Disk> {
-        let (prepared, _) = self.prepared_by(map, |_| true).await;
-        prepared.iter().filter(|d| !is_known(map, d)).map(to_api_disk).collect()
+    /// Returns the map for display, and the API representation of the disks that it lacks because they are still
+    /// being prepared.
+    pub(super) async fn map_and_preparing_disks(&self) -> (Arc<ClusterMap>, Vec<Disk>) {
+        let (prepared, _) = self.prepared_by(&view::observed_map(&self.0), |_| true).await;
+        // A node stops listing a disk as soon as its own map has it, so this map must be read afterwards.
+        let map = match view::Connectivity::now(&self.0).lost_majority() {
+            true => view::observed_map(&self.0),
+            false => self.0.newest_map().await,
+        };
+        let to_come = prepared.iter().filter(|d| !is_known(&map, d)).map(to_api_disk).collect();
+        (map, to_come)
     }
 
     /// Returns the disks being prepared on nodes that have no disk yet. Other nodes are not queried.

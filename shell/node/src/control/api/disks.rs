@@ -129,8 +129,7 @@ pub(super) fn check_may_wipe(map: &ClusterMap, id: DiskId) -> Result<(), ApiErro
 impl Disks for NodeBackend {
     fn disks(&self, query: ListQuery) -> Answer<'_, List<Disk>> {
         Box::pin(async move {
-            let map = view::observed_map(&self.0);
-            let to_come = self.preparing_disks(&map).await;
+            let (map, to_come) = self.map_and_preparing_disks().await;
             let all = view::disks(&map, map.disks.values()).chain(to_come).collect();
             query.page(all, map.version, |disk: &Disk| format!("{:05} {} {}", disk.node, disk.path, disk.id))
         })
