@@ -18,7 +18,7 @@ use crate::disk::Disk;
 use crate::format::page::{MAX_EXTENTS, Page};
 use crate::jobs::slot::Source;
 use crate::layout::BLOCK;
-use crate::segment::ExtentEntry;
+use crate::segment::{ExtentEntry, Segment};
 use crate::writeback::{Round, RoundOrder, WRITE_BLOCKS};
 use alloc::collections::BTreeMap;
 use alloc::{boxed::Box, vec, vec::Vec};
@@ -88,6 +88,20 @@ impl VersionPass {
     /// Returns the copies whose version extents may have changed, as (segment, life, number of installed versions).
     pub(crate) fn changed_copies(&self) -> impl Iterator<Item = (SegmentKey, u64, u64)> {
         self.copies.iter().map(|(key, (life, installed))| (*key, *life, *installed))
+    }
+}
+
+impl Segment {
+    fn is_busy(&self, extent: u32) -> bool {
+        self.empty_extents.contains(&extent) || self.versions.vacated == Some(extent)
+    }
+
+    /// Returns the version extents that have been emptied, and whose pages can be used again.
+    pub(crate) fn idle_version_extents(&self) -> impl Iterator<Item = u32> {
+        let entries = self.extents.range(VERSION_EXTENT.0..MAX_EXTENTS);
+        let empty =
+            entries.filter(|(_, entry)| entry.location.is_none() && entry.present == 0 && !entry.is_lost);
+        empty.map(|(extent, _)| *extent).filter(|extent| !self.is_busy(*extent))
     }
 }
 
@@ -273,15 +287,10 @@ impl Disk {
     /// Allocates an empty version extent and adds it to the work.
     fn add_version_extent(&mut self, work: &mut Work) -> Option<u32> {
         let s = self.segments.get(&work.key)?;
-        let is_unused = |extent: &u32| {
-            let is_empty =
-                |entry: &ExtentEntry| entry.location.is_none() && entry.present == 0 && !entry.is_lost;
-            let is_busy = work.pages.contains_key(extent)
-                || s.empty_extents.contains(extent)
-                || s.versions.vacated == Some(*extent);
-            !is_busy && s.extents.get(extent).is_none_or(is_empty)
-        };
-        let extent = (VERSION_EXTENT.0..MAX_EXTENTS).find(is_unused)?;
+        // Idle pages come first, because the copy's claim may count on them.
+        let without_page =
+            (VERSION_EXTENT.0..MAX_EXTENTS).filter(|e| !s.extents.contains_key(e) && !s.is_busy(*e));
+        let extent = s.idle_version_extents().chain(without_page).find(|e| !work.pages.contains_key(e))?;
         let old = s.extents.get(&extent).copied();
         let (location, number) = self.space.allocate_version_extent(work.key, old.is_none())?;
         let number = old.map(|old| old.page).or(number)?;

@@ -97,6 +97,8 @@ pub(super) struct Claims {
     pub installs: u64,
     /// Number of free positions in the copy's version extents.
     pub room: u64,
+    /// Number of pages of emptied version extents that further version extents will reuse.
+    pub idle_pages: u64,
     /// The last boundary in the log, which need not be committed.
     logged: Boundary,
     /// Extents that have stopped wanting a location, until the disk has looked at them.
@@ -123,7 +125,7 @@ impl Claims {
 
     pub(super) fn need(&self) -> Need {
         let versions = self.version_extents();
-        self.live.plus(Need { extents: versions, pages: versions })
+        self.live.plus(Need { extents: versions, pages: versions.saturating_sub(self.idle_pages) })
     }
 
     pub(super) fn has(&self, extent: u32) -> bool {

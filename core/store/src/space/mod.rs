@@ -247,7 +247,10 @@ impl Space {
     ) -> Option<(Option<u32>, Option<u32>)> {
         let is_promised = self.copies.get(&key).is_some_and(|claims| claims.version_extents() > 0);
         let taken = (is_promised || self.available() > 0).then(|| self.take(true, page))??;
-        self.edit(key, |claims| claims.room += u64::from(EXTENT_BLOCKS));
+        self.edit(key, |claims| {
+            claims.room += u64::from(EXTENT_BLOCKS);
+            claims.idle_pages = claims.idle_pages.saturating_sub((!page).into());
+        });
         Some(taken)
     }
 
@@ -271,8 +274,17 @@ impl Space {
     /// of the extents that the new versions came from must be durable.
     pub(crate) fn note_versions(&mut self, key: SegmentKey, s: &Segment, installed: u64) {
         self.edit(key, |claims| {
-            (claims.room, claims.installs) = (s.versions.room(), claims.installs - installed)
+            (claims.room, claims.installs) = (s.versions.room(), claims.installs - installed);
+            // An emptied version extent takes its room with it. Its disk extent is free again, but its page is not.
+            claims.idle_pages =
+                s.idle_version_extents().take(claims.version_extents() as usize).count() as u64;
         });
+    }
+
+    /// Stops counting on the pages of a copy's emptied version extents, so that they may be freed. Returns false if
+    /// its records need them.
+    pub(crate) fn release_idle_pages(&mut self, key: SegmentKey) -> bool {
+        self.try_edit(key, u64::MAX, 0, |claims| claims.idle_pages = 0)
     }
 
     /// Notes that a state entry has durably recorded the deletion of snapshots.

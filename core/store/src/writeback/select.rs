@@ -7,7 +7,7 @@ use crate::overlay::OverlayBlock;
 use crate::segment::{ExtentEntry, Segment};
 use crate::snapshots::VersionPass;
 use alloc::{collections::BTreeMap, collections::BTreeSet, vec::Vec};
-use holdfast_types::{ExtentIndex, Lsn, SegmentKey, Time};
+use holdfast_types::{ExtentIndex, Lsn, SegmentKey, Time, VERSION_EXTENT};
 
 /// Maximum number of blocks in a writeback round.
 const ROUND_BLOCKS: usize = 4096;
@@ -185,7 +185,8 @@ impl Disk {
                     && e.newest.max(e.applied) <= settled
                     && !overlay.extents.contains_key(extent)
                     && !emptied.contains(extent)
-                    && !self.space.is_claimed(*key, *extent);
+                    && !self.space.is_claimed(*key, *extent)
+                    && (*extent < VERSION_EXTENT.0 || self.space.release_idle_pages(*key));
                 if folds {
                     left -= 1;
                     *floor = (*floor).max(e.newest);

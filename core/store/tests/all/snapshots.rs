@@ -380,3 +380,32 @@ fn the_space_of_a_deleted_snapshot_is_freed_despite_a_restart_at_any_time() {
         }
     }
 }
+
+#[test]
+fn a_record_that_counted_on_an_emptied_version_extent_reuses_its_page() {
+    let (mut w, _) = with_snapshot(1, 46);
+    w.put(|lsn| write(1, lsn, 0, 1));
+    w.put(|lsn| boundary(lsn, 2));
+    w.keep(2, &[1, 2]);
+    w.rig.idle();
+    // A learner's tombstones take all spare pages, and its data takes the others.
+    w.rig.run(key(1), StoreOrder::Reset { base: LogPosition::new(Epoch(1), Lsn(1)), sealed: Epoch(1) });
+    let (tombstones, spare) = (100, w.spare() as u32);
+    for e in 0..tombstones + spare {
+        let record = if e < tombstones { zero } else { write };
+        let record = record(1, u64::from(e) + 2, e * EXTENT_BLOCKS, 1);
+        let commit = StoreOrder::Commit { lsn: record.position.lsn };
+        assert!(matches!(w.rig.run(key(1), append(vec![record])), StoreOutcome::Appended { .. }));
+        w.rig.order(key(1), commit);
+        w.rig.idle();
+    }
+    // The version of this write fits beside the only one of snapshot 1, until that snapshot is deleted.
+    let lsn = Lsn(w.lsn + 1);
+    assert!(matches!(w.rig.run(key(0), append(vec![write(1, lsn.0, 1, 1)])), StoreOutcome::Appended { .. }));
+    w.keep(2, &[2]);
+    w.rig.idle();
+    w.rig.order(key(0), StoreOrder::Commit { lsn });
+    w.rig.idle();
+    assert_eq!(w.rig.store.check_space(), Ok(()));
+    assert_eq!(snapshot_content(w.rig.run(key(0), read_snapshot(2, 1, 1))), content(1, 1, 1));
+}
