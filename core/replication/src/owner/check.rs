@@ -244,7 +244,11 @@ impl Owner {
             return;
         }
         check.asked.remove(&number);
-        check.replies.insert(copy, (at, blocks.to_vec()));
+        match self.copies.get(&copy).is_some_and(|c| c.lost) {
+            // The copy is known to lack data, and is about to leave S. Its gaps are no differences.
+            true => check.leave_out(copy),
+            false => _ = check.replies.insert(copy, (at, blocks.to_vec())),
+        }
         if check.asked.is_empty() {
             self.compare(now, out);
         }

@@ -160,3 +160,21 @@ fn a_copy_that_does_not_answer_is_asked_again_and_left_out_in_the_end() {
     assert!(digest_request(&script, 1, 2).is_some(), "the others go on");
     assert_eq!(digest_request(&script, 3, 2), None);
 }
+
+#[test]
+fn a_check_skips_a_copy_that_is_known_to_lack_data() {
+    let mut setting = Setting::new(&[1, 2, 3], &[1, 2, 3]);
+    setting.fake(2).incomplete_since = Some(Lsn(0));
+    let mut script = setting.start();
+    start(&mut script, Duration::ZERO);
+    let digest = BlockDigest { block: BlockIndex(0), lsn: Lsn(1), content: BlockContent::Good(5) };
+    answer_with(&mut script, 0, |node| if node == 2 { Vec::new() } else { vec![digest] });
+    for (extent, node) in (1..SEGMENT_EXTENTS).flat_map(|extent| [(extent, 1), (extent, 3)]) {
+        let number = digest_request(&script, node, extent).expect("the whole copies are asked");
+        script.reply_from(node, Body::DigestReply { number, at: Lsn(9), blocks: Vec::new() });
+    }
+    assert_eq!(
+        Vec::from_iter(script.checks.iter().map(|c| (c.differing, c.skipped.clone()))),
+        [(0, vec![copy(2)])]
+    );
+}
