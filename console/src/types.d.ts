@@ -88,7 +88,7 @@ export type Claim = { at_ms: number; evidence: (Evidence)[]; text: string; };
 export type CloudInit = { password_hash?: string | null; ssh_keys?: (string)[]; user?: string | null; user_data?: string | null; };
 
 /** The type of a problem. Scripts, mutes and rules can rely on these codes: new codes may be added, but existing ones never change their meaning. */
-export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-unverified" | "vm-unresponsive" | "vm-paused" | "host-without-kvm";
+export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-unverified" | "vm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-file-damaged" | "host-changed";
 
 /** The move of a segment's copy to an emptier disk. */
 export type CopyMove = { from: DiskFill; max_bytes: number; running: boolean; segment: number; to: DiskFill; volume: string; };
@@ -180,6 +180,9 @@ export type FreezeVm = { seconds: number; };
 /** The result of freezing or thawing the file systems of a guest. */
 export type Frozen = { file_systems: number; };
 
+/** The state of a host's guard, which reports damaged files and unexplained changes. */
+export type Guard = { findings: (HostFinding)[]; not_checked: (string)[]; running: boolean; total: number; };
+
 /** The current state of high availability. */
 export type HaStatus = { disarmed_until_ms?: number | null; failure_loses_majority: boolean; unprotected_vms: (HostLoss)[]; };
 
@@ -197,6 +200,9 @@ export type Holder = { name: string; type: HolderType; };
 
 /** The kind of object that holds space. It tells how to release the space. */
 export type HolderType = "clone" | "snapshot" | "bin-entry";
+
+/** An open finding of a host's guard. */
+export type HostFinding = { advice: string; id: string; severity: Severity; since_ms?: number | null; text: string; };
 
 /** The predicted effect of a host failure. */
 export type HostLoss = { node: number; vms: (VmRelocation)[]; };
@@ -256,10 +262,10 @@ export type NewApiToken = { created_ms: number; expires_ms?: number | null; last
 export type NewBackupTarget = { backups: number; created: boolean; damage?: string | null; location: string; name: string; password?: string | null; pruned?: BackupAttempt | null; repository: string; verified?: BackupAttempt | null; };
 
 /** A member of the cluster. */
-export type Node = { address: string; copies: number; disks: number; id: number; incarnation: number; leader: boolean; maintenance: boolean; name: string; owned_segments: number; quarantine_reason?: string | null; state: NodeState; };
+export type Node = { address: string; copies: number; disks: number; guard?: Guard | null; id: number; incarnation: number; leader: boolean; maintenance: boolean; name: string; owned_segments: number; quarantine_reason?: string | null; state: NodeState; };
 
 /** A node with its disks. */
-export type NodeDetail = { address: string; api?: string | null; attached: (Disk)[]; copies: number; disks: number; id: number; incarnation: number; iscsi?: string | null; leader: boolean; maintenance: boolean; name: string; nbd?: string | null; owned_segments: number; quarantine_reason?: string | null; sessions: (Session)[]; state: NodeState; };
+export type NodeDetail = { address: string; api?: string | null; attached: (Disk)[]; copies: number; disks: number; guard?: Guard | null; id: number; incarnation: number; iscsi?: string | null; leader: boolean; maintenance: boolean; name: string; nbd?: string | null; owned_segments: number; quarantine_reason?: string | null; sessions: (Session)[]; state: NodeState; };
 
 /** A page of a list. */
 export type NodeList = { items: (Node)[]; next?: string | null; revision: number; total: number; };
@@ -268,7 +274,7 @@ export type NodeList = { items: (Node)[]; next?: string | null; revision: number
 export type NodeState = "up" | "down" | "stopping" | "stopped";
 
 /** The type of an object in the cluster. */
-export type ObjectType = "cluster" | "node" | "disk" | "pool" | "volume" | "vm" | "image" | "network" | "task" | "path" | "alarm";
+export type ObjectType = "cluster" | "node" | "disk" | "pool" | "volume" | "vm" | "image" | "network" | "task" | "path" | "alarm" | "finding";
 
 /** The address and identity of a node. */
 export type Peer = { address: string; key: string; };

@@ -129,6 +129,8 @@ impl Daemon {
         // Turn off openraft's log. It reports every lost connection, and that noise hides the cause of a test
         // failure.
         command.env("HOLDFAST_LOG", "info,openraft=off");
+        // A guard that runs on the test machine must not reach the cluster.
+        command.env("HOLDFAST_GUARD_SOCKET", dir.join("guard.sock"));
         command.envs(environment.iter().map(|(k, v)| (k, v)));
         Daemon { process: ChildGuard(command.spawn().expect("the daemon starts")) }
     }

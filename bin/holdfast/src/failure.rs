@@ -2,7 +2,6 @@
 
 use clap::error::ErrorKind as ClapKind;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_grammar::PROGRAM;
 use holdfast_node::config::ConfigError;
 use holdfast_node::recover::RecoverError;
 use holdfast_node::setup::SetupError;
@@ -62,18 +61,19 @@ pub enum Failure {
     /// A volume check ended without a report.
     #[error("the check ended without a report; run it again")]
     NoReport,
-    /// The program that implements `diagnose` and `collect` is not installed.
+    /// The program that implements the command is not installed.
     #[error(
-        "this command needs {PROGRAM}, which is not in {folder} or on the PATH; install it there, \
-         or build it: cargo build --release -p {PROGRAM}"
+        "this command needs {name}, which is not in {folder} or on the PATH; install it there, \
+         or build it: cargo build --release -p {name}"
     )]
-    NoAnalyser {
+    ProgramMissing {
+        name: &'static str,
         /// Directory of this binary.
         folder: PathBuf,
     },
-    /// The program that implements `diagnose` and `collect` failed to start.
+    /// The program that implements the command failed to start.
     #[error("cannot start {program}: {source}")]
-    Analyser { program: PathBuf, source: io::Error },
+    ProgramFailed { program: PathBuf, source: io::Error },
     /// Writing the output failed.
     #[error("cannot write the output: {0}")]
     Output(io::Error),
@@ -111,7 +111,7 @@ impl Failure {
             | Failure::ChapSecret { .. } => 2,
             // Use 2 here, because for `holdfast diagnose` exit code 1 means that the analysis ran but was
             // inconclusive.
-            Failure::NoAnalyser { .. } | Failure::Analyser { .. } => 2,
+            Failure::ProgramMissing { .. } | Failure::ProgramFailed { .. } => 2,
             _ => 1,
         }
     }

@@ -6,7 +6,6 @@
 #![forbid(unsafe_code)]
 
 mod alarm;
-mod analyser;
 mod api_token;
 mod backup;
 mod bin;
@@ -16,6 +15,7 @@ mod console;
 mod disk;
 mod events;
 mod failure;
+mod forward;
 mod global;
 mod ha;
 mod image;
@@ -141,8 +141,8 @@ fn main() -> ExitCode {
         Ok(matches) => matches,
         Err(error) => return failure::usage(&error),
     };
-    if let Some(("diagnose" | "collect", _)) = matches.subcommand() {
-        return analyser::exec().report(matches.get_flag("json"));
+    if let Some(program) = matches.subcommand_name().and_then(forward::program_of) {
+        return forward::exec(program).report(matches.get_flag("json"));
     }
     let arguments = match Arguments::from_arg_matches(&matches) {
         Ok(arguments) => arguments,
@@ -155,10 +155,9 @@ fn main() -> ExitCode {
     }
 }
 
-/// Returns the full command tree, including `diagnose` and `collect`, which a separate program implements.
+/// Returns the full command tree, including the commands that separate programs implement.
 fn grammar() -> clap::Command {
-    let analyser = [holdfast_grammar::diagnose_command(), holdfast_grammar::collect_command()];
-    Arguments::command().subcommands(analyser)
+    Arguments::command().subcommands(holdfast_grammar::forwarded_subcommands())
 }
 
 fn run(arguments: Arguments) -> Result<(), Failure> {

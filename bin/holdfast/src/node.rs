@@ -8,7 +8,9 @@ use crate::{disk, output};
 use clap::Subcommand;
 use holdfast_api::nodes;
 use holdfast_api::volumes::Session;
+use holdfast_grammar::guard;
 use holdfast_node::RunOptions;
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// Default delay before unavailable copies are rebuilt on other disks. It is long enough for a host to
@@ -47,6 +49,9 @@ sockets.")]
         /// disables scrubbing
         #[arg(long, value_name = "SECONDS", default_value_t = SCRUB_EVERY_SECONDS, env = "HOLDFAST_SCRUB_EVERY")]
         scrub_every: u64,
+        /// Socket on which this host's guard serves its findings
+        #[arg(long, value_name = "PATH", default_value = guard::DEFAULT_SOCKET, env = guard::SOCKET_VARIABLE)]
+        guard_socket: PathBuf,
     },
     /// Hand over a node's segments and leadership to other nodes, then stop its daemon; client I/O pauses for
     /// at most one second
@@ -128,13 +133,14 @@ The host still has the API's admin token. Replace it with `holdfast token rotate
 impl Node {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
-            Node::Run { log_format, replace_after, evacuate_after, scrub_every } => {
+            Node::Run { log_format, replace_after, evacuate_after, scrub_every, guard_socket } => {
                 let _log = log::start(log_format)?;
                 let options = RunOptions {
                     dir: context.dir().path().to_owned(),
                     replace_after: Duration::from_secs(replace_after),
                     evacuate_after: Duration::from_secs(evacuate_after),
                     scrub_every: Duration::from_secs(scrub_every),
+                    guard_socket,
                 };
                 holdfast_node::run(&options).map_err(Failure::Daemon)
             }
@@ -224,6 +230,14 @@ fn text(detail: &nodes::NodeDetail) -> String {
         output::or_dash(detail.nbd),
         n.owned_segments
     );
+    if let Some(guard) = &n.guard {
+        let state = if guard.running { "running" } else { "not running" };
+        text.push_str(&format!("guard    {state}, open findings: {}\n", guard.total));
+        for finding in &guard.findings {
+            text.push_str(&format!("  {} {} {}\n", finding.severity, finding.id, finding.text));
+        }
+        text.extend(guard.not_checked.iter().map(|what| format!("  not checked: {what}\n")));
+    }
     if let Some(reason) = &n.quarantine_reason {
         text.push_str(&format!("\nThis node is quarantined: {reason}. See `holdfast why node:{}`.\n", n.id));
     }

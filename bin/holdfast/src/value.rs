@@ -1,8 +1,8 @@
 //! Parsers that validate option values before any request is sent.
 
 use holdfast_api::size;
+pub use holdfast_grammar::{TIME_UNITS, duration};
 use holdfast_node::config::{MAX_NAME, is_valid_name};
-use std::time::Duration;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -10,8 +10,6 @@ use time::format_description::well_known::Rfc3339;
 const BLOCK: u64 = 4096;
 /// Granularity of VM memory sizes, in bytes.
 const MEBIBYTE: u64 = 1 << 20;
-/// Units of time, in seconds.
-pub const TIME_UNITS: [(char, u64); 4] = [('s', 1), ('m', 60), ('h', 3600), ('d', 86400)];
 
 /// Validates the name of a volume, pool, node or cluster.
 pub fn name(text: &str) -> Result<String, String> {
@@ -86,16 +84,6 @@ pub fn volume_size(text: &str) -> Result<u64, String> {
         ));
     }
     Ok(bytes)
-}
-
-/// Parses a duration such as `90s`, `30m`, `2h` or `1d`.
-pub fn duration(text: &str) -> Result<Duration, String> {
-    let unit = TIME_UNITS.iter().find_map(|(name, seconds)| Some((text.strip_suffix(*name)?, seconds)));
-    let seconds = unit.and_then(|(count, seconds)| count.parse::<u64>().ok()?.checked_mul(*seconds));
-    seconds
-        .filter(|s| *s > 0)
-        .map(Duration::from_secs)
-        .ok_or_else(|| "use a duration like 90s, 30m, 2h or 1d".to_owned())
 }
 
 /// Formats seconds as [`duration`] reads them, in the largest unit that fits exactly.

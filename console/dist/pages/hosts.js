@@ -5,7 +5,7 @@ import { useAnswer } from "../answer.js";
 import { Charts } from "../charts.js";
 import { bytes } from "../format.js";
 import { History } from "../history.js";
-import { Facts, NotFound, Section, State, UsageBar } from "../parts.js";
+import { Age, Facts, NotFound, Section, SeverityMark, State, Text, UsageBar } from "../parts.js";
 import { all, cluster, one } from "../store.js";
 import { Table } from "../table.js";
 import { machineColumns } from "./vms.js";
@@ -31,6 +31,13 @@ function failover({ vms }) {
     const stay = vms.filter((vm) => !vm.to);
     return vms.length > 0 && `${vms.length - stay.length} of ${vms.length} VMs restart elsewhere${stay[0] ? `; ${stay[0].vm}: ${stay[0].reason}` : ""}`;
 }
+/** Lists the open findings of a host's guard. */
+function Guard({ of: { guard } }) {
+    if (!guard)
+        return _jsx("p", { class: "dim", children: _jsx(Text, { of: "No guard has run on this host. Start it there with `systemctl start holdfast-guard`." }) });
+    const unlisted = guard.total - guard.findings.length;
+    return (_jsxs(_Fragment, { children: [!guard.running && _jsx("p", { children: _jsx(State, { of: "silent", children: "The guard is not running. This is its last report." }) }), guard.total === 0 && _jsx("p", { class: "dim", children: "No open findings." }), guard.total > 0 && (_jsx("ul", { class: "alarms", children: guard.findings.map(({ id, severity, text, advice, since_ms }) => (_jsxs("li", { class: severity, children: [_jsx(SeverityMark, { of: severity }), _jsxs("div", { children: [_jsx("p", { children: text }), _jsxs("p", { class: "advice", children: [_jsx("b", { children: "To do" }), " ", _jsx(Text, { of: `on this host, ${advice}` })] })] }), _jsxs("span", { class: "since", children: [_jsx(Age, { at: since_ms }), _jsx("code", { children: id })] })] }, id))) })), unlisted > 0 && _jsx("p", { class: "dim", children: _jsx(Text, { of: `${unlisted} more: run \`holdfast guard check\` on this host.` }) }), guard.not_checked.map((what) => _jsxs("p", { class: "dim", children: ["Not checked: ", what] }, what))] }));
+}
 export function Host({ id }) {
     const node = all("node").find((node) => String(node.id) === id || node.name === id);
     const detail = useAnswer(`/nodes/${encodeURIComponent(id)}`, `${node?.state} ${node?.incarnation}`);
@@ -52,5 +59,5 @@ export function Host({ id }) {
                         { title: "Copies", by: (disk) => disk.copies, right: true, wide: true },
                         { title: "Pool", by: (disk) => disk.pool, wide: true },
                         { title: "ID", by: (disk) => disk.id, show: (disk) => _jsx("code", { children: disk.id.slice(0, 8) }), wide: true },
-                    ] }) }), _jsx(Section, { title: "VMs", children: _jsx(Table, { rows: all("vm").filter((vm) => vm.node === node.id), id: (vm) => vm.name, empty: "No VMs run on this host.", sort: "vm", columns: machineColumns.filter((column) => column.title !== "Host"), act: (vm) => _jsx(ActionMenu, { of: "vm", it: vm, name: vm.name }) }) }), _jsx(Charts, { of: `node:${node.id}` }), _jsx(History, { type: "node", id: String(node.id), named: node.name, again: node.state })] }));
+                    ] }) }), _jsx(Section, { title: "Guard", children: _jsx(Guard, { of: node }) }), _jsx(Section, { title: "VMs", children: _jsx(Table, { rows: all("vm").filter((vm) => vm.node === node.id), id: (vm) => vm.name, empty: "No VMs run on this host.", sort: "vm", columns: machineColumns.filter((column) => column.title !== "Host"), act: (vm) => _jsx(ActionMenu, { of: "vm", it: vm, name: vm.name }) }) }), _jsx(Charts, { of: `node:${node.id}` }), _jsx(History, { type: "node", id: String(node.id), named: node.name, again: node.state })] }));
 }

@@ -4,7 +4,7 @@ import { useAnswer } from "../answer.js";
 import { Charts } from "../charts.js";
 import { bytes } from "../format.js";
 import { History } from "../history.js";
-import { Facts, NotFound, Section, State, UsageBar } from "../parts.js";
+import { Age, Facts, NotFound, Section, SeverityMark, State, Text, UsageBar } from "../parts.js";
 import { type Objects, all, cluster, one } from "../store.js";
 import { Table } from "../table.js";
 import type { Disk, HostLoss, Node, NodeDetail } from "../types.js";
@@ -56,6 +56,34 @@ function failover({ vms }: HostLoss) {
   return vms.length > 0 && `${vms.length - stay.length} of ${vms.length} VMs restart elsewhere${stay[0] ? `; ${stay[0].vm}: ${stay[0].reason}` : ""}`;
 }
 
+/** Lists the open findings of a host's guard. */
+function Guard({ of: { guard } }: { of: Node }) {
+  if (!guard) return <p class="dim"><Text of="No guard has run on this host. Start it there with `systemctl start holdfast-guard`." /></p>;
+  const unlisted = guard.total - guard.findings.length;
+  return (
+    <>
+      {!guard.running && <p><State of="silent">The guard is not running. This is its last report.</State></p>}
+      {guard.total === 0 && <p class="dim">No open findings.</p>}
+      {guard.total > 0 && (
+        <ul class="alarms">
+          {guard.findings.map(({ id, severity, text, advice, since_ms }) => (
+            <li key={id} class={severity}>
+              <SeverityMark of={severity} />
+              <div>
+                <p>{text}</p>
+                <p class="advice"><b>To do</b> <Text of={`on this host, ${advice}`} /></p>
+              </div>
+              <span class="since"><Age at={since_ms} /><code>{id}</code></span>
+            </li>
+          ))}
+        </ul>
+      )}
+      {unlisted > 0 && <p class="dim"><Text of={`${unlisted} more: run \`holdfast guard check\` on this host.`} /></p>}
+      {guard.not_checked.map((what) => <p key={what} class="dim">Not checked: {what}</p>)}
+    </>
+  );
+}
+
 export function Host({ id }: { id: string }) {
   const node = all("node").find((node) => String(node.id) === id || node.name === id);
   const detail = useAnswer<NodeDetail>(`/nodes/${encodeURIComponent(id)}`, `${node?.state} ${node?.incarnation}`);
@@ -89,6 +117,7 @@ export function Host({ id }: { id: string }) {
             { title: "ID", by: (disk) => disk.id, show: (disk) => <code>{disk.id.slice(0, 8)}</code>, wide: true },
           ]} />
       </Section>
+      <Section title="Guard"><Guard of={node} /></Section>
       <Section title="VMs">
         <Table rows={all("vm").filter((vm) => vm.node === node.id)} id={(vm) => vm.name} empty="No VMs run on this host." sort="vm"
           columns={machineColumns.filter((column) => column.title !== "Host")} act={(vm) => <ActionMenu of="vm" it={vm} name={vm.name} />} />

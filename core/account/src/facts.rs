@@ -46,6 +46,8 @@ pub struct NodeNow {
     pub node: u16,
     /// True if the control plane considers the node to be up.
     pub is_up: bool,
+    /// The open findings of the host's guard: the time of each in Unix milliseconds, and its description.
+    pub findings: Vec<(u64, String)>,
 }
 
 /// The current state of a volume.

@@ -1,6 +1,6 @@
-//! Explains why a node was down, and whether it is up again.
+//! Explains why a node was down, whether it is up again, and what its guard has found.
 
-use crate::answer::{Claim, Explanation, Verdict, format_utc};
+use crate::answer::{Claim, Evidence, Explanation, Source, Verdict, format_utc};
 use crate::facts::{AccountFacts, Event, NodeNow};
 use crate::fate::fate;
 use alloc::format;
@@ -23,6 +23,22 @@ pub(crate) fn incident_time(facts: &AccountFacts, node: &NodeNow) -> Option<u64>
 }
 
 pub(crate) fn account(facts: &AccountFacts, node: &NodeNow) -> Explanation {
+    let mut account = outage(facts, node);
+    for (at_ms, text) in node.findings.iter().cloned() {
+        let claim = format!("The guard reports: {text}");
+        let evidence =
+            Evidence { node: node.node, at_ms, source: Source::Map, text: "an open finding".into() };
+        account.timeline.push(Claim::new(claim, [evidence].into()));
+    }
+    match node.findings.len() {
+        0 => {}
+        1 => account.headline += " Its guard has an open finding.",
+        _ => account.headline += " Its guard has open findings.",
+    }
+    account
+}
+
+fn outage(facts: &AccountFacts, node: &NodeNow) -> Explanation {
     let number = node.node;
     let Some(event) = last(facts, node) else { return Explanation::nothing(&format!("node {number}")) };
     let is_start = |event: &Event| event.kind == "node-started" && event.node == number;

@@ -310,7 +310,7 @@ fn a_node_that_was_away() {
     let first = event(1, 0, "node-started", "", &[]);
     let back = event(1, 82, "node-started", "", &[]);
     let stopped = event(1, 7, "node-stopped", "asked to", &[]);
-    let node = |is_up| Object::Node(NodeNow { node: 1, is_up });
+    let node = |is_up| Object::Node(NodeNow { node: 1, is_up, ..NodeNow::default() });
     let reset = RecorderHistory {
         stretches: vec![stretch(1, 0, 0, 7), stretch(2, 0, 80, 600)],
         ..RecorderHistory::default()

@@ -55,6 +55,8 @@ pub enum Code {
     VmUnresponsive,
     VmPaused,
     HostWithoutKvm,
+    HostFileDamaged,
+    HostChanged,
 }
 
 /// The description and defaults of a problem code.
@@ -76,7 +78,7 @@ pub struct CodeInfo<'a> {
 }
 
 impl Code {
-    pub const ALL: [Code; 43] = [
+    pub const ALL: [Code; 45] = [
         Code::NoQuorum,
         Code::ControlSlow,
         Code::NodeRejected,
@@ -120,6 +122,8 @@ impl Code {
         Code::VmUnresponsive,
         Code::VmPaused,
         Code::HostWithoutKvm,
+        Code::HostFileDamaged,
+        Code::HostChanged,
     ];
 
     /// Looks up a code by its text form.
@@ -468,6 +472,20 @@ impl Code {
                 "The host starts no VMs, because it would emulate them, which is many times slower.",
                 "enable VT-x or AMD-V in the host's firmware, check that /dev/kvm exists, and restart its daemon",
             ),
+            Code::HostFileDamaged => (
+                "host-file-damaged",
+                Critical,
+                "A configuration file of a host is damaged",
+                "The program that reads the file may ignore it or fail, at the latest after a reboot.",
+                "run `holdfast guard check` on that host, and then `holdfast guard restore PATH`",
+            ),
+            Code::HostChanged => (
+                "host-changed",
+                Warning,
+                "A host has an unexplained change",
+                "No package explains the change, and nobody has accepted it. An intruder may have made it.",
+                "run `holdfast guard check` on that host, and restore the file or accept the change",
+            ),
         };
         CodeInfo { word, severity, title, impact, advice, hold_seconds: self.hold_seconds() }
     }
@@ -488,6 +506,8 @@ impl Code {
             | Code::RollbackUnfinished
             | Code::BackupOverdue
             | Code::BackupUnverified
+            | Code::HostFileDamaged
+            | Code::HostChanged
             | Code::NotificationsFailing => 0,
             Code::WritesInDoubt
             | Code::DataLost
@@ -514,6 +534,11 @@ impl Code {
             Code::CopiesMissing | Code::ControlWritesSlow | Code::HaNoCapacity => 120,
             Code::NodeRemoved => 300,
         }
+    }
+
+    /// Returns true if the findings of a host's guard raise this alarm.
+    pub const fn is_from_guard(self) -> bool {
+        matches!(self, Code::HostFileDamaged | Code::HostChanged)
     }
 
     /// Returns true if a problem with this code can be the sole cause of `effect`. The effect then gets no

@@ -9,6 +9,8 @@ use holdfast_types::UnixSeconds;
 
 /// Delay after the first alarm, during which further alarms are grouped into the same message.
 pub const COLLECT_SECONDS: u64 = 10;
+/// The same delay for the guard's alarms. They have no effects to wait for, and an intruder may be at work.
+const GUARD_COLLECT_SECONDS: u64 = 2;
 /// Time for which an ended alarm still suppresses notifications for the alarms that it caused. For example,
 /// copies still need to resync after their node is back.
 const EFFECT_GRACE_SECONDS: u64 = 600;
@@ -66,8 +68,12 @@ pub fn due_messages(book: &AlarmRegistry, now: UnixSeconds) -> Vec<Message> {
         let effects = effects.iter().map(|alarm| (*alarm).clone()).collect();
         messages.push(Message { kind: about, alarms, effects });
     };
+    let is_urgent =
+        |alarm: &Alarm| alarm.code.is_from_guard() && now.0.abs_diff(alarm.raised.0) >= GUARD_COLLECT_SECONDS;
     if new.iter().any(|alarm| is_collected(alarm.raised)) {
         add(MessageKind::Raised, new, &effects);
+    } else if new.iter().any(|alarm| is_urgent(alarm)) {
+        add(MessageKind::Raised, new.into_iter().filter(|alarm| alarm.code.is_from_guard()).collect(), &[]);
     }
     let is_due =
         |alarm: &&Alarm| alarm.severity == Severity::Critical && now.0 >= alarm.notified.0 + REMIND_SECONDS;
@@ -93,6 +99,27 @@ mod tests {
 
     fn problem(code: Code, id: &str) -> Problem {
         Problem::new(code, Subject::new(ObjectType::Node, id), code.entry().title.to_string())
+    }
+
+    #[test]
+    fn a_finding_of_the_guard_is_sent_without_waiting_for_other_alarms() {
+        let mut book = AlarmRegistry::default();
+        raise(&mut book, 100, &[problem(Code::CopiesMissing, "1"), problem(Code::HostChanged, "1")]);
+        assert_eq!(due_messages(&book, UnixSeconds(101)), []);
+        let due = due_messages(&book, UnixSeconds(100 + GUARD_COLLECT_SECONDS));
+        assert_eq!(Vec::from_iter(due[0].alarms.iter().map(|alarm| alarm.code)), [Code::HostChanged]);
+    }
+
+    #[test]
+    fn a_finding_that_becomes_critical_is_sent_again() {
+        let mut book = AlarmRegistry::default();
+        raise(&mut book, 100, &[problem(Code::HostChanged, "1")]);
+        book.apply(AlarmChange::Notified { alarms: [1].into(), now: UnixSeconds(103) }).unwrap();
+        let changed =
+            [(1, Problem { severity: Severity::Critical, ..problem(Code::HostChanged, "1") })].into();
+        let (raised, ended, now) = (Vec::new(), Vec::new(), UnixSeconds(200));
+        book.apply(AlarmChange::Evaluated { raised, changed, ended, now }).unwrap();
+        assert_eq!(due_messages(&book, now)[0].kind, MessageKind::Raised);
     }
 
     fn raise(book: &mut AlarmRegistry, now: u64, problems: &[Problem]) {

@@ -57,6 +57,8 @@ pub enum ObjectType {
     Path,
     /// An alarm, identified by its ID.
     Alarm,
+    /// A finding of the guard, identified by its ID.
+    Finding,
 }
 
 /// The object that a problem affects.
@@ -93,6 +95,7 @@ impl fmt::Display for Subject {
             ObjectType::Task => "task",
             ObjectType::Path => "path",
             ObjectType::Alarm => "alarm",
+            ObjectType::Finding => "finding",
         };
         match self.id.as_str() {
             "" => f.write_str(object_type),

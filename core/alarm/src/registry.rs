@@ -280,6 +280,10 @@ impl AlarmRegistry {
         for (id, problem) in changed {
             let Some(alarm) = self.alarms.get_mut(&id).filter(|alarm| alarm.is_active()) else { continue };
             let alarm = alarm.make_mut();
+            if alarm.code.is_from_guard() && problem.severity > alarm.severity {
+                // A job that has begun to change its host is news, also to whoever has acknowledged it.
+                (alarm.notified, alarm.acknowledged_by) = (UnixSeconds(0), String::new());
+            }
             (alarm.severity, alarm.summary, alarm.advice) =
                 (problem.severity, problem.summary, problem.advice);
         }

@@ -489,6 +489,11 @@ pub enum CommandOf<B> {
         task: TaskId,
         need: crate::SpaceNeed,
     },
+    /// Replaces the summary of a host's guard.
+    ReportGuard {
+        node: NodeId,
+        summary: Growing<holdfast_alarm::GuardSummary>,
+    },
 }
 
 impl<B: AsRef<[SingleCommand]>> CommandOf<B> {

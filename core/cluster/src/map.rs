@@ -119,6 +119,8 @@ pub struct ClusterMap {
     pub volume_space: BTreeMap<VolumeId, Growing<crate::VolumeSpace>>,
     /// The sizes to which running tasks will make the copies of segments grow.
     pub space_claims: BTreeMap<TaskId, Growing<crate::SpaceNeed>>,
+    /// The last summary of each host's guard. A host whose guard has never run has none.
+    pub guards: BTreeMap<NodeId, Growing<holdfast_alarm::GuardSummary>>,
 }
 
 /// A member of the cluster.

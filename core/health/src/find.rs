@@ -2,6 +2,7 @@
 
 use crate::backup_problems::check_backups;
 use crate::disk_problems::{blocked_evacuations, damaged_volumes, disks, unplaceable_copies};
+use crate::guard_problems::guard_findings;
 use crate::host_problems::{HostFacts, SpaceHistory, hosts};
 use crate::segments::SegmentHealth;
 use crate::vm_problems::check_vms;
@@ -155,6 +156,7 @@ pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
     found.extend(raft_write_problems(facts));
     found.extend(hosts(facts.hosts, facts.now));
     found.extend(facts.space_history.problems(facts.now, map));
+    found.extend(guard_findings(map));
     found.extend(paths(facts));
     found.extend(facts.preparing.iter().map(|(node, path)| {
         let what = format!("disk {path} of node {node} is being prepared and is not in use yet");

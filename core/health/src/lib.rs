@@ -11,6 +11,7 @@ extern crate std;
 mod backup_problems;
 mod disk_problems;
 mod find;
+mod guard_problems;
 mod host_problems;
 mod segments;
 mod vm_problems;

@@ -127,6 +127,7 @@ impl Fake {
             copies: 4,
             maintenance: false,
             quarantine_reason: None,
+            guard: None,
         };
         vec![node(1, "alpha", NodeState::Up, true), node(2, "beta", NodeState::Down, false)]
     }

@@ -8,6 +8,7 @@ use crate::error::ApiError;
 use crate::list::{List, ListQuery};
 use crate::routes::Routes;
 use crate::volumes::Session;
+use holdfast_alarm::Severity;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -53,6 +54,37 @@ pub struct Node {
     /// The reason why the node temporarily receives no virtual machines; absent if it is not quarantined.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quarantine_reason: Option<String>,
+    /// The state of the host's guard; absent if it has never run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub guard: Option<Guard>,
+}
+
+/// The state of a host's guard, which reports damaged files and unexplained changes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Guard {
+    /// False if the guard has stopped answering. The findings are then the last ones that it reported.
+    pub running: bool,
+    /// The most severe and the newest open findings. `holdfast guard check` on the host lists all.
+    pub findings: Vec<HostFinding>,
+    /// Number of all open findings.
+    pub total: u32,
+    /// The things that the guard cannot see, each with the reason.
+    pub not_checked: Vec<String>,
+}
+
+/// An open finding of a host's guard.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct HostFinding {
+    /// Finding ID. Equal findings have the same ID on every host.
+    pub id: String,
+    /// The severity of the finding.
+    pub severity: Severity,
+    /// A one-line description, with the place and the author.
+    pub text: String,
+    /// The recommended action on the host.
+    pub advice: String,
+    /// The time when the guard first saw the cause, in milliseconds since 1970.
+    pub since_ms: Option<u64>,
 }
 
 /// A node with its disks.

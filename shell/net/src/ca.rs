@@ -5,8 +5,9 @@
 //! are down. Anyone who can read `ca.key` can therefore issue certificates. The file is as sensitive as the
 //! disks, which the same user could read anyway.
 
+use crate::name;
 use crate::roster::PUBLIC_KEY_BYTES;
-use crate::{atomic, name};
+use holdfast_atomic as atomic;
 use holdfast_types::{ClusterId, NodeId};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,

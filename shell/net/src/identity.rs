@@ -5,9 +5,10 @@
 //! verified.
 
 use crate::ca::{Authority, NodeKey, PkiError, dns_names, read_text, write};
+use crate::name;
 use crate::paths::Paths;
 use crate::roster::{Members, key_of};
-use crate::{atomic, name};
+use holdfast_atomic as atomic;
 use holdfast_types::{ClusterId, KeyHash, NodeId};
 use rustls::client::ResolvesClientCert;
 use rustls::client::danger::ServerCertVerifier;

@@ -12,7 +12,6 @@
 #![deny(unsafe_code)]
 
 pub mod activation;
-pub mod atomic;
 pub mod ca;
 pub mod connect;
 pub mod frame;

@@ -10,8 +10,8 @@
 mod file;
 
 use holdfast_api::token::{AdminToken, from_hex, to_hex};
+use holdfast_atomic::{self as atomic, CheckedError, Damage};
 use holdfast_net::Roster;
-use holdfast_net::atomic::{self, CheckedError, Damage};
 use holdfast_replication::ReadCheck;
 use holdfast_types::{ClusterId, DiskId, Duration, NodeId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};

@@ -48,6 +48,8 @@ pub struct RunOptions {
     /// Period within which the scrub reads and compares the copies of every segment once. Zero disables
     /// scrubbing.
     pub scrub_every: Duration,
+    /// The socket on which this host's guard serves its summary. It need not exist.
+    pub guard_socket: PathBuf,
 }
 
 /// Runs a node until it receives a stop request or a termination signal.
@@ -146,6 +148,8 @@ async fn run_node(
         replace_after: options.replace_after,
         evacuate_after: options.evacuate_after,
         scrub_every: options.scrub_every,
+        guard_socket: options.guard_socket.clone(),
+        guard: Default::default(),
         scrubbed: ScrubCounters::default(),
         accepted,
         links: Default::default(),

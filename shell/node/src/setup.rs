@@ -16,11 +16,10 @@ use crate::config::{
 use holdfast_api::joining::{JoinAnswer, JoinRequest};
 use holdfast_api::token::{AdminToken, JOIN_TOKEN_HOURS, JoinToken, Secret, to_hex};
 use holdfast_api::{ApiError, Client};
+use holdfast_atomic as atomic;
 use holdfast_cluster::Format;
 use holdfast_net::ca::AuthorityPemError;
-use holdfast_net::{
-    Authority, CaPin, Identity, IdentityError, Member, NodeKey, PkiError, Roster, atomic, pin,
-};
+use holdfast_net::{Authority, CaPin, Identity, IdentityError, Member, NodeKey, PkiError, Roster, pin};
 use holdfast_types::{ClusterId, DiskId, NodeId};
 use std::collections::BTreeMap;
 use std::fs::DirBuilder;

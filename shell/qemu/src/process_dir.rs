@@ -7,7 +7,7 @@
 //! Under systemd QEMU runs as another user. A guest that has compromised QEMU can put anything into the
 //! directory. This module therefore never follows symlinks there and never blocks on special files.
 
-use holdfast_net::atomic;
+use holdfast_atomic as atomic;
 use holdfast_vm::{CONSOLE_LOG, ExitReason, Launch};
 use rustix::fs::{Mode, OFlags};
 use std::fs::{DirBuilder, File, OpenOptions, Permissions};

@@ -24,9 +24,10 @@ const LAYERS: &[&[&str]] = &[
         "holdfast-replication",
         "holdfast-store",
     ],
-    &["holdfast-cluster", "holdfast-iscsi"],
+    &["holdfast-cluster", "holdfast-iscsi", "holdfast-guard-core"],
     &["holdfast-engine", "holdfast-director"],
     &["holdfast-agent", "holdfast-health"],
+    &["holdfast-atomic"],
     &["holdfast-disk", "holdfast-net", "holdfast-evidence", "holdfast-grammar", "holdfast-model"],
     &[
         "holdfast-consensus",
@@ -35,6 +36,7 @@ const LAYERS: &[&[&str]] = &[
         "holdfast-api",
         "holdfast-backup",
         "holdfast-diagnose",
+        "holdfast-guard",
         "holdfast-recorder",
     ],
     &["holdfast-node"],
@@ -118,8 +120,13 @@ const HOST_RESETS: &[&str] = &[
 ];
 
 /// Paths that may contain unsafe code. Each unsafe block must explain why it is sound.
-const UNSAFE_ALLOWED: &[&str] =
-    &["shell/disk/", "shell/net/src/tcp_info.rs", "tests/src/libiscsi.rs", "bench/src/interrupt.rs"];
+const UNSAFE_ALLOWED: &[&str] = &[
+    "shell/disk/",
+    "shell/net/src/tcp_info.rs",
+    "tools/guard/src/sensors/sys.rs",
+    "tests/src/libiscsi.rs",
+    "bench/src/interrupt.rs",
+];
 
 /// Words that must not begin a doc comment, because they hide its subject.
 const BANNED_OPENINGS: &[&str] =

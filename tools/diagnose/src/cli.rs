@@ -15,7 +15,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use clap::ArgMatches;
-use clap::parser::ValueSource;
 use holdfast_evidence::read::Progress;
 use holdfast_evidence::stamp;
 use holdfast_grammar::{NODE_OPTIONS, PROGRAM, collect_command, diagnose_command, forwarded_command};
@@ -60,8 +59,8 @@ fn print(text: &str) {
 }
 
 fn refuse_node_options(matches: &ArgMatches, options: &[(&str, &str)]) -> Result<(), String> {
-    match options.iter().find(|(id, _)| matches.value_source(id) == Some(ValueSource::CommandLine)) {
-        Some((_, long)) => {
+    match holdfast_grammar::given_option(matches, options) {
+        Some(long) => {
             Err(format!("--{long} is for commands that ask a node; this one reads logs and asks none"))
         }
         None => Ok(()),

@@ -1,13 +1,17 @@
-//! The argument definitions of `diagnose` and `collect`, without their implementation.
+//! The argument definitions of `diagnose`, `collect` and `guard`, without their implementation.
 //!
-//! `holdfast-diagnose` implements these commands. `holdfast` only lists them in its help and completions and
-//! starts that program. This crate lets both programs share the definitions, so `holdfast` does not have to
-//! link the log readers.
+//! `holdfast-diagnose` and `holdfast-guard` implement these commands. `holdfast` only lists them in its help and
+//! completions and starts those programs. This crate lets the programs share the definitions, so `holdfast` does
+//! not have to link their parsers.
+
+pub mod guard;
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::builder::PossibleValuesParser;
-use clap::{Arg, ArgAction, Command, value_parser};
+use clap::parser::ValueSource;
+use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 
 /// Name of the program that implements `diagnose` and `collect`.
 pub const PROGRAM: &str = "holdfast-diagnose";
@@ -17,6 +21,25 @@ const EXIT_CODES: &str = "Exit: 0 a cause was found, 1 nothing conclusive, 2 the
 /// Global `holdfast` options that select a node, as (ID, long name). `diagnose` and `collect` do not connect
 /// to a node, so they hide and reject these options. `collect` has its own `--dir` instead.
 pub const NODE_OPTIONS: [(&str, &str); 3] = [("dir", "dir"), ("node", "node"), ("token_file", "token-file")];
+
+/// Units of time, in seconds.
+pub const TIME_UNITS: [(char, u64); 4] = [('s', 1), ('m', 60), ('h', 3600), ('d', 86400)];
+
+/// Parses a duration such as `90s`, `30m`, `2h` or `1d`.
+pub fn duration(text: &str) -> Result<Duration, String> {
+    let unit = TIME_UNITS.iter().find_map(|(name, seconds)| Some((text.strip_suffix(*name)?, seconds)));
+    let seconds = unit.and_then(|(count, seconds)| count.parse::<u64>().ok()?.checked_mul(*seconds));
+    seconds
+        .filter(|s| *s > 0)
+        .map(Duration::from_secs)
+        .ok_or_else(|| "use a duration like 90s, 30m, 2h or 1d".to_owned())
+}
+
+/// Returns the long name of the first of these [`NODE_OPTIONS`] that the command line has.
+pub fn given_option<'a>(matches: &ArgMatches, options: &[(&str, &'a str)]) -> Option<&'a str> {
+    let is_given = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
+    options.iter().find(|(id, _)| is_given(id)).map(|(_, long)| *long)
+}
 
 /// Defines the `diagnose` command.
 pub fn diagnose_command() -> Command {
@@ -172,7 +195,12 @@ pub fn collect_command() -> Command {
         )
 }
 
-/// Defines the command line that `holdfast` passes on to `holdfast-diagnose`. Global options may precede the
+/// Defines the subcommands of `holdfast` that other programs implement.
+pub fn forwarded_subcommands() -> [Command; 3] {
+    [diagnose_command(), collect_command(), guard::command()]
+}
+
+/// Defines the command line that `holdfast` passes on to those programs. Global options may precede the
 /// subcommand.
 pub fn forwarded_command() -> Command {
     let global = |(id, long)| Arg::new(id).long(long).global(true).hide(true);
@@ -181,7 +209,7 @@ pub fn forwarded_command() -> Command {
         .args([dir.value_parser(value_parser!(PathBuf)).env("HOLDFAST_DIR"), node, token_file])
         .arg(Arg::new("json").long("json").action(ArgAction::SetTrue).global(true).hide(true))
         .subcommand_required(true)
-        .subcommands([diagnose_command(), collect_command()])
+        .subcommands(forwarded_subcommands())
 }
 
 #[cfg(test)]

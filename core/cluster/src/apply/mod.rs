@@ -199,6 +199,7 @@ fn route<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Outcome {
         CommandOf::VmStalled { vm, process, stall } => Ok(vms::stalled(map, vm, process, stall)),
         CommandOf::ReportSizes(sizes) => space::report_sizes(map, sizes),
         CommandOf::ClaimSpace { task, need } => space::claim(map, task, need),
+        CommandOf::ReportGuard { node, summary } => nodes::report_guard(map, node, summary),
     }
 }
 

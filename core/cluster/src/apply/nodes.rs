@@ -6,7 +6,8 @@ use crate::{
 };
 use alloc::string::String;
 use alloc::sync::Arc;
-use holdfast_types::{ClusterId, NodeId, ProcessIncarnation, ReplicaRef, SegmentInfo};
+use holdfast_alarm::GuardSummary;
+use holdfast_types::{ClusterId, Growing, NodeId, ProcessIncarnation, ReplicaRef, SegmentInfo};
 
 /// Name of the pool that `holdfast init` creates.
 const DEFAULT_POOL: &str = "default";
@@ -154,9 +155,18 @@ pub(super) fn remove(map: &mut ClusterMap, node: NodeId) -> Outcome {
     map.reclaimable.retain(|disk, _| map.disks.contains_key(disk));
     map.wear.retain(|disk, _| map.disks.contains_key(disk));
     map.hosts.remove(&node);
+    map.guards.remove(&node);
     map.maintenance.remove(&node);
     forget_tombstones(map, |copy| copy.node == node);
     Ok((SingleResult::Done, Changed::Yes))
+}
+
+pub(super) fn report_guard(map: &mut ClusterMap, node: NodeId, summary: Growing<GuardSummary>) -> Outcome {
+    if !map.nodes.contains_key(&node) {
+        return Err(CommandError::NoSuchNode(node));
+    }
+    let is_same = map.guards.insert(node, summary.clone()) == Some(summary);
+    Ok((SingleResult::Done, if is_same { Changed::No } else { Changed::Yes }))
 }
 
 pub(super) fn maintain(map: &mut ClusterMap, node: NodeId, on: bool, now: UnixSeconds) -> Outcome {

@@ -122,7 +122,7 @@ impl Files {
         flushed?;
         let path = self.written.path(seq);
         let file = OpenOptions::new().create(true).append(true).open(&path).map_err(|e| error(&path, e))?;
-        holdfast_net::atomic::sync_dir(self.folder()).map_err(|e| error(self.folder(), e))?;
+        holdfast_atomic::sync_dir(self.folder()).map_err(|e| error(self.folder(), e))?;
         self.current = Some((file, 0));
         let mut starts = self.written.starts();
         starts.push(seq);

@@ -101,9 +101,9 @@ fn openings_file(shared: &Shared) -> PathBuf {
 impl LocalDisks {
     /// Loads the nonces of earlier openings from `openings.json`.
     pub fn load(shared: &Shared) -> anyhow::Result<Self> {
-        let openings = match holdfast_net::atomic::read_checked(&openings_file(shared)) {
+        let openings = match holdfast_atomic::read_checked(&openings_file(shared)) {
             Ok(checked) => serde_json::from_str(&checked.content)?,
-            Err(holdfast_net::atomic::CheckedError::Missing { .. }) => BTreeMap::new(),
+            Err(holdfast_atomic::CheckedError::Missing { .. }) => BTreeMap::new(),
             Err(error) => return Err(error.into()),
         };
         Ok(Self { disks: BTreeMap::new(), openings })
@@ -116,7 +116,7 @@ impl LocalDisks {
         all.insert(disk.to_string(), openings);
         let text = serde_json::to_string_pretty(&all)?;
         let file = openings_file(shared);
-        holdfast_net::atomic::write_checked(&file, &text, holdfast_net::atomic::PRIVATE)
+        holdfast_atomic::write_checked(&file, &text, holdfast_atomic::PRIVATE)
             .with_context(|| NonceFileError(file))?;
         self.openings = all;
         Ok(())

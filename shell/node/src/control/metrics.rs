@@ -122,6 +122,20 @@ fn encode_alarms(e: &mut DescriptorEncoder<'_>, map: &ClusterMap) -> fmt::Result
     Ok(())
 }
 
+/// Encodes the state of this host's guard.
+fn encode_guard(e: &mut DescriptorEncoder<'_>, shared: &Shared) -> fmt::Result {
+    let guard = shared.guard.borrow().clone().unwrap_or_default();
+    gauge(e, "guard_running", "1 if the guard of this host answers", None, guard.is_running.into())?;
+    gauge(
+        e,
+        "guard_not_checked",
+        "Things that the guard of this host cannot see",
+        None,
+        guard.not_checked.len() as u64,
+    )?;
+    gauge(e, "guard_findings", "Open findings of the guard on this host", None, guard.total.into())
+}
+
 /// Encodes refused connections by reason. Zero counts are included, because an alert on an increase needs a
 /// baseline.
 fn encode_refusals(e: &mut DescriptorEncoder<'_>, refusals: &Refusals) -> fmt::Result {
@@ -178,6 +192,7 @@ impl Collector for NodeMetrics {
         encode_paths(&mut encoder, self.shared.identity.paths())?;
         encode_packets(&mut encoder, &self.shared.heartbeats.packets())?;
         encode_alarms(&mut encoder, &self.shared.map())?;
+        encode_guard(&mut encoder, &self.shared)?;
         let help = "Consensus requests from other nodes that wait for this node's control plane database";
         gauge(
             &mut encoder,

@@ -17,6 +17,7 @@ pub mod disks;
 pub mod events;
 pub mod fences;
 pub mod group;
+mod guard;
 pub mod health;
 pub mod members;
 pub mod metrics;
@@ -123,6 +124,10 @@ pub struct Shared {
     /// Period within which the scrub reads and compares the copies of every segment once. Zero disables
     /// scrubbing.
     pub scrub_every: Duration,
+    /// The socket on which this host's guard serves its summary.
+    pub guard_socket: std::path::PathBuf,
+    /// The last summary of this host's guard. Unlike the map's copy, it is current without a quorum.
+    pub guard: tokio::sync::watch::Sender<Option<holdfast_alarm::GuardSummary>>,
     /// Scrub counters for the metrics page.
     pub scrubbed: scrub::ScrubCounters,
     /// The tokens that the API accepts.
@@ -231,6 +236,7 @@ pub async fn run(
     tasks.spawn(admin::sync_admin_token(shared.clone()));
     tasks.spawn(admin::sync_named_tokens(shared.clone()));
     tasks.spawn(alarms::run(shared.clone()));
+    tasks.spawn(guard::run(shared.clone()));
     tasks.spawn(members::follow_map(shared.clone()));
     tasks.spawn(members::refresh_on_unknown_peer(shared.clone()));
     tasks.spawn(group::reconcile(shared.clone()));

@@ -59,6 +59,7 @@ impl Node {
         setup::init(&options, "fuzz", &mut |_, _| {}).expect("a cluster can be created");
         let socket = DataDir::new(&dir).api_socket();
         let options = RunOptions {
+            guard_socket: dir.join("guard.sock"),
             dir,
             replace_after: Duration::from_secs(600),
             evacuate_after: Duration::ZERO,

@@ -6,9 +6,10 @@
 //!
 //! Do not use this on the I/O path: each write costs two flushes.
 
-use std::fs::{self, File, OpenOptions};
+use rustix::fs::{AtFlags, Mode, OFlags, openat, renameat, unlinkat};
+use std::ffi::OsStr;
+use std::fs::{self, File};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use thiserror::Error;
@@ -19,49 +20,46 @@ pub const PRIVATE: u32 = 0o600;
 pub const PUBLIC: u32 = 0o644;
 /// Maximum size of a checksummed file.
 const MAX_CHECKED_BYTES: u64 = 16 << 20;
+/// Number of a name's characters that its temporary file repeats. A name may have the maximum length already.
+const MAX_TEMPORARY_CHARS: usize = 50;
 
 /// Counter that gives concurrent writers in one process distinct temporary files.
 static SERIAL: AtomicU64 = AtomicU64::new(0);
 
-/// Atomically replaces `path`. Writes and fsyncs a temporary file, renames it, and fsyncs the directory.
+/// Atomically replaces `path`. The process's umask applies to `mode`.
 pub fn write(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
-    let folder = parent_dir(path);
-    let temporary = folder.join(temporary_name(path)?);
-    let result = write_new(&temporary, content, mode).and_then(|()| fs::rename(&temporary, path));
-    if result.is_err() {
-        // Best-effort cleanup; the temporary file may not exist.
-        let _ = fs::remove_file(&temporary);
-        return result;
-    }
-    sync_dir(&folder)
+    let name =
+        path.file_name().ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "not a file name"))?;
+    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    replace(&File::open(folder)?, name, mode, |mut file| file.write_all(content))
+}
+
+/// Atomically replaces the entry `name` of an open folder. `fill` gives a temporary file its content and attributes.
+/// This function then flushes the file, renames it, and flushes the folder. It never follows a link.
+pub fn replace(
+    folder: &File,
+    name: &OsStr,
+    mode: u32,
+    fill: impl FnOnce(&File) -> io::Result<()>,
+) -> io::Result<()> {
+    let serial = SERIAL.fetch_add(1, Ordering::Relaxed);
+    let short: String = name.to_string_lossy().chars().take(MAX_TEMPORARY_CHARS).collect();
+    let temporary = format!(".{short}.{}-{serial}.tmp", std::process::id());
+    // An existing entry may be a stale file, or a link that another user has planted.
+    let remove = || _ = unlinkat(folder, &temporary, AtFlags::empty());
+    remove();
+    let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+    let file = File::from(openat(folder, &temporary, flags, Mode::from_raw_mode(mode))?);
+    fill(&file)
+        .and_then(|()| file.sync_all())
+        .and_then(|()| Ok(renameat(folder, &temporary, folder, name)?))
+        .inspect_err(|_| remove())?;
+    folder.sync_all()
 }
 
 /// Makes creations, renames and removals in a directory durable.
 pub fn sync_dir(folder: &Path) -> io::Result<()> {
     File::open(folder)?.sync_all()
-}
-
-fn parent_dir(path: &Path) -> PathBuf {
-    match path.parent() {
-        Some(p) if !p.as_os_str().is_empty() => p.to_path_buf(),
-        _ => PathBuf::from("."),
-    }
-}
-
-fn temporary_name(path: &Path) -> io::Result<String> {
-    let name =
-        path.file_name().ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "not a file name"))?;
-    let serial = SERIAL.fetch_add(1, Ordering::Relaxed);
-    Ok(format!(".{}.{}-{serial}.tmp", name.to_string_lossy(), std::process::id()))
-}
-
-fn write_new(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
-    // Remove anything at `path` and create a new file. An existing entry may be a stale file or a symlink
-    // planted by another user.
-    let _ = fs::remove_file(path);
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
-    file.write_all(content)?;
-    file.sync_all()
 }
 
 /// The reason why a checksummed file could not be read.

@@ -1,0 +1,101 @@
+//! The author of a change: a process with all its parents.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt;
+use serde::{Deserialize, Serialize};
+
+/// Programs that start scheduled jobs.
+const SCHEDULERS: [&str; 4] = ["/sbin/cron", "/sbin/crond", "/sbin/anacron", "/sbin/atd"];
+/// Length to which the kernel cuts a process's name (TASK_COMM_LEN, without the NUL).
+const NAME_BYTES: usize = 15;
+
+/// A program that a process has executed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Process {
+    pub pid: u32,
+    /// The name of the executed file, which may be a script.
+    pub name: String,
+    /// The path of the binary, which is the interpreter of a script. Empty if it is unknown.
+    pub program: String,
+}
+
+/// The strength of the evidence for an author.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Certainty {
+    /// The kernel named this process.
+    Seen,
+    /// The process was inferred, or records about it may be missing.
+    Probable,
+    /// The lineage is not known.
+    Unknown,
+}
+
+/// The process that made a change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Author {
+    pub certainty: Certainty,
+    /// The process itself, followed by its parents. Empty if the author is unknown.
+    pub processes: Vec<Process>,
+}
+
+impl Author {
+    pub const UNKNOWN: Author = Author { certainty: Certainty::Unknown, processes: Vec::new() };
+
+    /// Lowers the certainty to [`Certainty::Probable`].
+    #[must_use]
+    pub fn inferred(mut self) -> Author {
+        if self.certainty == Certainty::Seen {
+            self.certainty = Certainty::Probable;
+        }
+        self
+    }
+
+    /// Returns the processes below the nearest scheduler. Empty if no scheduled job made the change.
+    pub(crate) fn job(&self) -> &[Process] {
+        let is_scheduler = |process: &Process| {
+            let program = process.program.trim_end_matches(" (deleted)");
+            SCHEDULERS.iter().any(|scheduler| program.ends_with(scheduler))
+        };
+        &self.processes[..self.processes.iter().position(is_scheduler).unwrap_or(0)]
+    }
+
+    /// Returns true if a scheduled job made the change while it ran the program or script at `path`. The kernel
+    /// records only the name of a script, so use the answer to raise suspicion, never to trust.
+    pub(crate) fn is_job_of(&self, path: &str) -> bool {
+        let name = path.rsplit('/').next().unwrap_or(path);
+        let name = &name[..name.floor_char_boundary(NAME_BYTES)];
+        self.job().iter().any(|process| process.program == path || process.name == name)
+    }
+
+    pub(crate) fn descends_from(&self, pid: u32) -> bool {
+        self.processes.iter().any(|process| process.pid == pid)
+    }
+
+    /// Returns true if both authors ran the same programs, with whatever process IDs.
+    pub(crate) fn is_like(&self, other: &Author) -> bool {
+        let is_same = |(a, b): (&Process, &Process)| a.name == b.name && a.program == b.program;
+        self.processes.len() == other.processes.len()
+            && self.processes.iter().zip(&other.processes).all(is_same)
+    }
+
+    /// Returns the nearest ancestor that both authors have.
+    pub(crate) fn common_ancestor(mut self, other: &Author) -> Author {
+        let pairs = self.processes.iter().rev().zip(other.processes.iter().rev());
+        let shared = pairs.take_while(|(a, b)| a == b).count();
+        self.processes.drain(..self.processes.len() - shared);
+        if shared == 0 { Author::UNKNOWN } else { self.inferred() }
+    }
+}
+
+/// Formats the lineage as in `sed < cron.sh < sh < cron`.
+impl fmt::Display for Author {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.processes.is_empty() {
+            return f.write_str("an unknown process");
+        }
+        f.write_str(&Vec::from_iter(self.processes.iter().map(|process| &*process.name)).join(" < "))?;
+        f.write_str(if self.certainty == Certainty::Seen { "" } else { " (probably)" })
+    }
+}

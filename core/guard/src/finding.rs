@@ -1,0 +1,180 @@
+//! Facts, which the grammars extract from files, and findings, which are the facts that nothing explains.
+
+use crate::{Acceptance, Author};
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+use holdfast_alarm::{Code, GuardFinding, GuardSummary, MAX_GUARD_FINDINGS, MAX_UNLISTED_FINDINGS, Severity};
+use holdfast_types::UnixSeconds;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+const FINGERPRINT_BYTES: usize = 16;
+const ID_CHARS: usize = 8;
+/// Maximum number of one file's findings in a summary, so that a long file does not hide the others.
+const MAX_SUMMARISED_PER_PATH: usize = 4;
+
+/// The type of a finding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum FindingCode {
+    /// The file has NUL bytes, or has lost its content.
+    FileDamaged,
+    /// The program that reads the file rejects it.
+    FileInvalid,
+    /// Two programs wrote the file at once.
+    WritersCollide,
+    /// A program starts by itself.
+    AutostartUnexplained,
+    /// A scheduled job raised or lowered a network interface.
+    LinkChanged,
+}
+
+impl FindingCode {
+    /// Returns true if a file with such a fact is not whole.
+    pub const fn is_damage(self) -> bool {
+        matches!(self, Self::FileDamaged | Self::FileInvalid | Self::WritersCollide)
+    }
+}
+
+/// The urgency of a finding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Level {
+    /// The fact does no harm now, but a version that has it is not restored.
+    Note,
+    Warning,
+    Critical,
+}
+
+/// The identity of a fact, in hexadecimal. It is the same on every host, and does not depend on the line number.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Fingerprint(String);
+
+impl Fingerprint {
+    pub fn of(parts: &[&[u8]]) -> Fingerprint {
+        let mut hash = Sha256::new();
+        for part in parts {
+            hash.update((part.len() as u64).to_le_bytes());
+            hash.update(part);
+        }
+        Fingerprint(hash.finalize()[..FINGERPRINT_BYTES].iter().map(|byte| format!("{byte:02x}")).collect())
+    }
+
+    /// Returns the short form that people type. An acceptance covers the whole fingerprint.
+    pub fn id(&self) -> &str {
+        self.0.get(..ID_CHARS).unwrap_or(&self.0)
+    }
+}
+
+/// A file's damage, or one of its effects: what runs as whom.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fact {
+    pub code: FindingCode,
+    pub fingerprint: Fingerprint,
+    /// The level of the finding, if nothing explains the fact.
+    pub level: Level,
+    /// Line number, starting at 1.
+    pub line: Option<u64>,
+    /// A description without secrets. It leaves the host.
+    pub text: String,
+    /// The line as it is written. It never leaves the host.
+    pub quote: Option<String>,
+    /// The paths of the programs that the effect runs, except for the system's own.
+    pub programs: Vec<String>,
+}
+
+impl Fact {
+    /// Creates a fact about a whole file.
+    pub fn new(code: FindingCode, fingerprint: Fingerprint, level: Level, text: String) -> Fact {
+        Fact { code, fingerprint, level, line: None, text, quote: None, programs: Vec::new() }
+    }
+}
+
+/// A fact that needs an operator's attention.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Finding {
+    pub fact: Fact,
+    /// The path as the host sees it.
+    pub path: String,
+    /// The time when the guard recorded the change. `None` if it has no record.
+    pub since: Option<UnixSeconds>,
+    /// The processes that made the change. Empty if the guard did not see it happen.
+    pub authors: Vec<Author>,
+    /// The number of the file's newest version, and its owner. Both are zero for an interface.
+    pub(crate) version: u32,
+    pub(crate) owner: u32,
+    /// Further evidence, one sentence each.
+    pub details: Vec<String>,
+    pub advice: String,
+}
+
+impl Finding {
+    pub fn id(&self) -> &str {
+        self.fact.fingerprint.id()
+    }
+
+    /// Returns the path with the line number, if there is one.
+    pub fn place(&self) -> String {
+        self.fact.line.map_or(self.path.clone(), |line| format!("{}:{line}", self.path))
+    }
+
+    /// Returns one line with the place, the description and the authors. It holds no secret.
+    pub fn summary(&self) -> String {
+        let by = String::from_iter(self.authors.iter().map(|author| format!("; by {author}")));
+        format!("{}: {}{by}", self.place(), self.fact.text)
+    }
+
+    /// Returns true if `guard accept --since` covers this finding. A critical finding, a change that the guard did
+    /// not see happen, and the file of an ordinary user need a look of their own.
+    pub fn is_routine_since(&self, time: UnixSeconds) -> bool {
+        self.fact.level < Level::Critical
+            && self.since >= Some(time)
+            && !self.authors.is_empty()
+            && self.owner == 0
+    }
+
+    /// Returns an operator's statement that this finding is intended.
+    pub fn acceptance(&self, at: UnixSeconds, reason: String) -> Acceptance {
+        Acceptance {
+            at,
+            path: self.path.clone(),
+            text: self.fact.text.clone(),
+            reason,
+            version: self.version,
+        }
+    }
+}
+
+/// Returns the findings above a note in the form that the cluster stores.
+pub fn summarise(findings: &[Finding], not_checked: Vec<String>) -> GuardSummary {
+    let mut open = Vec::from_iter(findings.iter().filter(|finding| finding.fact.level > Level::Note));
+    open.sort_by_key(|finding| Reverse((finding.fact.level, finding.since)));
+    let mut summary =
+        GuardSummary { is_running: true, total: open.len() as u32, not_checked, ..GuardSummary::default() };
+    let mut per_path = BTreeMap::new();
+    for finding in open {
+        let of_path = per_path.entry(&finding.path).and_modify(|count| *count += 1).or_insert(1);
+        if *of_path > MAX_SUMMARISED_PER_PATH || summary.findings.len() == MAX_GUARD_FINDINGS {
+            summary.unlisted.push(finding.id().into());
+            continue;
+        }
+        summary.findings.push(GuardFinding {
+            id: finding.id().into(),
+            alarm: if finding.fact.code.is_damage() { Code::HostFileDamaged } else { Code::HostChanged },
+            severity: if finding.fact.level == Level::Critical {
+                Severity::Critical
+            } else {
+                Severity::Warning
+            },
+            text: finding.summary(),
+            advice: finding.advice.clone(),
+            since: finding.since,
+        });
+    }
+    // The oldest findings are those that may have an alarm.
+    summary.unlisted.drain(..summary.unlisted.len().saturating_sub(MAX_UNLISTED_FINDINGS));
+    summary
+}

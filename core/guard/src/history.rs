@@ -1,0 +1,193 @@
+//! The recorded versions of one file.
+
+use crate::{Author, Fact, FindingCode, Fingerprint, Writers};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::vec::Vec;
+use holdfast_types::UnixSeconds;
+use serde::{Deserialize, Serialize};
+
+/// Number of recent versions that are kept. Older ones stay only while they are evidence or can be restored.
+const RECENT_VERSIONS: usize = 50;
+/// Time within which the writers of two versions count as writing at once.
+const SAME_MOMENT_SECONDS: u64 = 5;
+
+/// A file's content and attributes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileState {
+    /// The hash of the content, in hexadecimal. For a file that is too large to keep, the hash of its identity.
+    pub sha256: String,
+    /// The hash that dpkg uses. `None` for a file that is too large to keep.
+    pub md5: Option<String>,
+    pub size: u64,
+    /// The permission bits.
+    pub mode: u32,
+    pub uid: u32,
+    pub gid: u32,
+    /// The extended attributes, which hold ACLs and security labels.
+    pub xattrs: BTreeMap<String, Vec<u8>>,
+    /// The target, if the path is a symbolic link. The other fields then describe the target.
+    pub link: Option<String>,
+}
+
+/// The way in which a version came about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Source {
+    /// The file was there when the guard first looked at the host.
+    Baseline,
+    Changed,
+    /// An operator restored this earlier version.
+    Restored(u32),
+    /// The guard restored this earlier version at boot.
+    Repaired(u32),
+}
+
+/// A state of a file that is to be recorded.
+#[derive(Clone, Debug)]
+pub struct Change<'a> {
+    pub at: UnixSeconds,
+    pub source: Source,
+    /// `None` if the file does not exist.
+    pub file: Option<&'a FileState>,
+    pub facts: &'a [Fact],
+    pub writers: Writers,
+}
+
+/// A recorded state of a file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Version {
+    /// The position in the history, starting at 1. The numbers give the order, because a clock may be wrong.
+    pub number: u32,
+    pub at: UnixSeconds,
+    pub source: Source,
+    /// `None` if the file was removed.
+    pub file: Option<FileState>,
+    /// Empty if the guard did not see the change happen.
+    pub authors: Vec<Author>,
+    /// True if the file was read while it was being written.
+    pub is_partial: bool,
+    pub(crate) collided: bool,
+    /// True if a package has shipped this content.
+    pub(crate) is_packaged: bool,
+    pub(crate) facts: BTreeMap<Fingerprint, FindingCode>,
+}
+
+impl Version {
+    /// Returns true if the file had NUL bytes or a syntax error, or two programs wrote it at once.
+    pub fn is_damaged(&self) -> bool {
+        self.collided || self.facts.values().any(|code| code.is_damage())
+    }
+
+    pub(crate) fn is_whole(&self) -> bool {
+        !self.is_partial && !self.is_damaged()
+    }
+
+    pub(crate) fn has_md5(&self, md5: Option<&str>) -> bool {
+        md5.is_some() && self.file.as_ref().and_then(|file| file.md5.as_deref()) == md5
+    }
+}
+
+/// The versions of a file, the oldest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileHistory(Vec<Version>);
+
+impl FileHistory {
+    pub fn versions(&self) -> &[Version] {
+        &self.0
+    }
+
+    /// Returns the states that the file has had.
+    pub fn states(&self) -> impl Iterator<Item = &FileState> {
+        self.0.iter().flat_map(|version| &version.file)
+    }
+
+    /// Returns the last repair at boot, unless an operator has restored a version since.
+    pub(crate) fn last_repair(&self) -> Option<&Version> {
+        let last = self
+            .0
+            .iter()
+            .rfind(|version| matches!(version.source, Source::Restored(_) | Source::Repaired(_)));
+        last.filter(|version| matches!(version.source, Source::Repaired(_)))
+    }
+
+    /// Adds a version, unless the file is as it was last recorded.
+    pub fn record(&mut self, Change { at, source, file, facts, writers }: Change<'_>) {
+        let Writers { mut authors, is_partial, collided, is_indirect } = writers;
+        let before = self.0.last().and_then(|last| last.file.as_ref());
+        if is_indirect && before.map(|file| &file.sha256) != file.map(|file| &file.sha256) {
+            authors = authors.into_iter().map(Author::inferred).collect();
+        }
+        let facts = facts.iter().map(|fact| (fact.fingerprint.clone(), fact.code)).collect();
+        match self.0.last_mut() {
+            None if file.is_none() => {}
+            Some(last) if last.file.as_ref() == file => {
+                // A restore records its version before the watching guard has seen who made it.
+                let is_unclaimed = last.authors.is_empty() && last.source != Source::Baseline;
+                let is_same_write = last.is_partial || is_unclaimed && is_same_moment(last.at, at);
+                if is_same_write && !authors.is_empty() {
+                    (last.authors, last.is_partial, last.collided) = (authors, is_partial, collided);
+                }
+                // A later version of Holdfast may read the same content differently.
+                last.facts = facts;
+            }
+            last => {
+                let (number, file) = (last.map_or(1, |last| last.number + 1), file.cloned());
+                self.0.push(Version {
+                    number,
+                    at,
+                    source,
+                    file,
+                    authors,
+                    is_partial,
+                    collided,
+                    is_packaged: false,
+                    facts,
+                });
+            }
+        }
+    }
+
+    /// Remembers which versions have the package's checksum, because an upgrade replaces that checksum.
+    pub fn note_package(&mut self, md5: Option<&str>) {
+        self.0.iter_mut().for_each(|version| version.is_packaged |= version.has_md5(md5));
+    }
+
+    /// Drops a version whose content is lost.
+    pub fn forget(&mut self, number: u32) {
+        self.0.retain(|version| version.number != number);
+    }
+
+    /// Drops old versions. The first one stays, and so do `keep`, the last packaged or repaired one, and those that brought the
+    /// facts of the present one.
+    pub fn trim(&mut self, keep: impl IntoIterator<Item = u32>) {
+        let Some(present) = self.0.last() else { return };
+        let origins =
+            present.facts.keys().flat_map(|fact| self.origin(fact)).flat_map(|origin| self.moment(origin));
+        let packaged = self.0.iter().rfind(|version| version.is_packaged);
+        let recent = self.0.iter().rev().take(RECENT_VERSIONS);
+        let kept = origins.chain(packaged).chain(self.last_repair()).chain(recent).chain(self.0.first());
+        let kept: BTreeSet<u32> = kept.map(|version| version.number).chain(keep).collect();
+        self.0.retain(|version| kept.contains(&version.number));
+    }
+
+    /// Returns the version since which the file has had this fact. An effect does not end in a version that is not
+    /// whole.
+    pub(crate) fn origin(&self, fact: &Fingerprint) -> Option<&Version> {
+        let run =
+            self.0.iter().rev().take_while(|version| version.facts.contains_key(fact) || !version.is_whole());
+        run.filter(|version| version.facts.contains_key(fact)).last()
+    }
+
+    /// Returns a version and, if it is damaged, the change just before it. The damage may be the work of both.
+    pub(crate) fn moment<'a>(&'a self, version: &'a Version) -> impl Iterator<Item = &'a Version> {
+        let before = self.0.iter().find(|before| before.number + 1 == version.number).filter(|before| {
+            version.is_damaged() && before.source == Source::Changed && is_same_moment(before.at, version.at)
+        });
+        [version].into_iter().chain(before)
+    }
+}
+
+fn is_same_moment(a: UnixSeconds, b: UnixSeconds) -> bool {
+    a.0.abs_diff(b.0) <= SAME_MOMENT_SECONDS
+}

@@ -1,0 +1,27 @@
+//! The decisions of `holdfast guard` (docs/decisions/0068).
+//!
+//! - [`ProcessTable`] knows the lineage of every process, also after it has exited.
+//! - [`PendingWrites`] and [`LinkAuthors`] join changes of files and network interfaces to their authors.
+//! - [`FileHistory`] and [`LinkLog`] keep those changes within bounds.
+//! - [`Judge`] turns the facts about files into findings, and chooses the version to restore.
+//!
+//! This crate reads no file and parses none; `tools/guard` does. Paths and names are printable text.
+#![no_std]
+#![forbid(unsafe_code)]
+extern crate alloc;
+
+mod author;
+mod finding;
+mod history;
+mod lineage;
+mod links;
+mod verdict;
+mod writes;
+
+pub use author::{Author, Certainty, Process};
+pub use finding::{Fact, Finding, FindingCode, Fingerprint, Level, summarise};
+pub use history::{Change, FileHistory, FileState, Source, Version};
+pub use lineage::{ProcessEvent, ProcessTable, RunningProcess};
+pub use links::{LinkAuthors, LinkChange, LinkLog};
+pub use verdict::{Acceptance, Accepted, ExaminedFile, Judge};
+pub use writes::{PendingWrites, Write, Writers};

@@ -1,0 +1,202 @@
+//! The table of processes, filled from the kernel's records of each fork and exec.
+//!
+//! A lineage is a chain of executions. A forked process shares its parent's execution until it executes a program of
+//! its own. Each execution holds the one before, so a lineage stays whole when a parent exits.
+
+use crate::{Author, Certainty, Process};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::rc::Rc;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::cell::OnceCell;
+use core::iter::successors;
+use holdfast_types::{Duration, Time};
+
+/// Maximum length of a lineage. A program that executes itself again and again would otherwise fill the memory.
+const MAX_DEPTH: usize = 24;
+/// Time for which an exited process is kept after all events were read. The kernel reports the files that it closes
+/// for the process after the exit.
+const KEEP_EXITED: Duration = Duration::from_secs(10);
+
+/// A record of the kernel. A `pid` names a process, and a `tid` one of its threads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ProcessEvent {
+    Forked {
+        pid: u32,
+        parent: u32,
+    },
+    Executed {
+        pid: u32,
+        name: String,
+    },
+    /// The process mapped executable code. The first mapping after an exec is the program.
+    Mapped {
+        pid: u32,
+        path: String,
+    },
+    Exited {
+        pid: u32,
+        tid: u32,
+    },
+    /// The thread is in the guard's network namespace from now on, or in another.
+    JoinedNetwork {
+        tid: u32,
+        is_local: bool,
+    },
+    /// The kernel has dropped records.
+    Lost,
+}
+
+/// A process that /proc lists.
+#[derive(Clone, Debug)]
+pub struct RunningProcess {
+    pub process: Process,
+    pub parent: u32,
+    /// The threads that are in the guard's network namespace.
+    pub local_threads: Vec<u32>,
+}
+
+#[derive(Debug)]
+struct Execution {
+    pid: u32,
+    name: String,
+    program: OnceCell<String>,
+    parent: Option<Rc<Execution>>,
+}
+
+impl Execution {
+    fn new(pid: u32, name: String, mut parent: Option<Rc<Execution>>) -> Execution {
+        if let Some(execution) = parent.take_if(|execution| execution.chain().count() >= MAX_DEPTH) {
+            parent = execution.parent.clone();
+        }
+        Execution { pid, name, program: OnceCell::new(), parent }
+    }
+
+    fn chain(&self) -> impl Iterator<Item = &Execution> {
+        successors(Some(self), |execution| execution.parent.as_deref())
+    }
+
+    fn runs(&self, process: &Process) -> bool {
+        self.name == process.name && self.program.get() == Some(&process.program)
+    }
+}
+
+#[derive(Debug)]
+struct Entry {
+    execution: Rc<Execution>,
+    exited: Option<Time>,
+    /// The time when the ID last passed from another process, or from another program of this one. An event that
+    /// is read later may belong to that predecessor.
+    replaced: Option<Time>,
+}
+
+/// The lineage of all running and recently exited processes.
+#[derive(Debug, Default)]
+pub struct ProcessTable {
+    entries: BTreeMap<u32, Entry>,
+    local_threads: BTreeSet<u32>,
+    /// All changes before this time have their authors.
+    settled: Time,
+    /// The time when the kernel last dropped records, until the processes of that time are forgotten.
+    lost: Option<Time>,
+}
+
+impl ProcessTable {
+    /// Applies a record. Records must arrive in the order of their times.
+    pub fn apply(&mut self, at: Time, event: ProcessEvent) {
+        match event {
+            ProcessEvent::Forked { pid, parent } if pid != parent => {
+                let before = self.entries.remove(&pid);
+                let replaced = before.filter(|entry| entry.exited >= Some(self.settled)).map(|_| at);
+                if let Some(execution) = self.execution(parent) {
+                    self.entries.insert(pid, Entry { execution, exited: None, replaced });
+                }
+            }
+            ProcessEvent::Forked { .. } => {}
+            ProcessEvent::Executed { pid, name } => {
+                let before = self.entries.remove(&pid);
+                let replaced = before
+                    .as_ref()
+                    .and_then(|entry| if entry.execution.pid == pid { Some(at) } else { entry.replaced });
+                let execution = Rc::new(Execution::new(pid, name, before.map(|entry| entry.execution)));
+                self.entries.insert(pid, Entry { execution, exited: None, replaced });
+            }
+            ProcessEvent::Mapped { pid, path } => {
+                if let Some(entry) = self.entries.get(&pid) {
+                    entry.execution.program.get_or_init(|| path);
+                }
+            }
+            ProcessEvent::Exited { pid, tid } => {
+                self.local_threads.remove(&tid);
+                if let Some(entry) = self.entries.get_mut(&pid).filter(|_| pid == tid) {
+                    entry.exited = Some(at);
+                }
+            }
+            ProcessEvent::JoinedNetwork { tid, is_local: true } => _ = self.local_threads.insert(tid),
+            ProcessEvent::JoinedNetwork { tid, is_local: false } => _ = self.local_threads.remove(&tid),
+            ProcessEvent::Lost => self.lost = Some(at),
+        }
+    }
+
+    /// Aligns the table with the list of all running processes. Call this at the start, and after lost records.
+    pub fn align(&mut self, now: Time, running: Vec<RunningProcess>) {
+        self.local_threads = running.iter().flat_map(|found| &found.local_threads).copied().collect();
+        let mut waiting = BTreeMap::from_iter(running.into_iter().map(|found| (found.process.pid, found)));
+        for (pid, entry) in &mut self.entries {
+            entry.exited = if waiting.contains_key(pid) { None } else { entry.exited.or(Some(now)) };
+        }
+        while let Some((_, first)) = waiting.pop_first() {
+            // Parents must be added first, and IDs wrap around.
+            let family = Vec::from_iter(successors(Some(first), |child| waiting.remove(&child.parent)));
+            family.into_iter().rev().for_each(|found| self.add(found));
+        }
+    }
+
+    fn add(&mut self, RunningProcess { process, parent, .. }: RunningProcess) {
+        if self.execution(process.pid).is_some_and(|execution| execution.runs(&process)) {
+            return;
+        }
+        let execution = match self.execution(parent) {
+            Some(parent) if parent.runs(&process) => parent,
+            parent => Rc::new(Execution {
+                program: process.program.into(),
+                ..Execution::new(process.pid, process.name, parent)
+            }),
+        };
+        self.entries.insert(process.pid, Entry { execution, exited: None, replaced: None });
+    }
+
+    fn execution(&self, pid: u32) -> Option<Rc<Execution>> {
+        self.entries.get(&pid).map(|entry| entry.execution.clone())
+    }
+
+    /// Declares that all changes before `at` have their authors, and forgets the processes that exited long before.
+    pub fn settle(&mut self, at: Time) {
+        let is_recent = |then: &Time| at.since(*then) < KEEP_EXITED;
+        self.entries.retain(|_, entry| entry.exited.as_ref().is_none_or(is_recent));
+        (self.settled, self.lost) = (at, self.lost.filter(is_recent));
+    }
+
+    /// Returns a process with all its parents.
+    pub fn author(&self, pid: u32) -> Author {
+        let Some(entry) = self.entries.get(&pid) else { return Author::UNKNOWN };
+        let process = |execution: &Execution| Process {
+            pid: execution.pid,
+            name: execution.name.clone(),
+            program: execution.program.get().cloned().unwrap_or_default(),
+        };
+        let author =
+            Author { certainty: Certainty::Seen, processes: entry.execution.chain().map(process).collect() };
+        if self.lost.is_some() || entry.replaced >= Some(self.settled) { author.inferred() } else { author }
+    }
+
+    /// Returns true if the process is known, and has not exited.
+    pub fn is_running(&self, pid: u32) -> bool {
+        self.entries.get(&pid).is_some_and(|entry| entry.exited.is_none())
+    }
+
+    /// Returns true if the thread is in the guard's network namespace.
+    pub fn is_local(&self, tid: u32) -> bool {
+        self.local_threads.contains(&tid)
+    }
+}

@@ -1,0 +1,310 @@
+//! Decides which facts are findings, and which version of a file is good.
+//!
+//! The first rule that applies decides:
+//!
+//! 1. An operator has accepted the fact: silent. Accepted damage is a finding again if the file was whole in between.
+//! 2. The fact is damage: a finding, unless the package manager has removed the file.
+//! 3. The file equals its package's checksum: silent.
+//! 4. A packaged version of the file had the same effect: silent.
+//! 5. The package manager made the change, and is still running: silent for now.
+//! 6. Otherwise a finding. It is critical if the job has changed the host.
+
+use crate::{
+    Author, Fact, FileHistory, FileState, Finding, FindingCode, Fingerprint, Level, LinkChange, LinkLog,
+    Source, Version,
+};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+use holdfast_types::UnixSeconds;
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of details of one finding.
+const MAX_DETAILS: usize = 8;
+/// Time after its last repetition at which a job's change of an interface stops being a finding.
+const LINK_FINDING_SECONDS: u64 = 24 * 3600;
+
+/// An operator's statement that a fact is intended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Acceptance {
+    pub at: UnixSeconds,
+    pub path: String,
+    /// The description of the finding.
+    pub text: String,
+    pub reason: String,
+    /// The number of the file's newest version at that time.
+    pub(crate) version: u32,
+}
+
+/// All acceptances of a host.
+pub type Accepted = BTreeMap<Fingerprint, Acceptance>;
+
+/// Everything that is known about one path.
+#[derive(Clone, Debug, Default)]
+pub struct ExaminedFile {
+    pub path: String,
+    /// The present state. `None` if the file does not exist.
+    pub file: Option<FileState>,
+    pub facts: Vec<Fact>,
+    /// The checksum that the package database has for the path.
+    pub package_md5: Option<String>,
+    pub history: FileHistory,
+}
+
+/// The rules, with the knowledge about a host that is not part of a file.
+#[derive(Clone, Copy, Debug)]
+pub struct Judge<'a> {
+    pub now: UnixSeconds,
+    pub accepted: &'a Accepted,
+    pub links: &'a LinkLog,
+    /// The process that holds the lock of the package database, which may be behind the files until it exits.
+    pub installer: Option<u32>,
+}
+
+impl Judge<'_> {
+    /// Returns the findings of a host, the most severe first.
+    pub fn findings(&self, files: &[&ExaminedFile]) -> Vec<Finding> {
+        let mut findings: Vec<Finding> = files.iter().flat_map(|file| self.file_findings(file)).collect();
+        // Few changes are made by jobs, so each finding is compared with only those.
+        let changes = files
+            .iter()
+            .flat_map(|file| file.history.versions().iter().map(|version| (&*file.path, version)));
+        let by_jobs =
+            changes.flat_map(|(path, version)| version.authors.iter().map(move |author| (path, author)));
+        let by_jobs = Vec::from_iter(by_jobs.filter(|(_, author)| !author.job().is_empty()));
+        findings.iter_mut().for_each(|finding| self.add_deeds(finding, &by_jobs));
+        findings.extend(self.link_findings());
+        findings.sort_by_key(|finding| Reverse(finding.fact.level));
+        findings
+    }
+
+    /// Returns the findings of one file.
+    fn file_findings(&self, file: &ExaminedFile) -> Vec<Finding> {
+        let md5 = file.file.as_ref().and_then(|state| state.md5.as_ref());
+        let is_packaged = md5.is_some() && md5 == file.package_md5.as_ref();
+        let mut seen = BTreeSet::new();
+        let open = file.facts.iter().filter(|fact| {
+            seen.insert(&fact.fingerprint) && self.is_open(file, &fact.fingerprint, fact.code, is_packaged)
+        });
+        let open = open.map(|fact| (fact.clone(), file.history.origin(&fact.fingerprint)));
+        let open = open.filter(|(fact, origin)| !self.is_work_of_dpkg(file, fact, *origin));
+        let recorded =
+            recorded_facts(file).filter(|(fact, _)| !self.accepted.contains_key(&fact.fingerprint));
+        open.chain(recorded).map(|(fact, origin)| self.finding(file, fact, origin)).collect()
+    }
+
+    fn is_open(&self, file: &ExaminedFile, fact: &Fingerprint, code: FindingCode, is_packaged: bool) -> bool {
+        let mut versions = file.history.versions().iter();
+        match self.accepted.get(fact) {
+            Some(accepted) => {
+                code.is_damage() && versions.any(|v| v.number > accepted.version && v.is_whole())
+            }
+            None if code.is_damage() => true,
+            None => {
+                !is_packaged && !versions.any(|v| version_is_packaged(file, v) && v.facts.contains_key(fact))
+            }
+        }
+    }
+
+    fn is_work_of_dpkg(&self, file: &ExaminedFile, fact: &Fact, origin: Option<&Version>) -> bool {
+        let processes = origin.iter().flat_map(|origin| &origin.authors).flat_map(|author| &author.processes);
+        let mut dpkg = processes.filter(|process| process.program.ends_with("/bin/dpkg"));
+        dpkg.any(|dpkg| file.file.is_none() || !fact.code.is_damage() && Some(dpkg.pid) == self.installer)
+    }
+
+    fn finding(&self, file: &ExaminedFile, fact: Fact, origin: Option<&Version>) -> Finding {
+        let authors = origin.map(|origin| authors(&file.history, origin, fact.code)).unwrap_or_default();
+        let (path, source) = (quoted(&file.path), origin.map(|origin| origin.source));
+        let accept = format!("`holdfast guard accept {} --reason TEXT`", fact.fingerprint.id());
+        let advice = match (self.good_version(file).is_some(), fact.code.is_damage()) {
+            (_, true) if matches!(source, Some(Source::Repaired(_))) => {
+                format!("see `holdfast guard changes {path} --diff`, and then {accept}")
+            }
+            (true, true) => format!("run `holdfast guard restore {path}`"),
+            (false, true) => {
+                "correct the file by hand; the guard has no version of it without a finding".into()
+            }
+            (true, false) => format!("run `holdfast guard restore {path}`, or if it is intended, {accept}"),
+            (false, false) => format!("remove it, or if it is intended, run {accept}"),
+        };
+        let mut details = Vec::new();
+        if source == Some(Source::Baseline) {
+            details.push("it was there when the guard first looked".into());
+        }
+        Finding {
+            fact,
+            path: file.path.clone(),
+            since: origin.map(|origin| origin.at),
+            authors,
+            version: file.history.versions().last().map_or(0, |last| last.number),
+            owner: file.file.as_ref().map_or(0, |state| state.uid),
+            details,
+            advice,
+        }
+    }
+
+    /// Adds what an unexplained job has changed on the host, which makes it critical.
+    fn add_deeds(&self, finding: &mut Finding, writes: &[(&str, &Author)]) {
+        let is_by_it =
+            |author: &Author| finding.fact.programs.iter().any(|program| author.is_job_of(program));
+        let links = self.links.changes().iter().filter(|change| is_by_it(&change.author));
+        let writes = writes.iter().filter(|(_, author)| is_by_it(author));
+        let writes: BTreeSet<String> =
+            writes.map(|(path, author)| format!("wrote {path} ({author})")).collect();
+        let deeds = writes.into_iter().chain(links.map(describe)).map(|deed| format!("this job {deed}"));
+        let deeds = Vec::from_iter(deeds.take(MAX_DETAILS));
+        if !deeds.is_empty() && finding.fact.level > Level::Note {
+            finding.fact.level = Level::Critical;
+            finding.details.extend(deeds);
+        }
+    }
+
+    /// Returns a finding for each interface that a scheduled job has recently raised or lowered. It ends by itself,
+    /// because an acceptance would also cover an intruder who returns.
+    fn link_findings(&self) -> impl Iterator<Item = Finding> {
+        let mut by_fact: BTreeMap<Fingerprint, &LinkChange> = BTreeMap::new();
+        let is_recent = |change: &&LinkChange| self.now.0 < change.last.0 + LINK_FINDING_SECONDS;
+        for change in
+            self.links.changes().iter().filter(is_recent).filter(|change| !change.author.job().is_empty())
+        {
+            let programs = change.author.job().iter().flat_map(|process| [&*process.name, &process.program]);
+            let identity = programs.chain([&*change.link, change.verb()]).map(str::as_bytes);
+            by_fact.insert(Fingerprint::of(&Vec::from_iter(identity)), change);
+        }
+        by_fact.retain(|fact, _| !self.accepted.contains_key(fact));
+        by_fact.into_iter().map(|(fact, change)| {
+            let text = format!("a scheduled job {} the interface {}", change.verb(), change.link);
+            let advice = format!(
+                "stop the job, and this finding ends a day later; to allow it for good, run \
+                 `holdfast guard accept {} --reason TEXT`",
+                fact.id()
+            );
+            Finding {
+                fact: Fact::new(FindingCode::LinkChanged, fact, Level::Warning, text),
+                path: format!("/sys/class/net/{}", change.link),
+                since: Some(change.first),
+                authors: [change.author.clone()].into(),
+                version: 0,
+                owner: 0,
+                details: [format!("it {}", describe(change))].into(),
+                advice,
+            }
+        })
+    }
+
+    /// Returns the newest whole version without an open finding, apart from the present state. The last valid
+    /// version is not good enough, because it may hold an intruder's line.
+    pub fn good_version<'a>(&self, file: &'a ExaminedFile) -> Option<&'a Version> {
+        self.newest_whole(file, &BTreeMap::new())
+    }
+
+    /// Returns true if the file is missing or empty, or has a finding that a restore would end.
+    pub fn needs_restore(&self, file: &ExaminedFile) -> bool {
+        let is_notice = |finding: &Finding| {
+            file.history.last_repair().is_some_and(|repair| finding.fact.fingerprint == event(file, repair))
+        };
+        file.file.as_ref().is_none_or(|state| state.size == 0)
+            || !self.file_findings(file).iter().all(is_notice)
+    }
+
+    /// Returns true if the file may be restored at boot without asking: it has NUL bytes, or a crash has emptied it.
+    pub fn needs_repair(&self, file: &ExaminedFile, after_crash: bool) -> bool {
+        let is_empty = |file: &Option<FileState>| file.as_ref().is_some_and(|state| state.size == 0);
+        if is_empty(&file.file) {
+            // Somebody meant it if the guard saw a writer leave the file empty.
+            let last = file.history.versions().last();
+            return after_crash
+                && last.is_some_and(|last| last.is_partial || last.file.is_some() && !is_empty(&last.file));
+        }
+        file.facts.iter().any(|fact| {
+            fact.code == FindingCode::FileDamaged && self.is_open(file, &fact.fingerprint, fact.code, false)
+        })
+    }
+
+    /// Returns the version that replaces a damaged file at boot. If every version has findings, it may have those
+    /// that the host had from the start.
+    pub fn repair_version<'a>(&self, file: &'a ExaminedFile) -> Option<&'a Version> {
+        let first = file.history.versions().first().filter(|first| first.source == Source::Baseline);
+        self.good_version(file).or_else(|| self.newest_whole(file, &first?.facts))
+    }
+
+    fn newest_whole<'a>(
+        &self,
+        file: &'a ExaminedFile,
+        tolerated: &BTreeMap<Fingerprint, FindingCode>,
+    ) -> Option<&'a Version> {
+        let is_good = |version: &&Version| {
+            let is_open = |(fact, code): (&Fingerprint, &FindingCode)| {
+                !tolerated.contains_key(fact)
+                    && self.is_open(file, fact, *code, version_is_packaged(file, version))
+            };
+            version.is_whole() && !version.facts.iter().any(is_open)
+        };
+        let mut earlier =
+            file.history.versions().iter().rev().skip_while(|version| version.file == file.file);
+        // The versions before a removal or an emptying were switched off on purpose.
+        let good = earlier.find(is_good).filter(|version| version.file != file.file);
+        good.filter(|version| {
+            version.file.as_ref().is_some_and(|state| state.size > 0 && state.md5.is_some())
+        })
+    }
+}
+
+/// Returns the writers behind a fact. A shell that only opened the file for its child is left out.
+fn authors(history: &FileHistory, origin: &Version, code: FindingCode) -> Vec<Author> {
+    let versions = history.moment(origin).take(if code.is_damage() { usize::MAX } else { 1 });
+    let mut authors: Vec<Author> = Vec::new();
+    for author in versions.flat_map(|version| &version.authors) {
+        if !authors.iter().any(|known| known.processes.ends_with(&author.processes)) {
+            authors.retain(|known| !author.processes.ends_with(&known.processes));
+            authors.push(author.clone());
+        }
+    }
+    // Damage is the work of all writers, but only one of them has added a line.
+    if authors.len() > 1 && !code.is_damage() {
+        authors.into_iter().map(Author::inferred).collect()
+    } else {
+        authors
+    }
+}
+
+fn version_is_packaged(file: &ExaminedFile, version: &Version) -> bool {
+    version.is_packaged || version.has_md5(file.package_md5.as_deref())
+}
+
+/// Returns the facts that only the history shows, each with its version.
+fn recorded_facts(file: &ExaminedFile) -> impl Iterator<Item = (Fact, Option<&Version>)> {
+    let fact =
+        |code, version, text| (Fact::new(code, event(file, version), Level::Warning, text), Some(version));
+    let repair = file.history.last_repair().map(|repair| {
+        fact(
+            FindingCode::FileDamaged,
+            repair,
+            "the file was damaged at boot, and an earlier version replaced it".into(),
+        )
+    });
+    let present = file.history.versions().last().filter(|last| last.file == file.file);
+    let collision =
+        present.filter(|present| present.collided && !file.facts.iter().any(|fact| fact.code.is_damage()));
+    let text = "two programs wrote the file at once, so a change may be lost";
+    repair.into_iter().chain(collision.map(|present| fact(FindingCode::WritersCollide, present, text.into())))
+}
+
+fn event(file: &ExaminedFile, version: &Version) -> Fingerprint {
+    Fingerprint::of(&[file.path.as_bytes(), &version.number.to_le_bytes(), &version.at.0.to_le_bytes()])
+}
+
+fn describe(change: &LinkChange) -> String {
+    let times = if change.count == 1 { "once".into() } else { format!("{} times", change.count) };
+    format!("{} {} ({}), {times}", change.verb(), change.link, change.author)
+}
+
+/// Quotes a path for a shell, because an intruder chooses the names that the advice repeats.
+fn quoted(path: &str) -> String {
+    match path.chars().all(|c| c.is_ascii_alphanumeric() || "/._-+@".contains(c)) {
+        true => path.into(),
+        false => format!("'{}'", path.replace('\'', r"\x27").replace('`', r"\x60")),
+    }
+}

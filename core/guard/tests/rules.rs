@@ -1,0 +1,185 @@
+//! Tests of the guard's decisions that real processes cannot produce on demand.
+
+use holdfast_guard_core::*;
+use holdfast_types::{Duration, Time, UnixSeconds};
+
+fn at(milliseconds: u64) -> Time {
+    Time(0) + Duration::from_millis(milliseconds)
+}
+
+/// Returns a table with cron as process 1.
+fn table() -> ProcessTable {
+    let mut table = ProcessTable::default();
+    let process = Process { pid: 1, name: "cron".into(), program: "/usr/sbin/cron".into() };
+    table.align(at(0), vec![RunningProcess { process, parent: 0, local_threads: vec![1] }]);
+    table
+}
+
+fn start(table: &mut ProcessTable, now: Time, pid: u32, parent: u32, name: &str) -> Author {
+    table.apply(now, ProcessEvent::Forked { pid, parent });
+    table.apply(now, ProcessEvent::Executed { pid, name: name.into() });
+    table.apply(now, ProcessEvent::Mapped { pid, path: format!("/bin/{name}") });
+    table.apply(now, ProcessEvent::Mapped { pid, path: "/lib/libc.so".into() });
+    table.author(pid)
+}
+
+#[test]
+fn a_lineage_outlives_its_parents_and_stays_bounded() {
+    let mut table = table();
+    for pid in 2..10_000 {
+        start(&mut table, at(1), pid, pid - 1, "again");
+        table.apply(at(1), ProcessEvent::Exited { pid: pid - 1, tid: pid - 1 });
+    }
+    table.settle(at(60_000));
+    assert_eq!(table.author(9998), Author::UNKNOWN);
+    let processes = table.author(9999).processes;
+    assert_eq!((&*processes[0].program, &*processes[processes.len() - 1].name), ("/bin/again", "cron"));
+    assert!(processes.len() < 30);
+}
+
+#[test]
+fn a_reused_id_or_lost_records_make_an_author_only_probable() {
+    let mut table = table();
+    start(&mut table, at(1), 2, 1, "sed");
+    table.apply(at(2), ProcessEvent::Exited { pid: 2, tid: 2 });
+    assert_eq!(start(&mut table, at(3), 2, 1, "ls").to_string(), "ls < cron (probably)");
+    table.settle(at(4));
+    assert_eq!(table.author(2).certainty, Certainty::Seen);
+    table.apply(at(5), ProcessEvent::Lost);
+    assert_eq!(table.author(2).certainty, Certainty::Probable);
+}
+
+#[test]
+fn a_link_change_goes_to_the_new_sample_or_to_the_common_ancestor() {
+    let (mut table, mut links) = (table(), LinkAuthors::default());
+    start(&mut table, at(0), 2, 1, "job");
+    let [first, second, third] = [3, 4, 5].map(|pid| start(&mut table, at(0), pid, 2, &format!("ip{pid}")));
+    links.sampled(at(10), 3, first.clone());
+    assert_eq!(links.credit(at(11)), first);
+    links.settle(at(11));
+    // The first raiser's last sample follows its notification.
+    links.sampled(at(12), 3, first);
+    links.sampled(at(20), 4, second.clone());
+    assert_eq!(links.credit(at(21)), second);
+    links.settle(at(21));
+    links.sampled(at(5000), 4, second);
+    links.sampled(at(5001), 5, third);
+    assert_eq!(links.credit(at(5002)).to_string(), "job < cron (probably)");
+    links.settle(at(5002));
+    assert_eq!(links.credit(at(60_000)), Author::UNKNOWN);
+}
+
+#[test]
+fn a_file_that_is_being_written_is_read_again_and_never_counts_as_whole() {
+    let (mut table, mut pending) = (table(), PendingWrites::default());
+    let writer = start(&mut table, at(0), 2, 1, "cp");
+    pending.touch(at(0), "/f");
+    // The write begins while the guard reads.
+    pending.note(at(101), "/f", Write::Modified, 2, &writer);
+    assert_eq!(pending.take(at(100), "/f"), None);
+    assert!(pending.take(at(2000), "/f").is_some_and(|writers| writers.is_partial));
+    assert_eq!(pending.next_due(), None);
+    pending.note(at(3000), "/f", Write::Closed, 2, &writer);
+    assert_eq!(pending.take(at(3100), "/f"), Some(Writers { authors: vec![writer], ..Writers::default() }));
+}
+
+#[test]
+fn commands_that_share_their_shells_descriptor_do_not_collide() {
+    let (mut table, mut pending) = (table(), PendingWrites::default());
+    let shell = start(&mut table, at(0), 2, 1, "sh");
+    let [a, b] = [3, 4].map(|pid| start(&mut table, at(0), pid, 2, "cat"));
+    for (write, pid, author) in [
+        (Write::Modified, 2, &shell),
+        (Write::Modified, 3, &a),
+        (Write::Modified, 4, &b),
+        (Write::Closed, 2, &shell),
+    ] {
+        pending.note(at(1), "/f", write, pid, author);
+    }
+    assert!(pending.take(at(200), "/f").is_some_and(|writers| !writers.collided && !writers.is_partial));
+}
+
+fn job(name: &str) -> Fact {
+    Fact::new(
+        FindingCode::AutostartUnexplained,
+        Fingerprint::of(&[name.as_bytes()]),
+        Level::Warning,
+        name.into(),
+    )
+}
+
+/// Records the next version as the shell does, a minute after the last one.
+fn record(file: &mut ExaminedFile, facts: &[Fact], writers: Writers) {
+    let number = file.history.versions().last().map_or(0, |last| last.number);
+    let state = FileState {
+        sha256: number.to_string(),
+        md5: Some(number.to_string()),
+        size: 1,
+        ..FileState::default()
+    };
+    let (at, source) =
+        (UnixSeconds(60 * u64::from(number)), if number == 0 { Source::Baseline } else { Source::Changed });
+    file.history.record(Change { at, source, file: Some(&state), facts, writers });
+    (file.file, file.facts) = (Some(state), facts.to_vec());
+    let keep = with_judge(|judge| judge.good_version(file).map(|version| version.number));
+    file.history.trim(keep);
+}
+
+fn with_judge<T>(ask: impl FnOnce(Judge<'_>) -> T) -> T {
+    ask(Judge {
+        now: UnixSeconds(0),
+        accepted: &Accepted::new(),
+        links: &LinkLog::default(),
+        installer: None,
+    })
+}
+
+#[test]
+fn a_flood_of_versions_erases_neither_the_good_one_nor_the_intruders_name() {
+    let (mut file, intruder) = (ExaminedFile::default(), start(&mut table(), at(0), 2, 1, "intruder"));
+    (0..3).for_each(|_| record(&mut file, &[], Writers::default()));
+    record(&mut file, &[], Writers { is_partial: true, ..Writers::default() });
+    record(&mut file, &[job("foreign")], Writers { authors: vec![intruder.clone()], ..Writers::default() });
+    (0..500).for_each(|_| record(&mut file, &[job("foreign")], Writers::default()));
+    assert!(file.history.versions().len() < 60);
+    assert_eq!(with_judge(|judge| judge.good_version(&file).map(|version| version.number)), Some(3));
+    assert_eq!(with_judge(|judge| judge.findings(&[&file]))[0].authors, [intruder]);
+}
+
+#[test]
+fn a_repair_tolerates_only_the_findings_that_the_host_had_from_the_start() {
+    let mut file = ExaminedFile::default();
+    for facts in [&[job("own")][..], &[job("own")], &[job("own"), job("foreign")], &[job("foreign")]] {
+        record(&mut file, facts, Writers::default());
+    }
+    assert_eq!(with_judge(|judge| judge.good_version(&file).map(|version| version.number)), None);
+    assert_eq!(with_judge(|judge| judge.repair_version(&file).map(|version| version.number)), Some(2));
+}
+
+#[test]
+fn a_process_that_has_just_replaced_its_program_is_only_a_probable_author() {
+    let mut table = table();
+    start(&mut table, at(1), 2, 1, "bash");
+    table.apply(at(2), ProcessEvent::Executed { pid: 2, name: "sleep".into() });
+    assert_eq!(table.author(2).to_string(), "sleep < bash < cron (probably)");
+}
+
+#[test]
+fn other_activity_does_not_hide_a_job_that_raises_a_link() {
+    let (mut table, mut links) = (table(), LinkAuthors::default());
+    links.sampled(at(1), 2, start(&mut table, at(0), 2, 9, "networkd"));
+    links.sampled(at(2), 3, start(&mut table, at(0), 3, 1, "ip"));
+    assert_eq!(links.credit(at(3)).to_string(), "ip < cron (probably)");
+}
+
+#[test]
+fn a_link_finding_ends_by_itself_and_its_acceptance_covers_one_interface() {
+    let (mut links, job) = (LinkLog::default(), start(&mut table(), at(0), 2, 1, "ip"));
+    ["a", "b"].into_iter().for_each(|link| links.record(UnixSeconds(1), link.into(), true, job.clone()));
+    let findings = |accepted: &Accepted, now| {
+        Judge { now: UnixSeconds(now), accepted, links: &links, installer: None }.findings(&[])
+    };
+    let first = findings(&Accepted::new(), 2).remove(0);
+    let accepted = [(first.fact.fingerprint.clone(), first.acceptance(UnixSeconds(2), "ours".into()))].into();
+    assert_eq!([2, 90_000].map(|now| findings(&accepted, now).len()), [1, 0]);
+}

@@ -1,0 +1,102 @@
+//! Problems that the hosts' guards report. Equal findings on several hosts are one problem.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::ToString;
+use alloc::vec::Vec;
+use holdfast_alarm::{Code, GuardFinding, ObjectType, Problem, Subject};
+use holdfast_cluster::ClusterMap;
+use holdfast_types::NodeId;
+
+/// Maximum number of nodes that a problem names.
+const MAX_NAMED_NODES: usize = 8;
+
+pub(crate) fn guard_findings(map: &ClusterMap) -> Vec<Problem> {
+    let mut by_id: BTreeMap<&str, Vec<(NodeId, &GuardFinding)>> = BTreeMap::new();
+    for (node, summary) in &map.guards {
+        for finding in &summary.findings {
+            by_id.entry(&finding.id).or_default().push((*node, finding));
+        }
+    }
+    // A finding that others have pushed off a host's list is still open.
+    let unlisted = BTreeSet::from_iter(map.guards.values().flat_map(|summary| &summary.unlisted));
+    let displaced = map.alarms.iter().flat_map(|registry| registry.active()).filter(|alarm| {
+        let Subject { object_type, id } = &alarm.subject;
+        *object_type == ObjectType::Finding && unlisted.contains(id) && !by_id.contains_key(id.as_str())
+    });
+    let displaced = Vec::from_iter(displaced.map(|alarm| Problem {
+        severity: alarm.severity,
+        ..Problem::new(alarm.code, alarm.subject.clone(), alarm.summary.clone()).advice(&alarm.advice)
+    }));
+    let crowded =
+        map.guards.iter().filter(|(_, summary)| !summary.unlisted.is_empty()).map(|(node, summary)| {
+            let what = format!("node {node} has {} open findings, which are too many to list", summary.total);
+            Problem::new(Code::HostChanged, Subject::new(ObjectType::Node, node), what)
+        });
+    by_id.into_values().filter_map(problem).chain(displaced).chain(crowded).collect()
+}
+
+/// Describes the finding by its most severe instance, because the authors differ between the hosts.
+fn problem(mut instances: Vec<(NodeId, &GuardFinding)>) -> Option<Problem> {
+    instances.sort_by_key(|(_, finding)| core::cmp::Reverse(finding.severity));
+    let ((node, finding), others) = instances.split_first()?;
+    let named = Vec::from_iter(others.iter().take(MAX_NAMED_NODES).map(|(node, _)| node.to_string()));
+    let also = match (others.len(), named.join(", ")) {
+        (0, _) => "".into(),
+        (1, node) => format!("; also on node {node}"),
+        (2..=MAX_NAMED_NODES, nodes) => format!("; also on nodes {nodes}"),
+        (count, _) => format!("; also on {count} other nodes"),
+    };
+    let (subject, summary) =
+        (Subject::new(ObjectType::Finding, &finding.id), format!("node {node}: {}{also}", finding.text));
+    let advice = format!("on node {node}: {}", finding.advice);
+    Some(Problem {
+        severity: finding.severity,
+        ..Problem::new(finding.alarm, subject, summary).advice(advice)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holdfast_alarm::{AlarmChange, AlarmRegistry, GuardSummary, Severity};
+
+    #[test]
+    fn each_finding_is_one_problem_however_many_hosts_have_it() {
+        let finding = |(id, severity): &(&str, Severity)| GuardFinding {
+            id: (*id).into(),
+            alarm: Code::HostChanged,
+            severity: *severity,
+            text: format!("job {id}"),
+            advice: "look".into(),
+            since: None,
+        };
+        let (a, b) = (("a", Severity::Warning), ("b", Severity::Warning));
+        let mut map = ClusterMap::default();
+        for (node, found) in [(1, &[a, b][..]), (2, &[("a", Severity::Critical)]), (3, &[a])] {
+            let findings = found.iter().map(finding).collect();
+            map.guards.insert(NodeId(node), GuardSummary { findings, ..GuardSummary::default() }.into());
+        }
+        let problems = guard_findings(&map);
+        assert_eq!(
+            Vec::from_iter(problems.iter().map(|problem| (&*problem.summary, problem.severity))),
+            [("node 2: job a; also on nodes 1, 3", Severity::Critical), ("node 1: job b", Severity::Warning)]
+        );
+
+        // Newer findings push "b" off node 1's list after its alarm was raised.
+        let (mut registry, now) = (AlarmRegistry::default(), holdfast_types::UnixSeconds(1));
+        registry
+            .apply(AlarmChange::Evaluated { raised: problems, changed: Vec::new(), ended: Vec::new(), now })
+            .unwrap();
+        map.alarms = Some(registry.into());
+        map.guards = [(
+            NodeId(1),
+            GuardSummary { unlisted: ["b".into()].into(), total: 13, ..GuardSummary::default() }.into(),
+        )]
+        .into();
+        assert_eq!(
+            Vec::from_iter(guard_findings(&map).into_iter().map(|problem| problem.summary)),
+            ["node 1: job b", "node 1 has 13 open findings, which are too many to list"]
+        );
+    }
+}

@@ -1,0 +1,89 @@
+//! Reads the summary of this host's guard, logs its changes, and stores it in the cluster map
+//! (docs/decisions/0068). The daemon never waits for the guard, and works without it.
+
+use super::Shared;
+use holdfast_alarm::{GuardFinding, GuardSummary, Severity};
+use holdfast_api::event_log::NewEvent;
+use holdfast_api::events::EventLevel;
+use holdfast_cluster::Command;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::AsyncReadExt;
+use tokio::net::UnixStream;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Time without an answer after which the guard counts as stopped. It outlasts a restart.
+const STOPPED_AFTER: Duration = Duration::from_secs(10);
+const MAX_SUMMARY_BYTES: u64 = 1 << 20;
+
+/// Follows the guard until the node stops.
+pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
+    // Two loops, because a proposal may wait for a quorum while the events must be logged at once.
+    tokio::join!(follow(&shared, &shared.guard), publish(&shared, shared.guard.subscribe()));
+    Ok(())
+}
+
+async fn follow(shared: &Shared, latest: &watch::Sender<Option<GuardSummary>>) {
+    let mut answered = Instant::now();
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let in_map = || shared.map().guards.get(&shared.node).map(|summary| GuardSummary::clone(summary));
+        let known = latest.borrow().clone().or_else(in_map);
+        if let Ok(Some(summary)) = timeout(POLL_INTERVAL, read(shared)).await {
+            answered = Instant::now();
+            log_changes(shared, &known.unwrap_or_default(), &summary);
+            latest.send_replace(Some(summary));
+        } else if answered.elapsed() >= STOPPED_AFTER {
+            // Silence does not close a finding.
+            latest.send_replace(known.map(|known| GuardSummary { is_running: false, ..known }));
+        }
+    }
+}
+
+async fn publish(shared: &Shared, mut latest: watch::Receiver<Option<GuardSummary>>) {
+    while latest.changed().await.is_ok() {
+        let Some(summary) = latest.borrow_and_update().clone() else { continue };
+        if shared.map().guards.get(&shared.node).is_none_or(|stored| **stored != summary) {
+            // The next poll repeats a proposal that fails.
+            let command = Command::ReportGuard { node: shared.node, summary: summary.into() };
+            if let Err(error) = shared.control.propose(command).await {
+                tracing::debug!(%error, "cannot store the guard's summary; will retry");
+            }
+        }
+    }
+}
+
+async fn read(shared: &Shared) -> Option<GuardSummary> {
+    let mut bytes = Vec::new();
+    let stream = UnixStream::connect(&shared.guard_socket).await.ok()?;
+    stream.take(MAX_SUMMARY_BYTES).read_to_end(&mut bytes).await.ok()?;
+    serde_json::from_slice(&bytes).map(GuardSummary::bounded).ok()
+}
+
+fn log_changes(shared: &Shared, before: &GuardSummary, now: &GuardSummary) {
+    let log = |level, kind, finding: &GuardFinding, message, reason| {
+        let subjects =
+            [("node".into(), shared.node.to_string()), ("finding".into(), finding.id.clone())].into();
+        shared.events.log().append(NewEvent {
+            level,
+            actor: "guard".into(),
+            kind,
+            message,
+            reason,
+            subjects,
+        });
+    };
+    let is_known = |new: &GuardFinding| {
+        before.unlisted.contains(&new.id)
+            || before.findings.iter().any(|old| old.id == new.id && old.severity >= new.severity)
+    };
+    for new in now.findings.iter().filter(|finding| !is_known(finding)) {
+        let level = if new.severity == Severity::Critical { EventLevel::Error } else { EventLevel::Warning };
+        log(level, "finding-opened", new, new.text.clone(), new.advice.clone());
+    }
+    for old in before.findings.iter().filter(|old| now.ids().all(|id| *id != old.id)) {
+        log(EventLevel::Info, "finding-closed", old, format!("closed: {}", old.text), String::new());
+    }
+}

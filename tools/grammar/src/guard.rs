@@ -1,0 +1,144 @@
+//! The argument definitions of `holdfast guard`.
+
+use crate::NODE_OPTIONS;
+use clap::{Arg, ArgAction, ArgGroup, Command, value_parser};
+use std::path::PathBuf;
+
+/// Name of the program that implements `guard`.
+pub const PROGRAM: &str = "holdfast-guard";
+/// The folder in which the guard keeps the history of this host.
+pub const DEFAULT_STATE: &str = "/var/lib/holdfast-guard";
+/// The environment variable that overrides [`DEFAULT_STATE`].
+pub const STATE_VARIABLE: &str = "HOLDFAST_GUARD_STATE";
+/// The socket on which the guard serves its findings to the daemon.
+pub const DEFAULT_SOCKET: &str = "/run/holdfast-guard/guard.sock";
+/// The environment variable that overrides [`DEFAULT_SOCKET`].
+pub const SOCKET_VARIABLE: &str = "HOLDFAST_GUARD_SOCKET";
+
+/// Defines the `guard` command.
+pub fn command() -> Command {
+    let state = path("state", "DIR").long("state").global(true);
+    Command::new("guard")
+        .about("Report what changed on this host and which process did it, and restore files")
+        .after_help("Exit: 0 done, and nothing above a note; 1 `check` has findings; 2 the command failed.")
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .arg(state.help(format!(
+            "The guard's history [default: ${STATE_VARIABLE} or {DEFAULT_STATE}; none with a ROOT]"
+        )))
+        .args(NODE_OPTIONS.map(|(id, long)| Arg::new(id).long(long).global(true).hide(true)))
+        .subcommands([check(), changes(), restore(), accept(), baseline(), watch(), repair()])
+}
+
+fn path(id: &'static str, value_name: &'static str) -> Arg {
+    Arg::new(id).value_name(value_name).value_parser(value_parser!(PathBuf))
+}
+
+fn flag(name: &'static str, help: &'static str) -> Arg {
+    Arg::new(name).long(name).action(ArgAction::SetTrue).help(help)
+}
+
+fn root() -> Arg {
+    path("root", "ROOT")
+        .help("A mounted disk or an unpacked bundle [default: this host, or the tree of --state]")
+}
+
+fn since(help: &'static str) -> Arg {
+    Arg::new("since").long("since").value_name("AGE").value_parser(crate::duration).help(help)
+}
+
+fn check() -> Command {
+    Command::new("check")
+        .about("List damaged files and unexplained changes; changes nothing")
+        .arg(root())
+        .after_help(
+            "Examples:
+  holdfast guard check
+  holdfast guard check /mnt/disk
+  holdfast guard check --json | jq -r '.findings[].path'
+
+Exit: 0 nothing above a note, 1 findings, 2 could not look.",
+        )
+}
+
+fn changes() -> Command {
+    Command::new("changes")
+        .about("List the recorded changes of files and network interfaces, with their authors")
+        .arg(path("path", "PATH").help("Only this file, or the files below this folder"))
+        .arg(since("Only changes of the last 90s, 30m, 2h or 7d"))
+        .arg(flag("diff", "Show what each change added and removed"))
+        .after_help(
+            "Examples:\n  holdfast guard changes --since 7d\n  holdfast guard changes /etc/crontab --diff",
+        )
+}
+
+fn restore() -> Command {
+    let version = Arg::new("number").long("version").value_name("N").value_parser(value_parser!(u32));
+    Command::new("restore")
+        .about("Put back an earlier version of a file; shows the difference first")
+        .disable_version_flag(true)
+        .arg(path("path", "PATH").required(true).help("The file, as the host sees it"))
+        .arg(version.help("The version, as `changes` lists it [default: the newest one without a finding]"))
+        .arg(flag("yes", "Do not ask"))
+        .arg(root().long("root"))
+        .after_help(
+            "Examples:
+  holdfast guard restore /etc/crontab
+  holdfast guard restore /etc/crontab --version 3 --yes
+
+The replaced content stays in the history as a version of its own.",
+        )
+}
+
+fn accept() -> Command {
+    Command::new("accept")
+        .about("Mark findings as intended, so that they are not reported again")
+        .arg(Arg::new("id").value_name("ID").num_args(1..).help("IDs of findings, as `check` lists them"))
+        .arg(since("All changes to root's files in the last 90s, 30m, 2h or 7d, but nothing critical"))
+        .arg(flag("undo", "Withdraw the acceptances of these IDs").conflicts_with_all(["since", "reason"]))
+        .group(ArgGroup::new("findings").args(["id", "since"]).required(true))
+        .arg(
+            Arg::new("reason")
+                .long("reason")
+                .value_name("TEXT")
+                .required_unless_present("undo")
+                .help("Why they are intended"),
+        )
+        .arg(root().long("root"))
+        .after_help(
+            "Examples:
+  holdfast guard accept 7f3a02c1 --reason 'nightly report, ticket 4711'
+  holdfast guard accept --since 1h --reason 'Ansible run'
+  holdfast guard accept 7f3a02c1 --undo",
+        )
+}
+
+fn baseline() -> Command {
+    Command::new("baseline")
+        .about("Record the present state of the watched files; accepts nothing")
+        .arg(root())
+        .after_help(
+            "Examples:\n  holdfast guard baseline\n  holdfast guard baseline /mnt/disk --state ./history",
+        )
+}
+
+fn watch() -> Command {
+    let socket = path("socket", "PATH").long("socket").env(SOCKET_VARIABLE).default_value(DEFAULT_SOCKET);
+    Command::new("watch")
+        .about("Record every change with its author, in the foreground; holdfast-guard.service runs this")
+        .args([root(), socket.help("Socket on which the node's daemon reads the findings")])
+        .after_help("Examples:\n  holdfast guard watch\n\nAuthors are known only with root's rights.")
+}
+
+fn repair() -> Command {
+    Command::new("repair")
+        .about("Restore the files that a crash has damaged; holdfast-guard-repair.service runs this at boot")
+        .arg(root())
+        .after_help(
+            "Examples:
+  holdfast guard repair
+
+This restores only files with NUL bytes, and files that an unclean shutdown left empty. It never
+restores accounts, passwords or login rules, because an old version may give access back.",
+        )
+}

@@ -1,0 +1,69 @@
+//! `holdfast guard accept`.
+
+use super::Options;
+use crate::error::Error;
+use crate::host::now;
+use crate::output;
+use crate::state::State;
+use holdfast_evidence::text::printable;
+use holdfast_guard_core::Finding;
+use serde_json::json;
+
+const MAX_REASON_CHARS: usize = 500;
+
+pub fn run(options: &Options<'_>) -> Result<(), Error> {
+    let state = options.history()?;
+    let _lock = state.lock().map_err(|error| state.error(error))?;
+    let ids =
+        Vec::from_iter(options.arguments.get_many::<String>("id").into_iter().flatten().map(String::as_str));
+    if options.arguments.get_flag("undo") {
+        return undo(options, &state, &ids);
+    }
+    let reason = options.arguments.get_one::<String>("reason").map(|reason| reason.trim());
+    let reason = printable(
+        reason.filter(|text| !text.is_empty()).ok_or(Error::NoReason)?.as_bytes(),
+        MAX_REASON_CHARS,
+    );
+    let mut host = options.host(Some(&state))?;
+    host.examine_all();
+    let (findings, mut accepted) = (host.findings(), host.judge().accepted.clone());
+    for id in &ids {
+        // An intruder can give a second finding the same short ID.
+        let count = findings.iter().filter(|finding| finding.id() == *id).count();
+        if count != 1 {
+            return Err(Error::UnclearId { id: (*id).to_owned(), count });
+        }
+    }
+    let is_chosen = |f: &&Finding| {
+        ids.contains(&f.id()) || options.since().is_some_and(|since| f.is_routine_since(since))
+    };
+    let chosen = Vec::from_iter(findings.iter().filter(is_chosen));
+    accepted.extend(chosen.iter().map(|f| (f.fact.fingerprint.clone(), f.acceptance(now(), reason.clone()))));
+    state.set_accepted(&accepted).map_err(|error| state.error(error))?;
+    let open = findings.len() - chosen.len();
+    if options.json {
+        output::json(
+            &json!({ "accepted": Vec::from_iter(chosen.iter().map(|f| f.id())), "open_findings": open }),
+        );
+    } else {
+        chosen
+            .iter()
+            .for_each(|f| output::line(format!("Accepted {} {}: {}", f.id(), f.place(), f.fact.text)));
+        output::line(format!("{} accepted, {open} still open.", output::count(chosen.len(), "finding")));
+    }
+    Ok(())
+}
+
+fn undo(options: &Options<'_>, state: &State, ids: &[&str]) -> Result<(), Error> {
+    let mut accepted = state.accepted().map_err(|error| state.error(error))?;
+    if let Some(id) = ids.iter().find(|id| accepted.keys().all(|fact| fact.id() != **id)) {
+        return Err(Error::NotAccepted((*id).to_owned()));
+    }
+    accepted.retain(|fact, _| !ids.contains(&fact.id()));
+    state.set_accepted(&accepted).map_err(|error| state.error(error))?;
+    match options.json {
+        true => output::json(&json!({ "withdrawn": ids })),
+        false => output::line(format!("No longer accepted: {}.", ids.join(", "))),
+    }
+    Ok(())
+}

@@ -1,0 +1,107 @@
+//! The subcommands of `holdfast guard`. `tools/grammar` defines their options.
+
+mod accept;
+mod changes;
+mod check;
+mod restore;
+
+use crate::error::Error;
+use crate::host::{Host, now};
+use crate::path::HostPath;
+use crate::state::State;
+use crate::{output, watch};
+use clap::ArgMatches;
+use holdfast_grammar::guard::{DEFAULT_STATE, STATE_VARIABLE};
+use holdfast_types::UnixSeconds;
+use serde_json::json;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+/// The options that several subcommands have.
+struct Options<'a> {
+    arguments: &'a ArgMatches,
+    json: bool,
+}
+
+pub fn run(name: &str, arguments: &ArgMatches) -> Result<ExitCode, Error> {
+    let options = Options { arguments, json: arguments.get_flag("json") };
+    match name {
+        "check" => return check::run(&options),
+        "changes" => changes::run(&options)?,
+        "restore" => restore::run(&options)?,
+        "repair" => return restore::repair(&options),
+        "accept" => accept::run(&options)?,
+        "baseline" => baseline(&options)?,
+        _ => {
+            let (host, state) = options.host_to_record()?;
+            watch::run(host, state, options.path("socket").unwrap_or(Path::new("")))?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+impl Options<'_> {
+    fn path(&self, id: &str) -> Option<&Path> {
+        self.arguments.try_get_one::<PathBuf>(id).ok()?.map(PathBuf::as_path)
+    }
+
+    fn host_path(&self) -> Option<HostPath> {
+        self.path("path").map(HostPath::new)
+    }
+
+    fn since(&self) -> Option<UnixSeconds> {
+        self.arguments
+            .get_one::<Duration>("since")
+            .map(|age| UnixSeconds(now().0.saturating_sub(age.as_secs())))
+    }
+
+    /// Returns the state folder. Another tree than this host's has none by default.
+    fn state(&self) -> Option<State> {
+        let is_this_host = self.path("root").is_none_or(|root| root == Path::new("/"));
+        let own = || std::env::var_os(STATE_VARIABLE).map_or(PathBuf::from(DEFAULT_STATE), PathBuf::from);
+        self.path("state").map(Path::to_owned).or_else(|| is_this_host.then(own)).map(State::new)
+    }
+
+    /// Returns a state folder that holds a history.
+    fn history(&self) -> Result<State, Error> {
+        let state = self.state().ok_or(Error::StateNeeded)?;
+        if state.has_baseline()? { Ok(state) } else { Err(Error::NoHistory(state.folder().into())) }
+    }
+
+    fn host(&self, state: Option<&State>) -> Result<Host, Error> {
+        // Without --state, the history is this host's.
+        let is_open = self.path("root").is_none() && self.path("state").is_some();
+        let recorded = state.filter(|_| is_open).map(State::root).transpose()?.flatten();
+        Host::open(self.path("root").or(recorded.as_deref()).unwrap_or(Path::new("/")), state.cloned())
+    }
+
+    fn host_to_record(&self) -> Result<(Host, State), Error> {
+        let state = self.state().ok_or(Error::StateNeeded)?;
+        let host = self.host(Some(&state))?;
+        state.create()?;
+        Ok((host, state))
+    }
+}
+
+fn baseline(options: &Options<'_>) -> Result<(), Error> {
+    let (mut host, state) = options.host_to_record()?;
+    let _lock = state.lock().map_err(|error| state.error(error))?;
+    host.record_all();
+    host.save(|| true).map_err(|error| state.error(error))?;
+    check::require_files(&host)?;
+    let (files, findings, not_checked) = (host.files().count(), host.findings().len(), host.not_checked());
+    if options.json {
+        output::json(&json!({ "files": files, "open_findings": findings, "not_checked": not_checked }));
+        return Ok(());
+    }
+    output::line(format!("Recorded {} in {}.", output::count(files, "file"), state.folder().display()));
+    if findings > 0 {
+        output::line(format!(
+            "Nothing was accepted: `holdfast guard check` lists {}.",
+            output::count(findings, "finding")
+        ));
+    }
+    check::print_not_checked(&not_checked);
+    Ok(())
+}

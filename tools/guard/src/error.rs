@@ -1,0 +1,81 @@
+//! The reasons why a command of the guard fails.
+
+use crate::path::HostPath;
+use std::io;
+use std::path::PathBuf;
+
+/// A failure, worded for the operator.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("--{0} is for commands that ask a node; run the guard's commands on the host itself")]
+    NodeOption(&'static str),
+    #[error("cannot open {root}: {source}; give a folder that contains etc")]
+    Root { root: PathBuf, source: io::Error },
+    #[error("nothing in {root} could be checked: {why}")]
+    NothingChecked { root: PathBuf, why: String },
+    #[error("cannot use the history in {folder}: {source}{}", rights(source))]
+    State { folder: PathBuf, source: io::Error },
+    #[error(
+        "the history in {folder} has format {format}, which this version cannot read; move the folder away"
+    )]
+    Format { folder: PathBuf, format: u32 },
+    #[error("{0} holds no history; start holdfast-guard.service, or run `holdfast guard baseline`")]
+    NoHistory(PathBuf),
+    #[error(
+        "the history in {folder} was made in {made_in}, so it may be another host's; give its ROOT too (--root)"
+    )]
+    ForeignHistory { folder: PathBuf, made_in: String },
+    #[error("nothing is accepted under the ID {0}; `holdfast guard changes` lists the acceptances")]
+    NotAccepted(String),
+    #[error("a ROOT has no history of its own; choose a folder for it with --state DIR")]
+    StateNeeded,
+    #[error("another guard is watching with the history in {0}")]
+    AlreadyWatching(PathBuf),
+    #[error("cannot wait for events: {0}")]
+    Wait(io::Error),
+    #[error("the guard has no version of {0}; `holdfast guard changes` lists what it has recorded")]
+    NoVersions(HostPath),
+    #[error("{0} has no finding; to go back anyway, choose a --version from `holdfast guard changes`")]
+    NothingWrong(HostPath),
+    #[error(
+        "no earlier version of {0} is whole and without a finding; choose a --version from `holdfast guard changes`"
+    )]
+    NoGoodVersion(HostPath),
+    #[error(
+        "the guard has no content for version {number} of {path}; `holdfast guard changes` lists the versions"
+    )]
+    NoSuchVersion { path: HostPath, number: u32 },
+    #[error("cannot read {path}: {source}{}", rights(source))]
+    Read { path: HostPath, source: io::Error },
+    #[error("{0} is too large for the guard to keep a copy; move it away, and try again")]
+    TooLarge(HostPath),
+    #[error("{0} has changed since the difference was shown, and was not restored; try again")]
+    ChangedMeanwhile(HostPath),
+    #[error("nothing was restored; add --yes to restore without a question")]
+    NotConfirmed,
+    #[error("cannot restore {path}: {source}{}", write_hint(source))]
+    Restore { path: HostPath, source: io::Error },
+    #[error("{0} was restored, but another program has changed it again; see `holdfast guard changes`")]
+    ChangedAgain(HostPath),
+    #[error(
+        "the ID {id} matches {count} open findings, so nothing was accepted; `holdfast guard check` lists them"
+    )]
+    UnclearId { id: String, count: usize },
+    #[error("--reason is empty; say why the change is intended")]
+    NoReason,
+}
+
+fn rights(error: &io::Error) -> &'static str {
+    if error.kind() == io::ErrorKind::PermissionDenied { "; run this as root" } else { "" }
+}
+
+fn write_hint(error: &io::Error) -> &'static str {
+    match error.raw_os_error() {
+        Some(libc::EPERM) => {
+            "; run this as root, and check with lsattr that the file and its folder are not immutable"
+        }
+        Some(libc::EBUSY) => "; something is mounted over the file, see findmnt",
+        Some(libc::EROFS) => "; mount its file system for writing",
+        _ => rights(error),
+    }
+}

@@ -1,0 +1,49 @@
+//! `holdfast-guard`, which implements `holdfast guard` (docs/manual/guard.md). It reads the host and keeps its
+//! history; `core/guard` decides.
+//!
+//! The guard never kills a process, never runs a program of the host, and writes a host's file only to restore it.
+
+mod commands;
+mod error;
+mod facts;
+mod host;
+mod output;
+mod packages;
+mod path;
+mod places;
+mod sensors;
+mod socket;
+mod state;
+mod tree;
+mod watch;
+
+use clap::{Arg, ArgAction, ArgMatches};
+use error::Error;
+use holdfast_grammar::{NODE_OPTIONS, forwarded_command, given_option, guard};
+use std::process::ExitCode;
+
+const FAILED: u8 = 2;
+
+fn main() -> ExitCode {
+    // The history holds copies of files that only root may read.
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
+    let matches = arguments();
+    let Some((name, arguments)) = matches.subcommand() else { return ExitCode::from(FAILED) };
+    let result = match given_option(arguments, &NODE_OPTIONS) {
+        Some(option) => Err(Error::NodeOption(option)),
+        None => commands::run(name, arguments),
+    };
+    result.unwrap_or_else(|error| {
+        output::failure(&error, arguments.get_flag("json"));
+        ExitCode::from(FAILED)
+    })
+}
+
+/// Parses the arguments after `guard`. `holdfast` forwards its whole command line under its own name.
+fn arguments() -> ArgMatches {
+    if std::env::args_os().next().is_some_and(|name| name == "holdfast") {
+        return forwarded_command().get_matches().remove_subcommand().unwrap_or_default().1;
+    }
+    let json = Arg::new("json").long("json").action(ArgAction::SetTrue).global(true).help("Print JSON");
+    guard::command().name(guard::PROGRAM).arg(json).get_matches()
+}

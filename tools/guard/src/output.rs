@@ -1,0 +1,103 @@
+//! Prints results for people and for programs.
+
+use crate::error::Error;
+use crate::path::HostPath;
+use crate::places::{Grammar, Place};
+use holdfast_evidence::text::printable;
+use holdfast_guard_core::FileState;
+use holdfast_types::UnixSeconds;
+use serde::Serialize;
+use serde_json::json;
+use std::io::Write;
+use std::time::Duration;
+
+const MAX_LINE_CHARS: usize = 2000;
+/// Time after which the search for the shortest difference settles for a longer one.
+const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Prints a line. The reader may close the pipe early, as `head` does.
+pub fn line(text: impl AsRef<str>) {
+    _ = writeln!(std::io::stdout(), "{}", text.as_ref());
+}
+
+pub fn json(value: &impl Serialize) {
+    line(serde_json::to_string_pretty(value).unwrap_or_default());
+}
+
+/// Prints a line on standard error, which is the journal for the service.
+pub fn log(text: impl AsRef<str>) {
+    _ = writeln!(std::io::stderr(), "{}", printable(text.as_ref().as_bytes(), MAX_LINE_CHARS));
+}
+
+pub fn failure(error: &Error, as_json: bool) {
+    match as_json {
+        true => {
+            _ = writeln!(std::io::stderr(), "{}", json!({ "kind": "refused", "message": error.to_string() }))
+        }
+        false => log(format!("holdfast: {error}")),
+    }
+}
+
+/// Formats a time as in RFC 3339, in UTC.
+pub fn time(at: UnixSeconds) -> String {
+    jiff::Timestamp::from_second(at.0 as i64).map_or_else(|_| at.0.to_string(), |time| time.to_string())
+}
+
+/// Returns the name that an enum value has in JSON.
+pub fn name(value: impl Serialize) -> String {
+    json!(value).as_str().unwrap_or_default().to_owned()
+}
+
+/// Returns a count with its noun, such as "1 file" or "2 files".
+pub fn count(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// A state of a file with its content, as far as they exist.
+pub type Side<'a> = (Option<&'a FileState>, Option<&'a [u8]>);
+
+/// Returns the lines that describe how a file differs. The content of credentials is never shown.
+pub fn difference(
+    path: &HostPath,
+    (old, old_content): Side<'_>,
+    (new, new_content): Side<'_>,
+) -> Vec<String> {
+    let attributes = |file: &FileState| {
+        let link = file.link.iter().map(|target| format!(", a link to {target}"));
+        let xattrs = file.xattrs.iter().map(|(name, value)| format!(", {name}={}", hex::encode(value)));
+        format!(
+            "mode {:04o}, owner {}:{}{}",
+            file.mode,
+            file.uid,
+            file.gid,
+            String::from_iter(link.chain(xattrs))
+        )
+    };
+    let mut lines = match (old.map(attributes), new.map(attributes)) {
+        (old, new) if old == new => Vec::new(),
+        (old, new) => {
+            vec![format!("{} -> {}", old.unwrap_or("no file".into()), new.unwrap_or("no file".into()))]
+        }
+    };
+    let text = |file: Option<&FileState>, content: Option<&[u8]>| {
+        file.map_or(Some(String::new()), |_| Some(String::from_utf8_lossy(content?).into_owned()))
+    };
+    // A link may lead to credentials.
+    let is_private_target = |file: &FileState| file.link.is_some() && file.mode & 0o004 == 0;
+    let is_secret = Place::of(path).is_none_or(|place| place.grammar == Grammar::Credentials)
+        || old.into_iter().chain(new).any(is_private_target);
+    match text(old, old_content).zip(text(new, new_content)) {
+        _ if old.map(|file| &file.sha256) == new.map(|file| &file.sha256) => {}
+        _ if is_secret => {
+            lines.push("(the content differs; it is not shown, because it may be secret)".into());
+        }
+        None => lines.push("(the content differs; the guard has no copy of one side)".into()),
+        Some((old, new)) => {
+            let diff = similar::TextDiff::configure().timeout(DIFF_TIMEOUT).diff_lines(&old, &new);
+            lines.extend(
+                diff.unified_diff().context_radius(2).to_string().split_terminator('\n').map(str::to_owned),
+            );
+        }
+    }
+    lines.iter().map(|line| printable(line.as_bytes(), MAX_LINE_CHARS)).collect()
+}

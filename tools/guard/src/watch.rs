@@ -1,0 +1,394 @@
+//! `holdfast guard watch`: records every change with its author, and publishes the findings.
+//!
+//! The guard goes on without any sensor that the kernel refuses, and if its history stops taking writes. It says so
+//! in its log and under "not checked". Findings are published before they are stored, so no alarm waits for a disk.
+
+use crate::error::Error;
+use crate::host::{self, Host};
+use crate::output;
+use crate::path::HostPath;
+use crate::places::{PLACES, Place, is_in_folder};
+use crate::sensors::clock;
+use crate::sensors::files::{FileEvent, FileSensor, Role};
+use crate::sensors::links::{LinkEvent, LinkSensor};
+use crate::sensors::processes::{PerfRecord, ProcessSensor};
+use crate::socket::Published;
+use crate::state::{State, Watching};
+use holdfast_guard_core::{
+    Author, Fingerprint, Level, LinkAuthors, PendingWrites, ProcessEvent, ProcessTable, Source, Write,
+    summarise,
+};
+use holdfast_types::{Duration, Time};
+use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signalfd::SignalFd;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::path::Path;
+
+/// Interval between looks at the package database and the acceptances.
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between scans of all places, which find what no event has reported.
+const SCAN_INTERVAL: Duration = Duration::from_secs(3600);
+/// The same interval for what events do not cover, and between attempts to write a history that has failed.
+const SHORT_SCAN_INTERVAL: Duration = Duration::from_secs(3);
+/// Time for which the guard reads or stores files before it publishes, and looks for new work.
+const STEP_TIME: Duration = Duration::from_millis(300);
+const HISTORY_LIMIT: &str = "new versions and their authors";
+
+pub fn boot_id() -> String {
+    std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned()
+}
+
+struct Watch {
+    host: Host,
+    state: State,
+    files: Option<FileSensor>,
+    processes: Option<ProcessSensor>,
+    links: Option<LinkSensor>,
+    table: ProcessTable,
+    pending: PendingWrites,
+    link_authors: LinkAuthors,
+    published: Published,
+    /// The findings that the log has reported as open.
+    logged: BTreeSet<(Fingerprint, Level)>,
+    /// The reason why the guard cannot see something, by its name.
+    limits: BTreeMap<&'static str, String>,
+    /// The watched paths that are symbolic links. Any folder on the way may change their targets, so they are polled.
+    symbolic_links: BTreeSet<HostPath>,
+    next_poll: Time,
+    next_scan: Time,
+    next_save: Time,
+    /// The mark that the state folder does not have yet.
+    unsaved_mark: Option<Watching>,
+    /// True if something has changed since the findings were published.
+    is_stale: bool,
+}
+
+/// Watches until SIGTERM or SIGINT arrives.
+pub fn run(host: Host, state: State, socket: &Path) -> Result<(), Error> {
+    let _only_guard = state.lock_for_watching()?;
+    let stop = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT]);
+    let stop =
+        stop.thread_block().and_then(|()| SignalFd::new(&stop)).map_err(|errno| Error::Wait(errno.into()))?;
+    let mounts = File::open("/proc/self/mountinfo").map_err(Error::Wait)?;
+    let mut watch = Watch::start(host, state, socket);
+    let mut next_tick = Time(0);
+    loop {
+        watch.read_events();
+        let now = clock();
+        if now >= next_tick {
+            next_tick = now + TICK_INTERVAL;
+            watch.tick(now);
+        }
+        watch.record(now, STEP_TIME);
+        let next_save = (!watch.is_saved()).then_some(watch.next_save);
+        let until = watch.pending.next_due().into_iter().chain(next_save).fold(next_tick, Time::min);
+        if watch.wait(until, &stop, &mounts).map_err(Error::Wait)? {
+            return watch.stop();
+        }
+    }
+}
+
+/// Tells systemd that the sensors work, so that cron may start (sd_notify(3)).
+fn notify_ready() -> io::Result<()> {
+    let Some(name) = std::env::var_os("NOTIFY_SOCKET") else { return Ok(()) };
+    let address = match name.as_bytes().strip_prefix(b"@") {
+        Some(name) => SocketAddr::from_abstract_name(name),
+        None => SocketAddr::from_pathname(&name),
+    };
+    UnixDatagram::unbound()?.send_to_addr(b"READY=1", &address?).map(drop)
+}
+
+impl Watch {
+    fn start(host: Host, state: State, socket: &Path) -> Watch {
+        let mut watch = Watch {
+            host,
+            state,
+            files: None,
+            processes: None,
+            links: None,
+            table: ProcessTable::default(),
+            pending: PendingWrites::default(),
+            link_authors: LinkAuthors::default(),
+            published: Published::new(),
+            logged: BTreeSet::new(),
+            limits: BTreeMap::new(),
+            next_scan: clock() + SCAN_INTERVAL,
+            symbolic_links: BTreeSet::new(),
+            next_poll: Time(0),
+            next_save: Time(0),
+            unsaved_mark: Some(Watching {
+                boot_id: boot_id(),
+                socket: std::path::absolute(socket).unwrap_or_default(),
+            }),
+            is_stale: true,
+        };
+        watch.processes = watch.available("the parents of authors (perf events)", ProcessSensor::open());
+        if let Some(sensor) = &mut watch.processes {
+            let sampling = sensor.sample_links();
+            watch.table.align(clock(), sensor.running());
+            watch.available("the authors of interface changes (kprobe or tracepoint)", sampling);
+        }
+        watch.files = watch.available("the authors of file changes (fanotify)", FileSensor::open());
+        watch.links = watch.available("interfaces (rtnetlink)", LinkSensor::open());
+        watch.mark_folders();
+        watch.host.paths(&HostPath::new("/")).iter().for_each(|path| watch.mark(path, Role::File));
+        let lock = watch.state.lock();
+        watch.host.record_all();
+        watch.publish();
+        let served =
+            watch.published.serve(socket).map_err(|e| io::Error::other(format!("{}: {e}", socket.display())));
+        watch.available("alarms in the cluster", served);
+        watch.save(lock, Time::NEVER);
+        if let Err(error) = notify_ready() {
+            output::log(format!("cannot notify systemd: {error}"));
+        }
+        let (root, folder) = (watch.host.root().display(), watch.state.folder().display());
+        output::log(format!("watching {root} with the history in {folder}"));
+        watch
+    }
+
+    /// Returns the value, or notes why the guard lacks `name`.
+    fn available<T>(&mut self, name: &'static str, result: io::Result<T>) -> Option<T> {
+        result.map_err(|error| self.limit(name, error.to_string())).ok()
+    }
+
+    fn limit(&mut self, name: &'static str, why: String) {
+        let before = self.limits.insert(name, why.clone());
+        self.is_stale |= before.as_ref() != Some(&why);
+        if before.is_none() {
+            output::log(format!("not checked: {name}: {why}"));
+        }
+    }
+
+    fn scan_soon(&mut self) {
+        self.next_scan = self.next_scan.min(clock() + SHORT_SCAN_INTERVAL);
+    }
+
+    /// Waits for an event or until a time. Returns true if the guard must stop.
+    fn wait(&mut self, until: Time, stop: &SignalFd, mounts: &File) -> io::Result<bool> {
+        let mut sources = vec![PollFd::new(stop, PollFlags::IN), PollFd::new(mounts, PollFlags::PRI)];
+        let sensors = [
+            self.files.as_ref().map(AsFd::as_fd),
+            self.processes.as_ref().map(AsFd::as_fd),
+            self.links.as_ref().map(AsFd::as_fd),
+        ];
+        sources.extend(
+            sensors.into_iter().flatten().map(|sensor| PollFd::from_borrowed_fd(sensor, PollFlags::IN)),
+        );
+        let timeout = Timespec::try_from(std::time::Duration::from_nanos(until.since(clock()).0)).ok();
+        rustix::io::retry_on_intr(|| poll(&mut sources, timeout.as_ref()))?;
+        let [must_stop, has_new_mounts] = [0, 1].map(|source| !sources[source].revents().is_empty());
+        if has_new_mounts {
+            // A mount over a file or folder causes no event.
+            self.scan_soon();
+        }
+        Ok(must_stop)
+    }
+
+    /// Reads all sensors. The processes come last, so that they cover every change that was read.
+    fn read_events(&mut self) {
+        let began = clock();
+        let file_events = self.files.as_ref().map(FileSensor::read).unwrap_or_default();
+        let link_events = self.links.as_ref().map(LinkSensor::read).unwrap_or_default();
+        let now = clock();
+        self.read_processes(now);
+        for event in file_events {
+            match event {
+                FileEvent::Touched { path, write, pid } => self.touched(now, &path, write, pid),
+                FileEvent::Lost => {
+                    self.lost("the authors of some file changes");
+                    self.next_scan = now;
+                }
+            }
+        }
+        let author = if link_events.is_empty() { Author::UNKNOWN } else { self.link_authors.credit(now) };
+        for event in link_events {
+            match event {
+                LinkEvent::Switched { link, is_up } => {
+                    self.host.record_link(link, is_up, author.clone());
+                    self.is_stale = true;
+                }
+                LinkEvent::Lost => self.lost("some interface changes"),
+                LinkEvent::Other => {}
+            }
+        }
+        self.link_authors.settle(began);
+        self.table.settle(began);
+    }
+
+    fn read_processes(&mut self, now: Time) {
+        let Some(sensor) = &mut self.processes else { return };
+        let mut has_gap = false;
+        for (at, record) in sensor.read(now) {
+            match record {
+                PerfRecord::Process(event) => {
+                    has_gap |= event == ProcessEvent::Lost;
+                    self.table.apply(at, event);
+                }
+                PerfRecord::LinkSample { pid, tid } if self.table.is_local(tid) => {
+                    self.link_authors.sampled(at, pid, self.table.author(pid));
+                }
+                PerfRecord::LinkSample { .. } => {}
+            }
+        }
+        if has_gap {
+            self.table.align(now, sensor.running());
+            self.lost("the parents of some authors");
+        }
+    }
+
+    fn lost(&mut self, name: &'static str) {
+        self.limit(name, format!("the kernel dropped events, last at {}", output::time(host::now())));
+    }
+
+    fn touched(&mut self, now: Time, path: &HostPath, write: Write, pid: u32) {
+        if Place::of(path).is_some() {
+            self.pending.note(now, path.as_str(), write, pid, &self.table.author(pid));
+        } else if write == Write::Replaced && PLACES.iter().any(|place| place.folder().is_within(path)) {
+            // A folder has come or gone, and with it files that had no mark.
+            self.mark_folders();
+            let author = self.table.author(pid).inferred();
+            for path in self.host.paths(path) {
+                self.pending.note(now, path.as_str(), Write::Attributes, pid, &author);
+            }
+        }
+    }
+
+    fn mark(&mut self, path: &HostPath, role: Role) {
+        self.symbolic_links.remove(path);
+        if matches!(role, Role::File) && self.host.tree().is_link(path) {
+            self.symbolic_links.insert(path.clone());
+        }
+        let Some(sensor) = &mut self.files else { return self.scan_soon() };
+        // `Host::read` reports a path that cannot be reached.
+        let located = self.host.tree().locate(path).ok().flatten();
+        if let Err(error) = sensor.mark(path, located.as_ref(), role) {
+            self.limit("the authors of changes in some places (fanotify)", format!("{path}: {error}"));
+            self.scan_soon();
+        }
+    }
+
+    /// Marks the folders from the root down, so that none appears unnoticed meanwhile.
+    fn mark_folders(&mut self) {
+        let folders = BTreeSet::from_iter(PLACES.iter().map(Place::folder));
+        let up = |path: &HostPath| Some(path.split().0).filter(|parent| parent != path);
+        let all = BTreeSet::from_iter(
+            folders.iter().flat_map(|folder| std::iter::successors(Some(folder.clone()), up)),
+        );
+        for folder in all {
+            self.mark(&folder, if folders.contains(&folder) { Role::Folder } else { Role::Ancestor });
+        }
+    }
+
+    fn tick(&mut self, now: Time) {
+        let has_new_rules = self.host.refresh();
+        self.is_stale |= has_new_rules;
+        self.pending.forget_exited(now, |pid| self.table.is_running(pid));
+        if has_new_rules {
+            // The scan notes which versions the packages have shipped.
+            self.scan_soon();
+        }
+        if now >= self.next_scan {
+            self.next_scan = now + SCAN_INTERVAL;
+            self.mark_folders();
+            self.host
+                .paths(&HostPath::new("/"))
+                .iter()
+                .for_each(|path| self.pending.touch(now, path.as_str()));
+            if let Err(error) = self.host.forget_removed() {
+                output::log(format!("cannot delete the history of a removed file: {error}"));
+            }
+            // Some findings end with time.
+            self.is_stale = true;
+        }
+        if now >= self.next_poll {
+            self.next_poll = now + SHORT_SCAN_INTERVAL;
+            self.symbolic_links.iter().for_each(|path| self.pending.touch(now, path.as_str()));
+        }
+    }
+
+    /// Records the files that are due at `now`, publishes the findings, and stores versions. Each step ends after
+    /// `limit`, and the next call goes on.
+    fn record(&mut self, now: Time, limit: Duration) {
+        let mut due = Vec::from_iter(self.pending.due(now).iter().map(HostPath::new));
+        // A flooded folder must not delay the single files.
+        due.sort_by_cached_key(is_in_folder);
+        // Under the lock, no restore can come between reading a file and storing it.
+        let lock = (!due.is_empty() || !self.is_saved() && now >= self.next_save).then(|| self.state.lock());
+        let (not_checked, until) = (self.host.not_checked(), clock() + limit);
+        for path in due.into_iter().take_while(|_| clock() < until) {
+            self.mark(&path, Role::File);
+            let read_at = clock().max(now);
+            let file = self.host.read(&path);
+            self.read_events();
+            if let (Some(writers), Some(file)) = (self.pending.take(read_at, path.as_str()), file) {
+                self.is_stale |= self.host.record(&path, file.as_ref(), Source::Changed, writers);
+            }
+        }
+        self.is_stale |= not_checked != self.host.not_checked();
+        self.publish();
+        if let Some(lock) = lock.filter(|_| !self.is_saved() && now >= self.next_save) {
+            self.save(lock, clock() + limit);
+        }
+    }
+
+    fn is_saved(&self) -> bool {
+        self.host.is_saved() && self.unsaved_mark.is_none()
+    }
+
+    fn save(&mut self, lock: io::Result<File>, until: Time) {
+        let saved = lock.and_then(|_lock| {
+            self.unsaved_mark.iter().try_for_each(|mark| self.state.set_watching(Some(mark)))?;
+            self.unsaved_mark = None;
+            self.host.save(|| clock() < until)
+        });
+        if let Err(error) = saved {
+            self.next_save = clock() + SHORT_SCAN_INTERVAL;
+            self.limit(HISTORY_LIMIT, format!("cannot write to {}: {error}", self.state.folder().display()));
+        } else if self.limits.remove(HISTORY_LIMIT).is_some() {
+            // The scan stores the contents that did not fit into memory.
+            self.scan_soon();
+        }
+    }
+
+    fn publish(&mut self) {
+        self.published.confirm();
+        if !std::mem::take(&mut self.is_stale) {
+            return;
+        }
+        // A package may have been installed since the last tick.
+        if self.host.refresh() {
+            self.scan_soon();
+        }
+        let (findings, limits) =
+            (self.host.findings(), self.limits.iter().map(|(name, why)| format!("{name}: {why}")));
+        self.published.set(summarise(&findings, limits.chain(self.host.not_checked()).collect()));
+        let logged = std::mem::take(&mut self.logged);
+        for finding in findings {
+            let key = (finding.fact.fingerprint.clone(), finding.fact.level);
+            if !logged.contains(&key) {
+                output::log(format!(
+                    "{} {} {}",
+                    output::name(finding.fact.level),
+                    finding.id(),
+                    finding.summary()
+                ));
+            }
+            self.logged.insert(key);
+        }
+    }
+
+    /// Records the pending changes, so that their authors are not lost, and marks the stop as orderly.
+    fn stop(mut self) -> Result<(), Error> {
+        self.read_events();
+        self.record(clock() + SCAN_INTERVAL, SCAN_INTERVAL);
+        self.state.set_watching(None).map_err(|error| self.state.error(error))
+    }
+}
