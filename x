@@ -22,7 +22,7 @@ readonly CLIENT_PACKAGES="qemu-utils qemu-block-extra libnbd-bin libiscsi-bin fi
 readonly VM_PACKAGES="qemu-system-x86 ovmf syslinux syslinux-common syslinux-efi mtools dosfstools busybox-static cpio kmod"
 readonly IMAGE=tiny
 readonly BROWSER=chromium-headless-shell # the name of both the Debian package and the program
-readonly TEST_PACKAGES="qemu-system-x86 libiscsi-dev fuse3 systemd systemd-container iproute2 nftables openssl procps libxml2-utils kmod cpio busybox-static isolinux genisoimage qemu-guest-agent python3-aiosmtpd prometheus faketime restic rclone openssh-server"
+readonly TEST_PACKAGES="qemu-system-x86 libiscsi-dev fuse3 systemd systemd-container iproute2 nftables openssl procps libxml2-utils kmod cpio busybox-static isolinux genisoimage qemu-guest-agent python3-aiosmtpd prometheus faketime restic rclone openssh-server cron"
 readonly PACKAGE_TEST_PACKAGES="mmdebstrap debian-archive-keyring systemd-container procps"
 
 # Incremental data makes the first build slower, and a checkout is often built only once. Set this to 1 if you edit.
@@ -67,6 +67,7 @@ Development:
     --nodes N        number of daemons; each needs 1 GiB of disk space (default: 20)
     --minutes N      duration (default: 60)
   alarms           test which notifications real faults cause, and when (several minutes)
+  guard            replay the incident 200 times with real cron, and time the guard's notification (a few minutes)
   console          test the web console's design rules in a browser with 1,000 volumes (needs Node.js)
   upgrade BINARY   test a rolling upgrade from an earlier version while a client writes
   bench            compare performance with the raw disk (see ./x bench --help)
@@ -237,11 +238,37 @@ node_numbers() { local d; for d in "$dir"/node[1-9]; do [ -d "$d" ] && echo "${d
 set_up() { [ -e "$(node_dir "$1")/holdfast.toml" ]; }
 holdfast() { local n=$1; shift; "$(binary)" "$@" --dir "$(node_dir "$n")"; }
 
-# Prints the PID of node $1's daemon if it is running. Also compares the command line, because PIDs are reused.
-daemon_pid() {
-    local pid; pid=$(cat "$(node_dir "$1")/daemon.pid" 2>/dev/null) || return 1
-    [ -n "$pid" ] && { tr '\0' ' ' <"/proc/$pid/cmdline"; } 2>/dev/null | grep -qF "node run --dir $(node_dir "$1") " || return 1
+# Prints the PID in file $1 if that process is running. Its command line must contain $2, because PIDs are reused.
+running_pid() {
+    local pid; pid=$(cat "$1" 2>/dev/null) || return 1
+    [ -n "$pid" ] && { tr '\0' ' ' <"/proc/$pid/cmdline"; } 2>/dev/null | grep -qF "$2 " || return 1
     echo "$pid"
+}
+daemon_pid() { running_pid "$(node_dir "$1")/daemon.pid" "node run --dir $(node_dir "$1")"; }
+guard_pid() { running_pid "$dir/guard.pid" "guard watch --state $dir/guard"; }
+
+# Starts a guard that watches this machine as node 1's host. It changes nothing outside the cluster's directory.
+start_guard() {
+    [ "$(id -u)" = 0 ] || { say "The guard was not started, because it needs root's rights."; return 0; }
+    build_program holdfast-guard
+    ! guard_pid >/dev/null || return 0
+    setsid "$(binary)" guard watch --state "$dir/guard" --socket "$(node_dir 1)/guard.sock" >>"$dir/guard.log" 2>&1 </dev/null &
+    echo $! >"$dir/guard.pid"
+    # The guard serves its socket as soon as it has recorded the files.
+    local deadline=$((SECONDS + READY_SECONDS))
+    until [ -S "$(node_dir 1)/guard.sock" ] && guard_pid >/dev/null; do
+        kill -0 "$!" 2>/dev/null && [ $SECONDS -lt $deadline ] || { say "The guard did not start; see $dir/guard.log"; return 0; }
+        sleep 0.05
+    done
+    say "The guard watches this machine as node 1: ./holdfast guard check"
+}
+
+stop_guard() {
+    local pid deadline=$((SECONDS + STOP_SECONDS))
+    while pid=$(guard_pid); do
+        kill "-$([ $SECONDS -lt $deadline ] && echo TERM || echo KILL)" "$pid" 2>/dev/null || true
+        sleep 0.05
+    done
 }
 
 port_in_use() { (exec 3<>"/dev/tcp/$1/$2") 2>/dev/null; }
@@ -252,7 +279,7 @@ start_daemon() {
     for port in $PORTS; do
         port_in_use "127.0.0.$n" "$port" && fail "127.0.0.$n:$port is in use by another process (another cluster? ./x down --dir DIR)"
     done
-    setsid "$(binary)" node run --dir "$d" >>"$d/daemon.log" 2>&1 </dev/null &
+    setsid "$(binary)" node run --dir "$d" --guard-socket "$d/guard.sock" >>"$d/daemon.log" 2>&1 </dev/null &
     echo $! >"$d/daemon.pid"
     # Wait for the exec. Before it, the child has this script's command line and would count as dead.
     until daemon_pid "$n" >/dev/null || ! kill -0 "$!" 2>/dev/null; do sleep 0.01; done
@@ -369,7 +396,8 @@ up() {
     add_image
     wait_healthy
     how_to_use "$have"
-    # The cluster does not need this program, so it is built last.
+    # The cluster does not need these programs, so they are built last.
+    start_guard
     build_program holdfast-diagnose
     if [ "$detach" = yes ] || [ ! -t 1 ]; then status_text; else watch_status; fi
 }
@@ -494,11 +522,12 @@ run_holdfast() {
     local n running= needs_cluster=yes
     case ${1:-} in
     help | completions | manual | config | recording) needs_cluster=no ;;
-    diagnose | collect)
+    diagnose | collect | guard)
         needs_cluster=no
-        if [ ! -x "$(binary)" ] || [ ! -x "$(binary)-diagnose" ]; then
+        [ ! -d "$dir/guard" ] || export HOLDFAST_GUARD_STATE=${HOLDFAST_GUARD_STATE:-$dir/guard}
+        if [ ! -x "$(binary)" ] || [ ! -x "$(binary)-${1/collect/diagnose}" ]; then
             # shellcheck disable=SC2086 # a list of words
-            { install_packages $BUILD_PACKAGES; install_toolchain; build_program holdfast; build_program holdfast-diagnose; } >&2
+            { install_packages $BUILD_PACKAGES; install_toolchain; build_program holdfast; build_program "holdfast-${1/collect/diagnose}"; } >&2
         fi ;;
     esac
     [ -x "$(binary)" ] || fail "holdfast is not built; ./x up builds it"
@@ -542,6 +571,7 @@ down() {
     stop_daemons $(node_numbers)
     # shellcheck disable=SC2046 # a list of numbers
     kill_vms $(node_numbers)
+    stop_guard
     say "Stopped; the data stays in $dir."
 }
 
@@ -553,7 +583,8 @@ clean() {
     stop_daemons $(node_numbers)
     # shellcheck disable=SC2046 # a list of numbers
     kill_vms $(node_numbers)
-    rm -rf "$dir"/node[1-9] "${dir:?}/$MARKER"
+    stop_guard
+    rm -rf "$dir"/node[1-9] "$dir"/guard{,.pid,.log} "${dir:?}/$MARKER"
     rmdir "$dir" 2>/dev/null || say "Other files in $dir were kept."
     say "Removed the cluster in $dir."
 }
@@ -803,6 +834,16 @@ alarms() {
         --run-ignored only --success-output final -E 'test(/^alarm_faults::/)'
 }
 
+# Replays the incident with real cron, and measures the time until a notification arrives.
+guard() {
+    [ $# = 0 ] || bad "guard takes no arguments"
+    build_tests
+    # The replay runs without nextest, whose time limits are too short for it.
+    HOLDFAST_GUARD_TRIES=200 cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test operator -- --nocapture --test-threads 1 \
+        guard::incident:: guard::cluster::each_finding | sed -un 's/.*figure: //p; /FAILED/p'
+    grep '^ok' "$HOLDFAST_RECORD/figures" || fail "the notification missed its goal: $(cat "$HOLDFAST_RECORD/figures")"
+}
+
 console() {
     [ $# = 0 ] || bad "console takes no arguments"
     command -v npm >/dev/null || fail "missing: npm, which installs the accessibility checker (axe-core); install Node 18 or later"
@@ -870,6 +911,7 @@ make_package() {
     # Build separately, as the other commands do. A joint build would unify features and force them to rebuild.
     use_release_build
     build_diagnose
+    build "holdfast-guard (release)" --release -p holdfast-guard
     say "Packing"
     package=$(packaging/build.sh "$(target_dir)") || fail "the package could not be built; see the output above"
     say "$package"
@@ -934,7 +976,7 @@ fuzz() {
 verb=${1:-help}
 [ $# = 0 ] || shift
 case $verb in
-up | down | clean | status | lint | bench | sim | stalls | snapshots | scale | soak | disasters | alarms | console | upgrade) "$verb" "$@" ;;
+up | down | clean | status | lint | bench | sim | stalls | snapshots | scale | soak | disasters | alarms | guard | console | upgrade) "$verb" "$@" ;;
 fuzz) fuzz "$@" ;;
 diagnose-score) diagnose_score "$@" ;;
 package) make_package "$@" ;;

@@ -4,7 +4,7 @@
 # usage: build.sh TARGET_DIR
 # The result is TARGET_DIR/package/holdfast_VERSION_ARCHITECTURE.deb.
 #
-# The package contains both programs, the files of this directory, the documentation, completions and manual pages.
+# The package contains the three programs, the files of this directory, the documentation, completions and manual pages.
 set -euo pipefail
 umask 022
 cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/.."
@@ -54,11 +54,11 @@ changelog() {
 notices() {
     local name folder file sum
     declare -A text=() of=()
-    cargo tree --locked --offline -q -e normal --prefix none -p holdfast -p holdfast-diagnose --format '{p}: {l}' |
+    cargo tree --locked --offline -q -e normal --prefix none -p holdfast -p holdfast-diagnose -p holdfast-guard --format '{p}: {l}' |
         grep -v -e '(/' -e '^$' | sed 's/ (\*)$//' | sort -u >"$work/linked"
     cargo metadata --locked --offline -q --format-version 1 --filter-platform "$(rustc -vV | sed -n 's/^host: //p')" |
         grep -o '"manifest_path":"[^"]*"' | cut -d'"' -f4 | sed 's:/Cargo.toml$::' >"$work/folders"
-    echo "Linked into holdfast and holdfast-diagnose:"
+    echo "Linked into holdfast, holdfast-diagnose and holdfast-guard:"
     echo
     cat "$work/linked"
     while read -r name; do
@@ -83,7 +83,7 @@ notices() {
 depends() {
     mkdir -p "$work/depends/debian"
     printf 'Source: holdfast\n\nPackage: holdfast\nArchitecture: any\n' >"$work/depends/debian/control"
-    (cd "$work/depends" && dpkg-shlibdeps -O "$tree/usr/bin/holdfast" "$tree/usr/bin/holdfast-diagnose") | sed 's/^shlibs:Depends=//'
+    (cd "$work/depends" && dpkg-shlibdeps -O "$tree"/usr/bin/*) | sed 's/^shlibs:Depends=//'
 }
 
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || stat -c %Y CHANGELOG.md)
@@ -93,11 +93,11 @@ maintainer="${DEBFULLNAME:-Holdfast} <${DEBEMAIL:-holdfast@localhost}>"
 
 mkdir -p "$tree"/{DEBIAN,usr/bin,usr/lib/systemd/system,usr/lib/udev/rules.d,usr/share/man/man1} "$doc" \
     "$tree"/usr/share/{bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d}
-for program in holdfast holdfast-diagnose; do
+for program in holdfast holdfast-diagnose holdfast-guard; do
     # Keep function names for backtraces. Strip file names and line numbers, which are three quarters of the size.
     strip --strip-debug -o "$tree/usr/bin/$program" "$release/$program"
 done
-install -m 644 packaging/holdfast.service packaging/holdfast.socket "$tree/usr/lib/systemd/system/"
+install -m 644 packaging/holdfast*.service packaging/holdfast.socket "$tree/usr/lib/systemd/system/"
 install -m 644 packaging/60-holdfast.rules "$tree/usr/lib/udev/rules.d/"
 install -m 644 -D packaging/needrestart.conf "$tree/etc/needrestart/conf.d/holdfast.conf"
 echo /etc/needrestart/conf.d/holdfast.conf >"$tree/DEBIAN/conffiles"

@@ -89,7 +89,7 @@ install() { apt "$1" install --reinstall "/${package##*/}"; }
 files() { # lists the system's files, except those that every installation changes
     (cd "$root" && find . -xdev \( -path ./proc -o -path ./sys -o -path ./dev -o -path ./run -o -path ./tmp -o -path ./var/tmp \
         -o -path ./var/log -o -path ./var/cache -o -path ./var/lib/apt -o -path ./var/lib/dpkg -o -path ./var/lib/systemd \
-        -o -path .$DATA \) -prune -o -print | sort)
+        -o -path .$DATA -o -path .$DATA-guard \) -prune -o -print | sort)
 }
 nothing_else_is_left() { diff "$work/before" <(files); }
 
@@ -152,7 +152,7 @@ test_release() {
     check "it installs" install inside
     check "nothing is started or enabled on a host that was not set up" idle
     check "its files are as they were packed" inside dpkg --verify holdfast
-    check "systemd finds no fault with the units" inside systemd-analyze verify --man=no holdfast.service holdfast.socket
+    check "systemd finds no fault with the units" inside systemd-analyze verify --man=no holdfast.service holdfast.socket holdfast-guard{,-repair}.service
     check "the rule for open-iscsi's disks is in place" inside test -s /usr/lib/udev/rules.d/60-holdfast.rules
     check "each command has a manual page" a_page_for_each_command
     check "the manual is installed, and its links work" manual_links_work
@@ -167,6 +167,8 @@ test_release() {
     check "the units stop" inside systemctl stop holdfast.socket holdfast.service
     check "its units start" inside systemctl enable --now holdfast.socket holdfast.service
     check "the daemon answers" until_it_does inside holdfast status
+    check "the guard has started with it" until_it_does inside holdfast guard changes /etc/passwd
+    check "the guard finds nothing on a fresh host" inside holdfast guard check
     check "a volume is made" inside holdfast volume create demo --size 64M --copies 1
     head -c $WRITTEN_BYTES /dev/urandom >"$root/var/tmp/written"
     check "it is written" inside nbdcopy /var/tmp/written nbd://127.0.0.1/demo
@@ -199,6 +201,7 @@ test_release() {
 
     check "it can be removed" apt inside remove holdfast
     check "no daemon is left" not inside pgrep -x holdfast
+    check "no guard is left" not inside pgrep -x holdfast-guard
     check "no program is left" not inside test -e /usr/bin/holdfast
     check "it installs again, and leaves the start to the operator" install inside
     check "nothing was started" idle enabled
