@@ -9,6 +9,7 @@ pub mod cluster;
 pub mod command;
 pub mod deaths;
 pub mod disk_image;
+pub mod guard;
 pub mod guest;
 pub mod hosts;
 pub mod initiator;

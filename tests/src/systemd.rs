@@ -44,7 +44,11 @@ impl SystemdHost {
     /// Boots a new host on the cluster's switch and joins it to the cluster, as the manual describes. The
     /// cluster needs `Options::hosts`.
     pub fn join(cluster: &mut Cluster) -> SystemdHost {
-        let host = SystemdHost::boot(cluster.add_host(), cluster.folder());
+        succeed("systemd-nspawn", &["--version"]);
+        let node = cluster.add_host();
+        let folder = cluster.folder().join(hosts::name(node));
+        write_files(&folder).expect("the cluster's folder can be written");
+        let host = SystemdHost::boot(node, folder);
         let token = cluster.json(1, &["token", "create"]);
         let token = token["token"].as_str().expect("a token is text");
         let (address, disk) = (hosts::address(host.node), format!("/{DISK}:1G"));
@@ -59,10 +63,19 @@ impl SystemdHost {
         host
     }
 
-    fn boot(node: usize, parent: &Path) -> SystemdHost {
-        succeed("systemd-nspawn", &["--version"]);
-        let (name, folder) = (hosts::name(node), parent.join(hosts::name(node)));
-        write_files(&folder).expect("the cluster's folder can be written");
+    /// Kills every process of the host, calls `meanwhile` with its root folder, and boots it again.
+    #[must_use]
+    pub fn crash(self, meanwhile: impl FnOnce(&Path)) -> SystemdHost {
+        let (node, folder) = (self.node, self.folder.clone());
+        drop(self);
+        meanwhile(&folder.join("root"));
+        // The killed container has left its mounts' bookkeeping behind.
+        let _ = std::fs::remove_dir_all("/run/systemd/nspawn");
+        SystemdHost::boot(node, folder)
+    }
+
+    fn boot(node: usize, folder: PathBuf) -> SystemdHost {
+        let name = hosts::name(node);
         let group = own_group().join(format!("holdfast-test-{}-{name}", std::process::id()));
         std::fs::create_dir_all(&group)
             .unwrap_or_else(|e| panic!("cannot create {}: {e}; run this test as root", group.display()));
@@ -72,12 +85,16 @@ impl SystemdHost {
         // These options make the container independent of this machine's init system.
         command.args(["--register=no", "--keep-unit", "--link-journal=no", "--resolv-conf=off"]);
         command.env("SYSTEMD_NSPAWN_UNIFIED_HIERARCHY", "1");
-        // Allow bpf(2) in the container, because systemd needs it to enforce `IPAddressDeny=`.
-        command.arg("--system-call-filter=bpf");
+        // Allow bpf(2) in the container, because systemd needs it to enforce `IPAddressDeny=`. The others are the
+        // guard's sensors.
+        command.arg("--system-call-filter=bpf fanotify_init fanotify_mark perf_event_open");
         command.arg(format!("--machine={name}")).arg(format!("--network-namespace-path=/run/netns/{name}"));
         command.arg("--directory").arg(folder.join("root"));
         command.arg(format!("--overlay-ro=/usr:{}:/usr", folder.join("usr").display()));
         command.arg(format!("--bind-ro={}:/usr/bin/holdfast", binary().display()));
+        // The release build that measurements use has no guard beside it.
+        let guard = Some(binary().with_file_name("holdfast-guard")).filter(|guard| guard.exists());
+        command.args(guard.map(|guard| format!("--bind-ro={}:/usr/bin/holdfast-guard", guard.display())));
         command.args(HIDDEN.map(|hidden| format!("--tmpfs=/usr/lib/systemd/{hidden}")));
         command.args(["--boot", "--", "systemd.unit=basic.target", "systemd.journald.forward_to_console=1"]);
         command.stdin(Stdio::null()).stderr(log.try_clone().expect("a descriptor is left")).stdout(log);
@@ -159,6 +176,13 @@ fn write_files(folder: &Path) -> io::Result<()> {
     };
     // The executable is mounted over this file.
     write("usr/bin/holdfast", "")?;
+    write("usr/bin/holdfast-guard", "")?;
+    write(
+        "usr/lib/systemd/system/holdfast-guard.service",
+        include_str!("../../packaging/holdfast-guard.service"),
+    )?;
+    let repair = include_str!("../../packaging/holdfast-guard-repair.service");
+    write("usr/lib/systemd/system/holdfast-guard-repair.service", repair)?;
     write("usr/lib/systemd/system/holdfast.service", include_str!("../../packaging/holdfast.service"))?;
     write("usr/lib/systemd/system/holdfast.socket", include_str!("../../packaging/holdfast.socket"))?;
     write("root/etc/os-release", "ID=holdfast-test\n")?;

@@ -8,6 +8,7 @@ mod cli;
 mod console;
 mod documented;
 mod first_minutes;
+mod guard;
 mod metrics_and_log;
 mod monitoring;
 mod recording;

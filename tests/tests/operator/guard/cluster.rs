@@ -1,0 +1,134 @@
+//! Tests the guard in a cluster: alarms, events, `why`, metrics, the console, and its units at boot.
+
+use super::{CRONTAB, FOREIGN_LINE};
+use holdfast_tests::browser::Browser;
+use holdfast_tests::cluster::{Cluster, Options};
+use holdfast_tests::guard::{GuardedTree, STOCK_CRONTAB};
+use holdfast_tests::hosts::isolated;
+use holdfast_tests::post::WebServer;
+use holdfast_tests::systemd::SystemdHost;
+use holdfast_tests::wait::LIMIT;
+use holdfast_tests::{record_measurement, until};
+use std::time::{Duration, Instant};
+
+fn guard_of(cluster: &Cluster, node: usize) -> GuardedTree {
+    let mut tree = GuardedTree::new();
+    tree.socket = cluster.dir(node).join("guard.sock");
+    tree.watch();
+    tree
+}
+
+#[test]
+fn each_finding_is_one_alarm_and_is_notified_without_its_secrets() {
+    let cluster = Cluster::start(3);
+    let web = WebServer::start(cluster.address(1));
+    cluster.cli(1, &["alarm", "target", "webhook", "pager", &web.url()]);
+    let leader = cluster.leader();
+    let node = leader % 3 + 1;
+    let (mut tree, other) = (guard_of(&cluster, node), guard_of(&cluster, leader));
+    let is_told = |words: &str| web.posts().iter().any(|post| post.body.contains(words));
+
+    tree.write("/job", "@daily root /opt/dump --password=hunter2\n");
+    let began = Instant::now();
+    tree.shell("sed -i '$r job' etc/crontab");
+    until("the job is notified", LIMIT, || is_told("cron runs /opt/dump as root (@daily); by sed < sh"));
+    record_measurement("a change on a host is notified after", began.elapsed(), Duration::from_secs(10));
+    // An open alarm must not hide the next finding of its kind.
+    tree.write("/etc/cron.d/second", FOREIGN_LINE);
+    until("the second job is notified", LIMIT, || is_told("/etc/cron.d/second:1"));
+
+    other.write(CRONTAB, tree.read(CRONTAB));
+    until("the status names both nodes", LIMIT, || {
+        cluster.cli(leader, &["status"]).contains("; also on node ")
+    });
+    let alarms = cluster.json(node, &["alarm", "ls"]);
+    assert_eq!(
+        alarms.as_array().expect("a list").iter().filter(|alarm| alarm["code"] == "host-changed").count(),
+        2
+    );
+    let name = format!("node:{node}");
+    for arguments in [&["why", &name][..], &["events"], &["node", "show"], &["status"]] {
+        let text = cluster.cli(node, arguments);
+        assert!(text.contains("/etc/crontab:3: cron runs /opt/dump") && !text.contains("hunter2"), "{text}");
+    }
+    assert!(!is_told("hunter2") && !tree.log().contains("hunter2"));
+    assert!(cluster.metrics_page(node).contains("holdfast_guard_findings 2\n"));
+
+    let guard = || cluster.json(leader, &["node", "show", &node.to_string()])["guard"].clone();
+    tree.json(&["accept", "--since", "1h", "--reason", "ours"]);
+    until("the accepted finding is closed", LIMIT, || guard()["total"] == 1);
+    tree.signal("KILL");
+    until("the cluster knows that the guard is gone", LIMIT, || guard()["running"] == false);
+    assert_eq!(guard()["total"], 1, "silence closes no finding");
+}
+
+#[test]
+#[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
+fn the_page_of_a_host_shows_its_findings() {
+    let cluster = Cluster::start(1);
+    let mut browser = Browser::start();
+    browser.open(cluster.json(1, &["console"])["url"].as_str().expect("a link has a URL"));
+    browser.wait_text(&["All is well"]);
+    browser.evaluate("document.querySelector('a[href=\"/hosts/1\"]').click()");
+    browser.wait_text(&["No guard has run on this host"]);
+    let tree = guard_of(&cluster, 1);
+    browser.wait_text(&["No open findings"]);
+    tree.write(CRONTAB, [STOCK_CRONTAB, "\0\0"].concat());
+    browser.wait_text(&["/etc/crontab:3: 2 NUL bytes", "holdfast guard restore /etc/crontab"]);
+}
+
+#[test]
+fn a_damaged_crontab_is_repaired_at_boot_before_cron_reads_it_and_storage_never_waits() {
+    isolated(|| {
+        let mut cluster = Cluster::with(Options { hosts: true, ..Options::new(1) });
+        let host = SystemdHost::join(&mut cluster);
+        let shell = |host: &SystemdHost, script: &str| host.succeed(&["sh", "-ec", script]);
+        until("the storage's unit has started the guard", LIMIT, || {
+            host.run(&["systemctl", "is-active", "holdfast-guard"]).is_ok()
+        });
+        shell(
+            &host,
+            "mkdir -p /etc/pam.d; for step in auth account session; do echo $step required pam_permit.so; done >/etc/pam.d/cron
+            echo root:x:0:0::/:/bin/sh >/etc/passwd; printf 'root:x:0:\\ncrontab:x:1:\\n' >/etc/group; mkdir -p /var/spool; ln -s /run /var/run
+            printf '[Unit]\\nWants=cron.service holdfast.service\\n' >/etc/systemd/system/basic.target.d/boot.conf
+            echo '@reboot root touch /run/cron-ran' >/etc/crontab; chmod 644 /etc/crontab",
+        );
+        until("the guard has the crontab", LIMIT, || {
+            host.run(&["holdfast", "guard", "changes", CRONTAB]).is_ok()
+        });
+        assert!(
+            host.succeed(&["holdfast", "guard", "changes", CRONTAB]).contains("by sh"),
+            "the unit allows the sensors"
+        );
+        shell(
+            &host,
+            "holdfast guard accept $(holdfast guard check | grep -o '^warning [0-9a-f]*' | cut -c9-) --reason test",
+        );
+
+        let host = host.crash(|root| {
+            std::fs::write(root.join("etc/crontab"), [0; 33]).expect("the disk can be written")
+        });
+        // Cron looks for jobs with @reboot only when it starts.
+        until("cron has run the job", LIMIT, || host.run(&["test", "-e", "/run/cron-ran"]).is_ok());
+        let started = |unit| {
+            host.succeed(&["systemctl", "show", "-P", "ActiveEnterTimestampMonotonic", unit])
+                .trim()
+                .parse::<u64>()
+                .ok()
+        };
+        assert!(started("holdfast-guard") < started("cron") && started("holdfast-guard") > Some(0));
+        until("the cluster tells of the repair", LIMIT, || {
+            cluster.cli(1, &["status"]).contains("damaged at boot")
+        });
+
+        shell(
+            &host,
+            "cd /etc/systemd/system; mkdir holdfast-guard-repair.service.d
+            printf '[Service]\\nExecStartPre=sleep infinity\\nTimeoutStartSec=infinity\\n' >holdfast-guard-repair.service.d/hang.conf",
+        );
+        let host = host.crash(|_| {});
+        until("the storage runs", LIMIT, || host.run(&["holdfast", "status"]).is_ok());
+        let state = |unit| host.succeed(&["systemctl", "show", "-P", "ActiveState", unit]);
+        assert_eq!([state("holdfast-guard-repair"), state("cron")], ["activating\n", "inactive\n"]);
+    });
+}

@@ -1,0 +1,11 @@
+//! Tests of `holdfast guard` with real cron, dpkg, systemd and file systems, in trees and namespaces of their own.
+
+mod cluster;
+mod incident;
+mod inputs;
+mod kernel;
+mod restore;
+mod watch;
+
+const CRONTAB: &str = "/etc/crontab";
+const FOREIGN_LINE: &str = "*/3 * * * * root /etc/cron.hourly/cron.sh\n";
