@@ -73,7 +73,7 @@ fn disks_are_evacuated_under_random_faults() {
     let others = [[Fail, Crash], [Volumes, Crash], [Partition, Control], [Hang, Stop], [Pause, Volumes]];
     for (nodes, disks) in [(3, 2), (5, 1)] {
         let mut moved = 0;
-        for (seed, [a, b]) in seeds(10_405..10_450).zip(others.into_iter().cycle()) {
+        for (seed, [a, b]) in seeds(10_405..10_460).zip(others.into_iter().cycle()) {
             let options = Options { seed, nodes, disks, steps: 500, discards: true, ..Options::default() };
             moved += run(&options, &[Evacuate, a, b]).evacuated;
         }
