@@ -51,6 +51,15 @@ impl Alarm {
     pub fn key(&self) -> (Code, &Subject) {
         (self.code, &self.subject)
     }
+
+    /// Returns the problem as this alarm last described it, for a cause that cannot be observed at present.
+    pub fn last_problem(&self) -> Problem {
+        Problem {
+            severity: self.severity,
+            since_ms: Some(self.since.as_millis()),
+            ..Problem::new(self.code, self.subject.clone(), self.summary.clone()).advice(&self.advice)
+        }
+    }
 }
 
 /// A rule that temporarily suppresses notifications for matching alarms.

@@ -4,7 +4,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::ToString;
 use alloc::vec::Vec;
-use holdfast_alarm::{Code, GuardFinding, ObjectType, Problem, Subject};
+use holdfast_alarm::{Alarm, Code, GuardFinding, ObjectType, Problem, Subject};
 use holdfast_cluster::ClusterMap;
 use holdfast_types::NodeId;
 
@@ -24,10 +24,7 @@ pub(crate) fn guard_findings(map: &ClusterMap) -> Vec<Problem> {
         let Subject { object_type, id } = &alarm.subject;
         *object_type == ObjectType::Finding && unlisted.contains(id) && !by_id.contains_key(id.as_str())
     });
-    let displaced = Vec::from_iter(displaced.map(|alarm| Problem {
-        severity: alarm.severity,
-        ..Problem::new(alarm.code, alarm.subject.clone(), alarm.summary.clone()).advice(&alarm.advice)
-    }));
+    let displaced = Vec::from_iter(displaced.map(Alarm::last_problem));
     let crowded =
         map.guards.iter().filter(|(_, summary)| !summary.unlisted.is_empty()).map(|(node, summary)| {
             let what = format!("node {node} has {} open findings, which are too many to list", summary.total);

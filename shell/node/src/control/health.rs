@@ -77,7 +77,7 @@ pub fn problems(
     if !shared.control.is_leader() {
         let found: BTreeSet<Code> = problems.iter().map(|problem| problem.code).collect();
         let missing = alarms().filter(|alarm| is_leader_only(alarm.code) && !found.contains(&alarm.code));
-        problems.extend(missing.map(problem_from_alarm));
+        problems.extend(missing.map(Alarm::last_problem));
     }
     problems
 }
@@ -89,14 +89,6 @@ const fn is_leader_only(code: Code) -> bool {
         code,
         Code::ClockSkew | Code::CertificateExpiring | Code::DiskFilling | Code::NotificationsFailing
     )
-}
-
-fn problem_from_alarm(alarm: &Alarm) -> Problem {
-    Problem {
-        severity: alarm.severity,
-        since_ms: Some(alarm.since.as_millis()),
-        ..Problem::new(alarm.code, alarm.subject.clone(), alarm.summary.clone()).advice(alarm.advice.clone())
-    }
 }
 
 fn isolation_reason(shared: &Shared, alone: &Connectivity) -> health::Isolation {
