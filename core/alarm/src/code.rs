@@ -57,6 +57,8 @@ pub enum Code {
     HostWithoutKvm,
     HostFileDamaged,
     HostChanged,
+    HostSuspicious,
+    HostExposed,
 }
 
 /// The description and defaults of a problem code.
@@ -78,7 +80,7 @@ pub struct CodeInfo<'a> {
 }
 
 impl Code {
-    pub const ALL: [Code; 45] = [
+    pub const ALL: [Code; 47] = [
         Code::NoQuorum,
         Code::ControlSlow,
         Code::NodeRejected,
@@ -124,6 +126,8 @@ impl Code {
         Code::HostWithoutKvm,
         Code::HostFileDamaged,
         Code::HostChanged,
+        Code::HostSuspicious,
+        Code::HostExposed,
     ];
 
     /// Looks up a code by its text form.
@@ -486,6 +490,20 @@ impl Code {
                 "No package explains the change, and nobody has accepted it. An intruder may have made it.",
                 "run `holdfast guard check` on that host, and restore the file or accept the change",
             ),
+            Code::HostSuspicious => (
+                "host-suspicious",
+                Critical,
+                "A host shows signs of a break-in",
+                "An intruder with root's rights on one host can read and change every volume.",
+                "run `holdfast guard check` on that host; if you cannot explain it, evacuate and reinstall the host",
+            ),
+            Code::HostExposed => (
+                "host-exposed",
+                Warning,
+                "A host is easy to break into",
+                "A password can be guessed, or a storage port can be reached from the internet.",
+                "run `holdfast guard check` on that host, and follow its advice",
+            ),
         };
         CodeInfo { word, severity, title, impact, advice, hold_seconds: self.hold_seconds() }
     }
@@ -508,6 +526,8 @@ impl Code {
             | Code::BackupUnverified
             | Code::HostFileDamaged
             | Code::HostChanged
+            | Code::HostSuspicious
+            | Code::HostExposed
             | Code::NotificationsFailing => 0,
             Code::WritesInDoubt
             | Code::DataLost
@@ -538,7 +558,7 @@ impl Code {
 
     /// Returns true if the findings of a host's guard raise this alarm.
     pub const fn is_from_guard(self) -> bool {
-        matches!(self, Code::HostFileDamaged | Code::HostChanged)
+        matches!(self, Code::HostFileDamaged | Code::HostChanged | Code::HostSuspicious | Code::HostExposed)
     }
 
     /// Returns true if a problem with this code can be the sole cause of `effect`. The effect then gets no

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 /// Programs that start scheduled jobs.
 const SCHEDULERS: [&str; 4] = ["/sbin/cron", "/sbin/crond", "/sbin/anacron", "/sbin/atd"];
+const INSTALLERS: [&str; 1] = ["/usr/bin/dpkg"];
+const LOGIN_SERVERS: [&str; 2] = ["/usr/sbin/sshd", "/usr/lib/openssh/sshd-session"];
 /// Length to which the kernel cuts a process's name (TASK_COMM_LEN, without the NUL).
 const NAME_BYTES: usize = 15;
 
@@ -18,6 +20,13 @@ pub struct Process {
     pub name: String,
     /// The path of the binary, which is the interpreter of a script. Empty if it is unknown.
     pub program: String,
+}
+
+impl Process {
+    /// Returns true if the binary is one of these. An upgrade may have replaced it meanwhile.
+    fn runs(&self, programs: &[&str]) -> bool {
+        programs.contains(&self.program.trim_end_matches(" (deleted)"))
+    }
 }
 
 /// The strength of the evidence for an author.
@@ -67,6 +76,15 @@ impl Author {
         let name = path.rsplit('/').next().unwrap_or(path);
         let name = &name[..name.floor_char_boundary(NAME_BYTES)];
         self.job().iter().any(|process| process.program == path || process.name == name)
+    }
+
+    /// Returns the ID of the nearest dpkg in the lineage.
+    pub fn installer(&self) -> Option<u32> {
+        self.processes.iter().find(|process| process.runs(&INSTALLERS)).map(|process| process.pid)
+    }
+
+    pub(crate) fn is_remote(&self) -> bool {
+        self.processes.iter().any(|process| process.runs(&LOGIN_SERVERS))
     }
 
     pub(crate) fn descends_from(&self, pid: u32) -> bool {

@@ -28,14 +28,41 @@ pub enum FindingCode {
     WritersCollide,
     /// A program starts by itself.
     AutostartUnexplained,
+    /// Somebody can log in, or gains rights.
+    AccessUnexplained,
+    /// A program or a library is not as its package shipped it.
+    ProgramChanged,
+    /// The package database has changed without a new version of the package.
+    PackageDatabaseChanged,
     /// A scheduled job raised or lowered a network interface.
     LinkChanged,
+    /// A password was accepted after many wrong ones from the same address.
+    LoginAfterFailures,
+    /// sshd lets root log in with a password.
+    RootPasswordLogin,
+    /// A password is empty or easy to guess.
+    PasswordWeak,
+    /// A service for the cluster's own use listens on a public address.
+    PortPublic,
 }
 
 impl FindingCode {
     /// Returns true if a file with such a fact is not whole.
     pub const fn is_damage(self) -> bool {
-        matches!(self, Self::FileDamaged | Self::FileInvalid | Self::WritersCollide)
+        matches!(self.alarm(), Code::HostFileDamaged)
+    }
+
+    const fn alarm(self) -> Code {
+        match self {
+            Self::FileDamaged | Self::FileInvalid | Self::WritersCollide => Code::HostFileDamaged,
+            Self::AutostartUnexplained
+            | Self::AccessUnexplained
+            | Self::ProgramChanged
+            | Self::PackageDatabaseChanged
+            | Self::LinkChanged => Code::HostChanged,
+            Self::LoginAfterFailures => Code::HostSuspicious,
+            Self::RootPasswordLogin | Self::PasswordWeak | Self::PortPublic => Code::HostExposed,
+        }
     }
 }
 
@@ -63,13 +90,17 @@ impl Fingerprint {
         Fingerprint(hash.finalize()[..FINGERPRINT_BYTES].iter().map(|byte| format!("{byte:02x}")).collect())
     }
 
+    pub(crate) fn of_all(parts: &[Fingerprint]) -> Fingerprint {
+        Fingerprint::of(&Vec::from_iter(parts.iter().map(|part| part.0.as_bytes())))
+    }
+
     /// Returns the short form that people type. An acceptance covers the whole fingerprint.
     pub fn id(&self) -> &str {
         self.0.get(..ID_CHARS).unwrap_or(&self.0)
     }
 }
 
-/// A file's damage, or one of its effects: what runs as whom.
+/// A file's damage, or one of its effects: what runs as whom, what is loaded, or who gains access.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fact {
     pub code: FindingCode,
@@ -82,15 +113,38 @@ pub struct Fact {
     pub text: String,
     /// The line as it is written. It never leaves the host.
     pub quote: Option<String>,
-    /// The paths of the programs that the effect runs, except for the system's own.
+    /// The paths of the files that the effect runs or reads, except for the system's own programs.
     pub programs: Vec<String>,
+    /// True if a package's template has the same effect, or if every host has it.
+    pub is_stock: bool,
+    /// The way to end the finding, if that is not a restore.
+    pub remedy: Option<String>,
 }
 
 impl Fact {
     /// Creates a fact about a whole file.
     pub fn new(code: FindingCode, fingerprint: Fingerprint, level: Level, text: String) -> Fact {
-        Fact { code, fingerprint, level, line: None, text, quote: None, programs: Vec::new() }
+        Fact {
+            code,
+            fingerprint,
+            level,
+            line: None,
+            text,
+            quote: None,
+            programs: Vec::new(),
+            is_stock: false,
+            remedy: None,
+        }
     }
+}
+
+/// A fact about the host that no single file's content decides.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Condition {
+    /// The file that an operator looks at first.
+    pub path: String,
+    pub fact: Fact,
+    pub since: Option<UnixSeconds>,
 }
 
 /// A fact that needs an operator's attention.
@@ -103,7 +157,9 @@ pub struct Finding {
     pub since: Option<UnixSeconds>,
     /// The processes that made the change. Empty if the guard did not see it happen.
     pub authors: Vec<Author>,
-    /// The number of the file's newest version, and its owner. Both are zero for an interface.
+    /// The facts that the finding stands for, if it joins several lines.
+    pub(crate) covers: Vec<Fingerprint>,
+    /// The number of the file's newest version, and its owner. Both are zero if the finding is not about a file.
     pub(crate) version: u32,
     pub(crate) owner: u32,
     /// Further evidence, one sentence each.
@@ -127,15 +183,6 @@ impl Finding {
         format!("{}: {}{by}", self.place(), self.fact.text)
     }
 
-    /// Returns true if `guard accept --since` covers this finding. A critical finding, a change that the guard did
-    /// not see happen, and the file of an ordinary user need a look of their own.
-    pub fn is_routine_since(&self, time: UnixSeconds) -> bool {
-        self.fact.level < Level::Critical
-            && self.since >= Some(time)
-            && !self.authors.is_empty()
-            && self.owner == 0
-    }
-
     /// Returns an operator's statement that this finding is intended.
     pub fn acceptance(&self, at: UnixSeconds, reason: String) -> Acceptance {
         Acceptance {
@@ -144,8 +191,25 @@ impl Finding {
             text: self.fact.text.clone(),
             reason,
             version: self.version,
+            covers: self.covers.clone(),
         }
     }
+}
+
+/// Returns the findings that `guard accept --since` covers. A critical finding, a change that the guard did not see
+/// happen, and the file of an ordinary user need a look of their own.
+pub fn routine_since(findings: &[Finding], time: UnixSeconds) -> Vec<&Finding> {
+    let recent =
+        findings.iter().filter(|f| f.fact.level < Level::Critical && f.since >= Some(time) && f.owner == 0);
+    let (mut routine, mut unseen): (Vec<_>, Vec<_>) = recent.partition(|finding| !finding.authors.is_empty());
+    // A script is watched only once something runs it, so its first version has no author.
+    while let Some(at) = unseen.iter().position(|script| {
+        script.version == 1
+            && routine.iter().any(|job| job.path != script.path && job.fact.programs.contains(&script.path))
+    }) {
+        routine.push(unseen.remove(at));
+    }
+    routine
 }
 
 /// Returns the findings above a note in the form that the cluster stores.
@@ -163,7 +227,7 @@ pub fn summarise(findings: &[Finding], not_checked: Vec<String>) -> GuardSummary
         }
         summary.findings.push(GuardFinding {
             id: finding.id().into(),
-            alarm: if finding.fact.code.is_damage() { Code::HostFileDamaged } else { Code::HostChanged },
+            alarm: finding.fact.code.alarm(),
             severity: if finding.fact.level == Level::Critical {
                 Severity::Critical
             } else {

@@ -15,10 +15,12 @@ const SAME_MOMENT_SECONDS: u64 = 5;
 /// A file's content and attributes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileState {
-    /// The hash of the content, in hexadecimal. For a file that is too large to keep, the hash of its identity.
+    /// The hash of the content, in hexadecimal. For a file that is too large to read, the hash of its identity.
     pub sha256: String,
-    /// The hash that dpkg uses. `None` for a file that is too large to keep.
+    /// The hash that dpkg uses. `None` for a file that is too large to read.
     pub md5: Option<String>,
+    /// True if the file is too large for the guard to keep a copy.
+    pub is_large: bool,
     pub size: u64,
     /// The permission bits.
     pub mode: u32,
@@ -37,6 +39,8 @@ pub enum Source {
     /// The file was there when the guard first looked at the host.
     Baseline,
     Changed,
+    /// The package manager or one of its scripts made the change.
+    Installed,
     /// An operator restored this earlier version.
     Restored(u32),
     /// The guard restored this earlier version at boot.
@@ -71,6 +75,8 @@ pub struct Version {
     /// True if a package has shipped this content.
     pub(crate) is_packaged: bool,
     pub(crate) facts: BTreeMap<Fingerprint, FindingCode>,
+    /// The effects that a package has brought, which are not in `facts`. They stay explained after an upgrade.
+    pub(crate) stock: BTreeSet<Fingerprint>,
 }
 
 impl Version {
@@ -102,6 +108,11 @@ impl FileHistory {
         self.0.iter().flat_map(|version| &version.file)
     }
 
+    /// Returns true if a version had this effect from a package.
+    pub fn has_stock(&self, fact: &Fingerprint) -> bool {
+        self.0.iter().any(|version| version.stock.contains(fact))
+    }
+
     /// Returns the last repair at boot, unless an operator has restored a version since.
     pub(crate) fn last_repair(&self) -> Option<&Version> {
         let last = self
@@ -118,6 +129,15 @@ impl FileHistory {
         if is_indirect && before.map(|file| &file.sha256) != file.map(|file| &file.sha256) {
             authors = authors.into_iter().map(Author::inferred).collect();
         }
+        let is_installed = |fact: &Fact| {
+            let is_new = self.0.last().is_none_or(|last| last.file.as_ref() != file)
+                && self.origin(&fact.fingerprint).is_none();
+            source == Source::Installed && is_new && !fact.code.is_damage()
+        };
+        let (stock, facts): (Vec<_>, Vec<_>) = facts
+            .iter()
+            .partition(|fact| fact.is_stock || self.has_stock(&fact.fingerprint) || is_installed(fact));
+        let stock = stock.iter().map(|fact| fact.fingerprint.clone()).collect();
         let facts = facts.iter().map(|fact| (fact.fingerprint.clone(), fact.code)).collect();
         match self.0.last_mut() {
             None if file.is_none() => {}
@@ -129,7 +149,7 @@ impl FileHistory {
                     (last.authors, last.is_partial, last.collided) = (authors, is_partial, collided);
                 }
                 // A later version of Holdfast may read the same content differently.
-                last.facts = facts;
+                (last.facts, last.stock) = (facts, stock);
             }
             last => {
                 let (number, file) = (last.map_or(1, |last| last.number + 1), file.cloned());
@@ -143,6 +163,7 @@ impl FileHistory {
                     collided,
                     is_packaged: false,
                     facts,
+                    stock,
                 });
             }
         }

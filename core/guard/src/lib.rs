@@ -15,13 +15,15 @@ mod finding;
 mod history;
 mod lineage;
 mod links;
+mod logins;
 mod verdict;
 mod writes;
 
 pub use author::{Author, Certainty, Process};
-pub use finding::{Fact, Finding, FindingCode, Fingerprint, Level, summarise};
+pub use finding::{Condition, Fact, Finding, FindingCode, Fingerprint, Level, routine_since, summarise};
 pub use history::{Change, FileHistory, FileState, Source, Version};
 pub use lineage::{ProcessEvent, ProcessTable, RunningProcess};
 pub use links::{LinkAuthors, LinkChange, LinkLog};
+pub use logins::{BURST_SECONDS, LoginAttempt, logins_after_failures};
 pub use verdict::{Acceptance, Accepted, ExaminedFile, Judge};
 pub use writes::{PendingWrites, Write, Writers};

@@ -5,13 +5,13 @@
 //! 1. An operator has accepted the fact: silent. Accepted damage is a finding again if the file was whole in between.
 //! 2. The fact is damage: a finding, unless the package manager has removed the file.
 //! 3. The file equals its package's checksum: silent.
-//! 4. A packaged version of the file had the same effect: silent.
-//! 5. The package manager made the change, and is still running: silent for now.
-//! 6. Otherwise a finding. It is critical if the job has changed the host.
+//! 4. A packaged version or template of the file had the same effect, or the package manager was seen to add it: silent.
+//! 5. Otherwise a finding. It is critical if the job has changed the host, or if its author logged in after a burst of
+//!    failures.
 
 use crate::{
-    Author, Fact, FileHistory, FileState, Finding, FindingCode, Fingerprint, Level, LinkChange, LinkLog,
-    Source, Version,
+    Author, Condition, Fact, FileHistory, FileState, Finding, FindingCode, Fingerprint, Level, LinkChange,
+    LinkLog, Source, Version,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -25,6 +25,8 @@ use serde::{Deserialize, Serialize};
 const MAX_DETAILS: usize = 8;
 /// Time after its last repetition at which a job's change of an interface stops being a finding.
 const LINK_FINDING_SECONDS: u64 = 24 * 3600;
+/// Time after a suspicious login within which the changes of ssh sessions are critical.
+const SESSION_SECONDS: u64 = 24 * 3600;
 
 /// An operator's statement that a fact is intended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +38,8 @@ pub struct Acceptance {
     pub reason: String,
     /// The number of the file's newest version at that time.
     pub(crate) version: u32,
+    /// The facts of a finding that joins several lines.
+    pub(crate) covers: Vec<Fingerprint>,
 }
 
 /// All acceptances of a host.
@@ -47,10 +51,38 @@ pub struct ExaminedFile {
     pub path: String,
     /// The present state. `None` if the file does not exist.
     pub file: Option<FileState>,
+    /// The file's damage and its effects. The judge needs them after [`ExaminedFile::drop_explained`].
     pub facts: Vec<Fact>,
     /// The checksum that the package database has for the path.
     pub package_md5: Option<String>,
     pub history: FileHistory,
+}
+
+impl ExaminedFile {
+    /// Drops the effects that a package explains, which are nearly all. The history has recorded them before.
+    pub fn drop_explained(&mut self) {
+        let md5 = self.file.as_ref().and_then(|state| state.md5.as_ref());
+        let is_packaged = md5.is_some() && md5 == self.package_md5.as_ref();
+        let mut facts = core::mem::take(&mut self.facts);
+        facts.retain(|fact| {
+            let is_shipped = is_packaged && fact.code != FindingCode::ProgramChanged;
+            fact.code.is_damage() || !(is_shipped || fact.is_stock || self.was_shipped(&fact.fingerprint))
+        });
+        facts.shrink_to_fit();
+        self.facts = facts;
+    }
+
+    fn is_packaged(&self, version: &Version) -> bool {
+        version.is_packaged || version.has_md5(self.package_md5.as_deref())
+    }
+
+    /// Returns true if a package has given the file this effect at some time. A checksum says nothing about modes.
+    fn was_shipped(&self, fact: &Fingerprint) -> bool {
+        let is_content = |code: &FindingCode| *code != FindingCode::ProgramChanged;
+        let has_it =
+            |version: &Version| self.is_packaged(version) && version.facts.get(fact).is_some_and(is_content);
+        self.history.has_stock(fact) || self.history.versions().iter().any(has_it)
+    }
 }
 
 /// The rules, with the knowledge about a host that is not part of a file.
@@ -59,8 +91,7 @@ pub struct Judge<'a> {
     pub now: UnixSeconds,
     pub accepted: &'a Accepted,
     pub links: &'a LinkLog,
-    /// The process that holds the lock of the package database, which may be behind the files until it exits.
-    pub installer: Option<u32>,
+    pub conditions: &'a [Condition],
 }
 
 impl Judge<'_> {
@@ -75,50 +106,81 @@ impl Judge<'_> {
             changes.flat_map(|(path, version)| version.authors.iter().map(move |author| (path, author)));
         let by_jobs = Vec::from_iter(by_jobs.filter(|(_, author)| !author.job().is_empty()));
         findings.iter_mut().for_each(|finding| self.add_deeds(finding, &by_jobs));
-        findings.extend(self.link_findings());
+        let conditions = Vec::from_iter(self.condition_findings());
+        findings.iter_mut().for_each(|finding| add_login(finding, &conditions));
+        findings.extend(conditions.into_iter().chain(self.link_findings()));
         findings.sort_by_key(|finding| Reverse(finding.fact.level));
         findings
     }
 
-    /// Returns the findings of one file.
+    /// Returns the findings of one file. The like lines of one change are one finding.
     fn file_findings(&self, file: &ExaminedFile) -> Vec<Finding> {
-        let md5 = file.file.as_ref().and_then(|state| state.md5.as_ref());
-        let is_packaged = md5.is_some() && md5 == file.package_md5.as_ref();
         let mut seen = BTreeSet::new();
         let open = file.facts.iter().filter(|fact| {
-            seen.insert(&fact.fingerprint) && self.is_open(file, &fact.fingerprint, fact.code, is_packaged)
+            seen.insert(&fact.fingerprint) && self.is_open(file, &fact.fingerprint, fact.code)
         });
         let open = open.map(|fact| (fact.clone(), file.history.origin(&fact.fingerprint)));
-        let open = open.filter(|(fact, origin)| !self.is_work_of_dpkg(file, fact, *origin));
+        let is_removal = |origin: &Version| origin.source == Source::Installed && origin.file.is_none();
+        let open = open.filter(|(_, origin)| !origin.is_some_and(is_removal));
         let recorded =
             recorded_facts(file).filter(|(fact, _)| !self.accepted.contains_key(&fact.fingerprint));
-        open.chain(recorded).map(|(fact, origin)| self.finding(file, fact, origin)).collect()
+        let mut groups: Vec<(Vec<Fact>, Option<&Version>)> = Vec::new();
+        for (fact, origin) in open.chain(recorded) {
+            let key = (&fact.text, fact.level, origin.map(|origin| origin.number));
+            match groups
+                .iter_mut()
+                .find(|(facts, of)| (&facts[0].text, facts[0].level, of.map(|of| of.number)) == key)
+            {
+                Some((facts, _)) => facts.push(fact),
+                None => groups.push(([fact].into(), origin)),
+            }
+        }
+        let can_restore = !groups.is_empty() && self.good_version(file).is_some();
+        groups.into_iter().map(|(facts, origin)| Self::finding(file, facts, origin, can_restore)).collect()
     }
 
-    fn is_open(&self, file: &ExaminedFile, fact: &Fingerprint, code: FindingCode, is_packaged: bool) -> bool {
-        let mut versions = file.history.versions().iter();
+    fn is_open(&self, file: &ExaminedFile, fact: &Fingerprint, code: FindingCode) -> bool {
         match self.accepted.get(fact) {
             Some(accepted) => {
+                let mut versions = file.history.versions().iter();
                 code.is_damage() && versions.any(|v| v.number > accepted.version && v.is_whole())
             }
             None if code.is_damage() => true,
             None => {
-                !is_packaged && !versions.any(|v| version_is_packaged(file, v) && v.facts.contains_key(fact))
+                !file.was_shipped(fact)
+                    && !self.accepted.values().any(|accepted| accepted.covers.contains(fact))
             }
         }
     }
 
-    fn is_work_of_dpkg(&self, file: &ExaminedFile, fact: &Fact, origin: Option<&Version>) -> bool {
-        let processes = origin.iter().flat_map(|origin| &origin.authors).flat_map(|author| &author.processes);
-        let mut dpkg = processes.filter(|process| process.program.ends_with("/bin/dpkg"));
-        dpkg.any(|dpkg| file.file.is_none() || !fact.code.is_damage() && Some(dpkg.pid) == self.installer)
-    }
-
-    fn finding(&self, file: &ExaminedFile, fact: Fact, origin: Option<&Version>) -> Finding {
+    fn finding(
+        file: &ExaminedFile,
+        mut facts: Vec<Fact>,
+        origin: Option<&Version>,
+        can_restore: bool,
+    ) -> Finding {
+        let mut covers = Vec::from_iter(facts.iter().map(|fact| fact.fingerprint.clone()));
+        let (mut fact, mut details) = (facts.remove(0), Vec::new());
+        if facts.is_empty() {
+            covers.clear();
+        } else {
+            fact.fingerprint = Fingerprint::of_all(&covers);
+            fact.text = format!("{} ({} lines)", fact.text, covers.len());
+            fact.programs.extend(facts.iter().flat_map(|other| other.programs.clone()));
+            // An acceptance covers every line, so every line is shown.
+            details.extend(facts.iter().filter_map(|other| {
+                Some(format!(
+                    "also line {}{}",
+                    other.line?,
+                    String::from_iter(other.quote.iter().map(|quote| format!(": {quote}")))
+                ))
+            }));
+        }
         let authors = origin.map(|origin| authors(&file.history, origin, fact.code)).unwrap_or_default();
         let (path, source) = (quoted(&file.path), origin.map(|origin| origin.source));
         let accept = format!("`holdfast guard accept {} --reason TEXT`", fact.fingerprint.id());
-        let advice = match (self.good_version(file).is_some(), fact.code.is_damage()) {
+        let advice = match (can_restore, fact.code.is_damage()) {
+            _ if fact.remedy.is_some() => remedy(&fact),
             (_, true) if matches!(source, Some(Source::Repaired(_))) => {
                 format!("see `holdfast guard changes {path} --diff`, and then {accept}")
             }
@@ -129,7 +191,6 @@ impl Judge<'_> {
             (true, false) => format!("run `holdfast guard restore {path}`, or if it is intended, {accept}"),
             (false, false) => format!("remove it, or if it is intended, run {accept}"),
         };
-        let mut details = Vec::new();
         if source == Some(Source::Baseline) {
             details.push("it was there when the guard first looked".into());
         }
@@ -138,6 +199,7 @@ impl Judge<'_> {
             path: file.path.clone(),
             since: origin.map(|origin| origin.at),
             authors,
+            covers,
             version: file.history.versions().last().map_or(0, |last| last.number),
             owner: file.file.as_ref().map_or(0, |state| state.uid),
             details,
@@ -159,6 +221,21 @@ impl Judge<'_> {
             finding.fact.level = Level::Critical;
             finding.details.extend(deeds);
         }
+    }
+
+    fn condition_findings(&self) -> impl Iterator<Item = Finding> {
+        let open = self.conditions.iter().filter(|it| !self.accepted.contains_key(&it.fact.fingerprint));
+        open.cloned().map(|Condition { path, fact, since }| Finding {
+            advice: remedy(&fact),
+            fact,
+            path,
+            since,
+            authors: Vec::new(),
+            covers: Vec::new(),
+            version: 0,
+            owner: 0,
+            details: Vec::new(),
+        })
     }
 
     /// Returns a finding for each interface that a scheduled job has recently raised or lowered. It ends by itself,
@@ -186,6 +263,7 @@ impl Judge<'_> {
                 path: format!("/sys/class/net/{}", change.link),
                 since: Some(change.first),
                 authors: [change.author.clone()].into(),
+                covers: Vec::new(),
                 version: 0,
                 owner: 0,
                 details: [format!("it {}", describe(change))].into(),
@@ -219,7 +297,7 @@ impl Judge<'_> {
                 && last.is_some_and(|last| last.is_partial || last.file.is_some() && !is_empty(&last.file));
         }
         file.facts.iter().any(|fact| {
-            fact.code == FindingCode::FileDamaged && self.is_open(file, &fact.fingerprint, fact.code, false)
+            fact.code == FindingCode::FileDamaged && self.is_open(file, &fact.fingerprint, fact.code)
         })
     }
 
@@ -237,8 +315,7 @@ impl Judge<'_> {
     ) -> Option<&'a Version> {
         let is_good = |version: &&Version| {
             let is_open = |(fact, code): (&Fingerprint, &FindingCode)| {
-                !tolerated.contains_key(fact)
-                    && self.is_open(file, fact, *code, version_is_packaged(file, version))
+                !tolerated.contains_key(fact) && self.is_open(file, fact, *code)
             };
             version.is_whole() && !version.facts.iter().any(is_open)
         };
@@ -246,9 +323,7 @@ impl Judge<'_> {
             file.history.versions().iter().rev().skip_while(|version| version.file == file.file);
         // The versions before a removal or an emptying were switched off on purpose.
         let good = earlier.find(is_good).filter(|version| version.file != file.file);
-        good.filter(|version| {
-            version.file.as_ref().is_some_and(|state| state.size > 0 && state.md5.is_some())
-        })
+        good.filter(|version| version.file.as_ref().is_some_and(|state| state.size > 0 && !state.is_large))
     }
 }
 
@@ -270,8 +345,27 @@ fn authors(history: &FileHistory, origin: &Version, code: FindingCode) -> Vec<Au
     }
 }
 
-fn version_is_packaged(file: &ExaminedFile, version: &Version) -> bool {
-    version.is_packaged || version.has_md5(file.package_md5.as_deref())
+fn remedy(fact: &Fact) -> String {
+    let (remedy, id) = (fact.remedy.as_deref().unwrap_or("look for the cause"), fact.fingerprint.id());
+    format!("{remedy}; if it is intended, run `holdfast guard accept {id} --reason TEXT`")
+}
+
+/// Makes a change critical if an ssh session made it after a login that followed a burst of failures.
+fn add_login(finding: &mut Finding, conditions: &[Finding]) {
+    let is_before = |login: &&Finding| {
+        let is_soon = |(login, change): (UnixSeconds, UnixSeconds)| {
+            (login.0..login.0 + SESSION_SECONDS).contains(&change.0)
+        };
+        login.fact.code == FindingCode::LoginAfterFailures
+            && login.since.zip(finding.since).is_some_and(is_soon)
+    };
+    if let Some(login) = conditions.iter().find(is_before)
+        && finding.fact.level > Level::Note
+        && finding.authors.iter().any(Author::is_remote)
+    {
+        finding.fact.level = Level::Critical;
+        finding.details.push(format!("an ssh session made this change after {}", login.fact.text));
+    }
 }
 
 /// Returns the facts that only the history shows, each with its version.

@@ -129,6 +129,11 @@ impl PendingWrites {
         }
     }
 
+    /// Returns true if a process was seen to touch the file.
+    pub fn has_writer(&self, path: &str) -> bool {
+        self.0.get(path).is_some_and(|pending| !pending.authors.is_empty() || pending.bystander.is_some())
+    }
+
     /// Returns the time when the next file is due.
     pub fn next_due(&self) -> Option<Time> {
         self.0.values().filter_map(Pending::due).min()

@@ -130,7 +130,7 @@ fn with_judge<T>(ask: impl FnOnce(Judge<'_>) -> T) -> T {
         now: UnixSeconds(0),
         accepted: &Accepted::new(),
         links: &LinkLog::default(),
-        installer: None,
+        conditions: &[],
     })
 }
 
@@ -177,9 +177,48 @@ fn a_link_finding_ends_by_itself_and_its_acceptance_covers_one_interface() {
     let (mut links, job) = (LinkLog::default(), start(&mut table(), at(0), 2, 1, "ip"));
     ["a", "b"].into_iter().for_each(|link| links.record(UnixSeconds(1), link.into(), true, job.clone()));
     let findings = |accepted: &Accepted, now| {
-        Judge { now: UnixSeconds(now), accepted, links: &links, installer: None }.findings(&[])
+        Judge { now: UnixSeconds(now), accepted, links: &links, conditions: &[] }.findings(&[])
     };
     let first = findings(&Accepted::new(), 2).remove(0);
     let accepted = [(first.fact.fingerprint.clone(), first.acceptance(UnixSeconds(2), "ours".into()))].into();
     assert_eq!([2, 90_000].map(|now| findings(&accepted, now).len()), [1, 0]);
+}
+
+#[test]
+fn like_lines_are_one_finding_and_its_acceptance_covers_each_of_them() {
+    let line = |name| Fact { text: "a shell runs this".into(), line: Some(1), ..job(name) };
+    let mut file = ExaminedFile::default();
+    record(&mut file, &[line("a"), line("b")], Writers::default());
+    let [both] = &with_judge(|judge| judge.findings(&[&file]))[..] else { panic!("not one finding") };
+    let accepted = [(both.fact.fingerprint.clone(), both.acceptance(UnixSeconds(2), "ours".into()))].into();
+    record(&mut file, &[line("b"), line("c")], Writers::default());
+    let open = with_judge(|judge| Judge { accepted: &accepted, ..judge }.findings(&[&file]));
+    assert_eq!(Vec::from_iter(open.iter().map(|finding| &finding.fact)), [&line("c")]);
+}
+
+#[test]
+fn the_package_manager_explains_only_the_effects_that_it_has_added() {
+    let mut file = ExaminedFile::default();
+    record(&mut file, &[job("foreign")], Writers::default());
+    let (state, facts) = (FileState::default(), [job("foreign"), job("generated")]);
+    let (at, source, writers) = (UnixSeconds(9), Source::Installed, Writers::default());
+    file.history.record(Change { at, source, file: Some(&state), facts: &facts, writers });
+    (0..100).for_each(|_| record(&mut file, &facts, Writers::default()));
+    let open = with_judge(|judge| judge.findings(&[&file]));
+    assert_eq!(Vec::from_iter(open.iter().map(|finding| &finding.fact)), [&job("foreign")]);
+}
+
+#[test]
+fn only_a_burst_from_the_same_address_makes_a_login_suspicious() {
+    let attempt = |at, address: &str, user: Option<&str>| LoginAttempt {
+        at: UnixSeconds(at),
+        address: address.into(),
+        user: user.map(String::from),
+    };
+    let mut attempts =
+        Vec::from_iter((0..20).flat_map(|at| ["a", "late"].map(|address| attempt(at, address, None))));
+    attempts.extend((20..23).map(|at| attempt(at, "clumsy", None)));
+    attempts.extend(["clumsy", "a", "a"].map(|address| attempt(30, address, Some("root"))));
+    attempts.push(attempt(30 + BURST_SECONDS, "late", Some("root")));
+    assert_eq!(logins_after_failures(&attempts), [(&attempt(30, "a", Some("root")), 20)]);
 }

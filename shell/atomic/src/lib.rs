@@ -10,6 +10,7 @@ use rustix::fs::{AtFlags, Mode, OFlags, openat, renameat, unlinkat};
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use thiserror::Error;
@@ -133,6 +134,21 @@ pub fn write_checked(path: &Path, content: &str, mode: u32) -> io::Result<()> {
         write(&previous_path(path), &old, mode)?;
     }
     write(path, wrap(content).as_bytes(), mode)
+}
+
+/// Creates a file as [`write_checked`] does, together with its `.prev` copy, but flushes nothing. The caller writes
+/// many such files, flushes their file system once, and only then relies on them.
+pub fn write_checked_unflushed(path: &Path, content: &str, mode: u32) -> io::Result<()> {
+    let wrapped = wrap(content);
+    [previous_path(path), path.to_owned()].iter().try_for_each(|path| {
+        File::options()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(mode)
+            .open(path)?
+            .write_all(wrapped.as_bytes())
+    })
 }
 
 /// Reads a file written by [`write_checked`]. Falls back to the previous version if the file is damaged.

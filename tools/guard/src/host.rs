@@ -1,21 +1,39 @@
 //! The guard's picture of one host: its watched files, their histories, and what explains them.
 
 use crate::error::Error;
-use crate::facts;
-use crate::packages::{self, Packages};
+use crate::exposure::{self, Exposure};
+use crate::facts::{self, Account, Context};
+use crate::inventory::{self, Inventory};
+use crate::job::Job;
+use crate::packages::{self, Database, Ledger, Stamp};
 use crate::path::HostPath;
-use crate::places::{PLACES, Place, Shape, is_in_folder};
+use crate::places::{Found, Grammar, Homes, is_required, is_vendor};
 use crate::state::State;
 use crate::tree::{HostFile, Tree, is_no_file};
 use holdfast_guard_core::{
-    Accepted, Author, Change, ExaminedFile, FileHistory, Finding, Judge, LinkLog, Source, Writers,
+    Accepted, Author, Change, Condition, ExaminedFile, FileHistory, FileState, Finding, Judge, LinkLog,
+    Source, Writers,
 };
 use holdfast_types::UnixSeconds;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+const PASSWD: &str = "/etc/passwd";
+/// Maximum number of files that are watched because an effect runs or reads them.
+const MAX_FOLLOWED: usize = 2000;
+/// Maximum length of a chain of scripts that a command follows.
+const MAX_FOLLOW_DEPTH: usize = 8;
+/// Time for which the guard waits for the package manager. A lock must not blind it for good.
+const MAX_INSTALL_TIME: Duration = Duration::from_secs(3600);
+/// Time without progress after which a command gives up a survey or the package database.
+const STALL_TIMEOUT: Duration = Duration::from_secs(20);
+/// Age of the oldest login that a first survey reads from the journal.
+pub const LOG_SECONDS: u64 = 7 * 24 * 3600;
+const INVENTORY: &str = "programs and libraries";
+const EXPOSURE: &str = "passwords, logins and ports";
 /// Maximum number of removed files whose histories are kept.
 const MAX_REMOVED_FILES: usize = 1000;
 /// Maximum size of the contents that wait in memory to be stored.
@@ -39,14 +57,29 @@ pub struct Host {
     state: Option<State>,
     /// True until the first look at all files is recorded.
     is_new: bool,
-    packages: Packages,
+    database: Arc<Database>,
+    /// The status file from which `database` was read. `None` if it must be read again.
+    stamp: Option<Stamp>,
+    /// The time since which the package manager has held its lock.
+    locked_since: Option<Instant>,
+    accounts: Vec<Account>,
+    homes: Homes,
+    /// The files that an effect runs or reads, each with the file that has the effect.
+    followed: BTreeMap<HostPath, HostPath>,
+    inventory: Inventory,
+    exposure: Exposure,
+    conditions: Vec<Condition>,
     accepted: Accepted,
     links: LinkLog,
     files: BTreeMap<HostPath, ExaminedFile>,
     unsaved: BTreeMap<HostPath, Unsaved>,
     unsaved_bytes: usize,
+    unsaved_ledger: Option<Ledger>,
+    has_unsaved_surveys: bool,
     has_unsaved_links: bool,
     has_unsaved_baseline: bool,
+    /// True while the first histories are written, which are flushed together.
+    has_unflushed_files: bool,
     /// The reason why something could not be looked at, by its name.
     not_checked: BTreeMap<String, String>,
 }
@@ -60,7 +93,17 @@ impl Host {
             tree,
             state,
             is_new,
-            packages: Packages::default(),
+            database: Arc::default(),
+            stamp: None,
+            locked_since: None,
+            accounts: Vec::new(),
+            homes: Homes::default(),
+            followed: BTreeMap::new(),
+            inventory: Inventory::default(),
+            exposure: Exposure::default(),
+            conditions: Vec::new(),
+            unsaved_ledger: None,
+            has_unsaved_surveys: false,
             accepted: Accepted::default(),
             links: LinkLog::default(),
             files: BTreeMap::new(),
@@ -68,10 +111,15 @@ impl Host {
             unsaved_bytes: 0,
             has_unsaved_links: false,
             has_unsaved_baseline: false,
+            has_unflushed_files: false,
             not_checked: BTreeMap::new(),
         };
         host.links = host.load("the history of interfaces", State::links).unwrap_or_default();
-        host.refresh();
+        host.inventory.memory = host.load("the last inventory", State::inventory).unwrap_or_default();
+        host.exposure.memory = host.load("the last logins", State::exposure).unwrap_or_default();
+        host.refresh_accepted();
+        host.refresh_packages();
+        host.refresh_accounts();
         Ok(host)
     }
 
@@ -94,76 +142,269 @@ impl Host {
         self.checked(name, result)
     }
 
-    /// Reads the package database and the acceptances again. Returns true if the findings may have changed.
-    pub fn refresh(&mut self) -> bool {
-        let refreshed = self.packages.refresh(&self.tree);
-        let has_new_packages = self.checked(packages::STATUS, refreshed).unwrap_or(false);
-        if has_new_packages {
-            for (path, file) in &mut self.files {
-                file.package_md5 = self.packages.md5(path).map(str::to_owned);
-            }
-        }
+    /// Reads the acceptances again. Returns true if they have changed.
+    pub fn refresh_accepted(&mut self) -> bool {
         let accepted =
             self.load("the accepted findings", State::accepted).filter(|new| *new != self.accepted);
-        accepted.map(|accepted| self.accepted = accepted).is_some() || has_new_packages
+        accepted.map(|accepted| self.accepted = accepted).is_some()
     }
 
-    /// Returns the watched paths at or below `folder` that exist, may exist, or did exist.
-    pub fn paths(&mut self, folder: &HostPath) -> BTreeSet<HostPath> {
-        let mut paths = BTreeSet::from_iter(self.files.keys().cloned());
-        if paths.is_empty() && !self.is_new {
-            paths.extend(self.load("the list of histories", State::paths).unwrap_or_default());
+    /// Reads the accounts again. Returns true if their home folders have changed.
+    pub fn refresh_accounts(&mut self) -> bool {
+        // `Host::read` reports a file that cannot be read.
+        let content = self.tree.read(&HostPath::new(PASSWD)).ok().flatten().and_then(|file| file.content);
+        self.accounts = content.map_or(std::mem::take(&mut self.accounts), |content| Account::all(&content));
+        let homes = Homes::new(&self.accounts);
+        std::mem::replace(&mut self.homes, homes) != self.homes
+    }
+
+    /// Returns true while dpkg or apt is at work, so that the database may be behind the files.
+    pub fn is_installing(&self) -> bool {
+        self.locked_since.is_some_and(|since| since.elapsed() < MAX_INSTALL_TIME)
+    }
+
+    /// Makes the next refresh read the package database, although its status file is the same.
+    pub fn distrust_packages(&mut self) {
+        self.stamp = None;
+    }
+
+    /// Reads the package database again if it has changed and dpkg has ended. Returns true if it did.
+    pub fn refresh_packages(&mut self) -> bool {
+        // dpkg writes the status before it gives up the lock, so the lock is looked at first.
+        let look = self.tree.attempt(&HostPath::new(packages::STATUS), |root, _| {
+            Ok((packages::is_locked(root), packages::stamp(root)))
+        });
+        let (is_locked, stamp) = look
+            .and_then(|look| look.ok_or(io::ErrorKind::NotFound.into()))
+            .unwrap_or_else(|error| (false, Err(error)));
+        let was_installing = self.is_installing();
+        self.locked_since = is_locked.then(|| self.locked_since.unwrap_or_else(Instant::now));
+        let Some(stamp) = self.checked(packages::FOLDER, stamp) else { return false };
+        if self.is_installing() && !self.database.packages.is_empty()
+            || self.stamp == Some(stamp) && !was_installing
+        {
+            return false;
         }
-        for (place, path) in PLACES.iter().map(|place| (place, HostPath::new(place.path))) {
-            if place.shape != Shape::Folder {
-                paths.insert(path);
-            } else if path.is_within(folder) {
-                let listed = self.tree.list(&path).and_then(|(entries, is_complete)| {
-                    paths.extend(entries);
-                    if is_complete {
-                        Ok(())
-                    } else {
-                        Err(io::Error::other("it has too many files to look at all"))
-                    }
-                });
-                self.checked(place.path, listed);
+        let stored =
+            self.unsaved_ledger.clone().or_else(|| self.load("the record of packages", State::ledger));
+        let mut ledger = stored.clone().unwrap_or_default();
+        let job = self.tree.start(move |root| Ok((Database::load(root, &mut ledger)?, ledger)));
+        let loaded = job.and_then(|mut job| job.finish(STALL_TIMEOUT, |_| {})).flatten();
+        self.stamp = Some(stamp);
+        let Some((database, ledger)) = self.checked(packages::STATUS, loaded) else { return false };
+        // A package's lists and its version do not change at the same moment.
+        let is_settled = self.tree.attempt(&HostPath::new(packages::STATUS), move |root, _| {
+            Ok(!packages::is_locked(root) && packages::stamp(root)? == stamp)
+        });
+        if !is_settled.is_ok_and(|is| is == Some(true))
+            && self.locked_since.is_none()
+            && !self.database.packages.is_empty()
+        {
+            self.stamp = None;
+            return false;
+        }
+        if stored.as_ref() != Some(&ledger) && self.locked_since.is_none() {
+            self.unsaved_ledger = Some(ledger);
+        }
+        self.database = Arc::new(database);
+        self.collect_conditions();
+        true
+    }
+
+    fn collect_conditions(&mut self) {
+        let of_packages = self.database.conditions.iter().cloned().chain(self.inventory.memory.conditions());
+        self.conditions = of_packages.chain(self.exposure.conditions.iter().cloned()).collect();
+    }
+
+    /// Starts a look at every file. `prepare` runs first on its thread.
+    pub fn start_inventory(&self, threads: usize, prepare: fn()) -> io::Result<Job<Inventory>> {
+        let (real_root, database, last) =
+            (self.root.clone(), self.database.clone(), self.inventory.memory.clone());
+        self.tree.start(move |root| {
+            prepare();
+            inventory::take(root, &real_root, &database, &last, threads)
+        })
+    }
+
+    /// Takes an inventory's result. Returns the files that need a closer look.
+    pub fn set_inventory(&mut self, result: io::Result<Inventory>) -> BTreeSet<HostPath> {
+        let Some(mut inventory) = self.checked(INVENTORY, result) else { return BTreeSet::new() };
+        let suspects = std::mem::take(&mut inventory.suspects);
+        self.has_unsaved_surveys |= inventory.memory != self.inventory.memory;
+        self.inventory = inventory;
+        self.collect_conditions();
+        suspects
+    }
+
+    pub fn start_exposure(
+        &self,
+        is_live: bool,
+        log_seconds: Option<u64>,
+        prepare: fn(),
+    ) -> io::Result<Job<Exposure>> {
+        let (request, last) = (
+            exposure::Request { real_root: self.root.clone(), is_live, log_seconds },
+            self.exposure.memory.clone(),
+        );
+        self.tree.start(move |root| {
+            prepare();
+            exposure::survey(root, &request, last)
+        })
+    }
+
+    /// Takes the result of a survey of the exposure. Returns true if it differs from the last one.
+    pub fn set_exposure(&mut self, result: io::Result<Exposure>) -> bool {
+        let Some(exposure) = self.checked(EXPOSURE, result) else { return true };
+        self.has_unsaved_surveys |= exposure.memory != self.exposure.memory;
+        let has_changed = std::mem::replace(&mut self.exposure, exposure) != self.exposure;
+        self.collect_conditions();
+        has_changed
+    }
+
+    /// Takes the inventory and surveys the exposure, and waits for both. Returns the files that need a closer look.
+    pub fn survey(&mut self, progress: impl Fn(u64)) -> BTreeSet<HostPath> {
+        let is_live = self.root == Path::new("/") || self.state.as_ref().is_some_and(State::is_watched);
+        let exposure = self.start_exposure(is_live, Some(LOG_SECONDS), || {});
+        let inventory = match self.is_installing() {
+            true => Err(io::Error::other("dpkg or apt is at work; check again when it has ended")),
+            false => self.start_inventory(
+                std::thread::available_parallelism().map_or(1, |cores| cores.get().min(4)),
+                || {},
+            ),
+        };
+        let suspects = self.set_inventory(inventory.and_then(|mut job| job.finish(STALL_TIMEOUT, &progress)));
+        self.set_exposure(exposure.and_then(|mut job| job.finish(STALL_TIMEOUT, |_| {})));
+        suspects
+    }
+
+    pub fn homes(&self) -> &Homes {
+        &self.homes
+    }
+
+    /// Returns true if a change of this path must be examined.
+    pub fn is_watched(&self, path: &HostPath) -> bool {
+        self.files.contains_key(path) || self.followed.contains_key(path) || self.homes.place(path).is_some()
+    }
+
+    /// Returns the watched files at or below `folder` that exist, may exist, or did exist, and their folders.
+    pub fn search(&mut self, folder: &HostPath) -> Found {
+        let mut found = self.homes.search(&self.tree, folder);
+        let is_folder_error =
+            |name: &String| name.strip_suffix('/').is_some_and(|name| HostPath::new(name).is_within(folder));
+        self.not_checked.retain(|name, _| !is_folder_error(name));
+        self.not_checked.extend(found.errors.iter().map(|(path, why)| (format!("{path}/"), why.clone())));
+        let stored =
+            (self.files.is_empty() && !self.is_new).then(|| self.load("the list of histories", State::paths));
+        let known = self
+            .files
+            .keys()
+            .chain(self.followed.keys())
+            .cloned()
+            .chain(stored.flatten().into_iter().flatten());
+        found.files.extend(known.filter(|path| path.is_within(folder)));
+        found
+    }
+
+    /// Works out which files the open and the accepted effects use. Returns those that have come or gone.
+    pub fn follow(&mut self) -> Vec<HostPath> {
+        let has_reader = |path: &HostPath| {
+            self.homes
+                .place(path)
+                .is_some_and(|place| !matches!(place.grammar, Grammar::Binary) && place.is_read(path))
+        };
+        let with_effects = self.files.iter().filter(|(_, file)| !file.facts.is_empty());
+        let mut waiting = Vec::from_iter(with_effects.map(|(path, _)| path.clone()).filter(has_reader));
+        // The system's own places come first, if users have filled theirs.
+        waiting.sort_by_key(|path| self.files.get(path).and_then(|file| Some(file.file.as_ref()?.uid == 0)));
+        let mut followed = BTreeMap::new();
+        while let Some(by) = waiting.pop() {
+            let programs =
+                self.files.get(&by).into_iter().flat_map(|file| &file.facts).flat_map(|fact| &fact.programs);
+            for path in programs.map(HostPath::new).filter(|path| !has_reader(path)) {
+                if followed.len() < MAX_FOLLOWED && !followed.contains_key(&path) {
+                    followed.insert(path.clone(), by.clone());
+                    waiting.push(path);
+                }
             }
         }
-        paths.retain(|path| path.is_within(folder) && Place::of(path).is_some());
-        paths
+        let full = (followed.len() == MAX_FOLLOWED).then(|| io::Error::other("there are too many"));
+        self.checked("the files that jobs run", full.map_or(Ok(()), Err));
+        let before = std::mem::replace(&mut self.followed, followed);
+        let changed = before.keys().chain(self.followed.keys());
+        changed
+            .filter(|path| before.contains_key(path) != self.followed.contains_key(path))
+            .cloned()
+            .collect()
+    }
+
+    fn context(&self) -> Context<'_> {
+        Context {
+            tree: &self.tree,
+            state: self.state.as_ref(),
+            database: &self.database,
+            accounts: &self.accounts,
+            homes: &self.homes,
+            is_first_look: self.is_new,
+        }
     }
 
     /// Reads a file. Returns `None`, and notes the reason, if it cannot be read.
     pub fn read(&mut self, path: &HostPath) -> Option<Option<HostFile>> {
-        let read = self.tree.read(path);
+        // A link that only enables its target does not change with that target's content.
+        let as_link = |file: HostFile| match facts::is_explained_link(self.context(), path, &file) {
+            true => HostFile {
+                state: FileState { link: file.state.link, ..FileState::default() },
+                content: None,
+                ..file
+            },
+            false => file,
+        };
+        let read = self.tree.read(path).map(|file| file.map(as_link));
         let is_no_file = read.as_ref().is_err_and(is_no_file);
         self.checked(path.as_str(), read).or(is_no_file.then_some(None))
     }
 
-    /// Takes `file` as the present state of a path, and loads its history.
-    pub fn examine(&mut self, path: &HostPath, file: Option<&HostFile>) -> &ExaminedFile {
+    /// Returns all facts about a file, with its history.
+    fn extract(&mut self, path: &HostPath, file: Option<&HostFile>) -> ExaminedFile {
         let in_memory = self.files.remove(path).map(|known| known.history);
         let stored = match self.unsaved.contains_key(path) {
             true => None,
             false => self.load(&format!("the history of {path}"), |state| state.history(path)),
         };
         let history = stored.or(in_memory).unwrap_or_default();
-        self.files.entry(path.clone()).or_insert(ExaminedFile {
+        ExaminedFile {
             path: path.to_string(),
             file: file.map(|file| file.state.clone()),
-            facts: facts::of(path, file, &history),
-            package_md5: self.packages.md5(path).map(str::to_owned),
+            facts: facts::of(self.context(), path, file, &history, self.followed.get(path)),
+            package_md5: self.database.md5(path),
             history,
-        })
+        }
     }
 
-    /// Examines every watched file, and writes nothing.
-    pub fn examine_all(&mut self) {
-        for path in self.paths(&HostPath::new("/")) {
-            if let Some(file) = self.read(&path) {
-                self.examine(&path, file.as_ref());
+    /// Takes `file` as the present state of a path, and loads its history.
+    pub fn examine(&mut self, path: &HostPath, file: Option<&HostFile>) -> &ExaminedFile {
+        let mut examined = self.extract(path, file);
+        examined.drop_explained();
+        self.files.entry(path.clone()).or_insert(examined)
+    }
+
+    /// Calls `visit` for every watched file, for `more`, and for the files that their effects use.
+    fn visit_all(&mut self, more: BTreeSet<HostPath>, visit: fn(&mut Host, &HostPath, Option<&HostFile>)) {
+        let mut paths = Vec::from_iter(self.search(&HostPath::new("/")).files.union(&more).cloned());
+        // Files that keep changing must not keep the command from ending.
+        for _ in 0..MAX_FOLLOW_DEPTH {
+            for path in paths {
+                if let Some(file) = self.read(&path) {
+                    visit(self, &path, file.as_ref());
+                }
             }
+            paths = self.follow();
         }
+    }
+
+    /// Examines every watched file and `suspects`, and writes nothing.
+    pub fn examine_all(&mut self, suspects: BTreeSet<HostPath>) {
+        self.visit_all(suspects, |host, path, file| _ = host.examine(path, file));
     }
 
     /// Examines a file and adds it to its history in memory. Returns true if anything has changed. The caller holds
@@ -175,9 +416,21 @@ impl Host {
         source: Source,
         writers: Writers,
     ) -> bool {
-        let known = self.files.get(path).map(|known| known.history.clone()).unwrap_or_default();
-        let mut examined = self.examine(path, file).clone();
+        let known = self
+            .files
+            .get(path)
+            .map(|known| (known.history.clone(), known.facts.clone()))
+            .unwrap_or_default();
+        let mut examined = self.extract(path, file);
         let stored = examined.history.clone();
+        // An upgrade is one line in the record of packages, and not a version of each program.
+        let has_history = !is_vendor(path)
+            && self.homes.place(path).is_some_and(|place| !matches!(place.grammar, Grammar::Binary));
+        let is_quiet = examined.facts.is_empty()
+            || source == Source::Installed && examined.facts.iter().all(|fact| !fact.code.is_damage());
+        if stored.versions().is_empty() && !has_history && is_quiet {
+            return false;
+        }
         let source = if self.is_new && stored.versions().is_empty() { Source::Baseline } else { source };
         examined.history.record(Change {
             at: now(),
@@ -187,14 +440,15 @@ impl Host {
             writers,
         });
         examined.history.note_package(examined.package_md5.as_deref());
+        examined.drop_explained();
         let restorable = [self.judge().good_version(&examined), self.judge().repair_version(&examined)];
         let keep = restorable.map(|version| version.map(|version| version.number));
         examined.history.trim(keep.into_iter().flatten());
         if examined.history.versions().is_empty() {
-            self.files.remove(path);
             return false;
         }
-        let (has_changed, is_stored) = (examined.history != known, examined.history == stored);
+        let (has_changed, is_stored) =
+            ((&examined.history, &examined.facts) != (&known.0, &known.1), examined.history == stored);
         self.files.insert(path.clone(), examined);
         let lacks = |file: &&HostFile| {
             let mut waiting = self.unsaved.get(path).into_iter().flat_map(|unsaved| &unsaved.contents);
@@ -217,14 +471,15 @@ impl Host {
         has_changed
     }
 
-    /// Records every watched file without an author.
-    pub fn record_all(&mut self) {
-        for path in self.paths(&HostPath::new("/")) {
-            if let Some(file) = self.read(&path) {
-                self.record(&path, file.as_ref(), Source::Changed, Writers::default());
-            }
-        }
-        (self.is_new, self.has_unsaved_baseline) = (false, true);
+    /// Records every watched file and `suspects`, without an author.
+    pub fn record_all(&mut self, suspects: BTreeSet<HostPath>) {
+        self.has_unflushed_files = self.is_new;
+        self.visit_all(suspects, |host, path, file| {
+            _ = host.record(path, file, Source::Changed, Writers::default())
+        });
+        self.has_unsaved_baseline = self.is_new
+            || self.state.iter().any(|state| state.root().ok().flatten() != self.root.canonicalize().ok());
+        self.is_new = false;
     }
 
     pub fn record_link(&mut self, link: String, is_up: bool, author: Author) {
@@ -233,7 +488,11 @@ impl Host {
     }
 
     pub fn is_saved(&self) -> bool {
-        self.unsaved.is_empty() && !self.has_unsaved_links && !self.has_unsaved_baseline
+        self.unsaved.is_empty()
+            && !self.has_unsaved_links
+            && !self.has_unsaved_baseline
+            && !self.has_unsaved_surveys
+            && self.unsaved_ledger.is_none()
     }
 
     /// Stores what was recorded, for as long as `goes_on` returns true. The caller holds the state's lock.
@@ -245,26 +504,37 @@ impl Host {
         }
         // A folder may have been flooded, so the single files come first.
         let mut paths = Vec::from_iter(self.unsaved.keys().cloned());
-        paths.sort_by_cached_key(is_in_folder);
+        paths.sort_by_cached_key(|path| !is_required(path));
         for path in paths {
             let (Some(unsaved), Some(file)) = (self.unsaved.get(&path), self.files.get(&path)) else {
                 continue;
             };
             let is_kept =
                 |kept: &&HostFile| file.history.states().any(|state| state.sha256 == kept.state.sha256);
-            for HostFile { state: about, content } in unsaved.contents.iter().filter(is_kept) {
-                state.set_content(&path, about, content.as_deref().unwrap_or_default())?;
+            if self.has_unflushed_files && unsaved.stored.versions().is_empty() {
+                state.set_first_history(&path, &file.history, &unsaved.contents)?;
+            } else {
+                for HostFile { state: about, content, .. } in unsaved.contents.iter().filter(is_kept) {
+                    state.set_content(&path, about, content.as_deref().unwrap_or_default())?;
+                }
+                state.set_history(&path, &unsaved.stored, &file.history)?;
             }
-            state.set_history(&path, &unsaved.stored, &file.history)?;
             self.unsaved_bytes -= unsaved.contents.iter().map(|file| file.state.size as usize).sum::<usize>();
             self.unsaved.remove(&path);
             if !goes_on() {
                 return Ok(());
             }
         }
+        self.unsaved_ledger.iter().try_for_each(|ledger| state.set_ledger(ledger))?;
+        self.unsaved_ledger = None;
+        if self.has_unsaved_surveys {
+            state.set_inventory(&self.inventory.memory)?;
+            state.set_exposure(&self.exposure.memory)?;
+            self.has_unsaved_surveys = false;
+        }
         if self.has_unsaved_baseline {
             state.set_root(&self.root)?;
-            self.has_unsaved_baseline = false;
+            (self.has_unsaved_baseline, self.has_unflushed_files) = (false, false);
         }
         Ok(())
     }
@@ -272,7 +542,7 @@ impl Host {
     /// Deletes the histories of the files that have left a folder longest ago, beyond a limit.
     pub fn forget_removed(&mut self) -> io::Result<()> {
         let last = |file: &ExaminedFile| file.history.versions().last().map(|version| version.at);
-        let removed = self.files.iter().filter(|(path, file)| file.file.is_none() && is_in_folder(path));
+        let removed = self.files.iter().filter(|(path, file)| file.file.is_none() && !is_required(path));
         let removed = removed.filter(|(path, _)| !self.unsaved.contains_key(*path));
         let removed = BTreeSet::from_iter(removed.map(|(path, file)| (last(file), path.clone())));
         for (_, path) in removed.into_iter().rev().skip(MAX_REMOVED_FILES) {
@@ -283,12 +553,7 @@ impl Host {
     }
 
     pub fn judge(&self) -> Judge<'_> {
-        Judge {
-            now: now(),
-            accepted: &self.accepted,
-            links: &self.links,
-            installer: self.packages.installer(),
-        }
+        Judge { now: now(), accepted: &self.accepted, links: &self.links, conditions: &self.conditions }
     }
 
     /// Returns the findings about the files that have been examined.
@@ -303,9 +568,15 @@ impl Host {
 
     /// Returns the things that could not be looked at, each with the reason.
     pub fn not_checked(&self) -> Vec<String> {
-        let large =
-            self.files().filter(|(_, file)| file.file.as_ref().is_some_and(|state| state.md5.is_none()));
-        let large = large.map(|(path, _)| format!("{path}: it is too large to read and to keep"));
-        self.not_checked.iter().map(|(name, why)| format!("{name}: {why}")).chain(large).collect()
+        let is_text = |path: &HostPath| {
+            self.homes.place(path).is_some_and(|place| !matches!(place.grammar, Grammar::Binary))
+        };
+        let large = self
+            .files()
+            .filter(|(path, file)| file.file.as_ref().is_some_and(|state| state.is_large) && is_text(path));
+        let large = large.map(|(path, _)| format!("{path}: it is too large to parse and to keep"));
+        let of_inventory = self.inventory.not_checked.iter().map(|(path, why)| format!("{path}: {why}"));
+        let named = self.not_checked.iter().map(|(name, why)| format!("{name}: {why}"));
+        named.chain(large).chain(of_inventory).chain(self.exposure.not_checked.iter().cloned()).collect()
     }
 }

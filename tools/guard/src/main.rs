@@ -1,12 +1,15 @@
 //! `holdfast-guard`, which implements `holdfast guard` (docs/manual/guard.md). It reads the host and keeps its
 //! history; `core/guard` decides.
 //!
-//! The guard never kills a process, never runs a program of the host, and writes a host's file only to restore it.
+//! The guard never kills a process, runs no program but journalctl, and writes a host's file only to restore it.
 
 mod commands;
 mod error;
+mod exposure;
 mod facts;
 mod host;
+mod inventory;
+mod job;
 mod output;
 mod packages;
 mod path;

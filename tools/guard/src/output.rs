@@ -2,13 +2,13 @@
 
 use crate::error::Error;
 use crate::path::HostPath;
-use crate::places::{Grammar, Place};
+use crate::places::Place;
 use holdfast_evidence::text::printable;
 use holdfast_guard_core::FileState;
 use holdfast_types::UnixSeconds;
 use serde::Serialize;
 use serde_json::json;
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
 const MAX_LINE_CHARS: usize = 2000;
@@ -27,6 +27,13 @@ pub fn json(value: &impl Serialize) {
 /// Prints a line on standard error, which is the journal for the service.
 pub fn log(text: impl AsRef<str>) {
     _ = writeln!(std::io::stderr(), "{}", printable(text.as_ref().as_bytes(), MAX_LINE_CHARS));
+}
+
+/// Shows the progress of long work in place, if standard error is a terminal. An empty text erases it.
+pub fn progress(text: &str) {
+    if std::io::stderr().is_terminal() {
+        _ = write!(std::io::stderr(), "\r\x1b[K{text}");
+    }
 }
 
 pub fn failure(error: &Error, as_json: bool) {
@@ -82,10 +89,10 @@ pub fn difference(
     let text = |file: Option<&FileState>, content: Option<&[u8]>| {
         file.map_or(Some(String::new()), |_| Some(String::from_utf8_lossy(content?).into_owned()))
     };
-    // A link may lead to credentials.
-    let is_private_target = |file: &FileState| file.link.is_some() && file.mode & 0o004 == 0;
-    let is_secret = Place::of(path).is_none_or(|place| place.grammar == Grammar::Credentials)
-        || old.into_iter().chain(new).any(is_private_target);
+    // A link may lead to credentials, and so may an effect.
+    let place = Place::of(path);
+    let is_private = |file: &FileState| (file.link.is_some() || place.is_none()) && file.mode & 0o004 == 0;
+    let is_secret = place.is_some_and(|place| place.is_secret) || old.into_iter().chain(new).any(is_private);
     match text(old, old_content).zip(text(new, new_content)) {
         _ if old.map(|file| &file.sha256) == new.map(|file| &file.sha256) => {}
         _ if is_secret => {

@@ -5,14 +5,21 @@ use std::fmt::{self, Write};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Component, Path, PathBuf};
 
+/// The folders that are links into /usr.
+pub const MERGED_FOLDERS: [&str; 6] = ["bin", "sbin", "lib", "lib32", "lib64", "libx32"];
+
 /// An absolute path in the examined tree. Every byte that is not printable ASCII is written as `\xNN`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HostPath(String);
 
 impl HostPath {
     /// Reads a path from the command line, the table of places or the history. It may be escaped already.
     pub fn new(text: impl AsRef<Path>) -> HostPath {
-        let raw = PathBuf::from(unescape(text.as_ref().as_os_str().as_bytes()));
+        HostPath::of_raw(Path::new(&unescape(text.as_ref().as_os_str().as_bytes())))
+    }
+
+    /// Reads a path from a file of the host.
+    pub fn of_raw(raw: &Path) -> HostPath {
         let names =
             raw.components().filter(|part| matches!(part, Component::Normal(_) | Component::ParentDir));
         names.fold(HostPath("/".into()), |path, name| path.join(name.as_os_str().as_bytes()))
@@ -20,7 +27,7 @@ impl HostPath {
 
     #[must_use]
     pub fn join(&self, name: &[u8]) -> HostPath {
-        HostPath(format!("{}/{}", self.0.trim_end_matches('/'), escape(name)))
+        HostPath([self.0.trim_end_matches('/'), "/", &escape(name)].concat())
     }
 
     /// Returns the folder and the name. The root is its own folder.
@@ -31,7 +38,26 @@ impl HostPath {
 
     /// Returns true if this path is `folder`, or lies below it.
     pub fn is_within(&self, folder: &HostPath) -> bool {
-        Path::new(&self.0).starts_with(&folder.0)
+        self.is_within_any(&[folder.0.trim_end_matches('/')])
+    }
+
+    /// Returns the path itself and the folders above it, the root last.
+    pub fn ancestors(&self) -> impl Iterator<Item = HostPath> + use<> {
+        std::iter::successors(Some(self.clone()), |path| Some(path.split().0).filter(|parent| parent != path))
+    }
+
+    /// Returns the names of the path. /bin, /sbin and /lib count as being in /usr, as they are since Debian 12.
+    pub fn names(&self) -> Vec<&str> {
+        let names = self.0.split('/').filter(|name| !name.is_empty());
+        let is_merged = names.clone().next().is_some_and(|top| MERGED_FOLDERS.contains(&top));
+        is_merged.then_some("usr").into_iter().chain(names).collect()
+    }
+
+    /// Returns true if the path is one of these folders, or lies below one.
+    pub fn is_within_any(&self, folders: &[&str]) -> bool {
+        folders.iter().any(|folder| {
+            self.0.strip_prefix(folder).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        })
     }
 
     pub fn as_str(&self) -> &str {

@@ -1,5 +1,6 @@
 //! Serves the guard's summary to the node's daemon and to `check`: one JSON document for each connection.
 
+use crate::job::Job;
 use holdfast_alarm::GuardSummary;
 use std::io::{self, Write};
 use std::os::unix::fs::FileTypeExt;
@@ -59,15 +60,8 @@ impl Published {
 
 /// Returns the summary of the guard that listens at `path`, if it answers.
 pub fn ask(path: &Path) -> Option<GuardSummary> {
-    let (path, (send, receive)) = (path.to_owned(), std::sync::mpsc::channel());
+    let path = path.to_owned();
     // Even the connection waits if a stopped guard's queue is full.
-    let ask = move || {
-        _ = send.send(
-            UnixStream::connect(path)
-                .ok()
-                .and_then(|stream| serde_json::from_reader(io::BufReader::new(stream)).ok()),
-        )
-    };
-    std::thread::Builder::new().spawn(ask).ok()?;
-    receive.recv_timeout(2 * TIMEOUT).ok()?
+    let ask = move |_| serde_json::from_reader(io::BufReader::new(UnixStream::connect(path).ok()?)).ok();
+    Job::start(ask).ok()?.finish(2 * TIMEOUT, |_| {}).ok()?
 }

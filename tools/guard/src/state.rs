@@ -3,8 +3,10 @@
 //! Every file is replaced atomically, so readers need no lock. Writers exclude each other with [`State::lock`].
 
 use crate::error::Error;
+use crate::packages::Ledger;
 use crate::path::{HostPath, escape, unescape};
-use crate::tree::{MAX_CONTENT_BYTES, sha256};
+use crate::tree::{HostFile, MAX_CONTENT_BYTES, sha256};
+use crate::{exposure, inventory};
 use holdfast_atomic::{self as atomic, CheckedError, PRIVATE};
 use holdfast_guard_core::{Accepted, FileHistory, FileState, LinkLog};
 use serde::de::DeserializeOwned;
@@ -16,10 +18,13 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
 const HOST: &str = "host.json";
 const ACCEPTED: &str = "accepted.json";
 const LINKS: &str = "links.json";
+const PACKAGES: &str = "packages.json";
+const INVENTORY: &str = "inventory.json";
+const EXPOSURE: &str = "exposure.json";
 const WATCHING: &str = "watching.json";
 const FILES: &str = "files";
 const HISTORY: &str = "history.json";
@@ -121,8 +126,10 @@ impl State {
         }
     }
 
+    /// Flushes the first histories, and marks the baseline as complete.
     pub fn set_root(&self, root: &Path) -> io::Result<()> {
         let baseline = Baseline { format: FORMAT, root: real_path(root)?, folder: real_path(&self.0)? };
+        rustix::fs::syncfs(File::open(&self.0)?)?;
         // The second write makes the copy that a damaged file falls back to.
         (0..2).try_for_each(|_| save(&self.0.join(HOST), &baseline))
     }
@@ -141,6 +148,30 @@ impl State {
 
     pub fn set_links(&self, links: &LinkLog) -> io::Result<()> {
         save(&self.0.join(LINKS), links)
+    }
+
+    pub fn ledger(&self) -> io::Result<Ledger> {
+        load(&self.0.join(PACKAGES)).map(Option::unwrap_or_default)
+    }
+
+    pub fn set_ledger(&self, ledger: &Ledger) -> io::Result<()> {
+        save(&self.0.join(PACKAGES), ledger)
+    }
+
+    pub fn inventory(&self) -> io::Result<inventory::Memory> {
+        load(&self.0.join(INVENTORY)).map(Option::unwrap_or_default)
+    }
+
+    pub fn set_inventory(&self, inventory: &inventory::Memory) -> io::Result<()> {
+        save(&self.0.join(INVENTORY), inventory)
+    }
+
+    pub fn exposure(&self) -> io::Result<exposure::Memory> {
+        load(&self.0.join(EXPOSURE)).map(Option::unwrap_or_default)
+    }
+
+    pub fn set_exposure(&self, exposure: &exposure::Memory) -> io::Result<()> {
+        save(&self.0.join(EXPOSURE), exposure)
     }
 
     pub fn watching(&self) -> io::Result<Option<Watching>> {
@@ -187,6 +218,22 @@ impl State {
         let hashes =
             |history: &FileHistory| BTreeSet::from_iter(history.states().map(|file| file.sha256.clone()));
         hashes(before).difference(&hashes(history)).try_for_each(|hash| remove(&folder.join(hash)))
+    }
+
+    /// Stores a file of the baseline. [`State::set_root`] flushes them all at once, because a host has about 1,000.
+    pub fn set_first_history(
+        &self,
+        path: &HostPath,
+        history: &FileHistory,
+        contents: &[HostFile],
+    ) -> io::Result<()> {
+        let (folder, stored) =
+            (self.folder_of(path), StoredHistory { path: path.to_string(), versions: history.clone() });
+        fs::create_dir_all(&folder)?;
+        for file in contents {
+            fs::write(folder.join(&file.state.sha256), file.content.as_deref().unwrap_or_default())?;
+        }
+        atomic::write_checked_unflushed(&folder.join(HISTORY), &serde_json::to_string(&stored)?, PRIVATE)
     }
 
     /// Deletes a path's history with all its contents.

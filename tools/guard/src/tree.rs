@@ -3,27 +3,35 @@
 //! Links are resolved inside the root (openat2(2)). Only regular files are opened, memory is bounded, and a file
 //! system that hangs costs a timeout.
 
+use crate::job::Job;
 use crate::path::{HostPath, escape, unescape};
 use holdfast_guard_core::FileState;
-use rustix::fs::{Dir, Mode, OFlags, ResolveFlags, openat2, readlinkat};
+use md5::Md5;
+use rustix::fs::{Dir, Mode, OFlags, ResolveFlags, fstatfs, openat2, readlinkat};
 use rustix::io::Errno;
+use sha2::Sha256;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::fs::{File, Permissions};
+use std::fs::{File, Metadata, Permissions};
 use std::io::{self, Read, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
-use std::path::Path;
-use std::sync::{Arc, mpsc};
-use std::thread::JoinHandle;
+use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use xattr::FileExt;
 
-/// Maximum size of a file whose content is read and kept.
+/// Maximum size of a file whose content is kept.
 pub const MAX_CONTENT_BYTES: u64 = 1 << 20;
+/// Maximum size of a file of root's that is hashed when it is read. Other users could make any number of them.
+const MAX_HASHED_BYTES: u64 = 256 << 20;
+const CHUNK_BYTES: u64 = 256 << 10;
 /// Maximum number of files in a watched folder.
 const MAX_FOLDER_ENTRIES: usize = 5000;
-const TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of links that the kernel follows in one path.
+const MAX_LINKS: usize = 40;
+pub const TIMEOUT: Duration = Duration::from_secs(5);
 const ACCESS_ACL: &str = "system.posix_acl_access";
 
 /// A regular file as it was read.
@@ -32,110 +40,115 @@ pub struct HostFile {
     pub state: FileState,
     /// `None` if the file is larger than [`MAX_CONTENT_BYTES`].
     pub content: Option<Vec<u8>>,
+    /// The path to which the file leads, if it is a symbolic link.
+    pub target: Option<HostPath>,
 }
 
-/// The root folder of a host.
+/// The root folder of a host, for the thread of a [`Job`]. Its calls may hang, and each counts as progress.
+pub struct Root {
+    folder: Arc<File>,
+    steps: Arc<AtomicU64>,
+}
+
+/// The root folder of a host, with calls that never hang.
 pub struct Tree {
-    root: Arc<File>,
-    /// The calls that have timed out. A path is not tried again while its call hangs.
-    hanging: RefCell<BTreeMap<HostPath, JoinHandle<()>>>,
+    folder: Arc<File>,
+    /// Tests for the end of the calls that have timed out. A path is not tried again while its call hangs.
+    hanging: RefCell<BTreeMap<HostPath, Box<dyn FnMut() -> bool>>>,
 }
 
 impl Tree {
     pub fn open(root: &Path) -> io::Result<Tree> {
         let root = rustix::fs::open(root, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
-        Ok(Tree { root: Arc::new(root.into()), hanging: RefCell::default() })
+        Ok(Tree { folder: Arc::new(root.into()), hanging: RefCell::default() })
+    }
+
+    /// Starts `work` on another thread.
+    pub fn start<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Root) -> T + Send + 'static,
+    ) -> io::Result<Job<T>> {
+        let folder = self.folder.clone();
+        Job::start(move |steps| work(&Root { folder, steps }))
     }
 
     /// Runs `work` on another thread, with a timeout. Returns `None` if the path does not exist.
-    fn attempt<T: Send + 'static>(
+    pub fn attempt<T: Send + 'static>(
         &self,
         path: &HostPath,
-        work: impl FnOnce(&File, &Path) -> io::Result<T> + Send + 'static,
+        work: impl FnOnce(&Root, &HostPath) -> io::Result<T> + Send + 'static,
     ) -> io::Result<Option<T>> {
-        let timed_out = || io::Error::new(io::ErrorKind::TimedOut, "its file system does not answer");
         let mut hanging = self.hanging.borrow_mut();
-        hanging.retain(|_, thread| !thread.is_finished());
+        hanging.retain(|_, has_ended| !has_ended());
         if hanging.contains_key(path) {
-            return Err(timed_out());
+            return Err(Job::<T>::stalled());
         }
-        let ((send, receive), root, raw) = (mpsc::channel(), self.root.clone(), path.raw());
-        let thread = std::thread::Builder::new().spawn(move || _ = send.send(work(&root, &raw)))?;
-        match receive.recv_timeout(TIMEOUT) {
-            Ok(Err(error))
-                if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) =>
-            {
-                Ok(None)
-            }
-            Ok(result) => result.map(Some),
-            Err(_) => {
-                hanging.insert(path.clone(), thread);
-                Err(timed_out())
-            }
-        }
+        let owned = path.clone();
+        let mut job = self.start(move |root| work(root, &owned))?;
+        let result = job.finish(TIMEOUT, |_| {});
+        existing(
+            result
+                .inspect_err(|_| _ = hanging.insert(path.clone(), Box::new(move || job.poll().is_some())))?,
+        )
     }
 
     /// Returns a descriptor that only names a file or folder (O_PATH).
     pub fn locate(&self, path: &HostPath) -> io::Result<Option<File>> {
         self.attempt(path, |root, path| {
-            open(root, path, OFlags::PATH).and_then(|file| file.metadata().map(|_| file))
+            root.open(path, OFlags::PATH).and_then(|file| file.metadata().map(|_| file))
         })
     }
 
-    /// Returns true if the path is a symbolic link, which may lead nowhere.
-    pub fn is_link(&self, path: &HostPath) -> bool {
-        self.attempt(path, |root, path| Ok(link_of(root, path).is_some())).is_ok_and(|is| is == Some(true))
+    pub fn metadata(&self, path: &HostPath) -> io::Result<Option<Metadata>> {
+        self.attempt(path, Root::metadata)
     }
 
-    /// Opens a regular file for `read`, which runs with a timeout.
-    pub fn with_file<T: Send + 'static>(
-        &self,
-        path: &HostPath,
-        read: impl FnOnce(File) -> io::Result<T> + Send + 'static,
-    ) -> io::Result<Option<T>> {
-        self.attempt(path, |root, path| read(open_regular(root, path)?))
+    pub fn is_folder(&self, path: &HostPath) -> io::Result<bool> {
+        match self.metadata(path) {
+            Err(error) if is_no_file(&error) => Ok(false),
+            about => Ok(about?.is_some_and(|about| about.is_dir())),
+        }
     }
 
-    /// Reads a file. A folder counts as no file, because the readers skip it too.
+    /// Returns the path to which a symbolic link leads, which may not exist. Returns `None` for anything else.
+    pub fn target(&self, path: &HostPath) -> Option<HostPath> {
+        self.attempt(path, |root, path| Ok(root.link(path).map(|_| root.resolve(path)))).ok()??
+    }
+
+    /// Reads a file. A folder counts as no file, because the readers skip it too. So does a link to /dev/null.
     pub fn read(&self, path: &HostPath) -> io::Result<Option<HostFile>> {
-        match self.attempt(path, read) {
+        match self.attempt(path, Root::read) {
             Err(error) if error.kind() == io::ErrorKind::IsADirectory => Ok(None),
+            Err(_) if self.target(path).is_some_and(|target| target.as_str() == "/dev/null") => Ok(None),
             result => result,
         }
     }
 
     /// Lists a folder. The flag is true if the list is complete.
     pub fn list(&self, folder: &HostPath) -> io::Result<(Vec<HostPath>, bool)> {
-        let parent = folder.clone();
-        let list = move |root: &File, path: &Path| {
-            let names = Dir::new(open(root, path, OFlags::DIRECTORY)?)?
-                .map(|entry| Ok(entry?.file_name().to_bytes().to_vec()));
-            let names = names.filter(|name: &io::Result<Vec<u8>>| {
-                !name.as_ref().is_ok_and(|name| name == b"." || name == b"..")
-            });
-            names.take(MAX_FOLDER_ENTRIES + 1).map(|name| Ok(parent.join(&name?))).collect()
-        };
-        let paths: Vec<HostPath> = self.attempt(folder, list)?.unwrap_or_default();
+        let paths = self.attempt(folder, Root::list)?.unwrap_or_default();
         let is_complete = paths.len() <= MAX_FOLDER_ENTRIES;
         Ok((paths, is_complete))
     }
 
     /// Atomically gives a path this content and state. A link that the state lacks is replaced, never followed.
     pub fn replace(&self, path: &HostPath, state: &FileState, content: &[u8]) -> io::Result<()> {
-        let mut path = path.raw();
+        let (root, mut path) = (Root { folder: self.folder.clone(), steps: Arc::default() }, path.clone());
         if let Some(link) = &state.link {
-            let target = path.with_file_name("").join(unescape(link.as_bytes()));
-            if link_of(&self.root, &path).as_ref() != Some(link) || link_of(&self.root, &target).is_some() {
+            let target = HostPath::of_raw(&path.split().0.raw().join(unescape(link.as_bytes())));
+            if root.link(&path).is_none_or(|now| escape(now.as_os_str().as_bytes()) != *link)
+                || root.link(&target).is_some()
+            {
                 return Err(io::Error::other(format!(
                     "this version was a link to {link}; make it a direct link again"
                 )));
             }
             path = target;
         }
-        let folder = open(&self.root, &path.with_file_name(""), OFlags::DIRECTORY)?;
+        let folder = root.open(&path.split().0, OFlags::DIRECTORY)?;
         holdfast_atomic::replace(
             &folder,
-            path.file_name().unwrap_or_default(),
+            path.raw().file_name().unwrap_or_default(),
             holdfast_atomic::PRIVATE,
             |mut file| {
                 file.write_all(content)?;
@@ -160,50 +173,149 @@ pub fn is_no_file(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::InvalidInput || error.raw_os_error() == Some(libc::ELOOP)
 }
 
-fn open(root: &File, path: &Path, flags: OFlags) -> io::Result<File> {
-    let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
-    // The kernel asks for a retry if any rename happens while it resolves "..".
-    let open = || openat2(root, path, flags | OFlags::CLOEXEC, Mode::empty(), resolve);
-    let opened = std::iter::repeat_with(open).take(100).find(|result| !matches!(result, Err(Errno::AGAIN)));
-    Ok(opened.unwrap_or(Err(Errno::AGAIN))?.into())
+/// Turns the error about a missing path into `None`.
+pub fn existing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            Ok(None)
+        }
+        result => result.map(Some),
+    }
 }
 
-/// Checks the type before it opens the file for reading, because opening a device can have effects.
-fn open_regular(root: &File, path: &Path) -> io::Result<File> {
-    let regular = |file: File| match file.metadata()?.file_type() {
-        kind if kind.is_file() => Ok(file),
-        kind if kind.is_dir() => Err(io::ErrorKind::IsADirectory.into()),
-        _ => Err(io::Error::new(io::ErrorKind::InvalidInput, "it is a FIFO, a socket or a device")),
-    };
-    regular(open(root, path, OFlags::PATH)?)?;
-    regular(open(root, path, OFlags::NONBLOCK | OFlags::NOCTTY)?)
-}
+impl Root {
+    /// Counts a piece of work, so that the job is not taken for stalled.
+    pub fn step(&self) {
+        self.steps.fetch_add(1, Ordering::Relaxed);
+    }
 
-fn link_of(root: &File, path: &Path) -> Option<String> {
-    let entry = open(root, path, OFlags::PATH | OFlags::NOFOLLOW).ok()?;
-    Some(escape(readlinkat(entry, "", Vec::new()).ok()?.as_bytes()))
-}
+    pub fn open(&self, path: &HostPath, flags: OFlags) -> io::Result<File> {
+        self.step();
+        let (resolve, path) = (ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS, path.raw());
+        // The kernel asks for a retry if any rename happens while it resolves "..".
+        let open = || openat2(&self.folder, &path, flags | OFlags::CLOEXEC, Mode::empty(), resolve);
+        let opened =
+            std::iter::repeat_with(open).take(100).find(|result| !matches!(result, Err(Errno::AGAIN)));
+        Ok(opened.unwrap_or(Err(Errno::AGAIN))?.into())
+    }
 
-fn read(root: &File, path: &Path) -> io::Result<HostFile> {
-    let file = open_regular(root, path)?;
-    let mut bytes = Vec::new();
-    (&file).take(MAX_CONTENT_BYTES + 1).read_to_end(&mut bytes)?;
-    let (content, about) =
-        (Some(bytes).filter(|bytes| bytes.len() as u64 <= MAX_CONTENT_BYTES), file.metadata()?);
-    let identity = format!("{} {} {}.{}", about.ino(), about.size(), about.ctime(), about.ctime_nsec());
-    let xattr = |name: std::ffi::OsString| Some((escape(name.as_bytes()), file.get_xattr(&name).ok()??));
-    let state = FileState {
-        sha256: sha256(content.as_deref().unwrap_or(identity.as_bytes())),
-        md5: content.as_ref().map(|content| hex::encode(<md5::Md5 as md5::Digest>::digest(content))),
-        size: content.as_ref().map_or(about.size(), |content| content.len() as u64),
-        mode: about.mode() & 0o7777,
-        uid: about.uid(),
-        gid: about.gid(),
-        // Not every file system has extended attributes.
-        xattrs: file.list_xattr().into_iter().flatten().filter_map(xattr).collect(),
-        link: link_of(root, path),
-    };
-    Ok(HostFile { state, content })
+    pub fn metadata(&self, path: &HostPath) -> io::Result<Metadata> {
+        self.open(path, OFlags::PATH)?.metadata()
+    }
+
+    /// Checks the type before it opens the file for reading, because reading a device or the kernel's files can have
+    /// effects.
+    pub fn open_regular(&self, path: &HostPath) -> io::Result<File> {
+        let of_kernel = [libc::PROC_SUPER_MAGIC, libc::SYSFS_MAGIC, libc::DEBUGFS_MAGIC, libc::TRACEFS_MAGIC];
+        let regular = |file: File| match file.metadata()?.file_type() {
+            kind if kind.is_file() && !of_kernel.contains(&fstatfs(&file)?.f_type) => Ok(file),
+            kind if kind.is_dir() => Err(io::ErrorKind::IsADirectory.into()),
+            _ => Err(io::Error::new(io::ErrorKind::InvalidInput, "it is a FIFO, a socket or a device")),
+        };
+        regular(self.open(path, OFlags::PATH)?)?;
+        regular(self.open(path, OFlags::NONBLOCK | OFlags::NOCTTY)?)
+    }
+
+    /// Returns the first `limit` bytes of a file. A missing file is empty.
+    pub fn bytes(&self, path: &HostPath, limit: u64) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        if let Some(file) = existing(self.open_regular(path))? {
+            self.feed(&file, limit, |chunk| bytes.extend(chunk))?;
+        }
+        Ok(bytes)
+    }
+
+    /// Passes at most `limit` bytes of a file to `take`, in pieces.
+    pub fn feed(&self, file: &File, limit: u64, mut take: impl FnMut(&[u8])) -> io::Result<()> {
+        let mut chunk = vec![0; file.metadata()?.len().clamp(1 << 10, CHUNK_BYTES) as usize];
+        let mut file = file.take(limit);
+        loop {
+            match file.read(&mut chunk)? {
+                0 => return Ok(()),
+                length => take(&chunk[..length]),
+            }
+            self.step();
+        }
+    }
+
+    /// Lists a folder, up to one entry more than the limit.
+    pub fn list(&self, folder: &HostPath) -> io::Result<Vec<HostPath>> {
+        let names = Dir::new(self.open(folder, OFlags::DIRECTORY)?)?
+            .map(|entry| Ok(entry?.file_name().to_bytes().to_vec()));
+        let names = names.filter(|name: &io::Result<Vec<u8>>| {
+            !name.as_ref().is_ok_and(|name| name == b"." || name == b"..")
+        });
+        names.take(MAX_FOLDER_ENTRIES + 1).map(|name| Ok(folder.join(&name?))).collect()
+    }
+
+    /// Returns the text of a symbolic link.
+    pub fn link(&self, path: &HostPath) -> Option<PathBuf> {
+        let entry = self.open(path, OFlags::PATH | OFlags::NOFOLLOW).ok()?;
+        Some(std::ffi::OsStr::from_bytes(readlinkat(entry, "", Vec::new()).ok()?.as_bytes()).into())
+    }
+
+    /// Returns the path without any symbolic link in it. It need not exist.
+    pub fn resolve(&self, path: &HostPath) -> HostPath {
+        let (mut done, mut rest, mut links) = (HostPath::new("/"), path.raw(), 0);
+        loop {
+            let mut parts = rest.components();
+            let Some(part) = parts.next() else { return done };
+            let mut after = parts.as_path().to_owned();
+            match part {
+                Component::RootDir => done = HostPath::new("/"),
+                Component::ParentDir => done = done.split().0,
+                Component::Normal(name) => {
+                    match self.link(&done.join(name.as_bytes())).filter(|_| links < MAX_LINKS) {
+                        Some(link) => (after, links) = (link.join(after), links + 1),
+                        None => done = done.join(name.as_bytes()),
+                    }
+                }
+                Component::CurDir | Component::Prefix(_) => {}
+            }
+            rest = after;
+        }
+    }
+
+    pub fn read(&self, path: &HostPath) -> io::Result<HostFile> {
+        let file = self.open_regular(path)?;
+        let about = file.metadata()?;
+        let limit = if about.uid() == 0 && about.size() <= MAX_HASHED_BYTES {
+            MAX_HASHED_BYTES
+        } else {
+            MAX_CONTENT_BYTES
+        };
+        let (mut bytes, mut size, mut md5, mut hash) = (Vec::new(), 0, Md5::default(), Sha256::default());
+        self.feed(&file, limit + 1, |chunk| {
+            size += chunk.len() as u64;
+            bytes.extend(if size <= MAX_CONTENT_BYTES { chunk } else { &[] });
+            md5::Digest::update(&mut md5, chunk);
+            sha2::Digest::update(&mut hash, chunk);
+        })?;
+        let (about, is_hashed, link) = (file.metadata()?, size <= limit, self.link(path));
+        let identity = format!("{} {} {}.{}", about.ino(), about.size(), about.ctime(), about.ctime_nsec());
+        let xattr = |name: std::ffi::OsString| Some((escape(name.as_bytes()), file.get_xattr(&name).ok()??));
+        let state = FileState {
+            sha256: if is_hashed {
+                hex::encode(sha2::Digest::finalize(hash))
+            } else {
+                sha256(identity.as_bytes())
+            },
+            md5: is_hashed.then(|| hex::encode(md5::Digest::finalize(md5))),
+            is_large: size > MAX_CONTENT_BYTES,
+            size: if is_hashed { size } else { about.size() },
+            mode: about.mode() & 0o7777,
+            uid: about.uid(),
+            gid: about.gid(),
+            // Not every file system has extended attributes.
+            xattrs: file.list_xattr().into_iter().flatten().filter_map(xattr).collect(),
+            link: link.as_ref().map(|link| escape(link.as_os_str().as_bytes())),
+        };
+        Ok(HostFile {
+            content: (!state.is_large).then_some(bytes),
+            state,
+            target: link.map(|_| self.resolve(path)),
+        })
+    }
 }
 
 /// Returns the SHA-256 hash in hexadecimal.

@@ -1,9 +1,11 @@
 //! Tests of `holdfast guard` with real cron, dpkg, systemd and file systems, in trees and namespaces of their own.
 
 mod cluster;
+mod exposure;
 mod incident;
 mod inputs;
 mod kernel;
+mod packages;
 mod restore;
 mod watch;
 

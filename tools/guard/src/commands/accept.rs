@@ -6,17 +6,18 @@ use crate::host::now;
 use crate::output;
 use crate::state::State;
 use holdfast_evidence::text::printable;
-use holdfast_guard_core::Finding;
+use holdfast_guard_core::routine_since;
 use serde_json::json;
 
 const MAX_REASON_CHARS: usize = 500;
 
 pub fn run(options: &Options<'_>) -> Result<(), Error> {
     let state = options.history()?;
-    let _lock = state.lock().map_err(|error| state.error(error))?;
+    let lock = || state.lock().map_err(|error| state.error(error));
     let ids =
         Vec::from_iter(options.arguments.get_many::<String>("id").into_iter().flatten().map(String::as_str));
     if options.arguments.get_flag("undo") {
+        let _lock = lock()?;
         return undo(options, &state, &ids);
     }
     let reason = options.arguments.get_one::<String>("reason").map(|reason| reason.trim());
@@ -25,8 +26,10 @@ pub fn run(options: &Options<'_>) -> Result<(), Error> {
         MAX_REASON_CHARS,
     );
     let mut host = options.host(Some(&state))?;
-    host.examine_all();
-    let (findings, mut accepted) = (host.findings(), host.judge().accepted.clone());
+    let suspects = super::survey(&mut host);
+    host.examine_all(suspects);
+    let (findings, _lock) = (host.findings(), lock()?);
+    let mut accepted = state.accepted().unwrap_or_else(|_| host.judge().accepted.clone());
     for id in &ids {
         // An intruder can give a second finding the same short ID.
         let count = findings.iter().filter(|finding| finding.id() == *id).count();
@@ -34,10 +37,10 @@ pub fn run(options: &Options<'_>) -> Result<(), Error> {
             return Err(Error::UnclearId { id: (*id).to_owned(), count });
         }
     }
-    let is_chosen = |f: &&Finding| {
-        ids.contains(&f.id()) || options.since().is_some_and(|since| f.is_routine_since(since))
+    let chosen = match options.since() {
+        Some(since) => routine_since(&findings, since),
+        None => findings.iter().filter(|finding| ids.contains(&finding.id())).collect(),
     };
-    let chosen = Vec::from_iter(findings.iter().filter(is_chosen));
     accepted.extend(chosen.iter().map(|f| (f.fact.fingerprint.clone(), f.acceptance(now(), reason.clone()))));
     state.set_accepted(&accepted).map_err(|error| state.error(error))?;
     let open = findings.len() - chosen.len();

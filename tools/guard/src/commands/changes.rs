@@ -86,6 +86,8 @@ fn entries(state: &State, folder: &HostPath, options: &Options<'_>) -> std::io::
         let path = format!("/sys/class/net/{}", change.link);
         Entry { count: change.count, ..entry(change.last, path, text, vec![change.author.clone()]) }
     }));
+    let runs = state.ledger()?.log.into_iter();
+    entries.extend(runs.map(|(at, text)| entry(at, crate::packages::STATUS.into(), text, Vec::new())));
     entries.extend(state.accepted()?.into_iter().map(|(fact, accepted)| {
         let text = format!("accepted {} ({}): {}", fact.id(), accepted.text, accepted.reason);
         entry(accepted.at, accepted.path, text, Vec::new())
@@ -98,9 +100,13 @@ fn describe(before: Option<&Version>, version: &Version) -> String {
         (Source::Baseline, ..) => "first seen".into(),
         (Source::Restored(number), ..) => format!("restored from version {number}"),
         (Source::Repaired(number), ..) => format!("repaired at boot from version {number}"),
+        (Source::Installed, _, None) => "removed by a package".into(),
+        (Source::Installed, ..) => "written by a package".into(),
         (Source::Changed, _, None) => "removed".into(),
         (Source::Changed, None, _) => "created".into(),
-        (Source::Changed, Some(old), Some(new)) if old.sha256 == new.sha256 => "attributes changed".into(),
+        (Source::Changed, Some(old), Some(new)) if old.sha256 == new.sha256 && old.link == new.link => {
+            "attributes changed".into()
+        }
         (Source::Changed, ..) => "changed".into(),
     };
     for (is_so, remark) in [

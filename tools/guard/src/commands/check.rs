@@ -22,7 +22,8 @@ pub fn run(options: &Options<'_>) -> Result<ExitCode, Error> {
         Err(error) => (None, vec![format!("authors and accepted findings: {error}")]),
     };
     let mut host = options.host(state.as_ref())?;
-    host.examine_all();
+    let suspects = super::survey(&mut host);
+    host.examine_all(suspects);
     require_files(&host)?;
     let (name, findings, mut not_checked) = (host_name(&host), host.findings(), host.not_checked());
     not_checked.extend(Vec::from_iter(limits.into_iter().filter(|limit| !not_checked.contains(limit))));

@@ -14,9 +14,10 @@ use clap::ArgMatches;
 use holdfast_grammar::guard::{DEFAULT_STATE, STATE_VARIABLE};
 use holdfast_types::UnixSeconds;
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The options that several subcommands have.
 struct Options<'a> {
@@ -84,10 +85,20 @@ impl Options<'_> {
     }
 }
 
+/// Surveys the whole host, and shows the progress. Returns the files that need a closer look.
+fn survey(host: &mut Host) -> BTreeSet<HostPath> {
+    let began = Instant::now();
+    let suspects =
+        host.survey(|_| output::progress(&format!("Looking at every file: {} s", began.elapsed().as_secs())));
+    output::progress("");
+    suspects
+}
+
 fn baseline(options: &Options<'_>) -> Result<(), Error> {
     let (mut host, state) = options.host_to_record()?;
+    let suspects = survey(&mut host);
     let _lock = state.lock().map_err(|error| state.error(error))?;
-    host.record_all();
+    host.record_all(suspects);
     host.save(|| true).map_err(|error| state.error(error))?;
     check::require_files(&host)?;
     let (files, findings, not_checked) = (host.files().count(), host.findings().len(), host.not_checked());

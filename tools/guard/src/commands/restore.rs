@@ -6,7 +6,7 @@ use super::Options;
 use crate::error::Error;
 use crate::host::{Host, now};
 use crate::path::HostPath;
-use crate::places::{Grammar, Place};
+use crate::places::is_vendor;
 use crate::state::State;
 use crate::tree::{HostFile, is_no_file};
 use crate::{output, watch};
@@ -37,6 +37,8 @@ pub fn run(options: &Options<'_>) -> Result<(), Error> {
     if state.history(&path).map_err(|error| state.error(error))?.versions().is_empty() {
         return Err(Error::NoVersions(path));
     }
+    // The facts about a script depend on the jobs that run it.
+    host.examine_all(Default::default());
     let present = read(&host, &path)?;
     let file = host.examine(&path, present.as_ref()).clone();
     let choice = match options.arguments.get_one::<u32>("number").copied() {
@@ -108,10 +110,11 @@ fn repair_files(
     failures: &mut Vec<String>,
 ) {
     let after_crash = state.watching().ok().flatten().is_some_and(|mark| mark.boot_id != watch::boot_id());
-    host.examine_all();
-    let damaged = host.files().filter(|(_, file)| host.judge().needs_repair(file, after_crash));
+    host.examine_all(Default::default());
+    let damaged =
+        host.files().filter(|(path, file)| !is_vendor(path) && host.judge().needs_repair(file, after_crash));
     for (path, file) in Vec::from_iter(damaged.map(|(path, file)| (path.clone(), file.clone()))) {
-        if Place::of(&path).is_none_or(|place| place.grammar == Grammar::Credentials) {
+        if host.homes().place(&path).is_none_or(|place| place.is_secret) {
             failures.push(format!(
                 "{path} is damaged, but an old version may give access back; see `holdfast guard check`"
             ));

@@ -1,94 +1,355 @@
 //! Extracts the facts from a file: its damage and its effects.
 //!
-//! The bytes are checked first, because validators accept a file of only NUL bytes.
+//! An effect is something that runs, is loaded, or grants access. Each grammar knows which lines of its reader are
+//! effects. The bytes are checked first, because validators accept a file of only NUL bytes.
 
+pub mod accounts;
 mod cron;
+mod damage;
+pub mod lines;
+pub mod pam;
+pub mod programs;
+pub mod shell;
+pub mod ssh;
+pub mod units;
 
+use crate::packages::{Database, Shipped};
 use crate::path::HostPath;
-use crate::places::{Grammar, Place, Shape};
-use crate::tree::HostFile;
-use holdfast_evidence::NulMap;
-use holdfast_guard_core::{Fact, FileHistory, FileState, FindingCode, Fingerprint, Level};
+use crate::places::{Grammar, Homes, Place};
+use crate::state::State;
+use crate::tree::{HostFile, Tree};
+pub use accounts::Account;
+use holdfast_evidence::text::printable;
+use holdfast_guard_core::{Fact, FileHistory, FindingCode, Fingerprint, Level};
+use shell::Use;
+use std::collections::BTreeSet;
 
-/// Returns the facts about a file, or about its absence.
-pub fn of(path: &HostPath, file: Option<&HostFile>, history: &FileHistory) -> Vec<Fact> {
-    let Some(place) = Place::of(path).filter(|place| place.is_read(path.split().1)) else {
-        return Vec::new();
-    };
-    let is_needed = place.shape == Shape::RequiredFile && history.states().any(|state| state.size > 0);
-    let Some(file) = file.filter(|file| file.state.size > 0) else {
-        let text = if file.is_some() { "the file has lost all its content" } else { "the file is gone" };
-        return Vec::from_iter(is_needed.then(|| damage(path, FindingCode::FileDamaged, text.into())));
-    };
-    let nuls = file.content.as_deref().and_then(|content| nuls(place, path, content));
-    // A syntax error beside NUL bytes is no finding of its own.
-    let effects =
-        effects(place, path, file).into_iter().filter(|fact| nuls.is_none() || !fact.code.is_damage());
-    nuls.clone().into_iter().chain(loosened(place, path, &file.state, history)).chain(effects).collect()
+/// Maximum number of effects that are listed for one file.
+const MAX_EFFECTS: usize = 500;
+/// Maximum number of paths that are followed from one effect.
+const MAX_PROGRAMS: usize = 50;
+const MAX_QUOTE_CHARS: usize = 1000;
+
+/// The knowledge about a host that the grammars need.
+#[derive(Clone, Copy)]
+pub struct Context<'a> {
+    pub tree: &'a Tree,
+    pub state: Option<&'a State>,
+    pub database: &'a Database,
+    pub accounts: &'a [Account],
+    pub homes: &'a Homes,
+    /// True if the guard has not seen the host before.
+    pub is_first_look: bool,
 }
 
-fn effects(place: &Place, path: &HostPath, file: &HostFile) -> Vec<Fact> {
-    let whole_file = |level, text: String| {
-        let fingerprint = Fingerprint::of(&[path.as_str().as_bytes(), file.state.sha256.as_bytes()]);
-        vec![Fact {
-            programs: vec![path.to_string()],
-            ..Fact::new(FindingCode::AutostartUnexplained, fingerprint, level, text)
-        }]
-    };
-    match place.grammar {
-        Grammar::Text | Grammar::Credentials => Vec::new(),
-        Grammar::Job if file.state.mode & 0o111 == 0 => {
-            whole_file(Level::Note, "cron will run this file as root once it is executable".into())
-        }
-        Grammar::Job => {
-            let period = place.path.trim_start_matches("/etc/cron.");
-            whole_file(Level::Warning, format!("cron runs this program as root, {period}"))
-        }
-        Grammar::SystemCrontab | Grammar::UserCrontab => {
-            let user = (place.grammar == Grammar::UserCrontab).then(|| path.split().1);
-            let facts = file.content.as_deref().and_then(|content| cron::facts(path, user, content));
-            // Length must not be a way to hide a critical job.
-            facts.unwrap_or_else(|| {
-                whole_file(Level::Critical, "this crontab is too long to list its jobs".into())
-            })
-        }
+/// A file for a grammar to read.
+#[derive(Clone, Copy)]
+pub struct Source<'a> {
+    pub host: Context<'a>,
+    pub path: &'a HostPath,
+    pub content: &'a [u8],
+    pub history: &'a FileHistory,
+}
+
+/// A line that is neither empty nor a comment.
+#[derive(Clone, Debug)]
+pub struct Line {
+    pub number: u64,
+    /// The line without the white space around it. Invalid UTF-8 is written as `\xNN`.
+    pub text: String,
+}
+
+/// Something that a file makes its reader do.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Effect {
+    line: Option<u64>,
+    /// The part of the content that decides what happens.
+    identity: String,
+    /// A description without secrets, if the place's own is not enough.
+    text: Option<String>,
+    /// The code and the level, if they are not the place's code and a warning.
+    code: Option<FindingCode>,
+    level: Option<Level>,
+    /// The files that it may run or read. A path may begin with `~`.
+    uses: Vec<Use>,
+    is_stock: bool,
+}
+
+impl Line {
+    /// Makes an effect of the whole line.
+    fn effect(&self) -> Effect {
+        self.effect_of(self.text.clone())
+    }
+
+    fn effect_of(&self, identity: String) -> Effect {
+        Effect { line: Some(self.number), identity, ..Effect::default() }
+    }
+
+    fn words(&self) -> Vec<&str> {
+        self.text.split_ascii_whitespace().collect()
     }
 }
 
-fn damage(path: &HostPath, code: FindingCode, text: String) -> Fact {
-    Fact::new(code, Fingerprint::of(&[path.as_str().as_bytes(), text.as_bytes()]), Level::Critical, text)
-}
-
-fn nuls(place: &Place, path: &HostPath, content: &[u8]) -> Option<Fact> {
-    let mut nuls = NulMap::default();
-    nuls.feed(0, content);
-    let first = nuls.runs.first()?;
-    // A folder may also hold programs and archives.
-    let is_text =
-        str::from_utf8(content).is_ok() && !content.starts_with(b"\x7fELF") && !has_archive(content);
-    if place.shape == Shape::Folder && !place.grammar.is_crontab() && !is_text {
-        return None;
+impl Effect {
+    /// Adds the shell command that the effect runs.
+    fn running(mut self, command: &str) -> Effect {
+        self.uses.extend(shell::uses(command));
+        Effect { level: shell::suspicion(command).map(|_| Level::Critical).or(self.level), ..self }
     }
-    let line = content[..first.offset as usize].iter().filter(|byte| **byte == b'\n').count() as u64 + 1;
-    let consequence = if place.grammar.is_crontab() { "; cron may ignore the whole file" } else { "" };
-    let text = format!("{} NUL byte{}{consequence}", nuls.total, if nuls.total == 1 { "" } else { "s" });
-    Some(Fact { line: Some(line), ..damage(path, FindingCode::FileDamaged, text) })
+
+    fn saying(self, text: String) -> Effect {
+        Effect { text: Some(text), ..self }
+    }
+
+    fn at(self, level: Level) -> Effect {
+        Effect { level: Some(level), ..self }
+    }
 }
 
-/// Reports a file that others may write since some earlier version. The modes in an unpacked bundle tell nothing.
-fn loosened(place: &Place, path: &HostPath, now: &FileState, history: &FileHistory) -> Option<Fact> {
-    let is_loose = |file: &FileState| match place.grammar {
-        Grammar::SystemCrontab => file.mode & 0o022 != 0 || file.uid != 0,
-        Grammar::UserCrontab => file.mode & 0o022 != 0,
-        Grammar::Job | Grammar::Text | Grammar::Credentials => file.mode & 0o002 != 0,
-    };
-    let consequence = if place.grammar.is_crontab() { ", so cron ignores it" } else { "" };
-    (is_loose(now) && !history.states().all(is_loose)).then(|| {
-        damage(path, FindingCode::FileInvalid, format!("other users may now write the file{consequence}"))
+/// Splits a file into lines. Some readers end a line at a carriage return or a NUL, so this function does too.
+pub fn lines_of(content: &[u8]) -> impl Iterator<Item = Line> {
+    all_lines(content).filter(|line| !line.text.starts_with('#'))
+}
+
+fn all_lines(content: &[u8]) -> impl Iterator<Item = Line> {
+    let parts = (1..).zip(content.split(|byte| *byte == b'\n')).flat_map(|(number, line)| {
+        line.split(|byte| b"\r\0".contains(byte)).map(move |part| (number, part.trim_ascii()))
+    });
+    parts.filter(|(_, part)| !part.is_empty()).map(|(number, part)| Line {
+        number,
+        text: str::from_utf8(part).map_or_else(|_| crate::path::escape(part), str::to_owned),
     })
 }
 
-/// Returns true for a script that carries an uncompressed tar archive, whose headers are padded with NUL bytes.
-fn has_archive(content: &[u8]) -> bool {
-    content.windows(6).any(|window| window == b"\0ustar")
+/// Joins each line that ends with a backslash to the next one.
+fn joined(lines: impl Iterator<Item = Line>) -> Vec<Line> {
+    let mut joined: Vec<Line> = Vec::new();
+    for line in lines {
+        match joined.last_mut().filter(|last| last.text.ends_with('\\')) {
+            Some(last) => last.text.replace_range(last.text.len() - 1.., &line.text),
+            None => joined.push(line),
+        }
+    }
+    joined
+}
+
+/// Returns the facts about a file, or about its absence. `run_by` is a file whose effect runs or reads it.
+pub fn of(
+    host: Context<'_>,
+    path: &HostPath,
+    file: Option<&HostFile>,
+    history: &FileHistory,
+    run_by: Option<&HostPath>,
+) -> Vec<Fact> {
+    let place = host.homes.place(path).filter(|place| place.is_read(path));
+    let reader = place.filter(|place| !matches!(place.grammar, Grammar::Binary));
+    let shipped = host.database.shipped(path);
+    let is_program = matches!(shipped, Some(Shipped::File(_)));
+    let mut facts = reader
+        .filter(|_| !is_program)
+        .map(|place| damage::of(host, place, path, file, history))
+        .unwrap_or_default();
+    let Some(file) = file.filter(|file| !is_explained_link(host, path, file)) else { return facts };
+    let has_nuls = !facts.is_empty() && file.content.as_ref().is_some_and(|content| content.contains(&0));
+    let is_read = reader.is_some() || run_by.is_some();
+    facts.extend(programs::facts(host, path, file, is_read));
+    let source = Source { host, path, content: file.content.as_deref().unwrap_or_default(), history };
+    if is_program || file.state.size == 0 {
+        return facts;
+    } else if let Some(place) = reader {
+        // A syntax error beside NUL bytes is no finding of its own.
+        facts.extend(
+            read(source, place, file).into_iter().filter(|fact| !(has_nuls && fact.code.is_damage())),
+        );
+    } else if let Some(by) = run_by {
+        let code = host.homes.place(by).map_or(FindingCode::AutostartUnexplained, |place| place.code);
+        let effect = whole_file(source, file).saying(format!("{by} runs or reads this file"));
+        facts.push(fact(source, code, effect, true));
+    }
+    facts
+}
+
+/// Returns true for a link that adds nothing to its target, which is judged at its own path.
+pub fn is_explained_link(host: Context<'_>, path: &HostPath, file: &HostFile) -> bool {
+    let Some(target) = &file.target else { return false };
+    let (place, shipped) = (host.homes.place(path), host.database.shipped(path));
+    let is_packaged = matches!(host.database.shipped(target), Some(Shipped::File(_)));
+    let of_target = host.homes.place(target).filter(|place| place.is_read(target));
+    match place.filter(|place| !matches!(place.grammar, Grammar::Binary)) {
+        _ if matches!(shipped, Some(Shipped::File(_) | Shipped::Forged))
+            || units::opens_root_shell(target.as_str()) =>
+        {
+            false
+        }
+        None => false,
+        Some(place) if of_target.is_some_and(|other| std::ptr::eq(place, other)) => {
+            place.links_enable || is_packaged && shipped.is_some()
+        }
+        // A package may link one of its configuration files into a folder of hooks.
+        Some(_)
+            if shipped.is_some() && matches!(host.database.shipped(target), Some(Shipped::Conffile(_))) =>
+        {
+            host.database.md5(target) == file.state.md5
+        }
+        Some(_) if !is_packaged || shell::is_system_folder(target.split().0.as_str()) => false,
+        Some(place) => shipped.is_some() || place.links_enable || path.split().1 == target.split().1,
+    }
+}
+
+fn read(source: Source<'_>, place: &Place, file: &HostFile) -> Vec<Fact> {
+    let md5 = source.host.database.md5(source.path);
+    let is_packaged = md5.is_some() && md5 == file.state.md5;
+    let (mut own, mut stock) = (effects(source, place, file), BTreeSet::new());
+    if !is_packaged && file.target.is_none() && own.iter().any(|effect| !effect.is_stock) {
+        for template in templates(source.host, source.path) {
+            let content = template.content.as_deref().unwrap_or_default();
+            let file = HostFile {
+                state: holdfast_guard_core::FileState {
+                    mode: file.state.mode,
+                    uid: file.state.uid,
+                    ..template.state.clone()
+                },
+                content: Some(content.into()),
+                target: None,
+            };
+            stock.extend(
+                effects(Source { content, ..source }, place, &file).into_iter().map(|effect| effect.identity),
+            );
+        }
+    }
+    // A link may lead to credentials.
+    let is_private = place.is_secret || file.target.is_some() && file.state.mode & 0o004 == 0;
+    let lines = Vec::from_iter(source.content.split(|byte| *byte == b'\n'));
+    let quote = |number: u64| Some(printable(lines.get(number as usize - 1)?.trim_ascii(), MAX_QUOTE_CHARS));
+    let convert = |mut effect: Effect| {
+        effect.is_stock |= stock.contains(&effect.identity);
+        effect.text.get_or_insert_with(|| place.text.into());
+        let is_open = !is_packaged && !effect.is_stock;
+        let quote = effect.line.filter(|_| is_open && !is_private).and_then(quote);
+        Fact { quote, ..fact(source, place.code, effect, is_open) }
+    };
+    own.drain(..).map(convert).collect()
+}
+
+/// Returns the intact packaged files from which a script or an administrator may have copied this one.
+fn templates(host: Context<'_>, path: &HostPath) -> Vec<HostFile> {
+    let name = path.split().1;
+    let mut candidates = host.database.templates(name).to_vec();
+    candidates.extend(host.homes.of(path).map(|_| HostPath::new(format!("/etc/skel/{name}"))));
+    // A file in /etc overrides the one with the same path in /usr/lib.
+    let overridden = path
+        .as_str()
+        .strip_prefix("/etc/")
+        .map(|rest| ["/usr/lib", "/lib"].map(|top| HostPath::new(format!("{top}/{rest}"))));
+    candidates.extend(overridden.into_iter().flatten());
+    candidates.iter().filter_map(|candidate| packaged(host, candidate)).collect()
+}
+
+/// Reads a file if it equals its package's checksum.
+fn packaged(host: Context<'_>, path: &HostPath) -> Option<HostFile> {
+    let md5 = host.database.md5(path)?;
+    host.tree.read(path).ok()?.filter(|file| file.state.md5 == Some(md5))
+}
+
+fn effects(source: Source<'_>, place: &Place, file: &HostFile) -> Vec<Effect> {
+    let effects = match place.grammar {
+        Grammar::Text | Grammar::Binary => return Vec::new(),
+        Grammar::Program if file.state.mode & 0o111 == 0 => {
+            let text = format!("{}, once it is executable", place.text);
+            return vec![Effect {
+                uses: Vec::new(),
+                ..whole_file(source, file).saying(text).at(Level::Note)
+            }];
+        }
+        Grammar::Program | Grammar::Content => return vec![whole_file(source, file)],
+        _ if file.state.is_large => None,
+        Grammar::SystemCrontab => Some(cron::effects(None, source.content)),
+        Grammar::UserCrontab => Some(cron::effects(Some(source.path.split().1), source.content)),
+        Grammar::Keywords(words) => Some(lines::matching(source.content, |line| lines::has_any(line, words))),
+        Grammar::Lines(is_effect) => Some(lines::matching(source.content, is_effect)),
+        Grammar::Parsed(parse) => Some(parse(&source)),
+    };
+    // Length must not be a way to hide a critical effect.
+    let too_long = || {
+        whole_file(source, file).saying("the file is too long to list its effects".into()).at(Level::Critical)
+    };
+    effects
+        .filter(|effects| effects.iter().filter(|it| !it.is_stock).count() <= MAX_EFFECTS)
+        .unwrap_or_else(|| vec![too_long()])
+}
+
+/// Makes one effect of a file. The comments of a script are no part of it, but its writers are.
+fn whole_file(source: Source<'_>, file: &HostFile) -> Effect {
+    let script = str::from_utf8(source.content)
+        .ok()
+        .filter(|text| !file.state.is_large && !text.contains(['\0', '\r']));
+    let is_code = |(at, line): &(usize, &str)| {
+        // Python reads its encoding from a comment.
+        *at == 0 && line.starts_with("#!")
+            || *at < 2 && line.contains("coding")
+            || !line.trim_ascii().is_empty() && !line.trim_ascii().starts_with('#')
+    };
+    let code =
+        script.map(|text| Vec::from_iter(text.split('\n').enumerate().filter(is_code).map(|(_, line)| line)));
+    let content = code.as_ref().map_or(file.state.sha256.clone(), |code| code.join("\n"));
+    let own = Use::Read(source.path.to_string());
+    Effect {
+        identity: format!("{} {} {content}", file.state.uid, file.state.mode & 0o002),
+        uses: [own]
+            .into_iter()
+            .chain(code.iter().flatten().flat_map(|line| shell::uses(line.trim_start_matches("#!"))))
+            .collect(),
+        ..Effect::default()
+    }
+}
+
+fn fingerprint(path: &HostPath, identity: &str) -> Fingerprint {
+    Fingerprint::of(&[path.as_str().as_bytes(), identity.as_bytes()])
+}
+
+/// Makes a fact of an effect. Only an open one is followed to its programs.
+fn fact(source: Source<'_>, code: FindingCode, effect: Effect, is_open: bool) -> Fact {
+    let Effect { line, identity, text, level, uses, is_stock, .. } = effect;
+    let uses = BTreeSet::from_iter(uses.into_iter().filter(|_| is_open));
+    let programs = uses.iter().filter_map(|used| followed(source, used)).take(MAX_PROGRAMS);
+    let (code, level) = (effect.code.unwrap_or(code), level.unwrap_or(Level::Warning));
+    Fact {
+        line,
+        programs: programs.map(|path| path.to_string()).collect(),
+        is_stock,
+        ..Fact::new(code, fingerprint(source.path, &identity), level, text.unwrap_or_default())
+    }
+}
+
+/// Returns the path of a file that a command uses, unless it is data or a packaged program.
+fn followed(Source { host, path: by, .. }: Source<'_>, used: &Use) -> Option<HostPath> {
+    let (Use::Read(word) | Use::Run(word) | Use::Named(word)) = used;
+    let home = || {
+        let owner = host.accounts.iter().find(|account| account.name == by.split().1);
+        host.homes.of(by).or(owner.map(|owner| owner.home.clone()))
+    };
+    let path = match word.strip_prefix('~') {
+        Some(rest) => HostPath::new(format!("{}{rest}", home()?)),
+        None => HostPath::new(word),
+    };
+    let path = host.database.canonical(path);
+    let is_system = matches!(host.database.shipped(&path), Some(Shipped::File(_) | Shipped::Listed));
+    if is_system || path.is_within_any(&["/proc", "/sys", "/dev"]) && !path.is_within_any(&["/dev/shm"]) {
+        return None;
+    }
+    let about = host.tree.metadata(&path).ok().flatten();
+    let is_executable = about.as_ref().map(|about| std::os::unix::fs::MetadataExt::mode(about) & 0o111 != 0);
+    let is_followed = match used {
+        _ if about.is_some_and(|about| !about.is_file()) => false,
+        Use::Read(_) => true,
+        Use::Run(_) => is_executable != Some(false),
+        Use::Named(_) => is_executable == Some(true),
+    };
+    let is_alternative = || {
+        host.tree
+            .target(&path)
+            .is_some_and(|target| matches!(host.database.shipped(&target), Some(Shipped::File(_))))
+    };
+    Some(path.clone())
+        .filter(|_| is_followed && !(shell::is_system_folder(path.split().0.as_str()) && is_alternative()))
 }

@@ -4,7 +4,7 @@
 pub mod files;
 pub mod links;
 pub mod processes;
-mod sys;
+pub mod sys;
 
 use holdfast_types::Time;
 use rustix::time::{ClockId, clock_gettime};

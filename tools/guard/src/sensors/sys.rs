@@ -1,7 +1,7 @@
 //! The calls that no library offers in a safe form.
 #![allow(unsafe_code)]
 
-use std::ffi::CStr;
+use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
@@ -44,4 +44,30 @@ pub fn set_filter(event: &impl AsRawFd, filter: &CStr) -> io::Result<()> {
 pub fn borrow(ring: &perf_event::Sampler) -> BorrowedFd<'_> {
     // SAFETY: the ring owns the descriptor, and keeps it open for as long as it is borrowed.
     unsafe { BorrowedFd::borrow_raw(ring.as_raw_fd()) }
+}
+
+/// The size of `struct crypt_data`.
+const CRYPT_DATA_BYTES: usize = 32768;
+
+#[link(name = "crypt")]
+unsafe extern "C" {
+    fn crypt_rn(
+        phrase: *const c_char,
+        setting: *const c_char,
+        data: *mut c_void,
+        size: c_int,
+    ) -> *const c_char;
+}
+
+/// Hashes a password with the method and the salt of `hash`, as a login does (crypt(3)).
+pub fn crypt(password: &str, hash: &str) -> Option<String> {
+    let (password, hash, mut data) =
+        (CString::new(password).ok()?, CString::new(hash).ok()?, vec![0_u8; CRYPT_DATA_BYTES]);
+    // SAFETY: both strings end with a NUL, and `data` is zeroed and has the given size. The result is null, or a string
+    // inside `data`.
+    unsafe {
+        let result =
+            crypt_rn(password.as_ptr(), hash.as_ptr(), data.as_mut_ptr().cast(), CRYPT_DATA_BYTES as c_int);
+        (!result.is_null()).then(|| CStr::from_ptr(result).to_string_lossy().into_owned())
+    }
 }

@@ -3,11 +3,14 @@
 //! The guard goes on without any sensor that the kernel refuses, and if its history stops taking writes. It says so
 //! in its log and under "not checked". Findings are published before they are stored, so no alarm waits for a disk.
 
+mod surveys;
+
 use crate::error::Error;
 use crate::host::{self, Host};
 use crate::output;
+use crate::packages;
 use crate::path::HostPath;
-use crate::places::{PLACES, Place, is_in_folder};
+use crate::places::{Grammar, is_required};
 use crate::sensors::clock;
 use crate::sensors::files::{FileEvent, FileSensor, Role};
 use crate::sensors::links::{LinkEvent, LinkSensor};
@@ -30,6 +33,7 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::Path;
+use surveys::Surveys;
 
 /// Interval between looks at the package database and the acceptances.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
@@ -37,8 +41,14 @@ const TICK_INTERVAL: Duration = Duration::from_secs(1);
 const SCAN_INTERVAL: Duration = Duration::from_secs(3600);
 /// The same interval for what events do not cover, and between attempts to write a history that has failed.
 const SHORT_SCAN_INTERVAL: Duration = Duration::from_secs(3);
+/// Time that a scan may take for each file. A host with many files is scanned less often.
+const SCAN_TIME_PER_FILE: Duration = Duration::from_millis(40);
+/// Time after its last write to the database for which the descendants of a dpkg count as the package manager.
+const INSTALLER_TIME: Duration = Duration::from_secs(60);
 /// Time for which the guard reads or stores files before it publishes, and looks for new work.
 const STEP_TIME: Duration = Duration::from_millis(300);
+/// Maximum number of times that a search is repeated while it finds new folders.
+const MAX_SEARCHES: usize = 4;
 const HISTORY_LIMIT: &str = "new versions and their authors";
 
 pub fn boot_id() -> String {
@@ -61,7 +71,11 @@ struct Watch {
     limits: BTreeMap<&'static str, String>,
     /// The watched paths that are symbolic links. Any folder on the way may change their targets, so they are polled.
     symbolic_links: BTreeSet<HostPath>,
+    /// The dpkg processes that have written the package database, each with the time when it was last seen.
+    installers: BTreeMap<u32, Time>,
+    surveys: Surveys,
     next_poll: Time,
+    earliest_scan: Time,
     next_scan: Time,
     next_save: Time,
     /// The mark that the state folder does not have yet.
@@ -107,6 +121,7 @@ fn notify_ready() -> io::Result<()> {
 
 impl Watch {
     fn start(host: Host, state: State, socket: &Path) -> Watch {
+        let surveys = Surveys::new(clock(), &host);
         let mut watch = Watch {
             host,
             state,
@@ -121,7 +136,10 @@ impl Watch {
             limits: BTreeMap::new(),
             next_scan: clock() + SCAN_INTERVAL,
             symbolic_links: BTreeSet::new(),
+            installers: BTreeMap::new(),
+            surveys,
             next_poll: Time(0),
+            earliest_scan: Time(0),
             next_save: Time(0),
             unsaved_mark: Some(Watching {
                 boot_id: boot_id(),
@@ -137,10 +155,14 @@ impl Watch {
         }
         watch.files = watch.available("the authors of file changes (fanotify)", FileSensor::open());
         watch.links = watch.available("interfaces (rtnetlink)", LinkSensor::open());
-        watch.mark_folders();
-        watch.host.paths(&HostPath::new("/")).iter().for_each(|path| watch.mark(path, Role::File));
+        watch.search(&HostPath::new("/"));
         let lock = watch.state.lock();
-        watch.host.record_all();
+        watch.host.record_all(BTreeSet::new());
+        // The first look has shown which files exist, and which of them the jobs run.
+        for path in watch.search(&HostPath::new("/")) {
+            watch.mark(&path, Role::File);
+            watch.pending.touch(clock(), path.as_str());
+        }
         watch.publish();
         let served =
             watch.published.serve(socket).map_err(|e| io::Error::other(format!("{}: {e}", socket.display())));
@@ -168,7 +190,7 @@ impl Watch {
     }
 
     fn scan_soon(&mut self) {
-        self.next_scan = self.next_scan.min(clock() + SHORT_SCAN_INTERVAL);
+        self.next_scan = self.next_scan.min(self.earliest_scan.max(clock() + SHORT_SCAN_INTERVAL));
     }
 
     /// Waits for an event or until a time. Returns true if the guard must stop.
@@ -230,6 +252,9 @@ impl Watch {
             match record {
                 PerfRecord::Process(event) => {
                     has_gap |= event == ProcessEvent::Lost;
+                    if matches!(&event, ProcessEvent::Executed { name, .. } if name.starts_with("sshd")) {
+                        self.surveys.note_connection(now);
+                    }
                     self.table.apply(at, event);
                 }
                 PerfRecord::LinkSample { pid, tid } if self.table.is_local(tid) => {
@@ -249,23 +274,26 @@ impl Watch {
     }
 
     fn touched(&mut self, now: Time, path: &HostPath, write: Write, pid: u32) {
-        if Place::of(path).is_some() {
+        if path.is_within_any(&[packages::FOLDER]) && write != Write::Closed {
+            // Only root can write there. Anybody can run dpkg on a tree of their own.
+            self.installers.extend(
+                self.table.author(pid).installer().filter(|dpkg| *dpkg == pid).map(|dpkg| (dpkg, now)),
+            );
+            self.host.distrust_packages();
+        }
+        if self.host.is_watched(path) {
             self.pending.note(now, path.as_str(), write, pid, &self.table.author(pid));
-        } else if write == Write::Replaced && PLACES.iter().any(|place| place.folder().is_within(path)) {
-            // A folder has come or gone, and with it files that had no mark.
-            self.mark_folders();
+        }
+        if write == Write::Replaced && self.host.homes().leads_to_place(path) {
+            // A folder may have come or gone, and with it files that had no mark.
             let author = self.table.author(pid).inferred();
-            for path in self.host.paths(path) {
-                self.pending.note(now, path.as_str(), Write::Attributes, pid, &author);
+            for below in self.search(path).iter().filter(|below| *below != path) {
+                self.pending.note(now, below.as_str(), Write::Attributes, pid, &author);
             }
         }
     }
 
     fn mark(&mut self, path: &HostPath, role: Role) {
-        self.symbolic_links.remove(path);
-        if matches!(role, Role::File) && self.host.tree().is_link(path) {
-            self.symbolic_links.insert(path.clone());
-        }
         let Some(sensor) = &mut self.files else { return self.scan_soon() };
         // `Host::read` reports a path that cannot be reached.
         let located = self.host.tree().locate(path).ok().flatten();
@@ -275,33 +303,51 @@ impl Watch {
         }
     }
 
-    /// Marks the folders from the root down, so that none appears unnoticed meanwhile.
-    fn mark_folders(&mut self) {
-        let folders = BTreeSet::from_iter(PLACES.iter().map(Place::folder));
-        let up = |path: &HostPath| Some(path.split().0).filter(|parent| parent != path);
-        let all = BTreeSet::from_iter(
-            folders.iter().flat_map(|folder| std::iter::successors(Some(folder.clone()), up)),
-        );
-        for folder in all {
-            self.mark(&folder, if folders.contains(&folder) { Role::Folder } else { Role::Ancestor });
+    /// Marks the folders at and below `start`, and returns the watched files there.
+    fn search(&mut self, start: &HostPath) -> BTreeSet<HostPath> {
+        let (mut marked, mut files) = (BTreeSet::new(), BTreeSet::new());
+        // A file may appear between the listing of a folder and its mark, so new folders are listed again.
+        for _ in 0..MAX_SEARCHES {
+            let mut found = self.host.search(start);
+            let of_dpkg =
+                ["", "/info", "/updates"].map(|name| HostPath::new(format!("{}{name}", packages::FOLDER)));
+            let of_files = found
+                .files
+                .iter()
+                .filter(|file| self.host.homes().place(file).is_none())
+                .map(|file| file.split().0);
+            found.folders.extend(
+                of_files.chain(of_dpkg).filter(|folder| folder.is_within(start)).map(|folder| (folder, true)),
+            );
+            found.folders.retain(|folder, _| marked.insert(folder.clone()));
+            files = found.files;
+            if found.folders.is_empty() {
+                break;
+            }
+            for (folder, holds_files) in found.folders {
+                self.mark(&folder, if holds_files { Role::Folder } else { Role::Ancestor });
+            }
         }
+        files
     }
 
     fn tick(&mut self, now: Time) {
-        let has_new_rules = self.host.refresh();
-        self.is_stale |= has_new_rules;
+        self.is_stale |= self.host.refresh_accepted();
+        self.refresh_packages();
         self.pending.forget_exited(now, |pid| self.table.is_running(pid));
-        if has_new_rules {
-            // The scan notes which versions the packages have shipped.
-            self.scan_soon();
-        }
+        self.installers.retain(|pid, seen| {
+            *seen = if self.table.is_running(*pid) { now } else { *seen };
+            now.since(*seen) < INSTALLER_TIME
+        });
         if now >= self.next_scan {
+            self.host.refresh_accounts();
+            let files = self.search(&HostPath::new("/"));
+            files.iter().for_each(|path| self.pending.touch(now, path.as_str()));
             self.next_scan = now + SCAN_INTERVAL;
-            self.mark_folders();
-            self.host
-                .paths(&HostPath::new("/"))
-                .iter()
-                .for_each(|path| self.pending.touch(now, path.as_str()));
+            self.earliest_scan = now + Duration(SCAN_TIME_PER_FILE.0 * self.host.files().count() as u64);
+            if self.files.is_none() {
+                self.scan_soon();
+            }
             if let Err(error) = self.host.forget_removed() {
                 output::log(format!("cannot delete the history of a removed file: {error}"));
             }
@@ -309,8 +355,66 @@ impl Watch {
             self.is_stale = true;
         }
         if now >= self.next_poll {
-            self.next_poll = now + SHORT_SCAN_INTERVAL;
+            self.next_poll =
+                now + SHORT_SCAN_INTERVAL + Duration(SCAN_TIME_PER_FILE.0 * self.symbolic_links.len() as u64);
             self.symbolic_links.iter().for_each(|path| self.pending.touch(now, path.as_str()));
+        }
+        if let Some(suspects) = self.surveys.advance(now, &mut self.host, self.processes.is_some()) {
+            suspects.iter().for_each(|path| self.pending.touch(now, path.as_str()));
+            self.is_stale = true;
+        }
+    }
+
+    fn refresh_packages(&mut self) {
+        if self.host.refresh_packages() {
+            // The scan judges the files by the new checksums.
+            self.scan_soon();
+            self.surveys.inventory_soon(clock());
+            self.is_stale = true;
+        }
+    }
+
+    /// Reads a file that is due, and records it with its writers.
+    fn record_file(&mut self, now: Time, path: &HostPath) {
+        self.mark(path, Role::File);
+        let read_at = clock().max(now);
+        let file = self.host.read(path);
+        self.read_events();
+        let (Some(writers), Some(file)) = (self.pending.take(read_at, path.as_str()), file) else { return };
+        // A link that only enables its target has no content, and the target has a mark of its own.
+        let is_polled = match &file {
+            Some(file) => file.target.is_some() && file.content.is_some(),
+            None => self.host.tree().target(path).is_some_and(|target| target.as_str() != "/dev/null"),
+        };
+        let has_reader =
+            self.host.homes().place(path).is_none_or(|place| !matches!(place.grammar, Grammar::Binary));
+        match is_polled && has_reader {
+            true => self.symbolic_links.insert(path.clone()),
+            false => self.symbolic_links.remove(path),
+        };
+        let is_by_dpkg =
+            |author: &Author| author.installer().is_some_and(|dpkg| self.installers.contains_key(&dpkg));
+        let is_seen = writers.authors.iter().any(|author| !author.processes.is_empty());
+        let source = if is_seen && writers.authors.iter().all(is_by_dpkg) {
+            Source::Installed
+        } else {
+            Source::Changed
+        };
+        if source == Source::Changed {
+            // The database is read after the file, so it is either complete or locked.
+            self.refresh_packages();
+            if !is_seen && self.host.is_installing() {
+                return;
+            }
+        }
+        let has_new_homes = path.as_str() == "/etc/passwd" && self.host.refresh_accounts();
+        self.is_stale |= self.host.record(path, file.as_ref(), source, writers);
+        if has_new_homes {
+            let files = self.search(&HostPath::new("/"));
+            let in_homes = files
+                .iter()
+                .filter(|path| self.host.homes().of(path).is_some_and(|home| home.as_str() != "/"));
+            in_homes.for_each(|path| self.pending.touch(now, path.as_str()));
         }
     }
 
@@ -318,19 +422,17 @@ impl Watch {
     /// `limit`, and the next call goes on.
     fn record(&mut self, now: Time, limit: Duration) {
         let mut due = Vec::from_iter(self.pending.due(now).iter().map(HostPath::new));
-        // A flooded folder must not delay the single files.
-        due.sort_by_cached_key(is_in_folder);
+        // Neither a scan nor a flooded folder must delay the single files.
+        due.sort_by_cached_key(|path| (!self.pending.has_writer(path.as_str()), !is_required(path)));
         // Under the lock, no restore can come between reading a file and storing it.
         let lock = (!due.is_empty() || !self.is_saved() && now >= self.next_save).then(|| self.state.lock());
         let (not_checked, until) = (self.host.not_checked(), clock() + limit);
         for path in due.into_iter().take_while(|_| clock() < until) {
-            self.mark(&path, Role::File);
-            let read_at = clock().max(now);
-            let file = self.host.read(&path);
-            self.read_events();
-            if let (Some(writers), Some(file)) = (self.pending.take(read_at, path.as_str()), file) {
-                self.is_stale |= self.host.record(&path, file.as_ref(), Source::Changed, writers);
-            }
+            self.record_file(now, &path);
+        }
+        for path in if self.is_stale { self.host.follow() } else { Vec::new() } {
+            self.mark(&path.split().0, Role::Folder);
+            self.pending.touch(now, path.as_str());
         }
         self.is_stale |= not_checked != self.host.not_checked();
         self.publish();
@@ -362,10 +464,6 @@ impl Watch {
         self.published.confirm();
         if !std::mem::take(&mut self.is_stale) {
             return;
-        }
-        // A package may have been installed since the last tick.
-        if self.host.refresh() {
-            self.scan_soon();
         }
         let (findings, limits) =
             (self.host.findings(), self.limits.iter().map(|(name, why)| format!("{name}: {why}")));

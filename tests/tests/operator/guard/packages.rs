@@ -1,0 +1,126 @@
+//! Tests how programs, modes, links and scripts are judged, with packages that the real dpkg installs.
+
+use holdfast_tests::guard::{GuardedTree, lineage};
+use holdfast_tests::until;
+use holdfast_tests::wait::LIMIT;
+
+const PROGRAM: &str = "/usr/bin/tool";
+
+/// Installs a version of a package with two programs and a unit.
+fn install(tree: &GuardedTree, version: u32) {
+    let control =
+        format!("Package: tool\nVersion: {version}\nArchitecture: all\nMaintainer: a\nDescription: a\n");
+    tree.write("/../package/DEBIAN/control", control);
+    tree.write("/../package/DEBIAN/postrm", "#!/bin/sh\n");
+    tree.write("/../package/usr/bin/tool", format!("#!/bin/sh\n# {version}\n"));
+    tree.write("/../package/usr/bin/other", "#!/bin/sh\n");
+    tree.write(
+        "/../package/usr/lib/systemd/system/tool.service",
+        format!("[Service]\nExecStart={PROGRAM} {version}\n"),
+    );
+    tree.shell(
+        "mkdir -p var/lib/dpkg/updates var/lib/dpkg/info; chmod -R 755 ../package; dpkg-deb -b ../package ../tool.deb
+        dpkg --root=. --log=../dpkg.log --force-script-chrootless -i ../tool.deb",
+    );
+}
+
+fn found(tree: &GuardedTree) -> Vec<String> {
+    let mut found = Vec::from_iter(
+        tree.findings().iter().map(|it| format!("{} {}", it["code"], it["path"]).replace('"', "")),
+    );
+    found.sort();
+    found
+}
+
+#[test]
+fn an_upgrade_is_one_line_of_history_and_a_changed_program_has_an_author() {
+    let mut tree = GuardedTree::new();
+    install(&tree, 1);
+    tree.shell("mkdir -p etc/systemd/system/a.wants; ln -s /usr/lib/systemd/system/tool.service etc/systemd/system/a.wants");
+    tree.watch();
+    install(&tree, 2);
+    until("the upgrade is recorded", LIMIT, || !tree.changes("/var/lib/dpkg/status").is_empty());
+    let changes = tree.json(&["changes"])["changes"].take();
+    assert!(changes[0]["text"] == "upgraded tool 2" && changes[1].is_null(), "{changes:#}");
+    assert_eq!((found(&tree), tree.log().lines().count()), (Vec::new(), 1), "{}", tree.log());
+
+    tree.shell("sed -i s/2/3/ usr/bin/tool");
+    assert!(lineage(&tree.wait_finding("program-changed", PROGRAM)["author"]).starts_with("sed < sh"));
+    install(&tree, 2);
+    assert_eq!(found(&tree), [""; 0]);
+}
+
+#[test]
+fn a_forged_database_hides_nothing_even_after_a_new_baseline() {
+    let tree = GuardedTree::new();
+    install(&tree, 1);
+    tree.baseline();
+    tree.shell(
+        "echo true >>usr/bin/tool; md5sum usr/bin/* usr/lib/systemd/system/* >var/lib/dpkg/info/tool.md5sums
+        echo true >>var/lib/dpkg/info/tool.postrm; dpkg-divert --root=. --local --no-rename /usr/bin/absent",
+    );
+    tree.baseline();
+    let database = ["diversions", "info/tool.md5sums", "info/tool.postrm"]
+        .map(|name| format!("package-database-changed /var/lib/dpkg/{name}"));
+    assert_eq!(found(&tree), [&database[..], &[format!("program-changed {PROGRAM}")]].concat());
+}
+
+#[test]
+fn modes_and_capabilities_that_grant_rights_are_found_anywhere() {
+    let tree = GuardedTree::new();
+    install(&tree, 1);
+    tree.baseline();
+    tree.shell("chmod u+s usr/bin/tool; chmod o+w usr/bin/other usr/lib/systemd; mkdir -p srv/.a; cd srv/.a; cp /bin/true su; cp su b; chmod u+s su");
+    // This is CAP_SETUID in a vfs_cap_data of revision 2.
+    let capabilities = [0x0200_0001_u32, 1 << 7, 0, 0, 0].map(u32::to_le_bytes).concat();
+    rustix::fs::setxattr(
+        tree.path("/srv/.a/b"),
+        "security.capability",
+        &capabilities,
+        rustix::fs::XattrFlags::empty(),
+    )
+    .expect("root may set it");
+    let programs =
+        ["/srv/.a/b", "/srv/.a/su", "/usr/bin/other", PROGRAM].map(|path| format!("program-changed {path}"));
+    assert_eq!(found(&tree), [&["access-unexplained /usr/lib/systemd".into()], &programs[..]].concat());
+}
+
+#[test]
+fn the_script_of_an_accepted_job_is_watched_too() {
+    let mut tree = GuardedTree::new();
+    tree.shell("mkdir etc/cron.d");
+    tree.watch();
+    tree.write("/opt/settings", "A=1\n");
+    tree.write("/opt/job", "#!/bin/sh\n. /opt/settings\n");
+    tree.write("/var/log/job", "");
+    tree.shell("chmod +x opt/job; echo '@daily root /opt/job --log /var/log/job' >etc/cron.d/job");
+    tree.wait_finding("autostart-unexplained", "/opt/settings");
+    assert_eq!(
+        tree.json(&["accept", "--since", "1h", "--reason", "ours"])["accepted"].as_array().map(Vec::len),
+        Some(3)
+    );
+
+    tree.shell("echo a >>var/log/job; echo '# a note' >>opt/job; sed -i '1a /bin/true' opt/settings");
+    assert!(
+        lineage(&tree.wait_finding("autostart-unexplained", "/opt/settings")["author"])
+            .starts_with("sed < sh")
+    );
+    assert_eq!(found(&tree), ["autostart-unexplained /opt/settings"]);
+    tree.json(&["restore", "/opt/settings", "--yes"]);
+    assert_eq!((tree.read("/opt/settings"), found(&tree)), (b"A=1\n".into(), Vec::new()));
+}
+
+#[test]
+fn a_key_in_a_new_home_folder_has_an_author() {
+    let mut tree = GuardedTree::new();
+    tree.watch();
+    tree.shell("mkdir -p srv/bob; echo bob:x:1000:1000::/srv/bob:/bin/sh >>etc/passwd");
+    until("the account is recorded", LIMIT, || !tree.changes("/etc/passwd").is_empty());
+    tree.shell("mkdir srv/bob/.ssh; echo ssh-ed25519 AAAAinert a@b | tee srv/bob/.ssh/authorized_keys");
+    let key = tree.wait_finding("access-unexplained", "/srv/bob/.ssh/authorized_keys");
+    assert!(
+        key["text"].to_string().contains("a@b may log in as bob")
+            && lineage(&key["author"]).contains("sh < "),
+        "{key:#}"
+    );
+}

@@ -1,0 +1,129 @@
+//! Works out whether sshd accepts passwords (sshd_config(5)). The tests compare the answer with `sshd -T`.
+
+use crate::facts::{lines_of, ssh};
+use crate::path::HostPath;
+use crate::places::matches_name;
+use crate::tree::{MAX_CONTENT_BYTES, Root};
+
+pub const CONFIG: &str = "/etc/ssh/sshd_config";
+const MAX_FILES: usize = 100;
+/// Maximum number of `Match` blocks that are tried, and of options that are kept.
+const MAX_OPTIONS: usize = 1000;
+const KEYWORDS: [&str; 8] = [
+    "permitrootlogin",
+    "passwordauthentication",
+    "kbdinteractiveauthentication",
+    "usepam",
+    "authenticationmethods",
+    "port",
+    "allowusers",
+    "denyusers",
+];
+
+/// The options that decide about passwords, in the order in which sshd reads them.
+#[derive(Debug, Default)]
+pub struct Config {
+    /// The criteria of each `Match` block.
+    blocks: Vec<String>,
+    /// The block, the keyword and the value.
+    options: Vec<(Option<usize>, String, String)>,
+    files: usize,
+}
+
+fn lists_root(patterns: &str) -> bool {
+    let has = |prefix| {
+        patterns
+            .split([',', ' '])
+            .filter_map(|it| it.strip_prefix(prefix))
+            .any(|it| matches_name(it.split('@').next().unwrap_or(it), "root"))
+    };
+    has("") && !has("!")
+}
+
+impl Config {
+    /// Returns `None` if the host has no ssh server.
+    pub fn read(root: &Root) -> Option<Config> {
+        let (path, mut config) = (HostPath::new(CONFIG), Config::default());
+        root.metadata(&path).ok()?;
+        config.include(root, &path, None);
+        Some(config)
+    }
+
+    fn include(&mut self, root: &Root, path: &HostPath, mut block: Option<usize>) {
+        self.files += 1;
+        let content = if self.files > MAX_FILES {
+            Vec::new()
+        } else {
+            root.bytes(path, MAX_CONTENT_BYTES).unwrap_or_default()
+        };
+        for (keyword, value) in lines_of(&content).map(|line| ssh::option(&line)) {
+            let keyword = keyword.replace("challengeresponse", "kbdinteractive");
+            if keyword == "match" && self.blocks.len() < MAX_OPTIONS {
+                block = Some(self.blocks.len());
+                self.blocks.push(value.to_ascii_lowercase());
+            } else if keyword == "include" {
+                for pattern in
+                    value.split(' ').map(|it| HostPath::new(std::path::Path::new("/etc/ssh").join(it)))
+                {
+                    let (folder, name) = pattern.split();
+                    let mut files = if self.files > MAX_FILES {
+                        Vec::new()
+                    } else {
+                        root.list(&folder).unwrap_or_default()
+                    };
+                    files.retain(|file| {
+                        matches_name(name, file.split().1)
+                            && (name.starts_with('.') || !file.split().1.starts_with('.'))
+                    });
+                    files.sort();
+                    files.iter().for_each(|file| self.include(root, file, block));
+                }
+            } else if KEYWORDS.contains(&keyword.as_str()) && self.options.len() < MAX_OPTIONS {
+                self.options.push((block, keyword, value.to_ascii_lowercase()));
+            }
+        }
+    }
+
+    pub fn has_port(&self, port: u16) -> bool {
+        let ports = Vec::from_iter(
+            self.options
+                .iter()
+                .filter(|(_, keyword, _)| keyword == "port")
+                .flat_map(|(.., port)| port.parse::<u16>()),
+        );
+        ports.contains(&port) || ports.is_empty() && port == 22
+    }
+
+    /// Returns true if a password is enough for root, or for another user, from at least some addresses.
+    pub fn takes_password(&self, is_root: bool) -> bool {
+        // `None` means that the block applies to some connections.
+        let applies = |block: usize| match Vec::from_iter(self.blocks[block].split(' '))[..] {
+            ["all"] => Some(true),
+            ["user", users, ref rest @ ..] if is_root && (rest.is_empty() || !lists_root(users)) => {
+                Some(lists_root(users))
+            }
+            _ => None,
+        };
+        let optional = (0..self.blocks.len()).filter(|block| applies(*block).is_none());
+        optional.map(Some).chain([None]).any(|chosen| {
+            // The first value in a matching block wins, and then the first one outside the blocks.
+            let value = |keyword: &str, default| {
+                let mut all = self.options.iter().filter(|(_, name, _)| name == keyword);
+                let matched = all.clone().find(|(block, ..)| {
+                    block.is_some_and(|block| Some(block) == chosen || applies(block) == Some(true))
+                });
+                matched
+                    .or(all.find(|(block, ..)| block.is_none()))
+                    .map_or(default, |(.., value)| value.as_str())
+            };
+            let has_method = value("passwordauthentication", "yes") == "yes"
+                || value("kbdinteractiveauthentication", "yes") == "yes" && value("usepam", "no") == "yes";
+            let needs_key =
+                value("authenticationmethods", "any").split(' ').all(|list| list.contains("publickey"));
+            let admits_root = value("permitrootlogin", "") == "yes"
+                && lists_root(value("allowusers", "*"))
+                && !lists_root(&value("denyusers", "").replace('@', "?"));
+            has_method && !needs_key && (admits_root || !is_root)
+        })
+    }
+}

@@ -1,0 +1,90 @@
+//! Finds the damage of a file in its bytes, its mode and its last version.
+
+use super::{Context, fingerprint, programs};
+use crate::path::HostPath;
+use crate::places::{Grammar, Place, is_required};
+use crate::tree::HostFile;
+use holdfast_evidence::NulMap;
+use holdfast_guard_core::{Fact, FileHistory, FileState, FindingCode, Level};
+
+pub fn of(
+    host: Context<'_>,
+    place: &Place,
+    path: &HostPath,
+    file: Option<&HostFile>,
+    history: &FileHistory,
+) -> Vec<Fact> {
+    let is_needed = is_required(path) && history.states().any(|state| state.size > 0);
+    let Some(file) = file.filter(|file| file.state.size > 0) else {
+        let text = if file.is_some() { "the file has lost all its content" } else { "the file is gone" };
+        return Vec::from_iter(is_needed.then(|| damage(path, FindingCode::FileDamaged, text.into())));
+    };
+    let bytes = file
+        .content
+        .as_deref()
+        .and_then(|content| nuls(place, path, content).or_else(|| cut(host, path, content, history)));
+    bytes.into_iter().chain(loosened(host, place, path, &file.state, history)).collect()
+}
+
+fn damage(path: &HostPath, code: FindingCode, text: String) -> Fact {
+    Fact::new(code, fingerprint(path, &text), Level::Critical, text)
+}
+
+fn nuls(place: &Place, path: &HostPath, content: &[u8]) -> Option<Fact> {
+    let mut nuls = NulMap::default();
+    nuls.feed(0, content);
+    let first = nuls.runs.first()?;
+    // A folder may also hold programs and archives.
+    let is_text =
+        str::from_utf8(content).is_ok() && !content.starts_with(b"\x7fELF") && !has_archive(content);
+    if !is_required(path) && !place.grammar.is_crontab() && !is_text {
+        return None;
+    }
+    let line = content[..first.offset as usize].iter().filter(|byte| **byte == b'\n').count() as u64 + 1;
+    let consequence = if place.grammar.is_crontab() { "; cron may ignore the whole file" } else { "" };
+    let text = format!("{} NUL byte{}{consequence}", nuls.total, if nuls.total == 1 { "" } else { "s" });
+    Some(Fact { line: Some(line), ..damage(path, FindingCode::FileDamaged, text) })
+}
+
+/// Reports a needed file that ends in the middle of a line of an earlier version.
+fn cut(host: Context<'_>, path: &HostPath, content: &[u8], history: &FileHistory) -> Option<Fact> {
+    let state = host.state.filter(|_| is_required(path) && !content.ends_with(b"\n"))?;
+    let longer = history.states().filter(|earlier| earlier.size > content.len() as u64 + 1).last()?;
+    let rest = state.content(path, longer)?.strip_prefix(content)?.to_vec();
+    // A shorter host name is no damage.
+    (content.contains(&b'\n') && !rest.starts_with(b"\n"))
+        .then(|| damage(path, FindingCode::FileInvalid, "the file is cut off in the middle of a line".into()))
+}
+
+/// Reports a file that others may use since some earlier version. The modes in an unpacked bundle tell nothing.
+fn loosened(
+    host: Context<'_>,
+    place: &Place,
+    path: &HostPath,
+    now: &FileState,
+    history: &FileHistory,
+) -> Option<Fact> {
+    let in_home = host.homes.of(path).is_some_and(|home| home.as_str() != "/");
+    let is_loose = |file: &FileState| match place.grammar {
+        Grammar::SystemCrontab => file.mode & 0o022 != 0 || file.uid != 0,
+        Grammar::UserCrontab => file.mode & 0o022 != 0,
+        _ if in_home => file.mode & 0o002 != 0,
+        _ => programs::is_loose(file.mode, file.uid, file.gid, 0),
+    };
+    let is_public =
+        |file: &FileState| ["/etc/shadow", "/etc/gshadow"].contains(&path.as_str()) && file.mode & 0o004 != 0;
+    let is_new = |test: &dyn Fn(&FileState) -> bool| {
+        test(now) && history.states().any(|state| state.size > 0 && !test(state))
+    };
+    let consequence = if place.grammar.is_crontab() { ", so cron ignores it" } else { "" };
+    let text = match is_new(&is_loose) {
+        true => format!("other users may now write the file{consequence}"),
+        false => is_new(&is_public).then(|| "other users may now read the passwords' hashes".into())?,
+    };
+    Some(damage(path, FindingCode::FileInvalid, text))
+}
+
+/// Returns true for a script that carries an uncompressed tar archive, whose headers are padded with NUL bytes.
+fn has_archive(content: &[u8]) -> bool {
+    content.windows(6).any(|window| window == b"\0ustar")
+}

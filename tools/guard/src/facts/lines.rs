@@ -1,0 +1,342 @@
+//! The grammars in which a line by itself tells whether it is an effect. Each function names its manual page.
+
+use super::shell::{self, Use};
+use super::{Effect, Line, Source, accounts, all_lines, joined, lines_of};
+use crate::path::HostPath;
+use holdfast_guard_core::Level;
+
+/// Modules that hosts of VMs commonly load. The kernel's package may be outside the examined tree.
+const USUAL_MODULES: [&str; 22] = [
+    "kvm*",
+    "vhost*",
+    "vfio*",
+    "nbd",
+    "loop",
+    "tun",
+    "fuse",
+    "overlay",
+    "bridge",
+    "br_netfilter",
+    "bonding",
+    "8021q",
+    "openvswitch",
+    "vxlan",
+    "wireguard",
+    "nf_*",
+    "ip_vs*",
+    "dm_*",
+    "iscsi_tcp",
+    "nvme*",
+    "ipmi_*",
+    "softdog",
+];
+const NSS_SOURCES: [&str; 20] = [
+    "files",
+    "compat",
+    "db",
+    "dns",
+    "nis",
+    "systemd",
+    "resolve",
+    "myhostname",
+    "mymachines",
+    "mdns",
+    "mdns4",
+    "mdns_minimal",
+    "mdns4_minimal",
+    "ldap",
+    "sss",
+    "winbind",
+    "wins",
+    "libvirt",
+    "libvirt_guest",
+    "extrausers",
+];
+const NETWORK_TOOLS: [&str; 11] = [
+    "ip",
+    "ifconfig",
+    "route",
+    "bridge",
+    "brctl",
+    "ethtool",
+    "ovs-vsctl",
+    "iptables",
+    "ip6tables",
+    "tc",
+    "sleep",
+];
+
+pub fn has_any(line: &str, words: &[&str]) -> bool {
+    let line = line.to_ascii_lowercase();
+    words.iter().any(|word| line.contains(word))
+}
+
+/// Makes an effect of a line in which any path may be a program.
+fn naming(line: &Line) -> Effect {
+    let text = line.text.replace(['=', '"', '|', '^', ','], ";");
+    line.effect().running(&text)
+}
+
+/// Returns the lines for which `is_effect` holds. Some readers join a line that ends with a backslash to the next one
+/// and others do not, so both readings count.
+pub fn matching(content: &[u8], is_effect: impl Fn(&str) -> bool) -> Vec<Effect> {
+    let whole = Vec::from_iter(joined(lines_of(content)).into_iter().filter(|line| is_effect(&line.text)));
+    let is_covered =
+        |part: &Line| whole.iter().any(|line| line.text.contains(part.text.trim_end_matches('\\')));
+    let parts = lines_of(content)
+        .filter(|part| is_effect(&part.text) && (whole.len() > super::MAX_EFFECTS || !is_covered(part)));
+    whole.iter().map(naming).chain(parts.map(|part| naming(&part))).take(super::MAX_EFFECTS + 1).collect()
+}
+
+/// anacrontab(5)
+pub fn anacron(line: &str) -> bool {
+    let is_stock = |period| {
+        line.ends_with(&format!("run-parts --report /etc/cron.{period}"))
+            && line.split_whitespace().count() == 6
+    };
+    match line.split_once('=').filter(|(name, _)| !name.trim().contains([' ', '\t'])) {
+        Some((name, _)) => name != "HOME" && shell::environment(line) && line != "SHELL=/bin/sh",
+        None => !["daily", "weekly", "monthly"].into_iter().any(is_stock),
+    }
+}
+
+/// logrotate(8)
+pub fn logrotate(source: &Source<'_>) -> Vec<Effect> {
+    let (mut effects, mut in_script) = (Vec::new(), false);
+    for line in lines_of(source.content) {
+        let is_start =
+            has_any(&line.text, &["prerotate", "postrotate", "firstaction", "lastaction", "preremove"]);
+        match line.words()[..] {
+            ["endscript"] => in_script = false,
+            _ if in_script => effects.push(line.effect().running(&line.text)),
+            [_] if is_start => in_script = true,
+            ["include", "/etc/logrotate.d"] => {}
+            ["compresscmd" | "uncompresscmd", program]
+                if shell::is_system_folder(HostPath::new(program).split().0.as_str())
+                    && has_any(program, &["zip", "xz", "zstd"]) => {}
+            _ if is_start || has_any(&line.text, &["compresscmd"]) || line.text.starts_with("include") => {
+                in_script = is_start && !line.text.starts_with('/');
+                effects.push(naming(&line));
+            }
+            _ => {}
+        }
+    }
+    effects
+}
+
+/// tmpfiles.d(5)
+pub fn tmpfiles(line: &str) -> bool {
+    let words = Vec::from_iter(line.split_whitespace().map(|word| word.trim_matches(['"', '\''])));
+    let [kind, path, rest @ ..] = &words[..] else { return false };
+    let is_data =
+        HostPath::new(path).is_within_any(&[
+            "/run",
+            "/var/run",
+            "/var/log",
+            "/var/cache",
+            "/var/lib",
+            "/var/tmp",
+            "/tmp",
+            "/sys",
+            "/srv",
+        ]) && !has_any(path, &["..", "systemd", "udev", "dpkg", "uevent_helper", "modprobe", "/.", "*"]);
+    let is_setting = kind.starts_with('w') && path.starts_with("/proc/sys/") && !sysctl(&format!("{path}=|"));
+    let is_set_id = rest
+        .first()
+        .and_then(|mode| u32::from_str_radix(mode.trim_start_matches(['~', ':']), 8).ok())
+        .is_some_and(|mode| mode & 0o4000 != 0);
+    !kind.starts_with(['x', 'X', 'r', 'R']) && (is_set_id || !is_data && !is_setting)
+}
+
+/// sysusers.d(5)
+pub fn sysusers(line: &str) -> bool {
+    match Vec::from_iter(line.split_whitespace())[..] {
+        ["m", _, group, ..] => accounts::PRIVILEGED_GROUPS.contains(&group),
+        ["u" | "u!" | "g", name, id, ..] => {
+            name != "root"
+                && id
+                    .split(':')
+                    .any(|id| id.parse() == Ok(0_u32) || accounts::PRIVILEGED_GROUPS.contains(&id))
+        }
+        _ => false,
+    }
+}
+
+/// interfaces(5)
+pub fn interfaces(line: &str) -> bool {
+    let (key, rest) = line.split_once([' ', '\t']).unwrap_or_default();
+    let is_tool = |words: &Vec<String>| {
+        let (folder, name) =
+            words.first().map_or(("", ""), |word| word.rsplit_once('/').unwrap_or(("/bin", word)));
+        shell::is_system_folder(folder)
+            && NETWORK_TOOLS.contains(&name)
+            && !words.iter().any(|word| has_any(word, &["exec", "netns", "vrf", "batch", "modprobe"]))
+    };
+    match key {
+        "pre-up" | "up" | "post-up" | "pre-down" | "down" | "post-down" => {
+            !shell::simple_commands(rest.trim_end_matches("|| true"))
+                .is_some_and(|commands| commands.iter().all(is_tool))
+        }
+        "source" | "source-directory" => {
+            !rest.trim().trim_start_matches("/etc/network/").trim_end_matches(['/', '*']).eq("interfaces.d")
+                && !rest.trim().eq("/run/network/interfaces.d")
+        }
+        // ifupdown passes the values of options to a shell.
+        _ => key == "script" || line.contains(['`', ';']) || line.contains("$("),
+    }
+}
+
+/// rsyslog.conf(5), hosts_options(5), aliases(5), crypttab(5), smartd.conf(5) and mdadm.conf(5)
+pub fn service_hook(line: &str) -> bool {
+    let words = Vec::from_iter(line.split([' ', '\t', ':', '"', ',']).filter(|word| !word.is_empty()));
+    has_any(line, &["omprog", "improg", "mmexternal", "keyscript=", "-m exec", ":include:"])
+        || words
+            .iter()
+            .any(|word| ["spawn", "twist", "aclexec", "PROGRAM"].contains(word) || word.starts_with("^/"))
+        || words.iter().any(|word| word.starts_with('|') && !word.starts_with("|/dev/"))
+}
+
+/// udev(7)
+pub fn udev(line: &str) -> bool {
+    let line = line.replace([' ', '\t'], "");
+    let opens_disk = has_any(&line, &["block", "\"sd", "\"nvme", "\"vd", "\"mem"])
+        && (line.contains("666\"") || line.contains("OWNER"));
+    opens_disk
+        || ["RUN=", "RUN+=", "RUN:=", "RUN{p", "PROGRAM", "IMPORT{program", "_WANTS}", "REMOVE_CMD"]
+            .iter()
+            .any(|key| line.contains(key))
+}
+
+/// modprobe.d(5)
+pub fn modprobe(line: &str) -> bool {
+    match Vec::from_iter(line.split_whitespace())[..] {
+        ["install", _, "/bin/true" | "/bin/false" | "/usr/bin/true" | "/usr/bin/false"] => false,
+        [command, ..] => ["install", "remove"].contains(&command),
+        [] => false,
+    }
+}
+
+/// modules-load.d(5)
+pub fn modules(source: &Source<'_>) -> Vec<Effect> {
+    matching(source.content, |line| {
+        let name = line.split_whitespace().next().unwrap_or_default().replace('-', "_");
+        let is_usual = USUAL_MODULES.iter().any(|usual| crate::places::matches_name(usual, &name));
+        !line.starts_with(';') && !is_usual && !source.host.database.has_module(&name)
+    })
+}
+
+/// sysctl.d(5) and core(5)
+pub fn sysctl(line: &str) -> bool {
+    let Some((key, value)) = line.split_once('=').filter(|_| !line.starts_with(';')) else { return false };
+    let is_pattern = key.contains(['*', '?', '[']) && !key.trim_start_matches('-').starts_with("net");
+    (key.contains("core_pattern") || is_pattern) && value.contains('|')
+        || (is_pattern || has_any(key, &["modprobe", "hotplug", "poweroff_cmd", "binfmt_misc"]))
+            && value.contains(['/', '|'])
+}
+
+/// ld.so(8)
+pub fn preload(source: &Source<'_>) -> Vec<Effect> {
+    let effect = |line: Line| {
+        let libraries = line.text.split([' ', '\t', ':']).filter(|word| word.starts_with('/'));
+        Effect {
+            uses: libraries.map(|path| Use::Read(path.into())).collect(),
+            ..line.effect().at(Level::Critical)
+        }
+    };
+    lines_of(source.content).map(effect).collect()
+}
+
+/// ldconfig(8)
+pub fn library_path(line: &str) -> bool {
+    let is_system = HostPath::new(line).is_within_any(&[
+        "/lib",
+        "/lib32",
+        "/lib64",
+        "/usr/lib",
+        "/usr/lib32",
+        "/usr/lib64",
+    ]);
+    let is_local = line
+        .strip_prefix("/usr/local/lib")
+        .is_some_and(|rest| rest.is_empty() || rest.ends_with("-linux-gnu"));
+    line != "include /etc/ld.so.conf.d/*.conf" && (!is_system && !is_local || line.contains("/."))
+}
+
+/// nsswitch.conf(5)
+pub fn nsswitch(line: &str) -> bool {
+    let sources = line.split('#').next().and_then(|line| line.split_once(':')).unwrap_or_default().1;
+    let mut words = sources
+        .split('[')
+        .flat_map(|part| part.split_once(']').map_or(part, |(_, rest)| rest).split_whitespace());
+    words.any(|source| !NSS_SOURCES.contains(&source))
+}
+
+/// git-config(1) and vim(1)
+pub fn tool_hook(line: &str) -> bool {
+    let is_plain_editor =
+        |(key, value): (&str, &str)| !shell::is_code_variable(&key.trim().to_ascii_uppercase(), value.trim());
+    let hooks = [
+        "hookspath",
+        "fsmonitor",
+        "sshcommand",
+        "system(",
+        "systemlist(",
+        "job_start",
+        "silent !",
+        "silent! !",
+        ":!",
+        "* !",
+        "=!",
+        "= !",
+        "= \"!",
+    ];
+    !line.starts_with(['"', ';'])
+        && (line.starts_with('!')
+            || has_any(line, &hooks)
+            || line
+                .split_once('=')
+                .is_some_and(|pair| has_any(pair.0, &["pager", "editor"]) && !is_plain_editor(pair)))
+}
+
+/// apt.conf(5). A list goes on over several lines, so every string in a file with a hook is an effect.
+pub fn apt(source: &Source<'_>) -> Vec<Effect> {
+    let is_comment = |line: &Line| {
+        line.text.starts_with("//") || line.text.starts_with('#') && !line.text.starts_with("#include")
+    };
+    let lines = Vec::from_iter(all_lines(source.content).filter(|line| !is_comment(line)));
+    let hooks = [
+        "invoke",
+        "pre-install-pkgs",
+        "hooks",
+        "bin",
+        "auto-detect",
+        "autodetect",
+        "#include",
+        "compressor",
+        "rootdir",
+        "etc::",
+        "gpgv",
+        "dpkg::path",
+    ];
+    let names_hook = |line: &Line| {
+        has_any(&String::from_iter(line.text.split('"').step_by(2)).replace("Binary", ""), &hooks)
+            || has_any(&line.text, &["invoke"])
+    };
+    let is_unsigned = |line: &Line| {
+        has_any(&line.text, &["unauthenticated", "allowinsecure"])
+            && !has_any(&line.text, &["false", "\"0\"", "\"no\""])
+    };
+    let has_hook = lines.iter().any(names_hook);
+    let effects = lines.iter().filter(|line| {
+        is_unsigned(line) || has_hook && (names_hook(line) || line.text.starts_with(['"', '{']))
+    });
+    effects.map(naming).collect()
+}
+
+/// sources.list(5)
+pub fn apt_source(line: &str) -> bool {
+    has_any(
+        &line.replace([' ', '\t'], ""),
+        &["trusted=yes", "trusted:yes", "allow-insecure=yes", "allow-insecure:yes"],
+    )
+}

@@ -1,0 +1,94 @@
+//! The effects of PAM's configuration (pam.conf(5), pam-auth-update(8)).
+
+use super::shell::Use;
+use super::{Effect, Line, Source, joined, lines_of, packaged};
+use std::collections::BTreeSet;
+
+/// Modules that only refuse, count or set limits.
+const RESTRICTING_MODULES: [&str; 13] = [
+    "deny",
+    "faillock",
+    "faildelay",
+    "pwquality",
+    "pwhistory",
+    "access",
+    "time",
+    "limits",
+    "umask",
+    "nologin",
+    "wheel",
+    "mkhomedir",
+    "lastlog",
+];
+
+/// Returns a rule's words. pam-auth-update computes the lengths of jumps, so they are all alike here.
+fn normal(words: &[&str]) -> String {
+    let text = words.join(" ").replace("=end", "=1");
+    let (control, rest) = text.split_once(']').unwrap_or(("", &text));
+    let control = control.replace(|c: char| ('1'..='9').contains(&c), "1");
+    format!("{control} {rest}").trim().to_owned()
+}
+
+/// Returns the rules of the packaged profiles, from which the files common-* are generated.
+fn profile_rules(source: &Source<'_>) -> BTreeSet<String> {
+    let profiles = source
+        .host
+        .database
+        .templates("pam-configs")
+        .iter()
+        .filter_map(|path| packaged(source.host, path)?.content);
+    let mut rules = BTreeSet::new();
+    for profile in profiles {
+        let mut step = String::new();
+        for line in lines_of(&profile) {
+            match line.text.split_once(':').filter(|(field, _)| !field.contains([' ', '\t'])) {
+                Some((field, _)) => step = field.split('-').next().unwrap_or_default().to_lowercase(),
+                None => _ = rules.insert(normal(&[&[step.as_str()], &line.words()[..]].concat())),
+            }
+        }
+    }
+    rules
+}
+
+pub fn effects(source: &Source<'_>) -> Vec<Effect> {
+    let (name, mut effects) = (source.path.split().1, Vec::new());
+    let generated = if name.starts_with("common-") { profile_rules(source) } else { BTreeSet::new() };
+    let (mut has_denied, mut lines) = (false, joined(lines_of(source.content)));
+    lines.iter_mut().for_each(|line| line.text.truncate(line.text.find('#').unwrap_or(line.text.len())));
+    for line in &lines {
+        let (words, rule) = (line.words(), normal(&line.words()));
+        let step = words.first().map(|step| step.trim_start_matches('-').to_lowercase()).unwrap_or_default();
+        let module = words
+            .iter()
+            .find_map(|word| word.strip_suffix(".so"))
+            .map(|name| name.strip_prefix("pam_").unwrap_or("/"));
+        let is_required = words.get(1).is_some_and(|control| ["required", "requisite"].contains(control));
+        has_denied |= step == "auth" && is_required && module == Some("deny");
+        let is_harmless = match module {
+            None => {
+                matches!(words[..], ["@include", file] if file.starts_with("common-") && !file.contains('/'))
+            }
+            // The usual stack jumps over pam_deny if the password was right.
+            Some("permit") if step == "auth" => has_denied && is_required,
+            Some("permit") => name.starts_with("common-"),
+            Some("unix") if step == "password" => true,
+            Some(module) => {
+                is_required && RESTRICTING_MODULES.contains(&module) && !words.contains(&"trust")
+                    || step == "session" && RESTRICTING_MODULES.contains(&module)
+            }
+        };
+        if !is_harmless {
+            effects.push(Effect {
+                is_stock: generated.contains(&rule),
+                uses: uses(line),
+                ..line.effect_of(rule)
+            });
+        }
+    }
+    effects
+}
+
+/// Returns the module, the program of pam_exec, or the included file that a rule names by its path.
+fn uses(line: &Line) -> Vec<Use> {
+    line.words().into_iter().filter(|word| word.starts_with('/')).map(|path| Use::Read(path.into())).collect()
+}

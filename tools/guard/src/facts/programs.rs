@@ -1,0 +1,304 @@
+//! Judges programs and libraries by the package database, and by the rights that their modes grant.
+//!
+//! dpkg records no modes, so the set-id programs and capabilities of Debian are listed here.
+
+use super::accounts::FIRST_USER_ID;
+use super::{Context, fingerprint};
+use crate::packages::{DOCUMENT_FOLDERS, Database, Shipped};
+use crate::path::HostPath;
+use crate::places::{Grammar, Place, is_backup};
+use crate::tree::HostFile;
+use holdfast_guard_core::{Fact, FindingCode, Level};
+
+pub const CAPABILITIES: &str = "security.capability";
+const SET_UID_PROGRAMS: [&str; 33] = [
+    "at",
+    "chfn",
+    "chsh",
+    "gpasswd",
+    "mount",
+    "umount",
+    "newgrp",
+    "passwd",
+    "su",
+    "sudo",
+    "doas",
+    "pkexec",
+    "ksu",
+    "fusermount",
+    "fusermount3",
+    "newuidmap",
+    "newgidmap",
+    "ntfs-3g",
+    "mount.nfs",
+    "mount.cifs",
+    "exim4",
+    "pppd",
+    "procmail",
+    "ping",
+    "ssh-keysign",
+    "dbus-daemon-launch-helper",
+    "polkit-agent-helper-1",
+    "dmcrypt-get-device",
+    "lxc-user-nic",
+    "qemu-bridge-helper",
+    "spice-client-glib-usb-acl-helper",
+    "Xorg.wrap",
+    "chrome-sandbox",
+];
+const SET_GID_PROGRAMS: [&str; 22] = [
+    "at",
+    "chage",
+    "crontab",
+    "expiry",
+    "ssh-agent",
+    "unix_chkpwd",
+    "pam_extrausers_chkpwd",
+    "wall",
+    "write",
+    "write.ul",
+    "bsd-write",
+    "utempter",
+    "postdrop",
+    "postqueue",
+    "dotlockfile",
+    "dotlock.mailutils",
+    "lockfile",
+    "procmail",
+    "mutt_dotlock",
+    "plocate",
+    "mlocate",
+    "Xorg.wrap",
+];
+/// Programs to which their packages give capabilities for the network.
+const CAPABLE_PROGRAMS: [&str; 8] = [
+    "ping",
+    "arping",
+    "clockdiff",
+    "fping",
+    "mtr-packet",
+    "traceroute6.iputils",
+    "dumpcap",
+    "gst-ptp-helper",
+];
+/// CAP_NET_BIND_SERVICE, CAP_NET_ADMIN, CAP_NET_RAW and CAP_SYS_NICE (capabilities(7)).
+const NETWORK_CAPABILITIES: u32 = 1 << 10 | 1 << 12 | 1 << 13 | 1 << 23;
+const CODE_ENDINGS: [&str; 12] =
+    [".so", ".ko", ".ko.xz", ".ko.zst", ".ko.gz", ".py", ".pth", ".pm", ".pl", ".sh", ".bash", ".lua"];
+/// The folders whose files are read as code, whatever their names are.
+const SOURCED_FOLDERS: [&str; 4] = [
+    "/usr/lib/lsb/init-functions.d",
+    "/usr/share/bash-completion",
+    "/usr/share/zsh",
+    "/usr/share/initramfs-tools",
+];
+
+/// Returns true if ordinary users may write a file or folder. `owner` owns the tree, which a user may have unpacked.
+pub fn is_loose(mode: u32, uid: u32, gid: u32, owner: u32) -> bool {
+    mode & 0o002 != 0
+        || uid != owner && uid >= FIRST_USER_ID
+        || mode & 0o020 != 0 && owner == 0 && gid >= FIRST_USER_ID
+}
+
+/// Returns true for a path at which only packages install code.
+pub fn is_territory(path: &HostPath) -> bool {
+    match path.names()[..] {
+        ["usr", "local" | "src", ..] | ["boot", "grub" | "efi" | "firmware", ..] => false,
+        [top, ..] => ["usr", "boot"].contains(&top),
+        [] => false,
+    }
+}
+
+fn has_code_name(path: &HostPath) -> bool {
+    let name = path.split().1;
+    CODE_ENDINGS.iter().any(|ending| name.ends_with(ending))
+        || name.contains(".so.")
+        || path.is_within_any(&SOURCED_FOLDERS)
+}
+
+/// Returns true for a path in /etc from which some package may run programs, although no place lists it.
+fn is_hook(database: &Database, path: &HostPath) -> bool {
+    let (folder, name) = path.split();
+    let is_hook_folder = folder.as_str().ends_with(".d")
+        || folder.as_str().contains("hooks") && !folder.as_str().contains("/.");
+    path.is_within_any(&["/etc"])
+        && !is_backup(name)
+        && Place::of(path).is_none()
+        && (is_hook_folder || database.shipped(path).is_some())
+}
+
+/// Returns true if a regular file may have a fact, although its checksum is right or it has none.
+pub fn needs_look(database: &Database, path: &HostPath, is_executable: bool, is_loose: bool) -> bool {
+    match database.shipped(path) {
+        _ if database.packages.is_empty() => false,
+        Some(Shipped::File(_)) => is_loose && is_territory(path),
+        _ if is_territory(path) => is_executable || has_code_name(path) || Place::of(path).is_some(),
+        _ => is_executable && is_hook(database, path),
+    }
+}
+
+/// Returns true if a symbolic link may have a fact. `target` resolves it.
+pub fn link_needs_look(database: &Database, path: &HostPath, target: impl FnOnce() -> HostPath) -> bool {
+    let is_read = || Place::of(path).is_some_and(|place| !matches!(place.grammar, Grammar::Binary));
+    !database.packages.is_empty()
+        && (is_territory(path) && !is_document(path) || is_hook(database, path))
+        && (is_read() || database.shipped(&target()).is_none())
+}
+
+fn is_document(path: &HostPath) -> bool {
+    matches!(path.names()[..], ["usr", "share", folder, ..] if DOCUMENT_FOLDERS.contains(&folder))
+}
+
+/// Returns the facts about a file as a program. `is_read` is true if a grammar judges its content.
+pub fn facts(host: Context<'_>, path: &HostPath, file: &HostFile, is_read: bool) -> Vec<Fact> {
+    let (database, state) = (host.database, &file.state);
+    let is_intact = |path| database.md5(path).is_some_and(|md5| state.md5 == Some(md5));
+    let is_executable = state.mode & 0o111 != 0;
+    let is_code = is_executable || has_code_name(path);
+    let fact = |level, text: String, identity: &str, remedy: Option<String>| Fact {
+        remedy,
+        programs: Vec::new(),
+        ..Fact::new(
+            FindingCode::ProgramChanged,
+            fingerprint(path, &format!("{text} {identity}")),
+            level,
+            text,
+        )
+    };
+    let package = database.package(path);
+    let of_content = match database.shipped(path) {
+        Some(Shipped::File(_)) if is_intact(path) => None,
+        Some(Shipped::File(_) | Shipped::Forged) => {
+            let is_data = is_document(path)
+                || !is_territory(path)
+                || path.split().1.ends_with(".cache")
+                || path.split().1.starts_with("modules.");
+            let level = if is_code {
+                Level::Critical
+            } else if is_data && !is_read {
+                Level::Note
+            } else {
+                Level::Warning
+            };
+            Some((
+                level,
+                format!("the file is not as the package {} shipped it", package.map_or("", |it| &it.name)),
+            ))
+        }
+        _ if is_read || is_intact(path) || database.packages.is_empty() => None,
+        _ => unpackaged(host, path, file, is_code),
+    };
+    let remedy = package
+        .filter(|_| database.shipped(path) != Some(Shipped::Listed))
+        .map(|package| package.reinstall());
+    let of_content = of_content.map(|(level, text)| fact(level, text, &state.sha256, remedy));
+    // A link has no mode of its own, and the set-id bits of a configuration file mean nothing.
+    let of_mode = rights(host, path, file, is_intact(path) || database.packages.is_empty()).filter(|_| {
+        file.target.is_none() && (!is_read || is_binary(file) || database.shipped(path).is_some())
+    });
+    let of_mode = of_mode.map(|(level, text, identity)| {
+        fact(
+            level,
+            text.into(),
+            &identity,
+            Some("take that right away with chmod, chown or setcap -r".into()),
+        )
+    });
+    of_content.into_iter().chain(of_mode).collect()
+}
+
+fn is_binary(file: &HostFile) -> bool {
+    file.content.as_ref().is_none_or(|content| content.starts_with(b"\x7fELF"))
+}
+
+fn unpackaged(host: Context<'_>, path: &HostPath, file: &HostFile, is_code: bool) -> Option<(Level, String)> {
+    let (database, (folder, name)) = (host.database, path.split());
+    let is_alternative = file.target.as_ref().is_some_and(|target| database.md5(target).is_some());
+    let is_script =
+        is_binary(file) || file.content.as_ref().is_some_and(|content| content.starts_with(b"#!"));
+    let is_on_path = ["bin", "sbin"].contains(&folder.split().1) && host.homes.place(path).is_some();
+    let has_library = || {
+        ["x86_64", "aarch64"]
+            .iter()
+            .any(|cpu| database.shipped(&HostPath::new(format!("/usr/lib/{cpu}-linux-gnu/{name}"))).is_some())
+    };
+    let is_shadow = match is_on_path {
+        true => {
+            database.has_program(name)
+                && file
+                    .target
+                    .as_ref()
+                    .is_none_or(|target| !is_alternative || !target.split().1.starts_with(name))
+        }
+        false => folder.as_str() == "/usr/local/lib" && has_library(),
+    };
+    let (level, text) = match () {
+        () if !is_code => return None,
+        () if is_shadow && !is_territory(path) => {
+            (Level::Warning, "this file takes the place of a packaged one with the same name")
+        }
+        () if is_alternative => return None,
+        () if is_territory(path) || folder.as_str() == "/etc/alternatives" => {
+            (Level::Warning, "no package has shipped this program or library")
+        }
+        () if is_script && is_hook(database, path) => {
+            (Level::Warning, "a service may run this program, which no package has shipped in this form")
+        }
+        () if is_on_path && path.is_within_any(&["/usr/local"]) => {
+            (Level::Note, "no package has shipped this program, and nothing starts it by itself")
+        }
+        () => return None,
+    };
+    Some((level, text.into()))
+}
+
+/// Returns the level, the description and the identity of an unusual right that a file's mode grants.
+fn rights(
+    host: Context<'_>,
+    path: &HostPath,
+    file: &HostFile,
+    is_packaged: bool,
+) -> Option<(Level, &'static str, String)> {
+    let (state, name) = (&file.state, path.split().1);
+    let is_known = |names: &[&str]| is_packaged && is_territory(path) && names.contains(&name);
+    let identity = format!(
+        "{:o} {}:{} {} {:?}",
+        state.mode,
+        state.uid,
+        state.gid,
+        state.sha256,
+        state.xattrs.get(CAPABILITIES)
+    );
+    // The permitted set's two words are at the offsets 4 and 12 of vfs_cap_data.
+    let is_for_network = |data: &Vec<u8>| matches!(data.as_chunks().0, [_, low, _, [0, 0, 0, 0], ..] if u32::from_le_bytes(*low) & !NETWORK_CAPABILITIES == 0);
+    let owner = || {
+        host.tree
+            .metadata(&HostPath::new("/etc"))
+            .ok()
+            .flatten()
+            .map_or(0, |about| std::os::unix::fs::MetadataExt::uid(&about))
+    };
+    let (level, text) = if state.mode & 0o4000 != 0 && state.mode & 0o111 != 0 && !is_known(&SET_UID_PROGRAMS)
+    {
+        (
+            if state.uid == 0 { Level::Critical } else { Level::Warning },
+            "this program runs with the rights of its owner (set-user-ID)",
+        )
+    } else if state.mode & 0o2010 == 0o2010 && !is_known(&SET_GID_PROGRAMS) {
+        (Level::Warning, "this program runs with the rights of its group (set-group-ID)")
+    } else if state
+        .xattrs
+        .get(CAPABILITIES)
+        .is_some_and(|data| !(is_known(&CAPABLE_PROGRAMS) && is_for_network(data)))
+    {
+        (Level::Warning, "this program has capabilities, which are parts of root's rights")
+    } else if matches!(host.database.shipped(path), Some(Shipped::File(_)))
+        && is_territory(path)
+        && is_loose(state.mode, state.uid, state.gid, owner())
+    {
+        (Level::Warning, "ordinary users may change this packaged file")
+    } else {
+        return None;
+    };
+    Some((level, text, identity))
+}

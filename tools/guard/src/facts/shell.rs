@@ -1,0 +1,329 @@
+//! Reads shell commands as far as that is possible without a shell (sh(1), bash(1)).
+//!
+//! A line of a start-up file is an effect unless it is known to be harmless.
+
+use super::{Effect, Source, lines_of};
+use crate::packages::Database;
+use crate::path::HostPath;
+use crate::places::{Grammar, Place};
+
+const SYSTEM_FOLDERS: [&str; 4] = ["/bin", "/sbin", "/usr/bin", "/usr/sbin"];
+const LOCAL_FOLDERS: [&str; 4] = ["/usr/local/bin", "/usr/local/sbin", "/usr/games", "/usr/local/games"];
+const TEMPORARY_FOLDERS: [&str; 4] = ["/tmp", "/var/tmp", "/dev/shm", "/run/shm"];
+/// Programs that start their argument.
+const WRAPPERS: [&str; 9] = ["nice", "ionice", "nohup", "setsid", "env", "exec", "sudo", "timeout", "time"];
+/// Programs that read their argument as code. A version may follow the name.
+const INTERPRETERS: [&str; 11] =
+    [".", "source", "sh", "bash", "dash", "zsh", "python", "perl", "ruby", "php", "node"];
+const KEYWORDS: [&str; 9] = ["if", "then", "else", "elif", "fi", "do", "done", "esac", "!"];
+/// Commands that run nothing, as long as their line has no redirection and no substitution.
+const HARMLESS_COMMANDS: [&str; 14] = [
+    "umask", "ulimit", "shopt", "set", "setopt", "unset", "unalias", "echo", "test", "[", "true", ":",
+    "mesg", "stty",
+];
+/// Lines that Debian's .bashrc offers as comments.
+const OFFERED_LINES: [&str; 2] = [r#"eval "$(dircolors)""#, r#"eval "$(dircolors -b)""#];
+/// Variables that load or run code, whatever their value is. `*` stands for any text.
+const CODE_VARIABLES: [&str; 27] = [
+    "LD_*",
+    "BASH_ENV",
+    "BASH_FUNC*",
+    "ENV",
+    "ZDOTDIR",
+    "IFS",
+    "HOME",
+    "PYTHONPATH",
+    "PYTHONSTARTUP",
+    "PYTHONHOME",
+    "PERL5*",
+    "PERLLIB",
+    "RUBYOPT",
+    "RUBYLIB",
+    "NODE_OPTIONS",
+    "NODE_PATH",
+    "JAVA_TOOL_OPTIONS",
+    "GCONV_PATH",
+    "LESSOPEN",
+    "LESSCLOSE",
+    "OPENSSL_CONF",
+    "APT_CONFIG",
+    "GIT_CONFIG*",
+    "GIT_EXEC_PATH",
+    "SYSTEMD_UNIT_PATH",
+    "SYSTEMD_GENERATOR_PATH",
+    "VIMINIT",
+];
+/// Variables that hold a command.
+const COMMAND_VARIABLES: [&str; 12] = [
+    "*EDITOR",
+    "VISUAL",
+    "*PAGER",
+    "SHELL",
+    "BROWSER",
+    "*ASKPASS",
+    "GIT_SSH",
+    "DAEMON",
+    "*_COMMAND",
+    "*_CMD",
+    "*_SCRIPT",
+    "*_HOOK",
+];
+const HARMLESS_VALUES: [&str; 12] =
+    ["", "vi", "vim", "nvim", "nano", "emacs", "mcedit", "less", "more", "cat", "bash", "history -a"];
+/// Arguments of the kernel that start a program.
+const KERNEL_ARGUMENTS: [&str; 6] =
+    ["init=", "systemd.run", "debug-shell", "debug_shell", "systemd.setenv", "LD_PRELOAD"];
+
+/// The way in which a command uses a path.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Use {
+    /// The file is read as code or as configuration.
+    Read(String),
+    Run(String),
+    /// The file is an argument, which may be a program or data.
+    Named(String),
+}
+
+pub fn is_system_folder(folder: &str) -> bool {
+    SYSTEM_FOLDERS.contains(&folder)
+}
+
+/// Returns true for a folder of Debian's own PATH.
+pub fn is_standard_folder(folder: &str) -> bool {
+    is_system_folder(folder) || LOCAL_FOLDERS.contains(&folder)
+}
+
+fn base_name(word: &str) -> &str {
+    word.rsplit('/').next().unwrap_or(word)
+}
+
+fn is_interpreter(word: &str) -> bool {
+    word == "."
+        || INTERPRETERS.contains(&base_name(word).trim_end_matches(|c: char| c.is_ascii_digit() || c == '.'))
+}
+
+/// Returns the program and the arguments of each command in a line, without its redirections.
+fn commands(line: &str) -> Vec<Vec<Use>> {
+    let line =
+        line.replace(">&", ">").replace(['"', '\''], " ").replace("${HOME}", "~").replace("$HOME", "~");
+    let command = |text: &str| {
+        let (mut uses, mut is_read) = (Vec::new(), false);
+        for word in text.split(['<', '>']).next().unwrap_or_default().split_whitespace() {
+            let is_prefix = word.contains('=')
+                || word.starts_with(|c: char| c == '-' || c.is_ascii_digit())
+                || KEYWORDS.contains(&word)
+                || WRAPPERS.contains(&base_name(word));
+            if !uses.is_empty() || word.contains('=') {
+                let value = word.rsplit('=').next().unwrap_or(word).to_owned();
+                if !uses.is_empty() {
+                    uses.push(Use::Named(value));
+                }
+            } else if is_interpreter(word)
+                && (!word.contains('/') || is_system_folder(word.rsplit_once('/').unwrap_or_default().0))
+            {
+                is_read = true;
+            } else if !is_prefix {
+                uses.push(if is_read { Use::Read(word.into()) } else { Use::Run(word.into()) });
+            }
+        }
+        uses
+    };
+    line.split([';', '|', '&', '(', ')', '{', '}', '`']).map(command).collect()
+}
+
+fn programs(line: &str) -> impl Iterator<Item = String> {
+    commands(line).into_iter().flatten().filter_map(|used| match used {
+        Use::Read(word) | Use::Run(word) => Some(word),
+        Use::Named(_) => None,
+    })
+}
+
+/// Returns the files that a line names by their whole path.
+pub fn uses(line: &str) -> impl Iterator<Item = Use> {
+    commands(line).into_iter().flatten().filter(|used| {
+        let (Use::Read(word) | Use::Run(word) | Use::Named(word)) = used;
+        (word.starts_with('/') || word.starts_with("~/"))
+            && !word.contains(['$', '*', '%'])
+            && !word.ends_with('/')
+    })
+}
+
+/// Returns a program of the line together with the reason why no administrator would keep it at its path.
+pub fn suspicion(line: &str) -> Option<(String, &'static str)> {
+    programs(line).filter(|word| word.starts_with('/')).find_map(|word| {
+        let path = HostPath::new(&word);
+        let is_disguised = path.as_str().starts_with("/etc/cron.")
+            && Place::of(&path)
+                .is_some_and(|place| matches!(place.grammar, Grammar::Program) && !place.is_read(&path));
+        match path.is_within_any(&TEMPORARY_FOLDERS) {
+            true => Some((word, ", from a temporary folder")),
+            false => is_disguised
+                .then_some((word, ", which hides among the periodic jobs under a name that run-parts skips")),
+        }
+    })
+}
+
+/// Returns the program that describes a command, and a remark on it. The arguments may be secret, and so may
+/// everything that needs a shell to read.
+pub fn describe(command: &str) -> (String, &'static str) {
+    let public = Vec::from_iter(programs(
+        command.split(['"', '\'', '\\', '%', '$', '#', '`']).next().unwrap_or_default(),
+    ));
+    let first = public.iter().find(|word| !["cd", "test", "[", "command"].contains(&word.as_str()));
+    let (program, why) =
+        suspicion(command).map_or((first.cloned(), ""), |(program, why)| (Some(program), why));
+    (program.filter(|word| public.contains(word)).unwrap_or("a command".into()), why)
+}
+
+/// Splits a line into commands and their words, without quotes. Returns `None` if the line redirects, substitutes a
+/// command, or goes on in the next line.
+pub fn simple_commands(line: &str) -> Option<Vec<Vec<String>>> {
+    let (mut commands, mut words, mut word, mut quote) = (Vec::new(), Vec::new(), None::<String>, None);
+    let mut chars = line.chars().peekable();
+    while let Some(c) = chars.next() {
+        match (quote, c) {
+            (Some(open), _) if c == open => quote = None,
+            (Some('\''), _) => word.get_or_insert_default().push(c),
+            (_, '`') | (None, '<' | '>' | '(' | ')' | '|' | '&') => return None,
+            (_, '$')
+                if chars
+                    .peek()
+                    .is_some_and(|next| "([".contains(*next) || quote.is_none() && *next == '\'') =>
+            {
+                return None;
+            }
+            (_, '\\') => word.get_or_insert_default().extend([c, chars.next()?]),
+            (None, '\'' | '"') => (quote, _) = (Some(c), word.get_or_insert_default()),
+            (None, '#') if word.is_none() => break,
+            (None, ' ' | '\t' | ';') => {
+                words.extend(word.take());
+                commands.extend((c == ';').then(|| std::mem::take(&mut words)));
+            }
+            _ => word.get_or_insert_default().push(c),
+        }
+    }
+    words.extend(word);
+    commands.push(words);
+    // Some expansions assign a variable, or run the code in one.
+    let expands = |word: &String| {
+        word.split("${")
+            .skip(1)
+            .any(|rest| rest.split('}').next().is_some_and(|inner| inner.contains(['=', '@', '!', '['])))
+    };
+    Some(commands).filter(|commands| quote.is_none() && !commands.iter().flatten().any(expands))
+}
+
+/// Returns true if a variable with this value changes which code runs.
+pub fn is_code_variable(name: &str, value: &str) -> bool {
+    let is_one_of =
+        |patterns: &[&str]| patterns.iter().any(|pattern| crate::places::matches_name(pattern, name));
+    let is_plain_command = |value: &str| {
+        let (folder, name) = value.rsplit_once('/').unwrap_or(("/bin", value));
+        is_system_folder(folder) && HARMLESS_VALUES.contains(&name)
+    };
+    match name {
+        _ if ["$(", "`", r"\044", r"\140"].iter().any(|code| value.contains(code))
+            || is_one_of(&CODE_VARIABLES) =>
+        {
+            true
+        }
+        "PATH" => !is_harmless_path(value),
+        "SSHD_OPTS" => value.contains("-o") || value.contains("-f"),
+        _ if name.starts_with("GRUB_CMDLINE") => {
+            KERNEL_ARGUMENTS.iter().any(|argument| value.contains(argument))
+        }
+        _ if is_one_of(&COMMAND_VARIABLES) => !is_plain_command(value),
+        // The options of a service may name a program.
+        _ => {
+            is_one_of(&["*OPTS", "*OPTIONS", "*ARGS"])
+                && TEMPORARY_FOLDERS.iter().any(|folder| value.contains(&format!("{folder}/")))
+        }
+    }
+}
+
+/// Returns true if no folder of a PATH can take the place of the system's programs.
+fn is_harmless_path(value: &str) -> bool {
+    let value = value.replace("${PATH}", "$PATH").replace("${HOME}", "~").replace("$HOME", "~");
+    let mut is_behind = false;
+    value.split(':').all(|folder| {
+        is_behind |= ["$PATH", "/usr/bin"].contains(&folder);
+        let is_appended = is_behind
+            && folder.starts_with(['/', '~'])
+            && !HostPath::new(folder).is_within_any(&TEMPORARY_FOLDERS);
+        is_appended || is_standard_folder(folder) || ["$PATH", "~/bin", "~/.local/bin"].contains(&folder)
+    })
+}
+
+/// Returns the name and the value of an assignment.
+fn assignment(word: &str) -> Option<(&str, &str)> {
+    let (name, value) = word.split_once('=')?;
+    let name = name.trim_end_matches('+');
+    (!name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_'))
+        .then_some((name, value))
+}
+
+/// Returns true if an alias only adds options to a command, or has a name that no command has.
+fn is_harmless_alias(database: &Database, word: &str) -> bool {
+    let Some((name, value)) = word.split_once('=') else { return true };
+    let is_option = |word: &str| {
+        let is_flag = word.starts_with('-') && word.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
+        is_flag || ["$LS_OPTIONS", "--color=auto", "--color=always"].contains(&word)
+    };
+    let mut words = value.split_whitespace();
+    let first = words.next().unwrap_or_default();
+    let is_command = database.has_program(name)
+        || ["cd", "exit", "logout", "history", "sudo", "su", "ssh", "passwd"].contains(&name);
+    match is_command {
+        true => (first == name || ["vim", "less"].contains(&first)) && words.all(is_option),
+        false => {
+            programs(value).all(|program| !program.contains('/'))
+                && !value.contains(['`', '>', '&'])
+                && !value.contains("$(")
+        }
+    }
+}
+
+fn is_harmless(database: &Database, line: &str) -> bool {
+    let is_plain =
+        |word: &String| assignment(word).is_some_and(|(name, value)| !is_code_variable(name, value));
+    let is_harmless = |words: &Vec<String>| match &words
+        [words.iter().take_while(|word| KEYWORDS.contains(&word.as_str())).count()..]
+    {
+        [first, rest @ ..] if ["export", "readonly"].contains(&first.as_str()) => {
+            rest.iter().all(|word| is_plain(word) || !word.contains(['=', '$']))
+        }
+        [first, rest @ ..] if first == "alias" => rest.iter().all(|word| is_harmless_alias(database, word)),
+        // bash evaluates the index of an array, even in a test.
+        [first, rest @ ..] if HARMLESS_COMMANDS.contains(&first.as_str()) => {
+            !rest.iter().any(|word| word.contains("$(") || word.contains('`'))
+        }
+        words => words.iter().all(is_plain),
+    };
+    OFFERED_LINES.contains(&line)
+        || simple_commands(line).is_some_and(|commands| commands.iter().all(is_harmless))
+}
+
+/// Returns the effects of a file that a shell reads.
+pub fn effects(source: &Source<'_>) -> Vec<Effect> {
+    let (mut effects, mut goes_on) = (Vec::new(), false);
+    for line in lines_of(source.content) {
+        if goes_on || !is_harmless(source.host.database, &line.text) {
+            effects.push(line.effect().running(&line.text));
+        }
+        goes_on = line.text.ends_with('\\');
+    }
+    effects
+}
+
+/// Returns true for a line of environment.d(5) or pam_env.conf(5) that changes which code runs.
+pub fn environment(line: &str) -> bool {
+    let line = line.strip_prefix("export ").unwrap_or(line).trim_start().replace(['"', '\''], "");
+    let (name, rest) = line.split_once(['=', ' ', '\t']).unwrap_or((&line, ""));
+    match rest.contains("DEFAULT=") || rest.contains("OVERRIDE=") {
+        true => rest
+            .split_whitespace()
+            .filter_map(|word| word.split_once('='))
+            .any(|(_, value)| is_code_variable(name, value)),
+        false => is_code_variable(name, rest.trim_start_matches([' ', '\t', '='])),
+    }
+}

@@ -1,0 +1,309 @@
+//! Looks at every file of a host, and returns the few that need a closer look. `facts::programs` judges those.
+//!
+//! The memory is bounded by the largest package and the depth of the tree. A package's files are hashed again only if
+//! an inode or a change time differs, and once a week.
+
+use crate::facts::programs;
+use crate::host::now;
+use crate::packages::{Database, Package, Shipped};
+use crate::path::{HostPath, unescape};
+use crate::places::Homes;
+use crate::tree::{Root, existing};
+use holdfast_guard_core::{Condition, Fact, FindingCode, Fingerprint, Level};
+use holdfast_types::UnixSeconds;
+use rustix::fs::{AtFlags, Dir, FileType, OFlags, statat};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+const REHASH_SECONDS: u64 = 7 * 24 * 3600;
+/// Size above which a packaged file counts as changed without being hashed.
+const MAX_HASHED_BYTES: u64 = 2 << 30;
+/// Maximum number of suspects below each top-level folder, so that a user's flood hides nothing in /usr.
+const MAX_SUSPECTS: usize = 500;
+const MAX_LISTED: usize = 10;
+const MAX_LIST_BYTES: u64 = 512 << 20;
+/// The types of file systems that are searched. The others are the kernel's own, or may hang.
+const LOCAL_TYPES: [&str; 14] = [
+    "ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "bcachefs", "jfs", "tmpfs", "devtmpfs", "overlay",
+    "vfat", "rootfs",
+];
+/// The folders that hold other systems, and only root may enter.
+const SKIPPED: [&str; 10] = [
+    "/proc",
+    "/sys",
+    "/var/lib/docker",
+    "/var/lib/containerd",
+    "/var/lib/containers",
+    "/var/lib/machines",
+    "/var/lib/lxc",
+    "/var/lib/lxd",
+    "/var/lib/incus",
+    "/.snapshots",
+];
+
+/// The part of an inventory that is kept for the next one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Memory {
+    /// The time when every file was last hashed.
+    hashed: UnixSeconds,
+    /// A hash of the inodes and change times of each package whose files were all intact.
+    intact: BTreeMap<String, String>,
+    /// The folders of the system that ordinary users may write.
+    loose_folders: BTreeSet<String>,
+    /// The installed packages that no source of apt offers.
+    foreign_packages: Vec<String>,
+}
+
+/// The result of an inventory.
+#[derive(Debug, Default)]
+pub struct Inventory {
+    pub suspects: BTreeSet<HostPath>,
+    pub memory: Memory,
+    pub not_checked: BTreeMap<HostPath, String>,
+}
+
+impl Memory {
+    pub fn conditions(&self) -> impl Iterator<Item = Condition> {
+        let condition = |path: &str, code, level, text: String, remedy: &str| {
+            let fact = Fact::new(code, Fingerprint::of(&[path.as_bytes(), text.as_bytes()]), level, text);
+            Condition { path: path.into(), fact: Fact { remedy: Some(remedy.into()), ..fact }, since: None }
+        };
+        let folders = self.loose_folders.iter().map(move |folder| {
+            let text = "ordinary users may replace the programs or the configuration in this folder".into();
+            condition(
+                folder,
+                FindingCode::AccessUnexplained,
+                Level::Warning,
+                text,
+                "give it to root, and run chmod go-w on it",
+            )
+        });
+        folders.chain(self.foreign_packages.iter().map(move |name| {
+            let (code, text) =
+                (FindingCode::PackageDatabaseChanged, format!("no source of apt offers the package {name}"));
+            condition(crate::packages::STATUS, code, Level::Note, text, "find out where it came from")
+        }))
+    }
+}
+
+/// Takes the inventory of the tree at `real_root` with this many threads.
+pub fn take(root: &Root, real_root: &Path, database: &Database, last: &Memory, threads: usize) -> Inventory {
+    let is_fresh = now().0.abs_diff(last.hashed.0) < REHASH_SECONDS;
+    let (next, known) = (AtomicUsize::new(0), if is_fresh { &last.intact } else { &BTreeMap::new() });
+    let verify_rest = || {
+        let mut part = Inventory::default();
+        while let Some(package) = database.packages.get(next.fetch_add(1, Ordering::Relaxed)) {
+            part.verify(root, database, package, known.get(&package.name));
+        }
+        part
+    };
+    let mut inventory = Inventory::default();
+    std::thread::scope(|scope| {
+        let helpers = Vec::from_iter(
+            (1..threads).flat_map(|_| std::thread::Builder::new().spawn_scoped(scope, verify_rest)),
+        );
+        inventory.walk(root, database, &foreign_mounts(real_root));
+        for part in [verify_rest()].into_iter().chain(helpers.into_iter().flat_map(|helper| helper.join())) {
+            inventory.suspects.extend(part.suspects);
+            inventory.memory.intact.extend(part.memory.intact);
+            inventory.not_checked.extend(part.not_checked);
+        }
+    });
+    inventory.memory.hashed = if is_fresh { last.hashed } else { now() };
+    inventory.memory.foreign_packages = foreign_packages(root, database);
+    inventory
+}
+
+impl Inventory {
+    fn skip(&mut self, path: &HostPath, why: &impl ToString) {
+        if self.not_checked.len() < MAX_LISTED {
+            self.not_checked.insert(path.clone(), why.to_string());
+        }
+    }
+
+    fn suspect(&mut self, path: HostPath) {
+        let top = path.ancestors().take_while(|folder| folder.as_str() != "/").last().unwrap_or(path.clone());
+        let is_below = |other: &&HostPath| other.as_str().starts_with(top.as_str());
+        if self.suspects.range(&top..).take_while(is_below).count() < MAX_SUSPECTS {
+            self.suspects.insert(path);
+        } else {
+            self.not_checked.insert(top, "it has too many unexplained files to list all".into());
+        }
+    }
+
+    /// Compares a package's files with their checksums, unless they are as they were when they had the stamp `known`.
+    fn verify(&mut self, root: &Root, database: &Database, package: &Package, known: Option<&String>) {
+        let (files, mut stamp, mut is_intact) = (database.files(root, package), Sha256::new(), true);
+        for path in &files {
+            let about = root.metadata(path).map(|it| (it.ino(), it.size(), it.ctime(), it.ctime_nsec()));
+            stamp.update(format!("{path} {:?} {:?}\n", database.md5(path), about.ok()));
+        }
+        let stamp = hex::encode(&stamp.finalize()[..16]);
+        for path in files.into_iter().filter(|_| known != Some(&stamp)) {
+            let is_changed = match database.shipped(&path) {
+                // dpkg may have been told to leave out documents, so a missing file is no change.
+                Some(Shipped::File(md5)) => {
+                    existing(checksum(root, &path)).map(|now| now.is_some_and(|now| now != Some(md5)))
+                }
+                shipped => Ok(shipped == Some(Shipped::Forged)),
+            };
+            is_intact &= matches!(is_changed, Ok(false));
+            match is_changed {
+                Ok(false) => {}
+                Ok(true) => self.suspect(path),
+                Err(error) => self.skip(&path, &error),
+            }
+        }
+        self.memory.intact.extend(is_intact.then(|| (package.name.clone(), stamp)));
+    }
+
+    fn walk(&mut self, root: &Root, database: &Database, mounts: &BTreeMap<HostPath, Option<String>>) {
+        let owner = root.metadata(&HostPath::new("/etc")).map_or(0, |about| about.uid());
+        let mut waiting = vec![HostPath::new("/")];
+        while let Some(folder) = waiting.pop() {
+            let mut visit = || -> io::Result<()> {
+                let handle = root.open(&folder, OFlags::DIRECTORY | OFlags::NOFOLLOW)?;
+                for entry in Dir::read_from(&handle)? {
+                    root.step();
+                    let entry = entry?;
+                    let name = entry.file_name();
+                    let path = folder.join(name.to_bytes());
+                    if name == c"." || name == c".." || SKIPPED.contains(&path.as_str()) {
+                        continue;
+                    } else if let Some(kind) = mounts.get(&path) {
+                        kind.iter().for_each(|kind| {
+                            self.skip(&path, &format!("it is a file system of the type {kind}"))
+                        });
+                        continue;
+                    }
+                    let Ok(about) = statat(&handle, name, AtFlags::SYMLINK_NOFOLLOW | AtFlags::NO_AUTOMOUNT)
+                    else {
+                        continue;
+                    };
+                    let is_loose = programs::is_loose(about.st_mode, about.st_uid, about.st_gid, owner);
+                    let is_suspect = match FileType::from_raw_mode(about.st_mode) {
+                        FileType::Directory => {
+                            self.note_folder(&path, is_loose && !database.packages.is_empty());
+                            waiting.push(path);
+                            continue;
+                        }
+                        FileType::RegularFile => {
+                            let file = format!("/proc/self/fd/{}/", handle.as_raw_fd());
+                            let has_capabilities = || {
+                                let file =
+                                    Path::new(&file).join(std::ffi::OsStr::from_bytes(name.to_bytes()));
+                                rustix::fs::lgetxattr(file, programs::CAPABILITIES, &mut [0_u8; 0]).is_ok()
+                            };
+                            let is_executable = about.st_mode & 0o111 != 0;
+                            is_executable && (about.st_mode & 0o6000 != 0 || has_capabilities())
+                                || programs::needs_look(database, &path, is_executable, is_loose)
+                        }
+                        FileType::Symlink => {
+                            programs::link_needs_look(database, &path, || root.resolve(&path))
+                        }
+                        _ => false,
+                    };
+                    if is_suspect {
+                        self.suspect(path);
+                    }
+                }
+                Ok(())
+            };
+            if let Err(error) = existing(visit()) {
+                self.skip(&folder, &error);
+            }
+        }
+    }
+
+    fn note_folder(&mut self, path: &HostPath, is_loose: bool) {
+        let holds_code = || {
+            programs::is_territory(path)
+                || path.is_within_any(&["/etc", "/usr"]) && Homes::default().leads_to_place(path)
+        };
+        let folders = &mut self.memory.loose_folders;
+        if is_loose
+            && folders.len() < MAX_SUSPECTS
+            && holds_code()
+            && !path.ancestors().any(|up| folders.contains(up.as_str()))
+        {
+            folders.insert(path.to_string());
+        }
+    }
+}
+
+/// Returns a file's MD5, or `None` if it is too large to be a package's.
+fn checksum(root: &Root, path: &HostPath) -> io::Result<Option<[u8; 16]>> {
+    let (file, mut md5) = (root.open_regular(path)?, md5::Md5::default());
+    if file.metadata()?.size() > MAX_HASHED_BYTES {
+        return Ok(None);
+    }
+    root.feed(&file, MAX_HASHED_BYTES, |chunk| md5::Digest::update(&mut md5, chunk))?;
+    Ok(Some(md5::Digest::finalize(md5).into()))
+}
+
+/// Returns the mount points below the root that are not searched, each with its type if it may hold set-id programs.
+/// Source: proc_pid_mountinfo(5).
+fn foreign_mounts(real_root: &Path) -> BTreeMap<HostPath, Option<String>> {
+    let (real_root, mut mounts) = (real_root.canonicalize().unwrap_or_default(), BTreeMap::new());
+    for line in crate::path::escape(&std::fs::read("/proc/self/mountinfo").unwrap_or_default()).split(r"\x0a")
+    {
+        let fields = Vec::from_iter(line.split(' '));
+        let (Some([point, options]), Some(kind)) = (
+            fields.get(4..6).and_then(<[_]>::first_chunk),
+            fields.iter().skip_while(|field| **field != "-").nth(1),
+        ) else {
+            continue;
+        };
+        let octal = [("040", "20"), ("011", "09"), ("012", "0a"), ("134", "5c")];
+        let point = octal.iter().fold((*point).to_owned(), |point, (from, to)| {
+            point.replace(&format!(r"\x5c{from}"), &format!(r"\x{to}"))
+        });
+        let Ok(path) =
+            PathBuf::from(unescape(point.as_bytes())).strip_prefix(&real_root).map(HostPath::of_raw)
+        else {
+            continue;
+        };
+        // A later mount hides an earlier one.
+        mounts.remove(&path);
+        if !LOCAL_TYPES.contains(kind) {
+            let may_grant =
+                !options.contains("nosuid") && !path.is_within_any(&["/dev", "/run"]) && *kind != "autofs";
+            mounts.insert(path, may_grant.then(|| (*kind).to_owned()));
+        }
+    }
+    mounts
+}
+
+/// Returns some installed packages whose names are in none of apt's lists. Without readable lists, it returns none.
+fn foreign_packages(root: &Root, database: &Database) -> Vec<String> {
+    let installed = database.packages.iter().filter(|package| package.is_installed);
+    let mut names = BTreeSet::from_iter(installed.map(|package| package.base_name().as_bytes()));
+    let all = names.len();
+    let lists = root.list(&HostPath::new("/var/lib/apt/lists")).unwrap_or_default();
+    for list in lists
+        .iter()
+        .filter(|list| list.as_str().ends_with("_Packages"))
+        .filter_map(|list| root.open_regular(list).ok())
+    {
+        let mut line = Vec::new();
+        _ = root.feed(&list, MAX_LIST_BYTES, |chunk| {
+            for piece in chunk.split_inclusive(|byte| *byte == b'\n') {
+                line.extend(&piece[..piece.len().min(256_usize.saturating_sub(line.len()))]);
+                if piece.ends_with(b"\n") {
+                    line.strip_prefix(b"Package: ").map(|name| names.remove(name.trim_ascii()));
+                    line.clear();
+                }
+            }
+        });
+    }
+    // The main list is missing if most packages are.
+    let foreign = names.iter().take(if names.len() * 2 < all { MAX_LISTED } else { 0 });
+    foreign.map(|name| crate::path::escape(name)).collect()
+}

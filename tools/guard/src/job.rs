@@ -1,0 +1,64 @@
+//! Runs work on a thread of its own, so that a file system or a socket that hangs costs only a timeout.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::time::{Duration, Instant};
+
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Work that counts its steps, and has stalled if the count stands still.
+pub struct Job<T> {
+    result: Receiver<T>,
+    steps: Arc<AtomicU64>,
+    /// The last count that was seen, and since when.
+    seen: (u64, Instant),
+}
+
+impl<T: Send + 'static> Job<T> {
+    pub fn start(work: impl FnOnce(Arc<AtomicU64>) -> T + Send + 'static) -> io::Result<Job<T>> {
+        let ((send, result), steps) = (channel(), Arc::<AtomicU64>::default());
+        let counter = steps.clone();
+        std::thread::Builder::new().spawn(move || _ = send.send(work(counter)))?;
+        Ok(Job { result, steps, seen: (0, Instant::now()) })
+    }
+
+    pub fn stalled() -> io::Error {
+        io::Error::new(io::ErrorKind::TimedOut, "its file system does not answer")
+    }
+
+    /// Returns the result if the work has ended.
+    pub fn poll(&mut self) -> Option<io::Result<T>> {
+        self.wait(Duration::ZERO)
+    }
+
+    /// Returns the time since the last step.
+    pub fn idle_time(&mut self) -> Duration {
+        let steps = self.steps.load(Ordering::Relaxed);
+        if steps != self.seen.0 {
+            self.seen = (steps, Instant::now());
+        }
+        self.seen.1.elapsed()
+    }
+
+    /// Waits for the result, or until the work has made no step for `timeout`. Calls `progress` meanwhile.
+    pub fn finish(&mut self, timeout: Duration, progress: impl Fn(u64)) -> io::Result<T> {
+        loop {
+            if let Some(result) = self.wait(PROGRESS_INTERVAL) {
+                return result;
+            } else if self.idle_time() >= timeout {
+                return Err(Self::stalled());
+            }
+            progress(self.seen.0);
+        }
+    }
+
+    fn wait(&self, timeout: Duration) -> Option<io::Result<T>> {
+        match self.result.recv_timeout(timeout) {
+            Ok(result) => Some(Ok(result)),
+            Err(RecvTimeoutError::Timeout) => None,
+            Err(RecvTimeoutError::Disconnected) => Some(Err(io::Error::other("its thread has failed"))),
+        }
+    }
+}

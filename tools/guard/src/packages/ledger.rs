@@ -1,0 +1,84 @@
+//! The guard's own record of the package database. An entry may change only together with its package's version.
+
+use super::Package;
+use holdfast_types::UnixSeconds;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Number of bytes of SHA-256 that are kept for each entry.
+const HASH_BYTES: usize = 8;
+const MAX_LOG_ENTRIES: usize = 200;
+/// Maximum number of packages that an entry of the log names for each action.
+const MAX_NAMED: usize = 12;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Record {
+    version: String,
+    /// The hashes of the package's checksums and scripts, in hexadecimal and without separators.
+    hashes: String,
+}
+
+/// The record of every package as it was first seen in its present version.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ledger {
+    packages: BTreeMap<String, Record>,
+    /// A line for each run of the package manager, the oldest first.
+    pub log: Vec<(UnixSeconds, String)>,
+}
+
+/// The entries of a package that are trusted.
+pub struct Seal {
+    version: String,
+    is_installed: bool,
+    /// True if this version is not recorded yet, so that every entry is taken as it is.
+    is_new: bool,
+    hashes: BTreeSet<[u8; HASH_BYTES]>,
+}
+
+impl Seal {
+    /// Returns true if the entry is trusted.
+    pub fn has(&mut self, name: &str, content: &[u8]) -> bool {
+        let hash = Sha256::new().chain_update(name).chain_update([0]).chain_update(content).finalize();
+        let hash = std::array::from_fn(|at| hash[at]);
+        self.hashes.extend(self.is_new.then_some(hash));
+        self.hashes.contains(&hash)
+    }
+}
+
+impl Ledger {
+    pub(super) fn seal(&self, package: &Package) -> Seal {
+        let record = self.packages.get(&package.name).filter(|record| record.version == package.version);
+        let bytes = record.and_then(|record| hex::decode(&record.hashes).ok()).unwrap_or_default();
+        let hashes = bytes.as_chunks().0.iter().copied().collect();
+        Seal {
+            version: package.version.clone(),
+            is_installed: package.is_installed,
+            is_new: record.is_none(),
+            hashes,
+        }
+    }
+
+    /// Records the new versions among all present packages, and forgets the packages that are gone.
+    pub(super) fn update(&mut self, seals: BTreeMap<String, Seal>) {
+        let (is_first, mut actions) = (self.packages.is_empty(), BTreeMap::<&str, Vec<String>>::new());
+        for (name, _) in self.packages.extract_if(.., |name, _| !seals.contains_key(name)) {
+            actions.entry("purged").or_default().push(name);
+        }
+        // The checksums of configuration files change once more when the package is configured.
+        for (name, seal) in seals.into_iter().filter(|(_, seal)| seal.is_new && seal.is_installed) {
+            let text = format!("{name} {}", seal.version);
+            let hashes = hex::encode(Vec::from_iter(seal.hashes.into_iter().flatten()));
+            let before = self.packages.insert(name, Record { version: seal.version, hashes });
+            actions.entry(if before.is_some() { "upgraded" } else { "installed" }).or_default().push(text);
+        }
+        let describe = |(action, names): (&&str, &Vec<String>)| match names.split_at_checked(MAX_NAMED) {
+            Some((named, rest @ [_, ..])) => format!("{action} {} and {} more", named.join(", "), rest.len()),
+            _ => format!("{action} {}", names.join(", ")),
+        };
+        if !is_first && !actions.is_empty() {
+            self.log.push((crate::host::now(), Vec::from_iter(actions.iter().map(describe)).join("; ")));
+            self.log.drain(..self.log.len().saturating_sub(MAX_LOG_ENTRIES));
+        }
+    }
+}

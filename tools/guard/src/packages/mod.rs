@@ -1,0 +1,284 @@
+//! The package database, as far as it can be trusted (dpkg(1), deb-md5sums(5), dpkg-divert(1)).
+//!
+//! Root can edit the database, so every entry is compared with the [`Ledger`].
+
+mod ledger;
+mod status;
+
+use crate::path::{HostPath, MERGED_FOLDERS, escape};
+use crate::tree::{Root, existing};
+use holdfast_guard_core::{Condition, Fact, FindingCode, Fingerprint, Level};
+pub use ledger::Ledger;
+use ledger::Seal;
+use rustix::process::{Flock, FlockType, fcntl_getlk};
+pub use status::Package;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ffi::OsStr;
+use std::hash::{BuildHasher, RandomState};
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+pub const FOLDER: &str = "/var/lib/dpkg";
+pub const STATUS: &str = "/var/lib/dpkg/status";
+const DIVERSIONS: &str = "/var/lib/dpkg/diversions";
+const LOCKS: [&str; 2] = ["/var/lib/dpkg/lock", "/var/lib/dpkg/lock-frontend"];
+const SCRIPTS: [&str; 5] = ["preinst", "postinst", "prerm", "postrm", "config"];
+/// The status of a host with 5,000 packages has about 5 MB.
+const MAX_FILE_BYTES: u64 = 32 << 20;
+const MAX_ENTRIES: usize = 2_000_000;
+const MAX_TEMPLATES: usize = 20_000;
+/// Endings of the many files in /usr/share that are no templates.
+const DATA_ENDINGS: [&str; 14] = [
+    ".gz", ".png", ".svg", ".js", ".json", ".html", ".css", ".xml", ".pm", ".pl", ".vim", ".m4", ".crt",
+    ".txt",
+];
+/// The folders of /usr/share that hold neither code nor templates.
+pub const DOCUMENT_FOLDERS: [&str; 12] = [
+    "doc", "doc-base", "man", "info", "locale", "i18n", "lintian", "bug", "icons", "fonts", "zoneinfo",
+    "misc",
+];
+
+pub type Md5 = [u8; 16];
+
+/// The database's statement about a path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shipped {
+    File(Md5),
+    /// A configuration file, which the administrator may edit.
+    Conffile(Md5),
+    /// A link or a folder, of which dpkg knows only the name.
+    Listed,
+    /// A file whose checksum was changed without a new version of its package.
+    Forged,
+}
+
+/// The identity of the status file, which changes whenever dpkg has run.
+pub type Stamp = (u64, i64, i64);
+
+/// All packages of a host with their files.
+#[derive(Debug, Default)]
+pub struct Database {
+    pub packages: Vec<Package>,
+    /// The entries with the index of their package. The key is a keyed hash of the path, which saves memory.
+    entries: HashMap<u64, (Shipped, u32)>,
+    keys: RandomState,
+    /// The files from which package scripts may generate configuration files, by their names.
+    templates: BTreeMap<String, Vec<HostPath>>,
+    modules: BTreeSet<String>,
+    /// The new path of a diverted file, and the package that keeps the old one.
+    diversions: BTreeMap<HostPath, (HostPath, String)>,
+    merged: Vec<&'static str>,
+    /// The changes of the database itself.
+    pub conditions: Vec<Condition>,
+}
+
+/// Returns true if dpkg or apt holds a lock. The guard looks at the locks, and never takes them.
+pub fn is_locked(root: &Root) -> bool {
+    LOCKS.iter().filter_map(|lock| root.open_regular(&HostPath::new(lock)).ok()).any(|lock| {
+        fcntl_getlk(lock, &Flock::from(FlockType::WriteLock)).is_ok_and(|holder| holder.is_some())
+    })
+}
+
+pub fn stamp(root: &Root) -> io::Result<Stamp> {
+    let missing = || {
+        io::Error::other(
+            "there is no dpkg database, so packaged jobs are reported too, and programs are not checked",
+        )
+    };
+    let about = existing(root.metadata(&HostPath::new(STATUS)))?.ok_or_else(missing)?;
+    Ok((about.ino(), about.ctime(), about.ctime_nsec()))
+}
+
+fn info(package: &Package, kind: &str) -> HostPath {
+    HostPath::new(FOLDER).join(b"info").join(format!("{}.{kind}", package.name).as_bytes())
+}
+
+/// Reads a file of the database. Anything else at its path counts as empty, so that it cannot blind the guard.
+fn read(root: &Root, path: &HostPath) -> Vec<u8> {
+    root.bytes(path, MAX_FILE_BYTES).unwrap_or_default()
+}
+
+fn raw_path(bytes: &[u8]) -> HostPath {
+    HostPath::of_raw(Path::new(OsStr::from_bytes(bytes)))
+}
+
+fn lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    bytes.split(|byte| *byte == b'\n').filter(|line| !line.is_empty())
+}
+
+fn parse_md5(text: &[u8]) -> Option<Md5> {
+    let mut md5 = Md5::default();
+    hex::decode_to_slice(text, &mut md5).ok().map(|()| md5)
+}
+
+/// Returns the paths and checksums that a package lists, before any diversion.
+fn md5sums(root: &Root, package: &Package) -> Vec<(HostPath, Md5)> {
+    let entry = |line: &[u8]| Some((raw_path(line.get(34..)?), parse_md5(&line[..32])?));
+    lines(&read(root, &info(package, "md5sums"))).filter_map(entry).collect()
+}
+
+impl Database {
+    /// Reads the database, and adds the packages of new versions to the ledger.
+    pub fn load(root: &Root, ledger: &mut Ledger) -> io::Result<Database> {
+        let is_merged = |top: &&str| root.link(&HostPath::new(top)).is_some();
+        let mut database = Database {
+            merged: MERGED_FOLDERS.into_iter().filter(is_merged).collect(),
+            ..Database::default()
+        };
+        database.read_diversions(root);
+        let mut seals = BTreeMap::new();
+        for mut package in status::parse(&root.bytes(&HostPath::new(STATUS), MAX_FILE_BYTES)?) {
+            let mut seal = ledger.seal(&package);
+            database.add(root, &mut package, &mut seal);
+            seals.insert(package.name.clone(), seal);
+            database.packages.push(package);
+            if database.entries.len() > MAX_ENTRIES {
+                return Err(io::Error::other("it lists too many files"));
+            }
+        }
+        ledger.update(seals);
+        database.entries.shrink_to_fit();
+        Ok(database)
+    }
+
+    fn read_diversions(&mut self, root: &Root) {
+        let content = read(root, &HostPath::new(DIVERSIONS));
+        for [from, to, package] in Vec::from_iter(lines(&content)).as_chunks().0 {
+            let (from, to, package) = (raw_path(from), raw_path(to), escape(package));
+            if package == ":" {
+                let text = format!("a local diversion keeps packages from installing {from}");
+                self.report(
+                    HostPath::new(DIVERSIONS),
+                    from.as_str().as_bytes(),
+                    text,
+                    "see `dpkg-divert --list`".into(),
+                );
+            }
+            self.diversions.insert(from, (to, package));
+        }
+    }
+
+    fn report(&mut self, path: HostPath, identity: &[u8], text: String, remedy: String) {
+        let fingerprint = Fingerprint::of(&[path.as_str().as_bytes(), identity]);
+        let fact = Fact::new(FindingCode::PackageDatabaseChanged, fingerprint, Level::Warning, text);
+        self.conditions.push(Condition {
+            path: path.to_string(),
+            fact: Fact { remedy: Some(remedy), ..fact },
+            since: None,
+        });
+    }
+
+    fn add(&mut self, root: &Root, package: &mut Package, seal: &mut Seal) {
+        let conffiles = std::mem::take(&mut package.conffiles);
+        let (sums, list) = (md5sums(root, package), read(root, &info(package, "list")));
+        let mut forged = BTreeMap::<HostPath, Vec<u8>>::new();
+        for name in SCRIPTS {
+            let script = read(root, &info(package, name));
+
+            if !script.is_empty() && !seal.has(name, &script) {
+                forged.insert(info(package, name), script);
+            }
+        }
+        let files = sums.into_iter().map(|(path, md5)| (path, md5, None));
+        for (path, md5, is_obsolete) in
+            files.chain(conffiles.into_iter().map(|it| (it.path, it.md5, Some(it.is_obsolete))))
+        {
+            let mut shipped = if is_obsolete.is_some() { Shipped::Conffile(md5) } else { Shipped::File(md5) };
+            if !seal.has(path.as_str(), &md5) {
+                let list =
+                    if is_obsolete.is_some() { HostPath::new(STATUS) } else { info(package, "md5sums") };
+                forged.entry(list).or_default().extend(path.as_str().bytes().chain(md5));
+                shipped = Shipped::Forged;
+            }
+            let path = self.installed_path(package, path);
+            if matches!(shipped, Shipped::File(_)) {
+                self.index(&path);
+            }
+            // A file that has moved to another package stays listed in the first as obsolete.
+            if is_obsolete != Some(true) || self.shipped(&path).is_none_or(|other| other == Shipped::Listed) {
+                self.entries.insert(self.keys.hash_one(&path), (shipped, self.packages.len() as u32));
+            }
+        }
+        for path in lines(&list).map(raw_path) {
+            let key = self.keys.hash_one(self.installed_path(package, path.clone()));
+            // A name matters only for a link, and only if its target is explained too.
+            self.entries.entry(key).or_insert((Shipped::Listed, self.packages.len() as u32));
+        }
+        for (path, identity) in forged {
+            let text =
+                format!("the database of the package {} has changed, but not its version", package.name);
+            self.report(path, &identity, text, package.reinstall());
+        }
+    }
+
+    fn index(&mut self, path: &HostPath) {
+        match path.names()[..] {
+            ["usr", "lib", "modules", .., name] => {
+                self.modules.extend(name.split_once(".ko").map(|(module, _)| module.replace('-', "_")));
+            }
+            ["usr", "share", folder, name] | ["usr", "share", folder, _, name]
+                if !DATA_ENDINGS.iter().any(|ending| name.ends_with(ending))
+                    && !DOCUMENT_FOLDERS.contains(&folder)
+                    && self.templates.len() < MAX_TEMPLATES =>
+            {
+                // base-files ships root's .bashrc as dot.bashrc.
+                let name = name.strip_prefix("dot").filter(|rest| rest.starts_with('.')).unwrap_or(name);
+                let name = if folder == "pam-configs" { folder } else { name };
+                self.templates.entry(name.into()).or_default().push(path.clone());
+            }
+            _ => {}
+        }
+    }
+
+    fn installed_path(&self, package: &Package, path: HostPath) -> HostPath {
+        let diverted = self.diversions.get(&path).filter(|(_, owner)| owner != package.base_name());
+        self.canonical(diverted.map_or(path, |(to, _)| to.clone()))
+    }
+
+    /// Returns the path below /usr for one that goes through /bin, /sbin or /lib, if those are links.
+    pub fn canonical(&self, path: HostPath) -> HostPath {
+        match path.as_str().split('/').nth(1).is_some_and(|top| self.merged.contains(&top)) {
+            true => HostPath::new(format!("/usr{path}")),
+            false => path,
+        }
+    }
+
+    /// Returns the installed paths of a package's files, except for its configuration files.
+    pub fn files(&self, root: &Root, package: &Package) -> Vec<HostPath> {
+        md5sums(root, package).into_iter().map(|(path, _)| self.installed_path(package, path)).collect()
+    }
+
+    pub fn shipped(&self, path: &HostPath) -> Option<Shipped> {
+        self.entries.get(&self.keys.hash_one(path)).map(|(shipped, _)| *shipped)
+    }
+
+    pub fn package(&self, path: &HostPath) -> Option<&Package> {
+        self.packages.get(self.entries.get(&self.keys.hash_one(path))?.1 as usize)
+    }
+
+    /// Returns a file's trusted checksum in hexadecimal.
+    pub fn md5(&self, path: &HostPath) -> Option<String> {
+        match self.shipped(path)? {
+            Shipped::File(md5) | Shipped::Conffile(md5) => Some(hex::encode(md5)),
+            Shipped::Listed | Shipped::Forged => None,
+        }
+    }
+
+    /// Returns the packaged files of this name below /usr/share. The name `pam-configs` gives PAM's profiles.
+    pub fn templates(&self, name: &str) -> &[HostPath] {
+        self.templates.get(name).map_or(&[], Vec::as_slice)
+    }
+
+    pub fn has_module(&self, name: &str) -> bool {
+        self.modules.contains(&name.replace('-', "_"))
+    }
+
+    /// Returns true if a package has a program of this name on every user's path, or on root's.
+    pub fn has_program(&self, name: &str) -> bool {
+        ["/usr/bin", "/usr/sbin", "/bin", "/sbin"]
+            .iter()
+            .any(|folder| self.shipped(&HostPath::new(format!("{folder}/{name}"))).is_some())
+    }
+}

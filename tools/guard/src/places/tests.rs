@@ -1,0 +1,210 @@
+//! Plants an inert change in every place of a small tree, and makes ordinary changes that must stay silent.
+
+use super::{Grammar, PLACES};
+use crate::host::Host;
+use crate::path::HostPath;
+use crate::state::State;
+use holdfast_guard_core::{Finding, Level};
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+const SCRIPT: &str = "#!/bin/sh\n/opt/inert";
+
+/// The text that is appended to each file. Each change must give a finding at its path.
+#[rustfmt::skip]
+const PLANTED: &[(&str, &str)] = &[
+    ("/etc/cron.d/a", "@daily root /opt/inert"),
+    ("/var/spool/cron/crontabs/alice", "@daily /opt/inert"),
+    ("/etc/cron.daily/a", SCRIPT),
+    ("/etc/anacrontab", "1 5 a /opt/inert"),
+    ("/var/spool/cron/atjobs/a0000101", SCRIPT),
+    ("/etc/logrotate.d/a", "/var/log/a {\npostrotate\n/opt/inert\nendscript\n}"),
+    ("/etc/systemd/system/a.service", "[Service]\nExecStart=/bin/true"),
+    ("/etc/systemd/system/b.service.d/a.conf", "[Service]\nExecStartPre\\\n=/opt/inert"),
+    ("/etc/systemd/system/service.d/a.conf", "[Service]\nEnvironment=A=b \"LD_PRELOAD=/opt/inert\""),
+    ("/etc/systemd/system/a.timer", "[Timer]\nOnCalendar=daily"),
+    ("/usr/lib/systemd/system/a.service", "# a\r[Service]\rExecStart=/opt/inert"),
+    ("/srv/alice/.config/systemd/user/a.service", "[Service]\nExecStart=%h/inert"),
+    ("/etc/systemd/system.conf", "[Manager]\nDefaultEnvironment=LD_AUDIT=/opt/inert"),
+    ("/usr/lib/systemd/system-generators/a", SCRIPT),
+    ("/etc/tmpfiles.d/a.conf", "f /etc/cron.d/b 644 - - - inert"),
+    ("/etc/sysusers.d/a.conf", "m alice sudo"),
+    ("/usr/share/dbus-1/system-services/a.service", "[D-BUS Service]\nExec=/opt/inert"),
+    ("/etc/inetd.conf", "echo stream tcp nowait root /opt/inert"),
+    ("/etc/xinetd.d/a", "server = /opt/inert"),
+    ("/etc/rc.local", SCRIPT),
+    ("/etc/init.d/a", SCRIPT),
+    ("/etc/kernel/postinst.d/a", SCRIPT),
+    ("/etc/initramfs-tools/scripts/init-bottom/a", SCRIPT),
+    ("/etc/network/if-up.d/a", SCRIPT),
+    ("/etc/libvirt/hooks/qemu", SCRIPT),
+    ("/etc/dhcp/dhclient-exit-hooks.d/a", "/opt/inert"),
+    ("/etc/network/interfaces", "iface a inet manual\n post-up ip link show; /opt/inert"),
+    ("/etc/rsyslog.d/a.conf", "*.* ^/opt/inert"),
+    ("/etc/hosts.allow", "ALL: ALL: spawn /opt/inert"),
+    ("/etc/udev/rules.d/a.rules", "ACTION==\"add\", RUN += \"/opt/inert\""),
+    ("/etc/modprobe.d/a.conf", "install kvm /opt/inert"),
+    ("/etc/modules-load.d/a.conf", "inert"),
+    ("/etc/sysctl.d/a.conf", "kernel/core_pattern = |/opt/inert"),
+    ("/etc/binfmt.d/a.conf", ":a:E::a::/opt/inert:"),
+    ("/etc/ld.so.preload", "/opt/inert.so"),
+    ("/etc/ld.so.conf.d/a.conf", "/var/inert"),
+    ("/etc/nsswitch.conf", "hosts: files [NOTFOUND=continue] inert"),
+    ("/etc/environment", "PATH=\"/opt:/usr/bin\""),
+    ("/etc/security/pam_env.conf", "LD_PRELOAD DEFAULT=/opt/inert.so"),
+    ("/usr/local/lib/python3.11/dist-packages/a.pth", "import inert"),
+    ("/etc/default/cron", "A=$(/opt/inert)"),
+    ("/etc/default/grub", "GRUB_CMDLINE_LINUX=\"init=/opt/inert\""),
+    ("/etc/profile", "alias ls='/opt/inert'"),
+    ("/etc/profile.d/a.sh", "export PROMPT_COMMAND='/opt/inert'"),
+    ("/srv/alice/.bashrc", "umask 022; (/opt/inert &)"),
+    ("/etc/skel/.profile", ". /opt/inert"),
+    ("/etc/bash_completion.d/a", "/opt/inert"),
+    ("/etc/update-motd.d/99-a", SCRIPT),
+    ("/srv/alice/.ssh/config", "ProxyCommand /opt/inert"),
+    ("/srv/alice/.gitconfig", "[core]\npager = /opt/inert"),
+    ("/etc/passwd", "toor:x:0:0::/:/bin/sh"),
+    ("/etc/passwd", "games:x:5:60::/usr/games:/bin/sh"),
+    ("/etc/shadow", "bob:$9$inert:1::::::"),
+    ("/etc/group", "sudo:x:27:alice"),
+    ("/etc/sudoers.d/a", "#1000 ALL=(ALL) NOPASSWD: ALL"),
+    ("/etc/sudoers", "Defaults env_keep += \"LANG LD_PRELOAD\""),
+    ("/srv/alice/.rhosts", "+ +"),
+    ("/etc/sudo.conf", "Plugin a /opt/inert.so"),
+    ("/etc/polkit-1/rules.d/a.rules", "polkit.addRule(inert)"),
+    ("/etc/ssh/sshd_config.d/a.conf", "authorizedkeysFILE=/opt/keys"),
+    ("/srv/alice/.ssh/authorized_keys", "ssh-ed25519 AAAAinert a@b"),
+    ("/srv/service/.ssh/authorized_keys2", "ssh-ed25519 AAAAinert a@b"),
+    ("/etc/pam.d/sshd", "auth optional pam_exec.so expose_authtok /opt/inert"),
+    ("/etc/pam.d/common-auth", "auth required pam_permit.so"),
+    ("/usr/share/pam-configs/a", "Auth:\n sufficient pam_permit.so"),
+    ("/etc/apt/apt.conf.d/99a", "APT::Update::Pre-Invoke {\n\"/opt/inert\";\n};"),
+    ("/etc/apt/sources.list.d/a.list", "deb [trusted=yes] file:/opt ./"),
+    ("/etc/apt/trusted.gpg.d/a.asc", "inert"),
+    ("/etc/dpkg/dpkg.cfg.d/a", "post-invoke=/opt/inert"),
+    ("/usr/local/bin/ls", SCRIPT),
+    ("/usr/bin/ls", SCRIPT),
+    ("/usr/sbin/a", SCRIPT),
+    ("/usr/lib/x86_64-linux-gnu/security/pam_a.so", "inert"),
+    ("/usr/share/a/.b/c", SCRIPT),
+    ("/boot/a", SCRIPT),
+    ("/etc/other/hooks.d/a", SCRIPT),
+    ("/etc/fstab", "\0\0\0"),
+];
+
+/// The text that an administrator appends to each file, without any finding above a note.
+#[rustfmt::skip]
+const ORDINARY: &[(&str, &str)] = &[
+    ("/etc/crontab", "# a note\nMAILTO=ops"),
+    ("/etc/cron.daily/a.dpkg-old", SCRIPT),
+    ("/etc/cron.daily/packaged", "# a note"),
+    ("/etc/logrotate.d/a", "/var/log/a {\nweekly\ncompresscmd /usr/bin/zstd\n}"),
+    ("/etc/systemd/system/b.service.d/a.conf", "[Service]\nLimitNOFILE=9\nRestart=always\nEnvironment=\"TZ=UTC\""),
+    ("/etc/systemd/system/b.timer.d/a.conf", "[Timer]\nOnCalendar=\nOnCalendar=weekly"),
+    ("/etc/systemd/system/b.service", "[Service]\nExecStart=/usr/bin/ls\nNice=5"),
+    ("/etc/systemd/system/a.service.bak", "[Service]\nExecStart=/opt/inert"),
+    ("/etc/tmpfiles.d/a.conf", "d /run/a 0755 root root\nw /sys/kernel/mm/ksm/run - - - - 1"),
+    ("/etc/network/interfaces", "iface a inet static\n address 10.0.0.1/8\n up ip route add 10.1.0.0/16 dev a || true"),
+    ("/etc/udev/rules.d/a.rules", "SUBSYSTEM==\"net\", ATTR{address}==\"02:00:00:00:00:01\", NAME=\"lan\""),
+    ("/etc/modprobe.d/a.conf", "options kvm_intel nested=1\nblacklist a\ninstall b /bin/false"),
+    ("/etc/modules-load.d/a.conf", "br_netfilter\nvfio-pci"),
+    ("/etc/sysctl.d/a.conf", "vm.swappiness = 1\nkernel.core_pattern = /var/crash/core"),
+    ("/etc/ld.so.conf.d/a.conf", "/usr/local/lib"),
+    ("/etc/nsswitch.conf", "hosts: files mdns4_minimal [NOTFOUND=return] dns"),
+    ("/etc/environment", "LANG=C.UTF-8\nhttp_proxy=http://proxy:3128"),
+    ("/etc/default/grub", "GRUB_CMDLINE_LINUX=\"intel_iommu=on\""),
+    ("/etc/profile.d/a.sh", "export EDITOR=vim HISTTIMEFORMAT='%F %T '\numask 027\nPATH=$PATH:/opt/a/bin; export PATH"),
+    ("/srv/alice/.bashrc", "alias ll='ls -l'\nalias ls='ls --color=auto'\nPS1='\\u@\\h:\\w\\$ '"),
+    ("/srv/alice/.profile", "[ -x /usr/bin/ls ] && ls"),
+    ("/srv/alice/.ssh/config", "Host a\n User b"),
+    ("/srv/alice/.ssh/known_hosts", "a ssh-ed25519 AAAAinert"),
+    ("/srv/alice/.gitconfig", "[user]\nname = Alice\n[core]\neditor = vim"),
+    ("/etc/passwd", "bob:x:1001:1001::/srv/bob:/bin/bash\npostgres:x:110:110::/var/lib/postgresql:/bin/bash"),
+    ("/etc/shadow", "bob:!:1::::::"),
+    ("/etc/group", "users:x:100:alice"),
+    ("/etc/sudoers", "# a note\nDefaults timestamp_timeout=1"),
+    ("/etc/ssh/sshd_config.d/a.conf", "PasswordAuthentication no\nPermitRootLogin no\nPort 2222"),
+    ("/etc/pam.d/sshd", "account required pam_access.so\nsession optional pam_umask.so"),
+    ("/etc/apt/apt.conf.d/99a", "APT::Install-Recommends \"false\";\nAcquire::http::Proxy \"http://proxy\";"),
+    ("/etc/apt/sources.list.d/a.list", "deb [signed-by=/etc/apt/keyrings/a.gpg] file:/opt ./"),
+    ("/etc/hosts", "10.0.0.1 a"),
+    ("/usr/local/bin/report", SCRIPT),
+    ("/usr/lib/python3/__pycache__/a.pyc", "inert"),
+    ("/tmp/a", SCRIPT),
+];
+
+/// The files of the tree's only package.
+const PACKAGED: [(&str, &str); 4] = [
+    ("/usr/bin/ls", "#!/bin/sh"),
+    ("/usr/lib/systemd/system/b.service", "[Service]\nExecStart=/usr/bin/ls"),
+    ("/usr/share/a/profile", "eval \"$(ls)\""),
+    ("/usr/share/a/dot.profile", "[ -x /usr/bin/ls ] && ls"),
+];
+
+fn append(root: &Path, path: &str, text: &str) {
+    let path = root.join(&path[1..]);
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    let content = fs::read_to_string(&path).unwrap_or_default() + text + "\n";
+    fs::write(&path, &content).unwrap();
+    fs::set_permissions(
+        path,
+        fs::Permissions::from_mode(if content.starts_with("#!") { 0o755 } else { 0o644 }),
+    )
+    .unwrap();
+}
+
+/// Returns the findings above a note that one change causes after a baseline.
+fn findings_after(path: &str, text: &str) -> Vec<Finding> {
+    let folder = tempfile::tempdir().unwrap();
+    let (root, state) = (folder.path().join("tree"), State::new(folder.path().join("state")));
+    let md5 = |text: &str| hex::encode(<md5::Md5 as md5::Digest>::digest(format!("{text}\n")));
+    for (path, text) in PACKAGED {
+        append(&root, path, text);
+        append(&root, "/var/lib/dpkg/info/a.md5sums", &format!("{}  {}", md5(text), &path[1..]));
+    }
+    let status =
+        "Package: a\nStatus: install ok installed\nVersion: 1\nConffiles:\n /etc/cron.daily/packaged";
+    append(&root, "/var/lib/dpkg/status", &format!("{status} {}", md5(SCRIPT)));
+    append(&root, "/etc/cron.daily/packaged", SCRIPT);
+    append(&root, "/etc/profile", PACKAGED[2].1);
+    append(&root, "/etc/passwd", "root:x:0:0::/srv/admin:/bin/sh\nalice:x:1000:1000::/srv/alice:/bin/sh");
+    append(&root, "/etc/passwd", "service:x:101:101::/srv/service:/bin/false");
+    append(&root, "/etc/shadow", "root:*:1::::::");
+
+    state.create().unwrap();
+    let mut host = Host::open(&root, Some(state.clone())).unwrap();
+    let suspects = host.survey(|_| {});
+    host.record_all(suspects);
+    host.save(|| true).unwrap();
+    assert_eq!(host.findings(), []);
+
+    append(&root, path, text);
+    let mut host = Host::open(&root, Some(state)).unwrap();
+    let suspects = host.survey(|_| {});
+    host.examine_all(suspects);
+    host.findings().into_iter().filter(|finding| finding.fact.level > Level::Note).collect()
+}
+
+#[test]
+fn a_planted_change_is_found_in_every_place() {
+    let is_found =
+        |(path, text): &&(&str, &str)| findings_after(path, text).iter().any(|finding| finding.path == *path);
+    assert_eq!(Vec::from_iter(PLANTED.iter().filter(|change| !is_found(change))), [&("", ""); 0]);
+
+    let homes = super::Homes::new(&crate::facts::Account::all(b"alice:x:1000:1000::/srv/alice:/bin/sh"));
+    let tested = Vec::from_iter(PLANTED.iter().filter_map(|(path, _)| homes.place(&HostPath::new(path))));
+    for place in PLACES.iter().filter(|place| !matches!(place.grammar, Grammar::Text)) {
+        assert!(
+            tested.iter().any(|other| std::ptr::eq(place, *other)),
+            "nothing is planted in {}",
+            place.paths
+        );
+    }
+}
+
+#[test]
+fn ordinary_changes_are_silent() {
+    let findings = ORDINARY.iter().flat_map(|(path, text)| findings_after(path, text));
+    assert_eq!(Vec::from_iter(findings.map(|finding| finding.summary())), [""; 0]);
+}

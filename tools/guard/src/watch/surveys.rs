@@ -1,0 +1,112 @@
+//! Runs the inventory and the survey of the exposure in the background, with the lowest priority.
+
+use crate::exposure::Exposure;
+use crate::host::{Host, LOG_SECONDS};
+use crate::inventory::Inventory;
+use crate::job::Job;
+use crate::path::HostPath;
+use holdfast_guard_core::BURST_SECONDS;
+use holdfast_types::{Duration, Time};
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+
+const INVENTORY_INTERVAL: Duration = Duration::from_secs(3600);
+/// Delay of a running host's first inventory. A host that has just booted needs its disks for its VMs.
+const BOOT_DELAY: Duration = Duration::from_secs(120);
+const EXPOSURE_INTERVAL: Duration = Duration::from_secs(5);
+/// Interval between two readings of the logs while clients connect to sshd.
+const LOG_INTERVAL: Duration = Duration::from_secs(15);
+/// Time within which a client that has connected may still log in (sshd's LoginGraceTime, and a reading).
+const LOGIN_TIME: Duration = Duration::from_secs(140);
+/// Time without progress after which a survey is reported as stalled. It is not started again while it hangs.
+const STALL_TIME: std::time::Duration = std::time::Duration::from_secs(300);
+const LOWEST_PRIORITY: i32 = 19;
+
+/// The schedule and the running jobs.
+pub struct Surveys {
+    inventory: Option<Job<Inventory>>,
+    exposure: Option<Job<Exposure>>,
+    earliest_inventory: Time,
+    next_inventory: Time,
+    next_exposure: Time,
+    /// The time when the logs were last read.
+    logs_read: Option<Time>,
+    last_connection: Time,
+}
+
+/// Lowers the priority of the calling thread. The priority of its disk requests follows (ioprio_set(2)).
+fn yield_to_others() {
+    _ = rustix::process::setpriority_process(None, LOWEST_PRIORITY);
+}
+
+/// Returns a job's result, or an error while it is stalled.
+fn result<T: Send + 'static>(slot: &mut Option<Job<T>>) -> Option<io::Result<T>> {
+    let job = slot.as_mut()?;
+    match job.poll() {
+        Some(result) => slot.take().map(|_| result),
+        None => (job.idle_time() > STALL_TIME).then(|| Err(Job::<T>::stalled())),
+    }
+}
+
+impl Surveys {
+    pub fn new(now: Time, host: &Host) -> Surveys {
+        let first = if host.root() == Path::new("/") { now + BOOT_DELAY } else { now };
+        Surveys {
+            inventory: None,
+            exposure: None,
+            earliest_inventory: first,
+            next_inventory: first,
+            next_exposure: now,
+            logs_read: None,
+            last_connection: now,
+        }
+    }
+
+    pub fn inventory_soon(&mut self, now: Time) {
+        self.next_inventory = self.earliest_inventory.max(now);
+    }
+
+    /// Notes that sshd has started a process for a client.
+    pub fn note_connection(&mut self, now: Time) {
+        self.last_connection = now;
+    }
+
+    /// Starts the surveys that are due, and gives the host the results. If there is news, it returns the files that
+    /// need a closer look. `sees_connections` is true if [`Surveys::note_connection`] is called.
+    pub fn advance(
+        &mut self,
+        now: Time,
+        host: &mut Host,
+        sees_connections: bool,
+    ) -> Option<BTreeSet<HostPath>> {
+        let (mut inventory, mut exposure) = (result(&mut self.inventory), result(&mut self.exposure));
+        // A new survey starts from the last one's result, so the two never happen in one call.
+        if self.inventory.is_none()
+            && inventory.is_none()
+            && now >= self.next_inventory
+            && !host.is_installing()
+        {
+            self.next_inventory = now + INVENTORY_INTERVAL;
+            self.inventory =
+                host.start_inventory(1, yield_to_others).map_err(|error| inventory = Some(Err(error))).ok();
+        }
+        if self.exposure.is_none() && exposure.is_none() && now >= self.next_exposure {
+            self.next_exposure = now + EXPOSURE_INTERVAL;
+            let may_have_logins =
+                !sees_connections || self.logs_read < Some(self.last_connection + LOGIN_TIME);
+            let seconds = match self.logs_read.map(|at| now.since(at)) {
+                None => Some(LOG_SECONDS),
+                Some(age) => (may_have_logins && age >= LOG_INTERVAL)
+                    .then_some(BURST_SECONDS + LOGIN_TIME.0 / 1_000_000_000),
+            };
+            self.logs_read = seconds.map(|_| now).or(self.logs_read);
+            self.exposure = host
+                .start_exposure(true, seconds, yield_to_others)
+                .map_err(|error| exposure = Some(Err(error)))
+                .ok();
+        }
+        let has_news = exposure.is_some_and(|result| host.set_exposure(result));
+        inventory.map(|result| host.set_inventory(result)).or(has_news.then(BTreeSet::new))
+    }
+}
