@@ -17,7 +17,7 @@ readonly DENY_VERSION=0.20.2 NEXTEST_VERSION=0.9.143
 # Interval between two lines of a build's progress, when the output is not a terminal.
 readonly PROGRESS_SECONDS=15
 readonly MARKER=.holdfast-demo
-readonly BUILD_PACKAGES="gcc libc6-dev pkg-config ca-certificates curl git"
+readonly BUILD_PACKAGES="gcc libc6-dev libcrypt-dev pkg-config ca-certificates curl git"
 readonly CLIENT_PACKAGES="qemu-utils qemu-block-extra libnbd-bin libiscsi-bin fio"
 readonly VM_PACKAGES="qemu-system-x86 ovmf syslinux syslinux-common syslinux-efi mtools dosfstools busybox-static cpio kmod"
 readonly IMAGE=tiny
@@ -54,6 +54,7 @@ Demo cluster:
 
 Development:
   test             check formatting, clippy and project conventions, then run the tests; lists those that it skips
+    --all            also run the long scenarios in tests/long.txt
   lint             check formatting, clippy, project conventions and dependencies
   sim              run the simulator's tests with all fixed seeds, and then new seeds
     --minutes N      time for the new seeds, which use one core (default: 2); taskset -c 0 ./x sim confines the rest too
@@ -68,6 +69,7 @@ Development:
     --minutes N      duration (default: 60)
   alarms           test which notifications real faults cause, and when (several minutes)
   guard            replay the incident 200 times with real cron, and time the guard's notification (a few minutes)
+    --debian         instead check that Debian 12 and 13 cause no finding, and time 200,000 files (about 10 minutes)
   console          test the web console's design rules in a browser with 1,000 volumes (needs Node.js)
   upgrade BINARY   test a rolling upgrade from an earlier version while a client writes
   bench            compare performance with the raw disk (see ./x bench --help)
@@ -728,9 +730,11 @@ try_new_seeds() {
     return 1
 }
 
-# Prints each ignored test that `./x test` did not run, with the way to run it.
+# Prints each test that `./x test` did not run, with the way to run it. The filter $1 selects the long ones.
 skipped_tests() {
     local program name
+    cargo nextest list --workspace --locked "${WITH_CLIPPY[@]}" --cargo-quiet --message-format oneline -E "$1" |
+        sed 's|$|: ./x test --all|'
     cargo nextest list --workspace --locked "${WITH_CLIPPY[@]}" --cargo-quiet --run-ignored only --message-format oneline |
         while read -r program name; do
             case ${name%%::*} in
@@ -746,8 +750,9 @@ skipped_tests() {
 }
 
 run_tests() {
-    [ $# = 0 ] || bad "test takes no arguments; cargo nextest run --workspace NAME runs a part"
-    local log failed=0 passed broken skipped flaky all=()
+    [ "$*" = "" ] || [ "$*" = --all ] || bad "test takes only --all; cargo nextest run --workspace NAME runs a part"
+    local log failed=0 passed broken skipped flaky all=() long='none()'
+    [ $# = 1 ] || long=$(sed -n 's/^[^#].*/test(=&)/p' tests/long.txt | paste -sd '|')
     if [ -z "${HOLDFAST_BROWSER:-}" ] && [ -n "$(apt-cache madison $BROWSER)" ]; then
         install_packages $BROWSER
         export HOLDFAST_BROWSER=$BROWSER
@@ -760,8 +765,8 @@ run_tests() {
     log=$(mktemp)
     # Without a seed, property tests would try other inputs in each run.
     PROPTEST_RNG_SEED=1 cargo nextest run --workspace --locked --no-fail-fast "${WITH_CLIPPY[@]}" \
-        --test-threads $(($(nproc) * 3)) "${all[@]}" -E 'not binary(scenarios)' 2>&1 | tee "$log" || failed=1
-    skipped_tests >>"$HOLDFAST_RECORD/skipped" || failed=1
+        --test-threads $(($(nproc) * 3)) "${all[@]}" -E "not binary(scenarios) and not ($long)" 2>&1 | tee "$log" || failed=1
+    skipped_tests "$long" >>"$HOLDFAST_RECORD/skipped" || failed=1
     keep_what_failed
     read -r passed broken < <(totals_of "$log")
     skipped=$(sort -u "$HOLDFAST_RECORD/skipped")
@@ -836,7 +841,14 @@ alarms() {
 
 # Replays the incident with real cron, and measures the time until a notification arrives.
 guard() {
-    [ $# = 0 ] || bad "guard takes no arguments"
+    if [ "$*" = --debian ]; then
+        # shellcheck disable=SC2086 # lists of words
+        install_packages $BUILD_PACKAGES $PACKAGE_TEST_PACKAGES
+        install_toolchain
+        build holdfast-guard --workspace --bin holdfast-guard "${WITH_CLIPPY[@]}"
+        exec tests/debian/guard.sh "$(target_dir)"
+    fi
+    [ $# = 0 ] || bad "guard takes only --debian"
     build_tests
     # The replay runs without nextest, whose time limits are too short for it.
     HOLDFAST_GUARD_TRIES=200 cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test operator -- --nocapture --test-threads 1 \

@@ -47,20 +47,6 @@ until_it_does() {
 # ---- a clean Debian --------------------------------------------------------------------------------------
 
 base() { echo "$target/package/base-$1-$(cksum <<<"$INCLUDED" | cut -d ' ' -f 1).tar"; }
-make_base() {
-    local suite=$1 base=$2 own mirror
-    own=$(. /etc/os-release && echo "${VERSION_CODENAME:-}")
-    # shellcheck disable=SC2016 # apt fills these in
-    mirror=$(apt-get indextargets --format '$(CODENAME) $(COMPONENT) $(REPO_URI)' 'Created-By: Packages' |
-        awk -v own="$own" '$1 == own && $2 == "main" { print $3; exit }')
-    # On other distributions, let mmdebstrap choose its default mirror.
-    [ "$(. /etc/os-release && echo "$ID")" = debian ] || mirror=""
-    apt-config dump | grep -E '^Acquire::(http|https|Check)' >"$work/apt.conf" || true
-    echo "Making a clean $suite, once"
-    mmdebstrap --format=tar --variant=apt --include=$INCLUDED --aptopt="$work/apt.conf" "$suite" "$base.part" ${mirror:+"$mirror"} >"$log" 2>&1 ||
-        { tail -n 5 "$log" >&2; fail "no clean $suite could be made"; }
-    mv "$base.part" "$base"
-}
 
 offline() { env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C.UTF-8 DEBIAN_FRONTEND=noninteractive chroot "$root" "$@"; }
 
@@ -224,7 +210,7 @@ for release in $RELEASES; do
         echo "Debian $number: not tested; a package runs on the release that it was built on and on later ones"
         continue
     fi
-    [ -e "$(base "$name")" ] || make_base "$name" "$(base "$name")"
+    "$(dirname "$0")/../tests/debian/bootstrap.sh" "$name" apt $INCLUDED "$(base "$name")"
     echo "Debian $number"
     test_release "$name"
 done
