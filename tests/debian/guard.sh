@@ -29,7 +29,7 @@ inside() {
 is_silent() {
     local state
     for state in unwatched watched; do
-        guard check "$root" --state "$work/$state" >"$work/report" || { cat "$work/report" >&2; fail "$1: the $state guard has findings"; }
+        guard check "$root" --state "$work/$state" >"$work/report" || { head -n 100 "$work/report" >&2; fail "$1: the $state guard has findings"; }
     done
     ! grep -E '^(warning|critical) ' "$work/watch.log" >&2 || fail "$1: the watching guard had findings meanwhile"
     echo "  ok  $1 ($(head -n 1 "$work/report" | cut -d ' ' -f 2-))"

@@ -61,6 +61,10 @@ pub enum Error {
         "the ID {id} matches {count} open findings, so nothing was accepted; `holdfast guard check` lists them"
     )]
     UnclearId { id: String, count: usize },
+    #[error(
+        "the programs were not checked, because dpkg or apt holds its lock; check again when it has ended"
+    )]
+    Installing,
     #[error("--reason is empty; say why the change is intended")]
     NoReason,
 }

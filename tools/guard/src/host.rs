@@ -154,6 +154,9 @@ impl Host {
         // `Host::read` reports a file that cannot be read.
         let content = self.tree.read(&HostPath::new(PASSWD)).ok().flatten().and_then(|file| file.content);
         self.accounts = content.map_or(std::mem::take(&mut self.accounts), |content| Account::all(&content));
+        self.accounts
+            .iter_mut()
+            .for_each(|account| account.home = self.database.canonical(account.home.clone()));
         let homes = Homes::new(&self.accounts);
         std::mem::replace(&mut self.homes, homes) != self.homes
     }
@@ -277,6 +280,11 @@ impl Host {
         suspects
     }
 
+    /// Returns the path by which the guard knows a file that may also be reached through /bin, /sbin or /lib.
+    pub fn canonical(&self, path: HostPath) -> HostPath {
+        self.database.canonical(path)
+    }
+
     pub fn homes(&self) -> &Homes {
         &self.homes
     }
@@ -289,6 +297,7 @@ impl Host {
     /// Returns the watched files at or below `folder` that exist, may exist, or did exist, and their folders.
     pub fn search(&mut self, folder: &HostPath) -> Found {
         let mut found = self.homes.search(&self.tree, folder);
+        found.files = found.files.into_iter().map(|path| self.canonical(path)).collect();
         let is_folder_error =
             |name: &String| name.strip_suffix('/').is_some_and(|name| HostPath::new(name).is_within(folder));
         self.not_checked.retain(|name, _| !is_folder_error(name));

@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 const REHASH_SECONDS: u64 = 7 * 24 * 3600;
 /// Size above which a packaged file counts as changed without being hashed.
 const MAX_HASHED_BYTES: u64 = 2 << 30;
-/// Maximum number of suspects below each top-level folder, so that a user's flood hides nothing in /usr.
+/// Maximum number of suspects below each top-level folder. Root's files are counted apart, so that a user's flood hides none.
 const MAX_SUSPECTS: usize = 500;
 const MAX_LISTED: usize = 10;
 const MAX_LIST_BYTES: u64 = 512 << 20;
@@ -48,6 +48,15 @@ const SKIPPED: [&str; 10] = [
     "/.snapshots",
 ];
 
+/// A path that grants rights or brings code, although it is no regular file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum Oddity {
+    LooseFolder,
+    ForeignLink,
+    OpenDevice,
+}
+
 /// The part of an inventory that is kept for the next one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Memory {
@@ -55,8 +64,7 @@ pub struct Memory {
     hashed: UnixSeconds,
     /// A hash of the inodes and change times of each package whose files were all intact.
     intact: BTreeMap<String, String>,
-    /// The folders of the system that ordinary users may write.
-    loose_folders: BTreeSet<String>,
+    oddities: BTreeMap<String, Oddity>,
     /// The installed packages that no source of apt offers.
     foreign_packages: Vec<String>,
 }
@@ -67,6 +75,8 @@ pub struct Inventory {
     pub suspects: BTreeSet<HostPath>,
     pub memory: Memory,
     pub not_checked: BTreeMap<HostPath, String>,
+    /// The number of suspects, by their top-level folder and by whether root owns them.
+    counts: BTreeMap<(HostPath, bool), usize>,
 }
 
 impl Memory {
@@ -75,17 +85,27 @@ impl Memory {
             let fact = Fact::new(code, Fingerprint::of(&[path.as_bytes(), text.as_bytes()]), level, text);
             Condition { path: path.into(), fact: Fact { remedy: Some(remedy.into()), ..fact }, since: None }
         };
-        let folders = self.loose_folders.iter().map(move |folder| {
-            let text = "ordinary users may replace the programs or the configuration in this folder".into();
-            condition(
-                folder,
-                FindingCode::AccessUnexplained,
-                Level::Warning,
-                text,
-                "give it to root, and run chmod go-w on it",
-            )
+        let oddities = self.oddities.iter().map(move |(path, oddity)| {
+            let (code, text, remedy) = match oddity {
+                Oddity::LooseFolder => (
+                    FindingCode::AccessUnexplained,
+                    "ordinary users may replace the programs or the configuration in this folder",
+                    "give it to root, and run chmod go-w on it",
+                ),
+                Oddity::ForeignLink => (
+                    FindingCode::ProgramChanged,
+                    "this link puts a folder that no package has shipped among the system's programs",
+                    "look at the folder, and remove the link",
+                ),
+                Oddity::OpenDevice => (
+                    FindingCode::AccessUnexplained,
+                    "this device opens a disk to ordinary users",
+                    "remove it",
+                ),
+            };
+            condition(path, code, Level::Warning, text.into(), remedy)
         });
-        folders.chain(self.foreign_packages.iter().map(move |name| {
+        oddities.chain(self.foreign_packages.iter().map(move |name| {
             let (code, text) =
                 (FindingCode::PackageDatabaseChanged, format!("no source of apt offers the package {name}"));
             condition(crate::packages::STATUS, code, Level::Note, text, "find out where it came from")
@@ -128,10 +148,11 @@ impl Inventory {
         }
     }
 
-    fn suspect(&mut self, path: HostPath) {
+    fn suspect(&mut self, path: HostPath, is_roots: bool) {
         let top = path.ancestors().take_while(|folder| folder.as_str() != "/").last().unwrap_or(path.clone());
-        let is_below = |other: &&HostPath| other.as_str().starts_with(top.as_str());
-        if self.suspects.range(&top..).take_while(is_below).count() < MAX_SUSPECTS {
+        let count = self.counts.entry((top.clone(), is_roots)).or_default();
+        *count += 1;
+        if *count <= if is_roots { MAX_SUSPECTS } else { MAX_LISTED } {
             self.suspects.insert(path);
         } else {
             self.not_checked.insert(top, "it has too many unexplained files to list all".into());
@@ -157,7 +178,7 @@ impl Inventory {
             is_intact &= matches!(is_changed, Ok(false));
             match is_changed {
                 Ok(false) => {}
-                Ok(true) => self.suspect(path),
+                Ok(true) => self.suspect(path, true),
                 Err(error) => self.skip(&path, &error),
             }
         }
@@ -207,11 +228,17 @@ impl Inventory {
                         }
                         FileType::Symlink => {
                             programs::link_needs_look(database, &path, || root.resolve(&path))
+                                && !self.note_link(root, database, &path)
+                        }
+                        FileType::BlockDevice if about.st_mode & 0o006 != 0 || is_loose => {
+                            self.note(&path, Oddity::OpenDevice);
+                            false
                         }
                         _ => false,
                     };
                     if is_suspect {
-                        self.suspect(path);
+                        let is_roots = about.st_uid == owner || programs::is_territory(&path);
+                        self.suspect(path, is_roots);
                     }
                 }
                 Ok(())
@@ -222,19 +249,38 @@ impl Inventory {
         }
     }
 
-    fn note_folder(&mut self, path: &HostPath, is_loose: bool) {
-        let holds_code = || {
-            programs::is_territory(path)
-                || path.is_within_any(&["/etc", "/usr"]) && Homes::default().leads_to_place(path)
-        };
-        let folders = &mut self.memory.loose_folders;
-        if is_loose
-            && folders.len() < MAX_SUSPECTS
-            && holds_code()
-            && !path.ancestors().any(|up| folders.contains(up.as_str()))
-        {
-            folders.insert(path.to_string());
+    fn note(&mut self, path: &HostPath, oddity: Oddity) {
+        let oddities = &mut self.memory.oddities;
+        if oddities.len() < MAX_SUSPECTS && !path.ancestors().any(|up| oddities.contains_key(up.as_str())) {
+            oddities.insert(path.to_string(), oddity);
         }
+    }
+
+    fn note_folder(&mut self, path: &HostPath, is_loose: bool) {
+        let leads_to_place =
+            || path.is_within_any(&["/etc", "/usr"]) && Homes::default().leads_to_place(path);
+        if is_loose
+            && (programs::is_territory(path)
+                || ["/root", "/root/.ssh"].contains(&path.as_str())
+                || leads_to_place())
+        {
+            self.note(path, Oddity::LooseFolder);
+        }
+    }
+
+    /// Returns true if a link leads to a folder, and notes it if that folder is foreign.
+    fn note_link(&mut self, root: &Root, database: &Database, path: &HostPath) -> bool {
+        let is_folder = root.metadata(path).is_ok_and(|about| about.is_dir());
+        let is_foreign = |target: HostPath| {
+            // Packages link to folders that their scripts make.
+            let is_made = database.shipped(path).is_some()
+                && target.is_within_any(&["/etc", "/run", "/usr", "/var/lib", "/var/cache", "/var/log"]);
+            database.shipped(&target).is_none() && !programs::is_territory(&target) && !is_made
+        };
+        if is_folder && is_foreign(root.resolve(path)) {
+            self.note(path, Oddity::ForeignLink);
+        }
+        is_folder && !matches!(database.shipped(path), Some(Shipped::File(_)))
     }
 }
 

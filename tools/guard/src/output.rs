@@ -91,7 +91,7 @@ pub fn difference(
     };
     // A link may lead to credentials, and so may an effect.
     let place = Place::of(path);
-    let is_private = |file: &FileState| (file.link.is_some() || place.is_none()) && file.mode & 0o004 == 0;
+    let is_private = |file: &FileState| file.link.is_some() || place.is_none() && file.mode & 0o004 == 0;
     let is_secret = place.is_some_and(|place| place.is_secret) || old.into_iter().chain(new).any(is_private);
     match text(old, old_content).zip(text(new, new_content)) {
         _ if old.map(|file| &file.sha256) == new.map(|file| &file.sha256) => {}

@@ -32,7 +32,7 @@ const MAX_FOLDER_ENTRIES: usize = 5000;
 /// Maximum number of links that the kernel follows in one path.
 const MAX_LINKS: usize = 40;
 pub const TIMEOUT: Duration = Duration::from_secs(5);
-const ACCESS_ACL: &str = "system.posix_acl_access";
+pub const ACCESS_ACL: &str = "system.posix_acl_access";
 
 /// A regular file as it was read.
 #[derive(Clone, Debug)]

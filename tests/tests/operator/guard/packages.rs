@@ -124,3 +124,49 @@ fn a_key_in_a_new_home_folder_has_an_author() {
         "{key:#}"
     );
 }
+
+#[test]
+fn a_program_has_one_path_although_bin_is_a_link_and_a_home_folder() {
+    let mut tree = GuardedTree::new();
+    install(&tree, 1);
+    tree.shell("ln -s usr/bin bin; echo bin:x:2:2::/bin:/bin/false >>etc/passwd");
+    tree.watch();
+    tree.shell("touch bin/other; echo true >>bin/tool");
+    tree.wait_finding("program-changed", PROGRAM);
+    tree.signal("TERM");
+    assert_eq!(found(&tree), [format!("program-changed {PROGRAM}")]);
+}
+
+#[test]
+fn links_owners_and_removed_rules_are_found_despite_a_users_flood() {
+    let tree = GuardedTree::new();
+    install(&tree, 1);
+    tree.write("/etc/pam.d/su", "@include common-auth\n");
+    tree.write("/etc/cron.d/a", "@daily root cd /opt && ./run; run-parts /opt/parts\n");
+    tree.write("/secret", "secret\n");
+    tree.shell("mkdir -p opt/parts var/tmp; chmod 755 opt; cp usr/bin/other opt/copy");
+    tree.baseline();
+    tree.shell(
+        "ln -s /opt/parts usr/lib/systemd/system/tool.service.d; ln -sf /opt/copy usr/bin/other; chown 33 etc/passwd usr/bin/tool
+        : >etc/ld.so.preload; chmod 666 etc/ld.so.preload; mknod -m 666 var/disk b 7 99; echo '# none' >etc/pam.d/su
+        cp opt/copy opt/run; cp opt/copy opt/parts/a; cp /bin/true var/suid; chmod u+s var/suid; ln -s /secret etc/profile
+        cd var/tmp; seq 600 | xargs touch; chown 1000 *; chmod 4755 *",
+    );
+    let found = Vec::from_iter(found(&tree).into_iter().filter(|finding| !finding.contains("/var/tmp/")));
+    let expected = [
+        ("access-unexplained", &["/etc/pam.d/su", "/var/disk"][..]),
+        ("autostart-unexplained", &["/etc/cron.d/a", "/etc/profile", "/opt/parts/a", "/opt/run"]),
+        ("file-invalid", &["/etc/ld.so.preload", "/etc/passwd"]),
+        (
+            "program-changed",
+            &["/usr/bin/other", PROGRAM, "/usr/lib/systemd/system/tool.service.d", "/var/suid"],
+        ),
+    ];
+    assert_eq!(
+        found,
+        Vec::from_iter(
+            expected.iter().flat_map(|(code, paths)| paths.iter().map(move |path| format!("{code} {path}")))
+        )
+    );
+    assert!(!tree.json(&["check"]).to_string().contains("secret"));
+}

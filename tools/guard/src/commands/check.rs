@@ -42,7 +42,10 @@ pub fn run(options: &Options<'_>) -> Result<ExitCode, Error> {
         }
         print_not_checked(&not_checked);
     }
-    Ok(ExitCode::from(u8::from(findings.iter().any(|finding| finding.fact.level > Level::Note))))
+    match findings.iter().any(|finding| finding.fact.level > Level::Note) {
+        false if host.is_installing() => Err(Error::Installing),
+        has_findings => Ok(ExitCode::from(u8::from(has_findings))),
+    }
 }
 
 /// Fails if no file could be read, because "no findings" would then be a guess.

@@ -3,7 +3,7 @@
 //! A new account is no effect by itself. Its password, its key and its rights are.
 
 use super::shell::{self, Use};
-use super::{Effect, Line, Source, all_lines, fingerprint, joined, lines_of};
+use super::{Effect, Line, Source, all_lines, fingerprint, lines_of, readings};
 use crate::path::{HostPath, escape};
 use holdfast_guard_core::{FindingCode, Level};
 
@@ -209,9 +209,11 @@ pub fn sudoers(source: &Source<'_>) -> Vec<Effect> {
             _ => Some(effect),
         }
     };
-    joined(all_lines(source.content).filter(|line| !is_comment(line)))
-        .into_iter()
-        .filter_map(effect)
+    let lines = readings(all_lines(source.content).filter(|line| !is_comment(line))).into_iter();
+    let may_be_rule = |line: &Line| ["=", "include", "Defaults"].iter().any(|part| line.text.contains(part));
+    lines
+        .filter(|(line, is_whole)| *is_whole || may_be_rule(line))
+        .filter_map(|(line, _)| effect(line))
         .collect()
 }
 

@@ -3,9 +3,9 @@
 use super::{Context, fingerprint, programs};
 use crate::path::HostPath;
 use crate::places::{Grammar, Place, is_required};
-use crate::tree::HostFile;
+use crate::tree::{ACCESS_ACL, HostFile};
 use holdfast_evidence::NulMap;
-use holdfast_guard_core::{Fact, FileHistory, FileState, FindingCode, Level};
+use holdfast_guard_core::{Fact, FileHistory, FileState, FindingCode, Level, Source};
 
 pub fn of(
     host: Context<'_>,
@@ -17,7 +17,10 @@ pub fn of(
     let is_needed = is_required(path) && history.states().any(|state| state.size > 0);
     let Some(file) = file.filter(|file| file.state.size > 0) else {
         let text = if file.is_some() { "the file has lost all its content" } else { "the file is gone" };
-        return Vec::from_iter(is_needed.then(|| damage(path, FindingCode::FileDamaged, text.into())));
+        let loose = file.and_then(|file| loosened(host, place, path, &file.state, history));
+        return Vec::from_iter(
+            is_needed.then(|| damage(path, FindingCode::FileDamaged, text.into())).or(loose),
+        );
     };
     let bytes = file
         .content
@@ -69,7 +72,11 @@ fn loosened(
         Grammar::SystemCrontab => file.mode & 0o022 != 0 || file.uid != 0,
         Grammar::UserCrontab => file.mode & 0o022 != 0,
         _ if in_home => file.mode & 0o002 != 0,
-        _ => programs::is_loose(file.mode, file.uid, file.gid, 0),
+        _ => {
+            file.uid != 0
+                || programs::is_loose(file.mode, 0, file.gid, 0)
+                || file.mode & 0o020 != 0 && file.xattrs.contains_key(ACCESS_ACL)
+        }
     };
     let is_public =
         |file: &FileState| ["/etc/shadow", "/etc/gshadow"].contains(&path.as_str()) && file.mode & 0o004 != 0;
@@ -77,7 +84,9 @@ fn loosened(
         test(now) && history.states().any(|state| state.size > 0 && !test(state))
     };
     let consequence = if place.grammar.is_crontab() { ", so cron ignores it" } else { "" };
-    let text = match is_new(&is_loose) {
+    let was_there = host.is_first_look
+        || history.versions().first().is_some_and(|first| first.source == Source::Baseline);
+    let text = match is_new(&is_loose) || now.mode & 0o002 != 0 && !was_there {
         true => format!("other users may now write the file{consequence}"),
         false => is_new(&is_public).then(|| "other users may now read the passwords' hashes".into())?,
     };

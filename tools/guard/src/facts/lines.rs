@@ -1,7 +1,7 @@
 //! The grammars in which a line by itself tells whether it is an effect. Each function names its manual page.
 
 use super::shell::{self, Use};
-use super::{Effect, Line, Source, accounts, all_lines, joined, lines_of};
+use super::{Effect, Line, Source, accounts, all_lines, lines_of, readings};
 use crate::path::HostPath;
 use holdfast_guard_core::Level;
 
@@ -77,15 +77,25 @@ fn naming(line: &Line) -> Effect {
     line.effect().running(&text)
 }
 
-/// Returns the lines for which `is_effect` holds. Some readers join a line that ends with a backslash to the next one
-/// and others do not, so both readings count.
+/// Returns the lines for which `is_effect` holds.
 pub fn matching(content: &[u8], is_effect: impl Fn(&str) -> bool) -> Vec<Effect> {
-    let whole = Vec::from_iter(joined(lines_of(content)).into_iter().filter(|line| is_effect(&line.text)));
-    let is_covered =
-        |part: &Line| whole.iter().any(|line| line.text.contains(part.text.trim_end_matches('\\')));
-    let parts = lines_of(content)
-        .filter(|part| is_effect(&part.text) && (whole.len() > super::MAX_EFFECTS || !is_covered(part)));
-    whole.iter().map(naming).chain(parts.map(|part| naming(&part))).take(super::MAX_EFFECTS + 1).collect()
+    let (mut effects, mut is_covered) = (Vec::new(), false);
+    for (line, is_whole) in readings(lines_of(content)) {
+        is_covered &= !is_whole;
+        if !is_covered && is_effect(&line.text) && effects.len() <= super::MAX_EFFECTS {
+            effects.push(naming(&line));
+            is_covered = is_whole;
+        }
+    }
+    effects
+}
+
+/// fstab(5)
+pub fn fstab(line: &str) -> bool {
+    let [_, point, kind, options, ..] = Vec::from_iter(line.split_whitespace())[..] else { return false };
+    let is_system =
+        HostPath::new(point).is_within_any(&["/etc", "/usr", "/bin", "/sbin", "/lib", "/root/.ssh"]);
+    is_system && (kind == "overlay" || options.contains("bind"))
 }
 
 /// anacrontab(5)

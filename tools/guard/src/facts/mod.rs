@@ -15,7 +15,7 @@ pub mod units;
 
 use crate::packages::{Database, Shipped};
 use crate::path::HostPath;
-use crate::places::{Grammar, Homes, Place};
+use crate::places::{Grammar, Homes, Place, is_backup, matches_name};
 use crate::state::State;
 use crate::tree::{HostFile, Tree};
 pub use accounts::Account;
@@ -26,8 +26,14 @@ use std::collections::BTreeSet;
 
 /// Maximum number of effects that are listed for one file.
 const MAX_EFFECTS: usize = 500;
-/// Maximum number of paths that are followed from one effect.
-const MAX_PROGRAMS: usize = 50;
+/// Maximum number of paths that are looked up for the effects of one file.
+const MAX_LOOKUPS: usize = 300;
+/// The limits for the file of an ordinary user, who can make many.
+const MAX_USER_EFFECTS: usize = 120;
+const MAX_USER_LOOKUPS: usize = 20;
+const MAX_USER_BYTES: u64 = 128 << 10;
+/// Maximum number of lines that are joined to a continuation.
+const MAX_JOINED: usize = 4;
 const MAX_QUOTE_CHARS: usize = 1000;
 
 /// The knowledge about a host that the grammars need.
@@ -113,24 +119,33 @@ pub fn lines_of(content: &[u8]) -> impl Iterator<Item = Line> {
 
 fn all_lines(content: &[u8]) -> impl Iterator<Item = Line> {
     let parts = (1..).zip(content.split(|byte| *byte == b'\n')).flat_map(|(number, line)| {
-        line.split(|byte| b"\r\0".contains(byte)).map(move |part| (number, part.trim_ascii()))
+        let parts = line.split(|byte| *byte == b'\r').enumerate();
+        parts.flat_map(move |(at, part)| part.split(|byte| *byte == 0).map(move |part| (number, at, part)))
     });
-    parts.filter(|(_, part)| !part.is_empty()).map(|(number, part)| Line {
-        number,
-        text: str::from_utf8(part).map_or_else(|_| crate::path::escape(part), str::to_owned),
+    parts.filter_map(|(number, at, part)| {
+        let text = str::from_utf8(part).map_or_else(|_| crate::path::escape(part), str::to_owned);
+        // For the other readers, a "#" after a carriage return begins no comment.
+        let text = text
+            .trim_start_matches(|c| c == ' ' || c == '\t' || at > 0 && c == '#')
+            .trim_end_matches([' ', '\t']);
+        (!text.is_empty()).then(|| Line { number, text: text.into() })
     })
 }
 
-/// Joins each line that ends with a backslash to the next one.
-fn joined(lines: impl Iterator<Item = Line>) -> Vec<Line> {
-    let mut joined: Vec<Line> = Vec::new();
-    for line in lines {
-        match joined.last_mut().filter(|last| last.text.ends_with('\\')) {
-            Some(last) => last.text.replace_range(last.text.len() - 1.., &line.text),
-            None => joined.push(line),
-        }
+/// Joins each line that ends with a backslash to the next one. Readers disagree on what a comment or an empty line
+/// in between does, so each continuation also follows as a line of its own, with a false flag.
+fn readings(lines: impl Iterator<Item = Line>) -> Vec<(Line, bool)> {
+    let (lines, mut readings) = (Vec::from_iter(lines), Vec::new());
+    let join = |parts: &[Line]| Line {
+        number: parts[0].number,
+        text: parts.iter().map(|part| part.text.strip_suffix('\\').unwrap_or(&part.text)).collect(),
+    };
+    for chain in lines.split_inclusive(|line| !line.text.ends_with('\\')) {
+        readings.push((join(chain), true));
+        readings
+            .extend((1..chain.len()).map(|at| (join(&chain[at..chain.len().min(at + MAX_JOINED)]), false)));
     }
-    joined
+    readings
 }
 
 /// Returns the facts about a file, or about its absence. `run_by` is a file whose effect runs or reads it.
@@ -164,7 +179,7 @@ pub fn of(
     } else if let Some(by) = run_by {
         let code = host.homes.place(by).map_or(FindingCode::AutostartUnexplained, |place| place.code);
         let effect = whole_file(source, file).saying(format!("{by} runs or reads this file"));
-        facts.push(fact(source, code, effect, true));
+        facts.push(fact(source, code, effect, &mut lookups(file)));
     }
     facts
 }
@@ -218,7 +233,7 @@ fn read(source: Source<'_>, place: &Place, file: &HostFile) -> Vec<Fact> {
         }
     }
     // A link may lead to credentials.
-    let is_private = place.is_secret || file.target.is_some() && file.state.mode & 0o004 == 0;
+    let (is_private, mut lookups) = (place.is_secret || file.target.is_some(), lookups(file));
     let lines = Vec::from_iter(source.content.split(|byte| *byte == b'\n'));
     let quote = |number: u64| Some(printable(lines.get(number as usize - 1)?.trim_ascii(), MAX_QUOTE_CHARS));
     let convert = |mut effect: Effect| {
@@ -226,7 +241,8 @@ fn read(source: Source<'_>, place: &Place, file: &HostFile) -> Vec<Fact> {
         effect.text.get_or_insert_with(|| place.text.into());
         let is_open = !is_packaged && !effect.is_stock;
         let quote = effect.line.filter(|_| is_open && !is_private).and_then(quote);
-        Fact { quote, ..fact(source, place.code, effect, is_open) }
+        effect.uses.retain(|_| is_open);
+        Fact { quote, ..fact(source, place.code, effect, &mut lookups) }
     };
     own.drain(..).map(convert).collect()
 }
@@ -262,19 +278,20 @@ fn effects(source: Source<'_>, place: &Place, file: &HostFile) -> Vec<Effect> {
             }];
         }
         Grammar::Program | Grammar::Content => return vec![whole_file(source, file)],
-        _ if file.state.is_large => None,
+        _ if file.state.is_large || file.state.uid != 0 && file.state.size > MAX_USER_BYTES => None,
         Grammar::SystemCrontab => Some(cron::effects(None, source.content)),
         Grammar::UserCrontab => Some(cron::effects(Some(source.path.split().1), source.content)),
         Grammar::Keywords(words) => Some(lines::matching(source.content, |line| lines::has_any(line, words))),
         Grammar::Lines(is_effect) => Some(lines::matching(source.content, is_effect)),
         Grammar::Parsed(parse) => Some(parse(&source)),
     };
+    let limit = if file.state.uid == 0 { MAX_EFFECTS } else { MAX_USER_EFFECTS };
     // Length must not be a way to hide a critical effect.
     let too_long = || {
         whole_file(source, file).saying("the file is too long to list its effects".into()).at(Level::Critical)
     };
     effects
-        .filter(|effects| effects.iter().filter(|it| !it.is_stock).count() <= MAX_EFFECTS)
+        .filter(|effects| effects.iter().filter(|it| !it.is_stock).count() <= limit)
         .unwrap_or_else(|| vec![too_long()])
 }
 
@@ -307,11 +324,27 @@ fn fingerprint(path: &HostPath, identity: &str) -> Fingerprint {
     Fingerprint::of(&[path.as_str().as_bytes(), identity.as_bytes()])
 }
 
-/// Makes a fact of an effect. Only an open one is followed to its programs.
-fn fact(source: Source<'_>, code: FindingCode, effect: Effect, is_open: bool) -> Fact {
+fn lookups(file: &HostFile) -> usize {
+    if file.state.uid == 0 { MAX_LOOKUPS } else { MAX_USER_LOOKUPS }
+}
+
+/// Makes a fact of an effect. It looks up at most `lookups` paths, and subtracts them.
+fn fact(source: Source<'_>, code: FindingCode, effect: Effect, lookups: &mut usize) -> Fact {
     let Effect { line, identity, text, level, uses, is_stock, .. } = effect;
-    let uses = BTreeSet::from_iter(uses.into_iter().filter(|_| is_open));
-    let programs = uses.iter().filter_map(|used| followed(source, used)).take(MAX_PROGRAMS);
+    let expand = |used: Use| match &used {
+        Use::Read(pattern) if pattern.contains('*') => {
+            let pattern = HostPath::new(pattern);
+            let (folder, name) = pattern.split();
+            let files = source.host.tree.list(&folder).unwrap_or_default().0.into_iter();
+            let files = files.filter(|file| matches_name(name, file.split().1) && !is_backup(file.split().1));
+            [used].into_iter().chain(files.map(|file| Use::Read(file.to_string()))).collect()
+        }
+        _ => vec![used],
+    };
+    let uses = Vec::from_iter(BTreeSet::from_iter(uses).into_iter().flat_map(expand).take(*lookups));
+    *lookups -= uses.len();
+    let programs =
+        uses.iter().filter_map(|used| followed(source, used)).filter(|path| !path.as_str().contains('*'));
     let (code, level) = (effect.code.unwrap_or(code), level.unwrap_or(Level::Warning));
     Fact {
         line,

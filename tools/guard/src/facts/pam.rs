@@ -1,7 +1,7 @@
 //! The effects of PAM's configuration (pam.conf(5), pam-auth-update(8)).
 
 use super::shell::Use;
-use super::{Effect, Line, Source, joined, lines_of, packaged};
+use super::{Effect, Line, Source, fingerprint, lines_of, packaged, readings};
 use std::collections::BTreeSet;
 
 /// Modules that only refuse, count or set limits.
@@ -20,6 +20,10 @@ const RESTRICTING_MODULES: [&str; 13] = [
     "mkhomedir",
     "lastlog",
 ];
+
+const PASSWORD_MODULES: [&str; 5] = ["unix", "sss", "ldap", "krb5", "winbind"];
+const COMMON_FILES: [&str; 5] =
+    ["common-auth", "common-account", "common-password", "common-session", "common-session-noninteractive"];
 
 /// Returns a rule's words. pam-auth-update computes the lengths of jumps, so they are all alike here.
 fn normal(words: &[&str]) -> String {
@@ -53,9 +57,10 @@ fn profile_rules(source: &Source<'_>) -> BTreeSet<String> {
 pub fn effects(source: &Source<'_>) -> Vec<Effect> {
     let (name, mut effects) = (source.path.split().1, Vec::new());
     let generated = if name.starts_with("common-") { profile_rules(source) } else { BTreeSet::new() };
-    let (mut has_denied, mut lines) = (false, joined(lines_of(source.content)));
-    lines.iter_mut().for_each(|line| line.text.truncate(line.text.find('#').unwrap_or(line.text.len())));
-    for line in &lines {
+    let (mut has_denied, mut authenticates) = (false, false);
+    let without_comment =
+        |line: Line| Line { text: line.text.split('#').next().unwrap_or_default().trim_end().into(), ..line };
+    for (line, is_whole) in &readings(lines_of(source.content).map(without_comment)) {
         let (words, rule) = (line.words(), normal(&line.words()));
         let step = words.first().map(|step| step.trim_start_matches('-').to_lowercase()).unwrap_or_default();
         let module = words
@@ -64,9 +69,12 @@ pub fn effects(source: &Source<'_>) -> Vec<Effect> {
             .map(|name| name.strip_prefix("pam_").unwrap_or("/"));
         let is_required = words.get(1).is_some_and(|control| ["required", "requisite"].contains(control));
         has_denied |= step == "auth" && is_required && module == Some("deny");
+        authenticates |= *is_whole
+            && (words == ["@include", "common-auth"]
+                || step == "auth" && module.is_some_and(|it| PASSWORD_MODULES.contains(&it)));
         let is_harmless = match module {
             None => {
-                matches!(words[..], ["@include", file] if file.starts_with("common-") && !file.contains('/'))
+                matches!(words[..], ["@include", file] if COMMON_FILES.contains(&file))
             }
             // The usual stack jumps over pam_deny if the password was right.
             Some("permit") if step == "auth" => has_denied && is_required,
@@ -84,6 +92,14 @@ pub fn effects(source: &Source<'_>) -> Vec<Effect> {
                 ..line.effect_of(rule)
             });
         }
+    }
+    // The history remembers that the file has asked for a password.
+    let asks = Effect { identity: "asks for a password".into(), is_stock: true, ..Effect::default() };
+    if authenticates {
+        effects.push(asks);
+    } else if source.history.has_stock(&fingerprint(source.path, &asks.identity)) {
+        let text = "the rule that checks the password is gone";
+        effects.push(Effect { identity: text.into(), ..Effect::default() }.saying(text.into()));
     }
     effects
 }

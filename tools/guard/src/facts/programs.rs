@@ -93,10 +93,12 @@ const SOURCED_FOLDERS: [&str; 4] = [
     "/usr/share/initramfs-tools",
 ];
 
-/// Returns true if ordinary users may write a file or folder. `owner` owns the tree, which a user may have unpacked.
+/// Returns true if others than root may write a file or folder. `owner` owns the tree, which a user may have unpacked.
 pub fn is_loose(mode: u32, uid: u32, gid: u32, owner: u32) -> bool {
+    // Packages give services their own folders, and their own set-user-ID programs.
+    let may_be_service = uid < FIRST_USER_ID && (mode & libc::S_IFMT == libc::S_IFDIR || mode & 0o4000 != 0);
     mode & 0o002 != 0
-        || uid != owner && uid >= FIRST_USER_ID
+        || uid != owner && !may_be_service
         || mode & 0o020 != 0 && owner == 0 && gid >= FIRST_USER_ID
 }
 
@@ -142,7 +144,9 @@ pub fn link_needs_look(database: &Database, path: &HostPath, target: impl FnOnce
     let is_read = || Place::of(path).is_some_and(|place| !matches!(place.grammar, Grammar::Binary));
     !database.packages.is_empty()
         && (is_territory(path) && !is_document(path) || is_hook(database, path))
-        && (is_read() || database.shipped(&target()).is_none())
+        && (is_read()
+            || matches!(database.shipped(path), Some(Shipped::File(_)))
+            || database.shipped(&target()).is_none())
 }
 
 fn is_document(path: &HostPath) -> bool {
@@ -167,7 +171,7 @@ pub fn facts(host: Context<'_>, path: &HostPath, file: &HostFile, is_read: bool)
     };
     let package = database.package(path);
     let of_content = match database.shipped(path) {
-        Some(Shipped::File(_)) if is_intact(path) => None,
+        Some(Shipped::File(_)) if is_intact(path) && file.target.is_none() => None,
         Some(Shipped::File(_) | Shipped::Forged) => {
             let is_data = is_document(path)
                 || !is_territory(path)
@@ -230,7 +234,10 @@ fn unpackaged(host: Context<'_>, path: &HostPath, file: &HostFile, is_code: bool
                     .as_ref()
                     .is_none_or(|target| !is_alternative || !target.split().1.starts_with(name))
         }
-        false => folder.as_str() == "/usr/local/lib" && has_library(),
+        false => {
+            matches!(folder.names()[..], ["usr", "local", "lib"] | ["usr", "local", "lib", _])
+                && has_library()
+        }
     };
     let (level, text) = match () {
         () if !is_code => return None,

@@ -138,14 +138,37 @@ fn programs(line: &str) -> impl Iterator<Item = String> {
     })
 }
 
-/// Returns the files that a line names by their whole path.
-pub fn uses(line: &str) -> impl Iterator<Item = Use> {
-    commands(line).into_iter().flatten().filter(|used| {
+/// Returns the files that a line names by their whole path, or after a `cd`. A name that is read may have a `*`.
+pub fn uses(line: &str) -> Vec<Use> {
+    let (mut uses, mut folder) = (Vec::new(), None);
+    for command in commands(line) {
+        match &command[..] {
+            [Use::Run(program), Use::Named(path)] if program == "cd" => folder = Some(path.clone()),
+            [Use::Run(program), .., Use::Named(path)] if base_name(program) == "run-parts" => {
+                uses.push(Use::Read(format!("{}/*", path.trim_end_matches('/'))));
+            }
+            [first, ..] => {
+                uses.extend(folder.iter().filter_map(|folder| match first {
+                    Use::Read(name) if !name.starts_with(['/', '~']) => {
+                        Some(Use::Read(format!("{folder}/{name}")))
+                    }
+                    Use::Run(name) if name.contains('/') && !name.starts_with(['/', '~']) => {
+                        Some(Use::Run(format!("{folder}/{name}")))
+                    }
+                    _ => None,
+                }));
+                uses.extend(command);
+            }
+            [] => {}
+        }
+    }
+    uses.retain(|used| {
         let (Use::Read(word) | Use::Run(word) | Use::Named(word)) = used;
         (word.starts_with('/') || word.starts_with("~/"))
-            && !word.contains(['$', '*', '%'])
+            && !word.contains(['$', '%'])
             && !word.ends_with('/')
-    })
+    });
+    uses
 }
 
 /// Returns a program of the line together with the reason why no administrator would keep it at its path.

@@ -2,7 +2,7 @@
 //! Sources: systemd.syntax(7), systemd.service(5), systemd.exec(5) and systemd.timer(5).
 
 use super::shell::{self, Use};
-use super::{Effect, Line, Source, joined, lines_of};
+use super::{Effect, Line, Source, lines_of, readings};
 
 /// Keys that give a service other files or more rights than its package meant.
 const RIGHTS_KEYS: [&str; 10] = [
@@ -28,7 +28,8 @@ fn setting(line: &Line) -> Option<(&str, &str)> {
 }
 
 pub fn effects(source: &Source<'_>) -> Vec<Effect> {
-    let lines = joined(lines_of(source.content).filter(|line| !line.text.starts_with(';')));
+    let lines = readings(lines_of(source.content).filter(|line| !line.text.starts_with(';')));
+    let lines = Vec::from_iter(lines.into_iter().map(|(line, _)| line));
     let user = lines.iter().filter_map(setting).rfind(|(key, _)| *key == "User").map(|(_, user)| user);
     let (name, runs) =
         (source.path.split().1, source.host.homes.place(source.path).map_or("", |place| place.text));

@@ -31,10 +31,12 @@ const BACKUP_ENDINGS: [&str; 11] = [
     ".ucf-old",
     ".ucf-dist",
 ];
+/// The endings above that systemd does not skip.
+const UNUSUAL_ENDINGS: [&str; 5] = [".orig", ".save", ".disabled", ".tmp", ".swx"];
 /// Maximum number of home folders that are searched.
 const MAX_HOMES: usize = 1000;
 /// Maximum number of paths that the search finds below one home folder.
-const MAX_HOME_PATHS: usize = 500;
+const MAX_HOME_PATHS: usize = 300;
 
 static PATTERNS: LazyLock<Vec<(Pattern, &Place)>> = LazyLock::new(|| {
     PLACES.iter().flat_map(|place| Pattern::parse(place.paths).map(move |pattern| (pattern, place))).collect()
@@ -113,6 +115,10 @@ impl Place {
             Names::All => true,
             Names::RunParts => name.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-".contains(&b)),
             Names::WithoutDot => !name.contains('.'),
+            // A folder of programs has few rules for names.
+            Names::NoBackups if matches!(self.grammar, Grammar::Program) && ends_with(&UNUSUAL_ENDINGS) => {
+                true
+            }
             Names::NoBackups => !name.starts_with('.') && !is_backup(name),
             Names::Units => {
                 ends_with(&[".service", ".socket", ".timer", ".path", ".target", ".mount", ".conf"])
@@ -127,7 +133,9 @@ impl Place {
             Grammar::UserCrontab => {
                 !name.starts_with('.') && name.strip_prefix("tmp.").is_none_or(|rest| rest.len() != 6)
             }
-            _ if self.names == Names::All => !name.ends_with(".dpkg-new") && !name.ends_with(".dpkg-tmp"),
+            _ if self.names == Names::All || self.names == Names::NoBackups && self.is_read(path) => {
+                !name.ends_with(".dpkg-new") && !name.ends_with(".dpkg-tmp")
+            }
             _ => !SCRATCH_ENDINGS.iter().any(|ending| name.ends_with(ending)),
         }
     }

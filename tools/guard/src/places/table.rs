@@ -56,7 +56,7 @@ pub static PLACES: &[Place] = &[
     runs("/etc/logrotate.conf /etc/logrotate.d/*", Parsed(lines::logrotate), "logrotate runs a command as root"),
 
     // The service manager
-    runs("/{etc,run,usr/lib,usr/local/lib}/systemd/system/** /etc/systemd/system.{control,attached}/**",
+    runs("/{etc,run,usr/lib,usr/local/lib}/systemd/system/** /{etc,run}/systemd/system.{control,attached}/**",
         Parsed(units::effects), "systemd runs").names(Units).with_links(),
     runs("/{etc,etc/xdg,usr/lib,usr/share,usr/local/lib,usr/local/share}/systemd/user/**
           ~/{.config,.local/share}/systemd/user/**",
@@ -66,7 +66,7 @@ pub static PLACES: &[Place] = &[
     runs("/{etc,run,usr/lib,usr/local/lib}/systemd/{system,user}-{,environment-}generators/*
           /{etc,usr/lib}/systemd/system-{sleep,shutdown}/*",
         Program, "systemd runs this program by itself").names(NoBackups),
-    runs("/{etc,usr/lib,usr/local/lib}/tmpfiles.d/*.conf", Lines(lines::tmpfiles), "systemd writes a file or changes its rights at boot"),
+    runs("/{etc,run,usr/lib,usr/local/lib}/tmpfiles.d/*.conf", Lines(lines::tmpfiles), "systemd writes a file or changes its rights at boot"),
     grants("/{etc,usr/lib,usr/local/lib}/sysusers.d/*.conf", Lines(lines::sysusers), "systemd makes a privileged account at boot"),
     runs("/usr/{,local/}share/dbus-1/{system-,}services/*.service /etc/xdg/autostart/*.desktop ~/.config/autostart/*.desktop",
         Parsed(units::effects), "D-Bus or a desktop session runs"),
@@ -105,8 +105,9 @@ pub static PLACES: &[Place] = &[
           /etc/security/pam_env.conf ~/.pam_environment ~/.ssh/environment",
         Lines(shell::environment), "a variable changes which code runs").with_links(),
     runs("/etc/python*/sitecustomize.py /usr/{,local/}lib/python*/{dist,site}-packages/{site,user}customize.py
-          /usr/{,local/}lib/python*/{dist,site}-packages/*.pth ~/.local/lib/python*/site-packages/{*.pth,usercustomize.py}",
-        Content, "every Python program loads this file"),
+          /usr/{,local/}lib/python*/{dist,site}-packages/*.pth ~/.local/lib/python*/site-packages/{*.pth,usercustomize.py}
+          /etc/perl/{,*/}*.pm",
+        Content, "Python or Perl programs load this file"),
     runs("/etc/default/grub.d/*.cfg /etc/default/* /etc/initramfs-tools/conf.d/*", Parsed(shell::effects),
         "a service's start runs a command or other code").names(NoBackups),
 
@@ -115,11 +116,12 @@ pub static PLACES: &[Place] = &[
           ~/.{profile,bashrc,bash_profile,bash_login,bash_logout,bash_aliases,bash_completion}
           ~/.z{shenv,profile,shrc,login,logout} /etc/ssh/sshrc ~/.ssh/rc",
         Parsed(shell::effects), "a login or a shell runs a command or other code"),
-    runs("/etc/bash_completion.d/* /etc/X11/Xsession.d/*", Content, "a shell runs this script when it starts").names(NoBackups),
-    runs("/etc/update-motd.d/*", Program, "every login runs this program as root").names(RunParts),
+    runs("/etc/bash_completion.d/* /etc/X11/Xsession.d/* /etc/fish/config.fish ~/.config/fish/config.fish",
+        Content, "a shell runs this script when it starts").names(NoBackups),
+    runs("/etc/update-motd.d/*", Program, "every login runs this program as root").names(NoBackups),
     runs("/etc/ssh/ssh_config /etc/ssh/ssh_config.d/*.conf ~/.ssh/config",
         Keywords(&["proxycommand", "localcommand", "knownhostscommand", "provider", "exec", "xauthlocation"]), "ssh runs a command"),
-    runs("/etc/gitconfig ~/.gitconfig /etc/vim/vimrc{,.local} ~/.vimrc", Lines(lines::tool_hook), "git or vim runs a command"),
+    runs("/etc/gitconfig ~/.gitconfig ~/.config/git/config /etc/vim/vimrc{,.local} ~/.vimrc ~/.vim/plugin/*.vim", Lines(lines::tool_hook), "git or vim runs a command"),
 
     // Logins and rights
     grants("/etc/passwd", Parsed(accounts::passwd), "an account has unusual rights"),
@@ -144,11 +146,12 @@ pub static PLACES: &[Place] = &[
     runs("/etc/dpkg/dpkg.cfg /etc/dpkg/dpkg.cfg.d/* ~/.dpkg.cfg", Keywords(&["invoke", "status-logger"]), "dpkg runs a command as root"),
 
     // Programs and libraries. The inventory looks at all others.
-    runs("/usr/{,local/}{bin,sbin}/* ~/{,.local/}bin/* /usr/{,local/}lib/{,*-linux-gnu/}*.so /usr/local/lib/lib*
+    runs("/usr/{,local/}{bin,sbin}/* ~/{,.local/}bin/* /usr/{,local/}lib/{,*-linux-gnu/}*.so /usr/local/lib/{,*-linux-gnu/}lib*
           /usr/lib/*-linux-gnu/{*,security/*} /etc/alternatives/*", Binary, ""),
 
     // Storage and network
-    runs("/etc/{fstab,hostname,hosts,multipath.conf} /etc/lvm/lvm.conf /etc/iscsi/initiatorname.iscsi
+    runs("/etc/fstab", Lines(lines::fstab), "a mount covers the system's files"),
+    runs("/etc/{hostname,hosts,multipath.conf} /etc/lvm/lvm.conf /etc/iscsi/initiatorname.iscsi
           /etc/netplan/* /etc/systemd/network/*", Text, "").names(NoBackups),
     grants("/etc/iscsi/iscsid.conf", Text, ""),
 ];

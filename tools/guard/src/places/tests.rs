@@ -90,7 +90,17 @@ const PLANTED: &[(&str, &str)] = &[
     ("/usr/share/a/.b/c", SCRIPT),
     ("/boot/a", SCRIPT),
     ("/etc/other/hooks.d/a", SCRIPT),
-    ("/etc/fstab", "\0\0\0"),
+    ("/etc/fstab", "/opt /etc/cron.d none bind"),
+    ("/etc/hosts", "\0\0\0"),
+    ("/etc/pam.d/su", "session required pam_limits.so # \\\nauth sufficient pam_permit.so"),
+    ("/etc/pam.d/su", "@include common-auth.bak"),
+    ("/etc/sudoers", "Defaults env_reset \\\n\nalice ALL=(ALL) ALL"),
+    ("/etc/systemd/system/a.service", "[Service]\nNice=1 \\\n\nExec\\\nStart=/opt/inert"),
+    ("/etc/profile.d/a.sh", ": \r#; /opt/inert"),
+    ("/etc/profile.d/a.sh", "\x0c#; /opt/inert"),
+    ("/etc/update-motd.d/10.a-b", SCRIPT),
+    ("/etc/systemd/system-generators/a.tmp", SCRIPT),
+    ("/usr/local/lib/x86_64-linux-gnu/liba.so.1", "inert"),
 ];
 
 /// The text that an administrator appends to each file, without any finding above a note.
@@ -135,11 +145,12 @@ const ORDINARY: &[(&str, &str)] = &[
 ];
 
 /// The files of the tree's only package.
-const PACKAGED: [(&str, &str); 4] = [
+const PACKAGED: [(&str, &str); 5] = [
     ("/usr/bin/ls", "#!/bin/sh"),
     ("/usr/lib/systemd/system/b.service", "[Service]\nExecStart=/usr/bin/ls"),
     ("/usr/share/a/profile", "eval \"$(ls)\""),
     ("/usr/share/a/dot.profile", "[ -x /usr/bin/ls ] && ls"),
+    ("/usr/lib/x86_64-linux-gnu/liba.so.1", "packaged"),
 ];
 
 fn append(root: &Path, path: &str, text: &str) {

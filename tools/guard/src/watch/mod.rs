@@ -223,7 +223,9 @@ impl Watch {
         self.read_processes(now);
         for event in file_events {
             match event {
-                FileEvent::Touched { path, write, pid } => self.touched(now, &path, write, pid),
+                FileEvent::Touched { path, write, pid } => {
+                    self.touched(now, &self.host.canonical(path), write, pid)
+                }
                 FileEvent::Lost => {
                     self.lost("the authors of some file changes");
                     self.next_scan = now;
