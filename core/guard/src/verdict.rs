@@ -287,6 +287,12 @@ impl Judge<'_> {
             || !self.file_findings(file).iter().all(is_notice)
     }
 
+    /// Returns true if the file is missing or empty, or has a finding about damage.
+    pub fn is_damaged(&self, file: &ExaminedFile) -> bool {
+        file.file.as_ref().is_none_or(|state| state.size == 0)
+            || self.file_findings(file).iter().any(|finding| finding.fact.code.is_damage())
+    }
+
     /// Returns true if the file may be restored at boot without asking: it has NUL bytes, or a crash has emptied it.
     pub fn needs_repair(&self, file: &ExaminedFile, after_crash: bool) -> bool {
         let is_empty = |file: &Option<FileState>| file.as_ref().is_some_and(|state| state.size == 0);

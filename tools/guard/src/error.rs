@@ -65,6 +65,8 @@ pub enum Error {
         "the programs were not checked, because dpkg or apt holds its lock; check again when it has ended"
     )]
     Installing,
+    #[error("{0} is not damaged, and an old version may give access back; edit it, or choose a --version")]
+    MayGiveAccess(HostPath),
     #[error("--reason is empty; say why the change is intended")]
     NoReason,
 }

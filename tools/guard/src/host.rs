@@ -30,6 +30,8 @@ const MAX_FOLLOW_DEPTH: usize = 8;
 const MAX_INSTALL_TIME: Duration = Duration::from_secs(3600);
 /// Time without progress after which a command gives up a survey or the package database.
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
+/// Number of threads of a command's inventory. They mostly wait for the disk.
+const INVENTORY_THREADS: usize = 6;
 /// Age of the oldest login that a first survey reads from the journal.
 pub const LOG_SECONDS: u64 = 7 * 24 * 3600;
 const INVENTORY: &str = "programs and libraries";
@@ -270,10 +272,7 @@ impl Host {
         let exposure = self.start_exposure(is_live, Some(LOG_SECONDS), || {});
         let inventory = match self.is_installing() {
             true => Err(io::Error::other("dpkg or apt is at work; check again when it has ended")),
-            false => self.start_inventory(
-                std::thread::available_parallelism().map_or(1, |cores| cores.get().min(4)),
-                || {},
-            ),
+            false => self.start_inventory(INVENTORY_THREADS, || {}),
         };
         let suspects = self.set_inventory(inventory.and_then(|mut job| job.finish(STALL_TIMEOUT, &progress)));
         self.set_exposure(exposure.and_then(|mut job| job.finish(STALL_TIMEOUT, |_| {})));

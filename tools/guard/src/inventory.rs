@@ -5,7 +5,7 @@
 
 use crate::facts::programs;
 use crate::host::now;
-use crate::packages::{Database, Package, Shipped};
+use crate::packages::{Database, Shipped};
 use crate::path::{HostPath, unescape};
 use crate::places::Homes;
 use crate::tree::{Root, existing};
@@ -20,13 +20,14 @@ use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::Mutex;
 
 const REHASH_SECONDS: u64 = 7 * 24 * 3600;
 /// Size above which a packaged file counts as changed without being hashed.
 const MAX_HASHED_BYTES: u64 = 2 << 30;
 /// Maximum number of suspects below each top-level folder. Root's files are counted apart, so that a user's flood hides none.
 const MAX_SUSPECTS: usize = 500;
+const BATCH_FILES: usize = 2000;
 const MAX_LISTED: usize = 10;
 const MAX_LIST_BYTES: u64 = 512 << 20;
 /// The types of file systems that are searched. The others are the kernel's own, or may hang.
@@ -62,7 +63,7 @@ enum Oddity {
 pub struct Memory {
     /// The time when every file was last hashed.
     hashed: UnixSeconds,
-    /// A hash of the inodes and change times of each package whose files were all intact.
+    /// A hash of the inodes and change times of each batch whose files were all intact.
     intact: BTreeMap<String, String>,
     oddities: BTreeMap<String, Oddity>,
     /// The installed packages that no source of apt offers.
@@ -116,11 +117,17 @@ impl Memory {
 /// Takes the inventory of the tree at `real_root` with this many threads.
 pub fn take(root: &Root, real_root: &Path, database: &Database, last: &Memory, threads: usize) -> Inventory {
     let is_fresh = now().0.abs_diff(last.hashed.0) < REHASH_SECONDS;
-    let (next, known) = (AtomicUsize::new(0), if is_fresh { &last.intact } else { &BTreeMap::new() });
+    let known = if is_fresh { &last.intact } else { &BTreeMap::new() };
+    // The threads share a large package.
+    let batches = Mutex::new(database.packages.iter().flat_map(|package| {
+        let files = database.files(root, package);
+        let batches = files.chunks(BATCH_FILES).enumerate();
+        Vec::from_iter(batches.map(|(at, files)| (format!("{} {at}", package.name), files.to_vec())))
+    }));
     let verify_rest = || {
         let mut part = Inventory::default();
-        while let Some(package) = database.packages.get(next.fetch_add(1, Ordering::Relaxed)) {
-            part.verify(root, database, package, known.get(&package.name));
+        while let Some((name, files)) = batches.lock().map_or(None, |mut batches| batches.next()) {
+            part.verify(root, database, files, known.get(&name), name);
         }
         part
     };
@@ -159,9 +166,16 @@ impl Inventory {
         }
     }
 
-    /// Compares a package's files with their checksums, unless they are as they were when they had the stamp `known`.
-    fn verify(&mut self, root: &Root, database: &Database, package: &Package, known: Option<&String>) {
-        let (files, mut stamp, mut is_intact) = (database.files(root, package), Sha256::new(), true);
+    /// Compares a batch of a package's files with their checksums, unless they are as they were when they had the stamp `known`.
+    fn verify(
+        &mut self,
+        root: &Root,
+        database: &Database,
+        files: Vec<HostPath>,
+        known: Option<&String>,
+        name: String,
+    ) {
+        let (mut stamp, mut is_intact) = (Sha256::new(), true);
         for path in &files {
             let about = root.metadata(path).map(|it| (it.ino(), it.size(), it.ctime(), it.ctime_nsec()));
             stamp.update(format!("{path} {:?} {:?}\n", database.md5(path), about.ok()));
@@ -182,7 +196,7 @@ impl Inventory {
                 Err(error) => self.skip(&path, &error),
             }
         }
-        self.memory.intact.extend(is_intact.then(|| (package.name.clone(), stamp)));
+        self.memory.intact.extend(is_intact.then_some((name, stamp)));
     }
 
     fn walk(&mut self, root: &Root, database: &Database, mounts: &BTreeMap<HostPath, Option<String>>) {

@@ -91,6 +91,13 @@ fn the_guard_and_sshd_agree_on_whether_root_may_use_a_password() {
             && (has("passwordauthentication") || has("kbdinteractiveauthentication") && has("usepam"));
         assert_eq!(texts(&tree, "root-password-login").len(), usize::from(is_open), "{config}");
     }
+    // `sshd -T` only repeats these lists.
+    for (lists, count) in
+        [("AllowUsers alice\nAllowUsers root", 1), ("AllowGroups sudo", 0), ("DenyUsers root", 0)]
+    {
+        tree.write(SSHD_CONFIG, format!("PermitRootLogin yes\n{lists}\n"));
+        assert_eq!(texts(&tree, "root-password-login").len(), count, "{lists}");
+    }
 }
 
 #[test]

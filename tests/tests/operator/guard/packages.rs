@@ -170,3 +170,21 @@ fn links_owners_and_removed_rules_are_found_despite_a_users_flood() {
     );
     assert!(!tree.json(&["check"]).to_string().contains("secret"));
 }
+
+#[test]
+fn no_advice_gives_access_back_or_restores_the_file_of_a_purged_package() {
+    let tree = GuardedTree::new();
+    install(&tree, 1);
+    tree.write("/etc/shadow", "root:$9$old:1::::::\n");
+    tree.baseline();
+    tree.write("/etc/shadow", "root:$9$new:1::::::\n");
+    tree.shell("rm etc/crontab");
+    assert_eq!(found(&tree), ["access-unexplained /etc/shadow"]);
+    assert!(!tree.findings()[0]["advice"].to_string().contains("restore"));
+    assert!(tree.refused(&["restore", "/etc/shadow", "--yes"]).contains("may give access back"));
+    assert!(
+        tree.json(&["restore", "/etc/shadow", "--version", "1", "--yes"])["diff"]
+            .to_string()
+            .contains("as it was")
+    );
+}

@@ -4,6 +4,7 @@ use super::Options;
 use crate::error::Error;
 use crate::output;
 use crate::path::HostPath;
+use crate::places::is_vendor;
 use crate::state::State;
 use holdfast_guard_core::{Author, Source, Version};
 use holdfast_types::UnixSeconds;
@@ -57,7 +58,7 @@ fn entries(state: &State, folder: &HostPath, options: &Options<'_>) -> std::io::
             if version.source != Source::Baseline || options.host_path().is_some() {
                 let has_diff = options.arguments.get_flag("diff") && Some(version.at) >= options.since();
                 let diff = if has_diff { diff(state, &path, before, version) } else { Vec::new() };
-                let (text, authors) = (describe(before, version), version.authors.clone());
+                let (text, authors) = (describe(&path, before, version), version.authors.clone());
                 entries.push(Entry {
                     at: version.at,
                     path: path.clone(),
@@ -95,7 +96,7 @@ fn entries(state: &State, folder: &HostPath, options: &Options<'_>) -> std::io::
     Ok(entries)
 }
 
-fn describe(before: Option<&Version>, version: &Version) -> String {
+fn describe(path: &HostPath, before: Option<&Version>, version: &Version) -> String {
     let mut text = match (version.source, before.and_then(|before| before.file.as_ref()), &version.file) {
         (Source::Baseline, ..) => "first seen".into(),
         (Source::Restored(number), ..) => format!("restored from version {number}"),
@@ -103,6 +104,8 @@ fn describe(before: Option<&Version>, version: &Version) -> String {
         (Source::Installed, _, None) => "removed by a package".into(),
         (Source::Installed, ..) => "written by a package".into(),
         (Source::Changed, _, None) => "removed".into(),
+        // A program has no history before its first finding.
+        (Source::Changed, None, _) if before.is_none() && is_vendor(path) => "created or changed".into(),
         (Source::Changed, None, _) => "created".into(),
         (Source::Changed, Some(old), Some(new)) if old.sha256 == new.sha256 && old.link == new.link => {
             "attributes changed".into()

@@ -41,18 +41,24 @@ pub fn run(options: &Options<'_>) -> Result<(), Error> {
     host.examine_all(Default::default());
     let present = read(&host, &path)?;
     let file = host.examine(&path, present.as_ref()).clone();
+    let grants_access = host.homes().place(&path).is_some_and(|place| place.is_secret);
     let choice = match options.arguments.get_one::<u32>("number").copied() {
         Some(number) => {
             choose(&state, &path, &file, |file| file.history.versions().iter().find(|v| v.number == number))
                 .ok_or_else(|| Error::NoSuchVersion { path: path.clone(), number })?
         }
         None if !host.judge().needs_restore(&file) => return Err(Error::NothingWrong(path)),
+        None if grants_access && !host.judge().is_damaged(&file) => return Err(Error::MayGiveAccess(path)),
         None => choose(&state, &path, &file, |file| host.judge().good_version(file))
             .ok_or_else(|| Error::NoGoodVersion(path.clone()))?,
     };
     let (number, at) = (choice.version.number, output::time(choice.version.at));
     let old = (file.file.as_ref(), present.as_ref().and_then(|present| present.content.as_deref()));
-    let diff = output::difference(&path, old, (Some(&choice.file), Some(&choice.content)));
+    let mut diff = output::difference(&path, old, (Some(&choice.file), Some(&choice.content)));
+    diff.extend(
+        grants_access
+            .then(|| format!("(every account, password, key and rule in it will be as it was on {at})")),
+    );
     if !options.json {
         let warning = if choice.version.is_damaged() || choice.version.is_partial {
             ", which is not whole,"

@@ -57,14 +57,16 @@ pub fn survey(root: &Root, request: &Request, last: Memory) -> Exposure {
     });
     exposure.add_passwords(root, &hashes);
     let sshd = sshd::Config::read(root);
-    if sshd.as_ref().is_some_and(|sshd| sshd.takes_password(true)) {
+    if let Some(file) =
+        sshd.iter().filter(|sshd| sshd.takes_password(true)).find_map(|sshd| sshd.permitting_file.as_ref())
+    {
         let has_password = hashes.iter().any(|(account, hash)| account.uid == 0 && is_usable(hash));
         let (level, text) = match has_password {
             true => (Level::Warning, "root may log in over ssh with a password"),
             false => (Level::Note, "root could log in over ssh with a password, once it has one"),
         };
         let remedy = "give root an ssh key, set `PermitRootLogin prohibit-password`, and reload sshd";
-        exposure.add(FindingCode::RootPasswordLogin, level, sshd::CONFIG, text.into(), "", remedy);
+        exposure.add(FindingCode::RootPasswordLogin, level, file.as_str(), text.into(), "", remedy);
     }
     if let Some(seconds) = request.log_seconds {
         match logins::read(root, &request.real_root, seconds) {
@@ -80,7 +82,7 @@ pub fn survey(root: &Root, request: &Request, last: Memory) -> Exposure {
     for (port, service) in listeners.iter().flatten().filter_map(|port| Some((port, ports::service(*port)?)))
     {
         let text = format!("port {port} ({service}) is open on a public address");
-        let remedy = "bind the service to the cluster's private network, or close the port with a firewall";
+        let remedy = "bind the service to the cluster's private network; the guard cannot see whether a firewall closes the port";
         exposure.add(FindingCode::PortPublic, Level::Warning, "/proc/net/tcp", text, "", remedy);
     }
     let is_reached = exposure.memory.reached.is_some_and(|at| now().0.abs_diff(at.0) < REACHED_SECONDS);
@@ -90,7 +92,8 @@ pub fn survey(root: &Root, request: &Request, last: Memory) -> Exposure {
         && hashes.iter().any(|(_, hash)| is_usable(hash))
     {
         let text = "sshd accepts passwords, and can be reached from the internet".into();
-        let remedy = "use ssh keys, set `PasswordAuthentication no`, and reload sshd";
+        let remedy =
+            "use ssh keys, set `PasswordAuthentication no` here and in sshd_config.d, and reload sshd";
         exposure.add(FindingCode::PortPublic, Level::Warning, sshd::CONFIG, text, "", remedy);
     }
     exposure
@@ -99,10 +102,11 @@ pub fn survey(root: &Root, request: &Request, last: Memory) -> Exposure {
 impl Memory {
     fn note(&mut self, attempts: &[LoginAttempt]) {
         for (login, failures) in logins_after_failures(attempts) {
-            if self.logins.len() < MAX_LOGINS && self.logins.iter().all(|(known, _)| known != login) {
-                self.logins.push((login.clone(), failures));
+            if let Err(at) = self.logins.binary_search_by(|(known, _)| known.cmp(login)) {
+                self.logins.insert(at, (login.clone(), failures));
             }
         }
+        self.logins.drain(..self.logins.len().saturating_sub(MAX_LOGINS));
         let public =
             attempts.iter().filter(|it| it.user.is_none() && it.address.parse().is_ok_and(ports::is_public));
         self.reached = public.map(|it| UnixSeconds(it.at.0 - it.at.0 % 86_400)).chain(self.reached).max();

@@ -9,7 +9,7 @@ pub const CONFIG: &str = "/etc/ssh/sshd_config";
 const MAX_FILES: usize = 100;
 /// Maximum number of `Match` blocks that are tried, and of options that are kept.
 const MAX_OPTIONS: usize = 1000;
-const KEYWORDS: [&str; 8] = [
+const KEYWORDS: [&str; 10] = [
     "permitrootlogin",
     "passwordauthentication",
     "kbdinteractiveauthentication",
@@ -18,6 +18,8 @@ const KEYWORDS: [&str; 8] = [
     "port",
     "allowusers",
     "denyusers",
+    "allowgroups",
+    "denygroups",
 ];
 
 /// The options that decide about passwords, in the order in which sshd reads them.
@@ -28,6 +30,8 @@ pub struct Config {
     /// The block, the keyword and the value.
     options: Vec<(Option<usize>, String, String)>,
     files: usize,
+    /// The first file that lets root log in with a password.
+    pub permitting_file: Option<HostPath>,
 }
 
 fn lists_root(patterns: &str) -> bool {
@@ -38,6 +42,12 @@ fn lists_root(patterns: &str) -> bool {
             .any(|it| matches_name(it.split('@').next().unwrap_or(it), "root"))
     };
     has("") && !has("!")
+}
+
+fn is_private(network: &str) -> bool {
+    let (address, bits) = network.split_once('/').unwrap_or((network, "32"));
+    bits.parse::<u8>().is_ok_and(|bits| bits >= 7)
+        && address.parse().is_ok_and(|address| !super::ports::is_public(address))
 }
 
 impl Config {
@@ -79,6 +89,9 @@ impl Config {
                     files.iter().for_each(|file| self.include(root, file, block));
                 }
             } else if KEYWORDS.contains(&keyword.as_str()) && self.options.len() < MAX_OPTIONS {
+                if keyword == "permitrootlogin" && value.eq_ignore_ascii_case("yes") {
+                    self.permitting_file.get_or_insert_with(|| path.clone());
+                }
                 self.options.push((block, keyword, value.to_ascii_lowercase()));
             }
         }
@@ -94,7 +107,7 @@ impl Config {
         ports.contains(&port) || ports.is_empty() && port == 22
     }
 
-    /// Returns true if a password is enough for root, or for another user, from at least some addresses.
+    /// Returns true if a password is enough for root from some address, or else for some user from the internet.
     pub fn takes_password(&self, is_root: bool) -> bool {
         // `None` means that the block applies to some connections.
         let applies = |block: usize| match Vec::from_iter(self.blocks[block].split(' '))[..] {
@@ -102,6 +115,7 @@ impl Config {
             ["user", users, ref rest @ ..] if is_root && (rest.is_empty() || !lists_root(users)) => {
                 Some(lists_root(users))
             }
+            ["address", networks] if !is_root && networks.split(',').all(is_private) => Some(false),
             _ => None,
         };
         let optional = (0..self.blocks.len()).filter(|block| applies(*block).is_none());
@@ -120,9 +134,23 @@ impl Config {
                 || value("kbdinteractiveauthentication", "yes") == "yes" && value("usepam", "no") == "yes";
             let needs_key =
                 value("authenticationmethods", "any").split(' ').all(|list| list.contains("publickey"));
+            // These lists add up. Root's group has its name.
+            let list = |keyword: &str| {
+                let all = self.options.iter().filter(|(block, name, _)| {
+                    name == keyword
+                        && block.is_none_or(|block| Some(block) == chosen || applies(block) == Some(true))
+                });
+                Vec::from_iter(all.map(|(.., value)| value.as_str())).join(" ")
+            };
             let admits_root = value("permitrootlogin", "") == "yes"
-                && lists_root(value("allowusers", "*"))
-                && !lists_root(&value("denyusers", "").replace('@', "?"));
+                && ["allowusers", "allowgroups"]
+                    .map(list)
+                    .iter()
+                    .all(|list| list.is_empty() || lists_root(list))
+                && !["denyusers", "denygroups"]
+                    .map(list)
+                    .iter()
+                    .any(|list| lists_root(&list.replace('@', "?")));
             has_method && !needs_key && (admits_root || !is_root)
         })
     }

@@ -37,7 +37,7 @@ const SUDO_OPTIONS: [&str; 17] = [
     "env_file",
     "env_delete",
     "env_check",
-    "editor",
+    "env_editor",
     "askpass",
     "mailerpath",
     "group_plugin",
@@ -148,7 +148,10 @@ pub fn shadow(source: &Source<'_>) -> Vec<Effect> {
         let account = source.host.accounts.iter().find(|account| account.name == name);
         let is_root = account.is_some_and(|account| account.uid == 0);
         // People change their own passwords. Every host has some password from its installation.
-        let effect = line.effect_of(format!("{name} {}", if is_root { hash } else { "" }));
+        let effect = line.effect_of(match account {
+            Some(account) if !is_root => account.uid.to_string(),
+            _ => format!("{name} {hash}"),
+        });
         let is_stock =
             source.host.is_first_look && account.is_none_or(|account| is_root || account.is_person());
         is_usable(hash)
@@ -218,7 +221,12 @@ pub fn sudoers(source: &Source<'_>) -> Vec<Effect> {
 }
 
 fn is_risky_default(line: &str) -> bool {
-    let plain = line.replace("! ", "!").replace('"', " ");
+    let plain = line
+        .replace("! ", "!")
+        .replace('"', " ")
+        .replace("!!", "")
+        .replace("!setenv", "")
+        .replace("!env_editor", "");
     let after =
         |option: &str| plain.split_once(option).map(|(_, rest)| rest.trim_start_matches([' ', '+', '=']));
     let keeps_code = |list: &str| {
@@ -227,5 +235,8 @@ fn is_risky_default(line: &str) -> bool {
     };
     SUDO_OPTIONS.iter().any(|option| plain.contains(option))
         || after("env_keep").is_some_and(keeps_code)
+        || after("editor").is_some_and(|list| {
+            list.split(':').any(|editor| shell::is_code_variable("EDITOR", editor.trim()))
+        })
         || after("secure_path").is_some_and(|path| shell::is_code_variable("PATH", path.trim_end()))
 }

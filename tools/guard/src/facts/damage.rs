@@ -7,6 +7,15 @@ use crate::tree::{ACCESS_ACL, HostFile};
 use holdfast_evidence::NulMap;
 use holdfast_guard_core::{Fact, FileHistory, FileState, FindingCode, Level, Source};
 
+/// The files that are needed only while a program is installed.
+const READERS: [(&str, &str); 5] = [
+    ("/etc/crontab", "cron"),
+    ("/etc/iscsi/initiatorname.iscsi", "iscsid"),
+    ("/etc/network/interfaces", "ifup"),
+    ("/etc/ssh/sshd_config", "sshd"),
+    ("/etc/sudoers", "sudo"),
+];
+
 pub fn of(
     host: Context<'_>,
     place: &Place,
@@ -14,13 +23,18 @@ pub fn of(
     file: Option<&HostFile>,
     history: &FileHistory,
 ) -> Vec<Fact> {
-    let is_needed = is_required(path) && history.states().any(|state| state.size > 0);
+    let has_reader = READERS
+        .iter()
+        .find(|(file, _)| *file == path.as_str())
+        .is_none_or(|(_, program)| host.database.packages.is_empty() || host.database.has_program(program));
+    let is_needed = is_required(path) && has_reader && history.states().any(|state| state.size > 0);
     let Some(file) = file.filter(|file| file.state.size > 0) else {
         let text = if file.is_some() { "the file has lost all its content" } else { "the file is gone" };
         let loose = file.and_then(|file| loosened(host, place, path, &file.state, history));
-        return Vec::from_iter(
-            is_needed.then(|| damage(path, FindingCode::FileDamaged, text.into())).or(loose),
-        );
+        // An administrator may have moved the file away on purpose.
+        let remedy = file.is_none().then(|| format!("run `holdfast guard restore {path}`"));
+        let lost = is_needed.then(|| Fact { remedy, ..damage(path, FindingCode::FileDamaged, text.into()) });
+        return Vec::from_iter(lost.or(loose));
     };
     let bytes = file
         .content

@@ -155,7 +155,9 @@ pub fn tmpfiles(line: &str) -> bool {
         .first()
         .and_then(|mode| u32::from_str_radix(mode.trim_start_matches(['~', ':']), 8).ok())
         .is_some_and(|mode| mode & 0o4000 != 0);
-    !kind.starts_with(['x', 'X', 'r', 'R']) && (is_set_id || !is_data && !is_setting)
+    let is_roots_folder = kind.starts_with(['d', 'D'])
+        && matches!(rest, [] | ["0755" | "755" | "0750" | "0700" | "-", "root" | "-", ..]);
+    !is_roots_folder && !kind.starts_with(['x', 'X', 'r', 'R']) && (is_set_id || !is_data && !is_setting)
 }
 
 /// sysusers.d(5)
@@ -172,6 +174,20 @@ pub fn sysusers(line: &str) -> bool {
     }
 }
 
+/// Returns true for a command that only writes a value to one of the kernel's network settings.
+fn is_network_setting(command: &str) -> bool {
+    let is_plain = !command.contains("..")
+        && command.chars().all(|c| c.is_ascii_alphanumeric() || " \t/._-=>".contains(c));
+    is_plain
+        && match Vec::from_iter(command.split_whitespace())[..] {
+            ["echo", _, ">", path] => {
+                path.starts_with("/proc/sys/net/") || path.starts_with("/sys/class/net/")
+            }
+            ["sysctl" | "/sbin/sysctl" | "/usr/sbin/sysctl", "-w", setting] => setting.starts_with("net."),
+            _ => false,
+        }
+}
+
 /// interfaces(5)
 pub fn interfaces(line: &str) -> bool {
     let (key, rest) = line.split_once([' ', '\t']).unwrap_or_default();
@@ -183,7 +199,7 @@ pub fn interfaces(line: &str) -> bool {
             && !words.iter().any(|word| has_any(word, &["exec", "netns", "vrf", "batch", "modprobe"]))
     };
     match key {
-        "pre-up" | "up" | "post-up" | "pre-down" | "down" | "post-down" => {
+        "pre-up" | "up" | "post-up" | "pre-down" | "down" | "post-down" if !is_network_setting(rest) => {
             !shell::simple_commands(rest.trim_end_matches("|| true"))
                 .is_some_and(|commands| commands.iter().all(is_tool))
         }
@@ -318,7 +334,10 @@ pub fn apt(source: &Source<'_>) -> Vec<Effect> {
         "invoke",
         "pre-install-pkgs",
         "hooks",
-        "bin",
+        "dir::bin",
+        "bin {",
+        "bin{",
+        "bin::",
         "auto-detect",
         "autodetect",
         "#include",

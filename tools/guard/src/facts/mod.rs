@@ -35,6 +35,7 @@ const MAX_USER_BYTES: u64 = 128 << 10;
 /// Maximum number of lines that are joined to a continuation.
 const MAX_JOINED: usize = 4;
 const MAX_QUOTE_CHARS: usize = 1000;
+const REVOKE: &str = "take this access away with passwd, gpasswd -d, usermod, visudo or an editor";
 
 /// The knowledge about a host that the grammars need.
 #[derive(Clone, Copy)]
@@ -242,7 +243,10 @@ fn read(source: Source<'_>, place: &Place, file: &HostFile) -> Vec<Fact> {
         let is_open = !is_packaged && !effect.is_stock;
         let quote = effect.line.filter(|_| is_open && !is_private).and_then(quote);
         effect.uses.retain(|_| is_open);
-        Fact { quote, ..fact(source, place.code, effect, &mut lookups) }
+        let fact = fact(source, place.code, effect, &mut lookups);
+        // An earlier version of the whole file may give access back, or lack the accounts of packages.
+        let remedy = (place.is_secret && is_open && !fact.code.is_damage()).then(|| REVOKE.into());
+        Fact { quote, remedy, ..fact }
     };
     own.drain(..).map(convert).collect()
 }

@@ -87,7 +87,7 @@ pub fn effects(source: &Source<'_>) -> Vec<Effect> {
         };
         if !is_harmless {
             effects.push(Effect {
-                is_stock: generated.contains(&rule),
+                is_stock: generated.contains(&rule) || generated.contains(&format!("{rule} nullok")),
                 uses: uses(line),
                 ..line.effect_of(rule)
             });

@@ -11,7 +11,8 @@ use crate::tree::HostFile;
 use holdfast_guard_core::{Fact, FindingCode, Level};
 
 pub const CAPABILITIES: &str = "security.capability";
-const SET_UID_PROGRAMS: [&str; 33] = [
+const SET_UID_PROGRAMS: [&str; 34] = [
+    "lldpcli",
     "at",
     "chfn",
     "chsh",
@@ -46,7 +47,10 @@ const SET_UID_PROGRAMS: [&str; 33] = [
     "Xorg.wrap",
     "chrome-sandbox",
 ];
-const SET_GID_PROGRAMS: [&str; 22] = [
+const SET_GID_PROGRAMS: [&str; 25] = [
+    "mail-lock",
+    "mail-unlock",
+    "mail-touchlock",
     "at",
     "chage",
     "crontab",
@@ -205,7 +209,7 @@ pub fn facts(host: Context<'_>, path: &HostPath, file: &HostFile, is_read: bool)
             level,
             text.into(),
             &identity,
-            Some("take that right away with chmod, chown or setcap -r".into()),
+            Some("unless its package needs that right, take it away with chmod, chown or setcap -r".into()),
         )
     });
     of_content.into_iter().chain(of_mode).collect()
@@ -267,7 +271,15 @@ fn rights(
     is_packaged: bool,
 ) -> Option<(Level, &'static str, String)> {
     let (state, name) = (&file.state, path.split().1);
-    let is_known = |names: &[&str]| is_packaged && is_territory(path) && names.contains(&name);
+    // A backup or a guest's tree holds copies of the system's programs.
+    let is_copy = || {
+        ["/usr/bin", "/usr/sbin", "/bin", "/sbin"].iter().any(|folder| {
+            state.md5.is_some()
+                && host.database.md5(&host.database.canonical(HostPath::new(format!("{folder}/{name}"))))
+                    == state.md5
+        })
+    };
+    let is_known = |names: &[&str]| names.contains(&name) && (is_packaged && is_territory(path) || is_copy());
     let identity = format!(
         "{:o} {}:{} {} {:?}",
         state.mode,

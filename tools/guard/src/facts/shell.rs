@@ -17,9 +17,9 @@ const INTERPRETERS: [&str; 11] =
     [".", "source", "sh", "bash", "dash", "zsh", "python", "perl", "ruby", "php", "node"];
 const KEYWORDS: [&str; 9] = ["if", "then", "else", "elif", "fi", "do", "done", "esac", "!"];
 /// Commands that run nothing, as long as their line has no redirection and no substitution.
-const HARMLESS_COMMANDS: [&str; 14] = [
+const HARMLESS_COMMANDS: [&str; 15] = [
     "umask", "ulimit", "shopt", "set", "setopt", "unset", "unalias", "echo", "test", "[", "true", ":",
-    "mesg", "stty",
+    "mesg", "return", "stty",
 ];
 /// Lines that Debian's .bashrc offers as comments.
 const OFFERED_LINES: [&str; 2] = [r#"eval "$(dircolors)""#, r#"eval "$(dircolors -b)""#];
@@ -68,8 +68,23 @@ const COMMAND_VARIABLES: [&str; 12] = [
     "*_SCRIPT",
     "*_HOOK",
 ];
-const HARMLESS_VALUES: [&str; 12] =
-    ["", "vi", "vim", "nvim", "nano", "emacs", "mcedit", "less", "more", "cat", "bash", "history -a"];
+const HARMLESS_VALUES: [&str; 15] = [
+    "",
+    "vi",
+    "vim",
+    "vim.basic",
+    "vim.tiny",
+    "editor",
+    "nvim",
+    "nano",
+    "emacs",
+    "mcedit",
+    "less",
+    "more",
+    "cat",
+    "bash",
+    "history -a",
+];
 /// Arguments of the kernel that start a program.
 const KERNEL_ARGUMENTS: [&str; 6] =
     ["init=", "systemd.run", "debug-shell", "debug_shell", "systemd.setenv", "LD_PRELOAD"];
@@ -207,6 +222,10 @@ pub fn simple_commands(line: &str) -> Option<Vec<Vec<String>>> {
         match (quote, c) {
             (Some(open), _) if c == open => quote = None,
             (Some('\''), _) => word.get_or_insert_default().push(c),
+            (None, '&' | '|') if chars.next_if_eq(&c).is_some() => {
+                words.extend(word.take());
+                commands.push(std::mem::take(&mut words));
+            }
             (_, '`') | (None, '<' | '>' | '(' | ')' | '|' | '&') => return None,
             (_, '$')
                 if chars

@@ -50,7 +50,12 @@ pub fn server(source: &Source<'_>) -> Vec<Effect> {
             "forcecommand" | "subsystem" if value.split(' ').take(2).any(|word| word == "internal-sftp") => {
                 return None;
             }
-            "subsystem" if is("sftp /usr/lib/openssh/sftp-server") => return None,
+            "subsystem"
+                if value.split(' ').nth(1) == Some("/usr/lib/openssh/sftp-server")
+                    && !value.contains([';', '&', '|', '$', '`', '>', '<']) =>
+            {
+                return None;
+            }
             "authorizedkeyscommand"
             | "authorizedprincipalscommand"
             | "forcecommand"

@@ -77,8 +77,10 @@ pub enum Names {
     All,
     /// Letters, digits, `_` and `-` (run-parts(8)).
     RunParts,
-    /// Names without a dot (sudoers(5)).
+    /// Names without a dot (sudoers(5)). Those with one are copies.
     WithoutDot,
+    /// Names without a dot, or that end with `.conf` (apt.conf(5)).
+    Apt,
     /// Names that are neither hidden nor those of backup copies.
     NoBackups,
     /// Units and their drop-ins (systemd.unit(5)).
@@ -114,6 +116,7 @@ impl Place {
         match self.names {
             Names::All => true,
             Names::RunParts => name.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-".contains(&b)),
+            Names::Apt => !name.contains('.') || name.ends_with(".conf"),
             Names::WithoutDot => !name.contains('.'),
             // A folder of programs has few rules for names.
             Names::NoBackups if matches!(self.grammar, Grammar::Program) && ends_with(&UNUSUAL_ENDINGS) => {

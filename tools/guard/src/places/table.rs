@@ -2,7 +2,7 @@
 //! for Linux in MITRE ATT&CK. `tests.rs` plants a change in every row.
 
 use super::Grammar::{Binary, Content, Keywords, Lines, Parsed, Program, SystemCrontab, Text, UserCrontab};
-use super::Names::{NoBackups, RunParts, Units, WithoutDot};
+use super::Names::{Apt, NoBackups, RunParts, Units, WithoutDot};
 use super::{Grammar, Names, Place};
 use crate::facts::{accounts, lines, pam, shell, ssh, units};
 use holdfast_guard_core::FindingCode;
@@ -136,18 +136,18 @@ pub static PLACES: &[Place] = &[
         Content, "this file grants rights"),
     grants("/etc/ssh/sshd_config /etc/ssh/sshd_config.d/*.conf", Parsed(ssh::server), "sshd grants access or runs a command"),
     grants("~/.ssh/authorized_keys{,2}", Parsed(ssh::keys), "an ssh key may log in"),
-    grants("/etc/pam.conf /{etc,usr/lib}/pam.d/*", Parsed(pam::effects), "PAM runs other code or lets somebody in").names(NoBackups),
+    grants("/{etc,usr/lib}/pam.d/*", Parsed(pam::effects), "PAM runs other code or lets somebody in").names(WithoutDot),
     grants("/usr/share/pam-configs/* /etc/security/namespace.init", Content, "PAM uses this file").names(NoBackups),
 
     // The package manager
-    runs("/etc/apt/apt.conf /etc/apt/apt.conf.d/*", Parsed(lines::apt), "apt runs a command, or installs unsigned packages"),
+    runs("/etc/apt/apt.conf /etc/apt/apt.conf.d/*", Parsed(lines::apt), "apt runs a command, or installs unsigned packages").names(Apt),
     runs("/etc/apt/sources.list /etc/apt/sources.list.d/*.{list,sources}", Lines(lines::apt_source), "apt installs unsigned packages"),
     runs("/etc/apt/trusted.gpg /etc/apt/trusted.gpg.d/*.{gpg,asc}", Content, "apt trusts this key for every source"),
     runs("/etc/dpkg/dpkg.cfg /etc/dpkg/dpkg.cfg.d/* ~/.dpkg.cfg", Keywords(&["invoke", "status-logger"]), "dpkg runs a command as root"),
 
     // Programs and libraries. The inventory looks at all others.
     runs("/usr/{,local/}{bin,sbin}/* ~/{,.local/}bin/* /usr/{,local/}lib/{,*-linux-gnu/}*.so /usr/local/lib/{,*-linux-gnu/}lib*
-          /usr/lib/*-linux-gnu/{*,security/*} /etc/alternatives/*", Binary, ""),
+          /usr/lib/*-linux-gnu/{*,security/*} /usr/lib/{systemd,openssh,apt/methods}/* /usr/libexec/* /etc/alternatives/*", Binary, ""),
 
     // Storage and network
     runs("/etc/fstab", Lines(lines::fstab), "a mount covers the system's files"),

@@ -91,6 +91,10 @@ const PLANTED: &[(&str, &str)] = &[
     ("/boot/a", SCRIPT),
     ("/etc/other/hooks.d/a", SCRIPT),
     ("/etc/fstab", "/opt /etc/cron.d none bind"),
+    ("/etc/profile.d/a.sh", "true && /opt/inert"),
+    ("/etc/sudoers", "Defaults editor=/opt/inert"),
+    ("/etc/network/interfaces", "up /opt/inert"),
+    ("/etc/apt/apt.conf", "Dir::Bin::dpkg \"/opt/inert\";"),
     ("/etc/hosts", "\0\0\0"),
     ("/etc/pam.d/su", "session required pam_limits.so # \\\nauth sufficient pam_permit.so"),
     ("/etc/pam.d/su", "@include common-auth.bak"),
@@ -142,6 +146,14 @@ const ORDINARY: &[(&str, &str)] = &[
     ("/usr/local/bin/report", SCRIPT),
     ("/usr/lib/python3/__pycache__/a.pyc", "inert"),
     ("/tmp/a", SCRIPT),
+    ("/etc/apt/apt.conf.d/70a.bak", "DPkg::Pre-Install-Pkgs {\"/opt/inert\";};"),
+    ("/etc/apt/apt.conf.d/99a", "Acquire::http::Proxy::binary.example \"DIRECT\";"),
+    ("/etc/pam.d/sshd.20261227", "session optional pam_motd.so"),
+    ("/etc/sudoers", "Defaults !setenv\nDefaults editor=/usr/bin/vim"),
+    ("/etc/network/interfaces", "post-up echo 1 > /proc/sys/net/ipv4/ip_forward\nup sysctl -w net.ipv4.ip_forward=1"),
+    ("/etc/tmpfiles.d/a.conf", "d /mnt/vm 0755 root root"),
+    ("/etc/ssh/sshd_config", "Subsystem sftp /usr/lib/openssh/sftp-server -l INFO"),
+    ("/srv/alice/.bashrc", "[ -z \"$PS1\" ] && return\nEDITOR=/usr/bin/vim.basic"),
 ];
 
 /// The files of the tree's only package.

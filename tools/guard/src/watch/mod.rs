@@ -69,6 +69,8 @@ struct Watch {
     logged: BTreeSet<(Fingerprint, Level)>,
     /// The reason why the guard cannot see something, by its name.
     limits: BTreeMap<&'static str, String>,
+    /// The time when the kernel last dropped events, by the name of their limit.
+    losses: BTreeMap<&'static str, Time>,
     /// The watched paths that are symbolic links. Any folder on the way may change their targets, so they are polled.
     symbolic_links: BTreeSet<HostPath>,
     /// The dpkg processes that have written the package database, each with the time when it was last seen.
@@ -134,6 +136,7 @@ impl Watch {
             published: Published::new(),
             logged: BTreeSet::new(),
             limits: BTreeMap::new(),
+            losses: BTreeMap::new(),
             next_scan: clock() + SCAN_INTERVAL,
             symbolic_links: BTreeSet::new(),
             installers: BTreeMap::new(),
@@ -272,6 +275,7 @@ impl Watch {
     }
 
     fn lost(&mut self, name: &'static str) {
+        self.losses.insert(name, clock());
         self.limit(name, format!("the kernel dropped events, last at {}", output::time(host::now())));
     }
 
@@ -353,6 +357,9 @@ impl Watch {
             if let Err(error) = self.host.forget_removed() {
                 output::log(format!("cannot delete the history of a removed file: {error}"));
             }
+            self.losses
+                .extract_if(.., |_, at| now.since(*at) >= SCAN_INTERVAL)
+                .for_each(|(name, _)| _ = self.limits.remove(name));
             // Some findings end with time.
             self.is_stale = true;
         }
