@@ -7,7 +7,7 @@ use crate::inventory::{self, Inventory};
 use crate::job::Job;
 use crate::packages::{self, Database, Ledger, Stamp};
 use crate::path::HostPath;
-use crate::places::{Found, Grammar, Homes, is_required, is_vendor};
+use crate::places::{Found, Homes, is_required, is_vendor};
 use crate::state::State;
 use crate::tree::{HostFile, Tree, is_no_file};
 use holdfast_guard_core::{
@@ -293,6 +293,12 @@ impl Host {
         self.files.contains_key(path) || self.followed.contains_key(path) || self.homes.place(path).is_some()
     }
 
+    /// Returns true if a folder is at this path, or was there with watched files.
+    pub fn is_or_was_folder(&self, path: &HostPath) -> bool {
+        let first = self.files.range(path.join(b"")..).next();
+        first.is_some_and(|(first, _)| first.is_within(path)) || self.tree.is_folder(path).unwrap_or(true)
+    }
+
     /// Returns the watched files at or below `folder` that exist, may exist, or did exist, and their folders.
     pub fn search(&mut self, folder: &HostPath) -> Found {
         let mut found = self.homes.search(&self.tree, folder);
@@ -316,9 +322,7 @@ impl Host {
     /// Works out which files the open and the accepted effects use. Returns those that have come or gone.
     pub fn follow(&mut self) -> Vec<HostPath> {
         let has_reader = |path: &HostPath| {
-            self.homes
-                .place(path)
-                .is_some_and(|place| !matches!(place.grammar, Grammar::Binary) && place.is_read(path))
+            self.homes.place(path).is_some_and(|place| place.is_configuration() && place.is_read(path))
         };
         let with_effects = self.files.iter().filter(|(_, file)| !file.facts.is_empty());
         let mut waiting = Vec::from_iter(with_effects.map(|(path, _)| path.clone()).filter(has_reader));
@@ -432,8 +436,8 @@ impl Host {
         let mut examined = self.extract(path, file);
         let stored = examined.history.clone();
         // An upgrade is one line in the record of packages, and not a version of each program.
-        let has_history = !is_vendor(path)
-            && self.homes.place(path).is_some_and(|place| !matches!(place.grammar, Grammar::Binary));
+        let has_history =
+            !is_vendor(path) && self.homes.place(path).is_some_and(|place| place.is_configuration());
         let is_quiet = examined.facts.is_empty()
             || source == Source::Installed && examined.facts.iter().all(|fact| !fact.code.is_damage());
         if stored.versions().is_empty() && !has_history && is_quiet {
@@ -576,9 +580,7 @@ impl Host {
 
     /// Returns the things that could not be looked at, each with the reason.
     pub fn not_checked(&self) -> Vec<String> {
-        let is_text = |path: &HostPath| {
-            self.homes.place(path).is_some_and(|place| !matches!(place.grammar, Grammar::Binary))
-        };
+        let is_text = |path: &HostPath| self.homes.place(path).is_some_and(|place| place.is_configuration());
         let large = self
             .files()
             .filter(|(path, file)| file.file.as_ref().is_some_and(|state| state.is_large) && is_text(path));

@@ -158,7 +158,7 @@ pub fn of(
     run_by: Option<&HostPath>,
 ) -> Vec<Fact> {
     let place = host.homes.place(path).filter(|place| place.is_read(path));
-    let reader = place.filter(|place| !matches!(place.grammar, Grammar::Binary));
+    let reader = place.filter(|place| place.is_configuration());
     let shipped = host.database.shipped(path);
     let is_program = matches!(shipped, Some(Shipped::File(_)));
     let mut facts = reader
@@ -191,7 +191,7 @@ pub fn is_explained_link(host: Context<'_>, path: &HostPath, file: &HostFile) ->
     let (place, shipped) = (host.homes.place(path), host.database.shipped(path));
     let is_packaged = matches!(host.database.shipped(target), Some(Shipped::File(_)));
     let of_target = host.homes.place(target).filter(|place| place.is_read(target));
-    match place.filter(|place| !matches!(place.grammar, Grammar::Binary)) {
+    match place.filter(|place| place.is_configuration()) {
         _ if matches!(shipped, Some(Shipped::File(_) | Shipped::Forged))
             || units::opens_root_shell(target.as_str()) =>
         {

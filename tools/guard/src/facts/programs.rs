@@ -6,7 +6,7 @@ use super::accounts::FIRST_USER_ID;
 use super::{Context, fingerprint};
 use crate::packages::{DOCUMENT_FOLDERS, Database, Shipped};
 use crate::path::HostPath;
-use crate::places::{Grammar, Place, is_backup};
+use crate::places::{Place, is_backup};
 use crate::tree::HostFile;
 use holdfast_guard_core::{Fact, FindingCode, Level};
 
@@ -145,7 +145,7 @@ pub fn needs_look(database: &Database, path: &HostPath, is_executable: bool, is_
 
 /// Returns true if a symbolic link may have a fact. `target` resolves it.
 pub fn link_needs_look(database: &Database, path: &HostPath, target: impl FnOnce() -> HostPath) -> bool {
-    let is_read = || Place::of(path).is_some_and(|place| !matches!(place.grammar, Grammar::Binary));
+    let is_read = || Place::of(path).is_some_and(|place| place.is_configuration());
     !database.packages.is_empty()
         && (is_territory(path) && !is_document(path) || is_hook(database, path))
         && (is_read()

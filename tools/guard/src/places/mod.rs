@@ -109,6 +109,11 @@ impl Place {
         Homes::default().place(path)
     }
 
+    /// Returns true unless the place holds programs and libraries, which have neither a grammar nor a history.
+    pub fn is_configuration(&self) -> bool {
+        !matches!(self.grammar, Grammar::Binary)
+    }
+
     /// Returns true if the place's reader uses a file of this name.
     pub fn is_read(&self, path: &HostPath) -> bool {
         let name = path.split().1;

@@ -10,7 +10,7 @@ use crate::host::{self, Host};
 use crate::output;
 use crate::packages;
 use crate::path::HostPath;
-use crate::places::{Grammar, is_required};
+use crate::places::is_required;
 use crate::sensors::clock;
 use crate::sensors::files::{FileEvent, FileSensor, Role};
 use crate::sensors::links::{LinkEvent, LinkSensor};
@@ -49,6 +49,8 @@ const INSTALLER_TIME: Duration = Duration::from_secs(60);
 const STEP_TIME: Duration = Duration::from_millis(300);
 /// Maximum number of times that a search is repeated while it finds new folders.
 const MAX_SEARCHES: usize = 4;
+/// Maximum number of new folders that are searched at once. A scan finds the rest, so a user's flood stalls nothing.
+const SEARCHES_PER_TICK: u32 = 50;
 const HISTORY_LIMIT: &str = "new versions and their authors";
 
 pub fn boot_id() -> String {
@@ -76,6 +78,7 @@ struct Watch {
     /// The dpkg processes that have written the package database, each with the time when it was last seen.
     installers: BTreeMap<u32, Time>,
     surveys: Surveys,
+    searches_left: u32,
     next_poll: Time,
     earliest_scan: Time,
     next_scan: Time,
@@ -141,6 +144,7 @@ impl Watch {
             symbolic_links: BTreeSet::new(),
             installers: BTreeMap::new(),
             surveys,
+            searches_left: SEARCHES_PER_TICK,
             next_poll: Time(0),
             earliest_scan: Time(0),
             next_save: Time(0),
@@ -290,8 +294,13 @@ impl Watch {
         if self.host.is_watched(path) {
             self.pending.note(now, path.as_str(), write, pid, &self.table.author(pid));
         }
-        if write == Write::Replaced && self.host.homes().leads_to_place(path) {
-            // A folder may have come or gone, and with it files that had no mark.
+        if write == Write::Replaced
+            && self.host.homes().leads_to_place(path)
+            && self.host.is_or_was_folder(path)
+        {
+            // A folder has come or gone, and with it files that had no mark.
+            let Some(left) = self.searches_left.checked_sub(1) else { return self.scan_soon() };
+            self.searches_left = left;
             let author = self.table.author(pid).inferred();
             for below in self.search(path).iter().filter(|below| *below != path) {
                 self.pending.note(now, below.as_str(), Write::Attributes, pid, &author);
@@ -338,6 +347,7 @@ impl Watch {
     }
 
     fn tick(&mut self, now: Time) {
+        self.searches_left = SEARCHES_PER_TICK;
         self.is_stale |= self.host.refresh_accepted();
         self.refresh_packages();
         self.pending.forget_exited(now, |pid| self.table.is_running(pid));
@@ -395,8 +405,7 @@ impl Watch {
             Some(file) => file.target.is_some() && file.content.is_some(),
             None => self.host.tree().target(path).is_some_and(|target| target.as_str() != "/dev/null"),
         };
-        let has_reader =
-            self.host.homes().place(path).is_none_or(|place| !matches!(place.grammar, Grammar::Binary));
+        let has_reader = self.host.homes().place(path).is_none_or(|place| place.is_configuration());
         match is_polled && has_reader {
             true => self.symbolic_links.insert(path.clone()),
             false => self.symbolic_links.remove(path),
