@@ -130,8 +130,7 @@ impl State {
     pub fn set_root(&self, root: &Path) -> io::Result<()> {
         let baseline = Baseline { format: FORMAT, root: real_path(root)?, folder: real_path(&self.0)? };
         rustix::fs::syncfs(File::open(&self.0)?)?;
-        // The second write makes the copy that a damaged file falls back to.
-        (0..2).try_for_each(|_| save(&self.0.join(HOST), &baseline))
+        save(&self.0.join(HOST), &baseline)
     }
 
     pub fn accepted(&self) -> io::Result<Accepted> {
@@ -212,9 +211,7 @@ impl State {
     ) -> io::Result<()> {
         let folder = self.make_folder(path)?;
         let stored = StoredHistory { path: path.to_string(), versions: history.clone() };
-        // The first history is written twice, so that it has a copy to fall back to.
-        (0..if before.versions().is_empty() { 2 } else { 1 })
-            .try_for_each(|_| save(&folder.join(HISTORY), &stored))?;
+        save(&folder.join(HISTORY), &stored)?;
         let hashes =
             |history: &FileHistory| BTreeSet::from_iter(history.states().map(|file| file.sha256.clone()));
         hashes(before).difference(&hashes(history)).try_for_each(|hash| remove(&folder.join(hash)))
@@ -290,7 +287,9 @@ fn load<T: DeserializeOwned>(file: &Path) -> io::Result<Option<T>> {
 }
 
 fn save(file: &Path, value: &impl Serialize) -> io::Result<()> {
-    atomic::write_checked(file, &serde_json::to_string(value)?, PRIVATE)
+    let (content, is_first) = (serde_json::to_string(value)?, !file.exists());
+    // A second write makes the copy that a damaged file falls back to.
+    (0..1 + u8::from(is_first)).try_for_each(|_| atomic::write_checked(file, &content, PRIVATE))
 }
 
 fn remove(file: &Path) -> io::Result<()> {
