@@ -147,6 +147,13 @@ pub struct Condition {
     pub since: Option<UnixSeconds>,
 }
 
+impl Condition {
+    /// Creates a condition whose start is unknown. No restore ends it, so it needs a remedy.
+    pub fn new(path: &str, fact: Fact, remedy: &str) -> Condition {
+        Condition { path: path.into(), fact: Fact { remedy: Some(remedy.into()), ..fact }, since: None }
+    }
+}
+
 /// A fact that needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {

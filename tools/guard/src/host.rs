@@ -194,7 +194,7 @@ impl Host {
             self.unsaved_ledger.clone().or_else(|| self.load("the record of packages", State::ledger));
         let mut ledger = stored.clone().unwrap_or_default();
         let job = self.tree.start(move |root| Ok((Database::load(root, &mut ledger)?, ledger)));
-        let loaded = job.and_then(|mut job| job.finish(STALL_TIMEOUT, |_| {})).flatten();
+        let loaded = job.and_then(|mut job| job.finish(STALL_TIMEOUT, || {})).flatten();
         self.stamp = Some(stamp);
         let Some((database, ledger)) = self.checked(packages::STATUS, loaded) else { return false };
         // A package's lists and its version do not change at the same moment.
@@ -267,7 +267,7 @@ impl Host {
     }
 
     /// Takes the inventory and surveys the exposure, and waits for both. Returns the files that need a closer look.
-    pub fn survey(&mut self, progress: impl Fn(u64)) -> BTreeSet<HostPath> {
+    pub fn survey(&mut self, progress: impl Fn()) -> BTreeSet<HostPath> {
         let is_live = self.root == Path::new("/") || self.state.as_ref().is_some_and(State::is_watched);
         let exposure = self.start_exposure(is_live, Some(LOG_SECONDS), || {});
         let inventory = match self.is_installing() {
@@ -275,7 +275,7 @@ impl Host {
             false => self.start_inventory(INVENTORY_THREADS, || {}),
         };
         let suspects = self.set_inventory(inventory.and_then(|mut job| job.finish(STALL_TIMEOUT, &progress)));
-        self.set_exposure(exposure.and_then(|mut job| job.finish(STALL_TIMEOUT, |_| {})));
+        self.set_exposure(exposure.and_then(|mut job| job.finish(STALL_TIMEOUT, || {})));
         suspects
     }
 
@@ -321,9 +321,7 @@ impl Host {
 
     /// Works out which files the open and the accepted effects use. Returns those that have come or gone.
     pub fn follow(&mut self) -> Vec<HostPath> {
-        let has_reader = |path: &HostPath| {
-            self.homes.place(path).is_some_and(|place| place.is_configuration() && place.is_read(path))
-        };
+        let has_reader = |path: &HostPath| self.homes.reader(path).is_some();
         let with_effects = self.files.iter().filter(|(_, file)| !file.facts.is_empty());
         let mut waiting = Vec::from_iter(with_effects.map(|(path, _)| path.clone()).filter(has_reader));
         // The system's own places come first, if users have filled theirs.

@@ -84,7 +84,7 @@ impl Memory {
     pub fn conditions(&self) -> impl Iterator<Item = Condition> {
         let condition = |path: &str, code, level, text: String, remedy: &str| {
             let fact = Fact::new(code, Fingerprint::of(&[path.as_bytes(), text.as_bytes()]), level, text);
-            Condition { path: path.into(), fact: Fact { remedy: Some(remedy.into()), ..fact }, since: None }
+            Condition::new(path, fact, remedy)
         };
         let oddities = self.oddities.iter().map(move |(path, oddity)| {
             let (code, text, remedy) = match oddity {
@@ -230,8 +230,8 @@ impl Inventory {
                             continue;
                         }
                         FileType::RegularFile => {
-                            let file = format!("/proc/self/fd/{}/", handle.as_raw_fd());
                             let has_capabilities = || {
+                                let file = format!("/proc/self/fd/{}/", handle.as_raw_fd());
                                 let file =
                                     Path::new(&file).join(std::ffi::OsStr::from_bytes(name.to_bytes()));
                                 rustix::fs::lgetxattr(file, programs::CAPABILITIES, &mut [0_u8; 0]).is_ok()

@@ -43,14 +43,14 @@ impl<T: Send + 'static> Job<T> {
     }
 
     /// Waits for the result, or until the work has made no step for `timeout`. Calls `progress` meanwhile.
-    pub fn finish(&mut self, timeout: Duration, progress: impl Fn(u64)) -> io::Result<T> {
+    pub fn finish(&mut self, timeout: Duration, progress: impl Fn()) -> io::Result<T> {
         loop {
             if let Some(result) = self.wait(PROGRESS_INTERVAL) {
                 return result;
             } else if self.idle_time() >= timeout {
                 return Err(Self::stalled());
             }
-            progress(self.seen.0);
+            progress();
         }
     }
 

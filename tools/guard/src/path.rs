@@ -8,6 +8,9 @@ use std::path::{Component, Path, PathBuf};
 /// The folders that are links into /usr.
 pub const MERGED_FOLDERS: [&str; 6] = ["bin", "sbin", "lib", "lib32", "lib64", "libx32"];
 
+/// The folders of the packaged programs on root's PATH.
+pub const SYSTEM_FOLDERS: [&str; 4] = ["/bin", "/sbin", "/usr/bin", "/usr/sbin"];
+
 /// An absolute path in the examined tree. Every byte that is not printable ASCII is written as `\xNN`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HostPath(String);

@@ -63,5 +63,5 @@ pub fn ask(path: &Path) -> Option<GuardSummary> {
     let path = path.to_owned();
     // Even the connection waits if a stopped guard's queue is full.
     let ask = move |_| serde_json::from_reader(io::BufReader::new(UnixStream::connect(path).ok()?)).ok();
-    Job::start(ask).ok()?.finish(2 * TIMEOUT, |_| {}).ok()?
+    Job::start(ask).ok()?.finish(2 * TIMEOUT, || {}).ok()?
 }

@@ -85,7 +85,7 @@ impl Tree {
         }
         let owned = path.clone();
         let mut job = self.start(move |root| work(root, &owned))?;
-        let result = job.finish(TIMEOUT, |_| {});
+        let result = job.finish(TIMEOUT, || {});
         existing(
             result
                 .inspect_err(|_| _ = hanging.insert(path.clone(), Box::new(move || job.poll().is_some())))?,

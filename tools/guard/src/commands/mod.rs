@@ -89,7 +89,7 @@ impl Options<'_> {
 fn survey(host: &mut Host) -> BTreeSet<HostPath> {
     let began = Instant::now();
     let suspects =
-        host.survey(|_| output::progress(&format!("Looking at every file: {} s", began.elapsed().as_secs())));
+        host.survey(|| output::progress(&format!("Looking at every file: {} s", began.elapsed().as_secs())));
     output::progress("");
     suspects
 }

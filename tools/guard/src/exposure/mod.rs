@@ -125,11 +125,7 @@ impl Exposure {
         remedy: &str,
     ) -> &mut Condition {
         let fact = Fact::new(code, Fingerprint::of(&[text.as_bytes(), detail.as_bytes()]), level, text);
-        self.conditions.push_mut(Condition {
-            path: path.into(),
-            fact: Fact { remedy: Some(remedy.into()), ..fact },
-            since: None,
-        })
+        self.conditions.push_mut(Condition::new(path, fact, remedy))
     }
 
     fn add_logins(&mut self) {

@@ -157,8 +157,7 @@ pub fn of(
     history: &FileHistory,
     run_by: Option<&HostPath>,
 ) -> Vec<Fact> {
-    let place = host.homes.place(path).filter(|place| place.is_read(path));
-    let reader = place.filter(|place| place.is_configuration());
+    let reader = host.homes.reader(path);
     let shipped = host.database.shipped(path);
     let is_program = matches!(shipped, Some(Shipped::File(_)));
     let mut facts = reader

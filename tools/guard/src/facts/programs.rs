@@ -5,7 +5,7 @@
 use super::accounts::FIRST_USER_ID;
 use super::{Context, fingerprint};
 use crate::packages::{DOCUMENT_FOLDERS, Database, Shipped};
-use crate::path::HostPath;
+use crate::path::{HostPath, SYSTEM_FOLDERS};
 use crate::places::{Place, is_backup};
 use crate::tree::HostFile;
 use holdfast_guard_core::{Fact, FindingCode, Level};
@@ -165,7 +165,6 @@ pub fn facts(host: Context<'_>, path: &HostPath, file: &HostFile, is_read: bool)
     let is_code = is_executable || has_code_name(path);
     let fact = |level, text: String, identity: &str, remedy: Option<String>| Fact {
         remedy,
-        programs: Vec::new(),
         ..Fact::new(
             FindingCode::ProgramChanged,
             fingerprint(path, &format!("{text} {identity}")),
@@ -273,7 +272,7 @@ fn rights(
     let (state, name) = (&file.state, path.split().1);
     // A backup or a guest's tree holds copies of the system's programs.
     let is_copy = || {
-        ["/usr/bin", "/usr/sbin", "/bin", "/sbin"].iter().any(|folder| {
+        SYSTEM_FOLDERS.iter().any(|folder| {
             state.md5.is_some()
                 && host.database.md5(&host.database.canonical(HostPath::new(format!("{folder}/{name}"))))
                     == state.md5

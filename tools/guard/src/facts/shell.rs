@@ -4,10 +4,9 @@
 
 use super::{Effect, Source, lines_of};
 use crate::packages::Database;
-use crate::path::HostPath;
+use crate::path::{HostPath, SYSTEM_FOLDERS};
 use crate::places::{Grammar, Place};
 
-const SYSTEM_FOLDERS: [&str; 4] = ["/bin", "/sbin", "/usr/bin", "/usr/sbin"];
 const LOCAL_FOLDERS: [&str; 4] = ["/usr/local/bin", "/usr/local/sbin", "/usr/games", "/usr/local/games"];
 const TEMPORARY_FOLDERS: [&str; 4] = ["/tmp", "/var/tmp", "/dev/shm", "/run/shm"];
 /// Programs that start their argument.

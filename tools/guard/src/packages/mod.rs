@@ -5,7 +5,7 @@
 mod ledger;
 mod status;
 
-use crate::path::{HostPath, MERGED_FOLDERS, escape};
+use crate::path::{HostPath, MERGED_FOLDERS, SYSTEM_FOLDERS, escape};
 use crate::tree::{Root, existing};
 use holdfast_guard_core::{Condition, Fact, FindingCode, Fingerprint, Level};
 pub use ledger::Ledger;
@@ -163,11 +163,7 @@ impl Database {
     fn report(&mut self, path: HostPath, identity: &[u8], text: String, remedy: String) {
         let fingerprint = Fingerprint::of(&[path.as_str().as_bytes(), identity]);
         let fact = Fact::new(FindingCode::PackageDatabaseChanged, fingerprint, Level::Warning, text);
-        self.conditions.push(Condition {
-            path: path.to_string(),
-            fact: Fact { remedy: Some(remedy), ..fact },
-            since: None,
-        });
+        self.conditions.push(Condition::new(path.as_str(), fact, &remedy));
     }
 
     fn add(&mut self, root: &Root, package: &mut Package, seal: &mut Seal) {
@@ -277,8 +273,6 @@ impl Database {
 
     /// Returns true if a package has a program of this name on every user's path, or on root's.
     pub fn has_program(&self, name: &str) -> bool {
-        ["/usr/bin", "/usr/sbin", "/bin", "/sbin"]
-            .iter()
-            .any(|folder| self.shipped(&HostPath::new(format!("{folder}/{name}"))).is_some())
+        SYSTEM_FOLDERS.iter().any(|folder| self.shipped(&HostPath::new(format!("{folder}/{name}"))).is_some())
     }
 }

@@ -215,6 +215,11 @@ impl Homes {
         found.map(|(_, place, _)| place).filter(|place| place.has(path))
     }
 
+    /// Returns the place whose grammar judges a file, if its reader uses that file.
+    pub fn reader(&self, path: &HostPath) -> Option<&'static Place> {
+        self.place(path).filter(|place| place.is_configuration() && place.is_read(path))
+    }
+
     /// Returns true if a folder at this path may hold a place's files, directly or deeper.
     pub fn leads_to_place(&self, path: &HostPath) -> bool {
         let names = path.names();

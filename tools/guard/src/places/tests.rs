@@ -197,14 +197,14 @@ fn findings_after(path: &str, text: &str) -> Vec<Finding> {
 
     state.create().unwrap();
     let mut host = Host::open(&root, Some(state.clone())).unwrap();
-    let suspects = host.survey(|_| {});
+    let suspects = host.survey(|| {});
     host.record_all(suspects);
     host.save(|| true).unwrap();
     assert_eq!(host.findings(), []);
 
     append(&root, path, text);
     let mut host = Host::open(&root, Some(state)).unwrap();
-    let suspects = host.survey(|_| {});
+    let suspects = host.survey(|| {});
     host.examine_all(suspects);
     host.findings().into_iter().filter(|finding| finding.fact.level > Level::Note).collect()
 }
