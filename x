@@ -68,7 +68,8 @@ Development:
     --nodes N        number of daemons; each needs 1 GiB of disk space (default: 20)
     --minutes N      duration (default: 60)
   alarms           test which notifications real faults cause, and when (several minutes)
-  guard            replay the incident 200 times with real cron, and time the guard's notification (a few minutes)
+  guard            replay the incident 200 times with real cron, stop guards, flood, and time the notifications (15 minutes)
+    --soak           instead migrate and back up for an hour under a guard, and measure its cost
     --debian         instead check that Debian 12 and 13 cause no finding, and time 200,000 files (about 10 minutes)
   console          test the web console's design rules in a browser with 1,000 volumes (needs Node.js)
   upgrade BINARY   test a rolling upgrade from an earlier version while a client writes
@@ -839,7 +840,7 @@ alarms() {
         --run-ignored only --success-output final -E 'test(/^alarm_faults::/)'
 }
 
-# Replays the incident with real cron, and measures the time until a notification arrives.
+# Runs the guard's long scenarios, and measures the time until their notifications arrive.
 guard() {
     if [ "$*" = --debian ]; then
         # shellcheck disable=SC2086 # lists of words
@@ -848,11 +849,18 @@ guard() {
         build holdfast-guard --workspace --bin holdfast-guard "${WITH_CLIPPY[@]}"
         exec tests/debian/guard.sh "$(target_dir)"
     fi
-    [ $# = 0 ] || bad "guard takes only --debian"
+    [ $# = 0 ] || [ "$*" = --soak ] || bad "guard takes only --debian or --soak"
     build_tests
+    if [ $# = 1 ]; then
+        # The shell stays as the namespace's first process, which must collect the orphans.
+        unshare --pid --fork --mount-proc --kill-child bash -c '"$@"; exit' soak cargo test --workspace --locked "${WITH_CLIPPY[@]}" \
+            --test scenarios guard_soak:: -- --ignored --nocapture
+        ! grep -v '^ok' "$HOLDFAST_RECORD/figures" || fail "the guard took more than 1 % of a core"
+        return
+    fi
     # The replay runs without nextest, whose time limits are too short for it.
     HOLDFAST_GUARD_TRIES=200 cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test operator -- --nocapture --test-threads 1 \
-        guard::incident:: guard::cluster::each_finding | sed -un 's/.*figure: //p; /FAILED/p'
+        --include-ignored guard::incident:: guard::cluster::each_finding guard::witnesses:: guard::processes:: guard::watch::a_guard_that_has_lost | sed -un 's/.*figure: //p; /FAILED/p'
     grep '^ok' "$HOLDFAST_RECORD/figures" || fail "the notification missed its goal: $(cat "$HOLDFAST_RECORD/figures")"
 }
 

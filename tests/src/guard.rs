@@ -1,5 +1,6 @@
 //! A small host tree with a history and a real guard. All changes that tests make in it are inert.
 
+use crate::cluster::Cluster;
 use crate::command::{parse_json, succeed};
 use crate::process::{ChildGuard, binary, clusters_dir};
 use crate::wait::{LIMIT, until};
@@ -31,6 +32,13 @@ impl GuardedTree {
         let [root, state, socket] = ["root", "state", "guard.sock"].map(|name| folder.path().join(name));
         let tree = GuardedTree { guard: None, root, state, socket, folder };
         tree.populate();
+        tree
+    }
+
+    /// Makes a tree whose guard reports to a node of the cluster. The guard is not started.
+    pub fn of_node(cluster: &Cluster, node: usize) -> GuardedTree {
+        let mut tree = GuardedTree::new();
+        tree.socket = cluster.dir(node).join("guard.sock");
         tree
     }
 
@@ -126,6 +134,10 @@ impl GuardedTree {
 
     pub fn watch(&mut self) {
         self.watch_under(&[]);
+    }
+
+    pub fn pid(&self) -> u32 {
+        self.guard.as_ref().expect("a guard runs").0.id()
     }
 
     pub fn log(&self) -> String {

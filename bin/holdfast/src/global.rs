@@ -3,7 +3,8 @@
 use crate::failure::Failure;
 use clap::Args;
 use holdfast_api::Client;
-use holdfast_node::config::{DEFAULT_DIR, DataDir, Ports};
+use holdfast_grammar::{DEFAULT_DIR, DIR_VARIABLE};
+use holdfast_node::config::{DataDir, Ports};
 use std::future::Future;
 use std::io::ErrorKind::{ConnectionRefused, NotFound};
 use std::net::{IpAddr, SocketAddr};
@@ -20,7 +21,7 @@ const SERVICE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Args)]
 pub struct Global {
     /// Data directory of the local node; commands connect to its socket
-    #[arg(long, global = true, default_value = DEFAULT_DIR, env = "HOLDFAST_DIR", value_name = "DIR")]
+    #[arg(long, global = true, default_value = DEFAULT_DIR, env = DIR_VARIABLE, value_name = "DIR")]
     pub dir: PathBuf,
     /// Connect over TLS to the node at this address, instead of to the local node
     #[arg(long, global = true, value_name = "IP[:PORT]", value_parser = api_address)]

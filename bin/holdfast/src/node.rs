@@ -232,7 +232,12 @@ fn text(detail: &nodes::NodeDetail) -> String {
     );
     if let Some(guard) = &n.guard {
         let state = if guard.running { "running" } else { "not running" };
-        text.push_str(&format!("guard    {state}, open findings: {}\n", guard.total));
+        let witnesses =
+            Vec::from_iter(guard.witnesses.iter().map(|node| format!("node {node}"))).join(" and ");
+        text.push_str(&format!(
+            "guard    {state}, witnessed by {witnesses}, open findings: {}\n",
+            guard.total
+        ));
         for finding in &guard.findings {
             text.push_str(&format!("  {} {} {}\n", finding.severity, finding.id, finding.text));
         }

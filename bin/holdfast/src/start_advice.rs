@@ -1,7 +1,7 @@
 //! The last line of the commands that prepare a data directory.
 
 use crate::global::Context;
-use holdfast_node::config::DEFAULT_DIR;
+use holdfast_grammar::DEFAULT_DIR;
 use std::path::Path;
 
 /// Explains how to start the daemon. The packaged unit reads only the default data directory.

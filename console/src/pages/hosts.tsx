@@ -57,9 +57,10 @@ function failover({ vms }: HostLoss) {
 }
 
 /** Lists the open findings of a host's guard. */
-function Guard({ of: { guard } }: { of: Node }) {
+function Guard({ of: { guard, name } }: { of: Node }) {
   if (!guard) return <p class="dim"><Text of="No guard has run on this host. Start it there with `systemctl start holdfast-guard`." /></p>;
   const unlisted = guard.total - guard.findings.length;
+  const witnesses = guard.witnesses.map((id) => all("node").find((node) => node.id === id)?.name ?? `node ${id}`);
   return (
     <>
       {!guard.running && <p><State of="silent">The guard is not running. This is its last report.</State></p>}
@@ -80,6 +81,7 @@ function Guard({ of: { guard } }: { of: Node }) {
       )}
       {unlisted > 0 && <p class="dim"><Text of={`${unlisted} more: run \`holdfast guard check\` on this host.`} /></p>}
       {guard.not_checked.map((what) => <p key={what} class="dim">Not checked: {what}</p>)}
+      <p class="dim"><Text of={`Witnessed by ${witnesses.join(" and ")}. To read this host's journal there, run \`holdfast guard changes --host ${name}\`.`} /></p>
     </>
   );
 }

@@ -59,6 +59,8 @@ pub enum Code {
     HostChanged,
     HostSuspicious,
     HostExposed,
+    GuardSilent,
+    GuardOverruled,
 }
 
 /// The description and defaults of a problem code.
@@ -80,7 +82,7 @@ pub struct CodeInfo<'a> {
 }
 
 impl Code {
-    pub const ALL: [Code; 47] = [
+    pub const ALL: [Code; 49] = [
         Code::NoQuorum,
         Code::ControlSlow,
         Code::NodeRejected,
@@ -128,6 +130,8 @@ impl Code {
         Code::HostChanged,
         Code::HostSuspicious,
         Code::HostExposed,
+        Code::GuardSilent,
+        Code::GuardOverruled,
     ];
 
     /// Looks up a code by its text form.
@@ -504,6 +508,20 @@ impl Code {
                 "A password can be guessed, or a storage port can be reached from the internet.",
                 "run `holdfast guard check` on that host, and follow its advice",
             ),
+            Code::GuardSilent => (
+                "guard-silent",
+                Critical,
+                "A host's guard is stopped, blind or tampered with",
+                "Changes of that host may go unnoticed. An intruder silences the guard first.",
+                "run `systemctl status holdfast-guard` on that host, and `holdfast guard changes --host NAME` on a witness",
+            ),
+            Code::GuardOverruled => (
+                "guard-overruled",
+                Warning,
+                "Somebody has accepted a finding, or has reduced notifications",
+                "You are no longer told about it. This is a notice, and never an open alarm.",
+                "if none of your operators did this, treat it as a break-in",
+            ),
         };
         CodeInfo { word, severity, title, impact, advice, hold_seconds: self.hold_seconds() }
     }
@@ -528,6 +546,8 @@ impl Code {
             | Code::HostChanged
             | Code::HostSuspicious
             | Code::HostExposed
+            | Code::GuardSilent
+            | Code::GuardOverruled
             | Code::NotificationsFailing => 0,
             Code::WritesInDoubt
             | Code::DataLost
@@ -556,9 +576,16 @@ impl Code {
         }
     }
 
-    /// Returns true if the findings of a host's guard raise this alarm.
+    /// Returns true if the findings of a host's guard or of its witnesses raise this alarm.
     pub const fn is_from_guard(self) -> bool {
-        matches!(self, Code::HostFileDamaged | Code::HostChanged | Code::HostSuspicious | Code::HostExposed)
+        matches!(
+            self,
+            Code::HostFileDamaged
+                | Code::HostChanged
+                | Code::HostSuspicious
+                | Code::HostExposed
+                | Code::GuardSilent
+        )
     }
 
     /// Returns true if a problem with this code can be the sole cause of `effect`. The effect then gets no

@@ -5,7 +5,7 @@
 use crate::{Code, Severity};
 use alloc::string::String;
 use alloc::vec::Vec;
-use holdfast_types::UnixSeconds;
+use holdfast_types::{NodeId, UnixSeconds};
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of findings in a summary.
@@ -45,6 +45,15 @@ pub struct GuardFinding {
     pub advice: String,
     /// The time when the guard first saw the cause, by the host's clock.
     pub since: Option<UnixSeconds>,
+}
+
+/// A witness's findings about the guards of other hosts, each with that host.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WitnessReport {
+    /// The guards that do not answer. Only a running witness can keep this current.
+    pub stopped: Vec<(NodeId, GuardFinding)>,
+    /// The journals that were rewritten, or that the witness cannot keep.
+    pub journals: Vec<(NodeId, GuardFinding)>,
 }
 
 impl GuardSummary {

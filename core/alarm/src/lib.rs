@@ -27,7 +27,7 @@ pub use causes::Causes;
 pub use code::{Code, CodeInfo};
 pub use code_name::UnknownCode;
 pub use debouncer::Debouncer;
-pub use guard::{GuardFinding, GuardSummary, MAX_GUARD_FINDINGS, MAX_UNLISTED_FINDINGS};
+pub use guard::{GuardFinding, GuardSummary, MAX_GUARD_FINDINGS, MAX_UNLISTED_FINDINGS, WitnessReport};
 pub use message::{COLLECT_SECONDS, Message, MessageKind, due_messages};
 pub use problem::{ObjectType, Problem, Severity, Subject};
 pub use registry::{

@@ -26,6 +26,8 @@ pub enum MessageKind {
     Reminder,
     /// Alarms have ended.
     Ended,
+    /// A witness tells of something by itself. The alarm in the message is not in the registry.
+    Notice,
     /// A delivery test, without alarms.
     Test,
 }

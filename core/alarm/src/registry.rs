@@ -44,6 +44,25 @@ pub struct Alarm {
 }
 
 impl Alarm {
+    /// Creates an active alarm that nobody has been told about.
+    pub fn new(id: u64, problem: Problem, now: UnixSeconds) -> Alarm {
+        Alarm {
+            id,
+            code: problem.code,
+            severity: problem.severity,
+            subject: problem.subject,
+            summary: problem.summary,
+            advice: problem.advice,
+            since: problem.since_ms.map_or(now, |ms| UnixSeconds(ms / 1000)),
+            raised: now,
+            ended: None,
+            notified: UnixSeconds(0),
+            end_notified: false,
+            acknowledged_by: String::new(),
+            acknowledged: UnixSeconds(0),
+        }
+    }
+
     pub fn is_active(&self) -> bool {
         self.ended.is_none()
     }
@@ -301,22 +320,7 @@ impl AlarmRegistry {
                 continue;
             }
             self.last_id += 1;
-            let alarm = Alarm {
-                id: self.last_id,
-                code: problem.code,
-                severity: problem.severity,
-                subject: problem.subject,
-                summary: problem.summary,
-                advice: problem.advice,
-                since: problem.since_ms.map_or(now, |ms| UnixSeconds(ms / 1000)),
-                raised: now,
-                ended: None,
-                notified: UnixSeconds(0),
-                end_notified: false,
-                acknowledged_by: String::new(),
-                acknowledged: UnixSeconds(0),
-            };
-            self.alarms.insert(alarm.id, alarm.into());
+            self.alarms.insert(self.last_id, Alarm::new(self.last_id, problem, now).into());
         }
         self.prune(now);
         *self != before

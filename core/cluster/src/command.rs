@@ -494,6 +494,11 @@ pub enum CommandOf<B> {
         node: NodeId,
         summary: Growing<holdfast_alarm::GuardSummary>,
     },
+    /// Replaces a node's report as a witness of other hosts.
+    ReportWitness {
+        node: NodeId,
+        report: Growing<holdfast_alarm::WitnessReport>,
+    },
 }
 
 impl<B: AsRef<[SingleCommand]>> CommandOf<B> {

@@ -121,6 +121,8 @@ pub struct ClusterMap {
     pub space_claims: BTreeMap<TaskId, Growing<crate::SpaceNeed>>,
     /// The last summary of each host's guard. A host whose guard has never run has none.
     pub guards: BTreeMap<NodeId, Growing<holdfast_alarm::GuardSummary>>,
+    /// The last report of each node as a witness of other hosts. An empty report is not stored.
+    pub witnesses: BTreeMap<NodeId, Growing<holdfast_alarm::WitnessReport>>,
 }
 
 /// A member of the cluster.

@@ -38,6 +38,14 @@ pub enum FindingCode {
     LinkChanged,
     /// A password was accepted after many wrong ones from the same address.
     LoginAfterFailures,
+    /// A program runs that no package explains.
+    ProcessUnexplained,
+    /// A program that no package explains takes orders from the network.
+    ListenerUnexplained,
+    /// The host sends very many packets.
+    OutboundFlood,
+    /// The guard has missed changes, or cannot write its journal.
+    EventsLost,
     /// sshd lets root log in with a password.
     RootPasswordLogin,
     /// A password is empty or easy to guess.
@@ -60,20 +68,34 @@ impl FindingCode {
             | Self::ProgramChanged
             | Self::PackageDatabaseChanged
             | Self::LinkChanged => Code::HostChanged,
-            Self::LoginAfterFailures => Code::HostSuspicious,
+            Self::LoginAfterFailures
+            | Self::ProcessUnexplained
+            | Self::ListenerUnexplained
+            | Self::OutboundFlood => Code::HostSuspicious,
+            Self::EventsLost => Code::GuardSilent,
             Self::RootPasswordLogin | Self::PasswordWeak | Self::PortPublic => Code::HostExposed,
         }
     }
 }
 
 /// The urgency of a finding.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Level {
     /// The fact does no harm now, but a version that has it is not restored.
     Note,
     Warning,
     Critical,
+}
+
+impl core::fmt::Display for Level {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.write_str(match self {
+            Level::Note => "note",
+            Level::Warning => "warning",
+            Level::Critical => "critical",
+        })
+    }
 }
 
 /// The identity of a fact, in hexadecimal. It is the same on every host, and does not depend on the line number.
@@ -94,6 +116,14 @@ impl Fingerprint {
         Fingerprint::of(&Vec::from_iter(parts.iter().map(|part| part.0.as_bytes())))
     }
 
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        self.0.as_bytes()
+    }
+
+    pub(crate) fn is_well_formed(&self) -> bool {
+        self.0.len() == 2 * FINGERPRINT_BYTES && self.0.bytes().all(|byte| byte.is_ascii_hexdigit())
+    }
+
     /// Returns the short form that people type. An acceptance covers the whole fingerprint.
     pub fn id(&self) -> &str {
         self.0.get(..ID_CHARS).unwrap_or(&self.0)
@@ -101,7 +131,7 @@ impl Fingerprint {
 }
 
 /// A file's damage, or one of its effects: what runs as whom, what is loaded, or who gains access.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fact {
     pub code: FindingCode,
     pub fingerprint: Fingerprint,
@@ -139,18 +169,27 @@ impl Fact {
 }
 
 /// A fact about the host that no single file's content decides.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Condition {
     /// The file that an operator looks at first.
     pub path: String,
     pub fact: Fact,
     pub since: Option<UnixSeconds>,
+    /// The processes behind it, if it is about processes.
+    pub authors: Vec<Author>,
+    /// The user who can cause it at will. Zero is root.
+    pub owner: u32,
 }
 
 impl Condition {
     /// Creates a condition whose start is unknown. No restore ends it, so it needs a remedy.
     pub fn new(path: &str, fact: Fact, remedy: &str) -> Condition {
-        Condition { path: path.into(), fact: Fact { remedy: Some(remedy.into()), ..fact }, since: None }
+        Condition::of(path, Fact { remedy: Some(remedy.into()), ..fact })
+    }
+
+    /// Creates a condition of a fact that has its remedy.
+    pub fn of(path: &str, fact: Fact) -> Condition {
+        Condition { path: path.into(), fact, since: None, authors: Vec::new(), owner: 0 }
     }
 }
 
@@ -166,9 +205,10 @@ pub struct Finding {
     pub authors: Vec<Author>,
     /// The facts that the finding stands for, if it joins several lines.
     pub(crate) covers: Vec<Fingerprint>,
-    /// The number of the file's newest version, and its owner. Both are zero if the finding is not about a file.
+    /// The number of the file's newest version. Zero if the finding is not about a file.
     pub(crate) version: u32,
-    pub(crate) owner: u32,
+    /// The user who owns the file or the process.
+    pub owner: u32,
     /// Further evidence, one sentence each.
     pub details: Vec<String>,
     pub advice: String,
@@ -186,8 +226,20 @@ impl Finding {
 
     /// Returns one line with the place, the description and the authors. It holds no secret.
     pub fn summary(&self) -> String {
-        let by = String::from_iter(self.authors.iter().map(|author| format!("; by {author}")));
-        format!("{}: {}{by}", self.place(), self.fact.text)
+        format!("{}: {}", self.place(), self.description())
+    }
+
+    pub(crate) fn description(&self) -> String {
+        format!(
+            "{}{}",
+            self.fact.text,
+            String::from_iter(self.authors.iter().map(|author| format!("; by {author}")))
+        )
+    }
+
+    /// Returns true if the finding stands for this fact of its file.
+    pub fn covers(&self, fact: &Fact) -> bool {
+        self.fact.fingerprint == fact.fingerprint || self.covers.contains(&fact.fingerprint)
     }
 
     /// Returns an operator's statement that this finding is intended.
@@ -204,10 +256,14 @@ impl Finding {
 }
 
 /// Returns the findings that `guard accept --since` covers. A critical finding, a change that the guard did not see
-/// happen, and the file of an ordinary user need a look of their own.
+/// happen, a running process and the file of an ordinary user need a look of their own.
 pub fn routine_since(findings: &[Finding], time: UnixSeconds) -> Vec<&Finding> {
-    let recent =
-        findings.iter().filter(|f| f.fact.level < Level::Critical && f.since >= Some(time) && f.owner == 0);
+    let recent = findings.iter().filter(|f| {
+        f.fact.level < Level::Critical
+            && f.since >= Some(time)
+            && f.owner == 0
+            && f.fact.code.alarm() != Code::HostSuspicious
+    });
     let (mut routine, mut unseen): (Vec<_>, Vec<_>) = recent.partition(|finding| !finding.authors.is_empty());
     // A script is watched only once something runs it, so its first version has no author.
     while let Some(at) = unseen.iter().position(|script| {

@@ -4,6 +4,8 @@
 //! - [`PendingWrites`] and [`LinkAuthors`] join changes of files and network interfaces to their authors.
 //! - [`FileHistory`] and [`LinkLog`] keep those changes within bounds.
 //! - [`Judge`] turns the facts about files into findings, and chooses the version to restore.
+//! - [`ObservedProcess`] and [`FloodMeter`] judge what the host is doing now.
+//! - [`JournalPolicy`] fills the chain of [`Entry`], and [`Witness`] follows it on another host.
 //!
 //! This crate reads no file and parses none; `tools/guard` does. Paths and names are printable text.
 #![no_std]
@@ -11,19 +13,30 @@
 extern crate alloc;
 
 mod author;
+mod budget;
 mod finding;
+mod floods;
 mod history;
+mod journal;
 mod lineage;
 mod links;
 mod logins;
+mod losses;
+mod processes;
 mod verdict;
+mod witness;
 mod writes;
 
 pub use author::{Author, Certainty, Process};
 pub use finding::{Condition, Fact, Finding, FindingCode, Fingerprint, Level, routine_since, summarise};
+pub use floods::{Flood, FloodMeter, SentCounters};
 pub use history::{Change, FileHistory, FileState, Source, Version};
+pub use journal::{Entry, GuardRequest, JournalPolicy, PAGE_ENTRIES, Record, RecordKind};
 pub use lineage::{ProcessEvent, ProcessTable, RunningProcess};
 pub use links::{LinkAuthors, LinkChange, LinkLog};
 pub use logins::{BURST_SECONDS, LoginAttempt, logins_after_failures};
+pub use losses::Losses;
+pub use processes::{Listener, ObservedProcess, Origin};
 pub use verdict::{Acceptance, Accepted, ExaminedFile, Judge};
+pub use witness::{JournalReply, Notice, WITNESSES, Witness, WitnessMemory, overrulings, witnesses_of};
 pub use writes::{PendingWrites, Write, Writers};

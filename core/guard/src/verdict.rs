@@ -42,6 +42,12 @@ pub struct Acceptance {
     pub(crate) covers: Vec<Fingerprint>,
 }
 
+impl Acceptance {
+    pub fn describe(&self, fact: &Fingerprint) -> String {
+        format!("accepted {} ({}): {}", fact.id(), self.text, self.reason)
+    }
+}
+
 /// All acceptances of a host.
 pub type Accepted = BTreeMap<Fingerprint, Acceptance>;
 
@@ -189,7 +195,13 @@ impl Judge<'_> {
                 "correct the file by hand; the guard has no version of it without a finding".into()
             }
             (true, false) => format!("run `holdfast guard restore {path}`, or if it is intended, {accept}"),
-            (false, false) => format!("remove it, or if it is intended, run {accept}"),
+            (false, false) if fact.code == FindingCode::AutostartUnexplained => {
+                format!(
+                    "if it is yours, run {accept}; otherwise `holdfast guard quarantine {}`",
+                    fact.fingerprint.id()
+                )
+            }
+            (false, false) => format!("if it is yours, run {accept}; otherwise undo the change"),
         };
         if source == Some(Source::Baseline) {
             details.push("it was there when the guard first looked".into());
@@ -225,15 +237,15 @@ impl Judge<'_> {
 
     fn condition_findings(&self) -> impl Iterator<Item = Finding> {
         let open = self.conditions.iter().filter(|it| !self.accepted.contains_key(&it.fact.fingerprint));
-        open.cloned().map(|Condition { path, fact, since }| Finding {
+        open.cloned().map(|Condition { path, fact, since, authors, owner }| Finding {
             advice: remedy(&fact),
             fact,
             path,
             since,
-            authors: Vec::new(),
+            authors,
             covers: Vec::new(),
             version: 0,
-            owner: 0,
+            owner,
             details: Vec::new(),
         })
     }

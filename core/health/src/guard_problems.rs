@@ -11,12 +11,31 @@ use holdfast_types::NodeId;
 /// Maximum number of nodes that a problem names.
 const MAX_NAMED_NODES: usize = 8;
 
+/// Returns the findings that a host's witnesses report about it, each once.
+pub fn witness_findings(map: &ClusterMap, host: NodeId) -> Vec<&GuardFinding> {
+    let of_host = witnessed(map).filter(|(node, _)| *node == host);
+    BTreeMap::from_iter(of_host.map(|(_, finding)| (&finding.id, finding))).into_values().collect()
+}
+
+fn witnessed(map: &ClusterMap) -> impl Iterator<Item = (NodeId, &GuardFinding)> {
+    let all = map.witnesses.iter().flat_map(|(witness, report)| {
+        // A witness that is down cannot see a guard return, so the host's own word counts then.
+        let is_up = map.nodes.get(witness).is_some_and(|node| node.state.is_responsive());
+        let is_back = |host| map.guards.get(host).is_some_and(|guard| guard.is_running);
+        report.stopped.iter().filter(move |(host, _)| is_up || !is_back(host)).chain(&report.journals)
+    });
+    all.filter(|(host, _)| map.nodes.contains_key(host)).map(|(host, finding)| (*host, finding))
+}
+
 pub(crate) fn guard_findings(map: &ClusterMap) -> Vec<Problem> {
     let mut by_id: BTreeMap<&str, Vec<(NodeId, &GuardFinding)>> = BTreeMap::new();
     for (node, summary) in &map.guards {
         for finding in &summary.findings {
             by_id.entry(&finding.id).or_default().push((*node, finding));
         }
+    }
+    for (host, finding) in witnessed(map) {
+        by_id.insert(&finding.id, [(host, finding)].into());
     }
     // A finding that others have pushed off a host's list is still open.
     let unlisted = BTreeSet::from_iter(map.guards.values().flat_map(|summary| &summary.unlisted));

@@ -18,5 +18,6 @@ mod vm_problems;
 
 pub use disk_problems::unplaced_problems;
 pub use find::{Health, HealthFacts, Isolation, format_packet_loss, health, problems};
+pub use guard_problems::witness_findings;
 pub use host_problems::{HostFacts, SpaceHistory};
 pub use segments::{SegmentHealth, UnhealthySegments};

@@ -70,6 +70,8 @@ pub struct Guard {
     pub total: u32,
     /// The things that the guard cannot see, each with the reason.
     pub not_checked: Vec<String>,
+    /// The IDs of the nodes that keep a copy of the guard's journal.
+    pub witnesses: Vec<u16>,
 }
 
 /// An open finding of a host's guard.

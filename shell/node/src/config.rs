@@ -24,8 +24,6 @@ use thiserror::Error;
 
 pub use file::{EXPLANATION, render};
 
-/// Default data directory.
-pub const DEFAULT_DIR: &str = "/var/lib/holdfast";
 /// Name of the pool that `init` creates.
 pub const DEFAULT_POOL: &str = "default";
 /// Default time for which the data thread polls before it sleeps.

@@ -150,6 +150,7 @@ async fn run_node(
         scrub_every: options.scrub_every,
         guard_socket: options.guard_socket.clone(),
         guard: Default::default(),
+        witnesses: Default::default(),
         scrubbed: ScrubCounters::default(),
         accepted,
         links: Default::default(),

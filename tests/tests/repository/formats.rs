@@ -405,7 +405,10 @@ fn the_files_of_a_data_folder_are_as_drawn() {
     let (folder, disks) = (source("config.rs"), source("control/disks.rs"));
     let folder = folder.split("self.0.join(\"").skip(1);
     let disks = disks.split("dir.path().join(\"").skip(1);
-    let mut coded: Vec<&str> = folder.chain(disks).filter_map(|rest| rest.split('"').next()).collect();
+    let copies = source("../../journal/src/copy.rs");
+    let copies = copies.split("COPIES: &str = \"").skip(1);
+    let mut coded: Vec<&str> =
+        folder.chain(disks).chain(copies).filter_map(|rest| rest.split('"').next()).collect();
     let rows = table(&section(&document(), "## In the data folder"), 0);
     let mut drawn: Vec<&str> = rows
         .iter()

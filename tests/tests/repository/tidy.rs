@@ -28,7 +28,14 @@ const LAYERS: &[&[&str]] = &[
     &["holdfast-engine", "holdfast-director"],
     &["holdfast-agent", "holdfast-health"],
     &["holdfast-atomic"],
-    &["holdfast-disk", "holdfast-net", "holdfast-evidence", "holdfast-grammar", "holdfast-model"],
+    &[
+        "holdfast-disk",
+        "holdfast-journal",
+        "holdfast-net",
+        "holdfast-evidence",
+        "holdfast-grammar",
+        "holdfast-model",
+    ],
     &[
         "holdfast-consensus",
         "holdfast-data",

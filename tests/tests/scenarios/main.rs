@@ -3,6 +3,7 @@
 mod alarm_faults;
 mod console_rules;
 mod disasters;
+mod guard_soak;
 mod snapshot_figures;
 mod soak;
 mod upgrade;

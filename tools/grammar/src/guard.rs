@@ -27,7 +27,7 @@ pub fn command() -> Command {
             "The guard's history [default: ${STATE_VARIABLE} or {DEFAULT_STATE}; none with a ROOT]"
         )))
         .args(NODE_OPTIONS.map(|(id, long)| Arg::new(id).long(long).global(true).hide(true)))
-        .subcommands([check(), changes(), restore(), accept(), baseline(), watch(), repair()])
+        .subcommands([check(), changes(), restore(), accept(), quarantine(), baseline(), watch(), repair()])
 }
 
 fn path(id: &'static str, value_name: &'static str) -> Arg {
@@ -67,8 +67,18 @@ fn changes() -> Command {
         .arg(path("path", "PATH").help("Only this file, or the files below this folder"))
         .arg(since("Only changes of the last 90s, 30m, 2h or 7d"))
         .arg(flag("diff", "Show what each change added and removed"))
+        .arg(
+            Arg::new("host")
+                .long("host")
+                .value_name("NODE")
+                .conflicts_with("diff")
+                .help("Read the copy of another host's journal that this node keeps as its witness"),
+        )
         .after_help(
-            "Examples:\n  holdfast guard changes --since 7d\n  holdfast guard changes /etc/crontab --diff",
+            "Examples:
+  holdfast guard changes --since 7d
+  holdfast guard changes /etc/crontab --diff
+  holdfast guard changes --host host-2",
         )
 }
 
@@ -110,6 +120,27 @@ fn accept() -> Command {
   holdfast guard accept 7f3a02c1 --reason 'nightly report, ticket 4711'
   holdfast guard accept --since 1h --reason 'Ansible run'
   holdfast guard accept 7f3a02c1 --undo",
+        )
+}
+
+fn quarantine() -> Command {
+    Command::new("quarantine")
+        .about("Freeze a finding's processes, and move its files and lines aside; shows the plan first")
+        .arg(
+            Arg::new("id")
+                .value_name("ID")
+                .help("The finding, as `check` lists it [default: list the quarantines]"),
+        )
+        .arg(flag("yes", "Carry out the plan").requires("id"))
+        .arg(flag("undo", "Put everything back, and let the processes run").requires("id"))
+        .arg(root().long("root"))
+        .after_help(
+            "Examples:
+  holdfast guard quarantine 7f3a02c1
+  holdfast guard quarantine 7f3a02c1 --yes
+  holdfast guard quarantine 7f3a02c1 --undo
+
+Nothing is killed or deleted.",
         )
 }
 

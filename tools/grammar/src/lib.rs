@@ -22,6 +22,10 @@ const EXIT_CODES: &str = "Exit: 0 a cause was found, 1 nothing conclusive, 2 the
 /// to a node, so they hide and reject these options. `collect` has its own `--dir` instead.
 pub const NODE_OPTIONS: [(&str, &str); 3] = [("dir", "dir"), ("node", "node"), ("token_file", "token-file")];
 
+/// A node's data directory, unless `--dir` or [`DIR_VARIABLE`] names another.
+pub const DEFAULT_DIR: &str = "/var/lib/holdfast";
+pub const DIR_VARIABLE: &str = "HOLDFAST_DIR";
+
 /// Units of time, in seconds.
 pub const TIME_UNITS: [(char, u64); 4] = [('s', 1), ('m', 60), ('h', 3600), ('d', 86400)];
 

@@ -58,7 +58,7 @@ pub enum Error {
     #[error("{0} was restored, but another program has changed it again; see `holdfast guard changes`")]
     ChangedAgain(HostPath),
     #[error(
-        "the ID {id} matches {count} open findings, so nothing was accepted; `holdfast guard check` lists them"
+        "the ID {id} matches {count} open findings, so nothing was done; `holdfast guard check` lists them"
     )]
     UnclearId { id: String, count: usize },
     #[error(
@@ -67,6 +67,25 @@ pub enum Error {
     Installing,
     #[error("{0} is not damaged, and an old version may give access back; edit it, or choose a --version")]
     MayGiveAccess(HostPath),
+    #[error("the node in {data} keeps no journal of {host}; `holdfast node show {host}` names its witnesses")]
+    NotWitnessed { host: String, data: PathBuf },
+    #[error("{id} cannot be quarantined: {why}")]
+    NoQuarantine { id: String, why: String },
+    #[error("nothing was changed; add --yes to carry out this plan")]
+    PlanOnly,
+    #[error(
+        "the quarantine is incomplete: {source}{}. Run it again, or take it back with --undo",
+        write_hint(source)
+    )]
+    Quarantine { source: io::Error },
+    #[error("nothing is in quarantine under the ID {0}; `holdfast guard quarantine` lists what is")]
+    NotQuarantined(String),
+    #[error(
+        "{path} has changed since the quarantine, so nothing was undone; its earlier state is in {kept}. Move {path} away, and try again"
+    )]
+    UndoConflict { path: HostPath, kept: PathBuf },
+    #[error("the quarantine is undone only in part: {source}{}. Run --undo again", write_hint(source))]
+    Undo { source: io::Error },
     #[error("--reason is empty; say why the change is intended")]
     NoReason,
 }

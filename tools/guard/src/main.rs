@@ -1,8 +1,10 @@
 //! `holdfast-guard`, which implements `holdfast guard` (docs/manual/guard.md). It reads the host and keeps its
 //! history; `core/guard` decides.
 //!
-//! The guard never kills a process, runs no program but journalctl, and writes a host's file only to restore it.
+//! The guard never kills a process, runs no program but journalctl, and writes a host's file only to restore or to
+//! quarantine it.
 
+mod activity;
 mod commands;
 mod error;
 mod exposure;
@@ -14,6 +16,8 @@ mod output;
 mod packages;
 mod path;
 mod places;
+mod proc;
+mod quarantine;
 mod sensors;
 mod socket;
 mod state;
@@ -32,7 +36,10 @@ fn main() -> ExitCode {
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
     let matches = arguments();
     let Some((name, arguments)) = matches.subcommand() else { return ExitCode::from(FAILED) };
-    let result = match given_option(arguments, &NODE_OPTIONS) {
+    // A witness keeps the journals in its node's directory.
+    let reads_copy = arguments.try_contains_id("host").is_ok_and(|is_given| is_given);
+    let refused = Vec::from_iter(NODE_OPTIONS.into_iter().filter(|(id, _)| !(reads_copy && *id == "dir")));
+    let result = match given_option(arguments, &refused) {
         Some(option) => Err(Error::NodeOption(option)),
         None => commands::run(name, arguments),
     };

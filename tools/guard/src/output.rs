@@ -2,9 +2,9 @@
 
 use crate::error::Error;
 use crate::path::HostPath;
-use crate::places::Place;
+use crate::places::{Place, is_vendor};
 use holdfast_evidence::text::printable;
-use holdfast_guard_core::FileState;
+use holdfast_guard_core::{FileState, Source, Version};
 use holdfast_types::UnixSeconds;
 use serde::Serialize;
 use serde_json::json;
@@ -60,6 +60,33 @@ pub fn count(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
+/// Describes how a version came about.
+pub fn change(path: &HostPath, before: Option<&Version>, version: &Version) -> String {
+    let mut text = match (version.source, before.and_then(|before| before.file.as_ref()), &version.file) {
+        (Source::Baseline, ..) => "first seen".into(),
+        (Source::Restored(number), ..) => format!("restored from version {number}"),
+        (Source::Repaired(number), ..) => format!("repaired at boot from version {number}"),
+        (Source::Installed, _, None) => "removed by a package".into(),
+        (Source::Installed, ..) => "written by a package".into(),
+        (Source::Changed, _, None) => "removed".into(),
+        // A program has no history before its first finding.
+        (Source::Changed, None, _) if before.is_none() && is_vendor(path) => "created or changed".into(),
+        (Source::Changed, None, _) => "created".into(),
+        (Source::Changed, Some(old), Some(new)) if old.sha256 == new.sha256 && old.link == new.link => {
+            "attributes changed".into()
+        }
+        (Source::Changed, ..) => "changed".into(),
+    };
+    for (is_so, remark) in [
+        (version.is_damaged(), ", damaged"),
+        (version.is_partial, ", read while it was being written"),
+        (version.source == Source::Changed && version.authors.is_empty(), ", author not seen"),
+    ] {
+        text += if is_so { remark } else { "" };
+    }
+    text
+}
+
 /// A state of a file with its content, as far as they exist.
 pub type Side<'a> = (Option<&'a FileState>, Option<&'a [u8]>);
 
@@ -92,7 +119,8 @@ pub fn difference(
     // A link may lead to credentials, and so may an effect.
     let place = Place::of(path);
     let is_private = |file: &FileState| file.link.is_some() || place.is_none() && file.mode & 0o004 == 0;
-    let is_secret = place.is_some_and(|place| place.is_secret) || old.into_iter().chain(new).any(is_private);
+    let is_secret = Place::in_any_home(path).is_some_and(|place| place.is_secret)
+        || old.into_iter().chain(new).any(is_private);
     match text(old, old_content).zip(text(new, new_content)) {
         _ if old.map(|file| &file.sha256) == new.map(|file| &file.sha256) => {}
         _ if is_secret => {

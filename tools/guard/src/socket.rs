@@ -1,8 +1,14 @@
-//! Serves the guard's summary to the node's daemon and to `check`: one JSON document for each connection.
+//! Serves the guard's summary, journal and activity to the node's daemon and to the commands. Each connection carries
+//! one [`GuardRequest`] and one JSON document.
 
+use crate::activity::Activity;
 use crate::job::Job;
+use crate::state::State;
 use holdfast_alarm::GuardSummary;
-use std::io::{self, Write};
+use holdfast_guard_core::GuardRequest;
+use holdfast_journal::Journal;
+use serde::de::DeserializeOwned;
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::fs::FileTypeExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
@@ -12,27 +18,38 @@ use std::time::{Duration, Instant};
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Time without progress after which the guard stops answering. Its summary would otherwise hide that it hangs.
 const STALE_AFTER: Duration = Duration::from_secs(10);
+const MAX_REQUEST_BYTES: u64 = 256;
 
-/// The summary that the socket serves, and the time when the guard last confirmed it.
-#[derive(Clone)]
-pub struct Published(Arc<Mutex<(Vec<u8>, Instant)>>);
+#[derive(Default)]
+struct Answers {
+    summary: GuardSummary,
+    activity: Activity,
+    journal: Option<Journal>,
+    /// The time when the guard last declared that it is at work.
+    confirmed: Option<Instant>,
+}
+
+/// The state that the socket serves.
+#[derive(Clone, Default)]
+pub struct Published(Arc<Mutex<Answers>>);
 
 impl Published {
-    pub fn new() -> Published {
-        Published(Arc::new(Mutex::new((Vec::new(), Instant::now()))))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, (Vec<u8>, Instant)> {
+    fn lock(&self) -> MutexGuard<'_, Answers> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn set(&self, summary: GuardSummary) {
-        self.lock().0 = serde_json::to_vec(&summary.bounded()).unwrap_or_default();
+    pub fn set(&self, summary: GuardSummary, activity: Activity) {
+        let mut answers = self.lock();
+        (answers.summary, answers.activity) = (summary.bounded(), activity);
+    }
+
+    pub fn set_journal(&self, journal: Journal) {
+        self.lock().journal = Some(journal);
     }
 
     /// Declares that the guard is at work.
     pub fn confirm(&self) {
-        self.lock().1 = Instant::now();
+        self.lock().confirmed = Some(Instant::now());
     }
 
     /// Serves on a thread of its own until the process ends. The umask admits only the guard's user.
@@ -46,22 +63,40 @@ impl Published {
         let (listener, published) = (UnixListener::bind(path)?, self.clone());
         std::thread::Builder::new().spawn(move || {
             for stream in listener.incoming() {
-                let Ok(mut stream) = stream.inspect_err(|_| std::thread::sleep(TIMEOUT)) else { continue };
-                let (json, confirmed) = published.lock().clone();
-                if confirmed.elapsed() < STALE_AFTER {
-                    // The daemon asks again.
-                    _ = stream.set_write_timeout(Some(TIMEOUT)).and_then(|()| stream.write_all(&json));
-                }
+                let Ok(stream) = stream.inspect_err(|_| std::thread::sleep(TIMEOUT)) else { continue };
+                // The daemon asks again.
+                _ = published.answer(stream);
             }
         })?;
         Ok(())
     }
+
+    fn answer(&self, mut stream: UnixStream) -> io::Result<()> {
+        let mut line = String::new();
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.set_write_timeout(Some(TIMEOUT))?;
+        BufReader::new((&stream).take(MAX_REQUEST_BYTES)).read_line(&mut line)?;
+        let answers = self.lock();
+        let json = match (serde_json::from_str(&line)?, &answers.journal) {
+            _ if answers.confirmed.is_none_or(|at| at.elapsed() >= STALE_AFTER) => return Ok(()),
+            (GuardRequest::Summary, _) => serde_json::to_vec(&answers.summary)?,
+            (GuardRequest::Activity, _) => serde_json::to_vec(&answers.activity)?,
+            (GuardRequest::Journal { from }, Some(journal)) => serde_json::to_vec(journal.page(from))?,
+            (GuardRequest::Journal { .. }, None) => return Ok(()),
+        };
+        drop(answers);
+        stream.write_all(&json)
+    }
 }
 
-/// Returns the summary of the guard that listens at `path`, if it answers.
-pub fn ask(path: &Path) -> Option<GuardSummary> {
-    let path = path.to_owned();
+/// Returns the answer of the guard that watches with this state folder, if there is one.
+pub fn ask<T: DeserializeOwned + Send + 'static>(state: &State, request: GuardRequest) -> Option<T> {
+    let path = state.watching().ok()?.filter(|_| state.is_watched())?.socket;
     // Even the connection waits if a stopped guard's queue is full.
-    let ask = move |_| serde_json::from_reader(io::BufReader::new(UnixStream::connect(path).ok()?)).ok();
+    let ask = move |_| {
+        let mut stream = UnixStream::connect(path).ok()?;
+        writeln!(stream, "{}", serde_json::to_string(&request).ok()?).ok()?;
+        serde_json::from_reader(BufReader::new(stream)).ok()
+    };
     Job::start(ask).ok()?.finish(2 * TIMEOUT, || {}).ok()?
 }

@@ -277,7 +277,7 @@ fn real_path(path: &Path) -> io::Result<String> {
     Ok(escape(fs::canonicalize(path)?.as_os_str().as_bytes()))
 }
 
-fn load<T: DeserializeOwned>(file: &Path) -> io::Result<Option<T>> {
+pub fn load<T: DeserializeOwned>(file: &Path) -> io::Result<Option<T>> {
     match atomic::read_checked(file) {
         Ok(checked) => Ok(Some(serde_json::from_str(&checked.content)?)),
         Err(CheckedError::Missing { .. }) => Ok(None),
@@ -286,7 +286,7 @@ fn load<T: DeserializeOwned>(file: &Path) -> io::Result<Option<T>> {
     }
 }
 
-fn save(file: &Path, value: &impl Serialize) -> io::Result<()> {
+pub fn save(file: &Path, value: &impl Serialize) -> io::Result<()> {
     let (content, is_first) = (serde_json::to_string(value)?, !file.exists());
     // A second write makes the copy that a damaged file falls back to.
     (0..1 + u8::from(is_first)).try_for_each(|_| atomic::write_checked(file, &content, PRIVATE))

@@ -17,8 +17,8 @@ use std::io::{self, Read, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Component, Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use xattr::FileExt;
 
@@ -26,6 +26,8 @@ use xattr::FileExt;
 pub const MAX_CONTENT_BYTES: u64 = 1 << 20;
 /// Maximum size of a file of root's that is hashed when it is read. Other users could make any number of them.
 const MAX_HASHED_BYTES: u64 = 256 << 20;
+/// Maximum number of large files whose hashes are remembered.
+const MAX_REMEMBERED: usize = 2000;
 const CHUNK_BYTES: u64 = 256 << 10;
 /// Maximum number of files in a watched folder.
 const MAX_FOLDER_ENTRIES: usize = 5000;
@@ -48,11 +50,16 @@ pub struct HostFile {
 pub struct Root {
     folder: Arc<File>,
     steps: Arc<AtomicU64>,
+    hashes: Hashes,
 }
+
+/// The states of large files, by their identities. A user can make any number of links to one such file.
+type Hashes = Arc<Mutex<BTreeMap<String, FileState>>>;
 
 /// The root folder of a host, with calls that never hang.
 pub struct Tree {
     folder: Arc<File>,
+    hashes: Hashes,
     /// Tests for the end of the calls that have timed out. A path is not tried again while its call hangs.
     hanging: RefCell<BTreeMap<HostPath, Box<dyn FnMut() -> bool>>>,
 }
@@ -60,7 +67,7 @@ pub struct Tree {
 impl Tree {
     pub fn open(root: &Path) -> io::Result<Tree> {
         let root = rustix::fs::open(root, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
-        Ok(Tree { folder: Arc::new(root.into()), hanging: RefCell::default() })
+        Ok(Tree { folder: Arc::new(root.into()), hashes: Hashes::default(), hanging: RefCell::default() })
     }
 
     /// Starts `work` on another thread.
@@ -68,8 +75,8 @@ impl Tree {
         &self,
         work: impl FnOnce(&Root) -> T + Send + 'static,
     ) -> io::Result<Job<T>> {
-        let folder = self.folder.clone();
-        Job::start(move |steps| work(&Root { folder, steps }))
+        let (folder, hashes) = (self.folder.clone(), self.hashes.clone());
+        Job::start(move |steps| work(&Root { folder, steps, hashes }))
     }
 
     /// Runs `work` on another thread, with a timeout. Returns `None` if the path does not exist.
@@ -131,9 +138,22 @@ impl Tree {
         Ok((paths, is_complete))
     }
 
+    /// Opens a folder to change its entries. Fails if a symbolic link leads to it, because a user may have made that.
+    pub fn real_folder(&self, path: &HostPath) -> io::Result<File> {
+        let (flags, resolve) =
+            (OFlags::DIRECTORY | OFlags::CLOEXEC, ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS);
+        match openat2(&self.folder, path.raw(), flags, Mode::empty(), resolve) {
+            Err(Errno::LOOP) => Err(io::Error::other(format!("a symbolic link leads to {path}"))),
+            opened => Ok(opened?.into()),
+        }
+    }
+
     /// Atomically gives a path this content and state. A link that the state lacks is replaced, never followed.
     pub fn replace(&self, path: &HostPath, state: &FileState, content: &[u8]) -> io::Result<()> {
-        let (root, mut path) = (Root { folder: self.folder.clone(), steps: Arc::default() }, path.clone());
+        let (root, mut path) = (
+            Root { folder: self.folder.clone(), steps: Arc::default(), hashes: Hashes::default() },
+            path.clone(),
+        );
         if let Some(link) = &state.link {
             let target = HostPath::of_raw(&path.split().0.raw().join(unescape(link.as_bytes())));
             if root.link(&path).is_none_or(|now| escape(now.as_os_str().as_bytes()) != *link)
@@ -278,27 +298,47 @@ impl Root {
 
     pub fn read(&self, path: &HostPath) -> io::Result<HostFile> {
         let file = self.open_regular(path)?;
-        let about = file.metadata()?;
+        let (about, link) = (file.metadata()?, self.link(path));
+        let hashes = || self.hashes.lock().unwrap_or_else(PoisonError::into_inner);
+        let key = format!("{} {}", about.dev(), identity(&about));
+        let known = hashes().get(&key).cloned();
+        let (state, bytes) =
+            known.map_or_else(|| self.read_state(&file, &about), |state| Ok((state, Vec::new())))?;
+        // A write within the same tick of the clock would not change the identity.
+        if state.is_large && about.ctime() + 1 < crate::host::now().0 as i64 {
+            let mut hashes = hashes();
+            hashes.insert(key, state.clone());
+            if hashes.len() > MAX_REMEMBERED {
+                hashes.pop_first();
+            }
+        }
+        Ok(HostFile {
+            content: (!state.is_large).then_some(bytes),
+            state: FileState { link: link.as_ref().map(|link| escape(link.as_os_str().as_bytes())), ..state },
+            target: link.map(|_| self.resolve(path)),
+        })
+    }
+
+    fn read_state(&self, file: &File, about: &Metadata) -> io::Result<(FileState, Vec<u8>)> {
         let limit = if about.uid() == 0 && about.size() <= MAX_HASHED_BYTES {
             MAX_HASHED_BYTES
         } else {
             MAX_CONTENT_BYTES
         };
         let (mut bytes, mut size, mut md5, mut hash) = (Vec::new(), 0, Md5::default(), Sha256::default());
-        self.feed(&file, limit + 1, |chunk| {
+        self.feed(file, limit + 1, |chunk| {
             size += chunk.len() as u64;
             bytes.extend(if size <= MAX_CONTENT_BYTES { chunk } else { &[] });
             md5::Digest::update(&mut md5, chunk);
             sha2::Digest::update(&mut hash, chunk);
         })?;
-        let (about, is_hashed, link) = (file.metadata()?, size <= limit, self.link(path));
-        let identity = format!("{} {} {}.{}", about.ino(), about.size(), about.ctime(), about.ctime_nsec());
+        let (about, is_hashed) = (file.metadata()?, size <= limit);
         let xattr = |name: std::ffi::OsString| Some((escape(name.as_bytes()), file.get_xattr(&name).ok()??));
         let state = FileState {
             sha256: if is_hashed {
                 hex::encode(sha2::Digest::finalize(hash))
             } else {
-                sha256(identity.as_bytes())
+                sha256(identity(&about).as_bytes())
             },
             md5: is_hashed.then(|| hex::encode(md5::Digest::finalize(md5))),
             is_large: size > MAX_CONTENT_BYTES,
@@ -308,14 +348,14 @@ impl Root {
             gid: about.gid(),
             // Not every file system has extended attributes.
             xattrs: file.list_xattr().into_iter().flatten().filter_map(xattr).collect(),
-            link: link.as_ref().map(|link| escape(link.as_os_str().as_bytes())),
+            link: None,
         };
-        Ok(HostFile {
-            content: (!state.is_large).then_some(bytes),
-            state,
-            target: link.map(|_| self.resolve(path)),
-        })
+        Ok((state, bytes))
     }
+}
+
+fn identity(about: &Metadata) -> String {
+    format!("{} {} {}.{}", about.ino(), about.size(), about.ctime(), about.ctime_nsec())
 }
 
 /// Returns the SHA-256 hash in hexadecimal.

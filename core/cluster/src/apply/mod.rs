@@ -200,6 +200,7 @@ fn route<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Outcome {
         CommandOf::ReportSizes(sizes) => space::report_sizes(map, sizes),
         CommandOf::ClaimSpace { task, need } => space::claim(map, task, need),
         CommandOf::ReportGuard { node, summary } => nodes::report_guard(map, node, summary),
+        CommandOf::ReportWitness { node, report } => nodes::report_witness(map, node, report),
     }
 }
 

@@ -6,7 +6,7 @@ use crate::{
 };
 use alloc::string::String;
 use alloc::sync::Arc;
-use holdfast_alarm::GuardSummary;
+use holdfast_alarm::{GuardSummary, WitnessReport};
 use holdfast_types::{ClusterId, Growing, NodeId, ProcessIncarnation, ReplicaRef, SegmentInfo};
 
 /// Name of the pool that `holdfast init` creates.
@@ -156,6 +156,7 @@ pub(super) fn remove(map: &mut ClusterMap, node: NodeId) -> Outcome {
     map.wear.retain(|disk, _| map.disks.contains_key(disk));
     map.hosts.remove(&node);
     map.guards.remove(&node);
+    map.witnesses.remove(&node);
     map.maintenance.remove(&node);
     forget_tombstones(map, |copy| copy.node == node);
     Ok((SingleResult::Done, Changed::Yes))
@@ -166,6 +167,16 @@ pub(super) fn report_guard(map: &mut ClusterMap, node: NodeId, summary: Growing<
         return Err(CommandError::NoSuchNode(node));
     }
     let is_same = map.guards.insert(node, summary.clone()) == Some(summary);
+    Ok((SingleResult::Done, if is_same { Changed::No } else { Changed::Yes }))
+}
+
+pub(super) fn report_witness(map: &mut ClusterMap, node: NodeId, report: Growing<WitnessReport>) -> Outcome {
+    if !map.nodes.contains_key(&node) {
+        return Err(CommandError::NoSuchNode(node));
+    }
+    let report = Some(report).filter(|report| **report != WitnessReport::default());
+    let is_same = map.witnesses.remove(&node) == report;
+    map.witnesses.extend(report.map(|report| (node, report)));
     Ok((SingleResult::Done, if is_same { Changed::No } else { Changed::Yes }))
 }
 

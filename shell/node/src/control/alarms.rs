@@ -15,7 +15,11 @@ pub(super) use answers::alarm as show;
 use super::api::NodeBackend;
 use super::node_requests::{NodeAnswer, NodeRequest};
 use super::{Shared, health, unix_ms, unix_seconds, view};
-use holdfast_alarm::{AlarmChange, AlarmRegistry, Debouncer, Message, MessageKind, Problem, due_messages};
+use futures::future::join_all;
+use holdfast_alarm::{
+    Alarm, AlarmChange, AlarmRegistry, Debouncer, Message, MessageKind, NotificationTarget, Problem,
+    due_messages,
+};
 use holdfast_cluster::{ClusterMap, Command};
 use holdfast_health::{HostFacts, SegmentHealth, SpaceHistory};
 use holdfast_types::{Growing, NodeId, UnixSeconds};
@@ -219,7 +223,7 @@ impl Notifier {
         untold.retain(|target, _| self.undelivered.iter().any(|late| late.target == *target));
     }
 
-    async fn send(&self, target: &Growing<holdfast_alarm::NotificationTarget>, message: &Message) -> bool {
+    async fn send(&self, target: &Growing<NotificationTarget>, message: &Message) -> bool {
         let sent = send::send(&self.shared, &target.kind, message).await;
         if let Err(why) = &sent {
             tracing::warn!(target = target.name, why, "cannot deliver an alarm notification");
@@ -245,6 +249,19 @@ impl Notifier {
         hosts.retain(|host| asked.silent.get(&host.node).is_some_and(is_up));
         hosts.extend(asked.answered.into_values());
     }
+}
+
+/// Sends a witness's notice, whatever the registry says. Returns false if it is for some target, and none took it.
+pub(super) async fn send_notice(shared: &Shared, targets: &[NotificationTarget], problem: &Problem) -> bool {
+    let alarms = vec![Alarm::new(0, problem.clone(), unix_seconds())];
+    let message = Message { kind: MessageKind::Notice, alarms, effects: Vec::new() };
+    let send = async |target: &NotificationTarget| {
+        let sent = send::send(shared, &target.kind, &message).await;
+        sent.inspect_err(|why| tracing::warn!(target = target.name, why, "cannot deliver a notice")).is_ok()
+    };
+    let sent =
+        join_all(targets.iter().filter(|target| problem.severity >= target.min_severity).map(send)).await;
+    sent.is_empty() || sent.contains(&true)
 }
 
 /// Filters `message` to the alarms of at least `min_severity`. Returns `None` if nothing remains to be

@@ -128,6 +128,8 @@ pub struct Shared {
     pub guard_socket: std::path::PathBuf,
     /// The last summary of this host's guard. Unlike the map's copy, it is current without a quorum.
     pub guard: tokio::sync::watch::Sender<Option<holdfast_alarm::GuardSummary>>,
+    /// The guards of other hosts that this node witnesses.
+    pub witnesses: guard::Witnesses,
     /// Scrub counters for the metrics page.
     pub scrubbed: scrub::ScrubCounters,
     /// The tokens that the API accepts.

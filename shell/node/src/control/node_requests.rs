@@ -5,7 +5,7 @@ use super::ask::REPORT_TIMEOUT;
 use super::check::{self, SegmentCheckResult};
 use super::preparing::{self, PreparingDisk};
 use super::vms::{ProcessReport, guest_agent};
-use super::{Shared, admin, fences, members, sessions, snapshots, unix_ms, why};
+use super::{Shared, admin, fences, guard, members, sessions, snapshots, unix_ms, why};
 use crate::liveness::rpc::RpcKind;
 use bytes::Bytes;
 use holdfast_api::event_log::LogQuery;
@@ -15,6 +15,7 @@ use holdfast_api::volumes::{ResyncProgress, Session};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::FenceTarget;
 use holdfast_engine::FrontEndKind;
+use holdfast_guard_core::{Entry, Fingerprint};
 use holdfast_net::Roster;
 use holdfast_types::{Duration as Pace, GatewayId, Lsn, NodeId, ProcessId, SegmentKey, SessionId};
 use serde::{Deserialize, Serialize};
@@ -57,6 +58,10 @@ pub(super) enum NodeRequest {
     Announce(members::Announcement),
     /// Takes a snapshot, and freezes the guest for it if the guest runs on the node.
     Snapshot(holdfast_cluster::NewSnapshot),
+    /// Requests a page of the journal of the host's guard.
+    Journal { from: u64 },
+    /// Asks a host's first witness whether it has sent a notice.
+    HasDelivered { host: NodeId, keys: Vec<Fingerprint> },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -89,6 +94,9 @@ pub(super) enum NodeAnswer {
     /// The announcement was proposed. Its sender learns the outcome from the leader.
     Announced,
     Snapshot(Result<Vec<holdfast_types::SnapshotId>, ApiError>),
+    /// `None` if the guard does not answer.
+    Journal(Option<Vec<Entry>>),
+    HasDelivered(bool),
     NotUnderstood,
 }
 
@@ -152,6 +160,10 @@ pub async fn handle_request(shared: &Arc<Shared>, request: Bytes) -> Bytes {
         }
         Ok(NodeRequest::Snapshot(new)) => {
             NodeAnswer::Snapshot(snapshots::take_here(shared.clone(), new).await)
+        }
+        Ok(NodeRequest::Journal { from }) => NodeAnswer::Journal(guard::journal(shared, from).await),
+        Ok(NodeRequest::HasDelivered { host, keys }) => {
+            NodeAnswer::HasDelivered(shared.witnesses.has_delivered(host, &keys))
         }
         Err(_) => NodeAnswer::NotUnderstood,
     };

@@ -56,22 +56,26 @@ pub fn node(
         copies: map.disks_of(node.id).map(|disk| map.copies_on_disk(disk)).sum(),
         maintenance: map.maintenance.contains_key(&node.id),
         quarantine_reason: map.quarantine_reason(node.id).map(str::to_owned),
-        guard: map.guards.get(&node.id).map(|summary| guard(summary)),
+        guard: map.guards.get(&node.id).map(|summary| guard(map, node.id, summary)),
     }
 }
 
-fn guard(summary: &holdfast_alarm::GuardSummary) -> api_nodes::Guard {
-    let findings = summary.findings.iter().cloned().map(|finding| api_nodes::HostFinding {
-        id: finding.id,
-        severity: finding.severity,
-        text: finding.text,
-        advice: finding.advice,
-        since_ms: finding.since.map(|since| since.as_millis()),
-    });
+fn guard(map: &ClusterMap, host: NodeId, summary: &holdfast_alarm::GuardSummary) -> api_nodes::Guard {
+    let witnessed = holdfast_health::witness_findings(map, host);
+    let witnesses = holdfast_guard_core::witnesses_of(host, map.nodes.keys().copied());
+    let findings =
+        witnessed.iter().copied().chain(&summary.findings).cloned().map(|finding| api_nodes::HostFinding {
+            id: finding.id,
+            severity: finding.severity,
+            text: finding.text,
+            advice: finding.advice,
+            since_ms: finding.since.map(|since| since.as_millis()),
+        });
     api_nodes::Guard {
         running: summary.is_running,
         findings: findings.collect(),
-        total: summary.total,
+        total: summary.total + witnessed.len() as u32,
+        witnesses: witnesses.iter().map(|node| node.0).collect(),
         not_checked: summary.not_checked.clone(),
     }
 }

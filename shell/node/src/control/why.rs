@@ -108,8 +108,9 @@ impl NodeBackend {
             Named::Node(node) => {
                 let is_up = map.nodes.get(&node).is_some_and(|n| n.state.is_responsive());
                 let findings = map.guards.get(&node).into_iter().flat_map(|guard| &guard.findings);
-                let findings =
-                    findings.map(|f| (f.since.unwrap_or(unix_seconds()).as_millis(), f.text.clone()));
+                let findings = findings
+                    .chain(holdfast_health::witness_findings(&map, node))
+                    .map(|f| (f.since.unwrap_or(unix_seconds()).as_millis(), f.text.clone()));
                 Ok(Object::Node(NodeNow { node: node.0, is_up, findings: findings.collect() }))
             }
             Named::Volume(volume) => {

@@ -11,9 +11,8 @@ use holdfast_tests::wait::LIMIT;
 use holdfast_tests::{record_measurement, until};
 use std::time::{Duration, Instant};
 
-fn guard_of(cluster: &Cluster, node: usize) -> GuardedTree {
-    let mut tree = GuardedTree::new();
-    tree.socket = cluster.dir(node).join("guard.sock");
+pub fn guard_of(cluster: &Cluster, node: usize) -> GuardedTree {
+    let mut tree = GuardedTree::of_node(cluster, node);
     tree.watch();
     tree
 }

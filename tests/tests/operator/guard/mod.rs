@@ -6,8 +6,11 @@ mod incident;
 mod inputs;
 mod kernel;
 mod packages;
+mod processes;
+mod quarantine;
 mod restore;
 mod watch;
+mod witnesses;
 
 const CRONTAB: &str = "/etc/crontab";
 const FOREIGN_LINE: &str = "*/3 * * * * root /etc/cron.hourly/cron.sh\n";

@@ -179,8 +179,11 @@ fn a_frozen_state_disk_delays_no_finding_and_shows_as_silence() {
         let mut freeze = freeze.stdin(Stdio::piped()).spawn().expect("sh runs");
         until("the disk is frozen", LIMIT, || tree.folder().join("disk.frozen").exists());
         tree.write(CRONTAB, FOREIGN_LINE);
-        let summary =
-            || std::io::read_to_string(UnixStream::connect(&tree.socket).expect("it listens")).expect("text");
+        let summary = || {
+            let mut stream = UnixStream::connect(&tree.socket).expect("it listens");
+            std::io::Write::write_all(&mut stream, b"\"summary\"\n").expect("it reads");
+            std::io::read_to_string(stream).expect("text")
+        };
         until("the finding is published", LIMIT, || summary().contains("cron.sh"));
         until("the guard stops answering", LIMIT, || summary().is_empty());
         drop(freeze.stdin.take());
@@ -189,4 +192,23 @@ fn a_frozen_state_disk_delays_no_finding_and_shows_as_silence() {
         tree.signal("TERM");
         tree.shell("umount ../disk");
     });
+}
+
+#[test]
+#[ignore = "the guard tests its sensors twice a minute: ./x guard"]
+fn a_guard_that_has_lost_its_marks_says_so_and_renews_them() {
+    let mut tree = GuardedTree::new();
+    tree.watch();
+    until("the first test has begun", LIMIT, || tree.state.join("canary").exists());
+    // This borrows the guard's descriptor (pidfd_getfd(2)), and calls fanotify_mark(2) with FAN_MARK_FLUSH.
+    let flush = "import ctypes, os, sys
+pid, libc = int(sys.argv[1]), ctypes.CDLL(None)
+number = next(n for n in os.listdir(f'/proc/{pid}/fd') if 'fanotify' in os.path.realpath(f'/proc/{pid}/fd/{n}'))
+assert libc.fanotify_mark(libc.syscall(438, os.pidfd_open(pid), int(number), 0), 0x80, ctypes.c_uint64(0), -100, None) == 0";
+    holdfast_tests::succeed("python3", &["-c", flush, &tree.pid().to_string()]);
+    tree.write(CRONTAB, FOREIGN_LINE);
+    until("the loss is noticed", LIMIT, || tree.log().contains("not checked: the events of files"));
+    assert!(tree.wait_finding(JOB, CRONTAB)["author"].is_null());
+    tree.shell("echo '@daily root /opt/later' >>etc/crontab");
+    until("authors are seen again", LIMIT, || tree.log().contains("/opt/later as root (@daily); by sh"));
 }

@@ -26,17 +26,10 @@ pub fn run(options: &Options<'_>) -> Result<(), Error> {
         MAX_REASON_CHARS,
     );
     let mut host = options.host(Some(&state))?;
-    let suspects = super::survey(&mut host);
-    host.examine_all(suspects);
+    super::examine(&mut host);
     let (findings, _lock) = (host.findings(), lock()?);
     let mut accepted = state.accepted().unwrap_or_else(|_| host.judge().accepted.clone());
-    for id in &ids {
-        // An intruder can give a second finding the same short ID.
-        let count = findings.iter().filter(|finding| finding.id() == *id).count();
-        if count != 1 {
-            return Err(Error::UnclearId { id: (*id).to_owned(), count });
-        }
-    }
+    ids.iter().try_for_each(|id| super::finding_by_id(&findings, id).map(drop))?;
     let chosen = match options.since() {
         Some(since) => routine_since(&findings, since),
         None => findings.iter().filter(|finding| ids.contains(&finding.id())).collect(),

@@ -4,11 +4,13 @@ use super::Options;
 use crate::error::Error;
 use crate::output;
 use crate::path::HostPath;
-use crate::places::is_vendor;
 use crate::state::State;
-use holdfast_guard_core::{Author, Source, Version};
+use holdfast_grammar::{DEFAULT_DIR, DIR_VARIABLE};
+use holdfast_guard_core::{Author, Record, Source, Version};
+use holdfast_journal::JournalCopy;
 use holdfast_types::UnixSeconds;
 use serde_json::json;
+use std::path::PathBuf;
 
 /// A line of the history.
 struct Entry {
@@ -23,18 +25,25 @@ struct Entry {
 }
 
 pub fn run(options: &Options<'_>) -> Result<(), Error> {
-    let (state, only) = (options.history()?, options.host_path());
+    let only = options.host_path();
     let folder = only.clone().unwrap_or(HostPath::new("/"));
-    let mut entries = entries(&state, &folder, options).map_err(|error| state.error(error))?;
+    let mut entries = match options.arguments.get_one::<String>("host") {
+        Some(host) => witnessed(options, host)?,
+        None => {
+            let state = options.history()?;
+            let mut entries = entries(&state, &folder, options).map_err(|error| state.error(error))?;
+            if entries.iter().any(|entry| entry.path != folder && entry.path.is_within(&folder)) {
+                // The versions of one file keep their own order, whatever the clock did.
+                entries.sort_by_key(|entry| entry.at);
+            }
+            entries
+        }
+    };
     entries.retain(|entry| entry.path.is_within(&folder));
     if let Some(path) = only.filter(|_| entries.is_empty()) {
         return Err(Error::NoVersions(path));
     }
     entries.retain(|entry| Some(entry.at) >= options.since());
-    if entries.iter().any(|entry| entry.path != folder) {
-        // The versions of one file keep their own order, whatever the clock did.
-        entries.sort_by_key(|entry| entry.at);
-    }
     if options.json {
         let entries = entries.iter().map(|Entry { at, path, version, count, text, authors, diff }| {
             json!({ "at": output::time(*at), "path": path.as_str(), "version": version, "count": count, "text": text, "authors": authors, "diff": diff })
@@ -48,6 +57,46 @@ pub fn run(options: &Options<'_>) -> Result<(), Error> {
     Ok(())
 }
 
+impl Entry {
+    fn new(at: UnixSeconds, path: String, text: String, authors: Vec<Author>) -> Entry {
+        Entry { at, path: HostPath::new(path), version: None, count: 1, text, authors, diff: Vec::new() }
+    }
+}
+
+/// Reads this node's copy of another host's journal, in the order in which it arrived.
+fn witnessed(options: &Options<'_>, host: &str) -> Result<Vec<Entry>, Error> {
+    let given = options.arguments.get_one::<String>("dir").map(PathBuf::from);
+    let data =
+        given.or_else(|| std::env::var_os(DIR_VARIABLE).map(PathBuf::from)).unwrap_or(DEFAULT_DIR.into());
+    let failed = |source| Error::State { folder: data.clone(), source };
+    let name = |copy: &JournalCopy| copy.load().map(|(name, _)| name).unwrap_or_default();
+    let copies = JournalCopy::all(&data).map_err(failed)?;
+    let by_id = copies.iter().find(|copy| copy.host().to_string() == host);
+    let Some(copy) = by_id.or_else(|| copies.iter().find(|copy| name(copy) == host)) else {
+        return Err(Error::NotWitnessed { host: host.into(), data });
+    };
+    let (mut entries, mut last) = (Vec::new(), None);
+    let damaged = copy.read(|entry| {
+        let Record { at, path, text, .. } = entry.record.clone();
+        if last.as_ref().is_some_and(|last| !entry.follows(last)) {
+            let text = format!(
+                "entry {} does not continue the entries above: the journal was rewritten, or a part is lost",
+                entry.number
+            );
+            entries.push(Entry::new(at, "/".into(), text, Vec::new()));
+        }
+        entries.push(Entry::new(at, path, text, Vec::new()));
+        last = Some(entry);
+    });
+    if let damaged @ 1.. = damaged.map_err(failed)? {
+        output::log(format!(
+            "holdfast: this copy has {}; see the other witness too",
+            output::count(damaged, "damaged line")
+        ));
+    }
+    Ok(entries)
+}
+
 fn entries(state: &State, folder: &HostPath, options: &Options<'_>) -> std::io::Result<Vec<Entry>> {
     let mut entries = Vec::new();
     for path in state.paths()?.into_iter().filter(|path| path.is_within(folder)) {
@@ -58,7 +107,7 @@ fn entries(state: &State, folder: &HostPath, options: &Options<'_>) -> std::io::
             if version.source != Source::Baseline || options.host_path().is_some() {
                 let has_diff = options.arguments.get_flag("diff") && Some(version.at) >= options.since();
                 let diff = if has_diff { diff(state, &path, before, version) } else { Vec::new() };
-                let (text, authors) = (describe(&path, before, version), version.authors.clone());
+                let (text, authors) = (output::change(&path, before, version), version.authors.clone());
                 entries.push(Entry {
                     at: version.at,
                     path: path.clone(),
@@ -72,54 +121,19 @@ fn entries(state: &State, folder: &HostPath, options: &Options<'_>) -> std::io::
             before = Some(version);
         }
     }
-    let entry = |at, path, text, authors| Entry {
-        at,
-        path: HostPath::new(path),
-        version: None,
-        count: 1,
-        text,
-        authors,
-        diff: Vec::new(),
-    };
     entries.extend(state.links()?.changes().iter().map(|change| {
         let times = format!(", {} times since {}", change.count, output::time(change.first));
         let text = format!("{}{}", change.verb(), if change.count > 1 { &times } else { "" });
         let path = format!("/sys/class/net/{}", change.link);
-        Entry { count: change.count, ..entry(change.last, path, text, vec![change.author.clone()]) }
+        Entry { count: change.count, ..Entry::new(change.last, path, text, vec![change.author.clone()]) }
     }));
     let runs = state.ledger()?.log.into_iter();
-    entries.extend(runs.map(|(at, text)| entry(at, crate::packages::STATUS.into(), text, Vec::new())));
+    entries.extend(runs.map(|(at, text)| Entry::new(at, crate::packages::STATUS.into(), text, Vec::new())));
     entries.extend(state.accepted()?.into_iter().map(|(fact, accepted)| {
-        let text = format!("accepted {} ({}): {}", fact.id(), accepted.text, accepted.reason);
-        entry(accepted.at, accepted.path, text, Vec::new())
+        let text = accepted.describe(&fact);
+        Entry::new(accepted.at, accepted.path, text, Vec::new())
     }));
     Ok(entries)
-}
-
-fn describe(path: &HostPath, before: Option<&Version>, version: &Version) -> String {
-    let mut text = match (version.source, before.and_then(|before| before.file.as_ref()), &version.file) {
-        (Source::Baseline, ..) => "first seen".into(),
-        (Source::Restored(number), ..) => format!("restored from version {number}"),
-        (Source::Repaired(number), ..) => format!("repaired at boot from version {number}"),
-        (Source::Installed, _, None) => "removed by a package".into(),
-        (Source::Installed, ..) => "written by a package".into(),
-        (Source::Changed, _, None) => "removed".into(),
-        // A program has no history before its first finding.
-        (Source::Changed, None, _) if before.is_none() && is_vendor(path) => "created or changed".into(),
-        (Source::Changed, None, _) => "created".into(),
-        (Source::Changed, Some(old), Some(new)) if old.sha256 == new.sha256 && old.link == new.link => {
-            "attributes changed".into()
-        }
-        (Source::Changed, ..) => "changed".into(),
-    };
-    for (is_so, remark) in [
-        (version.is_damaged(), ", damaged"),
-        (version.is_partial, ", read while it was being written"),
-        (version.source == Source::Changed && version.authors.is_empty(), ", author not seen"),
-    ] {
-        text += if is_so { remark } else { "" };
-    }
-    text
 }
 
 fn diff(state: &State, path: &HostPath, before: Option<&Version>, version: &Version) -> Vec<String> {

@@ -6,7 +6,8 @@ use crate::host::Host;
 use crate::path::{HostPath, escape};
 use crate::state::State;
 use crate::{output, socket};
-use holdfast_guard_core::{Finding, Level};
+use holdfast_alarm::GuardSummary;
+use holdfast_guard_core::{Finding, GuardRequest, Level};
 use serde_json::{Value, json};
 use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
@@ -22,8 +23,7 @@ pub fn run(options: &Options<'_>) -> Result<ExitCode, Error> {
         Err(error) => (None, vec![format!("authors and accepted findings: {error}")]),
     };
     let mut host = options.host(state.as_ref())?;
-    let suspects = super::survey(&mut host);
-    host.examine_all(suspects);
+    super::examine(&mut host);
     require_files(&host)?;
     let (name, findings, mut not_checked) = (host_name(&host), host.findings(), host.not_checked());
     not_checked.extend(Vec::from_iter(limits.into_iter().filter(|limit| !not_checked.contains(limit))));
@@ -63,7 +63,7 @@ fn limits(state: &State) -> Vec<String> {
     if !state.is_watched() {
         return vec!["the authors of new changes, and interfaces: no guard is watching".into()];
     }
-    let summary = state.watching().ok().flatten().and_then(|watching| socket::ask(&watching.socket));
+    let summary = socket::ask::<GuardSummary>(state, GuardRequest::Summary);
     let silent =
         || vec!["the authors of new changes, and interfaces: the watching guard does not answer".into()];
     summary.map_or_else(silent, |summary| summary.not_checked)
@@ -97,7 +97,7 @@ fn headline(findings: &[Finding], files: usize) -> String {
 
 fn print(finding: &Finding) {
     let Finding { fact, since, authors, details, advice, .. } = finding;
-    let (level, code) = (output::name(fact.level), output::name(fact.code));
+    let (level, code) = (fact.level, output::name(fact.code));
     output::line(format!("\n{level} {} {code}  {}", finding.id(), finding.place()));
     let lines = fact.quote.iter().chain([&fact.text]).cloned();
     let lines = lines.chain(since.map(|since| format!("since {}", output::time(since))));

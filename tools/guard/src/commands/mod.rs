@@ -3,6 +3,7 @@
 mod accept;
 mod changes;
 mod check;
+mod quarantine;
 mod restore;
 
 use crate::error::Error;
@@ -12,6 +13,7 @@ use crate::state::State;
 use crate::{output, watch};
 use clap::ArgMatches;
 use holdfast_grammar::guard::{DEFAULT_STATE, STATE_VARIABLE};
+use holdfast_guard_core::Finding;
 use holdfast_types::UnixSeconds;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -33,6 +35,7 @@ pub fn run(name: &str, arguments: &ArgMatches) -> Result<ExitCode, Error> {
         "restore" => restore::run(&options)?,
         "repair" => return restore::repair(&options),
         "accept" => accept::run(&options)?,
+        "quarantine" => quarantine::run(&options)?,
         "baseline" => baseline(&options)?,
         _ => {
             let (host, state) = options.host_to_record()?;
@@ -92,6 +95,21 @@ fn survey(host: &mut Host) -> BTreeSet<HostPath> {
         host.survey(|| output::progress(&format!("Looking at every file: {} s", began.elapsed().as_secs())));
     output::progress("");
     suspects
+}
+
+/// Looks at everything that can have a finding, and writes nothing.
+fn examine(host: &mut Host) {
+    let suspects = survey(host);
+    host.examine_all(suspects);
+    host.survey_activity();
+}
+
+/// Returns the only finding with this ID. An intruder can give a second finding the same short ID.
+fn finding_by_id<'a>(findings: &'a [Finding], id: &str) -> Result<&'a Finding, Error> {
+    match Vec::from_iter(findings.iter().filter(|finding| finding.id() == id))[..] {
+        [finding] => Ok(finding),
+        ref matches => Err(Error::UnclearId { id: id.into(), count: matches.len() }),
+    }
 }
 
 fn baseline(options: &Options<'_>) -> Result<(), Error> {

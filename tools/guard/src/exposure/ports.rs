@@ -1,10 +1,9 @@
 //! Lists the TCP ports that are open on a public address (proc_net(5)). Firewalls and NAT are invisible here.
 
+use crate::proc;
 use std::collections::BTreeSet;
-use std::io::{self, BufRead, BufReader};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-
-const LISTEN: &str = "0A";
+use std::io;
+use std::net::IpAddr;
 
 /// Returns the name of a service that only the cluster's own network should reach.
 pub fn service(port: u16) -> Option<&'static str> {
@@ -41,29 +40,12 @@ pub fn public_listeners() -> io::Result<BTreeSet<u16>> {
             .or(address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip())))
     });
     let (public, mut ports) = (Vec::from_iter(own.filter(|address| is_public(*address))), BTreeSet::new());
-    // Reading the tables is slow on a host with many connections.
-    let tables = ["/proc/self/net/tcp", "/proc/self/net/tcp6"].into_iter().filter(|_| !public.is_empty());
-    for table in tables.flat_map(std::fs::File::open) {
-        // The kernel lists the listeners first.
-        for (address, port) in BufReader::new(table).lines().skip(1).map_while(|line| listener(&line.ok()?)) {
+    if !public.is_empty() {
+        for (address, port) in proc::tcp_listeners().map(|it| (it.local.ip(), it.local.port())) {
             let is_wildcard =
                 address.is_unspecified() && public.iter().any(|own| address.is_ipv6() || own.is_ipv4());
             ports.extend((is_wildcard || is_public(address)).then_some(port));
         }
     }
     Ok(ports)
-}
-
-fn listener(line: &str) -> Option<(IpAddr, u16)> {
-    let [_, local, _, LISTEN, ..] = Vec::from_iter(line.split_whitespace())[..] else { return None };
-    let (address, port) = local.split_once(':')?;
-    // The address consists of 32-bit words in the host's byte order.
-    let words = hex::decode(address).ok()?;
-    let bytes =
-        Vec::from_iter(words.as_chunks().0.iter().flat_map(|word| u32::from_be_bytes(*word).to_ne_bytes()));
-    let address = match <[u8; 4]>::try_from(&bytes[..]) {
-        Ok(v4) => Ipv4Addr::from(v4).into(),
-        Err(_) => Ipv6Addr::from(<[u8; 16]>::try_from(&bytes[..]).ok()?).into(),
-    };
-    Some((address, u16::from_str_radix(port, 16).ok()?))
 }

@@ -8,7 +8,7 @@ use crate::path::{HostPath, SYSTEM_FOLDERS};
 use crate::places::{Grammar, Place};
 
 const LOCAL_FOLDERS: [&str; 4] = ["/usr/local/bin", "/usr/local/sbin", "/usr/games", "/usr/local/games"];
-const TEMPORARY_FOLDERS: [&str; 4] = ["/tmp", "/var/tmp", "/dev/shm", "/run/shm"];
+pub const TEMPORARY_FOLDERS: [&str; 4] = ["/tmp", "/var/tmp", "/dev/shm", "/run/shm"];
 /// Programs that start their argument.
 const WRAPPERS: [&str; 9] = ["nice", "ionice", "nohup", "setsid", "env", "exec", "sudo", "timeout", "time"];
 /// Programs that read their argument as code. A version may follow the name.

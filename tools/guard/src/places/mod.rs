@@ -109,6 +109,11 @@ impl Place {
         Homes::default().place(path)
     }
 
+    /// Returns the place of a file, whichever folder above it is a home.
+    pub fn in_any_home(path: &HostPath) -> Option<&'static Place> {
+        Homes(path.ancestors().skip(1).map(|folder| (folder, true)).collect()).place(path)
+    }
+
     /// Returns true unless the place holds programs and libraries, which have neither a grammar nor a history.
     pub fn is_configuration(&self) -> bool {
         !matches!(self.grammar, Grammar::Binary)

@@ -4,7 +4,8 @@
 
 use super::{field, sys, until_nul};
 use crate::path::escape;
-use holdfast_guard_core::{Process, ProcessEvent, RunningProcess};
+use crate::proc;
+use holdfast_guard_core::{ProcessEvent, RunningProcess};
 use holdfast_types::Time;
 use perf_event::data::Record;
 use perf_event::events::{KProbe, Software, Tracepoint};
@@ -13,9 +14,7 @@ use rustix::event::epoll;
 use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, fsmount, fsopen};
 use std::ffi::CStr;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 use std::{fs, io};
 
 /// Memory for the rings of all processors. A short program takes about 1 KiB.
@@ -23,8 +22,6 @@ const ALL_RINGS_BYTES: usize = 8 << 20;
 const MIN_RING_BYTES: usize = 64 << 10;
 const MAX_RING_BYTES: usize = 2 << 20;
 const SAMPLE_RING_BYTES: usize = 16 << 10;
-/// Maximum length of a program's path in a lineage.
-const MAX_PROGRAM_BYTES: usize = 256;
 
 /// A record of the kernel.
 #[derive(Debug)]
@@ -119,7 +116,7 @@ impl ProcessSensor {
 
     /// Lists the running processes (proc(5)).
     pub fn running(&self) -> Vec<RunningProcess> {
-        numbers_in(Path::new("/proc")).filter_map(|pid| running_process(pid, self.network)).collect()
+        proc::pids().filter_map(|pid| running_process(pid, self.network)).collect()
     }
 }
 
@@ -138,7 +135,9 @@ fn convert(record: Record<'_>, misc: u16, network: u64) -> Option<PerfRecord> {
             ProcessEvent::Executed { pid: comm.pid, name: escape(until_nul(&comm.comm)) }
         }
         // The library leaves the record's padding and trailer in the name.
-        Record::Mmap(map) => ProcessEvent::Mapped { pid: map.pid, path: program(until_nul(&map.filename)) },
+        Record::Mmap(map) => {
+            ProcessEvent::Mapped { pid: map.pid, path: proc::program(until_nul(&map.filename)) }
+        }
         Record::Exit(exit) => ProcessEvent::Exited { pid: exit.pid, tid: exit.tid },
         Record::Namespaces(spaces) => {
             ProcessEvent::JoinedNetwork { tid: spaces.tid, is_local: spaces.network()?.inode == network }
@@ -151,39 +150,13 @@ fn convert(record: Record<'_>, misc: u16, network: u64) -> Option<PerfRecord> {
     }))
 }
 
-fn program(path: &[u8]) -> String {
-    escape(&path[..path.len().min(MAX_PROGRAM_BYTES)])
-}
-
 fn running_process(pid: u32, network: u64) -> Option<RunningProcess> {
-    let folder = Path::new("/proc").join(pid.to_string());
-    let stat = fs::read(folder.join("stat")).ok()?;
-    // The name may contain parentheses and spaces.
-    let (open, close) = (stat.iter().position(|b| *b == b'(')?, stat.iter().rposition(|b| *b == b')')?);
-    let parent = str::from_utf8(&stat[close + 1..]).ok()?.split_whitespace().nth(1)?.parse().ok()?;
-    // A kernel thread has no program.
-    let path = fs::read_link(folder.join("exe")).unwrap_or_default();
-    let process = Process {
-        pid,
-        name: escape(stat.get(open + 1..close)?),
-        program: program(path.as_os_str().as_bytes()),
-    };
+    let stat = proc::stat(pid)?;
     let is_local = |tid: &u32| {
-        fs::metadata(folder.join(format!("task/{tid}/ns/net"))).is_ok_and(|net| net.ino() == network)
+        fs::metadata(proc::path(pid, &format!("task/{tid}/ns/net"))).is_ok_and(|net| net.ino() == network)
     };
-    Some(RunningProcess {
-        process,
-        parent,
-        local_threads: numbers_in(&folder.join("task")).filter(is_local).collect(),
-    })
-}
-
-fn numbers_in(folder: &Path) -> impl Iterator<Item = u32> + use<> {
-    fs::read_dir(folder)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+    let local_threads = proc::numbers_in(&proc::path(pid, "task")).filter(is_local).collect();
+    Some(RunningProcess { process: stat.process(), parent: stat.parent, local_threads })
 }
 
 fn own_network() -> io::Result<u64> {

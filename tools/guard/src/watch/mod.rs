@@ -3,6 +3,8 @@
 //! The guard goes on without any sensor that the kernel refuses, and if its history stops taking writes. It says so
 //! in its log and under "not checked". Findings are published before they are stored, so no alarm waits for a disk.
 
+mod canary;
+mod journal;
 mod surveys;
 
 use crate::error::Error;
@@ -17,11 +19,13 @@ use crate::sensors::links::{LinkEvent, LinkSensor};
 use crate::sensors::processes::{PerfRecord, ProcessSensor};
 use crate::socket::Published;
 use crate::state::{State, Watching};
+use canary::Canary;
 use holdfast_guard_core::{
-    Author, Fingerprint, Level, LinkAuthors, PendingWrites, ProcessEvent, ProcessTable, Source, Write,
-    summarise,
+    Author, Fingerprint, Level, LinkAuthors, Losses, PendingWrites, ProcessEvent, ProcessTable, Record,
+    Source, Write, summarise,
 };
 use holdfast_types::{Duration, Time};
+use journal::JournalWriter;
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::SignalFd;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -51,6 +55,7 @@ const STEP_TIME: Duration = Duration::from_millis(300);
 const MAX_SEARCHES: usize = 4;
 /// Maximum number of new folders that are searched at once. A scan finds the rest, so a user's flood stalls nothing.
 const SEARCHES_PER_TICK: u32 = 50;
+const JOURNAL_LIMIT: &str = "entries of its journal";
 const HISTORY_LIMIT: &str = "new versions and their authors";
 
 pub fn boot_id() -> String {
@@ -71,8 +76,10 @@ struct Watch {
     logged: BTreeSet<(Fingerprint, Level)>,
     /// The reason why the guard cannot see something, by its name.
     limits: BTreeMap<&'static str, String>,
-    /// The time when the kernel last dropped events, by the name of their limit.
-    losses: BTreeMap<&'static str, Time>,
+    losses: Losses,
+    canary: Canary,
+    journal: JournalWriter,
+    next_flush: Time,
     /// The watched paths that are symbolic links. Any folder on the way may change their targets, so they are polled.
     symbolic_links: BTreeSet<HostPath>,
     /// The dpkg processes that have written the package database, each with the time when it was last seen.
@@ -109,7 +116,7 @@ pub fn run(host: Host, state: State, socket: &Path) -> Result<(), Error> {
         let next_save = (!watch.is_saved()).then_some(watch.next_save);
         let until = watch.pending.next_due().into_iter().chain(next_save).fold(next_tick, Time::min);
         if watch.wait(until, &stop, &mounts).map_err(Error::Wait)? {
-            return watch.stop();
+            return watch.stop(stop.read_signal().ok().flatten().map(|signal| signal.ssi_pid));
         }
     }
 }
@@ -127,6 +134,7 @@ fn notify_ready() -> io::Result<()> {
 impl Watch {
     fn start(host: Host, state: State, socket: &Path) -> Watch {
         let surveys = Surveys::new(clock(), &host);
+        let (canary, journal) = (Canary::new(clock(), state.folder()), JournalWriter::open(state.folder()));
         let mut watch = Watch {
             host,
             state,
@@ -136,10 +144,13 @@ impl Watch {
             table: ProcessTable::default(),
             pending: PendingWrites::default(),
             link_authors: LinkAuthors::default(),
-            published: Published::new(),
+            published: Published::default(),
             logged: BTreeSet::new(),
             limits: BTreeMap::new(),
-            losses: BTreeMap::new(),
+            losses: Losses::default(),
+            canary,
+            journal,
+            next_flush: Time(0),
             next_scan: clock() + SCAN_INTERVAL,
             symbolic_links: BTreeSet::new(),
             installers: BTreeMap::new(),
@@ -154,6 +165,13 @@ impl Watch {
             }),
             is_stale: true,
         };
+        let was_interrupted = watch.state.watching().is_ok_and(|mark| mark.is_some());
+        watch.journal.note(match (watch.state.has_baseline(), was_interrupted) {
+            (Ok(false), _) => "the guard started without a history",
+            (_, true) => "the guard started; the last one was killed, or the host has crashed",
+            (_, false) => "the guard started",
+        });
+        watch.journal.add_acceptances(watch.host.judge().accepted);
         watch.processes = watch.available("the parents of authors (perf events)", ProcessSensor::open());
         if let Some(sensor) = &mut watch.processes {
             let sampling = sensor.sample_links();
@@ -171,6 +189,7 @@ impl Watch {
             watch.pending.touch(clock(), path.as_str());
         }
         watch.publish();
+        watch.flush_journal(clock());
         let served =
             watch.published.serve(socket).map_err(|e| io::Error::other(format!("{}: {e}", socket.display())));
         watch.available("alarms in the cluster", served);
@@ -230,6 +249,7 @@ impl Watch {
         self.read_processes(now);
         for event in file_events {
             match event {
+                FileEvent::Touched { path, .. } if self.canary.takes_event(&path) => {}
                 FileEvent::Touched { path, write, pid } => {
                     self.touched(now, &self.host.canonical(path), write, pid)
                 }
@@ -258,6 +278,7 @@ impl Watch {
         let Some(sensor) = &mut self.processes else { return };
         let mut has_gap = false;
         for (at, record) in sensor.read(now) {
+            self.canary.note_process_record();
             match record {
                 PerfRecord::Process(event) => {
                     has_gap |= event == ProcessEvent::Lost;
@@ -279,7 +300,7 @@ impl Watch {
     }
 
     fn lost(&mut self, name: &'static str) {
-        self.losses.insert(name, clock());
+        self.losses.note(clock(), name);
         self.limit(name, format!("the kernel dropped events, last at {}", output::time(host::now())));
     }
 
@@ -348,7 +369,15 @@ impl Watch {
 
     fn tick(&mut self, now: Time) {
         self.searches_left = SEARCHES_PER_TICK;
-        self.is_stale |= self.host.refresh_accepted();
+        if self.host.refresh_accepted() {
+            self.journal.add_acceptances(self.host.judge().accepted);
+            self.is_stale = true;
+        }
+        for name in self.canary.advance(now, self.files.as_mut(), self.processes.is_some()) {
+            self.lost(name);
+            // The scan renews the marks.
+            self.next_scan = now;
+        }
         self.refresh_packages();
         self.pending.forget_exited(now, |pid| self.table.is_running(pid));
         self.installers.retain(|pid, seen| {
@@ -367,9 +396,7 @@ impl Watch {
             if let Err(error) = self.host.forget_removed() {
                 output::log(format!("cannot delete the history of a removed file: {error}"));
             }
-            self.losses
-                .extract_if(.., |_, at| now.since(*at) >= SCAN_INTERVAL)
-                .for_each(|(name, _)| _ = self.limits.remove(name));
+            self.losses.forget_old(now).into_iter().for_each(|name| _ = self.limits.remove(name));
             // Some findings end with time.
             self.is_stale = true;
         }
@@ -378,6 +405,10 @@ impl Watch {
                 now + SHORT_SCAN_INTERVAL + Duration(SCAN_TIME_PER_FILE.0 * self.symbolic_links.len() as u64);
             self.symbolic_links.iter().for_each(|path| self.pending.touch(now, path.as_str()));
         }
+        self.is_stale |= self.surveys.advance_activity(now, &mut self.host, |activity| {
+            activity.name_authors(|pid| self.table.author(pid));
+            activity.losses = self.losses.condition(now);
+        });
         if let Some(suspects) = self.surveys.advance(now, &mut self.host, self.processes.is_some()) {
             suspects.iter().for_each(|path| self.pending.touch(now, path.as_str()));
             self.is_stale = true;
@@ -457,6 +488,21 @@ impl Watch {
         if let Some(lock) = lock.filter(|_| !self.is_saved() && now >= self.next_save) {
             self.save(lock, clock() + limit);
         }
+        if now >= self.next_flush {
+            self.flush_journal(clock());
+        }
+    }
+
+    /// Also notices that another program has changed the journal, so it runs even if nothing waits.
+    fn flush_journal(&mut self, now: Time) {
+        self.next_flush = now + TICK_INTERVAL;
+        match self.journal.flush(&self.published) {
+            Ok(()) => self.is_stale |= self.limits.remove(JOURNAL_LIMIT).is_some(),
+            Err(error) => {
+                self.losses.note(now, JOURNAL_LIMIT);
+                self.limit(JOURNAL_LIMIT, error.to_string());
+            }
+        }
     }
 
     fn is_saved(&self) -> bool {
@@ -480,31 +526,32 @@ impl Watch {
 
     fn publish(&mut self) {
         self.published.confirm();
+        self.host.take_news().into_iter().for_each(|(owner, record)| self.journal.add(owner, record));
         if !std::mem::take(&mut self.is_stale) {
             return;
         }
         let (findings, limits) =
             (self.host.findings(), self.limits.iter().map(|(name, why)| format!("{name}: {why}")));
-        self.published.set(summarise(&findings, limits.chain(self.host.not_checked()).collect()));
+        let summary = summarise(&findings, limits.chain(self.host.not_checked()).collect());
+        self.published.set(summary, self.host.activity().clone());
         let logged = std::mem::take(&mut self.logged);
         for finding in findings {
             let key = (finding.fact.fingerprint.clone(), finding.fact.level);
             if !logged.contains(&key) {
-                output::log(format!(
-                    "{} {} {}",
-                    output::name(finding.fact.level),
-                    finding.id(),
-                    finding.summary()
-                ));
+                output::log(format!("{} {} {}", finding.fact.level, finding.id(), finding.summary()));
+                self.journal.add(finding.owner, Record::of_finding(host::now(), &finding));
             }
             self.logged.insert(key);
         }
     }
 
     /// Records the pending changes, so that their authors are not lost, and marks the stop as orderly.
-    fn stop(mut self) -> Result<(), Error> {
+    fn stop(mut self, sender: Option<u32>) -> Result<(), Error> {
         self.read_events();
+        let by = sender.map_or(Author::UNKNOWN, |pid| self.table.author(pid));
         self.record(clock() + SCAN_INTERVAL, SCAN_INTERVAL);
+        self.journal.note(&format!("the guard was stopped by {by}"));
+        self.flush_journal(clock());
         self.state.set_watching(None).map_err(|error| self.state.error(error))
     }
 }

@@ -1,5 +1,7 @@
-//! Runs the inventory and the survey of the exposure in the background, with the lowest priority.
+//! Runs the inventory and the surveys of the exposure and the activity in the background. Only the last has
+//! the usual priority, because the process to find may be taking all processors.
 
+use crate::activity::Activity;
 use crate::exposure::Exposure;
 use crate::host::{Host, LOG_SECONDS};
 use crate::inventory::Inventory;
@@ -15,6 +17,7 @@ const INVENTORY_INTERVAL: Duration = Duration::from_secs(3600);
 /// Delay of a running host's first inventory. A host that has just booted needs its disks for its VMs.
 const BOOT_DELAY: Duration = Duration::from_secs(120);
 const EXPOSURE_INTERVAL: Duration = Duration::from_secs(5);
+const ACTIVITY_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between two readings of the logs while clients connect to sshd.
 const LOG_INTERVAL: Duration = Duration::from_secs(15);
 /// Time within which a client that has connected may still log in (sshd's LoginGraceTime, and a reading).
@@ -27,6 +30,8 @@ const LOWEST_PRIORITY: i32 = 19;
 pub struct Surveys {
     inventory: Option<Job<Inventory>>,
     exposure: Option<Job<Exposure>>,
+    activity: Option<Job<Activity>>,
+    next_activity: Time,
     earliest_inventory: Time,
     next_inventory: Time,
     next_exposure: Time,
@@ -55,6 +60,8 @@ impl Surveys {
         Surveys {
             inventory: None,
             exposure: None,
+            activity: None,
+            next_activity: now,
             earliest_inventory: first,
             next_inventory: first,
             next_exposure: now,
@@ -70,6 +77,28 @@ impl Surveys {
     /// Notes that sshd has started a process for a client.
     pub fn note_connection(&mut self, now: Time) {
         self.last_connection = now;
+    }
+
+    /// Surveys the activity if that is due. `complete` adds what only the caller knows. Returns true if there is news.
+    pub fn advance_activity(
+        &mut self,
+        now: Time,
+        host: &mut Host,
+        complete: impl FnOnce(&mut Activity),
+    ) -> bool {
+        // While dpkg is at work, its database lacks the programs that it starts.
+        if let Some(mut result) = result(&mut self.activity).filter(|_| !host.is_installing()) {
+            _ = result.as_mut().map(complete);
+            return host.set_activity(result);
+        }
+        if self.activity.is_none() && now >= self.next_activity && !host.is_installing() {
+            self.next_activity = now + ACTIVITY_INTERVAL;
+            match host.start_activity() {
+                Ok(job) => self.activity = Some(job),
+                Err(error) => return host.set_activity(Err(error)),
+            }
+        }
+        false
     }
 
     /// Starts the surveys that are due, and gives the host the results. If there is news, it returns the files that

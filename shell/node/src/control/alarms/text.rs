@@ -67,7 +67,9 @@ pub(super) fn plain(from: &Sender<'_>, message: &Message) -> String {
             text += &format!("  what to do    {}\n", alarm.advice);
         }
         text += &format!("  details       https://{}/docs/problems/{}\n", from.api, entry.word);
-        if from.is_recorded(alarm) {
+        if message.kind == MessageKind::Notice {
+            text += "  note          This node sends this as a witness, whatever the leader does. No mute applies.\n";
+        } else if from.is_recorded(alarm) {
             text += &format!("  acknowledge   holdfast alarm ack {}\n", alarm.id);
         } else {
             text += "  note          Without a majority this alarm was not recorded, so it cannot be listed \
@@ -108,6 +110,7 @@ pub(super) fn json(from: &Sender<'_>, message: &Message) -> String {
         MessageKind::Raised => "raised",
         MessageKind::Reminder => "reminder",
         MessageKind::Ended => "ended",
+        MessageKind::Notice => "notice",
         MessageKind::Test => "test",
     };
     let all = |alarms: &[Alarm]| {

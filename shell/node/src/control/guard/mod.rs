@@ -1,14 +1,21 @@
 //! Reads the summary of this host's guard, logs its changes, and stores it in the cluster map
-//! (docs/decisions/0068). The daemon never waits for the guard, and works without it.
+//! (docs/decisions/0068). It also witnesses the guards of two other hosts. The daemon never waits for the guard, and works without it.
+
+mod notices;
+mod witness;
+
+pub(super) use witness::Witnesses;
 
 use super::Shared;
 use holdfast_alarm::{GuardFinding, GuardSummary, Severity};
 use holdfast_api::event_log::NewEvent;
 use holdfast_api::events::EventLevel;
 use holdfast_cluster::Command;
+use holdfast_guard_core::{Entry, GuardRequest};
+use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -16,12 +23,20 @@ use tokio::time::{Instant, sleep, timeout};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time without an answer after which the guard counts as stopped. It outlasts a restart.
 const STOPPED_AFTER: Duration = Duration::from_secs(10);
-const MAX_SUMMARY_BYTES: u64 = 1 << 20;
+const MAX_ANSWER_BYTES: u64 = 1 << 20;
 
 /// Follows the guard until the node stops.
 pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
-    // Two loops, because a proposal may wait for a quorum while the events must be logged at once.
-    tokio::join!(follow(&shared, &shared.guard), publish(&shared, shared.guard.subscribe()));
+    // Separate loops, because each may wait: for a quorum, for a disk, or for a notification target.
+    tokio::join!(
+        follow(&shared, &shared.guard),
+        publish(&shared, shared.guard.subscribe()),
+        witness::fetch(&shared),
+        witness::store(&shared),
+        witness::publish(&shared),
+        notices::deliver(&shared),
+        notices::announce_overrulings(&shared),
+    );
     Ok(())
 }
 
@@ -31,7 +46,7 @@ async fn follow(shared: &Shared, latest: &watch::Sender<Option<GuardSummary>>) {
         sleep(POLL_INTERVAL).await;
         let in_map = || shared.map().guards.get(&shared.node).map(|summary| GuardSummary::clone(summary));
         let known = latest.borrow().clone().or_else(in_map);
-        if let Ok(Some(summary)) = timeout(POLL_INTERVAL, read(shared)).await {
+        if let Some(summary) = ask(shared, GuardRequest::Summary).await.map(GuardSummary::bounded) {
             answered = Instant::now();
             log_changes(shared, &known.unwrap_or_default(), &summary);
             latest.send_replace(Some(summary));
@@ -55,11 +70,19 @@ async fn publish(shared: &Shared, mut latest: watch::Receiver<Option<GuardSummar
     }
 }
 
-async fn read(shared: &Shared) -> Option<GuardSummary> {
-    let mut bytes = Vec::new();
-    let stream = UnixStream::connect(&shared.guard_socket).await.ok()?;
-    stream.take(MAX_SUMMARY_BYTES).read_to_end(&mut bytes).await.ok()?;
-    serde_json::from_slice(&bytes).map(GuardSummary::bounded).ok()
+/// Returns a page of this host's journal, if the guard answers.
+pub(super) async fn journal(shared: &Shared, from: u64) -> Option<Vec<Entry>> {
+    ask(shared, GuardRequest::Journal { from }).await
+}
+
+async fn ask<T: DeserializeOwned>(shared: &Shared, request: GuardRequest) -> Option<T> {
+    let exchange = async {
+        let (mut stream, mut bytes) = (UnixStream::connect(&shared.guard_socket).await.ok()?, Vec::new());
+        stream.write_all(format!("{}\n", serde_json::to_string(&request).ok()?).as_bytes()).await.ok()?;
+        stream.take(MAX_ANSWER_BYTES).read_to_end(&mut bytes).await.ok()?;
+        serde_json::from_slice(&bytes).ok()
+    };
+    timeout(POLL_INTERVAL, exchange).await.ok()?
 }
 
 fn log_changes(shared: &Shared, before: &GuardSummary, now: &GuardSummary) {

@@ -1,10 +1,15 @@
 //! The guard's picture of one host: its watched files, their histories, and what explains them.
 
+mod surveys;
+
+pub use surveys::LOG_SECONDS;
+
+use crate::activity::Activity;
 use crate::error::Error;
-use crate::exposure::{self, Exposure};
+use crate::exposure::Exposure;
 use crate::facts::{self, Account, Context};
-use crate::inventory::{self, Inventory};
-use crate::job::Job;
+use crate::inventory::Inventory;
+use crate::output;
 use crate::packages::{self, Database, Ledger, Stamp};
 use crate::path::HostPath;
 use crate::places::{Found, Homes, is_required, is_vendor};
@@ -12,7 +17,7 @@ use crate::state::State;
 use crate::tree::{HostFile, Tree, is_no_file};
 use holdfast_guard_core::{
     Accepted, Author, Change, Condition, ExaminedFile, FileHistory, FileState, Finding, Judge, LinkLog,
-    Source, Writers,
+    Record, RecordKind, Source, Writers,
 };
 use holdfast_types::UnixSeconds;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,12 +35,6 @@ const MAX_FOLLOW_DEPTH: usize = 8;
 const MAX_INSTALL_TIME: Duration = Duration::from_secs(3600);
 /// Time without progress after which a command gives up a survey or the package database.
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
-/// Number of threads of a command's inventory. They mostly wait for the disk.
-const INVENTORY_THREADS: usize = 6;
-/// Age of the oldest login that a first survey reads from the journal.
-pub const LOG_SECONDS: u64 = 7 * 24 * 3600;
-const INVENTORY: &str = "programs and libraries";
-const EXPOSURE: &str = "passwords, logins and ports";
 /// Maximum number of removed files whose histories are kept.
 const MAX_REMOVED_FILES: usize = 1000;
 /// Maximum size of the contents that wait in memory to be stored.
@@ -70,11 +69,14 @@ pub struct Host {
     followed: BTreeMap<HostPath, HostPath>,
     inventory: Inventory,
     exposure: Exposure,
+    activity: Activity,
     conditions: Vec<Condition>,
     accepted: Accepted,
     links: LinkLog,
     files: BTreeMap<HostPath, ExaminedFile>,
     unsaved: BTreeMap<HostPath, Unsaved>,
+    /// The changes that the journal has not taken yet, each with the owner of its file.
+    news: Vec<(u32, Record)>,
     unsaved_bytes: usize,
     unsaved_ledger: Option<Ledger>,
     has_unsaved_surveys: bool,
@@ -103,6 +105,8 @@ impl Host {
             followed: BTreeMap::new(),
             inventory: Inventory::default(),
             exposure: Exposure::default(),
+            activity: Activity::default(),
+            news: Vec::new(),
             conditions: Vec::new(),
             unsaved_ledger: None,
             has_unsaved_surveys: false,
@@ -209,74 +213,15 @@ impl Host {
             return false;
         }
         if stored.as_ref() != Some(&ledger) && self.locked_since.is_none() {
+            let runs = ledger.log.iter().filter(|run| stored.iter().all(|stored| !stored.log.contains(run)));
+            self.news.extend(
+                runs.map(|(at, text)| (0, Record::new(RecordKind::Change, *at, packages::STATUS, text))),
+            );
             self.unsaved_ledger = Some(ledger);
         }
         self.database = Arc::new(database);
         self.collect_conditions();
         true
-    }
-
-    fn collect_conditions(&mut self) {
-        let of_packages = self.database.conditions.iter().cloned().chain(self.inventory.memory.conditions());
-        self.conditions = of_packages.chain(self.exposure.conditions.iter().cloned()).collect();
-    }
-
-    /// Starts a look at every file. `prepare` runs first on its thread.
-    pub fn start_inventory(&self, threads: usize, prepare: fn()) -> io::Result<Job<Inventory>> {
-        let (real_root, database, last) =
-            (self.root.clone(), self.database.clone(), self.inventory.memory.clone());
-        self.tree.start(move |root| {
-            prepare();
-            inventory::take(root, &real_root, &database, &last, threads)
-        })
-    }
-
-    /// Takes an inventory's result. Returns the files that need a closer look.
-    pub fn set_inventory(&mut self, result: io::Result<Inventory>) -> BTreeSet<HostPath> {
-        let Some(mut inventory) = self.checked(INVENTORY, result) else { return BTreeSet::new() };
-        let suspects = std::mem::take(&mut inventory.suspects);
-        self.has_unsaved_surveys |= inventory.memory != self.inventory.memory;
-        self.inventory = inventory;
-        self.collect_conditions();
-        suspects
-    }
-
-    pub fn start_exposure(
-        &self,
-        is_live: bool,
-        log_seconds: Option<u64>,
-        prepare: fn(),
-    ) -> io::Result<Job<Exposure>> {
-        let (request, last) = (
-            exposure::Request { real_root: self.root.clone(), is_live, log_seconds },
-            self.exposure.memory.clone(),
-        );
-        self.tree.start(move |root| {
-            prepare();
-            exposure::survey(root, &request, last)
-        })
-    }
-
-    /// Takes the result of a survey of the exposure. Returns true if it differs from the last one.
-    pub fn set_exposure(&mut self, result: io::Result<Exposure>) -> bool {
-        let Some(exposure) = self.checked(EXPOSURE, result) else { return true };
-        self.has_unsaved_surveys |= exposure.memory != self.exposure.memory;
-        let has_changed = std::mem::replace(&mut self.exposure, exposure) != self.exposure;
-        self.collect_conditions();
-        has_changed
-    }
-
-    /// Takes the inventory and surveys the exposure, and waits for both. Returns the files that need a closer look.
-    pub fn survey(&mut self, progress: impl Fn()) -> BTreeSet<HostPath> {
-        let is_live = self.root == Path::new("/") || self.state.as_ref().is_some_and(State::is_watched);
-        let exposure = self.start_exposure(is_live, Some(LOG_SECONDS), || {});
-        let inventory = match self.is_installing() {
-            true => Err(io::Error::other("dpkg or apt is at work; check again when it has ended")),
-            false => self.start_inventory(INVENTORY_THREADS, || {}),
-        };
-        let suspects = self.set_inventory(inventory.and_then(|mut job| job.finish(STALL_TIMEOUT, &progress)));
-        self.set_exposure(exposure.and_then(|mut job| job.finish(STALL_TIMEOUT, || {})));
-        suspects
     }
 
     /// Returns the path by which the guard knows a file that may also be reached through /bin, /sbin or /lib.
@@ -459,6 +404,11 @@ impl Host {
         }
         let (has_changed, is_stored) =
             ((&examined.history, &examined.facts) != (&known.0, &known.1), examined.history == stored);
+        self.note_news(
+            path,
+            if known.0.versions().is_empty() { &stored } else { &known.0 },
+            &examined.history,
+        );
         self.files.insert(path.clone(), examined);
         let lacks = |file: &&HostFile| {
             let mut waiting = self.unsaved.get(path).into_iter().flat_map(|unsaved| &unsaved.contents);
@@ -479,6 +429,29 @@ impl Host {
             _ = self.save(|| true);
         }
         has_changed
+    }
+
+    fn note_news(&mut self, path: &HostPath, known: &FileHistory, history: &FileHistory) {
+        let (last, mut before) = (known.versions().last().map_or(0, |last| last.number), None);
+        for version in history.versions() {
+            // An installation is one line for the whole run of dpkg.
+            if version.number > last && !matches!(version.source, Source::Baseline | Source::Installed) {
+                let by = String::from_iter(version.authors.iter().map(|author| format!("; by {author}")));
+                let text =
+                    format!("version {} {}{by}", version.number, output::change(path, before, version));
+                let owner = [Some(version), before].into_iter().find_map(|it| Some(it?.file.as_ref()?.uid));
+                self.news.push((
+                    owner.unwrap_or(0),
+                    Record::new(RecordKind::Change, version.at, path.as_str(), &text),
+                ));
+            }
+            before = Some(version);
+        }
+    }
+
+    /// Returns the changes since the last call, each with the owner of its file.
+    pub fn take_news(&mut self) -> Vec<(u32, Record)> {
+        std::mem::take(&mut self.news)
     }
 
     /// Records every watched file and `suspects`, without an author.
@@ -571,6 +544,15 @@ impl Host {
         self.judge().findings(&Vec::from_iter(self.files.values()))
     }
 
+    /// Returns the facts about an examined file that no package explains.
+    pub fn examined(&self, path: &HostPath) -> Option<&ExaminedFile> {
+        self.files.get(path)
+    }
+
+    pub fn database(&self) -> &Database {
+        &self.database
+    }
+
     /// Returns the examined files that exist.
     pub fn files(&self) -> impl Iterator<Item = (&HostPath, &ExaminedFile)> {
         self.files.iter().filter(|(_, file)| file.file.is_some())
@@ -585,6 +567,7 @@ impl Host {
         let large = large.map(|(path, _)| format!("{path}: it is too large to parse and to keep"));
         let of_inventory = self.inventory.not_checked.iter().map(|(path, why)| format!("{path}: {why}"));
         let named = self.not_checked.iter().map(|(name, why)| format!("{name}: {why}"));
-        named.chain(large).chain(of_inventory).chain(self.exposure.not_checked.iter().cloned()).collect()
+        let of_surveys = self.exposure.not_checked.iter().chain(&self.activity.not_checked).cloned();
+        named.chain(large).chain(of_inventory).chain(of_surveys).collect()
     }
 }

@@ -1,0 +1,193 @@
+//! The guard's journal: a hash chain of what happened on a host, which other hosts copy (docs/decisions/0070).
+//!
+//! An entry holds no file content and no argument of a command.
+
+use crate::budget::DailyBudget;
+use crate::{Accepted, Finding, Fingerprint};
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use holdfast_types::{Time, UnixSeconds};
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of entries in one answer to a witness.
+pub const PAGE_ENTRIES: usize = 200;
+const MAX_PATH_BYTES: usize = 256;
+const MAX_TEXT_BYTES: usize = 900;
+/// Size of a stored entry without its path and text, roughly.
+const FIXED_BYTES: usize = 150;
+/// Daily allowances for changes and findings. Ordinary users have their own, so they cannot crowd out root's.
+const ROOT_BYTES_PER_DAY: u64 = 3 << 20;
+const USER_BYTES_PER_DAY: u64 = 512 << 10;
+
+/// A request on the guard's socket, as one line of JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum GuardRequest {
+    /// The answer is a `GuardSummary`.
+    Summary,
+    /// The answer is a list of at most [`PAGE_ENTRIES`] flushed entries, beginning with this number or the next one.
+    Journal { from: u64 },
+    /// The answer is what only a watching guard knows about processes. Its shape is private to the guard's program.
+    Activity,
+}
+
+/// The type of a journal entry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RecordKind {
+    /// The guard itself has started, stopped, or left something out.
+    Guard,
+    Change,
+    Finding,
+    /// An operator has accepted a finding. The value identifies that acceptance.
+    Acceptance(Fingerprint),
+}
+
+/// The statement of a journal entry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    pub kind: RecordKind,
+    /// The time by the host's clock.
+    pub at: UnixSeconds,
+    pub path: String,
+    pub text: String,
+}
+
+impl Record {
+    /// Creates a record. The texts are cut to their limits, and lose their control characters.
+    pub fn new(kind: RecordKind, at: UnixSeconds, path: &str, text: &str) -> Record {
+        let cut = |text: &str, bytes| text[..text.floor_char_boundary(bytes)].replace(char::is_control, "");
+        Record { kind, at, path: cut(path, MAX_PATH_BYTES), text: cut(text, MAX_TEXT_BYTES) }
+    }
+
+    pub fn of_finding(at: UnixSeconds, finding: &Finding) -> Record {
+        let text = format!("{} {}: {}", finding.fact.level, finding.id(), finding.description());
+        Record::new(RecordKind::Finding, at, &finding.path, &text)
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        (FIXED_BYTES + self.path.len() + self.text.len()) as u64
+    }
+}
+
+/// A record with its place in the chain.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    /// The position, starting at 1.
+    pub number: u64,
+    previous: Option<Fingerprint>,
+    pub record: Record,
+    hash: Fingerprint,
+}
+
+impl Entry {
+    pub fn after(last: Option<&Entry>, record: Record) -> Entry {
+        let (number, previous) = last.map_or((1, None), |last| (last.number + 1, Some(last.hash.clone())));
+        Entry { hash: hash(number, previous.as_ref(), &record), number, previous, record }
+    }
+
+    pub fn hash(&self) -> &Fingerprint {
+        &self.hash
+    }
+
+    /// Returns true if the entry is as a guard writes it. It may come from a damaged file or a hostile host.
+    pub fn is_intact(&self) -> bool {
+        let Record { kind, at, path, text } = &self.record;
+        let acceptance = if let RecordKind::Acceptance(key) = kind { Some(key) } else { None };
+        self.previous.iter().chain(acceptance).all(Fingerprint::is_well_formed)
+            && self.number < u64::MAX
+            && self.record == Record::new(kind.clone(), *at, path, text)
+            && self.hash == hash(self.number, self.previous.as_ref(), &self.record)
+    }
+
+    pub fn follows(&self, before: &Entry) -> bool {
+        self.number == before.number + 1 && self.previous.as_ref() == Some(&before.hash)
+    }
+}
+
+fn hash(
+    number: u64,
+    previous: Option<&Fingerprint>,
+    Record { kind, at, path, text }: &Record,
+) -> Fingerprint {
+    let (tag, key) = match kind {
+        RecordKind::Guard => (0, None),
+        RecordKind::Change => (1, None),
+        RecordKind::Finding => (2, None),
+        RecordKind::Acceptance(key) => (3, Some(key)),
+    };
+    let [previous, key] = [previous, key].map(|part| part.map_or(&[][..], Fingerprint::as_bytes));
+    let (number, at) = (number.to_le_bytes(), at.0.to_le_bytes());
+    Fingerprint::of(&[&number, previous, &[tag], key, &at, path.as_bytes(), text.as_bytes()])
+}
+
+/// Decides which records enter the journal.
+#[derive(Debug)]
+pub struct JournalPolicy {
+    /// The allowances of ordinary users and of root, each with the number of records that it has left out.
+    budgets: [(DailyBudget, u64); 2],
+    acceptances: BTreeSet<Fingerprint>,
+    /// The time before which acceptances were in the part of the journal that has been dropped.
+    dropped_before: UnixSeconds,
+}
+
+impl JournalPolicy {
+    /// Continues a journal with these entries.
+    pub fn new(entries: &[Entry]) -> JournalPolicy {
+        let key = |entry: &Entry| match &entry.record.kind {
+            RecordKind::Acceptance(key) => Some(key.clone()),
+            _ => None,
+        };
+        let oldest = entries.first().filter(|first| first.number > 1);
+        JournalPolicy {
+            budgets: [USER_BYTES_PER_DAY, ROOT_BYTES_PER_DAY].map(|bytes| (DailyBudget::new(bytes), 0)),
+            acceptances: entries.iter().filter_map(key).collect(),
+            dropped_before: oldest.map_or(UnixSeconds(0), |first| first.record.at),
+        }
+    }
+
+    /// Returns the records to write for a change or a finding whose cause belongs to the user `owner`.
+    pub fn admit(&mut self, now: Time, owner: u32, record: Record) -> Vec<Record> {
+        let (budget, left_out) = &mut self.budgets[usize::from(owner == 0)];
+        if budget.is_spent(now) {
+            *left_out += 1;
+            return Vec::new();
+        }
+        let whose = if owner == 0 { "root" } else { "ordinary users" };
+        let gap = (*left_out > 0).then(|| {
+            let text = format!("{left_out} changes and findings of {whose} were too many to record");
+            Record::new(RecordKind::Guard, record.at, "/", &text)
+        });
+        let records = Vec::from_iter(gap.into_iter().chain([record]));
+        budget.spend(now, records.iter().map(Record::bytes).sum());
+        *left_out = 0;
+        records
+    }
+
+    /// Returns true while changes of root's files are being left out.
+    pub fn is_overrun(&self, now: Time) -> bool {
+        let (budget, left_out) = &self.budgets[1];
+        *left_out > 0 && budget.is_spent(now)
+    }
+
+    /// Returns a record for each acceptance that the journal lacks, however it came into the list.
+    pub fn new_acceptances(&mut self, at: UnixSeconds, accepted: &Accepted) -> Vec<Record> {
+        let recent = accepted.iter().filter(|(_, acceptance)| acceptance.at >= self.dropped_before);
+        let records = recent.filter_map(|(fact, acceptance)| {
+            let (covers, version) =
+                (Fingerprint::of_all(&acceptance.covers), acceptance.version.to_le_bytes());
+            let key = Fingerprint::of(&[
+                fact.as_bytes(),
+                covers.as_bytes(),
+                &version,
+                &acceptance.at.0.to_le_bytes(),
+            ]);
+            let text = acceptance.describe(fact);
+            let is_new = self.acceptances.insert(key.clone());
+            is_new.then(|| Record::new(RecordKind::Acceptance(key), at, &acceptance.path, &text))
+        });
+        records.collect()
+    }
+}

@@ -1,0 +1,183 @@
+//! Tests of the rules that depend on time or on a hostile host: witnesses, the journal's limits, floods and losses.
+
+use holdfast_alarm::WitnessReport;
+use holdfast_guard_core::*;
+use holdfast_types::{Duration, NodeId, Time, UnixSeconds};
+
+fn at(seconds: u64) -> Time {
+    Time(0) + Duration::from_secs(seconds)
+}
+
+fn record(kind: RecordKind, text: &str) -> Record {
+    Record::new(kind, UnixSeconds(1), "/etc/crontab", text)
+}
+
+fn extend(journal: &mut Vec<Entry>, count: usize, record: &Record) {
+    (0..count).for_each(|_| journal.push(Entry::after(journal.last(), record.clone())));
+}
+
+/// Lets a witness fetch once, and returns the number of new entries.
+fn fetch(witness: &mut Witness, second: u64, journal: &[Entry]) -> usize {
+    let page = journal.iter().filter(|entry| entry.number >= witness.wanted()).take(PAGE_ENTRIES);
+    let reply = JournalReply::Page(page.cloned().collect());
+    witness.observe(at(second), UnixSeconds(1_000_000 + second), true, reply).len()
+}
+
+fn findings(witness: &Witness) -> Vec<String> {
+    let mut report = WitnessReport::default();
+    witness.report(&mut report, None);
+    report.stopped.into_iter().chain(report.journals).map(|(_, finding)| finding.id).collect()
+}
+
+fn new_witness() -> Witness {
+    Witness::new(NodeId(1), WitnessMemory::default())
+}
+
+#[test]
+fn the_next_two_nodes_are_the_witnesses() {
+    let of = |host, nodes: &[u16]| {
+        Vec::from_iter(witnesses_of(NodeId(host), nodes.iter().copied().map(NodeId)).iter().map(|it| it.0))
+    };
+    assert_eq!(
+        [of(4, &[1, 4, 7, 9]), of(7, &[1, 4, 7, 9]), of(2, &[1, 2]), of(1, &[1])],
+        [&[7, 9][..], &[9, 1], &[1], &[1]]
+    );
+}
+
+#[test]
+fn silence_counts_only_while_the_node_is_up_and_a_restart_does_not_reset_it() {
+    let mut witness = new_witness();
+    let mut during = |seconds: std::ops::Range<u64>, has_guard, reply: JournalReply| {
+        seconds
+            .step_by(5)
+            .for_each(|it| _ = witness.observe(at(it), UnixSeconds(it), has_guard, reply.clone()));
+        (findings(&witness), witness.undelivered().len())
+    };
+    assert_eq!(during(0..1000, false, JournalReply::Silent), (vec![], 0), "the host never had a guard");
+    assert_eq!(during(1000..1100, true, JournalReply::Silent), (vec![], 0));
+    assert_eq!(during(1100..9000, true, JournalReply::NodeAway), (vec![], 0));
+    assert_eq!(during(9000..9500, true, JournalReply::Silent), (vec!["guard-stopped-1".into()], 1));
+    assert_eq!(during(9500..9501, true, JournalReply::Page(Vec::new())), (vec![], 1));
+}
+
+#[test]
+fn a_shorter_forked_or_skipping_journal_is_a_rewrite_and_a_forged_page_is_silence() {
+    let (mut journal, change) = (Vec::new(), record(RecordKind::Change, "changed"));
+    extend(&mut journal, 9, &change);
+    let mut forked = journal[..2].to_vec();
+    extend(&mut forked, 7, &record(RecordKind::Change, "innocent"));
+    let mut forged = journal[..7].to_vec();
+    forged[6].record.text = "\x1b[2J".into();
+    for (served, found) in
+        [(&journal[2..], 0), (&journal[..4], 1), (&forked, 1), (&journal[6..], 1), (&[], 1), (&forged, 0)]
+    {
+        let mut witness = new_witness();
+        assert_eq!(fetch(&mut witness, 0, &journal[..5]), 5);
+        let kept: usize = (1..4).map(|round| fetch(&mut witness, 5 * round, served)).sum();
+        assert_eq!((findings(&witness).len(), witness.undelivered().len()), (found, found));
+        assert_eq!(kept == 0, served.is_empty() || served == forged, "the witness follows the new chain");
+    }
+}
+
+#[test]
+fn only_a_new_witness_skips_old_acceptances() {
+    let (mut journal, mut witness) = (Vec::new(), new_witness());
+    let backdated = record(RecordKind::Acceptance(Fingerprint::of(&[])), "accepted");
+    extend(&mut journal, 300, &backdated);
+    (0..3).for_each(|round| _ = fetch(&mut witness, round, &journal));
+    assert_eq!(witness.undelivered(), []);
+    extend(&mut journal, 30, &backdated);
+    fetch(&mut witness, 9, &journal);
+    let [notice] = &witness.undelivered().to_vec()[..] else { panic!("one message has them all") };
+    assert!(
+        notice.problem.summary.ends_with("20 more were accepted")
+            && !witness.has_delivered(&notice.keys[..1])
+    );
+    witness.delivered(notice);
+    assert!(witness.undelivered().is_empty() && witness.has_delivered(&notice.keys[..1]));
+}
+
+#[test]
+fn a_flood_of_entries_is_reported_and_taken_slowly() {
+    let (mut journal, mut witness) = (Vec::new(), new_witness());
+    extend(&mut journal, 10_000, &record(RecordKind::Change, &"x".repeat(900)));
+    let kept: usize = (0..100).map(|round| fetch(&mut witness, 5 * round, &journal)).sum();
+    assert!((7000..8500).contains(&kept), "{kept}");
+    assert_eq!((findings(&witness), witness.undelivered().len()), (vec!["events-lost-1".into()], 1));
+}
+
+#[test]
+fn an_ordinary_user_cannot_crowd_root_out_of_the_journal() {
+    let (mut policy, change) = (JournalPolicy::new(&[]), record(RecordKind::Change, "changed"));
+    let admitted: usize = (0..100_000).map(|_| policy.admit(at(1), 1000, change.clone()).len()).sum();
+    assert!(admitted < 4000 && !policy.is_overrun(at(1)));
+    assert_eq!(policy.admit(at(1), 0, change.clone()).len(), 1);
+    assert!(
+        policy.admit(at(3600), 1000, change)[0].text.starts_with(&format!("{} changes", 100_000 - admitted))
+    );
+}
+
+#[test]
+fn a_rate_is_a_flood_after_a_minute_and_storage_or_routing_is_none() {
+    let first_flood = |sent: fn(u64) -> SentCounters| {
+        let mut meter = FloodMeter::default();
+        (0..600)
+            .step_by(5)
+            .find_map(|second| Some((second, *meter.sample(at(second), sent(second)).first()?)))
+    };
+    fn udp(count: u64) -> SentCounters {
+        SentCounters { requests: count, transmits: count, udp_datagrams: count, ..SentCounters::default() }
+    }
+    fn storage(second: u64) -> SentCounters {
+        SentCounters { tcp_segments: 900_000 * second, udp_datagrams: 0, ..udp(90_000 * second) }
+    }
+    assert_eq!(first_flood(|second| udp(20_000 * second)), Some((60, Flood::Udp)));
+    assert_eq!(first_flood(|second| udp(second / 30 * 9_000_000)), None, "bursts");
+    assert_eq!(first_flood(storage), None);
+    assert_eq!(
+        first_flood(|it| SentCounters { transmits: 190_000 * it, forwarded: 100_000 * it, ..storage(it) }),
+        None
+    );
+    assert_eq!(
+        first_flood(|it| SentCounters { transmits: 110_000 * it, ..storage(it) }),
+        Some((60, Flood::Raw))
+    );
+    assert_eq!(
+        first_flood(|it| SentCounters { requests: 20_000 * it, ..udp(0) }),
+        Some((60, Flood::Raw)),
+        "Linux 6.1"
+    );
+    assert_eq!(
+        first_flood(|it| SentCounters { connections: 2000 * it, ..storage(it) }),
+        Some((60, Flood::Connections))
+    );
+}
+
+#[test]
+fn lost_events_are_a_finding_only_while_they_last() {
+    let mut losses = Losses::default();
+    [0, 100, 200, 230, 260].into_iter().for_each(|second| losses.note(at(second), "events"));
+    assert_eq!(losses.condition(at(260)), None);
+    losses.note(at(320), "events");
+    assert!(losses.condition(at(330)).is_some() && losses.condition(at(400)).is_none());
+}
+
+#[test]
+fn an_unpackaged_program_is_reported_once_it_is_a_service() {
+    let level = |origin, age_seconds| {
+        let (program, listeners) = ("hash".into(), [].into());
+        Some(
+            ObservedProcess { origin, program, uid: 0, age_seconds, listeners, quarantine: None }
+                .fact()?
+                .level,
+        )
+    };
+    assert_eq!(
+        [level(Origin::Unpackaged, 59), level(Origin::Temporary, 2), level(Origin::Interpreter, 999)],
+        [None; 3]
+    );
+    assert_eq!(
+        [level(Origin::Unpackaged, 60), level(Origin::Temporary, 3)],
+        [Some(Level::Warning), Some(Level::Critical)]
+    );
+}

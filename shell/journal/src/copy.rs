@@ -1,0 +1,145 @@
+//! A witness's copy of another host's journal. It is only appended to, also after that host has rewritten its own.
+
+use crate::{decode, encode, open};
+use holdfast_atomic::{self as atomic, CheckedError, PRIVATE};
+use holdfast_guard_core::{Entry, WitnessMemory};
+use holdfast_types::NodeId;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::fs::{self, DirBuilder};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, FileExt};
+use std::path::{Path, PathBuf};
+
+const COPIES: &str = "witness";
+const STATE: &str = "witness.json";
+const FILE_BYTES: u64 = 4 << 20;
+/// Number of files that are kept for a host. A host that floods its journal needs two weeks to fill them.
+const MAX_FILES: usize = 32;
+
+#[derive(Default, Serialize, Deserialize)]
+struct State {
+    name: String,
+    memory: WitnessMemory,
+}
+
+/// The folder of one host's copy, which need not exist yet.
+#[derive(Clone, Debug)]
+pub struct JournalCopy {
+    host: NodeId,
+    folder: PathBuf,
+}
+
+impl JournalCopy {
+    /// Returns the copy of a host's journal below a node's data directory.
+    pub fn new(data: &Path, host: NodeId) -> JournalCopy {
+        JournalCopy { host, folder: data.join(COPIES).join(host.to_string()) }
+    }
+
+    /// Returns all copies below a node's data directory, the host with the highest ID first.
+    pub fn all(data: &Path) -> io::Result<Vec<JournalCopy>> {
+        let hosts =
+            numbers(&data.join(COPIES), "")?.into_iter().rev().filter_map(|id| u16::try_from(id).ok());
+        Ok(hosts.map(|id| JournalCopy::new(data, NodeId(id))).collect())
+    }
+
+    pub fn host(&self) -> NodeId {
+        self.host
+    }
+
+    /// Returns the host's name, and what the witness knew. Both are empty for a new copy.
+    pub fn load(&self) -> io::Result<(String, WitnessMemory)> {
+        let State { name, memory } = match atomic::read_checked(&self.folder.join(STATE)) {
+            Ok(checked) => serde_json::from_str(&checked.content)?,
+            Err(CheckedError::Missing { .. }) => State::default(),
+            Err(error) => return Err(io::Error::other(error)),
+        };
+        Ok((name, memory))
+    }
+
+    /// Stores new entries, and then the knowledge that includes them.
+    pub fn store(&self, name: &str, entries: &[Entry], memory: &WitnessMemory) -> io::Result<()> {
+        if !self.folder.is_dir() {
+            DirBuilder::new().recursive(true).mode(0o700).create(&self.folder)?;
+            self.folder.ancestors().skip(1).take(2).try_for_each(atomic::sync_dir)?;
+        }
+        if !entries.is_empty() {
+            self.append(entries)?;
+        }
+        let state = State { name: name.into(), memory: memory.clone() };
+        atomic::write_checked(&self.folder.join(STATE), &serde_json::to_string(&state)?, PRIVATE)
+    }
+
+    fn append(&self, entries: &[Entry]) -> io::Result<()> {
+        let files = numbers(&self.folder, ".jsonl")?;
+        let newest = files.last().copied().unwrap_or(1);
+        let mut file = open(&self.folder, &file_name(newest))?;
+        if file.metadata()?.len() >= FILE_BYTES {
+            file = open(&self.folder, &file_name(newest + 1))?;
+            files
+                .iter()
+                .rev()
+                .skip(MAX_FILES - 1)
+                .try_for_each(|old| fs::remove_file(self.folder.join(file_name(*old))))?;
+        }
+        // A power cut may have torn the last line.
+        let mut last = [b'\n'];
+        file.read_at(&mut last, file.metadata()?.len().saturating_sub(1))?;
+        let bytes = [if last == [b'\n'] { &b""[..] } else { b"\n" }, &encode(entries)?].concat();
+        file.write_all(&bytes).and_then(|()| file.sync_data())
+    }
+
+    /// Calls `visit` for each entry, in the order of arrival. Returns the number of lines that are damaged.
+    pub fn read(&self, mut visit: impl FnMut(Entry)) -> io::Result<usize> {
+        // Entries are fetched twice after a rewrite, and after a power cut of the witness.
+        let (mut seen, mut damaged) = (BTreeSet::new(), 0);
+        for number in numbers(&self.folder, ".jsonl")? {
+            let bytes = fs::read(self.folder.join(file_name(number)))?;
+            for line in bytes.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
+                match decode(line) {
+                    Some(entry) if seen.insert(entry.hash().clone()) => visit(entry),
+                    Some(_) => {}
+                    None => damaged += 1,
+                }
+            }
+        }
+        Ok(damaged)
+    }
+}
+
+fn file_name(number: u64) -> String {
+    format!("{number:06}.jsonl")
+}
+
+/// Returns the numbers that name entries of a folder, before their ending. A missing folder has none.
+fn numbers(folder: &Path, ending: &str) -> io::Result<BTreeSet<u64>> {
+    match fs::read_dir(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeSet::new()),
+        entries => {
+            let names = entries?.flatten().map(|entry| entry.file_name());
+            Ok(names.filter_map(|name| name.to_str()?.strip_suffix(ending)?.parse().ok()).collect())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holdfast_guard_core::{Record, RecordKind};
+    use holdfast_types::UnixSeconds;
+
+    #[test]
+    fn a_copy_survives_a_torn_line_and_lists_each_entry_once() {
+        let data = tempfile::tempdir().unwrap();
+        let (copy, memory) = (JournalCopy::new(data.path(), NodeId(2)), WitnessMemory::default());
+        let record = Record::new(RecordKind::Guard, UnixSeconds(1), "/", "started");
+        let first = Entry::after(None, record.clone());
+        let both = [first.clone(), Entry::after(Some(&first), record)];
+        copy.store("b", &both[..1], &memory).unwrap();
+        open(&copy.folder, &file_name(1)).unwrap().write_all(b"{\"num").unwrap();
+        copy.store("b", &[both[1].clone(), first], &memory).unwrap();
+        let mut read = Vec::new();
+        assert_eq!(JournalCopy::all(data.path()).unwrap()[0].read(|entry| read.push(entry)).unwrap(), 1);
+        assert_eq!((&read[..], copy.load().unwrap().0.as_str()), (&both[..], "b"));
+    }
+}

@@ -1,0 +1,157 @@
+//! Fetches the journals of the hosts that this node witnesses, keeps them, and reports what is wrong with them.
+//! `core/guard` decides (docs/decisions/0070).
+
+use crate::control::api::NodeBackend;
+use crate::control::node_requests::{NodeAnswer, NodeRequest};
+use crate::control::{Shared, unix_seconds, view};
+use holdfast_alarm::WitnessReport;
+use holdfast_cluster::{ClusterMap, Command};
+use holdfast_consensus::blocking;
+use holdfast_data::boot_time;
+use holdfast_guard_core::{Entry, Fingerprint, JournalReply, Notice, Witness, WitnessMemory, witnesses_of};
+use holdfast_journal::JournalCopy;
+use holdfast_types::NodeId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::{MissedTickBehavior, interval, sleep};
+
+const FETCH_INTERVAL: Duration = Duration::from_secs(5);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
+/// Interval at which the other loops look for work.
+pub(super) const TICK_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of a host's entries that wait for a disk which takes no writes. The oldest ones stay.
+const MAX_UNSAVED: usize = 10_000;
+
+struct Witnessed {
+    witness: Witness,
+    unsaved: Vec<Entry>,
+    saved: WitnessMemory,
+    write_error: Option<String>,
+}
+
+/// The hosts that this node witnesses.
+#[derive(Default)]
+pub struct Witnesses(Mutex<BTreeMap<NodeId, Witnessed>>);
+
+impl Witnesses {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Witnessed>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn undelivered(&self) -> Vec<(NodeId, Notice)> {
+        let hosts = self.lock();
+        hosts
+            .iter()
+            .flat_map(|(host, it)| it.witness.undelivered().iter().map(|notice| (*host, notice.clone())))
+            .collect()
+    }
+
+    pub(super) fn delivered(&self, host: NodeId, notice: &Notice) {
+        self.lock().entry(host).and_modify(|it| it.witness.delivered(notice));
+    }
+
+    pub(in crate::control) fn has_delivered(&self, host: NodeId, keys: &[Fingerprint]) -> bool {
+        self.lock().get(&host).is_some_and(|it| it.witness.has_delivered(keys))
+    }
+}
+
+pub(super) async fn fetch(shared: &Arc<Shared>) {
+    let mut ticks = interval(FETCH_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let map = view::observed_map(shared);
+        let wanted = choose_hosts(shared, &map).await;
+        let request = |host| NodeRequest::Journal { from: wanted.get(&host).copied().unwrap_or(0) };
+        let read = |_, answer| if let NodeAnswer::Journal(page) = answer { Some(page) } else { None };
+        let hosts = wanted.keys().copied().collect();
+        let mut pages =
+            NodeBackend::new(shared).ask_nodes(&map, hosts, FETCH_TIMEOUT, request, read).await.answered;
+        let has_majority = !view::Connectivity::now(shared).lost_majority();
+        for (host, it) in shared.witnesses.lock().iter_mut() {
+            let is_up = has_majority && map.nodes.get(host).is_some_and(|node| node.state.is_responsive());
+            let reply = match pages.remove(host) {
+                Some(Some(page)) => JournalReply::Page(page),
+                None if !is_up => JournalReply::NodeAway,
+                _ => JournalReply::Silent,
+            };
+            map.alarms.iter().for_each(|registry| it.witness.follow_alarms(registry));
+            it.unsaved.extend(it.witness.observe(
+                boot_time(),
+                unix_seconds(),
+                map.guards.contains_key(host),
+                reply,
+            ));
+            it.unsaved.truncate(MAX_UNSAVED);
+        }
+    }
+}
+
+/// Follows the changes of the cluster's members. Returns each host with the first entry to ask for.
+async fn choose_hosts(shared: &Shared, map: &ClusterMap) -> BTreeMap<NodeId, u64> {
+    let nodes = map.nodes.keys().copied();
+    let hosts = BTreeSet::from_iter(
+        nodes.clone().filter(|host| witnesses_of(*host, nodes.clone()).contains(&shared.node)),
+    );
+    shared.witnesses.lock().retain(|host, _| hosts.contains(host));
+    for host in hosts {
+        if !shared.witnesses.lock().contains_key(&host) {
+            let loaded = shared.with_dir(move |dir| JournalCopy::new(dir.path(), host).load()).await;
+            let loaded = loaded.inspect_err(
+                |error| tracing::warn!(%host, %error, "cannot read the state of a witness; it starts anew"),
+            );
+            let (_, saved) = loaded.unwrap_or_default();
+            let witness = Witness::new(host, saved.clone());
+            shared
+                .witnesses
+                .lock()
+                .insert(host, Witnessed { witness, unsaved: Vec::new(), saved, write_error: None });
+        }
+    }
+    shared.witnesses.lock().iter().map(|(host, it)| (*host, it.witness.wanted())).collect()
+}
+
+pub(super) async fn store(shared: &Shared) {
+    loop {
+        sleep(TICK_INTERVAL).await;
+        let work = Vec::from_iter(shared.witnesses.lock().iter().filter_map(|(host, it)| {
+            let is_due = !it.unsaved.is_empty() || *it.witness.memory() != it.saved;
+            is_due.then(|| (*host, it.unsaved.clone(), it.witness.memory().clone()))
+        }));
+        for (host, entries, memory) in work {
+            let name = shared.map().nodes.get(&host).map(|node| node.name.clone()).unwrap_or_default();
+            let (copy, count) = (JournalCopy::new(shared.dir.path(), host), entries.len());
+            let stored = blocking(move || copy.store(&name, &entries, &memory).map(|()| memory)).await;
+            shared.witnesses.lock().entry(host).and_modify(|it| match stored {
+                Ok(memory) => {
+                    it.unsaved.drain(..count.min(it.unsaved.len()));
+                    (it.saved, it.write_error) = (memory, None);
+                }
+                Err(error) => {
+                    it.write_error =
+                        Some(format!("node {} cannot store this host's journal: {error}", shared.node))
+                }
+            });
+        }
+    }
+}
+
+pub(super) async fn publish(shared: &Shared) {
+    loop {
+        sleep(TICK_INTERVAL).await;
+        let (mut report, is_loaded) = (WitnessReport::default(), !shared.witnesses.lock().is_empty());
+        shared
+            .witnesses
+            .lock()
+            .values()
+            .for_each(|it| it.witness.report(&mut report, it.write_error.as_deref()));
+        if is_loaded && *shared.map().witnesses.get(&shared.node).cloned().unwrap_or_default() != report {
+            // The next tick repeats a proposal that fails.
+            let command = Command::ReportWitness { node: shared.node, report: report.into() };
+            if let Err(error) = shared.control.propose(command).await {
+                tracing::debug!(%error, "cannot store the report of a witness; will retry");
+            }
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! Tests of the findings about processes, listeners and floods. The programs are copies of busybox that only wait.
+
+use holdfast_tests::guard::{GuardedTree, lineage};
+use holdfast_tests::hosts::isolated;
+use holdfast_tests::process::ChildGuard;
+use holdfast_tests::wait::LIMIT;
+use holdfast_tests::{succeed, until, wait_for};
+use serde_json::Value;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+/// Makes a watched tree with a package that has `sleep`, `sh`, `nc` and the script `serve`.
+pub fn tree_with_programs() -> GuardedTree {
+    let mut tree = GuardedTree::new();
+    tree.write("/var/lib/dpkg/status", "Package: box\nStatus: install ok installed\nVersion: 1\n");
+    tree.write("/usr/bin/serve", "read line\n");
+    tree.shell(
+        "mkdir -p tmp opt var/lib/dpkg/info; for name in sleep sh nc; do cp /bin/busybox usr/bin/$name; done
+        md5sum usr/bin/* >var/lib/dpkg/info/box.md5sums",
+    );
+    tree.watch();
+    tree
+}
+
+/// Puts a program at `path` that no other test has.
+pub fn plant(tree: &GuardedTree, path: &str) {
+    let mark = format!("{}{path}", tree.root.display());
+    tree.write(path, [std::fs::read("/bin/busybox").expect("busybox is installed"), mark.into()].concat());
+    tree.shell(&format!("chmod 755 .{path}"));
+}
+
+/// Runs a shell command in the tree and in a session of its own. Its standard input stays open.
+pub fn start(tree: &GuardedTree, script: &str) -> ChildGuard {
+    let mut command = Command::new("setsid");
+    command.args(["bash", "-c", script]).current_dir(&tree.root).stdin(Stdio::piped()).stdout(Stdio::null());
+    ChildGuard(command.spawn().expect("setsid(1) runs"))
+}
+
+fn brief(finding: &Value) -> String {
+    ["level", "code", "path", "text"].map(|key| finding[key].as_str().unwrap_or_default()).join(" ")
+}
+
+#[test]
+fn hidden_programs_and_listeners_are_found_and_packaged_or_upgraded_ones_are_not() {
+    isolated(|| {
+        let tree = tree_with_programs();
+        ["/tmp/x", "/opt/gone", "/opt/server", "/opt/local", "/opt/job"]
+            .iter()
+            .for_each(|path| plant(&tree, path));
+        tree.write("/etc/cron.d/job", "@reboot root /opt/job\n");
+        tree.wait_finding("autostart-unexplained", "/opt/job");
+        let ids =
+            Vec::from_iter(tree.findings().iter().map(|it| it["id"].as_str().expect("an ID").to_owned()));
+        tree.json(&["accept", &ids[0], &ids[1], "--reason", "ours"]);
+        let from_memory = "import os; file = os.memfd_create('kworker'); os.write(file, open('tmp/x', 'rb').read()); \
+                           os.chroot('.'); os.execve(file, ['sleep', '600'], {})";
+        let running = [
+            "exec usr/bin/sleep 600",
+            "exec -a nc opt/job -l -p 4000",
+            "exec -a nc opt/local -l -p 4001 127.0.0.1:4001",
+            "exec -a sleep tmp/x 600",
+            "exec -a sleep opt/gone 600",
+            "exec -a nc opt/server -ll -p 4444 -e /bin/cat",
+            "exec usr/bin/nc -l -p 4445",
+            "until exec 3<>/dev/tcp/127.0.0.1/4444; do sleep 0.1; done 2>&-; exec usr/bin/sh <&3",
+            &format!("exec python3 -c \"{from_memory}\""),
+        ]
+        .map(|script| start(&tree, script));
+        until("both programs run", LIMIT, || {
+            [0, 4].iter().all(|at| {
+                std::fs::read_link(format!("/proc/{}/exe", running[*at].0.id()))
+                    .is_ok_and(|it| it.starts_with(&tree.root))
+            })
+        });
+        tree.shell("rm opt/gone; cp usr/bin/sleep new; mv new usr/bin/sleep");
+
+        let expected = [
+            "critical process-unexplained /memfd:kworker a program runs that has no file, as root",
+            "critical process-unexplained /opt/gone a program runs whose file was deleted, as root",
+            "critical process-unexplained /tmp/x a program runs from a temporary folder, as root",
+            "critical process-unexplained /usr/bin/sh a shell or interpreter runs, as root; it takes its input from a network connection",
+            "warning listener-unexplained /opt/server a program runs that no package has shipped, as root; it listens on port 4444",
+            "warning listener-unexplained /usr/bin/nc a program that runs no packaged script is active, as root; it listens on port 4445",
+        ];
+        for line in expected {
+            until(line, LIMIT, || tree.log().contains(line.splitn(4, ' ').last().unwrap_or_default()));
+        }
+        let findings = tree.findings();
+        let mut found = Vec::from_iter(findings.iter().map(brief));
+        found.sort();
+        assert_eq!(found, expected);
+        let hidden = findings.iter().find(|it| it["path"] == "/tmp/x").expect("it was found");
+        assert!(
+            lineage(&hidden["author"]).starts_with("x < bash < setsid"),
+            "the parents have exited: {hidden}"
+        );
+
+        tree.json(&["accept", hidden["id"].as_str().expect("an ID"), "--reason", "ours"]);
+        assert_eq!(tree.findings().len(), expected.len() - 1);
+        drop(running);
+        until("the findings end with their processes", LIMIT, || tree.findings().is_empty());
+    });
+}
+
+#[test]
+#[ignore = "a flood must last a minute: ./x guard"]
+fn a_flood_is_reported_with_its_sender() {
+    isolated(|| {
+        // The packets end at an interface that has no peer's address.
+        succeed(
+            "sh",
+            &[
+                "-ec",
+                "ip link add out type veth peer name end; ip link set end up; ip link set out up
+            ip address add 10.9.0.1/24 dev out; ip neighbour add 10.9.0.2 lladdr 02:00:00:00:00:02 dev out",
+            ],
+        );
+        let tree = tree_with_programs();
+        let send = |kind: &str, packet: &str| {
+            let program = format!(
+                "from socket import *\ns = socket(AF_INET, {kind})\nwhile True: s.sendto({packet}, ('10.9.0.2', 9))"
+            );
+            start(&tree, &format!("exec python3 -c \"{program}\""))
+        };
+        let header = "bytes.fromhex('45000014 00000000 40fd0000 0a090001 0a090002')";
+        let senders = [("UDP", send("SOCK_DGRAM", "b'x'")), ("raw", send("SOCK_RAW, IPPROTO_RAW", header))];
+        for (kind, sender) in &senders {
+            let is_it = |it: &Value| {
+                brief(it).contains(&format!(
+                    "outbound-flood /proc/net/snmp the host has sent more than 10000 {kind}"
+                ))
+            };
+            until("the guard reports it", Duration::from_secs(180), || {
+                tree.log().contains(&format!("{kind} packets"))
+            });
+            let finding = wait_for("check lists it", LIMIT, || tree.findings().into_iter().find(is_it));
+            assert_eq!(finding["author"]["processes"][0]["pid"], sender.0.id(), "{finding}");
+        }
+        drop(senders);
+        assert_eq!(tree.findings().len(), 2, "a flood stays a finding after its end");
+    });
+}

@@ -1,0 +1,146 @@
+//! Tests of `guard quarantine`, with real processes and control groups.
+
+use super::processes::{plant, start, tree_with_programs};
+use super::{CRONTAB, FOREIGN_LINE};
+use holdfast_tests::guard::{GuardedTree, STOCK_CRONTAB};
+use holdfast_tests::hosts::isolated;
+use holdfast_tests::process::ChildGuard;
+use holdfast_tests::small_fs::SmallFs;
+use holdfast_tests::wait::LIMIT;
+use holdfast_tests::{succeed, until};
+use rustix::fs::{XattrFlags, getxattr, setxattr};
+use std::fs;
+use std::process::{Command, Stdio};
+
+const SCRIPT: &str = "/etc/cron.hourly/cron.sh";
+
+/// Lists every file with its content, mode, owner, time and link.
+fn listing(tree: &GuardedTree) -> String {
+    tree.shell(
+        "find . ! -type d -printf '%p %m %U:%G %T@ %l\\n' | sort; find . -type f | sort | xargs md5sum",
+    )
+}
+
+fn id_of(tree: &GuardedTree, code: &str, path: &str) -> String {
+    tree.wait_finding(code, path)["id"].as_str().expect("an ID").to_owned()
+}
+
+fn cgroup(pid: impl std::fmt::Display) -> String {
+    fs::read_to_string(format!("/proc/{pid}/cgroup")).expect("the process runs")
+}
+
+/// Plants a job whose script runs a set-id program.
+fn infect(tree: &GuardedTree) {
+    tree.write(CRONTAB, [STOCK_CRONTAB, FOREIGN_LINE, "# ours\n"].concat());
+    tree.write(SCRIPT, "#!/bin/sh\n/opt/payload\n/opt/link\n");
+    plant(tree, "/opt/payload");
+    tree.shell("chown 0:8 opt/payload; chmod 4751 opt/payload; chmod 755 etc/cron.hourly/cron.sh; ln -s payload opt/link
+        chown 0:34 etc/crontab; touch -d 2016-01-05 etc/crontab opt/payload");
+    for path in [CRONTAB, "/opt/payload"] {
+        setxattr(tree.path(path), "trusted.label", b"kept", XattrFlags::empty()).expect("root may set it");
+    }
+}
+
+#[test]
+fn a_job_is_frozen_with_its_children_and_moved_aside_and_the_undo_is_exact() {
+    let tree = tree_with_programs();
+    infect(&tree);
+    let beats = tree.folder().join("beats");
+    let script =
+        format!("exec 3<&0; /bin/cat <&3 & while :; do echo >>{}; /bin/sleep 0.05; done", beats.display());
+    let (job, bystander) = (
+        start(&tree, &format!("exec -a sh opt/payload -c '{script}'")),
+        start(&tree, "exec usr/bin/sleep 600"),
+    );
+    let (id, count) =
+        (id_of(&tree, "autostart-unexplained", CRONTAB), || fs::read(&beats).unwrap_or_default().len());
+    until("the job runs", LIMIT, || count() > 0);
+    let (before, group) = (listing(&tree), cgroup(job.0.id()));
+
+    assert!(tree.refused(&["quarantine", &id]).contains("add --yes"));
+    assert_eq!((listing(&tree), cgroup(job.0.id())), (before.clone(), group.clone()));
+    let done = tree.json(&["quarantine", &id, "--yes"]);
+    let frozen_at = count();
+    succeed("kill", &["-CONT", &job.0.id().to_string()]);
+    assert!(done["processes"].as_array().is_some_and(|all| all.len() > 1), "{done}");
+    assert!(cgroup(job.0.id()).contains(&id) && cgroup(bystander.0.id()) == group);
+    assert_eq!(tree.read(CRONTAB), [STOCK_CRONTAB, "# ours\n"].concat().as_bytes());
+    assert_eq!(tree.shell("find opt etc/cron.hourly ! -type d; stat -c %u:%g etc/crontab"), "0:34\n");
+    assert_eq!(tree.run(&["check"]).status.code(), Some(0));
+    assert_eq!(tree.json(&["quarantine"])["quarantines"][0]["id"], id.as_str());
+
+    tree.write(SCRIPT, "somebody's later work");
+    assert!(tree.refused(&["quarantine", &id, "--undo"]).contains("nothing was undone"));
+    assert_eq!((count(), tree.path("/opt/payload").exists()), (frozen_at, false));
+    tree.shell("rm etc/cron.hourly/cron.sh");
+    tree.json(&["quarantine", &id, "--undo"]);
+    assert_eq!((listing(&tree), cgroup(job.0.id())), (before, group));
+    assert_eq!(getxattr(tree.path(CRONTAB), "trusted.label", &mut [0; 9]), Ok(4));
+    until("the job runs again", LIMIT, || count() > frozen_at);
+    assert!(tree.refused(&["quarantine", &id, "--undo"]).contains("nothing is in quarantine"));
+}
+
+#[test]
+fn an_undo_is_exact_after_a_quarantine_that_ran_out_of_space_on_another_file_system() {
+    isolated(|| {
+        let mut tree = GuardedTree::new();
+        let disk = SmallFs::mount(&tree.folder().join("disk"), 1);
+        tree.state = disk.path().join("state");
+        infect(&tree);
+        tree.baseline();
+        let (id, before) = (id_of(&tree, "autostart-unexplained", CRONTAB), listing(&tree));
+        assert!(tree.refused(&["quarantine", &id, "--yes"]).contains("is incomplete"));
+        assert_ne!(listing(&tree), before);
+        tree.json(&["quarantine", &id, "--undo"]);
+        assert_eq!(listing(&tree), before);
+
+        disk.resize(16);
+        tree.json(&["quarantine", &id, "--yes"]);
+        assert_eq!(tree.shell("find opt ! -type d"), "");
+        tree.json(&["quarantine", &id, "--undo"]);
+        assert_eq!(listing(&tree), before);
+        assert_eq!(getxattr(tree.path("/opt/payload"), "trusted.label", &mut [0; 9]), Ok(4));
+    });
+}
+
+#[test]
+fn a_deleted_program_is_kept_and_the_callers_session_is_never_frozen() {
+    let tree = tree_with_programs();
+    ["/tmp/gone", "/tmp/own"].iter().for_each(|path| plant(&tree, path));
+    let (content, hidden) =
+        (tree.read("/tmp/gone"), start(&tree, "exec -a sh tmp/gone -c '/bin/rm tmp/gone; read line'"));
+    let mut own = Command::new("bash");
+    let _own = ChildGuard(
+        own.args(["-c", "exec -a cat tmp/own"])
+            .current_dir(&tree.root)
+            .stdin(Stdio::piped())
+            .spawn()
+            .expect("bash runs"),
+    );
+    let id = id_of(&tree, "process-unexplained", "/tmp/own");
+    assert!(
+        tree.refused(&["quarantine", &id, "--yes"]).contains("your own session")
+            && tree.path("/tmp/own").exists()
+    );
+
+    let id = id_of(&tree, "process-unexplained", "/tmp/gone");
+    let done = tree.json(&["quarantine", &id, "--yes"]);
+    let kept = fs::read_dir(done["folder"].as_str().expect("a folder")).expect("it exists").flatten();
+    assert!(kept.filter_map(|file| fs::read(file.path()).ok()).any(|kept| kept == content));
+    assert!(cgroup(hidden.0.id()).contains(&id));
+    assert_eq!(tree.wait_finding("process-unexplained", "/tmp/gone")["level"], "note");
+    tree.json(&["quarantine", &id, "--undo"]);
+}
+
+#[test]
+fn a_users_job_takes_none_of_roots_files_with_it() {
+    let tree = GuardedTree::new();
+    let table = "/var/spool/cron/crontabs/eve";
+    tree.write("/etc/passwd", "root:x:0:0::/:/bin/sh\neve:x:1000:1000::/srv/eve:/bin/sh\n");
+    tree.write(table, "@daily /opt/database; /srv/eve/own\n");
+    ["/opt/database", "/srv/eve/own"].iter().for_each(|path| tree.write(path, "#!/bin/sh\n"));
+    tree.shell("chmod 755 opt/database srv/eve/own; chown -R 1000 srv/eve var/spool/cron/crontabs/eve");
+    tree.baseline();
+    tree.json(&["quarantine", &id_of(&tree, "autostart-unexplained", table), "--yes"]);
+    assert_eq!(tree.shell("find opt srv -type f"), "opt/database\n");
+}

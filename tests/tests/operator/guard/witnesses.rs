@@ -1,0 +1,182 @@
+//! Tests that other hosts keep a guard's journal, and tell by themselves when it is silenced.
+
+use super::cluster::guard_of;
+use super::{CRONTAB, FOREIGN_LINE};
+use holdfast_powercut::PowerCut;
+use holdfast_tests::cluster::Cluster;
+use holdfast_tests::guard::{GuardedTree, STOCK_CRONTAB};
+use holdfast_tests::hosts::isolated;
+use holdfast_tests::post::WebServer;
+use holdfast_tests::wait::LIMIT;
+use holdfast_tests::{record_measurement, succeed, until, wait_for};
+use serde_json::Value;
+use std::time::{Duration, Instant};
+
+fn start() -> (Cluster, WebServer) {
+    let cluster = Cluster::start(3);
+    let web = WebServer::start(cluster.address(1));
+    cluster.cli(1, &["alarm", "target", "webhook", "pager", &web.url()]);
+    (cluster, web)
+}
+
+/// Returns the nodes that have sent a notice with these words.
+fn senders(web: &WebServer, words: &str) -> Vec<usize> {
+    let posts = web.posts().into_iter().filter(|post| post.body.contains(words));
+    let notices = posts
+        .filter_map(|post| serde_json::from_str::<Value>(&post.body).ok())
+        .filter(|it| it["kind"] == "notice");
+    notices.filter_map(|notice| Some(notice["node"].as_u64()? as usize)).collect()
+}
+
+fn witnesses(host: usize) -> [usize; 2] {
+    [host % 3 + 1, (host + 1) % 3 + 1]
+}
+
+fn wait_copied(cluster: &Cluster, host: usize, words: &str) {
+    for witness in witnesses(host) {
+        until(&format!("node {witness} has {words}"), LIMIT, || {
+            cluster
+                .try_cli(witness, &["guard", "changes", "--host", &host.to_string()])
+                .is_ok_and(|it| it.contains(words))
+        });
+    }
+}
+
+fn silent_alarm(cluster: &Cluster) -> Option<Value> {
+    let alarms = cluster.query_any(&["alarm", "ls"]);
+    alarms.as_array()?.iter().find(|alarm| alarm["code"] == "guard-silent").cloned()
+}
+
+#[test]
+fn root_on_the_leader_can_neither_accept_nor_erase_nor_mute_unnoticed() {
+    let (cluster, web) = start();
+    let leader = cluster.leader();
+    let (mut tree, [first, second]) = (guard_of(&cluster, leader), witnesses(leader));
+    tree.write(CRONTAB, [STOCK_CRONTAB, "@daily root /opt/dump --password=hunter2\n"].concat());
+    let id = tree.wait_finding("autostart-unexplained", CRONTAB)["id"].take();
+    tree.json(&["accept", id.as_str().expect("an ID"), "--reason", "nothing to see"]);
+    until("the acceptance is announced", LIMIT, || senders(&web, "nothing to see").contains(&first));
+    wait_copied(&cluster, leader, "nothing to see");
+
+    cluster.cli(leader, &["alarm", "mute", "--for", "1h", "--reason", "hush"]);
+    until("the mute is announced by two nodes", LIMIT, || senders(&web, "hush").len() == 2);
+    tree.signal("TERM");
+    tree.shell("sed -i /crontab/d ../state/journal.jsonl");
+    let began = Instant::now();
+    tree.watch();
+    until("the rewrite is announced", LIMIT, || senders(&web, "journal was rewritten").contains(&first));
+    record_measurement("a rewritten journal is notified after", began.elapsed(), Duration::from_secs(10));
+    wait_copied(&cluster, leader, "does not continue the entries above");
+    let copy = cluster.cli(second, &["guard", "changes", CRONTAB, "--host", &leader.to_string()]);
+    assert!(
+        copy.contains("version 2 changed; by ")
+            && copy.contains("cron runs /opt/dump")
+            && !copy.contains("hunter2"),
+        "{copy}"
+    );
+    assert!(
+        cluster
+            .refused(leader, &["guard", "changes", "--host", &leader.to_string()])
+            .contains("names its witnesses")
+    );
+
+    let alarm = wait_for("it is an alarm", LIMIT, || silent_alarm(&cluster));
+    assert!(cluster.cli(leader, &["node", "show"]).contains("journal was rewritten"));
+    cluster.cli(leader, &["alarm", "ack", &alarm["id"].to_string()]);
+    until("the acknowledgement is announced", LIMIT, || !senders(&web, "has acknowledged").is_empty());
+    until("the witnesses end their finding", LIMIT, || {
+        !cluster.cli(leader, &["node", "show"]).contains("rewritten")
+    });
+    cluster.cli(leader, &["alarm", "target", "rm", "pager"]);
+    until("the removed target is told", LIMIT, || senders(&web, "pager was removed").len() == 2);
+}
+
+#[test]
+fn the_second_witness_remembers_across_its_restart_and_notifies_while_the_first_is_down() {
+    let (mut cluster, web) = start();
+    let mut tree = guard_of(&cluster, 1);
+    wait_copied(&cluster, 1, "the guard started");
+    [2, 3].into_iter().for_each(|node| cluster.kill(node));
+    tree.shell("rm ../state/journal.jsonl");
+    tree.signal("KILL");
+    tree.watch();
+    cluster.spawn(3);
+    until("the loss is announced", LIMIT, || senders(&web, "journal was rewritten") == [3]);
+}
+
+/// The journal lies on a real ext4, on a device that loses its cache.
+#[test]
+fn a_power_cut_is_no_rewrite() {
+    isolated(|| {
+        let (mut cluster, web) = start();
+        let mut tree = GuardedTree::of_node(&cluster, 1);
+        let [device, backing, disk] = ["device", "backing", "disk"].map(|name| tree.folder().join(name));
+        [&device, &backing, &disk].iter().for_each(|folder| std::fs::create_dir(folder).expect("a folder"));
+        let power = PowerCut::mount(&device, &backing).expect("FUSE mounts");
+        let (image, at) = (format!("{}/image", device.display()), disk.to_string_lossy());
+        succeed("truncate", &["-s", "16M", &image]);
+        succeed("mkfs.ext4", &["-q", "-E", "nodiscard", &image]);
+        let mount = || succeed("mount", &["-o", "loop,noauto_da_alloc,commit=600", &image, &at]);
+        mount();
+        tree.state = disk.join("state");
+        tree.watch();
+        for seed in 0..2 {
+            tree.write(&format!("/etc/cron.d/job{seed}"), FOREIGN_LINE);
+            wait_copied(&cluster, 1, &format!("job{seed}"));
+            std::fs::write(disk.join("unflushed"), format!("lost {seed}")).expect("the disk can be written");
+            power.cut(seed).expect("the power can be cut");
+            tree.signal("KILL");
+            cluster.kill(1);
+            succeed("umount", &[&at]);
+            until("the loop device is gone", LIMIT, || !succeed("losetup", &["--list"]).contains(&image));
+            power.power_on();
+            mount();
+            assert_ne!(std::fs::read_to_string(disk.join("unflushed")).ok(), Some(format!("lost {seed}")));
+            cluster.start_node(1);
+            tree.watch();
+        }
+        tree.write("/etc/cron.d/last", FOREIGN_LINE);
+        wait_copied(&cluster, 1, "cron.d/last");
+        let copy = cluster.cli(2, &["guard", "changes", "--host", "1"]);
+        assert!(copy.matches("the host has crashed").count() == 2 && !copy.contains("rewritten"), "{copy}");
+        assert_eq!((senders(&web, ""), cluster.events("guard-witnessed")), (Vec::new(), Vec::new()));
+        tree.signal("KILL");
+        succeed("umount", &[&at]);
+    });
+}
+
+#[test]
+#[ignore = "a silence must last 2 minutes: ./x guard"]
+fn a_stopped_guard_is_reported_also_on_the_leader_and_a_host_without_power_is_not() {
+    let mut cluster = Cluster::start(5);
+    let web = WebServer::start(cluster.address(1));
+    cluster.cli(1, &["alarm", "target", "webhook", "pager", &web.url()]);
+    let leader = cluster.leader();
+    let (first, hanging, dead) = (leader % 5 + 1, (leader + 1) % 5 + 1, (leader + 3) % 5 + 1);
+    let mut trees = [leader, hanging, dead].map(|node| guard_of(&cluster, node));
+    for node in [leader, hanging, dead] {
+        until("the cluster knows the guard", LIMIT, || {
+            cluster.json(1, &["node", "show", &node.to_string()])["guard"]["running"] == true
+        });
+    }
+    trees[2].signal("KILL");
+    cluster.kill(dead);
+    trees[1].signal("STOP");
+    trees[0].signal("TERM");
+    let began = Instant::now();
+    let told = |node: usize| senders(&web, &format!("node {node}: the guard has not answered"));
+    until("the leader's guard is missed", Duration::from_secs(200), || !told(leader).is_empty());
+    record_measurement("a stopped guard is notified after", began.elapsed(), Duration::from_secs(135));
+    until("the hanging guard is missed", LIMIT, || !told(hanging).is_empty());
+    wait_for("it is an alarm", LIMIT, || silent_alarm(&cluster));
+
+    trees[0].watch();
+    trees[1].signal("CONT");
+    until("the alarms end", Duration::from_secs(200), || silent_alarm(&cluster).is_none());
+    assert_eq!((told(leader), told(dead)), (vec![first], Vec::new()));
+    assert!(
+        cluster
+            .cli(first, &["guard", "changes", "--host", &leader.to_string()])
+            .contains("the guard was stopped by kill <")
+    );
+}

@@ -1,0 +1,123 @@
+//! Reads the counters of sent packets, and names the probable sender of a flood.
+
+use crate::host::now;
+use crate::proc::{self, Protocol};
+use crate::sensors::clock;
+use holdfast_guard_core::{
+    Condition, Fact, FindingCode, Fingerprint, Flood, FloodMeter, Level, SentCounters,
+};
+use holdfast_types::UnixSeconds;
+use serde::{Deserialize, Serialize};
+use std::collections::btree_map::{BTreeMap, Entry};
+use std::time::Duration;
+use std::{fs, io};
+
+/// Time after its end for which a flood stays a finding.
+const FINDING_SECONDS: u64 = 24 * 3600;
+/// Interval between two searches for the sender of one flood.
+const SEARCH_SECONDS: u64 = 60;
+const MAX_FLOODS: usize = 10;
+/// Time for which the processes with such sockets are timed, and the ticks that a sender needs in it at least.
+const TIMING: Duration = Duration::from_secs(2);
+const MIN_SENDER_TICKS: u64 = 3;
+
+/// The recent floods.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Floods {
+    /// Each with the time when it was last seen.
+    findings: Vec<(Condition, UnixSeconds)>,
+    #[serde(skip)]
+    meter: FloodMeter,
+    #[serde(skip)]
+    searched: BTreeMap<Flood, UnixSeconds>,
+}
+
+impl Floods {
+    pub fn conditions(&self) -> impl Iterator<Item = &Condition> {
+        self.findings.iter().map(|(condition, _)| condition)
+    }
+
+    pub fn sample(&mut self) -> io::Result<()> {
+        let at = now();
+        self.findings.retain(|(_, last)| at.0.abs_diff(last.0) < FINDING_SECONDS);
+        self.searched.retain(|_, last| at.0.abs_diff(last.0) < SEARCH_SECONDS);
+        for flood in self.meter.sample(clock(), counters()?) {
+            if let Entry::Vacant(search) = self.searched.entry(flood) {
+                search.insert(at);
+                self.add(flood, at);
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, flood: Flood, at: UnixSeconds) {
+        let sender = busiest_holder(flood).map(|pid| proc::author(pid).inferred());
+        if sender.is_none() && flood == Flood::Raw {
+            return;
+        }
+        let text =
+            format!("the host has sent more than {} {} a second for a minute", flood.rate(), flood.unit());
+        // An acceptance covers one program.
+        let program =
+            sender.iter().flat_map(|author| author.processes.first()).map(|it| it.program.as_bytes()).next();
+        let fingerprint = Fingerprint::of(&[text.as_bytes(), program.unwrap_or_default()]);
+        match self.findings.iter_mut().find(|(known, _)| known.fact.fingerprint == fingerprint) {
+            Some((_, last)) => *last = at,
+            None => {
+                let fact = Fact::new(FindingCode::OutboundFlood, fingerprint, Level::Critical, text);
+                let remedy = "see `ss -apw`, and quarantine the sender's own finding; this one ends a day after the flood";
+                let condition = Condition::new("/proc/net/snmp", fact, remedy);
+                self.findings
+                    .push((Condition { since: Some(at), authors: Vec::from_iter(sender), ..condition }, at));
+                self.findings.drain(..self.findings.len().saturating_sub(MAX_FLOODS));
+            }
+        }
+    }
+}
+
+fn busiest_holder(flood: Flood) -> Option<u32> {
+    let protocol = match flood {
+        Flood::Udp => Protocol::Udp,
+        Flood::Raw => Protocol::Raw,
+        Flood::Connections => Protocol::Tcp,
+    };
+    let holds = |pid: &u32| {
+        let sockets = proc::folder(*pid).map(|(folder, _)| proc::sockets(&folder)).unwrap_or_default();
+        sockets.iter().any(|socket| socket.protocol == protocol)
+    };
+    let holders = Vec::from_iter(proc::pids().filter(holds).filter_map(proc::stat));
+    std::thread::sleep(TIMING);
+    let busy = holders.iter().filter_map(|before| {
+        let after = proc::stat(before.id.pid).filter(|after| after.id == before.id)?;
+        Some((after.cpu_ticks.saturating_sub(before.cpu_ticks), before.id.pid))
+    });
+    busy.max().filter(|(ticks, _)| *ticks >= MIN_SENDER_TICKS).map(|(_, pid)| pid)
+}
+
+fn counters() -> io::Result<SentCounters> {
+    let (v4, v6) = (
+        fs::read_to_string("/proc/self/net/snmp")?,
+        fs::read_to_string("/proc/self/net/snmp6").unwrap_or_default(),
+    );
+    let mut all: BTreeMap<String, u64> = BTreeMap::new();
+    // A line of names, such as "Ip: Forwarding DefaultTTL", precedes each line of values.
+    for [names, values] in Vec::from_iter(v4.lines()).as_chunks().0 {
+        let (group, names) = names.split_once(':').unwrap_or_default();
+        let pairs = names.split_whitespace().zip(values.split_whitespace().skip(1));
+        all.extend(pairs.filter_map(|(name, value)| Some((format!("{group}{name}"), value.parse().ok()?))));
+    }
+    for (name, value) in v6.lines().filter_map(|line| line.split_once(char::is_whitespace)) {
+        let name = name.replacen('6', "", 1).replace("OutForwDatagrams", "ForwDatagrams");
+        *all.entry(name).or_default() += value.trim().parse().unwrap_or(0);
+    }
+    let total = |name: &str| all.get(name).copied().unwrap_or(0);
+    Ok(SentCounters {
+        requests: total("IpOutRequests"),
+        transmits: total("IpOutTransmits"),
+        forwarded: total("IpForwDatagrams"),
+        tcp_segments: total("TcpOutSegs") + total("TcpRetransSegs"),
+        udp_datagrams: total("UdpOutDatagrams"),
+        icmp_messages: total("IcmpOutMsgs"),
+        connections: total("TcpActiveOpens"),
+    })
+}

@@ -1,0 +1,184 @@
+//! Looks at what a running host is doing: its processes, its listeners, and what it sends.
+
+mod floods;
+pub mod programs;
+
+use crate::host::now;
+use crate::packages::Database;
+use crate::path::HostPath;
+use crate::proc::{self, ProcessId, Protocol, TICKS_PER_SECOND};
+use crate::quarantine;
+use crate::tree::Root;
+use floods::Floods;
+use holdfast_guard_core::{Author, Condition, Listener, ObservedProcess, Origin};
+use holdfast_types::UnixSeconds;
+use programs::{FileId, Program, Programs};
+use rustix::time::{ClockId, clock_gettime};
+use serde::{Deserialize, Serialize};
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// Maximum number of findings about the processes of one user, who can start any number.
+const MAX_PER_USER: usize = 20;
+/// Maximum number of one finding's processes that are listed.
+const MAX_PROCESSES: usize = 100;
+
+/// The knowledge about the host that a survey needs.
+pub struct Request {
+    pub real_root: PathBuf,
+    pub database: Arc<Database>,
+    /// The files that jobs and units run. They have findings of their own, or are accepted.
+    pub followed: BTreeSet<HostPath>,
+}
+
+/// A finding about processes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Suspect {
+    pub condition: Condition,
+    pub origin: Origin,
+    pub processes: Vec<ProcessId>,
+    /// True until the table of processes has named the author.
+    needs_author: bool,
+}
+
+/// The result of a survey, from which the next one starts. `check` starts from the watching guard's.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Activity {
+    suspects: Vec<Suspect>,
+    floods: Floods,
+    /// The finding about events that the watching guard keeps losing.
+    pub losses: Option<Condition>,
+    pub not_checked: Vec<String>,
+    /// The unexplained programs that ran at the last survey: the second of their first sight, and their hash.
+    #[serde(skip)]
+    seen: BTreeMap<FileId, (u64, Option<String>)>,
+}
+
+impl Activity {
+    pub fn suspects(&self) -> &[Suspect] {
+        &self.suspects
+    }
+
+    pub fn conditions(&self) -> impl Iterator<Item = &Condition> {
+        self.suspects
+            .iter()
+            .map(|suspect| &suspect.condition)
+            .chain(self.floods.conditions())
+            .chain(&self.losses)
+    }
+
+    /// Gives the new findings the parents that their processes had when they started.
+    pub fn name_authors(&mut self, author: impl Fn(u32) -> Author) {
+        for Suspect { condition, processes, needs_author, .. } in &mut self.suspects {
+            let known =
+                processes.first().map(|first| author(first.pid)).filter(|it| !it.processes.is_empty());
+            if let Some(known) = known.filter(|_| std::mem::take(needs_author)) {
+                condition.authors = vec![known];
+            }
+        }
+    }
+}
+
+pub fn survey(root: &Root, request: &Request, mut last: Activity) -> Activity {
+    let mut activity = Activity { floods: std::mem::take(&mut last.floods), ..Activity::default() };
+    if let Err(error) = activity.floods.sample() {
+        activity.not_checked.push(format!("outbound floods: {error}"));
+    }
+    if !rustix::process::geteuid().is_root() {
+        activity.not_checked.push("the processes of other users: run this as root".into());
+    }
+    let programs = Programs::new(root, request);
+    let is_known = |id: ProcessId| last.suspects.iter().any(|suspect| suspect.processes.contains(&id));
+    let ports = LazyCell::new(reachable_ports);
+    let uptime = clock_gettime(ClockId::Boottime).tv_sec as u64;
+    for pid in proc::pids() {
+        root.step();
+        let Some(program) = programs.of(pid) else { continue };
+        let Some(origin) = programs.origin(&program, is_known) else { continue };
+        let (Some(stat), Some(uid)) = (proc::stat(pid), proc::user(pid)) else { continue };
+        let mut process = ObservedProcess {
+            origin,
+            program: program.path.to_string(),
+            uid,
+            age_seconds: uptime.saturating_sub(stat.id.start / TICKS_PER_SECOND + 1),
+            listeners: listeners(&program, origin, || &ports),
+            quarantine: None,
+        };
+        if origin == Origin::Interpreter {
+            if process.listeners.is_empty() || programs.runs_explained_script(&program) {
+                continue;
+            }
+        } else {
+            let is_crowded = activity.is_crowded(uid);
+            let before = last.seen.get(&program.file).cloned().unwrap_or((uptime, None));
+            let (first, hash) = activity.seen.entry(program.file).or_insert(before);
+            // A program that forks again and again has no old process.
+            process.age_seconds = process.age_seconds.max(uptime - *first);
+            if process.fact().is_some() && (hash.is_some() || !is_crowded) {
+                process.program.clone_from(hash.get_or_insert_with(|| programs.hash(&program)));
+            }
+        }
+        process.quarantine = quarantine::holder_of(pid);
+        activity.add(&process, stat.id, &program.path, &last);
+    }
+    Activity { losses: last.losses, ..activity }
+}
+
+impl Activity {
+    fn is_crowded(&self, uid: u32) -> bool {
+        self.suspects.iter().filter(|suspect| suspect.condition.owner == uid).count() >= MAX_PER_USER
+    }
+
+    fn add(&mut self, process: &ObservedProcess, id: ProcessId, path: &HostPath, last: &Activity) {
+        let Some(fact) = process.fact() else { return };
+        let is_same = |other: &Suspect| other.condition.fact == fact;
+        if let Some(same) = self.suspects.iter_mut().find(|suspect| is_same(suspect)) {
+            same.processes.extend((same.processes.len() < MAX_PROCESSES).then_some(id));
+        } else if self.is_crowded(process.uid) {
+            let line = format!("some processes of user {}: there are too many findings", process.uid);
+            self.not_checked.extend((!self.not_checked.contains(&line)).then_some(line));
+        } else {
+            let new = || Suspect {
+                condition: Condition {
+                    since: Some(UnixSeconds(now().0.saturating_sub(process.age_seconds))),
+                    authors: vec![proc::author(id.pid)],
+                    owner: process.uid,
+                    ..Condition::of(path.as_str(), fact.clone())
+                },
+                origin: process.origin,
+                processes: Vec::new(),
+                needs_author: true,
+            };
+            let suspect = last.suspects.iter().find(|suspect| is_same(suspect)).cloned().unwrap_or_else(new);
+            self.suspects.push(Suspect { processes: vec![id], ..suspect });
+        }
+    }
+}
+
+/// Returns the TCP ports that other hosts can reach, by their sockets' inodes.
+fn reachable_ports() -> BTreeMap<u64, u16> {
+    let reachable = proc::tcp_listeners().filter(|it| !it.local.ip().to_canonical().is_loopback());
+    reachable.map(|it| (it.inode, it.local.port())).collect()
+}
+
+fn listeners<'a>(
+    program: &Program,
+    origin: Origin,
+    ports: impl Fn() -> &'a BTreeMap<u64, u16>,
+) -> BTreeSet<Listener> {
+    let sockets = proc::sockets(&program.folder).into_iter();
+    let listeners = sockets.filter_map(|socket| match socket.protocol {
+        Protocol::Tcp => {
+            let is_input = socket.descriptor == 0 && origin == Origin::Interpreter;
+            ports()
+                .get(&socket.inode)
+                .map(|port| Listener::Port(*port))
+                .or(is_input.then_some(Listener::Input))
+        }
+        Protocol::Raw | Protocol::Packet => Some(Listener::Raw),
+        Protocol::Udp => None,
+    });
+    listeners.collect()
+}

@@ -1,0 +1,114 @@
+//! `holdfast guard quarantine`.
+
+use super::Options;
+use crate::error::Error;
+use crate::quarantine::{Plan, Quarantine, Record};
+use crate::state::State;
+use crate::{output, proc};
+use serde_json::{Value, json};
+
+const ADVICE: &str = "A quarantine buys time, and does not clean a host. If an intruder had root's rights: evacuate it \
+                      (`holdfast node maintenance on`), reinstall it, and rotate the tokens.";
+
+pub fn run(options: &Options<'_>) -> Result<(), Error> {
+    let state = options.history()?;
+    match options.arguments.get_one::<String>("id") {
+        None => list(options, &state),
+        Some(id) if options.arguments.get_flag("undo") => undo(options, &state, id),
+        Some(id) => begin(options, &state, id),
+    }
+}
+
+fn begin(options: &Options<'_>, state: &State, id: &str) -> Result<(), Error> {
+    let mut host = options.host(Some(state))?;
+    super::examine(&mut host);
+    let findings = host.findings();
+    let refused = |why: std::io::Error| Error::NoQuarantine { id: id.into(), why: why.to_string() };
+    let plan = Plan::new(&host, &findings, super::finding_by_id(&findings, id)?).map_err(refused)?;
+    let processes = plan.find_processes(&host, &[]).map_err(refused)?;
+    let processes = processes.iter().map(|it| format!("freeze process {}: {}", it.pid, proc::author(it.pid)));
+    let files = plan.files().iter().map(|step| match &step.edit {
+        Some(edit) => {
+            let lines = Vec::from_iter(edit.lines.iter().map(u64::to_string)).join(", ");
+            format!(
+                "take {} {lines} out of {}",
+                if edit.lines.len() == 1 { "line" } else { "lines" },
+                step.path
+            )
+        }
+        None => format!("move {} into the quarantine", step.path),
+    });
+    let (steps, is_confirmed) = (Vec::from_iter(processes.chain(files)), options.arguments.get_flag("yes"));
+    if steps.is_empty() {
+        return Err(refused(std::io::Error::other("its processes have exited")));
+    } else if !options.json {
+        output::line(format!("{}\n\nPlan:", plan.finding().summary()));
+        steps.iter().for_each(|step| output::line(format!("    {step}")));
+    } else if !is_confirmed {
+        output::json(&json!({ "id": id, "plan": steps }));
+    }
+    if !is_confirmed {
+        return Err(Error::PlanOnly);
+    }
+    let _lock = state.lock().map_err(|error| state.error(error))?;
+    let quarantine = Quarantine::begin(&host, state, &plan).map_err(|source| Error::Quarantine { source })?;
+    match options.json {
+        true => output::json(&to_json(&quarantine)),
+        false => output::line(format!(
+            "\nIn quarantine: {}. The evidence is in {}.\nTo take it back: holdfast guard quarantine {id} --undo\n\n{ADVICE}",
+            contents(quarantine.record()),
+            quarantine.folder().display()
+        )),
+    }
+    Ok(())
+}
+
+fn undo(options: &Options<'_>, state: &State, id: &str) -> Result<(), Error> {
+    let host = options.host(Some(state))?;
+    let _lock = state.lock().map_err(|error| state.error(error))?;
+    let mut all = Quarantine::all(state).map_err(|error| state.error(error))?;
+    all.retain(|quarantine| quarantine.record().id == id);
+    let record = all.pop().ok_or_else(|| Error::NotQuarantined(id.into()))?.undo(&host)?;
+    if options.json {
+        output::json(&json!({ "undone": record, "earlier_quarantines": all.len() }));
+    } else {
+        output::line(format!(
+            "Undone: the quarantine of {}, with {}.",
+            output::time(record.at),
+            contents(&record)
+        ));
+        if !all.is_empty() {
+            output::line(format!(
+                "This finding still has {}.",
+                output::count(all.len(), "earlier quarantine")
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn list(options: &Options<'_>, state: &State) -> Result<(), Error> {
+    let all = Quarantine::all(state).map_err(|error| state.error(error))?;
+    if options.json {
+        output::json(&json!({ "quarantines": Vec::from_iter(all.iter().map(to_json)) }));
+    } else if all.is_empty() {
+        output::line("Nothing is in quarantine.");
+    }
+    for quarantine in all.iter().filter(|_| !options.json) {
+        let record @ Record { id, at, finding, .. } = quarantine.record();
+        output::line(format!("{}  {id}  {finding}", output::time(*at)));
+        output::line(format!("    {} in {}", contents(record), quarantine.folder().display()));
+    }
+    Ok(())
+}
+
+fn contents(Record { files, processes, .. }: &Record) -> String {
+    let plural = if processes.len() == 1 { "" } else { "es" };
+    format!("{} process{plural} and {}", processes.len(), output::count(files.len(), "file"))
+}
+
+fn to_json(quarantine: &Quarantine) -> Value {
+    let Record { id, at, finding, files, processes } = quarantine.record();
+    let folder = quarantine.folder().display().to_string();
+    json!({ "id": id, "at": output::time(*at), "finding": finding, "files": files, "processes": processes, "folder": folder })
+}

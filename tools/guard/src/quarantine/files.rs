@@ -1,0 +1,206 @@
+//! Moves files and lines into a quarantine, and back. No step follows a symbolic link.
+
+use crate::path::HostPath;
+use crate::tree::{ACCESS_ACL, MAX_CONTENT_BYTES, Tree, existing, sha256};
+use holdfast_atomic::{self as atomic, PRIVATE};
+use rustix::fs::{self as sys, AtFlags, Gid, Mode, OFlags, RenameFlags, Timespec, Timestamps, Uid};
+use rustix::io::Errno;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use std::ffi::OsString;
+use std::fs::{File, Metadata};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::{MetadataExt, fchown};
+use std::path::Path;
+use xattr::FileExt;
+
+/// A file that is moved as a whole, or loses some lines.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct FileStep {
+    pub path: String,
+    pub edit: Option<Edit>,
+}
+
+/// The lines that a file loses, with the hashes of its content before and after.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Edit {
+    pub lines: Vec<u64>,
+    before: String,
+    after: String,
+}
+
+/// The state of a step, as the files show it.
+pub enum Progress {
+    Taken,
+    /// The step was never taken, or is undone.
+    AsBefore,
+    /// An undo would overwrite somebody's later change.
+    Conflict,
+}
+
+/// A name in an open folder.
+struct Entry {
+    folder: File,
+    name: OsString,
+}
+
+impl Edit {
+    /// Plans the removal of lines, each with the lines that continue it.
+    pub fn new(content: &[u8], mut lines: Vec<u64>) -> Edit {
+        for (number, line) in (1..).zip(content.split(|byte| *byte == b'\n')) {
+            lines.extend((lines.contains(&number) && line.ends_with(b"\\")).then_some(number + 1));
+        }
+        lines.sort_unstable();
+        lines.dedup();
+        Edit { before: sha256(content), after: sha256(&without(content, &lines)), lines }
+    }
+}
+
+fn without(content: &[u8], lines: &[u64]) -> Vec<u8> {
+    let all = (1..).zip(content.split_inclusive(|byte| *byte == b'\n'));
+    all.filter(|(number, _)| !lines.contains(number)).flat_map(|(_, line)| line).copied().collect()
+}
+
+impl FileStep {
+    fn in_host(&self, tree: &Tree) -> io::Result<Entry> {
+        let path = HostPath::new(&self.path);
+        let name = path.raw().file_name().unwrap_or_default().to_owned();
+        Ok(Entry { folder: tree.real_folder(&path.split().0)?, name })
+    }
+
+    fn named<T>(&self, result: io::Result<T>) -> io::Result<T> {
+        result.map_err(|error| match error.raw_os_error() {
+            Some(libc::EPERM) => io::Error::other(format!(
+                "{}: {error}; check with lsattr that it is not immutable",
+                self.path
+            )),
+            _ => io::Error::other(format!("{}: {error}", self.path)),
+        })
+    }
+
+    pub fn take(&self, tree: &Tree, kept: &Path) -> io::Result<()> {
+        let take = || {
+            let (file, kept) = (self.in_host(tree)?, Entry::at(kept)?);
+            let Some(edit) = &self.edit else { return file.move_to(&kept, RenameFlags::NOREPLACE) };
+            let (original, mut content) = (file.open()?, Vec::new());
+            let about = original.metadata()?;
+            (&original).take(MAX_CONTENT_BYTES).read_to_end(&mut content)?;
+            if sha256(&content) != edit.before {
+                return Err(io::Error::other("it has changed since the plan was made"));
+            }
+            kept.write(&original, &about, &mut &content[..], true)?;
+            // Cron reads a file again only if it has a new time.
+            file.write(&original, &about, &mut &without(&content, &edit.lines)[..], false)
+        };
+        self.named(take())
+    }
+
+    pub fn progress(&self, tree: &Tree, kept: &Path) -> io::Result<Progress> {
+        let look = || {
+            let Some(before) = Entry::at(kept)?.hash()? else { return Ok(Progress::AsBefore) };
+            Ok(match self.in_host(tree)?.hash()? {
+                None => Progress::Taken,
+                Some(now) if now == before => Progress::AsBefore,
+                Some(now) if self.edit.as_ref().is_some_and(|edit| edit.after == now) => Progress::Taken,
+                Some(_) => Progress::Conflict,
+            })
+        };
+        self.named(look())
+    }
+
+    pub fn undo(&self, tree: &Tree, kept: &Path) -> io::Result<()> {
+        let flags = if self.edit.is_some() { RenameFlags::empty() } else { RenameFlags::NOREPLACE };
+        self.named(self.in_host(tree).and_then(|file| Entry::at(kept)?.move_to(&file, flags)))
+    }
+}
+
+fn times(about: &Metadata) -> Timestamps {
+    Timestamps {
+        last_access: Timespec { tv_sec: about.atime(), tv_nsec: about.atime_nsec() },
+        last_modification: Timespec { tv_sec: about.mtime(), tv_nsec: about.mtime_nsec() },
+    }
+}
+
+impl Entry {
+    fn at(path: &Path) -> io::Result<Entry> {
+        Ok(Entry {
+            folder: File::open(path.parent().unwrap_or(path))?,
+            name: path.file_name().unwrap_or_default().into(),
+        })
+    }
+
+    fn open_with(&self, flags: OFlags) -> io::Result<File> {
+        Ok(sys::openat(&self.folder, &self.name, flags | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?
+            .into())
+    }
+
+    fn open(&self) -> io::Result<File> {
+        match self.open_with(OFlags::PATH)?.metadata()?.is_file() {
+            true => self.open_with(OFlags::NONBLOCK | OFlags::NOCTTY),
+            false => Err(io::Error::other("it is not a regular file")),
+        }
+    }
+
+    fn link(&self) -> Option<std::ffi::CString> {
+        sys::readlinkat(&self.folder, &self.name, Vec::new()).ok()
+    }
+
+    /// Returns the hash of a file's content, or the text of a link. Returns `None` if nothing has this name.
+    fn hash(&self) -> io::Result<Option<String>> {
+        if let Some(link) = self.link() {
+            return Ok(Some(format!("link {link:?}")));
+        }
+        let Some(mut file) = existing(self.open())? else { return Ok(None) };
+        let (mut hash, mut chunk) = (Sha256::new(), vec![0; 1 << 16]);
+        while let length @ 1.. = file.read(&mut chunk)? {
+            hash.update(&chunk[..length]);
+        }
+        Ok(Some(hex::encode(hash.finalize())))
+    }
+
+    /// Atomically becomes a file with this content, and with the attributes of `model`.
+    fn write(
+        &self,
+        model: &File,
+        about: &Metadata,
+        content: &mut impl Read,
+        keeps_times: bool,
+    ) -> io::Result<()> {
+        atomic::replace(&self.folder, &self.name, PRIVATE, |mut file| {
+            io::copy(content, &mut file)?;
+            file.flush()?;
+            // A change of the owner clears capabilities and set-id bits, so it comes first.
+            fchown(file, Some(about.uid()), Some(about.gid()))?;
+            // The folder may have passed on an ACL.
+            _ = file.remove_xattr(ACCESS_ACL);
+            for name in model.list_xattr().into_iter().flatten() {
+                model.get_xattr(&name)?.map_or(Ok(()), |value| file.set_xattr(&name, &value))?;
+            }
+            file.set_permissions(about.permissions())?;
+            keeps_times.then(|| sys::futimens(file, &times(about))).transpose()?;
+            Ok(())
+        })
+    }
+
+    /// Moves a file or a link durably. To another file system, it is copied with its attributes and then removed.
+    fn move_to(&self, to: &Entry, flags: RenameFlags) -> io::Result<()> {
+        match sys::renameat_with(&self.folder, &self.name, &to.folder, &to.name, flags) {
+            Err(Errno::XDEV | Errno::INVAL) => {
+                let about = self.open_with(OFlags::PATH)?.metadata()?;
+                if let Some(link) = self.link() {
+                    let (owner, group) = (Uid::from_raw(about.uid()), Gid::from_raw(about.gid()));
+                    sys::symlinkat(link, &to.folder, &to.name)?;
+                    sys::chownat(&to.folder, &to.name, Some(owner), Some(group), AtFlags::SYMLINK_NOFOLLOW)?;
+                    sys::utimensat(&to.folder, &to.name, &times(&about), AtFlags::SYMLINK_NOFOLLOW)?;
+                    to.folder.sync_all()?;
+                } else {
+                    let file = self.open()?;
+                    to.write(&file, &file.metadata()?, &mut &file, true)?;
+                }
+                sys::unlinkat(&self.folder, &self.name, AtFlags::empty())?;
+            }
+            renamed => renamed?,
+        }
+        to.folder.sync_all().and_then(|()| self.folder.sync_all())
+    }
+}

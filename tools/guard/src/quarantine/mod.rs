@@ -1,0 +1,145 @@
+//! Freezes a finding's processes and moves its files aside, in a way that can be taken back (docs/decisions/0070).
+//!
+//! Each step is written to the quarantine's record before it is taken. An undo looks at what is there, so it can
+//! follow a crash at any point, also one of its own.
+
+mod files;
+mod freezer;
+mod plan;
+
+pub use freezer::holder_of;
+pub use plan::Plan;
+
+use crate::error::Error;
+use crate::host::{Host, now};
+use crate::path::HostPath;
+use crate::state::{self, State};
+use files::{FileStep, Progress};
+use freezer::{Freezer, FrozenProcess};
+use holdfast_atomic::sync_dir;
+use holdfast_types::UnixSeconds;
+use serde::{Deserialize, Serialize};
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+const STORE: &str = "quarantine";
+const RECORD: &str = "record.json";
+
+/// The steps of one quarantine, and its evidence.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Record {
+    pub id: String,
+    pub at: UnixSeconds,
+    /// The finding, in one line.
+    pub finding: String,
+    pub files: Vec<FileStep>,
+    pub processes: Vec<FrozenProcess>,
+}
+
+/// A quarantine in the store. A finding that returns gets another one, with the next number.
+pub struct Quarantine {
+    number: u32,
+    folder: PathBuf,
+    record: Record,
+}
+
+impl Quarantine {
+    /// Returns the quarantines of a host, the oldest first.
+    pub fn all(state: &State) -> io::Result<Vec<Quarantine>> {
+        let mut all = Vec::new();
+        for number in crate::proc::numbers_in(&state.folder().join(STORE)) {
+            let folder = state.folder().join(STORE).join(number.to_string());
+            all.extend(state::load(&folder.join(RECORD))?.map(|record| Quarantine {
+                number,
+                folder,
+                record,
+            }));
+        }
+        all.sort_by_key(|quarantine| quarantine.number);
+        Ok(all)
+    }
+
+    pub fn record(&self) -> &Record {
+        &self.record
+    }
+
+    pub fn folder(&self) -> &Path {
+        &self.folder
+    }
+
+    /// Carries out a plan. The caller holds the state's lock.
+    pub fn begin(host: &Host, state: &State, plan: &Plan) -> io::Result<Quarantine> {
+        let store = state.folder().join(STORE);
+        let number = crate::proc::numbers_in(&store).max().unwrap_or(0) + 1;
+        let (files, finding) = (plan.files().to_vec(), plan.finding().summary());
+        let record =
+            Record { id: plan.finding().id().into(), at: now(), finding, files, processes: Vec::new() };
+        let mut quarantine = Quarantine { number, folder: store.join(number.to_string()), record };
+        fs::create_dir_all(&quarantine.folder)?;
+        [&store, state.folder()].into_iter().try_for_each(sync_dir)?;
+        quarantine.save()?;
+        // A running program would put its files back.
+        quarantine.freeze(host, plan)?;
+        for (at, step) in quarantine.record.files.iter().enumerate() {
+            step.take(host.tree(), &quarantine.kept(at))?;
+        }
+        Ok(quarantine)
+    }
+
+    fn save(&self) -> io::Result<()> {
+        state::save(&self.folder.join(RECORD), &self.record)
+    }
+
+    fn kept(&self, step: usize) -> PathBuf {
+        self.folder.join(format!("file-{}", step + 1))
+    }
+
+    fn freezer(&self) -> io::Result<Freezer> {
+        Freezer::new(&self.record.id, self.number)
+    }
+
+    /// Repeats until a search finds no further process, because the processes may fork meanwhile.
+    fn freeze(&mut self, host: &Host, plan: &Plan) -> io::Result<()> {
+        /// Maximum number of searches. A frozen process has no more children, so few are needed.
+        const MAX_SEARCHES: usize = 100;
+        for _ in 0..MAX_SEARCHES {
+            let frozen = Vec::from_iter(self.record.processes.iter().map(|process| process.id));
+            let found = plan.find_processes(host, &frozen)?;
+            let new = Vec::from_iter(found.into_iter().filter_map(FrozenProcess::describe));
+            if new.is_empty() {
+                return if frozen.is_empty() { Ok(()) } else { self.keep_programs() };
+            }
+            self.record.processes.extend(new);
+            self.save()?;
+            self.freezer()?.freeze(&self.record.processes[frozen.len()..])?;
+        }
+        Err(io::Error::other("something keeps starting new processes"))
+    }
+
+    fn keep_programs(&self) -> io::Result<()> {
+        self.freezer()?.wait()?;
+        self.record.processes.iter().try_for_each(|process| process.keep_deleted_program(&self.folder))
+    }
+
+    /// Puts the files back, and then lets the processes run. The caller holds the state's lock.
+    pub fn undo(self, host: &Host) -> Result<Record, Error> {
+        let failed = |source| Error::Undo { source };
+        let mut due = Vec::new();
+        for (at, step) in self.record.files.iter().enumerate() {
+            match step.progress(host.tree(), &self.kept(at)).map_err(failed)? {
+                Progress::Taken => due.push((step, self.kept(at))),
+                Progress::AsBefore => {}
+                Progress::Conflict => {
+                    return Err(Error::UndoConflict { path: HostPath::new(&step.path), kept: self.kept(at) });
+                }
+            }
+        }
+        due.iter().rev().try_for_each(|(step, kept)| step.undo(host.tree(), kept)).map_err(failed)?;
+        if !self.record.processes.is_empty() {
+            self.freezer().and_then(|freezer| freezer.thaw(&self.record.processes)).map_err(failed)?;
+        }
+        // Only copies are left.
+        fs::remove_dir_all(&self.folder).map_err(failed)?;
+        Ok(self.record)
+    }
+}

@@ -1,0 +1,73 @@
+//! Tests that the sensors still report, because a dead one looks like a quiet host.
+
+use crate::path::HostPath;
+use crate::sensors::files::{FileSensor, Role};
+use holdfast_types::{Duration, Time};
+use std::fs::File;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+const INTERVAL: Duration = Duration::from_secs(30);
+/// The name under which the file sensor knows the canary. No file of a host has it.
+const NAME: &str = "/proc/holdfast-canary";
+
+/// A file that the guard touches, and the reports that are still due. The guard's own threads cause process records.
+pub struct Canary {
+    file: PathBuf,
+    next: Time,
+    /// The inode that has the mark. A new mark for each test would hide the loss of the old ones.
+    marked: Option<u64>,
+    awaits_file: bool,
+    awaits_process: bool,
+}
+
+impl Canary {
+    pub fn new(now: Time, folder: &Path) -> Canary {
+        Canary {
+            file: folder.join("canary"),
+            next: now + INTERVAL,
+            marked: None,
+            awaits_file: false,
+            awaits_process: false,
+        }
+    }
+
+    /// Returns true if an event is about the canary.
+    pub fn takes_event(&mut self, path: &HostPath) -> bool {
+        let is_canary = path.as_str() == NAME;
+        self.awaits_file &= !is_canary;
+        is_canary
+    }
+
+    pub fn note_process_record(&mut self) {
+        self.awaits_process = false;
+    }
+
+    /// Starts the next test if it is due, and returns what the last one has shown to be missing.
+    pub fn advance(
+        &mut self,
+        now: Time,
+        files: Option<&mut FileSensor>,
+        has_processes: bool,
+    ) -> Vec<&'static str> {
+        if now < self.next {
+            return Vec::new();
+        }
+        let missing =
+            [(self.awaits_file, "the events of files"), (self.awaits_process, "the records of processes")];
+        // Closing a file that was opened for writing is an event, and needs no space. A folder that takes no file has
+        // its own line under "not checked".
+        let open = || File::options().read(true).append(true).create(true).open(&self.file);
+        let marked = self.marked.take().filter(|_| !self.awaits_file);
+        self.marked = files.and_then(|sensor| {
+            let file = open().ok()?;
+            let inode = file.metadata().ok().filter(|about| about.is_file())?.ino();
+            let is_marked =
+                marked == Some(inode) || sensor.mark(&HostPath::new(NAME), Some(&file), Role::File).is_ok();
+            is_marked.then_some(inode)
+        });
+        (self.awaits_file, self.awaits_process, self.next) =
+            (self.marked.is_some(), has_processes, now + INTERVAL);
+        missing.into_iter().filter(|(is_missing, _)| *is_missing).map(|(_, name)| name).collect()
+    }
+}
