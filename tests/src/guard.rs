@@ -7,6 +7,8 @@ use crate::wait::{LIMIT, until};
 use crate::wait_for;
 use serde_json::Value;
 use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use tempfile::TempDir;
@@ -134,6 +136,13 @@ impl GuardedTree {
 
     pub fn watch(&mut self) {
         self.watch_under(&[]);
+    }
+
+    /// Sends a request to the guard's socket. The answer is empty if the guard gives none.
+    pub fn ask(&self, request: &str) -> String {
+        let mut stream = UnixStream::connect(&self.socket).expect("the guard listens");
+        writeln!(stream, "{request}").expect("the guard reads");
+        std::io::read_to_string(stream).expect("the answer is text")
     }
 
     pub fn pid(&self) -> u32 {

@@ -234,6 +234,7 @@ fn text(detail: &nodes::NodeDetail) -> String {
         let state = if guard.running { "running" } else { "not running" };
         let witnesses =
             Vec::from_iter(guard.witnesses.iter().map(|node| format!("node {node}"))).join(" and ");
+        let witnesses = if witnesses.is_empty() { "nobody" } else { &witnesses };
         text.push_str(&format!(
             "guard    {state}, witnessed by {witnesses}, open findings: {}\n",
             guard.total

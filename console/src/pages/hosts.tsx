@@ -81,7 +81,7 @@ function Guard({ of: { guard, name } }: { of: Node }) {
       )}
       {unlisted > 0 && <p class="dim"><Text of={`${unlisted} more: run \`holdfast guard check\` on this host.`} /></p>}
       {guard.not_checked.map((what) => <p key={what} class="dim">Not checked: {what}</p>)}
-      <p class="dim"><Text of={`Witnessed by ${witnesses.join(" and ")}. To read this host's journal there, run \`holdfast guard changes --host ${name}\`.`} /></p>
+      <p class="dim"><Text of={`Witnessed by ${witnesses.join(" and ") || "nobody"}. To read this host's journal there, run \`holdfast guard changes --host ${name}\`.`} /></p>
     </>
   );
 }

@@ -60,6 +60,11 @@ impl FindingCode {
         matches!(self.alarm(), Code::HostFileDamaged)
     }
 
+    /// Returns false for a finding about the guard itself. Its acceptance might never reach a witness.
+    pub const fn can_be_accepted(self) -> bool {
+        !matches!(self.alarm(), Code::GuardSilent)
+    }
+
     const fn alarm(self) -> Code {
         match self {
             Self::FileDamaged | Self::FileInvalid | Self::WritersCollide => Code::HostFileDamaged,
@@ -249,6 +254,7 @@ impl Finding {
             path: self.path.clone(),
             text: self.fact.text.clone(),
             reason,
+            is_critical: self.fact.level == Level::Critical,
             version: self.version,
             covers: self.covers.clone(),
         }

@@ -24,6 +24,8 @@ pub struct SentCounters {
     pub icmp_messages: u64,
     /// ActiveOpens.
     pub connections: u64,
+    /// The packets of all interfaces but the loopback.
+    pub outbound: u64,
 }
 
 /// The type of a flood.
@@ -55,7 +57,7 @@ impl Flood {
 
     fn count(self, before: &SentCounters, now: &SentCounters) -> u64 {
         let sent = |counter: fn(&SentCounters) -> u64| counter(now).saturating_sub(counter(before));
-        match self {
+        let count = match self {
             Flood::Udp => sent(|it| it.udp_datagrams),
             Flood::Connections => sent(|it| it.connections),
             Flood::Raw => {
@@ -66,7 +68,8 @@ impl Flood {
                     transmits.saturating_sub(requests).max(requests.max(transmits).saturating_sub(known));
                 other.saturating_sub(sent(|it| it.forwarded))
             }
-        }
+        };
+        count.min(sent(|it| it.outbound))
     }
 }
 

@@ -4,7 +4,7 @@
 
 use crate::budget::DailyBudget;
 use crate::{Accepted, Finding, Fingerprint};
-use alloc::collections::BTreeSet;
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -37,12 +37,32 @@ pub enum GuardRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RecordKind {
-    /// The guard itself has started, stopped, or left something out.
+    /// The guard has started. The value identifies the history that it works with.
+    Start(Fingerprint),
+    /// The guard has stopped, or has left something out.
     Guard,
     Change,
     Finding,
-    /// An operator has accepted a finding. The value identifies that acceptance.
-    Acceptance(Fingerprint),
+    /// An operator has accepted a finding. The key identifies that acceptance.
+    Acceptance {
+        key: Fingerprint,
+        is_critical: bool,
+    },
+    Withdrawal(Fingerprint),
+}
+
+impl RecordKind {
+    /// Returns the kind's number in an entry's hash, and its value.
+    fn parts(&self) -> (u8, Option<&Fingerprint>) {
+        match self {
+            RecordKind::Start(history) => (0, Some(history)),
+            RecordKind::Guard => (1, None),
+            RecordKind::Change => (2, None),
+            RecordKind::Finding => (3, None),
+            RecordKind::Acceptance { key, is_critical } => (4 + u8::from(*is_critical), Some(key)),
+            RecordKind::Withdrawal(key) => (6, Some(key)),
+        }
+    }
 }
 
 /// The statement of a journal entry.
@@ -95,8 +115,7 @@ impl Entry {
     /// Returns true if the entry is as a guard writes it. It may come from a damaged file or a hostile host.
     pub fn is_intact(&self) -> bool {
         let Record { kind, at, path, text } = &self.record;
-        let acceptance = if let RecordKind::Acceptance(key) = kind { Some(key) } else { None };
-        self.previous.iter().chain(acceptance).all(Fingerprint::is_well_formed)
+        self.previous.iter().chain(kind.parts().1).all(Fingerprint::is_well_formed)
             && self.number < u64::MAX
             && self.record == Record::new(kind.clone(), *at, path, text)
             && self.hash == hash(self.number, self.previous.as_ref(), &self.record)
@@ -112,12 +131,7 @@ fn hash(
     previous: Option<&Fingerprint>,
     Record { kind, at, path, text }: &Record,
 ) -> Fingerprint {
-    let (tag, key) = match kind {
-        RecordKind::Guard => (0, None),
-        RecordKind::Change => (1, None),
-        RecordKind::Finding => (2, None),
-        RecordKind::Acceptance(key) => (3, Some(key)),
-    };
+    let (tag, key) = kind.parts();
     let [previous, key] = [previous, key].map(|part| part.map_or(&[][..], Fingerprint::as_bytes));
     let (number, at) = (number.to_le_bytes(), at.0.to_le_bytes());
     Fingerprint::of(&[&number, previous, &[tag], key, &at, path.as_bytes(), text.as_bytes()])
@@ -128,24 +142,23 @@ fn hash(
 pub struct JournalPolicy {
     /// The allowances of ordinary users and of root, each with the number of records that it has left out.
     budgets: [(DailyBudget, u64); 2],
-    acceptances: BTreeSet<Fingerprint>,
-    /// The time before which acceptances were in the part of the journal that has been dropped.
-    dropped_before: UnixSeconds,
+    /// The acceptances that the journal has and has not withdrawn, by their keys.
+    acceptances: BTreeMap<Fingerprint, Record>,
 }
 
 impl JournalPolicy {
-    /// Continues a journal with these entries.
+    /// Continues a journal with these entries. An acceptance whose entry has been dropped is written again.
     pub fn new(entries: &[Entry]) -> JournalPolicy {
-        let key = |entry: &Entry| match &entry.record.kind {
-            RecordKind::Acceptance(key) => Some(key.clone()),
-            _ => None,
-        };
-        let oldest = entries.first().filter(|first| first.number > 1);
-        JournalPolicy {
-            budgets: [USER_BYTES_PER_DAY, ROOT_BYTES_PER_DAY].map(|bytes| (DailyBudget::new(bytes), 0)),
-            acceptances: entries.iter().filter_map(key).collect(),
-            dropped_before: oldest.map_or(UnixSeconds(0), |first| first.record.at),
+        let mut acceptances = BTreeMap::new();
+        for Entry { record, .. } in entries {
+            match &record.kind {
+                RecordKind::Acceptance { key, .. } => acceptances.insert(key.clone(), record.clone()),
+                RecordKind::Withdrawal(key) => acceptances.remove(key),
+                _ => None,
+            };
         }
+        let budgets = [USER_BYTES_PER_DAY, ROOT_BYTES_PER_DAY].map(|bytes| (DailyBudget::new(bytes), 0));
+        JournalPolicy { budgets, acceptances }
     }
 
     /// Returns the records to write for a change or a finding whose cause belongs to the user `owner`.
@@ -172,10 +185,9 @@ impl JournalPolicy {
         *left_out > 0 && budget.is_spent(now)
     }
 
-    /// Returns a record for each acceptance that the journal lacks, however it came into the list.
-    pub fn new_acceptances(&mut self, at: UnixSeconds, accepted: &Accepted) -> Vec<Record> {
-        let recent = accepted.iter().filter(|(_, acceptance)| acceptance.at >= self.dropped_before);
-        let records = recent.filter_map(|(fact, acceptance)| {
+    /// Returns a record for each acceptance that has come or gone, however the list was changed.
+    pub fn follow_acceptances(&mut self, at: UnixSeconds, accepted: &Accepted) -> Vec<Record> {
+        let present = BTreeMap::from_iter(accepted.iter().map(|(fact, acceptance)| {
             let (covers, version) =
                 (Fingerprint::of_all(&acceptance.covers), acceptance.version.to_le_bytes());
             let key = Fingerprint::of(&[
@@ -184,10 +196,19 @@ impl JournalPolicy {
                 &version,
                 &acceptance.at.0.to_le_bytes(),
             ]);
-            let text = acceptance.describe(fact);
-            let is_new = self.acceptances.insert(key.clone());
-            is_new.then(|| Record::new(RecordKind::Acceptance(key), at, &acceptance.path, &text))
+            let kind = RecordKind::Acceptance { key: key.clone(), is_critical: acceptance.is_critical };
+            (key, Record::new(kind, at, &acceptance.path, &acceptance.describe(fact)))
+        }));
+        let before = core::mem::replace(&mut self.acceptances, present);
+        let gone = before.iter().filter(|(key, _)| !self.acceptances.contains_key(key)).map(|(key, old)| {
+            Record::new(
+                RecordKind::Withdrawal(key.clone()),
+                at,
+                &old.path,
+                &format!("no longer {}", old.text),
+            )
         });
-        records.collect()
+        let new = self.acceptances.iter().filter(|(key, _)| !before.contains_key(key));
+        gone.chain(new.map(|(_, record)| record.clone())).collect()
     }
 }

@@ -33,7 +33,7 @@ impl Losses {
             .iter()
             .filter(|(_, (first, last))| last.since(*first) >= LASTING && now.since(*last) <= MAX_PAUSE);
         let lasting = Vec::from_iter(lasting.map(|(what, _)| *what));
-        let text = format!("the guard keeps missing {}", lasting.join(", and "));
+        let text = format!("for minutes, the guard has failed to record {}", lasting.join(", and "));
         let fact =
             Fact::new(FindingCode::EventsLost, Fingerprint::of(&[text.as_bytes()]), Level::Warning, text);
         let remedy = "see the reason under \"Not checked\" in `holdfast guard check`";

@@ -27,6 +27,8 @@ pub enum Origin {
     Memory,
     /// Another file than the one that the host has at that path.
     Disguised,
+    /// A file whose path the kernel cannot tell, because it is too long.
+    Unnamed,
 }
 
 /// A way in which a process takes orders from the network.
@@ -39,6 +41,8 @@ pub enum Listener {
     Raw,
     /// Its standard input is a TCP connection.
     Input,
+    /// It has so many open files that one of the others may be among them.
+    Uncounted,
 }
 
 /// A process whose code no package explains.
@@ -69,6 +73,7 @@ impl ObservedProcess {
             Origin::Unpackaged => ("a program runs that no package has shipped", Level::Warning),
             Origin::Temporary => ("a program runs from a temporary folder", Level::Critical),
             Origin::Deleted => ("a program runs whose file was deleted", Level::Critical),
+            Origin::Unnamed => ("a program runs whose path is too long to read", Level::Critical),
             Origin::Memory => ("a program runs that has no file", Level::Critical),
             Origin::Disguised => ("another program runs under this path", Level::Critical),
         };
@@ -77,6 +82,7 @@ impl ObservedProcess {
                 format!("listens on a port above {}", FIRST_RANDOM_PORT - 1)
             }
             Listener::Port(port) => format!("listens on port {port}"),
+            Listener::Uncounted => "has too many open files to look at".into(),
             Listener::Raw => "has a raw socket".into(),
             Listener::Input => "takes its input from a network connection".into(),
         }));
@@ -88,14 +94,17 @@ impl ObservedProcess {
             false => FindingCode::ListenerUnexplained,
         };
         let fingerprint = Fingerprint::of(&[self.program.as_bytes(), text.as_bytes()]);
-        let (level, text, remedy) = match &self.quarantine {
-            Some(id) => (
-                Level::Note,
-                "a program is frozen in quarantine".into(),
-                format!("evacuate and reinstall the host, or run `holdfast guard quarantine {id} --undo`"),
-            ),
-            None => (level, text, format!("run `holdfast guard quarantine {}`", fingerprint.id())),
+        let Some(id) = &self.quarantine else {
+            let remedy = Some(format!("run `holdfast guard quarantine {}`", fingerprint.id()));
+            return Some(Fact { remedy, ..Fact::new(code, fingerprint, level, text) });
         };
-        Some(Fact { remedy: Some(remedy), ..Fact::new(code, fingerprint, level, text) })
+        // The same program may run again beside the frozen one.
+        let fingerprint = Fingerprint::of(&[fingerprint.as_bytes(), id.as_bytes()]);
+        let remedy =
+            Some(format!("evacuate and reinstall the host, or run `holdfast guard quarantine {id} --undo`"));
+        Some(Fact {
+            remedy,
+            ..Fact::new(code, fingerprint, Level::Note, "a program is frozen in quarantine".into())
+        })
     }
 }

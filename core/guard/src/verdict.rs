@@ -36,6 +36,8 @@ pub struct Acceptance {
     /// The description of the finding.
     pub text: String,
     pub reason: String,
+    /// True if the finding was critical.
+    pub(crate) is_critical: bool,
     /// The number of the file's newest version at that time.
     pub(crate) version: u32,
     /// The facts of a finding that joins several lines.
@@ -236,7 +238,9 @@ impl Judge<'_> {
     }
 
     fn condition_findings(&self) -> impl Iterator<Item = Finding> {
-        let open = self.conditions.iter().filter(|it| !self.accepted.contains_key(&it.fact.fingerprint));
+        let open = self.conditions.iter().filter(|it| {
+            !(it.fact.code.can_be_accepted() && self.accepted.contains_key(&it.fact.fingerprint))
+        });
         open.cloned().map(|Condition { path, fact, since, authors, owner }| Finding {
             advice: remedy(&fact),
             fact,
@@ -365,7 +369,10 @@ fn authors(history: &FileHistory, origin: &Version, code: FindingCode) -> Vec<Au
 
 fn remedy(fact: &Fact) -> String {
     let (remedy, id) = (fact.remedy.as_deref().unwrap_or("look for the cause"), fact.fingerprint.id());
-    format!("{remedy}; if it is intended, run `holdfast guard accept {id} --reason TEXT`")
+    match fact.code.can_be_accepted() {
+        true => format!("{remedy}; if it is intended, run `holdfast guard accept {id} --reason TEXT`"),
+        false => remedy.into(),
+    }
 }
 
 /// Makes a change critical if an ssh session made it after a login that followed a burst of failures.

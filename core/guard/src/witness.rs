@@ -2,7 +2,7 @@
 
 use crate::budget::DailyBudget;
 use crate::{Entry, Fingerprint, PAGE_ENTRIES, RecordKind};
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -19,20 +19,37 @@ pub const WITNESSES: usize = 2;
 const SILENCE_LIMIT: Duration = Duration::from_secs(120);
 /// The most that one missing answer adds to a silence, because the witness itself may have been suspended.
 const MAX_SILENT_STEP: Duration = Duration::from_secs(10);
+/// A guard must answer this many times as long as it was silent, until that silence is forgotten.
+const RECOVERY_FACTOR: u64 = 4;
+/// Minimum interval between two notices of rewrites.
+const REWRITE_NOTICE_INTERVAL: Duration = Duration::from_secs(600);
 /// Amount of a journal that a witness takes in a day. A flood of entries cannot push out the evidence quickly.
 const BYTES_PER_DAY: u64 = 8 << 20;
 /// Age up to which a new witness announces the acceptances that it finds in a journal.
 const RECENT_SECONDS: u64 = 600;
 const MAX_NOTICES: usize = 100;
 const MAX_DELIVERED_KEYS: usize = 1000;
+const MAX_KNOWN_ACCEPTANCES: usize = 10_000;
 const MAX_NAMED_ACCEPTANCES: usize = 10;
 const REWRITTEN: &str = "journal-rewritten";
 
-/// Returns the witnesses of a host: the next nodes by ID. The only node of a cluster witnesses itself.
-pub fn witnesses_of(host: NodeId, nodes: impl Iterator<Item = NodeId> + Clone) -> Vec<NodeId> {
-    let ring = nodes.clone().filter(|node| *node > host).chain(nodes.filter(|node| *node < host));
-    let next = Vec::from_iter(ring.take(WITNESSES));
-    if next.is_empty() { [host].into() } else { next }
+/// Returns the witnesses of a host, from the cluster's nodes in the order of their IDs, each with a flag that is true
+/// if it is up.
+///
+/// They are the nodes that joined just before the host, so that nobody can displace them by adding nodes. The first two
+/// hosts take those that joined next. Substitutes follow until two are up. The only node of a cluster witnesses itself.
+pub fn witnesses_of(host: NodeId, nodes: &[(NodeId, bool)]) -> Vec<NodeId> {
+    let (older, newer) =
+        (nodes.iter().rev().filter(|(node, _)| *node < host), nodes.iter().filter(|(node, _)| *node > host));
+    let (mut witnesses, mut running) = (Vec::new(), 0);
+    for (node, is_up) in older.chain(newer) {
+        if running == WITNESSES {
+            break;
+        }
+        witnesses.push(*node);
+        running += usize::from(*is_up);
+    }
+    if witnesses.is_empty() { [host].into() } else { witnesses }
 }
 
 /// The outcome of asking a host for its journal.
@@ -58,8 +75,12 @@ pub struct Notice {
 pub struct WitnessMemory {
     /// The newest entry that was fetched. `None` while the witness looks for the start of a journal.
     head: Option<Entry>,
-    /// True once the witness has reached the end of the journal that it first found.
+    /// False while the witness reads entries that were written before it followed this journal.
     has_caught_up: bool,
+    /// The identity of the guard's history at its last start.
+    history: Option<Fingerprint>,
+    /// The keys of the acceptances that are in force.
+    acceptances: BTreeSet<Fingerprint>,
     /// The start of a silence that has exceeded its limit.
     stopped: Option<UnixSeconds>,
     /// The time and the description of a rewrite that nobody has acknowledged.
@@ -77,6 +98,7 @@ pub struct Witness {
     budget: DailyBudget,
     /// The time at which the journal last exceeded its allowance.
     overrun: Option<Time>,
+    rewrite_announced: Option<Time>,
     delivered: VecDeque<Fingerprint>,
 }
 
@@ -89,8 +111,19 @@ impl Witness {
             last_reply: Time(0),
             budget: DailyBudget::new(BYTES_PER_DAY),
             overrun: None,
+            rewrite_announced: None,
             delivered: VecDeque::new(),
         }
+    }
+
+    /// Creates a substitute. It may have been one long ago, and does not repeat what the others have announced since.
+    pub fn substitute(host: NodeId, memory: WitnessMemory) -> Witness {
+        Witness::new(host, WitnessMemory { head: None, has_caught_up: false, stopped: None, ..memory })
+    }
+
+    /// Returns true if the witness has something to tell, and must stay even if others have taken its place.
+    pub fn is_busy(&self) -> bool {
+        self.memory.rewritten.is_some() || !self.memory.undelivered.is_empty()
     }
 
     pub fn memory(&self) -> &WitnessMemory {
@@ -114,7 +147,9 @@ impl Witness {
         self.overrun.take_if(|last| now.since(*last) > Duration::from_secs(3600));
         match reply {
             JournalReply::Page(page) if is_chain(&page) => {
-                (self.silence, self.memory.stopped) = (Duration::ZERO, None);
+                // Otherwise a guard could be off nearly all the time, if it answered every other minute.
+                let rest = Duration(self.silence.0.saturating_sub(step.0 / RECOVERY_FACTOR));
+                self.silence = self.memory.stopped.take().map_or(rest, |_| Duration::ZERO);
                 return self.take(now, at, page);
             }
             // A restart of the node pauses the count, and does not reset it.
@@ -133,16 +168,20 @@ impl Witness {
     fn take(&mut self, now: Time, at: UnixSeconds, mut page: Vec<Entry>) -> Vec<Entry> {
         let is_last = page.len() < PAGE_ENTRIES;
         if let Some(head) = &self.memory.head {
-            if page.first() != Some(head) {
-                let text = format!(
+            let text = match page.first() {
+                Some(first) if first == head => None,
+                Some(first) if first.number > head.number => Some(format!(
+                    "the guard's journal has lost its entries up to {} before a witness could compare them",
+                    first.number - 1
+                )),
+                _ => Some(format!(
                     "the guard's journal was rewritten or replaced: its entry {} is gone",
                     head.number
-                );
-                if self.memory.rewritten.is_none() {
-                    self.announce(self.rewritten(at, &text));
-                    self.memory.rewritten = Some((at, text));
-                }
-                self.memory.head = None;
+                )),
+            };
+            if let Some(text) = text {
+                self.note_rewrite(now, at, text);
+                (self.memory.head, self.memory.has_caught_up) = (None, false);
                 return Vec::new();
             }
             page.remove(0);
@@ -154,17 +193,50 @@ impl Witness {
             return Vec::new();
         }
         self.budget.spend(now, page.iter().map(|entry| entry.record.bytes()).sum());
-        self.announce_acceptances(at, &page);
+        let mut accepted = Vec::new();
+        for entry in &page {
+            let memory = &mut self.memory;
+            match &entry.record.kind {
+                RecordKind::Start(history) => {
+                    let is_other =
+                        memory.history.replace(history.clone()).is_some_and(|last| last != *history);
+                    if is_other && memory.has_caught_up {
+                        self.note_rewrite(
+                            now,
+                            at,
+                            "the guard's history of files was deleted or replaced".into(),
+                        );
+                    }
+                }
+                RecordKind::Acceptance { key, .. } if !memory.acceptances.contains(key) => {
+                    memory
+                        .acceptances
+                        .extend((memory.acceptances.len() < MAX_KNOWN_ACCEPTANCES).then(|| key.clone()));
+                    accepted.extend(
+                        (memory.has_caught_up || at.0.abs_diff(entry.record.at.0) < RECENT_SECONDS)
+                            .then_some(entry),
+                    );
+                }
+                RecordKind::Withdrawal(key) => _ = memory.acceptances.remove(key),
+                _ => {}
+            }
+        }
+        self.announce_acceptances(&accepted);
         self.memory.head = page.last().cloned().or(self.memory.head.take());
         self.memory.has_caught_up |= is_last;
         page
     }
 
-    fn announce_acceptances(&mut self, at: UnixSeconds, page: &[Entry]) {
-        let accepted = Vec::from_iter(page.iter().filter(|Entry { record, .. }| {
-            let is_news = self.memory.has_caught_up || at.0.abs_diff(record.at.0) < RECENT_SECONDS;
-            is_news && matches!(record.kind, RecordKind::Acceptance(_))
-        }));
+    fn note_rewrite(&mut self, now: Time, at: UnixSeconds, text: String) {
+        let is_due = self.rewrite_announced.is_none_or(|last| now.since(last) >= REWRITE_NOTICE_INTERVAL);
+        if is_due || self.memory.rewritten.is_none() {
+            self.rewrite_announced = Some(now);
+            self.announce(self.rewritten(at, &text));
+        }
+        self.memory.rewritten = Some((at, text));
+    }
+
+    fn announce_acceptances(&mut self, accepted: &[&Entry]) {
         let Some(last) = accepted.last() else { return };
         let named = accepted.iter().take(MAX_NAMED_ACCEPTANCES);
         let mut lines = Vec::from_iter(named.map(|it| format!("{}: {}", it.record.path, it.record.text)));
@@ -173,7 +245,14 @@ impl Witness {
         let summary = format!("node {}: {}", self.host, lines.join("; "));
         let subject = Subject::new(ObjectType::Finding, format!("accepted-{}", last.hash().id()));
         let keys = accepted.iter().map(|entry| entry.hash().clone()).collect();
-        self.queue(Notice { keys, problem: Problem::new(Code::GuardOverruled, subject, summary) });
+        let mut problem = Problem::new(Code::GuardOverruled, subject, summary);
+        if accepted
+            .iter()
+            .any(|it| matches!(it.record.kind, RecordKind::Acceptance { is_critical: true, .. }))
+        {
+            problem.severity = Severity::Critical;
+        }
+        self.queue(Notice { keys, problem });
     }
 
     fn announce(&mut self, finding: GuardFinding) {
@@ -191,7 +270,7 @@ impl Witness {
         // A flood of acceptances must not displace a graver notice.
         let undelivered = &mut self.memory.undelivered;
         undelivered.push(notice);
-        undelivered.sort_by_key(|notice| core::cmp::Reverse(notice.problem.severity));
+        undelivered.sort_by_key(|notice| notice.problem.code == Code::GuardOverruled);
         undelivered.truncate(MAX_NOTICES);
     }
 
@@ -233,7 +312,7 @@ impl Witness {
 
     fn stopped(&self, since: UnixSeconds) -> GuardFinding {
         let advice =
-            "run `journalctl -u holdfast-guard` to see who stopped it, then `systemctl start holdfast-guard`";
+            "see `journalctl -u holdfast-guard`; the guard must run, and must be able to write its journal";
         self.finding(
             "guard-stopped",
             "the guard has not answered for 2 minutes, although the node is up",
@@ -283,8 +362,11 @@ pub fn overrulings(before: &AlarmRegistry, after: &AlarmRegistry) -> Vec<(Proble
     let notice = |id: String, summary| {
         Problem::new(Code::GuardOverruled, Subject::new(ObjectType::Finding, id), summary)
     };
-    let targets = || before.targets.values().map(|target| NotificationTarget::clone(target));
-    let lost = targets().filter_map(|old| {
+    // These changes silence critical alarms too, so even a target that takes only those is told.
+    let told =
+        |target: &NotificationTarget| NotificationTarget { min_severity: Severity::Info, ..target.clone() };
+    let targets = || before.targets.values().map(|target| told(target));
+    let lost = before.targets.values().filter_map(|old| {
         let what = match after.targets.get(&old.name) {
             None => "was removed".to_string(),
             Some(new) if new.kind != old.kind => "was replaced".to_string(),
@@ -295,7 +377,7 @@ pub fn overrulings(before: &AlarmRegistry, after: &AlarmRegistry) -> Vec<(Proble
         };
         let problem =
             notice(format!("target-{}", old.name), format!("the notification target {} {what}", old.name));
-        Some((problem, [NotificationTarget { min_severity: Severity::Info, ..old }].into()))
+        Some((problem, [told(old)].into()))
     });
     let muted = after.mutes.values().filter(|mute| {
         !before.mutes.contains_key(&mute.id)

@@ -34,14 +34,46 @@ fn new_witness() -> Witness {
 }
 
 #[test]
-fn the_next_two_nodes_are_the_witnesses() {
-    let of = |host, nodes: &[u16]| {
-        Vec::from_iter(witnesses_of(NodeId(host), nodes.iter().copied().map(NodeId)).iter().map(|it| it.0))
+fn new_nodes_displace_no_witness_and_substitutes_replace_those_that_are_down() {
+    let of = |host, last, down: &[u16]| {
+        let nodes = Vec::from_iter((1..=last).map(|id| (NodeId(id), !down.contains(&id))));
+        Vec::from_iter(witnesses_of(NodeId(host), &nodes).iter().map(|it| it.0))
     };
-    assert_eq!(
-        [of(4, &[1, 4, 7, 9]), of(7, &[1, 4, 7, 9]), of(2, &[1, 2]), of(1, &[1])],
-        [&[7, 9][..], &[9, 1], &[1], &[1]]
-    );
+    for last in 3..9 {
+        assert_eq!([1, 2, 3].map(|host| of(host, last, &[])), [[2, 3], [1, 3], [2, 1]]);
+    }
+    assert_eq!([of(4, 6, &[2, 3]), of(2, 2, &[]), of(1, 1, &[])], [&[3, 2, 1, 5][..], &[1], &[1]]);
+}
+
+#[test]
+fn a_guard_that_answers_only_now_and_then_counts_as_stopped() {
+    let mut witness = new_witness();
+    for second in (0..300).step_by(5) {
+        let reply = if second % 100 == 0 { JournalReply::Page(Vec::new()) } else { JournalReply::Silent };
+        witness.observe(at(second), UnixSeconds(second), true, reply);
+    }
+    assert_ne!(witness.undelivered(), []);
+}
+
+#[test]
+fn an_acceptance_is_announced_once_each_time_that_it_comes_into_force() {
+    let accepted = r#"{"00000000000000000000000000000000":
+        {"at": 0, "path": "/", "text": "", "reason": "", "is_critical": true, "version": 1, "covers": []}}"#;
+    let (accepted, none): (Accepted, _) = (serde_json::from_str(accepted).unwrap(), Accepted::new());
+    let (mut journal, mut witness) = (Vec::new(), new_witness());
+    fetch(&mut witness, 0, &journal);
+    // The guard restarts before each step. Once it finds that the entry has been dropped from its journal.
+    for (list, is_dropped, notices) in
+        [(&accepted, false, 1), (&accepted, true, 1), (&none, false, 1), (&accepted, false, 2)]
+    {
+        let records = JournalPolicy::new(if is_dropped { &[] } else { &journal })
+            .follow_acceptances(UnixSeconds(1), list);
+        assert_eq!(records.len(), 1);
+        extend(&mut journal, 1, &records[0]);
+        fetch(&mut witness, 5, &journal);
+        assert_eq!(witness.undelivered().len(), notices);
+    }
+    assert_eq!(witness.undelivered()[0].problem.severity, holdfast_alarm::Severity::Critical);
 }
 
 #[test]
@@ -82,11 +114,14 @@ fn a_shorter_forked_or_skipping_journal_is_a_rewrite_and_a_forged_page_is_silenc
 #[test]
 fn only_a_new_witness_skips_old_acceptances() {
     let (mut journal, mut witness) = (Vec::new(), new_witness());
-    let backdated = record(RecordKind::Acceptance(Fingerprint::of(&[])), "accepted");
-    extend(&mut journal, 300, &backdated);
+    let accept = |journal: &mut Vec<Entry>| {
+        let key = Fingerprint::of(&[&journal.len().to_le_bytes()]);
+        extend(journal, 1, &record(RecordKind::Acceptance { key, is_critical: false }, "backdated"));
+    };
+    (0..300).for_each(|_| accept(&mut journal));
     (0..3).for_each(|round| _ = fetch(&mut witness, round, &journal));
     assert_eq!(witness.undelivered(), []);
-    extend(&mut journal, 30, &backdated);
+    (0..30).for_each(|_| accept(&mut journal));
     fetch(&mut witness, 9, &journal);
     let [notice] = &witness.undelivered().to_vec()[..] else { panic!("one message has them all") };
     assert!(
@@ -126,7 +161,13 @@ fn a_rate_is_a_flood_after_a_minute_and_storage_or_routing_is_none() {
             .find_map(|second| Some((second, *meter.sample(at(second), sent(second)).first()?)))
     };
     fn udp(count: u64) -> SentCounters {
-        SentCounters { requests: count, transmits: count, udp_datagrams: count, ..SentCounters::default() }
+        SentCounters {
+            requests: count,
+            transmits: count,
+            udp_datagrams: count,
+            outbound: count,
+            ..SentCounters::default()
+        }
     }
     fn storage(second: u64) -> SentCounters {
         SentCounters { tcp_segments: 900_000 * second, udp_datagrams: 0, ..udp(90_000 * second) }
@@ -134,6 +175,7 @@ fn a_rate_is_a_flood_after_a_minute_and_storage_or_routing_is_none() {
     assert_eq!(first_flood(|second| udp(20_000 * second)), Some((60, Flood::Udp)));
     assert_eq!(first_flood(|second| udp(second / 30 * 9_000_000)), None, "bursts");
     assert_eq!(first_flood(storage), None);
+    assert_eq!(first_flood(|it| SentCounters { outbound: 0, ..udp(20_000 * it) }), None, "loopback");
     assert_eq!(
         first_flood(|it| SentCounters { transmits: 190_000 * it, forwarded: 100_000 * it, ..storage(it) }),
         None
@@ -143,7 +185,7 @@ fn a_rate_is_a_flood_after_a_minute_and_storage_or_routing_is_none() {
         Some((60, Flood::Raw))
     );
     assert_eq!(
-        first_flood(|it| SentCounters { requests: 20_000 * it, ..udp(0) }),
+        first_flood(|it| SentCounters { requests: 20_000 * it, outbound: 20_000 * it, ..udp(0) }),
         Some((60, Flood::Raw)),
         "Linux 6.1"
     );

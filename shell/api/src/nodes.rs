@@ -70,7 +70,7 @@ pub struct Guard {
     pub total: u32,
     /// The things that the guard cannot see, each with the reason.
     pub not_checked: Vec<String>,
-    /// The IDs of the nodes that keep a copy of the guard's journal.
+    /// The IDs of the running nodes that keep a copy of the guard's journal.
     pub witnesses: Vec<u16>,
 }
 

@@ -21,6 +21,8 @@ const MAX_FILES: usize = 32;
 struct State {
     name: String,
     memory: WitnessMemory,
+    /// The files that the witness has made, the oldest first. Other names in the folder must not make it delete any.
+    files: Vec<u64>,
 }
 
 /// The folder of one host's copy, which need not exist yet.
@@ -49,12 +51,15 @@ impl JournalCopy {
 
     /// Returns the host's name, and what the witness knew. Both are empty for a new copy.
     pub fn load(&self) -> io::Result<(String, WitnessMemory)> {
-        let State { name, memory } = match atomic::read_checked(&self.folder.join(STATE)) {
-            Ok(checked) => serde_json::from_str(&checked.content)?,
-            Err(CheckedError::Missing { .. }) => State::default(),
-            Err(error) => return Err(io::Error::other(error)),
-        };
-        Ok((name, memory))
+        self.state().map(|state| (state.name, state.memory))
+    }
+
+    fn state(&self) -> io::Result<State> {
+        match atomic::read_checked(&self.folder.join(STATE)) {
+            Ok(checked) => Ok(serde_json::from_str(&checked.content)?),
+            Err(CheckedError::Missing { .. }) => Ok(State::default()),
+            Err(error) => Err(io::Error::other(error)),
+        }
     }
 
     /// Stores new entries, and then the knowledge that includes them.
@@ -63,25 +68,28 @@ impl JournalCopy {
             DirBuilder::new().recursive(true).mode(0o700).create(&self.folder)?;
             self.folder.ancestors().skip(1).take(2).try_for_each(atomic::sync_dir)?;
         }
+        let mut files = self.state().unwrap_or_default().files;
         if !entries.is_empty() {
-            self.append(entries)?;
+            self.append(&mut files, entries)?;
         }
-        let state = State { name: name.into(), memory: memory.clone() };
-        atomic::write_checked(&self.folder.join(STATE), &serde_json::to_string(&state)?, PRIVATE)
+        let surplus = Vec::from_iter(files.drain(..files.len().saturating_sub(MAX_FILES)));
+        let state = State { name: name.into(), memory: memory.clone(), files };
+        atomic::write_checked(&self.folder.join(STATE), &serde_json::to_string(&state)?, PRIVATE)?;
+        surplus.into_iter().try_for_each(|old| fs::remove_file(self.folder.join(file_name(old))))
     }
 
-    fn append(&self, entries: &[Entry]) -> io::Result<()> {
-        let files = numbers(&self.folder, ".jsonl")?;
-        let newest = files.last().copied().unwrap_or(1);
-        let mut file = open(&self.folder, &file_name(newest))?;
-        if file.metadata()?.len() >= FILE_BYTES {
-            file = open(&self.folder, &file_name(newest + 1))?;
-            files
-                .iter()
-                .rev()
-                .skip(MAX_FILES - 1)
-                .try_for_each(|old| fs::remove_file(self.folder.join(file_name(*old))))?;
-        }
+    fn append(&self, files: &mut Vec<u64>, entries: &[Entry]) -> io::Result<()> {
+        let newest = files.last().map(|number| open(&self.folder, &file_name(*number))).transpose()?;
+        let mut file = match newest.filter(|file| file.metadata().is_ok_and(|about| about.len() < FILE_BYTES))
+        {
+            Some(file) => file,
+            None => {
+                let (taken, first) =
+                    (numbers(&self.folder, ".jsonl")?, files.last().map_or(1, |last| last + 1));
+                let free = (first..).find(|number| !taken.contains(number)).unwrap_or(first);
+                open(&self.folder, &file_name(*files.push_mut(free)))?
+            }
+        };
         // A power cut may have torn the last line.
         let mut last = [b'\n'];
         file.read_at(&mut last, file.metadata()?.len().saturating_sub(1))?;
@@ -94,7 +102,10 @@ impl JournalCopy {
         // Entries are fetched twice after a rewrite, and after a power cut of the witness.
         let (mut seen, mut damaged) = (BTreeSet::new(), 0);
         for number in numbers(&self.folder, ".jsonl")? {
-            let bytes = fs::read(self.folder.join(file_name(number)))?;
+            let path = self.folder.join(file_name(number));
+            let is_own =
+                fs::metadata(&path).is_ok_and(|about| about.is_file() && about.len() < 4 * FILE_BYTES);
+            let bytes = if is_own { fs::read(path)? } else { Vec::new() };
             for line in bytes.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
                 match decode(line) {
                     Some(entry) if seen.insert(entry.hash().clone()) => visit(entry),
@@ -129,7 +140,7 @@ mod tests {
     use holdfast_types::UnixSeconds;
 
     #[test]
-    fn a_copy_survives_a_torn_line_and_lists_each_entry_once() {
+    fn a_copy_survives_a_torn_line_and_foreign_names_and_lists_each_entry_once() {
         let data = tempfile::tempdir().unwrap();
         let (copy, memory) = (JournalCopy::new(data.path(), NodeId(2)), WitnessMemory::default());
         let record = Record::new(RecordKind::Guard, UnixSeconds(1), "/", "started");
@@ -137,6 +148,8 @@ mod tests {
         let both = [first.clone(), Entry::after(Some(&first), record)];
         copy.store("b", &both[..1], &memory).unwrap();
         open(&copy.folder, &file_name(1)).unwrap().write_all(b"{\"num").unwrap();
+        (2..99).for_each(|number| fs::create_dir(copy.folder.join(file_name(number))).unwrap());
+        fs::File::create(copy.folder.join(file_name(99))).unwrap().set_len(1 << 30).unwrap();
         copy.store("b", &[both[1].clone(), first], &memory).unwrap();
         let mut read = Vec::new();
         assert_eq!(JournalCopy::all(data.path()).unwrap()[0].read(|entry| read.push(entry)).unwrap(), 1);

@@ -26,7 +26,7 @@ pub fn command() -> Command {
         .arg(state.help(format!(
             "The guard's history [default: ${STATE_VARIABLE} or {DEFAULT_STATE}; none with a ROOT]"
         )))
-        .args(NODE_OPTIONS.map(|(id, long)| Arg::new(id).long(long).global(true).hide(true)))
+        .args(NODE_OPTIONS.map(|(id, long)| path(id, "VALUE").long(long).global(true).hide(true)))
         .subcommands([check(), changes(), restore(), accept(), quarantine(), baseline(), watch(), repair()])
 }
 

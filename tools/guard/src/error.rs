@@ -81,11 +81,13 @@ pub enum Error {
     #[error("nothing is in quarantine under the ID {0}; `holdfast guard quarantine` lists what is")]
     NotQuarantined(String),
     #[error(
-        "{path} has changed since the quarantine, so nothing was undone; its earlier state is in {kept}. Move {path} away, and try again"
+        "{path} or its folder has changed since the quarantine, so nothing was undone; its earlier state is in {kept}. Take from that what you need, move it out of the quarantine, and try again"
     )]
     UndoConflict { path: HostPath, kept: PathBuf },
     #[error("the quarantine is undone only in part: {source}{}. Run --undo again", write_hint(source))]
     Undo { source: io::Error },
+    #[error("{0} is about the guard itself, and cannot be accepted; remove its cause, or mute its alarm")]
+    NotAcceptable(String),
     #[error("--reason is empty; say why the change is intended")]
     NoReason,
 }

@@ -20,6 +20,8 @@ const MAX_PARENTS: usize = 24;
 /// Maximum number of one process's descriptors that are looked at.
 const MAX_DESCRIPTORS: usize = 4096;
 const MAX_ARGUMENT_BYTES: u64 = 4096;
+/// The path that stands for one which is too long to read.
+pub const UNNAMED: &str = "/...";
 const LISTEN: &str = "0A";
 
 /// The identity of a process. IDs are reused, but not within one tick.
@@ -99,9 +101,13 @@ pub fn ancestry(pid: u32) -> impl Iterator<Item = Stat> {
     successors(stat(pid), |child| stat(child.parent)).take(MAX_PARENTS)
 }
 
-/// Returns the folder of a thread that still runs. The process's own is empty once its first thread has exited.
+/// Returns the folder of a thread that still runs, and its program. The process's own folder is empty once its first
+/// thread has exited.
 pub fn folder(pid: u32) -> Option<(PathBuf, PathBuf)> {
-    let with_program = |folder: PathBuf| Some((fs::read_link(folder.join("exe")).ok()?, folder));
+    let with_program = |folder: PathBuf| match fs::read_link(folder.join("exe")) {
+        Err(error) if error.raw_os_error() == Some(libc::ENAMETOOLONG) => Some((UNNAMED.into(), folder)),
+        link => Some((link.ok()?, folder)),
+    };
     let of_thread = || {
         // The count of links is 2, and one more for each thread.
         fs::metadata(path(pid, "task")).ok().filter(|about| about.nlink() > 3)?;
@@ -131,6 +137,20 @@ pub fn cgroup(pid: u32) -> Option<String> {
     Some(escape(lines.split(|byte| *byte == b'\n').find_map(|line| line.strip_prefix(b"0::"))?))
 }
 
+/// Returns the folder in which the unified hierarchy of control groups is mounted.
+pub fn hierarchy() -> Option<&'static Path> {
+    ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"]
+        .map(Path::new)
+        .into_iter()
+        .find(|path| path.join("cgroup.controllers").exists())
+}
+
+/// Returns true if a process is in the same namespace as the guard. `kind` is a name such as `pid`.
+pub fn shares_namespace(folder: &Path, kind: &str) -> bool {
+    let namespace = |folder: &Path| fs::read_link(folder.join("ns").join(kind)).ok();
+    namespace(folder) == namespace(Path::new("/proc/self"))
+}
+
 /// Returns a program's path as a lineage has it.
 pub fn program(path: &[u8]) -> String {
     escape(&path[..path.len().min(MAX_PROGRAM_BYTES)])
@@ -149,8 +169,8 @@ pub fn author(pid: u32) -> Author {
     Author { certainty: Certainty::Seen, processes: ancestry(pid).map(|stat| stat.process()).collect() }
 }
 
-/// Returns the network sockets of the process with this folder.
-pub fn sockets(folder: &Path) -> Vec<Socket> {
+/// Returns the network sockets of the process with this folder. The flag is true if the list is complete.
+pub fn sockets(folder: &Path) -> (Vec<Socket>, bool) {
     let socket = |descriptor: u32| {
         let link = folder.join(format!("fd/{descriptor}"));
         let inode =
@@ -164,7 +184,8 @@ pub fn sockets(folder: &Path) -> Vec<Socket> {
         };
         Some(Socket { descriptor, inode, protocol })
     };
-    numbers_in(&folder.join("fd")).take(MAX_DESCRIPTORS).filter_map(socket).collect()
+    let mut descriptors = numbers_in(&folder.join("fd"));
+    (descriptors.by_ref().take(MAX_DESCRIPTORS).filter_map(socket).collect(), descriptors.next().is_none())
 }
 
 /// Returns the lines of one table of this network namespace, such as `udp6`.

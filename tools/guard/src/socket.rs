@@ -43,8 +43,8 @@ impl Published {
         (answers.summary, answers.activity) = (summary.bounded(), activity);
     }
 
-    pub fn set_journal(&self, journal: Journal) {
-        self.lock().journal = Some(journal);
+    pub fn set_journal(&self, journal: Option<Journal>) {
+        self.lock().journal = journal;
     }
 
     /// Declares that the guard is at work.

@@ -8,7 +8,7 @@ use crate::path::{HostPath, escape, unescape};
 use crate::tree::{HostFile, MAX_CONTENT_BYTES, sha256};
 use crate::{exposure, inventory};
 use holdfast_atomic::{self as atomic, CheckedError, PRIVATE};
-use holdfast_guard_core::{Accepted, FileHistory, FileState, LinkLog};
+use holdfast_guard_core::{Accepted, FileHistory, FileState, Fingerprint, LinkLog};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-const FORMAT: u32 = 2;
+const FORMAT: u32 = 3;
 const HOST: &str = "host.json";
 const ACCEPTED: &str = "accepted.json";
 const LINKS: &str = "links.json";
@@ -40,6 +40,8 @@ struct Baseline {
     root: String,
     /// The state folder's own path. If it differs, the folder was mounted or copied from elsewhere.
     folder: String,
+    /// A value that every new history gets anew, so that the witnesses notice one. Missing in older formats.
+    identity: Option<Fingerprint>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -115,6 +117,10 @@ impl State {
         Ok(self.baseline()?.is_some())
     }
 
+    pub fn identity(&self) -> Option<Fingerprint> {
+        self.baseline().ok()??.identity
+    }
+
     /// Returns the root of the tree that the history is of. Fails if the folder is not where it was made, because
     /// that path would then name another host's files.
     pub fn root(&self) -> Result<Option<PathBuf>, Error> {
@@ -128,7 +134,10 @@ impl State {
 
     /// Flushes the first histories, and marks the baseline as complete.
     pub fn set_root(&self, root: &Path) -> io::Result<()> {
-        let baseline = Baseline { format: FORMAT, root: real_path(root)?, folder: real_path(&self.0)? };
+        let new = || Fingerprint::of(&[format!("{:?}", std::time::SystemTime::now()).as_bytes()]);
+        let identity = Some(self.identity().unwrap_or_else(new));
+        let baseline =
+            Baseline { format: FORMAT, root: real_path(root)?, folder: real_path(&self.0)?, identity };
         rustix::fs::syncfs(File::open(&self.0)?)?;
         save(&self.0.join(HOST), &baseline)
     }

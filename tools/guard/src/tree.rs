@@ -110,6 +110,13 @@ impl Tree {
         self.attempt(path, Root::metadata)
     }
 
+    /// Returns the owner of a file, or of a symbolic link itself.
+    pub fn owner(&self, path: &HostPath) -> Option<u32> {
+        let about =
+            self.attempt(path, |root, path| root.open(path, OFlags::PATH | OFlags::NOFOLLOW)?.metadata());
+        Some(about.ok()??.uid())
+    }
+
     pub fn is_folder(&self, path: &HostPath) -> io::Result<bool> {
         match self.metadata(path) {
             Err(error) if is_no_file(&error) => Ok(false),

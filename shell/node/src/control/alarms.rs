@@ -23,7 +23,7 @@ use holdfast_alarm::{
 use holdfast_cluster::{ClusterMap, Command};
 use holdfast_health::{HostFacts, SegmentHealth, SpaceHistory};
 use holdfast_types::{Growing, NodeId, UnixSeconds};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -251,17 +251,27 @@ impl Notifier {
     }
 }
 
-/// Sends a witness's notice, whatever the registry says. Returns false if it is for some target, and none took it.
-pub(super) async fn send_notice(shared: &Shared, targets: &[NotificationTarget], problem: &Problem) -> bool {
+/// Sends a witness's notice to the targets that are not in `told`, whatever the registry says, and adds those that take
+/// it. Returns true if all have it now.
+pub(super) async fn send_notice(
+    shared: &Shared,
+    targets: &[NotificationTarget],
+    problem: &Problem,
+    told: &mut BTreeSet<String>,
+) -> bool {
     let alarms = vec![Alarm::new(0, problem.clone(), unix_seconds())];
     let message = Message { kind: MessageKind::Notice, alarms, effects: Vec::new() };
     let send = async |target: &NotificationTarget| {
         let sent = send::send(shared, &target.kind, &message).await;
-        sent.inspect_err(|why| tracing::warn!(target = target.name, why, "cannot deliver a notice")).is_ok()
+        sent.inspect_err(|why| tracing::warn!(target = target.name, why, "cannot deliver a notice")).ok()?;
+        Some(target.name.clone())
     };
-    let sent =
-        join_all(targets.iter().filter(|target| problem.severity >= target.min_severity).map(send)).await;
-    sent.is_empty() || sent.contains(&true)
+    let due = targets
+        .iter()
+        .filter(|target| problem.severity >= target.min_severity && !told.contains(&target.name));
+    let sent = join_all(due.map(send)).await;
+    told.extend(sent.iter().flatten().cloned());
+    !sent.contains(&None)
 }
 
 /// Filters `message` to the alarms of at least `min_severity`. Returns `None` if nothing remains to be

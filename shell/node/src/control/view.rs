@@ -62,7 +62,7 @@ pub fn node(
 
 fn guard(map: &ClusterMap, host: NodeId, summary: &holdfast_alarm::GuardSummary) -> api_nodes::Guard {
     let witnessed = holdfast_health::witness_findings(map, host);
-    let witnesses = holdfast_guard_core::witnesses_of(host, map.nodes.keys().copied());
+    let witnesses = super::guard::running_witnesses(map, host);
     let findings =
         witnessed.iter().copied().chain(&summary.findings).cloned().map(|finding| api_nodes::HostFinding {
             id: finding.id,

@@ -118,6 +118,7 @@ fn a_key_in_a_new_home_folder_has_an_author() {
     until("the account is recorded", LIMIT, || !tree.changes("/etc/passwd").is_empty());
     tree.shell("mkdir srv/bob/.ssh; echo ssh-ed25519 AAAAinert a@b | tee srv/bob/.ssh/authorized_keys");
     let key = tree.wait_finding("access-unexplained", "/srv/bob/.ssh/authorized_keys");
+    assert!(!tree.json(&["changes", "--diff"]).to_string().contains("AAAAinert"));
     assert!(
         key["text"].to_string().contains("a@b may log in as bob")
             && lineage(&key["author"]).contains("sh < "),

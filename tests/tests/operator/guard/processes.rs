@@ -103,6 +103,59 @@ fn hidden_programs_and_listeners_are_found_and_packaged_or_upgraded_ones_are_not
 }
 
 #[test]
+fn neither_a_long_path_nor_many_files_nor_a_forged_command_line_hides_a_process() {
+    isolated(|| {
+        let tree = tree_with_programs();
+        ["/tmp/x", "/opt/many"].iter().for_each(|path| plant(&tree, path));
+        let python = |code: &str| {
+            format!(
+                "exec python3 -c \"import os, resource, socket; code = open('tmp/x', 'rb').read()\n{code}\""
+            )
+        };
+        let serve = format!(
+            "s = socket.create_server(('', 0)); s.set_inheritable(True); script = '{}/usr/bin/serve'",
+            tree.root.display()
+        );
+        let service = ["/sys/fs/cgroup/unified", "/sys/fs/cgroup"]
+            .into_iter()
+            .find(|it| std::path::Path::new(it).join("cgroup.procs").exists());
+        let service = format!(
+            "{}/system.slice/holdfast-test-{}.service",
+            service.expect("cgroup v2"),
+            std::process::id()
+        );
+        std::fs::create_dir_all(&service).expect("root may make a control group");
+        let running = [
+            python("os.chroot('.')\nfor _ in range(20): os.mkdir('d' * 250); os.chdir('d' * 250)
+open('x', 'wb').write(code); os.chmod('x', 0o755); os.execv('x', ['sleep', '600'])"),
+            python("resource.setrlimit(resource.RLIMIT_NOFILE, (4200, 4200))\nfor n in range(3, 4150): os.dup2(0, n)
+os.execv('opt/many', ['sleep', '600'])"),
+            python(&format!("{serve}; c = socket.create_connection(('127.0.0.1', s.getsockname()[1])); os.dup2(c.fileno(), 0)
+os.execv('usr/bin/sh', ['sh', script])")),
+            python(&format!("{serve}; os.execv('usr/bin/sh', ['sh', '-o', 'noglob', script])")),
+            format!("echo $$ >{service}/cgroup.procs; exec usr/bin/nc -l -p 4001"),
+            // No process of this program gets older than a second.
+            "while :; do touch tmp/x; (exec -a sleep tmp/x 1); done".into(),
+        ]
+        .map(|script| start(&tree, &script));
+        let expected = [
+            "/... a program runs whose path is too long to read",
+            "/opt/many a program runs that no package has shipped, as root; it has too many open files",
+            "/tmp/x a program runs from a temporary folder",
+            "/usr/bin/sh a shell or interpreter runs",
+        ];
+        let is_whole =
+            |found: &Vec<String>| expected.iter().all(|line| found.iter().any(|it| it.contains(line)));
+        let found = wait_for("all are found", LIMIT, || {
+            Some(tree.findings().iter().map(brief).collect()).filter(is_whole)
+        });
+        drop(running);
+        std::fs::remove_dir(&service).expect("the group is empty");
+        assert_eq!(found.len(), expected.len(), "{found:#?}");
+    });
+}
+
+#[test]
 #[ignore = "a flood must last a minute: ./x guard"]
 fn a_flood_is_reported_with_its_sender() {
     isolated(|| {

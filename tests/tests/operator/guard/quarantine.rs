@@ -129,18 +129,78 @@ fn a_deleted_program_is_kept_and_the_callers_session_is_never_frozen() {
     assert!(kept.filter_map(|file| fs::read(file.path()).ok()).any(|kept| kept == content));
     assert!(cgroup(hidden.0.id()).contains(&id));
     assert_eq!(tree.wait_finding("process-unexplained", "/tmp/gone")["level"], "note");
-    tree.json(&["quarantine", &id, "--undo"]);
+
+    plant(&tree, "/tmp/gone");
+    let _again = start(&tree, "exec -a sh tmp/gone -c '/bin/rm tmp/gone; read line'");
+    until("the program is back", LIMIT, || tree.findings().iter().any(|it| it["id"] == id.as_str()));
+    tree.json(&["quarantine", &id, "--yes"]);
+    (0..2).for_each(|_| assert_eq!(tree.json(&["quarantine", &id, "--undo"])["thawed"]["processes"], 1));
 }
 
 #[test]
-fn a_users_job_takes_none_of_roots_files_with_it() {
+fn a_users_job_or_link_takes_none_of_roots_files_with_it() {
     let tree = GuardedTree::new();
     let table = "/var/spool/cron/crontabs/eve";
     tree.write("/etc/passwd", "root:x:0:0::/:/bin/sh\neve:x:1000:1000::/srv/eve:/bin/sh\n");
     tree.write(table, "@daily /opt/database; /srv/eve/own\n");
+    tree.write("/opt/start", "/opt/database\n");
     ["/opt/database", "/srv/eve/own"].iter().for_each(|path| tree.write(path, "#!/bin/sh\n"));
-    tree.shell("chmod 755 opt/database srv/eve/own; chown -R 1000 srv/eve var/spool/cron/crontabs/eve");
+    tree.shell("chmod 755 opt/database srv/eve/own; ln -s /opt/start srv/eve/.bashrc; chown -hR 1000 srv/eve var/spool/cron/crontabs/eve");
     tree.baseline();
-    tree.json(&["quarantine", &id_of(&tree, "autostart-unexplained", table), "--yes"]);
-    assert_eq!(tree.shell("find opt srv -type f"), "opt/database\n");
+    let job = |path| id_of(&tree, "autostart-unexplained", path);
+    assert!(tree.refused(&["quarantine", &job("/opt/database"), "--yes"]).contains("is not theirs"));
+    let id = job(table);
+    [&id, &job("/srv/eve/.bashrc")].iter().for_each(|id| _ = tree.json(&["quarantine", id, "--yes"]));
+    assert_eq!(tree.shell("find opt srv ! -type d | sort"), "opt/database\nopt/start\n");
+
+    // Neither another owner's copy, nor a new mode, nor a removal is taken for the state that the quarantine left.
+    let kept = format!("{}/quarantine/1/file-2", tree.state.display());
+    for (change, back) in [
+        (format!("cp -p {kept} srv/eve/own; chown 1001 srv/eve/own"), "rm srv/eve/own".into()),
+        (format!("chmod g+w .{table}"), format!("chmod g-w .{table}")),
+        (format!("mv .{table} away"), format!("mv away .{table}")),
+        ("mv srv/eve away".into(), "mv away srv/eve".into()),
+    ] {
+        tree.shell(&change);
+        assert!(tree.refused(&["quarantine", &id, "--undo"]).contains("nothing was undone"), "{change}");
+        tree.shell(&back);
+    }
+    tree.json(&["quarantine", &id, "--undo"]);
+}
+
+#[test]
+fn nothing_that_was_accepted_is_taken() {
+    isolated(|| {
+        let tree = tree_with_programs();
+        let (keys, ours) = ("/.ssh/authorized_keys", "@daily root /bin/ours\n");
+        let add =
+            |path: &str, content: &str| tree.write(path, [&tree.read(path), content.as_bytes()].concat());
+        tree.write("/etc/cron.d/jobs", ours);
+        tree.write("/srv/keys", "ssh-ed25519 AAAAours a@b\n");
+        tree.shell("mkdir .ssh; ln -s /srv/keys .ssh/authorized_keys");
+        plant(&tree, "/opt/server");
+        let first = start(&tree, "exec -a nc opt/server -l -p 4444");
+        for (code, path) in [
+            ("listener-unexplained", "/opt/server"),
+            ("access-unexplained", keys),
+            ("autostart-unexplained", "/etc/cron.d/jobs"),
+        ] {
+            tree.json(&["accept", &id_of(&tree, code, path), "--reason", "ours"]);
+        }
+
+        let second = start(&tree, "exec -a nc opt/server -l -p 4445");
+        add("/srv/keys", "ssh-ed25519 AAAAother c@d\n");
+        tree.write("/etc/cron.d/jobs", ["@daily root /bin/other # \\\n", ours].concat());
+        assert!(
+            tree.refused(&["quarantine", &id_of(&tree, "access-unexplained", keys), "--yes"])
+                .contains("edit that file")
+        );
+        tree.json(&["quarantine", &id_of(&tree, "autostart-unexplained", "/etc/cron.d/jobs"), "--yes"]);
+        assert_eq!(tree.read("/etc/cron.d/jobs"), ours.as_bytes());
+        let id = id_of(&tree, "listener-unexplained", "/opt/server");
+        tree.json(&["quarantine", &id, "--yes"]);
+        let frozen = [&first, &second].map(|it| cgroup(it.0.id()).contains(&id));
+        assert_eq!((frozen, tree.path("/opt/server").exists()), ([false, true], true));
+        tree.json(&["quarantine", &id, "--undo"]);
+    });
 }

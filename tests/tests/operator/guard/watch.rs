@@ -7,7 +7,6 @@ use holdfast_tests::process::ChildGuard;
 use holdfast_tests::small_fs::SmallFs;
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::{succeed, until};
-use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
 
 const JOB: &str = "autostart-unexplained";
@@ -179,11 +178,7 @@ fn a_frozen_state_disk_delays_no_finding_and_shows_as_silence() {
         let mut freeze = freeze.stdin(Stdio::piped()).spawn().expect("sh runs");
         until("the disk is frozen", LIMIT, || tree.folder().join("disk.frozen").exists());
         tree.write(CRONTAB, FOREIGN_LINE);
-        let summary = || {
-            let mut stream = UnixStream::connect(&tree.socket).expect("it listens");
-            std::io::Write::write_all(&mut stream, b"\"summary\"\n").expect("it reads");
-            std::io::read_to_string(stream).expect("text")
-        };
+        let summary = || tree.ask("\"summary\"");
         until("the finding is published", LIMIT, || summary().contains("cron.sh"));
         until("the guard stops answering", LIMIT, || summary().is_empty());
         drop(freeze.stdin.take());

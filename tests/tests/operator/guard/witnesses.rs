@@ -29,7 +29,7 @@ fn senders(web: &WebServer, words: &str) -> Vec<usize> {
 }
 
 fn witnesses(host: usize) -> [usize; 2] {
-    [host % 3 + 1, (host + 1) % 3 + 1]
+    [[2, 3], [1, 3], [2, 1]][host - 1]
 }
 
 fn wait_copied(cluster: &Cluster, host: usize, words: &str) {
@@ -58,8 +58,9 @@ fn root_on_the_leader_can_neither_accept_nor_erase_nor_mute_unnoticed() {
     until("the acceptance is announced", LIMIT, || senders(&web, "nothing to see").contains(&first));
     wait_copied(&cluster, leader, "nothing to see");
 
+    cluster.cli(1, &["alarm", "target", "webhook", "night", &web.url(), "--min-severity", "critical"]);
     cluster.cli(leader, &["alarm", "mute", "--for", "1h", "--reason", "hush"]);
-    until("the mute is announced by two nodes", LIMIT, || senders(&web, "hush").len() == 2);
+    until("two nodes announce the mute to both targets", LIMIT, || senders(&web, "hush").len() == 4);
     tree.signal("TERM");
     tree.shell("sed -i /crontab/d ../state/journal.jsonl");
     let began = Instant::now();
@@ -102,6 +103,24 @@ fn the_second_witness_remembers_across_its_restart_and_notifies_while_the_first_
     tree.watch();
     cluster.spawn(3);
     until("the loss is announced", LIMIT, || senders(&web, "journal was rewritten") == [3]);
+}
+
+#[test]
+fn a_new_history_beside_the_old_journal_is_announced() {
+    let (cluster, web) = start();
+    let mut tree = guard_of(&cluster, 1);
+    wait_copied(&cluster, 1, "the guard started");
+    tree.signal("TERM");
+    tree.shell("rm -r ../state/files ../state/host.json*");
+    tree.baseline();
+    tree.watch();
+    until("the loss is announced", LIMIT, || !senders(&web, "history of files was deleted").is_empty());
+
+    let mut read = tree.command(&["changes", "--host", "1"]);
+    assert!(read.env("HOLDFAST_DIR", cluster.dir(2)).output().expect("holdfast runs").status.success());
+    // A guard that cannot reach its journal must not serve the old one.
+    tree.shell("ln -s . ../state/folder; mv -T ../state/folder ../state/journal.jsonl");
+    until("the guard serves nothing", LIMIT, || tree.ask(r#"{"journal":{"from":0}}"#).is_empty());
 }
 
 /// The journal lies on a real ext4, on a device that loses its cache.
@@ -152,7 +171,9 @@ fn a_stopped_guard_is_reported_also_on_the_leader_and_a_host_without_power_is_no
     let web = WebServer::start(cluster.address(1));
     cluster.cli(1, &["alarm", "target", "webhook", "pager", &web.url()]);
     let leader = cluster.leader();
-    let (first, hanging, dead) = (leader % 5 + 1, (leader + 1) % 5 + 1, (leader + 3) % 5 + 1);
+    let first = if leader == 1 { 2 } else { leader - 1 };
+    let others = Vec::from_iter((1..=5).filter(|node| ![leader, first].contains(node)));
+    let (hanging, dead) = (others[0], others[1]);
     let mut trees = [leader, hanging, dead].map(|node| guard_of(&cluster, node));
     for node in [leader, hanging, dead] {
         until("the cluster knows the guard", LIMIT, || {

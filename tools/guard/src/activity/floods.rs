@@ -16,10 +16,11 @@ use std::{fs, io};
 const FINDING_SECONDS: u64 = 24 * 3600;
 /// Interval between two searches for the sender of one flood.
 const SEARCH_SECONDS: u64 = 60;
+const SENT_PACKETS_COLUMN: usize = 9;
 const MAX_FLOODS: usize = 10;
 /// Time for which the processes with such sockets are timed, and the ticks that a sender needs in it at least.
 const TIMING: Duration = Duration::from_secs(2);
-const MIN_SENDER_TICKS: u64 = 3;
+const MIN_SENDER_TICKS: u64 = 10;
 
 /// The recent floods.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -82,7 +83,7 @@ fn busiest_holder(flood: Flood) -> Option<u32> {
         Flood::Connections => Protocol::Tcp,
     };
     let holds = |pid: &u32| {
-        let sockets = proc::folder(*pid).map(|(folder, _)| proc::sockets(&folder)).unwrap_or_default();
+        let sockets = proc::folder(*pid).map(|(folder, _)| proc::sockets(&folder).0).unwrap_or_default();
         sockets.iter().any(|socket| socket.protocol == protocol)
     };
     let holders = Vec::from_iter(proc::pids().filter(holds).filter_map(proc::stat));
@@ -111,7 +112,13 @@ fn counters() -> io::Result<SentCounters> {
         *all.entry(name).or_default() += value.trim().parse().unwrap_or(0);
     }
     let total = |name: &str| all.get(name).copied().unwrap_or(0);
+    let interfaces = String::from_utf8_lossy(&fs::read("/proc/self/net/dev")?).into_owned();
+    let real =
+        interfaces.lines().filter_map(|line| line.split_once(':')).filter(|(name, _)| name.trim() != "lo");
     Ok(SentCounters {
+        outbound: real
+            .filter_map(|(_, counts)| counts.split_whitespace().nth(SENT_PACKETS_COLUMN)?.parse::<u64>().ok())
+            .sum(),
         requests: total("IpOutRequests"),
         transmits: total("IpOutTransmits"),
         forwarded: total("IpForwDatagrams"),

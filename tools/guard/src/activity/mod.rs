@@ -20,10 +20,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Maximum number of findings about the processes of one user, who can start any number.
+/// Maximum number of findings about the processes of one user, and of their programs that one survey hashes, who can start any number.
 const MAX_PER_USER: usize = 20;
-/// Maximum number of one finding's processes that are listed.
-const MAX_PROCESSES: usize = 100;
 
 /// The knowledge about the host that a survey needs.
 pub struct Request {
@@ -38,9 +36,16 @@ pub struct Request {
 pub struct Suspect {
     pub condition: Condition,
     pub origin: Origin,
-    pub processes: Vec<ProcessId>,
+    pub processes: BTreeSet<ProcessId>,
     /// True until the table of processes has named the author.
     needs_author: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct SeenProgram {
+    /// The first of the surveys that have all seen it, in seconds since boot.
+    since: u64,
+    hash: Option<(FileId, String)>,
 }
 
 /// The result of a survey, from which the next one starts. `check` starts from the watching guard's.
@@ -51,9 +56,8 @@ pub struct Activity {
     /// The finding about events that the watching guard keeps losing.
     pub losses: Option<Condition>,
     pub not_checked: Vec<String>,
-    /// The unexplained programs that ran at the last survey: the second of their first sight, and their hash.
-    #[serde(skip)]
-    seen: BTreeMap<FileId, (u64, Option<String>)>,
+    /// The unexplained programs that ran at the last survey, by device and inode.
+    seen: BTreeMap<String, SeenProgram>,
 }
 
 impl Activity {
@@ -93,6 +97,7 @@ pub fn survey(root: &Root, request: &Request, mut last: Activity) -> Activity {
     let is_known = |id: ProcessId| last.suspects.iter().any(|suspect| suspect.processes.contains(&id));
     let ports = LazyCell::new(reachable_ports);
     let uptime = clock_gettime(ClockId::Boottime).tv_sec as u64;
+    let mut hashed = BTreeMap::<u32, usize>::new();
     for pid in proc::pids() {
         root.step();
         let Some(program) = programs.of(pid) else { continue };
@@ -107,38 +112,51 @@ pub fn survey(root: &Root, request: &Request, mut last: Activity) -> Activity {
             quarantine: None,
         };
         if origin == Origin::Interpreter {
-            if process.listeners.is_empty() || programs.runs_explained_script(&program) {
+            let is_explained = || programs.is_service(&program) || programs.runs_explained_script(&program);
+            if process.listeners.is_empty() || !process.listeners.contains(&Listener::Input) && is_explained()
+            {
                 continue;
             }
         } else {
-            let is_crowded = activity.is_crowded(uid);
-            let before = last.seen.get(&program.file).cloned().unwrap_or((uptime, None));
-            let (first, hash) = activity.seen.entry(program.file).or_insert(before);
+            let key = format!("{} {} {uid}", program.file.0, program.file.1);
+            let before = last.seen.get(&key).cloned().unwrap_or(SeenProgram { since: uptime, hash: None });
+            let seen = activity.seen.entry(key).or_insert(before);
             // A program that forks again and again has no old process.
-            process.age_seconds = process.age_seconds.max(uptime - *first);
-            if process.fact().is_some() && (hash.is_some() || !is_crowded) {
-                process.program.clone_from(hash.get_or_insert_with(|| programs.hash(&program)));
+            process.age_seconds = process.age_seconds.max(uptime.saturating_sub(seen.since));
+            if process.fact().is_none() {
+                continue;
             }
+            seen.hash.take_if(|(file, _)| *file != program.file);
+            let hashed = hashed.entry(uid).or_default();
+            *hashed += usize::from(seen.hash.is_none());
+            if seen.hash.is_none() && *hashed > MAX_PER_USER {
+                activity.note_crowd(uid);
+                continue;
+            }
+            process
+                .program
+                .clone_from(&seen.hash.get_or_insert_with(|| (program.file, programs.hash(&program, uid))).1);
         }
         process.quarantine = quarantine::holder_of(pid);
         activity.add(&process, stat.id, &program.path, &last);
     }
-    Activity { losses: last.losses, ..activity }
+    activity
 }
 
 impl Activity {
-    fn is_crowded(&self, uid: u32) -> bool {
-        self.suspects.iter().filter(|suspect| suspect.condition.owner == uid).count() >= MAX_PER_USER
+    fn note_crowd(&mut self, uid: u32) {
+        let line = format!("some processes of user {uid}: there are too many without an explanation");
+        self.not_checked.extend((!self.not_checked.contains(&line)).then_some(line));
     }
 
     fn add(&mut self, process: &ObservedProcess, id: ProcessId, path: &HostPath, last: &Activity) {
         let Some(fact) = process.fact() else { return };
         let is_same = |other: &Suspect| other.condition.fact == fact;
         if let Some(same) = self.suspects.iter_mut().find(|suspect| is_same(suspect)) {
-            same.processes.extend((same.processes.len() < MAX_PROCESSES).then_some(id));
-        } else if self.is_crowded(process.uid) {
-            let line = format!("some processes of user {}: there are too many findings", process.uid);
-            self.not_checked.extend((!self.not_checked.contains(&line)).then_some(line));
+            same.processes.insert(id);
+        } else if self.suspects.iter().filter(|it| it.condition.owner == process.uid).count() >= MAX_PER_USER
+        {
+            self.note_crowd(process.uid);
         } else {
             let new = || Suspect {
                 condition: Condition {
@@ -148,11 +166,11 @@ impl Activity {
                     ..Condition::of(path.as_str(), fact.clone())
                 },
                 origin: process.origin,
-                processes: Vec::new(),
+                processes: BTreeSet::new(),
                 needs_author: true,
             };
             let suspect = last.suspects.iter().find(|suspect| is_same(suspect)).cloned().unwrap_or_else(new);
-            self.suspects.push(Suspect { processes: vec![id], ..suspect });
+            self.suspects.push(Suspect { processes: [id].into(), ..suspect });
         }
     }
 }
@@ -168,8 +186,8 @@ fn listeners<'a>(
     origin: Origin,
     ports: impl Fn() -> &'a BTreeMap<u64, u16>,
 ) -> BTreeSet<Listener> {
-    let sockets = proc::sockets(&program.folder).into_iter();
-    let listeners = sockets.filter_map(|socket| match socket.protocol {
+    let (sockets, is_complete) = proc::sockets(&program.folder);
+    let listeners = sockets.into_iter().filter_map(|socket| match socket.protocol {
         Protocol::Tcp => {
             let is_input = socket.descriptor == 0 && origin == Origin::Interpreter;
             ports()
@@ -180,5 +198,5 @@ fn listeners<'a>(
         Protocol::Raw | Protocol::Packet => Some(Listener::Raw),
         Protocol::Udp => None,
     });
-    listeners.collect()
+    listeners.chain((!is_complete).then_some(Listener::Uncounted)).collect()
 }

@@ -1,9 +1,10 @@
 //! Finds out where a process's code comes from. The path and the file decide, never the process's name.
 
 use super::Request;
+use crate::facts::accounts::FIRST_USER_ID;
 use crate::facts::shell::TEMPORARY_FOLDERS;
 use crate::packages::{self, Shipped};
-use crate::path::HostPath;
+use crate::path::{HostPath, unescape};
 use crate::proc::{self, ProcessId, TICKS_PER_SECOND};
 use crate::tree::Root;
 use holdfast_guard_core::Origin;
@@ -16,15 +17,19 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// Programs that run whatever they are told to. A version or a variant may follow the name.
-const INTERPRETERS: [&str; 19] = [
-    "sh", "bash", "dash", "zsh", "ksh", "busybox", "python", "perl", "ruby", "php", "node", "lua", "tclsh",
-    "gawk", "mawk", "nc", "ncat", "netcat", "socat",
+const INTERPRETERS: [&str; 20] = [
+    "sh", "bash", "dash", "zsh", "ksh", "busybox", "python", "perl", "ruby", "php", "node", "nodejs", "lua",
+    "tclsh", "gawk", "mawk", "nc", "ncat", "netcat", "socat",
 ];
 /// The letters of the options after which an interpreter's next word is code or a module, and no script.
 const CODE_OPTIONS: &[u8] = b"cemr";
+const SHELL_CODE_OPTIONS: &[u8] = b"cis";
+/// The options whose value is the next word.
+const VALUE_OPTIONS: [&[u8]; 3] = [b"-W", b"-X", b"-o"];
 const OWN_PROGRAMS: [&str; 3] = ["holdfast", holdfast_grammar::PROGRAM, holdfast_grammar::guard::PROGRAM];
-/// Maximum number of a program's bytes that are hashed.
+/// Maximum number of a program's bytes that are hashed, for root and for other users, who can start any number.
 const MAX_HASHED_BYTES: u64 = 256 << 20;
+const MAX_USER_HASHED_BYTES: u64 = 2 << 20;
 
 /// The device, the inode and the time of the last change of a file.
 pub type FileId = (u64, u64, i64, i64);
@@ -37,6 +42,7 @@ pub struct Program {
     pub path: HostPath,
     pub file: FileId,
     is_deleted: bool,
+    /// True if root owns the file, and no user can have mounted it at this path.
     is_roots: bool,
 }
 
@@ -61,8 +67,8 @@ fn is_same_file(a: &Metadata, b: &Metadata) -> bool {
 
 impl Program {
     pub fn is_interpreter(&self) -> bool {
-        let name = self.path.split().1;
-        INTERPRETERS.contains(&name.split(|c: char| !c.is_ascii_alphabetic()).next().unwrap_or(name))
+        let name = self.path.split().1.split('.').next().unwrap_or_default();
+        INTERPRETERS.contains(&name.trim_end_matches(|c: char| c.is_ascii_digit()))
     }
 
     fn is_loader(&self) -> bool {
@@ -99,8 +105,7 @@ impl<'a> Programs<'a> {
             own.zip(fs::metadata(folder.join("root")).ok()).is_some_and(|(own, its)| is_same_file(&own, &its))
         };
         let inside = link.strip_prefix(&self.real_root).ok().or_else(|| has_root().then_some(&*link))?;
-        let namespace = |folder: &Path| fs::read_link(folder.join("ns/pid")).ok();
-        if namespace(&folder) != namespace(Path::new("/proc/self")) && !has_root() {
+        if !proc::shares_namespace(&folder, "pid") && !has_root() {
             return None;
         }
         // A user's own file system may refuse even root.
@@ -115,7 +120,7 @@ impl<'a> Programs<'a> {
                 .canonical(HostPath::of_raw(Path::new(OsStr::from_bytes(unlinked.unwrap_or(name))))),
             file: file_id(&about),
             is_deleted: unlinked.is_some(),
-            is_roots: about.is_file() && about.uid() == 0,
+            is_roots: about.is_file() && about.uid() == 0 && proc::shares_namespace(&folder, "user"),
             folder,
         })
     }
@@ -133,8 +138,11 @@ impl<'a> Programs<'a> {
             let id = proc::stat(program.pid).map(|stat| stat.id);
             is_vendors && program.is_roots && id.is_some_and(|id| id.start < self.upgraded && !is_known(id))
         };
-        let is_started_by_holdfast = || proc::ancestry(program.pid).any(|it| self.is_holdfast(it.id.pid));
+        // Any user can run Holdfast's program as the parent of their own.
+        let is_daemon = |pid| self.is_holdfast(pid) && proc::user(pid) == Some(0);
+        let is_started_by_holdfast = || proc::ancestry(program.pid).any(|it| is_daemon(it.id.pid));
         match () {
+            () if program.path.as_str() == proc::UNNAMED => Some(Origin::Unnamed),
             () if is_packaged && (is_present || is_replaced) && program.is_loader() => {
                 (!self.runs_explained_script(program)).then_some(Origin::Disguised)
             }
@@ -166,6 +174,7 @@ impl<'a> Programs<'a> {
         let path = Path::new(OsStr::from_bytes(link.strip_suffix(b" (deleted)").unwrap_or(link)));
         let owner = |path: &Path| fs::metadata(path).map(|about| about.uid()).ok();
         OWN_PROGRAMS.iter().any(|name| self.own_folder.join(name) == path)
+            && proc::shares_namespace(&folder, "user")
             && owner(&folder.join("exe")) == owner(path)
     }
 
@@ -176,28 +185,59 @@ impl<'a> Programs<'a> {
 
     /// Returns the file that an interpreter was told to run.
     pub fn script(&self, program: &Program) -> Option<HostPath> {
-        let is_code_option =
-            |word: &[u8]| !word.starts_with(b"--") && word.iter().any(|c| CODE_OPTIONS.contains(c));
-        let is_shell = program.path.split().1.ends_with("sh");
+        let code_options =
+            if program.path.split().1.ends_with("sh") { SHELL_CODE_OPTIONS } else { CODE_OPTIONS };
         let mut words = proc::arguments(&program.folder).into_iter();
-        let word = words.find(|word| {
-            !word.starts_with(b"-") || is_code_option(word) && (!is_shell || word.contains(&b'c'))
-        })?;
+        let word = loop {
+            match words.next()? {
+                word if VALUE_OPTIONS.contains(&&word[..]) => _ = words.next(),
+                word if word.starts_with(b"--") => {}
+                word if word.starts_with(b"-") && !word.iter().any(|c| code_options.contains(c)) => {}
+                word => break word,
+            }
+        };
         let path = Path::new(OsStr::from_bytes(&word));
         let inside = path.strip_prefix(&self.real_root).unwrap_or(path);
         path.is_absolute().then(|| self.root.resolve(&HostPath::of_raw(inside)))
     }
 
+    /// A process can rewrite its command line, so that of an ordinary user proves nothing.
     pub fn runs_explained_script(&self, program: &Program) -> bool {
-        self.script(program)
-            .is_some_and(|script| self.is_packaged(&script) || self.request.followed.contains(&script))
+        let is_explained =
+            |script: HostPath| self.is_packaged(&script) || self.request.followed.contains(&script);
+        proc::user(program.pid).is_some_and(|uid| uid < FIRST_USER_ID)
+            && self.script(program).is_some_and(is_explained)
     }
 
-    /// Returns the SHA-256 hash of a program, or its path if it cannot be read.
-    pub fn hash(&self, program: &Program) -> String {
-        let mut hash = Sha256::new();
-        let file = File::open(program.folder.join("exe"));
-        let read = file.and_then(|file| self.root.feed(&file, MAX_HASHED_BYTES, |chunk| hash.update(chunk)));
+    /// Returns true if a system service's first process runs this program, and is this process or a parent of it. The
+    /// service's unit is judged as a file. Many daemons overwrite their command lines.
+    pub fn is_service(&self, program: &Program) -> bool {
+        let first = || {
+            let group = proc::cgroup(program.pid)
+                .filter(|it| it.starts_with("/system.slice/") && it.ends_with(".service"))?;
+            let members = fs::read_to_string(
+                proc::hierarchy()?.join(unescape(&group.as_bytes()[1..])).join("cgroup.procs"),
+            )
+            .ok()?;
+            members
+                .lines()
+                .filter_map(|pid| proc::stat(pid.parse().ok()?))
+                .map(|it| (it.id.start, it.id.pid))
+                .min()
+        };
+        let mut family = proc::ancestry(program.pid)
+            .take_while(|it| self.of(it.id.pid).is_some_and(|it| it.file == program.file));
+        first().is_some_and(|(_, first)| family.any(|it| it.id.pid == first))
+    }
+
+    /// Returns the SHA-256 hash of a program that the user `uid` runs, or its path if it cannot be read.
+    pub fn hash(&self, program: &Program, uid: u32) -> String {
+        let (mut hash, limit) =
+            (Sha256::new(), if uid == 0 { MAX_HASHED_BYTES } else { MAX_USER_HASHED_BYTES });
+        let read = File::open(program.folder.join("exe")).and_then(|file| {
+            hash.update(file.metadata()?.len().to_le_bytes());
+            self.root.feed(&file, limit, |chunk| hash.update(chunk))
+        });
         read.map_or_else(|_| program.path.to_string(), |()| hex::encode(hash.finalize()))
     }
 }

@@ -29,7 +29,11 @@ pub fn run(options: &Options<'_>) -> Result<(), Error> {
     super::examine(&mut host);
     let (findings, _lock) = (host.findings(), lock()?);
     let mut accepted = state.accepted().unwrap_or_else(|_| host.judge().accepted.clone());
-    ids.iter().try_for_each(|id| super::finding_by_id(&findings, id).map(drop))?;
+    for id in &ids {
+        if !super::finding_by_id(&findings, id)?.fact.code.can_be_accepted() {
+            return Err(Error::NotAcceptable((*id).into()));
+        }
+    }
     let chosen = match options.since() {
         Some(since) => routine_since(&findings, since),
         None => findings.iter().filter(|finding| ids.contains(&finding.id())).collect(),

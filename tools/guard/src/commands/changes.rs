@@ -65,7 +65,7 @@ impl Entry {
 
 /// Reads this node's copy of another host's journal, in the order in which it arrived.
 fn witnessed(options: &Options<'_>, host: &str) -> Result<Vec<Entry>, Error> {
-    let given = options.arguments.get_one::<String>("dir").map(PathBuf::from);
+    let given = options.path("dir").map(PathBuf::from);
     let data =
         given.or_else(|| std::env::var_os(DIR_VARIABLE).map(PathBuf::from)).unwrap_or(DEFAULT_DIR.into());
     let failed = |source| Error::State { folder: data.clone(), source };
@@ -83,7 +83,12 @@ fn witnessed(options: &Options<'_>, host: &str) -> Result<Vec<Entry>, Error> {
                 "entry {} does not continue the entries above: the journal was rewritten, or a part is lost",
                 entry.number
             );
-            entries.push(Entry::new(at, "/".into(), text, Vec::new()));
+            entries.push(Entry::new(
+                at,
+                options.host_path().map_or("/".into(), |path| path.to_string()),
+                text,
+                Vec::new(),
+            ));
         }
         entries.push(Entry::new(at, path, text, Vec::new()));
         last = Some(entry);

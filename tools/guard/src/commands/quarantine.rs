@@ -68,15 +68,25 @@ fn undo(options: &Options<'_>, state: &State, id: &str) -> Result<(), Error> {
     let _lock = state.lock().map_err(|error| state.error(error))?;
     let mut all = Quarantine::all(state).map_err(|error| state.error(error))?;
     all.retain(|quarantine| quarantine.record().id == id);
-    let record = all.pop().ok_or_else(|| Error::NotQuarantined(id.into()))?.undo(&host)?;
+    let (record, thawed) = all.pop().ok_or_else(|| Error::NotQuarantined(id.into()))?.undo(&host)?;
     if options.json {
-        output::json(&json!({ "undone": record, "earlier_quarantines": all.len() }));
+        output::json(&json!({ "undone": record, "thawed": thawed, "earlier_quarantines": all.len() }));
     } else {
-        output::line(format!(
-            "Undone: the quarantine of {}, with {}.",
-            output::time(record.at),
-            contents(&record)
-        ));
+        let (at, files) = (output::time(record.at), output::count(record.files.len(), "file"));
+        output::line(format!("Undone: the quarantine of {at}, with {files}."));
+        if !record.processes.is_empty() {
+            output::line(format!(
+                "Processes that run again: {} of {}.",
+                thawed.processes,
+                record.processes.len()
+            ));
+        }
+        if thawed.without_group > 0 {
+            output::line(format!(
+                "Of these, {} have lost their unit and its limits. Restart them.",
+                thawed.without_group
+            ));
+        }
         if !all.is_empty() {
             output::line(format!(
                 "This finding still has {}.",

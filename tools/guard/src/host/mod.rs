@@ -549,6 +549,11 @@ impl Host {
         self.files.get(path)
     }
 
+    /// Returns the file whose effect runs or reads this one, unless this one has a place of its own.
+    pub fn run_by(&self, path: &HostPath) -> Option<&HostPath> {
+        self.followed.get(path)
+    }
+
     pub fn database(&self) -> &Database {
         &self.database
     }

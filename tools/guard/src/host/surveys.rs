@@ -8,7 +8,7 @@ use crate::job::Job;
 use crate::path::HostPath;
 use crate::socket;
 use crate::state::State;
-use holdfast_guard_core::GuardRequest;
+use holdfast_guard_core::{Condition, GuardRequest};
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
@@ -86,12 +86,27 @@ impl Host {
 
     /// Takes the result of a survey of the activity. Returns true if its findings differ from the last ones.
     pub fn set_activity(&mut self, result: io::Result<Activity>) -> bool {
-        let Some(activity) = self.checked(ACTIVITY, result) else { return true };
+        let Some(mut activity) = self.checked(ACTIVITY, result) else { return true };
+        activity.losses.clone_from(&self.activity.losses);
         let is_same = activity.conditions().eq(self.activity.conditions())
             && activity.not_checked == self.activity.not_checked;
         self.activity = activity;
         self.collect_conditions();
         !is_same
+    }
+
+    /// Sets the finding about lost events. Returns true if it has changed.
+    pub fn set_losses(&mut self, losses: Option<Condition>) -> bool {
+        let has_changed = std::mem::replace(&mut self.activity.losses, losses) != self.activity.losses;
+        if has_changed {
+            self.collect_conditions();
+        }
+        has_changed
+    }
+
+    /// Returns true if the last survey of the activity has failed, or hangs.
+    pub fn lacks_activity(&self) -> bool {
+        self.not_checked.contains_key(ACTIVITY)
     }
 
     pub fn activity(&self) -> &Activity {

@@ -7,12 +7,16 @@ use rustix::fs::{self as sys, AtFlags, Gid, Mode, OFlags, RenameFlags, Timespec,
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{File, Metadata};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
 use xattr::FileExt;
+
+/// Maximum size of a file that is copied to another file system. A user's sparse file could fill the state's disk.
+const MAX_COPIED_BYTES: u64 = 256 << 20;
 
 /// A file that is moved as a whole, or loses some lines.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -38,6 +42,16 @@ pub enum Progress {
     Conflict,
 }
 
+/// Everything that makes two files interchangeable. Equal content is not enough, because a user may have made a copy.
+#[derive(Clone, PartialEq, Eq)]
+struct Identity {
+    /// The hash of the content, or the text of a link.
+    content: String,
+    mode: u32,
+    owner: (u32, u32),
+    xattrs: BTreeMap<OsString, Vec<u8>>,
+}
+
 /// A name in an open folder.
 struct Entry {
     folder: File,
@@ -45,9 +59,9 @@ struct Entry {
 }
 
 impl Edit {
-    /// Plans the removal of lines, each with the lines that continue it.
-    pub fn new(content: &[u8], mut lines: Vec<u64>) -> Edit {
-        for (number, line) in (1..).zip(content.split(|byte| *byte == b'\n')) {
+    /// Plans the removal of lines. If the file's reader joins lines at a backslash, each goes with its continuation.
+    pub fn new(content: &[u8], mut lines: Vec<u64>, joins_lines: bool) -> Edit {
+        for (number, line) in (1..).zip(content.split(|byte| *byte == b'\n')).filter(|_| joins_lines) {
             lines.extend((lines.contains(&number) && line.ends_with(b"\\")).then_some(number + 1));
         }
         lines.sort_unstable();
@@ -97,12 +111,17 @@ impl FileStep {
 
     pub fn progress(&self, tree: &Tree, kept: &Path) -> io::Result<Progress> {
         let look = || {
-            let Some(before) = Entry::at(kept)?.hash()? else { return Ok(Progress::AsBefore) };
-            Ok(match self.in_host(tree)?.hash()? {
-                None => Progress::Taken,
+            let Some(before) = Entry::at(kept)?.identity()? else { return Ok(Progress::AsBefore) };
+            // Anything that is no file, and a missing folder, are conflicts too.
+            let Ok(now) = self.in_host(tree).and_then(|file| file.identity()) else {
+                return Ok(Progress::Conflict);
+            };
+            let edited =
+                self.edit.as_ref().map(|edit| Identity { content: edit.after.clone(), ..before.clone() });
+            Ok(match now {
+                now if now == edited => Progress::Taken,
                 Some(now) if now == before => Progress::AsBefore,
-                Some(now) if self.edit.as_ref().is_some_and(|edit| edit.after == now) => Progress::Taken,
-                Some(_) => Progress::Conflict,
+                _ => Progress::Conflict,
             })
         };
         self.named(look())
@@ -112,6 +131,12 @@ impl FileStep {
         let flags = if self.edit.is_some() { RenameFlags::empty() } else { RenameFlags::NOREPLACE };
         self.named(self.in_host(tree).and_then(|file| Entry::at(kept)?.move_to(&file, flags)))
     }
+}
+
+/// Not every file system has extended attributes.
+fn xattrs(file: &File) -> BTreeMap<OsString, Vec<u8>> {
+    let names = file.list_xattr().into_iter().flatten();
+    names.filter_map(|name| Some((name.clone(), file.get_xattr(name).ok()??))).collect()
 }
 
 fn times(about: &Metadata) -> Timestamps {
@@ -145,17 +170,23 @@ impl Entry {
         sys::readlinkat(&self.folder, &self.name, Vec::new()).ok()
     }
 
-    /// Returns the hash of a file's content, or the text of a link. Returns `None` if nothing has this name.
-    fn hash(&self) -> io::Result<Option<String>> {
-        if let Some(link) = self.link() {
-            return Ok(Some(format!("link {link:?}")));
-        }
-        let Some(mut file) = existing(self.open())? else { return Ok(None) };
-        let (mut hash, mut chunk) = (Sha256::new(), vec![0; 1 << 16]);
-        while let length @ 1.. = file.read(&mut chunk)? {
-            hash.update(&chunk[..length]);
-        }
-        Ok(Some(hex::encode(hash.finalize())))
+    /// Returns `None` if nothing has this name.
+    fn identity(&self) -> io::Result<Option<Identity>> {
+        let Some(entry) = existing(self.open_with(OFlags::PATH))? else { return Ok(None) };
+        let about = entry.metadata()?;
+        let (content, xattrs) = match self.link() {
+            Some(link) => (format!("{link:?}"), BTreeMap::new()),
+            None if about.len() > MAX_COPIED_BYTES => (format!("inode {}", about.ino()), BTreeMap::new()),
+            None => {
+                let (file, mut hash, mut chunk) = (self.open()?, Sha256::new(), vec![0; 1 << 16]);
+                let mut content = (&file).take(about.len());
+                while let length @ 1.. = content.read(&mut chunk)? {
+                    hash.update(&chunk[..length]);
+                }
+                (hex::encode(hash.finalize()), xattrs(&file))
+            }
+        };
+        Ok(Some(Identity { content, mode: about.mode(), owner: (about.uid(), about.gid()), xattrs }))
     }
 
     /// Atomically becomes a file with this content, and with the attributes of `model`.
@@ -173,9 +204,7 @@ impl Entry {
             fchown(file, Some(about.uid()), Some(about.gid()))?;
             // The folder may have passed on an ACL.
             _ = file.remove_xattr(ACCESS_ACL);
-            for name in model.list_xattr().into_iter().flatten() {
-                model.get_xattr(&name)?.map_or(Ok(()), |value| file.set_xattr(&name, &value))?;
-            }
+            xattrs(model).iter().try_for_each(|(name, value)| file.set_xattr(name, value))?;
             file.set_permissions(about.permissions())?;
             keeps_times.then(|| sys::futimens(file, &times(about))).transpose()?;
             Ok(())
@@ -184,23 +213,48 @@ impl Entry {
 
     /// Moves a file or a link durably. To another file system, it is copied with its attributes and then removed.
     fn move_to(&self, to: &Entry, flags: RenameFlags) -> io::Result<()> {
-        match sys::renameat_with(&self.folder, &self.name, &to.folder, &to.name, flags) {
-            Err(Errno::XDEV | Errno::INVAL) => {
-                let about = self.open_with(OFlags::PATH)?.metadata()?;
-                if let Some(link) = self.link() {
-                    let (owner, group) = (Uid::from_raw(about.uid()), Gid::from_raw(about.gid()));
-                    sys::symlinkat(link, &to.folder, &to.name)?;
-                    sys::chownat(&to.folder, &to.name, Some(owner), Some(group), AtFlags::SYMLINK_NOFOLLOW)?;
-                    sys::utimensat(&to.folder, &to.name, &times(&about), AtFlags::SYMLINK_NOFOLLOW)?;
-                    to.folder.sync_all()?;
-                } else {
-                    let file = self.open()?;
-                    to.write(&file, &file.metadata()?, &mut &file, true)?;
-                }
-                sys::unlinkat(&self.folder, &self.name, AtFlags::empty())?;
+        match self.rename_to(to, flags) {
+            Err(Errno::XDEV) => {
+                let copy = Entry {
+                    folder: to.folder.try_clone()?,
+                    name: format!(".holdfast-{}~", std::process::id()).into(),
+                };
+                self.copy_to(&copy)?;
+                copy.rename_to(to, flags).inspect_err(|_| _ = copy.remove())?;
+                to.folder.sync_all()?;
+                self.remove()?;
             }
             renamed => renamed?,
         }
         to.folder.sync_all().and_then(|()| self.folder.sync_all())
+    }
+
+    fn rename_to(&self, to: &Entry, flags: RenameFlags) -> Result<(), Errno> {
+        match sys::renameat_with(&self.folder, &self.name, &to.folder, &to.name, flags) {
+            // NFS knows no flags.
+            Err(Errno::INVAL) => sys::renameat(&self.folder, &self.name, &to.folder, &to.name),
+            renamed => renamed,
+        }
+    }
+
+    fn remove(&self) -> Result<(), Errno> {
+        sys::unlinkat(&self.folder, &self.name, AtFlags::empty())
+    }
+
+    fn copy_to(&self, to: &Entry) -> io::Result<()> {
+        if let Some(link) = self.link() {
+            let about = self.open_with(OFlags::PATH)?.metadata()?;
+            let (owner, group) = (Uid::from_raw(about.uid()), Gid::from_raw(about.gid()));
+            sys::symlinkat(link, &to.folder, &to.name)?;
+            sys::chownat(&to.folder, &to.name, Some(owner), Some(group), AtFlags::SYMLINK_NOFOLLOW)?;
+            return Ok(sys::utimensat(&to.folder, &to.name, &times(&about), AtFlags::SYMLINK_NOFOLLOW)?);
+        }
+        let file = self.open()?;
+        match file.metadata()? {
+            about if about.len() > MAX_COPIED_BYTES => {
+                Err(io::Error::other("it is too large to copy; move it by hand"))
+            }
+            about => to.write(&file, &about, &mut (&file).take(about.len()), true),
+        }
     }
 }

@@ -31,23 +31,24 @@ pub struct FrozenProcess {
 
 /// The control group of one quarantine, which need not exist.
 pub struct Freezer {
-    hierarchy: PathBuf,
+    hierarchy: &'static Path,
     group: PathBuf,
 }
 
-fn hierarchy() -> io::Result<PathBuf> {
-    let is_unified = |path: &&Path| path.join("cgroup.controllers").exists();
-    let found = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"].map(Path::new).into_iter().find(is_unified);
-    found
-        .map(Path::to_owned)
-        .ok_or_else(|| io::Error::other("cgroup v2 is not mounted, so nothing can be frozen"))
+/// The outcome of a thaw.
+#[derive(Debug, Default, Serialize)]
+pub struct Thawed {
+    /// Number of processes that run again. A fatal signal or a reboot has ended the others.
+    pub processes: usize,
+    /// Number of those whose control group was gone. No unit and no limit applies to them now.
+    pub without_group: usize,
 }
 
 /// Returns the ID of the finding whose quarantine has frozen a process.
 pub fn holder_of(pid: u32) -> Option<String> {
     let group = proc::cgroup(pid)?;
     let (id, _) = group.strip_prefix('/')?.strip_prefix(PREFIX)?.split_once('-')?;
-    let is_frozen = fs::read(hierarchy().ok()?.join(&group[1..]).join("cgroup.freeze")).ok()? == b"1\n";
+    let is_frozen = fs::read(proc::hierarchy()?.join(&group[1..]).join("cgroup.freeze")).ok()? == b"1\n";
     is_frozen.then(|| id.to_owned())
 }
 
@@ -66,8 +67,8 @@ fn enter(group: &Path, pid: u32) -> io::Result<()> {
 }
 
 impl FrozenProcess {
-    pub fn describe(id: ProcessId) -> Option<FrozenProcess> {
-        let held = proc::sockets(&proc::folder(id.pid)?.0);
+    pub fn describe(id: ProcessId) -> FrozenProcess {
+        let held = proc::folder(id.pid).map(|(folder, _)| proc::sockets(&folder).0).unwrap_or_default();
         let tables = ["tcp", "tcp6", "udp", "udp6", "raw", "raw6"].into_iter().filter(|_| !held.is_empty());
         let endpoints = tables.flat_map(|table| proc::endpoints(table).map(move |it| (table, it)));
         let own = endpoints.filter(|(_, it)| held.iter().any(|socket| socket.inode == it.inode));
@@ -75,7 +76,12 @@ impl FrozenProcess {
             held.iter().filter(|socket| socket.protocol == Protocol::Packet).map(|_| "packet".into());
         let sockets =
             own.map(|(table, it)| format!("{table} {} {}", it.local, it.remote)).chain(packet).collect();
-        Some(FrozenProcess { id, lineage: proc::author(id.pid), sockets, cgroup: proc::cgroup(id.pid)? })
+        FrozenProcess {
+            id,
+            lineage: proc::author(id.pid),
+            sockets,
+            cgroup: proc::cgroup(id.pid).unwrap_or_default(),
+        }
     }
 
     /// Copies the program if only the process still has it.
@@ -95,8 +101,9 @@ impl FrozenProcess {
 
 impl Freezer {
     pub fn new(id: &str, number: u32) -> io::Result<Freezer> {
-        hierarchy()
-            .map(|hierarchy| Freezer { group: hierarchy.join(format!("{PREFIX}{id}-{number}")), hierarchy })
+        let hierarchy = proc::hierarchy()
+            .ok_or_else(|| io::Error::other("cgroup v2 is not mounted, so nothing can be frozen"))?;
+        Ok(Freezer { group: hierarchy.join(format!("{PREFIX}{id}-{number}")), hierarchy })
     }
 
     pub fn freeze(&self, processes: &[FrozenProcess]) -> io::Result<()> {
@@ -125,20 +132,22 @@ impl Freezer {
     }
 
     /// Returns each process to its former group, which lets it run. After a reboot there is nothing to do.
-    pub fn thaw(&self, processes: &[FrozenProcess]) -> io::Result<()> {
+    pub fn thaw(&self, processes: &[FrozenProcess]) -> io::Result<Thawed> {
+        let mut thawed = Thawed::default();
         let Some(members) = existing(fs::read_to_string(self.group.join("cgroup.procs")))? else {
-            return Ok(());
+            return Ok(thawed);
         };
         for pid in members.lines().flat_map(str::parse) {
             // A child that was forked during the move has no record of its own.
             let known = proc::ancestry(pid).find_map(|stat| processes.iter().find(|it| it.id == stat.id));
             let former = known.map_or("", |it| it.cgroup.trim_start_matches('/'));
             // systemd removes a group once it is empty.
-            let former = self.hierarchy.join(unescape(former.as_bytes()));
-            fs::create_dir_all(&former)
-                .and_then(|()| enter(&former, pid))
-                .or_else(|_| enter(&self.hierarchy, pid))?;
+            if enter(&self.hierarchy.join(unescape(former.as_bytes())), pid).is_err() {
+                enter(self.hierarchy, pid)?;
+                thawed.without_group += 1;
+            }
+            thawed.processes += 1;
         }
-        fs::remove_dir(&self.group)
+        fs::remove_dir(&self.group).map(|()| thawed)
     }
 }

@@ -15,7 +15,7 @@ use crate::host::{Host, now};
 use crate::path::HostPath;
 use crate::state::{self, State};
 use files::{FileStep, Progress};
-use freezer::{Freezer, FrozenProcess};
+use freezer::{Freezer, FrozenProcess, Thawed};
 use holdfast_atomic::sync_dir;
 use holdfast_types::UnixSeconds;
 use serde::{Deserialize, Serialize};
@@ -105,7 +105,7 @@ impl Quarantine {
         for _ in 0..MAX_SEARCHES {
             let frozen = Vec::from_iter(self.record.processes.iter().map(|process| process.id));
             let found = plan.find_processes(host, &frozen)?;
-            let new = Vec::from_iter(found.into_iter().filter_map(FrozenProcess::describe));
+            let new = Vec::from_iter(found.into_iter().map(FrozenProcess::describe));
             if new.is_empty() {
                 return if frozen.is_empty() { Ok(()) } else { self.keep_programs() };
             }
@@ -122,7 +122,7 @@ impl Quarantine {
     }
 
     /// Puts the files back, and then lets the processes run. The caller holds the state's lock.
-    pub fn undo(self, host: &Host) -> Result<Record, Error> {
+    pub fn undo(self, host: &Host) -> Result<(Record, Thawed), Error> {
         let failed = |source| Error::Undo { source };
         let mut due = Vec::new();
         for (at, step) in self.record.files.iter().enumerate() {
@@ -135,11 +135,12 @@ impl Quarantine {
             }
         }
         due.iter().rev().try_for_each(|(step, kept)| step.undo(host.tree(), kept)).map_err(failed)?;
-        if !self.record.processes.is_empty() {
-            self.freezer().and_then(|freezer| freezer.thaw(&self.record.processes)).map_err(failed)?;
-        }
+        let thawed = match &self.record.processes[..] {
+            [] => Thawed::default(),
+            frozen => self.freezer().and_then(|freezer| freezer.thaw(frozen)).map_err(failed)?,
+        };
         // Only copies are left.
         fs::remove_dir_all(&self.folder).map_err(failed)?;
-        Ok(self.record)
+        Ok((self.record, thawed))
     }
 }

@@ -1,29 +1,37 @@
 //! Chooses the files, lines and processes that a quarantine takes.
 //!
-//! An ordinary user chooses the paths that their own jobs name. A plan therefore takes only that user's files and
-//! processes, and never anything that a package has shipped or that was accepted.
+//! An ordinary user chooses the paths that their own jobs and links name. A plan therefore takes only that user's files
+//! and processes, and never anything that a package has shipped or that was accepted.
 
 use super::files::{Edit, FileStep};
 use super::holder_of;
+use crate::activity::Suspect;
 use crate::activity::programs::{FileId, Programs, file_id};
 use crate::host::Host;
 use crate::path::HostPath;
+use crate::places::is_required;
 use crate::proc::{self, ProcessId};
 use crate::tree::TIMEOUT;
-use holdfast_guard_core::{Finding, FindingCode, Level, Origin};
+use holdfast_guard_core::{Fact, Finding, FindingCode, Level, Origin};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::iter::successors;
+
+/// Maximum length of a chain of scripts that is searched for an ordinary user's.
+const MAX_CHAIN: usize = 32;
 
 /// The description of the processes to freeze. Their descendants are frozen with them.
+///
+/// Each program has its controller: the ordinary user who has chosen it, or else root. Only root's choice applies to the
+/// processes of other users.
 #[derive(Clone, Debug, Default)]
 struct Targets {
-    processes: Vec<ProcessId>,
+    processes: BTreeSet<ProcessId>,
     /// The programs of these processes, which further processes may run.
-    programs: BTreeSet<FileId>,
+    programs: BTreeMap<FileId, u32>,
     /// Programs and scripts by their paths.
-    paths: BTreeSet<HostPath>,
-    /// The only user whose processes may be frozen, unless it is root.
-    owner: u32,
+    paths: BTreeMap<HostPath, u32>,
+    accepted: BTreeSet<ProcessId>,
 }
 
 /// The steps that a quarantine will take.
@@ -33,28 +41,33 @@ pub struct Plan {
     targets: Targets,
 }
 
+/// A plan in the making.
+struct Planner<'a> {
+    host: &'a Host,
+    findings: &'a [Finding],
+    plan: Plan,
+}
+
+fn refusal<T>(why: String) -> io::Result<T> {
+    Err(io::Error::other(why))
+}
+
 impl Plan {
     /// Plans the quarantine of one of `findings`. An error says why there can be none.
     pub fn new(host: &Host, findings: &[Finding], finding: &Finding) -> io::Result<Plan> {
-        let targets = Targets { owner: finding.owner, ..Targets::default() };
-        let (mut plan, path) =
-            (Plan { finding: finding.clone(), files: Vec::new(), targets }, HostPath::new(&finding.path));
-        let is_key_or_rule =
-            path.split().1.starts_with("authorized_keys") || path.is_within_any(&["/etc/sudoers.d"]);
+        let plan = Plan { finding: finding.clone(), files: Vec::new(), targets: Targets::default() };
+        let (mut planner, path) = (Planner { host, findings, plan }, HostPath::new(&finding.path));
+        let accepted = host.activity().suspects().iter().filter(|it| planner.is_accepted(&it.condition.fact));
+        planner.plan.targets.accepted = accepted.flat_map(|suspect| suspect.processes.clone()).collect();
         match finding.fact.code {
-            FindingCode::ProcessUnexplained | FindingCode::ListenerUnexplained => plan.add_process(host)?,
-            FindingCode::AutostartUnexplained | FindingCode::ProgramChanged => {
-                plan.add_file(host, findings, path)?
+            FindingCode::ProcessUnexplained | FindingCode::ListenerUnexplained => planner.add_process()?,
+            FindingCode::AutostartUnexplained | FindingCode::ProgramChanged => planner.add_file(&path)?,
+            FindingCode::AccessUnexplained if has_keys(&path) || path.is_within_any(&["/etc/sudoers.d"]) => {
+                planner.add_file(&path)?
             }
-            FindingCode::AccessUnexplained if is_key_or_rule => plan.add_file(host, findings, path)?,
-            _ => {
-                return Err(io::Error::other(format!(
-                    "it has no process, job or key of its own; {}",
-                    finding.advice
-                )));
-            }
+            _ => refusal(format!("it has no process, job or key of its own; {}", finding.advice))?,
         }
-        Ok(plan)
+        Ok(planner.plan)
     }
 
     pub fn finding(&self) -> &Finding {
@@ -63,101 +76,6 @@ impl Plan {
 
     pub fn files(&self) -> &[FileStep] {
         &self.files
-    }
-
-    fn add_process(&mut self, host: &Host) -> io::Result<()> {
-        if self.finding.fact.level == Level::Note {
-            return Err(io::Error::other("it is in quarantine already"));
-        }
-        let is_it = |suspect: &&crate::activity::Suspect| suspect.condition.fact == self.finding.fact;
-        let Some(suspect) = host.activity().suspects().iter().find(is_it) else { return Ok(()) };
-        self.targets.processes.clone_from(&suspect.processes);
-        if suspect.origin == Origin::Interpreter {
-            return Ok(());
-        }
-        // Copies under other names are one finding.
-        let (request, processes) = (host.activity_request(), suspect.processes.clone());
-        let mut job = host.tree().start(move |root| {
-            let programs = Programs::new(root, &request);
-            BTreeSet::from_iter(
-                processes.iter().filter_map(|id| programs.of(id.pid)).map(|it| (it.path, it.file)),
-            )
-        })?;
-        for (path, file) in job.finish(TIMEOUT, || {})? {
-            // The loader is the program of many processes.
-            if host.database().shipped(&path).is_none() {
-                self.targets.programs.insert(file);
-                if host.tree().metadata(&path)?.is_some_and(|about| file_id(&about) == file) {
-                    self.add_whole(host, &path);
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn add_file(&mut self, host: &Host, findings: &[Finding], path: HostPath) -> io::Result<()> {
-        let (Some(file), Some(examined)) = (host.tree().read(&path)?, host.examined(&path)) else {
-            return Err(io::Error::other(format!("{path} does not exist")));
-        };
-        host.tree().real_folder(&path.split().0)?;
-        let covered = examined.facts.iter().filter(|fact| self.finding.covers(fact));
-        let lines: Option<Vec<u64>> = covered.map(|fact| fact.line).collect();
-        match (lines.filter(|lines| !lines.is_empty() && file.target.is_none()), &file.content) {
-            _ if examined.file.as_ref() != Some(&file.state) && file.target.is_none() => {
-                return Err(io::Error::other(format!("{path} has just changed; check again")));
-            }
-            (Some(lines), Some(content)) => {
-                self.files.push(FileStep { path: path.to_string(), edit: Some(Edit::new(content, lines)) });
-            }
-            _ if host.database().shipped(&path).is_some() || crate::places::is_required(&path) => {
-                return Err(io::Error::other(format!("the host needs {path}; {}", self.finding.advice)));
-            }
-            _ if !self.add_whole(host, &path) => {
-                return Err(io::Error::other(format!("{path} cannot be moved")));
-            }
-            _ => _ = self.targets.paths.insert(path.clone()),
-        }
-        let (mut waiting, mut seen) = (self.finding.fact.programs.clone(), BTreeSet::from([path]));
-        while let Some(program) = waiting.pop().map(HostPath::new) {
-            let open = Vec::from_iter(
-                findings.iter().filter(|it| it.path == program.as_str() && it.fact.line.is_none()),
-            );
-            let is_unexplained = open.iter().any(|it| it.fact.code == FindingCode::AutostartUnexplained);
-            let is_free = is_unexplained
-                && host.database().shipped(&program).is_none()
-                && !self.is_needed(host, findings, &program);
-            if seen.insert(program.clone()) && is_free && self.add_whole(host, &program) {
-                waiting.extend(open.iter().flat_map(|it| it.fact.programs.clone()));
-                self.targets.paths.insert(program);
-            } else if host.tree().metadata(&program).is_ok_and(|about| about.is_none()) {
-                // A program may delete itself once it runs.
-                self.targets.paths.insert(program);
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns true if an accepted job or unit runs this file too.
-    fn is_needed(&self, host: &Host, findings: &[Finding], program: &HostPath) -> bool {
-        let mut facts = host.files().flat_map(|(_, file)| &file.facts);
-        facts.any(|fact| {
-            fact.programs.iter().any(|it| it == program.as_str())
-                && !findings.iter().any(|it| it.covers(fact))
-        })
-    }
-
-    /// Adds a whole file, if it is the owner's to lose. Returns true if it is.
-    fn add_whole(&mut self, host: &Host, path: &HostPath) -> bool {
-        let owner = host
-            .tree()
-            .metadata(path)
-            .ok()
-            .flatten()
-            .map(|about| std::os::unix::fs::MetadataExt::uid(&about));
-        let is_owners = owner.is_some_and(|uid| [0, uid].contains(&self.targets.owner));
-        let may_go = is_owners && host.tree().real_folder(&path.split().0).is_ok();
-        self.files.extend(may_go.then(|| FileStep { path: path.to_string(), edit: None }));
-        may_go
     }
 
     /// Returns the processes that are still to be frozen, apart from `frozen`. Fails if one of them must keep running.
@@ -171,6 +89,155 @@ impl Plan {
             host.tree().start(move |root| targets.find(&Programs::new(root, &request), || root.step()))?;
         let found = job.finish(TIMEOUT, || {})??;
         Ok(found.into_iter().filter(|id| !frozen.contains(id) && holder_of(id.pid).is_none()).collect())
+    }
+}
+
+fn has_keys(path: &HostPath) -> bool {
+    path.split().1.starts_with("authorized_keys")
+}
+
+impl Planner<'_> {
+    fn is_accepted(&self, fact: &Fact) -> bool {
+        !self.findings.iter().any(|finding| finding.covers(fact))
+    }
+
+    /// Returns the ordinary user who can decide what a path holds, or else root.
+    fn controller(&self, path: &HostPath) -> u32 {
+        let target = self.host.tree().target(path);
+        let entries = path.ancestors().chain(target.iter().flat_map(HostPath::ancestors));
+        entries.filter_map(|entry| self.host.tree().owner(&entry)).find(|uid| *uid != 0).unwrap_or(0)
+    }
+
+    /// Fails unless a file may leave its place on the word of `controller`.
+    fn check_move(&self, path: &HostPath, controller: u32) -> io::Result<()> {
+        let uses_it = |fact: &&Fact| fact.programs.iter().any(|program| program == path.as_str());
+        let users = self.host.files().flat_map(|(_, file)| &file.facts).filter(uses_it);
+        let own = self.host.examined(path).into_iter().flat_map(|file| &file.facts);
+        if self.host.database().shipped(path).is_some() || is_required(path) {
+            refusal(format!("the host needs {path}; restore it, or reinstall its package"))
+        } else if own.chain(users).any(|fact| self.is_accepted(fact)) {
+            refusal(format!("{path}, a part of it, or a job that runs it is accepted"))
+        } else if self.host.tree().owner(path).is_none_or(|owner| ![0, owner].contains(&controller)) {
+            refusal(format!(
+                "only a file of user {controller} names {path}, which is not theirs; quarantine that file's finding"
+            ))
+        } else {
+            self.host.tree().real_folder(&path.split().0).map(drop)
+        }
+    }
+
+    fn add_move(&mut self, path: &HostPath) {
+        self.plan.files.push(FileStep { path: path.to_string(), edit: None });
+    }
+
+    fn add_process(&mut self) -> io::Result<()> {
+        let (host, controller) = (self.host, self.plan.finding.owner);
+        if self.plan.finding.fact.level == Level::Note {
+            return refusal("it is in quarantine already".into());
+        }
+        let is_it = |suspect: &&Suspect| suspect.condition.fact == self.plan.finding.fact;
+        let Some(suspect) = host.activity().suspects().iter().find(is_it) else { return Ok(()) };
+        self.plan.targets.processes.clone_from(&suspect.processes);
+        if suspect.origin == Origin::Interpreter {
+            return Ok(());
+        }
+        // Copies under other names are one finding.
+        let (request, lists) =
+            (host.activity_request(), [suspect.processes.clone(), self.plan.targets.accepted.clone()]);
+        let mut job = host.tree().start(move |root| {
+            let programs = Programs::new(root, &request);
+            lists.map(|ids| {
+                BTreeSet::from_iter(
+                    ids.iter().filter_map(|id| programs.of(id.pid)).map(|it| (it.path, it.file)),
+                )
+            })
+        })?;
+        let [own, accepted] = job.finish(TIMEOUT, || {})?;
+        for (path, file) in own.difference(&accepted) {
+            if host.tree().metadata(path)?.is_some_and(|about| file_id(&about) == *file) {
+                if self.check_move(path, controller).is_err() {
+                    continue;
+                }
+                self.add_move(path);
+            } else if !matches!(suspect.origin, Origin::Deleted | Origin::Memory) {
+                // It may be a packaged program under another name.
+                continue;
+            }
+            self.plan.targets.programs.insert(*file, controller);
+        }
+        Ok(())
+    }
+
+    fn add_file(&mut self, path: &HostPath) -> io::Result<()> {
+        let (host, finding) = (self.host, self.plan.finding.clone());
+        let (Some(file), Some(examined)) = (host.tree().read(path)?, host.examined(path)) else {
+            return refusal(format!("{path} does not exist"));
+        };
+        let naming = successors(host.run_by(path), |by| host.run_by(by)).take(MAX_CHAIN);
+        let chosen_by = naming.map(|by| self.controller(by)).filter(|uid| *uid != 0).last().unwrap_or(0);
+        let (covered, others): (Vec<_>, Vec<_>) =
+            examined.facts.iter().partition(|fact| finding.covers(fact));
+        let lines = covered
+            .iter()
+            .map(|fact| fact.line)
+            .collect::<Option<Vec<u64>>>()
+            .filter(|lines| !lines.is_empty());
+        match (lines, &file.target, &file.content) {
+            (_, None, _) if examined.file.as_ref() != Some(&file.state) => {
+                refusal(format!("{path} has just changed; check again"))?
+            }
+            (Some(_), Some(target), _) if others.iter().any(|fact| fact.line.is_some()) => {
+                refusal(format!("{path} is a link to {target}, which has other lines too; edit that file"))?
+            }
+            (Some(lines), None, Some(content)) => {
+                host.tree().real_folder(&path.split().0)?;
+                let is_crontab = host.homes().place(path).is_some_and(|place| place.grammar.is_crontab());
+                let edit = Edit::new(content, lines, !is_crontab && !has_keys(path));
+                if others.iter().any(|fact| {
+                    self.is_accepted(fact) && fact.line.is_some_and(|it| edit.lines.contains(&it))
+                }) {
+                    return refusal(format!("it shares a line with something that is accepted; edit {path}"));
+                }
+                self.plan.files.push(FileStep { path: path.to_string(), edit: Some(edit) });
+            }
+            _ => {
+                self.check_move(path, chosen_by)?;
+                self.add_move(path);
+                self.plan.targets.paths.insert(path.clone(), chosen_by);
+            }
+        }
+        self.add_programs(path, if chosen_by == 0 { self.controller(path) } else { chosen_by });
+        Ok(())
+    }
+
+    /// Adds the unexplained scripts and programs that the finding's file runs, and those that they run.
+    fn add_programs(&mut self, first: &HostPath, controller: u32) {
+        let named = |finding: &Finding, by| {
+            Vec::from_iter(finding.fact.programs.iter().map(|it| (HostPath::new(it), by)))
+        };
+        let (mut waiting, mut seen) =
+            (named(&self.plan.finding, controller), BTreeSet::from([first.clone()]));
+        while let Some((program, controller)) = waiting.pop() {
+            let is_its = |it: &&Finding| {
+                it.path == program.as_str() && it.fact.code == FindingCode::AutostartUnexplained
+            };
+            let open = self.findings.iter().filter(is_its).find(|it| it.fact.line.is_none());
+            match open
+                .filter(|_| seen.insert(program.clone()) && self.check_move(&program, controller).is_ok())
+            {
+                Some(open) => {
+                    self.add_move(&program);
+                    waiting.extend(named(
+                        open,
+                        if controller == 0 { self.controller(&program) } else { controller },
+                    ));
+                }
+                // A program may delete itself once it runs.
+                None if self.host.tree().metadata(&program).is_ok_and(|about| about.is_none()) => {}
+                None => continue,
+            }
+            self.plan.targets.paths.insert(program, controller);
+        }
     }
 }
 
@@ -191,15 +258,12 @@ impl Targets {
             _ => None,
         };
         let (mut children, mut waiting) = (BTreeMap::<u32, Vec<proc::Stat>>::new(), Vec::new());
-        for stat in proc::pids().filter_map(proc::stat) {
+        for stat in proc::pids().filter_map(proc::stat).filter(|stat| !self.accepted.contains(&stat.id)) {
             step();
             if !self.includes(programs, stat.id) {
                 children.entry(stat.parent).or_default().push(stat);
             } else if let Some(why) = protection(&stat) {
-                return Err(io::Error::other(format!(
-                    "process {} ({}) must keep running: {why}",
-                    stat.id.pid, stat.name
-                )));
+                return refusal(format!("process {} ({}) must keep running: {why}", stat.id.pid, stat.name));
             } else {
                 waiting.push(stat.id);
             }
@@ -215,16 +279,16 @@ impl Targets {
     }
 
     fn includes(&self, programs: &Programs<'_>, id: ProcessId) -> bool {
-        let runs_it = || {
+        let controller = || {
             let program = programs.of(id.pid)?;
-            let script = || program.is_interpreter().then(|| programs.script(&program)).flatten();
-            let is_named = self.paths.contains(&program.path)
-                || !self.paths.is_empty() && script().is_some_and(|it| self.paths.contains(&it));
-            Some(
-                (is_named || self.programs.contains(&program.file))
-                    && [Some(0), proc::user(id.pid)].contains(&Some(self.owner)),
-            )
+            let script =
+                || (program.is_interpreter() && !self.paths.is_empty()).then(|| programs.script(&program))?;
+            self.programs
+                .get(&program.file)
+                .or(self.paths.get(&program.path))
+                .or_else(|| self.paths.get(&script()?))
         };
-        self.processes.contains(&id) || runs_it() == Some(true)
+        self.processes.contains(&id)
+            || controller().is_some_and(|user| *user == 0 || proc::user(id.pid) == Some(*user))
     }
 }

@@ -3,7 +3,7 @@
 use crate::host;
 use crate::sensors::clock;
 use crate::socket::Published;
-use holdfast_guard_core::{Accepted, JournalPolicy, Record, RecordKind};
+use holdfast_guard_core::{Accepted, Fingerprint, JournalPolicy, Record, RecordKind};
 use holdfast_journal::Journal;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -28,6 +28,12 @@ impl JournalWriter {
         JournalWriter { folder: folder.into(), journal, policy, waiting: Vec::new(), is_published: false }
     }
 
+    /// Adds the first line of this run, before those that wait. A guard that cannot store its history has no `history`.
+    pub fn note_start(&mut self, history: Option<Fingerprint>, text: &str) {
+        let kind = history.map_or(RecordKind::Guard, RecordKind::Start);
+        self.waiting.insert(0, Record::new(kind, host::now(), "/", text));
+    }
+
     /// Adds a line about the guard itself.
     pub fn note(&mut self, text: &str) {
         self.waiting.push(Record::new(RecordKind::Guard, host::now(), "/", text));
@@ -41,7 +47,7 @@ impl JournalWriter {
     }
 
     pub fn add_acceptances(&mut self, accepted: &Accepted) {
-        self.waiting.extend(self.policy.new_acceptances(host::now(), accepted));
+        self.waiting.extend(self.policy.follow_acceptances(host::now(), accepted));
     }
 
     /// Stores the waiting records. Fails also while changes of root's files are too many to record.
@@ -50,12 +56,13 @@ impl JournalWriter {
             Some(journal) => self.journal.insert(journal),
             None => {
                 self.is_published = false;
-                self.journal.insert(Journal::open(&self.folder)?)
+                // The old entries would hide from the witnesses that the file is gone.
+                self.journal.insert(Journal::open(&self.folder).inspect_err(|_| published.set_journal(None))?)
             }
         };
         let appended = if self.waiting.is_empty() { Ok(()) } else { journal.append(&self.waiting) };
         if !std::mem::replace(&mut self.is_published, true) || !self.waiting.is_empty() {
-            published.set_journal(journal.clone());
+            published.set_journal(Some(journal.clone()));
         }
         appended?;
         self.waiting.clear();

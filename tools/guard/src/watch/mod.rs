@@ -47,6 +47,8 @@ const SCAN_INTERVAL: Duration = Duration::from_secs(3600);
 const SHORT_SCAN_INTERVAL: Duration = Duration::from_secs(3);
 /// Time that a scan may take for each file. A host with many files is scanned less often.
 const SCAN_TIME_PER_FILE: Duration = Duration::from_millis(40);
+/// The same for the symbolic links, which are polled all the time. A look at one costs about a millisecond.
+const POLL_TIME_PER_LINK: Duration = Duration::from_millis(250);
 /// Time after its last write to the database for which the descendants of a dpkg count as the package manager.
 const INSTALLER_TIME: Duration = Duration::from_secs(60);
 /// Time for which the guard reads or stores files before it publishes, and looks for new work.
@@ -55,7 +57,7 @@ const STEP_TIME: Duration = Duration::from_millis(300);
 const MAX_SEARCHES: usize = 4;
 /// Maximum number of new folders that are searched at once. A scan finds the rest, so a user's flood stalls nothing.
 const SEARCHES_PER_TICK: u32 = 50;
-const JOURNAL_LIMIT: &str = "entries of its journal";
+const JOURNAL_LIMIT: &str = "new entries of the journal";
 const HISTORY_LIMIT: &str = "new versions and their authors";
 
 pub fn boot_id() -> String {
@@ -166,11 +168,11 @@ impl Watch {
             is_stale: true,
         };
         let was_interrupted = watch.state.watching().is_ok_and(|mark| mark.is_some());
-        watch.journal.note(match (watch.state.has_baseline(), was_interrupted) {
+        let start = match (watch.state.has_baseline(), was_interrupted) {
             (Ok(false), _) => "the guard started without a history",
             (_, true) => "the guard started; the last one was killed, or the host has crashed",
             (_, false) => "the guard started",
-        });
+        };
         watch.journal.add_acceptances(watch.host.judge().accepted);
         watch.processes = watch.available("the parents of authors (perf events)", ProcessSensor::open());
         if let Some(sensor) = &mut watch.processes {
@@ -189,11 +191,12 @@ impl Watch {
             watch.pending.touch(clock(), path.as_str());
         }
         watch.publish();
-        watch.flush_journal(clock());
         let served =
             watch.published.serve(socket).map_err(|e| io::Error::other(format!("{}: {e}", socket.display())));
         watch.available("alarms in the cluster", served);
         watch.save(lock, Time::NEVER);
+        watch.journal.note_start(watch.state.identity(), start);
+        watch.flush_journal(clock());
         if let Err(error) = notify_ready() {
             output::log(format!("cannot notify systemd: {error}"));
         }
@@ -402,13 +405,14 @@ impl Watch {
         }
         if now >= self.next_poll {
             self.next_poll =
-                now + SHORT_SCAN_INTERVAL + Duration(SCAN_TIME_PER_FILE.0 * self.symbolic_links.len() as u64);
+                now + SHORT_SCAN_INTERVAL + Duration(POLL_TIME_PER_LINK.0 * self.symbolic_links.len() as u64);
             self.symbolic_links.iter().for_each(|path| self.pending.touch(now, path.as_str()));
         }
-        self.is_stale |= self.surveys.advance_activity(now, &mut self.host, |activity| {
-            activity.name_authors(|pid| self.table.author(pid));
-            activity.losses = self.losses.condition(now);
-        });
+        self.is_stale |= self.surveys.advance_activity(now, &mut self.host, |pid| self.table.author(pid));
+        if self.host.lacks_activity() {
+            self.losses.note(now, "processes and listeners");
+        }
+        self.is_stale |= self.host.set_losses(self.losses.condition(now));
         if let Some(suspects) = self.surveys.advance(now, &mut self.host, self.processes.is_some()) {
             suspects.iter().for_each(|path| self.pending.touch(now, path.as_str()));
             self.is_stale = true;
@@ -436,7 +440,8 @@ impl Watch {
             Some(file) => file.target.is_some() && file.content.is_some(),
             None => self.host.tree().target(path).is_some_and(|target| target.as_str() != "/dev/null"),
         };
-        let has_reader = self.host.homes().place(path).is_none_or(|place| place.is_configuration());
+        let has_reader = self.host.run_by(path).is_some()
+            || self.host.homes().place(path).is_some_and(|place| place.is_configuration());
         match is_polled && has_reader {
             true => self.symbolic_links.insert(path.clone()),
             false => self.symbolic_links.remove(path),
@@ -449,7 +454,11 @@ impl Watch {
         } else {
             Source::Changed
         };
-        if source == Source::Changed {
+        let is_known = self
+            .host
+            .examined(path)
+            .is_some_and(|known| known.file.as_ref() == file.as_ref().map(|file| &file.state));
+        if source == Source::Changed && !is_known {
             // The database is read after the file, so it is either complete or locked.
             self.refresh_packages();
             if !is_seen && self.host.is_installing() {

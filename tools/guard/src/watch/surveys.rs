@@ -7,7 +7,7 @@ use crate::host::{Host, LOG_SECONDS};
 use crate::inventory::Inventory;
 use crate::job::Job;
 use crate::path::HostPath;
-use holdfast_guard_core::BURST_SECONDS;
+use holdfast_guard_core::{Author, BURST_SECONDS};
 use holdfast_types::{Duration, Time};
 use std::collections::BTreeSet;
 use std::io;
@@ -79,16 +79,11 @@ impl Surveys {
         self.last_connection = now;
     }
 
-    /// Surveys the activity if that is due. `complete` adds what only the caller knows. Returns true if there is news.
-    pub fn advance_activity(
-        &mut self,
-        now: Time,
-        host: &mut Host,
-        complete: impl FnOnce(&mut Activity),
-    ) -> bool {
+    /// Surveys the activity if that is due. `author` gives a process's recorded lineage. Returns true if there is news.
+    pub fn advance_activity(&mut self, now: Time, host: &mut Host, author: impl Fn(u32) -> Author) -> bool {
         // While dpkg is at work, its database lacks the programs that it starts.
         if let Some(mut result) = result(&mut self.activity).filter(|_| !host.is_installing()) {
-            _ = result.as_mut().map(complete);
+            _ = result.as_mut().map(|activity| activity.name_authors(author));
             return host.set_activity(result);
         }
         if self.activity.is_none() && now >= self.next_activity && !host.is_installing() {

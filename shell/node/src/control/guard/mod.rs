@@ -4,7 +4,7 @@
 mod notices;
 mod witness;
 
-pub(super) use witness::Witnesses;
+pub(super) use witness::{Witnesses, running_witnesses};
 
 use super::Shared;
 use holdfast_alarm::{GuardFinding, GuardSummary, Severity};

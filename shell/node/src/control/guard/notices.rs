@@ -1,63 +1,75 @@
 //! Sends a witness's notices. They need neither the leader nor a quorum, and no mute applies to them, because the
 //! intruder may be on the leader.
 
-use super::witness::TICK_INTERVAL;
+use super::witness::{TICK_INTERVAL, running_witnesses};
 use crate::control::api::NodeBackend;
 use crate::control::node_requests::{NodeAnswer, NodeRequest};
 use crate::control::{Shared, alarms};
 use holdfast_alarm::{NotificationTarget, Problem};
 use holdfast_api::event_log::NewEvent;
 use holdfast_api::events::EventLevel;
-use holdfast_guard_core::{Fingerprint, Notice, WITNESSES, overrulings, witnesses_of};
+use holdfast_guard_core::{Fingerprint, Notice, WITNESSES, overrulings};
 use holdfast_types::NodeId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 /// Time that the second witness leaves to the first, so that operators get one message.
 const FIRST_WITNESS_TIME: Duration = Duration::from_secs(15);
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_secs(60);
-/// Number of attempts to reach a former target, which may have been removed because it is gone.
-const FORMER_TARGET_TRIES: usize = 3;
+/// Number of attempts to reach a target while another one has the notice, or after the target was removed.
+const MAX_TRIES: usize = 5;
+
+/// The progress of one notice.
+struct Delivery {
+    next_try: Instant,
+    tries: usize,
+    /// The names of the targets that have it.
+    told: BTreeSet<String>,
+}
 
 pub(super) async fn deliver(shared: &Arc<Shared>) {
-    let mut next_try: BTreeMap<Vec<Fingerprint>, Instant> = BTreeMap::new();
+    let mut deliveries: BTreeMap<Vec<Fingerprint>, Delivery> = BTreeMap::new();
     loop {
         sleep(TICK_INTERVAL).await;
         let notices = shared.witnesses.undelivered();
-        next_try.retain(|keys, _| notices.iter().any(|(_, notice)| notice.keys == *keys));
+        deliveries.retain(|keys, _| notices.iter().any(|(_, notice)| notice.keys == *keys));
         for (host, notice) in notices {
             let map = shared.map();
-            let first = witnesses_of(host, map.nodes.keys().copied())
-                .first()
-                .copied()
-                .filter(|first| *first != shared.node);
-            let due = next_try.entry(notice.keys.clone()).or_insert_with(|| {
+            let witnesses = running_witnesses(&map, host);
+            let delivery = deliveries.entry(notice.keys.clone()).or_insert_with(|| {
                 log(shared, host, &notice.problem);
-                Instant::now() + first.map_or(Duration::ZERO, |_| FIRST_WITNESS_TIME)
+                let delay =
+                    if witnesses.first() == Some(&shared.node) { Duration::ZERO } else { FIRST_WITNESS_TIME };
+                Delivery { next_try: Instant::now() + delay, tries: 0, told: BTreeSet::new() }
             });
-            if Instant::now() < *due {
+            if Instant::now() < delivery.next_try {
                 continue;
             }
             let targets = map.alarms.iter().flat_map(|registry| registry.targets.values());
             let targets = Vec::from_iter(targets.map(|target| NotificationTarget::clone(target)));
-            if has_delivered(shared, first, host, &notice).await
-                || alarms::send_notice(shared, &targets, &notice.problem).await
-            {
+            let is_done = has_delivered(shared, witnesses, host, &notice).await
+                || alarms::send_notice(shared, &targets, &notice.problem, &mut delivery.told).await;
+            (delivery.next_try, delivery.tries) = (Instant::now() + RETRY_DELAY, delivery.tries + 1);
+            if is_done || delivery.tries >= MAX_TRIES && !delivery.told.is_empty() {
                 shared.witnesses.delivered(host, &notice);
             }
-            *due = Instant::now() + RETRY_DELAY;
         }
     }
 }
 
-async fn has_delivered(shared: &Arc<Shared>, witness: Option<NodeId>, host: NodeId, notice: &Notice) -> bool {
-    let Some(witness) = witness else { return false };
-    let request = NodeRequest::HasDelivered { host, keys: notice.keys.clone() };
-    let answer = timeout(ASK_TIMEOUT, NodeBackend::new(shared).call_node(witness, &request)).await;
-    matches!(answer, Ok(Ok(NodeAnswer::HasDelivered(true))))
+/// Returns true if one of the other witnesses has delivered a notice.
+async fn has_delivered(shared: &Arc<Shared>, witnesses: Vec<NodeId>, host: NodeId, notice: &Notice) -> bool {
+    let others = witnesses.into_iter().filter(|node| *node != shared.node).collect();
+    let request = |_| NodeRequest::HasDelivered { host, keys: notice.keys.clone() };
+    let read = |_, answer| matches!(answer, NodeAnswer::HasDelivered(true)).then_some(());
+    !NodeBackend::new(shared)
+        .ask_nodes(&shared.map(), others, ASK_TIMEOUT, request, read)
+        .await
+        .answered
+        .is_empty()
 }
 
 fn log(shared: &Shared, host: NodeId, problem: &Problem) {
@@ -84,8 +96,9 @@ pub(super) async fn announce_overrulings(shared: &Arc<Shared>) {
             for (problem, targets) in overrulings(&before, &after) {
                 let shared = shared.clone();
                 tokio::spawn(async move {
-                    for _ in 0..FORMER_TARGET_TRIES {
-                        if alarms::send_notice(&shared, &targets, &problem).await {
+                    let mut told = BTreeSet::new();
+                    for _ in 0..MAX_TRIES {
+                        if alarms::send_notice(&shared, &targets, &problem, &mut told).await {
                             return;
                         }
                         sleep(RETRY_DELAY).await;

@@ -8,10 +8,13 @@ use holdfast_alarm::WitnessReport;
 use holdfast_cluster::{ClusterMap, Command};
 use holdfast_consensus::blocking;
 use holdfast_data::boot_time;
-use holdfast_guard_core::{Entry, Fingerprint, JournalReply, Notice, Witness, WitnessMemory, witnesses_of};
+use holdfast_guard_core::{
+    Entry, Fingerprint, JournalReply, Notice, PAGE_ENTRIES, WITNESSES, Witness, WitnessMemory, witnesses_of,
+};
 use holdfast_journal::JournalCopy;
 use holdfast_types::NodeId;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval, sleep};
@@ -32,11 +35,15 @@ struct Witnessed {
 
 /// The hosts that this node witnesses.
 #[derive(Default)]
-pub struct Witnesses(Mutex<BTreeMap<NodeId, Witnessed>>);
+pub struct Witnesses {
+    hosts: Mutex<BTreeMap<NodeId, Witnessed>>,
+    /// False until the stored findings are loaded. An empty report would end their alarms.
+    is_loaded: AtomicBool,
+}
 
 impl Witnesses {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Witnessed>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.hosts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn undelivered(&self) -> Vec<(NodeId, Notice)> {
@@ -54,6 +61,16 @@ impl Witnesses {
     pub(in crate::control) fn has_delivered(&self, host: NodeId, keys: &[Fingerprint]) -> bool {
         self.lock().get(&host).is_some_and(|it| it.witness.has_delivered(keys))
     }
+}
+
+fn members(map: &ClusterMap) -> Vec<(NodeId, bool)> {
+    map.nodes.values().map(|node| (node.id, node.state.is_responsive())).collect()
+}
+
+/// Returns the nodes that witness a host and are up.
+pub(in crate::control) fn running_witnesses(map: &ClusterMap, host: NodeId) -> Vec<NodeId> {
+    let nodes = members(map);
+    witnesses_of(host, &nodes).into_iter().filter(|node| nodes.contains(&(*node, true))).collect()
 }
 
 pub(super) async fn fetch(shared: &Arc<Shared>) {
@@ -77,12 +94,11 @@ pub(super) async fn fetch(shared: &Arc<Shared>) {
                 _ => JournalReply::Silent,
             };
             map.alarms.iter().for_each(|registry| it.witness.follow_alarms(registry));
-            it.unsaved.extend(it.witness.observe(
-                boot_time(),
-                unix_seconds(),
-                map.guards.contains_key(host),
-                reply,
-            ));
+            let new = it.witness.observe(boot_time(), unix_seconds(), map.guards.contains_key(host), reply);
+            if new.len() + 1 >= PAGE_ENTRIES {
+                ticks.reset_immediately();
+            }
+            it.unsaved.extend(new);
             it.unsaved.truncate(MAX_UNSAVED);
         }
     }
@@ -90,25 +106,30 @@ pub(super) async fn fetch(shared: &Arc<Shared>) {
 
 /// Follows the changes of the cluster's members. Returns each host with the first entry to ask for.
 async fn choose_hosts(shared: &Shared, map: &ClusterMap) -> BTreeMap<NodeId, u64> {
-    let nodes = map.nodes.keys().copied();
-    let hosts = BTreeSet::from_iter(
-        nodes.clone().filter(|host| witnesses_of(*host, nodes.clone()).contains(&shared.node)),
-    );
-    shared.witnesses.lock().retain(|host, _| hosts.contains(host));
-    for host in hosts {
+    let nodes = members(map);
+    let rank = |host| witnesses_of(host, &nodes).iter().position(|node| *node == shared.node);
+    let hosts = BTreeMap::from_iter(nodes.iter().filter_map(|(host, _)| Some((*host, rank(*host)?))));
+    shared.witnesses.lock().retain(|host, it| {
+        hosts.contains_key(host)
+            || !it.unsaved.is_empty()
+            || it.witness.is_busy() && map.nodes.contains_key(host)
+    });
+    for (host, rank) in hosts {
         if !shared.witnesses.lock().contains_key(&host) {
             let loaded = shared.with_dir(move |dir| JournalCopy::new(dir.path(), host).load()).await;
             let loaded = loaded.inspect_err(
                 |error| tracing::warn!(%host, %error, "cannot read the state of a witness; it starts anew"),
             );
             let (_, saved) = loaded.unwrap_or_default();
-            let witness = Witness::new(host, saved.clone());
+            let witness =
+                if rank < WITNESSES { Witness::new } else { Witness::substitute }(host, saved.clone());
             shared
                 .witnesses
                 .lock()
                 .insert(host, Witnessed { witness, unsaved: Vec::new(), saved, write_error: None });
         }
     }
+    shared.witnesses.is_loaded.store(true, Ordering::Relaxed);
     shared.witnesses.lock().iter().map(|(host, it)| (*host, it.witness.wanted())).collect()
 }
 
@@ -140,7 +161,8 @@ pub(super) async fn store(shared: &Shared) {
 pub(super) async fn publish(shared: &Shared) {
     loop {
         sleep(TICK_INTERVAL).await;
-        let (mut report, is_loaded) = (WitnessReport::default(), !shared.witnesses.lock().is_empty());
+        let (mut report, is_loaded) =
+            (WitnessReport::default(), shared.witnesses.is_loaded.load(Ordering::Relaxed));
         shared
             .witnesses
             .lock()
