@@ -852,6 +852,8 @@ guard() {
     [ $# = 0 ] || [ "$*" = --soak ] || bad "guard takes only --debian or --soak"
     build_tests
     if [ $# = 1 ]; then
+        use_release_build
+        build "holdfast-guard (release)" --release -p holdfast-guard
         # The shell stays as the namespace's first process, which must collect the orphans.
         unshare --pid --fork --mount-proc --kill-child bash -c '"$@"; exit' soak cargo test --workspace --locked "${WITH_CLIPPY[@]}" \
             --test scenarios guard_soak:: -- --ignored --nocapture

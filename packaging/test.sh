@@ -117,6 +117,10 @@ needrestart_spares_it() {
         inside needrestart -r a -l 2>&1 | tee /dev/stderr | sed -n '/being deferred/,$p' | grep holdfast-vm-web
 }
 runs_before_guests() { [ "$(inside cut -d ' ' -f 19 "/proc/$(daemon)/stat")" = -10 ]; }
+no_process_is_suspect() {
+    local found; found=$(inside holdfast guard check --json || true)
+    grep -q '"findings"' <<<"$found" && ! grep -A3 -E '"(process|listener)-unexplained"' <<<"$found"
+}
 guest_said() { grep -r --include=console.log "$1" "$root$DATA/vms"; }
 purged_with_a_word() { apt inside purge holdfast | tee /dev/stderr | grep "stays in $DATA"; }
 
@@ -176,6 +180,7 @@ test_release() {
     check "the virtual machine has gone on" goes_on "$machine"
     check "the daemon has gone on" not restarted "$old"
     check "the daemon has priority over guests" runs_before_guests
+    check "the guard explains every process after the upgrade" no_process_is_suspect
 
     check "its guest is up" until_it_does guest_said "web, generation"
     shut_down

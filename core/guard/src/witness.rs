@@ -99,7 +99,8 @@ pub struct Witness {
     /// The time at which the journal last exceeded its allowance.
     overrun: Option<Time>,
     rewrite_announced: Option<Time>,
-    delivered: VecDeque<Fingerprint>,
+    /// The keys of the delivered notices, each with the time until which that counts.
+    delivered: VecDeque<(Fingerprint, Time)>,
 }
 
 impl Witness {
@@ -282,12 +283,16 @@ impl Witness {
     /// Notes that this witness or the other one has delivered a notice.
     pub fn delivered(&mut self, notice: &Notice) {
         self.memory.undelivered.retain(|other| other != notice);
-        self.delivered.extend(notice.keys.iter().cloned());
+        // A guard can hang twice without a new entry. Both silences then have the same key.
+        let may_recur = notice.problem.code == Code::GuardSilent;
+        let until = if may_recur { self.last_reply + Duration(SILENCE_LIMIT.0 / 2) } else { Time::NEVER };
+        self.delivered.extend(notice.keys.iter().map(|key| (key.clone(), until)));
         self.delivered.drain(..self.delivered.len().saturating_sub(MAX_DELIVERED_KEYS));
     }
 
     pub fn has_delivered(&self, keys: &[Fingerprint]) -> bool {
-        keys.iter().all(|key| self.delivered.contains(key))
+        keys.iter()
+            .all(|key| self.delivered.iter().any(|(known, until)| known == key && self.last_reply < *until))
     }
 
     /// Ends the finding about a rewrite once its alarm is acknowledged. Nothing else can end it.

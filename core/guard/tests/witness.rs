@@ -56,6 +56,21 @@ fn a_guard_that_answers_only_now_and_then_counts_as_stopped() {
 }
 
 #[test]
+fn the_notice_of_one_silence_does_not_stand_for_the_next() {
+    let mut witness = new_witness();
+    for start in [0, 130] {
+        witness.observe(at(start), UnixSeconds(start), true, JournalReply::Page(Vec::new()));
+        (1..=25).for_each(|step| {
+            _ = witness.observe(at(start + 5 * step), UnixSeconds(0), true, JournalReply::Silent)
+        });
+        let notice = witness.undelivered()[0].clone();
+        assert!(!witness.has_delivered(&notice.keys));
+        witness.delivered(&notice);
+        assert!(witness.has_delivered(&notice.keys));
+    }
+}
+
+#[test]
 fn an_acceptance_is_announced_once_each_time_that_it_comes_into_force() {
     let accepted = r#"{"00000000000000000000000000000000":
         {"at": 0, "path": "/", "text": "", "reason": "", "is_critical": true, "version": 1, "covers": []}}"#;

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
@@ -16,12 +16,32 @@ pub struct Job<T> {
     seen: (u64, Instant),
 }
 
-impl<T: Send + 'static> Job<T> {
-    pub fn start(work: impl FnOnce(Arc<AtomicU64>) -> T + Send + 'static) -> io::Result<Job<T>> {
+/// A thread that does one short job after another. A new thread for each would cost more than the job.
+pub struct Worker(Sender<Box<dyn FnOnce() + Send>>);
+
+impl Worker {
+    /// The thread ends when the worker is dropped and its job is done.
+    pub fn new() -> io::Result<Worker> {
+        let (send, jobs) = channel::<Box<dyn FnOnce() + Send>>();
+        std::thread::Builder::new().spawn(move || jobs.into_iter().for_each(|job| job()))?;
+        Ok(Worker(send))
+    }
+
+    pub fn start<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(Arc<AtomicU64>) -> T + Send + 'static,
+    ) -> Job<T> {
         let ((send, result), steps) = (channel(), Arc::<AtomicU64>::default());
         let counter = steps.clone();
-        std::thread::Builder::new().spawn(move || _ = send.send(work(counter)))?;
-        Ok(Job { result, steps, seen: (0, Instant::now()) })
+        // If the thread has failed, the job says so.
+        _ = self.0.send(Box::new(move || _ = send.send(work(counter))));
+        Job { result, steps, seen: (0, Instant::now()) }
+    }
+}
+
+impl<T: Send + 'static> Job<T> {
+    pub fn start(work: impl FnOnce(Arc<AtomicU64>) -> T + Send + 'static) -> io::Result<Job<T>> {
+        Ok(Worker::new()?.start(work))
     }
 
     pub fn stalled() -> io::Error {

@@ -3,14 +3,14 @@
 //! Links are resolved inside the root (openat2(2)). Only regular files are opened, memory is bounded, and a file
 //! system that hangs costs a timeout.
 
-use crate::job::Job;
+use crate::job::{Job, Worker};
 use crate::path::{HostPath, escape, unescape};
 use holdfast_guard_core::FileState;
 use md5::Md5;
 use rustix::fs::{Dir, Mode, OFlags, ResolveFlags, fstatfs, openat2, readlinkat};
 use rustix::io::Errno;
 use sha2::Sha256;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fs::{File, Metadata, Permissions};
 use std::io::{self, Read, Write};
@@ -60,6 +60,8 @@ type Hashes = Arc<Mutex<BTreeMap<String, FileState>>>;
 pub struct Tree {
     folder: Arc<File>,
     hashes: Hashes,
+    /// The thread for the next short call. One that hangs is left behind.
+    worker: Cell<Option<Worker>>,
     /// Tests for the end of the calls that have timed out. A path is not tried again while its call hangs.
     hanging: RefCell<BTreeMap<HostPath, Box<dyn FnMut() -> bool>>>,
 }
@@ -67,7 +69,12 @@ pub struct Tree {
 impl Tree {
     pub fn open(root: &Path) -> io::Result<Tree> {
         let root = rustix::fs::open(root, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
-        Ok(Tree { folder: Arc::new(root.into()), hashes: Hashes::default(), hanging: RefCell::default() })
+        Ok(Tree {
+            folder: Arc::new(root.into()),
+            hashes: Hashes::default(),
+            worker: Cell::new(None),
+            hanging: RefCell::default(),
+        })
     }
 
     /// Starts `work` on another thread.
@@ -75,8 +82,16 @@ impl Tree {
         &self,
         work: impl FnOnce(&Root) -> T + Send + 'static,
     ) -> io::Result<Job<T>> {
+        Ok(self.start_on(&Worker::new()?, work))
+    }
+
+    fn start_on<T: Send + 'static>(
+        &self,
+        worker: &Worker,
+        work: impl FnOnce(&Root) -> T + Send + 'static,
+    ) -> Job<T> {
         let (folder, hashes) = (self.folder.clone(), self.hashes.clone());
-        Job::start(move |steps| work(&Root { folder, steps, hashes }))
+        worker.start(move |steps| work(&Root { folder, steps, hashes }))
     }
 
     /// Runs `work` on another thread, with a timeout. Returns `None` if the path does not exist.
@@ -90,9 +105,10 @@ impl Tree {
         if hanging.contains_key(path) {
             return Err(Job::<T>::stalled());
         }
-        let owned = path.clone();
-        let mut job = self.start(move |root| work(root, &owned))?;
+        let (owned, worker) = (path.clone(), self.worker.take().map_or_else(Worker::new, Ok)?);
+        let mut job = self.start_on(&worker, move |root| work(root, &owned));
         let result = job.finish(TIMEOUT, || {});
+        self.worker.set(result.is_ok().then_some(worker));
         existing(
             result
                 .inspect_err(|_| _ = hanging.insert(path.clone(), Box::new(move || job.poll().is_some())))?,

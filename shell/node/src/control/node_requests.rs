@@ -60,7 +60,7 @@ pub(super) enum NodeRequest {
     Snapshot(holdfast_cluster::NewSnapshot),
     /// Requests a page of the journal of the host's guard.
     Journal { from: u64 },
-    /// Asks a host's first witness whether it has sent a notice.
+    /// Asks another witness of a host whether it has sent a notice.
     HasDelivered { host: NodeId, keys: Vec<Fingerprint> },
 }
 

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Maximum number of findings about the processes of one user, and of their programs that one survey hashes, who can start any number.
+/// Maximum number of one user's findings, and of their programs that one survey hashes. A user can start any number.
 const MAX_PER_USER: usize = 20;
 
 /// The knowledge about the host that a survey needs.
