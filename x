@@ -70,6 +70,7 @@ Development:
   alarms           test which notifications real faults cause, and when (several minutes)
   guard            replay the incident 200 times with real cron, stop guards, flood, and time the notifications (15 minutes)
     --soak           instead migrate and back up for an hour under a guard, and measure its cost
+    --bench          instead compare the benchmark with and without a guard (about 15 minutes)
     --debian         instead check that Debian 12 and 13 cause no finding, and time 200,000 files (about 10 minutes)
   console          test the web console's design rules in a browser with 1,000 volumes (needs Node.js)
   upgrade BINARY   test a rolling upgrade from an earlier version while a client writes
@@ -849,7 +850,15 @@ guard() {
         build holdfast-guard --workspace --bin holdfast-guard "${WITH_CLIPPY[@]}"
         exec tests/debian/guard.sh "$(target_dir)"
     fi
-    [ $# = 0 ] || [ "$*" = --soak ] || bad "guard takes only --debian or --soak"
+    if [ "$*" = --bench ]; then
+        # shellcheck disable=SC2086 # lists of words
+        install_packages $BUILD_PACKAGES $CLIENT_PACKAGES libiscsi-dev python3
+        install_toolchain
+        use_release_build
+        for program in holdfast-guard holdfast-bench; do build "$program (release)" --release -p $program; done
+        exec bench/guard.sh "$(target_dir)/release"
+    fi
+    [ $# = 0 ] || [ "$*" = --soak ] || bad "guard takes only --debian, --soak or --bench"
     build_tests
     if [ $# = 1 ]; then
         use_release_build
@@ -862,7 +871,8 @@ guard() {
     fi
     # The replay runs without nextest, whose time limits are too short for it.
     HOLDFAST_GUARD_TRIES=200 cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test operator -- --nocapture --test-threads 1 \
-        --include-ignored guard::incident:: guard::cluster::each_finding guard::witnesses:: guard::processes:: guard::watch::a_guard_that_has_lost | sed -un 's/.*figure: //p; /FAILED/p'
+        --include-ignored guard::incident:: guard::cluster::each_finding guard::witnesses:: guard::processes:: \
+        guard::watch::a_guard_that_has_lost | sed -un 's/.*figure: //p; /FAILED/p'
     grep '^ok' "$HOLDFAST_RECORD/figures" || fail "the notification missed its goal: $(cat "$HOLDFAST_RECORD/figures")"
 }
 
