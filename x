@@ -873,7 +873,8 @@ guard() {
     HOLDFAST_GUARD_TRIES=200 cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test operator -- --nocapture --test-threads 1 \
         --include-ignored guard::incident:: guard::cluster::each_finding guard::witnesses:: guard::processes:: \
         guard::watch::a_guard_that_has_lost | sed -un 's/.*figure: //p; /FAILED/p'
-    grep '^ok' "$HOLDFAST_RECORD/figures" || fail "the notification missed its goal: $(cat "$HOLDFAST_RECORD/figures")"
+    cat "$HOLDFAST_RECORD/figures"
+    ! grep -qv '^ok' "$HOLDFAST_RECORD/figures" || fail "a notification missed its goal"
 }
 
 console() {

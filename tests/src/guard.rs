@@ -163,7 +163,9 @@ impl GuardedTree {
                 fs::read_to_string(&stat).is_ok_and(|stat| stat.contains(") T "))
             }),
             "TERM" | "KILL" => {
-                until("the guard has exited", LIMIT, || guard.try_wait().expect("it is our child").is_some())
+                let status =
+                    wait_for("the guard has exited", LIMIT, || guard.try_wait().expect("it is our child"));
+                assert!(name == "KILL" || status.code().is_some(), "the stop was not orderly: {status}");
             }
             _ => {}
         }

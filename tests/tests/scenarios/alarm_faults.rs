@@ -236,11 +236,15 @@ fn a_machine_that_crashes_again_and_again() {
     cluster.add_image();
     let listener = Listener::start(&cluster, cluster.address(1));
     cluster.run_vm("web", &[]);
+    let mut killed = Vec::new();
     for _ in 0..2 {
-        let home = cluster.wait_vm_runs("web", None);
-        let before = cluster.vm_pids(home);
+        // The cluster shows the VM as running for a moment after its process has ended.
+        let (home, pids) = holdfast_tests::wait_for("a new process runs", LIMIT, || {
+            let home = cluster.wait_vm_runs("web", None);
+            Some((home, cluster.vm_pids(home))).filter(|(_, pids)| !pids.is_empty() && *pids != killed)
+        });
         cluster.signal_vms(home, Signal::Kill);
-        until("it has ended", LIMIT, || cluster.vm_pids(home) != before);
+        killed = pids;
     }
     listener.wait_message("raised", "vm-crashing");
     cluster.cli(1, &["vm", "stop", "web"]);

@@ -37,10 +37,7 @@ pub fn run(name: &str, arguments: &ArgMatches) -> Result<ExitCode, Error> {
         "accept" => accept::run(&options)?,
         "quarantine" => quarantine::run(&options)?,
         "baseline" => baseline(&options)?,
-        _ => {
-            let (host, state) = options.host_to_record()?;
-            watch::run(host, state, options.path("socket").unwrap_or(Path::new("")))?;
-        }
+        _ => watch::run(|| options.host_to_record(), options.path("socket").unwrap_or(Path::new("")))?,
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -98,12 +98,14 @@ struct Watch {
     is_stale: bool,
 }
 
-/// Watches until SIGTERM or SIGINT arrives.
-pub fn run(host: Host, state: State, socket: &Path) -> Result<(), Error> {
-    let _only_guard = state.lock_for_watching()?;
+/// Watches the host that `open` returns, until SIGTERM or SIGINT arrives.
+pub fn run(open: impl FnOnce() -> Result<(Host, State), Error>, socket: &Path) -> Result<(), Error> {
+    // This comes before the first thread, which would otherwise take the signal and end the process.
     let stop = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT]);
     let stop =
         stop.thread_block().and_then(|()| SignalFd::new(&stop)).map_err(|errno| Error::Wait(errno.into()))?;
+    let (host, state) = open()?;
+    let _only_guard = state.lock_for_watching()?;
     let mounts = File::open("/proc/self/mountinfo").map_err(Error::Wait)?;
     let mut watch = Watch::start(host, state, socket);
     let mut next_tick = Time(0);
