@@ -96,7 +96,8 @@ fn rights(error: &io::Error) -> &'static str {
     if error.kind() == io::ErrorKind::PermissionDenied { "; run this as root" } else { "" }
 }
 
-fn write_hint(error: &io::Error) -> &'static str {
+/// Returns advice for a failed change of a file, to follow its error.
+pub fn write_hint(error: &io::Error) -> &'static str {
     match error.raw_os_error() {
         Some(libc::EPERM) => {
             "; run this as root, and check with lsattr that the file and its folder are not immutable"

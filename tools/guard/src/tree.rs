@@ -12,6 +12,7 @@ use rustix::io::Errno;
 use sha2::Sha256;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs::{File, Metadata, Permissions};
 use std::io::{self, Read, Write};
 use std::os::unix::ffi::OsStrExt;
@@ -34,6 +35,8 @@ const MAX_FOLDER_ENTRIES: usize = 5000;
 /// Maximum number of links that the kernel follows in one path.
 const MAX_LINKS: usize = 40;
 pub const TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout of one step of a change. It is longer, because a step may flush a large file.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 pub const ACCESS_ACL: &str = "system.posix_acl_access";
 
 /// A regular file as it was read.
@@ -161,54 +164,44 @@ impl Tree {
         Ok((paths, is_complete))
     }
 
-    /// Opens a folder to change its entries. Fails if a symbolic link leads to it, because a user may have made that.
-    pub fn real_folder(&self, path: &HostPath) -> io::Result<File> {
-        let (flags, resolve) =
-            (OFlags::DIRECTORY | OFlags::CLOEXEC, ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS);
-        match openat2(&self.folder, path.raw(), flags, Mode::empty(), resolve) {
-            Err(Errno::LOOP) => Err(io::Error::other(format!("a symbolic link leads to {path}"))),
-            opened => Ok(opened?.into()),
-        }
+    /// Runs `work`, which changes files, on another thread. After a timeout it may still go on, until the process exits.
+    pub fn change<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Root) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        self.start(work)?.finish(CHANGE_TIMEOUT, || {})?
     }
 
     /// Atomically gives a path this content and state. A link that the state lacks is replaced, never followed.
     pub fn replace(&self, path: &HostPath, state: &FileState, content: &[u8]) -> io::Result<()> {
-        let (root, mut path) = (
-            Root { folder: self.folder.clone(), steps: Arc::default(), hashes: Hashes::default() },
-            path.clone(),
-        );
-        if let Some(link) = &state.link {
-            let target = HostPath::of_raw(&path.split().0.raw().join(unescape(link.as_bytes())));
-            if root.link(&path).is_none_or(|now| escape(now.as_os_str().as_bytes()) != *link)
-                || root.link(&target).is_some()
-            {
-                return Err(io::Error::other(format!(
-                    "this version was a link to {link}; make it a direct link again"
-                )));
-            }
-            path = target;
-        }
-        let folder = root.open(&path.split().0, OFlags::DIRECTORY)?;
-        holdfast_atomic::replace(
-            &folder,
-            path.raw().file_name().unwrap_or_default(),
-            holdfast_atomic::PRIVATE,
-            |mut file| {
-                file.write_all(content)?;
-                // A change of the owner clears capabilities and set-id bits, so it comes first.
-                if file.metadata().map(|now| (now.uid(), now.gid()))? != (state.uid, state.gid) {
-                    fchown(file, Some(state.uid), Some(state.gid))?;
-                }
-                // The folder may have passed on an ACL.
-                _ = file.remove_xattr(ACCESS_ACL);
-                state
-                    .xattrs
-                    .iter()
-                    .try_for_each(|(name, value)| file.set_xattr(unescape(name.as_bytes()), value))?;
-                file.set_permissions(Permissions::from_mode(state.mode))
-            },
-        )
+        let (path, state, content) = (path.clone(), state.clone(), content.to_vec());
+        self.change(move |root| root.replace(path, &state, &content))
     }
+}
+
+/// Returns the extended attributes of a file. Not every file system has them.
+pub fn xattrs(file: &File) -> impl Iterator<Item = (OsString, Vec<u8>)> {
+    file.list_xattr()
+        .into_iter()
+        .flatten()
+        .filter_map(|name| Some((name.clone(), file.get_xattr(name).ok()??)))
+}
+
+/// Gives a new file exactly this owner and group, these extended attributes, and this mode.
+pub fn set_attributes(
+    file: &File,
+    (uid, gid): (u32, u32),
+    xattrs: impl IntoIterator<Item = (OsString, Vec<u8>)>,
+    mode: u32,
+) -> io::Result<()> {
+    // A change of the owner clears capabilities and set-id bits, so it comes first.
+    if file.metadata().map(|now| (now.uid(), now.gid()))? != (uid, gid) {
+        fchown(file, Some(uid), Some(gid))?;
+    }
+    // The folder may have passed on an ACL.
+    _ = file.remove_xattr(ACCESS_ACL);
+    xattrs.into_iter().try_for_each(|(name, value)| file.set_xattr(name, &value))?;
+    file.set_permissions(Permissions::from_mode(mode))
 }
 
 /// Returns true if an error says that no regular file is at the path, but something else.
@@ -240,6 +233,42 @@ impl Root {
         let opened =
             std::iter::repeat_with(open).take(100).find(|result| !matches!(result, Err(Errno::AGAIN)));
         Ok(opened.unwrap_or(Err(Errno::AGAIN))?.into())
+    }
+
+    /// Opens a folder to change its entries. Fails if a symbolic link leads to it, because a user may have made that.
+    pub fn real_folder(&self, path: &HostPath) -> io::Result<File> {
+        let (flags, resolve) =
+            (OFlags::DIRECTORY | OFlags::CLOEXEC, ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS);
+        match openat2(&self.folder, path.raw(), flags, Mode::empty(), resolve) {
+            Err(Errno::LOOP) => Err(io::Error::other(format!("a symbolic link leads to {path}"))),
+            opened => Ok(opened?.into()),
+        }
+    }
+
+    fn replace(&self, mut path: HostPath, state: &FileState, content: &[u8]) -> io::Result<()> {
+        if let Some(link) = &state.link {
+            let target = HostPath::of_raw(&path.split().0.raw().join(unescape(link.as_bytes())));
+            if self.link(&path).is_none_or(|now| escape(now.as_os_str().as_bytes()) != *link)
+                || self.link(&target).is_some()
+            {
+                return Err(io::Error::other(format!(
+                    "this version was a link to {link}; make it a direct link again"
+                )));
+            }
+            path = target;
+        }
+        let (folder, raw) = (self.open(&path.split().0, OFlags::DIRECTORY)?, path.raw());
+        holdfast_atomic::replace(
+            &folder,
+            raw.file_name().unwrap_or_default(),
+            holdfast_atomic::PRIVATE,
+            |mut file| {
+                file.write_all(content)?;
+                let xattrs =
+                    state.xattrs.iter().map(|(name, value)| (unescape(name.as_bytes()), value.clone()));
+                set_attributes(file, (state.uid, state.gid), xattrs, state.mode)
+            },
+        )
     }
 
     pub fn metadata(&self, path: &HostPath) -> io::Result<Metadata> {
@@ -279,6 +308,17 @@ impl Root {
             }
             self.step();
         }
+    }
+
+    /// Copies at most `limit` bytes of a file. Flushes on the way, so that no single step takes long.
+    pub fn copy(&self, from: &File, limit: u64, mut to: &File) -> io::Result<()> {
+        const FLUSH_BYTES: u64 = 8 << 20;
+        let mut from = from.take(limit);
+        while io::copy(&mut (&mut from).take(FLUSH_BYTES), &mut to)? == FLUSH_BYTES {
+            to.sync_data()?;
+            self.step();
+        }
+        Ok(())
     }
 
     /// Lists a folder, up to one entry more than the limit.
@@ -356,7 +396,6 @@ impl Root {
             sha2::Digest::update(&mut hash, chunk);
         })?;
         let (about, is_hashed) = (file.metadata()?, size <= limit);
-        let xattr = |name: std::ffi::OsString| Some((escape(name.as_bytes()), file.get_xattr(&name).ok()??));
         let state = FileState {
             sha256: if is_hashed {
                 hex::encode(sha2::Digest::finalize(hash))
@@ -369,8 +408,7 @@ impl Root {
             mode: about.mode() & 0o7777,
             uid: about.uid(),
             gid: about.gid(),
-            // Not every file system has extended attributes.
-            xattrs: file.list_xattr().into_iter().flatten().filter_map(xattr).collect(),
+            xattrs: xattrs(file).map(|(name, value)| (escape(name.as_bytes()), value)).collect(),
             link: None,
         };
         Ok((state, bytes))

@@ -2,6 +2,7 @@
 
 use super::processes::{plant, start, tree_with_programs};
 use super::{CRONTAB, FOREIGN_LINE};
+use holdfast_powercut::PowerCut;
 use holdfast_tests::guard::{GuardedTree, STOCK_CRONTAB};
 use holdfast_tests::hosts::isolated;
 use holdfast_tests::process::ChildGuard;
@@ -10,6 +11,7 @@ use holdfast_tests::wait::LIMIT;
 use holdfast_tests::{succeed, until};
 use rustix::fs::{XattrFlags, getxattr, setxattr};
 use std::fs;
+use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
 const SCRIPT: &str = "/etc/cron.hourly/cron.sh";
@@ -100,6 +102,33 @@ fn an_undo_is_exact_after_a_quarantine_that_ran_out_of_space_on_another_file_sys
         tree.json(&["quarantine", &id, "--undo"]);
         assert_eq!(listing(&tree), before);
         assert_eq!(getxattr(tree.path("/opt/payload"), "trusted.label", &mut [0; 9]), Ok(4));
+    });
+}
+
+#[test]
+fn an_undo_on_a_file_system_that_hangs_ends_and_can_be_repeated() {
+    isolated(|| {
+        let tree = GuardedTree::new();
+        tree.shell("mkdir etc/cron.d ../backing");
+        let power =
+            PowerCut::mount(&tree.path("/etc/cron.d"), &tree.folder().join("backing")).expect("FUSE mounts");
+        tree.write("/etc/cron.d/job", FOREIGN_LINE);
+        tree.baseline();
+        let id = id_of(&tree, "autostart-unexplained", "/etc/cron.d/job");
+        tree.json(&["quarantine", &id, "--yes"]);
+
+        let hung = power.hang();
+        let mut undo =
+            tree.command(&["quarantine", &id, "--undo"]).stderr(Stdio::piped()).spawn().expect("it runs");
+        // A thread that waits for FUSE can outlast its process, so the test reads the output before the exit.
+        let mut lines =
+            BufReader::new(undo.stderr.take().expect("it is piped")).lines().map_while(Result::ok);
+        assert!(lines.any(|line| line.contains("/etc/cron.d/job: its file system does not answer")));
+        assert!(fs::File::open(tree.state.join("files")).expect("it exists").try_lock().is_ok());
+        drop(hung);
+        undo.wait().expect("it ends");
+        tree.json(&["quarantine", &id, "--undo"]);
+        assert_eq!(tree.read("/etc/cron.d/job"), FOREIGN_LINE.as_bytes());
     });
 }
 

@@ -1,7 +1,8 @@
 //! Moves files and lines into a quarantine, and back. No step follows a symbolic link.
 
+use crate::error::write_hint;
 use crate::path::HostPath;
-use crate::tree::{ACCESS_ACL, MAX_CONTENT_BYTES, Tree, existing, sha256};
+use crate::tree::{MAX_CONTENT_BYTES, Root, Tree, existing, set_attributes, sha256, xattrs};
 use holdfast_atomic::{self as atomic, PRIVATE};
 use rustix::fs::{self as sys, AtFlags, Gid, Mode, OFlags, RenameFlags, Timespec, Timestamps, Uid};
 use rustix::io::Errno;
@@ -11,9 +12,8 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{File, Metadata};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{MetadataExt, fchown};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use xattr::FileExt;
 
 /// Maximum size of a file that is copied to another file system. A user's sparse file could fill the state's disk.
 const MAX_COPIED_BYTES: u64 = 256 << 20;
@@ -76,67 +76,61 @@ fn without(content: &[u8], lines: &[u64]) -> Vec<u8> {
 }
 
 impl FileStep {
-    fn in_host(&self, tree: &Tree) -> io::Result<Entry> {
+    fn in_host(&self, root: &Root) -> io::Result<Entry> {
         let path = HostPath::new(&self.path);
         let name = path.raw().file_name().unwrap_or_default().to_owned();
-        Ok(Entry { folder: tree.real_folder(&path.split().0)?, name })
+        Ok(Entry { folder: root.real_folder(&path.split().0)?, name })
     }
 
-    fn named<T>(&self, result: io::Result<T>) -> io::Result<T> {
-        result.map_err(|error| match error.raw_os_error() {
-            Some(libc::EPERM) => io::Error::other(format!(
-                "{}: {error}; check with lsattr that it is not immutable",
-                self.path
-            )),
-            _ => io::Error::other(format!("{}: {error}", self.path)),
-        })
+    /// Runs `work` with a timeout. It gets the file's place in the quarantine. An error names the path.
+    fn run<T: Send + 'static>(
+        &self,
+        tree: &Tree,
+        kept: &Path,
+        work: impl FnOnce(&FileStep, &Root, Entry) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let (step, kept) = (self.clone(), kept.to_owned());
+        let result = tree.change(move |root| work(&step, root, Entry::at(&kept)?));
+        result.map_err(|error| io::Error::other(format!("{}: {error}{}", self.path, write_hint(&error))))
     }
 
     pub fn take(&self, tree: &Tree, kept: &Path) -> io::Result<()> {
-        let take = || {
-            let (file, kept) = (self.in_host(tree)?, Entry::at(kept)?);
-            let Some(edit) = &self.edit else { return file.move_to(&kept, RenameFlags::NOREPLACE) };
+        self.run(tree, kept, |step, root, kept| {
+            let file = step.in_host(root)?;
+            let Some(edit) = &step.edit else { return file.move_to(root, &kept, RenameFlags::NOREPLACE) };
             let (original, mut content) = (file.open()?, Vec::new());
             let about = original.metadata()?;
             (&original).take(MAX_CONTENT_BYTES).read_to_end(&mut content)?;
             if sha256(&content) != edit.before {
                 return Err(io::Error::other("it has changed since the plan was made"));
             }
-            kept.write(&original, &about, &mut &content[..], true)?;
+            kept.write(&original, &about, true, |mut to| to.write_all(&content))?;
             // Cron reads a file again only if it has a new time.
-            file.write(&original, &about, &mut &without(&content, &edit.lines)[..], false)
-        };
-        self.named(take())
+            file.write(&original, &about, false, |mut to| to.write_all(&without(&content, &edit.lines)))
+        })
     }
 
     pub fn progress(&self, tree: &Tree, kept: &Path) -> io::Result<Progress> {
-        let look = || {
-            let Some(before) = Entry::at(kept)?.identity()? else { return Ok(Progress::AsBefore) };
+        self.run(tree, kept, |step, root, kept| {
+            let Some(before) = kept.identity(root)? else { return Ok(Progress::AsBefore) };
             // Anything that is no file, and a missing folder, are conflicts too.
-            let Ok(now) = self.in_host(tree).and_then(|file| file.identity()) else {
+            let Ok(now) = step.in_host(root).and_then(|file| file.identity(root)) else {
                 return Ok(Progress::Conflict);
             };
             let edited =
-                self.edit.as_ref().map(|edit| Identity { content: edit.after.clone(), ..before.clone() });
+                step.edit.as_ref().map(|edit| Identity { content: edit.after.clone(), ..before.clone() });
             Ok(match now {
                 now if now == edited => Progress::Taken,
                 Some(now) if now == before => Progress::AsBefore,
                 _ => Progress::Conflict,
             })
-        };
-        self.named(look())
+        })
     }
 
     pub fn undo(&self, tree: &Tree, kept: &Path) -> io::Result<()> {
         let flags = if self.edit.is_some() { RenameFlags::empty() } else { RenameFlags::NOREPLACE };
-        self.named(self.in_host(tree).and_then(|file| Entry::at(kept)?.move_to(&file, flags)))
+        self.run(tree, kept, move |step, root, kept| kept.move_to(root, &step.in_host(root)?, flags))
     }
-}
-
-/// Not every file system has extended attributes.
-fn xattrs(file: &File) -> BTreeMap<OsString, Vec<u8>> {
-    let names = file.list_xattr().into_iter().flatten();
-    names.filter_map(|name| Some((name.clone(), file.get_xattr(name).ok()??))).collect()
 }
 
 fn times(about: &Metadata) -> Timestamps {
@@ -171,55 +165,46 @@ impl Entry {
     }
 
     /// Returns `None` if nothing has this name.
-    fn identity(&self) -> io::Result<Option<Identity>> {
+    fn identity(&self, root: &Root) -> io::Result<Option<Identity>> {
         let Some(entry) = existing(self.open_with(OFlags::PATH))? else { return Ok(None) };
         let about = entry.metadata()?;
         let (content, xattrs) = match self.link() {
             Some(link) => (format!("{link:?}"), BTreeMap::new()),
             None if about.len() > MAX_COPIED_BYTES => (format!("inode {}", about.ino()), BTreeMap::new()),
             None => {
-                let (file, mut hash, mut chunk) = (self.open()?, Sha256::new(), vec![0; 1 << 16]);
-                let mut content = (&file).take(about.len());
-                while let length @ 1.. = content.read(&mut chunk)? {
-                    hash.update(&chunk[..length]);
-                }
-                (hex::encode(hash.finalize()), xattrs(&file))
+                let (file, mut hash) = (self.open()?, Sha256::new());
+                root.feed(&file, about.len(), |chunk| hash.update(chunk))?;
+                (hex::encode(hash.finalize()), xattrs(&file).collect())
             }
         };
         Ok(Some(Identity { content, mode: about.mode(), owner: (about.uid(), about.gid()), xattrs }))
     }
 
-    /// Atomically becomes a file with this content, and with the attributes of `model`.
+    /// Atomically becomes a file with the content that `fill` writes, and with the attributes of `model`.
     fn write(
         &self,
         model: &File,
         about: &Metadata,
-        content: &mut impl Read,
         keeps_times: bool,
+        fill: impl FnOnce(&File) -> io::Result<()>,
     ) -> io::Result<()> {
-        atomic::replace(&self.folder, &self.name, PRIVATE, |mut file| {
-            io::copy(content, &mut file)?;
-            file.flush()?;
-            // A change of the owner clears capabilities and set-id bits, so it comes first.
-            fchown(file, Some(about.uid()), Some(about.gid()))?;
-            // The folder may have passed on an ACL.
-            _ = file.remove_xattr(ACCESS_ACL);
-            xattrs(model).iter().try_for_each(|(name, value)| file.set_xattr(name, value))?;
-            file.set_permissions(about.permissions())?;
+        atomic::replace(&self.folder, &self.name, PRIVATE, |file| {
+            fill(file)?;
+            set_attributes(file, (about.uid(), about.gid()), xattrs(model), about.mode())?;
             keeps_times.then(|| sys::futimens(file, &times(about))).transpose()?;
             Ok(())
         })
     }
 
     /// Moves a file or a link durably. To another file system, it is copied with its attributes and then removed.
-    fn move_to(&self, to: &Entry, flags: RenameFlags) -> io::Result<()> {
+    fn move_to(&self, root: &Root, to: &Entry, flags: RenameFlags) -> io::Result<()> {
         match self.rename_to(to, flags) {
             Err(Errno::XDEV) => {
                 let copy = Entry {
                     folder: to.folder.try_clone()?,
                     name: format!(".holdfast-{}~", std::process::id()).into(),
                 };
-                self.copy_to(&copy)?;
+                self.copy_to(root, &copy)?;
                 copy.rename_to(to, flags).inspect_err(|_| _ = copy.remove())?;
                 to.folder.sync_all()?;
                 self.remove()?;
@@ -241,7 +226,7 @@ impl Entry {
         sys::unlinkat(&self.folder, &self.name, AtFlags::empty())
     }
 
-    fn copy_to(&self, to: &Entry) -> io::Result<()> {
+    fn copy_to(&self, root: &Root, to: &Entry) -> io::Result<()> {
         if let Some(link) = self.link() {
             let about = self.open_with(OFlags::PATH)?.metadata()?;
             let (owner, group) = (Uid::from_raw(about.uid()), Gid::from_raw(about.gid()));
@@ -254,7 +239,7 @@ impl Entry {
             about if about.len() > MAX_COPIED_BYTES => {
                 Err(io::Error::other("it is too large to copy; move it by hand"))
             }
-            about => to.write(&file, &about, &mut (&file).take(about.len()), true),
+            about => to.write(&file, &about, true, |copy| root.copy(&file, about.len(), copy)),
         }
     }
 }

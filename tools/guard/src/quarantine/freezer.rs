@@ -3,11 +3,11 @@
 
 use crate::path::unescape;
 use crate::proc::{self, ProcessId, Protocol};
-use crate::tree::existing;
+use crate::tree::{Root, existing};
 use holdfast_guard_core::Author;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -85,7 +85,7 @@ impl FrozenProcess {
     }
 
     /// Copies the program if only the process still has it.
-    pub fn keep_deleted_program(&self, folder: &Path) -> io::Result<()> {
+    pub fn keep_deleted_program(&self, root: &Root, folder: &Path) -> io::Result<()> {
         let program = proc::folder(self.id.pid).and_then(|(own, _)| File::open(own.join("exe")).ok());
         let Some(program) = program.filter(|_| is_running(self.id)) else { return Ok(()) };
         let about = program.metadata()?;
@@ -93,8 +93,8 @@ impl FrozenProcess {
         if about.nlink() > 0 || folder.join(&name).exists() {
             return Ok(());
         }
-        holdfast_atomic::replace(&File::open(folder)?, name.as_ref(), holdfast_atomic::PRIVATE, |mut copy| {
-            io::copy(&mut program.take(MAX_PROGRAM_BYTES), &mut copy).map(drop)
+        holdfast_atomic::replace(&File::open(folder)?, name.as_ref(), holdfast_atomic::PRIVATE, |copy| {
+            root.copy(&program, MAX_PROGRAM_BYTES, copy)
         })
     }
 }

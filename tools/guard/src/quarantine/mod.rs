@@ -107,7 +107,7 @@ impl Quarantine {
             let found = plan.find_processes(host, &frozen)?;
             let new = Vec::from_iter(found.into_iter().map(FrozenProcess::describe));
             if new.is_empty() {
-                return if frozen.is_empty() { Ok(()) } else { self.keep_programs() };
+                return if frozen.is_empty() { Ok(()) } else { self.keep_programs(host) };
             }
             self.record.processes.extend(new);
             self.save()?;
@@ -116,9 +116,15 @@ impl Quarantine {
         Err(io::Error::other("something keeps starting new processes"))
     }
 
-    fn keep_programs(&self) -> io::Result<()> {
+    fn keep_programs(&self, host: &Host) -> io::Result<()> {
         self.freezer()?.wait()?;
-        self.record.processes.iter().try_for_each(|process| process.keep_deleted_program(&self.folder))
+        let (processes, folder) = (self.record.processes.clone(), self.folder.clone());
+        host.tree().change(move |root| {
+            processes
+                .iter()
+                .inspect(|_| root.step())
+                .try_for_each(|it| it.keep_deleted_program(root, &folder))
+        })
     }
 
     /// Puts the files back, and then lets the processes run. The caller holds the state's lock.

@@ -52,6 +52,12 @@ fn refusal<T>(why: String) -> io::Result<T> {
     Err(io::Error::other(why))
 }
 
+/// Fails if the folder of a path cannot be changed safely.
+fn check_folder(host: &Host, path: &HostPath) -> io::Result<()> {
+    let folder = path.split().0;
+    host.tree().change(move |root| root.real_folder(&folder).map(drop))
+}
+
 impl Plan {
     /// Plans the quarantine of one of `findings`. An error says why there can be none.
     pub fn new(host: &Host, findings: &[Finding], finding: &Finding) -> io::Result<Plan> {
@@ -122,7 +128,7 @@ impl Planner<'_> {
                 "only a file of user {controller} names {path}, which is not theirs; quarantine that file's finding"
             ))
         } else {
-            self.host.tree().real_folder(&path.split().0).map(drop)
+            check_folder(self.host, path)
         }
     }
 
@@ -190,7 +196,7 @@ impl Planner<'_> {
                 refusal(format!("{path} is a link to {target}, which has other lines too; edit that file"))?
             }
             (Some(lines), None, Some(content)) => {
-                host.tree().real_folder(&path.split().0)?;
+                check_folder(host, path)?;
                 let is_crontab = host.homes().place(path).is_some_and(|place| place.grammar.is_crontab());
                 let edit = Edit::new(content, lines, !is_crontab && !has_keys(path));
                 if others.iter().any(|fact| {
