@@ -77,7 +77,6 @@ Development:
   bench            compare performance with the raw disk (see ./x bench --help)
   bench diagnose [MIB]  compare holdfast diagnose with grep, zgrep and lnav on MIB of logs (default: 1024);
                    above 2048 only gzip files are used; 10240 needs 1.7 GB of space and several minutes
-  diagnose-score   score holdfast diagnose on generated incidents and published logs
   package          build target/package/holdfast_VERSION_ARCHITECTURE.deb
     --test           then install, use, upgrade and remove it in clean Debian 12 and 13 containers
 USAGE
@@ -955,14 +954,6 @@ make_package() {
     as_root packaging/test.sh "$(target_dir)" "$package"
 }
 
-diagnose_score() {
-    [ $# = 0 ] || bad "diagnose-score takes no arguments"
-    build_diagnose
-    "$(target_dir)/release/holdfast-diagnose" score --cases 20 --real tools/diagnose/tests/real
-    say "" "Logs found after the rules were tuned (initial scores: real-after/first-score.txt):"
-    "$(target_dir)/release/holdfast-diagnose" score --cases 0 --real tools/diagnose/tests/real-after
-}
-
 bench_diagnose() {
     # shellcheck disable=SC2086 # a list of words
     install_packages $BUILD_PACKAGES gzip lnav >&2
@@ -1011,7 +1002,6 @@ verb=${1:-help}
 case $verb in
 up | down | clean | status | lint | bench | sim | stalls | snapshots | scale | soak | disasters | alarms | guard | console | upgrade) "$verb" "$@" ;;
 fuzz) fuzz "$@" ;;
-diagnose-score) diagnose_score "$@" ;;
 package) make_package "$@" ;;
 holdfast) run_holdfast "$@" ;;
 kill) kill_node "$@" ;;

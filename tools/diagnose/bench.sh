@@ -170,21 +170,17 @@ large_bundle() {
 }
 
 five_hosts_and_a_week() {
-    local seed=1 week zipped took
+    local host folder took
     echo "Making five hosts and a week"
-    while :; do
-        rm -rf "$dir/week"
-        "$tool" synth incident --seed $seed -o "$dir/week" >/dev/null
-        [ "$(find "$dir/week" -mindepth 1 -maxdepth 1 -type d | wc -l)" -lt 5 ] || break
-        seed=$((seed + 1))
+    for host in $(seq $HOSTS); do
+        folder=$dir/week/cvk$host/var/log
+        mkdir -p "$folder"
+        # The log has a line per second, of about 86 bytes.
+        make_log "cvk$host" $((7 * 86400 * 86)) $ROTATED "$folder" "$dir/lines.$host"
     done
-    rm -rf "$dir/week"
-    "$tool" synth incident --seed $seed --hours 168 --every 3 -o "$dir/week" >/dev/null
-    week=$(find "$dir/week" -type f -not -name '*.gz' -exec cat {} + | wc -l)
-    zipped=$(find "$dir/week" -name '*.gz' -exec zcat {} + | wc -l)
     find "$dir/week" -type f -exec cat {} + >/dev/null
     took=$(tries 1 $GOAL_WEEK_S "$tool" "$dir/week" --brief)
-    row "diagnose, five hosts and a week, $cores cores" $((week + zipped)) $took
+    row "diagnose, five hosts and a week, $cores cores" "$(cat "$dir"/lines.* | awk '{ sum += $1 } END { printf "%d", sum }')" $took
     goal "seconds for five hosts and a week" "$(field 1 "$took")" below $GOAL_WEEK_S
 }
 

@@ -496,7 +496,7 @@ fn the_analysers_options_are_those_of_the_command() {
     for (line, words) in [
         ("--help", &["diagnose", "collect"][..]),
         ("diagnose --help", &["Usage: holdfast diagnose [OPTIONS] [BUNDLE]...", "--since <TIME>"]),
-        ("diagnose score --help", &["Usage: holdfast diagnose score [OPTIONS]", "--real <DIR>"]),
+        ("diagnose rules --help", &["Usage: holdfast diagnose rules [OPTIONS]", "--rules <DIR>"]),
         ("collect --help", &["Usage: holdfast collect [OPTIONS] --output <FILE>", "--root <DIR>"]),
     ] {
         let output = run(folder.path(), line);

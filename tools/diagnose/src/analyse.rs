@@ -7,34 +7,40 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Mutex;
 
-use holdfast_evidence::Civil;
 use holdfast_evidence::civil::MICROS;
 use holdfast_evidence::read::{Limits, Notice, NoticeKind, Progress, SourceError, read_all};
 
-use crate::causes::{Cause, Edge, graph, rank};
+use crate::causes::{Cause, Edge, connected, graph, rank};
 use crate::clocks;
 use crate::computed::{self, Boot};
-use crate::facts::{self, Fact, Proof};
+use crate::facts::{self, Fact, id_matches};
 use crate::knowledge::Knowledge;
 use crate::missing_evidence;
 use crate::model::*;
-use crate::repairs::repairs;
 use crate::resolve::Resolver;
+use crate::rulebook::Rulebook;
 use crate::rules::{FactRole, RuleError, RuleSet, Severity};
 use crate::scan::{FileReport, scan};
-use crate::unknown;
+use crate::selection::{Input, Quotes, Selection};
+use crate::verdict::{Findings, outcome};
 use crate::window::{TimeArg, Window, host_has_evidence};
 use crate::words::Localised;
 
 /// Filters and limits for an analysis.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
+    /// The time of the incident. `None` lets the analysis choose it.
+    pub at: Option<TimeArg>,
     /// Start of the time window (inclusive).
     pub since: Option<TimeArg>,
     /// End of the time window (exclusive).
     pub until: Option<TimeArg>,
     /// The host to report on. `None` selects all hosts.
     pub host: Option<String>,
+    /// A folder with an operator's own rules.
+    pub rules: Option<PathBuf>,
+    /// The hosts whose logs were asked for and did not come.
+    pub silent_hosts: Vec<String>,
     /// Resource limits for reading the bundles.
     pub limits: Limits,
 }
@@ -45,9 +51,9 @@ pub enum AnalyseError {
     /// An input cannot be opened.
     #[error(transparent)]
     Source(#[from] SourceError),
-    /// The built-in rules are invalid, which is a bug in this program.
+    /// The rules are invalid.
     #[error(transparent)]
-    Rules(#[from] &'static RuleError),
+    Rules(#[from] RuleError),
     /// The requested host is not in the input.
     #[error("no host {name} in this input; it has {hosts}")]
     NoSuchHost {
@@ -63,8 +69,8 @@ pub enum AnalyseError {
 
 /// Reads the bundles and builds the report.
 pub fn analyse(bundles: &[PathBuf], options: &Options, progress: &Progress) -> Result<Report, AnalyseError> {
-    let rules = RuleSet::builtin()?;
-    let knowledge = Knowledge::builtin()?;
+    let book = Rulebook::read(options.rules.as_deref())?;
+    let (rules, knowledge) = (&book.rules, &book.knowledge);
     let collected = Mutex::new(Vec::new());
     let mut notices = read_all(bundles, &options.limits, progress, &|source| {
         let report = scan(rules, source, options.limits.threads);
@@ -78,19 +84,40 @@ pub fn analyse(bundles: &[PathBuf], options: &Options, progress: &Progress) -> R
             notices.push(Notice { path: file.path.to_string(), kind: *kind, detail: detail.clone() });
         }
     }
+    let silent = |host: &String| Notice {
+        path: host.clone(),
+        kind: NoticeKind::SilentHost,
+        detail: "it did not send its logs".into(),
+    };
+    notices.extend(options.silent_hosts.iter().map(silent));
+    for text in notices.iter_mut().flat_map(|notice| [&mut notice.path, &mut notice.detail]) {
+        *text = holdfast_evidence::text::printable(text.as_bytes(), text.len());
+    }
     notices.sort();
     require_evidence(&files, &notices)?;
-    let (settled, mut all, boots) = derive_facts(rules, &files);
+    let (settled, mut all, boots) = derive_facts(rules, &files, options);
     let window = Window::new(options, &files, &settled, &all)?;
     let before = all.len();
     all.retain(|f| window.includes(f));
     let outside = before - all.len();
     facts::assign_ids(&mut all);
     let uncertainty = settled.hosts.values().map(|h| h.uncertainty).max().unwrap_or(2 * MICROS);
-    let edges = graph(knowledge, &all, uncertainty);
-    let causes = rank(knowledge, &all, &edges);
-    let builder =
-        Builder { knowledge, files: &files, settled: &settled, facts: &all, boots: &boots, window, outside };
+    let (files, settled, boots, window) = (&files[..], &settled, &boots[..], &window);
+    let selection = Selection::new(Input { book: &book, files, settled, boots, facts: &all, window });
+    let facts = facts_of_moment(&selection, knowledge, &all, &graph(knowledge, &all, uncertainty));
+    let edges = graph(knowledge, &facts, uncertainty);
+    let causes = rank(knowledge, &facts, &edges);
+    let builder = Builder {
+        knowledge,
+        files,
+        settled,
+        all: &all,
+        facts: &facts,
+        selection: &selection,
+        boots,
+        window,
+        outside,
+    };
     Ok(builder.report(&causes, &edges, &notices))
 }
 
@@ -134,8 +161,12 @@ fn drop_duplicate_files(files: &mut Vec<FileReport>, notices: &mut Vec<Notice>) 
     });
 }
 
-fn derive_facts(rules: &RuleSet, files: &[FileReport]) -> (Resolver, Vec<Fact>, Vec<Boot>) {
-    let mut settled = Resolver::new(files);
+fn derive_facts(
+    rules: &RuleSet,
+    files: &[FileReport],
+    options: &Options,
+) -> (Resolver, Vec<Fact>, Vec<Boot>) {
+    let mut settled = Resolver::new(files, options.at.and_then(TimeArg::date));
     let shared = clocks::shared_events(rules, files, &settled);
     clocks::fit(&mut settled.hosts, &shared);
     let mut all = facts::from_episodes(rules, files, &settled);
@@ -144,16 +175,50 @@ fn derive_facts(rules: &RuleSet, files: &[FileReport]) -> (Resolver, Vec<Fact>, 
     all.extend(computed::from_files(files, &settled, &boots));
     let more = computed::from_facts(&all);
     all.extend(more);
+    computed::intrusion::review(&mut all);
     (settled, all, boots)
+}
+
+/// Returns the facts that a cause may rest on: those of the moment, those that edges connect with them, and the signs of
+/// a break-in at any time.
+fn facts_of_moment(
+    selection: &Selection<'_>,
+    knowledge: &Knowledge,
+    all: &[Fact],
+    edges: &[Edge],
+) -> Vec<Fact> {
+    let mut kept =
+        connected(edges, (0..all.len()).filter(|i| !all[*i].standing && selection.includes(&all[*i])));
+    let signs = Vec::from_iter(knowledge.causes.iter().filter(|it| it.break_in).flat_map(|it| &it.roots));
+    let is_sign = |fact: &Fact| signs.iter().any(|sign| id_matches(sign, &fact.rule));
+    kept.extend((0..all.len()).filter(|i| all[*i].standing || is_sign(&all[*i])));
+    kept.into_iter().map(|i| all[i].clone()).collect()
+}
+
+/// Returns the cause that the headline names. A break-in that explains no damage yields to a cause that does.
+fn main_cause(causes: &[Cause]) -> Option<&Cause> {
+    let explains =
+        |cause: &&Cause| cause.consequence_of.is_none() && !(cause.is_break_in && cause.explains.is_empty());
+    causes.iter().find(explains).or(causes.first())
+}
+
+/// Returns the causes that get advice: the break-ins, and then the first three others.
+fn leading(causes: &[Cause]) -> impl Iterator<Item = &Cause> {
+    let own = causes.iter().filter(|cause| !cause.is_break_in && cause.consequence_of.is_none());
+    causes.iter().filter(|cause| cause.is_break_in).chain(own.take(3))
 }
 
 struct Builder<'a> {
     knowledge: &'a Knowledge,
     files: &'a [FileReport],
     settled: &'a Resolver,
+    /// All facts in the window.
+    all: &'a [Fact],
+    /// The facts of the moment. The indices in causes and edges refer to these.
     facts: &'a [Fact],
     boots: &'a [Boot],
-    window: Window,
+    selection: &'a Selection<'a>,
+    window: &'a Window,
     /// Number of facts excluded by the requested host and time range (`window`).
     outside: usize,
 }
@@ -165,14 +230,11 @@ const MAX_MISSING: usize = 40;
 
 impl Builder<'_> {
     fn report(&self, causes: &[Cause], edges: &[Edge], notices: &[Notice]) -> Report {
+        let quotes = self.selection.quotes(causes, self.facts);
         let impacts: Vec<&Fact> =
             self.facts.iter().filter(|f| f.role == FactRole::Impact && f.start.is_some()).collect();
         let incident_start = impacts.iter().filter_map(|f| f.start).min();
-        // Find the start of the first impact above `Info`. The report lists unfamiliar log lines around that
-        // time. `Info` is excluded, because a clean reboot produces many such lines but is not an incident.
-        let hurt = impacts.iter().filter(|f| f.severity > Severity::Info).filter_map(|f| f.start).min();
         let incident_end = impacts.iter().filter_map(|f| f.end).max();
-        let first = causes.first();
         let said: Vec<NoticeOut> = notices
             .iter()
             .map(|n| NoticeOut {
@@ -182,12 +244,13 @@ impl Builder<'_> {
             })
             .collect();
         let unread = said.iter().filter(|n| n.is_unread()).count() as u64;
-        let alarms =
-            unknown::alarms(self.files, self.settled, &self.window, |host, m| self.format_host_time(host, m));
-        let (verdict, headline) = self.headline(first, unread, !alarms.is_empty());
+        let (verdict, headline) = self.verdict(causes, &quotes, unread);
         Report {
             summary: Summary {
                 verdict,
+                outcome: main_cause(causes).and_then(|cause| outcome(cause, self.facts)),
+                moment: quotes.at.map(|m| self.format_cluster_time(m)),
+                is_moment_given: self.window.at.is_some(),
                 headline: headline.en,
                 headline_zh: headline.zh,
                 incident_start: incident_start.map(|m| self.format_cluster_time(m)),
@@ -199,43 +262,44 @@ impl Builder<'_> {
                 lines: self.files.iter().map(|f| f.lines).sum(),
                 bytes: self.files.iter().map(|f| f.bytes).sum(),
             },
-            hosts: self.hosts(),
+            hosts: self.hosts(quotes.at.or(incident_start)),
             timeline: self.timeline(),
-            facts: self.facts.iter().map(|f| self.fact(f)).collect(),
+            facts: self.all.iter().map(|f| self.fact(f)).collect(),
             causes: causes.iter().enumerate().map(|(i, c)| self.cause(i + 1, c)).collect(),
             contradictions: self.contradictions(causes),
-            missing_evidence: self.missing(causes, edges, notices),
+            missing_evidence: self.missing(causes, edges, &quotes, notices),
             recommendations: self.recommendations(causes),
             notices: said,
-            new_lines: unknown::new_lines(self.files, self.settled, hurt, |host, m| {
-                self.format_host_time(host, m)
-            }),
-            alarms,
+            lines: quotes.lines,
+            other_moments: quotes.other_moments,
+            recurring: quotes.recurring,
+            addresses: quotes.names,
         }
     }
 
-    fn headline(&self, first: Option<&Cause>, unread: u64, alarmed: bool) -> (&'static str, Localised) {
-        if let Some(cause) = first {
-            return ("cause-found", Localised::both(cause.title.clone(), cause.title_zh.clone()));
+    fn verdict(&self, causes: &[Cause], quotes: &Quotes, unread_files: u64) -> (Verdict, Localised) {
+        if let Some(cause) = main_cause(causes) {
+            return (Verdict::CauseFound, Localised::both(cause.title.clone(), cause.title_zh.clone()));
         }
-        let worst = self.facts.iter().filter(|f| missing_evidence::is_failure(f.severity, f.role)).count();
-        let text = if worst == 0 {
-            let signs =
-                self.facts.iter().filter(|f| missing_evidence::is_warning_sign(f.severity, f.role)).count();
-            let facts = (self.facts.len(), signs);
-            self.window
-                .no_failure_headline(facts, self.outside, unread, alarmed, |m| self.format_cluster_time(m))
-        } else {
-            Localised::new("something failed, but this evidence does not carry a cause", &[])
-        };
-        ("nothing-conclusive", text)
+        let time = |micros| self.format_cluster_time(micros);
+        let missed_logs = self.window.missed_logs().map(|(first, last)| (time(first), time(last)));
+        let has_clock = self.window.has_clock();
+        Findings {
+            facts: self.facts,
+            quotes,
+            excluded_facts: self.outside,
+            unread_files,
+            has_clock,
+            missed_logs,
+        }
+        .verdict()
     }
 
     /// Returns the recommendations, sorted by urgency. Within each urgency, likelier causes come first and
     /// repairs of lasting damage last.
     fn recommendations(&self, causes: &[Cause]) -> Vec<RecommendationOut> {
         let mut out: Vec<RecommendationOut> = Vec::new();
-        for cause in causes.iter().filter(|c| c.consequence_of.is_none()).take(3) {
+        for cause in leading(causes) {
             out.extend(cause.recommend.iter().map(|r| RecommendationOut {
                 urgency: Localised::new(&r.urgency, &[]),
                 owner: Localised::new(&r.owner, &[]),
@@ -244,17 +308,24 @@ impl Builder<'_> {
                 facts: self.ids(&cause.roots),
             }));
         }
-        out.extend(repairs(self.facts));
+        for repair in &self.knowledge.repairs {
+            let damaged =
+                self.facts.iter().filter(|fact| repair.when.iter().any(|it| id_matches(it, &fact.rule)));
+            out.extend(damaged.map(|fact| RecommendationOut {
+                urgency: Localised::new(&repair.urgency, &[]),
+                owner: Localised::new(&repair.owner, &[]),
+                text: Localised::new(&repair.text, &[("host", &fact.host)]),
+                cause: fact.rule.clone(),
+                facts: vec![fact.id.clone()],
+            }));
+        }
         let rank = |u: &str| ["now", "soon", "later"].iter().position(|x| *x == u).unwrap_or(3);
         out.sort_by_key(|r| rank(&r.urgency));
         out
     }
 
     fn format_host_time(&self, host: &str, micros: i64) -> String {
-        let zone = self.settled.hosts.get(host).map_or(holdfast_evidence::zone::Offset::UTC, |h| h.zone);
-        let local = Civil::from_micros(micros + zone.micros()).display(false);
-        let suffix = zone.display();
-        format!("{}{}", local.replace(' ', "T"), suffix.trim_start_matches("UTC"))
+        self.window.format(self.settled, host, micros)
     }
 
     /// Formats a time that belongs to no single host, using the time zone of `window.zone_host`.
@@ -262,15 +333,7 @@ impl Builder<'_> {
         self.format_host_time(&self.window.zone_host, micros)
     }
 
-    fn format_fact_time(&self, fact: &Fact, micros: i64) -> String {
-        if fact.host == "cluster" {
-            self.format_cluster_time(micros)
-        } else {
-            self.format_host_time(&fact.host, micros)
-        }
-    }
-
-    fn hosts(&self) -> Vec<HostOut> {
+    fn hosts(&self, moment: Option<i64>) -> Vec<HostOut> {
         let describe = |h: &crate::resolve::BundleHost| HostOut {
             name: h.name.clone(),
             zone: h.zone.display(),
@@ -283,22 +346,22 @@ impl Builder<'_> {
                 .filter(|b| b.host == h.name)
                 .map(|b| BootOut { at: self.format_host_time(&h.name, b.at), clean: b.clean })
                 .collect(),
+            up_since: self.settled.boot_before(&h.name, moment).map(|at| self.format_host_time(&h.name, at)),
         };
-        let known = |h: &&crate::resolve::BundleHost| {
-            host_has_evidence(self.files, self.settled, self.facts, &h.name)
-        };
+        let known =
+            |h: &&crate::resolve::BundleHost| host_has_evidence(self.files, self.settled, self.all, &h.name);
         self.settled.hosts.values().filter(known).map(describe).collect()
     }
 
     fn timeline(&self) -> Vec<TimelineEntry> {
-        let floor = if self.facts.len() > MAX_MOMENTS { Severity::Warning } else { Severity::Info };
-        self.facts
+        let floor = if self.all.len() > MAX_MOMENTS { Severity::Warning } else { Severity::Info };
+        self.all
             .iter()
             .filter(|f| f.severity >= floor)
             .filter_map(|f| {
                 let micros = f.start?;
                 Some(TimelineEntry {
-                    at: self.format_fact_time(f, micros),
+                    at: self.format_host_time(&f.host, micros),
                     micros,
                     host: f.host.clone(),
                     fact: f.id.clone(),
@@ -316,8 +379,8 @@ impl Builder<'_> {
             host: f.host.clone(),
             severity: f.severity,
             role: f.role,
-            start: f.start.map(|m| self.format_fact_time(f, m)),
-            end: f.end.map(|m| self.format_fact_time(f, m)),
+            start: f.start.map(|m| self.format_host_time(&f.host, m)),
+            end: f.end.map(|m| self.format_host_time(&f.host, m)),
             start_micros: f.start,
             end_micros: f.end,
             count: f.count,
@@ -326,7 +389,7 @@ impl Builder<'_> {
             fields: f.fields.clone(),
             source: f.source.clone(),
             refuted_by: Localised::new(&f.refuted_by, &[]),
-            evidence: f.evidence.iter().map(evidence).collect(),
+            evidence: f.evidence.clone(),
         }
     }
 
@@ -351,14 +414,12 @@ impl Builder<'_> {
             .collect();
         let states = self.facts.iter().filter(|f| f.role == FactRole::State && !c.explains.is_empty());
         // Group the weaknesses (`State` facts) by title, so that each is listed once with all its hosts.
-        let mut single: BTreeMap<[&str; 2], [Vec<&str>; 2]> = BTreeMap::new();
+        let mut single: BTreeMap<[&str; 2], Vec<&str>> = BTreeMap::new();
         for f in states {
-            let [hosts, ids] = single.entry([&f.title, &f.title_zh]).or_default();
-            hosts.push(&f.host);
-            ids.push(&f.id);
+            single.entry([&f.title, &f.title_zh]).or_default().push(&f.host);
         }
-        let single = single.iter().map(|([en, zh], [hosts, ids])| {
-            let of = |title: &str| format!("{}: {title} ({})", hosts.join(", "), ids.join(" "));
+        let single = single.iter().map(|([en, zh], hosts)| {
+            let of = |title: &str| format!("{title} ({})", hosts.join(", "));
             Localised::both(of(en), of(zh))
         });
         CauseOut {
@@ -374,20 +435,29 @@ impl Builder<'_> {
             unexplained: self.ids(&c.unexplained),
             supports: self.ids(&c.supports),
             contradicts: self.ids(&c.contradicts),
+            is_break_in: c.is_break_in,
             consequence_of: c.consequence_of.clone(),
             single_points_of_failure: single.collect(),
             prevented_by: Localised::new(&c.prevented_by, &[]),
         }
     }
 
-    fn missing(&self, causes: &[Cause], edges: &[Edge], notices: &[Notice]) -> Vec<MissingEvidence> {
+    fn missing(
+        &self,
+        causes: &[Cause],
+        edges: &[Edge],
+        quotes: &Quotes,
+        notices: &[Notice],
+    ) -> Vec<MissingEvidence> {
         let known: BTreeSet<&str> = self.settled.hosts.keys().map(String::as_str).collect();
-        let mut out = missing_evidence::for_top_cause(causes, self.facts);
+        let mut out =
+            Vec::from_iter(leading(causes).flat_map(|cause| missing_evidence::for_cause(cause, self.facts)));
         out.extend(missing_evidence::for_unexplained(self.knowledge, self.facts, causes, edges, |f, m| {
-            self.format_fact_time(f, m)
+            self.format_host_time(&f.host, m)
         }));
-        out.extend(missing_evidence::for_boots(self.boots, |host, m| self.format_host_time(host, m)));
-        out.extend(missing_evidence::for_peers(self.facts, &known));
+        let boots = self.boots.iter().filter(|boot| self.selection.overlaps(boot.at, boot.at));
+        out.extend(missing_evidence::for_boots(boots, |host, m| self.format_host_time(host, m)));
+        out.extend(missing_evidence::for_peers(self.facts, quotes.names.values(), &known));
         out.extend(missing_evidence::for_files(notices));
         let mut seen = BTreeSet::new();
         out.retain(|m| seen.insert((m.file.to_owned(), m.would_show.to_owned())));
@@ -402,7 +472,7 @@ impl Builder<'_> {
         {
             out.push(Contradiction { text, facts: vec![] });
         }
-        if let Some(first) = causes.first() {
+        if let Some(first) = main_cause(causes) {
             if !first.contradicts.is_empty() {
                 let text = Localised::new("facts that speak against {cause}", &[("cause", &first.id)]);
                 out.push(Contradiction { text, facts: self.ids(&first.contradicts) });
@@ -438,8 +508,4 @@ impl Builder<'_> {
         }
         out
     }
-}
-
-fn evidence(p: &Proof) -> EvidenceOut {
-    EvidenceOut { file: p.file.clone(), line: p.line, offset: p.offset, text: p.text.clone() }
 }

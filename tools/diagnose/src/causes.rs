@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::facts::{Fact, id_matches};
-use crate::knowledge::{CauseRule, EdgeRule, Knowledge, Recommendation, Scope};
+use crate::knowledge::{CauseRule, EdgeRule, Knowledge, MissingRule, Recommendation, Scope};
 use crate::rules::{FactRole, Severity};
 use crate::words::chinese;
 
@@ -67,6 +67,8 @@ pub struct Cause {
     pub contradicts: Vec<usize>,
     /// True if only one kind of fact supports this cause and none of those facts is critical.
     pub thin_evidence: bool,
+    /// True if the cause is an intruder.
+    pub is_break_in: bool,
     /// ID of another cause that led to this one.
     pub consequence_of: Option<String>,
     /// Measures that would have prevented this cause.
@@ -74,7 +76,7 @@ pub struct Cause {
     /// Recommended actions.
     pub recommend: Vec<Recommendation>,
     /// Missing files that would confirm or refute this cause, each with instructions for obtaining it.
-    pub missing: Vec<(String, String)>,
+    pub(crate) missing: Vec<MissingRule>,
 }
 
 /// Finds all possible causal links between `facts`. `uncertainty` is the possible clock error between hosts,
@@ -226,6 +228,53 @@ fn edges_leading_to(edges: &[Edge], ends: &[usize]) -> Vec<Edge> {
     kept
 }
 
+/// Returns the facts from a root of the cause to the worst damage that it explains, each with the edge that leads to it.
+pub fn path_to_worst<'c>(cause: &'c Cause, facts: &[Fact]) -> Vec<(usize, Option<&'c Edge>)> {
+    let into = BTreeMap::from_iter(cause.chain.iter().map(|edge| (edge.to, edge)));
+    // The chain is a tree, so each path ends.
+    let path = |end: &usize| {
+        let back = std::iter::successors(Some(*end), |fact| Some(into.get(fact)?.from));
+        Vec::from_iter(back.map(|fact| (fact, into.get(&fact).copied())))
+    };
+    let badness =
+        |path: &Vec<(usize, _)>| (facts[path[0].0].severity, facts[path[0].0].host == "cluster", path.len());
+    let worst = cause.explains.iter().rev().map(path).max_by_key(badness);
+    worst.into_iter().flatten().rev().collect()
+}
+
+/// Returns the facts that are in `seeds`, that lead to one of those, or that follow from one of these.
+pub fn connected(edges: &[Edge], seeds: impl Iterator<Item = usize>) -> BTreeSet<usize> {
+    let (down, up) = neighbours(edges);
+    reachable_from(reachable_from(seeds, &up).into_iter(), &down)
+}
+
+/// The facts that follow each fact directly, or that precede it.
+pub type Neighbours = BTreeMap<usize, Vec<usize>>;
+
+/// Returns the direct effects and the direct causes of each fact.
+pub fn neighbours(edges: &[Edge]) -> (Neighbours, Neighbours) {
+    let (mut down, mut up) = (Neighbours::new(), Neighbours::new());
+    for edge in edges {
+        down.entry(edge.from).or_default().push(edge.to);
+        up.entry(edge.to).or_default().push(edge.from);
+    }
+    (down, up)
+}
+
+/// Returns all facts reachable from `from`, including `from` itself.
+pub fn reachable_from(from: impl Iterator<Item = usize>, next: &Neighbours) -> BTreeSet<usize> {
+    let mut queue: Vec<usize> = from.collect();
+    let mut seen: BTreeSet<usize> = queue.iter().copied().collect();
+    while let Some(at) = queue.pop() {
+        for to in next.get(&at).into_iter().flatten() {
+            if seen.insert(*to) {
+                queue.push(*to);
+            }
+        }
+    }
+    seen
+}
+
 /// Ranks the causes that the facts support.
 pub fn rank(knowledge: &Knowledge, facts: &[Fact], edges: &[Edge]) -> Vec<Cause> {
     let mut out_of: BTreeMap<usize, Vec<&Edge>> = BTreeMap::new();
@@ -273,7 +322,7 @@ pub fn rank(knowledge: &Knowledge, facts: &[Fact], edges: &[Edge]) -> Vec<Cause>
             .missing
             .iter()
             .filter(|m| !facts.iter().any(|f| id_matches(&m.unless, &f.rule)))
-            .map(|m| (m.file.clone(), m.how.clone()))
+            .cloned()
             .collect();
         let recommend = rule.recommend.iter().filter(|r| applies(r, &roots, facts)).cloned().collect();
         let cause = Cause {
@@ -289,6 +338,7 @@ pub fn rank(knowledge: &Knowledge, facts: &[Fact], edges: &[Edge]) -> Vec<Cause>
             supports,
             contradicts,
             thin_evidence: thin,
+            is_break_in: rule.break_in,
             consequence_of: None,
             prevented_by: rule.prevented_by.clone(),
             recommend,

@@ -4,7 +4,6 @@
 //! The exit code is 0 if a cause was found, 1 if the result is inconclusive, and 2 if the input is unusable.
 //! Errors are printed as one line on standard error. A closed output pipe is not an error.
 
-mod lab;
 mod rules;
 
 use std::ffi::OsString;
@@ -16,16 +15,14 @@ use std::time::Duration;
 
 use clap::ArgMatches;
 use holdfast_evidence::read::Progress;
-use holdfast_evidence::stamp;
 use holdfast_grammar::{NODE_OPTIONS, PROGRAM, collect_command, diagnose_command, forwarded_command};
 use indicatif::ProgressStyle;
 
+use crate::collect::{Limit, Sources};
 use crate::model::Report;
-use crate::report::{Lang, chinese, html, pdf, terminal};
+use crate::report::{Lang, chinese, html, pack, pdf, terminal};
 use crate::window::TimeArg;
 use crate::{Options, analyse, collect};
-
-pub use rules::lint_findings;
 
 /// Runs `diagnose`, with `collect` as an additional subcommand. If the program name in `args` is `holdfast`,
 /// the main binary has forwarded its own command line. `args` is then parsed as `holdfast diagnose ...` or
@@ -67,6 +64,10 @@ fn refuse_node_options(matches: &ArgMatches, options: &[(&str, &str)]) -> Result
     }
 }
 
+fn guard_state() -> Option<PathBuf> {
+    std::env::var_os(holdfast_grammar::guard::STATE_VARIABLE).map(PathBuf::from)
+}
+
 fn run_collect(matches: &ArgMatches) -> ExitCode {
     if let Err(e) = refuse_node_options(matches, &NODE_OPTIONS[1..]) {
         return fail(&e);
@@ -87,7 +88,20 @@ fn run_collect(matches: &ArgMatches) -> ExitCode {
             return fail(&format!("cannot read {option} {}: {e}; {next}", folder.display()));
         }
     }
-    match collect::collect(root, data, out) {
+    let at = match time_argument(matches, "at") {
+        Ok(Some(TimeArg::OfDay(_))) => return fail("collect needs a date in --at, such as 2016-01-07T18:14"),
+        Ok(at) => at.and_then(TimeArg::date),
+        Err(e) => return fail(&e),
+    };
+    let limit = matches.get_one::<u64>("max_kib").map(|kib| Limit::new(kib << 10, at));
+    let guard = guard_state().filter(|_| root == Path::new("/"));
+    let sources = Sources { root, data, guard: guard.as_deref() };
+    if out == Path::new("-") {
+        let written = collect::write_bundle(sources, limit, std::io::stdout().lock(), out);
+        return written
+            .map_or_else(|e| fail(&format!("cannot write the bundle: {e}")), |_| ExitCode::SUCCESS);
+    }
+    match collect::collect(sources, limit, out) {
         Ok(done) => {
             print(&format!(
                 "{}: {} files, {} bytes before compression\n",
@@ -107,28 +121,34 @@ fn run_collect(matches: &ArgMatches) -> ExitCode {
 fn run_diagnose(matches: &ArgMatches) -> ExitCode {
     match matches.subcommand() {
         Some(("rules", sub)) => rules::run(sub),
-        Some(("synth", sub)) => lab::run_synth(sub),
-        Some(("score", sub)) => lab::run_score(sub),
         _ => run_analysis(matches),
     }
 }
 
 fn time_argument(matches: &ArgMatches, name: &str) -> Result<Option<TimeArg>, String> {
     let Some(text) = matches.get_one::<String>(name) else { return Ok(None) };
-    let mut padded = text.clone();
-    if padded.len() == 10 {
-        padded.push_str("T00:00:00");
-    } else if padded.len() == 16 {
-        padded.push_str(":00");
-    }
-    let (stamp, _) = stamp::iso(padded.as_bytes())
-        .ok_or_else(|| format!("--{name} {text}: not a time such as 2016-01-07T18:00:00+08:00"))?;
-    let micros = stamp.civil.to_micros();
-    Ok(Some(stamp.offset.map_or(TimeArg::Local(micros), |o| TimeArg::Utc(micros - o.micros()))))
+    let refusal = || {
+        format!("--{name} {text}: not a time such as 18:14, 2016-01-07T18:14 or 2016-01-07T18:14:00+08:00")
+    };
+    TimeArg::parse(text).map(Some).ok_or_else(refusal)
+}
+
+fn options(matches: &ArgMatches) -> Result<Options, String> {
+    Ok(Options {
+        at: time_argument(matches, "at")?,
+        since: time_argument(matches, "since")?,
+        until: time_argument(matches, "until")?,
+        host: matches.get_one::<String>("host").cloned(),
+        rules: matches.get_one::<PathBuf>("rules").cloned(),
+        silent_hosts: matches.get_many::<String>("silent").into_iter().flatten().cloned().collect(),
+        ..Options::default()
+    })
 }
 
 fn run_analysis(matches: &ArgMatches) -> ExitCode {
-    if let Err(e) = refuse_node_options(matches, &NODE_OPTIONS) {
+    // With --cluster, `holdfast` has asked the nodes, and has added their bundles to the command line.
+    let is_cluster = matches.get_flag("cluster");
+    if let Err(e) = refuse_node_options(matches, if is_cluster { &[] } else { &NODE_OPTIONS }) {
         return fail(&e);
     }
     let mut bundles: Vec<PathBuf> =
@@ -140,8 +160,11 @@ fn run_analysis(matches: &ArgMatches) -> ExitCode {
     if let Some(live) = &live {
         bundles.push(live.dir.join(LiveBundle::BUNDLE));
     }
-    if bundles.is_empty() {
-        return fail("give a bundle (a folder, an archive or a log), or --live; see --help");
+    bundles.extend(matches.get_many::<PathBuf>("fetched").into_iter().flatten().cloned());
+    if is_cluster && !matches.contains_id("fetched") {
+        return fail("only `holdfast diagnose --cluster` can ask the nodes for their logs");
+    } else if bundles.is_empty() {
+        return fail("give a bundle (a folder, an archive or a log), --live or --cluster; see --help");
     }
     analyse_and_print(matches, &bundles)
 }
@@ -161,8 +184,9 @@ impl LiveBundle {
         let folder = std::env::temp_dir().join(format!("holdfast-live-{}", std::process::id()));
         std::fs::DirBuilder::new().mode(0o700).create(&folder).map_err(failed)?;
         let live = LiveBundle { dir: folder };
-        let done =
-            collect::collect(Path::new("/"), None, &live.dir.join(LiveBundle::BUNDLE)).map_err(failed)?;
+        let guard = guard_state();
+        let sources = Sources { guard: guard.as_deref(), ..Sources::below(Path::new("/")) };
+        let done = collect::collect(sources, None, &live.dir.join(LiveBundle::BUNDLE)).map_err(failed)?;
         if let Some(first) = done.refused.iter().chain(&done.left_out).next() {
             let _ = writeln!(
                 std::io::stderr(),
@@ -183,12 +207,10 @@ impl Drop for LiveBundle {
 }
 
 fn analyse_and_print(matches: &ArgMatches, bundles: &[PathBuf]) -> ExitCode {
-    let (since, until) = match (time_argument(matches, "since"), time_argument(matches, "until")) {
-        (Ok(s), Ok(u)) => (s, u),
-        (Err(e), _) | (_, Err(e)) => return fail(&e),
+    let options = match options(matches) {
+        Ok(options) => options,
+        Err(e) => return fail(&e),
     };
-    let options =
-        Options { since, until, host: matches.get_one::<String>("host").cloned(), ..Options::default() };
     let lang = if matches.get_one::<String>("lang").is_some_and(|l| l == "zh") { Lang::Zh } else { Lang::En };
     let report = match with_progress(|progress| analyse(bundles, &options, progress)) {
         Ok(report) => report,
@@ -217,6 +239,8 @@ fn output(matches: &ArgMatches, report: &Report, lang: Lang) -> Result<(), Strin
         std::fs::write(path, bytes).map_err(|e| format!("cannot write {}: {e}", path.display()))?;
         print(&terminal::render(report, lang, false));
         print(&format!("\nreport: {}\n", path.display()));
+    } else if matches.get_flag("pack") {
+        print(&pack::render(report).map_err(|e| e.to_string())?);
     } else if matches.get_flag("json") {
         print(&json()?);
     } else {
@@ -274,8 +298,6 @@ mod tests {
     use holdfast_evidence::civil::MICROS;
 
     use super::*;
-    use crate::knowledge::Knowledge;
-    use crate::rules::RuleSet;
 
     #[test]
     fn options_of_commands_that_ask_a_node_are_refused() {
@@ -286,12 +308,6 @@ mod tests {
             let sub = matches.subcommand_matches("diagnose").unwrap();
             assert!(refuse_node_options(sub, &NODE_OPTIONS).is_err_and(|e| e.contains("--node")), "{args:?}");
         }
-    }
-
-    #[test]
-    fn every_name_in_causes_and_edges_can_be_found_by_something() {
-        let findings = lint_findings(RuleSet::builtin().unwrap(), Knowledge::builtin().unwrap());
-        assert_eq!(findings, Vec::<String>::new());
     }
 
     #[test]
@@ -306,6 +322,12 @@ mod tests {
         ]);
         assert_eq!(time_argument(&matches, "since"), Ok(Some(TimeArg::Utc(1_452_161_591 * MICROS))));
         assert_eq!(time_argument(&matches, "until"), Ok(Some(TimeArg::Local(1_452_124_800 * MICROS))));
+        let minutes = |n: i64| n * 60 * MICROS;
+        assert_eq!(TimeArg::parse("8:14"), Some(TimeArg::OfDay(minutes(8 * 60 + 14))));
+        assert_eq!(TimeArg::parse("1970-01-01 02:05+02:00"), Some(TimeArg::Utc(minutes(5))));
+        for bad in ["25:00", "18:14Z", "2016-01-07T18:14:00 tomorrow", "2016-01-07T18:1é", ""] {
+            assert_eq!(TimeArg::parse(bad), None, "{bad}");
+        }
         let bad = diagnose_command().get_matches_from(["diagnose", "x", "--since", "yesterday"]);
         assert!(time_argument(&bad, "since").is_err());
     }

@@ -5,17 +5,27 @@
 //! unreadable or truncated. An oversized log or journal is cut to its newest part. Links are stored as links.
 
 mod capture;
+mod limit;
 mod redact;
+mod unpack;
 
+use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::time::Duration;
 
-use holdfast_evidence::read::{Limits, NoticeKind, Progress, Source, is_packed, read_all};
+use holdfast_evidence::read::is_packed;
+use holdfast_evidence::text::printable;
+use holdfast_grammar::guard::DEFAULT_STATE;
+use rustix::fs::{Mode, OFlags};
 
-use redact::redact;
+pub use limit::Limit;
+pub use redact::redact;
 
 /// Maximum bundle size in bytes, before compression.
 pub const MAX_TOTAL: u64 = 1 << 30;
@@ -28,8 +38,11 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum directory depth below each collected path.
 const MAX_DEPTH: usize = 6;
 
-const TREES: [&str; 25] = [
-    "var/log",
+/// The configuration that goes into a bundle.
+const TREES: [&str; 24] = [
+    "etc/hostname",
+    "etc/timezone",
+    "etc/machine-id",
     "etc/crontab",
     "etc/cron.d",
     "etc/cron.hourly",
@@ -45,9 +58,6 @@ const TREES: [&str; 25] = [
     "etc/rc5.d",
     "etc/rc6.d",
     "etc/rcS.d",
-    "etc/hostname",
-    "etc/timezone",
-    "etc/machine-id",
     "etc/corosync",
     "etc/iscsi/initiatorname.iscsi",
     "etc/ocfs2",
@@ -56,7 +66,7 @@ const TREES: [&str; 25] = [
     "etc/pve/corosync.conf",
 ];
 
-const COMMANDS: [(&str, &[&str]); 9] = [
+const COMMANDS: [(&str, &[&str]); 10] = [
     ("dmesg", &["dmesg"]),
     // `-r` prints the newest entry first, so that truncating the output drops the oldest entries.
     (JOURNAL, &["journalctl", "--no-pager", "-r", "-o", "export", "-n", "200000"]),
@@ -64,18 +74,25 @@ const COMMANDS: [(&str, &[&str]); 9] = [
     ("ip_addr", &["ip", "addr"]),
     ("timedatectl", &["timedatectl"]),
     ("last_x", &["last", "-x", "-F", "-n", "500"]),
-    ("df", &["df", "-h"]),
+    // Only local file systems, because a dead NFS server would hang the command.
+    ("df", &["df", "-hl"]),
+    ("df_inodes", &["df", "-hil"]),
     ("free", &["free", "-m"]),
     ("ps", &["ps", "-eo", "pid,ppid,lstart,user,comm"]),
 ];
 
 const JOURNAL: &str = "journalctl";
+const LOGS: &str = "var/log";
+const FULL: &str = "the bundle is full";
 
 /// Default data directory of a node, relative to the file system root.
 const DATA_DIR: &str = "var/lib/holdfast";
 /// The entries of a node's data directory that go into the bundle. Tokens, the node identity and control
 /// plane state are never collected.
 const DATA: [&str; 2] = ["events", "daemon.log"];
+
+/// The guard's journal in its state folder. It holds no file content. The rest of that folder does.
+pub const GUARD_JOURNAL: &str = "journal.jsonl";
 
 /// Name fragments of files that are never collected. `btmp` contains passwords typed at the user name prompt
 /// by mistake.
@@ -122,155 +139,296 @@ pub fn parse_omissions<'a>(path: &str, note: &'a str) -> impl Iterator<Item = (b
     note.lines().scan("", below).flatten().filter(move |_| is_note)
 }
 
-/// Writes a tar.gz bundle of the logs and configuration under `root` to `out`. Includes the event log from
-/// the node's data directory `data`, whether or not the daemon is running. If `root` is `/`, also includes
-/// the output of commands such as `dmesg`.
-pub fn collect(root: &Path, data: Option<&Path>, out: &Path) -> io::Result<Collected> {
-    let file = File::options().write(true).create_new(true).open(out)?;
-    let mut done = Collected::default();
+/// The places that a bundle is made from.
+#[derive(Debug, Clone, Copy)]
+pub struct Sources<'a> {
+    /// The root of the host's tree. If it is `/`, the output of commands such as `dmesg` is included too.
+    pub root: &'a Path,
+    /// The node's data directory, if it is not the usual one. Its daemon need not run.
+    pub data: Option<&'a Path>,
+    /// The guard's state folder, if it is not the usual one.
+    pub guard: Option<&'a Path>,
+}
+
+impl<'a> Sources<'a> {
+    /// Returns the usual places below a root.
+    pub fn below(root: &'a Path) -> Sources<'a> {
+        Sources { root, data: None, guard: None }
+    }
+}
+
+/// Writes a tar.gz bundle to a new file, which only its owner can read.
+pub fn collect(sources: Sources<'_>, limit: Option<Limit>, out: &Path) -> io::Result<Collected> {
+    let file = File::options().write(true).create_new(true).mode(0o600).open(out)?;
+    let done = write_bundle(sources, limit, &file, &fs::canonicalize(out)?)?;
+    file.sync_all().map(|()| done)
+}
+
+/// Writes a tar.gz bundle to `out`. It omits the file `own`.
+pub fn write_bundle(
+    sources: Sources<'_>,
+    limit: Option<Limit>,
+    out: impl Write,
+    own: &Path,
+) -> io::Result<Collected> {
     let name = ["etc/hostname", "proc/sys/kernel/hostname"]
         .iter()
-        .find_map(|file| fs::read_to_string(root.join(file)).ok().filter(|name| !name.trim().is_empty()))
+        .find_map(|file| {
+            fs::read_to_string(sources.root.join(file)).ok().filter(|name| !name.trim().is_empty())
+        })
         .unwrap_or_default();
-    let name = name.trim();
-    let host = if name.is_empty() || name.contains('/') { "host" } else { name };
-    let mut tar = tar::Builder::new(flate2::write::GzEncoder::new(file, flate2::Compression::fast()));
-    let target = fs::canonicalize(out)?;
-    for tree in TREES {
-        add_path(&mut tar, root, &root.join(tree), host, &target, 0, &mut done)?;
+    let host = Some(name.trim()).filter(|name| !name.is_empty() && !name.contains('/')).unwrap_or("host");
+    let tar = tar::Builder::new(flate2::write::GzEncoder::new(out, flate2::Compression::fast()));
+    let mut bundle = Bundle { tar, host, limit, done: Collected::default() };
+    let mut items = list_sources(sources, &mut bundle.done);
+    items.retain(|item| !matches!(&item.content, Content::File(path) if path == own));
+    if sources.root == Path::new("/") {
+        items.extend(run_commands(bundle.limit.as_ref(), &mut bundle.done));
     }
-    let usual = root.join(DATA_DIR);
-    let (folder, before) = (data.unwrap_or(&usual), (done.taken, done.omission_count()));
-    let below = format!("{host}/{DATA_DIR}");
-    for part in DATA {
-        add_path(&mut tar, folder, &folder.join(part), &below, &target, 0, &mut done)?;
+    if let Some(limit) = &mut bundle.limit {
+        bundle.done.left_out.extend(limit.plan(&mut items));
     }
-    if data.is_some() && before == (done.taken, done.omission_count()) {
+    items.iter().try_for_each(|item| bundle.add(item))?;
+    bundle.finish()
+}
+
+/// A part of a bundle that has not been written yet.
+struct Item {
+    /// The path below the host's folder.
+    name: String,
+    bytes: u64,
+    /// Time of the last change in seconds since 1970, or 0 for the output of a command.
+    modified: u64,
+    content: Content,
+}
+
+enum Content {
+    /// A file, by a path that had no link in it when it was listed.
+    File(PathBuf),
+    /// The target of a link.
+    Link(PathBuf),
+    /// The redacted output of a command.
+    Output(Vec<u8>),
+}
+
+fn list_sources(Sources { root, data, guard }: Sources<'_>, done: &mut Collected) -> Vec<Item> {
+    // The links that lead to a collected tree are the administrator's. Those inside it may be anybody's.
+    let mut tree = |path: PathBuf, name: &str| {
+        list(
+            &fs::canonicalize(&path)
+                .ok()
+                .filter(|_| root == Path::new("/") || !path.is_symlink())
+                .unwrap_or(path),
+            name,
+            0,
+            done,
+        )
+    };
+    let mut items = Vec::from_iter(TREES.iter().flat_map(|name| tree(root.join(name), name)));
+    let state = DEFAULT_STATE.trim_start_matches('/');
+    items.extend(tree(
+        guard.unwrap_or(&root.join(state)).join(GUARD_JOURNAL),
+        &format!("{state}/{GUARD_JOURNAL}"),
+    ));
+    let folder = data.map_or_else(|| root.join(DATA_DIR), Path::to_owned);
+    items.extend(DATA.iter().flat_map(|part| tree(folder.join(part), &format!("{DATA_DIR}/{part}"))));
+    items.extend(tree(root.join(LOGS), LOGS));
+    if data.is_some() && !items.iter().any(|item| item.name.starts_with(&format!("{DATA_DIR}/"))) {
         done.left_out
             .push(format!("{}: no events of a node in it; is it a node's data folder?", folder.display()));
     }
-    if root == Path::new("/") {
-        for (name, command) in COMMANDS {
-            let said = command.join(" ");
-            match capture::run_command(command, MAX_OUTPUT, COMMAND_TIMEOUT) {
-                Ok(answer) => {
-                    done.refused.extend(answer.failed.iter().map(|why| format!("{said}: {why}")));
-                    done.left_out.extend(answer.truncated.iter().map(|why| format!("{said}: {why}")));
-                    let clean =
-                        if name == JOURNAL { redact::journal(&answer.bytes) } else { redact(&answer.bytes) };
-                    if !clean.is_empty() || answer.failed.is_none() && answer.truncated.is_none() {
-                        append(&mut tar, &format!("{host}/commands/{name}"), &clean, 0, &mut done)?;
-                    }
-                }
-                Err(e) => done.refused.push(format!("{said}: {e}")),
-            }
-        }
-    }
-    let mut note = format!("files {}\nbytes {}\n", done.taken, done.bytes);
-    for (head, lines) in [(REFUSED, &done.refused), (LEFT_OUT, &done.left_out)] {
-        note.push_str(&format!("{head}\n"));
-        // Replace newlines, so that a crafted file name cannot add a section heading to `COLLECT.txt`.
-        lines.iter().for_each(|line| note.push_str(&format!("  {}\n", line.replace('\n', " "))));
-    }
-    append(&mut tar, &format!("{host}/{NOTE}"), note.as_bytes(), 0, &mut done)?;
-    tar.into_inner()?.finish()?.sync_all()?;
-    Ok(done)
+    items
 }
 
-/// Adds a file or directory tree to the bundle. `path` is stored relative to `root`, under the prefix
-/// `below`.
-fn add_path<W: Write>(
-    tar: &mut tar::Builder<W>,
-    root: &Path,
-    path: &Path,
-    below: &str,
-    own: &Path,
-    depth: usize,
-    done: &mut Collected,
-) -> io::Result<()> {
-    let meta = match fs::symlink_metadata(path) {
-        Ok(meta) => meta,
-        Err(e) => {
-            if e.kind() != io::ErrorKind::NotFound {
-                done.refused.push(format!("{}: {e}", path.display()));
-            }
-            return Ok(());
-        }
+/// Lists a file or a tree, which has the path `name` in the bundle.
+fn list(path: &Path, name: &str, depth: usize, done: &mut Collected) -> Vec<Item> {
+    let mut listed = || -> io::Result<Result<Vec<Item>, String>> {
+        let (meta, own_name) = (fs::symlink_metadata(path)?, file_name(name));
+        let modified = u64::try_from(meta.mtime()).unwrap_or(0);
+        let item = |content| Ok(vec![Item { name: name.to_owned(), bytes: meta.len(), modified, content }]);
+        // A job must not be able to hide behind its name.
+        Ok(if !is_job(name) && EXCLUDED_NAMES.iter().any(|part| own_name.contains(part)) {
+            Err("may hold secrets".into())
+        } else if meta.is_dir() && depth >= MAX_DEPTH {
+            Err(format!("more than {MAX_DEPTH} folders in one another"))
+        } else if meta.is_dir() {
+            let entries = BTreeSet::from_iter(fs::read_dir(path)?.flatten().map(|entry| entry.file_name()));
+            let below = |entry: OsString| {
+                list(&path.join(&entry), &format!("{name}/{}", entry.display()), depth + 1, done)
+            };
+            Ok(entries.into_iter().flat_map(below).collect())
+        } else if meta.is_symlink() {
+            item(Content::Link(fs::read_link(path)?))
+        } else if !is_job(name) && is_journal(own_name) {
+            Err("a binary journal, whose secrets cannot be blanked; `journalctl --file FILE -o export` reads it".into())
+        } else if meta.is_file() {
+            item(Content::File(path.to_owned()))
+        } else {
+            Ok(Vec::new())
+        })
     };
-    let shown = path.strip_prefix(root).unwrap_or(path).to_string_lossy().into_owned();
-    let name = path.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
-    if EXCLUDED_NAMES.iter().any(|n| name.contains(n)) {
-        done.left_out.push(format!("{shown}: may hold secrets"));
-        return Ok(());
+    match listed() {
+        Ok(Ok(items)) => return items,
+        Ok(Err(why)) => done.left_out.push(format!("{name}: {why}")),
+        Err(e) if e.kind() == io::ErrorKind::NotFound => {}
+        Err(e) => done.refused.push(format!("{name}: {e}")),
     }
-    if meta.is_dir() {
-        if depth >= MAX_DEPTH {
-            done.left_out.push(format!("{shown}: more than {MAX_DEPTH} folders in one another"));
+    Vec::new()
+}
+
+/// Runs the commands side by side, so that all of them together take one timeout at most.
+fn run_commands(limit: Option<&Limit>, done: &mut Collected) -> Vec<Item> {
+    let journal_options = limit.map(Limit::journal_options).unwrap_or_default();
+    let run = |(name, command): (&str, &[&str])| {
+        let options = journal_options.iter().map(String::as_str).filter(|_| name == JOURNAL);
+        capture::run_command(
+            &Vec::from_iter(command.iter().copied().chain(options)),
+            MAX_OUTPUT,
+            COMMAND_TIMEOUT,
+        )
+    };
+    let answers = std::thread::scope(|scope| {
+        COMMANDS.map(|it| scope.spawn(move || run(it))).map(|thread| thread.join())
+    });
+    let mut items = Vec::new();
+    for ((name, command), answer) in COMMANDS.into_iter().zip(answers) {
+        let said = command.join(" ");
+        match answer.unwrap_or_else(|_| Err(io::Error::other("its thread has failed"))) {
+            Ok(answer) => {
+                done.refused.extend(answer.failed.iter().map(|why| format!("{said}: {why}")));
+                done.left_out.extend(answer.truncated.iter().map(|why| format!("{said}: {why}")));
+                let clean =
+                    if name == JOURNAL { redact::journal(&answer.bytes) } else { redact(&answer.bytes) };
+                if !clean.is_empty() || answer.failed.is_none() && answer.truncated.is_none() {
+                    let (name, bytes) = (format!("commands/{name}"), clean.len() as u64);
+                    items.push(Item { name, bytes, modified: 0, content: Content::Output(clean) });
+                }
+            }
+            Err(e) => done.refused.push(format!("{said}: {e}")),
+        }
+    }
+    items
+}
+
+/// A bundle that is being written. Its methods fail only if the output does.
+struct Bundle<'a, W: Write> {
+    tar: tar::Builder<flate2::write::GzEncoder<W>>,
+    host: &'a str,
+    limit: Option<Limit>,
+    done: Collected,
+}
+
+impl<W: Write> Bundle<'_, W> {
+    fn add(&mut self, item: &Item) -> io::Result<()> {
+        let refusal = self.limit.as_mut().and_then(|limit| limit.begin(item).err());
+        if let Some(why) = refusal.or((self.done.bytes >= MAX_TOTAL).then_some(FULL)) {
+            self.done.left_out.push(format!("{}: {why}", item.name));
             return Ok(());
         }
-        let entries = match fs::read_dir(path) {
-            Ok(entries) => entries,
-            Err(e) => {
-                done.refused.push(format!("{shown}: {e}"));
-                return Ok(());
+        match &item.content {
+            Content::Output(bytes) => self.append(&item.name, bytes, 0),
+            Content::Link(target) => {
+                if self
+                    .limit
+                    .as_mut()
+                    .is_some_and(|limit| limit.take(&item.name, target.as_os_str().as_bytes()).is_none())
+                {
+                    return Ok(());
+                }
+                let mut header = header(0, 0);
+                header.set_entry_type(tar::EntryType::Symlink);
+                self.done.taken += 1;
+                self.tar.append_link(&mut header, format!("{}/{}", self.host, item.name), target)
             }
+            Content::File(path) => {
+                let files =
+                    self.read(item, path).map_err(|e| self.done.refused.push(format!("{}: {e}", item.name)));
+                files
+                    .iter()
+                    .flatten()
+                    .try_for_each(|(name, modified, bytes)| self.append(name, bytes, *modified))
+            }
+        }
+    }
+
+    /// Returns the redacted content of a file, or of each file that is packed in it.
+    fn read(&mut self, item: &Item, path: &Path) -> io::Result<Vec<unpack::Leaf>> {
+        let Item { name, bytes, modified, .. } = item;
+        let (file, opened) = open_listed(path)?;
+        let mut head = Vec::new();
+        (&file).take(512).read_to_end(&mut head)?;
+        if is_packed(&head) {
+            if self.limit.as_ref().is_some_and(|limit| !limit.has_room_for(*bytes)) {
+                self.done.left_out.push(format!("{name}: {FULL}"));
+                return Ok(Vec::new());
+            }
+            let folder = &name[..name.len() - file_name(name).len()];
+            let leaves = unpack::unpack(&opened, *modified, name, &mut self.done).into_iter();
+            return Ok(leaves
+                .map(|(leaf, modified, bytes)| (format!("{folder}{leaf}.gz"), modified, bytes))
+                .collect());
+        }
+        let (end, most) = self
+            .limit
+            .as_ref()
+            .map_or((*bytes, MAX_FILE), |limit| (limit.end_of(&file, item), limit::MAX_FILE));
+        if end < *bytes {
+            self.done.left_out.push(format!("{name}: the lines long after the incident"));
+        }
+        if end > most {
+            self.done.left_out.push(format!("{name}: only the last {most} of {end} bytes"));
+        }
+        let content = tail(&file, end, most)?;
+        let content =
+            if is_login_record(file_name(name)) && !is_job(name) { content } else { redact(&content) };
+        Ok(vec![(name.clone(), *modified, content)])
+    }
+
+    fn append(&mut self, name: &str, bytes: &[u8], modified: u64) -> io::Result<()> {
+        let Some(part) = self.limit.as_mut().map_or(Some(bytes), |limit| limit.take(name, bytes)) else {
+            self.done.left_out.push(format!("{name}: {FULL}"));
+            return Ok(());
         };
-        let mut names: Vec<PathBuf> = entries.filter_map(|e| e.ok().map(|e| e.path())).collect();
-        names.sort();
-        for entry in names {
-            add_path(tar, root, &entry, below, own, depth + 1, done)?;
+        if part.len() < bytes.len() {
+            self.done.left_out.push(format!("{name}: only the last {} bytes fit", part.len()));
         }
-        return Ok(());
+        self.done.taken += 1;
+        self.done.bytes += part.len() as u64;
+        self.tar.append_data(&mut header(part.len() as u64, modified), format!("{}/{name}", self.host), part)
     }
-    if done.bytes >= MAX_TOTAL {
-        done.left_out.push(format!("{shown}: the bundle is full"));
-        return Ok(());
-    }
-    let inside = format!("{below}/{shown}");
-    if meta.is_symlink() {
-        let Ok(target) = fs::read_link(path) else { return Ok(()) };
-        let mut header = header(0, 0);
-        header.set_entry_type(tar::EntryType::Symlink);
-        done.taken += 1;
-        return tar.append_link(&mut header, &inside, target);
-    }
-    if !meta.is_file() || fs::canonicalize(path).is_ok_and(|p| p == own) {
-        return Ok(());
-    }
-    if is_journal(&name) {
-        done.left_out.push(format!(
-            "{shown}: a binary journal, whose secrets cannot be blanked; `journalctl --file FILE -o export` reads it"
-        ));
-        return Ok(());
-    }
-    let mtime = meta
-        .modified()
-        .ok()
-        .and_then(|m| m.duration_since(std::time::UNIX_EPOCH).ok())
-        .map_or(0, |d| d.as_secs());
-    let mut head = Vec::new();
-    let opened = File::open(path).and_then(|f| f.take(512).read_to_end(&mut head));
-    if opened.is_ok() && is_packed(&head) {
-        let leaves = unpack(path, mtime, &shown, done);
-        let folder = inside.rfind('/').map_or("", |at| &inside[..=at]);
-        for (leaf, mtime, bytes) in leaves {
-            append(tar, &format!("{folder}{leaf}.gz"), &bytes, mtime, done)?;
+
+    fn finish(mut self) -> io::Result<Collected> {
+        let most = if self.limit.take().is_some() { limit::MAX_OMISSIONS } else { usize::MAX };
+        let mut note = format!("files {}\nbytes {}\n", self.done.taken, self.done.bytes);
+        for (head, lines) in [(REFUSED, &mut self.done.refused), (LEFT_OUT, &mut self.done.left_out)] {
+            // A crafted file name must neither add a heading nor control a terminal.
+            lines.iter_mut().for_each(|line| *line = printable(line.as_bytes(), limit::MAX_OMISSION_CHARS));
+            note.push_str(&format!("{head}\n"));
+            note.extend(lines.iter().take(most).map(|line| format!("  {line}\n")));
+            note.extend(lines.get(most).map(|_| format!("  {} more\n", lines.len() - most)));
         }
-        return Ok(());
+        self.append(NOTE, note.as_bytes(), 0)?;
+        self.tar.into_inner()?.finish()?.flush()?;
+        Ok(self.done)
     }
-    match opened.and_then(|_| tail(path, meta.len())) {
-        Ok(bytes) => {
-            if meta.len() > MAX_FILE {
-                done.left_out.push(format!("{shown}: only the last {MAX_FILE} of {} bytes", meta.len()));
-            }
-            let bytes = if is_login_record(&name) { bytes } else { redact(&bytes) };
-            append(tar, &inside, &bytes, mtime, done)
-        }
-        Err(e) => {
-            done.refused.push(format!("{shown}: {e}"));
-            Ok(())
-        }
-    }
+}
+
+/// Opens a listed file, and returns it with a path that leads only to it. The owner of a folder may have put a link
+/// or a FIFO in its place since.
+fn open_listed(path: &Path) -> io::Result<(File, PathBuf)> {
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
+    let file = File::from(rustix::fs::open(path, flags, Mode::empty())?);
+    let opened = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
+    let is_same = file.metadata()?.is_file() && fs::read_link(&opened)? == path;
+    is_same.then_some((file, opened)).ok_or_else(|| io::Error::other("it was replaced during the collection"))
+}
+
+fn file_name(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or(path)
+}
+
+fn is_job(path: &str) -> bool {
+    ["etc/cron", "var/spool/cron", "etc/init.d"].iter().any(|folder| path.starts_with(folder))
 }
 
 fn is_journal(name: &str) -> bool {
@@ -281,105 +439,15 @@ fn is_login_record(name: &str) -> bool {
     name.starts_with("wtmp")
 }
 
-/// Name, modification time and gzip-compressed content of an extracted file.
-type Leaf = (String, u64, Vec<u8>);
-
-/// The files extracted from an archive or compressed file.
-struct Extracted {
-    leaves: Vec<Leaf>,
-    left_out: Vec<String>,
-    /// Remaining byte budget for further files.
-    remaining: usize,
-}
-
-/// Extracts an archive or compressed file. Each extracted file has its secrets redacted and is recompressed
-/// with gzip.
-fn unpack(path: &Path, mtime: u64, shown: &str, done: &mut Collected) -> Vec<Leaf> {
-    let found =
-        Mutex::new(Extracted { leaves: Vec::new(), left_out: Vec::new(), remaining: MAX_FILE as usize });
-    let pack = |source: Source<'_>| {
-        let mut found = found.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
-        let name = source.path.rsplit('/').next().unwrap_or_default();
-        if source.link.is_some() {
-            return;
-        }
-        if is_journal(name) || EXCLUDED_NAMES.iter().any(|n| source.path.contains(n)) {
-            found.left_out.push(format!("{shown}, {}: may hold secrets", source.path));
-            return;
-        }
-        let mtime = source.mtime.and_then(|m| u64::try_from(m).ok()).unwrap_or(mtime);
-        let into = BoundedBuffer { bytes: Vec::new(), limit: found.remaining };
-        let mut packer = flate2::GzBuilder::new()
-            .mtime(u32::try_from(mtime).unwrap_or(0))
-            .write(into, flate2::Compression::fast());
-        let copied = if is_login_record(name) {
-            io::copy(source.body, &mut packer).map(|_| ())
-        } else {
-            redact::redact_into(source.body, &mut packer)
-        };
-        let packed = packer.finish();
-        if let Some(e) = copied.as_ref().err().or(packed.as_ref().err()) {
-            found.left_out.push(format!("{shown}: {e}"));
-        }
-        // Keep the data that was read before an error.
-        if let Ok(packed) = packed {
-            found.remaining -= packed.bytes.len();
-            found.leaves.push((source.path.to_string(), mtime, packed.bytes));
-        }
-    };
-    // Use one thread to preserve the order of the archive members.
-    let limits = Limits { threads: 1, ..Limits::default() };
-    let read = read_all(&[path.to_owned()], &limits, &Progress::default(), &pack);
-    let found = found.into_inner().unwrap_or_else(|poisoned| poisoned.into_inner());
-    done.left_out.extend(found.left_out);
-    match read {
-        Ok(notices) => {
-            for n in &notices {
-                let refused = n.kind == NoticeKind::Unreadable;
-                let list = if refused { &mut done.refused } else { &mut done.left_out };
-                list.push(format!("{shown}: {}", n.detail));
-            }
-        }
-        Err(e) => done.refused.push(format!("{shown}: {e}")),
-    }
-    found.leaves
-}
-
-/// Buffer for one recompressed file, which fails a write beyond `limit` bytes. All files of an archive share
-/// one size budget, and `limit` is the part that is left.
-struct BoundedBuffer {
-    bytes: Vec<u8>,
-    limit: usize,
-}
-
-impl Write for BoundedBuffer {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.bytes.len() + bytes.len() > self.limit {
-            return Err(io::Error::other(format!(
-                "what is in it packs to more than {MAX_FILE} bytes; the rest is left out"
-            )));
-        }
-        self.bytes.extend_from_slice(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-/// Reads at most the last `MAX_FILE` bytes of a file, starting at a line boundary. A partial first line is
+/// Reads at most the `most` bytes before `end`, starting at a line boundary. A partial first line is
 /// dropped, because it could contain a secret without the keyword that triggers redaction.
-fn tail(path: &Path, len: u64) -> io::Result<Vec<u8>> {
-    let mut file = BufReader::new(File::open(path)?);
-    let mut bytes = Vec::new();
-    if len > MAX_FILE {
-        file.seek(SeekFrom::Start(len - MAX_FILE))?;
-        file.by_ref().take(MAX_FILE).read_until(b'\n', &mut bytes)?;
-        bytes.clear();
+fn tail(mut file: &File, end: u64, most: u64) -> io::Result<Vec<u8>> {
+    file.seek(SeekFrom::Start(end.saturating_sub(most)))?;
+    let (mut part, mut bytes) = (BufReader::new(file.take(end.min(most))), Vec::new());
+    if end > most {
+        part.skip_until(b'\n')?;
     }
-    file.take(MAX_FILE).read_to_end(&mut bytes)?;
-    Ok(bytes)
+    part.read_to_end(&mut bytes).map(|_| bytes)
 }
 
 fn header(len: u64, mtime: u64) -> tar::Header {
@@ -390,161 +458,5 @@ fn header(len: u64, mtime: u64) -> tar::Header {
     header
 }
 
-fn append<W: Write>(
-    tar: &mut tar::Builder<W>,
-    name: &str,
-    bytes: &[u8],
-    mtime: u64,
-    done: &mut Collected,
-) -> io::Result<()> {
-    let mut header = header(bytes.len() as u64, mtime);
-    done.taken += 1;
-    done.bytes += bytes.len() as u64;
-    tar.append_data(&mut header, name, bytes)
-}
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Creates a host tree with a host name but no logs, and returns its root.
-    fn host(dir: &Path) -> PathBuf {
-        let root = dir.join("tree");
-        for folder in ["etc", "var/log"] {
-            fs::create_dir_all(root.join(folder)).unwrap();
-        }
-        fs::write(root.join("etc/hostname"), "n7\n").unwrap();
-        root
-    }
-
-    #[test]
-    fn a_bundle_of_a_tree_is_read_back_by_the_analysis() {
-        let dir = tempfile::tempdir().unwrap();
-        let root = host(dir.path());
-        fs::write(root.join("etc/shadow"), "root:x\n").unwrap();
-        fs::write(
-            root.join("var/log/syslog"),
-            "Mar  3 10:00:00 n7 kernel: [128.000001] Kernel panic - not syncing: x\n",
-        )
-        .unwrap();
-        let out = dir.path().join("n7.tar.gz");
-        let done = collect(&root, None, &out).unwrap();
-        assert_eq!(done.taken, 3);
-        let report = crate::analyse(&[out], &crate::Options::default(), &Default::default()).unwrap();
-        assert!(report.facts.iter().any(|f| f.rule == "kernel.panic" && f.host == "n7"));
-        assert!(
-            collect(&root, None, &dir.path().join("n7.tar.gz")).is_err(),
-            "an existing file is not overwritten"
-        );
-    }
-
-    #[test]
-    fn omissions_are_classified_by_heading_not_by_wording() {
-        let note = "files 1\nbytes 2\ncould not be read:\n  a: Permission denied\nleft out or cut:\n  b: access denied by policy\nmore:\n  c\n";
-        let of = |path| parse_omissions(path, note).collect::<Vec<_>>();
-        assert_eq!(
-            of("n7/COLLECT.txt"),
-            [(true, "a: Permission denied"), (false, "b: access denied by policy")]
-        );
-        assert_eq!(of("n7/NOTES.txt"), []);
-    }
-
-    /// Creates the data directory of a killed daemon, with a torn last event and a stale socket.
-    fn write_killed_node_dir(data: &Path, node: u32) {
-        for folder in ["events", "run", "control"] {
-            fs::create_dir_all(data.join(folder)).unwrap();
-        }
-        let events = concat!(
-            r#"133035a9 {"seq":13,"time_ms":1795637168058,"node":1,"level":"warning","who":"failure detector","kind":"liveness","what":"node 2 is dead","why":"heartbeats"}"#,
-            "\n",
-            r#"f5a0da37 {"seq":15,"time_ms":1795637168059,"node":1,"level":"error","who":"control","kind":"segments-wait","what":"1 segments have too few copies in reach","why":"node 1 leads"}"#,
-            "\n",
-            r#"79da09b1 {"seq":16,"time_ms":17956371684"#,
-        );
-        let events = events.replace("\"node\":1", &format!("\"node\":{node}"));
-        fs::write(data.join("events/00000000000000000001.jsonl"), events).unwrap();
-        std::os::unix::net::UnixListener::bind(data.join("run/api.sock")).unwrap();
-        for secret in ["admin.token", "identity", "control/vote"] {
-            fs::write(data.join(secret), "hf1-do-not-tell").unwrap();
-        }
-    }
-
-    #[test]
-    fn the_events_of_a_killed_node_are_in_the_bundle_and_nothing_else_of_its_data_folder() {
-        let dir = tempfile::tempdir().unwrap();
-        let root = host(dir.path());
-        let (usual, other) = (root.join("var/lib/holdfast"), dir.path().join("one"));
-        for (data, given) in [(&usual, None), (&other, Some(other.as_path()))] {
-            fs::remove_dir_all(&usual).ok();
-            write_killed_node_dir(data, 1);
-            let out = dir.path().join(format!("{}.tar.gz", given.is_some()));
-            let done = collect(&root, given, &out).unwrap();
-            assert_eq!(done.left_out, Vec::<String>::new());
-            let mut names = Vec::new();
-            let mut text = String::new();
-            let packed = flate2::read::GzDecoder::new(File::open(&out).unwrap());
-            for entry in tar::Archive::new(packed).entries().unwrap() {
-                let mut entry = entry.unwrap();
-                names.push(entry.path().unwrap().to_string_lossy().into_owned());
-                entry.read_to_string(&mut text).unwrap();
-            }
-            let expected = [
-                "n7/etc/hostname",
-                "n7/var/lib/holdfast/events/00000000000000000001.jsonl",
-                "n7/COLLECT.txt",
-            ];
-            assert_eq!(names, expected);
-            assert!(!text.contains("do-not-tell"));
-            let report = crate::analyse(&[out], &crate::Options::default(), &Default::default()).unwrap();
-            for rule in ["holdfast.node-dead", "holdfast.quorum-wait"] {
-                assert!(report.facts.iter().any(|f| f.rule == rule && f.host == "n7"), "{rule}");
-            }
-            assert_eq!(report.causes.first().map(|c| c.id.as_str()), Some("holdfast-nodes-away"));
-        }
-    }
-
-    #[test]
-    fn bundles_of_several_nodes_on_one_machine_are_one_host_and_a_name_for_each_node() {
-        let dir = tempfile::tempdir().unwrap();
-        let root = host(dir.path());
-        fs::write(root.join("etc/machine-id"), "0123456789abcdef0123456789abcdef\n").unwrap();
-        let mut bundles = Vec::new();
-        for node in [1, 2] {
-            // Give each bundle a syslog of a different length, as if the host kept logging between the two
-            // collections.
-            let again = "Mar  3 10:00:00 n7 kernel: [128.000001] Kernel panic - not syncing: x\n";
-            fs::write(
-                root.join("var/log/syslog"),
-                again.to_owned() + &"Mar  3 10:09:00 n7 a: b\n".repeat(node),
-            )
-            .unwrap();
-            let data = dir.path().join(format!("data{node}"));
-            write_killed_node_dir(&data, node as u32);
-            bundles.push(dir.path().join(format!("{node}.tar.gz")));
-            collect(&root, Some(&data), &bundles[node - 1]).unwrap();
-        }
-        let report = crate::analyse(&bundles, &crate::Options::default(), &Default::default()).unwrap();
-        let names: Vec<&str> = report.hosts.iter().map(|h| h.name.as_str()).collect();
-        assert_eq!(names, ["n7", "n7/node1", "n7/node2"]);
-        let of = |rule: &str| -> Vec<&str> {
-            report.facts.iter().filter(|f| f.rule == rule).map(|f| f.host.as_str()).collect()
-        };
-        assert_eq!(of("kernel.panic"), ["n7"]);
-        assert_eq!(of("holdfast.node-dead"), ["n7/node1", "n7/node2"]);
-        assert!(
-            report.contradictions.iter().all(|c| !c.text.contains("machines")),
-            "{:?}",
-            report.contradictions
-        );
-
-        // A different machine ID means a different host, even with the same host name.
-        fs::write(root.join("etc/machine-id"), "fedcba9876543210fedcba9876543210\n").unwrap();
-        let other = dir.path().join("other.tar.gz");
-        collect(&root, Some(&dir.path().join("data1")), &other).unwrap();
-        let report =
-            crate::analyse(&[bundles[0].clone(), other], &crate::Options::default(), &Default::default())
-                .unwrap();
-        assert_eq!(report.hosts.len(), 2, "{:?}", report.hosts);
-        assert!(report.hosts.iter().all(|h| h.name.starts_with("n7@")), "{:?}", report.hosts);
-    }
-}
+mod tests;

@@ -6,6 +6,7 @@
 pub mod catalogue;
 mod config;
 mod fencing;
+pub mod intrusion;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +17,7 @@ use holdfast_evidence::wtmp::WtmpKind;
 use crate::facts::{Fact, Proof};
 use crate::resolve::Resolver;
 use crate::rules::{FactRole, Severity};
-use crate::scan::{FileReport, Gap, LogTime};
+use crate::scan::{FileReport, Gap, LogTime, Restart};
 use crate::words::Localised;
 
 /// Maximum time between two boot records of a host that count as the same boot. Several log files may record
@@ -317,7 +318,7 @@ fn boot_loops(boots: &[Boot]) -> Vec<Fact> {
     out
 }
 
-/// Derives facts from the scan results: silences, clock steps, NUL runs and broken crontabs.
+/// Derives facts from the scan results: silences, clock steps, restarts, full file systems, NUL runs and broken crontabs.
 pub fn from_files(files: &[FileReport], settled: &Resolver, boots: &[Boot]) -> Vec<Fact> {
     let mut out = silences(files, settled, boots);
     for (index, file) in files.iter().enumerate() {
@@ -342,6 +343,8 @@ pub fn from_files(files: &[FileReport], settled: &Resolver, boots: &[Boot]) -> V
                 .fact(),
             );
         }
+        out.extend(restarts(files, index, settled, boots));
+        out.extend(config::full_file_systems(file, host));
         out.extend(config::nul_facts(file, host));
         out.extend(config::crontab_facts(file, host));
     }
@@ -351,6 +354,31 @@ pub fn from_files(files: &[FileReport], settled: &Resolver, boots: &[Boot]) -> V
         f.rule != "clock.step-kernel" || seen.insert((f.host.clone(), f.start.map(|s| s / (5 * MICROS))))
     });
     out
+}
+
+/// Returns a fact for each changed process ID in a file that no boot explains.
+fn restarts(files: &[FileReport], index: usize, settled: &Resolver, boots: &[Boot]) -> Vec<Fact> {
+    let of = |restart: &Restart| {
+        let host = settled.host_of(files, index, &restart.host);
+        let at = settled.instant(index, &host, restart.at)?;
+        let Restart { program, old_pid, new_pid, .. } = restart;
+        let draft = Draft {
+            rule: "process.restarted",
+            host: &host,
+            start: Some(at),
+            end: Some(at),
+            severity: Severity::Info,
+            role: FactRole::Symptom,
+            title: Localised::new(
+                "{program} exited and restarted (pid {old} became {new})",
+                &[("program", program), ("old", old_pid), ("new", new_pid)],
+            ),
+            evidence: vec![Proof::from(&restart.last_line)],
+            fields: BTreeMap::new(),
+        };
+        boots.iter().all(|boot| boot.host != host || (boot.at - at).abs() > SAME_BOOT).then(|| draft.fact())
+    };
+    files[index].restarts.iter().filter_map(of).collect()
 }
 
 /// Returns true for a system log with host names, which a running host writes continuously. Logs of package
@@ -468,7 +496,7 @@ pub fn from_facts(facts: &[Fact]) -> Vec<Fact> {
                     severity: Severity::Error,
                     role: FactRole::State,
                     title: Localised::new(
-                        "the storage accepts {min} of {need} copies: less than a majority, so two sides can both go on",
+                        "the storage accepts {min} of {need} copies, which is no majority",
                         &[("min", &min), ("need", &need)],
                     ),
                     evidence: fact.evidence.clone(),
@@ -516,7 +544,7 @@ pub fn from_facts(facts: &[Fact]) -> Vec<Fact> {
                     end: None,
                     severity: Severity::Warning,
                     role: FactRole::State,
-                    title: Localised::new("the shared disk hangs on one portal of this host: a restart of the local storage process looks like a dead disk", &[]),
+                    title: Localised::new("one local path to the shared disk", &[]),
                     evidence: fact.evidence.iter().take(1).cloned().collect(),
                     fields: BTreeMap::new(),
                 }

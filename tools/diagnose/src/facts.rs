@@ -14,15 +14,22 @@ use crate::scan::{FileReport, Line, LogTime};
 use crate::words::chinese;
 
 /// A line cited as evidence.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct Proof {
     /// Path of the file within the bundle. Archives appear as directories.
     pub file: String,
-    /// Line number, 0 for the file as a whole.
+    /// Line number, starting at 1. 0 stands for the file as a whole.
     pub line: u64,
     /// Byte offset.
     pub offset: u64,
     pub text: String,
+}
+
+impl Proof {
+    /// Returns the last part of the file's path.
+    pub fn file_name(&self) -> &str {
+        self.file.rsplit('/').next().unwrap_or(&self.file)
+    }
 }
 
 impl From<&Line> for Proof {
@@ -91,6 +98,8 @@ pub fn from_episodes(rules: &RuleSet, files: &[FileReport], settled: &Resolver) 
             if episode.last.place != episode.first.place {
                 evidence.push(Proof::from(&episode.last));
             }
+            let mut words = episode.fields.clone();
+            words.entry("host".to_owned()).or_insert_with(|| host.clone());
             let fact = Fact {
                 id: String::new(),
                 rule: rule.id.clone(),
@@ -103,8 +112,8 @@ pub fn from_episodes(rules: &RuleSet, files: &[FileReport], settled: &Resolver) 
                 standing: rule.standing
                     || episode.first.at == LogTime::None && file.kind != holdfast_evidence::FileKind::Log,
                 fields: episode.fields.clone(),
-                title: fill(&rule.title, &episode.fields),
-                title_zh: fill(chinese(&rule.title), &episode.fields),
+                title: fill(&rule.title, &words),
+                title_zh: fill(chinese(&rule.title), &words),
                 source: rule.source.clone(),
                 refuted_by: rule.refuted_by.clone(),
                 evidence,

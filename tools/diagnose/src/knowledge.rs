@@ -6,12 +6,11 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
-use std::sync::LazyLock;
 
 use serde::Deserialize;
 
 use crate::facts::{Fact, id_matches};
-use crate::rules::RuleError;
+use crate::rules::{RuleError, parse};
 use crate::words::chinese;
 
 /// A rule stating that one kind of fact may cause another.
@@ -67,6 +66,9 @@ pub struct CauseRule {
     pub(crate) contradicts: Vec<String>,
     #[serde(default)]
     pub(crate) standalone: bool,
+    /// True if the cause is an intruder. It is then reported first, whenever it happened.
+    #[serde(default)]
+    pub(crate) break_in: bool,
     /// Facts that suffice to report this cause, even if it explains no user-visible impact.
     #[serde(default)]
     pub(crate) alone: Vec<SufficientFact>,
@@ -132,6 +134,8 @@ fn no_limit() -> usize {
 pub(crate) struct MissingRule {
     pub(crate) unless: String,
     pub(crate) file: String,
+    /// The question that the file would answer, if there is more to say than that it decides the cause.
+    pub(crate) would_show: Option<String>,
     pub(crate) how: String,
 }
 
@@ -176,6 +180,8 @@ pub struct Knowledge {
     /// Fact families in the order of `decides.toml`. A fact belongs to the first family that matches it. The
     /// last family matches every fact.
     pub families: Vec<FactFamily>,
+    /// Repairs of lasting damage, which are advised whichever cause is found. `when` selects the facts.
+    pub repairs: Vec<Recommendation>,
 }
 
 #[derive(Deserialize)]
@@ -191,36 +197,34 @@ struct FamilyFile {
 #[derive(Deserialize)]
 struct CauseFile {
     cause: Vec<CauseRule>,
+    repair: Vec<Recommendation>,
 }
 
 impl Knowledge {
-    /// Returns the built-in knowledge base, which is parsed on first use.
-    pub fn builtin() -> Result<&'static Knowledge, &'static RuleError> {
-        static BUILTIN: LazyLock<Result<Knowledge, RuleError>> = LazyLock::new(Knowledge::read);
-        BUILTIN.as_ref()
-    }
-
-    fn read() -> Result<Knowledge, RuleError> {
-        let syntax = |file| move |source| RuleError::Syntax { file, source };
-        let edges: EdgeFile =
-            toml::from_str(include_str!("../rules/edges.toml")).map_err(syntax("edges.toml"))?;
-        let causes: CauseFile =
-            toml::from_str(include_str!("../rules/causes.toml")).map_err(syntax("causes.toml"))?;
-        let families: FamilyFile =
-            toml::from_str(include_str!("../rules/decides.toml")).map_err(syntax("decides.toml"))?;
-        Ok(Knowledge { edges: edges.edge, causes: causes.cause, families: families.family })
+    /// Returns the built-in knowledge base, followed by an operator's own edges and causes.
+    pub(crate) fn read(own_edges: Vec<EdgeRule>, own_causes: Vec<CauseRule>) -> Result<Knowledge, RuleError> {
+        let edges: EdgeFile = parse("edges.toml", include_str!("../rules/edges.toml"))?;
+        let causes: CauseFile = parse("causes.toml", include_str!("../rules/causes.toml"))?;
+        let families: FamilyFile = parse("decides.toml", include_str!("../rules/decides.toml"))?;
+        Ok(Knowledge {
+            edges: [edges.edge, own_edges].concat(),
+            causes: [causes.cause, own_causes].concat(),
+            families: families.family,
+            repairs: causes.repair,
+        })
     }
 
     /// Returns every text that may appear in a report.
     pub fn report_texts(&self) -> impl Iterator<Item = &str> {
         let edges = self.edges.iter().flat_map(|e| [&e.mechanism, &e.alternative]);
         let causes = self.causes.iter().flat_map(|c| {
-            let missing = c.missing.iter().flat_map(|m| [&m.file, &m.how]);
+            let missing = c.missing.iter().flat_map(|m| [&m.file, &m.how].into_iter().chain(&m.would_show));
             let advice = c.recommend.iter().flat_map(|r| [&r.urgency, &r.owner, &r.text]);
             [&c.title, &c.prevented_by].into_iter().chain(missing).chain(advice)
         });
         let families = self.families.iter().flat_map(|f| [&f.file, &f.decides, &f.how]);
-        edges.chain(causes).chain(families).map(String::as_str).filter(|t| !t.is_empty())
+        let repairs = self.repairs.iter().map(|repair| &repair.text);
+        edges.chain(causes).chain(families).chain(repairs).map(String::as_str).filter(|t| !t.is_empty())
     }
 
     /// Returns every fact ID pattern in the knowledge base, for the linter.
@@ -236,6 +240,7 @@ impl Knowledge {
             out.extend(cause.alone.iter().flat_map(|a| a.with.iter().chain([&a.rule])).map(String::as_str));
             out.extend(cause.recommend.iter().flat_map(|r| &r.when).map(String::as_str));
         }
+        out.extend(self.repairs.iter().flat_map(|repair| &repair.when).map(String::as_str));
         out.extend(self.families.iter().flat_map(|f| &f.facts).map(String::as_str));
         out
     }

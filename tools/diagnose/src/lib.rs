@@ -4,8 +4,8 @@
 //! analysis runs offline and changes nothing on the host. `holdfast-evidence` parses the formats, and the
 //! rule files supply the domain knowledge.
 
-pub mod alarm;
 pub mod analyse;
+pub mod annotate;
 pub mod causes;
 pub mod cli;
 pub mod clocks;
@@ -16,14 +16,14 @@ pub mod knowledge;
 pub mod literals;
 pub mod missing_evidence;
 pub mod model;
-pub mod repairs;
 pub mod report;
 pub mod resolve;
+pub mod rulebook;
 pub mod rules;
 pub mod scan;
-pub mod score;
-pub mod synth;
-pub mod unknown;
+pub mod selection;
+pub mod verdict;
+pub mod vocabulary;
 pub mod window;
 pub mod words;
 

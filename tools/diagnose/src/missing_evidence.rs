@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_evidence::read::{Notice, NoticeKind};
 
-use crate::causes::{Cause, Edge};
+use crate::causes::{Cause, Edge, neighbours, reachable_from};
 use crate::computed::Boot;
 use crate::facts::Fact;
-use crate::knowledge::Knowledge;
+use crate::knowledge::{Knowledge, MissingRule};
 use crate::model::MissingEvidence;
 use crate::rules::{FactRole, Severity};
 use crate::words::Localised;
@@ -19,17 +19,19 @@ use crate::words::Localised;
 /// Maximum number of facts listed per missing file.
 const MAX_FACTS: usize = 8;
 
-/// Returns the missing evidence that would confirm or refute the top-ranked cause.
-pub fn for_top_cause(causes: &[Cause], facts: &[Fact]) -> Vec<MissingEvidence> {
-    let Some(first) = causes.first() else { return Vec::new() };
-    let roots: Vec<String> = first.roots.iter().take(MAX_FACTS).map(|i| facts[*i].id.clone()).collect();
-    let of = |(file, how): &(String, String)| MissingEvidence {
-        file: Localised::new(file, &[]),
-        would_show: Localised::new("confirms or refutes {cause}", &[("cause", &first.id)]),
-        how: Localised::new(how, &[]),
+/// Returns the missing evidence that would confirm or refute a cause.
+pub fn for_cause(cause: &Cause, facts: &[Fact]) -> Vec<MissingEvidence> {
+    let roots: Vec<String> = cause.roots.iter().take(MAX_FACTS).map(|i| facts[*i].id.clone()).collect();
+    let of = |rule: &MissingRule| MissingEvidence {
+        file: Localised::new(&rule.file, &[]),
+        would_show: match &rule.would_show {
+            Some(text) => Localised::new(text, &[]),
+            None => Localised::new("confirms or refutes {cause}", &[("cause", &cause.id)]),
+        },
+        how: Localised::new(&rule.how, &[]),
         facts: roots.clone(),
     };
-    first.missing.iter().map(of).collect()
+    cause.missing.iter().map(of).collect()
 }
 
 /// Returns true if a fact with this severity and role is a failure. A `State` fact is a pre-existing
@@ -75,10 +77,12 @@ pub fn for_unexplained(
         let time = first.start.map_or_else(|| "it".to_owned(), |m| shown(first, m));
         let put = |text: &str| Localised::new(text, &[("host", &host), ("time", &time)]);
         let ids: Vec<String> = list.iter().take(MAX_FACTS).map(|i| facts[*i].id.clone()).collect();
-        let mut decides = put(&family.decides);
-        decides.en += &format!(" ({})", ids.join(" "));
-        decides.zh += &format!(" ({})", ids.join(" "));
-        MissingEvidence { file: put(&family.file), would_show: decides, how: put(&family.how), facts: ids }
+        MissingEvidence {
+            file: put(&family.file),
+            would_show: put(&family.decides),
+            how: put(&family.how),
+            facts: ids,
+        }
     };
     groups.into_iter().map(of).collect()
 }
@@ -86,12 +90,7 @@ pub fn for_unexplained(
 /// Follows the edges backwards from each problem that no cause explains. Returns the indices of the facts at
 /// which these chains start.
 fn unexplained_roots(facts: &[Fact], causes: &[Cause], edges: &[Edge]) -> BTreeSet<usize> {
-    let mut down: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
-    let mut up: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
-    for edge in edges {
-        down.entry(edge.from).or_default().push(edge.to);
-        up.entry(edge.to).or_default().push(edge.from);
-    }
+    let (down, up) = neighbours(edges);
     let named = causes.iter().flat_map(|c| {
         let steps = c.chain.iter().flat_map(|e| [e.from, e.to]);
         c.roots.iter().chain(&c.explains).chain(&c.supports).copied().chain(steps).collect::<Vec<_>>()
@@ -126,22 +125,11 @@ fn unexplained_roots(facts: &[Fact], causes: &[Cause], edges: &[Edge]) -> BTreeS
     heads
 }
 
-/// Returns all facts reachable from `from`, including `from` itself.
-fn reachable_from(from: impl Iterator<Item = usize>, next: &BTreeMap<usize, Vec<usize>>) -> BTreeSet<usize> {
-    let mut queue: Vec<usize> = from.collect();
-    let mut seen: BTreeSet<usize> = queue.iter().copied().collect();
-    while let Some(at) = queue.pop() {
-        for to in next.get(&at).into_iter().flatten() {
-            if seen.insert(*to) {
-                queue.push(*to);
-            }
-        }
-    }
-    seen
-}
-
 /// Returns a request for earlier logs for each boot that could not be classified as clean or unclean.
-pub fn for_boots(boots: &[Boot], shown: impl Fn(&str, i64) -> String) -> Vec<MissingEvidence> {
+pub fn for_boots<'a>(
+    boots: impl Iterator<Item = &'a Boot>,
+    shown: impl Fn(&str, i64) -> String,
+) -> Vec<MissingEvidence> {
     let of = |boot: &Boot| MissingEvidence {
         file: Localised::new(
             "the logs of {host} before its boot at {time}",
@@ -151,33 +139,34 @@ pub fn for_boots(boots: &[Boot], shown: impl Fn(&str, i64) -> String) -> Vec<Mis
         how: Localised::new("the rotated files (.1, .2.gz), `last -x`, `journalctl -b -1`", &[]),
         facts: Vec::new(),
     };
-    boots.iter().filter(|b| b.clean.is_none()).map(of).collect()
+    boots.filter(|b| b.clean.is_none()).map(of).collect()
 }
 
-/// Returns a request for the logs of each host that log lines mention but the bundle lacks.
-pub fn for_peers(facts: &[Fact], known: &BTreeSet<&str>) -> Vec<MissingEvidence> {
-    let mut peers: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for fact in facts {
-        for name in ["peer", "p2", "p3"].iter().filter_map(|k| fact.fields.get(*k)) {
-            let is_name = name.chars().any(|c| c.is_ascii_alphabetic()) && !name.contains('/');
-            if is_name
-                && !known.contains(name.as_str())
-                && known.iter().all(|k| !k.starts_with(name.as_str()))
-            {
-                peers.entry(name).or_default().push(fact.id.clone());
-            }
-        }
-    }
-    let of = |(peer, mut facts): (&str, Vec<String>)| {
-        facts.truncate(MAX_FACTS);
-        MissingEvidence {
-            file: Localised::new("the logs of {host}", &[("host", &peer)]),
-            would_show: Localised::new("what that host saw at the same time", &[]),
-            how: Localised::new("`holdfast collect` on that host", &[]),
-            facts,
-        }
+/// Returns a request for the logs of the hosts that log lines mention but the bundle lacks. `named` has the hosts that a
+/// line gives an address. They count only if a fact is about a peer.
+pub fn for_peers<'a>(
+    facts: &'a [Fact],
+    named: impl Iterator<Item = &'a String>,
+    known: &BTreeSet<&str>,
+) -> Option<MissingEvidence> {
+    const MAX_PEERS: usize = 12;
+    let peers_of = |fact: &'a Fact| ["peer", "p2", "p3"].into_iter().filter_map(|key| fact.fields.get(key));
+    let is_missing = |name: &&String| {
+        name.starts_with(char::is_alphabetic)
+            && !name.contains('/')
+            && known.iter().all(|host| !host.starts_with(name.as_str()))
     };
-    peers.into_iter().take(64).map(of).collect()
+    let about_peers = Vec::from_iter(facts.iter().filter(|fact| peers_of(fact).next().is_some()));
+    let peers = BTreeSet::from_iter(
+        about_peers.iter().flat_map(|fact| peers_of(fact)).chain(named).filter(is_missing),
+    );
+    let names = Vec::from_iter(peers.into_iter().take(MAX_PEERS).map(String::as_str)).join(", ");
+    (!about_peers.is_empty() && !names.is_empty()).then(|| MissingEvidence {
+        file: Localised::new("the logs of {host}", &[("host", &names)]),
+        would_show: Localised::new("what that host saw at the same time", &[]),
+        how: Localised::new("`holdfast collect` on that host", &[]),
+        facts: about_peers.iter().take(MAX_FACTS).map(|fact| fact.id.clone()).collect(),
+    })
 }
 
 /// Lists the files of the bundle that are truncated or need another tool.

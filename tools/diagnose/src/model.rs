@@ -7,10 +7,12 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
+use crate::annotate::Annotation;
+use crate::facts::Proof;
 use crate::words::Localised;
 
 /// The complete result of an analysis.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub struct Report {
     pub summary: Summary,
     pub hosts: Vec<HostOut>,
@@ -27,21 +29,45 @@ pub struct Report {
     pub recommendations: Vec<RecommendationOut>,
     /// Problems encountered while reading the bundle.
     pub notices: Vec<NoticeOut>,
-    /// Kinds of log line that match no rule and first appear around the incident.
-    pub new_lines: Vec<NewLine>,
-    /// Lines that match no rule but contain error keywords. Sorted by severity, then most recent first.
-    pub alarms: Vec<KeywordAlarm>,
+    /// The lines of the chosen moment: those with a clock in the order of time, the others by file.
+    pub lines: Vec<Quote>,
+    /// The moments that were not chosen, the most important first.
+    pub other_moments: Vec<OtherMoment>,
+    /// Errors that occur throughout the logs or at a boot, the most frequent first.
+    pub recurring: Vec<Quote>,
+    /// Host names by address, from lines that have both.
+    pub addresses: BTreeMap<String, String>,
+}
+
+/// The kind of answer that a report gives.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Verdict {
+    /// A rule names a cause. Only this verdict has the exit code 0.
+    CauseFound,
+    /// A program states the reason for its failure.
+    ReasonGiven,
+    /// A line or fact reports trouble, and no reason was found.
+    SomethingFailed,
+    /// No new line reports trouble.
+    #[default]
+    NothingNew,
 }
 
 /// The verdict and overall statistics of a report.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub struct Summary {
-    /// `cause-found` or `nothing-conclusive`.
-    pub verdict: &'static str,
+    pub verdict: Verdict,
     /// The result in one sentence.
     pub headline: String,
     /// The headline in Chinese.
     pub headline_zh: String,
+    /// The worst damage that the cause explains, and how long after its first sign it came.
+    pub outcome: Option<Localised>,
+    /// The time of the moment that the report is about. `None` if all lines count as one moment, or have no clock.
+    pub moment: Option<String>,
+    /// True if `--at` gave the moment.
+    pub is_moment_given: bool,
     /// Start of the first user-visible impact, if there is one.
     pub incident_start: Option<String>,
     /// End of the last user-visible impact, if there is one.
@@ -73,6 +99,8 @@ pub struct HostOut {
     /// Description of the clock offset relative to the other hosts.
     pub clock: String,
     pub boots: Vec<BootOut>,
+    /// The start of the boot in which the moment lies, as the kernel's uptime gives it.
+    pub up_since: Option<String>,
 }
 
 /// A boot in the report.
@@ -128,19 +156,7 @@ pub struct FactOut {
     /// Evidence that would refute the fact.
     pub refuted_by: Localised,
     /// A sample of the supporting lines.
-    pub evidence: Vec<EvidenceOut>,
-}
-
-/// A line cited as evidence in the report.
-#[derive(Debug, Clone, Serialize)]
-pub struct EvidenceOut {
-    /// Path of the file within the bundle. Archives appear as directories.
-    pub file: String,
-    /// Line number, starting at 1. The value 0 refers to the whole file.
-    pub line: u64,
-    /// Byte offset.
-    pub offset: u64,
-    pub text: String,
+    pub evidence: Vec<Proof>,
 }
 
 /// A cause in the report.
@@ -170,6 +186,8 @@ pub struct CauseOut {
     pub supports: Vec<String>,
     /// IDs of the facts that contradict this cause.
     pub contradicts: Vec<String>,
+    /// True if the cause is an intruder. Such a cause is reported whenever it happened.
+    pub is_break_in: bool,
     /// ID of another cause that led to this one.
     pub consequence_of: Option<String>,
     /// Pre-existing weaknesses that may have contributed to the impact.
@@ -241,35 +259,58 @@ impl NoticeOut {
     /// Returns true if a potentially relevant file could not be read completely.
     pub fn is_unread(&self) -> bool {
         ["Unreadable", "Truncated", "Damaged", "Bomb", "Limit", "NeedsTool"].contains(&self.kind.as_str())
+            || self.is_silent_host()
+    }
+
+    /// Returns true if `path` is a host that did not send its logs.
+    pub fn is_silent_host(&self) -> bool {
+        self.kind == "SilentHost"
     }
 }
 
-/// A kind of log line that matches no rule and first appears around the incident.
+/// A selected line with its annotation.
 #[derive(Debug, Clone, Serialize)]
-pub struct NewLine {
+pub struct Quote {
+    /// Importance among the report's `lines`, starting at 1 for the most important. 0 in the other lists.
+    pub rank: usize,
     pub host: String,
-    /// The line with its variable parts replaced by `<*>`.
-    pub template: String,
-    /// Number of occurrences.
+    /// Other hosts that logged the same.
+    pub also_on: Vec<String>,
+    /// Local time of the event, with UTC offset. `None` if the file has no clock.
+    pub at: Option<String>,
+    /// The same in microseconds since 1970 UTC.
+    pub micros: Option<i64>,
+    /// The line's own time, if it reports an earlier event, as `idle for 90 secs` does.
+    pub logged_at: Option<String>,
+    /// Time of the last line that this one stands for, if there are several.
+    pub last_at: Option<String>,
+    /// The kernel's uptime, if the line has nothing else.
+    pub uptime_seconds: Option<i64>,
+    /// Number of lines that this one stands for.
     pub count: u64,
-    /// Time of the first occurrence.
-    pub first: String,
-    /// An example line.
-    pub evidence: EvidenceOut,
+    /// The program that wrote the line, or empty if that is unknown.
+    pub speaker: String,
+    /// The line without its header, unchanged.
+    pub message: String,
+    /// True if the line has no timestamp and continues the line before it.
+    pub is_continuation: bool,
+    /// The severity of its fact, or else of its worst keyword.
+    pub severity: crate::rules::Severity,
+    /// ID and title of its fact, if a rule knows the line.
+    pub fact: Option<String>,
+    pub title: Option<Localised>,
+    /// The mechanism by which an earlier step of the cause's chain led to this fact.
+    pub because: Option<Localised>,
+    /// Host names of the addresses in the message.
+    pub names: BTreeMap<String, String>,
+    #[serde(flatten)]
+    pub annotation: Annotation,
+    pub evidence: Proof,
 }
 
-/// A group of similar lines that match no rule but contain an error keyword.
+/// A moment that the report is not about.
 #[derive(Debug, Clone, Serialize)]
-pub struct KeywordAlarm {
-    pub host: String,
-    /// Severity of the worst error keyword in the line.
-    pub severity: crate::rules::Severity,
-    /// Number of occurrences.
-    pub count: u64,
-    /// Time of the first occurrence.
-    pub first: Option<String>,
-    /// Time of the last occurrence.
-    pub last: Option<String>,
-    /// The first occurrence.
-    pub evidence: EvidenceOut,
+pub struct OtherMoment {
+    /// Its most important lines, beginning with the one whose time `--at` needs. Never empty.
+    pub lines: Vec<Quote>,
 }

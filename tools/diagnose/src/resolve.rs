@@ -41,10 +41,14 @@ pub struct Resolver {
     pub hosts: BTreeMap<String, BundleHost>,
     /// Default host of each file, used for lines without a host name.
     pub file_host: Vec<String>,
+    /// True for each file that has timestamps.
+    is_dated: Vec<bool>,
     /// The year in which each file starts, for timestamps without a year.
     year: Vec<i32>,
     /// Boot times in UTC microseconds, per file and boot index. Used to convert kernel uptimes.
     kernel_base: Vec<BTreeMap<u32, i64>>,
+    /// Boot times of each host in UTC microseconds, from lines that have both a time and an uptime.
+    boots: BTreeMap<String, BTreeSet<i64>>,
     /// Host names that are used by more than one host.
     pub duplicate_names: Vec<String>,
     /// Map from `(root directory of a host's files, logged host name)` to a unique host name. Only has
@@ -54,15 +58,20 @@ pub struct Resolver {
 
 /// Path of the node's data directory in a `holdfast collect` bundle, regardless of its location on the host.
 const NODE_DATA: &str = "var/lib/holdfast/";
+const HALF_YEAR: i64 = 182 * DAY_SECONDS * MICROS;
+/// Tolerance when a log with uptimes is fitted into a boot.
+const BOOT_SLACK: i64 = 3600 * MICROS;
 const UNKNOWN_HOST: &str = "unknown-host";
 
 impl Resolver {
-    /// Resolves the hosts, years, zones and boot times of all files.
-    pub fn new(files: &[FileReport]) -> Resolver {
-        let mut out = Resolver::default();
+    /// Resolves the hosts, years, zones and boot times of all files. `date` is the time of the incident, in
+    /// microseconds. It gives the year if no log does.
+    pub fn new(files: &[FileReport], date: Option<i64>) -> Resolver {
+        let is_dated = files.iter().map(|file| file.span.is_some() || !file.wtmp.is_empty()).collect();
+        let mut out = Resolver { is_dated, ..Resolver::default() };
         out.find_hosts(files);
         out.find_zones(files);
-        out.find_years(files);
+        out.find_years(files, date);
         out.find_kernel_bases(files);
         out
     }
@@ -86,6 +95,7 @@ impl Resolver {
     pub fn instant(&self, file: usize, host: &str, at: LogTime) -> Option<i64> {
         let zone = self.hosts.get(host).map_or(Offset::UTC, |h| h.zone);
         let raw = match at {
+            _ if !self.is_dated[file] => return None,
             LogTime::Utc(m) => m,
             LogTime::Local(m) => m - zone.micros(),
             LogTime::Yearless(m) => nominal_to_micros(m, self.year[file])? - zone.micros(),
@@ -93,6 +103,11 @@ impl Resolver {
             LogTime::None => return None,
         };
         Some(raw - self.hosts.get(host).map_or(0, |h| h.clock_offset))
+    }
+
+    /// Returns the last boot of a host before an instant, or its last boot of all, as its kernel's uptime gives it.
+    pub fn boot_before(&self, host: &str, instant: Option<i64>) -> Option<i64> {
+        self.boots.get(host)?.range(..instant.unwrap_or(i64::MAX)).next_back().copied()
     }
 
     fn find_hosts(&mut self, files: &[FileReport]) {
@@ -113,7 +128,7 @@ impl Resolver {
                 .map(|(h, _)| (*h).to_owned());
             let content = file.content.as_deref().filter(|_| file.path.ends_with("etc/hostname"));
             let own = content
-                .map(|c| String::from_utf8_lossy(c).trim().to_owned())
+                .map(|c| holdfast_evidence::text::printable(c.trim_ascii(), 64))
                 .filter(|n| !n.is_empty() && n.len() < 64);
             let name = own
                 .or(named)
@@ -198,7 +213,7 @@ impl Resolver {
         }
     }
 
-    fn find_years(&mut self, files: &[FileReport]) {
+    fn find_years(&mut self, files: &[FileReport], date: Option<i64>) {
         self.year = vec![2000; files.len()];
         // Find the latest timestamp that includes a year, per root directory and for the whole bundle. It is
         // used below to date the logs that omit the year.
@@ -232,16 +247,19 @@ impl Resolver {
                 let Some((LogTime::Yearless(first), last)) = file.span else { continue };
                 let last = last.micros().max(first);
                 let explicit_end = explicit.get(file.root.as_str()).or_else(|| explicit.get("\u{0}"));
-                let (limit, words) = match (ceiling, explicit_end, file.mtime) {
-                    (Some(limit), _, _) => (limit, String::new()),
-                    (None, Some((end, path)), _) => {
+                let (limit, words) = match (ceiling, explicit_end, date, file.mtime) {
+                    (Some(limit), ..) => (limit, String::new()),
+                    (None, Some((end, path)), ..) => {
                         (end + 45 * DAY_SECONDS * MICROS, format!("from {path}, which writes the year"))
                     }
-                    (None, None, Some(mtime)) => (
+                    (None, None, Some(date), _) => {
+                        (date + (last - first).max(HALF_YEAR), "assumed from --at".to_owned())
+                    }
+                    (None, None, None, Some(mtime)) => (
                         mtime * MICROS + 2 * DAY_SECONDS * MICROS,
                         format!("assumed from the modification time of {}", file.path),
                     ),
-                    (None, None, None) => (i64::MAX, "assumed: nothing fixes it".to_owned()),
+                    (None, None, None, None) => (i64::MAX, "assumed: nothing fixes it".to_owned()),
                 };
                 let year = latest_year(last, limit);
                 self.year[*index] = year;
@@ -274,7 +292,10 @@ impl Resolver {
             if let Some(crash) = crash_dir_time(&file.path) {
                 self.kernel_base[index].insert(last_boot, crash - zone.micros() - end);
             } else if let Some(known) = bases.get(host) {
-                let mut newest = known.iter().rev();
+                // Take the newest boot that lasted long enough, as far as the file's age tells. If none did, that age is wrong.
+                let written = file.mtime.map_or(i64::MAX, |mtime| mtime.saturating_mul(MICROS));
+                let fits = |base: &&i64| **base + end - BOOT_SLACK <= written;
+                let mut newest = known.range(..=known.iter().rfind(fits).copied().unwrap_or(i64::MAX)).rev();
                 for boot in (0..=last_boot).rev() {
                     if let Some(base) = newest.next() {
                         self.kernel_base[index].insert(boot, *base);
@@ -282,6 +303,7 @@ impl Resolver {
                 }
             }
         }
+        self.boots = bases;
     }
 }
 

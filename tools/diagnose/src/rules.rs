@@ -7,13 +7,14 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{LazyLock, OnceLock};
+use std::path::PathBuf;
+use std::sync::OnceLock;
 
 use regex::bytes::{Captures, Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
 
-use crate::alarm;
 use crate::literals::{Candidate, Literals, SHORTEST};
+use crate::vocabulary::Vocabulary;
 
 /// The severity of a fact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -96,7 +97,7 @@ pub struct Rule {
     /// True if a match marks the start of a boot. The preceding line is then recorded too.
     #[serde(default)]
     pub boot: bool,
-    /// English title of the resulting fact. `{name}` expands to the capture group `name`.
+    /// English title of the resulting fact. `{name}` expands to the capture group `name`, and `{host}` to the host.
     pub title: String,
     /// The source code or document on which the rule is based.
     pub source: String,
@@ -150,13 +151,28 @@ struct RuleFile {
 pub enum RuleError {
     /// The file is not valid TOML or does not match the schema.
     #[error("rule file {file}: {source}")]
-    Syntax { file: &'static str, source: toml::de::Error },
+    Syntax { file: String, source: Box<toml::de::Error> },
+    /// An operator's rules cannot be read.
+    #[error("cannot read the rules in {}: {source}", path.display())]
+    Unreadable { path: PathBuf, source: std::io::Error },
+    /// A pattern of the word lists or tables is invalid.
+    #[error(transparent)]
+    Pattern(#[from] regex::Error),
+    /// The linter rejects an operator's rules.
+    #[error("the rules are not usable: {}", .0.join("; "))]
+    Faulty(Vec<String>),
     /// A literal is too short to be searched for.
     #[error("rule {id}: the literal {literal:?} has less than {SHORTEST} bytes")]
     LiteralTooShort { id: String, literal: String },
     /// Two rules have the same ID.
     #[error("rule {id} stands twice")]
     DuplicateId { id: String },
+}
+
+/// Parses the TOML text of a rule file.
+pub(crate) fn parse<T: serde::de::DeserializeOwned>(file: &str, text: &str) -> Result<T, RuleError> {
+    toml::from_str(text)
+        .map_err(|source| RuleError::Syntax { file: file.to_owned(), source: Box::new(source) })
 }
 
 /// All rule files, in a fixed order.
@@ -209,6 +225,8 @@ pub struct FileMatch {
 pub struct RuleSet {
     /// The rules in file order.
     pub rules: Vec<Rule>,
+    /// The words that rank lines which no rule knows.
+    pub vocabulary: Vocabulary,
     patterns: Vec<Patterns>,
     literals: Literals,
     /// Indices of the rules that use each literal.
@@ -217,29 +235,25 @@ pub struct RuleSet {
 }
 
 /// The search string for syslog's "message repeated" lines. It belongs to no rule and has index 0 in the list
-/// of literals. The error keywords of `alarm::literals` follow from index 1.
+/// of literals. The error keywords of the vocabulary follow from index 1.
 const REPEAT: &str = "message repeated ";
 
 impl RuleSet {
-    /// Returns the built-in rules, which are parsed on first use.
-    pub fn builtin() -> Result<&'static RuleSet, &'static RuleError> {
-        static BUILTIN: LazyLock<Result<RuleSet, RuleError>> = LazyLock::new(RuleSet::read);
-        BUILTIN.as_ref()
-    }
-
-    fn read() -> Result<RuleSet, RuleError> {
+    /// Returns the built-in rules, followed by an operator's own.
+    pub(crate) fn read(own: Vec<Rule>) -> Result<RuleSet, RuleError> {
         let mut rules = Vec::new();
         for (file, text) in FILES {
-            let parsed: RuleFile =
-                toml::from_str(text).map_err(|source| RuleError::Syntax { file, source })?;
-            rules.extend(parsed.rule);
+            rules.extend(parse::<RuleFile>(file, text)?.rule);
         }
+        rules.extend(own);
         RuleSet::new(rules)
     }
 
     fn new(rules: Vec<Rule>) -> Result<RuleSet, RuleError> {
         let mut patterns = Vec::new();
-        let mut literals: Vec<String> = [REPEAT.to_owned()].into_iter().chain(alarm::literals()).collect();
+        let vocabulary = Vocabulary::read()?;
+        let mut literals: Vec<String> =
+            [REPEAT.to_owned()].into_iter().chain(vocabulary.literals()).collect();
         let mut owners: Vec<Vec<u16>> = vec![Vec::new(); literals.len()];
         let mut by_id = BTreeMap::new();
         for (index, rule) in rules.iter().enumerate() {
@@ -266,7 +280,7 @@ impl RuleSet {
             }
         }
         let literals = Literals::new(&literals);
-        Ok(RuleSet { rules, patterns, literals, owners, by_id })
+        Ok(RuleSet { rules, vocabulary, patterns, literals, owners, by_id })
     }
 
     /// Returns an error message for each invalid regular expression. An invalid expression never matches.
@@ -301,8 +315,8 @@ impl RuleSet {
 
     /// Returns the severity if the literal found is a generic error keyword, whether or not a rule matches
     /// the line.
-    pub fn alarm(candidate: &Candidate, text: &[u8]) -> Option<Severity> {
-        alarm::keyword_severity(candidate.literal.checked_sub(1)?, text, candidate.at + 1)
+    pub fn keyword_severity(&self, candidate: &Candidate, text: &[u8]) -> Option<Severity> {
+        self.vocabulary.severity(candidate.literal.checked_sub(1)?, text, candidate.at + 1)
     }
 
     /// Returns true if the line matches the rule's `except` pattern and is therefore harmless.
@@ -394,7 +408,7 @@ mod tests {
 
     #[test]
     fn an_invalid_regex_is_reported_with_its_rule_id() {
-        let builtin = RuleSet::builtin().expect("the shipped rules are read");
+        let builtin = RuleSet::read(Vec::new()).expect("the shipped rules are read");
         assert_eq!(builtin.faults(), [""; 0]);
         let changes: [fn(&mut Rule); 4] = [
             |r| r.pattern = "(".to_owned(),
@@ -412,7 +426,7 @@ mod tests {
 
     #[test]
     fn every_rule_finds_its_own_example_through_its_literals() {
-        let set = RuleSet::builtin().expect("the shipped rules are read");
+        let set = RuleSet::read(Vec::new()).expect("the shipped rules are read");
         for (index, rule) in set.rules.iter().enumerate() {
             if rule.path.is_some() {
                 let found = set.file_matches(&rule.example, rule.example_text.as_bytes());
@@ -431,7 +445,7 @@ mod tests {
 
     #[test]
     fn ordinary_lines_of_a_healthy_host_match_no_rule_but_context() {
-        let set = RuleSet::builtin().unwrap();
+        let set = RuleSet::read(Vec::new()).unwrap();
         for line in [
             "Mar  3 10:00:00 n1 CRON[99]: (root) CMD (   cd / && run-parts --report /etc/cron.hourly)",
             "Mar  3 10:00:00 n1 systemd[1]: Started Session 12 of user root.",
@@ -453,7 +467,7 @@ mod tests {
 
     #[test]
     fn a_source_names_a_file_or_an_address_or_says_that_it_is_closed() {
-        let mut rule = RuleSet::builtin().unwrap().rules[0].clone();
+        let mut rule = RuleSet::read(Vec::new()).unwrap().rules[0].clone();
         for (source, can_be_read) in [
             ("Linux fs/ext4/super.c", true),
             ("Linux include/scsi/iscsi_if.h: ISCSI_ERR_TCP_CONN_CLOSED", true),
@@ -473,7 +487,7 @@ mod tests {
     #[test]
     fn the_files_of_this_tree_that_rules_name_are_there() {
         let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        let set = RuleSet::builtin().unwrap();
+        let set = RuleSet::read(Vec::new()).unwrap();
         let ours = set.rules.iter().filter(|r| r.id.starts_with("holdfast."));
         for word in ours.flat_map(|r| r.source.split([' ', ',', ';'])).filter(|w| w.ends_with(".rs")) {
             assert!(root.join(word).is_file(), "{word}");

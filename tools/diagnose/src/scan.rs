@@ -1,9 +1,11 @@
-//! Scans a file in one pass for rule matches, boots, gaps, clock steps and lines that match no rule.
+//! Scans a file in one pass for rule matches, boots, gaps, clock steps and the kinds of its lines.
 //!
 //! Memory per file is bounded regardless of its length, and the result depends only on the content. Times are
 //! stored as logged ([`LogTime`]). Years and zones are resolved later, once all files are known.
 
 mod journal;
+mod kinds;
+mod restarts;
 mod results;
 mod search_ahead;
 mod shape;
@@ -14,29 +16,34 @@ use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use holdfast_evidence::civil::MICROS;
-use holdfast_evidence::format::{JournalEntry, JournalExport, parse_line, repeat_count};
+use holdfast_evidence::format::{
+    JournalEntry, JournalExport, Record, parse_inner_epoch, parse_line, parse_tagged, repeat_count,
+};
 use holdfast_evidence::place::{FileKind, Place, kind_of, split_root};
 use holdfast_evidence::read::{Block, NoticeKind, Source, for_each_block};
 use holdfast_evidence::text::{Encoding, decode, printable};
 use holdfast_evidence::{NulMap, crontab, wtmp};
 
-pub use results::{ClockStep, Episode, FileReport, Gap, Line, LogTime, Shape};
+pub use kinds::{EXCERPT_LINES, Kind, OCCASION_GAP, Sample, position};
+pub use restarts::Restart;
+pub use results::{ClockStep, Episode, FileReport, Gap, Line, LogTime};
 
 use crate::collect;
 use crate::literals::Candidate;
-use crate::rules::{RuleSet, Severity};
+use crate::rules::{FactRole, RuleSet, Severity};
+use kinds::{Kinds, Parsed};
+use restarts::Restarts;
 use search_ahead::SearchPool;
 
 /// Maximum length of a line stored as evidence.
-const MAX_TEXT: usize = 400;
+const MAX_TEXT: usize = 600;
 /// Soft limit on the episodes (runs of matching lines) per rule and file. Once it is reached, a pause between
 /// matching lines no longer starts a new episode.
 const MAX_EPISODES: usize = 400;
-/// Maximum number of shapes recorded per file. A shape groups unmatched lines that differ only in their
-/// digits.
-const MAX_SHAPES: usize = 1024;
-/// Maximum number of shapes (groups of similar unmatched lines) with an error keyword, per file and severity.
-const MAX_ALARMS: usize = 256;
+/// A long file with more lines than this for each timestamp counts as having no clock.
+const MAX_LINES_PER_STAMP: u64 = 25;
+/// Hard limit on the episodes per rule and file. Lines with ever new keys, such as addresses, reach it.
+const MAX_KEYED_EPISODES: usize = 20_000;
 /// Maximum number of gaps (periods without lines) recorded per file. The longest are kept.
 const MAX_GAPS: usize = 48;
 /// Minimum time between two lines that is recorded as a gap.
@@ -91,19 +98,19 @@ struct Hits {
     rules: Vec<usize>,
     /// True if the line may be a "message repeated" line.
     repeat: bool,
-    /// The highest severity among the line's alarm keywords.
-    alarm: Option<Severity>,
+    /// The highest severity among the line's keywords.
+    severity: Option<Severity>,
 }
 
 impl Hits {
     fn clear(&mut self) {
         self.rules.clear();
-        (self.repeat, self.alarm) = (false, None);
+        (self.repeat, self.severity) = (false, None);
     }
 
     fn add(&mut self, rules: &RuleSet, candidate: &Candidate, text: &[u8]) {
         self.repeat |= RuleSet::is_repeat(candidate.literal);
-        self.alarm = self.alarm.max(RuleSet::alarm(candidate, text));
+        self.severity = self.severity.max(rules.keyword_severity(candidate, text));
         for owner in rules.owners(candidate.literal) {
             if !self.rules.contains(&usize::from(*owner)) {
                 self.rules.push(usize::from(*owner));
@@ -137,6 +144,14 @@ struct Scanner<'r> {
     open: HashMap<(usize, String, String), usize>,
     per_rule: HashMap<usize, usize>,
     last_match: Option<usize>,
+    kinds: Kinds,
+    restarts: Restarts,
+    /// True if the lines have no timestamps, but the first one states a Unix time.
+    has_inner_epochs: bool,
+    /// Number of lines that have a timestamp of their own.
+    stamped_lines: u64,
+    /// True if the file is the output of a command, or comes from the kernel or a package.
+    is_state_dump: bool,
     export: Option<journal::Export>,
     pretty: Option<journal::Pretty>,
     kept: Vec<u8>,
@@ -166,8 +181,8 @@ impl<'r> Scanner<'r> {
                 steps: Vec::new(),
                 uptimes: Vec::new(),
                 nul: NulMap::default(),
-                shapes: HashMap::new(),
-                alarms: BTreeMap::new(),
+                kinds: Vec::new(),
+                restarts: Vec::new(),
                 crontab: None,
                 userspace: false,
                 node: None,
@@ -193,6 +208,11 @@ impl<'r> Scanner<'r> {
             open: HashMap::new(),
             per_rule: HashMap::new(),
             last_match: None,
+            kinds: Kinds::default(),
+            restarts: Restarts::default(),
+            has_inner_epochs: false,
+            stamped_lines: 0,
+            is_state_dump: is_state_dump(&source.path),
             export: None,
             pretty: None,
             kept: Vec::new(),
@@ -395,51 +415,77 @@ impl<'r> Scanner<'r> {
             return self.journal_entry(&entry, (number, offset));
         }
         let alike = !self.head.is_empty() && line.len() > self.head.len() && line.starts_with(&self.head);
-        let mut message_from = self.head.len();
-        if !alike {
-            match parse_line(line) {
-                Some(record) => {
-                    self.take_record(&record, line, number, offset);
-                    message_from = line.len() - record.message.len().min(line.len());
-                }
-                None => {
-                    self.head.clear();
-                    message_from = 0;
-                }
-            }
-        } else {
+        let record = if alike {
             self.host_lines += 1;
-        }
+            Some(parse_tagged(&line[self.head.len()..]))
+        } else {
+            let mut record = parse_line(line);
+            if record.is_none() && (self.has_inner_epochs || number == 1 && self.report.kind == FileKind::Log)
+            {
+                record = parse_inner_epoch(line);
+                self.has_inner_epochs |= record.is_some();
+            }
+            match &record {
+                Some(record) => self.take_record(record, line, number, offset),
+                None => self.head.clear(),
+            }
+            record
+        };
         if hits.repeat && self.expand_repeat(line, number, offset) {
             return;
         }
-        self.match_line(line, message_from, number, offset, hits);
+        self.match_line(line, record.as_ref(), (number, offset), hits);
     }
 
-    /// Matches a line against the candidate rules in `hits`. A line that matches none is counted with similar
-    /// lines by `count_shape`.
-    fn match_line(&mut self, line: &[u8], message_from: usize, number: u64, offset: u64, hits: &Hits) {
-        let (mut matched, mut harmless) = (false, false);
+    /// Matches a line against the candidate rules in `hits`, and counts it towards its kind.
+    fn match_line(
+        &mut self,
+        line: &[u8],
+        record: Option<&Record<'_>>,
+        (number, offset): (u64, u64),
+        hits: &Hits,
+    ) {
+        // Command output such as `RX errors 0 dropped 0` is not an error message.
+        let is_message =
+            self.now != LogTime::None || self.report.kind == FileKind::Log && !self.is_state_dump;
+        let mut severity = hits.severity.filter(|_| is_message).unwrap_or(Severity::Info);
+        let mut of_rules = None;
         if !hits.rules.is_empty() {
             // Convert a line in GBK (a Chinese encoding) to UTF-8 first. Otherwise `.` in a rule's pattern
             // would not match its characters.
             let (text, encoding) = decode(line);
             self.report.gbk |= encoding == Encoding::Gbk;
-            for rule in &hits.rules {
-                matched |= self.try_rule(*rule, text.as_bytes(), number, offset);
-                harmless |=
-                    !matched && hits.alarm.is_some() && self.rules.is_exception(*rule, text.as_bytes());
+            for index in &hits.rules {
+                let rule = &self.rules.rules[*index];
+                if self.try_rule(*index, text.as_bytes(), number, offset) {
+                    let is_context = rule.role == FactRole::Context;
+                    of_rules = of_rules.max(Some(if is_context { Severity::Info } else { rule.severity }));
+                } else if severity > Severity::Info && self.rules.is_exception(*index, text.as_bytes()) {
+                    severity = Severity::Info;
+                }
             }
         }
-        if !matched {
+        if of_rules.is_none() {
             self.last_match = None;
-            // Ignore error keywords in command output without timestamps. Text such as
-            // `RX errors 0 dropped 0` is not an error message.
-            let says = self.now != LogTime::None || !is_state_dump(&self.report.path);
-            let alarm = hits.alarm.filter(|_| !harmless && says);
-            if self.report.kind == FileKind::Log && (self.now != LogTime::None || alarm.is_some()) {
-                self.count_shape(&line[message_from.min(line.len())..], line, (number, offset), alarm);
-            }
+        }
+        let parsed = Parsed {
+            text: line,
+            program: record.map_or(&[], |record| record.program),
+            message_from: record.map_or(0, |record| line.len().saturating_sub(record.message.len())),
+            number,
+            offset,
+            is_stamped: record.is_some(),
+        };
+        self.stamped_lines += u64::from(parsed.is_stamped);
+        let path = &self.report.path;
+        // A long file of configuration or state has no history to compare with.
+        if (is_message || number <= EXCERPT_LINES) && !line.trim_ascii().is_empty() {
+            self.kinds.count(path, &self.host, self.now, &parsed, of_rules.unwrap_or(severity));
+        }
+        if let Some(pid) = record.and_then(|record| record.pid)
+            && !self.rules.vocabulary.is_forking(parsed.program)
+        {
+            self.restarts.follow(path, &self.host, self.now, &parsed, pid);
         }
         self.remember(line, number, offset);
     }
@@ -496,6 +542,19 @@ impl<'r> Scanner<'r> {
                 return true;
             }
         }
+        let episodes = self.per_rule.entry(rule).or_default();
+        *episodes += 1;
+        if *episodes > MAX_KEYED_EPISODES {
+            if *episodes == MAX_KEYED_EPISODES + 1 {
+                let detail = format!(
+                    "{} matches too often; from line {number} on, its facts are incomplete",
+                    definition.id
+                );
+                self.notice(NoticeKind::Limit, &detail);
+            }
+            self.last_match = None;
+            return true;
+        }
         let place = Place { file: Arc::clone(&self.report.path), line: number, offset };
         let first = Line { place, at: self.now, text: printable(line, MAX_TEXT) };
         let before = if definition.boot { self.line_before() } else { None };
@@ -511,7 +570,6 @@ impl<'r> Scanner<'r> {
         let index = self.report.episodes.len();
         self.report.episodes.push(episode);
         self.open.insert(id, index);
-        *self.per_rule.entry(rule).or_default() += 1;
         self.last_match = Some(index);
         true
     }
@@ -528,40 +586,23 @@ impl<'r> Scanner<'r> {
         Some(Line { place, at: *at, text: printable(text, MAX_TEXT) })
     }
 
-    /// Counts an unmatched line in `report.shapes`, by its shape (the text without digits). A line with an
-    /// error keyword also goes into `report.alarms`, so that it is kept even if routine messages have filled
-    /// `shapes`.
-    fn count_shape(
-        &mut self,
-        message: &[u8],
-        line: &[u8],
-        (number, offset): (u64, u64),
-        alarm: Option<Severity>,
-    ) {
-        let (state, now) = (shape::shape_hash(message), self.now);
-        let (path, host) = (&self.report.path, &self.host);
-        let count = |shapes: &mut HashMap<u64, Shape>, state: u64, most: usize, text: usize| {
-            if let Some(shape) = shapes.get_mut(&state) {
-                shape.count += 1;
-                shape.last = now;
-            } else if shapes.len() < most {
-                let place = Place { file: Arc::clone(path), line: number, offset };
-                let first = Line { place, at: now, text: printable(line, text) };
-                shapes.insert(state, Shape { count: 1, host: host.clone(), first, last: now });
-            }
-        };
-        if now != LogTime::None {
-            count(&mut self.report.shapes, state, MAX_SHAPES, 200);
-        }
-        if let Some(severity) = alarm {
-            let of_host = state ^ hash(host.as_bytes());
-            count(self.report.alarms.entry(severity).or_default(), of_host, MAX_ALARMS, MAX_TEXT);
-        }
-    }
-
     fn finish(mut self) -> FileReport {
         self.count_host();
         self.trim_gaps();
+        // In a log without timestamps, a few messages begin with a date. They must not date all the others.
+        if self.pretty.is_none()
+            && self.report.lines > EXCERPT_LINES.max(self.stamped_lines * MAX_LINES_PER_STAMP)
+        {
+            self.report.span = None;
+        }
+        let forgotten;
+        (self.report.kinds, forgotten) = std::mem::take(&mut self.kinds).finish();
+        self.report.restarts = std::mem::take(&mut self.restarts.found);
+        if forgotten > 0 {
+            let detail =
+                format!("too many kinds of line; {forgotten} of the older and rarer ones cannot be quoted");
+            self.notice(NoticeKind::LeftOut, &detail);
+        }
         // Report backward time jumps, unless several hosts log to this file. Their lines arrive with
         // different delays, so such jumps are normal there.
         if let Some((times, line)) = self.went_back.filter(|_| self.report.hosts.len() < 2) {
@@ -582,7 +623,7 @@ fn is_kept(path: &str) -> bool {
 
 /// Returns true for command output and for files provided by the kernel or packages. Lines without a
 /// timestamp in these files are not log messages.
-fn is_state_dump(path: &str) -> bool {
+pub fn is_state_dump(path: &str) -> bool {
     let below = |folder: &str| path.starts_with(folder) || path.contains(&format!("/{folder}"));
     ["commands/", "sos_commands/", "proc/", "sys/", "usr/"].into_iter().any(below) || is_kept(path)
 }

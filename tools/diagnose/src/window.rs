@@ -1,16 +1,19 @@
-//! The window of an analysis, which is the time range and host that the user requested. Also chooses the
-//! report's headline if the window contains no failure.
-//!
-//! The headline "no sign of an incident" requires timestamped log lines in the window, none of which
-//! indicates trouble. With weaker evidence, the headline says what is lacking.
+//! The window of an analysis: the time, the range of times and the host that the user requested.
 
+use holdfast_evidence::Civil;
+use holdfast_evidence::civil::{DAY_SECONDS, MICROS};
+use holdfast_evidence::stamp;
 use holdfast_evidence::zone::Offset;
 
 use crate::analyse::{AnalyseError, Options};
 use crate::facts::Fact;
 use crate::resolve::Resolver;
 use crate::scan::FileReport;
+use crate::selection::{AFTER, BEFORE};
 use crate::words::Localised;
+
+/// The logs of a host that died may end this long before the time of day at which somebody noticed it.
+const NOTICED_AFTER: i64 = 3600 * MICROS;
 
 /// A time given by the user, with or without a zone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,10 +22,41 @@ pub enum TimeArg {
     Utc(i64),
     /// A local time without a zone, in microseconds. It is interpreted in the zone of [`Window::zone_host`].
     Local(i64),
+    /// A local time of day, in microseconds after midnight. It stands for the last such time in the logs.
+    OfDay(i64),
+}
+
+impl TimeArg {
+    /// Parses `2016-01-07T18:14:49+08:00`, with or without zone, seconds and time, or `18:14`.
+    pub fn parse(text: &str) -> Option<TimeArg> {
+        let is_of_day = text.find(':').is_some_and(|at| at <= 2);
+        let mut full = if is_of_day { format!("1970-01-01T{text:0>5}") } else { text.to_owned() };
+        if full.len() == 10 {
+            full += "T00:00";
+        }
+        if full.is_char_boundary(16) && !full[16..].starts_with(':') {
+            full.insert_str(16, ":00");
+        }
+        let (stamp, _) = stamp::iso(full.as_bytes()).filter(|(_, length)| *length == full.len())?;
+        match (stamp.civil.to_micros(), stamp.offset) {
+            (micros, None) => Some(if is_of_day { TimeArg::OfDay(micros) } else { TimeArg::Local(micros) }),
+            (micros, Some(offset)) => (!is_of_day).then(|| TimeArg::Utc(micros - offset.micros())),
+        }
+    }
+
+    /// Returns the time to within a day, if it has a date.
+    pub fn date(self) -> Option<i64> {
+        match self {
+            TimeArg::Utc(micros) | TimeArg::Local(micros) => Some(micros),
+            TimeArg::OfDay(_) => None,
+        }
+    }
 }
 
 /// The requested host and time range, resolved to UTC.
 pub struct Window {
+    /// The time of the incident, in UTC microseconds.
+    pub at: Option<i64>,
     /// Start of the range (inclusive), in UTC microseconds.
     pub since: Option<i64>,
     /// End of the range (exclusive), in UTC microseconds.
@@ -54,12 +88,6 @@ impl Window {
         }
         let zone_of = host.clone().or_else(|| settled.file_host.first().cloned()).unwrap_or_default();
         let zone = settled.hosts.get(&zone_of).map_or(Offset::UTC, |h| h.zone);
-        let instant = |when: Option<TimeArg>| {
-            when.map(|w| match w {
-                TimeArg::Utc(m) => m,
-                TimeArg::Local(m) => m - zone.micros(),
-            })
-        };
         let mut logs: Option<(i64, i64)> = None;
         for (index, file) in files.iter().enumerate() {
             let owner = &settled.file_host[index];
@@ -76,7 +104,16 @@ impl Window {
                 }
             }
         }
+        let instant = |when: Option<TimeArg>| match when? {
+            TimeArg::Utc(micros) => Some(micros),
+            TimeArg::Local(micros) => Some(micros - zone.micros()),
+            TimeArg::OfDay(micros) => {
+                let latest = logs?.1 + NOTICED_AFTER;
+                Some(latest - (latest + zone.micros() - micros).rem_euclid(DAY_SECONDS * MICROS))
+            }
+        };
         Ok(Window {
+            at: instant(options.at),
             since: instant(options.since),
             until: instant(options.until),
             zone_host: zone_of,
@@ -97,17 +134,10 @@ impl Window {
         after && before && self.host.as_ref().is_none_or(|h| host == h || host == "cluster")
     }
 
-    /// Returns true if the requested time range is entirely outside the logs.
-    fn misses_logs(&self) -> bool {
-        self.logs.is_some_and(|(first, last)| {
-            self.since.is_some_and(|s| s > last) || self.until.is_some_and(|u| u <= first)
-        })
-    }
-
     /// Returns a warning if the logs do not reach into the requested time range. The report then rests only
     /// on facts without a time, such as those from configuration files.
     pub fn no_logs_warning(&self, shown: impl Fn(i64) -> String) -> Option<Localised> {
-        let (first, last) = self.logs.filter(|_| self.misses_logs())?;
+        let (first, last) = self.missed_logs()?;
         let (a, b) = (shown(first), shown(last));
         Some(Localised::new(
             "no log line lies in the time asked for (the logs reach from {a} to {b}): what is left rests on files without times",
@@ -115,53 +145,26 @@ impl Window {
         ))
     }
 
-    /// Returns the headline for a window without failures.
-    ///
-    /// - `facts` counts the facts in the window, and `signs` the warning signs among them.
-    /// - `outside` counts the facts outside the window.
-    /// - `unread` counts the files that were not read completely.
-    /// - `alarmed` is true if unmatched lines contain error keywords.
-    pub fn no_failure_headline(
-        &self,
-        (facts, signs): (usize, usize),
-        outside: usize,
-        unread: u64,
-        alarmed: bool,
-        shown: impl Fn(i64) -> String,
-    ) -> Localised {
-        let unknown = || Localised::new("lines tell of trouble that no rule knows", &[]);
-        let Some((first, last)) = self.logs else {
-            if alarmed {
-                return unknown();
-            }
-            return Localised::new(
-                "no line of this input has a time that can be read: nothing can be said about an incident",
-                &[],
-            );
-        };
-        if self.misses_logs() {
-            let (a, b) = (shown(first), shown(last));
-            return Localised::new(
-                "no log line lies in that time: the logs reach from {a} to {b}",
-                &[("a", &a), ("b", &b)],
-            );
-        }
-        if alarmed {
-            return unknown();
-        }
-        if facts == 0 && outside > 0 {
-            return Localised::new("no fact in what was asked for; {n} lie outside it", &[("n", &outside)]);
-        }
-        if signs > 0 {
-            return Localised::new("signs of trouble, but no failure that this evidence shows", &[]);
-        }
-        if unread > 0 {
-            return Localised::new(
-                "no sign of an incident in what could be read; {n} files could not, or not whole",
-                &[("n", &unread)],
-            );
-        }
-        Localised::new("no sign of an incident in this evidence", &[])
+    /// Returns the first and last instant of the logs, if the request lies outside them.
+    pub fn missed_logs(&self) -> Option<(i64, i64)> {
+        self.logs.filter(|(first, last)| {
+            let (since, until) =
+                (self.at.map(|at| at - BEFORE).max(self.since), self.at.map(|at| at + AFTER).or(self.until));
+            since.is_some_and(|since| since > *last) || until.is_some_and(|until| until <= *first)
+        })
+    }
+
+    /// Returns true if any selected line has a time.
+    pub fn has_clock(&self) -> bool {
+        self.logs.is_some()
+    }
+
+    /// Formats an instant in the zone of a host. A name that is no host gets the report's zone.
+    pub fn format(&self, settled: &Resolver, host: &str, micros: i64) -> String {
+        let zone =
+            settled.hosts.get(host).or(settled.hosts.get(&self.zone_host)).map_or(Offset::UTC, |h| h.zone);
+        let local = Civil::from_micros(micros + zone.micros()).display(false);
+        format!("{}{}", local.replace(' ', "T"), zone.display().trim_start_matches("UTC"))
     }
 }
 

@@ -100,8 +100,9 @@ mod tests {
 
     #[test]
     fn every_text_that_can_be_shown_has_its_chinese_and_nothing_else_has() {
-        let rules = RuleSet::builtin().expect("the rules compile");
-        let knowledge = Knowledge::builtin().expect("the knowledge that comes with the program");
+        let rules = &RuleSet::read(Vec::new()).expect("the rules compile");
+        let knowledge =
+            Knowledge::read(Vec::new(), Vec::new()).expect("the knowledge that comes with the program");
         let mut english: BTreeSet<String> = knowledge.report_texts().map(str::to_owned).collect();
         english.extend(rules.rules.iter().flat_map(|r| [r.title.clone(), r.refuted_by.clone()]));
         english.extend(COMPUTED_FACTS.iter().map(|k| k.refuted_by.to_owned()));

@@ -63,9 +63,7 @@ impl NulCause {
             NulCause::BlockHole => {
                 "zero from one block's edge to another: a rewrite that did not reach the disk"
             }
-            NulCause::Overwrite => {
-                "zero that keeps to no block's edge: not what a lost flush leaves; a program wrote it or two writers met"
-            }
+            NulCause::Overwrite => "no lost flush leaves this; a program wrote it, or two writers met",
         }
     }
 }

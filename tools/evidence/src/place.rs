@@ -118,10 +118,11 @@ pub fn split_root(path: &str) -> (&str, &str) {
 }
 
 /// Well-known subdirectories of `/var/log`. Omits names that could also be host names (`mysql`, `nginx`).
-const LOG_SUBDIRS: [&str; 18] = [
+const LOG_SUBDIRS: [&str; 19] = [
     "anaconda",
     "apt",
     "audit",
+    "ceph",
     "chrony",
     "containers",
     "corosync",

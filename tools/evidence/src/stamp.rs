@@ -73,8 +73,36 @@ pub fn bsd(text: &[u8]) -> Option<(Stamp, usize)> {
     if text.len() < 14 || text[3] != b' ' {
         return None;
     }
-    let month = month_of(&text[..3])?;
-    let mut at = 3 + text[3..].iter().take_while(|b| **b == b' ').count();
+    after_month(text, month_of(&text[..3])?, 3)
+}
+
+/// Parses `Okt 07 18:14:30` or `févr. 07 18:14:30`. Source of the names: `abmon` in glibc's locales.
+pub fn translated(text: &[u8]) -> Option<(Stamp, usize)> {
+    const NAMES: [&str; 12] = [
+        "janv ene gen sty",
+        "févr fev lut",
+        "mär mrz mars mrt",
+        "avr avril abr kwi",
+        "mai mag mei maj",
+        "juin giu cze",
+        "juil lug",
+        "août ago sie",
+        "sept set wrz",
+        "okt ott out paź",
+        "lis",
+        "dez déc dic des gru",
+    ];
+    let len = text.iter().take(8).position(|b| *b == b' ')?;
+    text.get(len + 1..)?.trim_ascii_start().first().filter(|b| b.is_ascii_digit())?;
+    let name = std::str::from_utf8(&text[..len]).ok()?.trim_end_matches('.').to_lowercase();
+    let listed = (1..).zip(NAMES).find(|(_, names)| names.split(' ').any(|known| known == name));
+    let english = month_of(name.as_bytes()).filter(|_| name.len() == 3);
+    after_month(text, listed.map(|(month, _)| month).or(english)?, len)
+}
+
+/// Parses the day and time that follow a month's name, which ends at offset `from`.
+fn after_month(text: &[u8], month: u8, from: usize) -> Option<(Stamp, usize)> {
+    let mut at = from + text[from..].iter().take_while(|b| **b == b' ').count();
     let (day, n) = digits(text.get(at..)?);
     if n == 0 || n > 2 {
         return None;

@@ -16,10 +16,23 @@ use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 /// Name of the program that implements `diagnose` and `collect`.
 pub const PROGRAM: &str = "holdfast-diagnose";
 
-const EXIT_CODES: &str = "Exit: 0 a cause was found, 1 nothing conclusive, 2 the input is unusable.\n\nA terminal shows only the summary, unless you pass --details. A pipe or file gets the full report, unless you pass --brief.\nTimes are shown in each host's own time zone. A time that you give without a zone uses the zone of the report.\nWith --lang zh, log lines, the notes on hosts, clocks and files, and --json stay English.\n\nExamples:\n  holdfast diagnose cas-logs.tar.gz\n  holdfast diagnose host1/ host2/ -o report.html\n  holdfast diagnose bundle --since '2016-01-07T18:00:00+08:00' --json | jq .causes\n  holdfast diagnose rules explain iscsi.refused\n  holdfast diagnose synth incident -o /tmp/incident";
+const EXIT_CODES: &str = "\
+Exit: 0 a cause was found, 1 nothing conclusive, 2 the input is unusable.
 
-/// Global `holdfast` options that select a node, as (ID, long name). `diagnose` and `collect` do not connect
-/// to a node, so they hide and reject these options. `collect` has its own `--dir` instead.
+A terminal shows only the first screen, unless you pass --details. A pipe or file gets the full report, unless you pass --brief.
+Times are shown in each host's own time zone. A time that you give without a zone uses the zone of the report.
+With --lang zh, log lines, notes and --json stay English.
+
+Examples:
+  holdfast diagnose host1.tar.gz host2.tar.gz
+  holdfast diagnose --cluster --at 18:14
+  holdfast diagnose /var/log --at 2026-03-03T10:15 --pack
+  holdfast diagnose host1/ host2/ -o report.html
+  holdfast diagnose bundle --rules ./my-rules --json | jq .lines
+  holdfast diagnose rules explain iscsi.refused";
+
+/// Global `holdfast` options that select a node, as (ID, long name). `diagnose` takes them only with
+/// `--cluster`, and `collect` never connects to a node. `collect` has its own `--dir` instead.
 pub const NODE_OPTIONS: [(&str, &str); 3] = [("dir", "dir"), ("node", "node"), ("token_file", "token-file")];
 
 /// A node's data directory, unless `--dir` or [`DIR_VARIABLE`] names another.
@@ -60,6 +73,18 @@ pub fn diagnose_command() -> Command {
         )
         .arg(Arg::new("live").long("live").action(ArgAction::SetTrue).help("Read the logs of this host"))
         .arg(
+            Arg::new("cluster")
+                .long("cluster")
+                .action(ArgAction::SetTrue)
+                .conflicts_with("live")
+                .help("Read the logs of every node that answers; --at is then in UTC"),
+        )
+        // `holdfast` passes on the result of --cluster in these two.
+        .arg(Arg::new("fetched").long("fetched").action(ArgAction::Append).value_parser(value_parser!(PathBuf)).hide(true))
+        .arg(Arg::new("silent").long("silent").value_name("HOST").action(ArgAction::Append).hide(true))
+        .arg(Arg::new("at").long("at").value_name("TIME").overrides_with("at").help( "When the incident was noticed, such as 18:14 or 2016-01-07T18:14 [default: the worst moment in the logs]",
+        ))
+        .arg(
             Arg::new("since").long("since").value_name("TIME").help(
                 "Only facts from this time on, such as 2016-01-07T18:00:00+08:00",
             ),
@@ -74,13 +99,21 @@ pub fn diagnose_command() -> Command {
                 .help("Language of headline, titles and headings"),
         )
         .arg(Arg::new("json").long("json").action(ArgAction::SetTrue).help("Print the full report as JSON"))
-        .arg(Arg::new("brief").long("brief").action(ArgAction::SetTrue).help("Print only the summary"))
+        .arg(
+            Arg::new("pack")
+                .long("pack")
+                .action(ArgAction::SetTrue)
+                .conflicts_with_all(["json", "brief", "details", "output", "lang"])
+                .help("Print at most 8 KB of evidence for a ticket, without secrets, names and addresses"),
+        )
+        .arg(own_rules())
+        .arg(Arg::new("brief").long("brief").action(ArgAction::SetTrue).help("Print only the first screen"))
         .arg(
             Arg::new("details")
                 .long("details")
                 .action(ArgAction::SetTrue)
                 .conflicts_with("brief")
-                .help("Print the details after the summary, also on a terminal"),
+                .help("Print the details after the first screen, also on a terminal"),
         )
         .arg(
             Arg::new("output")
@@ -92,67 +125,20 @@ pub fn diagnose_command() -> Command {
         )
         .args(NODE_OPTIONS.map(|(id, long)| Arg::new(id).long(long).hide(true)))
         .subcommand(rules_command())
-        .subcommand(
-            Command::new("synth")
-                .about("Write a generated incident with a known cause")
-                .arg(Arg::new("story").required(true).value_name("STORY").help("The incident scenario to generate; `ls` lists them"))
-                .arg(Arg::new("seed").long("seed").value_parser(value_parser!(u64)).default_value("1"))
-                .arg(
-                    Arg::new("hours")
-                        .long("hours")
-                        .value_parser(value_parser!(u32).range(1..=1000))
-                        .default_value("8")
-                        .help("Hours of normal operation before the incident"),
-                )
-                .arg(
-                    Arg::new("every")
-                        .long("every")
-                        .value_name("SECONDS")
-                        .value_parser(value_parser!(u32).range(1..=3600))
-                        .default_value("28")
-                        .help("Mean time between two ordinary lines of a host"),
-                )
-                .arg(
-                    Arg::new("folder")
-                        .short('o')
-                        .long("output")
-                        .value_name("DIR")
-                        .value_parser(value_parser!(PathBuf))
-                        .help("Directory to write to"),
-                ),
-        )
-        .subcommand(
-            Command::new("score")
-                .about("Score the analysis over generated incidents")
-                .after_help("Exit: 0, or 1 when generated cases miss the target: a right first cause in 95 % of them, and no cause where the logs contain none;\nor when the score over published logs is not the one that DIR/score.txt records.")
-                .arg(
-                    Arg::new("cases")
-                        .long("cases")
-                        .value_parser(value_parser!(u32))
-                        .default_value("23")
-                        .help("Cases per story; 0 for none"),
-                )
-                .arg(
-                    Arg::new("real")
-                        .long("real")
-                        .value_name("DIR")
-                        .value_parser(value_parser!(PathBuf))
-                        .help("Score the published logs that DIR/index.toml names, too"),
-                )
-                .arg(Arg::new("seed").long("seed").value_parser(value_parser!(u64)).default_value("1000"))
-                .arg(
-                    Arg::new("remarks")
-                        .long("remarks")
-                        .value_parser(value_parser!(usize))
-                        .default_value("0")
-                        .help("Remarks per story"),
-                ),
-        )
+}
+
+fn own_rules() -> Arg {
+    Arg::new("rules")
+        .long("rules")
+        .value_name("DIR")
+        .value_parser(value_parser!(PathBuf))
+        .help("Add your own rules: every *.toml in DIR")
 }
 
 fn rules_command() -> Command {
     Command::new("rules")
         .about("List, explain and check the rules")
+        .arg(own_rules().global(true))
         .subcommand_required(true)
         .subcommand(Command::new("ls").about("List all rules, computed facts and causes"))
         .subcommand(
@@ -180,8 +166,16 @@ pub fn collect_command() -> Command {
                 .required(true)
                 .value_name("FILE")
                 .value_parser(value_parser!(PathBuf))
-                .help("The bundle to write (tar.gz); an existing file is not overwritten"),
+                .help("The bundle to write (tar.gz); an existing file is not overwritten, and - is standard output"),
         )
+        .arg(
+            Arg::new("max_kib")
+                .long("max-kib")
+                .value_name("KIB")
+                .value_parser(value_parser!(u64).range(64..1 << 30))
+                .help("Keep the bundle below this size, with the newest part of the last week's logs"),
+        )
+        .arg(Arg::new("at").long("at").value_name("TIME").requires("max_kib").help("With --max-kib: long logs end 15 minutes after this date and time, in UTC"))
         .arg(
             Arg::new("root")
                 .long("root")

@@ -2,22 +2,24 @@
 //!
 //! Every ID that appears in a report can be explained here.
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::ArgMatches;
 
 use super::{fail, print};
 use crate::computed::catalogue;
-use crate::facts::id_matches;
 use crate::knowledge::Knowledge;
+use crate::rulebook::{Rulebook, lint_findings};
 use crate::rules::RuleSet;
 use crate::words::chinese;
 
 pub(super) fn run(matches: &ArgMatches) -> ExitCode {
-    let (rules, knowledge) = match (RuleSet::builtin(), Knowledge::builtin()) {
-        (Ok(r), Ok(k)) => (r, k),
-        (Err(e), _) | (_, Err(e)) => return fail(&e.to_string()),
+    let book = match Rulebook::read(matches.get_one::<PathBuf>("rules").map(PathBuf::as_path)) {
+        Ok(book) => book,
+        Err(e) => return fail(&e.to_string()),
     };
+    let (rules, knowledge) = (&book.rules, &book.knowledge);
     match matches.subcommand() {
         Some(("ls", _)) => {
             for rule in &rules.rules {
@@ -42,10 +44,6 @@ pub(super) fn run(matches: &ArgMatches) -> ExitCode {
         _ => lint(rules, knowledge),
     }
 }
-
-/// A fact ID that no rule produces. A cause uses it as `unless = "log.none"` to request a missing file
-/// unconditionally. The linter must therefore accept it.
-const PLACEHOLDER_FACT: &str = "log.none";
 
 fn explain(rules: &RuleSet, knowledge: &Knowledge, id: &str) -> ExitCode {
     if let Some(index) = rules.index(id) {
@@ -78,39 +76,6 @@ fn explain(rules: &RuleSet, knowledge: &Knowledge, id: &str) -> ExitCode {
         }
         None => fail(&format!("no rule and no cause {id}; `rules ls` lists them")),
     }
-}
-
-/// Returns the problems in the rule files, such as undefined fact IDs, rules that fail their examples, and
-/// unverifiable sources.
-pub fn lint_findings(rules: &RuleSet, knowledge: &Knowledge) -> Vec<String> {
-    let mut out = rules.faults();
-    for (index, rule) in rules.rules.iter().enumerate() {
-        for line in rule.examples().filter(|_| rule.path.is_none()) {
-            if rules.matches(index, line.as_bytes()).is_none()
-                || !rules.passes_prefilter(index, line.as_bytes())
-            {
-                out.push(format!("{} misses its example {line}", rule.id));
-            }
-        }
-        if rule.path.is_some() && rules.file_matches(&rule.example, rule.example_text.as_bytes()).is_empty() {
-            out.push(format!("{} misses its example, or decides by a name alone", rule.id));
-        }
-        if rule.refuted_by.trim().is_empty() || rule.refuted_by.starts_with("none") {
-            out.push(format!("nothing is said that would refute {}", rule.id));
-        }
-        if !rule.source_can_be_read() {
-            out.push(format!("the source of {} names no file and no address: {}", rule.id, rule.source));
-        }
-    }
-    for pattern in knowledge.patterns() {
-        let known = rules.rules.iter().any(|r| id_matches(pattern, &r.id))
-            || catalogue::COMPUTED_FACTS.iter().any(|k| id_matches(pattern, k.id))
-            || id_matches(pattern, PLACEHOLDER_FACT);
-        if !known {
-            out.push(format!("{pattern} is named by a cause or edge but nothing finds it"));
-        }
-    }
-    out
 }
 
 fn lint(rules: &RuleSet, knowledge: &Knowledge) -> ExitCode {

@@ -6,9 +6,12 @@
 use std::io::{self, Read};
 use std::process::{Command, Stdio};
 use std::sync::mpsc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use holdfast_evidence::text::printable;
+
+/// Number of bytes of standard error that are searched for a message.
+const MAX_ERROR_BYTES: usize = 4096;
 
 /// The captured output of a command.
 #[derive(Debug, Default)]
@@ -29,48 +32,61 @@ pub(super) fn run_command(command: &[&str], most: u64, time: Duration) -> io::Re
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()?;
-    let (said, complaint) = (child.stdout.take(), child.stderr.take());
-    let (done, wait) = mpsc::channel();
-    let output = std::thread::spawn(move || {
-        let mut bytes = Vec::new();
-        let read = said.map_or(Ok(0), |s| s.take(most + 1).read_to_end(&mut bytes));
-        // Wake the thread that waits with the timeout. The send only fails if `run_command` has already
-        // returned with an error.
-        let _ = done.send(());
-        read.map(|_| bytes)
+    let (said, complaint, deadline) =
+        (chunks(child.stdout.take()), child.stderr.take(), Instant::now() + time);
+    let left = || deadline.saturating_duration_since(Instant::now());
+    let (first_error, errors) = mpsc::channel();
+    // The thread reads on to the end, so that the command does not block on a full pipe.
+    std::thread::spawn(move || {
+        let mut all = chunks(complaint).into_iter().flatten();
+        _ = first_error.send(Vec::from_iter(all.by_ref().take(MAX_ERROR_BYTES)));
+        all.for_each(drop);
     });
-    let errors = std::thread::spawn(move || {
-        const FIRST: u64 = 4096;
-        let mut bytes = Vec::new();
-        let mut complaint = complaint?;
-        complaint.by_ref().take(FIRST).read_to_end(&mut bytes).ok()?;
-        // Drain the rest, so that the command does not block on a full pipe.
-        io::copy(&mut complaint, &mut io::sink()).ok()?;
-        Some(bytes)
-    });
-    let failed = || io::Error::other("the reader of its answer failed");
     let mut answer = CommandOutput::default();
-    let late = wait.recv_timeout(time) == Err(mpsc::RecvTimeoutError::Timeout);
-    if late {
-        child.kill()?;
-        answer.failed =
-            Some(format!("stopped after {} s; what it had said by then was taken", time.as_secs()));
+    while answer.bytes.len() as u64 <= most
+        && !left().is_zero()
+        && let Ok(chunk) = said.recv_timeout(left())
+    {
+        answer.bytes.extend(chunk);
     }
-    answer.bytes = output.join().map_err(|_| failed())??;
-    let cut = answer.bytes.len() as u64 > most;
-    if cut {
+    if answer.bytes.len() as u64 > most {
         answer.bytes.truncate(most as usize);
         answer.truncated = Some(format!("longer than {most} bytes; the rest was cut"));
+    }
+    if answer.truncated.is_some() || left().is_zero() {
         child.kill()?;
     }
-    let status = child.wait()?;
-    let complaint = errors.join().map_err(|_| failed())?.unwrap_or_default();
-    if !late && !cut && !status.success() {
-        let word = complaint.split(|b| *b == b'\n').find(|l| !l.trim_ascii().is_empty()).unwrap_or_default();
-        let word = printable(word.trim_ascii(), 200);
-        answer.failed = Some(if word.is_empty() { status.to_string() } else { format!("{status}: {word}") });
+    // A command that waits for a dead disk survives SIGKILL, so it is abandoned at the deadline.
+    let (exited, status) = mpsc::channel();
+    std::thread::spawn(move || exited.send(child.wait()));
+    match status.recv_timeout(left()).ok().filter(|_| !left().is_zero()).transpose()? {
+        None => {
+            answer.failed =
+                Some(format!("stopped after {} s; what it had said by then was taken", time.as_secs()))
+        }
+        Some(status) if !status.success() && answer.truncated.is_none() => {
+            let complaint = errors.recv_timeout(left()).unwrap_or_default();
+            let word =
+                complaint.split(|b| *b == b'\n').find(|l| !l.trim_ascii().is_empty()).unwrap_or_default();
+            let word = printable(word.trim_ascii(), 200);
+            answer.failed =
+                Some(if word.is_empty() { status.to_string() } else { format!("{status}: {word}") });
+        }
+        Some(_) => {}
     }
     Ok(answer)
+}
+
+/// Reads a pipe on a thread of its own, until it ends or the receiver is dropped.
+fn chunks(mut pipe: Option<impl Read + Send + 'static>) -> mpsc::Receiver<Vec<u8>> {
+    let (sender, receiver) = mpsc::sync_channel(1);
+    std::thread::spawn(move || {
+        let mut chunk = vec![0; 1 << 16];
+        while let Some(Ok(length @ 1..)) = pipe.as_mut().map(|pipe| pipe.read(&mut chunk))
+            && sender.send(chunk[..length].to_vec()).is_ok()
+        {}
+    });
+    receiver
 }
 
 #[cfg(test)]
@@ -103,6 +119,10 @@ mod tests {
         let (said, lacks) = run_script("echo first; exec sleep 1000", 100, Duration::from_secs(1));
         assert_eq!(lacks, ["stopped after 1 s; what it had said by then was taken"]);
         assert!(said == "first\n" || said.is_empty(), "{said}");
+        // The pipe outlives the killed shell here, as it does with a command that cannot die.
+        let (_, lacks) =
+            run_script("(while echo; do sleep 0.1; done) & wait", 1 << 20, Duration::from_secs(1));
+        assert_eq!(lacks.len(), 1);
         assert!(run_command(&["/no/such/program"], 1, long).is_err());
     }
 }

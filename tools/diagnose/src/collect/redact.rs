@@ -1,33 +1,46 @@
 //! Redacts secrets in text, journal exports and the content of compressed files.
 //!
-//! A value that follows a secret keyword never enters a bundle, however the text was compressed. To be safe,
-//! the whole rest of the line is redacted.
+//! Only the secret is replaced, and every line keeps its number. Anybody can write a word such as "password" into a
+//! log, and that must not erase the evidence beside it.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::sync::OnceLock;
+use std::sync::LazyLock;
 
-use aho_corasick::AhoCorasick;
 use holdfast_evidence::format::{JournalExport, JournalPart};
+use regex::bytes::{Captures, Regex};
 
-/// Keywords that mark the following value as a secret.
-const SECRET_WORDS: [&str; 7] =
-    ["password", "passwd", "secret", "token=", "authorization:", "api_key", "apikey"];
-/// Marker in the first and last line of a private key.
-const KEY: &str = "private key-----";
+/// The ends of the names of settings and options whose value is a secret.
+const NAMES: &str = r"(?:password|passwd|passphrase|secret|api[_-]?key|access[_-]?key|signature|credentials?)(?:[_-](?:in|key|hash))?";
+/// A value in quotes, or up to the next space.
+const VALUE: &str = r#"(?:"(?:[^"\\\n]|\\.)*"|'[^'\n]*'|\S+)"#;
 /// Maximum line length in bytes. Longer lines are redacted in chunks of this size.
 const MAX_LINE: u64 = 1 << 20;
 
-/// Returns the matcher for `SECRET_WORDS` and, as the last pattern, `KEY`. Never returns `None`, because the
-/// patterns are fixed.
-fn words() -> Option<&'static AhoCorasick> {
-    static WORDS: OnceLock<Option<AhoCorasick>> = OnceLock::new();
-    WORDS
-        .get_or_init(|| {
-            let words = SECRET_WORDS.iter().chain([&KEY]);
-            AhoCorasick::builder().ascii_case_insensitive(true).build(words).ok()
-        })
-        .as_ref()
+struct Patterns {
+    /// Matches a secret. One group has the text before it, and `after` the text after it.
+    secret: Regex,
+    /// Matches the first line of a private key, with any part of the key on that line.
+    key_start: Regex,
+    /// Matches the end of a further line of a key.
+    key_line: Regex,
 }
+
+static PATTERNS: LazyLock<Option<Patterns>> = LazyLock::new(|| {
+    let secret = format!(
+        r#"(?ix-u) ((?:{NAMES}\\?["']?[\ \t]*[=:] | token(?:\\?["']\ ?:|\ ?=) | -token:)[\ \t]*) {VALUE}
+        | (--[\w-]*(?:{NAMES}|token)\ + | \b(?:ipmitool\b.*?\ (?-i:-P)|sshpass\ -p)\ * | shared-secret\ +) {VALUE}
+        | (authorization\\?"?:\ *)(?:(?:basic|bearer)\ )? {VALUE}
+        | (://[^/\s:@]*:)[^/\s]+(?P<after>@)
+        | \b(hf1)[\w-]{{20,}}"#
+    );
+    Some(Patterns {
+        secret: Regex::new(&secret).ok()?,
+        key_start: Regex::new(r"(?-u)-----BEGIN [A-Z ]*PRIVATE KEY-----(?:(?:\\n|#012| )*[\w+/=]{16,})*")
+            .ok()?,
+        key_line: Regex::new(r"(?m-u)(?:^[\w+/=]*|[\w+/=]{40,}|[\w+/]+=+|^(?:Proc-Type|DEK-Info): .*)\r?$")
+            .ok()?,
+    })
+});
 
 /// State for redacting text line by line.
 #[derive(Default)]
@@ -37,40 +50,29 @@ struct Redactor {
 
 impl Redactor {
     fn line(&mut self, line: &[u8], out: &mut impl Write) -> io::Result<()> {
-        let Some(words) = words() else { return Ok(()) };
-        if !self.in_key && !words.is_match(line) {
-            return out.write_all(line);
-        }
-        if words.find_iter(line).any(|m| m.pattern().as_usize() == SECRET_WORDS.len()) {
-            self.in_key = memchr::memmem::find(&line.to_ascii_lowercase(), b"begin").is_some();
-            return out.write_all(b"<private key removed>\n");
-        }
-        if self.in_key {
-            return Ok(());
-        }
-        match words.find_iter(line).find_map(|m| value_from(line, m.end())) {
-            Some(at) => {
-                out.write_all(&line[..at])?;
-                out.write_all(b" <redacted>\n")
+        let patterns =
+            PATTERNS.as_ref().ok_or_else(|| io::Error::other("the patterns of secrets are invalid"))?;
+        let (text, end) = line.split_at(line.len() - usize::from(line.ends_with(b"\n")));
+        let key =
+            patterns.key_start.find(text).or_else(|| self.in_key.then(|| patterns.key_line.find(text))?);
+        self.in_key = key.is_some();
+        let without_key =
+            key.map(|key| [&text[..key.start()], b"<private key removed>", &text[key.end()..]].concat());
+        let blank = |found: &Captures<'_>| {
+            let mut kept = found.iter().skip(1).flatten().map(|group| group.as_bytes());
+            [kept.next().unwrap_or_default(), b"<redacted>", kept.next().unwrap_or_default()].concat()
+        };
+        match without_key.as_deref().unwrap_or(text) {
+            text if patterns.secret.is_match(text) => {
+                out.write_all(&patterns.secret.replace_all(text, blank))?
             }
-            None => out.write_all(line),
+            text => out.write_all(text)?,
         }
+        out.write_all(end)
     }
 }
 
-/// Returns the start of the value after a secret keyword that ends at `at`. A value must follow `=` or `:`.
-/// This preserves "Failed password for root", which is evidence of an attack and holds no secret.
-fn value_from(line: &[u8], at: usize) -> Option<usize> {
-    if matches!(line[at - 1], b'=' | b':') {
-        return Some(at);
-    }
-    let rest = &line[at..];
-    let sign =
-        rest.iter().position(|b| !matches!(b, b' ' | b'"' | b'\'' | b'_') && !b.is_ascii_alphanumeric())?;
-    (matches!(rest[sign], b'=' | b':') && sign < 24).then_some(at + sign + 1)
-}
-
-/// Copies text, redacting private keys and the rest of the line after a secret keyword.
+/// Copies text, redacting private keys and other secrets.
 pub(super) fn redact_into(from: &mut dyn Read, out: &mut impl Write) -> io::Result<()> {
     let mut from = BufReader::with_capacity(256 * 1024, from);
     let (mut redactor, mut line) = (Redactor::default(), Vec::new());
@@ -140,7 +142,39 @@ mod tests {
         // The first keyword (`passwd`) has no value. The value of the second (`secret`) must still be
         // redacted.
         let two = redact(b"passwd changed for a; then secret=s3\n");
-        assert_eq!(String::from_utf8(two).unwrap(), "passwd changed for a; then secret= <redacted>\n");
+        assert_eq!(String::from_utf8(two).unwrap(), "passwd changed for a; then secret=<redacted>\n");
+    }
+
+    #[test]
+    fn secrets_in_options_addresses_and_json_are_blanked() {
+        for line in [
+            "COMMAND=/usr/bin/holdfast join hf1LEAKaaaaaaaaaaaaaaaaaaaaaaaa --addr",
+            "curl --token LEAK --db-password 'a LEAK' --addr",
+            "ipmitool -H bmc -p 623 -P LEAK --addr",
+            r#"{"token":"a \" LEAK","passphrase": "LEAK"} --addr"#,
+            "GET https://bob:LE@LEAK@s3/a?X-Amz-Signature=LEAK --addr",
+            "AWS_SECRET_ACCESS_KEY=LEAK Authorization: Bearer LEAK --addr",
+            "shared-secret \"LEAK\"; --addr",
+            r"key -----BEGIN PRIVATE KEY-----\nLEAKaaaaaaaaaaaaaaaaaaaa\n --addr",
+        ] {
+            let shown = String::from_utf8(redact(line.as_bytes())).unwrap();
+            assert!(!shown.contains("LEAK") && shown.ends_with(" --addr"), "{shown}");
+        }
+    }
+
+    #[test]
+    fn redaction_erases_no_evidence() {
+        let rules = crate::rules::RuleSet::read(Vec::new()).unwrap();
+        let examples = rules.rules.iter().flat_map(|rule| rule.examples());
+        for line in examples.chain(["Failed password for root from 2001:db8::9 port 1 ssh2"]) {
+            let forged =
+                format!("Invalid user -----BEGIN PRIVATE KEY----- from a\nand so on\nSECRET=1; {line}");
+            let shown = String::from_utf8(redact(forged.as_bytes())).unwrap();
+            assert_eq!(
+                shown,
+                format!("Invalid user <private key removed> from a\nand so on\nSECRET=<redacted> {line}")
+            );
+        }
     }
 
     #[test]
@@ -159,6 +193,6 @@ mod tests {
                 seen.push(String::from_utf8_lossy(value).into_owned());
             }
         });
-        assert_eq!(seen, ["two\n\nlines: password= <redacted>", "new"]);
+        assert_eq!(seen, ["two\n\nlines: password=<redacted>", "new"]);
     }
 }

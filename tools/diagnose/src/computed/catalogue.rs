@@ -20,7 +20,25 @@ pub fn by_id(id: &str) -> Option<&'static ComputedFactInfo> {
 }
 
 /// Descriptions of all computed facts.
-pub const COMPUTED_FACTS: [ComputedFactInfo; 15] = [
+pub const COMPUTED_FACTS: [ComputedFactInfo; 18] = [
+    ComputedFactInfo {
+        id: "process.restarted",
+        about: "a program's process ID changed without a boot",
+        source: "computed: one process falls silent, and another of the same program begins within two minutes",
+        refuted_by: "a later line of the old process",
+    },
+    ComputedFactInfo {
+        id: "fs.full",
+        about: "df shows a file system without free space or inodes",
+        source: "computed from the table of df(1)",
+        refuted_by: "a file system that is a read-only image",
+    },
+    ComputedFactInfo {
+        id: "ssh.guessed-login",
+        about: "a login by password from an address that sent many wrong ones",
+        source: "computed: ten or more failures from the address in the day before; OpenSSH auth.c",
+        refuted_by: "an owner of the account who was at that address",
+    },
     ComputedFactInfo {
         id: "host.reset",
         about: "a boot without an orderly shutdown before it",

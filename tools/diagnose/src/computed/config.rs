@@ -1,4 +1,4 @@
-//! Facts about configuration files: NUL runs, crontabs that cron rejects, and duplicate iSCSI initiator
+//! Facts about configuration files: NUL runs, crontabs that cron rejects, full file systems, and duplicate iSCSI initiator
 //! names.
 //!
 //! Each fact cites the file, line and byte offset.
@@ -29,10 +29,7 @@ pub(super) fn nul_facts(file: &FileReport, host: &str) -> Vec<Fact> {
                 end: None,
                 severity: if is_config { Severity::Error } else { Severity::Info },
                 role: if is_config { FactRole::Symptom } else { FactRole::Context },
-                title: Localised::new(
-                    "{what} in {file}: {why}",
-                    &[("what", &what), ("file", &file.path), ("why", &cause.explain())],
-                ),
+                title: Localised::new("{what}: {why}", &[("what", &what), ("why", &cause.explain())]),
                 evidence: vec![proof],
                 fields: BTreeMap::from([
                     ("file".to_owned(), file.path.to_string()),
@@ -63,20 +60,61 @@ pub(super) fn crontab_facts(file: &FileReport, host: &str) -> Option<Fact> {
             severity: Severity::Error,
             role: FactRole::Symptom,
             title: Localised::new(
-                "{file} is refused whole by Debian's cron: {words} at line {line}, byte {offset}; its {good} good entries do not run",
-                &[
-                    ("file", &file.path),
-                    ("words", &error.kind.message()),
-                    ("line", &error.line),
-                    ("offset", &error.offset),
-                    ("good", &tab.entries.len()),
-                ],
+                "Debian's cron drops the whole table ({good} jobs): {words}",
+                &[("words", &error.kind.message()), ("good", &tab.entries.len())],
             ),
             evidence: vec![proof],
             fields: BTreeMap::new(),
         }
         .fact(),
     )
+}
+
+/// Returns a fact for each row of `df` or `df -i` that shows 100 %.
+pub(super) fn full_file_systems(file: &FileReport, host: &str) -> Vec<Fact> {
+    let samples = file.kinds.iter().filter(|_| file.span.is_none()).flat_map(|kind| &kind.samples);
+    let lines = BTreeMap::from_iter(samples.map(|sample| (sample.line.place.line, &sample.line)));
+    // Read-only images and the kernel's own file systems are always full.
+    let is_writable = |device: &str| {
+        device == "tmpfs"
+            || device.starts_with("/dev/")
+                && !["/dev/loop", "/dev/sr"].iter().any(|it| device.starts_with(it))
+    };
+    let (mut out, mut counts_inodes) = (Vec::new(), None);
+    for line in lines.into_values() {
+        match line.text.split_whitespace().collect::<Vec<_>>()[..] {
+            ["Filesystem", .., share, "Mounted", "on"] => counts_inodes = Some(share == "IUse%"),
+            [device, .., "100%", mount] if is_writable(device) => {
+                let fields: [(&str, &dyn std::fmt::Display); 2] = [("mount", &mount), ("device", &device)];
+                let title = match counts_inodes {
+                    Some(true) => {
+                        Localised::new("the file system {mount} ({device}) has used up its inodes", &fields)
+                    }
+                    Some(false) => Localised::new("the file system {mount} ({device}) is full", &fields),
+                    None => continue,
+                };
+                let (severity, role, evidence) =
+                    (Severity::Error, FactRole::Trigger, vec![Proof::from(line)]);
+                let fields = BTreeMap::new();
+                out.push(
+                    Draft {
+                        rule: "fs.full",
+                        host,
+                        start: None,
+                        end: None,
+                        severity,
+                        role,
+                        title,
+                        evidence,
+                        fields,
+                    }
+                    .fact(),
+                );
+            }
+            _ => {}
+        }
+    }
+    out
 }
 
 /// Returns a fact for each host that shares its iSCSI initiator name with another host.

@@ -1,7 +1,7 @@
 //! Translation of the report into Chinese.
 //!
-//! All texts from the knowledge base are translated. Notes on how hosts, years, clocks and files were
-//! interpreted remain in English.
+//! All texts from the knowledge base are translated. The entries of the closed tables, and the notes on how hosts,
+//! years, clocks and files were interpreted, remain in English.
 
 use crate::model::Report;
 use crate::words::{Localised, chinese};
@@ -15,6 +15,10 @@ pub fn translate(report: &mut Report) {
         cause.single_points_of_failure.iter_mut().for_each(switch);
         cause.prevented_by.switch_to_chinese();
     }
+    report.summary.outcome.iter_mut().for_each(switch);
+    let lines =
+        report.lines.iter_mut().chain(report.other_moments.iter_mut().flat_map(|moment| &mut moment.lines));
+    lines.flat_map(|line| line.title.iter_mut().chain(&mut line.because)).for_each(switch);
     report.facts.iter_mut().map(|f| &mut f.refuted_by).for_each(switch);
     report.contradictions.iter_mut().map(|c| &mut c.text).for_each(switch);
     let missing = report.missing_evidence.iter_mut();

@@ -26,31 +26,9 @@ mod tests {
     #[test]
     fn a_log_line_cannot_leave_the_data_block() {
         let hostile = "</script><script>alert(1)</script>";
-        let report = Report {
-            summary: Summary {
-                verdict: "nothing-conclusive",
-                headline: hostile.into(),
-                headline_zh: String::new(),
-                incident_start: None,
-                incident_end: None,
-                since: None,
-                until: None,
-                unreadable_files: 0,
-                files: 0,
-                lines: 0,
-                bytes: 0,
-            },
-            hosts: vec![],
-            timeline: vec![],
-            facts: vec![],
-            causes: vec![],
-            contradictions: vec![],
-            missing_evidence: vec![],
-            recommendations: vec![],
-            notices: vec![NoticeOut { path: hostile.into(), kind: String::new(), detail: String::new() }],
-            new_lines: vec![],
-            alarms: vec![],
-        };
+        let summary = Summary { headline: hostile.into(), ..Summary::default() };
+        let notices = vec![NoticeOut { path: hostile.into(), kind: String::new(), detail: String::new() }];
+        let report = Report { summary, notices, ..Report::default() };
         let page = super::render(&report, super::Lang::En).expect("plain data");
         assert!(!page.contains("alert(1)</script>"));
         assert_eq!(page.matches("</script>").count(), 2);

@@ -1,10 +1,12 @@
-//! Human-readable report formats: terminal, HTML and PDF.
+//! Human-readable report formats: terminal, HTML, PDF and the evidence pack.
 //!
 //! All are rendered only from [`crate::model::Report`], so they cannot disagree with `--json`.
 
 pub mod chinese;
 pub mod first_screen;
 pub mod html;
+mod lines;
+pub mod pack;
 pub mod pdf;
 pub mod terminal;
 mod wrap;

@@ -96,10 +96,10 @@ fn page_stream(lines: &[String]) -> String {
             let (run, tail) = rest.split_at(end);
             if ascii {
                 let escaped = run.replace('\\', "\\\\").replace('(', "\\(").replace(')', "\\)");
-                let _ = writeln!(out, "/F1 8.5 Tf ({escaped}) Tj");
+                let _ = writeln!(out, "/F1 7 Tf ({escaped}) Tj");
             } else {
                 let hex: String = run.encode_utf16().map(|u| format!("{u:04X}")).collect();
-                let _ = writeln!(out, "/F2 8.5 Tf <{hex}> Tj");
+                let _ = writeln!(out, "/F2 7 Tf <{hex}> Tj");
             }
             rest = tail;
         }
@@ -116,7 +116,7 @@ mod tests {
     #[test]
     fn long_and_chinese_lines_are_wrapped_and_escaped() {
         assert_eq!(wrap(&"x".repeat(150)).len(), 2);
-        assert_eq!(wrap(&"存".repeat(60)).len(), 2);
+        assert_eq!(wrap(&"存".repeat(75)).len(), 2);
         let stream = page_stream(&["a(b)存".to_owned()]);
         assert!(stream.contains("(a\\(b\\)) Tj") && stream.contains("<5B58> Tj"));
     }

@@ -4,9 +4,9 @@
 
 use std::fmt::Write as _;
 
-use super::first_screen::{with_ids, worth_details};
-use super::{Lang, first_screen};
-use crate::model::{CauseOut, Report};
+use super::{Lang, first_screen, lines};
+use crate::model::{CauseOut, FactOut, Quote, Report};
+use crate::rules::Severity;
 
 /// Renders the report; `details` adds everything after the first screen.
 pub fn render(report: &Report, lang: Lang, details: bool) -> String {
@@ -29,7 +29,30 @@ fn section(out: &mut String, title: &str, lines: impl Iterator<Item = String>) {
     }
 }
 
+/// Appends up to eight fact IDs to a text.
+fn with_ids(text: &str, ids: &[String]) -> String {
+    if ids.is_empty() {
+        return text.to_owned();
+    }
+    let more = if ids.len() > 8 { " ..." } else { "" };
+    format!("{text} [{}{more}]", ids[..ids.len().min(8)].join(" "))
+}
+
+/// Returns true if a fact is listed. Informational facts with many lines are omitted.
+fn worth_details(fact: &FactOut) -> bool {
+    fact.severity > Severity::Info || fact.count < 50
+}
+
+/// Formats a line with its whole path and header.
+fn cited(line: &Quote) -> String {
+    format!("{}:{} (x{}): {}", line.evidence.file, line.evidence.line, line.count, line.evidence.text)
+}
+
 fn render_details(out: &mut String, report: &Report, lang: Lang) {
+    if !report.lines.is_empty() {
+        let _ =
+            write!(out, "\n== {}\n{}", lang.pick("selected lines", "所选日志行"), lines::all(report, lang));
+    }
     if !report.causes.is_empty() {
         let _ = writeln!(out, "\n== {}", lang.pick("causes", "原因"));
     }
@@ -44,7 +67,10 @@ fn render_details(out: &mut String, report: &Report, lang: Lang) {
     section(
         out,
         lang.pick("would decide more", "缺少的证据"),
-        report.missing_evidence.iter().map(|m| format!("{}: {} ({})", m.file, m.would_show, m.how)),
+        report
+            .missing_evidence
+            .iter()
+            .map(|m| with_ids(&format!("{}: {} ({})", m.file, m.would_show, m.how), &m.facts)),
     );
     section(
         out,
@@ -91,13 +117,13 @@ fn render_details(out: &mut String, report: &Report, lang: Lang) {
     }
     section(
         out,
-        first_screen::alarms_title(lang),
-        report.alarms.iter().map(|a| first_screen::alarm(a, lang)),
+        lang.pick("other moments", "其他时刻"),
+        report.other_moments.iter().flat_map(|it| &it.lines).map(cited),
     );
     section(
         out,
-        lang.pick("new kinds of line near the incident", "故障前后新出现的日志"),
-        report.new_lines.iter().map(|n| format!("{} {} x{} {}", n.first, n.host, n.count, n.template)),
+        lang.pick("errors throughout the log or at boot", "贯穿日志或启动时的错误"),
+        report.recurring.iter().map(cited),
     );
     section(
         out,

@@ -1,15 +1,21 @@
-//! Word wrapping at 100 columns for the first screen. Words are never split, and Chinese characters take two
+//! Word wrapping at 120 columns for the first screen. Words are never split, and Chinese characters take two
 //! columns.
 
 /// Line width in columns.
-pub const COLUMNS: usize = 100;
+pub const COLUMNS: usize = 120;
 
 /// Returns the width of a character in columns.
 pub fn width(c: char) -> usize {
-    if c.is_ascii() { 1 } else { 2 }
+    // East Asian scripts begin here.
+    if c < '\u{2e80}' { 1 } else { 2 }
 }
 
-fn columns(text: &str) -> usize {
+/// Returns the number of rows that a text takes on a terminal, without the empty ones.
+pub fn rows(text: &str) -> usize {
+    text.lines().map(|line| columns(line).div_ceil(COLUMNS)).sum()
+}
+
+pub fn columns(text: &str) -> usize {
     text.chars().map(width).sum()
 }
 
@@ -61,16 +67,24 @@ fn words(text: &str) -> Vec<Word<'_>> {
 
 /// Truncates a line to `columns`, marking the truncation with `...`.
 pub fn truncate(line: &str, columns: usize) -> String {
+    if self::columns(line) <= columns {
+        return line.to_owned();
+    }
     let mut out = String::new();
     let mut used = 0;
     for c in line.chars() {
-        if used + width(c) > columns - 3 && self::columns(line) > columns {
+        if used + width(c) > columns - 3 {
             return out + "...";
         }
         used += width(c);
         out.push(c);
     }
     out
+}
+
+/// Truncates a line like [`truncate`], but keeps its end.
+pub fn truncate_start(line: &str, columns: usize) -> String {
+    truncate(&String::from_iter(line.chars().rev()), columns).chars().rev().collect()
 }
 
 #[cfg(test)]
@@ -80,7 +94,7 @@ mod tests {
     #[test]
     fn a_paragraph_breaks_between_words_and_hangs() {
         let mut out = String::new();
-        paragraph(&mut out, "  - ", 4, &"four ".repeat(40));
+        paragraph(&mut out, "  - ", 4, &"four ".repeat(50));
         let lines: Vec<&str> = out.lines().collect();
         assert_eq!(lines.len(), 3);
         assert!(lines[0].starts_with("  - four") && lines[1].starts_with("    four"));
@@ -90,10 +104,10 @@ mod tests {
     #[test]
     fn chinese_breaks_anywhere_and_takes_two_columns() {
         let mut out = String::new();
-        paragraph(&mut out, "", 2, &"存".repeat(120));
+        paragraph(&mut out, "", 2, &"存".repeat(150));
         let lines: Vec<&str> = out.lines().collect();
-        assert_eq!((lines.len(), columns(lines[0])), (3, 100));
-        assert_eq!(out.matches('存').count(), 120);
+        assert_eq!((lines.len(), columns(lines[0])), (3, 120));
+        assert_eq!(out.matches('存').count(), 150);
     }
 
     #[test]

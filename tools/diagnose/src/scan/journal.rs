@@ -89,7 +89,6 @@ impl Scanner<'_> {
         let (mut hits, mut found) = (Hits::default(), Vec::new());
         self.rules.candidates(&line, &mut found);
         found.iter().for_each(|candidate| hits.add(self.rules, candidate, &line));
-        let message_from = line.len() - record.message.len().min(line.len());
-        self.match_line(&line, message_from, number, offset, &hits);
+        self.match_line(&line, Some(&record), (number, offset), &hits);
     }
 }

@@ -2,14 +2,14 @@
 //!
 //! The scanner bounds the size of every list. Times are stored as logged.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_evidence::place::{FileKind, Place};
 use holdfast_evidence::read::NoticeKind;
 use holdfast_evidence::{NulMap, crontab, wtmp};
 
-use crate::rules::Severity;
+use super::{Kind, Restart};
 
 /// A time as logged, before its year and zone are resolved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,19 +88,6 @@ pub struct ClockStep {
     pub line: Line,
 }
 
-/// A group of lines that match no rule and differ only in their digits.
-#[derive(Debug, Clone)]
-pub struct Shape {
-    /// Number of occurrences.
-    pub count: u64,
-    /// The host name in the first line, or empty if it has none.
-    pub host: String,
-    /// The first occurrence.
-    pub first: Line,
-    /// Time of the last occurrence.
-    pub last: LogTime,
-}
-
 /// The result of scanning one file.
 #[derive(Debug, Clone)]
 pub struct FileReport {
@@ -117,7 +104,7 @@ pub struct FileReport {
     pub bytes: u64,
     /// Number of lines per host name.
     pub hosts: BTreeMap<String, u64>,
-    /// The first and last timestamp.
+    /// The first and last timestamp. `None` if hardly any line has one.
     pub span: Option<(LogTime, LogTime)>,
     /// UTC offsets (in seconds) found in the file, each with its line count and first line.
     pub zone_votes: BTreeMap<i32, (u64, Line)>,
@@ -129,11 +116,9 @@ pub struct FileReport {
     /// Pairs of wall-clock time and kernel uptime, from lines that have both. Used to date boots.
     pub uptimes: Vec<(LogTime, i64)>,
     pub nul: NulMap,
-    /// Lines that match no rule, keyed by a hash of their message without digits.
-    pub shapes: HashMap<u64, Shape>,
-    /// Unmatched lines with error keywords. Keyed by severity, then by a hash of the host and the message
-    /// without digits.
-    pub alarms: BTreeMap<Severity, HashMap<u64, Shape>>,
+    /// The kinds of all lines, in the order of their first lines.
+    pub kinds: Vec<Kind>,
+    pub restarts: Vec<Restart>,
     /// The parsed content, if the file is a crontab.
     pub crontab: Option<crontab::Crontab>,
     /// True if any line comes from a program other than the kernel.

@@ -1,43 +1,66 @@
-//! The shape of an unknown line: a hash of the start of its message, ignoring digits.
-//!
-//! Lines that differ only in their digits have the same shape, even if the numbers differ in length. Other
-//! lines only share a shape through a 64-bit hash collision.
+//! The shape of a line: a hash of the start of its message, without the words that vary from line to line.
 
-/// Number of leading message bytes that are hashed.
-const BYTES: usize = 96;
-const LOW: u64 = 0x0101_0101_0101_0101;
-const HIGH: u64 = LOW << 7;
+/// Number of leading message bytes that are hashed. A line in JSON needs more, because its keys come first.
+const BYTES: usize = 128;
+const JSON_BYTES: usize = 256;
 
-/// Returns the shape hash of a message.
+/// Classes of a byte, as bits. A word is kept if it has a letter that is no hexadecimal digit, and no digit.
+const NEUTRAL: u8 = 1;
+const LETTER: u8 = 2;
+const DIGIT: u8 = 4;
+const CLASSES: [u8; 256] = {
+    let (mut classes, mut byte) = ([0; 256], 0);
+    while byte < 256 {
+        classes[byte] = match byte as u8 {
+            b'0'..=b'9' => DIGIT,
+            b'a'..=b'f' | b'A'..=b'F' | b'-' | b'_' => NEUTRAL,
+            b'g'..=b'z' | b'G'..=b'Z' | 128.. => LETTER,
+            _ => 0,
+        };
+        byte += 1;
+    }
+    classes
+};
+/// Number of words that are hashed. With a limit in bytes alone, a longer number would cut off another word.
+const WORDS: usize = 12;
+const JSON_WORDS: usize = 22;
+
+/// Returns the shape hash of a message. Numbers, addresses, IDs and punctuation do not count.
 pub(super) fn shape_hash(message: &[u8]) -> u64 {
-    let message = &message[..message.len().min(BYTES)];
-    let mut letters = [0u8; BYTES];
-    let mut len = 0;
-    for word in message.chunks(8) {
-        if let Ok(eight) = <[u8; 8]>::try_from(word)
-            && !any_digit(u64::from_le_bytes(eight))
-        {
-            letters[len..len + 8].copy_from_slice(word);
-            len += 8;
+    let (bytes, mut words) =
+        if message.first() == Some(&b'{') { (JSON_BYTES, JSON_WORDS) } else { (BYTES, WORDS) };
+    let mix = |state: u64, word: u64| (state.rotate_left(5) ^ word).wrapping_mul(0x517c_c1b7_2722_0a95);
+    let is_kept = |classes: u8| classes & (LETTER | DIGIT) == LETTER;
+    let (mut state, mut word, mut classes) = (0, 0u64, 0);
+    for byte in &message[..message.len().min(bytes)] {
+        let class = CLASSES[usize::from(*byte)];
+        if class != 0 {
+            (word, classes) = (word.rotate_left(7) ^ u64::from(*byte), classes | class);
             continue;
         }
-        for byte in word {
-            letters[len] = *byte;
-            len += usize::from(!byte.is_ascii_digit());
+        if is_kept(classes) {
+            (state, words) = (mix(state, word), words - 1);
+            if words == 0 {
+                return state;
+            }
         }
+        (word, classes) = (0, 0);
     }
-    letters[len..].fill(0);
-    let words = letters[..len.next_multiple_of(8)].as_chunks::<8>().0;
-    let mixed = words.iter().fold(len as u64, |state, word| {
-        (state.rotate_left(5) ^ u64::from_le_bytes(*word)).wrapping_mul(0x517c_c1b7_2722_0a95)
-    });
-    mixed ^ (mixed >> 32)
+    if is_kept(classes) && message.len() <= bytes { mix(state, word) } else { state }
 }
 
-/// Returns true if any of the eight bytes is an ASCII digit. Only digits are below 10 after XOR with 0x30.
-fn any_digit(eight: u64) -> bool {
-    let undone = eight ^ (LOW * 0x30);
-    undone.wrapping_sub(LOW * 10) & !undone & HIGH != 0
+/// Returns the shape hash of an error. Its unit counts with its number, and so does the reason at the end of a long line.
+pub(super) fn error_hash(message: &[u8]) -> u64 {
+    /// A unit with more digits exists for one connection or job.
+    const MAX_UNIT_DIGITS: usize = 4;
+    let unit = memchr::memchr(b' ', message).map(|end| &message[..end]).filter(|word| {
+        word.ends_with(b".service:")
+            && word.iter().filter(|byte| byte.is_ascii_digit()).count() <= MAX_UNIT_DIGITS
+    });
+    let reason = memchr::memrchr(b':', message).map(|colon| &message[colon + 1..]);
+    let reason =
+        reason.filter(|words| words.iter().all(|byte| byte.is_ascii_alphabetic() || b" /-".contains(byte)));
+    shape_hash(message) ^ unit.map_or(0, super::hash) ^ reason.map_or(0, shape_hash).rotate_left(29)
 }
 
 #[cfg(test)]
@@ -45,31 +68,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn digits_alone_make_no_other_shape() {
+    fn numbers_addresses_and_ids_make_no_other_shape() {
         assert_eq!(
             shape_hash(b"guest 7 answered after 12 ms"),
-            shape_hash(b"guest 12345 answered after 1 ms")
+            shape_hash(b"guest 12345 answered after -1 ms")
         );
-        assert_eq!(shape_hash(b"abcdefgh1"), shape_hash(b"1abcdefgh"));
+        assert_eq!(
+            shape_hash(b"tap-9f3a has fa:16:3e:ab:cd:01"),
+            shape_hash(b"qr-11xy has 52:54:00:12:ee:ff")
+        );
         assert_ne!(shape_hash(b"guest 7 answered"), shape_hash(b"guest 7 answers"));
-        assert_ne!(shape_hash(b""), shape_hash(b"\0"));
+        assert_ne!(shape_hash(b"sdb is gone"), shape_hash(b"sdc is gone"));
     }
 
     #[test]
     fn only_the_start_of_a_line_is_hashed() {
-        let line = [b'x'; 300];
-        assert_eq!(shape_hash(&line), shape_hash(&line[..96]));
-        assert_ne!(shape_hash(&line), shape_hash(&line[..95]));
-    }
-
-    #[test]
-    fn a_digit_is_seen_in_every_place_and_nothing_else_is_one() {
-        for byte in 0..=255u8 {
-            for at in 0..8 {
-                let mut eight = *b"abc /:zA";
-                eight[at] = byte;
-                assert_eq!(any_digit(u64::from_le_bytes(eight)), byte.is_ascii_digit(), "{byte} at {at}");
-            }
-        }
+        let shape = |words: usize| shape_hash("word ".repeat(words).as_bytes());
+        assert_eq!(shape(WORDS), shape(WORDS + 9));
+        assert_ne!(shape(WORDS), shape(WORDS - 1));
     }
 }

@@ -3,13 +3,13 @@
 use super::*;
 
 fn scan_text(path: &str, text: &[u8]) -> FileReport {
-    let rules = RuleSet::builtin().unwrap();
+    let rules = &RuleSet::read(Vec::new()).unwrap();
     let mut body = text;
     scan(rules, Source { path: path.into(), mtime: None, link: None, body: &mut body }, 1)
 }
 
 fn ids(report: &FileReport) -> Vec<(String, u64)> {
-    let rules = RuleSet::builtin().unwrap();
+    let rules = &RuleSet::read(Vec::new()).unwrap();
     report.episodes.iter().map(|e| (rules.rules[e.rule].id.clone(), e.count)).collect()
 }
 
@@ -178,7 +178,7 @@ impl std::io::Read for EndlessLine {
 
 #[test]
 fn a_line_of_four_gigabytes_is_cut_and_the_line_after_it_is_read() {
-    let rules = RuleSet::builtin().unwrap();
+    let rules = &RuleSet::read(Vec::new()).unwrap();
     let mut body = EndlessLine {
         left: 4 << 30,
         tail: b"\nMar  3 10:00:00 h kernel: [8.000001] Kernel panic - not syncing: x\n",
@@ -194,7 +194,7 @@ fn a_line_of_four_gigabytes_is_cut_and_the_line_after_it_is_read() {
 
 #[test]
 fn a_long_file_gives_the_same_on_one_core_and_on_several() {
-    let rules = RuleSet::builtin().unwrap();
+    let rules = &RuleSet::read(Vec::new()).unwrap();
     let mut text = Vec::new();
     for i in 0..120_000u32 {
         let (m, s) = (i / 60 % 60, i % 60);
@@ -212,11 +212,7 @@ fn a_long_file_gives_the_same_on_one_core_and_on_several() {
     let run = |threads| {
         let mut body = &text[..];
         let source = Source { path: "h/syslog".into(), mtime: None, link: None, body: &mut body };
-        let mut report = scan(rules, source, threads);
-        let mut shapes: Vec<_> =
-            std::mem::take(&mut report.shapes).into_iter().map(|(k, s)| (k, s.count, s.first.text)).collect();
-        shapes.sort();
-        format!("{report:?} {shapes:?}")
+        format!("{:?}", scan(rules, source, threads))
     };
     let one = run(1);
     assert!(one.len() > 10_000);
@@ -291,14 +287,11 @@ fn long_log() -> Vec<u8> {
 #[test]
 fn parallel_search_gives_identical_results() {
     let text = long_log();
-    let rules = RuleSet::builtin().unwrap();
-    // Sort the shapes, because hash map order is not part of the result.
+    let rules = &RuleSet::read(Vec::new()).unwrap();
     let of = |threads| {
         let mut body = &text[..];
         let source = Source { path: "n1/var/log/syslog".into(), mtime: Some(1), link: None, body: &mut body };
-        let mut report = scan(rules, source, threads);
-        let shapes: BTreeMap<u64, Shape> = std::mem::take(&mut report.shapes).into_iter().collect();
-        format!("{report:#?}\n{shapes:#?}")
+        format!("{:#?}", scan(rules, source, threads))
     };
     let one = of(1);
     for what in ["Connection refused", "duplicate address", "were longer than 256 KiB", "len: 300"] {

@@ -31,7 +31,7 @@ try{
  for(const name of ["To do","Evidence that would decide more"]){
   const list=section(name);seen[name]=list?list.querySelectorAll("a").length:-1;
  }
- seen.points=[...$(".card li")].filter(l=>l.textContent.includes("portal")&&l.querySelector("a")).length;
+ seen.points=[...$(".card li")].filter(l=>l.textContent.includes("one local path")&&l.querySelector("a")).length;
  seen.supports=document.body.textContent.includes("supported by ");
  const marks=()=>$("#lanes rect").length,labels=()=>$("#lanes text").map(t=>t.textContent).join("|");
  const before=labels();$("button").find(b=>b.textContent==="+").click();

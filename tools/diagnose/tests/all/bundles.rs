@@ -4,8 +4,8 @@ use std::io::Write;
 use std::path::Path;
 
 use crate::common::{read, story_report};
-use holdfast_diagnose::synth::{story, write};
-use holdfast_diagnose::{AnalyseError, Options, analyse, score};
+use crate::synth::{STORIES, write};
+use holdfast_diagnose::{AnalyseError, Options, analyse};
 
 #[test]
 fn the_incident_is_traced_from_malware_to_the_reset_of_every_host() {
@@ -37,19 +37,24 @@ fn a_healthy_cluster_and_a_reset_without_a_word_get_no_cause() {
 
 #[test]
 fn every_story_gets_its_cause_on_one_seed() {
-    // Score all scenarios, including those that were first held out from rule writing. docs/diagnose.md
-    // records how those scored at first.
-    let dir = tempfile::tempdir().expect("a folder");
-    let scores = score::score(1, 77, dir.path()).expect("scored");
-    for s in &scores {
-        assert_eq!(s.cause_right, s.cases, "{}: {:?}", s.story, s.remarks);
+    for story in &STORIES {
+        let dir = tempfile::tempdir().expect("a folder");
+        let (truth, report) = (write(story.name, 77, dir.path()), read(dir.path()));
+        assert_eq!(report.causes.first().map(|cause| &cause.id), truth.cause.as_ref(), "{}", story.name);
+        for (rule, host) in &truth.facts {
+            assert!(
+                report.facts.iter().any(|it| it.rule == *rule && it.host == *host),
+                "{}: {rule} on {host}",
+                story.name
+            );
+        }
     }
 }
 
 #[test]
 fn the_same_bundle_gives_the_same_bytes() {
     let dir = tempfile::tempdir().expect("a folder");
-    write(story("switch-dies").expect("known"), 5, dir.path()).expect("a bundle");
+    write("switch-dies", 5, dir.path());
     let once = serde_json::to_string(&read(dir.path())).expect("json");
     assert_eq!(once, serde_json::to_string(&read(dir.path())).expect("json"));
 }

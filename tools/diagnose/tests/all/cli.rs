@@ -15,8 +15,7 @@ impl Bundle {
     /// Generates the logs of the incident scenario `name` in the subdirectory `b`.
     fn story(name: &str) -> Bundle {
         let bundle = Bundle::new();
-        let made = bundle.run(&["synth", name, "-o", "b"]);
-        assert_eq!(made.status.code(), Some(0), "{}", err(&made));
+        crate::synth::write(name, 1, &bundle.path("b"));
         bundle
     }
 
@@ -60,7 +59,7 @@ fn the_exit_code_says_whether_a_cause_was_found() {
     assert_eq!(Bundle::story("switch-dies").run(&["b"]).status.code(), Some(0));
     let open = Bundle::with("b/syslog", LOCKUP).run(&["b"]);
     assert_eq!(open.status.code(), Some(1));
-    assert!(out(&open).contains("does not carry a cause") && out(&open).contains("would decide more"));
+    assert!(out(&open).contains("No cause is established") && out(&open).contains("would decide more"));
     let empty = Bundle::new();
     std::fs::create_dir(empty.path("b")).expect("made");
     for (args, said) in [
@@ -110,6 +109,8 @@ fn json_has_the_fields_that_were_promised() {
         "contradictions",
         "missing_evidence",
         "recommendations",
+        "lines",
+        "other_moments",
     ] {
         assert!(report.get(field).is_some(), "{field}");
     }
@@ -127,7 +128,7 @@ fn json_has_the_fields_that_were_promised() {
 fn every_kind_of_file_is_the_same_bytes_twice() {
     let bundle = Bundle::story("split-brain");
     for (name, starts) in
-        [("r.html", "<!doctype html>"), ("r.pdf", "%PDF-1.4"), ("r.json", "{"), ("r.txt", "The hosts")]
+        [("r.html", "<!doctype html>"), ("r.pdf", "%PDF-1.4"), ("r.json", "{"), ("r.txt", "kvm")]
     {
         let again = format!("again-{name}");
         for file in [name, &again] {
@@ -169,92 +170,66 @@ fn an_unknown_host_is_rejected_with_a_list_of_known_hosts() {
     assert!(hosts.clone().count() > 0 && hosts.into_iter().all(|h| h == name || h == "cluster"));
 }
 
+/// Returns a log that is long enough to show that its one kind of line is routine.
+fn routine_log() -> String {
+    (0..300).map(|n| format!("2026-03-03T{:02}:{:02}:00+08:00 n1 app: x\n", 10 + n / 60, n % 60)).collect()
+}
+
 #[test]
 fn a_healthy_verdict_requires_evidence() {
-    let healthy = "no sign of an incident";
-    let logged: String = (0..30).map(|s| format!("2026-03-03T10:00:{s:02}+08:00 n1 app: x\n")).collect();
-    let bundle = Bundle::with("b/syslog", &logged);
-    assert!(out(&bundle.run(&["b"])).to_lowercase().contains(healthy));
+    let healthy = "No sign of an incident";
+    let bundle = Bundle::with("b/syslog", &routine_log());
+    assert!(out(&bundle.run(&["b"])).starts_with(healthy));
     let later = out(&bundle.run(&["b", "--since", "2030-01-01"]));
     assert!(
         later.starts_with("No log line lies in that time: the logs reach from 2026-03-03T10:00:00+08:00"),
         "{later}"
     );
     for (name, text) in [("one", "one line"), ("csv", "a,b\n1,2\n"), ("year", "Feb 30 99:99:99 h a: x\n")] {
-        let bundle = Bundle::with(name, text);
-        let output = bundle.run(&[name]);
-        assert!(out(&output).starts_with("No line of this input has a time"), "{name}: {}", out(&output));
+        let output = Bundle::with(name, text).run(&[name]);
+        assert!(
+            out(&output).contains(&format!("{name} (no clock)")) && !out(&output).contains(healthy),
+            "{}",
+            out(&output)
+        );
         assert_eq!(output.status.code(), Some(1));
     }
     let bundle = Bundle::with("b/syslog", &format!("{LOCKUP}Mar  3 12:00:00 n1 app: x\n"));
-    let after = out(&bundle.run(&["b", "--since", "2026-03-03T11:00:00"]));
-    assert!(!after.to_lowercase().contains(healthy), "{after}");
-    assert!(after.starts_with("No fact in what was asked for; 1 lie outside it"), "{after}");
+    assert!(!out(&bundle.run(&["b", "--since", "2026-03-03T11:00:00"])).contains(healthy));
 }
 
 #[test]
-fn an_unmatched_line_with_an_error_keyword_is_shown_verbatim() {
-    for (line, bad) in [
+fn a_line_with_an_error_keyword_is_quoted_and_counts_as_trouble() {
+    for (message, is_bad) in [
         ("nf_conntrack: table full, dropping packet", true),
-        ("Mar  3 10:00:01 n1 kernel: [9.1] nf_conntrack: table full, dropping packet", true),
-        ("Mar  3 10:00:01 n1 frobnicated[812]: fatal: cannot open /srv/state; giving up", true),
-        ("Mar  3 10:00:01 n1 widgetd: ERROR 17: the flange refused", true),
-        ("Mar  3 10:00:01 n1 widgetd: worker pool exhausted", true),
-        ("Mar  3 10:00:01 n1 widgetd: 12 flanges turned, 0 errors", false),
+        ("fatal: cannot open /srv/state; giving up", true),
+        ("ERROR 17: the flange refused", true),
+        ("worker pool exhausted", true),
+        ("12 flanges turned, 0 errors", false),
     ] {
-        let bundle = Bundle::with("b/app.log", &format!("{line}\n"));
+        let bundle = Bundle::with("b/app.log", &format!("Mar  3 10:00:01 n1 widgetd: {message}\n"));
         let text = out(&bundle.run(&["b", "--brief"]));
-        assert_eq!(text.starts_with("Lines tell of trouble that no rule knows\n"), bad, "{text}");
-        assert_eq!(text.contains("app.log:1: "), bad, "{text}");
-        assert_eq!(text.contains("No sign of an incident"), !bad, "{text}");
+        assert!(text.contains(message) && text.contains(" app.log:1\n"), "{text}");
         let report: serde_json::Value =
             serde_json::from_slice(&bundle.run(&["b", "--json"]).stdout).expect("json");
-        assert_eq!(report["alarms"][0]["evidence"]["text"] == line, bad, "{report}");
+        assert_eq!(report["summary"]["verdict"] == "something-failed", is_bad, "{report}");
     }
     // The words `errors` and `dropped` in the table header of `ip link` must not be reported as trouble.
-    let bundle = Bundle::with("b/syslog", "Mar  3 10:00:01 n1 widgetd: 12 flanges turned\n");
+    let bundle = Bundle::with("b/syslog", &routine_log());
     bundle.put("b/commands/ip_link", "    RX:  bytes packets errors dropped  missed   mcast\n");
     let text = out(&bundle.run(&["b", "--brief"]));
     assert!(text.starts_with("No sign of an incident"), "{text}");
 }
 
 #[test]
-fn alarms_are_sorted_by_severity_and_time_and_limited_to_the_window() {
-    let mut log = String::from("2026-03-03T09:00:00Z n1 widgetd: fatal: no flange\n");
-    for minute in 0..60 {
-        let letter = char::from(b'a' + minute % 26);
-        log += &format!("2026-03-03T10:{minute:02}:00Z n1 {letter}d: the {letter}{letter} failed\n");
-    }
-    log += "2026-03-03T11:00:00Z n1 widgetd: packet 7 dropped\n2026-03-03T11:00:01Z n1 widgetd: packet 8 dropped\n";
-    let bundle = Bundle::with("b/syslog", &log);
-    let alarms = |args: &[&str]| -> Vec<(String, u64)> {
-        let output = bundle.run(&[&["b", "--json"], args].concat());
-        let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("json");
-        let of = |a: &serde_json::Value| {
-            (
-                a["evidence"]["text"].as_str().expect("a line").to_owned(),
-                a["count"].as_u64().expect("a number"),
-            )
-        };
-        report["alarms"].as_array().expect("alarms").iter().map(of).collect()
-    };
-    let all = alarms(&[]);
-    assert!(all[0].0.contains("no flange") && all[1].0.contains("failed"), "{all:?}");
-    assert!(all.len() <= 20, "{all:?}");
-    let late = alarms(&["--since", "2026-03-03T10:59:30Z"]);
-    assert_eq!(late, [("2026-03-03T11:00:00Z n1 widgetd: packet 7 dropped".to_owned(), 2)]);
-}
-
-#[test]
 fn files_that_were_not_read_are_said_at_the_top() {
-    let logged: String = (0..30).map(|s| format!("2026-03-03T10:00:{s:02}+08:00 n1 app: x\n")).collect();
-    let bundle = Bundle::with("b/syslog", &logged);
+    let bundle = Bundle::with("b/syslog", &routine_log());
     // `/proc/self/mem` serves as the unreadable file. Reading it from the start fails even for root.
     let output = bundle.run(&["b", "/proc/self/mem", "--brief"]);
     let text = out(&output);
-    let head = "No sign of an incident in what could be read; 1 files could not, or not whole\n";
+    let head = "No sign of an incident in what could be read; 1 files could not, or not whole.\n";
     assert!(text.starts_with(head), "{text}");
-    assert!(text.contains("\n1 files not read whole: mem: "), "{text}");
+    assert!(text.contains("\nNot read whole: mem: "), "{text}");
 }
 
 #[test]
@@ -277,8 +252,7 @@ fn a_time_without_a_zone_uses_the_zone_of_the_report() {
 #[test]
 fn chinese_has_chinese_titles_and_headings() {
     let text = out(&Bundle::story("switch-dies").run(&["b", "--lang", "zh", "--brief"]));
-    for word in ["交换机故障", "影响时间", "建议", "读取", "错过令牌的成员被移出", "检查这些端口共用的交换机"]
-    {
+    for word in ["交换机故障", "建议", "读取", "检查这些端口共用的交换机"] {
         assert!(text.contains(word), "{word}: {text}");
     }
     let data = out(&Bundle::story("switch-dies").run(&["b", "--lang", "zh", "--json"]));

@@ -7,7 +7,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use holdfast_diagnose::collect::{Collected, collect};
+use holdfast_diagnose::collect::{Collected, Sources, collect};
 use holdfast_diagnose::{Options, analyse};
 
 /// UID of the unprivileged user `nobody`.
@@ -58,7 +58,7 @@ fn collected(files: &[(&str, &[u8])]) -> (Vec<(String, String, Vec<u8>)>, Collec
         std::os::unix::fs::symlink(target, root.join(folder).join(link)).expect("linked");
     }
     let out = dir.path().join("n7.tar.gz");
-    let done = collect(&root, None, &out).expect("collected");
+    let done = collect(Sources::below(&root), None, &out).expect("collected");
     (members(&out), done)
 }
 
@@ -88,7 +88,7 @@ fn no_secret_leaves_a_host_in_a_packed_log() {
         let found = members.iter().find(|m| m.0 == name);
         found.map(|m| String::from_utf8_lossy(&m.2).into_owned())
     };
-    let clean = "Mar  3 10:00:00 n7 app: password= <redacted>\nMar  3 10:00:01 n7 app: kept\n";
+    let clean = "Mar  3 10:00:00 n7 app: password=<redacted> for a\nMar  3 10:00:01 n7 app: kept\n";
     for name in ["syslog", "syslog.2.gz", "twice.gz", "archive/old/app.log.gz", "plain/old/app.log.gz"] {
         assert_eq!(shown(&format!("n7/var/log/{name}")).as_deref(), Some(clean), "{name}");
     }

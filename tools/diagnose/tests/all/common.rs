@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
+use crate::synth::write;
 use holdfast_diagnose::model::Report;
-use holdfast_diagnose::synth::{story, write};
+use holdfast_diagnose::report::{Lang, terminal};
 use holdfast_diagnose::{Options, analyse};
 
 /// Writes a file under `folder`, creating its parent directories.
@@ -33,6 +34,29 @@ pub fn syslog(content: impl AsRef<[u8]>) -> Report {
 /// Generates the logs of the incident scenario `name` and analyses them.
 pub fn story_report(name: &str, seed: u64) -> Report {
     let dir = tempfile::tempdir().expect("a folder");
-    write(story(name).expect("a known story"), seed, dir.path()).expect("a bundle");
+    write(name, seed, dir.path());
     read(dir.path())
+}
+
+/// Renders the first screen.
+pub fn screen(report: &Report) -> String {
+    terminal::render(report, Lang::En, false)
+}
+
+/// Returns a week of routine lines of `host`, with `lines` sorted in. Each of those begins with `DAY HH:MM:SS `.
+pub fn week(host: &str, lines: &[&str]) -> String {
+    let routine = (1..8).flat_map(|day| (0..24).map(move |hour| (day, hour))).flat_map(|(day, hour)| {
+        [
+            format!(
+                "{day} {hour:02}:17:01 CRON[{}]: (root) CMD (run-parts /etc/cron.hourly)",
+                100 * day + hour
+            ),
+            format!("{day} {hour:02}:40:09 mailer[70]: error: cannot reach relay {hour}"),
+        ]
+    });
+    let mut all = Vec::from_iter(routine.chain(lines.iter().map(|line| (*line).to_owned())));
+    all.sort_by(|a, b| a[..10].cmp(&b[..10]));
+    all.iter()
+        .map(|line| format!("2026-03-0{}T{}Z {host} {}\n", &line[..1], &line[2..10], &line[11..]))
+        .collect()
 }

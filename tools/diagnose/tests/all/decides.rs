@@ -3,10 +3,9 @@
 
 use crate::common::{put, read, syslog};
 use holdfast_diagnose::facts::id_matches;
-use holdfast_diagnose::knowledge::Knowledge;
 use holdfast_diagnose::missing_evidence::needs_explanation;
 use holdfast_diagnose::model::Report;
-use holdfast_diagnose::rules::RuleSet;
+use holdfast_diagnose::rulebook::Rulebook;
 
 fn report(files: &[(&str, &str)]) -> Report {
     let dir = tempfile::tempdir().expect("a folder");
@@ -18,12 +17,13 @@ fn report(files: &[(&str, &str)]) -> Report {
 
 #[test]
 fn every_failure_gets_a_cause_or_a_request_for_evidence() {
-    let rules = RuleSet::builtin().expect("rules");
+    let rules = &Rulebook::read(None).expect("the rules").rules;
     let mut alone = 0;
     for rule in rules.rules.iter().filter(|r| r.path.is_none() && needs_explanation(r.severity, r.role)) {
         // Repeat the rule's example line as often as the rule needs to produce a fact.
         let lines = format!("{}\n", rule.example).repeat(rule.at_least_lines as usize);
-        let report = report(&[("var/log/syslog", &lines)]);
+        let path = if rule.id.starts_with("guard.") { "journal.jsonl" } else { "var/log/syslog" };
+        let report = report(&[(path, &lines)]);
         let found = report.facts.iter().find(|f| f.rule == rule.id);
         let fact = found.unwrap_or_else(|| panic!("{}: its example gives no fact", rule.id));
         let explained = !report.causes.is_empty();
@@ -43,7 +43,10 @@ fn every_failure_gets_a_cause_or_a_request_for_evidence() {
 
 #[test]
 fn no_failure_rule_uses_the_fallback_family() {
-    let (rules, knowledge) = (RuleSet::builtin().expect("rules"), Knowledge::builtin().expect("knowledge"));
+    let (rules, knowledge) = (
+        &Rulebook::read(None).expect("the rules").rules,
+        &Rulebook::read(None).expect("the rules").knowledge,
+    );
     let fallback = knowledge.families.len() - 1;
     for rule in rules.rules.iter().filter(|r| needs_explanation(r.severity, r.role)) {
         let family = knowledge.families.iter().position(|f| f.includes(&rule.id)).expect("the last fits all");

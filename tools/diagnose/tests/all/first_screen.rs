@@ -1,13 +1,11 @@
-//! Tests of the report's summary (its first screen) for generated incidents. The summary must fit a screen,
-//! refer only to facts that it shows, and start with the essentials.
-
-use std::collections::BTreeSet;
+//! Tests of the report's summary (its first screen) for generated incidents. The summary must fit a screen
+//! and start with the essentials.
 
 use crate::common::{story_report, syslog};
+use crate::synth::STORIES;
 use holdfast_diagnose::model::Report;
 use holdfast_diagnose::report::chinese;
 use holdfast_diagnose::report::{Lang, terminal};
-use holdfast_diagnose::synth::STORIES;
 
 /// Generates and analyses the incident scenario `name`. Returns the report and the text of its first screen.
 fn screen(name: &str, seed: u64) -> (Report, String) {
@@ -16,45 +14,20 @@ fn screen(name: &str, seed: u64) -> (Report, String) {
     (report, text)
 }
 
-/// Asserts that every fact ID after a `<-` arrow appears on an earlier line.
-fn arrows_point_up(text: &str) {
-    let mut shown: BTreeSet<String> = BTreeSet::new();
-    for line in text.lines() {
-        let arrow = line.trim_start().strip_prefix("<- ");
-        if let Some(rest) = arrow {
-            let id: String = rest.chars().take_while(|c| c.is_ascii_alphanumeric()).collect();
-            assert!(shown.contains(&id), "{id} is named and not shown:\n{text}");
-        }
-        let marks = line.split(['[', ' ', '(']).map(|t| t.trim_end_matches([']', ';', ')']));
-        let is_id = |t: &&str| t.strip_prefix('F').is_some_and(|n| n.parse::<u32>().is_ok());
-        shown.extend(marks.filter(is_id).filter(|_| arrow.is_none()).map(str::to_owned));
+#[test]
+fn the_first_screen_of_every_story_fits() {
+    for story in &STORIES {
+        let (_, text) = screen(story.name, 3);
+        let lines = Vec::from_iter(text.lines().filter(|line| !line.is_empty()));
+        // The lists at the foot may go beyond the 25 rows.
+        assert!(lines.len() <= 32, "{}: {} lines\n{text}", story.name, lines.len());
+        assert!(lines.iter().all(|line| line.chars().count() <= 120), "{}\n{text}", story.name);
     }
 }
 
 #[test]
-fn the_first_screen_of_every_story_fits_and_names_only_what_it_shows() {
-    for s in &STORIES {
-        let (_, text) = screen(s.name, 3);
-        let lines: Vec<&str> = text.lines().collect();
-        // Allow more lines for the two `incident` scenarios, whose causal chains have eleven steps on three
-        // hosts.
-        let most = if s.name.starts_with("incident") { 54 } else { 36 };
-        assert!(lines.len() <= most, "{}: {} lines\n{text}", s.name, lines.len());
-        let widest = lines.iter().map(|l| l.chars().count()).max().unwrap_or(0);
-        assert!(widest <= 100, "{}: {widest} columns\n{text}", s.name);
-        arrows_point_up(&text);
-    }
-}
-
-#[test]
-fn a_step_on_another_host_says_so_and_a_delay_says_what_it_counts_from() {
-    let (report, text) = screen("incident", 1);
-    let chain = &report.causes[0].chain;
-    let host = |id: &String| report.facts.iter().find(|f| f.id == *id).map(|f| f.host.as_str());
-    assert!(chain.iter().any(|e| host(&e.from) != host(&e.to)));
-    assert!(text.contains(" on kvm"), "{text}");
-    assert!(text.contains("after its last line"), "{text}");
-    // The advice to isolate the infected hosts must come before the advice to restore the crontab.
+fn the_advice_on_a_break_in_comes_before_a_repair() {
+    let (_, text) = screen("incident", 1);
     let (isolate, restore) = (text.find("isolate the infected"), text.find("restore the crontab"));
     assert!(isolate < restore && isolate.is_some(), "{text}");
 }
@@ -74,7 +47,7 @@ fn a_split_brain_begins_with_the_loss_of_the_peer_and_not_with_a_condition_hours
 #[test]
 fn a_torn_crontab_is_on_the_first_screen_with_its_byte_and_its_nuls() {
     let (_, text) = screen("crontab-torn", 1);
-    for words in ["NUL bytes at offset", "is refused whole by Debian's cron", "restore the crontab"] {
+    for words in ["NUL bytes at offset", "cron drops the whole table", "restore the crontab"] {
         assert!(text.contains(words), "{words}: {text}");
     }
 }
@@ -111,8 +84,10 @@ fn details_have_what_supports_and_what_contradicts_each_cause() {
 fn without_a_cause_the_screen_says_what_failed_and_where() {
     let (report, text) = screen("insufficient", 3);
     assert!(report.causes.is_empty());
-    let after = text.split("what failed\n").nth(1).expect("a list");
-    assert!(after.contains("the host stopped without an orderly shutdown") && after.contains(" ["), "{text}");
+    assert!(
+        text.starts_with("Something failed.") && text.contains("stopped without an orderly shutdown"),
+        "{text}"
+    );
     // An impact that the cause does not explain is described in words, not only by ID.
     let (_, text) = screen("fencing-stuck", 3);
     assert!(text.contains("no way leads from fencing-failed to these impacts: kvm01 "), "{text}");

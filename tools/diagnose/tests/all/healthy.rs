@@ -232,8 +232,6 @@ fn a_kernels_log_alone_does_not_say_that_a_host_was_reset() {
     assert_eq!(seen(&alone), Vec::<String>::new());
     let missing = alone.missing_evidence.iter().filter(|m| m.would_show.contains("orderly shutdown")).count();
     assert_eq!(missing, 2, "{:?}", alone.missing_evidence);
-    // A clean reboot is not an incident, so the lines around it must not appear in `new_lines`.
-    assert_eq!(rebooted(true, true).new_lines.len(), 0);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 use crate::common::report;
 use holdfast_diagnose::model::Report;
-use holdfast_diagnose::rules::RuleSet;
+use holdfast_diagnose::rulebook::Rulebook;
 use holdfast_diagnose::scan::scan;
 use holdfast_evidence::Source;
 
@@ -90,7 +90,7 @@ fn entries_of_a_pretty_journal_are_cited_where_their_messages_stand_and_bytes_ar
 
 #[test]
 fn every_rule_finds_its_example_in_all_forms() {
-    let rules = RuleSet::builtin().expect("the shipped rules compile");
+    let rules = &Rulebook::read(None).expect("the rules").rules;
     let mut compared = 0;
     for rule in rules.rules.iter().filter(|r| r.path.is_none()) {
         let Some(record) = holdfast_evidence::parse_line(rule.example.as_bytes()) else { continue };

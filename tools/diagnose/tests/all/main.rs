@@ -2,6 +2,7 @@
 //! compile its generic code again.
 
 mod across_hosts;
+mod break_ins;
 mod browser;
 mod bundles;
 mod cli;
@@ -16,9 +17,14 @@ mod field_notes;
 mod first_screen;
 mod healthy;
 mod holdfast_logs;
+mod incident;
 mod journal;
 mod nul_runs;
+mod own_rules;
+mod pack;
 mod poor_input;
 mod programs;
 mod real;
+mod selection;
 mod shapes;
+mod synth;

@@ -61,7 +61,7 @@ fn a_file_that_ends_in_nuls_ends_there() {
     let report = report("Mar  3 09:58:00 h app: a\n", 700_000, "");
     let run = report.facts.iter().find(|f| f.rule == "log.nul-run").expect("the NULs are a fact");
     assert!(
-        run.title.starts_with("700000 NUL bytes at offset 25 in syslog: zero from inside a block to the end"),
+        run.title.starts_with("700000 NUL bytes at offset 25: zero from inside a block to the end"),
         "{}",
         run.title
     );

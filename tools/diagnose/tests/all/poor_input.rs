@@ -13,7 +13,7 @@ fn nothing_but_nuls_is_a_file_whose_data_never_reached_the_disk() {
     assert_eq!(report.facts.len(), 1);
     assert_eq!(
         report.facts[0].title,
-        "8192 NUL bytes at offset 0 (on a 4 KiB edge) in syslog: the whole file is zero: its size reached the disk, its data never did (written without fsync before a reset)"
+        "8192 NUL bytes at offset 0 (on a 4 KiB edge): the whole file is zero: its size reached the disk, its data never did (written without fsync before a reset)"
     );
 }
 

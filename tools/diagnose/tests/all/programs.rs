@@ -269,34 +269,17 @@ fn harmless_events_yield_no_cause() {
 #[test]
 fn warning_signs_are_reported_with_the_missing_evidence() {
     let report = n1(&["08:03:14 kernel: [9000.1] igb 0000:01:00.0 eth1: igb: eth1 NIC Link is Down"]);
-    assert_eq!(report.summary.headline, "signs of trouble, but no failure that this evidence shows");
+    assert_eq!(
+        report.summary.headline,
+        "There are signs of trouble. No cause is established; read the lines below"
+    );
     assert!(
         report.missing_evidence.iter().any(|m| m.how.contains("ethtool")),
         "{:?}",
         report.missing_evidence
     );
     let quiet = n1(&["08:03:14 kernel: [9000.1] igb 0000:01:00.0 eth1: igb: eth1 NIC Link is Up 1000 Mbps"]);
-    assert_eq!(quiet.summary.headline, "no sign of an incident in this evidence");
-}
-
-#[test]
-fn a_new_kind_of_line_near_the_incident_surfaces_and_the_usual_ones_do_not() {
-    let mut log = String::new();
-    for minute in 0..60 {
-        log.push_str(&format!(
-            "Mar  3 09:{minute:02}:00 n1 systemd[1]: Started Session {minute} of user a.\n\
-             Mar  3 09:{minute:02}:20 n1 backupd[7]: 12 files of pool tank kept\n"
-        ));
-        if minute >= 57 {
-            log.push_str(&format!("Mar  3 09:{minute:02}:40 n1 frobd[9]: widget {minute} lost its flange\n"));
-        }
-    }
-    log.push_str("Mar  3 10:00:00 n1 kernel: [9000.1] Kernel panic - not syncing: Fatal exception\n");
-    let seen = report(&[("n1/var/log/syslog", log)]);
-    let new: Vec<(&str, u64)> = seen.new_lines.iter().map(|n| (n.template.as_str(), n.count)).collect();
-    let flange = new.iter().find(|(t, _)| t.contains("lost its flange")).expect("the new kind of line");
-    assert_eq!(flange.1, 3, "{new:?}");
-    assert!(!new.iter().any(|(t, _)| t.contains("Session") || t.contains("pool tank")), "{new:?}");
+    assert_eq!(quiet.summary.verdict, holdfast_diagnose::model::Verdict::NothingNew);
 }
 
 #[test]

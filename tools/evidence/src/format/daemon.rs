@@ -86,6 +86,9 @@ fn after_iso(stamp: stamp::Stamp, rest: &[u8]) -> Record<'_> {
         let mut out = record(stamp, skip_spaces(rest));
         out.program = b"lich";
         out.pid = lich_pid(out.message);
+        if let Some((pid, message)) = lich_fields(out.message) {
+            (out.pid, out.message) = (Some(pid), message);
+        }
         return out;
     }
     match rest.first() {
@@ -138,6 +141,12 @@ fn lich_pid(message: &[u8]) -> Option<u32> {
     let open = memchr::memchr(b'[', message)?;
     let close = memchr::memchr(b']', &message[open..])?;
     number(&message[open + 1..open + close])
+}
+
+/// Returns the process ID and the text of lich's other format: `:file.c:12 : function( ):  2994 :THREAD: INFO: text`.
+fn lich_fields(message: &[u8]) -> Option<(u32, &[u8])> {
+    let (pid, rest) = word(skip_spaces(&message[memchr::memmem::find(message, b"( ):")? + 4..]));
+    Some((number(pid)?, word(rest).1))
 }
 
 /// Parses `00012|bridge|INFO|text`, which follows the timestamp in Open vSwitch logs.

@@ -29,6 +29,20 @@ fn event_body(body: &[u8]) -> Option<Record<'_>> {
     Some(out)
 }
 
+/// Parses an entry of the guard's journal (core/guard/src/journal.rs). The message is the JSON from `kind` on.
+pub(super) fn guard_entry(line: &[u8]) -> Option<Record<'_>> {
+    const RECORD: &[u8] = b",\"record\":";
+    const AT: &[u8] = b",\"at\":";
+    let rest = line.strip_prefix(b"{\"number\":")?;
+    let body = &rest[memchr::memmem::find(rest, RECORD)? + RECORD.len()..];
+    let seconds = &body[memchr::memmem::find(body, AT)? + AT.len()..];
+    let len = seconds.iter().take(11).take_while(|b| b.is_ascii_digit()).count();
+    let seconds: i64 = std::str::from_utf8(&seconds[..len]).ok()?.parse().ok()?;
+    let mut out = record(Stamp::from_epoch_micros(seconds * 1_000_000), body);
+    out.program = b"guard";
+    Some(out)
+}
+
 /// Extracts the ID of the logging node from an event's JSON.
 pub fn event_node(message: &[u8]) -> Option<u32> {
     const MARK: &[u8] = b",\"node\":";

@@ -9,6 +9,9 @@ use serde::Deserialize;
 use super::{Record, number};
 use crate::stamp::Stamp;
 
+/// The limit of plausible times, in microseconds since 1970.
+const YEAR_9000: i64 = 221_845_392_000_000_000;
+
 /// Maximum length of a field value in bytes. Longer values are truncated.
 const MAX_FIELD: usize = 16 * 1024;
 
@@ -30,7 +33,9 @@ impl JournalEntry {
     pub fn set(&mut self, name: &[u8], value: &[u8]) {
         let count = || std::str::from_utf8(value).ok().and_then(|t| t.parse().ok());
         match name {
-            b"__REALTIME_TIMESTAMP" => self.realtime = count(),
+            b"__REALTIME_TIMESTAMP" => {
+                self.realtime = count().filter(|micros| (0..YEAR_9000).contains(micros))
+            }
             b"_SOURCE_MONOTONIC_TIMESTAMP" => self.uptime = count(),
             b"_HOSTNAME" => self.host = value.to_vec(),
             b"SYSLOG_IDENTIFIER" => self.identifier = value.to_vec(),

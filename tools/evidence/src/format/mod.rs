@@ -39,18 +39,38 @@ pub fn parse_line(line: &[u8]) -> Option<Record<'_>> {
     match first {
         b'<' => syslog::with_priority(line),
         b'[' => daemon::bracketed(line),
-        b'0'..=b'9' => daemon::numeric(line).or_else(|| holdfast::event(line)).or_else(|| syslog::cjk(line)),
+        b'0'..=b'9' => daemon::numeric(line)
+            .or_else(|| holdfast::event(line))
+            .or_else(|| syslog::cjk(line))
+            .or_else(|| syslog::year_first(line)),
         b'A'..=b'Z' | b'a'..=b'z' => syslog::bsd(line)
             .or_else(|| holdfast::event(line))
             .or_else(|| daemon::ctime_line(line))
             .or_else(|| daemon::audit(line))
             .or_else(|| daemon::weekday(line))
             .or_else(|| daemon::dmesg_decoded(line))
-            .or_else(|| daemon::ceph_container(line)),
-        b'{' => holdfast::json(line),
+            .or_else(|| daemon::ceph_container(line))
+            .or_else(|| syslog::translated(line)),
+        b'{' => holdfast::json(line).or_else(|| holdfast::guard_entry(line)),
         b' ' => syslog::cjk(line),
         _ => None,
     }
+}
+
+/// Parses the `program[pid]: message` that follows the timestamp and host of a syslog line.
+pub fn parse_tagged(text: &[u8]) -> Record<'_> {
+    let mut out = Record { stamp: None, uptime: None, host: b"", program: b"", pid: None, message: text };
+    syslog::split_tag(&mut out, skip_spaces(text));
+    out
+}
+
+/// Dates a line that has no timestamp, but states a Unix time in its text: `restart at 1452161689.790394`.
+pub fn parse_inner_epoch(line: &[u8]) -> Option<Record<'_>> {
+    let after = |mark: &[u8]| {
+        memchr::memmem::find_iter(line, mark).find_map(|at| stamp::epoch(&line[at + mark.len()..]))
+    };
+    let (stamp, _) = [&b" at "[..], b"time=", b"ts="].into_iter().find_map(after)?;
+    Some(record(stamp, line))
 }
 
 /// Strips leading NULs. A log that was open during a crash often has them before the next line.

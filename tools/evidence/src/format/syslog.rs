@@ -91,6 +91,26 @@ pub(super) fn cjk(line: &[u8]) -> Option<Record<'_>> {
     after_stamp(stamp, &line[len..])
 }
 
+/// Parses an RFC 3164 line that begins with the year: `2025 Jul  2 06:56:56.907166 host ERR tag: text`. The level
+/// is optional. SONiC and NX-OS write this.
+pub(super) fn year_first(line: &[u8]) -> Option<Record<'_>> {
+    let (year, rest) = word(line);
+    let year = number(year).filter(|year| (1970..2100).contains(year))?;
+    let mut out = bsd(rest)?;
+    out.stamp.as_mut()?.civil.year = year as i32;
+    let (level, tagged) = word(out.message);
+    if out.program.is_empty() && level.iter().all(u8::is_ascii_uppercase) {
+        split_tag(&mut out, tagged);
+    }
+    out.stamp?.civil.is_valid().then_some(out)
+}
+
+/// Parses an RFC 3164 line whose month is in a European language, as journalctl writes it in that locale.
+pub(super) fn translated(line: &[u8]) -> Option<Record<'_>> {
+    let (stamp, len) = stamp::translated(line)?;
+    after_stamp(stamp, &line[len..])
+}
+
 fn after_stamp(stamp: stamp::Stamp, rest: &[u8]) -> Option<Record<'_>> {
     let rest = rest.strip_prefix(b" ")?;
     let mut out = record(stamp, rest);

@@ -70,6 +70,8 @@ pub enum NoticeKind {
     Special,
     /// Archives are nested too deeply, or there are too many files.
     Limit,
+    /// A host did not send its logs. The path is its name.
+    SilentHost,
     /// The file is not text.
     Binary,
     /// Lines longer than the read buffer were truncated.

@@ -12,6 +12,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard};
 
 use super::{Limits, Notice, NoticeKind, Source, SourceError, archive, bundle_name};
+use crate::text::printable;
+
+/// Maximum number of characters of a path in a bundle. Its control characters are escaped, because reports print it.
+const MAX_PATH: usize = 4096;
 
 /// Maximum number of buffered archive members in the queue.
 const MAX_BUFFERED: usize = 4;
@@ -80,7 +84,7 @@ impl Worker<'_> {
 
     pub(super) fn leaf(&self, source: Source<'_>) {
         self.shared.progress.leaves.fetch_add(1, Ordering::Relaxed);
-        (self.shared.consume)(source);
+        (self.shared.consume)(Source { path: printable(source.path.as_bytes(), MAX_PATH).into(), ..source });
     }
 
     pub(super) fn link(&self, path: &str, target: String) {
@@ -203,7 +207,8 @@ pub fn read_all(
     for bundle in bundles {
         let meta =
             fs::metadata(bundle).map_err(|source| SourceError::Open { path: bundle.clone(), source })?;
-        let name = bundle_name(&fs::canonicalize(bundle).unwrap_or_else(|_| bundle.clone()));
+        let real = fs::canonicalize(bundle).unwrap_or_else(|_| bundle.clone());
+        let name = memory_file_name(bundle).unwrap_or_else(|| bundle_name(&real));
         if meta.is_dir() {
             let prefix = if bundles.len() > 1 { format!("{name}/") } else { String::new() };
             fs::read_dir(bundle).map_err(|source| SourceError::Open { path: bundle.clone(), source })?;
@@ -226,6 +231,12 @@ pub fn read_all(
     notices.sort();
     notices.dedup();
     Ok(notices)
+}
+
+/// Returns the name of a file in memory (memfd_create(2)), which `/proc/PID/fd/N` leads to.
+fn memory_file_name(path: &Path) -> Option<String> {
+    let link = fs::read_link(path).ok()?;
+    Some(link.to_str()?.strip_prefix("/memfd:")?.strip_suffix(" (deleted)")?.to_owned())
 }
 
 fn work(shared: &Shared<'_>) {

@@ -4,170 +4,170 @@
 //! corosync, kronosnet, pacemaker, DRBD, Proxmox, Ceph, chrony, systemd, cron and libvirt. Messages of lich,
 //! a closed-source storage system, follow quotes in public incident notes.
 
-use super::{Story, World, across, heldback};
+use super::{Story, World, across, more_stories};
 
 pub const STORIES: [Story; 28] = [
     Story {
         name: "incident",
         cause: Some("malware-xorddos"),
-        about: "malware raises an internal interface; the storage network floods; every host fences itself",
+        // Malware raises an internal interface; the storage network floods; every host fences itself.
         generate: |w| incident(w, true),
     },
     Story {
         name: "incident-clean",
         cause: Some("interface-raised"),
-        about: "the same without malware: nobody knows who raised the interface",
+        // The same without malware: nobody knows who raised the interface.
         generate: |w| incident(w, false),
     },
     Story {
         name: "disk-timeout",
         cause: Some("storage-path-lost"),
-        about: "the array stops answering; OCFS2 hosts reset",
+        // The array stops answering; OCFS2 hosts reset.
         generate: disk_timeout,
     },
     Story {
         name: "split-brain",
         cause: Some("network-partition-no-fencing"),
-        about: "two sides promote DRBD; no fencing",
+        // Two sides promote DRBD; no fencing.
         generate: split_brain,
     },
     Story {
         name: "switch-dies",
         cause: Some("switch-failure"),
-        about: "one switch takes the cluster links of all hosts",
+        // One switch takes the cluster links of all hosts.
         generate: switch_dies,
     },
     Story {
         name: "clock-step",
         cause: Some("clock-step"),
-        about: "a clock is stepped by an hour",
+        // A clock is stepped by an hour.
         generate: clock_step,
     },
     Story {
         name: "nvme-death",
         cause: Some("nvme-off-bus"),
-        about: "an NVMe controller dies",
+        // An NVMe controller dies.
         generate: nvme_death,
     },
     Story {
         name: "oom-storage",
         cause: Some("oom-storage-daemon"),
-        about: "the kernel kills the storage daemon",
+        // The kernel kills the storage daemon.
         generate: oom_storage,
     },
     Story {
         name: "ceph-flap",
         cause: Some("link-flap"),
-        about: "one link flaps; OSDs go down and up",
+        // One link flaps; OSDs go down and up.
         generate: ceph_flap,
     },
     Story {
         name: "mtu-mismatch",
         cause: Some("mtu-mismatch"),
-        about: "maintenance leaves one host with a small MTU",
+        // Maintenance leaves one host with a small MTU.
         generate: mtu_mismatch,
     },
     Story {
         name: "cert-expiry",
         cause: Some("certificate-expired"),
-        about: "the migration certificate ends",
+        // The migration certificate ends.
         generate: cert_expiry,
     },
     Story {
         name: "backup-starves",
         cause: Some("backup-starves-heartbeat"),
-        about: "a backup starves corosync until the watchdog fires",
+        // A backup starves corosync until the watchdog fires.
         generate: backup_starves,
     },
     Story {
         name: "crontab-torn",
         cause: Some("power-loss"),
-        about: "power fails while the crontab is rewritten",
+        // Power fails while the crontab is rewritten.
         generate: crontab_torn,
     },
     Story {
         name: "log-disk-full",
         cause: Some("disk-full"),
-        about: "the log disk fills and guests stop",
+        // The log disk fills and guests stop.
         generate: log_disk_full,
     },
     Story {
         name: "admin-reboot",
         cause: Some("admin-reboot"),
-        about: "an administrator reboots one host",
+        // An administrator reboots one host.
         generate: admin_reboot,
     },
-    Story { name: "healthy", cause: None, about: "nothing happens", generate: |_| {} },
+    Story { name: "healthy", cause: None, generate: |_| {} },
     Story {
         name: "insufficient",
         cause: None,
-        about: "one host stops and nothing says why",
+        // One host stops and nothing says why.
         generate: insufficient,
     },
     Story {
         name: "duplicate-address",
         cause: Some("duplicate-address"),
-        about: "a new machine takes a storage address",
+        // A new machine takes a storage address.
         generate: duplicate_address,
     },
     Story {
         name: "memory-dies",
         cause: Some("hardware-error"),
-        about: "a memory module fails for hours, then stops its host",
-        generate: heldback::memory_dies,
+        // A memory module fails for hours, then stops its host.
+        generate: more_stories::memory_dies,
     },
     Story {
         name: "fabric-lost",
         cause: Some("storage-path-lost"),
-        about: "the FC fabric goes; leases end and watchdogs reset every host",
-        generate: heldback::fabric_lost,
+        // The FC fabric goes; leases end and watchdogs reset every host.
+        generate: more_stories::fabric_lost,
     },
     Story {
         name: "thin-pool-full",
         cause: Some("disk-full"),
-        about: "a thin pool has no space left; file systems on it go read-only",
-        generate: heldback::thin_pool_full,
+        // A thin pool has no space left; file systems on it go read-only.
+        generate: more_stories::thin_pool_full,
     },
     Story {
         name: "fencing-stuck",
         cause: Some("fencing-failed"),
-        about: "a host dies and its fence device does not answer",
-        generate: heldback::fencing_stuck,
+        // A host dies and its fence device does not answer.
+        generate: more_stories::fencing_stuck,
     },
     Story {
         name: "raid-dies",
         cause: Some("disk-failure"),
-        about: "one half of a RAID 1 is thrown out; hours later the other cannot be read",
-        generate: heldback::raid_dies,
+        // One half of a RAID 1 is thrown out; hours later the other cannot be read.
+        generate: more_stories::raid_dies,
     },
     Story {
         name: "card-hangs",
         cause: Some("nic-hang"),
-        about: "a network card hangs with its link up; the peers fence its host",
-        generate: heldback::card_hangs,
+        // A network card hangs with its link up; the peers fence its host.
+        generate: more_stories::card_hangs,
     },
     Story {
         name: "ha-link-lost",
         cause: Some("link-flap"),
-        about: "the cluster link of a Proxmox host goes down; its watchdog ends it",
-        generate: heldback::ha_link_lost,
+        // The cluster link of a Proxmox host goes down; its watchdog ends it.
+        generate: more_stories::ha_link_lost,
     },
     Story {
         name: "target-crashes",
         cause: Some("storage-daemon-death"),
-        about: "an iSCSI target crashes until its supervisor gives up",
-        generate: heldback::target_crashes,
+        // An iSCSI target crashes until its supervisor gives up.
+        generate: more_stories::target_crashes,
     },
     Story {
         name: "nfs-server-panics",
         cause: Some("kernel-crash"),
-        about: "the kernel of an NFS server panics; the clients on other hosts hang",
+        // The kernel of an NFS server panics; the clients on other hosts hang.
         generate: across::nfs_server_panics,
     },
     Story {
         name: "controller-faults",
         cause: Some("disk-controller-failed"),
-        about: "the RAID controller behind an iSCSI target fails; the file systems of other hosts stop",
+        // The RAID controller behind an iSCSI target fails; the file systems of other hosts stop.
         generate: across::controller_faults,
     },
 ];

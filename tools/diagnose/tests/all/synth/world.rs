@@ -9,7 +9,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use holdfast_evidence::Civil;
 use holdfast_evidence::civil::{MICROS, days_from_civil, month_name};
 
-/// Default hours of background activity before the incident.
+/// Hours of background activity before the incident.
 const HISTORY_HOURS: i64 = 8;
 /// Default mean interval between a host's routine log messages.
 const EVERY_SECONDS: u64 = 28;
@@ -45,8 +45,6 @@ struct Outage {
 /// A set of simulated hosts and their events.
 pub struct World {
     seed: u64,
-    history_hours: i64,
-    every_seconds: u64,
     /// Host names.
     pub hosts: Vec<String>,
     /// Time of the incident, in epoch seconds.
@@ -68,8 +66,6 @@ impl World {
     pub fn new(seed: u64) -> World {
         let mut world = World {
             seed: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5851_f42d_4c95_7f2d,
-            history_hours: HISTORY_HOURS,
-            every_seconds: EVERY_SECONDS,
             hosts: Vec::new(),
             t0: 0,
             zones: Vec::new(),
@@ -98,12 +94,6 @@ impl World {
             _ => {}
         }
         world
-    }
-
-    /// Makes the routine log messages start `history_hours` before the incident, about `every_seconds` apart.
-    pub fn set_background(&mut self, history_hours: u32, every_seconds: u32) {
-        self.history_hours = i64::from(history_hours);
-        self.every_seconds = u64::from(every_seconds.max(1));
     }
 
     /// Returns a pseudo-random number below `n` (splitmix64).
@@ -217,8 +207,8 @@ impl World {
 
     /// Adds routine messages from cron, login sessions, smartd, snmpd and the mail queue.
     fn noise(&mut self) {
-        let (from, to) = (-self.history_hours * 3600, AFTER_HOURS * 3600);
-        let (least, more) = ((self.every_seconds * 2 / 7).max(1), (self.every_seconds * 10 / 7).max(1));
+        let (from, to) = (-HISTORY_HOURS * 3600, AFTER_HOURS * 3600);
+        let (least, more) = (EVERY_SECONDS * 2 / 7, EVERY_SECONDS * 10 / 7);
         for host in 0..self.hosts.len() {
             let mut at = from + self.below(60) as i64;
             while at < to {

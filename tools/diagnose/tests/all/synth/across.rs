@@ -1,5 +1,4 @@
-//! Incident scenarios (stories) in which one host fails and other hosts show the damage. They were first
-//! scored before any rule was adapted to them; see docs/diagnose.md.
+//! Incident scenarios (stories) in which one host fails and other hosts show the damage.
 //!
 //! All messages come from the program sources cited above each story, not from the analyser's rules. A story
 //! may expect a fact that no rule detects yet. The score then counts that fact as missed.

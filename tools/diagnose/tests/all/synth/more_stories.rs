@@ -1,5 +1,4 @@
-//! Held-out incident scenarios (stories), which were first scored before any rule was adapted to them; see
-//! docs/diagnose.md.
+//! Further incident scenarios (stories).
 //!
 //! All messages come from the source code of the programs that log them, not from the analyser's rules. A
 //! story may expect a fact that no rule detects yet. The score then counts that fact as missed.

@@ -1,0 +1,229 @@
+//! Lays out the quoted lines of a report under their headings.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Lang;
+use super::wrap::{COLUMNS, columns, paragraph, rows, truncate, truncate_start};
+use crate::model::{Quote, Report};
+
+/// Maximum length of a message. The most important line may have twice as much.
+const MESSAGE_COLUMNS: usize = 300;
+/// Maximum number of table entries that are explained.
+const MAX_REASONS: usize = 2;
+/// A quote beside a title is left out if it would be shorter than this.
+const MIN_QUOTE_COLUMNS: usize = 20;
+/// Width of the time before a line, with its margins.
+const TIME_COLUMNS: usize = 12;
+
+/// The lines to show, by rank. A line that has a title may be cut to one row, and then has `false`.
+type Shown = BTreeMap<usize, bool>;
+
+/// Returns the most important lines that fit into `room` rows.
+///
+/// Each step of a story first gets one row. The mechanisms of the steps are added if all lines fit.
+pub fn fitting(report: &Report, lang: Lang, room: usize) -> String {
+    let mut steps = Vec::from_iter(
+        report.lines.iter().filter(|line| line.title.is_some()).map(|line| (line.rank, false)),
+    );
+    steps.sort_unstable();
+    steps.retain(|(rank, _)| *rank <= room);
+    let mut shown = Shown::new();
+    for (rank, is_whole) in steps.into_iter().chain((1..=report.lines.len()).map(|rank| (rank, true))) {
+        let mut more = shown.clone();
+        more.insert(rank, is_whole);
+        if shown.is_empty() || rows(&layout(report, lang, &more, false)) <= room {
+            shown = more;
+        }
+    }
+    Some(layout(report, lang, &shown, true))
+        .filter(|text| rows(text) <= room)
+        .unwrap_or_else(|| layout(report, lang, &shown, false))
+}
+
+/// Returns all lines.
+pub fn all(report: &Report, lang: Lang) -> String {
+    layout(report, lang, &report.lines.iter().map(|line| (line.rank, true)).collect(), true)
+}
+
+/// Returns the file's name and the line's number, such as `syslog:120`.
+pub fn citation(line: &Quote) -> String {
+    match &line.evidence {
+        proof if proof.line > 0 => format!("{}:{}", proof.file_name(), proof.line),
+        proof => format!("{} @{}", proof.file_name(), proof.offset),
+    }
+}
+
+/// Returns `18:14:49` for `2016-01-07T18:14:49+08:00`.
+pub fn time_of_day(at: &str) -> &str {
+    at.get(11..19).unwrap_or(at)
+}
+
+/// Returns false if the message is only a placeholder for bytes or for a silence.
+pub fn is_quoted(line: &Quote) -> bool {
+    line.title.is_none() || !(line.message.starts_with('<') && line.message.ends_with('>'))
+}
+
+fn layout(report: &Report, lang: Lang, ranks: &Shown, has_mechanisms: bool) -> String {
+    let shown = Vec::from_iter(report.lines.iter().filter(|line| ranks.contains_key(&line.rank)));
+    let mut explained =
+        Vec::from_iter(shown.iter().filter(|line| line.title.is_none() && line.annotation.reason.is_some()));
+    explained.sort_by_key(|line| line.rank);
+    let mut names = BTreeSet::new();
+    explained.retain(|line| names.insert(line.annotation.reason.as_ref().map(|reason| &reason.name)));
+    explained.truncate(MAX_REASONS);
+    let (mut out, mut is_first) = (String::new(), true);
+    for section in shown.chunk_by(|a, b| section(a) == section(b)) {
+        let has_hosts = section.iter().any(|line| line.host != section[0].host);
+        let is_dated = section[0].at.is_some();
+        out += if out.is_empty() { "" } else { "\n" };
+        paragraph(&mut out, "", 2, &heading(report, section[0], has_hosts, is_dated && is_first, lang));
+        is_first &= !is_dated;
+        let runs = section.chunk_by(|line, next| continues(line, next));
+        for (run, line) in runs.flat_map(|run| run.iter().map(move |line| (run, line))) {
+            // Lines that may be one wrapped line are cited once, at their end.
+            let cited = match run {
+                [only] => citation(only),
+                [first, .., last] if last.rank == line.rank => {
+                    format!("{}-{}", citation(first), last.evidence.line)
+                }
+                _ => String::new(),
+            };
+            let margin = margin(line, line.rank != run[0].rank);
+            let one_row =
+                (!ranks[&line.rank]).then(|| COLUMNS.saturating_sub(margin.len() + 2 + columns(&cited)));
+            row(&mut out, &margin, &text(line, has_hosts, one_row, lang), &cited);
+            let indent = " ".repeat(margin.len() + 2);
+            if let Some(reason) =
+                line.annotation.reason.as_ref().filter(|_| explained.iter().any(|it| it.rank == line.rank))
+            {
+                let other =
+                    String::from_iter(reason.other_meaning.iter().map(|other| format!(", or {other}")));
+                let (meaning, check) = (
+                    format!("= {}: {}{other}.", reason.name, reason.meaning),
+                    format!("Check: {}", reason.check),
+                );
+                paragraph(&mut out, &indent, indent.len() + 2, &meaning);
+                // A command stays in one row, so that it can be copied.
+                match columns(out.lines().next_back().unwrap_or_default()) + 1 + check.len() <= COLUMNS {
+                    true => out.insert_str(out.len() - 1, &format!(" {check}")),
+                    false => out += &format!("{indent}  {check}\n"),
+                }
+            }
+            if let Some(because) = line.because.as_ref().filter(|_| has_mechanisms) {
+                paragraph(
+                    &mut out,
+                    &indent,
+                    indent.len() + 2,
+                    &format!("{} {because}", lang.pick("because", "因为")),
+                );
+            }
+        }
+    }
+    out
+}
+
+/// Returns a value that is equal for lines under one heading: their day and zone, or else their file.
+fn section(line: &Quote) -> (Option<&str>, Option<&str>) {
+    match &line.at {
+        Some(at) => (at.get(..10), at.get(19..)),
+        None => (None, Some(&line.evidence.file)),
+    }
+}
+
+/// Returns true if a line is the rest of the one before it. Without timestamps, each line may be.
+fn continues(line: &Quote, next: &Quote) -> bool {
+    let is_next = line.evidence.file == next.evidence.file && line.evidence.line + 1 == next.evidence.line;
+    is_next
+        && line.title.is_none()
+        && next.title.is_none()
+        && (next.is_continuation || next.at.is_none() && next.uptime_seconds.is_none())
+}
+
+fn heading(report: &Report, line: &Quote, has_hosts: bool, names_moment: bool, lang: Lang) -> String {
+    let (Some(day), Some(zone)) = section(line) else {
+        return format!("{} ({})", line.evidence.file, lang.pick("no clock", "无时间"));
+    };
+    let host = report.hosts.iter().find(|host| host.name == line.host && !has_hosts);
+    let mut text =
+        format!("{}{day} (UTC{zone}", String::from_iter(host.map(|host| format!("{}, ", host.name))));
+    if let Some(since) = host.and_then(|host| host.up_since.as_ref()).filter(|_| names_moment) {
+        text += &format!("; {} {}", lang.pick("up since", "启动于"), since.get(..10).unwrap_or(since));
+    }
+    text += ")";
+    if let Some(moment) = report.summary.moment.as_ref().filter(|_| names_moment) {
+        let why = if report.summary.is_moment_given {
+            ""
+        } else {
+            lang.pick(", the worst moment in the logs", "，日志中最严重的时刻")
+        };
+        text += &format!("{}{}{why}", lang.pick(": new around ", "：新出现于 "), time_of_day(moment));
+    }
+    text
+}
+
+fn margin(line: &Quote, is_continuation: bool) -> String {
+    let time = line
+        .at
+        .as_deref()
+        .map(|at| time_of_day(at).to_owned())
+        .or(line.uptime_seconds.map(|up| format!("[{up}]")));
+    match time {
+        Some(_) if is_continuation => " ".repeat(TIME_COLUMNS),
+        Some(time) => format!("  {time:<width$} ", width = TIME_COLUMNS - 3),
+        None => "  ".to_owned(),
+    }
+}
+
+/// Returns a line's title, speaker and message, with its count, its other hosts and the names of its addresses.
+/// With `one_row`, the message is cut so that the text has at most that many columns.
+fn text(line: &Quote, has_hosts: bool, one_row: Option<usize>, lang: Lang) -> String {
+    let mut notes = Vec::from_iter(line.names.values().map(|name| format!("= {name}")));
+    notes.extend(
+        line.logged_at.iter().map(|at| format!("{} {}", lang.pick("logged at", "记录于"), time_of_day(at))),
+    );
+    notes.extend((line.count > 1).then(|| format!("x{}", line.count)));
+    if !line.also_on.is_empty() {
+        let more =
+            if line.also_on.len() > 3 { format!(" +{}", line.also_on.len() - 3) } else { String::new() };
+        notes.push(format!(
+            "{} {}{more}",
+            lang.pick("also", "另有"),
+            line.also_on[..line.also_on.len().min(3)].join(", ")
+        ));
+    }
+    let notes = if notes.is_empty() { String::new() } else { format!(" ({})", notes.join("; ")) };
+    let host = if has_hosts { format!("{} ", line.host) } else { String::new() };
+    let message = |limit| truncate(line.message.trim(), limit);
+    let limit = MESSAGE_COLUMNS * if line.rank == 1 { 2 } else { 1 };
+    let Some(title) = &line.title else {
+        let speaker = if line.speaker.is_empty() { String::new() } else { format!("{}: ", line.speaker) };
+        return format!("{host}{speaker}{}{notes}", message(limit));
+    };
+    let title = title.to_string();
+    let title = format!("{}{title}{notes}", if title.starts_with(&host) { "" } else { &host });
+    match one_row.map_or(limit, |row| row.saturating_sub(columns(&title) + ": \"\"".len())) {
+        limit if limit >= MIN_QUOTE_COLUMNS && is_quoted(line) => {
+            // A message usually ends with its point, and the title stands for its start.
+            let quote =
+                if one_row.is_some() { truncate_start(line.message.trim(), limit) } else { message(limit) };
+            format!("{title}: \"{quote}\"")
+        }
+        _ => title,
+    }
+}
+
+/// Writes a text after its margin, with the citation at the right edge of its last row. A text that fits one row keeps
+/// its spaces, because it may be a row of a table.
+fn row(out: &mut String, margin: &str, text: &str, citation: &str) {
+    if margin.len() + columns(text) + 2 + columns(citation) <= COLUMNS {
+        *out += &format!("{margin}{text}\n");
+    } else {
+        paragraph(out, margin, margin.len() + 2, text);
+    }
+    if citation.is_empty() {
+        return;
+    }
+    let used = columns(out.lines().next_back().unwrap_or_default());
+    let used = if used + 2 + columns(citation) <= COLUMNS { out.pop().map_or(0, |_| used) } else { 0 };
+    *out += &format!("{}{citation}\n", " ".repeat(COLUMNS.saturating_sub(used + columns(citation))));
+}

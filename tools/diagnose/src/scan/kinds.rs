@@ -1,0 +1,190 @@
+//! Counts every line of a file towards its kind: the lines of one host and program that have the same shape.
+//!
+//! A kind keeps a few lines as samples. Memory is bounded by the number of kinds, not by the number of lines.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use holdfast_evidence::civil::MICROS;
+use holdfast_evidence::place::Place;
+use holdfast_evidence::text::printable;
+
+use super::shape::{error_hash, shape_hash};
+use super::{Line, LogTime, MAX_TEXT, hash};
+use crate::rules::Severity;
+
+/// A file with at most this many lines is an excerpt. All its lines are kept.
+pub const EXCERPT_LINES: u64 = 200;
+/// A pause of this length separates two occasions on which a kind occurs.
+pub const OCCASION_GAP: i64 = 300 * MICROS;
+/// The time that one line stands for in a file without timestamps.
+const LINE_TIME: i64 = 10 * MICROS;
+/// Maximum number of kinds per file. A boot alone has about 1,000.
+const MAX_KINDS: usize = 8192;
+/// Maximum number of samples of a kind, outside an excerpt.
+const MAX_SAMPLES: usize = 6;
+/// The same for a kind of error. An operator may ask about any of its recent occasions.
+const MAX_ERROR_SAMPLES: usize = 16;
+/// Maximum number of samples from a kind's first occasion. They differ in their numbers.
+const MAX_VARIANTS: usize = 3;
+
+/// A line as the scanner has parsed it.
+pub(super) struct Parsed<'a> {
+    pub text: &'a [u8],
+    pub program: &'a [u8],
+    /// Offset of the message in `text`.
+    pub message_from: usize,
+    pub number: u64,
+    pub offset: u64,
+    /// False if the line has no timestamp of its own.
+    pub is_stamped: bool,
+}
+
+/// The lines of one host and program that have the same shape and severity.
+#[derive(Debug, Clone)]
+pub struct Kind {
+    /// Hash of program, shape and severity. It is the same in all files and on all hosts.
+    pub shape: u64,
+    /// The host name in the lines, or empty if they have none.
+    pub host: String,
+    /// The program's name, or empty if the lines have none.
+    pub program: String,
+    /// The severity of its rule, or else that of its worst keyword.
+    pub severity: Severity,
+    pub count: u64,
+    /// Number of runs of lines that [`OCCASION_GAP`] separates.
+    pub occasions: u64,
+    /// The time and number of the last line.
+    pub last: (LogTime, u64),
+    /// Lines in file order, beginning with the first. Never empty.
+    pub samples: Vec<Sample>,
+    /// True if the last line counts towards the last sample.
+    is_sampled: bool,
+}
+
+/// A line that stands for itself and for the lines of its kind that follow it on the same occasion.
+#[derive(Debug, Clone)]
+pub struct Sample {
+    pub line: Line,
+    message_from: usize,
+    /// True if the line has no timestamp, and follows one that has.
+    pub is_continuation: bool,
+    pub count: u64,
+    /// The time and number of the last line that it stands for.
+    pub last: (LogTime, u64),
+}
+
+impl Sample {
+    /// Returns the line without its timestamp, host and program.
+    pub fn message(&self) -> &str {
+        self.line.text.get(self.message_from..).unwrap_or(&self.line.text)
+    }
+}
+
+/// Returns a position in microseconds that orders and spaces the lines of one file, also if it has no timestamps.
+pub fn position((at, number): (LogTime, u64)) -> i64 {
+    if at == LogTime::None { number as i64 * LINE_TIME } else { at.micros() }
+}
+
+/// The kinds of the file that is being scanned.
+#[derive(Default)]
+pub(super) struct Kinds {
+    by_key: HashMap<u64, Kind>,
+    /// Number of kinds that were dropped to make room.
+    forgotten: u64,
+}
+
+impl Kinds {
+    pub fn count(
+        &mut self,
+        path: &Arc<str>,
+        host: &str,
+        now: LogTime,
+        line: &Parsed<'_>,
+        severity: Severity,
+    ) {
+        let message = &line.text[line.message_from.min(line.text.len())..];
+        let words = if severity >= Severity::Error { error_hash(message) } else { shape_hash(message) };
+        let shape = words ^ hash(line.program).rotate_left(17) ^ severity as u64;
+        let (key, here) = (shape ^ hash(host.as_bytes()), (now, line.number));
+        let sample = || {
+            let place = Place { file: Arc::clone(path), line: line.number, offset: line.offset };
+            Sample {
+                line: Line { place, at: now, text: printable(line.text, MAX_TEXT) },
+                message_from: printable(&line.text[..line.text.len() - message.len()], MAX_TEXT).len(),
+                is_continuation: !line.is_stamped && now != LogTime::None,
+                count: 1,
+                last: here,
+            }
+        };
+        if let Some(kind) = self.by_key.get_mut(&key) {
+            return kind.add(here, line.is_stamped, sample);
+        }
+        if self.by_key.len() >= MAX_KINDS {
+            self.forget();
+        }
+        let (host, program, samples) = (host.to_owned(), printable(line.program, 64), vec![sample()]);
+        let kind = Kind {
+            shape,
+            host,
+            program,
+            severity,
+            count: 1,
+            occasions: 1,
+            last: here,
+            samples,
+            is_sampled: true,
+        };
+        self.by_key.insert(key, kind);
+    }
+
+    /// Drops a quarter of the kinds. The oldest of the rare and harmless ones go first.
+    fn forget(&mut self) {
+        let worth = |kind: &Kind| (kind.occasions > 1, kind.severity, kind.last.1);
+        let mut order = Vec::from_iter(self.by_key.iter().map(|(key, kind)| (worth(kind), *key)));
+        order.sort_unstable();
+        for (_, key) in &order[..MAX_KINDS / 4] {
+            self.by_key.remove(key);
+            self.forgotten += 1;
+        }
+    }
+
+    /// Returns the kinds in the order of their first lines, and the number of those that were dropped.
+    pub fn finish(self) -> (Vec<Kind>, u64) {
+        let mut kinds = Vec::from_iter(self.by_key.into_values());
+        kinds.sort_by_key(|kind| (kind.samples[0].line.place.offset, kind.shape));
+        (kinds, self.forgotten)
+    }
+}
+
+impl Kind {
+    fn add(&mut self, here: (LogTime, u64), is_stamped: bool, sample: impl FnOnce() -> Sample) {
+        let is_new_occasion = (position(here) - position(self.last)).abs() > OCCASION_GAP
+            || !is_stamped && (here.1 - self.last.1) as i64 * LINE_TIME > OCCASION_GAP;
+        (self.count, self.occasions, self.last) =
+            (self.count + 1, self.occasions + u64::from(is_new_occasion), here);
+        let in_excerpt = here.1 <= EXCERPT_LINES;
+        if is_new_occasion {
+            let most = if self.severity >= Severity::Error { MAX_ERROR_SAMPLES } else { MAX_SAMPLES };
+            // A complaint keeps its first occasion, its largest and its latest ones.
+            while !in_excerpt && self.severity > Severity::Info && self.samples.len() >= most {
+                let is_largest = self.samples[2..].iter().all(|later| later.count < self.samples[1].count);
+                self.samples.remove(1 + usize::from(is_largest));
+            }
+            self.is_sampled = in_excerpt || self.samples.len() < most;
+            return self.samples.extend(self.is_sampled.then(sample));
+        }
+        if in_excerpt || self.count <= MAX_VARIANTS as u64 {
+            let sample = sample();
+            let mut recent = self.samples.iter_mut().rev().take(MAX_SAMPLES);
+            let is_near = |known: &Sample| (position(here) - position(known.last)).abs() <= OCCASION_GAP;
+            return match recent.find(|known| known.message() == sample.message() && is_near(known)) {
+                Some(known) => (known.count, known.last) = (known.count + 1, here),
+                None => self.samples.push(sample),
+            };
+        }
+        if let Some(last) = self.samples.last_mut().filter(|_| self.is_sampled) {
+            (last.count, last.last) = (last.count + 1, here);
+        }
+    }
+}

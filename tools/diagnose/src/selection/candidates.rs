@@ -1,0 +1,410 @@
+//! Weighs each line that may be quoted. The weight is its novelty times the severity of its words.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_evidence::civil::MICROS;
+use holdfast_evidence::{FileKind, parse_line};
+
+use super::novelty::{Baseline, Extent, is_burst, join};
+use super::{AFTER, BEFORE, Input};
+use crate::facts::{Fact, Proof};
+use crate::rules::{FactRole, Severity};
+use crate::scan::{EXCERPT_LINES, FileReport, Kind, LogTime, OCCASION_GAP, Sample, is_state_dump};
+
+/// Maximum number of short files without timestamps that count as chosen by a person.
+const MAX_CHOSEN_FILES: usize = 8;
+/// Time after the kernel's start in which a host logs its boot.
+const BOOT_TIME: i64 = 150 * MICROS;
+/// Maximum time from the first line of a shutdown to the next boot.
+const SHUTDOWN_TIME: i64 = 900 * MICROS;
+/// In a file without timestamps, a boot or shutdown lasts while rare lines follow each other at this distance.
+const BOOT_LINE_GAP: i64 = OCCASION_GAP;
+/// Maximum distance from the first line of a shutdown to the next boot in such a file. It stands for 1,000 lines.
+const SHUTDOWN_LINES: i64 = 10_000 * MICROS;
+/// Novelty of a burst of a usual complaint.
+const BURST_NOVELTY: f64 = 0.8;
+/// Novelty of a usual error at the time that the operator asks about.
+const ASKED_NOVELTY: f64 = 0.1;
+/// An error with more occasions is near any time by chance.
+const MAX_ASKED_OCCASIONS: u64 = 32;
+/// A host with more files was gathered as a whole. Its logs without timestamps, such as those of installers, may be of
+/// any age, and count only with `UNDATED_SHARE`.
+const MAX_PICKED_FILES: usize = 12;
+const UNDATED_SHARE: f64 = 0.1;
+/// Maximum time from a program's last error to the line that says that it has stopped.
+const LAST_WORDS: i64 = 2 * MICROS;
+/// Novelty of a rule's failure that occurs throughout the log. It may be all that is wrong.
+const FAILURE_NOVELTY: f64 = 0.35;
+
+/// A scale on which positions, in microseconds, can be compared.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Axis {
+    /// UTC, for all hosts.
+    Clock,
+    /// The uptime in one boot of one file.
+    Uptime(usize, u32),
+    /// The line numbers of one file.
+    Lines(usize),
+}
+
+/// A line that may be quoted.
+#[derive(Debug, Clone)]
+pub struct Candidate<'a> {
+    pub file: usize,
+    pub host: String,
+    pub axis: Axis,
+    /// The positions of the first and the last line that it stands for.
+    pub from: i64,
+    pub to: i64,
+    pub count: u64,
+    pub speaker: String,
+    pub message: &'a str,
+    pub severity: Severity,
+    pub source: Source<'a>,
+    /// 0 for a line that occurs throughout the log.
+    pub weight: f64,
+    /// True for a line of a short file without timestamps, which a person has put beside the logs.
+    pub is_chosen: bool,
+    /// True if its time is only known from its uptime.
+    pub has_only_uptime: bool,
+}
+
+/// The origin of a candidate.
+#[derive(Debug, Clone, Copy)]
+pub enum Source<'a> {
+    Line(&'a Kind, &'a Sample),
+    Fact(&'a Fact),
+}
+
+impl<'a> Candidate<'a> {
+    pub fn fact(&self) -> Option<&'a Fact> {
+        if let Source::Fact(fact) = self.source { Some(fact) } else { None }
+    }
+
+    pub fn proof(&self) -> Proof {
+        match self.source {
+            Source::Line(_, sample) => Proof::from(&sample.line),
+            Source::Fact(fact) => fact.evidence[0].clone(),
+        }
+    }
+
+    pub fn line(&self) -> u64 {
+        match self.source {
+            Source::Line(_, sample) => sample.line.place.line,
+            Source::Fact(fact) => fact.evidence[0].line,
+        }
+    }
+
+    /// Returns a value that is equal for candidates of the same kind or rule.
+    pub fn likeness(&self) -> (u64, &'a str) {
+        match self.source {
+            Source::Line(kind, _) => (kind.shape, ""),
+            Source::Fact(fact) => (0, &fact.rule),
+        }
+    }
+}
+
+/// Returns the candidates in the requested window, sorted by axis and position.
+pub fn weigh(input: Input<'_>) -> Vec<Candidate<'_>> {
+    let (baseline, is_excerpt) = (Baseline::new(input), input.is_excerpt());
+    let gathered = gathered_roots(input.files);
+    let chosen = chosen_files(input.files, &gathered);
+    let of_file = |file| of_file(input, &baseline, file, chosen.contains(&file), is_excerpt);
+    let mut lines = Vec::from_iter((0..input.files.len()).flat_map(of_file));
+    for line in lines.iter_mut().filter(|line| !line.is_chosen && matches!(line.axis, Axis::Lines(_))) {
+        line.weight *= if gathered.contains(&*input.files[line.file].root) { UNDATED_SHARE } else { 1.0 };
+    }
+    let facts = of_facts(input, &lines, &baseline, &chosen);
+    let titled = BTreeSet::from_iter(facts.iter().map(|fact| (fact.file, fact.line())));
+    lines.retain(|line| !titled.contains(&(line.file, line.line())));
+    lines.extend(facts);
+    lines.sort_by_key(|candidate| (candidate.axis, candidate.from, candidate.file, candidate.line()));
+    if !is_excerpt {
+        fold_boots(input, &mut lines);
+    }
+    lines.retain(|candidate| {
+        let period = Some((candidate.from, candidate.to)).filter(|_| candidate.axis == Axis::Clock);
+        input.window.overlaps(&candidate.host, period.map(|it| it.0), period.map(|it| it.1))
+    });
+    lines
+}
+
+/// Returns the candidates among the lines of a file.
+fn of_file<'a>(
+    input: Input<'a>,
+    baseline: &Baseline,
+    file: usize,
+    is_chosen: bool,
+    is_excerpt: bool,
+) -> Vec<Candidate<'a>> {
+    let (report, mut lines) = (&input.files[file], Vec::new());
+    for kind in &report.kinds {
+        let host = input.settled.host_of(input.files, file, &kind.host);
+        let novelty =
+            |axis| if is_excerpt || is_chosen { 1.0 } else { baseline.novelty_of_kind(file, axis, kind) };
+        let (last_axis, last) = input.locate(file, &host, kind.last);
+        let is_routine = novelty(last_axis) == 0.0;
+        // A plain line tells nothing if it is routine, or if its file has no history and nobody chose it.
+        if kind.severity == Severity::Info
+            && (is_routine || report.span.is_none() && is_static(report) && !is_chosen)
+        {
+            continue;
+        }
+        for (index, sample) in kind.samples.iter().enumerate() {
+            let line = Candidate { is_chosen, ..of_line(input, file, &host, kind, sample) };
+            if is_routine && index == 0 {
+                lines.push(Candidate { to: last, count: kind.count, weight: 0.0, ..line.clone() });
+            }
+            let is_asked = line.axis == Axis::Clock
+                && line.severity >= Severity::Error
+                && kind.occasions <= MAX_ASKED_OCCASIONS
+                && input.window.at.is_some_and(|at| (at - BEFORE..=at + AFTER).contains(&line.from));
+            let least = if is_burst(kind, sample) {
+                BURST_NOVELTY
+            } else if is_asked {
+                ASKED_NOVELTY
+            } else {
+                0.0
+            };
+            let own = if is_routine { 0.0 } else { novelty(line.axis) * if index == 0 { 1.0 } else { 0.7 } };
+            if !is_routine || least > 0.0 {
+                lines.push(Candidate { weight: line.weight * own.max(least), ..line });
+            }
+        }
+    }
+    lines
+}
+
+/// Returns the roots of the hosts whose files nobody has picked.
+fn gathered_roots(files: &[FileReport]) -> BTreeSet<&str> {
+    let mut counts = BTreeMap::<&str, usize>::new();
+    files.iter().for_each(|file| *counts.entry(&file.root).or_default() += 1);
+    let is_collected =
+        |file: &&FileReport| file.path.ends_with("COLLECT.txt") || file.path.contains("commands/");
+    let large = counts.into_iter().filter(|(_, count)| *count > MAX_PICKED_FILES).map(|(root, _)| root);
+    files.iter().filter(is_collected).map(|file| &*file.root).chain(large).collect()
+}
+
+/// Returns true for a file that describes a state, or is too short to have a history.
+fn is_static(file: &FileReport) -> bool {
+    file.lines <= EXCERPT_LINES || file.kind != FileKind::Log || is_state_dump(&file.path)
+}
+
+/// Returns the short files without timestamps, unless a program has gathered them.
+fn chosen_files(files: &[FileReport], gathered: &BTreeSet<&str>) -> BTreeSet<usize> {
+    let is_bookkeeping = |path: &str| {
+        ["etc/hostname", "etc/timezone", "etc/machine-id", ".md"].iter().any(|name| path.ends_with(name))
+    };
+    let is_note = |file: &FileReport| file.span.is_none() && is_static(file) && !file.kinds.is_empty();
+    let notes =
+        (0..files.len()).filter(|index| is_note(&files[*index]) && !is_bookkeeping(&files[*index].path));
+    let notes = notes.filter(|index| !gathered.contains(&*files[*index].root));
+    Some(BTreeSet::from_iter(notes)).filter(|notes| notes.len() <= MAX_CHOSEN_FILES).unwrap_or_default()
+}
+
+fn of_line<'a>(
+    input: Input<'a>,
+    file: usize,
+    host: &str,
+    kind: &'a Kind,
+    sample: &'a Sample,
+) -> Candidate<'a> {
+    let (axis, from) = input.locate(file, host, (sample.line.at, sample.line.place.line));
+    let (words, message) = (&input.book.rules.vocabulary, sample.message());
+    let mut weight = match kind.severity {
+        Severity::Info if words.is_lifecycle(message) => 0.15,
+        Severity::Info if message.trim_start().starts_with('#') => 0.3,
+        _ if words.reports_stop(message) => 8.0,
+        Severity::Info => 1.0,
+        _ if words.is_tolerated(message) || words.is_lifecycle(message) => 1.0,
+        Severity::Warning => 3.0,
+        Severity::Error => 5.0,
+        Severity::Critical => 6.0,
+    };
+    if input.book.annotator.reason(message).is_some() {
+        weight *= 1.15;
+    }
+    if words.names_subsystem(&kind.program) || words.names_subsystem(message) {
+        weight *= 1.8;
+    }
+    Candidate {
+        file,
+        host: host.to_owned(),
+        axis,
+        from,
+        to: Some(input.locate(file, host, sample.last))
+            .filter(|last| last.0 == axis)
+            .map_or(from, |last| last.1.max(from)),
+        count: sample.count,
+        speaker: kind.program.clone(),
+        message,
+        severity: kind.severity.max(if words.reports_stop(message) {
+            Severity::Error
+        } else {
+            Severity::Info
+        }),
+        source: Source::Line(kind, sample),
+        weight,
+        is_chosen: false,
+        has_only_uptime: matches!(sample.line.at, LogTime::Uptime(..)),
+    }
+}
+
+fn fact_weight(fact: &Fact) -> f64 {
+    let impact = if fact.role == FactRole::Impact { 4.0 } else { 0.0 };
+    match (fact.role, fact.severity) {
+        (FactRole::Context | FactRole::State, _) => 0.0,
+        (_, Severity::Info) => 2.0,
+        (_, Severity::Warning) => 7.0 + impact,
+        (_, Severity::Error) => 13.0 + impact,
+        (_, Severity::Critical) => 20.0 + impact,
+    }
+}
+
+/// Returns a candidate for each fact. A fact that is only context has no weight, and appears only in a chain.
+fn of_facts<'a>(
+    input: Input<'a>,
+    lines: &[Candidate<'a>],
+    baseline: &Baseline,
+    chosen: &BTreeSet<usize>,
+) -> Vec<Candidate<'a>> {
+    let files = BTreeMap::from_iter(input.files.iter().enumerate().map(|(index, file)| (&*file.path, index)));
+    let sampled = BTreeMap::from_iter(lines.iter().map(|line| ((line.file, line.line()), line)));
+    let mut logged = BTreeMap::new();
+    for (index, file) in input.files.iter().enumerate() {
+        logged.extend(
+            file.episodes.iter().map(|episode| ((index, episode.first.place.line), episode.first.at)),
+        );
+    }
+    let (mut out, mut rules) = (Vec::new(), BTreeMap::new());
+    for fact in input.facts {
+        let Some((proof, &file)) = fact.evidence.first().and_then(|it| Some((it, files.get(&*it.file)?)))
+        else {
+            continue;
+        };
+        let at = logged.get(&(file, proof.line)).copied().filter(|_| !fact.standing).unwrap_or(LogTime::None);
+        let (axis, from) =
+            fact.start.map_or_else(|| input.locate(file, "", (at, proof.line)), |start| (Axis::Clock, start));
+        // A computed fact may cite a description of bytes, and not the line's text.
+        let line = sampled.get(&(file, proof.line)).filter(|line| line.proof().text == proof.text);
+        let record = parse_line(proof.text.as_bytes());
+        let parsed = record.and_then(|record| proof.text.get(proof.text.len() - record.message.len()..));
+        let speaker = record.map(|record| String::from_utf8_lossy(record.program).into_owned());
+        let to = fact.end.unwrap_or(from);
+        join(&mut rules, (&fact.rule, &fact.host, axis), Extent { from, to, occasions: 1 });
+        out.push(Candidate {
+            file,
+            host: fact.host.clone(),
+            axis,
+            from,
+            to,
+            count: fact.count,
+            speaker: line.map(|line| line.speaker.clone()).or(speaker).unwrap_or_default(),
+            message: line.map(|line| line.message).or(parsed).unwrap_or(&proof.text),
+            severity: if fact.role == FactRole::Context { Severity::Info } else { fact.severity },
+            source: Source::Fact(fact),
+            weight: fact_weight(fact),
+            is_chosen: chosen.contains(&file) && axis != Axis::Clock,
+            has_only_uptime: matches!(at, LogTime::Uptime(..)),
+        });
+    }
+    let is_excerpt = input.is_excerpt();
+    for candidate in out.iter_mut().filter(|candidate| !candidate.is_chosen && !is_excerpt) {
+        let Some(fact) = candidate.fact() else { continue };
+        let novelty = baseline.novelty(
+            candidate.file,
+            candidate.axis,
+            rules[&(&fact.rule, &fact.host, candidate.axis)],
+        );
+        candidate.weight *= match fact.severity {
+            Severity::Critical => novelty.max(0.9),
+            Severity::Error => novelty.max(FAILURE_NOVELTY),
+            Severity::Warning | Severity::Info => novelty,
+        };
+    }
+    // A fact without weight leaves its line to the other candidates.
+    out.retain(|fact| {
+        fact.weight > 0.0 || sampled.get(&(fact.file, fact.line())).is_none_or(|line| line.weight <= 2.0)
+    });
+    out
+}
+
+/// Takes the weight from the lines of boots and shutdowns, which are rare and mean nothing.
+///
+/// A line keeps its weight if the logs have another boot, and the line is not in that one. A program that stops during
+/// the boot keeps its last errors.
+fn fold_boots(input: Input<'_>, candidates: &mut [Candidate<'_>]) {
+    let mut boots: BTreeMap<(Axis, String), BTreeSet<i64>> = BTreeMap::new();
+    let mut shutdowns = boots.clone();
+    for boot in input.boots {
+        boots.entry((Axis::Clock, boot.host.clone())).or_default().insert(boot.at);
+    }
+    for (file, report) in input.files.iter().enumerate() {
+        for episode in &report.episodes {
+            let host = input.settled.host_of(input.files, file, &episode.host);
+            let (axis, at) = input.locate(file, &host, (episode.first.at, episode.first.place.line));
+            let rule = &input.book.rules.rules[episode.rule];
+            if rule.boot && axis != Axis::Clock {
+                boots.entry((axis, host)).or_default().insert(at);
+            } else if rule.id == "admin.reboot" || rule.id == "boot.shutdown-mark" {
+                shutdowns.entry((axis, host)).or_default().insert(at);
+            }
+        }
+    }
+    for (key @ (axis, host), times) in &boots {
+        let own = candidates.iter_mut().filter(|it| it.axis == *axis && it.host == *host && !it.is_chosen);
+        let mut own = Vec::from_iter(own.filter(|it| it.weight > 0.0));
+        let period = |boot: &i64| {
+            let asked = |within: i64| {
+                *shutdowns.get(key).and_then(|all| all.range(boot - within..=*boot).next()).unwrap_or(boot)
+            };
+            let (from, to) = match axis {
+                Axis::Lines(_) => (asked(SHUTDOWN_LINES), end_of_run(&own, *boot)),
+                _ => (asked(SHUTDOWN_TIME) - 2 * MICROS, boot + BOOT_TIME),
+            };
+            (*boot, own.partition_point(|it| it.from < from)..own.partition_point(|it| it.from <= to))
+        };
+        let (periods, mut boots_with) =
+            (Vec::from_iter(times.iter().map(period)), BTreeMap::<_, BTreeSet<i64>>::new());
+        for (boot, lines) in &periods {
+            own[lines.clone()]
+                .iter()
+                .for_each(|it| _ = boots_with.entry(it.likeness()).or_default().insert(*boot));
+        }
+        for (boot, lines) in periods {
+            let is_stop = |it: &&&mut Candidate<'_>| {
+                it.from >= boot && input.book.rules.vocabulary.reports_stop(it.message)
+            };
+            let stops = BTreeSet::from_iter(own[lines.clone()].iter().filter(is_stop).map(|it| it.from));
+            for it in &mut own[lines] {
+                let is_fatal = it.severity >= Severity::Error
+                    && stops.range(it.from..=it.from + LAST_WORDS).next().is_some();
+                let is_usual = boots_with[&it.likeness()].len() > 1;
+                it.weight *= match it.source {
+                    Source::Fact(fact) if fact.severity != Severity::Warning => 1.0,
+                    _ if is_fatal => {
+                        if is_usual {
+                            0.3
+                        } else {
+                            1.0
+                        }
+                    }
+                    Source::Line(kind, _)
+                        if is_usual || kind.occasions > 1 && it.severity < Severity::Error =>
+                    {
+                        0.0
+                    }
+                    _ if times.len() > 1 && it.from >= boot => 1.0,
+                    _ if it.severity == Severity::Info => 0.0,
+                    _ => 0.15,
+                };
+            }
+        }
+    }
+}
+
+/// Returns the last position of the candidates that follow each other closely from `start` on.
+fn end_of_run(sorted: &[&mut Candidate<'_>], start: i64) -> i64 {
+    let later = sorted[sorted.partition_point(|it| it.from < start)..].iter().map(|it| it.from);
+    later.fold(start, |end, next| if next - end <= BOOT_LINE_GAP { next } else { end })
+}

@@ -1,0 +1,234 @@
+//! Ranks the lines of the chosen moment, and turns them into the report's quotes.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_evidence::civil::MICROS;
+
+use super::Selection;
+use super::candidates::{Axis, Candidate, Source};
+use super::moments::Moment;
+use crate::causes::{Cause, Edge, path_to_worst};
+use crate::facts::Fact;
+use crate::model::{OtherMoment, Quote};
+use crate::rules::{FactRole, Severity};
+use crate::words::Localised;
+
+/// Maximum number of quoted lines in a report, and of errors that occur throughout the log.
+const MAX_QUOTES: usize = 80;
+const MAX_RECURRING: usize = 10;
+/// A line is left out if its priority is below this share of the best line's.
+const MIN_SHARE: f64 = 0.07;
+/// Number of lines around the heaviest line that count as its neighbours.
+const NEIGHBOURS: u64 = 4;
+/// Maximum number of addresses whose host names are kept.
+const MAX_NAMES: usize = 256;
+
+/// The lines that a report quotes.
+pub struct Quotes {
+    /// The time of the chosen moment in UTC microseconds. `None` if all lines count as one moment, or have no clock.
+    pub at: Option<i64>,
+    pub lines: Vec<Quote>,
+    /// True if the lines matter for certain: an operator has chosen them or their time, or one reports a stop.
+    pub is_incident: bool,
+    pub other_moments: Vec<OtherMoment>,
+    pub recurring: Vec<Quote>,
+    /// Host names by address, from lines that have both.
+    pub names: BTreeMap<String, String>,
+}
+
+impl Selection<'_> {
+    /// Returns the quotes. The indices in `causes` refer to `facts`.
+    pub fn quotes(&self, causes: &[Cause], facts: &[Fact]) -> Quotes {
+        let names = self.names();
+        let steps = steps(causes, facts);
+        let by_fact =
+            self.candidates.iter().enumerate().filter_map(|(index, it)| Some((&it.fact()?.id, index)));
+        let by_fact = BTreeMap::from_iter(by_fact);
+        let chain = steps.iter().filter_map(|(fact, edge)| Some((*by_fact.get(&facts[*fact].id)?, *edge)));
+        let (mut lines, mut quoted) = (Vec::<Quote>::new(), Vec::<usize>::new());
+        let mut ranked = self.ranked();
+        // The other facts of the moment complete the story of a cause.
+        ranked.sort_by_key(|index| causes.is_empty() || self.candidates[*index].fact().is_none());
+        for (index, edge) in chain.chain(ranked.into_iter().map(|index| (index, None))) {
+            let candidate = &self.candidates[index];
+            if let Some(known) =
+                quoted.iter().position(|known| says_the_same(&self.candidates[*known], candidate))
+            {
+                let quote = &mut lines[known];
+                if quote.host != candidate.host && !quote.also_on.contains(&candidate.host) {
+                    quote.also_on.push(candidate.host.clone());
+                }
+            } else if lines.len() < MAX_QUOTES {
+                let mechanism =
+                    |edge: &Edge| Localised::new(&edge.rule(&self.input.book.knowledge).mechanism, &[]);
+                lines.push(Quote {
+                    rank: lines.len() + 1,
+                    because: edge.map(mechanism),
+                    ..self.quote(candidate, &names)
+                });
+                quoted.push(index);
+            }
+        }
+        let words = &self.input.book.rules.vocabulary;
+        let is_stop = |it: &Candidate<'_>| {
+            it.fact().is_some() && it.severity >= Severity::Error || words.reports_stop(it.message)
+        };
+        let is_incident = self.input.window.at.is_some()
+            || self.input.is_excerpt()
+            || quoted.iter().map(|index| &self.candidates[*index]).any(|it| it.is_chosen || is_stop(it));
+        let mut order = Vec::from_iter(quoted.into_iter().map(|index| &self.candidates[index]).zip(lines));
+        // Lines with a clock come in the order of time, and the others by file. The more important part comes first.
+        let part = |it: &Candidate<'_>| (it.axis != Axis::Clock).then_some(it.file);
+        let mut parts = BTreeMap::new();
+        order.iter().for_each(|(candidate, quote)| _ = parts.entry(part(candidate)).or_insert(quote.rank));
+        order.sort_by_key(|(it, quote)| (parts[&part(it)], quote.micros, it.file, it.line()));
+        let other = |moment: &Moment| {
+            let mut seen = BTreeSet::new();
+            let kinds = moment
+                .members
+                .iter()
+                .map(|index| &self.candidates[*index])
+                .filter(|it| seen.insert(it.likeness()));
+            let kinds = kinds.filter(|it| it.weight >= moment.peak(&self.candidates).weight / 3.0);
+            OtherMoment { lines: kinds.take(3).map(|candidate| self.quote(candidate, &names)).collect() }
+        };
+        Quotes {
+            at: self.choice.at,
+            is_incident,
+            lines: order.into_iter().map(|(_, quote)| quote).collect(),
+            other_moments: self.choice.others.iter().map(other).collect(),
+            recurring: self.recurring().into_iter().map(|candidate| self.quote(candidate, &names)).collect(),
+            names,
+        }
+    }
+
+    /// Returns the candidates of all parts, the most important first. Each part gets a share that follows its score.
+    fn ranked(&self) -> Vec<usize> {
+        let mut all = Vec::new();
+        for part in &self.choice.parts {
+            let mut lines =
+                Vec::from_iter(part.iter().flat_map(|moment| self.priorities(moment, part[0].score)));
+            lines.sort_by(|a, b| b.1.total_cmp(&a.1));
+            let floor = lines[0].1 * MIN_SHARE;
+            lines.retain(|(index, priority)| *priority >= floor || self.candidates[*index].is_chosen);
+            all.extend(
+                lines.into_iter().zip(0..).map(|((index, _), rank)| (index, f64::from(rank) / part[0].score)),
+            );
+        }
+        all.sort_by(|a, b| a.1.total_cmp(&b.1));
+        all.into_iter().map(|(index, _)| index).collect()
+    }
+
+    /// A plain line often explains the complaint beside it, so neighbours of the heaviest line gain priority.
+    fn priorities(&self, moment: &Moment, best_score: f64) -> Vec<(usize, f64)> {
+        let (peak, mut seen) = (moment.peak(&self.candidates), BTreeMap::new());
+        let priority = |index: &usize| {
+            let it = &self.candidates[*index];
+            let is_beside = it.file == peak.file && it.line().abs_diff(peak.line()) <= NEIGHBOURS;
+            let is_same_speaker = it.speaker == peak.speaker && it.file == peak.file;
+            let share = 0.04 + if is_beside { 0.12 } else { 0.0 } + if is_same_speaker { 0.06 } else { 0.0 };
+            let repeats = seen.entry(it.likeness()).and_modify(|n| *n += 1.0).or_insert(1.0);
+            (
+                *index,
+                (it.weight + share * peak.weight * it.weight.min(1.0)) * moment.score / best_score / *repeats,
+            )
+        };
+        moment.members.iter().map(priority).collect()
+    }
+
+    /// Returns the errors that occur throughout the log, the most frequent first.
+    fn recurring(&self) -> Vec<&Candidate<'_>> {
+        let mut all = Vec::from_iter(
+            self.candidates.iter().filter(|it| it.weight == 0.0 && it.severity >= Severity::Error),
+        );
+        all.retain(|candidate| candidate.fact().is_none());
+        all.sort_by_key(|candidate| Reverse((candidate.count, candidate.severity)));
+        let mut seen = BTreeSet::new();
+        all.into_iter().filter(|candidate| seen.insert(candidate.likeness())).take(MAX_RECURRING).collect()
+    }
+
+    /// Returns the host names of addresses. An address with two names has none.
+    fn names(&self) -> BTreeMap<String, String> {
+        let mut names = BTreeMap::new();
+        let samples = self.input.files.iter().flat_map(|file| &file.kinds).flat_map(|kind| &kind.samples);
+        for (address, name) in
+            samples.filter_map(|sample| self.input.book.annotator.address_and_name(sample.message()))
+        {
+            let known = names.entry(address).or_insert(Some(name));
+            *known = known.filter(|known| *known == name);
+        }
+        let unique = names.into_iter().filter(|(address, _)| !address.starts_with("127."));
+        unique
+            .filter_map(|(address, name)| Some((address.to_owned(), name?.to_owned())))
+            .take(MAX_NAMES)
+            .collect()
+    }
+
+    fn quote(&self, candidate: &Candidate<'_>, names: &BTreeMap<String, String>) -> Quote {
+        let annotation = self.input.book.annotator.annotate(candidate.message);
+        let time = |micros: i64| self.input.window.format(self.input.settled, &candidate.host, micros);
+        let logged = (candidate.axis == Axis::Clock).then_some(candidate.from);
+        let lasted = annotation.lasted_seconds.map(|seconds| (seconds * MICROS as f64) as i64);
+        let micros = logged.map(|logged| logged - lasted.unwrap_or(0));
+        let known =
+            annotation.objects.iter().filter_map(|object| Some((object.clone(), names.get(object)?.clone())));
+        Quote {
+            rank: 0,
+            host: candidate.host.clone(),
+            also_on: Vec::new(),
+            at: micros.map(time),
+            micros,
+            logged_at: logged.filter(|_| lasted.is_some()).map(time),
+            last_at: logged.filter(|_| candidate.count > 1).map(|_| time(candidate.to)),
+            uptime_seconds: matches!(candidate.axis, Axis::Uptime(..)).then_some(candidate.from / MICROS),
+            count: candidate.count,
+            speaker: candidate.speaker.clone(),
+            message: candidate.message.trim_end().to_owned(),
+            is_continuation: matches!(candidate.source, Source::Line(_, sample) if sample.is_continuation),
+            severity: candidate.severity,
+            fact: candidate.fact().map(|fact| fact.id.clone()),
+            title: candidate.fact().map(|fact| Localised::both(fact.title.clone(), fact.title_zh.clone())),
+            because: None,
+            names: known.filter(|(_, name)| !candidate.message.contains(name)).collect(),
+            annotation,
+            evidence: candidate.proof(),
+        }
+    }
+}
+
+/// Returns true if a second candidate adds nothing to the first, except perhaps another host.
+fn says_the_same(first: &Candidate<'_>, second: &Candidate<'_>) -> bool {
+    match (first.source, second.source) {
+        (Source::Fact(a), Source::Fact(b)) => a.rule == b.rule && (a.title == b.title || a.host != b.host),
+        // A rule's title and count stand for all lines of its episode.
+        (Source::Fact(fact), Source::Line(..)) => {
+            first.message == second.message
+                || fact.evidence.iter().take(2).any(|proof| *proof == second.proof())
+        }
+        (Source::Line(..), Source::Fact(_)) => false,
+        (Source::Line(..), Source::Line(..)) => first.message == second.message,
+    }
+}
+
+/// Returns the facts that tell the story of the causes, the most important first, each with the edge that leads to it.
+fn steps<'c>(causes: &'c [Cause], facts: &[Fact]) -> Vec<(usize, Option<&'c Edge>)> {
+    let mut out = Vec::new();
+    let own = causes.iter().filter(|cause| cause.consequence_of.is_none());
+    let (break_ins, failures): (Vec<&Cause>, Vec<&Cause>) = own.partition(|cause| cause.is_break_in);
+    let main = causes.iter().find(|cause| !cause.explains.is_empty()).or(failures.first().copied());
+    out.extend(main.into_iter().flat_map(|cause| path_to_worst(cause, facts)));
+    for cause in break_ins.into_iter().chain(main) {
+        let mut titles = BTreeSet::new();
+        let roots = cause.roots.iter().filter(|root| titles.insert(&facts[**root].title));
+        out.extend(roots.take(4).map(|root| (*root, None)));
+    }
+    let mut rules = BTreeSet::from_iter(out.iter().map(|(fact, _)| &facts[*fact].rule));
+    let effects = main
+        .into_iter()
+        .flat_map(|cause| &cause.chain)
+        .filter(|edge| facts[edge.to].role != FactRole::Context);
+    out.extend(effects.filter(|edge| rules.insert(&facts[edge.to].rule)).map(|edge| (edge.to, Some(edge))));
+    out.extend(failures.iter().take(3).filter_map(|cause| Some((*cause.roots.first()?, None))));
+    out
+}
