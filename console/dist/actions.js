@@ -310,6 +310,7 @@ export const actions = {
                 act: async (values) => void (await callApi("POST", "/mutes", { code: alarm.code, subject: alarm.subject, ...withNumbers(values, "seconds") })),
             }),
         },
+        { label: "Diagnose", role: "admin", run: (alarm) => go(`/diagnosis?at=${alarm.since_ms}`), fits: (alarm) => alarm.since_ms != null },
     ],
     network: [
         {

@@ -5,6 +5,7 @@ import { Frame } from "./frame.js";
 import { Alarms } from "./pages/alarms.js";
 import { Backups } from "./pages/backups.js";
 import { Bin } from "./pages/bin.js";
+import { Diagnosis } from "./pages/diagnosis.js";
 import { Events } from "./pages/events.js";
 import { Host, Hosts } from "./pages/hosts.js";
 import { Overview } from "./pages/overview.js";
@@ -30,6 +31,8 @@ function Page() {
             return _jsx(Bin, {});
         case "alarms":
             return _jsx(Alarms, {});
+        case "diagnosis":
+            return _jsx(Diagnosis, {});
         case "tasks":
             return _jsx(Tasks, {});
         case "events":

@@ -4,6 +4,7 @@ import { Frame } from "./frame.js";
 import { Alarms } from "./pages/alarms.js";
 import { Backups } from "./pages/backups.js";
 import { Bin } from "./pages/bin.js";
+import { Diagnosis } from "./pages/diagnosis.js";
 import { Events } from "./pages/events.js";
 import { Host, Hosts } from "./pages/hosts.js";
 import { Overview } from "./pages/overview.js";
@@ -30,6 +31,8 @@ function Page() {
       return <Bin />;
     case "alarms":
       return <Alarms />;
+    case "diagnosis":
+      return <Diagnosis />;
     case "tasks":
       return <Tasks />;
     case "events":

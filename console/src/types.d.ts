@@ -132,6 +132,15 @@ export type DeclareLost = { accept_loss?: boolean; };
 /** The result of deleting a volume, a virtual machine, an image, a snapshot or an entry of the bin. */
 export type Deleted = { bin_entry?: number | null; held_by: (Holder)[]; };
 
+/** A cause that a rule has found. */
+export type DiagnosedCause = { confidence: string; is_break_in: boolean; title: string; };
+
+/** The diagnosis of the logs of all nodes that answer. */
+export type Diagnosis = { causes: (DiagnosedCause)[]; lines: (QuotedLine)[]; missing_evidence: (MissingFile)[]; other_moments: (OtherMoment)[]; recommendations: (Recommendation)[]; silent_nodes?: (string)[]; summary: DiagnosisSummary; };
+
+/** The verdict of a diagnosis. */
+export type DiagnosisSummary = { headline: string; lines: number; outcome?: string | null; verdict: string; };
+
 /** A request to disarm high availability, or to arm it again. */
 export type Disarm = { seconds: number; };
 
@@ -225,6 +234,12 @@ export type JoinRequest = { address: string; disks_to_wipe?: (string)[]; name: s
 /** A line of a chart. */
 export type Line = { name: string; points: (number | null)[]; };
 
+/** The place of a line. */
+export type LinePlace = { file: string; line: number; };
+
+/** A host's recent logs, with secrets redacted. */
+export type LogBundle = { base64: string; };
+
 /** A single-use login link to the web console. */
 export type LoginLink = { expires_ms: number; role: Role; url: string; };
 
@@ -242,6 +257,9 @@ export type MissingBridge = { node: number; reason: string; };
 
 /** Evidence that is not available. */
 export type MissingEvidence = { description: string; would_show: string; };
+
+/** A file that a diagnosis lacks. */
+export type MissingFile = { file: string; how: string; would_show: string; };
 
 /** A rule that temporarily suppresses notifications for matching alarms. */
 export type Mute = { actor: string; code?: Code | null; id: number; reason: string; subject?: Subject | null; until_ms: number; };
@@ -276,6 +294,9 @@ export type NodeState = "up" | "down" | "stopping" | "stopped";
 /** The type of an object in the cluster. */
 export type ObjectType = "cluster" | "node" | "disk" | "pool" | "volume" | "vm" | "image" | "network" | "task" | "path" | "alarm" | "finding";
 
+/** A moment that a diagnosis is not about. */
+export type OtherMoment = { lines: (QuotedLine)[]; };
+
 /** The address and identity of a node. */
 export type Peer = { address: string; key: string; };
 
@@ -291,8 +312,14 @@ export type Problem = { advice: string; code: Code; severity: Severity; since_ms
 /** The progress of a task. */
 export type Progress = { done_bytes: number; total_bytes: number; };
 
+/** A line of a log, unchanged. */
+export type QuotedLine = { also_on: (string)[]; count: number; evidence: LinePlace; host: string; message: string; micros?: number | null; rank: number; reason?: TableEntry | null; severity: string; speaker: string; title?: string | null; };
+
 /** The balance of a pool, and the next moves that improve it. */
 export type Rebalancing = { disks: (DiskFill)[]; excess: number; moves: (CopyMove)[]; pool: string; reason: string; state: BalanceState; };
+
+/** A recommended action. */
+export type Recommendation = { text: string; urgency: string; };
 
 /** A request to resize a volume. */
 export type ResizeVolume = { size: number; };
@@ -374,6 +401,9 @@ export type Subject = { id: string; type: ObjectType; };
 
 /** The kind of object that has snapshots or backups. */
 export type SubjectType = "volume" | "vm";
+
+/** The standard meaning of a code. */
+export type TableEntry = { check: string; meaning: string; name: string; other_meaning?: string | null; };
 
 /** A long-running operation. */
 export type Task = { actor?: string | null; description: string; ended_ms?: number | null; error?: string | null; id: number; node: number; progress?: Progress | null; result?: unknown; started_ms: number; state: TaskState; };

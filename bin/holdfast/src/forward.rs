@@ -2,10 +2,14 @@
 //! link their parsers. This process execs the program with the full command line, so the exit code passes through.
 
 use crate::failure::Failure;
+use holdfast_node::sibling_program;
 use std::io::ErrorKind;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::Command;
+use std::process::{Command, ExitCode};
+
+/// The exit code of these programs for a failure. 1 would pass for a verdict.
+pub const UNUSABLE: u8 = 2;
 
 /// Returns the program that implements a subcommand, unless this one does.
 pub fn program_of(subcommand: &str) -> Option<&'static str> {
@@ -16,16 +20,28 @@ pub fn program_of(subcommand: &str) -> Option<&'static str> {
     }
 }
 
-/// Replaces this process with the program `name`. Searches this binary's directory first, then `PATH`.
-/// Returns only on failure.
+/// Replaces this process with the program `name`. Returns only on failure.
 pub fn exec(name: &'static str) -> Failure {
-    let own = std::env::current_exe().unwrap_or_default();
-    let folder = own.parent().map(PathBuf::from).unwrap_or_default();
-    for program in [folder.join(name), PathBuf::from(name)] {
-        let source = Command::new(&program).arg0("holdfast").args(std::env::args_os().skip(1)).exec();
-        if source.kind() != ErrorKind::NotFound {
-            return Failure::ProgramFailed { program, source };
-        }
+    failure(name, command(name).exec())
+}
+
+/// Runs the program `name` with further arguments, and returns its exit code.
+pub fn run(name: &'static str, more: &[String]) -> Result<ExitCode, Failure> {
+    let status = command(name).args(more).status().map_err(|source| failure(name, source))?;
+    Ok(ExitCode::from(status.code().map_or(UNUSABLE, |code| code as u8)))
+}
+
+fn command(name: &str) -> Command {
+    let mut command = Command::new(sibling_program(name));
+    command.arg0("holdfast").args(std::env::args_os().skip(1));
+    command
+}
+
+fn failure(name: &'static str, source: std::io::Error) -> Failure {
+    let folder =
+        std::env::current_exe().ok().and_then(|own| own.parent().map(PathBuf::from)).unwrap_or_default();
+    match source.kind() {
+        ErrorKind::NotFound => Failure::ProgramMissing { name, folder },
+        _ => Failure::ProgramFailed { program: sibling_program(name), source },
     }
-    Failure::ProgramMissing { name, folder }
 }

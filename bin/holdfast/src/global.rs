@@ -106,7 +106,7 @@ fn wait_for_starting_service(socket: &Path) {
     }
 }
 
-fn api_address(text: &str) -> Result<SocketAddr, String> {
+pub fn api_address(text: &str) -> Result<SocketAddr, String> {
     if let Ok(ip) = text.parse::<IpAddr>() {
         return Ok(SocketAddr::new(ip, Ports::default().api));
     }

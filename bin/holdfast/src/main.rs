@@ -12,6 +12,7 @@ mod bin;
 mod chap;
 mod config;
 mod console;
+mod diagnose;
 mod disk;
 mod events;
 mod failure;
@@ -136,11 +137,24 @@ enum Command {
     Worker,
 }
 
+fn diagnose_cluster() -> Result<ExitCode, clap::Error> {
+    let matches = grammar().mut_subcommand("diagnose", diagnose::for_cluster).try_get_matches()?;
+    let context = Context::new(Global::from_arg_matches(&matches)?);
+    let arguments = matches.subcommand_matches("diagnose").unwrap_or(&matches);
+    Ok(diagnose::run(&context, arguments).unwrap_or_else(|failure| {
+        failure.report(context.json());
+        ExitCode::from(forward::UNUSABLE)
+    }))
+}
+
 fn main() -> ExitCode {
     let matches = match grammar().try_get_matches() {
         Ok(matches) => matches,
         Err(error) => return failure::usage(&error),
     };
+    if matches.subcommand_matches("diagnose").is_some_and(|it| it.get_flag("cluster")) {
+        return diagnose_cluster().unwrap_or_else(|error| failure::usage(&error));
+    }
     if let Some(program) = matches.subcommand_name().and_then(forward::program_of) {
         return forward::exec(program).report(matches.get_flag("json"));
     }

@@ -46,7 +46,7 @@ fn time_before(text: &str, now: OffsetDateTime) -> Result<u64, String> {
             .into_iter()
             .filter_map(|day| parse(&day?.to_string()))
             .rfind(|time| *time <= now),
-        date => parse(date),
+        date => parse(date).or(OffsetDateTime::parse(text, &Rfc3339).ok()),
     };
     let ms = found.and_then(|time| u64::try_from(time.unix_timestamp_nanos() / 1_000_000).ok());
     ms.ok_or_else(|| "use a time like 03:12, '2026-12-20 03:12' or 2026-12-20T03:12:07Z, in UTC".to_owned())

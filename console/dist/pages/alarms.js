@@ -19,7 +19,7 @@ export function Alarms() {
                         { title: "Reason", by: (mute) => mute.reason },
                         { title: "Actor", by: (mute) => mute.actor, wide: true },
                         { title: "Until", by: (mute) => mute.until_ms, show: (mute) => time(mute.until_ms) },
-                    ] }) })), past.length > 0 && (_jsx(Section, { title: "Resolved", children: _jsx(Table, { rows: past, id: (alarm) => alarm.id, empty: "", sort: "-ended", texts: true, columns: [
+                    ] }) })), past.length > 0 && (_jsx(Section, { title: "Resolved", children: _jsx(Table, { rows: past, id: (alarm) => alarm.id, empty: "", sort: "-ended", texts: true, act: (alarm) => may("admin") && _jsx("a", { class: "button", href: `/diagnosis?at=${alarm.since_ms}`, children: "Diagnose" }), columns: [
                         { title: "Severity", by: (alarm) => alarm.severity, show: (alarm) => _jsx(SeverityMark, { of: alarm.severity }) },
                         { title: "Summary", by: (alarm) => alarm.summary, show: (alarm) => _jsx(Text, { of: alarm.summary }) },
                         { title: "Duration", by: (alarm) => alarm.ended_ms - alarm.since_ms, show: (alarm) => span(alarm.ended_ms - alarm.since_ms), right: true, wide: true },

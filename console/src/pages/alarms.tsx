@@ -37,6 +37,7 @@ export function Alarms() {
       {past.length > 0 && (
         <Section title="Resolved">
           <Table rows={past} id={(alarm) => alarm.id} empty="" sort="-ended" texts
+            act={(alarm) => may("admin") && <a class="button" href={`/diagnosis?at=${alarm.since_ms}`}>Diagnose</a>}
             columns={[
               { title: "Severity", by: (alarm) => alarm.severity, show: (alarm) => <SeverityMark of={alarm.severity} /> },
               { title: "Summary", by: (alarm) => alarm.summary, show: (alarm) => <Text of={alarm.summary} /> },

@@ -7,6 +7,7 @@ use crate::backups::Backups;
 use crate::bin::Bin;
 use crate::chap::Logins;
 use crate::cluster::Clusters;
+use crate::diagnosis::Diagnoses;
 use crate::disks::Disks;
 use crate::endpoint::Caller;
 use crate::error::ApiError;
@@ -59,6 +60,7 @@ pub trait Backend:
     + HighAvailability
     + Watch
     + Why
+    + Diagnoses
     + Statistics
     + Alarms
     + Access

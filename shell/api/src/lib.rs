@@ -22,6 +22,7 @@ pub mod checks;
 pub mod client;
 pub mod cluster;
 pub mod console;
+pub mod diagnosis;
 pub mod disks;
 pub mod endpoint;
 pub mod error;

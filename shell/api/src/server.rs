@@ -89,6 +89,7 @@ pub(crate) fn routes() -> Routes {
         ha::routes,
         watch::routes,
         why::routes,
+        crate::diagnosis::routes,
         stats::routes,
         alarms::routes,
         access::routes,

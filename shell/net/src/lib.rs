@@ -30,7 +30,7 @@ mod tcp_info;
 
 pub use ca::{Authority, NodeKey, PkiError};
 pub use connect::{ConnectError, connect};
-pub use frame::{Frame, FrameError, FrameReader, FrameWriter};
+pub use frame::{Frame, FrameError, FrameReader, FrameWriter, MAX_PAYLOAD_BYTES};
 pub use hello::Purpose;
 pub use identity::{Identity, IdentityError};
 pub use listen::{Accepted, ListenError, Listener};

@@ -6,11 +6,13 @@
 
 pub mod config;
 pub mod control;
+pub mod diagnose;
 mod files;
 pub mod liveness;
 pub mod recover;
 pub mod run;
 pub mod setup;
 
+pub use diagnose::sibling_program;
 pub use run::{RunOptions, run};
 pub mod worker;

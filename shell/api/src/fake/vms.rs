@@ -5,6 +5,7 @@ use super::{CHECK, FIXED_TIME_MS, Fake, answer};
 use crate::backend::Answer;
 use crate::bin::Deleted;
 use crate::console::Console;
+use crate::diagnosis::{Diagnoses, Diagnosis, IncidentQuery, LogBundle};
 use crate::error::ApiError;
 use crate::ha::{Disarm, HaStatus, HighAvailability, HostLoss};
 use crate::images::{AddImage, Image, Images};
@@ -206,6 +207,15 @@ impl HighAvailability for Fake {
     fn disarm(&self, request: Disarm) -> Answer<'_, HaStatus> {
         let disarmed_until_ms = (request.seconds > 0).then_some(FIXED_TIME_MS + request.seconds * 1000);
         answer(Ok(HaStatus { disarmed_until_ms, ..HaStatus::default() }))
+    }
+}
+
+impl Diagnoses for Fake {
+    fn logs(&self, node: String, _: IncidentQuery) -> Answer<'_, LogBundle> {
+        answer(Err(ApiError::new(crate::ErrorKind::Unreachable, format!("node {node} is down"))))
+    }
+    fn diagnosis(&self, _: IncidentQuery) -> Answer<'_, Diagnosis> {
+        answer(Ok(Diagnosis::default()))
     }
 }
 

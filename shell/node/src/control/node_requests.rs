@@ -5,7 +5,7 @@ use super::ask::REPORT_TIMEOUT;
 use super::check::{self, SegmentCheckResult};
 use super::preparing::{self, PreparingDisk};
 use super::vms::{ProcessReport, guest_agent};
-use super::{Shared, admin, fences, guard, members, sessions, snapshots, unix_ms, why};
+use super::{Shared, admin, diagnosis, fences, guard, members, sessions, snapshots, unix_ms, why};
 use crate::liveness::rpc::RpcKind;
 use bytes::Bytes;
 use holdfast_api::event_log::LogQuery;
@@ -60,6 +60,8 @@ pub(super) enum NodeRequest {
     Snapshot(holdfast_cluster::NewSnapshot),
     /// Requests a page of the journal of the host's guard.
     Journal { from: u64 },
+    /// Requests a bundle of the host's logs.
+    Logs(diagnosis::LogRequest),
     /// Asks another witness of a host whether it has sent a notice.
     HasDelivered { host: NodeId, keys: Vec<Fingerprint> },
 }
@@ -97,6 +99,8 @@ pub(super) enum NodeAnswer {
     /// `None` if the guard does not answer.
     Journal(Option<Vec<Entry>>),
     HasDelivered(bool),
+    /// The bundle, or an error message.
+    Logs(Result<holdfast_api::diagnosis::LogBundle, String>),
     NotUnderstood,
 }
 
@@ -165,6 +169,7 @@ pub async fn handle_request(shared: &Arc<Shared>, request: Bytes) -> Bytes {
         Ok(NodeRequest::HasDelivered { host, keys }) => {
             NodeAnswer::HasDelivered(shared.witnesses.has_delivered(host, &keys))
         }
+        Ok(NodeRequest::Logs(request)) => NodeAnswer::Logs(diagnosis::collect(shared, request).await),
         Err(_) => NodeAnswer::NotUnderstood,
     };
     serde_json::to_vec(&answer).unwrap_or_default().into()
