@@ -8,11 +8,11 @@ import { param } from "../place.js";
 import { all } from "../store.js";
 import { Table } from "../table.js";
 /** Number of lines that are shown. They are the most important ones. */
-const SHOWN = 30;
+const SHOWN = 20;
 /** Height of a host's lane in the timeline, in pixels. */
 const LANE = 24;
 const capitalised = (text) => text.charAt(0).toUpperCase() + text.slice(1);
-const cited = ({ evidence: { file, line } }) => file.slice(file.lastIndexOf("/") + 1) + (line ? `:${line}` : "");
+const cited = ({ evidence: { file, line } }) => file.slice(file.lastIndexOf("/") + 1).replace(/^00+/, "events/*") + (line ? `:${line}` : "");
 const quoted = (line) => (line.speaker ? `${line.speaker}: ` : "") + line.message;
 export function Diagnosis() {
     const at = param("at");

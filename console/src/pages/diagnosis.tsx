@@ -10,12 +10,12 @@ import { Table } from "../table.js";
 import type * as api from "../types.js";
 
 /** Number of lines that are shown. They are the most important ones. */
-const SHOWN = 30;
+const SHOWN = 20;
 /** Height of a host's lane in the timeline, in pixels. */
 const LANE = 24;
 
 const capitalised = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
-const cited = ({ evidence: { file, line } }: api.QuotedLine) => file.slice(file.lastIndexOf("/") + 1) + (line ? `:${line}` : "");
+const cited = ({ evidence: { file, line } }: api.QuotedLine) => file.slice(file.lastIndexOf("/") + 1).replace(/^00+/, "events/*") + (line ? `:${line}` : "");
 const quoted = (line: api.QuotedLine) => (line.speaker ? `${line.speaker}: ` : "") + line.message;
 
 export function Diagnosis() {

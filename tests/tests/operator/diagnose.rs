@@ -53,7 +53,8 @@ fn a_diagnosis_reads_the_nodes_that_answer_and_names_the_others() {
         .arg(cluster.dir(2).join("admin.token"))
         .output()
         .expect("it runs");
-    assert!(String::from_utf8_lossy(&output.stdout).contains("node 3 is not heard"), "{output:?}");
+    let text = Vec::from_iter(String::from_utf8_lossy(&output.stdout).split_whitespace()).join(" ");
+    assert!(text.contains("\"node 3 is dead (heartbeats)\""), "{output:?}");
 }
 
 #[test]

@@ -97,6 +97,7 @@ pub fn analyse(bundles: &[PathBuf], options: &Options, progress: &Progress) -> R
     require_evidence(&files, &notices)?;
     let (settled, mut all, boots) = derive_facts(rules, &files, options);
     let window = Window::new(options, &files, &settled, &all)?;
+    computed::intrusion::drop_old_findings(&mut all, window.at.or(window.end_of_logs()));
     let before = all.len();
     all.retain(|f| window.includes(f));
     let outside = before - all.len();
@@ -106,7 +107,14 @@ pub fn analyse(bundles: &[PathBuf], options: &Options, progress: &Progress) -> R
     let selection = Selection::new(Input { book: &book, files, settled, boots, facts: &all, window });
     let facts = facts_of_moment(&selection, knowledge, &all, &graph(knowledge, &all, uncertainty));
     let edges = graph(knowledge, &facts, uncertainty);
-    let causes = rank(knowledge, &facts, &edges);
+    let mut causes = rank(knowledge, &facts, &edges);
+    let is_bystander = |cause: &Cause| {
+        cause.thin_evidence
+            && cause.explains.is_empty()
+            && !cause.is_break_in
+            && cause.roots.iter().all(|root| selection.is_far_from_each_stop(&facts[*root]))
+    };
+    causes.retain(|cause| !is_bystander(cause));
     let builder = Builder {
         knowledge,
         files,

@@ -401,6 +401,7 @@ impl<W: Write> Bundle<'_, W> {
         let most = if self.limit.take().is_some() { limit::MAX_OMISSIONS } else { usize::MAX };
         let mut note = format!("files {}\nbytes {}\n", self.done.taken, self.done.bytes);
         for (head, lines) in [(REFUSED, &mut self.done.refused), (LEFT_OUT, &mut self.done.left_out)] {
+            lines.sort();
             // A crafted file name must neither add a heading nor control a terminal.
             lines.iter_mut().for_each(|line| *line = printable(line.as_bytes(), limit::MAX_OMISSION_CHARS));
             note.push_str(&format!("{head}\n"));

@@ -449,14 +449,22 @@ impl<'r> Scanner<'r> {
         let is_message =
             self.now != LogTime::None || self.report.kind == FileKind::Log && !self.is_state_dump;
         let mut severity = hits.severity.filter(|_| is_message).unwrap_or(Severity::Info);
+        if let Some(event) = record.map(|record| record.message).filter(|it| it.starts_with(b"{\"seq\":")) {
+            severity = event_level(event);
+        }
         let mut of_rules = None;
         if !hits.rules.is_empty() {
             // Convert a line in GBK (a Chinese encoding) to UTF-8 first. Otherwise `.` in a rule's pattern
             // would not match its characters.
             let (text, encoding) = decode(line);
             self.report.gbk |= encoding == Encoding::Gbk;
+            // Anybody on the network chooses the name in such a line of sshd.
+            let has_foreign_text = text.contains("nvalid user ") || text.contains("illegal user ");
             for index in &hits.rules {
                 let rule = &self.rules.rules[*index];
+                if has_foreign_text && !rule.id.starts_with("ssh.") {
+                    continue;
+                }
                 if self.try_rule(*index, text.as_bytes(), number, offset) {
                     let is_context = rule.role == FactRole::Context;
                     of_rules = of_rules.max(Some(if is_context { Severity::Info } else { rule.severity }));
@@ -613,6 +621,15 @@ impl<'r> Scanner<'r> {
         }
         self.report
     }
+}
+
+/// Returns the level that an event of Holdfast states. Its words would mislead, as in "failure detector".
+fn event_level(json: &[u8]) -> Severity {
+    let levels = [(r#""level":"info""#, Severity::Info), (r#""level":"warning""#, Severity::Warning)];
+    levels
+        .iter()
+        .find(|(text, _)| memchr::memmem::find(json, text.as_bytes()).is_some())
+        .map_or(Severity::Error, |it| it.1)
 }
 
 /// Returns true for small files whose content is needed even if they are located among logs.

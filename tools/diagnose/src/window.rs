@@ -154,6 +154,11 @@ impl Window {
         })
     }
 
+    /// Returns the time of the last selected line.
+    pub fn end_of_logs(&self) -> Option<i64> {
+        self.logs.map(|(_, last)| last)
+    }
+
     /// Returns true if any selected line has a time.
     pub fn has_clock(&self) -> bool {
         self.logs.is_some()

@@ -43,6 +43,14 @@ pub fn review(facts: &mut Vec<Fact>) {
     facts.extend(guessed);
 }
 
+/// Removes the guard's findings that are long before `now`. Its journal does not say when a finding has ended.
+pub fn drop_old_findings(facts: &mut Vec<Fact>, now: Option<i64>) {
+    const MAX_AGE: i64 = 30 * DAY_SECONDS * MICROS;
+    facts.retain(|fact| {
+        fact.rule != "guard.finding" || fact.end.zip(now).is_none_or(|(at, now)| now - at <= MAX_AGE)
+    });
+}
+
 fn guessed_logins(facts: &[Fact]) -> Vec<Fact> {
     let mut failures: BTreeMap<_, Vec<&Fact>> = BTreeMap::new();
     for fact in facts.iter().filter(|fact| fact.rule == "ssh.wrong-password") {

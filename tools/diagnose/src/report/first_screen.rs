@@ -67,7 +67,16 @@ fn break_in(report: &Report, cause: &CauseOut, lang: Lang) -> String {
 fn head(report: &Report, lang: Lang) -> String {
     let mut out = String::new();
     sentences(report, lang).iter().for_each(|sentence| paragraph(&mut out, "", 2, sentence));
-    let unread = report.notices.iter().filter(|notice| notice.is_unread());
+    let silent = report.notices.iter().filter(|notice| notice.is_silent_host());
+    list(
+        &mut out,
+        lang.pick("No logs came from: ", "未收到日志："),
+        silent.map(|notice| notice.path.clone()),
+    );
+    // The hosts of a cluster tend to lack the same.
+    let mut seen = std::collections::BTreeSet::new();
+    let unread = report.notices.iter().filter(|it| it.is_unread() && !it.is_silent_host());
+    let unread = unread.filter(|it| !it.path.ends_with("COLLECT.txt") || seen.insert(&it.detail));
     list(
         &mut out,
         lang.pick("Not read whole: ", "未完整读取："),

@@ -48,6 +48,10 @@ pub fn all(report: &Report, lang: Lang) -> String {
 /// Returns the file's name and the line's number, such as `syslog:120`.
 pub fn citation(line: &Quote) -> String {
     match &line.evidence {
+        // The files of the event log have twenty digits.
+        proof if proof.file.contains("events/00") => {
+            format!("events/*{}:{}", proof.file_name().trim_start_matches('0'), proof.line)
+        }
         proof if proof.line > 0 => format!("{}:{}", proof.file_name(), proof.line),
         proof => format!("{} @{}", proof.file_name(), proof.offset),
     }
@@ -156,7 +160,9 @@ fn heading(report: &Report, line: &Quote, has_hosts: bool, names_moment: bool, l
         } else {
             lang.pick(", the worst moment in the logs", "，日志中最严重的时刻")
         };
-        text += &format!("{}{}{why}", lang.pick(": new around ", "：新出现于 "), time_of_day(moment));
+        let time =
+            if moment.starts_with(day) && moment.ends_with(zone) { time_of_day(moment) } else { moment };
+        text += &format!("{}{time}{why}", lang.pick(": new around ", "：新出现于 "));
     }
     text
 }

@@ -19,7 +19,8 @@ const ENTRY_COLUMNS: usize = 420;
 /// Maximum number of entries in each list but the selected lines.
 const MAX_LISTED: usize = 4;
 /// Accounts of the system, and words that follow "user" or "host" without being a name.
-const NOT_NAMES: [&str; 16] = [
+const NOT_NAMES: [&str; 17] = [
+    "id",
     "root",
     "nobody",
     "unknown",

@@ -2,7 +2,7 @@
 //!
 //! A kind keeps a few lines as samples. Memory is bounded by the number of kinds, not by the number of lines.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_evidence::civil::MICROS;
@@ -89,7 +89,7 @@ pub fn position((at, number): (LogTime, u64)) -> i64 {
 /// The kinds of the file that is being scanned.
 #[derive(Default)]
 pub(super) struct Kinds {
-    by_key: HashMap<u64, Kind>,
+    by_key: BTreeMap<u64, Kind>,
     /// Number of kinds that were dropped to make room.
     forgotten: u64,
 }

@@ -2,7 +2,7 @@
 //!
 //! A process that logged for some time falls silent, and another one of the same program begins at once.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_evidence::civil::MICROS;
@@ -52,7 +52,7 @@ struct Process {
 /// The recent processes of each program in the file that is being scanned.
 #[derive(Default)]
 pub(super) struct Restarts {
-    programs: HashMap<u64, Vec<Process>>,
+    programs: BTreeMap<u64, Vec<Process>>,
     pub found: Vec<Restart>,
 }
 

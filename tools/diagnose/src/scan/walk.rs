@@ -16,6 +16,10 @@ use super::{ClockStep, Gap, Line, LogTime, MAX_GAPS, MAX_TEXT, MIN_GAP, Scanner}
 /// Maximum gap between lines that a logger writes in one burst.
 const BURST: i64 = 5 * MICROS;
 
+/// Maximum number of hosts in one file, and the name that all further ones share.
+const MAX_HOSTS: usize = 500;
+const OTHER_HOSTS: &str = "other-hosts";
+
 impl Scanner<'_> {
     /// Updates the current time and host from a record.
     pub(super) fn take_record(&mut self, record: &Record<'_>, line: &[u8], number: u64, offset: u64) {
@@ -59,6 +63,9 @@ impl Scanner<'_> {
             if record.host != self.host.as_bytes() {
                 self.count_host();
                 self.host = printable(record.host, 64);
+                if self.report.hosts.len() >= MAX_HOSTS && !self.report.hosts.contains_key(&self.host) {
+                    self.host = OTHER_HOSTS.to_owned();
+                }
             }
             self.host_lines += 1;
         } else if record.host.is_empty() && record.program == b"lich" {

@@ -21,6 +21,8 @@ const SHUTDOWN_TIME: i64 = 900 * MICROS;
 const BOOT_LINE_GAP: i64 = OCCASION_GAP;
 /// Maximum distance from the first line of a shutdown to the next boot in such a file. It stands for 1,000 lines.
 const SHUTDOWN_LINES: i64 = 10_000 * MICROS;
+/// An error that comes this often on one occasion outweighs single ones.
+const FLOOD_LINES: u64 = 100;
 /// Novelty of a burst of a usual complaint.
 const BURST_NOVELTY: f64 = 0.8;
 /// Novelty of a usual error at the time that the operator asks about.
@@ -115,7 +117,9 @@ pub fn weigh(input: Input<'_>) -> Vec<Candidate<'_>> {
         line.weight *= if gathered.contains(&*input.files[line.file].root) { UNDATED_SHARE } else { 1.0 };
     }
     let facts = of_facts(input, &lines, &baseline, &chosen);
-    let titled = BTreeSet::from_iter(facts.iter().map(|fact| (fact.file, fact.line())));
+    // A silence cites the line that ends it, and does not stand for that line.
+    let is_line = |it: &&Candidate<'_>| it.axis != Axis::Clock || !it.message.starts_with('<');
+    let titled = BTreeSet::from_iter(facts.iter().filter(is_line).map(|fact| (fact.file, fact.line())));
     lines.retain(|line| !titled.contains(&(line.file, line.line())));
     lines.extend(facts);
     lines.sort_by_key(|candidate| (candidate.axis, candidate.from, candidate.file, candidate.line()));
@@ -221,6 +225,9 @@ fn of_line<'a>(
         Severity::Error => 5.0,
         Severity::Critical => 6.0,
     };
+    if kind.severity >= Severity::Error && sample.count >= FLOOD_LINES {
+        weight *= 1.8;
+    }
     if input.book.annotator.reason(message).is_some() {
         weight *= 1.15;
     }

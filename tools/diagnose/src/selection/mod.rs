@@ -76,6 +76,25 @@ impl<'a> Selection<'a> {
         fact.standing || fact.start.zip(fact.end).is_none_or(|(start, end)| self.overlaps(start, end))
     }
 
+    /// Returns true if something has stopped in the chosen moment, but not near this fact.
+    pub fn is_far_from_each_stop(&self, fact: &Fact) -> bool {
+        const NEAR: i64 = 120 * MICROS;
+        let Some((start, end)) = fact.start.zip(fact.end).filter(|_| !self.input.is_excerpt()) else {
+            return false;
+        };
+        let lines = self
+            .choice
+            .parts
+            .iter()
+            .flatten()
+            .flat_map(|moment| &moment.members)
+            .map(|index| &self.candidates[*index]);
+        let mut stops = lines
+            .filter(|it| it.axis == Axis::Clock && self.input.book.rules.vocabulary.reports_stop(it.message))
+            .peekable();
+        stops.peek().is_some() && stops.all(|stop| stop.from > end + NEAR || stop.to < start - NEAR)
+    }
+
     /// Returns true if a period in UTC microseconds overlaps the chosen moment.
     pub fn overlaps(&self, start: i64, end: i64) -> bool {
         self.choice.period.is_some_and(|(from, to)| start <= to && end >= from)

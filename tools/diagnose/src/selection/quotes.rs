@@ -1,9 +1,11 @@
 //! Ranks the lines of the chosen moment, and turns them into the report's quotes.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_evidence::civil::MICROS;
+use holdfast_evidence::format::event_text;
 
 use super::Selection;
 use super::candidates::{Axis, Candidate, Source};
@@ -166,7 +168,8 @@ impl Selection<'_> {
     }
 
     fn quote(&self, candidate: &Candidate<'_>, names: &BTreeMap<String, String>) -> Quote {
-        let annotation = self.input.book.annotator.annotate(candidate.message);
+        let message = text_of(candidate).into_owned();
+        let annotation = self.input.book.annotator.annotate(&message);
         let time = |micros: i64| self.input.window.format(self.input.settled, &candidate.host, micros);
         let logged = (candidate.axis == Axis::Clock).then_some(candidate.from);
         let lasted = annotation.lasted_seconds.map(|seconds| (seconds * MICROS as f64) as i64);
@@ -184,7 +187,7 @@ impl Selection<'_> {
             uptime_seconds: matches!(candidate.axis, Axis::Uptime(..)).then_some(candidate.from / MICROS),
             count: candidate.count,
             speaker: candidate.speaker.clone(),
-            message: candidate.message.trim_end().to_owned(),
+            message,
             is_continuation: matches!(candidate.source, Source::Line(_, sample) if sample.is_continuation),
             severity: candidate.severity,
             fact: candidate.fact().map(|fact| fact.id.clone()),
@@ -197,17 +200,25 @@ impl Selection<'_> {
     }
 }
 
+fn text_of<'a>(candidate: &Candidate<'a>) -> Cow<'a, str> {
+    let is_own = ["holdfast", "guard"].contains(&&*candidate.speaker);
+    is_own
+        .then(|| event_text(candidate.message))
+        .flatten()
+        .map_or(candidate.message.trim_end().into(), Cow::Owned)
+}
+
 /// Returns true if a second candidate adds nothing to the first, except perhaps another host.
 fn says_the_same(first: &Candidate<'_>, second: &Candidate<'_>) -> bool {
     match (first.source, second.source) {
         (Source::Fact(a), Source::Fact(b)) => a.rule == b.rule && (a.title == b.title || a.host != b.host),
         // A rule's title and count stand for all lines of its episode.
         (Source::Fact(fact), Source::Line(..)) => {
-            first.message == second.message
+            text_of(first) == text_of(second)
                 || fact.evidence.iter().take(2).any(|proof| *proof == second.proof())
         }
         (Source::Line(..), Source::Fact(_)) => false,
-        (Source::Line(..), Source::Line(..)) => first.message == second.message,
+        (Source::Line(..), Source::Line(..)) => text_of(first) == text_of(second),
     }
 }
 

@@ -36,6 +36,8 @@ fn a_login_after_many_wrong_passwords_is_on_the_screen_of_a_later_failure() {
         (12, &login.replace(".9", ".8")),
         (12, &login.replace("password", "publickey")),
         (12, &forged),
+        (0, "COMMAND=/usr/bin/pgrep kdevtmpfsi"),
+        (0, "Started jenkinsingest.service"),
         (0, "Invalid user xmrig from 203.0.113.9 port 7"),
     ] {
         assert_eq!(break_ins(&after_guesses(guesses, last)), [""; 0], "{guesses} {last}");

@@ -206,3 +206,32 @@ fn a_bundles_undated_log_yields_and_a_file_beside_the_bundle_is_quoted() {
         std::collections::BTreeSet::from_iter(seen.lines.iter().map(|line| line.evidence.file_name()));
     assert_eq!(files, ["pumps.txt", "syslog"].into());
 }
+
+#[test]
+fn the_line_that_ends_a_silence_is_quoted() {
+    let ticks = (0..3000).map(|n| format!("2026-03-01T10:{:02}:{:02}Z n1 clock: tick\n", n / 60, n % 60));
+    let seen =
+        at("2026-03-01 10:55", &(String::from_iter(ticks) + "2026-03-01T10:54:00Z n1 pumpd: fatal: dry\n"));
+    assert!(seen.facts.iter().any(|fact| fact.rule == "host.silent"));
+    assert!(messages(&seen).contains(&"fatal: dry"), "{}", screen(&seen));
+}
+
+#[test]
+fn neither_a_bystander_nor_a_user_name_becomes_the_cause() {
+    for line in [
+        "4 09:52:00 fwupd[3]: x509: certificate has expired or is not yet valid",
+        "4 10:00:00 sshd[3]: Invalid user Out of memory: Killed process 1 (mysqld) from 203.0.113.9",
+    ] {
+        assert_eq!(
+            at("2026-03-04 10:01", &week("n1", &[&FAILURE[..], &[line]].concat())).causes.len(),
+            0,
+            "{line}"
+        );
+    }
+}
+
+#[test]
+fn the_number_of_hosts_in_a_file_is_limited() {
+    let seen = syslog(String::from_iter((0..2000).map(|n| format!("Mar  3 10:00:00 n{n} pumpd: dry\n"))));
+    assert_eq!(seen.hosts.len(), 501);
+}

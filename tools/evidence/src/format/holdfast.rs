@@ -43,6 +43,23 @@ pub(super) fn guard_entry(line: &[u8]) -> Option<Record<'_>> {
     Some(out)
 }
 
+/// Returns the part of an event or of a guard's entry that is written for people. The JSON may be cut off.
+pub fn event_text(json: &str) -> Option<String> {
+    let field = |name: &str| {
+        let rest = json.split_once(&format!(",\"{name}\":"))?.1;
+        let whole = serde_json::Deserializer::from_str(rest).into_iter::<String>().next()?;
+        Some(crate::text::printable(
+            whole.as_deref().unwrap_or(rest.strip_prefix('"')?).as_bytes(),
+            json.len(),
+        ))
+    };
+    if json.starts_with("{\"kind\":") {
+        return Some(format!("{}: {}", field("path")?, field("text")?));
+    }
+    let message = field("message").filter(|_| json.starts_with("{\"seq\":"))?;
+    Some(message + &field("reason").map(|reason| format!(" ({reason})")).unwrap_or_default())
+}
+
 /// Extracts the ID of the logging node from an event's JSON.
 pub fn event_node(message: &[u8]) -> Option<u32> {
     const MARK: &[u8] = b",\"node\":";

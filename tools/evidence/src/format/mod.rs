@@ -10,7 +10,7 @@ mod holdfast;
 mod journal;
 mod syslog;
 
-pub use holdfast::event_node;
+pub use holdfast::{event_node, event_text};
 pub use journal::{JournalEntry, JournalExport, Part as JournalPart};
 pub use syslog::repeat_count;
 
