@@ -231,6 +231,14 @@ export const actions = {
             order: (node) => ["PUT", `/nodes/${node.id}/maintenance`, `${node.name} can run VMs again`, { on: false }],
         },
         {
+            label: "Set failure domain…", role: "admin",
+            run: (node) => openDialog({
+                title: `Failure domain of ${node.name}`, about: "The rack or room with which this host may fail. The control plane spreads its voters over them.",
+                fields: [{ name: "failure_domain", label: "Name", value: node.failure_domain ?? "" }],
+                verb: "Save", act: async (values) => void (await callApi("PATCH", `/nodes/${node.id}`, { failure_domain: values.failure_domain ?? "" })),
+            }),
+        },
+        {
             label: "Stop daemon…", role: "admin", isDangerous: true, fits: (node) => node.state === "up",
             run: (node) => openDialog({
                 title: `Stop the daemon of ${node.name}?`,

@@ -75,6 +75,9 @@ export type BinEntryList = { items: (BinEntry)[]; next?: string | null; revision
 /** A type of boot device. */
 export type BootDevice = "disk" | "cdrom" | "network";
 
+/** A change of a node's settings. */
+export type ChangeNode = { failure_domain: string; };
+
 /** A request to reconfigure a virtual machine. Omitted fields stay unchanged. */
 export type ChangeVm = { boot?: (BootDevice)[] | null; cdroms?: (string)[] | null; cpus?: number | null; high_availability?: boolean | null; memory?: number | null; priority?: number | null; upgrade_hardware?: boolean; windows?: boolean | null; };
 
@@ -88,7 +91,7 @@ export type Claim = { at_ms: number; evidence: (Evidence)[]; text: string; };
 export type CloudInit = { password_hash?: string | null; ssh_keys?: (string)[]; user?: string | null; user_data?: string | null; };
 
 /** The type of a problem. Scripts, mutes and rules can rely on these codes: new codes may be added, but existing ones never change their meaning. */
-export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-unverified" | "vm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled";
+export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-unverified" | "vm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "node-stuck" | "node-crashing";
 
 /** The move of a segment's copy to an emptier disk. */
 export type CopyMove = { from: DiskFill; max_bytes: number; running: boolean; segment: number; to: DiskFill; volume: string; };
@@ -280,10 +283,10 @@ export type NewApiToken = { created_ms: number; expires_ms?: number | null; last
 export type NewBackupTarget = { backups: number; created: boolean; damage?: string | null; location: string; name: string; password?: string | null; pruned?: BackupAttempt | null; repository: string; verified?: BackupAttempt | null; };
 
 /** A member of the cluster. */
-export type Node = { address: string; copies: number; disks: number; guard?: Guard | null; id: number; incarnation: number; leader: boolean; maintenance: boolean; name: string; owned_segments: number; quarantine_reason?: string | null; state: NodeState; };
+export type Node = { address: string; copies: number; disks: number; failure_domain?: string | null; fault?: string | null; guard?: Guard | null; id: number; incarnation: number; leader: boolean; maintenance: boolean; name: string; owned_segments: number; quarantine_reason?: string | null; state: NodeState; voter: boolean; };
 
 /** A node with its disks. */
-export type NodeDetail = { address: string; api?: string | null; attached: (Disk)[]; copies: number; disks: number; guard?: Guard | null; id: number; incarnation: number; iscsi?: string | null; leader: boolean; maintenance: boolean; name: string; nbd?: string | null; owned_segments: number; quarantine_reason?: string | null; sessions: (Session)[]; state: NodeState; };
+export type NodeDetail = { address: string; api?: string | null; attached: (Disk)[]; copies: number; disks: number; failure_domain?: string | null; fault?: string | null; guard?: Guard | null; id: number; incarnation: number; iscsi?: string | null; leader: boolean; maintenance: boolean; name: string; nbd?: string | null; owned_segments: number; quarantine_reason?: string | null; sessions: (Session)[]; state: NodeState; voter: boolean; };
 
 /** A page of a list. */
 export type NodeList = { items: (Node)[]; next?: string | null; revision: number; total: number; };

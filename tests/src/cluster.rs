@@ -386,6 +386,18 @@ impl Cluster {
         })
     }
 
+    /// Waits until a node lists an alarm with this code, whose text has `words`.
+    pub fn wait_alarm(&self, asked: usize, code: &str, words: &str) {
+        until(&format!("the alarm {code} says {words:?}"), LIMIT, || {
+            let alarms = self.json(asked, &["alarm", "ls"]);
+            alarms
+                .as_array()
+                .expect("a list")
+                .iter()
+                .any(|alarm| alarm["code"] == code && alarm.to_string().contains(words))
+        });
+    }
+
     /// Returns the node that owns the given segment of the volume.
     pub fn owner(&self, segment: usize) -> usize {
         number(&self.query_any(&["volume", "show", VOLUME])["segments"][segment]["owner"])

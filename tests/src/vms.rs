@@ -191,6 +191,15 @@ impl Cluster {
         pids_below(&self.dir(node).join("vms"))
     }
 
+    /// Returns true if a node has a VM process that is not frozen.
+    pub fn has_running_qemu(&self, node: usize) -> bool {
+        let states = self
+            .vm_pids(node)
+            .into_iter()
+            .flat_map(|pid| std::fs::read_to_string(format!("/proc/{pid}/stat")));
+        states.into_iter().any(|stat| !stat.contains(") T "))
+    }
+
     /// Sends a signal to all VMs of a node.
     pub fn signal_vms(&self, node: usize, signal: Signal) {
         send(&self.vm_pids(node), signal);

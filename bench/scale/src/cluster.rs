@@ -2,8 +2,8 @@
 
 use crate::cpu_time;
 use holdfast_cluster::{
-    ClusterMap, Command, Definition, DesiredState, Format, HostCapabilities, Interface, Liveness, Network,
-    NewDisk, NewNode, NewVm, SingleCommand, UnixSeconds, VmExit, VmExitKind, apply,
+    ClusterMap, Command, Definition, DesiredState, HostCapabilities, Interface, Liveness, Network, NewDisk,
+    NewNode, NewVm, SingleCommand, UnixSeconds, VmExit, VmExitKind, apply,
 };
 use holdfast_director::{ACTIVATION_TIMEOUT, Decision, Leader, LeaderTimeouts, NodeObservation};
 use holdfast_types::{
@@ -94,7 +94,7 @@ impl Cluster {
         let seen: BTreeMap<_, _> = (self.map.nodes.values())
             .map(|node| {
                 let liveness = if self.dead == Some(node.id) { Liveness::Dead } else { Liveness::Alive };
-                (node.id, NodeObservation { liveness, run: node.incarnation, max_format: Format::KNOWN })
+                (node.id, NodeObservation::new(liveness, node.incarnation))
             })
             .collect();
         let now = Time(self.now.as_nanos() as u64);

@@ -50,7 +50,8 @@ pub fn console_update(cluster: &Cluster) -> Duration {
         let ((segments, problems), leader) = (health(cluster), Some(ME));
         let summary = view::cluster_summary(map, &segments, leader, None, ME, problems);
         let (segments, reports, progress, clock) = (&segments, &reports, BTreeMap::new(), cluster.clock());
-        WatchedState { map, segments, summary, leader, reports, progress, clock }.objects()
+        WatchedState { map, segments, summary, leader, voters: Vec::new(), reports, progress, clock }
+            .objects()
     };
     let before = objects();
     median_time(|| objects().changed_since(&before))
@@ -60,7 +61,7 @@ pub fn console_update(cluster: &Cluster) -> Duration {
 pub fn status(cluster: &Cluster) -> Duration {
     median_time(|| {
         let (segments, problems) = health(cluster);
-        serde_json::to_vec(&view::status(&cluster.map, &segments, Some(ME), None, ME, problems))
+        serde_json::to_vec(&view::status(&cluster.map, &segments, Some(ME), &[], None, ME, problems))
     })
 }
 

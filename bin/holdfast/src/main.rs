@@ -135,6 +135,12 @@ enum Command {
     /// Move the data of one backup, restore or rollback; the daemon runs this
     #[command(hide = true, after_help = "Examples:\n  holdfast worker < job.json")]
     Worker,
+    /// Freeze the guests whose virtual machines another host may restart; the daemon runs this
+    #[command(hide = true, after_help = "Examples:\n  holdfast watchdog /var/lib/holdfast/vms")]
+    Watchdog {
+        /// Directory of the node's virtual machines
+        folder: PathBuf,
+    },
 }
 
 fn diagnose_cluster() -> Result<ExitCode, clap::Error> {
@@ -202,6 +208,10 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Chap(c) => c.run(&context),
         Command::Config(c) => c.run(&context),
         Command::Recover(c) => c.run(&context),
+        Command::Watchdog { folder } => {
+            let _log = log::start(log::LogFormat::Text)?;
+            holdfast_node::watchdog::run(&folder).map_err(|error| Failure::Daemon(error.into()))
+        }
         Command::Worker => holdfast_node::worker::run().map_err(|error| Failure::Daemon(error.into())),
         Command::Completions { shell } => {
             let mut text = Vec::new();

@@ -115,6 +115,20 @@ The host still has the API's admin token. Replace it with `holdfast token rotate
         /// Node ID or name
         name: String,
     },
+    /// Set the rack or room with which a host may fail
+    #[command(after_help = "Examples:
+  holdfast node set beta --failure-domain rack2
+  holdfast node set beta --failure-domain ''
+
+In a cluster of more than seven nodes, the control plane spreads its voters over the failure
+domains. The copies of volumes are not placed by them.")]
+    Set {
+        /// Node ID or name
+        name: String,
+        /// Name of the rack or room; empty for none
+        #[arg(long, value_name = "NAME")]
+        failure_domain: String,
+    },
     /// List the nodes
     #[command(after_help = "Examples:
   holdfast node ls
@@ -176,6 +190,12 @@ impl Node {
                 );
                 output::done(context.json(), &done, &said)
             }
+            Node::Set { name, failure_domain } => {
+                let (said, request) =
+                    (format!("Node {name} is changed."), nodes::ChangeNode { failure_domain });
+                let done = context.call(|c| async move { c.change_node(&name, &request).await })?;
+                output::done(context.json(), &done, &said)
+            }
             Node::Ls => {
                 let nodes = context.call(|c| async move { c.nodes().await })?;
                 if context.json() {
@@ -230,6 +250,9 @@ fn text(detail: &nodes::NodeDetail) -> String {
         output::or_dash(detail.nbd),
         n.owned_segments
     );
+    text.push_str(if n.voter { "voter    yes\n" } else { "voter    no\n" });
+    text.extend(n.failure_domain.iter().map(|name| format!("domain   {name}\n")));
+    text.extend(n.fault.iter().map(|fault| format!("fault    {fault}\n")));
     if let Some(guard) = &n.guard {
         let state = if guard.running { "running" } else { "not running" };
         let witnesses =

@@ -8,8 +8,8 @@ use crate::failure::{Checker, Failure};
 use crate::faults::PermanentLoss;
 use crate::world::World;
 use holdfast_cluster::{
-    ClusterMap, Command, CommandOf, CommandResult, Format, Liveness, ReplacementReason, SingleCommand,
-    UnixSeconds, apply,
+    ClusterMap, Command, CommandOf, CommandResult, Liveness, ReplacementReason, SingleCommand, UnixSeconds,
+    apply,
 };
 use holdfast_director::{Leader, NodeObservation};
 use holdfast_engine::{DiskOpen, Input, Registration};
@@ -306,7 +306,7 @@ impl World {
             _ => Liveness::Dead,
         };
         let run = self.nodes[&node].process.as_ref().and_then(|p| p.incarnation).unwrap_or_default();
-        NodeObservation { liveness, run, max_format: Format::KNOWN }
+        NodeObservation::new(liveness, run)
     }
 
     /// Gives a node the cluster map if it has changed, and schedules the next poll.

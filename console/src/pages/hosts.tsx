@@ -103,6 +103,7 @@ export function Host({ id }: { id: string }) {
       <Facts of={[
         ["Node ID", node.id], ["Address", node.address], ["API and console", detail.is?.api], ["iSCSI", detail.is?.iscsi], ["NBD", detail.is?.nbd],
         ["Owns", `${node.owned_segments} segments`], ["Copies", node.copies], ["Initiators", detail.is?.sessions.length],
+        ["Votes", node.voter ? "yes" : "no"], ["Failure domain", node.failure_domain], ["Fault", node.fault],
         ["If it fails", node.state === "up" && loss.is && failover(loss.is)],
       ]} />
       <Section title="Disks" tools={cluster.value?.answered_by === node.id && <Creations of="disk" />}>

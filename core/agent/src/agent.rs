@@ -5,8 +5,8 @@ use crate::isolation::Isolation;
 use crate::{Action, Case, HostFeatures, Outcome, PROCESS_LOST, Role, Step, launch};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{string::String, sync::Arc, vec::Vec};
-use holdfast_cluster::{ClusterMap, DesiredState, Vm, VmExitKind, VmStall};
-use holdfast_director::ha::may_run_elsewhere;
+use holdfast_cluster::{ClusterMap, DesiredState, NodeState, Vm, VmExitKind, VmStall};
+use holdfast_director::ha::{Contact, may_run_elsewhere};
 use holdfast_types::{Duration, NodeId, ProcessId, Time};
 use holdfast_vm::{Launch, Lifecycle, PauseReason};
 
@@ -74,7 +74,7 @@ impl Agent {
         Self { node, host, isolation: Isolation::default(), histories: BTreeMap::new() }
     }
 
-    /// Returns the steps to begin now. `hears` tells whether a node's last heartbeat is younger than
+    /// Returns the steps to begin now. `contact` has the heartbeats that are younger than
     /// [`crate::HEARTBEAT_TIMEOUT`].
     ///
     /// The first `map` must be at least as new as the control plane's was when the daemon started. An older one may
@@ -84,10 +84,13 @@ impl Agent {
         now: Time,
         map: &ClusterMap,
         processes: &[LocalProcess],
-        hears: impl Fn(NodeId) -> bool,
+        contact: &Contact,
     ) -> Vec<Step> {
         let assigned = assigned_processes(map, self.node);
-        let at_risk = assigned.values().filter(|(_, vm)| may_run_elsewhere(map, self.node, &hears, vm));
+        // The guests of a daemon that stops in good order run on under their leases.
+        let is_stopped = map.nodes.get(&self.node).is_some_and(|node| node.state == NodeState::Stopped);
+        let at_risk =
+            assigned.values().filter(|(_, vm)| !is_stopped && may_run_elsewhere(map, self.node, contact, vm));
         self.isolation.update(now, at_risk.map(|(_, vm)| vm.id));
         let existing: BTreeMap<ProcessId, &LocalProcess> =
             processes.iter().map(|p| (ProcessId(p.launch.process), p)).collect();
@@ -222,7 +225,7 @@ fn runs_undisturbed(case: &Case<'_>) -> bool {
 }
 
 /// Returns the processes that the map assigns to `node`, with their roles and VMs.
-fn assigned_processes(map: &ClusterMap, node: NodeId) -> BTreeMap<ProcessId, (Role, &Vm)> {
+pub(crate) fn assigned_processes(map: &ClusterMap, node: NodeId) -> BTreeMap<ProcessId, (Role, &Vm)> {
     let mut assigned = BTreeMap::new();
     for vm in map.vms.values() {
         let Some(run) = vm.run else { continue };

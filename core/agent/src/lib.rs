@@ -18,6 +18,7 @@ mod cases;
 mod devices;
 mod isolation;
 mod launch;
+mod lease;
 mod migration;
 
 pub use action::{Action, Outcome, Step, may_resume};
@@ -25,4 +26,5 @@ pub use agent::{Agent, LocalProcess, PLAN_INTERVAL};
 pub use cases::{Case, PROCESS_LOST, Role};
 pub use isolation::HEARTBEAT_TIMEOUT;
 pub use launch::{HostFeatures, launch};
+pub use lease::{Deadline, LEASE, Leases, RENEW_INTERVAL};
 pub use migration::{MigrationState, OutgoingMigration};

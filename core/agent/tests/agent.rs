@@ -39,7 +39,14 @@ impl Host {
     }
 
     fn plan(&mut self, second: u64) -> Option<Step> {
-        self.agent.plan(at(second), &self.map, &self.processes, |_| self.hears_others).pop()
+        self.agent
+            .plan(
+                at(second),
+                &self.map,
+                &self.processes,
+                &common::contact(3, (1..=3).filter(|_| self.hears_others)),
+            )
+            .pop()
     }
 
     /// Plans once per second. Applies reports, and ends all other steps with `outcome`.
@@ -144,4 +151,15 @@ fn a_vm_with_large_disks_gets_more_time_for_their_handover() {
     must_apply(&mut host.map, Command::ResizeVolume { volume, size: 20 << 30 });
     assert_eq!(migration.handover_limit(&host.map).as_millis(), 2020);
     assert_eq!(migration.fences(&host.map), None, "the target does not own the disks yet");
+}
+
+#[test]
+fn a_lease_ends_without_its_daemon_also_for_a_pinned_vm_and_heartbeats_do_not_revive_it() {
+    let Host { mut map, .. } = Host::new();
+    map.vms.get_mut(&VM).expect("the VM").make_mut().pinned = true;
+    let (mut leases, contact) = (holdfast_agent::Leases::new(NODE), common::contact(3, 1..=3));
+    let process = map.vms[&VM].run.expect("it runs").process;
+    leases.grant(at(0), &map);
+    assert_eq!((leases.renew(at(1), &map, &contact), leases.end(process)), (false, Some(at(8))));
+    assert_eq!((leases.renew(at(8), &map, &contact), leases.end(process)), (true, None));
 }

@@ -61,6 +61,8 @@ pub enum Code {
     HostExposed,
     GuardSilent,
     GuardOverruled,
+    NodeStuck,
+    NodeCrashing,
 }
 
 /// The description and defaults of a problem code.
@@ -82,7 +84,7 @@ pub struct CodeInfo<'a> {
 }
 
 impl Code {
-    pub const ALL: [Code; 49] = [
+    pub const ALL: [Code; 51] = [
         Code::NoQuorum,
         Code::ControlSlow,
         Code::NodeRejected,
@@ -132,6 +134,8 @@ impl Code {
         Code::HostExposed,
         Code::GuardSilent,
         Code::GuardOverruled,
+        Code::NodeStuck,
+        Code::NodeCrashing,
     ];
 
     /// Looks up a code by its text form.
@@ -213,6 +217,20 @@ impl Code {
                  may block writes.",
                 "check its host; if it is permanently lost, `holdfast node lost NODE` starts rebuilding its \
                  copies immediately",
+            ),
+            Code::NodeStuck => (
+                "node-stuck",
+                Critical,
+                "A node answers but does not serve",
+                "Its segments and VMs fail over to other nodes, unless too few others are left.",
+                "look for a hanging disk in `dmesg` on its host, keep `holdfast collect -o FILE`, and restart its daemon",
+            ),
+            Code::NodeCrashing => (
+                "node-crashing",
+                Critical,
+                "A node's daemon keeps restarting",
+                "Its VMs stall at each restart. They fail over if the daemon never gets to serve.",
+                "`journalctl -u holdfast` on its host shows why the daemon exits",
             ),
             Code::NodeStopping => (
                 "node-stopping",
@@ -554,6 +572,8 @@ impl Code {
             | Code::BlocksUnreadable
             | Code::DiskFull
             | Code::VmPaused
+            | Code::NodeStuck
+            | Code::NodeCrashing
             | Code::DiskFailed => 5,
             Code::ControlStateLost | Code::DiskSilent | Code::CopiesDamaged => 10,
             Code::NoQuorum | Code::WritesBlocked => 15,
@@ -592,7 +612,11 @@ impl Code {
     /// notification of its own.
     pub const fn explains(self, effect: Code) -> bool {
         match self {
-            Code::NodeDown | Code::NodeStopping | Code::NodeStopped => matches!(
+            Code::NodeDown
+            | Code::NodeStuck
+            | Code::NodeCrashing
+            | Code::NodeStopping
+            | Code::NodeStopped => matches!(
                 effect,
                 Code::CopiesMissing
                     | Code::CopiesUnplaceable

@@ -499,6 +499,17 @@ pub enum CommandOf<B> {
         node: NodeId,
         report: Growing<holdfast_alarm::WitnessReport>,
     },
+    /// Records the leader's verdict on this daemon incarnation.
+    SetNodeService {
+        node: NodeId,
+        incarnation: ProcessIncarnation,
+        service: crate::NodeService,
+    },
+    /// Puts a node into a failure domain. An empty name takes it out.
+    SetFailureDomain {
+        node: NodeId,
+        name: String,
+    },
 }
 
 impl<B: AsRef<[SingleCommand]>> CommandOf<B> {

@@ -44,6 +44,7 @@ mod replace;
 mod schedule;
 mod scrub;
 mod segments;
+mod service;
 mod shortage;
 mod siblings;
 mod snapshots;
@@ -86,6 +87,7 @@ pub use replace::{
 pub use schedule::{Retention, Schedule};
 pub use scrub::due_for_scrub;
 pub use segments::Segments;
+pub use service::{CRASH_LOOP_STARTS, NodeFault, NodeService, ServicePhase, ServiceReport};
 pub use shortage::{MAX_RECLAIMABLE, Reclaimable, RecoveryPoint, SHORTAGE_PERCENT};
 pub use siblings::SiblingSessions;
 pub use snapshots::{LeftOut, NewSnapshot, Rollback, SnapshotCommand, Subject};

@@ -142,6 +142,11 @@ pub struct Node {
     pub highest_incarnation: u64,
     /// Hash of the node's key. A certificate for this node with any other key is rejected.
     pub key: KeyHash,
+    pub service: crate::NodeService,
+    /// Number of times that the node has stopped being responsive. It tells two outages apart.
+    pub outages: u64,
+    /// The rack or room with which the host may fail. Hosts without one share the empty name.
+    pub failure_domain: String,
 }
 
 /// The state of a node according to the control plane.
@@ -149,7 +154,7 @@ pub struct Node {
 pub enum NodeState {
     /// The node responds.
     Up,
-    /// The node does not respond, or has never started.
+    /// The node does not respond, does not serve, or has never started.
     Down,
     /// The node responds but is shutting down. It hands over its segments and receives no new ones.
     Stopping,

@@ -2,12 +2,19 @@
 //! segment's state from the map, and holdfast-placement makes the decision.
 
 use crate::{ClusterMap, NodeState, SingleCommand};
-use alloc::{collections::BTreeSet, vec::Vec};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    vec::Vec,
+};
 use holdfast_placement::{CopyAvailability, NextGrant, TakeoverInput, next_grant};
-use holdfast_types::{ReplicaRef, SegmentCommand, SegmentId, SegmentInfo, SegmentKey};
+use holdfast_types::{NodeId, ReplicaRef, SegmentCommand, SegmentId, SegmentInfo, SegmentKey, seal_quorum};
 
 /// Maximum number of grants per plan. The remaining grants follow in the next plan.
 const MAX_GRANTS: usize = 512;
+/// Maximum number of grants that one owner is activating. More would not finish before their timeout.
+const MAX_ACTIVATING: usize = 2 * MAX_GRANTS;
+/// Number of grants for busy owners after which a plan ends.
+const MAX_DEFERRED: usize = 8 * MAX_GRANTS;
 
 /// The grants to propose, and the segments that must wait.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,7 +23,7 @@ pub struct ControlPlan {
     pub grants: Vec<SingleCommand>,
     /// Segments with too few reachable copies.
     pub waiting: Vec<BlockedSegment>,
-    /// True if planning stopped at `MAX_GRANTS`. `waiting` may then be incomplete.
+    /// True if planning stopped at a limit. `waiting` may then be incomplete.
     pub is_partial: bool,
 }
 
@@ -35,8 +42,9 @@ pub struct BlockedSegment {
 pub fn plan_grants(map: &ClusterMap, stuck: &BTreeSet<SegmentId>) -> ControlPlan {
     let mut owned = map.owned_by_node();
     let mut plan = ControlPlan::default();
+    let (mut activating, mut deferred) = (activating_by_owner(map, stuck), 0);
     for info in map.segments_to_check() {
-        if plan.grants.len() == MAX_GRANTS {
+        if plan.grants.len() == MAX_GRANTS || deferred == MAX_DEFERRED {
             plan.is_partial = true;
             break;
         }
@@ -47,7 +55,11 @@ pub fn plan_grants(map: &ClusterMap, stuck: &BTreeSet<SegmentId>) -> ControlPlan
             NextGrant::Wait { reachable, need } => {
                 plan.waiting.push(BlockedSegment { segment: info.key, reachable, need });
             }
+            NextGrant::Grant { owner, .. } if activating.get(&owner) >= Some(&MAX_ACTIVATING) => {
+                deferred += 1
+            }
             NextGrant::Grant { owner, set, reason } => {
+                *activating.entry(owner).or_default() += 1;
                 // The lookup always succeeds, because a node that holds copies cannot be removed.
                 let Some(node) = map.nodes.get(&owner) else { continue };
                 if let Some(count) = owned.get_mut(&info.granted.owner) {
@@ -68,21 +80,40 @@ pub fn plan_grants(map: &ClusterMap, stuck: &BTreeSet<SegmentId>) -> ControlPlan
     plan
 }
 
+/// Counts the grants that each owner is working on. A grant that cannot be activated must not hold up others.
+fn activating_by_owner(map: &ClusterMap, stuck: &BTreeSet<SegmentId>) -> BTreeMap<NodeId, usize> {
+    let mut counts = BTreeMap::new();
+    for info in map
+        .unsettled_segments()
+        .filter(|info| info.active.epoch != info.granted.epoch && owner_lives(map, info))
+    {
+        let reachable = info.active.set.iter().filter(|copy| map.reachable(copy)).count();
+        let is_possible = reachable >= seal_quorum(info.active.set.len()) && !map.needs_salvage(info);
+        *counts.entry(info.granted.owner).or_default() +=
+            usize::from(is_possible && !stuck.contains(&info.key.segment));
+    }
+    counts
+}
+
+fn owner_lives(map: &ClusterMap, info: &SegmentInfo) -> bool {
+    let owner = map.nodes.get(&info.granted.owner);
+    owner.is_some_and(|n| n.state.is_responsive() && n.incarnation == info.granted.owner_incarnation)
+}
+
 fn takeover_input(map: &ClusterMap, info: &SegmentInfo, stuck: bool) -> TakeoverInput {
     let copy = |replica: &ReplicaRef| CopyAvailability {
         replica: *replica,
         intact: map.intact(replica),
         reachable: map.reachable(replica),
         may_own: map.nodes.get(&replica.node).is_some_and(|n| n.state == NodeState::Up),
-        slow: map.is_slow(replica.disk),
+        slow: map.is_slow(replica.disk)
+            || map.nodes.get(&replica.node).is_some_and(|n| n.service.fault.is_some()),
     };
-    let owner = map.nodes.get(&info.granted.owner);
     TakeoverInput {
         active: info.active.set.iter().map(copy).collect(),
         granted: info.granted.set.clone(),
         owner: info.granted.owner,
-        owner_lives: owner
-            .is_some_and(|n| n.state.is_responsive() && n.incarnation == info.granted.owner_incarnation),
+        owner_lives: owner_lives(map, info),
         activated: info.active.epoch == info.granted.epoch,
         stuck,
     }

@@ -33,6 +33,14 @@ impl SiblingSessions {
 }
 
 impl Session {
+    /// Returns true if this registered session is certainly older than a login of the same nexus that is still open.
+    ///
+    /// A gateway closes the older of two such logins. A login that is not answered yet has sent no request, so it
+    /// comes after everything that is registered.
+    pub fn is_older_than_open_login(&self, gateway: holdfast_types::GatewayId, is_answered: bool) -> bool {
+        self.gateway == gateway || !is_answered
+    }
+
     /// Returns the session's unfenced predecessors, followed by the session itself.
     fn targets(&self) -> Vec<FenceTarget> {
         let me = FenceTarget { gateway: self.gateway, session: self.session };

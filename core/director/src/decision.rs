@@ -15,6 +15,8 @@ pub struct Decision {
     pub commands: Vec<SingleCommand>,
     /// Nodes that the batch marks as down.
     pub down: Vec<NodeId>,
+    /// The nodes of `down` whose only fault is that they send no heartbeats.
+    pub silent: Vec<NodeId>,
     /// Nodes that the batch marks as up.
     pub up: Vec<NodeId>,
     /// Copies that the batch replaces or starts to move.

@@ -5,14 +5,14 @@ use crate::HostIndex;
 use crate::migration::PlannedMigration;
 use crate::outage::has_majority_without;
 use crate::vms::PendingReason;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use holdfast_cluster::{
     ClusterMap, Command, CommandResult, DesiredState, NewVm, UnixSeconds, Vm, VmRun, apply,
 };
-use holdfast_types::{NodeId, write_quorum};
+use holdfast_types::{NodeId, SegmentInfo, write_quorum};
 
 /// Predicts where the VMs of `node` would restart if it died now. None restarts unless the other `voters`
 /// keep a majority.
@@ -132,20 +132,68 @@ fn with_waiting_vms_started(map: &ClusterMap, clock: UnixSeconds) -> ClusterMap 
     next
 }
 
-/// Returns true if other nodes may have restarted this node's VM elsewhere. `hears` reports whether this node
-/// receives heartbeats from a peer.
+/// A node's knowledge of the others, from their recent heartbeats.
+#[derive(Clone, Debug, Default)]
+pub struct Contact {
+    /// The voters. There are two sets while they change, and none if this node has lost its Raft state.
+    pub voter_sets: Vec<BTreeSet<NodeId>>,
+    /// The nodes that are heard. The value is true if that node's map has this one as responsive.
+    pub heard: BTreeMap<NodeId, bool>,
+}
+
+/// Returns true if other nodes may be about to restart this node's VM elsewhere.
 ///
-/// A restart needs a majority of the nodes and a write quorum for every segment of the VM's disks. If this
-/// node's side of a partition has either, the other side cannot have restarted the VM.
-pub fn may_run_elsewhere(map: &ClusterMap, me: NodeId, hears: impl Fn(NodeId) -> bool, vm: &Vm) -> bool {
-    let is_near = |node: NodeId| node == me || hears(node);
-    let near = map.nodes.keys().filter(|node| is_near(**node)).count();
-    if 2 * near > map.nodes.len() || vm.pinned {
+/// A restart needs a majority of the voters that takes this node for down. The leader also leaves a VM alone
+/// whose disks have their write quorums on this node's side of a partition.
+pub fn may_run_elsewhere(map: &ClusterMap, me: NodeId, contact: &Contact, vm: &Vm) -> bool {
+    if !can_fail_over(map, vm) {
         return false;
     }
+    if !map.nodes.get(&me).is_some_and(|node| node.state.is_responsive()) {
+        return true;
+    }
+    let is_near = |node: NodeId| node == me || contact.heard.get(&node) == Some(&true);
+    let has_far_majority =
+        |voters: &BTreeSet<NodeId>| 2 * voters.iter().filter(|node| !is_near(**node)).count() > voters.len();
+    if !contact.voter_sets.is_empty() && !contact.voter_sets.iter().any(has_far_majority) {
+        return false;
+    }
+    let is_partition = contact.heard.values().all(|takes_me_for_up| *takes_me_for_up);
     let mut segments = vm.definition.disks.iter().flat_map(|disk| map.segments_of(disk.volume));
-    segments.any(|segment| {
-        let set = &segment.active.set;
-        set.iter().filter(|copy| is_near(copy.node)).count() < write_quorum(set.len())
-    })
+    !is_partition
+        || vm.definition.disks.is_empty()
+        || !segments.all(|segment| has_write_quorum(map, segment, is_near))
+}
+
+/// Returns true if a VM may still run on `node`, with its disks, among the nodes that are away.
+///
+/// Only the first segment of the oldest disk counts, because those nodes may not know of later ones.
+pub fn may_run_beyond_partition(
+    map: &ClusterMap,
+    vm: &Vm,
+    node: NodeId,
+    is_away: impl Fn(NodeId) -> bool,
+) -> bool {
+    // A node with a fault is heard, so it is not beyond a partition.
+    let is_silent = map.nodes.get(&node).is_some_and(|node| node.service.fault.is_none());
+    let first = vm
+        .definition
+        .disks
+        .iter()
+        .map(|disk| disk.volume)
+        .min()
+        .and_then(|volume| map.segments_of(volume).next());
+    is_silent
+        && can_fail_over(map, vm)
+        && first.is_some_and(|segment| has_write_quorum(map, segment, is_away))
+}
+
+fn has_write_quorum(map: &ClusterMap, segment: &SegmentInfo, is_on_side: impl Fn(NodeId) -> bool) -> bool {
+    let set = &segment.active.set;
+    set.iter().filter(|copy| is_on_side(copy.node) && map.intact(copy)).count() >= write_quorum(set.len())
+}
+
+/// Returns false for a VM that never restarts on another host.
+pub fn can_fail_over(map: &ClusterMap, vm: &Vm) -> bool {
+    !vm.pinned && map.nodes.len() > 1
 }

@@ -213,7 +213,8 @@ impl<'a> HostIndex<'a> {
     }
 
     fn is_available(&self, node: NodeId) -> bool {
-        let is_up = self.map.nodes.get(&node).is_some_and(|n| n.state == NodeState::Up);
+        let is_up =
+            self.map.nodes.get(&node).is_some_and(|n| n.state == NodeState::Up && n.service.fault.is_none());
         is_up && self.failed != Some(node) && !self.map.maintenance.contains_key(&node)
     }
 }

@@ -3,16 +3,16 @@
 
 use crate::Decision;
 use crate::disks::{Balancer, FailingDisks};
+use crate::nodes::{NodeJudge, NodeObservation, known_to_all};
 use crate::protection::SnapshotKeeper;
 use crate::uptime::UptimeCounter;
 use crate::vms::VmScheduler;
 use alloc::borrow::Cow;
 use alloc::collections::{BTreeMap, BTreeSet};
 use holdfast_cluster::{
-    ClusterMap, Format, Liveness, Node, NodeState, OutageTracker, SingleCommand, UnixSeconds, apply,
-    plan_grants, plan_replacements,
+    ClusterMap, OutageTracker, SingleCommand, UnixSeconds, apply, plan_grants, plan_replacements,
 };
-use holdfast_types::{Duration, Epoch, NodeId, ProcessIncarnation, SegmentId, Time};
+use holdfast_types::{Duration, Epoch, NodeId, SegmentId, Time};
 
 /// Timeout for a new owner to activate its grant. After it, the segment gets another owner.
 pub const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(3);
@@ -30,22 +30,13 @@ pub struct LeaderTimeouts {
     pub evacuate_after: Option<Duration>,
 }
 
-/// The leader's local view of a node, which may be the leader itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NodeObservation {
-    pub liveness: Liveness,
-    /// The daemon incarnation in the node's last heartbeat. Zero if no heartbeat was received.
-    pub run: ProcessIncarnation,
-    /// The latest format that this daemon incarnation supports.
-    pub max_format: Format,
-}
-
 /// The leader's decision logic, with the timers that it keeps outside the cluster map.
 #[derive(Clone, Debug, Default)]
 pub struct Leader {
     terms: LeaderTimeouts,
     /// The epoch of each unactivated grant, and the time when it was first seen.
     unactivated: BTreeMap<SegmentId, (Epoch, Time)>,
+    nodes: NodeJudge,
     outages: OutageTracker,
     balancer: Balancer,
     failing: FailingDisks,
@@ -77,7 +68,7 @@ impl Leader {
         map: &ClusterMap,
         seen: &BTreeMap<NodeId, NodeObservation>,
     ) -> Decision {
-        let mut decision = judge_nodes(map, seen);
+        let mut decision = self.nodes.judge(now, clock, map, seen);
         let mut next = Cow::Borrowed(map);
         for command in &decision.commands {
             // The commands were derived from this map, so they cannot fail.
@@ -142,36 +133,4 @@ impl Leader {
         let is_late = |since: &Time| now.since(*since) >= self.terms.stuck_after;
         self.unactivated.iter().filter(|(_, (_, since))| is_late(since)).map(|(id, _)| *id).collect()
     }
-}
-
-fn judge_nodes(map: &ClusterMap, seen: &BTreeMap<NodeId, NodeObservation>) -> Decision {
-    let mut decision = Decision::default();
-    for node in map.nodes.values().filter(|n| n.incarnation.0 > 0) {
-        let (id, incarnation) = (node.id, node.incarnation);
-        let liveness = seen.get(&id).map(|s| s.liveness);
-        match node.state {
-            NodeState::Up | NodeState::Stopping if liveness == Some(Liveness::Dead) => {
-                decision.down.push(id);
-                decision.commands.push(SingleCommand::NodeDown { node: id, incarnation });
-            }
-            NodeState::Down if liveness == Some(Liveness::Alive) && current(node, seen).is_some() => {
-                decision.up.push(id);
-                decision.commands.push(SingleCommand::NodeUp { node: id, incarnation });
-            }
-            _ => {}
-        }
-    }
-    decision
-}
-
-/// Returns the observation of the node, if it refers to the node's current daemon incarnation.
-fn current<'a>(node: &Node, seen: &'a BTreeMap<NodeId, NodeObservation>) -> Option<&'a NodeObservation> {
-    seen.get(&node.id).filter(|s| s.run == node.incarnation && s.run.0 > 0)
-}
-
-/// Returns the latest format that every node supports. A node without a heartbeat is assumed to run the
-/// oldest build.
-fn known_to_all(map: &ClusterMap, seen: &BTreeMap<NodeId, NodeObservation>) -> Format {
-    let known = map.nodes.values().map(|node| current(node, seen).map_or(Format::FIRST, |s| s.max_format));
-    known.min().unwrap_or_default()
 }

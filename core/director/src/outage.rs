@@ -1,12 +1,16 @@
 //! Predicts what a node's absence means for the control plane and for the volumes.
 
 use alloc::collections::BTreeSet;
-use holdfast_cluster::ClusterMap;
+use holdfast_cluster::{ClusterMap, NodeFault};
 use holdfast_types::{NodeId, VolumeId, seal_quorum};
 
-/// Returns true if more than half of the `voters` would still respond without `node`.
+/// Returns true if more than half of the `voters` would still respond and write without `node`.
 pub fn has_majority_without(map: &ClusterMap, voters: &[NodeId], node: NodeId) -> bool {
-    let responds = |voter: &&NodeId| map.nodes.get(voter).is_some_and(|n| n.state.is_responsive());
+    let responds = |voter: &&NodeId| {
+        map.nodes
+            .get(voter)
+            .is_some_and(|n| n.state.is_responsive() && n.service.fault != Some(NodeFault::CannotWrite))
+    };
     2 * voters.iter().filter(|voter| **voter != node).filter(responds).count() > voters.len()
 }
 

@@ -3,6 +3,7 @@
 //!
 //! [`HostIndex::place`] also explains to users why a VM is pending.
 
+use crate::ha::may_run_beyond_partition;
 use crate::hosts::{HostIndex, HostLoad};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -148,21 +149,32 @@ pub struct PlannedStart {
 /// The VM scheduler, which tracks how long each host has been down.
 #[derive(Clone, Debug, Default)]
 pub struct VmScheduler {
-    down_since: BTreeMap<NodeId, Time>,
+    /// The number of each host's current outage, and the time at which its guests' leases have certainly ended.
+    lost_at: BTreeMap<NodeId, (u64, Time)>,
+    /// The time at which each host last became responsive again.
+    returned_at: BTreeMap<NodeId, Time>,
 }
 
 impl VmScheduler {
     /// Records which hosts are down. Call for every new map, on every node.
     pub fn observe_map(&mut self, now: Time, map: &ClusterMap) {
-        let away = map.nodes.values().filter(|n| !n.state.is_responsive());
-        self.down_since = away.map(|n| (n.id, self.down_since.get(&n.id).copied().unwrap_or(now))).collect();
+        let has_returned = |id: &&NodeId| map.nodes.get(id).is_some_and(|node| node.state.is_responsive());
+        self.returned_at.extend(self.lost_at.keys().filter(has_returned).map(|id| (*id, now)));
+        // A removed node keeps its time, because its guests may still run.
+        self.lost_at.retain(|id, (outage, at)| {
+            map.nodes.get(id).map_or(now < *at, |node| !node.state.is_responsive() && node.outages == *outage)
+        });
+        for node in map.nodes.values().filter(|node| !node.state.is_responsive()) {
+            let patience = if node.state == NodeState::Stopped { RESTART_WITHIN } else { TAKEOVER_AFTER };
+            self.lost_at.entry(node.id).or_insert((node.outages, now + patience));
+        }
     }
 
     /// Returns the VMs to start now. `now` must use the same clock as [`VmScheduler::observe_map`].
     pub fn plan(&self, now: Time, clock: UnixSeconds, map: &ClusterMap) -> Vec<PlannedStart> {
         let is_due = |vm: &Vm| {
             let has_host = vm.run.is_some_and(|run| {
-                !self.is_lost(now, map, run.node)
+                !self.is_guest_lost(now, map, vm, run.node)
                     || clock < map.disarmed_until && map.nodes.contains_key(&run.node)
             });
             vm.wanted_of_process() == DesiredState::Running && !has_host && !self.can_roll_back(now, map, vm)
@@ -212,8 +224,8 @@ impl VmScheduler {
         map: &ClusterMap,
     ) -> Vec<SingleCommand> {
         let not_wanted = map.vms.values().filter(|vm| vm.wanted_of_process() != DesiredState::Running);
-        let lost =
-            not_wanted.filter_map(|vm| Some((vm.id, vm.run.filter(|run| self.is_lost(now, map, run.node))?)));
+        let lost = not_wanted
+            .filter_map(|vm| Some((vm.id, vm.run.filter(|run| self.is_guest_lost(now, map, vm, run.node))?)));
         let end = |(vm, run): (VmId, VmRun)| {
             let why = format!("node {}, where it ran, does not answer", run.node);
             let ended =
@@ -236,15 +248,23 @@ impl VmScheduler {
         lost.map(end).collect()
     }
 
-    pub(crate) fn is_lost(&self, now: Time, map: &ClusterMap, node: NodeId) -> bool {
-        let patience = match map.nodes.get(&node).map(|n| n.state) {
-            None => return true,
-            // `down_since` still lists a node that the current decision marks as up.
-            Some(NodeState::Up | NodeState::Stopping) => return false,
-            Some(NodeState::Stopped) => RESTART_WITHIN,
-            Some(NodeState::Down) => TAKEOVER_AFTER,
+    /// Returns true if a VM's guest on `node` has certainly lost its lease. Beyond a partition, it keeps the lease
+    /// while its disks work there. A successor could not use them anyway.
+    fn is_guest_lost(&self, now: Time, map: &ClusterMap, vm: &Vm, node: NodeId) -> bool {
+        let was_away = |id| {
+            self.lost_at.contains_key(&id)
+                || self.returned_at.get(&id).is_some_and(|at| now.since(*at) < TAKEOVER_AFTER)
         };
-        self.down_since.get(&node).is_some_and(|since| now.since(*since) >= patience)
+        self.is_lost(now, map, node) && !may_run_beyond_partition(map, vm, node, was_away)
+    }
+
+    pub(crate) fn is_lost(&self, now: Time, map: &ClusterMap, node: NodeId) -> bool {
+        match (map.nodes.get(&node), self.lost_at.get(&node)) {
+            // `lost_at` still lists a node that the current decision marks as up.
+            (Some(node), _) if node.state.is_responsive() => false,
+            (_, Some((_, at))) => now >= *at,
+            (node, None) => node.is_none(),
+        }
     }
 }
 

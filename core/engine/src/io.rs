@@ -111,6 +111,8 @@ pub enum Input {
     },
     /// The session's initiator has since logged in through another gateway, so this session must be closed.
     SessionMoved(ConnectionId),
+    /// The session's registration takes long, so its login is answered without it.
+    RegistrationDelayed(ConnectionId),
     /// Appends a fence against a session to the log of a segment that this node owns.
     FenceSession {
         /// Number that is returned in [`Output::SessionFenced`].

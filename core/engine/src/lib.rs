@@ -153,6 +153,7 @@ impl Engine {
                 self.session_registered(now, connection, registration, out)
             }
             Input::PingInitiator(connection) => self.ping_initiator(now, connection, out),
+            Input::RegistrationDelayed(connection) => self.answer_login(connection, out),
             Input::SessionMoved(connection) => self.session_moved(now, connection, out),
             Input::FenceSession { number, segment, gateway, session } => {
                 self.fence_session(now, number, segment, (gateway, session), out);

@@ -12,7 +12,9 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use holdfast_alarm::{Code, ObjectType, Problem, Severity, Subject};
-use holdfast_cluster::{ClusterMap, Loss, NodeState, UnixSeconds, losses};
+use holdfast_cluster::{
+    CRASH_LOOP_STARTS, ClusterMap, Loss, NodeFault, NodeService, NodeState, UnixSeconds, losses,
+};
 use holdfast_types::{NodeId, Packets};
 use serde::{Deserialize, Serialize};
 
@@ -39,6 +41,7 @@ pub fn health(problems: &[Problem]) -> Health {
         | Code::NodeRejected
         | Code::ControlStateLost
         | Code::NodeDown
+        | Code::NodeStuck
         | Code::NodeStopping
         | Code::NodeStopped
         | Code::DiskSlow
@@ -197,11 +200,20 @@ fn control(me: NodeId, alone: &Isolation) -> Problem {
 }
 
 fn node(map: &ClusterMap, node: &holdfast_cluster::Node) -> Option<Problem> {
-    let (code, what) = match node.state {
-        NodeState::Up => return None,
-        NodeState::Down => (Code::NodeDown, "does not answer"),
-        NodeState::Stopping => (Code::NodeStopping, "is stopping"),
-        NodeState::Stopped => (Code::NodeStopped, "is stopped on request"),
+    let NodeService { fault, crashes, .. } = node.service;
+    let (code, what) = match (node.state, fault.filter(|fault| *fault != NodeFault::CannotWrite)) {
+        (NodeState::Stopping, _) => (Code::NodeStopping, "is stopping".into()),
+        (NodeState::Stopped, _) => (Code::NodeStopped, "is stopped on request".into()),
+        (_, Some(fault @ NodeFault::CrashLoop)) => {
+            (Code::NodeCrashing, format!("does not serve: {fault} ({crashes} restarts)"))
+        }
+        (_, Some(fault)) if fault.is_minor() => (Code::NodeStuck, format!("gets no new VMs: {fault}")),
+        (_, Some(fault)) => (Code::NodeStuck, format!("does not serve: {fault}")),
+        (NodeState::Down, None) => (Code::NodeDown, "does not answer".into()),
+        (NodeState::Up, None) if crashes < CRASH_LOOP_STARTS => return None,
+        (NodeState::Up, None) => {
+            (Code::NodeCrashing, format!("has restarted {crashes} times without being stopped"))
+        }
     };
     let what = format!("node {} ({}) {what}", node.id, node.name);
     let mut problem = Problem::new(code, Subject::new(ObjectType::Node, node.id), what);
@@ -321,6 +333,9 @@ mod tests {
                 state: *state,
                 boot_nonce: 1,
                 highest_incarnation: 1,
+                service: Default::default(),
+                outages: 0,
+                failure_domain: Default::default(),
                 key,
             };
             map.nodes.insert(id, node);

@@ -339,6 +339,8 @@ impl fmt::Display for StoreEvent {
 /// Space usage, health and journal statistics of a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
+    /// The size to which the store has grown. Zero until it is open.
+    pub disk_bytes: u64,
     /// Extents on the disk.
     pub extents_total: u64,
     /// Extents that no segment holds.

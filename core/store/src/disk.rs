@@ -202,6 +202,7 @@ impl Disk {
         let (space, is_backing_full) = (self.space.usage(), self.device.is_backing_full());
         let (journal_bytes, journal_used, journal) = self.journal.usage();
         Usage {
+            disk_bytes: self.layout.size,
             extents_for_new_data: if is_backing_full { 0 } else { space.extents_for_new_data },
             is_backing_full,
             journal_bytes,

@@ -116,6 +116,9 @@ impl Fake {
 
     fn some_nodes(&self) -> Vec<Node> {
         let node = |id: u16, name: &str, state, leader| Node {
+            failure_domain: None,
+            fault: None,
+            voter: true,
             id,
             name: name.into(),
             address: format!("127.0.0.{id}"),
@@ -284,6 +287,9 @@ impl Clusters for Fake {
             state: holdfast_cluster::NodeState::Down,
             boot_nonce: 1,
             highest_incarnation: 3,
+            service: Default::default(),
+            outages: 0,
+            failure_domain: Default::default(),
             key: KeyHash([7; 32]),
         };
         map.nodes.insert(down.id, down);
@@ -331,6 +337,9 @@ impl Nodes for Fake {
     }
     fn lose_node(&self, node: String, request: DeclareLost) -> Answer<'_, ()> {
         self.state().removed.push(format!("{node}, accepting {}", request.accept_loss));
+        answer(Ok(()))
+    }
+    fn change_node(&self, _node: String, _request: crate::nodes::ChangeNode) -> Answer<'_, ()> {
         answer(Ok(()))
     }
     fn remove_node(&self, node: String) -> Answer<'_, ()> {

@@ -41,6 +41,14 @@ pub struct Node {
     pub state: NodeState,
     /// True if the node is the leader of the control plane.
     pub leader: bool,
+    /// True if the node votes in the control plane. At most seven do.
+    pub voter: bool,
+    /// The rack or room with which the host may fail; absent if none is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure_domain: Option<String>,
+    /// The reason why the node does not work although it answers; absent if it has no such fault.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fault: Option<String>,
     /// Incarnation number of the node's daemon, which changes when the daemon restarts.
     pub incarnation: u64,
     /// Number of disks.
@@ -116,6 +124,16 @@ pub struct DeclareLost {
     pub accept_loss: bool,
 }
 
+/// A change of a node's settings.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ChangeNode {
+    /// The rack or room with which the host may fail. Voters are spread over these. An empty name sets none.
+    pub failure_domain: String,
+}
+
+const CHANGE: Endpoint<String, Empty, ChangeNode, Empty> =
+    Endpoint::patch("/v1/nodes/{node}", Role::Admin, "Set a node's failure domain");
 const NODES: Endpoint<(), ListQuery, Empty, List<Node>> =
     Endpoint::get("/v1/nodes", "List nodes, sorted by ID");
 const NODE: Endpoint<String, Empty, Empty, NodeDetail> =
@@ -139,6 +157,8 @@ pub trait Nodes {
     fn nodes(&self, query: ListQuery) -> Answer<'_, List<Node>>;
     /// Returns a node by ID or name.
     fn node(&self, node: String) -> Answer<'_, NodeDetail>;
+    /// Changes a node's settings. `node` is an ID or a name.
+    fn change_node(&self, node: String, request: ChangeNode) -> Answer<'_, ()>;
     /// Hands over a node's segments, then stops its daemon. `node` is an ID or a name.
     fn stop_node(&self, node: String) -> Answer<'_, ()>;
     /// Declares an unreachable node and its disks permanently lost. `node` is an ID or a name.
@@ -153,6 +173,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(&NODES, |ask| async move { ask.node.nodes(ask.query).await })
         .on(&NODE, |ask| async move { ask.node.node(ask.path).await })
         .on(&STOP, |ask| async move { ask.node.stop_node(ask.path).await.map(done) })
+        .on(&CHANGE, |ask| async move { ask.node.change_node(ask.path, ask.body).await.map(done) })
         .on(&LOSE, |ask| async move { ask.node.lose_node(ask.path, ask.body).await.map(done) })
         .on(&REMOVE, |ask| async move { ask.node.remove_node(ask.path).await.map(done) })
 }
@@ -165,6 +186,10 @@ impl Client {
     /// See [`Nodes::node`].
     pub async fn node(&self, node: &str) -> Result<NodeDetail, ApiError> {
         self.ask(&NODE, node.into()).await
+    }
+    /// See [`Nodes::change_node`].
+    pub async fn change_node(&self, node: &str, request: &ChangeNode) -> Result<Empty, ApiError> {
+        self.send(&CHANGE, node.into(), request).await
     }
     /// See [`Nodes::stop_node`].
     pub async fn stop_node(&self, node: &str) -> Result<Empty, ApiError> {

@@ -18,7 +18,7 @@ use holdfast_director::LeaderSearch;
 use holdfast_types::NodeId;
 use openraft::error::{InitializeError, InstallSnapshotError, RaftError};
 use openraft::{BasicNode, Config, ServerState, SnapshotPolicy};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,7 +52,7 @@ pub struct Timings {
     pub election_max: Duration,
     /// Timeout for a proposal, including retries.
     pub propose: Duration,
-    /// Number of log entries between snapshots. Half as many entries are retained for lagging nodes.
+    /// Maximum number of log entries between snapshots. Half as many entries are retained for lagging nodes.
     pub snapshot_every: u64,
 }
 
@@ -156,6 +156,7 @@ pub struct Control {
     /// A counter of other nodes' requests that wait for Raft. Each holds a permit.
     queue: Arc<Semaphore>,
     pub(crate) pre_votes: Arc<PreVotes>,
+    pub(crate) following: Arc<crate::stalled::Following>,
     /// The sender that publishes new cluster maps to the watch channel `peers.map`.
     pub(crate) map_sender: watch::Sender<Arc<ClusterMap>>,
 }
@@ -184,12 +185,22 @@ impl Control {
             let peers = Peers { transport, map, group };
             let writing = writer.monitor();
             let log = LogStore::new(writer, loaded);
-            let raft_config = Arc::new(raft_config(&timings).validate()?);
+            let raft_config = Arc::new(raft_config(&timings, node).validate()?);
             let raft = Raft::new(raft_id(node), raft_config, peers.clone(), log, machine).await?;
             let queue = Arc::new(Semaphore::new(Semaphore::MAX_PERMITS));
             let pre_votes = Arc::new(PreVotes::new());
-            let control =
-                Self { node, raft, peers, timings, damage, writing, queue, pre_votes, map_sender: shown };
+            let control = Self {
+                node,
+                raft,
+                peers,
+                timings,
+                damage,
+                writing,
+                queue,
+                pre_votes,
+                following: Arc::default(),
+                map_sender: shown,
+            };
             control.start_pre_votes();
             Ok(control)
         }
@@ -281,6 +292,7 @@ impl Control {
     }
 
     pub fn metrics(&self) -> ControlMetrics {
+        let voters = BTreeSet::from_iter(self.voter_sets().into_iter().flatten());
         let metrics = self.raft.metrics();
         let m = metrics.borrow();
         let membership = m.membership_config.membership();
@@ -291,7 +303,7 @@ impl Control {
             snapshot: m.snapshot.map(|id| id.index),
             leader: m.current_leader.map(node_id),
             is_leader: m.state == ServerState::Leader,
-            voters: membership.voter_ids().map(node_id).collect(),
+            voters: voters.into_iter().collect(),
             learners: membership.learner_ids().map(node_id).collect(),
             joint: membership.get_joint_config().len() > 1,
             failed: m.running_state.as_ref().err().map(ToString::to_string),
@@ -343,18 +355,22 @@ impl Control {
     /// Returns a map that includes every command acknowledged before this call. Returns `None` if the leader
     /// is unreachable or has no majority.
     pub fn linearizable_map(&self) -> BoxFuture<'_, Option<Arc<ClusterMap>>> {
+        self.linearizable_map_within(self.timings.propose)
+    }
+
+    /// Like [`Control::linearizable_map`], but waits up to `transfer` for the map that the leader has named. A retry would ask
+    /// for a later one, so it is no substitute while a large map keeps changing.
+    pub fn linearizable_map_within(&self, transfer: Duration) -> BoxFuture<'_, Option<Arc<ClusterMap>>> {
         async move {
             let wait = self.timings.propose;
-            let index = self.with_leader(wait, Request::ReadIndex, |response| match response {
-                Some(Response::ReadIndex(index)) => ResponseAction::Return(index),
+            let version = self.with_leader(wait, Request::ReadIndex, |response| match response {
+                Some(Response::ReadIndex(version)) => ResponseAction::Return(version),
                 _ => ResponseAction::Retry,
             });
-            let index = index.await?;
-            if let Some(index) = index {
-                let applied = self.raft.wait(Some(wait)).applied_index_at_least(Some(index), "read").await;
-                applied.ok()?;
-            }
-            Some(self.peers.map.borrow().clone())
+            // Wait for the map and not for the log, because a node that cannot write fetches only maps.
+            let (version, mut maps) = (version.await?, self.map());
+            let map = timeout(transfer, maps.wait_for(|map| map.version >= version)).await.ok()?.ok()?;
+            Some(map.clone())
         }
         .boxed()
     }
@@ -513,10 +529,11 @@ impl Control {
                 Err(_) => Response::Unknown,
             },
             Request::ReadIndex => match self.raft.ensure_linearizable().await {
-                Ok(read) => Response::ReadIndex(read.map(|id| id.index)),
+                Ok(_) => Response::ReadIndex(self.peers.map.borrow().version),
                 Err(_) => Response::NotLeader,
             },
             Request::Map { than } => self.lead_map(than).await,
+            Request::MapChunk { version, offset } => self.following.chunk(version, offset),
             Request::AddMember { node, address } => self.lead_add_member(node, address).await,
             Request::RemoveMember { node } => self.lead_remove_member(node).await,
             Request::Append(_)
@@ -563,12 +580,20 @@ fn copy_of(request: &Request) -> Request {
         Request::AddMember { node, address } => Request::AddMember { node: *node, address: address.clone() },
         Request::RemoveMember { node } => Request::RemoveMember { node: *node },
         Request::Map { than } => Request::Map { than: *than },
+        Request::MapChunk { version, offset } => Request::MapChunk { version: *version, offset: *offset },
         // `ReadIndex` is the only other request that is retried.
         _ => Request::ReadIndex,
     }
 }
 
-fn raft_config(timings: &Timings) -> Config {
+/// Returns the number of log entries between a node's snapshots. It differs from node to node by up to a quarter, so
+/// that they do not all stall on a large snapshot at once.
+fn snapshot_interval(timings: &Timings, node: NodeId) -> u64 {
+    const STEPS: u64 = 101;
+    timings.snapshot_every - timings.snapshot_every * (u64::from(node.0) * 39 % STEPS) / (4 * STEPS)
+}
+
+fn raft_config(timings: &Timings, node: NodeId) -> Config {
     let ms = |d: Duration| d.as_millis() as u64;
     Config {
         cluster_name: "holdfast".into(),
@@ -580,9 +605,20 @@ fn raft_config(timings: &Timings) -> Config {
         max_payload_entries: MAX_APPEND_ENTRIES,
         install_snapshot_timeout: ms(SNAPSHOT_CHUNK_TIMEOUT),
         snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES,
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(timings.snapshot_every),
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot_interval(timings, node)),
         max_in_snapshot_log_to_keep: timings.snapshot_every / 2,
         replication_lag_threshold: timings.snapshot_every * 2,
         ..Config::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_of_a_hundred_nodes_stores_its_snapshot_at_another_entry() {
+        let intervals = (1..=100).map(|node| snapshot_interval(&Timings::default(), NodeId(node)));
+        assert_eq!(BTreeSet::from_iter(intervals).len(), 100);
     }
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use holdfast_cluster::{
     BlockedSegment, ClusterMap, Command, CommandResult, Detector, DetectorConfig, Format, Liveness,
-    LivenessChange, PathChange, PathConfig, PathEvent, Paths, Replacement, Unplaced,
+    LivenessChange, PathChange, PathConfig, PathEvent, Paths, Replacement, ServiceReport, Unplaced,
 };
 use holdfast_director::vms::PlannedStart;
 use holdfast_director::{
@@ -33,6 +33,8 @@ pub struct DirectorConfig {
     /// The latest format that this build supports, sent with each heartbeat.
     pub max_format: Format,
     pub terms: LeaderTimeouts,
+    /// This daemon's check of itself, sent with each heartbeat.
+    pub service: watch::Receiver<ServiceReport>,
     /// The clock for failure detection and path selection. It counts from boot, like the engine's clock.
     pub now: fn() -> Time,
 }
@@ -70,6 +72,8 @@ pub enum DirectorEvent {
     /// This node transferred its leadership because it is deaf: it reaches a majority but receives no
     /// heartbeats from it.
     PassedLeadDeaf,
+    /// This node transferred its leadership because one of its threads is stuck.
+    PassedLeadStuck,
     /// This leader committed replacements of lost copies.
     Replaced(Vec<Replacement>),
     /// Lost copies for which no replacement disk is available. Emitted when the list changes.
@@ -108,9 +112,9 @@ pub struct Director {
     paths: Paths,
     /// Number of heartbeat rounds sent.
     beats: u64,
-    /// The daemon incarnation and the latest supported format from each node's last heartbeat.
-    last_heartbeats: BTreeMap<NodeId, (ProcessIncarnation, Format)>,
-    /// Peers that report slow or stalled database writes.
+    /// The content of each node's last heartbeat.
+    last_heartbeats: BTreeMap<NodeId, NodeObservation>,
+    /// Peers that report slow or stalled database writes, or a fault.
     slow: BTreeSet<NodeId>,
     hearing: DeafnessTracker,
     /// The leader search in progress, while this node is deaf.
@@ -272,12 +276,18 @@ impl Director {
                     let lossy = beat.status.lossy.iter().map(|(node, _)| *node);
                     let poor = lossy.chain(beat.status.broken.iter().copied()).collect();
                     self.paths.record_heartbeat(now, from, path, beat.deaf, poor);
-                    match beat.status.slow || beat.status.write_stalled {
+                    match beat.status.slow || beat.status.write_stalled || beat.status.service.fault.is_some()
+                    {
                         true => self.slow.insert(from),
                         false => self.slow.remove(&from),
                     };
+                    let HeartbeatStatus { service, map_version, ref lead, .. } = beat.status;
+                    lead.iter()
+                        .for_each(|(term, voters)| self.control.following.note_leader(*term, from, voters));
                     self.network.record_status(from, beat.status);
-                    self.last_heartbeats.insert(from, (beat.incarnation, beat.max_format));
+                    let (liveness, run, max_format) = (Liveness::Alive, beat.incarnation, beat.max_format);
+                    self.last_heartbeats
+                        .insert(from, NodeObservation { liveness, run, max_format, service, map_version });
                 }
             }
             HeartbeatEvent::Sent { to, packets, is_acknowledged } => {
@@ -318,12 +328,10 @@ impl Director {
         let leads = self.control.is_leader();
         if leads && self.hearing.should_resign(self.uptime()) {
             self.pass_lead(BTreeSet::new(), DirectorEvent::PassedLeadDeaf);
-        } else if leads && self.control.writes_slowly() {
-            // Transfer the leadership to a live voter that is not slow. This node's slow database writes
-            // delay every change to the map.
+        } else if leads && let Some(event) = self.reason_not_to_lead() {
             let is_unfit = |n: &NodeId| self.liveness(*n) != Liveness::Alive || self.slow.contains(n);
             let unfit = self.control.metrics().voters.into_iter().filter(is_unfit).collect();
-            self.pass_lead(unfit, DirectorEvent::PassedLeadSlow);
+            self.pass_lead(unfit, event);
         }
         if !leads && let Some(event) = self.transfer_event.take() {
             self.emit(event);
@@ -333,6 +341,14 @@ impl Director {
             self.dirty = true;
             self.next_replan_at = Instant::now() + REPLAN_INTERVAL;
         }
+    }
+
+    /// A slow database delays every change to the map, and a leader with a stuck thread may raise no alarm.
+    fn reason_not_to_lead(&self) -> Option<DirectorEvent> {
+        let fault = self.config.service.borrow().fault.filter(|fault| !fault.is_minor());
+        fault
+            .map(|_| DirectorEvent::PassedLeadStuck)
+            .or(self.control.writes_slowly().then_some(DirectorEvent::PassedLeadSlow))
     }
 
     fn on_liveness_change(&mut self, LivenessChange { node, liveness }: LivenessChange) {
@@ -381,7 +397,7 @@ impl Director {
     fn first_in_line(&self) -> bool {
         let alive = |n: &NodeId| self.liveness(*n) == Liveness::Alive;
         let is_slow = |n: &NodeId| match *n == self.control.node() {
-            true => self.control.writes_slowly(),
+            true => self.reason_not_to_lead().is_some(),
             false => self.slow.contains(n),
         };
         let living = self.control.metrics().voters.into_iter().filter(alive);
@@ -394,9 +410,17 @@ impl Director {
         self.beats += 1;
         let filler = filler(self.beats);
         let (broken, lossy) = (self.network.broken(), self.paths.lossy());
-        let unwritten = self.control.write_stall_reason().is_some();
-        let said =
-            HeartbeatStatus { broken, lossy, write_stalled: unwritten, slow: self.control.writes_slowly() };
+        let (map, group) = (self.map.borrow().clone(), self.control.metrics());
+        let said = HeartbeatStatus {
+            broken,
+            lossy,
+            write_stalled: self.control.write_stall_reason().is_some(),
+            slow: self.control.writes_slowly(),
+            service: *self.config.service.borrow(),
+            map_version: map.version,
+            down: map.nodes.values().filter(|node| !node.state.is_responsive()).map(|node| node.id).collect(),
+            lead: group.is_leader.then(|| (group.term, self.control.logged_voter_sets())),
+        };
         self.network.record_status(me, said.clone());
         let [hearing, deaf] = [false, true].map(|deaf| {
             let beat =
@@ -404,7 +428,6 @@ impl Director {
             // Encoding plain numbers and bytes cannot fail.
             Bytes::from(codec::encode(&beat).unwrap_or_default())
         });
-        let map = self.map.borrow().clone();
         for node in map.nodes.values().filter(|n| n.id != me && n.incarnation.0 > 0) {
             let beat = if self.paths.deaf_to(now, node.id) { &deaf } else { &hearing };
             self.network.send(node.id, &node.address, PeerPath::Direct, beat.clone());
@@ -447,7 +470,7 @@ impl Director {
             return;
         }
         if !self.control.is_leader()
-            || decision.down.iter().any(|node| self.liveness(*node) == Liveness::Alive)
+            || decision.silent.iter().any(|node| self.liveness(*node) == Liveness::Alive)
         {
             self.dirty = true;
             return;
@@ -469,14 +492,13 @@ impl Director {
                 liveness: Liveness::Alive,
                 run: self.config.incarnation,
                 max_format: self.config.max_format,
+                service: *self.config.service.borrow(),
+                map_version: map.version,
             },
             false => {
-                let (run, knows) = self.last_heartbeats.get(node).copied().unwrap_or_default();
-                NodeObservation {
-                    liveness: self.hearing.verdict(self.uptime(), self.liveness(*node)),
-                    run,
-                    max_format: knows,
-                }
+                let liveness = self.hearing.verdict(self.uptime(), self.liveness(*node));
+                let unheard = NodeObservation::new(liveness, ProcessIncarnation(0));
+                self.last_heartbeats.get(node).map_or(unheard, |last| NodeObservation { liveness, ..*last })
             }
         };
         map.nodes.keys().map(|node| (*node, seen(node))).collect()

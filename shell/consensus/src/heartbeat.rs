@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use holdfast_cluster::Format;
+use holdfast_cluster::{Format, ServiceReport};
 use holdfast_types::{NodeId, Packets, PeerPath, ProcessIncarnation};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -35,6 +35,13 @@ pub struct HeartbeatStatus {
     pub write_stalled: bool,
     /// True if the sender's control plane database writes are slow.
     pub slow: bool,
+    pub service: ServiceReport,
+    /// The version of the sender's map.
+    pub map_version: u64,
+    /// The nodes that are down or stopped in the sender's map.
+    pub down: Vec<NodeId>,
+    /// The sender's term and sets of voters, if it leads.
+    pub lead: Option<(u64, Vec<BTreeSet<NodeId>>)>,
 }
 
 /// An event from the heartbeat transport.

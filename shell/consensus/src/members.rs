@@ -11,6 +11,7 @@ use crate::raft_types::{node_id, raft_id};
 use crate::recover::GroupGeneration;
 use crate::wire::{Fault, Request, Response};
 use futures::future::{BoxFuture, FutureExt};
+use holdfast_director::VoterSwap;
 use holdfast_types::NodeId;
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::raft::AppendEntriesRequest;
@@ -23,6 +24,9 @@ use tokio::time::timeout;
 
 /// Timeout for a new member to catch up.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Number of log entries by which a non-voter may lag when it gets a vote.
+const MAX_LAG: u64 = 64;
 
 /// The reason why a membership change failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -52,6 +56,45 @@ impl Control {
     /// Removes a node from the Raft group. Safe to retry.
     pub fn remove_voter(&self, node: NodeId) -> BoxFuture<'_, Result<(), MembershipError>> {
         async move { self.change_members(node, Request::RemoveMember { node: raft_id(node) }).await }.boxed()
+    }
+
+    /// Returns the sets of voters in this node's log.
+    pub(crate) fn logged_voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
+        let membership = self.raft.metrics().borrow().membership_config.clone();
+        membership
+            .membership()
+            .get_joint_config()
+            .iter()
+            .map(|set| set.iter().copied().map(node_id).collect())
+            .collect()
+    }
+
+    /// Returns the non-voters whose logs are current. Only the leader knows any.
+    pub fn voter_candidates(&self) -> Vec<NodeId> {
+        let metrics = self.raft.metrics();
+        let m = metrics.borrow();
+        let end = |id: &u64| Some(m.replication.as_ref()?.get(id).copied()??.index + MAX_LAG);
+        m.membership_config
+            .membership()
+            .learner_ids()
+            .filter(|id| end(id) >= m.last_log_index)
+            .map(node_id)
+            .collect()
+    }
+
+    /// Passes a vote on in one change, so that the number of voters never falls. Works only on the leader. Returns false
+    /// if the change has not completed.
+    pub fn swap_voter(&self, swap: VoterSwap) -> BoxFuture<'_, bool> {
+        async move {
+            let voters = self
+                .metrics()
+                .voters
+                .into_iter()
+                .map(|node| raft_id(if node == swap.from { swap.to } else { node }));
+            let change = self.raft.change_membership(ChangeMembers::ReplaceAllVoters(voters.collect()), true);
+            matches!(timeout(self.timings().propose, change).await, Ok(Ok(_)))
+        }
+        .boxed()
     }
 
     async fn change_members(&self, node: NodeId, request: Request) -> Result<(), MembershipError> {

@@ -2,7 +2,7 @@
 
 use crate::Control;
 use crate::control::SNAPSHOT_CHUNK_TIMEOUT;
-use crate::raft_types::node_id;
+
 use crate::wire::{Request, Response};
 use futures::stream::{FuturesUnordered, StreamExt};
 use holdfast_director::{Candidacy, is_majority};
@@ -92,10 +92,7 @@ impl Control {
 
     /// Returns true if this node is a voter, and a majority of the voters has no leader.
     async fn pre_vote(&self) -> bool {
-        let membership = self.raft.metrics().borrow().membership_config.clone();
-        let sets = membership.membership().get_joint_config().iter();
-        let sets: Vec<BTreeSet<NodeId>> =
-            sets.map(|set| set.iter().copied().map(node_id).collect()).collect();
+        let sets = self.logged_voter_sets();
         let mut others: BTreeSet<NodeId> = sets.iter().flatten().copied().collect();
         if !others.remove(&self.node()) {
             return false;

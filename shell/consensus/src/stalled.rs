@@ -10,21 +10,92 @@ use crate::Control;
 use crate::blocking::blocking;
 use crate::codec;
 use crate::control::ResponseAction;
-use crate::wire::{MAX_MESSAGE_BYTES, Request, Response};
+use crate::wire::{MapChunk, Request, Response, SNAPSHOT_CHUNK_BYTES};
+use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use holdfast_cluster::ClusterMap;
 use holdfast_types::NodeId;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
-use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, sleep};
 
 /// Duration of a pending database write after which this node counts as stalled and relies on other voters.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
 /// Polling interval while the database is stalled.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Space reserved for the encoding overhead of a response that contains a map.
-const ENVELOPE_BYTES: usize = 1024;
+/// Maximum number of encoded maps that a leader holds for stalled nodes, and the time for which it holds an unread one.
+const MAX_OFFERS: usize = 3;
+const OFFER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The latest leader that a heartbeat has named.
+#[derive(Clone)]
+struct HeardLeader {
+    term: u64,
+    node: NodeId,
+    voter_sets: Vec<BTreeSet<NodeId>>,
+}
+
+/// The state with which stalled nodes follow a leader.
+#[derive(Default)]
+pub(crate) struct Following {
+    leader: Mutex<Option<HeardLeader>>,
+    /// The leader's encoded maps by version, each with the time when it was last read.
+    offers: Mutex<BTreeMap<u64, (Bytes, Instant)>>,
+    /// Lock that lets one large map be encoded at a time.
+    encoding: tokio::sync::Mutex<()>,
+}
+
+impl Following {
+    pub(crate) fn note_leader(&self, term: u64, node: NodeId, voter_sets: &[BTreeSet<NodeId>]) {
+        let mut leader = self.leader.lock().unwrap_or_else(|e| e.into_inner());
+        if leader.as_ref().is_none_or(|known| known.term <= term) {
+            *leader = Some(HeardLeader { term, node, voter_sets: voter_sets.to_vec() });
+        }
+    }
+
+    fn leader(&self) -> Option<HeardLeader> {
+        self.leader.lock().unwrap_or_else(|e| e.into_inner()).clone()
+    }
+
+    fn offers(&self) -> MutexGuard<'_, BTreeMap<u64, (Bytes, Instant)>> {
+        let mut offers = self.offers.lock().unwrap_or_else(|e| e.into_inner());
+        offers.retain(|_, (_, read_at)| read_at.elapsed() < OFFER_TIMEOUT);
+        offers
+    }
+
+    pub(crate) fn chunk(&self, version: u64, offset: usize) -> Response {
+        let mut offers = self.offers();
+        Response::Map(offers.get_mut(&version).filter(|(all, _)| offset < all.len()).map(|(all, read_at)| {
+            *read_at = Instant::now();
+            let end = all.len().min(offset + SNAPSHOT_CHUNK_BYTES as usize);
+            MapChunk { version, bytes: all.slice(offset..end), is_last: end == all.len() }
+        }))
+    }
+
+    /// Encodes a map and holds it until nobody reads it. A stalled node that has the newest offer displaces the oldest.
+    async fn offer(self: Arc<Self>, map: Arc<ClusterMap>, than: u64, first: oneshot::Sender<Response>) {
+        let turn = self.encoding.lock().await;
+        let newest = self.offers().keys().next_back().copied();
+        if let Some(version) = newest.filter(|version| *version > than) {
+            return drop(first.send(self.chunk(version, 0)));
+        }
+        let version = map.version;
+        let bytes = blocking(move || codec::encode_in(map.format, &*map).unwrap_or_default()).await;
+        {
+            let mut offers = self.offers();
+            offers.insert(version, (bytes.into(), Instant::now()));
+            if offers.len() > MAX_OFFERS {
+                offers.pop_first();
+            }
+        }
+        drop((first.send(self.chunk(version, 0)), turn));
+        while self.offers().contains_key(&version) {
+            sleep(OFFER_TIMEOUT).await;
+        }
+    }
+}
 
 /// Publishes `map` to subscribers if it is newer than the last published map.
 pub(crate) fn publish_map(shown: &watch::Sender<Arc<ClusterMap>>, map: &Arc<ClusterMap>) {
@@ -44,6 +115,15 @@ impl Control {
             && self.raft.metrics().borrow().membership_config.voter_ids().count() > 1
     }
 
+    /// Returns the voters. There are two sets while they change. A stalled node's log misses such changes, so it believes
+    /// the leader's heartbeats.
+    pub fn voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
+        let term = self.raft.metrics().borrow().current_term;
+        let heard =
+            self.is_stalled().then(|| self.following.leader()).flatten().filter(|leader| leader.term >= term);
+        heard.map_or_else(|| self.logged_voter_sets(), |leader| leader.voter_sets)
+    }
+
     pub(crate) async fn until_stalled(&self) {
         loop {
             self.writing.until_stalled(STALLED_AFTER).await;
@@ -54,26 +134,31 @@ impl Control {
         }
     }
 
-    /// Returns the node to contact as the leader. While its database is stalled, this node does not learn of
-    /// new leaders, so `turn` selects each other voter in rotation.
+    /// Returns the node to contact as the leader. While its database is stalled, Raft learns of no new
+    /// leader. This node then asks the one that heartbeats name, and by `turn` each other voter.
     pub(crate) fn presumed_leader(&self, turn: usize) -> Option<NodeId> {
         if !self.is_stalled() {
             return self.leader();
         }
         let voters = self.metrics().voters;
-        let others: Vec<NodeId> = voters.into_iter().filter(|n| *n != self.node()).collect();
+        let others = voters.into_iter().filter(|n| *n != self.node());
+
+        let others =
+            Vec::from_iter(self.following.leader().map(|leader| leader.node).into_iter().chain(others));
         others.get(turn % others.len().max(1)).copied()
     }
 
-    /// Builds the leader's response to a node whose database is stalled. The response contains the map if the
-    /// map is newer than version `than`.
+    /// Builds the leader's response to a node whose database is stalled. The response has the first chunk
+    /// of a map that is newer than version `than`.
     pub(crate) async fn lead_map(&self, than: u64) -> Response {
         let map = self.peers.map.borrow().clone();
-        let encode =
-            move || (map.version > than).then(|| codec::encode_in(map.format, &*map).unwrap_or_default());
-        let bytes = blocking(encode).await;
-        let is_too_long = bytes.as_ref().is_some_and(|b| b.len() + ENVELOPE_BYTES > MAX_MESSAGE_BYTES);
-        if is_too_long { Response::Unknown } else { Response::Map(bytes) }
+        if map.version <= than {
+            return Response::Map(None);
+        }
+        // The task outlives a request that times out, so that the next one finds the encoded map.
+        let (first, answer) = oneshot::channel();
+        tokio::spawn(self.following.clone().offer(map, than, first));
+        answer.await.unwrap_or(Response::Unknown)
     }
 
     /// Suspends Raft heartbeats and polls the leader's map whenever this node's database is stalled. Runs
@@ -86,7 +171,9 @@ impl Control {
                 // openraft would keep sending heartbeats if it is not itself waiting for the stalled write.
                 self.raft.runtime_config().heartbeat(false);
                 while self.is_stalled() {
-                    self.fetch_map().await;
+                    if let Some(map) = self.fetch_map().await {
+                        publish_map(&self.map_sender, &Arc::new(map));
+                    }
                     sleep(POLL_INTERVAL).await;
                 }
                 self.raft.runtime_config().heartbeat(true);
@@ -95,15 +182,47 @@ impl Control {
         .boxed()
     }
 
-    async fn fetch_map(&self) {
-        let (wait, than) = (self.timings().propose, self.map_sender.borrow().version);
-        let answer = self.with_leader(wait, Request::Map { than }, |response| match response {
-            Some(Response::Map(map)) => ResponseAction::Return(map),
-            _ => ResponseAction::Retry,
-        });
-        let map = answer.await.flatten().and_then(|bytes| codec::decode::<ClusterMap>(&bytes).ok());
-        if let Some(map) = map {
-            publish_map(&self.map_sender, &Arc::new(map));
+    /// Fetches a newer map in chunks. Returns `None` if there is none, or if the transfer breaks off.
+    async fn fetch_map(&self) -> Option<ClusterMap> {
+        let (mut request, mut bytes) = (Request::Map { than: self.map_sender.borrow().version }, Vec::new());
+        loop {
+            let answer = self.with_leader(self.timings().propose, request, |response| match response {
+                Some(Response::Map(chunk)) => ResponseAction::Return(chunk),
+                _ => ResponseAction::Retry,
+            });
+            let chunk = answer.await??;
+            bytes.extend_from_slice(&chunk.bytes);
+            if chunk.is_last {
+                return blocking(move || codec::decode(&bytes).ok()).await;
+            }
+            request = Request::MapChunk { version: chunk.version, offset: bytes.len() };
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::MAX_MESSAGE_BYTES;
+
+    #[tokio::test]
+    async fn a_map_that_exceeds_a_message_is_offered_in_chunks() {
+        let map = Arc::new(ClusterMap {
+            name: "n".repeat(MAX_MESSAGE_BYTES + 1),
+            version: 7,
+            ..ClusterMap::default()
+        });
+        let (following, (first, answer)) = (Arc::new(Following::default()), oneshot::channel());
+        tokio::spawn(following.clone().offer(map.clone(), 0, first));
+        let (mut response, mut bytes) = (answer.await.expect("an answer"), Vec::new());
+        while let Response::Map(Some(chunk)) = response {
+            bytes.extend_from_slice(&chunk.bytes);
+            response = following.chunk(chunk.version, bytes.len());
+            assert!(
+                chunk.bytes.len() < MAX_MESSAGE_BYTES
+                    && chunk.is_last == matches!(response, Response::Map(None))
+            );
+        }
+        assert!(codec::decode::<ClusterMap>(&bytes).is_ok_and(|fetched| fetched == *map));
     }
 }

@@ -30,7 +30,7 @@ pub(crate) enum Request {
     Snapshot(InstallSnapshotRequest<TypeConfig>),
     /// Asks the leader to commit a command.
     Propose(Command),
-    /// Asks the leader for the log index that a node must have applied for a linearizable read.
+    /// Asks the leader for the version that a map must have for a linearizable read.
     ReadIndex,
     /// Asks the leader to add a node to the group, as a voter if the voter limit allows.
     AddMember {
@@ -57,6 +57,11 @@ pub(crate) enum Request {
     },
     /// Asks whether the receiver has a leader. The question changes no term.
     PreVote,
+    /// Asks for a further chunk of the map with which the receiver has answered `Map`.
+    MapChunk {
+        version: u64,
+        offset: usize,
+    },
 }
 
 impl Request {
@@ -80,7 +85,7 @@ pub(crate) enum Response {
     Snapshot(InstallSnapshotResponse<u64>),
     SnapshotMismatch(SnapshotMismatch),
     Proposed(Result<CommandResult, CommandError>),
-    ReadIndex(Option<u64>),
+    ReadIndex(u64),
     MemberChanged,
     /// The responder is not the leader and did not execute the request.
     NotLeader,
@@ -89,11 +94,19 @@ pub(crate) enum Response {
     Fault(Fault),
     /// The responder has triggered an election.
     Electing,
-    /// The leader's map, encoded as in a snapshot. `None` if the leader has no newer version.
-    Map(Option<Vec<u8>>),
+    /// `None` if the leader has no newer map, or has dropped the requested one.
+    Map(Option<MapChunk>),
     PreVote {
         has_leader: bool,
     },
+}
+
+/// A part of the leader's map, which is encoded as in a snapshot.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct MapChunk {
+    pub version: u64,
+    pub bytes: bytes::Bytes,
+    pub is_last: bool,
 }
 
 /// The reason why a request was rejected without being attempted.

@@ -127,6 +127,10 @@ pub enum Order {
     },
     /// Replaces the set of peers.
     Peers(Peers),
+    /// Answers at once, which shows that the thread works.
+    Probe(oneshot::Sender<()>),
+    /// Asks for [`Engine::is_logged_in`].
+    IsLoggedIn(ConnectionId, oneshot::Sender<Option<bool>>),
     /// Checks whether the initiator of a session is still alive.
     PingInitiator {
         session: SessionId,
@@ -175,6 +179,12 @@ impl DataHandle {
     pub async fn initiator_is_alive(&self, session: SessionId) -> Option<bool> {
         let (answer, wait) = oneshot::channel();
         self.order(Order::PingInitiator { session, answer });
+        wait.await.ok().flatten()
+    }
+    /// See [`Engine::is_logged_in`].
+    pub async fn is_logged_in(&self, connection: ConnectionId) -> Option<bool> {
+        let (answer, wait) = oneshot::channel();
+        self.order(Order::IsLoggedIn(connection, answer));
         wait.await.ok().flatten()
     }
     /// Opens a disk on a blocking thread and attaches it to the engine.
@@ -459,6 +469,8 @@ impl DataThread {
             Order::ServeVm { process, listener, closed } => {
                 self.listening.serve_vm(process, listener, closed)
             }
+            Order::Probe(answer) => _ = answer.send(()),
+            Order::IsLoggedIn(connection, answer) => _ = answer.send(self.engine.is_logged_in(connection)),
             Order::Peers(peers) => self.links.set_peers(peers),
             Order::Status(answer) => drop(answer.send(self.engine.status())),
             Order::DiskStatus(answer) => drop(answer.send(self.engine.disk_status())),

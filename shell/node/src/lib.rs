@@ -15,4 +15,5 @@ pub mod setup;
 
 pub use diagnose::sibling_program;
 pub use run::{RunOptions, run};
+pub mod watchdog;
 pub mod worker;

@@ -12,4 +12,6 @@ mod partition;
 mod quorum;
 mod raft_state_lost;
 mod recover;
+mod service;
 mod unwritable;
+mod voters;

@@ -3,6 +3,7 @@
 //! reports the problem.
 
 use holdfast_tests::cluster::{Cluster, Options};
+use holdfast_tests::initiator::{Initiator, Protocol};
 use holdfast_tests::powered::FaultyDisks;
 use holdfast_tests::preload::FlushFaults;
 use holdfast_tests::small_fs::SmallFs;
@@ -99,6 +100,9 @@ fn a_full_data_folder_ends_no_daemon_and_no_session_and_is_written_again_when_th
             cluster.try_cli(asked, &["volume", "create", "without", "--size", "64M"]).is_ok()
                 || cluster.json(asked, &["volume", "ls"]).to_string().contains("without")
         });
+        // A login needs the newest map, which this node can now only fetch.
+        let mut late = Initiator::connect(Protocol::Iscsi, cluster.address(victim), LIMIT).expect("a login");
+        late.write(0, &[1; 4096]).expect("a write of a new session");
         folder.free();
         until("it is written again", LIMIT, || {
             !reports_problem(&cluster, asked) && !reports_problem(&cluster, victim)

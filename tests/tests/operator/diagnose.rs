@@ -3,8 +3,6 @@
 use holdfast_tests::browser::Browser;
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::process::binary;
-use holdfast_tests::until;
-use holdfast_tests::wait::LIMIT;
 use serde_json::Value;
 use std::process::Command;
 
@@ -14,7 +12,7 @@ fn cluster_without_node_3() -> (Cluster, String) {
     let name =
         cluster.json(1, &["node", "show", "3"])["name"].as_str().expect("a node has a name").to_owned();
     cluster.cut_power(3);
-    until("the alarm", LIMIT, || cluster.query_any(&["alarm", "ls"]).to_string().contains("node-down"));
+    cluster.wait_alarm(1, "node-down", &name);
     (cluster, name)
 }
 

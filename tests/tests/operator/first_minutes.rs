@@ -206,7 +206,9 @@ fn the_commands_of_the_readme_work_as_printed() {
             // `diagnose` exits with 1 if the logs show no cause.
             assert_eq!(output.status.code(), Some(line.contains(" diagnose ").into()), "{line}\n{said}");
         };
-        let commands = [readme_commands("Try it"), readme_commands("Diagnose an incident")].concat();
+        let mut commands = [readme_commands("Try it"), readme_commands("Diagnose an incident")].concat();
+        // The sample report has indented rows too.
+        commands.retain(|line| !line.starts_with(' '));
         assert_eq!(commands.len(), 9, "{commands:?}");
         for line in commands {
             if line.starts_with("./x down") {

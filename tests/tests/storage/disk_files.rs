@@ -111,3 +111,14 @@ fn a_full_file_system_under_a_disk_keeps_acknowledged_data_and_work_resumes_when
     verify(&mut connect(&cluster), EXTENTS);
     assert_eq!(cluster.json(1, &["disk", "ls"])[0]["incarnation"], 1, "the disk has never failed");
 }
+
+#[test]
+fn an_enlarged_disk_has_its_new_size_after_a_restart() {
+    let mut cluster = Cluster::start(1);
+    cluster.kill(1);
+    let file = File::options().write(true).open(cluster.disk(1)).expect("the disk");
+    let size = file.metadata().expect("a size").len() + GIB;
+    file.set_len(size).expect("it grows");
+    cluster.start_node(1);
+    until("the map has the size", LIMIT, || cluster.json(1, &["disk", "ls"])[0]["size"] == size);
+}

@@ -295,3 +295,13 @@ fn an_nbd_client_that_stayed_with_a_frozen_node_gets_its_answer_when_it_thaws() 
     assert_version(0, &client.read(0, BLOCK).expect("a read"), 3);
     cluster.wait_healthy();
 }
+
+#[test]
+fn the_newer_of_two_quick_logins_wins_on_the_same_node_and_on_another() {
+    let cluster = Cluster::start(3);
+    for round in 0..18 {
+        let _older = log_in(&cluster, round % 3 + 1, ISID);
+        let mut newer = log_in(&cluster, round / 3 % 3 + 1, ISID);
+        newer.write(0, &content(0, 1), LIMIT).expect("the newer session writes");
+    }
+}

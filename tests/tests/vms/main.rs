@@ -4,6 +4,7 @@ mod cancelled;
 mod lifecycle;
 mod migration;
 mod networks;
+mod one_guest;
 mod vm_agent;
 mod vm_devices;
 mod vm_disks;

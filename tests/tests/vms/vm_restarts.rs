@@ -45,6 +45,7 @@ fn a_deliberately_stopped_daemon_keeps_its_guests_for_60_seconds() {
     let stopped = Instant::now();
     stop_daemon(&mut cluster, home);
     holds_within(TAKEOVER_AFTER * 2, || has_moved(&cluster, stopped));
+    assert!(cluster.has_running_qemu(home), "an upgrade freezes no guest");
     let last = pulse.latest().expect("it wrote before");
     cluster.start_node(home);
     pulse.wait_more(&last, BEATS_PER_SECOND);
@@ -57,6 +58,7 @@ fn a_deliberately_stopped_daemon_keeps_its_guests_for_60_seconds() {
     let stopped = Instant::now();
     stop_daemon(&mut cluster, home);
     until("the VM fails over", LIMIT, || has_moved(&cluster, stopped));
+    assert!(!cluster.has_running_qemu(home), "the old guest runs beside its successor");
     cluster.wait_vm_runs("web", Some(home));
 }
 

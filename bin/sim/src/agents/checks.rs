@@ -1,14 +1,16 @@
 //! The properties that every run must have.
 
-use super::host::{Host, Memory, Qemu};
+use super::host::{Host, Memory};
 use crate::failure::{Checker, Failure};
 use holdfast_agent::{Action, Outcome, Step};
-use holdfast_cluster::{ClusterMap, DesiredState};
+use holdfast_cluster::{ClusterMap, DesiredState, NodeFault};
 use holdfast_types::{Duration, NodeId, ProcessId, Time, VmId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Time that a working daemon may take to receive the map and end a process.
 const ENDED_WITHIN: Duration = Duration::from_secs(10);
+/// Time after which a stuck data thread, a crash loop, or one after the other must have marked a node as down.
+const NOTICED_WITHIN: Duration = Duration::from_secs(25);
 /// The shortest time after which a failed action may be repeated.
 const REPEATED_AFTER: Duration = Duration::from_secs(1);
 
@@ -19,6 +21,8 @@ pub(super) struct Checks {
     written: BTreeMap<VmId, Memory>,
     /// The processes that an operator has stopped, and the time for which their daemon has been able to end them.
     doomed: BTreeMap<ProcessId, Duration>,
+    /// The time for which each node has served nothing while the leader could have noticed it.
+    unnoticed: BTreeMap<NodeId, Duration>,
     /// The last failed action of each process, and its time.
     failures: BTreeMap<ProcessId, (Action, Time)>,
 }
@@ -87,28 +91,35 @@ impl Checks {
         map: &ClusterMap,
         hosts: &BTreeMap<NodeId, Host>,
     ) -> Result<(), Failure> {
-        for host in hosts.values() {
-            let Some(daemon) = &host.daemon else { continue };
+        let mut senders = BTreeMap::new();
+        for (node, host) in hosts {
+            let has = |fault| {
+                host.daemon.as_ref().is_none_or(|daemon| daemon.has(fault)) || now < host.crashes_until
+            };
+            let is_unnoticed =
+                host.has_control && has(NodeFault::DataThreadStuck) && map.nodes[node].state.is_responsive();
+            let unnoticed = self.unnoticed.entry(*node).or_default();
+            unnoticed.0 = if is_unnoticed { unnoticed.0 + super::TICK.0 } else { 0 };
+            if *unnoticed > NOTICED_WITHIN {
+                return fail(Checker::Progress, format!("node {node} serves nothing, and counts as up"));
+            }
             for (id, qemu) in host.processes.iter().filter(|(_, qemu)| qemu.life.is_alive()) {
                 if let Some(waited) = self.doomed.get_mut(id) {
-                    waited.0 = if host.has_control { waited.0 + super::TICK.0 } else { 0 };
+                    waited.0 = if host.has_control && !has(NodeFault::ControlThreadStuck) {
+                        waited.0 + super::TICK.0
+                    } else {
+                        0
+                    };
                     if *waited > ENDED_WITHIN {
                         return fail(Checker::Progress, format!("process {id} survives a stop request"));
                     }
                 }
-                // A daemon needs time to stop a guest that ran before it started, or that continued by itself. Such a
-                // guest cannot write.
-                let is_responsible =
-                    now.since(daemon.since.max(qemu.woke_at)) > ENDED_WITHIN && qemu.runs_guest();
-                let is_newer = |other: &Qemu| {
-                    other.vm == qemu.vm
-                        && other.runs_guest()
-                        && other.memory.map(|m| m.boot) > qemu.memory.map(|m| m.boot)
-                };
-                if is_responsible && hosts.values().flat_map(|host| host.processes.values()).any(is_newer) {
+                if qemu.can_send()
+                    && let Some(other) = senders.insert(qemu.vm, id)
+                {
                     return fail(
                         Checker::OneProcess,
-                        format!("process {id} runs beside a new guest: {:?}", map.vms[&qemu.vm].run),
+                        format!("processes {other} and {id} can both send: {:?}", map.vms[&qemu.vm].run),
                     );
                 }
             }

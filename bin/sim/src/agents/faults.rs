@@ -2,7 +2,7 @@
 
 use super::host::Qemu;
 use super::{Simulation, VMS};
-use holdfast_cluster::{Command, DesiredState};
+use holdfast_cluster::{Command, DesiredState, NodeFault};
 use holdfast_director::{HostIndex, migration};
 use holdfast_types::{NodeId, Time, VmId};
 use holdfast_vm::ExitReason;
@@ -18,7 +18,7 @@ impl Simulation {
         let (vm, now, clock) = (VmId(1 + cluster.rng.below(VMS.into())), cluster.now, cluster.clock());
         let Some(host) = self.hosts.get_mut(&node) else { return };
         let qemu = host.processes.values_mut().find(|qemu| qemu.vm == vm && qemu.life.is_alive());
-        let choice = cluster.rng.below(22);
+        let choice = cluster.rng.below(30);
         let want = |wanted| Command::SetVmDesiredState { vm, wanted, now: clock };
         let what = match (choice, qemu) {
             (0, _) => {
@@ -70,7 +70,32 @@ impl Simulation {
                 cluster.propose(Command::SetMaintenance { node, on, now: clock });
                 "switches a maintenance"
             }
-            (15.., _) if host.has_control => {
+            (15, _) if cluster.rng.one_in(2) => {
+                let fault = if cluster.rng.one_in(2) {
+                    NodeFault::DataThreadStuck
+                } else {
+                    NodeFault::ControlThreadStuck
+                };
+                host.daemon
+                    .iter_mut()
+                    .for_each(|daemon| _ = daemon.stuck.get_or_insert((fault, cluster.within(50))));
+                "has a stuck thread"
+            }
+            (16, _) if cluster.rng.one_in(2) => {
+                host.crashes_until = cluster.within(40);
+                "has a daemon in a crash loop"
+            }
+            (17, _) if host.has_control && cluster.rng.one_in(3) => {
+                host.stop_daemon(cluster);
+                host.down_until = cluster.within(90);
+                "stops its daemon"
+            }
+            (18, _) => {
+                let until = cluster.within(30);
+                self.hosts.range_mut(node..).for_each(|(_, host)| host.split_until = until);
+                "and all later ones are split off"
+            }
+            (19.., _) if host.has_control => {
                 let (map, vm) = (&cluster.map, &cluster.map.vms[&vm]);
                 let to = HostIndex::new(map).migration_target(vm).ok();
                 if let Some(command) = to.and_then(|to| migration::command(map, vm, to, clock)) {
@@ -87,10 +112,8 @@ impl Simulation {
         let cluster = &mut self.cluster;
         (cluster.has_faults, cluster.full_until) = (false, Time(0));
         for (node, host) in &mut self.hosts {
-            (host.down_until, host.cut_until) = (Time(0), Time(0));
-            for qemu in host.processes.values_mut().filter(|qemu| qemu.hangs_since.is_some()) {
-                (qemu.hangs_since, qemu.woke_at) = (None, cluster.now);
-            }
+            [host.down_until, host.cut_until, host.split_until, host.crashes_until] = [Time(0); 4];
+            host.processes.values_mut().for_each(|qemu| qemu.hangs_since = None);
             cluster.propose(Command::SetMaintenance { node: *node, on: false, now: cluster.clock() });
         }
         cluster.note("everything heals");

@@ -1,19 +1,24 @@
 //! A simulated host: its daemon with the real agent, and its QEMU processes.
 
-use super::Cluster;
+use super::{Cluster, VOTERS};
 use crate::failure::Failure;
 use holdfast_agent::{
-    Action, Agent, HEARTBEAT_TIMEOUT, HostFeatures, LocalProcess, Outcome, PLAN_INTERVAL, Step, launch,
-    may_resume,
+    Action, Agent, Deadline, HEARTBEAT_TIMEOUT, HostFeatures, Leases, LocalProcess, Outcome, PLAN_INTERVAL,
+    RENEW_INTERVAL, Step, launch, may_resume,
 };
-use holdfast_cluster::{ClusterMap, Command};
-use holdfast_types::{Duration, NodeId, ProcessId, Time, VmId};
+use holdfast_cluster::{ClusterMap, Command, Liveness, NodeFault, ServiceReport};
+use holdfast_director::ha::Contact;
+use holdfast_director::{NodeObservation, PROBE_INTERVAL, Probes, ServiceMonitor};
+use holdfast_types::{Duration, NodeId, ProcessId, ProcessIncarnation, Time, VmId};
 use holdfast_vm::{ExitReason, Launch, Lifecycle, PauseReason};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Time after which a QEMU that hangs counts as unresponsive.
 const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(30);
+
+/// Lifetime of a daemon in a crash loop.
+const CRASH_AFTER: Duration = Duration::from_millis(600);
 
 /// The memory of a guest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,13 +37,23 @@ pub(super) struct Qemu {
     /// `None` in a migration target that has not received it.
     pub memory: Option<Memory>,
     pub hangs_since: Option<Time>,
-    /// The last time that the guest continued without the agent: after a hang, or after a failed handover.
-    pub woke_at: Time,
+    /// The watchdog's state for this process.
+    deadline: Deadline,
+    is_frozen: bool,
 }
 
 impl Qemu {
     pub fn runs_guest(&self) -> bool {
-        self.life == Lifecycle::Running && self.hangs_since.is_none()
+        self.life == Lifecycle::Running && self.answers()
+    }
+
+    pub fn answers(&self) -> bool {
+        self.hangs_since.is_none() && !self.is_frozen
+    }
+
+    /// A guest has no network before it has booted from its disk.
+    pub fn can_send(&self) -> bool {
+        self.runs_guest() && self.memory.is_some_and(|memory| memory.writes > 0)
     }
 
     pub fn is_unresponsive(&self, now: Time) -> bool {
@@ -64,6 +79,36 @@ pub(super) struct Daemon {
     steps: Vec<(Time, Step, ClusterMap)>,
     plan_at: Time,
     pub since: Time,
+    pub incarnation: ProcessIncarnation,
+    /// The last heartbeat of each node, and whether that node took this one for responsive.
+    pub heard: BTreeMap<NodeId, (Time, bool)>,
+    pub leases: Leases,
+    monitor: ServiceMonitor,
+    report: ServiceReport,
+    /// A stuck thread, and the time at which it continues.
+    pub stuck: Option<(NodeFault, Time)>,
+}
+
+impl Daemon {
+    pub fn observation(&self) -> NodeObservation {
+        NodeObservation {
+            service: self.report,
+            map_version: self.map.version,
+            ..NodeObservation::new(Liveness::Alive, self.incarnation)
+        }
+    }
+
+    pub fn has(&self, fault: NodeFault) -> bool {
+        self.stuck.is_some_and(|(stuck, _)| stuck == fault)
+    }
+
+    fn contact(&self, now: Time) -> Contact {
+        let recent = self.heard.iter().filter(|(_, (at, _))| now.since(*at) < HEARTBEAT_TIMEOUT);
+        Contact {
+            voter_sets: vec![VOTERS.into()],
+            heard: recent.map(|(node, (_, is_up))| (*node, *is_up)).collect(),
+        }
+    }
 }
 
 pub(super) struct Host {
@@ -73,8 +118,12 @@ pub(super) struct Host {
     /// The time until which no daemon runs.
     pub down_until: Time,
     pub cut_until: Time,
-    /// The time when the host last exchanged heartbeats.
-    pub heard_at: Time,
+    /// The time until which the host is in the second half of a split network.
+    pub split_until: Time,
+    /// The time until which each daemon exits soon after its start.
+    pub crashes_until: Time,
+    /// The last heartbeat that has reached the leader.
+    pub last_heartbeat: (Time, NodeObservation),
     /// True if the host can reach a majority.
     pub has_control: bool,
 }
@@ -88,29 +137,101 @@ impl Host {
             daemon: None,
             down_until: zero,
             cut_until: zero,
-            heard_at: zero,
+            split_until: zero,
+            crashes_until: zero,
+            last_heartbeat: (zero, NodeObservation::new(Liveness::Alive, ProcessIncarnation(0))),
             has_control: false,
         }
     }
 
-    pub fn is_connected(&self, now: Time) -> bool {
-        now >= self.down_until && now >= self.cut_until
+    /// Returns a value that is equal for hosts that reach each other, or `None` if this one reaches nobody.
+    pub fn side(&self, now: Time) -> Option<bool> {
+        (now >= self.down_until && now >= self.cut_until).then_some(now < self.split_until)
     }
 
-    pub fn tick(&mut self, cluster: &mut Cluster, heard: &BTreeMap<NodeId, Time>) -> Result<(), Failure> {
-        let (now, node) = (cluster.now, self.node);
+    pub fn tick(&mut self, cluster: &mut Cluster) -> Result<(), Failure> {
+        let now = cluster.now;
         if self.daemon.is_none() && self.has_control {
-            cluster.propose(Command::NodeStarted { node, boot_nonce: now.0, address: format!("n{node}") });
-            cluster.checks.note_daemon_started();
-            let agent = Agent::new(node, HostFeatures::default());
-            self.daemon =
-                Some(Daemon { agent, map: cluster.map.clone(), steps: Vec::new(), plan_at: now, since: now });
+            self.start_daemon(cluster);
         }
-        let Some(mut daemon) = self.daemon.take() else { return Ok(()) };
-        // The map arrives a few ticks late.
-        if self.has_control && daemon.map.version != cluster.map.version && cluster.rng.one_in(3) {
-            (daemon.map, daemon.plan_at) = (cluster.map.clone(), now);
+        let has_crashed =
+            |daemon: &Daemon| now < self.crashes_until && now.since(daemon.since) >= CRASH_AFTER;
+        if let Some(mut daemon) = self.daemon.take().filter(|daemon| !has_crashed(daemon)) {
+            daemon.stuck.take_if(|(_, until)| now >= *until);
+            // The map arrives a few ticks late.
+            if self.has_control && daemon.map.version != cluster.map.version && cluster.rng.one_in(3) {
+                (daemon.map, daemon.plan_at) = (cluster.map.clone(), now);
+            }
+            self.probe_and_renew(cluster, &mut daemon);
+            if !daemon.has(NodeFault::DataThreadStuck) && self.run_guests(cluster)? {
+                daemon.plan_at = now;
+            }
+            if !daemon.has(NodeFault::ControlThreadStuck) {
+                self.run_agent(cluster, &mut daemon)?;
+            }
+            self.daemon = Some(daemon);
         }
+        for qemu in self.processes.values_mut() {
+            cluster.counts.freezes += u64::from(qemu.can_send() && qemu.deadline.has_passed(now));
+            qemu.is_frozen = qemu.deadline.has_passed(now);
+        }
+        Ok(())
+    }
+
+    fn start_daemon(&mut self, cluster: &mut Cluster) {
+        let (now, node) = (cluster.now, self.node);
+        self.processes.values_mut().for_each(|qemu| qemu.deadline.daemon_started(now));
+        cluster.propose(Command::NodeStarted { node, boot_nonce: now.0, address: format!("n{node}") });
+        cluster.checks.note_daemon_started();
+        self.daemon = Some(Daemon {
+            agent: Agent::new(node, HostFeatures::default()),
+            map: cluster.map.clone(),
+            steps: Vec::new(),
+            plan_at: now,
+            since: now,
+            incarnation: cluster.map.nodes[&node].incarnation,
+            heard: BTreeMap::new(),
+            leases: Leases::new(node),
+            monitor: ServiceMonitor::default(),
+            report: ServiceReport::default(),
+            stuck: None,
+        });
+    }
+
+    /// Stops the daemon in good order.
+    pub fn stop_daemon(&mut self, cluster: &mut Cluster) {
+        let Some(Daemon { incarnation, mut leases, .. }) = self.daemon.take() else { return };
+        cluster.propose(Command::NodeStopping { node: self.node, incarnation });
+        leases.extend_for_stop(cluster.now);
+        self.tell_watchdog(&leases);
+        cluster.propose(Command::NodeDown { node: self.node, incarnation });
+    }
+
+    fn tell_watchdog(&mut self, leases: &Leases) {
+        self.processes.iter_mut().for_each(|(id, qemu)| qemu.deadline.update(leases.end(*id)));
+    }
+
+    /// Does the work of the liveness thread and of the thread for the leases.
+    fn probe_and_renew(&mut self, cluster: &Cluster, daemon: &mut Daemon) {
+        let (now, age) = (cluster.now, cluster.now.since(daemon.since).0);
+        if age.is_multiple_of(PROBE_INTERVAL.0) {
+            daemon.report = daemon.monitor.record(Probes {
+                data_thread_answered: !daemon.has(NodeFault::DataThreadStuck),
+                control_thread_answered: !daemon.has(NodeFault::ControlThreadStuck),
+                ..Probes::PASSED
+            });
+        }
+        if age.is_multiple_of(RENEW_INTERVAL.0) {
+            if daemon.leases.renew(now, &daemon.map, &daemon.contact(now)) && self.has_control {
+                (daemon.map, daemon.plan_at) = (cluster.map.clone(), now);
+                daemon.leases.grant(now, &daemon.map);
+            }
+            self.tell_watchdog(&daemon.leases);
+        }
+    }
+
+    fn run_agent(&mut self, cluster: &mut Cluster, daemon: &mut Daemon) -> Result<(), Failure> {
+        let (now, node) = (cluster.now, self.node);
         for (at, step, map) in std::mem::take(&mut daemon.steps) {
             let outcome = if at <= now { self.execute(cluster, &mut daemon.map, &step, &map)? } else { None };
             let Some(outcome) = outcome else {
@@ -122,15 +243,14 @@ impl Host {
             daemon.agent.finish(now, &step, outcome);
             daemon.plan_at = now;
         }
-        if self.run_guests(cluster)? || daemon.plan_at <= now {
-            let hears = |other| now.since(heard[&other].min(self.heard_at)) < HEARTBEAT_TIMEOUT;
+        if daemon.plan_at <= now {
             let observe = |qemu: &Qemu| LocalProcess {
                 launch: qemu.launch.clone(),
                 life: qemu.life.clone(),
                 is_unresponsive: qemu.is_unresponsive(now),
             };
             let processes: Vec<LocalProcess> = self.processes.values().map(observe).collect();
-            for step in daemon.agent.plan(now, &daemon.map, &processes, hears) {
+            for step in daemon.agent.plan(now, &daemon.map, &processes, &daemon.contact(now)) {
                 let at = if cluster.rng.one_in(4) && step.action != Action::Pause {
                     cluster.within(2)
                 } else {
@@ -140,7 +260,6 @@ impl Host {
             }
             daemon.plan_at = now + PLAN_INTERVAL;
         }
-        self.daemon = Some(daemon);
         Ok(())
     }
 
@@ -199,14 +318,22 @@ impl Host {
                 let memory = (!launch.incoming).then_some(Memory { boot: step.process, writes: 0 });
                 self.processes.insert(
                     step.process,
-                    Qemu { vm, launch, life, memory, hangs_since: None, woke_at: Time(0) },
+                    Qemu {
+                        vm,
+                        launch,
+                        life,
+                        memory,
+                        hangs_since: None,
+                        deadline: Deadline::PASSED,
+                        is_frozen: false,
+                    },
                 );
             }
             (Action::Forget, ..) => drop(self.processes.remove(&step.process)),
             (Action::Stop, Some(qemu), _) => qemu.end(ExitReason::Stopped),
             (Action::ReportStall(stall), ..) => cluster.counts.stalls += u64::from(stall.is_some()),
             (Action::ReportLoaded | Action::ReportExit(..) | Action::ReportDetached(_), ..) => {}
-            (_, Some(qemu), _) if qemu.hangs_since.is_some() => return Ok(Some(Outcome::TimedOut)),
+            (_, Some(qemu), _) if !qemu.answers() => return Ok(Some(Outcome::TimedOut)),
             (Action::ShutDown, Some(qemu), _) if qemu.runs_guest() && !fails => {
                 qemu.end(ExitReason::ShutDownByGuest)
             }

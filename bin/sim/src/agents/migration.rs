@@ -3,7 +3,7 @@
 use super::host::{Host, Qemu};
 use super::{Cluster, Simulation};
 use holdfast_agent::{MigrationState, OutgoingMigration};
-use holdfast_cluster::Command;
+use holdfast_cluster::{Command, NodeFault};
 use holdfast_types::{NodeId, Time};
 use holdfast_vm::{Lifecycle, PauseReason};
 use std::collections::BTreeMap;
@@ -71,16 +71,23 @@ impl Transfer {
             self.disconnect(hosts);
             return false;
         };
+        if daemon.has(NodeFault::ControlThreadStuck) {
+            return true;
+        }
         let (state, limit, has_control) =
             (self.migration.state(&daemon.map), self.migration.handover_limit(&daemon.map), host.has_control);
         let source = host.processes.get(&self.migration.source).filter(|qemu| qemu.life.is_alive());
         let target_host = &hosts[&self.migration.target.node];
         let target = target_host.processes.get(&self.migration.target.process);
-        let works =
-            |qemu: Option<&Qemu>| qemu.is_some_and(|qemu| qemu.life.is_alive() && qemu.hangs_since.is_none());
-        let flows = works(source) && works(target) && host.is_connected(now) && target_host.is_connected(now);
+        let works = |qemu: Option<&Qemu>| qemu.is_some_and(|qemu| qemu.life.is_alive() && qemu.answers());
+        let flows = works(source)
+            && works(target)
+            && host.side(now).is_some()
+            && host.side(now) == target_host.side(now);
         let has_broken =
             source.is_none_or(|qemu| qemu.is_unresponsive(now)) || state == MigrationState::Aborted;
+        // The agent's resumption cancels the migration in QEMU.
+        let is_cancelled = source.is_some_and(|qemu| qemu.life == Lifecycle::Running);
         let (before, memory, is_due) = (self.phase, source.and_then(|qemu| qemu.memory), now >= self.next_at);
         self.phase = match self.phase {
             Phase::Failed if has_control => {
@@ -97,8 +104,8 @@ impl Transfer {
                 self.disconnect(hosts);
                 return false;
             }
-            Phase::Copying if has_broken => self.fail(now, hosts),
-            Phase::Paused | Phase::Fencing if now >= self.deadline => self.fail(now, hosts),
+            Phase::Copying if has_broken => self.fail(hosts),
+            Phase::Paused | Phase::Fencing if is_cancelled || now >= self.deadline => self.fail(hosts),
             Phase::Copying if flows && is_due => {
                 self.source(hosts)
                     .into_iter()
@@ -110,7 +117,7 @@ impl Transfer {
                 if cluster.propose(self.migration.handover()) {
                     Phase::Fencing
                 } else {
-                    self.fail(now, hosts)
+                    self.fail(hosts)
                 }
             }
             Phase::Fencing if has_control && is_due => match self.migration.fences(&cluster.map) {
@@ -120,7 +127,7 @@ impl Transfer {
                         .and_modify(|host| host.daemon.iter_mut().for_each(|d| d.map = cluster.map.clone()));
                     Phase::Sending
                 }
-                None => self.fail(now, hosts),
+                None => self.fail(hosts),
             },
             Phase::Sending if source.is_none() => {
                 self.disconnect(hosts);
@@ -151,12 +158,11 @@ impl Transfer {
     }
 
     /// Resumes the source, unless it hangs, and closes the connection.
-    fn fail(&self, now: Time, hosts: &mut BTreeMap<NodeId, Host>) -> Phase {
-        let is_paused = |qemu: &&mut Qemu| {
-            qemu.life == Lifecycle::Paused(PauseReason::Outgoing) && qemu.hangs_since.is_none()
-        };
+    fn fail(&self, hosts: &mut BTreeMap<NodeId, Host>) -> Phase {
+        let is_paused =
+            |qemu: &&mut Qemu| qemu.life == Lifecycle::Paused(PauseReason::Outgoing) && qemu.answers();
         if let Some(qemu) = self.source(hosts).filter(is_paused) {
-            (qemu.life, qemu.woke_at) = (Lifecycle::Running, now);
+            qemu.life = Lifecycle::Running;
         }
         self.disconnect(hosts);
         Phase::Failed

@@ -1,11 +1,13 @@
 //! Simulates the life of VMs: the real leader, cluster map and agents, with a model of QEMU. Hosts lose power, are cut
-//! off or lose their daemon, QEMU crashes or hangs, disks fill up, and an operator starts, stops and migrates.
+//! off or split, daemons die, stop, loop or get stuck, QEMU crashes or hangs, disks fill up, and an operator starts, stops
+//! and migrates. Only the first three nodes vote.
 //!
 //! The storage is reduced to its promise, which the main simulation checks: only the process that the map names can
 //! write. The checks here are:
 //! - no process ID is started twice;
 //! - no guest continues from memory that is older than its last write;
-//! - no agent lets a guest run beside its successor;
+//! - no two processes of one VM can send at the same time;
+//! - a host that serves nothing is marked as down;
 //! - a stop request ends the process, whatever is requested next;
 //! - no action is repeated in a tight loop;
 //! - after the faults, each VM is in its desired state, and no other process is left.
@@ -17,8 +19,8 @@ mod migration;
 
 use crate::failure::{Failure, Report, Trace};
 use holdfast_cluster::{
-    ClusterMap, Command, Definition, DesiredState, Format, HostCapabilities, Liveness, NewDisk, NewNode,
-    NewVm, UnixSeconds, apply,
+    ClusterMap, Command, Definition, DesiredState, HostCapabilities, Liveness, NewDisk, NewNode, NewVm,
+    UnixSeconds, apply,
 };
 use holdfast_director::{Leader, LeaderTimeouts, NodeObservation};
 use holdfast_store::testing::Rng;
@@ -33,6 +35,7 @@ const SETTLED_WITHIN: Duration = Duration::from_secs(400);
 /// Time without heartbeats after which the leader takes a node for dead.
 const DEAD_AFTER: Duration = Duration::from_secs(1);
 const VMS: u8 = 3;
+const VOTERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
 /// The number of times that something happened in a run.
 #[derive(Clone, Copy, Debug, Default)]
@@ -44,6 +47,10 @@ pub struct Counts {
     /// Guests that an isolated host has paused.
     pub pauses: u64,
     pub stalls: u64,
+    /// Guests that a watchdog has frozen.
+    pub freezes: u64,
+    /// Nodes that were marked as down although they answered.
+    pub faulty_nodes: u64,
 }
 
 /// The state outside the hosts.
@@ -113,7 +120,7 @@ impl Simulation {
             counts: Counts::default(),
             trace: Trace::new(echo),
         };
-        let nodes = (1..=if seed.is_multiple_of(3) { 5 } else { 3 }).map(NodeId);
+        let nodes = (1..=[3, 3, 5, 7][seed as usize % 4]).map(NodeId);
         nodes.clone().flat_map(add_host).chain((1..=VMS).map(create_vm)).for_each(|command| {
             assert!(cluster.propose(command), "the set-up is valid");
         });
@@ -150,18 +157,27 @@ impl Simulation {
     fn tick(&mut self) -> Result<(), Failure> {
         self.cluster.now += TICK;
         let now = self.cluster.now;
-        let connected = self.hosts.values().filter(|host| host.is_connected(now)).count();
-        let has_majority = 2 * connected > self.hosts.len();
-        self.hosts.values_mut().filter(|host| host.is_connected(now)).for_each(|host| host.heard_at = now);
-        if has_majority {
+        let sides = BTreeMap::from_iter(self.hosts.iter().map(|(node, host)| (*node, host.side(now))));
+        let leads =
+            |side| 2 * VOTERS.iter().filter(|voter| sides[voter] == Some(side)).count() > VOTERS.len();
+        let maps = self.hosts.iter().filter_map(|(node, host)| Some((*node, &host.daemon.as_ref()?.map)));
+        let down = |map: &ClusterMap| {
+            Vec::from_iter(map.nodes.values().filter(|it| !it.state.is_responsive()).map(|it| it.id))
+        };
+        let beats = Vec::from_iter(maps.map(|(node, map)| (node, down(map))));
+        for (node, host) in &mut self.hosts {
+            host.has_control = sides[node].is_some_and(leads);
+            let Some(daemon) = host.daemon.as_mut().filter(|_| sides[node].is_some()) else { continue };
+            let near = beats.iter().filter(|(other, _)| other != node && sides[other] == sides[node]);
+            daemon.heard.extend(near.map(|(other, down)| (*other, (now, !down.contains(node)))));
+            if host.has_control {
+                host.last_heartbeat = (now, daemon.observation());
+            }
+        }
+        if self.hosts.values().any(|host| host.has_control) {
             self.lead();
         }
-        let heard: BTreeMap<NodeId, Time> =
-            self.hosts.iter().map(|(node, host)| (*node, host.heard_at)).collect();
-        for host in self.hosts.values_mut() {
-            host.has_control = has_majority && host.is_connected(now);
-            host.tick(&mut self.cluster, &heard)?;
-        }
+        self.hosts.values_mut().try_for_each(|host| host.tick(&mut self.cluster))?;
         self.drive_transfers();
         self.cluster.checks.check(now, &self.cluster.map, &self.hosts)
     }
@@ -169,13 +185,19 @@ impl Simulation {
     fn lead(&mut self) {
         let Cluster { now, map, .. } = &self.cluster;
         let observe = |(node, host): (&NodeId, &Host)| {
-            let liveness =
-                if now.since(host.heard_at) < DEAD_AFTER { Liveness::Alive } else { Liveness::Dead };
-            (*node, NodeObservation { liveness, run: map.nodes[node].incarnation, max_format: Format::KNOWN })
+            let (at, last) = host.last_heartbeat;
+            (
+                *node,
+                NodeObservation {
+                    liveness: if now.since(at) < DEAD_AFTER { Liveness::Alive } else { Liveness::Dead },
+                    ..last
+                },
+            )
         };
         self.leader.observe_map(*now, map);
         let decision =
             self.leader.decide(*now, self.cluster.clock(), map, &self.hosts.iter().map(observe).collect());
+        self.cluster.counts.faulty_nodes += (decision.down.len() - decision.silent.len()) as u64;
         // Leave out the grants, because no segment has an owner that would activate them.
         let commands = decision
             .commands

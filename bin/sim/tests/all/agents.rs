@@ -12,5 +12,7 @@ fn each_vm_has_one_guest_through_failures_and_migrations() {
     assert_happened("a guest migrated", sum(|counts| counts.migrations), 1000);
     assert_happened("a migration fell back", sum(|counts| counts.rollbacks), 50);
     assert_happened("an isolated host paused a guest", sum(|counts| counts.pauses), 1000);
+    assert_happened("a watchdog froze a guest", sum(|counts| counts.freezes), 500);
+    assert_happened("a node that answered was marked as down", sum(|counts| counts.faulty_nodes), 200);
     assert_happened("a stall was reported", sum(|counts| counts.stalls), 1000);
 }

@@ -155,6 +155,10 @@ fn route<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Outcome {
         }
         CommandOf::SwitchVm { vm, process } => migration::switch(map, vm, process),
         CommandOf::VmLoaded { vm, process, now } => migration::loaded(map, vm, process, now),
+        CommandOf::SetNodeService { node, incarnation, service } => {
+            nodes::set_service(map, node, incarnation, service)
+        }
+        CommandOf::SetFailureDomain { node, name } => nodes::set_failure_domain(map, node, name),
         CommandOf::SetMaintenance { node, on, now } => nodes::maintain(map, node, on, now),
         CommandOf::DisarmHa { until } => Ok(vms::disarm(map, until)),
         CommandOf::CreateNetwork(new) => networks::create(map, new),

@@ -2,7 +2,8 @@
 
 use super::{Changed, Outcome, check_limit, check_name, check_path};
 use crate::{
-    ClusterMap, CommandError, Format, MAX_NODES, NewNode, Node, NodeState, Pool, SingleResult, UnixSeconds,
+    ClusterMap, CommandError, Format, MAX_NODES, NewNode, Node, NodeService, NodeState, Pool, SingleResult,
+    UnixSeconds,
 };
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -78,6 +79,9 @@ pub(super) fn admit(map: &mut ClusterMap, NewNode { name, address, key }: NewNod
         state: NodeState::Down,
         boot_nonce: 0,
         highest_incarnation: 0,
+        service: Default::default(),
+        outages: 0,
+        failure_domain: Default::default(),
         key,
     };
     map.nodes.insert(id, node);
@@ -90,10 +94,13 @@ pub(super) fn started(map: &mut ClusterMap, node: NodeId, boot_nonce: u64, addre
     if n.incarnation != ProcessIncarnation(0) && n.boot_nonce == boot_nonce {
         return Ok((SingleResult::Incarnation(n.incarnation), Changed::No));
     }
+    let is_planned = n.incarnation.0 == 0 || matches!(n.state, NodeState::Stopping | NodeState::Stopped);
+    n.service = if is_planned { NodeService::default() } else { n.service.after_crash() };
     n.highest_incarnation += 1;
     n.incarnation = ProcessIncarnation(n.highest_incarnation);
     n.boot_nonce = boot_nonce;
-    n.state = NodeState::Up;
+    // A daemon in a crash loop must serve first. Otherwise each start would put off the failover.
+    enter(n, if n.service.fault.is_some() { NodeState::Down } else { NodeState::Up });
     n.address = address;
     Ok((SingleResult::Incarnation(n.incarnation), Changed::Yes))
 }
@@ -160,6 +167,25 @@ pub(super) fn remove(map: &mut ClusterMap, node: NodeId) -> Outcome {
     map.maintenance.remove(&node);
     forget_tombstones(map, |copy| copy.node == node);
     Ok((SingleResult::Done, Changed::Yes))
+}
+
+pub(super) fn set_service(
+    map: &mut ClusterMap,
+    node: NodeId,
+    incarnation: ProcessIncarnation,
+    service: NodeService,
+) -> Outcome {
+    let is_same = core::mem::replace(&mut current(map, node, incarnation)?.service, service) == service;
+    Ok((SingleResult::Done, if is_same { Changed::No } else { Changed::Yes }))
+}
+
+pub(super) fn set_failure_domain(map: &mut ClusterMap, node: NodeId, name: String) -> Outcome {
+    if !name.is_empty() {
+        check_name("failure domain", &name)?;
+    }
+    let n = map.nodes.get_mut(&node).ok_or(CommandError::NoSuchNode(node))?;
+    let is_same = core::mem::replace(&mut n.failure_domain, name) == n.failure_domain;
+    Ok((SingleResult::Done, if is_same { Changed::No } else { Changed::Yes }))
 }
 
 pub(super) fn report_guard(map: &mut ClusterMap, node: NodeId, summary: Growing<GuardSummary>) -> Outcome {
@@ -232,6 +258,11 @@ fn set_state(
 ) -> Outcome {
     let n = current(map, node, incarnation)?;
     let changed = if n.state == state { Changed::No } else { Changed::Yes };
-    n.state = state;
+    enter(n, state);
     Ok((SingleResult::Done, changed))
+}
+
+fn enter(node: &mut Node, state: NodeState) {
+    node.outages += u64::from(node.state.is_responsive() && !state.is_responsive());
+    node.state = state;
 }

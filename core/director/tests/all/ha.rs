@@ -1,6 +1,6 @@
 //! Tests for failover predictions, and for an isolated host's check whether its VMs may run elsewhere.
 
-use crate::common::{CLOCK, TERMS, all_alive, at, cluster, must_apply, vms};
+use crate::common::{CLOCK, TERMS, all_alive, at, cluster, contact, must_apply, vms, vms_with_copies};
 use holdfast_cluster::*;
 use holdfast_director::Leader;
 use holdfast_director::ha::{
@@ -76,7 +76,7 @@ fn a_host_starts_some_machines_at_a_time() {
 #[test]
 fn a_disarmed_cluster_starts_no_machine_of_a_dead_host() {
     let mut map = cluster(3, 3, 3);
-    vms(&mut map, &["a"], 400);
+    vms_with_copies(&mut map, &["a"], 400, 3);
     start(&mut map, 1, 1);
     let incarnation = map.nodes[&NodeId(1)].incarnation;
     must_apply(&mut map, Command::NodeDown { node: NodeId(1), incarnation });
@@ -95,19 +95,27 @@ fn an_isolated_host_assumes_failover_unless_it_holds_the_vms_disks() {
     vms(&mut map, &["a"], 400);
     let alone = |map: &ClusterMap, hears: &[u16]| {
         let node = map.segments.values().next().unwrap().members[0].node;
-        may_run_elsewhere(map, node, |other| hears.contains(&other.0) && other != node, &map.vms[&VmId(1)])
+        may_run_elsewhere(map, node, &contact(3, hears.iter().copied()), &map.vms[&VmId(1)])
     };
     assert!(!alone(&map, &[]), "its disk has one copy, which is here");
     let members = map.segments.values().next().unwrap().members.clone();
     let elsewhere = (1..=3).map(NodeId).find(|n| *n != members[0].node).unwrap();
     let vm = map.vms[&VmId(1)].clone();
-    assert!(may_run_elsewhere(&map, elsewhere, |_| false, &vm));
+    assert!(may_run_elsewhere(&map, elsewhere, &contact(3, []), &vm));
     assert!(
-        !may_run_elsewhere(&map, elsewhere, |other| other != members[0].node, &vm),
+        !may_run_elsewhere(
+            &map,
+            elsewhere,
+            &contact(3, (1..=3).filter(|other| *other != members[0].node.0)),
+            &vm
+        ),
         "it hears a majority"
     );
     map.vms.get_mut(&VmId(1)).unwrap().make_mut().pinned = true;
-    assert!(!may_run_elsewhere(&map, elsewhere, |_| false, &map.vms[&VmId(1)]), "nobody starts it elsewhere");
+    assert!(
+        !may_run_elsewhere(&map, elsewhere, &contact(3, []), &map.vms[&VmId(1)]),
+        "nobody starts it elsewhere"
+    );
 }
 
 fn down(map: &mut ClusterMap, node: NodeId) {
@@ -162,4 +170,13 @@ fn vms_that_are_still_being_created_use_up_failover_capacity() {
     assert!(!has_failover_capacity_for(&map, &new, CLOCK));
     let outdated = NewVm { checked_after: Some(1), ..new };
     assert_eq!(apply(&mut map, Command::CreateVm(outdated.into())), Err(CommandError::MapChanged));
+}
+
+#[test]
+fn a_side_is_safe_by_its_voters_and_not_by_its_nodes() {
+    let mut map = cluster(9, 3, 1);
+    vms(&mut map, &["a"], 400);
+    map.vms.get_mut(&VmId(1)).unwrap().make_mut().definition.make_mut().disks.clear();
+    assert!(may_run_elsewhere(&map, NodeId(9), &contact(7, 5..=8), &map.vms[&VmId(1)]));
+    assert!(!may_run_elsewhere(&map, NodeId(1), &contact(7, 2..=4), &map.vms[&VmId(1)]));
 }

@@ -8,4 +8,6 @@ mod ha;
 mod leader;
 mod migration;
 mod protection;
+mod service;
 mod vms;
+mod voters;

@@ -1,6 +1,6 @@
 //! Tests for VM placement and failover.
 
-use crate::common::{CLOCK, TERMS, all_alive, apply_decision, at, cluster, must_apply, vms};
+use crate::common::{CLOCK, TERMS, all_alive, apply_decision, at, cluster, must_apply, vms, vms_with_copies};
 use holdfast_cluster::*;
 use holdfast_director::HostIndex;
 use holdfast_director::{DecisionOutcome, Leader};
@@ -13,7 +13,7 @@ fn starts(outcome: &DecisionOutcome) -> Vec<(&str, u16, Option<u16>)> {
 #[test]
 fn vms_start_where_memory_is_free_and_fail_over_after_the_timeout() {
     let mut map = cluster(3, 3, 3);
-    vms(&mut map, &["a", "b", "c", "d"], 400);
+    vms_with_copies(&mut map, &["a", "b", "c", "d"], 400, 3);
     let mut leader = Leader::new(TERMS);
     leader.observe_map(at(0), &map);
     let seen = all_alive(&map);
@@ -269,4 +269,21 @@ fn only_a_windows_guest_keeps_its_hardware_until_it_is_upgraded() {
         Ok("10.0".into())
     );
     assert_eq!(restart_with(&mut map, "11.0.0", none()), Ok("10.0".into()));
+}
+
+#[test]
+fn a_vm_that_is_cut_off_with_its_disk_gets_a_successor_only_after_its_lease() {
+    let mut map = cluster(3, 3, 1);
+    vms_with_copies(&mut map, &["a"], 400, 3);
+    must_apply(&mut map, Command::StartVm { vm: VmId(1), expect: None, node: NodeId(1), now: CLOCK });
+    let (mut scheduler, incarnation) =
+        (holdfast_director::vms::VmScheduler::default(), map.nodes[&NodeId(1)].incarnation);
+    for node in [1, 2].map(NodeId) {
+        must_apply(&mut map, Command::NodeDown { node, incarnation });
+    }
+    scheduler.observe_map(at(0), &map);
+    assert_eq!(scheduler.plan(at(60), CLOCK, &map), []);
+    must_apply(&mut map, Command::NodeUp { node: NodeId(2), incarnation });
+    scheduler.observe_map(at(60), &map);
+    assert_eq!([69, 70].map(|second| scheduler.plan(at(second), CLOCK, &map).len()), [0, 1]);
 }

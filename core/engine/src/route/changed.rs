@@ -176,6 +176,9 @@ mod tests {
             state: NodeState::Up,
             boot_nonce: 1,
             highest_incarnation: 1,
+            service: Default::default(),
+            outages: 0,
+            failure_domain: Default::default(),
             key: KeyHash([0; 32]),
         };
         assert!(everything(&|map| drop(map.nodes.insert(node.id, node.clone()))));

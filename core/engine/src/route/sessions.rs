@@ -385,16 +385,25 @@ impl Engine {
             let writer = login.volume.and_then(|volume| self.map.writers.get(&volume)?.process);
             login.process = (writer != Some(ProcessId::NOBODY)).then_some(process);
         }
-        let key = login.volume.map(|volume| SessionKey { nexus: login.nexus.clone(), volume });
-        session.held_output = key.filter(|k| self.sessions.unanswered.contains(k)).map(|_| Vec::new());
+        session.held_output = Some(Vec::new());
         session.login = Some(login);
         session.seen = self.map.version;
         self.admit_process(now, connection, out);
-        let Some(session) = self.sessions.open.get_mut(&connection) else { return };
-        if session.held_output.is_none() {
+        self.register(connection, out);
+        // The response waits for the registration, so that the initiator's next login is registered after this one.
+        if self.sessions.open.get(&connection).is_some_and(|session| session.registration.is_none()) {
+            self.answer_login(connection, out);
+        }
+    }
+
+    /// Sends a login response that is held back, unless the initiator has left requests unanswered.
+    pub(crate) fn answer_login(&mut self, connection: ConnectionId, out: &mut Outputs) {
+        let held = self.sessions.open.get(&connection).filter(|session| session.held_output.is_some());
+        let Some(login) = held.and_then(|session| session.login.as_ref()) else { return };
+        let key = login.volume.map(|volume| SessionKey { nexus: login.nexus.clone(), volume });
+        if !key.is_some_and(|key| self.sessions.unanswered.contains(&key)) {
             self.finish_login(connection, out);
         }
-        self.register(connection, out);
     }
 
     /// Re-evaluates all sessions after the writer of a VM disk has changed.
@@ -519,6 +528,12 @@ impl Engine {
     /// An initiator whose login response is held back has sent none, and must not be pinged.
     pub fn is_in_use(&self, connection: ConnectionId) -> Option<bool> {
         self.sessions.open.get(&connection).map(|s| s.held_output.is_none())
+    }
+
+    /// Returns whether a session's login was answered, or its initiator has not waited for that. Returns `None` if the
+    /// session does not exist.
+    pub fn is_logged_in(&self, connection: ConnectionId) -> Option<bool> {
+        self.sessions.open.get(&connection).map(|s| s.held_output.is_none() || s.requests > 0)
     }
 
     /// Returns true if the shell should keep reading from the initiator.

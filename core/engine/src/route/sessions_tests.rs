@@ -35,6 +35,9 @@ fn engine() -> Engine {
         state: NodeState::Up,
         boot_nonce: 0,
         highest_incarnation: 1,
+        service: Default::default(),
+        outages: 0,
+        failure_domain: Default::default(),
         key: KeyHash([0; 32]),
     };
     map.nodes.insert(node.id, node);
@@ -90,7 +93,8 @@ fn log_in(engine: &mut Engine, connection: u64, name: &str) -> (Registration, bo
         _ => None,
     };
     let registration = out.iter().find_map(registers).expect("it is registered before it writes");
-    (registration, has_response(&out, connection))
+    assert!(!has_response(&out, connection), "the response waits for the registration");
+    (registration, has_response(&handle(engine, Input::RegistrationDelayed(connection)), connection))
 }
 
 fn has_response(out: &Outputs, who: ConnectionId) -> bool {
@@ -101,9 +105,7 @@ fn registered(engine: &mut Engine, connection: u64, registration: Registration) 
     handle(engine, Input::SessionRegistered { connection: ConnectionId(connection), registration })
 }
 
-/// Writes a sector, and disconnects while the write waits for the owner.
-fn write_and_hang_up(engine: &mut Engine, connection: u64) {
-    let connection = ConnectionId(connection);
+fn write(engine: &mut Engine, connection: ConnectionId) {
     let write = [0x2a, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0];
     // Send TEST UNIT READY and then the write, both as immediate commands. The first consumes the power-on
     // unit attention, which would otherwise fail the write.
@@ -111,6 +113,12 @@ fn write_and_hang_up(engine: &mut Engine, connection: u64) {
     for bytes in commands {
         handle(engine, Input::SessionBytes { connection, bytes });
     }
+}
+
+/// Writes a sector, and disconnects while the write waits for the owner.
+fn write_and_hang_up(engine: &mut Engine, connection: u64) {
+    let connection = ConnectionId(connection);
+    write(engine, connection);
     assert_eq!(engine.gateway.in_flight(), 1, "the write waits for the owner");
     handle(engine, Input::SessionClosed(connection));
     assert_eq!(engine.gateway.in_flight(), 0);
@@ -125,6 +133,7 @@ fn a_login_after_a_disconnect_with_a_pending_write_waits_for_the_fence() {
     write_and_hang_up(&mut engine, 1);
 
     assert!(!log_in(&mut engine, 2, "a").1, "the login has to wait");
+    assert_eq!(engine.is_logged_in(ConnectionId(2)), Some(false));
     assert!(log_in(&mut engine, 3, "b").1, "another initiator's has not");
     handle(&mut engine, Input::SessionClosed(ConnectionId(2)));
     let (again, told) = log_in(&mut engine, 4, "a");
@@ -211,4 +220,15 @@ fn a_vm_process_is_known_by_its_socket_whatever_export_name_it_sends() {
     // Leaving out its name must not give the process the rights of an ordinary client once the VM has stopped.
     set_writer(&mut engine, None, 8);
     assert_eq!(generation_of_read(&mut engine, 9), None);
+}
+
+#[test]
+fn an_initiator_that_writes_before_its_login_response_counts_as_logged_in() {
+    let mut engine = engine();
+    let (first, _) = log_in(&mut engine, 1, "a");
+    registered(&mut engine, 1, first);
+    write_and_hang_up(&mut engine, 1);
+    assert!(!log_in(&mut engine, 2, "a").1);
+    write(&mut engine, ConnectionId(2));
+    assert_eq!(engine.is_logged_in(ConnectionId(2)), Some(true));
 }

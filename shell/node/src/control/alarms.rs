@@ -20,7 +20,7 @@ use holdfast_alarm::{
     Alarm, AlarmChange, AlarmRegistry, Debouncer, Message, MessageKind, NotificationTarget, Problem,
     due_messages,
 };
-use holdfast_cluster::{ClusterMap, Command};
+use holdfast_cluster::{ClusterMap, Command, NodeFault};
 use holdfast_health::{HostFacts, SegmentHealth, SpaceHistory};
 use holdfast_types::{Growing, NodeId, UnixSeconds};
 use std::collections::{BTreeMap, BTreeSet};
@@ -97,7 +97,11 @@ impl Notifier {
         let (alone, now) = (view::Connectivity::now(&shared), unix_seconds());
         let map = view::observed_map(&shared);
         if alone.lost_majority() {
-            let heard = map.nodes.keys().find(|node| !alone.silent.contains(node));
+            let said = shared.heartbeats.statuses();
+            let is_stuck = |node| {
+                said.get(node).is_some_and(|it| it.service.fault == Some(NodeFault::ControlThreadStuck))
+            };
+            let heard = map.nodes.keys().find(|node| !alone.silent.contains(node) && !is_stuck(*node));
             let speaks = heard == Some(&shared.node) && alone.age.is_some_and(|age| age >= NO_QUORUM_GRACE);
             if speaks || self.local_registry.is_some() {
                 let problems =

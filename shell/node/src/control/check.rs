@@ -185,6 +185,9 @@ mod tests {
                 state: *state,
                 boot_nonce: 1,
                 highest_incarnation: 1,
+                service: Default::default(),
+                outages: 0,
+                failure_domain: Default::default(),
                 key: KeyHash::default(),
             };
             map.nodes.insert(id, node);

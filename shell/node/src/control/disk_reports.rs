@@ -44,7 +44,7 @@ pub async fn report(shared: Arc<Shared>) -> anyhow::Result<()> {
             }
             let Some(free) = free_space_to_report(disk, usage).filter(|_| is_open) else { continue };
             shared.events.disk_space_changed(disk, free);
-            let command = Command::DiskFree { disk: *id, size: disk.size, free };
+            let command = Command::DiskFree { disk: *id, size: disk.size.max(usage.disk_bytes), free };
             try_propose(&shared, command).await;
         }
         let found = std::mem::take(&mut *shared.unreadable.lock().unwrap_or_else(|e| e.into_inner()));
@@ -55,6 +55,18 @@ pub async fn report(shared: Arc<Shared>) -> anyhow::Result<()> {
         if !status.copy_reports.is_empty() {
             try_propose(&shared, Command::Batch(status.copy_reports.into_iter().take(MAX_BATCH).collect()))
                 .await;
+        }
+    }
+}
+
+/// Waits until every disk that answers has replayed its journal.
+pub async fn wait_until_opened(shared: &Shared) {
+    let is_opening =
+        |(_, phase, usage): &(_, DiskPhase, Usage)| *phase == DiskPhase::Opening && !usage.is_silent;
+    loop {
+        tokio::time::sleep(super::RETRY_DELAY).await;
+        if shared.data.disk_status().await.is_some_and(|status| !status.disks.iter().any(is_opening)) {
+            return;
         }
     }
 }
@@ -118,10 +130,10 @@ fn in_use(disk: &Disk, phase: DiskPhase) -> bool {
     is_there && (disk.serves() || disk.state == DiskState::Silent)
 }
 
-/// Returns the disk's free bytes if they changed enough to be reported.
+/// Returns the disk's free bytes if they changed enough to be reported, or if the disk was enlarged.
 fn free_space_to_report(disk: &Disk, usage: &Usage) -> Option<u64> {
-    let free = (usage.extents_for_new_data * EXTENT_BYTES as u64).min(disk.size);
-    disk.should_report_free(free).then_some(free)
+    let free = (usage.extents_for_new_data * EXTENT_BYTES as u64).min(disk.size.max(usage.disk_bytes));
+    (usage.disk_bytes > disk.size || disk.should_report_free(free)).then_some(free)
 }
 
 #[cfg(test)]

@@ -159,6 +159,11 @@ impl Events {
         let about: EventAttributes<1> = [("vm", &name)];
         self.append_about(EventLevel::Warning, "agent", "vm-paused", what, why.into(), about);
     }
+    pub fn vm_frozen(&self, name: &str) {
+        let what = format!("virtual machine {name} is frozen on this node");
+        let why = "its lease has ended; it continues when a majority confirms that it has no successor";
+        self.append_about(EventLevel::Warning, "agent", "vm-frozen", what, why.into(), [("vm", &name)]);
+    }
     /// Logs that a VM migrated from this node to `to`. `still` is the guest's downtime.
     pub fn vm_migrated(&self, name: &str, to: NodeId, took: Duration, still: Duration) {
         let what = format!("virtual machine {name} migrated to node {to}");
@@ -301,6 +306,12 @@ impl Events {
         let why = "its disk lost flushed writes, or the host or the database was restored to an earlier \
             state; the changes are sent again, but changes lost on two nodes at once may be unrecoverable";
         self.append(EventLevel::Error, "control", "control-reverted", what, why.into());
+    }
+
+    pub fn voter_replaced(&self, swap: holdfast_director::VoterSwap) {
+        let what = format!("node {} votes in place of node {}", swap.to, swap.from);
+        let why = "voters must be up, and spread over the failure domains";
+        self.append(EventLevel::Info, "control", "voter-replaced", what, why.into());
     }
 
     /// Logs that `node` is running although the operator declared it lost in `holdfast recover`.
@@ -491,6 +502,11 @@ impl Events {
                     true => self.append_unless_repeated(None, Topic::grants(), event),
                     false => self.append_all([event]),
                 }
+            }
+            DirectorEvent::PassedLeadStuck => {
+                let (what, why) =
+                    ("this node transferred leadership".into(), "one of its threads is stuck".into());
+                self.append(EventLevel::Warning, "control", "leadership-transferred", what, why);
             }
             DirectorEvent::PassedLeadDeaf => {
                 let what = "this node transferred leadership: it receives no heartbeats from a majority";

@@ -1,13 +1,14 @@
 //! Keeps the Raft group's membership in sync with the cluster map.
 //!
 //! The leader admits new nodes, drops removed nodes and readmits nodes that lost their Raft state. It also
-//! promotes a learner when a voter slot becomes free. Each node reports if it was removed, if a recovery
-//! superseded its group, or if it cannot write its Raft state.
+//! promotes a learner when a voter slot becomes free, or as [`VoterPlanner`] says. Each node reports if it was
+//! removed, if a recovery superseded its group, or if it cannot write its Raft state.
 
 use super::{Shared, node_requests};
 use anyhow::Context;
 use holdfast_cluster::ClusterMap;
 use holdfast_consensus::{ControlMetrics, MAX_VOTERS, MembershipError, MembershipStatus};
+use holdfast_director::VoterPlanner;
 use holdfast_types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -53,6 +54,7 @@ pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
     // Nodes that still run with Raft state from before `holdfast recover`. The set ensures that each is
     // logged only once.
     let mut strangers = BTreeSet::new();
+    let mut voters = VoterPlanner::default();
     loop {
         let map = maps.borrow_and_update().clone();
         let group = shared.control.metrics();
@@ -94,6 +96,7 @@ pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
                 tracing::info!(ended, "found an interrupted change of the control plane's voters");
             }
         }
+        swap_voter(&shared, &mut voters).await;
         let other = async {
             tokio::select! {
                 map = maps.changed() => map,
@@ -105,6 +108,17 @@ pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
         if let Ok(goes_on) = timeout(RECONCILE_INTERVAL, other).await {
             goes_on.context("consensus has ended")?;
         }
+    }
+}
+
+async fn swap_voter(shared: &Shared, planner: &mut VoterPlanner) {
+    let (group, candidates) = (shared.control.metrics(), shared.control.voter_candidates());
+    let swap =
+        planner.plan(holdfast_data::boot_time(), &shared.map(), shared.node, &group.voters, &candidates);
+    if let Some(swap) = swap.filter(|_| group.is_leader && !group.joint)
+        && shared.control.swap_voter(swap).await
+    {
+        shared.events.voter_replaced(swap);
     }
 }
 

@@ -42,7 +42,7 @@ mod why;
 mod worker;
 
 use crate::config::{Bootstrap, BootstrapMode, Config, DataDir};
-use crate::liveness::{Liveness, PeerWork, heartbeat::Heartbeats, rpc::RpcClient};
+use crate::liveness::{Liveness, PeerWork, heartbeat::Heartbeats, probes::Probed, rpc::RpcClient};
 use crate::setup::check_still_unused;
 use anyhow::Context;
 use disks::{LocalDisks, fresh_nonce};
@@ -174,7 +174,7 @@ impl Shared {
     /// Returns the latest cluster map, waiting for a quorum if necessary.
     pub async fn wait_for_newest_map(&self) -> Arc<ClusterMap> {
         loop {
-            match self.control.linearizable_map().await {
+            match self.control.linearizable_map_within(Duration::MAX).await {
                 Some(map) => return map,
                 None => tokio::time::sleep(RETRY_DELAY).await,
             }
@@ -262,6 +262,8 @@ pub async fn run(
     tasks.spawn(snapshots::schedules::start_backup_jobs(shared.clone()));
     tasks.spawn(snapshots::shortage::report(shared.clone()));
     tasks.spawn(api::serve(shared.clone()));
+    let (leases, renewals) = vms::leases::start(shared.clone())?;
+    tasks.spawn(renewals);
     tasks.spawn(vms::run(shared.clone()));
     tasks.spawn(vms::networks::maintain_bridges(shared.clone()));
     tasks.spawn(start_up(shared.clone(), liveness, had_forgotten));
@@ -284,7 +286,7 @@ pub async fn run(
         }
     };
     if result.is_ok() {
-        stop::stop(&shared).await;
+        stop::stop(&shared, &leases).await;
     }
     result
 }
@@ -313,6 +315,7 @@ async fn start_up(shared: Arc<Shared>, liveness: Liveness, had_forgotten: bool) 
     let CommandResult::Incarnation(incarnation) = registered else {
         anyhow::bail!("unexpected response from the control plane: expected a process incarnation");
     };
+    let (started, has_started) = tokio::sync::watch::channel(false);
     let storage = async {
         // Give the engine the latest map before opening the disks, because opening needs the cluster ID. With a
         // stale map, the engine would refuse recently created volumes.
@@ -326,16 +329,41 @@ async fn start_up(shared: Arc<Shared>, liveness: Liveness, had_forgotten: bool) 
         }
         open_disks(&shared, bootstrap.as_ref(), &map).await?;
         add_first_disks(&shared, bootstrap.as_ref()).await?;
-        abandoned::end_abandoned_sessions(shared.clone()).await;
+        let opened = async {
+            disk_reports::wait_until_opened(&shared).await;
+            started.send_replace(true);
+        };
+        tokio::join!(opened, abandoned::end_abandoned_sessions(shared.clone()));
         Ok(())
     };
     // Other nodes expect heartbeats from now on, however long the disks take.
-    tokio::try_join!(direct(&shared, liveness, incarnation), storage)?;
+    tokio::try_join!(
+        direct(&shared, liveness, incarnation, has_started),
+        storage,
+        fail_if_superseded(&shared, incarnation)
+    )?;
     Ok(())
 }
 
+/// Ends this daemon when the map has a later one. Other nodes ignore it from then on, and only a new start helps.
+async fn fail_if_superseded(shared: &Shared, incarnation: ProcessIncarnation) -> anyhow::Result<()> {
+    let is_later = |map: &Arc<ClusterMap>| {
+        map.nodes.get(&shared.node).is_some_and(|node| node.incarnation > incarnation)
+    };
+    drop(shared.control.map().wait_for(is_later).await.context("consensus has ended")?);
+    anyhow::bail!(
+        "another daemon has registered as this node: either an earlier daemon's request came late, or a copy \
+         of this host is running; stop any copy, and start this daemon again"
+    )
+}
+
 /// Runs the director on the liveness thread, and logs its events.
-async fn direct(shared: &Shared, liveness: Liveness, incarnation: ProcessIncarnation) -> anyhow::Result<()> {
+async fn direct(
+    shared: &Shared,
+    liveness: Liveness,
+    incarnation: ProcessIncarnation,
+    has_started: tokio::sync::watch::Receiver<bool>,
+) -> anyhow::Result<()> {
     let (events, mut directed) = mpsc::channel(DIRECTOR_EVENTS);
     let config = DirectorConfig {
         detector: holdfast_cluster::DetectorConfig::default(),
@@ -349,6 +377,13 @@ async fn direct(shared: &Shared, liveness: Liveness, incarnation: ProcessIncarna
             evacuate_after: (!shared.evacuate_after.is_zero())
                 .then_some(holdfast_types::Duration(shared.evacuate_after.as_nanos() as u64)),
         },
+        service: liveness.probe(Probed {
+            data: shared.data.clone(),
+            control_thread: tokio::runtime::Handle::current(),
+            control: shared.control.clone(),
+            renewals: shared.vms.renewals(),
+            has_started,
+        }),
         now: boot_time,
     };
     let director = Director::new(shared.control.clone(), shared.heartbeats.clone(), config, events);
@@ -394,7 +429,7 @@ async fn open_disks(
 ) -> anyhow::Result<()> {
     let mut disks = shared.disks.lock().await;
     let (mut listed, removed): (Vec<_>, Vec<_>) =
-        shared.dir.load_disks()?.into_iter().partition(|d| map.disks.contains_key(&d.id));
+        shared.with_dir(DataDir::load_disks).await?.into_iter().partition(|d| map.disks.contains_key(&d.id));
     removed.iter().for_each(|disk| shared.events.disk_skipped(disk));
     // If several disks were added at the same path, only the last one still exists.
     let superseded = |n: usize| listed[n + 1..].iter().any(|later| later.path == listed[n].path);
@@ -431,7 +466,7 @@ async fn open_disks(
 async fn add_first_disks(shared: &Shared, bootstrap: Option<&Bootstrap>) -> anyhow::Result<()> {
     let Some(bootstrap) = bootstrap else { return Ok(()) };
     let mut disks = shared.disks.lock().await;
-    let mut listed = shared.dir.load_disks()?;
+    let mut listed = shared.with_dir(DataDir::load_disks).await?;
     for disk in &bootstrap.disks {
         if listed.iter().any(|d| d.id == disk.id) {
             continue;

@@ -27,6 +27,9 @@ const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// node is down.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// Maximum time for which a login waits for its registration. Without a quorum, an initiator must still log in.
+const LOGIN_DELAY: Duration = Duration::from_secs(1);
+
 /// Session requests in flight to the control plane, at most one per nexus and volume. Without this limit, an
 /// initiator that keeps reconnecting during a loss of quorum would pile up tasks.
 #[derive(Default)]
@@ -40,7 +43,14 @@ impl Registrations {
     /// Starts registering a session, and cancels any request for an earlier session of the same nexus.
     pub fn begin(&mut self, shared: &Arc<Shared>, connection: ConnectionId, registration: Registration) {
         let (nexus, session) = ((registration.nexus.clone(), registration.volume), registration.session);
-        let task = tokio::spawn(register(shared.clone(), connection, registration));
+        let shared = shared.clone();
+        let task = tokio::spawn(async move {
+            let mut registered = std::pin::pin!(register(shared.clone(), connection, registration));
+            if tokio::time::timeout(LOGIN_DELAY, &mut registered).await.is_err() {
+                shared.data.input(Input::RegistrationDelayed(connection));
+                registered.await;
+            }
+        });
         self.replace_task(nexus, session, task.abort_handle());
     }
 
@@ -73,11 +83,7 @@ impl Registrations {
 async fn register(shared: Arc<Shared>, connection: ConnectionId, registration: Registration) {
     let moved = || shared.data.input(Input::SessionMoved(connection));
     let Registration { nexus, volume, gateway, session, seen, renews } = registration.clone();
-    let command = match renews {
-        None => Command::RegisterSession { nexus: nexus.clone(), gateway, session, volume, seen },
-        Some(was) => Command::RenewSession { nexus: nexus.clone(), gateway, session, volume, was },
-    };
-    let Ok(CommandResult::Fence(targets)) = shared.propose_until_done(command).await else { return moved() };
+    let Some(targets) = propose(&shared, connection, &registration).await else { return moved() };
     let (key, me) = (SessionKey { nexus: nexus.clone(), volume }, FenceTarget { gateway, session });
     // Fetch the latest map, so that no segment is missed when earlier sessions are fenced below. Their
     // in-flight writes may target any segment that existed when this session was registered.
@@ -103,6 +109,31 @@ async fn register(shared: Arc<Shared>, connection: ConnectionId, registration: R
         }
     }
     shared.data.input(Input::SessionRegistered { connection, registration });
+}
+
+/// Records a session in the map, and returns its predecessors. Returns `None` if a later login may have replaced it.
+async fn propose(
+    shared: &Shared,
+    connection: ConnectionId,
+    registration: &Registration,
+) -> Option<Vec<FenceTarget>> {
+    let Registration { ref nexus, volume, gateway, session, mut seen, renews } = *registration;
+    loop {
+        let command = match renews {
+            None => Command::RegisterSession { nexus: nexus.clone(), gateway, session, volume, seen },
+            Some(was) => Command::RenewSession { nexus: nexus.clone(), gateway, session, volume, was },
+        };
+        if let Ok(CommandResult::Fence(targets)) = shared.propose_until_done(command).await {
+            return Some(targets);
+        }
+        let map = shared.wait_for_newest_map().await;
+        let rival = map.sessions.get(&SessionKey { nexus: nexus.clone(), volume });
+        let rival = rival.filter(|rival| renews.is_none() && seen < rival.registered)?;
+        if !rival.is_older_than_open_login(gateway, shared.data.is_logged_in(connection).await?) {
+            return None;
+        }
+        seen = map.version;
+    }
 }
 
 /// Returns the sessions that the initiator no longer uses, or whose node does not reply.

@@ -28,12 +28,13 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Hands over this node's segments, writes back all data, and shuts down consensus.
-pub async fn stop(shared: &Shared) {
+pub async fn stop(shared: &Shared, leases: &vms::leases::LeaseThread) {
     let clean = async {
         let began = Instant::now();
+        let asked_at = holdfast_data::boot_time();
         let announced = announce(shared).await;
         if announced {
-            tokio::join!(hand_over(shared), wait_for_exit_reports(shared));
+            tokio::join!(hand_over(shared), wait_for_exit_reports(shared), leases.extend_for_stop(asked_at));
         }
         let owned = began.elapsed();
         shared.control.hand_over_lead(&BTreeSet::new()).await;

@@ -32,9 +32,9 @@ fn node_state(state: NodeState) -> api_nodes::NodeState {
     }
 }
 
-pub fn nodes(map: &ClusterMap, leader: Option<NodeId>) -> Vec<api_nodes::Node> {
+pub fn nodes(map: &ClusterMap, leader: Option<NodeId>, voters: &[NodeId]) -> Vec<api_nodes::Node> {
     let owned = map.owned_by_node();
-    map.nodes.values().map(|n| node(map, n, leader, &owned)).collect()
+    map.nodes.values().map(|n| node(map, n, leader, voters, &owned)).collect()
 }
 
 /// `owned` is the result of [`ClusterMap::owned_by_node`].
@@ -42,6 +42,7 @@ pub fn node(
     map: &ClusterMap,
     node: &holdfast_cluster::Node,
     leader: Option<NodeId>,
+    voters: &[NodeId],
     owned: &BTreeMap<NodeId, u64>,
 ) -> api_nodes::Node {
     api_nodes::Node {
@@ -50,6 +51,9 @@ pub fn node(
         address: node.address.clone(),
         state: node_state(node.state),
         leader: leader == Some(node.id) && node.state.is_responsive(),
+        voter: voters.contains(&node.id),
+        failure_domain: Some(node.failure_domain.clone()).filter(|name| !name.is_empty()),
+        fault: node.service.fault.map(|fault| fault.to_string()),
         incarnation: node.incarnation.0,
         disks: map.disks_of(node.id).count() as u32,
         owned_segments: owned.get(&node.id).copied().unwrap_or(0),
@@ -339,13 +343,14 @@ pub fn status(
     map: &ClusterMap,
     segments: &SegmentHealth,
     leader: Option<NodeId>,
+    voters: &[NodeId],
     alone: Option<&Connectivity>,
     answered_by: NodeId,
     problems: Vec<Problem>,
 ) -> Status {
     Status {
         whole: cluster_summary(map, segments, leader, alone, answered_by, problems),
-        nodes: nodes(map, leader.filter(|_| alone.is_none())),
+        nodes: nodes(map, leader.filter(|_| alone.is_none()), voters),
         pools: pools(map),
         volumes: volumes(map, segments).collect(),
     }

@@ -67,6 +67,7 @@ pub struct WatchedState<'a> {
     pub segments: &'a SegmentHealth,
     pub summary: Cluster,
     pub leader: Option<NodeId>,
+    pub voters: Vec<NodeId>,
     pub reports: &'a Reports,
     /// Progress of the running tasks, by task ID.
     pub progress: BTreeMap<u64, Progress>,
@@ -75,7 +76,7 @@ pub struct WatchedState<'a> {
 
 impl WatchedState<'_> {
     pub fn objects(self) -> Objects {
-        let Self { map, segments, summary, leader, reports, progress, clock } = self;
+        let Self { map, segments, summary, leader, voters, reports, progress, clock } = self;
         let (hosts, has_majority) = (HostIndex::new(map), summary.control_quorum);
         let vm = |vm| vm_view::vm(map, &hosts, vm, reports, clock, has_majority);
         let task = |task: &Task| vm_view::task(task, progress.get(&task.id.0).copied());
@@ -85,7 +86,7 @@ impl WatchedState<'_> {
                 .map(move |alarm| alarms::show(alarm, book.muted_until(alarm, clock), &causes))
         });
         iter::once(Object::Cluster(summary.into()))
-            .chain(view::nodes(map, leader).into_iter().map(Object::Node))
+            .chain(view::nodes(map, leader, &voters).into_iter().map(Object::Node))
             .chain(view::pools(map).into_iter().map(Object::Pool))
             .chain(view::disks(map, map.disks.values()).map(Object::Disk))
             .chain(view::volumes(map, segments).map(Object::Volume))
@@ -108,7 +109,8 @@ impl NodeBackend {
         let summary = view::cluster_summary(&map, segments, leader, alone.as_ref(), shared.node, problems);
         let (reports, progress) = self.fetch_vm_reports(&map).await;
         let (reports, clock) = (&reports, unix_seconds());
-        let state = WatchedState { map: &map, segments, summary, leader, reports, progress, clock };
+        let voters = self.0.control.metrics().voters;
+        let state = WatchedState { map: &map, segments, summary, leader, voters, reports, progress, clock };
         Arc::new((state.objects(), map.version))
     }
 

@@ -27,7 +27,7 @@ const SEND_QUEUE_LEN: usize = 2;
 /// Time without an outgoing heartbeat after which a connection is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for which a node's reported status stays valid after its last heartbeat.
-const STATUS_TTL: Duration = Duration::from_secs(2);
+const STATUS_TTL: Duration = Duration::from_nanos(holdfast_agent::HEARTBEAT_TIMEOUT.0);
 
 /// The heartbeat connections of this node, and the latest status received from each peer.
 pub struct Heartbeats {

@@ -8,6 +8,7 @@
 //! state. tests/tests/repository/tidy.rs checks the sources, and tests/tests/control/load.rs checks a running daemon.
 
 pub mod heartbeat;
+pub mod probes;
 pub mod rpc;
 
 use bytes::Bytes;
@@ -21,7 +22,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 /// The running thread. Dropping it ends all its tasks.
 pub struct LivenessThread {
@@ -87,6 +88,13 @@ impl Liveness {
     /// Starts this node's member of the Raft group.
     pub async fn start_raft(&self, config: ControlConfig, rpc: RpcClient) -> anyhow::Result<Control> {
         Ok(self.0.spawn(Control::start(config, Arc::new(rpc))).await??)
+    }
+
+    /// Starts probing the other threads, and returns the results.
+    pub fn probe(&self, probed: probes::Probed) -> watch::Receiver<holdfast_cluster::ServiceReport> {
+        let (reports, latest) = watch::channel(Default::default());
+        self.0.spawn(probes::run(probed, reports));
+        latest
     }
 
     /// Sends heartbeats and detects failures. Returns only if the task panics or Raft has ended.

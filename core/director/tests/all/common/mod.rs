@@ -27,7 +27,7 @@ pub fn at(seconds: u64) -> Time {
 
 /// Returns observations in which every node is alive and supports the format `knows`.
 pub fn all_alive(map: &ClusterMap) -> BTreeMap<NodeId, NodeObservation> {
-    let alive = |run| NodeObservation { liveness: Liveness::Alive, run, max_format: Format::KNOWN };
+    let alive = |run| NodeObservation::new(Liveness::Alive, run);
     map.nodes.values().map(|n| (n.id, alive(n.incarnation))).collect()
 }
 
@@ -38,6 +38,10 @@ pub fn apply_decision(map: &mut ClusterMap, decision: &Decision) -> DecisionOutc
 
 /// Gives every host 1300 MiB of memory for VMs, and creates VMs whose desired state is `Running`.
 pub fn vms(map: &mut ClusterMap, names: &[&str], memory_mib: u32) {
+    vms_with_copies(map, names, memory_mib, 1);
+}
+
+pub fn vms_with_copies(map: &mut ClusterMap, names: &[&str], memory_mib: u32, copies: u8) {
     let facts =
         HostCapabilities { cpus: 4, memory_mib: 2600, qemu: "7.2".into(), ..HostCapabilities::default() };
     for node in map.nodes.keys().copied().collect::<Vec<_>>() {
@@ -47,7 +51,7 @@ pub fn vms(map: &mut ClusterMap, names: &[&str], memory_mib: u32) {
         let disk = NewDisk {
             name: (*name).into(),
             size: 1 << 20,
-            copies: 1,
+            copies,
             pool: "default".into(),
             ..NewDisk::default()
         };
@@ -63,4 +67,10 @@ pub fn vms(map: &mut ClusterMap, names: &[&str], memory_mib: u32) {
 
 pub fn must_apply(map: &mut ClusterMap, command: Command) {
     apply(map, command).expect("it is allowed");
+}
+
+/// Returns the view of a node that hears these others, in a cluster whose first nodes vote.
+pub fn contact(voters: u16, heard: impl IntoIterator<Item = u16>) -> holdfast_director::ha::Contact {
+    let heard = heard.into_iter().map(|node| (NodeId(node), true)).collect();
+    holdfast_director::ha::Contact { voter_sets: vec![(1..=voters).map(NodeId).collect()], heard }
 }

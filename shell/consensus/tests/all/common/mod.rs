@@ -297,6 +297,7 @@ impl Cluster {
             paths: PathConfig::default(),
             incarnation,
             max_format: knows,
+            service: tokio::sync::watch::channel(Default::default()).1,
             terms: LeaderTimeouts {
                 stuck_after: holdfast_types::Duration::from_secs(2),
                 replace_after: holdfast_types::Duration::from_secs(600),

@@ -27,8 +27,15 @@ impl Clusters for NodeBackend {
             let preparing = if alone.is_none() { self.preparing_first_disks(&map).await } else { Vec::new() };
             let segments = SegmentHealth::new(&map);
             let problems = health::problems(shared, &map, &segments, alone.as_ref(), preparing);
-            let mut status =
-                view::status(&map, &segments, shared.control.leader(), alone.as_ref(), shared.node, problems);
+            let mut status = view::status(
+                &map,
+                &segments,
+                shared.control.leader(),
+                &shared.control.metrics().voters,
+                alone.as_ref(),
+                shared.node,
+                problems,
+            );
             view::add_forecasts(shared, &map, &mut status.pools);
             Ok(status)
         })

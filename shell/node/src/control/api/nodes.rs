@@ -5,7 +5,7 @@ use crate::control::node_requests::NodeRequest;
 use crate::control::view;
 use holdfast_api::backend::Answer;
 use holdfast_api::list::{List, ListQuery};
-use holdfast_api::nodes::{DeclareLost, Node, NodeDetail, Nodes};
+use holdfast_api::nodes::{ChangeNode, DeclareLost, Node, NodeDetail, Nodes};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::Command;
 use holdfast_types::NodeId;
@@ -51,9 +51,11 @@ impl Nodes for NodeBackend {
         Box::pin(async move {
             let map = view::observed_map(&self.0);
             // Sort by node ID.
-            query.page(view::nodes(&map, self.0.control.leader()), map.version, |node| {
-                format!("{:05}", node.id)
-            })
+            query.page(
+                view::nodes(&map, self.0.control.leader(), &self.0.control.metrics().voters),
+                map.version,
+                |node| format!("{:05}", node.id),
+            )
         })
     }
     fn node(&self, node: String) -> Answer<'_, NodeDetail> {
@@ -65,13 +67,27 @@ impl Nodes for NodeBackend {
             let sessions = report.map(|r| r.sessions).unwrap_or_default();
             let here = (id == self.0.node).then_some(&self.0.config);
             Ok(NodeDetail {
-                node: view::node(&map, entry, self.0.control.leader(), &map.owned_by_node()),
+                node: view::node(
+                    &map,
+                    entry,
+                    self.0.control.leader(),
+                    &self.0.control.metrics().voters,
+                    &map.owned_by_node(),
+                ),
                 api: here.map(|c| c.api_address()),
                 iscsi: here.map(|c| c.iscsi_address()),
                 nbd: here.map(|c| c.nbd_address()),
                 attached: view::disks(&map, map.disks_of(id)).collect(),
                 sessions,
             })
+        })
+    }
+    fn change_node(&self, node: String, request: ChangeNode) -> Answer<'_, ()> {
+        Box::pin(async move {
+            let (node, name) = (self.find_node(&node)?, request.failure_domain);
+            self.propose(Command::SetFailureDomain { node, name: name.clone() }).await?;
+            self.audit("node-changed", format!("the failure domain of node {node} is now '{name}'"));
+            Ok(())
         })
     }
     fn stop_node(&self, node: String) -> Answer<'_, ()> {

@@ -49,7 +49,10 @@ pub(super) async fn send(shared: &Arc<Shared>, leaves: &OutgoingMigration) -> Re
         Err(why) => Err(why),
     };
     if let Err(why) = switched {
-        // Resume the guest on this host. If its QEMU hangs, the agent does that later.
+        // Resume the guest on this host. If this host is cut off or its QEMU hangs, the agent does that later.
+        if shared.vms.holds_paused(leaves.source) {
+            return Err(why);
+        }
         tokio::select! {
             biased;
             _ = process.cancel_migration() => {}

@@ -14,6 +14,7 @@ mod fetch;
 pub(super) mod guest_agent;
 mod ha;
 pub mod images;
+pub mod leases;
 mod maintenance;
 pub mod migration;
 pub mod networks;
@@ -23,17 +24,17 @@ pub mod tasks;
 pub mod view;
 
 use super::{RETRY_DELAY, Shared, unix_seconds};
-use holdfast_agent::{Agent, HEARTBEAT_TIMEOUT, HostFeatures, LocalProcess, PLAN_INTERVAL};
+use holdfast_agent::{Agent, HostFeatures, LocalProcess, PLAN_INTERVAL};
 use holdfast_api::tasks::Progress;
 use holdfast_cluster::{ClusterMap, Command, HostCapabilities as Facts, TaskId};
 use holdfast_qemu::{BridgeStatus, GuestInterface, Hypervisor, Process, Processes, UEFI_CODE};
 use holdfast_types::{ProcessId, Time};
 use holdfast_vm::{Launch, Lifecycle, PauseReason};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
@@ -60,6 +61,9 @@ pub struct LocalVms {
     thaws: Mutex<BTreeMap<u64, AbortHandle>>,
     /// The bridges on this host. `None` before the first scan.
     bridges: Mutex<Option<BridgeStatus>>,
+    renewals: watch::Sender<bool>,
+    /// The processes whose leases have ended under this daemon.
+    frozen: watch::Sender<BTreeSet<ProcessId>>,
 }
 
 /// The agent, and the processes on which its steps are executed.
@@ -81,10 +85,7 @@ impl Driver {
 
     /// Plans the next steps, and executes each in a task of its own.
     fn plan(self: &Arc<Self>, shared: &Arc<Shared>) {
-        let heard = shared.heartbeats.last_received();
-        let hears = |node| {
-            heard.get(&node).is_some_and(|at| at.elapsed() < Duration::from_nanos(HEARTBEAT_TIMEOUT.0))
-        };
+        let contact = leases::contact(shared);
         let observe = |process: &Arc<Process>| LocalProcess {
             launch: process.launch(),
             life: process.state().borrow().clone(),
@@ -93,7 +94,7 @@ impl Driver {
         // Lock the agent first. The map and the processes then show the effects of all finished steps.
         let (mut agent, map) = (self.agent(), shared.map());
         let processes: Vec<LocalProcess> = self.processes.all().iter().map(observe).collect();
-        for step in agent.plan(self.now(), &map, &processes, hears) {
+        for step in agent.plan(self.now(), &map, &processes, &contact) {
             let (driver, shared, map) = (self.clone(), shared.clone(), map.clone());
             tokio::spawn(async move {
                 let outcome = steps::execute(&shared, &driver, &map, &step).await;
@@ -112,6 +113,17 @@ impl LocalVms {
     /// Returns all VM processes on this host, or `None` until the daemon has scanned for them at startup.
     pub fn all(&self) -> Option<Vec<Arc<Process>>> {
         self.driver.get().map(|driver| driver.processes.all())
+    }
+
+    /// See [`crate::liveness::probes::Probed::renewals`].
+    pub fn renewals(&self) -> watch::Receiver<bool> {
+        self.renewals.subscribe()
+    }
+
+    /// Returns true if the guest is paused or frozen, because another host may restart its VM.
+    fn holds_paused(&self, process: ProcessId) -> bool {
+        let is_frozen = self.frozen.borrow().contains(&process);
+        is_frozen || self.driver.get().is_some_and(|driver| driver.agent().holds_paused(process))
     }
 
     /// Resets a guest. If its QEMU does not answer, ends the process instead. The leader then starts a new one.
@@ -153,8 +165,7 @@ impl LocalVms {
         // An async closure here crashes incremental builds with Rust 1.95.
         let report = |process: Arc<Process>| async move {
             let launch = process.launch();
-            let is_held =
-                self.driver.get().is_some_and(|d| d.agent().holds_paused(ProcessId(launch.process)));
+            let is_held = self.holds_paused(ProcessId(launch.process));
             let state = ProcessState::from_life(&process.state().borrow(), is_held);
             // Spawn the query so that it outlives the timeout. A late reply is then available for the next
             // report.

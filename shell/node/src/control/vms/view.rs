@@ -164,8 +164,12 @@ fn state(
         return (VmState::Pending, Some(reason));
     };
     let node = run.node;
-    if map.nodes.get(&node).is_none_or(|n| !n.state.is_responsive()) {
+    let is_away = |node| map.nodes.get(&node).is_none_or(|n| !n.state.is_responsive());
+    if is_away(node) {
         let next = match (map.nodes.get(&node).map(|n| n.state), vm.pinned) {
+            _ if has_majority && holdfast_director::ha::may_run_beyond_partition(map, vm, node, is_away) => {
+                "the VM may still run there; it waits until the hosts with its disk return or are declared lost"
+            }
             _ if vm.wanted != DesiredState::Running => {
                 "the VM was requested to stop, and will be marked as stopped"
             }
@@ -174,6 +178,7 @@ fn state(
                 "its daemon was stopped; the VM continues when the daemon is back"
             }
             _ if !has_majority => "the VM cannot restart elsewhere until the control plane has a majority",
+            _ if clock < map.disarmed_until => "the VM waits, because high availability is disarmed",
             _ => "the VM will restart on another node that has capacity",
         };
         return (VmState::Unknown, Some(format!("node {node} does not answer: {next}")));

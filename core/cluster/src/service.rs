@@ -1,0 +1,86 @@
+//! The record of whether a node serves. A heartbeat alone proves only that one of its threads runs
+//! (docs/decisions/0072).
+
+use core::fmt;
+use serde::{Deserialize, Serialize};
+
+/// Number of unplanned restarts in a row that make a crash loop.
+pub const CRASH_LOOP_STARTS: u32 = 5;
+
+/// The reason why a node that sends heartbeats does not do its work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NodeFault {
+    /// The daemon exits again and again before it has served.
+    CrashLoop,
+    DataThreadStuck,
+    ControlThreadStuck,
+    /// The node's cluster map stays behind the leader's.
+    MapOutdated,
+    /// The node cannot write its data directory. It serves, but could not start a VM.
+    CannotWrite,
+    /// Nothing renews the leases of the node's guests, so they are frozen.
+    LeaseThreadStuck,
+    /// Nothing would stop the node's guests if its daemon failed.
+    WatchdogMissing,
+}
+
+impl NodeFault {
+    /// Returns true if the node serves in spite of this fault, and only gets no new VMs.
+    pub fn is_minor(self) -> bool {
+        matches!(self, NodeFault::CannotWrite | NodeFault::WatchdogMissing)
+    }
+}
+
+impl fmt::Display for NodeFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            NodeFault::CrashLoop => "its daemon exits after each start",
+            NodeFault::DataThreadStuck => "the data thread of its daemon is stuck",
+            NodeFault::ControlThreadStuck => "the control thread of its daemon is stuck",
+            NodeFault::LeaseThreadStuck => "the thread that renews the leases of its guests is stuck",
+            NodeFault::WatchdogMissing => "its daemon cannot reach the watchdog of its guests",
+            NodeFault::MapOutdated => "it does not receive the current cluster map",
+            NodeFault::CannotWrite => "it cannot write its data directory",
+        })
+    }
+}
+
+/// The length of a daemon's service.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ServicePhase {
+    #[default]
+    Starting,
+    /// The daemon has served for some seconds.
+    Serving,
+    /// The daemon has served for some minutes.
+    Stable,
+}
+
+/// A daemon's report on itself.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServiceReport {
+    pub fault: Option<NodeFault>,
+    pub phase: ServicePhase,
+}
+
+/// The leader's verdict on a node's daemon.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeService {
+    pub fault: Option<NodeFault>,
+    /// Number of unplanned restarts since a daemon last served for some seconds.
+    pub failed_starts: u32,
+    /// Number of unplanned restarts since a daemon last served for some minutes.
+    pub crashes: u32,
+}
+
+impl NodeService {
+    /// Returns the record after a start that followed no planned stop.
+    pub(crate) fn after_crash(self) -> Self {
+        let (failed_starts, crashes) = (self.failed_starts.saturating_add(1), self.crashes.saturating_add(1));
+        Self {
+            fault: (failed_starts >= CRASH_LOOP_STARTS).then_some(NodeFault::CrashLoop),
+            failed_starts,
+            crashes,
+        }
+    }
+}

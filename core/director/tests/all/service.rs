@@ -1,0 +1,99 @@
+//! Tests the verdicts on nodes that answer but do not serve.
+
+use crate::common::{CLOCK, TERMS, all_alive, apply_decision, at, cluster, must_apply, vms};
+use holdfast_cluster::{ClusterMap, Command, NodeFault, NodeState, ServicePhase};
+use holdfast_director::{Leader, NodeObservation, Probes, ServiceMonitor};
+use holdfast_types::{NodeId, VolumeId};
+
+const NODE: NodeId = NodeId(2);
+
+/// Lets a leader decide at each of these seconds, with changed observations. Returns the state and fault of `NODE`.
+fn judged(
+    map: &mut ClusterMap,
+    seconds: &[u64],
+    change: impl Fn(NodeId, u64, &mut NodeObservation),
+) -> (NodeState, Option<NodeFault>) {
+    let mut leader = Leader::new(TERMS);
+    for second in seconds {
+        let mut seen = all_alive(map);
+        seen.iter_mut().for_each(|(node, it)| change(*node, *second, it));
+        let decision = leader.decide(at(*second), CLOCK, map, &seen);
+        apply_decision(map, &decision);
+    }
+    (map.nodes[&NODE].state, map.nodes[&NODE].service.fault)
+}
+
+fn restart(map: &mut ClusterMap, node: NodeId, boot_nonce: u64) {
+    must_apply(map, Command::NodeStarted { node, boot_nonce, address: "a".into() });
+}
+
+#[test]
+fn a_slow_thread_is_not_stuck_and_a_single_answer_does_not_free_a_stuck_one() {
+    let rounds_with_fault = |answer_every: u32| {
+        let mut monitor = ServiceMonitor::default();
+        let probes = |round: u32| Probes {
+            data_thread_answered: round.is_multiple_of(answer_every),
+
+            ..Probes::PASSED
+        };
+        (0..200).filter(|round| monitor.record(probes(*round)).fault.is_some()).count()
+    };
+    assert_eq!([rounds_with_fault(18), rounds_with_fault(30)], [0, 180]);
+}
+
+#[test]
+fn a_stuck_control_thread_fails_its_node_only_while_most_others_serve() {
+    let (mut map, fault) = (cluster(3, 3, 3), Some(NodeFault::ControlThreadStuck));
+    assert_eq!(
+        judged(&mut map, &[0], |node, _, it| it.service.fault = fault.filter(|_| node == NODE)),
+        (NodeState::Down, fault)
+    );
+    assert_eq!(judged(&mut map, &[0], |_, _, it| it.service.fault = fault), (NodeState::Up, fault));
+}
+
+#[test]
+fn a_map_that_stands_still_fails_its_node_and_one_that_lags_does_not() {
+    let mut map = cluster(3, 3, 3);
+    assert_eq!(
+        judged(&mut map, &[0, 15, 30], |_, second, it| it.map_version = second / 15),
+        (NodeState::Up, None)
+    );
+    // The second leader has no timer yet.
+    for seconds in [&[0, 20][..], &[21]] {
+        let verdict =
+            judged(&mut map, seconds, |node, _, it| it.map_version = if node == NODE { 1 } else { u64::MAX });
+        assert_eq!(verdict, (NodeState::Down, Some(NodeFault::MapOutdated)));
+    }
+}
+
+#[test]
+fn a_node_in_a_crash_loop_is_up_only_after_it_has_served() {
+    let mut map = cluster(3, 3, 3);
+    (10..15).for_each(|nonce| restart(&mut map, NODE, nonce));
+    let mut in_phase = |phase| judged(&mut map, &[0], |_, _, it| it.service.phase = phase);
+    assert_eq!(in_phase(ServicePhase::Starting), (NodeState::Down, Some(NodeFault::CrashLoop)));
+    assert_eq!(in_phase(ServicePhase::Serving), (NodeState::Up, None));
+    assert_eq!(map.nodes[&NODE].service.crashes, 5);
+}
+
+#[test]
+fn a_node_that_cannot_write_stays_up_and_gets_no_vm() {
+    let (mut map, fault) = (cluster(3, 3, 3), Some(NodeFault::CannotWrite));
+    vms(&mut map, &["a", "b", "c"], 400);
+    assert_eq!(
+        judged(&mut map, &[0], |node, _, it| it.service.fault = fault.filter(|_| node == NODE)),
+        (NodeState::Up, fault)
+    );
+    assert!(map.vms.values().all(|vm| vm.run.is_some_and(|run| run.node != NODE)));
+    assert!(!holdfast_director::outage::has_majority_without(&map, &[1, 2, 3].map(NodeId), NodeId(3)));
+}
+
+#[test]
+fn an_owner_gets_a_limited_number_of_grants_at_once_after_a_power_cut() {
+    let mut map = cluster(3, 3, 1);
+    map.disks.values_mut().for_each(|disk| (disk.size, disk.free) = (1 << 43, 1 << 43));
+    must_apply(&mut map, Command::ResizeVolume { volume: VolumeId(1), size: 4000 << 30 });
+    (1..=3).for_each(|node| restart(&mut map, NodeId(node), 9));
+    judged(&mut map, &[0; 10], |_, _, _| {});
+    assert_eq!(map.segments.values().filter(|it| it.granted.owner_incarnation.0 == 2).count(), 3 * 1024);
+}

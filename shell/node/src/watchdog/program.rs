@@ -1,0 +1,130 @@
+//! The watchdog's own process. It ends when it has neither guests nor a daemon.
+//!
+//! The main thread needs only the clock and signals, so it works while the host's disks hang.
+
+use super::{Guest, SOCKET};
+use holdfast_agent::Deadline;
+use holdfast_data::boot_time;
+use holdfast_types::{ProcessId, Time};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::unix::net::UnixListener;
+use std::path::Path;
+use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
+use std::time::{Duration, Instant};
+
+const TICK: Duration = Duration::from_millis(100);
+/// Time for which a new watchdog waits for its daemon.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
+
+enum Message {
+    Connected,
+    Leases(Vec<Guest>),
+    Disconnected,
+}
+
+struct Watched {
+    pidfd: OwnedFd,
+    deadline: Deadline,
+    /// `None` if an earlier watchdog may have frozen the process.
+    is_frozen: Option<bool>,
+}
+
+/// Watches the guests of the node whose VMs have their directories in `folder`.
+pub fn run(folder: &Path) -> io::Result<()> {
+    let lock = File::open(folder)?;
+    lock.try_lock().map_err(|_| io::Error::other(format!("{} has a watchdog already", folder.display())))?;
+    // `killall holdfast` must spare the watchdog. The work is right without the name.
+    _ = std::fs::write("/proc/self/comm", "hf-watchdog");
+    let (sender, messages) = sync_channel(1);
+    std::thread::Builder::new().spawn(move || listen(&lock, &sender))?;
+    let (mut guests, mut is_connected, began) = (BTreeMap::<ProcessId, Watched>::new(), None, Instant::now());
+    while !guests.is_empty() || is_connected.unwrap_or(began.elapsed() < START_TIMEOUT) {
+        match messages.recv_timeout(TICK) {
+            Ok(Message::Connected) => {
+                is_connected = Some(true);
+                guests.values_mut().for_each(|guest| guest.deadline.daemon_started(boot_time()));
+            }
+            Ok(Message::Leases(leases)) => leases.into_iter().for_each(|lease| update(&mut guests, lease)),
+            Ok(Message::Disconnected) => is_connected = Some(false),
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return Err(io::Error::other("its listener has ended")),
+        }
+        guests.retain(|_, guest| !is_readable(&guest.pidfd, 0));
+        for (process, guest) in guests.iter_mut().filter(|(_, guest)| guest.deadline.has_passed(boot_time()))
+        {
+            // The signal is repeated, in case somebody has continued the process. It fails only after its exit.
+            _ = pidfd_send_signal(&guest.pidfd, Signal::STOP);
+            if guest.is_frozen.replace(true) != Some(true) {
+                tracing::warn!(
+                    process = process.0,
+                    "a guest is frozen, because another host may restart its VM"
+                );
+            }
+        }
+    }
+    Ok(())
+}
+
+fn update(guests: &mut BTreeMap<ProcessId, Watched>, Guest { process, pid, lease_ends }: Guest) {
+    let guest = match guests.entry(process) {
+        Entry::Occupied(known) => known.into_mut(),
+        Entry::Vacant(new) => {
+            let Some(pidfd) = pid.and_then(open_qemu) else { return };
+            new.insert(Watched { pidfd, deadline: Deadline::PASSED, is_frozen: None })
+        }
+    };
+    guest.deadline.update(lease_ends.map(Time));
+    if lease_ends.is_some() && !guest.deadline.has_passed(boot_time()) && guest.is_frozen != Some(false) {
+        _ = pidfd_send_signal(&guest.pidfd, Signal::CONT);
+        if guest.is_frozen.replace(false).is_some() {
+            tracing::info!(process = process.0, "a guest runs again");
+        }
+    }
+}
+
+/// Opens a process, unless its ID has passed to another program since the daemon last looked.
+fn open_qemu(pid: u32) -> Option<OwnedFd> {
+    let pidfd = pidfd_open(Pid::from_raw(i32::try_from(pid).ok()?)?, PidfdFlags::empty()).ok()?;
+    std::fs::read_link(format!("/proc/{pid}/exe"))
+        .ok()?
+        .file_name()?
+        .to_str()?
+        .starts_with("qemu")
+        .then_some(pidfd)
+}
+
+/// Serves one daemon after the other. Puts the socket back if somebody deletes it, or no guest could ever be thawed.
+fn listen(folder: &File, messages: &SyncSender<Message>) -> Option<()> {
+    let socket = Path::new("/proc/self/fd").join(folder.as_raw_fd().to_string()).join(SOCKET);
+    loop {
+        // Binding fails if this does.
+        _ = std::fs::remove_file(&socket);
+        let Ok(listener) = UnixListener::bind(&socket) else {
+            std::thread::sleep(TICK);
+            continue;
+        };
+        while socket.exists() {
+            let Some(Ok((stream, _))) = is_readable(&listener, 1).then(|| listener.accept()) else {
+                continue;
+            };
+            messages.send(Message::Connected).ok()?;
+            for leases in
+                BufReader::new(stream).lines().map_while(|line| serde_json::from_str(&line.ok()?).ok())
+            {
+                messages.send(Message::Leases(leases)).ok()?;
+            }
+            messages.send(Message::Disconnected).ok()?;
+        }
+    }
+}
+
+fn is_readable(fd: &impl AsFd, within_seconds: i64) -> bool {
+    poll(&mut [PollFd::new(fd, PollFlags::IN)], Some(&Timespec { tv_sec: within_seconds, tv_nsec: 0 }))
+        == Ok(1)
+}

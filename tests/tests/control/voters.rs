@@ -1,0 +1,29 @@
+//! Tests that the voters follow a cluster of more than seven nodes.
+
+use holdfast_tests::cluster::Cluster;
+use holdfast_tests::wait::LIMIT;
+use holdfast_tests::{record_measurement, until};
+use std::time::{Duration, Instant};
+
+fn voters(cluster: &Cluster) -> Vec<usize> {
+    let nodes = cluster.json(8, &["node", "ls"]);
+    (1..=cluster.size()).filter(|node| nodes[node - 1]["voter"] == true).collect()
+}
+
+#[test]
+fn votes_spread_over_the_failure_domains_and_leave_a_dead_node() {
+    let mut cluster = Cluster::start(8);
+    cluster.cli(1, &["node", "set", "8", "--failure-domain", "rack2"]);
+    until("the second rack has a vote", LIMIT, || matches!(voters(&cluster)[..], [_, _, _, _, _, _, 8]));
+    let (before, began) = (voters(&cluster), Instant::now());
+    cluster.kill(before[0]);
+    until("all others vote", LIMIT, || {
+        voters(&cluster).into_iter().eq((1..=8).filter(|node| *node != before[0]))
+    });
+    record_measurement("replacement of a dead voter", began.elapsed(), Duration::from_secs(40));
+    // Four of the earlier seven voters are dead now.
+    before[1..4].iter().for_each(|node| cluster.kill(*node));
+    until("a change is committed", LIMIT, || {
+        cluster.try_cli(8, &["node", "set", "8", "--failure-domain", ""]).is_ok()
+    });
+}
