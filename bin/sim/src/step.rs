@@ -251,6 +251,8 @@ impl World {
                     Some(was) => Command::RenewSession { nexus, gateway, session, volume, was },
                 };
                 self.call(node, command, OnReply::Register(connection, registration));
+                // A login that is answered before its registration is the harder case.
+                self.input(node, Input::RegistrationDelayed(connection))?;
             }
             Output::EndSession(registration) => {
                 let Registration { nexus, volume, gateway, session, .. } = registration;
