@@ -50,6 +50,12 @@ impl Leader {
         Self { terms, ..Self::default() }
     }
 
+    /// Records that a decision was not committed in time. A leader that is too busy to reach the voters also leaves other
+    /// nodes without the map, so their lag is no sign of a fault.
+    pub fn observe_failed_proposal(&mut self) {
+        self.nodes.restart_timers();
+    }
+
     /// Updates the timers from `map`. Call for every new map, on every node.
     pub fn observe_map(&mut self, now: Time, map: &ClusterMap) {
         self.outages.observe_map(now, map);

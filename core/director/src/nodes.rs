@@ -42,6 +42,11 @@ pub(crate) struct NodeJudge {
 }
 
 impl NodeJudge {
+    /// Gives each lagging node its full time again. A node that is already outdated stays so.
+    pub fn restart_timers(&mut self) {
+        self.behind.clear();
+    }
+
     pub fn judge(
         &mut self,
         now: Time,

@@ -128,6 +128,8 @@ pub struct Director {
     planning: Option<Planning>,
     /// True if the planner has not seen the current map yet.
     is_new_map: bool,
+    /// See [`PlanningJob::proposal_failed`].
+    proposal_failed: bool,
     started: Instant,
     /// Time of the last heartbeat round.
     ticked: Instant,
@@ -178,6 +180,7 @@ impl Director {
             planner: Some(planner),
             planning: None,
             is_new_map: true,
+            proposal_failed: false,
             started: now,
             ticked: now,
             proposal: None,
@@ -446,7 +449,8 @@ impl Director {
         let is_new_map = std::mem::take(&mut self.is_new_map) || self.map.has_changed().unwrap_or(false);
         let map = self.map.borrow().clone();
         let decide_on = wants_decision.then(|| self.observations(&map));
-        let (job, began) = (PlanningJob { now: self.uptime(), map, is_new_map, decide_on }, Instant::now());
+        let (proposal_failed, began) = (std::mem::take(&mut self.proposal_failed), Instant::now());
+        let job = PlanningJob { now: self.uptime(), map, is_new_map, proposal_failed, decide_on };
         self.planning = Some(planner.run(job).map(move |done| (done, began.elapsed())).boxed());
     }
 
@@ -528,6 +532,7 @@ impl Director {
             }
             Err(error) => {
                 tracing::warn!(%error, "a proposal of the director had no effect");
+                self.proposal_failed = true;
                 self.retry_at = Instant::now() + PAUSE_AFTER_FAILURE.max(self.control.timings().heartbeat);
                 self.emit(DirectorEvent::Failed(error));
             }

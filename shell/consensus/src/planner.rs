@@ -26,6 +26,8 @@ pub(crate) struct PlanningJob {
     pub map: Arc<ClusterMap>,
     /// True if the planner has not seen this map yet.
     pub is_new_map: bool,
+    /// True if a proposal has failed since the last job.
+    pub proposal_failed: bool,
     /// The observed state of every node, if a decision is wanted.
     pub decide_on: Option<BTreeMap<NodeId, NodeObservation>>,
 }
@@ -40,6 +42,9 @@ impl Planner {
         blocking(move || {
             if job.is_new_map {
                 self.leader.observe_map(job.now, &job.map);
+            }
+            if job.proposal_failed {
+                self.leader.observe_failed_proposal();
             }
             let decision = job.decide_on.map(|seen| self.decide(job.now, &job.map, &seen));
             (self, decision)

@@ -67,6 +67,18 @@ fn a_map_that_stands_still_fails_its_node_and_one_that_lags_does_not() {
 }
 
 #[test]
+fn a_leader_whose_proposals_fail_blames_no_node_for_an_old_map() {
+    let (map, mut leader) = (cluster(3, 3, 3), Leader::new(TERMS));
+    let mut seen = all_alive(&map);
+    seen.entry(NODE).and_modify(|it| it.map_version = 1);
+    for second in [0, 15, 30] {
+        leader.observe_failed_proposal();
+        assert_eq!(leader.decide(at(second), CLOCK, &map, &seen).down, []);
+    }
+    assert_eq!(leader.decide(at(50), CLOCK, &map, &seen).down, [NODE]);
+}
+
+#[test]
 fn a_node_in_a_crash_loop_is_up_only_after_it_has_served() {
     let mut map = cluster(3, 3, 3);
     (10..15).for_each(|nonce| restart(&mut map, NODE, nonce));
