@@ -62,7 +62,7 @@ fn hidden_programs_and_listeners_are_found_and_packaged_or_upgraded_ones_are_not
             "exec -a sleep opt/gone 600",
             "exec -a nc opt/server -ll -p 4444 -e /bin/cat",
             "exec usr/bin/nc -l -p 4445",
-            "until exec 3<>/dev/tcp/127.0.0.1/4444; do sleep 0.1; done 2>&-; exec usr/bin/sh <&3",
+            "until exec 3<>/dev/tcp/127.0.0.1/4444; do sleep 0.1; done 2>/dev/null; exec usr/bin/sh <&3",
             &format!("exec python3 -c \"{from_memory}\""),
         ]
         .map(|script| start(&tree, script));
