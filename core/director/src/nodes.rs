@@ -69,8 +69,8 @@ impl NodeJudge {
             }
             let has_failed = match service.fault {
                 Some(NodeFault::CrashLoop | NodeFault::DataThreadStuck | NodeFault::LeaseThreadStuck) => true,
-                // Such a node still serves its copies. The cluster keeps them if it has few others, or would not restart
-                // its VMs.
+                // A node with these faults still serves its copies. The cluster keeps them if it has few others, or
+                // would not restart its VMs.
                 Some(NodeFault::ControlThreadStuck | NodeFault::MapOutdated) => {
                     most_serve && clock >= map.disarmed_until
                 }

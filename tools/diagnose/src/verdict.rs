@@ -130,7 +130,7 @@ pub fn outcome(cause: &Cause, facts: &[Fact]) -> Option<Localised> {
         path.iter().map(|(fact, _)| &facts[*fact]).filter(|fact| !fact.standing && fact.start.is_some()),
     );
     let [step, .., last] = steps[..] else { return None };
-    // One root may have led to another, which the chain does not record.
+    // The chain does not record whether a root cause has led to another.
     let is_near = |root: &&Fact| {
         !root.standing && root.start.zip(step.start).is_some_and(|(root, step)| step - root <= BEFORE)
     };

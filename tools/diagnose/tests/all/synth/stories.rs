@@ -34,7 +34,7 @@ pub const STORIES: [Story; 28] = [
     Story {
         name: "switch-dies",
         cause: Some("switch-failure"),
-        // One switch takes the cluster links of all hosts.
+        // A dead switch cuts the cluster links of all hosts.
         generate: switch_dies,
     },
     Story {
@@ -58,7 +58,7 @@ pub const STORIES: [Story; 28] = [
     Story {
         name: "ceph-flap",
         cause: Some("link-flap"),
-        // One link flaps; OSDs go down and up.
+        // A link flaps; OSDs go down and up.
         generate: ceph_flap,
     },
     Story {
@@ -101,7 +101,7 @@ pub const STORIES: [Story; 28] = [
     Story {
         name: "insufficient",
         cause: None,
-        // One host stops and nothing says why.
+        // A host stops and nothing says why.
         generate: insufficient,
     },
     Story {
@@ -137,7 +137,7 @@ pub const STORIES: [Story; 28] = [
     Story {
         name: "raid-dies",
         cause: Some("disk-failure"),
-        // One half of a RAID 1 is thrown out; hours later the other cannot be read.
+        // A disk of a RAID 1 is thrown out; hours later the other cannot be read.
         generate: more_stories::raid_dies,
     },
     Story {
