@@ -909,7 +909,8 @@ soak() {
     build_tests
     use_release_build
     # The test runs without nextest, whose time limits are too short for it.
-    cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test scenarios soak:: -- --ignored --nocapture
+    cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test scenarios -- --ignored --nocapture \
+        --exact soak::no_running_node_is_declared_dead
 }
 
 scale() {
