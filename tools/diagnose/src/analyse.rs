@@ -183,6 +183,7 @@ fn derive_facts(
     all.extend(computed::from_files(files, &settled, &boots));
     let more = computed::from_facts(&all);
     all.extend(more);
+    all.extend(computed::partition::find(&all));
     computed::intrusion::review(&mut all);
     (settled, all, boots)
 }

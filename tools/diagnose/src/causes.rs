@@ -318,12 +318,7 @@ pub fn rank(knowledge: &Knowledge, facts: &[Fact], edges: &[Edge]) -> Vec<Cause>
         let damage = seen.iter().copied().filter(|i| is_lasting_damage(&facts[*i]) && !roots.contains(i));
         let ends: Vec<usize> = explains.iter().copied().chain(damage).collect();
         let leaves = impacts.iter().copied().filter(|i| !seen.contains(i)).collect();
-        let missing = rule
-            .missing
-            .iter()
-            .filter(|m| !facts.iter().any(|f| id_matches(&m.unless, &f.rule)))
-            .cloned()
-            .collect();
+        let missing = rule.missing.iter().filter(|m| pick(&m.unless).is_empty()).cloned().collect();
         let recommend = rule.recommend.iter().filter(|r| applies(r, &roots, facts)).cloned().collect();
         let cause = Cause {
             id: rule.id.clone(),

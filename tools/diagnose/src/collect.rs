@@ -304,6 +304,9 @@ fn run_commands(limit: Option<&Limit>, done: &mut Collected) -> Vec<Item> {
                     items.push(Item { name, bytes, modified: 0, content: Content::Output(clean) });
                 }
             }
+            Err(e) if e.kind() == io::ErrorKind::NotFound => {
+                done.left_out.push(format!("{said}: not installed"))
+            }
             Err(e) => done.refused.push(format!("{said}: {e}")),
         }
     }

@@ -7,6 +7,7 @@ pub mod catalogue;
 mod config;
 mod fencing;
 pub mod intrusion;
+pub mod partition;
 
 use std::collections::{BTreeMap, BTreeSet};
 

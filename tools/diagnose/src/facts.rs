@@ -135,6 +135,10 @@ pub fn from_episodes(rules: &RuleSet, files: &[FileReport], settled: &Resolver) 
                         last.count = last.count.max(fact.count);
                     }
                     last.end = last.end.max(fact.end);
+                    // Another log may say more about the same event.
+                    for (name, value) in fact.fields {
+                        last.fields.entry(name).or_insert(value);
+                    }
                     if last.evidence.len() < 4 {
                         last.evidence.extend(fact.evidence.into_iter().take(1));
                     }

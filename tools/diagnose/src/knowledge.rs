@@ -132,7 +132,8 @@ fn no_limit() -> usize {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct MissingRule {
-    pub(crate) unless: String,
+    /// Fact ID patterns. A fact that matches one of them makes the file unnecessary.
+    pub(crate) unless: Vec<String>,
     pub(crate) file: String,
     /// The question that the file would answer, if there is more to say than that it decides the cause.
     pub(crate) would_show: Option<String>,

@@ -11,7 +11,7 @@ use crate::facts::id_matches;
 use crate::knowledge::{CauseRule, EdgeRule, Knowledge};
 use crate::rules::{Rule, RuleError, RuleSet, parse};
 
-/// A fact ID that no rule produces. A cause uses it as `unless = "log.none"` to request a missing file
+/// A fact ID that no rule produces. A cause uses it as `unless = ["log.none"]` to request a missing file
 /// unconditionally. The linter must therefore accept it.
 const PLACEHOLDER_FACT: &str = "log.none";
 

@@ -20,7 +20,13 @@ pub fn by_id(id: &str) -> Option<&'static ComputedFactInfo> {
 }
 
 /// Descriptions of all computed facts.
-pub const COMPUTED_FACTS: [ComputedFactInfo; 18] = [
+pub const COMPUTED_FACTS: [ComputedFactInfo; 19] = [
+    ComputedFactInfo {
+        id: "holdfast.partition",
+        about: "two running Holdfast nodes lost each other",
+        source: "computed: each node declares the other dead at the same time",
+        refuted_by: "a stall of both hosts at that time",
+    },
     ComputedFactInfo {
         id: "process.restarted",
         about: "a program's process ID changed without a boot",

@@ -36,7 +36,7 @@ pub fn review(facts: &mut Vec<Fact>) {
         };
     }
     facts.retain(|fact| match fact.rule.as_str() {
-        "guard.finding" => !accepted.contains(&key(fact)),
+        "guard.finding" | "guard.link-raised" => !accepted.contains(&key(fact)),
         "ssh.wrong-password" | "ssh.password-login" => false,
         _ => true,
     });

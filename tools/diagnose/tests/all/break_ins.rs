@@ -103,3 +103,15 @@ fn a_usual_login_and_failures_after_a_login_are_no_break_in() {
         );
     }
 }
+
+#[test]
+fn the_script_is_not_missed_if_the_guard_saw_it_raise_an_interface() {
+    let raised = r#"{"number":1,"previous":null,"record":{"kind":"finding","at":1772400001,"path":"/sys/class/net/vs0","text":"warning 50479910: a scheduled job raised the interface vs0; by ip < cron.sh"},"hash":"00"}"#;
+    for (journal, is_missed) in [("", true), (raised, false)] {
+        let seen = report(&[
+            ("n1/var/lib/holdfast-guard/journal.jsonl", format!("{journal}\n")),
+            ("n1/etc/crontab", "*/3 * * * * root /etc/cron.hourly/cron.sh\n".into()),
+        ]);
+        assert_eq!(seen.missing_evidence.iter().any(|it| &*it.file == "the script itself"), is_missed);
+    }
+}

@@ -47,3 +47,13 @@ fn a_folder_without_a_nodes_events_is_named_and_the_rest_is_collected() {
     let (output, _) = collect(dir.path(), &["--root", "tree"]);
     assert!(!String::from_utf8_lossy(&output.stdout).contains("left out"));
 }
+
+#[test]
+fn a_program_that_is_not_installed_is_no_read_error() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast-diagnose"));
+    command.current_dir(&dir).env("PATH", dir.path()).args(["collect", "--max-kib", "256", "-o", "b.tar.gz"]);
+    let output = command.output().expect("it runs");
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(output.status.success() && !said.contains("not read: dmesg"), "{said}");
+}

@@ -223,7 +223,7 @@ fn live_mode_keeps_the_newest_journal_entries_reports_failures_and_cleans_up() {
     for said in [
         "dmesg: exit status: 1: dmesg: read kernel buffer failed: Operation not permitted",
         "longer than 33554432 bytes; the rest was cut",
-        "ip addr: No such file or directory",
+        "ip addr: not installed",
     ] {
         assert!(remarks.contains(said), "{said}: {remarks}");
     }

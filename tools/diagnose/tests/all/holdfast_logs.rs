@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use crate::common::read;
+use crate::common::{read, report};
 use holdfast_diagnose::model::Report;
 
 fn real(name: &str) -> Report {
@@ -73,5 +73,34 @@ fn a_refused_disk_is_read_from_a_log_as_text_and_as_json() {
         assert_eq!(report.causes.first().map(|c| c.id.as_str()), Some("holdfast-disk-refused"), "{line}");
         let title = &report.facts.iter().find(|f| f.rule == "holdfast.disk-refused").expect("a fact").title;
         assert!(title.ends_with("both superblocks are damaged"), "{title}");
+    }
+}
+
+#[test]
+fn nodes_that_declare_each_other_dead_at_once_have_lost_their_network() {
+    let events = |node: u32, dead: u32, after_ms: u64| {
+        let at = 1_795_559_990_000 + after_ms;
+        let messages =
+            [format!("node {dead} is dead"), "2 requests wait, nothing committed for 1000 ms".into()];
+        String::from_iter(messages.map(|message| {
+            format!("0dfa63dc {{\"seq\":1,\"time_ms\":{at},\"node\":{node},\"level\":\"warning\",\"actor\":\"a\",\"kind\":\"k\",\"message\":\"{message}\"}}\n")
+        }))
+    };
+    for (first, second, cause) in [
+        (events(1, 2, 0), events(2, 1, 100), "holdfast-partition"),
+        (events(1, 2, 0), events(2, 1, 30_000), "holdfast-nodes-away"),
+        (events(1, 3, 0), events(2, 3, 100), "holdfast-nodes-away"),
+    ] {
+        let seen = report(&[
+            ("n1/var/lib/holdfast/daemon.log", "2026-11-24T22:39:49.999000Z  INFO holdfast_consensus::director: failure detector node=2 liveness=Dead\n".into()),
+("n1/var/lib/holdfast/events/1.jsonl", first),
+            ("n2/var/lib/holdfast/events/1.jsonl", second),
+        ]);
+        assert_eq!(seen.causes[0].id, cause);
+        assert!(
+            seen.recommendations.iter().all(|advice| advice.cause == cause),
+            "{:?}",
+            seen.recommendations
+        );
     }
 }
