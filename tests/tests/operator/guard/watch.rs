@@ -36,6 +36,15 @@ fn the_author_is_named_however_a_file_is_written() {
 }
 
 #[test]
+fn a_guard_in_a_container_takes_no_outside_process_for_a_parent() {
+    let mut tree = GuardedTree::new();
+    tree.write("/job", FOREIGN_LINE);
+    tree.watch_under(&["unshare", "--pid", "--mount-proc", "--kill-child"]);
+    tree.shell(&format!("nsenter --pid=/proc/{}/ns/pid_for_children cp job etc/crontab", tree.pid()));
+    assert_eq!(lineage(&tree.wait_finding(JOB, CRONTAB)["author"]), "cp");
+}
+
+#[test]
 fn changes_that_cause_no_event_are_found() {
     isolated(|| {
         let mut tree = GuardedTree::new();

@@ -131,7 +131,8 @@ fn convert(record: Record<'_>, misc: u16, network: u64) -> Option<PerfRecord> {
     const IS_EXEC: u16 = 1 << 13;
     Some(PerfRecord::Process(match record {
         Record::Fork(fork) => ProcessEvent::Forked { pid: fork.pid, parent: fork.ppid },
-        Record::Comm(comm) if misc & IS_EXEC != 0 => {
+        // All processes outside the guard's PID namespace have the ID 0. They would merge into one false parent.
+        Record::Comm(comm) if misc & IS_EXEC != 0 && comm.pid != 0 => {
             ProcessEvent::Executed { pid: comm.pid, name: escape(until_nul(&comm.comm)) }
         }
         // The library leaves the record's padding and trailer in the name.
