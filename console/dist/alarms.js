@@ -41,6 +41,8 @@ export function pageOf({ type, id }) {
             return `/hosts/${one("disk", id)?.node ?? ""}`;
         case "path":
             return `/hosts/${id.split("-")[0]}`;
+        case "link":
+            return "/settings?tab=networks";
         case "finding":
             return `/hosts/${all("node").find((node) => node.guard?.findings.some((finding) => finding.id === id))?.id ?? ""}`;
         case "vm":

@@ -20,6 +20,8 @@ function read(form, fields) {
             values[name] = data.getAll(name);
         else if (kind === "lines")
             values[name] = text.split("\n").map((line) => line.trim()).filter(Boolean);
+        else if (kind === "file")
+            values[name] = data.get(name);
         else if (!text)
             continue;
         else if (kind === "number")
@@ -105,7 +107,7 @@ function Input({ field, wrong }) {
         return (_jsxs("fieldset", { class: "field", children: [_jsx("legend", { children: label }), choices.map(([option, text]) => (_jsxs("label", { class: "check", children: [_jsx("input", { type: "checkbox", name: name, value: option, defaultChecked: Array.isArray(value) && value.includes(option) }), text] }, option))), hint && _jsx("small", { children: hint }), wrong] }));
     }
     const isShort = ["number", "size", "choice"].includes(kind);
-    return (_jsxs("div", { class: isShort ? "field short" : "field", children: [_jsx("label", { for: id, children: label }), kind === "choice" ? (_jsx("select", { ...common, children: choices.map(([option, text]) => (_jsx("option", { value: option, selected: option === value, children: text }, option))) })) : kind === "lines" ? (_jsx("textarea", { ...common, rows: 3, spellcheck: false, children: value })) : kind === "secret" ? (_jsx("input", { ...common, type: "password" })) : (_jsx("input", { ...common, inputMode: kind === "number" ? "numeric" : undefined, defaultValue: value, spellcheck: false })), hint && _jsx("small", { children: hint }), wrong] }));
+    return (_jsxs("div", { class: isShort ? "field short" : "field", children: [_jsx("label", { for: id, children: label }), kind === "choice" ? (_jsx("select", { ...common, children: choices.map(([option, text]) => (_jsx("option", { value: option, selected: option === value, children: text }, option))) })) : kind === "lines" ? (_jsx("textarea", { ...common, rows: 3, spellcheck: false, children: value })) : kind === "file" ? (_jsx("input", { ...common, type: "file" })) : kind === "secret" ? (_jsx("input", { ...common, type: "password" })) : (_jsx("input", { ...common, inputMode: kind === "number" ? "numeric" : undefined, defaultValue: value, spellcheck: false })), hint && _jsx("small", { children: hint }), wrong] }));
 }
 const notes = signal([]);
 let lastNote = 0;

@@ -514,8 +514,9 @@ export const creations: (Action<void> & { type: string })[] = [
       openDialog({
         title: "New network", about: "Enter a bridge that exists on each host, or a device on which Holdfast creates one.",
         fields: [
-          { name: "name", label: "Name", required: true }, { name: "bridge", label: "Bridge", hint: "like br0" },
-          { name: "uplink", label: "Device", hint: "like eth1" }, { name: "vlan", label: "VLAN", kind: "number", hint: "on that device" },
+          { name: "name", label: "Name", required: true }, { name: "bridge", label: "Bridge", hint: "like br0; a Linux bridge or Open vSwitch" },
+          { name: "uplink", label: "Device", hint: "like eth1" }, { name: "vlan", label: "VLAN", kind: "number", hint: "the hosts tag the frames" },
+          { name: "trunk", label: "Trunk", hint: "instead of one VLAN, like 10,20-29; the guests tag their frames", isRare: true },
         ],
         verb: "Create", act: async (values) => void (await callApi("POST", "/networks", values)),
       }),

@@ -12,7 +12,7 @@ export interface Field {
   name: string;
   label: string;
   /** The input type. `size` takes bytes, such as 40G. `several` is a multiple choice. */
-  kind?: "text" | "number" | "size" | "check" | "choice" | "several" | "lines" | "secret";
+  kind?: "text" | "number" | "size" | "check" | "choice" | "several" | "lines" | "secret" | "file";
   options?: (string | [value: string, label: string])[];
   value?: string | number | boolean | string[];
   hint?: ComponentChildren;
@@ -51,6 +51,7 @@ function read(form: HTMLFormElement, fields: Field[]): Values {
     if (kind === "check") values[name] = data.has(name);
     else if (kind === "several") values[name] = data.getAll(name);
     else if (kind === "lines") values[name] = text.split("\n").map((line) => line.trim()).filter(Boolean);
+    else if (kind === "file") values[name] = data.get(name);
     else if (!text) continue;
     else if (kind === "number") values[name] = Number(text);
     else if (kind === "size") {
@@ -194,6 +195,8 @@ function Input({ field, wrong }: { field: Field; wrong?: ComponentChildren }) {
         </select>
       ) : kind === "lines" ? (
         <textarea {...common} rows={3} spellcheck={false}>{value}</textarea>
+      ) : kind === "file" ? (
+        <input {...common} type="file" />
       ) : kind === "secret" ? (
         <input {...common} type="password" />
       ) : (

@@ -13,7 +13,7 @@ export type AddDisk = { path: string; pool?: string | null; size?: number | null
 export type AddImage = { checksum?: string | null; checksums?: string | null; name: string; pool?: string | null; source?: string | null; };
 
 /** A request to add a network. Specify either `bridge` or `uplink`. */
-export type AddNetwork = { bridge?: string | null; name: string; uplink?: string | null; vlan?: number | null; };
+export type AddNetwork = { bridge?: string | null; name: string; trunk?: string | null; uplink?: string | null; vlan?: number | null; };
 
 /** A request to add a disk to a virtual machine. */
 export type AddVmDisk = { copies?: number | null; force?: boolean; pool?: string | null; size?: number | null; volume?: string | null; };
@@ -29,6 +29,9 @@ export type AlarmTarget = { kind: string; min_severity: Severity; name: string; 
 
 /** A page of a list. */
 export type AlarmTargetList = { items: (AlarmTarget)[]; next?: string | null; revision: number; total: number; };
+
+/** A kind of frame that a guest may send only with the operator's permission. */
+export type Allowance = "mac-spoofing" | "dhcp-server" | "spanning-tree";
 
 /** An API error. */
 export type ApiError = { detail: string; field?: string | null; hint?: string | null; kind: ErrorKind; see?: string | null; status?: number; title?: string; type?: string; };
@@ -75,6 +78,15 @@ export type BinEntryList = { items: (BinEntry)[]; next?: string | null; revision
 /** A type of boot device. */
 export type BootDevice = "disk" | "cdrom" | "network";
 
+/** The public details of an installed certificate. */
+export type Certificate = { chain_length: number; expires_ms: number; fingerprint: string; name: string; };
+
+/** The console's address and certificate. */
+export type CertificateStatus = { certificate?: Certificate | null; url: string; };
+
+/** A request to change a network interface. Omitted fields stay unchanged. */
+export type ChangeInterface = { allow?: (Allowance)[]; deny?: (Allowance)[]; down?: boolean | null; network?: string | null; rate?: number | null; };
+
 /** A change of a node's settings. */
 export type ChangeNode = { failure_domain: string; };
 
@@ -91,7 +103,7 @@ export type Claim = { at_ms: number; evidence: (Evidence)[]; text: string; };
 export type CloudInit = { password_hash?: string | null; ssh_keys?: (string)[]; user?: string | null; user_data?: string | null; };
 
 /** The type of a problem. Scripts, mutes and rules can rely on these codes: new codes may be added, but existing ones never change their meaning. */
-export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-unverified" | "vm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "node-stuck" | "node-crashing";
+export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-unverified" | "vm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "node-stuck" | "node-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "management-address-unusable";
 
 /** The move of a segment's copy to an emptier disk. */
 export type CopyMove = { from: DiskFill; max_bytes: number; running: boolean; segment: number; to: DiskFill; volume: string; };
@@ -219,6 +231,9 @@ export type HostFinding = { advice: string; id: string; severity: Severity; sinc
 /** The predicted effect of a host failure. */
 export type HostLoss = { node: number; vms: (VmRelocation)[]; };
 
+/** The state of one host's networks. */
+export type HostNetworks = { name: string; networks: (NetworkResult)[]; node: number; storage: NetworkResult; };
+
 /** A disk image from which virtual machines can be created. */
 export type Image = { checksum?: string | null; created_ms: number; name: string; size: number; source: string; task?: number | null; volume: string; };
 
@@ -244,7 +259,7 @@ export type LinePlace = { file: string; line: number; };
 export type LogBundle = { base64: string; };
 
 /** A single-use login link to the web console. */
-export type LoginLink = { expires_ms: number; role: Role; url: string; };
+export type LoginLink = { direct_url?: string | null; expires_ms: number; role: Role; url: string; };
 
 /** The maintenance state of a node. For a dry run, this is a prediction. */
 export type Maintenance = { degraded_volumes: (string)[]; node: number; since_ms?: number | null; single_copy_volumes: (string)[]; stop_blocks_writes: boolean; stop_loses_majority: boolean; vms: (VmRelocation)[]; };
@@ -271,10 +286,19 @@ export type Mute = { actor: string; code?: Code | null; id: number; reason: stri
 export type MuteList = { items: (Mute)[]; next?: string | null; revision: number; total: number; };
 
 /** A network for virtual machines. */
-export type Network = { bridge: string; created_ms: number; missing: (MissingBridge)[]; name: string; nodes: (number)[]; uplink?: string | null; vlan?: number | null; vms: (string)[]; };
+export type Network = { bridge: string; created_ms: number; missing: (MissingBridge)[]; name: string; nodes: (number)[]; trunk?: string | null; uplink?: string | null; vlan?: number | null; vms: (string)[]; };
+
+/** The latest results of the network checks, which run all the time. */
+export type NetworkCheck = { faults: (Problem)[]; hosts: (HostNetworks)[]; networks: (string)[]; round: number; };
 
 /** A page of a list. */
 export type NetworkList = { items: (Network)[]; next?: string | null; revision: number; total: number; };
+
+/** The result for one network on one host. */
+export type NetworkResult = { code?: Code | null; state: NetworkState; };
+
+/** The outcome of a check. */
+export type NetworkState = "ok" | "checking" | "untested" | "missing" | "faulty";
 
 /** A newly created API token. The secret is returned only once. */
 export type NewApiToken = { created_ms: number; expires_ms?: number | null; last_used_ms?: number | null; name: string; role: Role; token: string; };
@@ -295,7 +319,7 @@ export type NodeList = { items: (Node)[]; next?: string | null; revision: number
 export type NodeState = "up" | "down" | "stopping" | "stopped";
 
 /** The type of an object in the cluster. */
-export type ObjectType = "cluster" | "node" | "disk" | "pool" | "volume" | "vm" | "image" | "network" | "task" | "path" | "alarm" | "finding";
+export type ObjectType = "cluster" | "node" | "disk" | "pool" | "volume" | "vm" | "image" | "network" | "task" | "path" | "alarm" | "finding" | "link";
 
 /** A moment that a diagnosis is not about. */
 export type OtherMoment = { lines: (QuotedLine)[]; };
@@ -356,6 +380,9 @@ export type SegmentCounts = { degraded: number; healthy: number; resyncing: numb
 
 /** An initiator's session. */
 export type Session = { initiator: string; node: number; protocol: string; volume?: string | null; };
+
+/** A request to install or replace the certificate on all nodes. */
+export type SetCertificate = { chain: string; key: string; name: string; };
 
 /** A request to require CHAP for iSCSI logins. The API never returns the secret. */
 export type SetChap = { secret: string; user: string; };
@@ -445,7 +472,7 @@ export type VmDisk = { attaching: boolean; bus: DiskBus; detaching: boolean; out
 export type VmEnded = { at_ms: number; cause: string; node: number; reason: string; };
 
 /** A network interface of a virtual machine. */
-export type VmInterface = { addresses: (string)[]; attaching: boolean; detaching: boolean; mac: string; model: InterfaceModel; network: string; };
+export type VmInterface = { addresses: (string)[]; allowed: (Allowance)[]; attaching: boolean; detaching: boolean; down: boolean; mac: string; model: InterfaceModel; network: string; rate?: number | null; };
 
 /** A page of a list. */
 export type VmList = { items: (Vm)[]; next?: string | null; revision: number; total: number; };

@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
-# Builds the test guests' boot files: the distribution's kernel, and an initramfs with an iSCSI initiator and OCFS2.
+# Builds the test guests' boot files: the distribution's kernel, and an initramfs with an iSCSI initiator, OCFS2 and
+# the network drivers that a build machine may lack.
 # Packages are only unpacked in the given directory, so none of their services start on this host.
 set -euo pipefail
 here=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")
 out=${1:?the folder to make it in}
-[ ! -e "$out/initramfs" ] || [ "$out/initramfs" -ot "$here/make.sh" ] || [ "$out/initramfs" -ot "$here/init" ] || exit 0
+[ ! -e "$out/initramfs" ] || [ -n "$(find "$here" -type f -newer "$out/initramfs")" ] || exit 0
 rm -rf "$out"
 mkdir -p "$out"/{packages/partial,unpacked,root/{bin,sbin,lib,lib64,modules,proc,sys,dev,run,mnt,etc/iscsi}}
 cd "$out"
@@ -24,12 +25,16 @@ release=${vmlinuz##*/vmlinuz-}
 modules=$(find_newest unpacked /usr /lib -maxdepth 4 -path "*/modules/$release")
 cp "$vmlinuz" vmlinuz
 depmod -b "${modules%/lib/modules/*}" "$release"
-for module in virtio_pci virtio_net sd_mod iscsi_tcp crc32c_generic ocfs2 ocfs2_stack_o2cb; do
-    modprobe -d "${modules%/lib/modules/*}" -S "$release" --show-depends "$module"
-done | awk '$1 == "insmod" && !seen[$2]++ { print $2 }' | while read -r module; do
-    cp "$module" root/modules/
-    basename "$module" >>root/modules/order
-done
+# Copies the modules after $1 with their dependencies, and lists them in the file $1 in the order of loading.
+add_modules() {
+    modprobe -d "${modules%/lib/modules/*}" -S "$release" --show-depends --all "${@:2}" |
+        awk '$1 == "insmod" && !seen[$2]++ { print $2 }' | while read -r module; do
+        cp "$module" root/modules/
+        basename "$module" >>"root/modules/$1"
+    done
+}
+add_modules order virtio_pci virtio_net sd_mod iscsi_tcp crc32c_generic ocfs2 ocfs2_stack_o2cb
+add_modules network 9p 9pnet_virtio loop ext4 tun veth bridge 8021q bonding openvswitch nf_tables nft_limit nft_fwd_netdev
 
 export PATH=$out/unpacked/usr/sbin:$out/unpacked/sbin:$out/unpacked/bin:$out/unpacked/usr/bin:/usr/sbin:/sbin:$PATH
 export LD_LIBRARY_PATH=$out/unpacked/usr/lib/x86_64-linux-gnu:$out/unpacked/lib/x86_64-linux-gnu
@@ -44,7 +49,7 @@ for applet in $(busybox --list | grep -vx busybox); do ln -s busybox "root/bin/$
 ln -s /proc/mounts root/etc/mtab
 touch root/etc/fstab
 echo 'root:x:0:0::/:/bin/sh' >root/etc/passwd
-cp "$here/init" root/init
+cp "$here/init" "$here/on-host-files" root/
 (cd root && find . | cpio -o -H newc --quiet) | gzip -1 >initramfs.part
 rm -rf packages unpacked root
 mv initramfs.part initramfs

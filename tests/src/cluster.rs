@@ -42,6 +42,8 @@ pub struct Options {
     /// True if each daemon gets a fake clock, set with [`Cluster::set_clock`]. Other programs use the real
     /// clock.
     pub clocks: bool,
+    /// True if host N gets the management address 192.0.2.N on `lo`, where no other host reaches it.
+    pub management: bool,
 }
 
 impl Options {
@@ -58,6 +60,7 @@ impl Options {
             environment: Vec::new(),
             hosts: false,
             clocks: false,
+            management: false,
         }
     }
 
@@ -88,6 +91,7 @@ pub struct Cluster {
     /// The network namespaces of the nodes, if `Options::hosts` is set.
     hosts: Option<Hosts>,
     clocks: bool,
+    management: bool,
     init_token: Option<String>,
     folder: Option<TempDir>,
 }
@@ -112,6 +116,7 @@ impl Cluster {
             net,
             hosts: options.hosts.then(Hosts::default),
             clocks: options.clocks,
+            management: options.management,
             init_token: None,
             folder: Some(folder),
         };
@@ -164,7 +169,12 @@ impl Cluster {
         let program = self.program.clone();
         self.nodes.push(Node { dir, address, disk, program, daemon: None });
         let name = format!("node-{n}");
-        let made = [&verb[..], &["--addr", &reached_at, "--disk", &spec, "--node-name", &name]].concat();
+        let mut made = [&verb[..], &["--addr", &reached_at, "--disk", &spec, "--node-name", &name]].concat();
+        let management = format!("192.0.2.{n}");
+        if self.management {
+            self.hosts().ip(n, &["address", "add", &management, "dev", "lo"]);
+            made.extend(["--management-addr", &management]);
+        }
         let made = self.json(n, &made);
         if n == 1 {
             self.init_token = Some(text(&made["token"]["token"]));

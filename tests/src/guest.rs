@@ -5,7 +5,7 @@
 //! The guest reaches the host's loopback at 10.0.2.2. The two guests share a private network, 10.78.0.0/24.
 
 use crate::hosts;
-use crate::process::{ChildGuard, target_dir};
+use crate::process::{ChildGuard, clusters_dir, target_dir, test_name};
 use crate::until;
 use crate::wait::assert_in_time;
 use std::io::{BufRead, BufReader, Write};
@@ -19,6 +19,34 @@ use std::time::{Duration, Instant};
 const GUEST_TIMEOUT: Duration = Duration::from_secs(400);
 const MARK: &str = "-- ended with ";
 
+/// Runs `test` as [`hosts::isolated`] does, but under Debian's kernel, which has VLANs, bonds and Open vSwitch. The
+/// guest sees this machine's files read-only, and has its own temporary directories.
+pub fn in_debian_kernel(test: impl FnOnce()) {
+    if std::env::var_os(hosts::ISOLATED).is_some() {
+        return hosts::isolated(test);
+    }
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let record = std::env::var("HOLDFAST_RECORD").unwrap_or_else(|_| folder.path().display().to_string());
+    let mut command = Command::new("qemu-system-x86_64");
+    command.args(["-m", "4096"]);
+    for share in ["path=/,mount_tag=root,readonly=on".into(), format!("path={record},mount_tag=record")] {
+        command.args(["-virtfs", &format!("local,security_model=none,multidevs=remap,{share}")]);
+    }
+    let mut guest = Guest::start_with(command, 1, folder.path());
+    guest.wait_booted(1);
+    let me = std::env::current_exe().expect("a process knows its file");
+    let program =
+        std::env::var("HOLDFAST_BIN").map(|path| format!("HOLDFAST_BIN='{path}'")).unwrap_or_default();
+    let said = guest.run(&format!(
+        "{program} {}=1 /on-host-files '{}' '{}' --exact {} --nocapture --include-ignored",
+        hosts::ISOLATED,
+        clusters_dir().display(),
+        me.display(),
+        test_name()
+    ));
+    assert!(said.contains(" 1 passed"), "{said}");
+}
+
 /// A VM with a shell on its first serial port. Kernel messages go to `kernelN.log`. The VM is killed on drop.
 pub struct Guest {
     qemu: ChildGuard,
@@ -30,6 +58,12 @@ impl Guest {
     /// Starts a VM on host 1 or 2. `folder` holds the kernel log and the socket that links both guests. The
     /// first guest listens on that socket.
     pub fn start(host: usize, folder: &Path) -> Guest {
+        let mut command = Command::new("ip");
+        command.args(["netns", "exec", &hosts::name(host), "qemu-system-x86_64", "-m", "256"]);
+        Guest::start_with(command, host, folder)
+    }
+
+    fn start_with(mut command: Command, host: usize, folder: &Path) -> Guest {
         let made = target_dir().join("guest");
         assert!(made.join("initramfs").exists(), "run `tests/guest/make.sh {}` first", made.display());
         let link = format!(
@@ -38,18 +72,8 @@ impl Guest {
             folder.join("link").display()
         );
         let mac = format!("virtio-net-pci,netdev=link,mac=52:54:00:00:00:0{host}");
-        let mut command = Command::new("ip");
-        command.args(["netns", "exec", &hosts::name(host), "qemu-system-x86_64"]);
-        command.args([
-            "-machine",
-            "q35,accel=tcg",
-            "-m",
-            "256",
-            "-nodefaults",
-            "-display",
-            "none",
-            "-no-reboot",
-        ]);
+
+        command.args(["-machine", "q35,accel=tcg", "-nodefaults", "-display", "none", "-no-reboot"]);
         command.arg("-kernel").arg(made.join("vmlinuz")).arg("-initrd").arg(made.join("initramfs"));
         // The kernel panics if its timer check gets too little CPU time, so the check is off.
         command.args(["-append", "console=ttyS1 panic=-1 no_timer_check", "-serial", "stdio", "-serial"]);

@@ -18,7 +18,7 @@ use std::process::Command;
 
 /// Environment variable that tells a test process that [`isolated`] has already re-executed it in private
 /// namespaces.
-const ISOLATED: &str = "HOLDFAST_TEST_ISOLATED";
+pub(crate) const ISOLATED: &str = "HOLDFAST_TEST_ISOLATED";
 const NETWORK: &str = "10.77.0";
 const SWITCH: &str = "switch";
 
@@ -42,9 +42,7 @@ pub enum Cut {
 /// in a new process, so call this first, and on the test's own thread.
 pub fn isolated(test: impl FnOnce()) {
     if std::env::var_os(ISOLATED).is_some() {
-        // Mount a private `/run`, because `ip netns` stores the names of namespaces there.
-        succeed("mount", &["-t", "tmpfs", "tmpfs", "/run"]);
-        succeed("ip", &["link", "set", "lo", "up"]);
+        prepare_namespaces();
         return test();
     }
     let name = &test_name();
@@ -61,6 +59,13 @@ pub fn isolated(test: impl FnOnce()) {
         "{name} failed in its own network; without root it needs namespaces of users (on Ubuntu 24.04 \
          kernel.apparmor_restrict_unprivileged_userns=0)"
     );
+}
+
+/// Prepares new network and mount namespaces for [`Hosts`].
+pub fn prepare_namespaces() {
+    // Mount a private `/run`, because `ip netns` stores the names of namespaces there.
+    succeed("mount", &["-t", "tmpfs", "tmpfs", "/run"]);
+    succeed("ip", &["link", "set", "lo", "up"]);
 }
 
 /// Simulates a host reboot by replacing the boot ID. Call this inside [`isolated`], so that other processes
@@ -141,7 +146,7 @@ impl Hosts {
 
     /// Removes all network faults injected at a host.
     pub fn heal(&self, host: usize) {
-        succeed("ip", &["netns", "exec", &name(host), "nft", "flush ruleset"]);
+        succeed("ip", &["netns", "exec", &name(host), "nft", "add table inet cut; delete table inet cut"]);
     }
 }
 

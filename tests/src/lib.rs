@@ -15,6 +15,7 @@ pub mod hosts;
 pub mod initiator;
 pub mod libiscsi;
 pub mod nbd;
+pub mod ovs;
 pub mod pattern;
 pub mod post;
 pub mod powered;
@@ -26,8 +27,10 @@ pub mod small_fs;
 pub mod snapshots;
 mod socket;
 pub mod systemd;
+pub mod tap;
 pub mod vms;
 pub mod wait;
+pub mod wired;
 pub mod writer;
 
 pub use cluster::{Cluster, Options};

@@ -121,6 +121,7 @@ impl Daemon {
             Some(host) => {
                 let mut command = Command::new("ip");
                 command.args(["netns", "exec", &hosts::name(host)]).arg(program);
+                command.env("OVS_RUNDIR", crate::ovs::run_dir(host));
                 command
             }
             None => Command::new(program),

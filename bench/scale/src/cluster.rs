@@ -46,10 +46,12 @@ impl Cluster {
         (2..=hosts).for_each(|n| change(Command::AddNode(node(n))));
         let network = Network { name: NETWORK.into(), bridge: BRIDGE.into(), ..Network::default() };
         change(Command::CreateNetwork(network.into()));
+        let networks = vec![map.networks[NETWORK].id];
+        let mut change = |command| drop(apply(&mut map, command).expect("the command is valid"));
         // The VMs use about two thirds of the memory.
         let memory_mib = vms.div_ceil(hosts.into()) as u32 * VM_MEMORY_MIB * 5 / 3;
-        let (qemu, bridges) = ("7.2".into(), [BRIDGE.to_owned()].into());
-        let capabilities = HostCapabilities { cpus: 64, memory_mib, qemu, bridges, ..Default::default() };
+        let capabilities =
+            HostCapabilities { cpus: 64, memory_mib, qemu: "7.2".into(), networks, ..Default::default() };
         for node in (1..=hosts).map(NodeId) {
             change(Command::NodeStarted { node, boot_nonce: 1, address: address(node.0) });
             change(Command::SetHostCapabilities { node, facts: capabilities.clone().into() });

@@ -3,13 +3,14 @@
 
 use crate::cluster::{Cluster, new_vm};
 use crate::median_time;
+use holdfast_agent::{HostFeatures, launch};
 use holdfast_alarm::{AlarmRegistry, Debouncer, Problem};
 use holdfast_api::watch::Objects;
 use holdfast_cluster::SingleCommand;
 use holdfast_director::ha::has_failover_capacity_for;
 use holdfast_health::{HealthFacts, SegmentHealth, problems};
 use holdfast_node::control::view;
-use holdfast_node::control::vms::{ProcessReport, ProcessState, Slots, view::Reports};
+use holdfast_node::control::vms::{Plugged, ProcessReport, ProcessState, view::Reports};
 use holdfast_node::control::watch::WatchedState;
 use holdfast_types::NodeId;
 use std::collections::BTreeMap;
@@ -37,9 +38,9 @@ pub fn alarm_check(cluster: &Cluster) -> Duration {
 /// Measures building the state of an open console, and finding out what to send.
 pub fn console_update(cluster: &Cluster) -> Duration {
     let (map, mut reports) = (&cluster.map, Reports::new());
-    for run in map.vms.values().filter_map(|vm| vm.run) {
+    for (vm, run) in map.vms.values().filter_map(|vm| Some((vm, vm.run?))) {
         let report = ProcessReport {
-            slots: Slots { disks: u32::MAX, interfaces: u32::MAX },
+            plugged: Plugged::of(&launch(map, &HostFeatures::default(), vm, run.process)),
             process: run.process.0,
             state: ProcessState::Running,
             interfaces: Vec::new(),

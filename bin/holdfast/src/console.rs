@@ -18,7 +18,7 @@ use qrcode::render::unicode::Dense1x2;
   holdfast console --json | jq -r .url
 
 Every node serves the console on its API port. The cluster signs the certificate itself, so a
-browser warns about it once.")]
+browser warns about it once, unless you install your own with `holdfast certificate set`.")]
 pub struct Console {
     /// Role of the console session [default: your own role]
     #[arg(long, value_enum)]
@@ -47,7 +47,9 @@ impl Console {
             link.url,
             LINK_SECONDS / 60,
             output::api_name(&link.role)
-        ))
+        ))?;
+        link.direct_url
+            .map_or(Ok(()), |url| output::line(&format!("If that name does not answer, use {url}")))
     }
 }
 

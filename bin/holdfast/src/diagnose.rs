@@ -1,7 +1,8 @@
 //! `holdfast diagnose --cluster`: fetches the logs of the nodes, and runs the analyser on them.
 
 use crate::failure::Failure;
-use crate::global::{Context, api_address};
+use crate::global::Context;
+use crate::remote::Remote;
 use crate::{forward, value};
 use clap::{ArgMatches, Command, value_parser};
 use futures::StreamExt;
@@ -19,7 +20,7 @@ pub fn for_cluster(command: Command) -> Command {
     command
         .mut_arg("dir", |dir| dir.value_parser(value_parser!(PathBuf)))
         .mut_arg("token_file", |file| file.value_parser(value_parser!(PathBuf)))
-        .mut_arg("node", |node| node.value_parser(api_address))
+        .mut_arg("node", |node| node.value_parser(Remote::parse))
         .mut_arg("at", |at| at.value_parser(value::time))
 }
 

@@ -99,6 +99,7 @@ impl Disk {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Disk::Add { disk, pool, wipe_disk } => {
+                context.require_specific_node()?;
                 let path = std::path::absolute(&disk.path)
                     .map_err(|source| Failure::File { path: disk.path.clone(), source })?;
                 let path = path.display().to_string();

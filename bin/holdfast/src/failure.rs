@@ -58,6 +58,9 @@ pub enum Failure {
     /// A volume check found differences. The report has already been printed.
     #[error("{count} findings in volume {volume}; a damaged block is repaired on read if a good copy exists")]
     Findings { volume: String, count: u64 },
+    /// The network check found faults. They have already been printed.
+    #[error("the network check did not pass; follow its advice and check again")]
+    NetworkFaults,
     /// A volume check ended without a report.
     #[error("the check ended without a report; run it again")]
     NoReport,

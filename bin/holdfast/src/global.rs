@@ -1,13 +1,13 @@
 //! Global options, and the connection to the node that they select.
 
 use crate::failure::Failure;
+use crate::remote::Remote;
 use clap::Args;
 use holdfast_api::Client;
 use holdfast_grammar::{DEFAULT_DIR, DIR_VARIABLE};
-use holdfast_node::config::{DataDir, Ports};
+use holdfast_node::config::DataDir;
 use std::future::Future;
 use std::io::ErrorKind::{ConnectionRefused, NotFound};
-use std::net::{IpAddr, SocketAddr};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -24,8 +24,8 @@ pub struct Global {
     #[arg(long, global = true, default_value = DEFAULT_DIR, env = DIR_VARIABLE, value_name = "DIR")]
     pub dir: PathBuf,
     /// Connect over TLS to the node at this address, instead of to the local node
-    #[arg(long, global = true, value_name = "IP[:PORT]", value_parser = api_address)]
-    pub node: Option<SocketAddr>,
+    #[arg(long, global = true, value_name = "HOST[:PORT]", value_parser = Remote::parse)]
+    pub node: Option<Remote>,
     /// With --node: file with an API token, such as a copy of admin.token from a node's data directory
     #[arg(long, global = true, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
@@ -53,7 +53,7 @@ impl Context {
     }
     /// Returns a client for the node that the options select.
     pub fn client(&self) -> Result<Client, Failure> {
-        let Some(address) = self.global.node else {
+        let Some(remote) = &self.global.node else {
             let socket = self.dir().api_socket();
             if self.global.dir == Path::new(DEFAULT_DIR) {
                 wait_for_starting_service(&socket);
@@ -64,7 +64,11 @@ impl Context {
         let text = std::fs::read_to_string(&path);
         let text = text.map_err(|source| Failure::File { path: path.clone(), source })?;
         let token = text.parse().map_err(|source| Failure::TokenFile { path, source })?;
-        Ok(Client::tls(address, token))
+        Ok(Client::tls(remote.address()?, token))
+    }
+    /// Fails if the options may select any of several nodes.
+    pub fn require_specific_node(&self) -> Result<(), Failure> {
+        Ok(self.global.node.as_ref().map_or(Ok(()), Remote::require_ip_address)?)
     }
     /// Runs `work` to completion on a new single-threaded runtime.
     pub fn block_on<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
@@ -104,12 +108,4 @@ fn wait_for_starting_service(socket: &Path) {
     while UnixStream::connect(socket).is_err_and(is_closed) && Instant::now() < deadline && is_active() {
         std::thread::sleep(SERVICE_POLL_INTERVAL);
     }
-}
-
-pub fn api_address(text: &str) -> Result<SocketAddr, String> {
-    if let Ok(ip) = text.parse::<IpAddr>() {
-        return Ok(SocketAddr::new(ip, Ports::default().api));
-    }
-    text.parse()
-        .map_err(|_| "not an IP address, alone or with a port, like 192.0.2.1 or [::1]:7402".to_owned())
 }

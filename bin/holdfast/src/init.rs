@@ -17,6 +17,9 @@ pub struct SetupArguments {
     /// IP address at which other nodes reach this host
     #[arg(long, value_name = "IP")]
     pub addr: IpAddr,
+    /// IP address of this host for the console and the API [default: --addr]
+    #[arg(long, value_name = "IP")]
+    pub management_addr: Option<IpAddr>,
     /// Disk to use: a block device, or a file and the size to create it with. May be repeated
     #[arg(long, value_name = "PATH[:SIZE]", value_parser = disk)]
     pub disk: Vec<DiskSpec>,
@@ -34,6 +37,7 @@ impl SetupArguments {
         SetupOptions {
             dir: context.dir().path().to_owned(),
             address: self.addr,
+            management_address: self.management_addr,
             name: self.node_name.clone().unwrap_or_else(|| default_name(self.addr)),
             ports: Ports::default(),
             disks: self.disk.clone(),
@@ -70,6 +74,7 @@ pub fn join_command(token: &JoinToken) -> String {
 #[derive(Args)]
 #[command(after_help = "Examples:
   holdfast init --addr 192.0.2.1 --disk /dev/sdb --name lab
+  holdfast init --addr 198.51.100.1 --management-addr 192.0.2.1 --disk /dev/sdb
   holdfast init --dir ./one --addr 127.0.0.1 --disk ./one/disk0:6G
   holdfast --json init --addr 192.0.2.1 --disk /dev/sdb | jq -r .token.command")]
 pub struct Init {

@@ -9,6 +9,7 @@ mod alarm;
 mod api_token;
 mod backup;
 mod bin;
+mod certificate;
 mod chap;
 mod config;
 mod console;
@@ -30,6 +31,7 @@ mod output;
 mod pool;
 mod recording;
 mod recover;
+mod remote;
 mod schedule;
 mod snapshot;
 mod start_advice;
@@ -86,6 +88,8 @@ enum Command {
     #[command(subcommand)]
     ApiToken(api_token::ApiToken),
     Console(console::Console),
+    #[command(subcommand)]
+    Certificate(certificate::Certificate),
     Status(status::Status),
     #[command(subcommand)]
     Node(node::Node),
@@ -188,6 +192,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Token(c) => c.run(&context),
         Command::ApiToken(c) => c.run(&context),
         Command::Console(c) => c.run(&context),
+        Command::Certificate(c) => c.run(&context),
         Command::Status(c) => c.run(&context),
         Command::Node(c) => c.run(&context),
         Command::Disk(c) => c.run(&context),

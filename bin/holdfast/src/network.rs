@@ -1,10 +1,13 @@
 //! `holdfast network`.
 
+mod check;
+
 use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, value};
 use clap::{Args, Subcommand};
 use holdfast_api::networks::{self, AddNetwork};
+use holdfast_network::VlanSet;
 
 /// Manage networks for virtual machines
 #[derive(Subcommand)]
@@ -12,7 +15,9 @@ pub enum Network {
     /// Add a network, using an existing bridge or a bridge that Holdfast creates on every host
     #[command(after_help = "Examples:
   holdfast network add lan --bridge br0
+  holdfast network add office --bridge vs0 --vlan 30
   holdfast network add dmz --uplink eth1 --vlan 20
+  holdfast network add edge --uplink bond0 --trunk 10,20-29
 
 Holdfast does not take over a device that has one of the host's addresses. Create a bridge on it
 yourself and use --bridge, or use a VLAN on it.")]
@@ -22,10 +27,14 @@ yourself and use --bridge, or use a VLAN on it.")]
         name: String,
         #[command(flatten)]
         way: BridgeOrUplink,
-        /// VLAN ID on the uplink device: 1 to 4094
-        #[arg(long, conflicts_with = "bridge", value_parser = clap::value_parser!(u16).range(1..=4094))]
+        /// VLAN ID, 1 to 4094; the hosts tag the guests' frames
+        #[arg(long, value_parser = clap::value_parser!(u16).range(1..=4094))]
         vlan: Option<u16>,
+        /// VLANs that the guests may use with their own tags, such as 10,20-29
+        #[arg(long, value_name = "VLANS", conflicts_with = "vlan")]
+        trunk: Option<VlanSet>,
     },
+    Check(check::Check),
     /// List the networks
     #[command(after_help = "Examples:
   holdfast network ls
@@ -58,7 +67,7 @@ yourself and use --bridge, or use a VLAN on it.")]
 #[derive(Args)]
 #[group(required = true, multiple = false)]
 pub struct BridgeOrUplink {
-    /// A bridge that already exists on each host
+    /// A Linux bridge or Open vSwitch bridge that already exists on each host
     #[arg(long, value_name = "BRIDGE")]
     bridge: Option<String>,
     /// Network device, such as eth1, on which Holdfast creates a bridge on each host at every boot
@@ -69,8 +78,8 @@ pub struct BridgeOrUplink {
 impl Network {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
-            Network::Add { name, way: BridgeOrUplink { bridge, uplink }, vlan } => {
-                let request = AddNetwork { name, bridge, uplink, vlan };
+            Network::Add { name, way: BridgeOrUplink { bridge, uplink }, vlan, trunk } => {
+                let request = AddNetwork { name, bridge, uplink, vlan, trunk: trunk.map(String::from) };
                 let network = context.call(|c| async move { c.add_network(&request).await })?;
                 if context.json() {
                     return output::json(&network);
@@ -80,6 +89,7 @@ impl Network {
                     "Network {name} is added; `holdfast network show {name}` lists the nodes that have it."
                 ))
             }
+            Network::Check(check) => check.run(context),
             Network::Ls => {
                 let all = context.call(|c| async move { c.networks().await })?;
                 if context.json() {
@@ -88,7 +98,7 @@ impl Network {
                 let row = |network: &networks::Network| {
                     let hosts = network.nodes.len();
                     let hosts = format!("{hosts} of {}", hosts + network.missing.len());
-                    [network.name.clone(), describe_backing(network), hosts, network.vms.len().to_string()]
+                    [network.name.clone(), network.device(), hosts, network.vms.len().to_string()]
                 };
                 let empty = "No networks; `holdfast network add NAME --bridge BRIDGE` adds one.";
                 output::table(["NETWORK", "DEVICE", "NODES", "VMS"], all.iter().map(row).collect(), empty)
@@ -107,17 +117,8 @@ impl Network {
     }
 }
 
-/// Describes the bridge, uplink or VLAN that backs a network.
-fn describe_backing(network: &networks::Network) -> String {
-    match (&network.uplink, network.vlan) {
-        (None, _) => format!("bridge {}", network.bridge),
-        (Some(device), None) => device.clone(),
-        (Some(device), Some(vlan)) => format!("VLAN {vlan} on {device}"),
-    }
-}
-
 fn text(network: &networks::Network) -> String {
-    let mut rows = vec![("name", network.name.clone()), ("device", describe_backing(network))];
+    let mut rows = vec![("name", network.name.clone()), ("device", network.device())];
     rows.extend(network.uplink.iter().map(|_| ("bridge", network.bridge.clone())));
     rows.extend(network.nodes.iter().map(|node| ("ready", format!("node {node}"))));
     rows.extend(network.missing.iter().map(|m| ("missing", format!("node {}: {}", m.node, m.reason))));

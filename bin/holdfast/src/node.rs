@@ -216,10 +216,11 @@ impl Node {
 }
 
 fn name_or_connected_node(context: &Context, name: Option<String>) -> Result<String, Failure> {
-    match name {
-        Some(name) => Ok(name),
-        None => Ok(context.call(|c| async move { c.status().await })?.whole.answered_by.to_string()),
+    if let Some(name) = name {
+        return Ok(name);
     }
+    context.require_specific_node()?;
+    Ok(context.call(|c| async move { c.status().await })?.whole.answered_by.to_string())
 }
 
 pub const COLUMNS: [&str; 7] = ["NODE", "NAME", "ADDRESS", "STATE", "DISKS", "OWNED", "COPIES"];

@@ -43,11 +43,16 @@ pub fn table<const N: usize>(head: [&str; N], rows: Vec<[String; N]>, empty: &st
 
 /// Renders a table as text.
 pub fn table_text<const N: usize>(head: [&str; N], rows: Vec<[String; N]>) -> String {
+    matrix_text(&head, &rows)
+}
+
+/// Renders a table whose columns are known only at run time.
+pub fn matrix_text(head: &[&str], rows: &[impl AsRef<[String]>]) -> String {
     let mut table = Table::new();
     table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
     table.set_header(head);
     for row in rows {
-        table.add_row(row.map(|cell| printable(&cell)));
+        table.add_row(row.as_ref().iter().map(|cell| printable(cell)));
     }
     if let Some(column) = table.column_mut(0) {
         column.set_padding((0, 1));

@@ -639,7 +639,7 @@ fn text(vm: &vms::Vm) -> String {
     rows.extend(vm.windows.then(|| ("guest", "Windows".to_owned())));
     let change = |attaching, detaching| match (attaching, detaching) {
         (_, true) => ", detaching (waiting for the guest)",
-        (true, _) => ", attaching (once the VM runs and its QEMU answers)",
+        (true, _) => ", attaching (once the VM runs, and its QEMU and network answer)",
         _ => "",
     };
     rows.extend(vm.disks.iter().map(|disk| {
@@ -660,7 +660,13 @@ fn text(vm: &vms::Vm) -> String {
         let addresses: String = i.addresses.iter().map(|address| format!(", {address}")).collect();
         (
             "network",
-            format!("{}, {}{e1000e}{addresses}{}", i.network, i.mac, change(i.attaching, i.detaching)),
+            format!(
+                "{}, {}{e1000e}{addresses}{}{}",
+                i.network,
+                i.mac,
+                i.settings_text(),
+                change(i.attaching, i.detaching)
+            ),
         )
     }));
     let ha = if vm.high_availability {

@@ -1,18 +1,20 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
-// The settings page: images, networks and tokens.
+// The settings page: images, networks, notification targets, the certificate and tokens.
 import { Creations, ActionMenu } from "../actions.js";
 import { useAnswer } from "../answer.js";
 import { callApi } from "../api.js";
 import { showError, note, openDialog } from "../dialog.js";
 import { bytes } from "../format.js";
+import { NetworkChecks } from "../network-check.js";
 import { Age, SeverityMark, State, Tabs, Text } from "../parts.js";
 import { param } from "../place.js";
 import { all, may, nodeName } from "../store.js";
 import { Table } from "../table.js";
+import { Certificate } from "./certificate.js";
 export function Settings() {
-    const tabs = ["images", "networks", "alarms", ...(may("admin") ? ["tokens"] : [])];
+    const tabs = ["images", "networks", "alarms", "certificate", ...(may("admin") ? ["tokens"] : [])];
     const tab = tabs.includes(param("tab")) ? param("tab") : "images";
-    return (_jsxs(_Fragment, { children: [_jsx(Tabs, { page: "/settings", label: "Settings", tabs: tabs, current: tab, titles: { tokens: "API tokens", alarms: "Notification targets" } }), tab === "images" ? _jsx(Images, {}) : tab === "networks" ? _jsx(Networks, {}) : tab === "alarms" ? _jsx(Targets, {}) : _jsx(Tokens, {})] }));
+    return (_jsxs(_Fragment, { children: [_jsx(Tabs, { page: "/settings", label: "Settings", tabs: tabs, current: tab, titles: { tokens: "API tokens", alarms: "Notification targets" } }), tab === "images" ? _jsx(Images, {}) : tab === "networks" ? _jsxs(_Fragment, { children: [_jsx(Networks, {}), _jsx(NetworkChecks, {})] }) : tab === "alarms" ? _jsx(Targets, {}) : tab === "certificate" ? _jsx(Certificate, {}) : _jsx(Tokens, {})] }));
 }
 const Images = () => (_jsx(Table, { title: "Images", rows: all("image"), id: (image) => image.name, sort: "image", tools: _jsx(Creations, { of: "image" }), empty: "No images yet. Add one to create VMs from it.", act: (image) => _jsx(ActionMenu, { of: "image", it: image, name: image.name }), columns: [
         { title: "Image", by: (image) => image.name, show: (image) => _jsxs(_Fragment, { children: [image.name, " ", image.task && _jsx(State, { of: "creating" })] }) },
@@ -23,7 +25,8 @@ const Images = () => (_jsx(Table, { title: "Images", rows: all("image"), id: (im
     ] }));
 const Networks = () => (_jsx(Table, { title: "Networks", rows: all("network"), id: (network) => network.name, sort: "network", tools: _jsx(Creations, { of: "network" }), texts: true, empty: "No networks yet. VMs use NAT, with outgoing connections only.", act: (network) => _jsx(ActionMenu, { of: "network", it: network, name: network.name }), columns: [
         { title: "Network", by: (network) => network.name },
-        { title: "Device", by: (network) => (network.uplink ? `${network.uplink}${network.vlan ? ` VLAN ${network.vlan}` : ""}` : network.bridge) },
+        { title: "Device", by: (network) => network.uplink ?? network.bridge },
+        { title: "VLAN", by: (network) => (network.trunk ? `trunk ${network.trunk}` : String(network.vlan ?? "untagged")) },
         { title: "VMs", by: (network) => network.vms.length, right: true },
         { title: "Hosts", by: (network) => network.nodes.map(nodeName).join(", "), wide: true },
         {

@@ -1,7 +1,7 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
 // The list of VMs, and the detail page of a VM.
 import { Buttons, Creations, BulkActions, ActionMenu } from "../actions.js";
-import { callApi } from "../api.js";
+import { Refused, callApi } from "../api.js";
 import { Charts } from "../charts.js";
 import { openDialog } from "../dialog.js";
 import { bytes, time } from "../format.js";
@@ -31,6 +31,26 @@ const Remove = ({ vm, what, path }) => may("admin") && (_jsx("button", { class: 
         title: `Detach ${what} from ${vm.name}?`, about: "The device is detached when the guest releases it. Volumes and their data are kept.",
         verb: "Detach", isDangerous: true, act: async () => void (await callApi("DELETE", `/vms/${encodeURIComponent(vm.name)}/${path}`)),
     }), children: _jsx(Icon, { of: "close" }) }));
+const ALLOWANCES = [["mac-spoofing", "other MAC addresses"], ["dhcp-server", "DHCP answers"], ["spanning-tree", "spanning tree frames"]];
+/** Button that changes an interface's network, link, rate limit and filter. */
+const ChangeInterface = ({ vm, it }) => may("admin") && (_jsx("button", { class: "bare", disabled: !!readOnlyReason.value, "aria-label": `Change interface ${it.mac}`, onClick: () => openDialog({
+        title: `Change interface ${it.mac} of ${vm.name}`, about: "The change takes effect at once, without a restart.",
+        fields: [
+            { name: "network", label: "Network", kind: "choice", options: ["user", ...all("network").map((network) => network.name)], value: it.network },
+            { name: "rate", label: "Rate limit", value: it.rate ? it.rate / 1e6 : undefined, hint: "Mbit/s in each direction; empty for no limit" },
+            { name: "allow", label: "The guest may send", kind: "several", options: ALLOWANCES, value: it.allowed },
+            { name: "down", label: "Take the link down, as if the cable were pulled", kind: "check", value: it.down },
+        ],
+        verb: "Change",
+        act: async ({ network, rate: text, allow, down }) => {
+            const rate = Math.round(Number(text ?? 0) * 1e6);
+            if (!Number.isSafeInteger(rate) || rate < 0)
+                throw new Refused(0, "Rate limit: enter a number, like 100", "", "rate");
+            const deny = ALLOWANCES.map(([name]) => name).filter((name) => !allow.includes(name));
+            await callApi("PATCH", `/vms/${encodeURIComponent(vm.name)}/interfaces/${it.mac}`, { network: network === it.network ? undefined : network, rate, allow, deny, down });
+        },
+    }), children: _jsx(Icon, { of: "settings" }) }));
+const interfaceNotes = (it) => [it.attaching && "changing", it.down && "link down", it.rate && `${it.rate / 1e6} Mbit/s`, it.allowed.length > 0 && `allows ${it.allowed.join(", ")}`].filter(Boolean);
 export function Machine({ name }) {
     const vm = one("vm", name);
     if (!vm)
@@ -52,8 +72,8 @@ export function Machine({ name }) {
                                 { title: "State", by: (disk) => one("volume", disk.volume)?.health ?? "", show: (disk) => _jsx(State, { of: disk.detaching ? "stopping" : (one("volume", disk.volume)?.health ?? "unknown"), children: disk.detaching ? "detaching" : undefined }) },
                                 { title: "Size", by: (disk) => disk.size, show: (disk) => bytes(disk.size), right: true },
                                 { title: "Bus", by: (disk) => disk.bus, wide: true },
-                            ] }) }), _jsx(Section, { title: "Networks", tools: _jsx(Buttons, { of: "vm", it: vm, part: "networks" }), children: _jsx(Table, { rows: vm.interfaces, id: (one) => one.mac, empty: "No network interfaces.", act: (one) => _jsx(Remove, { vm: vm, what: `interface ${one.mac}`, path: `interfaces/${one.mac}` }), columns: [
-                                { title: "Network", by: (one) => one.network },
+                            ] }) }), _jsx(Section, { title: "Networks", tools: _jsx(Buttons, { of: "vm", it: vm, part: "networks" }), children: _jsx(Table, { rows: vm.interfaces, id: (one) => one.mac, empty: "No network interfaces.", act: (one) => _jsxs(_Fragment, { children: [_jsx(ChangeInterface, { vm: vm, it: one }), _jsx(Remove, { vm: vm, what: `interface ${one.mac}`, path: `interfaces/${one.mac}` })] }), columns: [
+                                { title: "Network", by: (one) => one.network, show: (one) => _jsxs(_Fragment, { children: [one.network, interfaceNotes(one).map((note) => _jsx("div", { class: "dim", children: note }))] }) },
                                 { title: "Addresses", by: (one) => one.addresses.join(" "), show: (one) => one.addresses.join(", ") || _jsx("span", { class: "dim", children: "not reported by a guest agent" }) },
                                 { title: "MAC address", by: (one) => one.mac, show: (one) => _jsx("code", { children: one.mac }), wide: true },
                             ] }) })] }), _jsx(Snapshots, { of: { type: "vm", name }, volumes: vm.disks.map((disk) => disk.volume), tools: _jsx(Buttons, { of: "vm", it: vm, part: "snapshots" }) }), _jsx(BackupSummary, { of: { type: "vm", name }, tools: _jsx(Buttons, { of: "vm", it: vm, part: "backups" }) }), _jsx(Charts, { of: `vm:${vm.name}` }), _jsx(History, { type: "vm", id: vm.name, again: `${vm.state} ${vm.node}` })] }));

@@ -1,22 +1,24 @@
-// The settings page: images, networks and tokens.
+// The settings page: images, networks, notification targets, the certificate and tokens.
 import { Creations, ActionMenu } from "../actions.js";
 import { useAnswer } from "../answer.js";
 import { callApi } from "../api.js";
 import { showError, note, openDialog } from "../dialog.js";
 import { bytes } from "../format.js";
+import { NetworkChecks } from "../network-check.js";
 import { Age, SeverityMark, State, Tabs, Text } from "../parts.js";
 import { param } from "../place.js";
 import { all, may, nodeName } from "../store.js";
 import { Table } from "../table.js";
 import type { ApiToken, AlarmTarget } from "../types.js";
+import { Certificate } from "./certificate.js";
 
 export function Settings() {
-  const tabs = ["images", "networks", "alarms", ...(may("admin") ? ["tokens"] : [])];
+  const tabs = ["images", "networks", "alarms", "certificate", ...(may("admin") ? ["tokens"] : [])];
   const tab = tabs.includes(param("tab")) ? param("tab") : "images";
   return (
     <>
       <Tabs page="/settings" label="Settings" tabs={tabs} current={tab} titles={{ tokens: "API tokens", alarms: "Notification targets" }} />
-      {tab === "images" ? <Images /> : tab === "networks" ? <Networks /> : tab === "alarms" ? <Targets /> : <Tokens />}
+      {tab === "images" ? <Images /> : tab === "networks" ? <><Networks /><NetworkChecks /></> : tab === "alarms" ? <Targets /> : tab === "certificate" ? <Certificate /> : <Tokens />}
     </>
   );
 }
@@ -40,7 +42,8 @@ const Networks = () => (
     act={(network) => <ActionMenu of="network" it={network} name={network.name} />}
     columns={[
       { title: "Network", by: (network) => network.name },
-      { title: "Device", by: (network) => (network.uplink ? `${network.uplink}${network.vlan ? ` VLAN ${network.vlan}` : ""}` : network.bridge) },
+      { title: "Device", by: (network) => network.uplink ?? network.bridge },
+      { title: "VLAN", by: (network) => (network.trunk ? `trunk ${network.trunk}` : String(network.vlan ?? "untagged")) },
       { title: "VMs", by: (network) => network.vms.length, right: true },
       { title: "Hosts", by: (network) => network.nodes.map(nodeName).join(", "), wide: true },
       {

@@ -1,6 +1,6 @@
 // The list of VMs, and the detail page of a VM.
 import { Buttons, Creations, BulkActions, ActionMenu } from "../actions.js";
-import { callApi } from "../api.js";
+import { Refused, callApi } from "../api.js";
 import { Charts } from "../charts.js";
 import { openDialog } from "../dialog.js";
 import { bytes, time } from "../format.js";
@@ -10,7 +10,7 @@ import { Age, Facts, NotFound, Section, State, Text } from "../parts.js";
 import { BackupSummary, Origin, Snapshots } from "../snapshots.js";
 import { all, readOnlyReason, may, nodeName, one } from "../store.js";
 import { type Column, Table } from "../table.js";
-import type { Vm } from "../types.js";
+import type { Allowance, Vm, VmInterface } from "../types.js";
 
 const diskSize = (vm: Vm) => vm.disks.reduce((sum, disk) => sum + disk.size, 0);
 const addresses = (vm: Vm) => vm.interfaces.flatMap((one) => one.addresses).join(" ");
@@ -49,6 +49,37 @@ const Remove = ({ vm, what, path }: { vm: Vm; what: string; path: string }) =>
     </button>
   );
 
+const ALLOWANCES: [Allowance, string][] = [["mac-spoofing", "other MAC addresses"], ["dhcp-server", "DHCP answers"], ["spanning-tree", "spanning tree frames"]];
+
+/** Button that changes an interface's network, link, rate limit and filter. */
+const ChangeInterface = ({ vm, it }: { vm: Vm; it: VmInterface }) =>
+  may("admin") && (
+    <button class="bare" disabled={!!readOnlyReason.value} aria-label={`Change interface ${it.mac}`}
+      onClick={() =>
+        openDialog({
+          title: `Change interface ${it.mac} of ${vm.name}`, about: "The change takes effect at once, without a restart.",
+          fields: [
+            { name: "network", label: "Network", kind: "choice", options: ["user", ...all("network").map((network) => network.name)], value: it.network },
+            { name: "rate", label: "Rate limit", value: it.rate ? it.rate / 1e6 : undefined, hint: "Mbit/s in each direction; empty for no limit" },
+            { name: "allow", label: "The guest may send", kind: "several", options: ALLOWANCES, value: it.allowed },
+            { name: "down", label: "Take the link down, as if the cable were pulled", kind: "check", value: it.down },
+          ],
+          verb: "Change",
+          act: async ({ network, rate: text, allow, down }) => {
+            const rate = Math.round(Number(text ?? 0) * 1e6);
+            if (!Number.isSafeInteger(rate) || rate < 0) throw new Refused(0, "Rate limit: enter a number, like 100", "", "rate");
+            const deny = ALLOWANCES.map(([name]) => name).filter((name) => !(allow as Allowance[]).includes(name));
+            await callApi("PATCH", `/vms/${encodeURIComponent(vm.name)}/interfaces/${it.mac}`, { network: network === it.network ? undefined : network, rate, allow, deny, down });
+          },
+        })
+      }>
+      <Icon of="settings" />
+    </button>
+  );
+
+const interfaceNotes = (it: VmInterface) =>
+  [it.attaching && "changing", it.down && "link down", it.rate && `${it.rate / 1e6} Mbit/s`, it.allowed.length > 0 && `allows ${it.allowed.join(", ")}`].filter(Boolean);
+
 export function Machine({ name }: { name: string }) {
   const vm = one("vm", name);
   if (!vm) return <NotFound what="VM" name={name} list="/vms" />;
@@ -86,9 +117,9 @@ export function Machine({ name }: { name: string }) {
         </Section>
         <Section title="Networks" tools={<Buttons of="vm" it={vm} part="networks" />}>
           <Table rows={vm.interfaces} id={(one) => one.mac} empty="No network interfaces."
-            act={(one) => <Remove vm={vm} what={`interface ${one.mac}`} path={`interfaces/${one.mac}`} />}
+            act={(one) => <><ChangeInterface vm={vm} it={one} /><Remove vm={vm} what={`interface ${one.mac}`} path={`interfaces/${one.mac}`} /></>}
             columns={[
-              { title: "Network", by: (one) => one.network },
+              { title: "Network", by: (one) => one.network, show: (one) => <>{one.network}{interfaceNotes(one).map((note) => <div class="dim">{note}</div>)}</> },
               { title: "Addresses", by: (one) => one.addresses.join(" "), show: (one) => one.addresses.join(", ") || <span class="dim">not reported by a guest agent</span> },
               { title: "MAC address", by: (one) => one.mac, show: (one) => <code>{one.mac}</code>, wide: true },
             ]} />

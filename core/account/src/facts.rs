@@ -20,6 +20,8 @@ pub struct AccountFacts {
     pub asked: (u16, u64),
     /// The records of every node.
     pub hosts: Vec<HostRecords>,
+    /// The active and ended alarms about the object's networks, oldest first.
+    pub network_alarms: Vec<crate::NetworkAlarm>,
 }
 
 /// The VM, node or volume to explain, with its current state.

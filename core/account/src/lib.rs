@@ -14,6 +14,7 @@ extern crate alloc;
 mod answer;
 mod facts;
 mod fate;
+mod network;
 mod node;
 mod vm;
 mod volume;
@@ -23,6 +24,7 @@ pub use facts::{
     AccountFacts, Event, HostRecords, KernelMessage, LinkChange, NodeNow, Object, RecordedPeriod,
     RecorderHistory, Silence, StuckDisk, VmNow, VolumeNow,
 };
+pub use network::NetworkAlarm;
 
 /// Returns the time of the incident that the account will explain, or `None` if none is recorded. Needs only
 /// events, not flight recorder data.
@@ -41,6 +43,7 @@ pub fn account(facts: &AccountFacts) -> Explanation {
         Object::Node(node) => node::account(facts, node),
         Object::Volume(volume) => volume::account(facts, volume),
     };
+    network::add_faults(facts, &mut account);
     account.finalise(facts);
     account
 }

@@ -63,7 +63,13 @@ fn ended(how: &str, why: &str) -> Event {
 
 /// Builds an account, and asserts that every claim has evidence and that the timeline is sorted.
 fn checked_account(object: Object, hosts: Vec<HostRecords>) -> Explanation {
-    let account = account(&AccountFacts { object, at_ms: None, asked: (1, at(600)), hosts });
+    let account = account(&AccountFacts {
+        network_alarms: Vec::new(),
+        object,
+        at_ms: None,
+        asked: (1, at(600)),
+        hosts,
+    });
     for claim in account.timeline.iter().chain(&account.causes).chain(&account.contradictions) {
         assert!(!claim.evidence.is_empty(), "{claim:?}");
     }
@@ -377,6 +383,7 @@ fn the_requested_time_selects_the_incident() {
     let late = event(1, 7200, "vm-ended", "", &[WEB, ("how", "panicked")]);
     let events = vec![ended("shut-down", ""), late];
     let facts = |at_ms| AccountFacts {
+        network_alarms: Vec::new(),
         object: web("stopped", None),
         at_ms,
         asked: (1, at(600)),

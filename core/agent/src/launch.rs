@@ -63,14 +63,7 @@ pub fn launch(map: &ClusterMap, host: &HostFeatures, vm: &Vm, process: ProcessId
     let disks = definition.disks.iter().enumerate().filter(|(_, disk)| stays(disk.detaching)).map(disk);
     let disks: Vec<LaunchDisk> = disks.chain(definition.cdroms.iter().enumerate().map(cdrom)).collect();
     let interface = |(position, interface): (usize, &Growing<Interface>)| {
-        let slot = slot(interface.place, position);
-        let network = match map.networks.get(&interface.network) {
-            Some(network) => {
-                LaunchNetwork::Tap { name: tap_name(process, slot), bridge: network.bridge.clone() }
-            }
-            None => LaunchNetwork::User { is_open: host.guards_loopback },
-        };
-        LaunchInterface { slot, mac: interface.mac, network, e1000e: interface.e1000e }
+        launch_interface(map, host, ProcessId(process), slot(interface.place, position), interface)
     };
     let interfaces =
         definition.interfaces.iter().enumerate().filter(|(_, i)| stays(i.detaching)).map(interface);
@@ -97,5 +90,31 @@ pub fn launch(map: &ClusterMap, host: &HostFeatures, vm: &Vm, process: ProcessId
         kvm: host.kvm,
         windows: definition.windows,
         vhost: host.vhost,
+    }
+}
+
+pub(crate) fn launch_interface(
+    map: &ClusterMap,
+    host: &HostFeatures,
+    process: ProcessId,
+    slot: u8,
+    interface: &Interface,
+) -> LaunchInterface {
+    let network = match map.networks.get(&interface.network) {
+        Some(network) => LaunchNetwork::Tap {
+            name: tap_name(process.0, slot),
+            bridge: network.bridge.clone(),
+            vlans: network.vlans.clone(),
+        },
+        None => LaunchNetwork::User { is_open: host.guards_loopback },
+    };
+    let settings = interface.settings.clone();
+    LaunchInterface {
+        slot,
+        mac: interface.mac,
+        network,
+        e1000e: interface.e1000e,
+        settings,
+        ..Default::default()
     }
 }

@@ -63,6 +63,16 @@ pub enum Code {
     GuardOverruled,
     NodeStuck,
     NodeCrashing,
+    MtuMismatch,
+    PathOneWay,
+    AddressDuplicate,
+    LinkFlapping,
+    BondDegraded,
+    NetworkUnreachable,
+    SwitchPortRaised,
+    SwitchUnresponsive,
+    ConsoleCertificateExpiring,
+    ManagementAddressUnusable,
 }
 
 /// The description and defaults of a problem code.
@@ -84,7 +94,7 @@ pub struct CodeInfo<'a> {
 }
 
 impl Code {
-    pub const ALL: [Code; 51] = [
+    pub const ALL: [Code; 61] = [
         Code::NoQuorum,
         Code::ControlSlow,
         Code::NodeRejected,
@@ -136,6 +146,16 @@ impl Code {
         Code::GuardOverruled,
         Code::NodeStuck,
         Code::NodeCrashing,
+        Code::MtuMismatch,
+        Code::PathOneWay,
+        Code::AddressDuplicate,
+        Code::LinkFlapping,
+        Code::BondDegraded,
+        Code::NetworkUnreachable,
+        Code::SwitchPortRaised,
+        Code::SwitchUnresponsive,
+        Code::ConsoleCertificateExpiring,
+        Code::ManagementAddressUnusable,
     ];
 
     /// Looks up a code by its text form.
@@ -343,6 +363,62 @@ impl Code {
                 "Their traffic is relayed through another node. If that node stops, one of the two is cut off.",
                 "check the network between these two nodes",
             ),
+            Code::MtuMismatch => (
+                "mtu-mismatch",
+                Warning,
+                "A network path drops large packets",
+                "Small packets pass, so ping works, but large transfers hang. New VMs avoid the affected host.",
+                "give every device and switch port of this network the same MTU",
+            ),
+            Code::PathOneWay => (
+                "path-one-way",
+                Warning,
+                "A network path works in only one direction",
+                "The traffic is relayed if a third node reaches both ends. Otherwise a node counts as down.",
+                "check the firewalls, fibres and switch ports on this path",
+            ),
+            Code::AddressDuplicate => (
+                "address-duplicate",
+                Critical,
+                "Another machine uses a host's address",
+                "Traffic for the node reaches the other machine at times. The node may then count as down.",
+                "find the MAC address in the switch's table, and give that machine another address",
+            ),
+            Code::LinkFlapping => (
+                "link-flapping",
+                Warning,
+                "A network link keeps going down",
+                "Each change loses packets. New VMs avoid the host.",
+                "check the cable, the transceiver and the switch port; in a bond, keep the member down until then",
+            ),
+            Code::BondDegraded => (
+                "bond-degraded",
+                Warning,
+                "A bond has lost its redundancy",
+                "The networks on this bond fail with its last member.",
+                "check the cables and switch ports of the failed members",
+            ),
+            Code::NetworkUnreachable => (
+                "network-unreachable",
+                Warning,
+                "A guest network does not reach the other hosts",
+                "VMs on the affected host cannot reach VMs on other hosts. New VMs of this network avoid the host.",
+                "check the cable and the VLANs of the host's switch port; `holdfast network check` tests again",
+            ),
+            Code::SwitchPortRaised => (
+                "switch-port-raised",
+                Warning,
+                "An internal port of Open vSwitch was raised",
+                "The host now takes part in the traffic of this switch, which can disturb it and exposes the host.",
+                "lower the port with `ip link set PORT down`; if no operator raised it, run `holdfast guard check`",
+            ),
+            Code::SwitchUnresponsive => (
+                "switch-unresponsive",
+                Critical,
+                "Open vSwitch does not answer",
+                "VMs cannot be connected to this host's Open vSwitch bridges, and running VMs may lose their network.",
+                "read the logs in /var/log/openvswitch on that host, then `systemctl restart openvswitch-switch`",
+            ),
             Code::ControlWriteFailed => (
                 "control-write-failed",
                 Warning,
@@ -401,6 +477,20 @@ impl Code {
                 "After it expires, the other nodes reject this node and its copies are unavailable.",
                 "a running node renews it automatically if its data directory is writable; check the node's \
                  log for the error",
+            ),
+            Code::ConsoleCertificateExpiring => (
+                "console-certificate-expiring",
+                Warning,
+                "The console's certificate needs renewal",
+                "Browsers and scripts reject an expired certificate. Storage and VMs are not affected.",
+                "install a renewed certificate with `holdfast certificate set`",
+            ),
+            Code::ManagementAddressUnusable => (
+                "management-address-unusable",
+                Warning,
+                "A node cannot listen on its management address",
+                "The node's console and remote API are unavailable. Storage and VMs are not affected.",
+                "give the host this address, or correct `api` under `[listen]` in holdfast.toml",
             ),
             Code::DiskFilling => (
                 "disk-filling",
@@ -542,102 +632,6 @@ impl Code {
             ),
         };
         CodeInfo { word, severity, title, impact, advice, hold_seconds: self.hold_seconds() }
-    }
-
-    const fn hold_seconds(self) -> u64 {
-        match self {
-            Code::Unknown(_) => 0,
-            Code::NodeRejected
-            | Code::NodeStopping
-            | Code::NodeStopped
-            | Code::DiskPreparing
-            | Code::VmCrashing
-            | Code::HaDisarmed
-            | Code::CertificateExpiring
-            | Code::DiskFilling
-            | Code::SpaceReclaimable
-            | Code::DiskFailing
-            | Code::RollbackUnfinished
-            | Code::BackupOverdue
-            | Code::BackupUnverified
-            | Code::HostFileDamaged
-            | Code::HostChanged
-            | Code::HostSuspicious
-            | Code::HostExposed
-            | Code::GuardSilent
-            | Code::GuardOverruled
-            | Code::NotificationsFailing => 0,
-            Code::WritesInDoubt
-            | Code::DataLost
-            | Code::BlocksUnreadable
-            | Code::DiskFull
-            | Code::VmPaused
-            | Code::NodeStuck
-            | Code::NodeCrashing
-            | Code::DiskFailed => 5,
-            Code::ControlStateLost | Code::DiskSilent | Code::CopiesDamaged => 10,
-            Code::NoQuorum | Code::WritesBlocked => 15,
-            // Wait longer than a daemon restart takes, so that a restart raises no alarm.
-            Code::NodeDown | Code::VmUnresponsive => 20,
-            Code::DiskMissing | Code::ControlWriteFailed => 30,
-            Code::ControlSlow
-            | Code::DiskNearlyFull
-            | Code::DiskSlow
-            | Code::CopiesUnplaceable
-            | Code::PacketsLost
-            | Code::PathBroken
-            | Code::VmPending
-            | Code::SnapshotOverdue
-            | Code::HostWithoutKvm
-            | Code::ClockSkew => 60,
-            // Allow time for the resync that follows every restart.
-            Code::CopiesMissing | Code::ControlWritesSlow | Code::HaNoCapacity => 120,
-            Code::NodeRemoved => 300,
-        }
-    }
-
-    /// Returns true if the findings of a host's guard or of its witnesses raise this alarm.
-    pub const fn is_from_guard(self) -> bool {
-        matches!(
-            self,
-            Code::HostFileDamaged
-                | Code::HostChanged
-                | Code::HostSuspicious
-                | Code::HostExposed
-                | Code::GuardSilent
-        )
-    }
-
-    /// Returns true if a problem with this code can be the sole cause of `effect`. The effect then gets no
-    /// notification of its own.
-    pub const fn explains(self, effect: Code) -> bool {
-        match self {
-            Code::NodeDown
-            | Code::NodeStuck
-            | Code::NodeCrashing
-            | Code::NodeStopping
-            | Code::NodeStopped => matches!(
-                effect,
-                Code::CopiesMissing
-                    | Code::CopiesUnplaceable
-                    | Code::WritesBlocked
-                    | Code::HaNoCapacity
-                    | Code::VmPending
-                    | Code::PathBroken
-                    | Code::PacketsLost
-                    | Code::ControlSlow
-            ),
-            Code::DiskFailed | Code::DiskMissing | Code::DiskSilent | Code::DiskFull => {
-                matches!(effect, Code::CopiesMissing | Code::CopiesUnplaceable | Code::WritesBlocked)
-            }
-            Code::NoQuorum => {
-                matches!(effect, Code::NodeDown | Code::ControlSlow) || Code::NodeDown.explains(effect)
-            }
-            Code::WritesBlocked => matches!(effect, Code::VmUnresponsive),
-            Code::DiskSlow => matches!(effect, Code::ControlWritesSlow),
-            Code::DiskNearlyFull => matches!(effect, Code::DiskFilling),
-            _ => false,
-        }
     }
 }
 

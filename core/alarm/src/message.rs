@@ -3,6 +3,7 @@
 //! Alarms raised close together share one message. An alarm that is only an effect of another alarm gets no
 //! message of its own.
 
+use crate::flapping::{is_calm, is_known_relapse};
 use crate::{Alarm, AlarmRegistry, Severity};
 use alloc::vec::Vec;
 use holdfast_types::UnixSeconds;
@@ -54,6 +55,7 @@ pub fn due_messages(book: &AlarmRegistry, now: UnixSeconds) -> Vec<Message> {
         alarm.severity >= Severity::Warning
             && alarm.acknowledged_by.is_empty()
             && book.muted_until(alarm, now).is_none()
+            && !is_known_relapse(book, alarm, now)
     };
     // Use the absolute difference, because a wrong clock may have left a timestamp in the future.
     let is_collected = |since: UnixSeconds| now.0.abs_diff(since.0) >= COLLECT_SECONDS;
@@ -84,8 +86,9 @@ pub fn due_messages(book: &AlarmRegistry, now: UnixSeconds) -> Vec<Message> {
         add(MessageKind::Reminder, again, &effects);
     }
     let ended = book.alarms.values().map(|alarm| &**alarm);
-    let ended: Vec<&Alarm> =
-        ended.filter(|a| a.ended.is_some() && a.notified != never && !a.end_notified).collect();
+    let ended: Vec<&Alarm> = ended
+        .filter(|a| a.ended.is_some() && a.notified != never && !a.end_notified && is_calm(book, a, now))
+        .collect();
     let last = ended.iter().filter_map(|alarm| alarm.ended).max();
     if last.is_some_and(is_collected) {
         add(MessageKind::Ended, ended, &[]);
@@ -175,6 +178,50 @@ mod tests {
         assert_eq!(deliver(&mut book, 1000..2000), [(MessageKind::Ended, Vec::from([Code::NodeDown]), 0)]);
         raise(&mut book, 5000, &[problem(Code::NodeDown, "3")]);
         assert_eq!(deliver(&mut book, 2000..3000), [(MessageKind::Raised, Vec::from([Code::NodeDown]), 0)]);
+    }
+
+    /// Returns the messages about a fault that is present and absent in turn, for these numbers of seconds.
+    fn flap(code: Code, phases: &[u64]) -> Vec<MessageKind> {
+        let (mut debouncer, mut book) = (crate::Debouncer::default(), AlarmRegistry::default());
+        let seconds =
+            phases.iter().enumerate().flat_map(|(n, seconds)| (0..*seconds).map(move |_| n % 2 == 0));
+        let mut told = Vec::new();
+        for (now, is_wrong) in (1..).zip(seconds) {
+            let problems = Vec::from_iter(is_wrong.then(|| problem(code, "2")));
+            if let Some(change) = debouncer.evaluate(UnixSeconds(now), &problems, &book) {
+                book.apply(change).unwrap();
+            }
+            told.extend(deliver(&mut book, now..now + 1).into_iter().map(|(kind, ..)| kind));
+        }
+        told
+    }
+
+    #[test]
+    fn a_host_or_link_that_comes_and_goes_sends_one_message() {
+        use MessageKind::{Ended, Raised};
+        for code in [Code::NodeDown, Code::BondDegraded] {
+            assert_eq!(flap(code, &[45; 40]), [Raised]);
+            assert_eq!(flap(code, &[45, 45, 45, 300, 45, 700]), [Raised, Ended]);
+            assert_eq!(
+                flap(code, &[200; 20]),
+                [Raised, Ended, Raised],
+                "only the second failure shows a slow rhythm"
+            );
+            assert_eq!(flap(code, &[45, 45, 700]), [Raised, Raised], "a relapse that lasts is news");
+        }
+    }
+
+    #[test]
+    fn a_relapse_that_blocks_writes_is_sent_at_once() {
+        let mut book = AlarmRegistry::default();
+        raise(&mut book, 100, &[problem(Code::NodeDown, "2")]);
+        assert_eq!(deliver(&mut book, 100..150).len(), 1);
+        let (raised, changed, now) = (Vec::new(), Vec::new(), UnixSeconds(150));
+        book.apply(AlarmChange::Evaluated { raised, changed, ended: [1].into(), now }).unwrap();
+        raise(&mut book, 180, &[problem(Code::NodeDown, "2")]);
+        assert_eq!(deliver(&mut book, 180..250), []);
+        raise(&mut book, 250, &[problem(Code::WritesBlocked, "web")]);
+        assert_eq!(deliver(&mut book, 250..251), [(MessageKind::Raised, Vec::from([Code::NodeDown]), 1)]);
     }
 
     #[test]

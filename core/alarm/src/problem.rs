@@ -3,6 +3,7 @@
 use crate::Code;
 use alloc::string::{String, ToString};
 use core::fmt;
+use holdfast_types::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// The severity of a problem, based on its impact.
@@ -59,6 +60,8 @@ pub enum ObjectType {
     Alarm,
     /// A finding of the guard, identified by its ID.
     Finding,
+    /// A host's network device, or its connection to a guest network, such as `2/eth1` or `2/lan`.
+    Link,
 }
 
 /// The object that a problem affects.
@@ -79,6 +82,26 @@ impl Subject {
     pub fn new(object_type: ObjectType, id: impl ToString) -> Self {
         Self { object_type, id: id.to_string() }
     }
+    /// Returns the subject for a host's network device, or for its connection to a guest network.
+    pub fn link(node: NodeId, name: &str) -> Self {
+        Self::new(ObjectType::Link, format_args!("{node}/{name}"))
+    }
+    pub fn path(from: NodeId, to: NodeId) -> Self {
+        Self::new(ObjectType::Path, format_args!("{from}-{to}"))
+    }
+    /// Returns the node itself, the host of a link, or both ends of a path.
+    pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        let count = match self.object_type {
+            ObjectType::Node | ObjectType::Link => 1,
+            ObjectType::Path => 2,
+            _ => 0,
+        };
+        self.id.split(['/', '-']).take(count).filter_map(|id| id.parse().ok().map(NodeId))
+    }
+    /// Returns the name of a link's device or network.
+    pub fn link_name(&self) -> Option<&str> {
+        self.id.split_once('/').filter(|_| self.object_type == ObjectType::Link).map(|(_, name)| name)
+    }
 }
 
 impl fmt::Display for Subject {
@@ -96,6 +119,7 @@ impl fmt::Display for Subject {
             ObjectType::Path => "path",
             ObjectType::Alarm => "alarm",
             ObjectType::Finding => "finding",
+            ObjectType::Link => "link",
         };
         match self.id.as_str() {
             "" => f.write_str(object_type),

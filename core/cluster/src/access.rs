@@ -1,4 +1,4 @@
-//! API tokens, their roles, and the records that deduplicate retried API requests.
+//! API tokens, their roles, the console's certificate, and the records that deduplicate retried API requests.
 
 use crate::{ClusterMap, TokenHash, UnixSeconds};
 use alloc::{string::String, vec::Vec};
@@ -43,6 +43,28 @@ pub struct ApiToken {
     pub expires: Option<UnixSeconds>,
     /// Time of the last use, accurate to one hour. Zero if the token was never used.
     pub used: UnixSeconds,
+}
+
+/// The certificate that the operator has installed for the console and the API. The node that proposes it has
+/// validated it.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConsoleCertificate {
+    /// The DNS name for which nodes present the certificate, in lower case.
+    pub name: String,
+    /// Certificates in DER, starting with the server's.
+    pub chain: Vec<Vec<u8>>,
+    /// The private key in DER.
+    pub key: Vec<u8>,
+    /// Start of the period in which the whole chain is valid.
+    pub valid_from: UnixSeconds,
+    /// End of that period.
+    pub expires: UnixSeconds,
+}
+
+impl fmt::Debug for ConsoleCertificate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ConsoleCertificate({})", self.name)
+    }
 }
 
 /// The SHA-256 of the idempotency key that a client attached to a request.

@@ -7,8 +7,8 @@
 
 use crate::{
     AddedDisk, ApiToken, BackupCommand, Chap, CopyReport, DesiredState, Format, HostCapabilities,
-    IdempotentRequest, Interface, Network, NewImage, NewTask, NewVm, RequestKey, SnapshotCommand, TaskId,
-    TokenHash, UnixSeconds, VmChange, VmDevice, VmExit,
+    IdempotentRequest, Interface, InterfaceChange, Network, NewImage, NewTask, NewVm, RequestKey,
+    SnapshotCommand, TaskId, TokenHash, UnixSeconds, VmChange, VmDevice, VmExit,
 };
 use alloc::{string::String, vec::Vec};
 use holdfast_types::{
@@ -510,6 +510,15 @@ pub enum CommandOf<B> {
         node: NodeId,
         name: String,
     },
+    /// Changes a network interface of a VM, which may be running.
+    ChangeVmInterface {
+        vm: VmId,
+        change: Growing<InterfaceChange>,
+    },
+    /// Installs or removes the certificate of the console and the API.
+    SetConsoleCertificate {
+        certificate: Option<Growing<crate::ConsoleCertificate>>,
+    },
 }
 
 impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
@@ -526,6 +535,7 @@ impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
             | CommandOf::DeleteNetwork { .. }
             | CommandOf::AddVmDisk { .. }
             | CommandOf::AddVmInterface { .. }
+            | CommandOf::ChangeVmInterface { .. }
             | CommandOf::RemoveVmDevice { .. }
             | CommandOf::DeleteApiToken { .. }
             | CommandOf::BeginTask { .. }

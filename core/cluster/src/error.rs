@@ -105,6 +105,10 @@ pub enum CommandError {
     BadVlan(u16),
     #[error("{uplink} already belongs to network {network}")]
     UplinkTaken { uplink: String, network: String },
+    #[error("bridge {bridge} has a name that Holdfast keeps for the bridges that it creates")]
+    ReservedBridge { bridge: String },
+    #[error("an interface on the built-in network cannot have a rate limit")]
+    RateOnUserNetwork,
     #[error("network {name} is used by virtual machine {vm}")]
     NetworkUsed { name: String, vm: String },
     #[error("virtual machine {name} is still being created")]
@@ -177,4 +181,5 @@ pub enum NameFault {
 }
 
 const _: () = assert!(crate::MAX_NAME_CHARS == 63, "the messages above name this number");
-const _: () = assert!(crate::MAX_DEVICE_BYTES == 15 && *crate::VLANS.end() == 4094, "these, too");
+const _: () =
+    assert!(crate::MAX_DEVICE_BYTES == 15 && *holdfast_network::VLAN_IDS.end() == 4094, "these, too");

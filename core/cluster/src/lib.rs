@@ -53,7 +53,7 @@ mod uptime;
 mod vm;
 
 pub use abandoned::abandoned_sessions;
-pub use access::{ApiToken, IdempotentRequest, RequestKey, Role};
+pub use access::{ApiToken, ConsoleCertificate, IdempotentRequest, RequestKey, Role};
 pub use apply::apply;
 pub use backups::{
     Attempt, BackupCommand, BackupDamage, BackupJob, BackupState, BackupTarget, BackupWork,
@@ -76,7 +76,7 @@ pub use holdfast_types::{UnixSeconds, Uptime};
 pub use limits::*;
 pub use loss::{Loss, losses, losses_without, segments_needing_disk};
 pub use map::*;
-pub use network::{MAX_DEVICE_BYTES, Network, USER_NETWORK, Uplink, VLANS};
+pub use network::{MAX_DEVICE_BYTES, Network, USER_NETWORK};
 pub use outages::{CopyKey, ExpiredOutages, OutageTracker};
 pub use paths::{PathChange, PathConfig, PathEvent, PathFault, Paths};
 pub use plan::{BlockedSegment, ControlPlan, plan_grants};

@@ -123,6 +123,7 @@ pub struct ClusterMap {
     pub guards: BTreeMap<NodeId, Growing<holdfast_alarm::GuardSummary>>,
     /// The last report of each node as a witness of other hosts. An empty report is not stored.
     pub witnesses: BTreeMap<NodeId, Growing<holdfast_alarm::WitnessReport>>,
+    pub console_certificate: Option<Growing<crate::ConsoleCertificate>>,
 }
 
 /// A member of the cluster.

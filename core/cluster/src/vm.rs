@@ -2,7 +2,9 @@
 //! The agent in shell/node acts on these records, and core/director decides the placement.
 
 use crate::UnixSeconds;
+use alloc::collections::BTreeSet;
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
+use holdfast_network::{Allowance, PortSettings, Rate};
 use holdfast_types::{
     Attachment, DiskRole, Generation, Growing, NodeId, ProcessId, ProcessIncarnation, SnapshotId, VmId,
     VolumeId,
@@ -225,6 +227,21 @@ pub struct Interface {
     // Keep the serialised name `leaves`. The revision that the API reports for a VM is a hash of its settings
     // as JSON, so another name would change the revision.
     pub detaching: bool,
+    pub settings: PortSettings,
+}
+
+/// A change of a network interface. Fields that are `None` stay as they are.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InterfaceChange {
+    /// The address of the interface to change.
+    pub mac: [u8; 6],
+    /// See [`Interface::network`].
+    pub network: Option<String>,
+    pub is_down: Option<bool>,
+    /// The new limit; `Some(None)` removes it.
+    pub rate: Option<Option<Rate>>,
+    pub allow: BTreeSet<Allowance>,
+    pub deny: BTreeSet<Allowance>,
 }
 
 /// Returns a device's slot, counted from 0. Uses `place` if it is set, and the list position otherwise.
@@ -495,10 +512,10 @@ pub struct HostCapabilities {
     pub lacks: String,
     /// The CPU model. A KVM guest cannot migrate to a different model.
     pub processor: String,
-    /// The bridges of VM networks that exist on this host.
-    pub bridges: Vec<String>,
-    /// The reason why each missing bridge is unavailable, by bridge name.
-    pub bridge_errors: BTreeMap<String, String>,
+    /// The IDs of the networks that guests can connect to on this host.
+    pub networks: Vec<u64>,
+    /// The reason why each other network is unavailable, by its ID.
+    pub network_errors: BTreeMap<u64, String>,
     /// True if UEFI firmware for guests is installed.
     pub uefi: bool,
 }

@@ -4,6 +4,7 @@
 //! its own placements in the index, so that later VMs see the remaining memory.
 
 use crate::migration::has_hardware;
+use crate::network_faults::NetworkFaults;
 use crate::vms::{PendingReason, restart_delay};
 use alloc::vec;
 use alloc::vec::Vec;
@@ -27,6 +28,7 @@ pub struct HostIndex<'a> {
     failed: Option<NodeId>,
     /// True if some host has KVM. Hosts without it then start no VMs.
     requires_kvm: bool,
+    network_faults: NetworkFaults<'a>,
 }
 
 /// A host and the memory that its VMs use.
@@ -48,7 +50,13 @@ impl HostLoad<'_> {
 
 impl<'a> HostIndex<'a> {
     pub fn new(map: &'a ClusterMap) -> Self {
-        let mut index = Self { map, hosts: Vec::new(), failed: None, requires_kvm: has_kvm(map) };
+        let mut index = Self {
+            map,
+            hosts: Vec::new(),
+            failed: None,
+            requires_kvm: has_kvm(map),
+            network_faults: NetworkFaults::new(map),
+        };
         let hosts = map.hosts.iter().map(|(node, capabilities)| HostLoad {
             node: *node,
             capabilities,
@@ -92,7 +100,7 @@ impl<'a> HostIndex<'a> {
     }
 
     /// Returns the best of the `candidates` that is eligible. Avoids the host on which the last start was
-    /// `refused`. Then prefers the most copies of the VM's disks, then the most free memory.
+    /// `refused`. Then prefers a sound network, then the most copies of the VM's disks, then the most free memory.
     pub(crate) fn best<'b>(
         &self,
         vm: &Vm,
@@ -102,9 +110,11 @@ impl<'a> HostIndex<'a> {
     ) -> Option<NodeId> {
         let mut copies = None;
         let mut best = None;
+        let network = self.network_faults.ranking(self.map, vm);
         for host in candidates {
             let copies = copies.get_or_insert_with(|| self.copies_by_node(vm))[usize::from(host.node.0)];
-            let rank = Some((Some(host.node) != refused, copies, host.free_mib(), host.node));
+            let rank =
+                Some((Some(host.node) != refused, network(host.node), copies, host.free_mib(), host.node));
             // Eligibility is the expensive check, so only a host that would win gets it.
             if rank > best && is_eligible(host) {
                 best = rank;
@@ -152,7 +162,7 @@ impl<'a> HostIndex<'a> {
         }
         let mut networks = vm.definition.interfaces.iter().filter_map(|i| self.map.networks.get(&i.network));
         networks.find_map(|network| {
-            let why = host.capabilities.lacks_bridge(&network.bridge)?;
+            let why = host.capabilities.lacks_network(network)?;
             Some(PendingReason::Network { name: network.name.clone(), pinned, node, why })
         })
     }

@@ -19,6 +19,7 @@ mod hearing;
 mod hosts;
 mod leader;
 pub mod migration;
+mod network_faults;
 mod nodes;
 pub mod outage;
 pub mod protection;

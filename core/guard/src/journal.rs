@@ -31,6 +31,8 @@ pub enum GuardRequest {
     Journal { from: u64 },
     /// The answer is what only a watching guard knows about processes. Its shape is private to the guard's program.
     Activity,
+    /// The answer is a list of `RaisedLink`.
+    RaisedLinks,
 }
 
 /// The type of a journal entry.

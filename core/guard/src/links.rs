@@ -4,7 +4,8 @@
 //! no interface. At least one sample precedes each notification, and more may follow it. The two are joined by time.
 
 use crate::Author;
-use alloc::string::String;
+use alloc::collections::BTreeMap;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use holdfast_types::{Duration, Time, UnixSeconds};
 use serde::{Deserialize, Serialize};
@@ -97,6 +98,17 @@ impl LinkChange {
     }
 }
 
+/// An interface that was raised, and has not been lowered since.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RaisedLink {
+    pub link: String,
+    pub at: UnixSeconds,
+    /// The author's lineage as text.
+    pub author: String,
+    /// True if the author is a scheduled job.
+    pub is_by_job: bool,
+}
+
 /// The recent changes of interfaces, the least recent first.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct LinkLog(Vec<LinkChange>);
@@ -112,6 +124,18 @@ impl LinkLog {
             self.0.remove(self.0.iter().position(|old| old.author.job().is_empty()).unwrap_or(0));
         }
         self.0.push(LinkChange { link, is_up, author, count, first, last: now });
+    }
+
+    pub fn raised(&self) -> Vec<RaisedLink> {
+        let mut last = BTreeMap::new();
+        last.extend(self.0.iter().map(|change| (&change.link, change)));
+        let raised = last.into_values().filter(|change| change.is_up).map(|change| RaisedLink {
+            link: change.link.clone(),
+            at: change.last,
+            author: change.author.to_string(),
+            is_by_job: !change.author.job().is_empty(),
+        });
+        raised.collect()
     }
 
     pub fn changes(&self) -> &[LinkChange] {

@@ -3,11 +3,12 @@
 use crate::backup_problems::check_backups;
 use crate::disk_problems::{blocked_evacuations, damaged_volumes, disks, unplaceable_copies};
 use crate::guard_problems::guard_findings;
-use crate::host_problems::{HostFacts, SpaceHistory, hosts};
+use crate::host_problems::{HostFacts, SpaceHistory, console_certificate, hosts};
+use crate::path_problems::{is_of_storage, paths};
 use crate::segments::SegmentHealth;
 use crate::vm_problems::check_vms;
 use alloc::borrow::Cow;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -52,7 +53,10 @@ pub fn health(problems: &[Problem]) -> Health {
         | Code::PacketsLost
         | Code::PathBroken
         | Code::ControlWriteFailed
+        | Code::PathOneWay
+        | Code::AddressDuplicate
         | Code::ControlWritesSlow => Health::Degraded,
+        Code::MtuMismatch if is_of_storage(&problem.subject) => Health::Degraded,
         _ => Health::Healthy,
     };
     problems.iter().map(by).max().unwrap_or_default()
@@ -106,6 +110,8 @@ pub struct HealthFacts<'a> {
     pub broken: BTreeSet<(NodeId, NodeId)>,
     /// Paths with packet loss, as `(from, to, packet counts)`.
     pub lossy: Vec<(NodeId, NodeId, Packets)>,
+    /// The network device that has each node's address, where it is known.
+    pub devices: BTreeMap<NodeId, String>,
     /// Paths of the disks being prepared on nodes that have no disk yet.
     pub preparing: Vec<(NodeId, String)>,
     /// Clock and certificate data of the hosts. Empty if this node has not queried them.
@@ -128,6 +134,7 @@ impl<'a> HealthFacts<'a> {
             slow_to_write: Vec::new(),
             broken: BTreeSet::new(),
             lossy: Vec::new(),
+            devices: BTreeMap::new(),
             preparing: Vec::new(),
             hosts: &[],
             space_history: &EMPTY_HISTORY,
@@ -158,6 +165,7 @@ pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
     found.extend(check_backups(map, facts.now));
     found.extend(raft_write_problems(facts));
     found.extend(hosts(facts.hosts, facts.now));
+    found.extend(map.console_certificate.as_ref().and_then(|it| console_certificate(it, facts.now)));
     found.extend(facts.space_history.problems(facts.now, map));
     found.extend(guard_findings(map));
     found.extend(paths(facts));
@@ -280,38 +288,6 @@ fn raft_write_problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
     cannot.chain(slow).collect()
 }
 
-fn pair(a: NodeId, b: NodeId) -> (NodeId, NodeId) {
-    (a.min(b), a.max(b))
-}
-
-/// Returns the problems for paths that lose packets or need a relay.
-fn paths(facts: &HealthFacts<'_>) -> Vec<Problem> {
-    let loss = |(from, to, packets): &(NodeId, NodeId, Packets)| {
-        let goes = match facts.broken.contains(&pair(*from, *to)) {
-            true => "their traffic is relayed through another node",
-            false => "no other node reaches both without loss",
-        };
-        let what =
-            format!("packet loss from node {from} to node {to} is {}; {goes}", format_packet_loss(*packets));
-        Problem::new(Code::PacketsLost, Subject::new(ObjectType::Path, format!("{from}-{to}")), what)
-    };
-    let is_lossy =
-        |pair_of: &&(NodeId, NodeId)| facts.lossy.iter().any(|(from, to, _)| pair(*from, *to) == **pair_of);
-    let silent = facts.broken.iter().filter(|pair| !is_lossy(pair)).map(|(a, b)| {
-        let what = format!(
-            "nodes {a} and {b} cannot reach each other directly on some or all ports; their traffic is \
-             relayed through another node"
-        );
-        Problem::new(Code::PathBroken, Subject::new(ObjectType::Path, format!("{a}-{b}")), what)
-    });
-    facts.lossy.iter().map(loss).chain(silent).collect()
-}
-
-/// Formats packet loss, for example "10.0 % (20 of 200)".
-pub fn format_packet_loss(Packets { sent, lost }: Packets) -> String {
-    format!("{:.1} % ({lost} of {sent})", f64::from(lost) * 100.0 / f64::from(sent.max(1)))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -362,7 +338,7 @@ mod tests {
             said,
             [
                 (Severity::Critical, Code::NodeDown, "3"),
-                (Severity::Warning, Code::PacketsLost, "2-1"),
+                (Severity::Warning, Code::PacketsLost, "1-2"),
                 (Severity::Info, Code::NodeStopped, "1")
             ]
         );

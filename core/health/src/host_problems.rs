@@ -7,13 +7,15 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use holdfast_alarm::{Code, ObjectType, Problem, Subject};
-use holdfast_cluster::ClusterMap;
+use holdfast_cluster::{ClusterMap, ConsoleCertificate};
 use holdfast_types::{DiskId, NodeId, UnixSeconds};
 
 /// Maximum tolerated offset of a host's clock from the median of all hosts' clocks.
 const MAX_CLOCK_SKEW_MS: u64 = 2000;
 /// Remaining certificate lifetime below which a problem is reported. Renewal normally happens much earlier.
 const CERTIFICATE_WARNING_SECONDS: u64 = 14 * DAY_SECONDS;
+/// The same for the console's certificate. ACME clients renew 30 days ahead, and must get their turn first.
+const CONSOLE_WARNING_SECONDS: u64 = 21 * DAY_SECONDS;
 /// Forecast horizon. A disk is reported if it is expected to be full within this time.
 const FULL_WITHIN_SECONDS: u64 = 7 * DAY_SECONDS;
 /// Minimum history of free space needed to forecast a full disk, so that one large burst of writes does not
@@ -21,14 +23,16 @@ const FULL_WITHIN_SECONDS: u64 = 7 * DAY_SECONDS;
 const OBSERVED_SECONDS: u64 = 6 * 3600;
 const DAY_SECONDS: u64 = 86_400;
 
-/// The clock offset and certificate expiry of a host.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The state of a host, as its node reports it on request.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostFacts {
     pub node: NodeId,
     /// Offset of the host's clock from the querying node's clock. Positive if the host is ahead.
     pub clock_ms: i64,
     /// Expiry time of the node's certificate.
     pub certificate_ends: UnixSeconds,
+    /// The management address and the error, if the node cannot listen there.
+    pub management_error: Option<String>,
 }
 
 pub(crate) fn hosts(hosts: &[HostFacts], now: UnixSeconds) -> Vec<Problem> {
@@ -49,7 +53,23 @@ pub(crate) fn hosts(hosts: &[HostFacts], now: UnixSeconds) -> Vec<Problem> {
             Problem::new(Code::CertificateExpiring, of(host.node), what)
         },
     );
-    clocks.chain(ends).collect()
+    let listeners = hosts.iter().filter_map(|host| {
+        let what = format!("node {} cannot listen on {}", host.node, host.management_error.as_ref()?);
+        Some(Problem::new(Code::ManagementAddressUnusable, of(host.node), what))
+    });
+    clocks.chain(ends).chain(listeners).collect()
+}
+
+/// Reports a certificate that expires soon. A short-lived certificate is reported in the last quarter of its life.
+pub(crate) fn console_certificate(certificate: &ConsoleCertificate, now: UnixSeconds) -> Option<Problem> {
+    let ConsoleCertificate { name, valid_from, expires, .. } = certificate;
+    let notice = CONSOLE_WARNING_SECONDS.min(expires.0.saturating_sub(valid_from.0) / 4);
+    let what = match expires.0.checked_sub(now.0) {
+        Some(left) if left >= notice => return None,
+        Some(left) => format!("the certificate for {name} expires {}", in_days(left)),
+        None => format!("the certificate for {name} has expired"),
+    };
+    Some(Problem::new(Code::ConsoleCertificateExpiring, Subject::cluster(), what))
 }
 
 fn in_days(seconds: u64) -> String {
@@ -133,6 +153,7 @@ mod tests {
     #[test]
     fn a_clock_that_is_off_and_a_certificate_that_ends_are_told() {
         let host = |node, clock_ms, days| HostFacts {
+            management_error: None,
             node: NodeId(node),
             clock_ms,
             certificate_ends: UnixSeconds(days * DAY_SECONDS),
@@ -191,5 +212,27 @@ mod tests {
         room.sample(UnixSeconds(24 * 3600), &map);
         map.disks.insert(DiskId(1), disk(400 << 30));
         assert_eq!(room.problems(UnixSeconds(31 * 3600), &map).len(), 1);
+    }
+
+    #[test]
+    fn the_notice_for_the_consoles_certificate_depends_on_its_lifetime() {
+        for (lifetime, day, is_reported) in [
+            (365, 344, false),
+            (365, 345, true),
+            (365, 400, true),
+            (90, 61, false),
+            (6, 4, false),
+            (6, 5, true),
+        ] {
+            let certificate = ConsoleCertificate {
+                name: "hf.example.org".into(),
+                chain: Vec::new(),
+                key: Vec::new(),
+                valid_from: UnixSeconds(0),
+                expires: UnixSeconds(lifetime * DAY_SECONDS),
+            };
+            let problem = console_certificate(&certificate, UnixSeconds(day * DAY_SECONDS));
+            assert_eq!(problem.is_some(), is_reported, "day {day} of {lifetime}");
+        }
     }
 }

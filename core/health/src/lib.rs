@@ -13,11 +13,13 @@ mod disk_problems;
 mod find;
 mod guard_problems;
 mod host_problems;
+mod path_problems;
 mod segments;
 mod vm_problems;
 
 pub use disk_problems::unplaced_problems;
-pub use find::{Health, HealthFacts, Isolation, format_packet_loss, health, problems};
+pub use find::{Health, HealthFacts, Isolation, health, problems};
 pub use guard_problems::witness_findings;
 pub use host_problems::{HostFacts, SpaceHistory};
+pub use path_problems::format_packet_loss;
 pub use segments::{SegmentHealth, UnhealthySegments};

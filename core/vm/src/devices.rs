@@ -2,6 +2,7 @@
 //! at a time.
 
 use crate::{Launch, LaunchDisk, LaunchInterface};
+use core::mem::discriminant;
 
 /// A hot-plug or unplug step.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,6 +13,8 @@ pub enum DeviceChange {
     AddInterface(LaunchInterface),
     /// Unplugs an interface. The guest must cooperate.
     RemoveInterface(LaunchInterface),
+    /// Gives a plugged interface another bridge, other VLANs or other settings.
+    SetInterface(LaunchInterface),
 }
 
 impl DeviceChange {
@@ -22,7 +25,7 @@ impl DeviceChange {
     pub fn next(has: &Launch, wanted: &Launch) -> Option<Self> {
         let disk_in = |launch: &Launch, disk: &LaunchDisk| launch.disks.iter().any(|d| is_same_disk(d, disk));
         let interface_in = |launch: &Launch, interface: &LaunchInterface| {
-            launch.interfaces.iter().any(|i| (i.slot, i.mac) == (interface.slot, interface.mac))
+            launch.interfaces.iter().any(|i| is_same_adapter(i, interface))
         };
         let missing = |from: &Launch, of: &Launch| {
             let mut disks = of.disks.iter().filter(|disk| !disk.cdrom && !disk.sata);
@@ -37,12 +40,28 @@ impl DeviceChange {
             .or_else(|| lacks(has, wanted).map(Self::AddInterface))
     }
 
+    /// Returns the change that gives the plugged interface `has` the network and settings of `wanted`, if it needs one.
+    ///
+    /// An adapter that must be removed or replaced loses its link first, because the guest may never release it.
+    pub fn for_interface(has: &LaunchInterface, wanted: Option<&LaunchInterface>) -> Option<Self> {
+        let mut next = LaunchInterface { is_pending: false, ..has.clone() };
+        match wanted.filter(|wanted| is_same_adapter(has, wanted)) {
+            Some(wanted) if wanted.port().is_some() => next.clone_from(wanted),
+            Some(wanted) => next.settings.clone_from(&wanted.settings),
+            None => next.settings.is_down = true,
+        }
+        (next != *has).then_some(Self::SetInterface(next))
+    }
+
     /// Records this change in the device lists of `launch`.
     pub fn apply(&self, launch: &mut Launch) {
         match self.clone() {
             Self::AddDisk(disk) => launch.disks.push(disk),
             Self::RemoveDisk(disk) => launch.disks.retain(|d| !is_same_disk(d, &disk)),
             Self::AddInterface(interface) => launch.interfaces.push(interface),
+            Self::SetInterface(new) => {
+                launch.interfaces.iter_mut().filter(|i| i.slot == new.slot).for_each(|i| i.clone_from(&new));
+            }
             Self::RemoveInterface(interface) => launch.interfaces.retain(|i| i.slot != interface.slot),
         }
     }
@@ -51,4 +70,11 @@ impl DeviceChange {
 /// Returns true if `a` and `b` are the same disk in the same slot.
 fn is_same_disk(a: &LaunchDisk, b: &LaunchDisk) -> bool {
     (a.slot, &a.serial, a.cdrom) == (b.slot, &b.serial, b.cdrom)
+}
+
+/// Returns true if `a` can become `b` while it is plugged in. QEMU cannot exchange a tap for its user-mode network.
+fn is_same_adapter(a: &LaunchInterface, b: &LaunchInterface) -> bool {
+    (a.slot, a.mac, discriminant(&a.network)) == (b.slot, b.mac, discriminant(&b.network))
+        && !a.is_unplugging
+        && !b.is_unplugging
 }

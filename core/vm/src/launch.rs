@@ -2,6 +2,7 @@
 //! daemon can identify the process. The next build must read them too, so a new field needs `#[serde(default)]`.
 
 use alloc::{format, string::String, vec::Vec};
+use holdfast_network::{Port, PortSettings, Vlans};
 use serde::{Deserialize, Serialize};
 
 /// The parameters for one start of a VM.
@@ -71,7 +72,7 @@ pub struct LaunchDisk {
 }
 
 /// A network interface.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LaunchInterface {
     /// The slot, from 0 to 7. Guests derive interface names from it.
     pub slot: u8,
@@ -79,6 +80,19 @@ pub struct LaunchInterface {
     pub network: LaunchNetwork,
     /// True if the guest sees an Intel 82574, which needs no virtio driver.
     pub e1000e: bool,
+    pub settings: PortSettings,
+    /// True if the network or the settings may not be in effect yet.
+    pub is_pending: bool,
+    /// True if the adapter must be unplugged, even if it is wanted again. QEMU cannot take a request for that back.
+    pub is_unplugging: bool,
+}
+
+impl LaunchInterface {
+    /// Returns the interface's port on a bridge, or `None` on the user-mode network.
+    pub fn port(&self) -> Option<Port> {
+        let LaunchNetwork::Tap { name, bridge, vlans } = self.network.clone() else { return None };
+        Some(Port { name, mac: self.mac, bridge, vlans, settings: self.settings.clone() })
+    }
 }
 
 /// The network backend of an interface.
@@ -95,7 +109,14 @@ pub enum LaunchNetwork {
         name: String,
         /// The bridge that the tap is attached to.
         bridge: String,
+        vlans: Vlans,
     },
+}
+
+impl Default for LaunchNetwork {
+    fn default() -> Self {
+        Self::User { is_open: false }
+    }
 }
 
 /// A boot device.
@@ -117,12 +138,6 @@ pub fn uuid_text(uuid: u128) -> String {
     let [a, b, c, d, e] =
         [uuid >> 96, uuid >> 80 & 0xffff, uuid >> 64 & 0xffff, uuid >> 48 & 0xffff, uuid & 0xffff_ffff_ffff];
     format!("{a:08x}-{b:04x}-{c:04x}-{d:04x}-{e:012x}")
-}
-
-/// Formats a MAC address as colon-separated hex.
-pub fn mac_text(mac: [u8; 6]) -> String {
-    let [a, b, c, d, e, f] = mac;
-    format!("{a:02x}:{b:02x}:{c:02x}:{d:02x}:{e:02x}:{f:02x}")
 }
 
 /// Serialises a UUID as a string, because JSON parsers do not expect 128-bit numbers.

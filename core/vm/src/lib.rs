@@ -34,9 +34,8 @@ pub use command_line::{
 };
 pub use devices::DeviceChange;
 pub use event::Event;
-pub use launch::{
-    Boot, Firmware, Launch, LaunchDisk, LaunchInterface, LaunchNetwork, mac_text, tap_name, uuid_text,
-};
+pub use holdfast_network::mac_text;
+pub use launch::{Boot, Firmware, Launch, LaunchDisk, LaunchInterface, LaunchNetwork, tap_name, uuid_text};
 pub use life::{ExitReason, Lifecycle, PauseReason, ProcessInput, RunState, needs_status_query};
 pub use migration::{
     CONVERGE_MINUTES, MemoryTransfer, MigrationSide, capabilities, downtime_limit_ms, parameters,

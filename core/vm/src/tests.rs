@@ -26,7 +26,7 @@ fn disk(slot: u8, export: &str) -> LaunchDisk {
 fn large() -> Launch {
     let uefi =
         Firmware::Uefi { code: "/usr/share/OVMF/CODE,4M.fd".into(), variables: "web-uefi@web.7".into() };
-    let tap = LaunchNetwork::Tap { name: tap_name(7, 3), bridge: "br0".into() };
+    let tap = LaunchNetwork::Tap { name: tap_name(7, 3), bridge: "br0".into(), vlans: Default::default() };
     let mac = [0x52, 0x54, 0, 0xab, 0xcd, 0xef];
     Launch {
         name: "a,b=c".into(),
@@ -41,8 +41,14 @@ fn large() -> Launch {
             LaunchDisk { sata: true, ..disk(1, "old@web.7") },
         ],
         interfaces: vec![
-            LaunchInterface { slot: 0, mac, network: LaunchNetwork::User { is_open: true }, e1000e: true },
-            LaunchInterface { slot: 3, mac, network: tap, e1000e: false },
+            LaunchInterface {
+                slot: 0,
+                mac,
+                network: LaunchNetwork::User { is_open: true },
+                e1000e: true,
+                ..Default::default()
+            },
+            LaunchInterface { slot: 3, mac, network: tap, ..Default::default() },
         ],
         boot: vec![Boot::Disk(2), Boot::Interface(1), Boot::Disk(0)],
         incoming: true,
@@ -114,10 +120,39 @@ fn device_changes_converge_one_step_at_a_time() {
             DeviceChange::RemoveDisk(disk) => format!("disk {} goes", disk.serial),
             DeviceChange::AddInterface(_) => "interface comes".into(),
             DeviceChange::RemoveInterface(_) => "interface goes".into(),
+            DeviceChange::SetInterface(_) => "interface changes".into(),
         });
     }
     assert_eq!(steps, ["disk serial-9 goes", "interface goes", "disk another comes", "interface comes"]);
     assert!(has.disks.iter().any(|disk| disk.sata), "a SATA disk stays");
+}
+
+#[test]
+fn an_interface_changes_in_place_unless_it_needs_another_backend() {
+    let (has, mut wanted) = (large(), large());
+    let change =
+        |wanted: &Launch| DeviceChange::for_interface(&has.interfaces[1], Some(&wanted.interfaces[1]));
+    assert_eq!(change(&wanted), None);
+    wanted.interfaces[1].settings.is_down = true;
+    let down = Some(DeviceChange::SetInterface(wanted.interfaces[1].clone()));
+    assert_eq!((change(&wanted), DeviceChange::next(&has, &wanted)), (down.clone(), None));
+    wanted.interfaces[1] = LaunchInterface { network: LaunchNetwork::default(), ..has.interfaces[1].clone() };
+    assert_eq!(change(&wanted), down);
+    assert!(matches!(DeviceChange::next(&has, &wanted), Some(DeviceChange::RemoveInterface(_))));
+}
+
+#[test]
+fn an_adapter_that_is_wanted_again_is_still_unplugged_and_then_returns() {
+    let (mut has, wanted) = (large(), large());
+    has.interfaces[1].is_unplugging = true;
+    for step in [
+        DeviceChange::RemoveInterface(has.interfaces[1].clone()),
+        DeviceChange::AddInterface(wanted.interfaces[1].clone()),
+    ] {
+        assert_eq!(DeviceChange::next(&has, &wanted).as_ref(), Some(&step));
+        step.apply(&mut has);
+    }
+    assert_eq!(has, wanted);
 }
 
 #[test]

@@ -5,6 +5,7 @@ use crate::access::Access;
 use crate::alarms::Alarms;
 use crate::backups::Backups;
 use crate::bin::Bin;
+use crate::certificate::Certificates;
 use crate::chap::Logins;
 use crate::cluster::Clusters;
 use crate::diagnosis::Diagnoses;
@@ -18,6 +19,7 @@ use crate::images::Images;
 use crate::joining::Joining;
 use crate::login::WebLogins;
 use crate::maintenance::Maintenances;
+use crate::network_check::NetworkChecks;
 use crate::networks::Networks;
 use crate::nodes::Nodes;
 use crate::pools::Pools;
@@ -54,6 +56,7 @@ pub trait Backend:
     + Backups
     + Images
     + Networks
+    + NetworkChecks
     + Tasks
     + EventsOfNodes
     + Maintenances
@@ -65,6 +68,7 @@ pub trait Backend:
     + Alarms
     + Access
     + Joining
+    + Certificates
     + Logins
     + WebLogins
     + IdempotencyStore

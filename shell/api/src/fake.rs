@@ -11,6 +11,7 @@ mod vms;
 use crate::access::{Access, ApiToken, CreateApiToken, NewApiToken};
 use crate::backend::{Answer, Backend, EventStream};
 use crate::bin::Deleted;
+use crate::certificate::{CertificateStatus, Certificates, SetCertificate};
 use crate::chap::{Logins, SetChap};
 use crate::checks::{CheckFinding, CheckReport};
 use crate::cluster::{Cluster, Clusters, Health, SegmentCounts, Status};
@@ -495,9 +496,21 @@ impl Logins for Fake {
     }
 }
 
+impl Certificates for Fake {
+    fn certificate(&self) -> Answer<'_, CertificateStatus> {
+        answer(Ok(CertificateStatus::new(None, self.api)))
+    }
+    fn set_certificate(&self, request: SetCertificate) -> Answer<'_, CertificateStatus> {
+        answer(request.validate().map(|certificate| CertificateStatus::new(Some(&certificate), self.api)))
+    }
+    fn remove_certificate(&self) -> Answer<'_, ()> {
+        answer(Ok(()))
+    }
+}
+
 impl WebLogins for Fake {
     fn create_login_link(&self, request: CreateLoginLink) -> Answer<'_, LoginLink> {
-        answer(self.links.create(&self.caller, request, self.api))
+        answer(self.links.create(&self.caller, request, NodeId(1), self.api, None))
     }
     fn open_login_link(&self, code: String) -> Answer<'_, ConsoleUser> {
         answer(self.links.open(&code))

@@ -105,7 +105,7 @@ pub struct JoinReport {
 const CREATE: Endpoint<(), Empty, Empty, Token> =
     Endpoint::post("/v1/join-tokens", Role::Admin, "Create a single-use join token, valid for one day")
         .returns_secret();
-const JOIN: Endpoint<(), Empty, JoinRequest, JoinAnswer> =
+pub(crate) const JOIN: Endpoint<(), Empty, JoinRequest, JoinAnswer> =
     Endpoint::post("/v1/join", Role::Admin, "Join the cluster with a join token").without_token();
 
 /// Operations for adding hosts to the cluster.

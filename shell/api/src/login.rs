@@ -3,11 +3,14 @@
 //! (`session.rs`).
 
 use crate::backend::Answer;
+use crate::certificate::console_url;
 use crate::client::Client;
 use crate::endpoint::{Caller, Empty, Endpoint, Role};
 use crate::error::{ApiError, ErrorKind};
 use crate::routes::Routes;
 use crate::token::{Secret, now_seconds};
+use holdfast_cluster::ConsoleCertificate;
+use holdfast_types::NodeId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -33,6 +36,8 @@ pub struct CreateLoginLink {
 pub struct LoginLink {
     /// URL to open in a browser. Keep it secret until it has been used.
     pub url: String,
+    /// The same link with the node's IP address, if `url` has the name of an installed certificate.
+    pub direct_url: Option<String>,
     /// Role of the console session.
     pub role: Role,
     /// Expiry time of the link.
@@ -51,7 +56,7 @@ pub struct Me {
 }
 
 /// The identity that a login link grants.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConsoleUser {
     /// Name of the link's creator.
     pub who: String,
@@ -71,12 +76,19 @@ struct PendingLink {
 }
 
 impl Links {
-    /// Creates a link for `caller`. `api` is the node's API address.
+    /// Returns the node that created the link with this code.
+    pub fn creator(code: &str) -> Option<NodeId> {
+        parse_code(code).map(|(node, _)| node)
+    }
+
+    /// Creates a link for `caller` on `node`, which listens on `api`.
     pub fn create(
         &self,
         caller: &Caller,
         asked: CreateLoginLink,
+        node: NodeId,
         api: SocketAddr,
+        certificate: Option<&ConsoleCertificate>,
     ) -> Result<LoginLink, ApiError> {
         if caller.session_until.is_some() {
             // Refuse to create a login link from a console session. Otherwise a session could renew itself
@@ -97,8 +109,14 @@ impl Links {
             waiting.pop_front();
         }
         waiting.push_back(PendingLink { hash: secret.hash(), expires, guest });
-        let url = format!("https://{api}/login?code={}", secret.to_hex());
-        Ok(LoginLink { url, role, expires_ms: expires * 1000 })
+        let url =
+            |certificate| format!("{}/login?code={node}-{}", console_url(certificate, api), secret.to_hex());
+        Ok(LoginLink {
+            url: url(certificate),
+            direct_url: certificate.map(|_| url(None)),
+            role,
+            expires_ms: expires * 1000,
+        })
     }
 
     /// Consumes the link with this code and returns the identity that it grants.
@@ -107,7 +125,7 @@ impl Links {
     }
 
     fn open_at(&self, code: &str, now: u64) -> Result<ConsoleUser, ApiError> {
-        let hash = Secret::from_hex(code).map(Secret::hash);
+        let hash = parse_code(code).map(|(_, secret)| secret.hash());
         let mut waiting = self.waiting();
         waiting.retain(|link| link.expires > now);
         // A plain `==` is safe here. It compares hashes, so its timing reveals nothing about the secret login
@@ -125,6 +143,11 @@ impl Links {
         // Ignore poisoning, because no code panics while holding this lock.
         self.0.lock().unwrap_or_else(|e| e.into_inner())
     }
+}
+
+fn parse_code(code: &str) -> Option<(NodeId, Secret)> {
+    let (node, secret) = code.split_once('-')?;
+    Some((NodeId(node.parse().ok()?), Secret::from_hex(secret)?))
 }
 
 const LINK: Endpoint<(), Empty, CreateLoginLink, LoginLink> = Endpoint::post(
@@ -175,7 +198,9 @@ mod tests {
     #[test]
     fn a_link_lets_in_once_and_not_after_its_time() {
         let (links, api) = (Links::default(), "192.0.2.1:7402".parse().unwrap());
-        let make = |role| links.create(&Caller::at_socket(), CreateLoginLink { role }, api).unwrap();
+        let make = |role| {
+            links.create(&Caller::at_socket(), CreateLoginLink { role }, NodeId(1), api, None).unwrap()
+        };
         let link = make(Some(Role::Viewer));
         assert!(link.url.starts_with("https://192.0.2.1:7402/login?code="));
         let guest = links.open(code(&link)).unwrap();
@@ -192,12 +217,15 @@ mod tests {
         let (links, api) = (Links::default(), "192.0.2.1:7402".parse().unwrap());
         let viewer = Caller { who: "graphs".into(), ..Caller::default() };
         let asked = CreateLoginLink { role: Some(Role::Operator) };
-        assert_eq!(links.create(&viewer, asked, api).err().map(|e| e.kind), Some(ErrorKind::Forbidden));
         assert_eq!(
-            links.create(&viewer, CreateLoginLink::default(), api).ok().map(|l| l.role),
+            links.create(&viewer, asked, NodeId(1), api, None).err().map(|e| e.kind),
+            Some(ErrorKind::Forbidden)
+        );
+        assert_eq!(
+            links.create(&viewer, CreateLoginLink::default(), NodeId(1), api, None).ok().map(|l| l.role),
             Some(Role::Viewer)
         );
         let session = Caller { session_until: Some(1), ..Caller::at_socket() };
-        assert!(links.create(&session, CreateLoginLink::default(), api).is_err());
+        assert!(links.create(&session, CreateLoginLink::default(), NodeId(1), api, None).is_err());
     }
 }

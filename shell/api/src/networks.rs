@@ -19,8 +19,10 @@ pub struct Network {
     /// The host network device, such as `eth1`, on which Holdfast creates the bridge; null if the network
     /// uses an existing bridge.
     pub uplink: Option<String>,
-    /// VLAN ID on the uplink device.
+    /// The VLAN of the network. The hosts tag the guests' frames.
     pub vlan: Option<u16>,
+    /// The VLANs of a trunk, such as `10,20-29`. The guests tag their frames themselves.
+    pub trunk: Option<String>,
     /// Nodes that have the bridge. Only these nodes can run the network's virtual machines.
     pub nodes: Vec<u16>,
     /// Nodes that lack the bridge.
@@ -29,6 +31,18 @@ pub struct Network {
     pub vms: Vec<String>,
     /// Time when the network was added.
     pub created_ms: u64,
+}
+
+impl Network {
+    /// Describes the bridge or uplink, and the VLANs.
+    pub fn device(&self) -> String {
+        let device = self.uplink.clone().unwrap_or_else(|| format!("bridge {}", self.bridge));
+        match (self.vlan, &self.trunk) {
+            (Some(vlan), _) => format!("VLAN {vlan} on {device}"),
+            (None, Some(trunk)) => format!("trunk {trunk} on {device}"),
+            (None, None) => device,
+        }
+    }
 }
 
 /// A host that lacks the bridge of a network.
@@ -45,15 +59,18 @@ pub struct MissingBridge {
 pub struct AddNetwork {
     /// Network name.
     pub name: String,
-    /// A bridge that already exists on each host.
+    /// A Linux bridge or Open vSwitch bridge that already exists on each host.
     #[serde(default)]
     pub bridge: Option<String>,
     /// The network device, such as `eth1`, on which Holdfast creates a bridge on each host.
     #[serde(default)]
     pub uplink: Option<String>,
-    /// VLAN ID on the uplink device.
+    /// The VLAN of the network. The hosts tag the guests' frames.
     #[serde(default)]
     pub vlan: Option<u16>,
+    /// The VLANs of a trunk, such as `10,20-29`. The guests tag their frames themselves.
+    #[serde(default)]
+    pub trunk: Option<String>,
 }
 
 const NETWORKS: Endpoint<(), ListQuery, Empty, List<Network>> =

@@ -27,6 +27,8 @@ fn field(error: &CommandError) -> Option<&'static str> {
         E::BadChapSecret { .. } => "secret",
         E::BadDevice(_) | E::UplinkTaken { .. } => "uplink",
         E::BadVlan(_) => "vlan",
+        E::ReservedBridge { .. } => "bridge",
+        E::RateOnUserNetwork => "rate",
         E::MacTaken { .. } => "mac",
         E::BadVm { what, .. } if what == "processors" => "cpus",
         E::BadVm { what, .. } if what.contains("memory") => "memory",
@@ -133,6 +135,8 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
              `holdfast image rm`",
         ),
         E::BadDevice(_) => (Invalid, "`ip -brief link` lists a host's devices"),
+        E::ReservedBridge { .. } => (Invalid, "name the device below it with --uplink"),
+        E::RateOnUserNetwork => (Invalid, "choose another network, or remove the limit with --no-rate"),
         E::BadVlan(_) => (Invalid, "choose another number"),
         E::UplinkTaken { .. } => (Conflict, "use that network, or another device or VLAN"),
         E::NetworkUsed { vm, .. } => {

@@ -1,7 +1,7 @@
 //! The API server. It has three listeners:
 //! - A Unix socket with HTTP/1.1. No token is needed, because the file mode admits only root.
 //! - A TLS port with HTTP/1.1 or HTTP/2, which also serves the web console. Every API request except `join`
-//!   needs a token or a console session.
+//!   needs a token or a console session. A node with a management address serves only `join` on its other address.
 //! - A separate port for the metrics page.
 //!
 //! The server limits the number of connections, concurrent requests per connection, request size, and the
@@ -15,9 +15,9 @@ use crate::metrics::{CONTENT_TYPE, Metrics};
 use crate::routes::Routes;
 use crate::token::AcceptedTokens;
 use crate::{
-    access, alarms, backups, bin, chap, cluster, disks, events, ha, images, joining, login, maintenance,
-    networks, nodes, openapi, pages, pools, rebalancing, session, snapshots, stats, tasks, vm_devices, vms,
-    volumes, watch, web, why,
+    access, alarms, backups, bin, certificate, chap, cluster, disks, events, ha, images, joining, login,
+    maintenance, network_check, networks, nodes, openapi, pages, pools, rebalancing, session, snapshots,
+    stats, tasks, vm_devices, vms, volumes, watch, web, why,
 };
 use axum::Router;
 use axum::body::Body;
@@ -83,6 +83,7 @@ pub(crate) fn routes() -> Routes {
         backups::routes,
         images::routes,
         networks::routes,
+        network_check::routes,
         tasks::routes,
         events::routes,
         maintenance::routes,
@@ -96,6 +97,7 @@ pub(crate) fn routes() -> Routes {
         joining::routes,
         login::routes,
         chap::routes,
+        certificate::routes,
     ];
     nouns.into_iter().fold(Routes::default(), |routes, add| add(routes))
 }
@@ -121,6 +123,19 @@ pub fn router(backend: Arc<dyn Backend>, access: Access) -> Router {
         .layer(middleware::from_fn_with_state(access, identify))
         .layer(middleware::from_fn(discard_unread_body))
         .with_state(backend)
+}
+
+/// Restricts `router` to join requests, for the storage address of a node that has a management address.
+pub fn only_joins(router: Router) -> Router {
+    let filter = |request: Request, next: Next| async move {
+        if request.uri().path() == joining::JOIN.path {
+            return next.run(request).await;
+        }
+        ApiError::new(ErrorKind::Forbidden, "this address serves only joining hosts")
+            .hint("use the node's management address")
+            .into_response()
+    };
+    router.layer(middleware::from_fn(filter)).layer(middleware::from_fn(discard_unread_body))
 }
 
 /// Builds the router that serves `/metrics`.

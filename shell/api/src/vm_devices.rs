@@ -8,6 +8,7 @@ use crate::endpoint::{Empty, Endpoint, Role};
 use crate::error::ApiError;
 use crate::routes::Routes;
 use crate::vms::{BootDevice, CreateInterface, Vm};
+use holdfast_network::Allowance;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -64,6 +65,26 @@ pub struct AddVmDisk {
     pub force: bool,
 }
 
+/// A request to change a network interface. Omitted fields stay unchanged.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ChangeInterface {
+    /// The network to move to. A move to or from `user` unplugs the adapter and plugs it in again.
+    #[serde(default)]
+    pub network: Option<String>,
+    /// True to take the link down, as if the cable were pulled; false to bring it up.
+    #[serde(default)]
+    pub down: Option<bool>,
+    /// Limit for each direction in bits per second, from 100 kbit/s to 100 Gbit/s; 0 removes the limit.
+    #[serde(default)]
+    pub rate: Option<u64>,
+    /// Kinds of frames that the guest may send from now on.
+    #[serde(default)]
+    pub allow: Vec<Allowance>,
+    /// Kinds of frames that the guest may no longer send.
+    #[serde(default)]
+    pub deny: Vec<Allowance>,
+}
+
 /// Options for detaching a disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RemoveVmDisk {
@@ -100,6 +121,12 @@ const ADD_INTERFACE: Endpoint<String, Empty, CreateInterface, Vm> = Endpoint::po
     "Attach a network interface to a running or stopped virtual machine",
 )
 .dry_run();
+const CHANGE_INTERFACE: Endpoint<(String, String), Empty, ChangeInterface, Vm> = Endpoint::patch(
+    "/v1/vms/{vm}/interfaces/{mac}",
+    Role::Admin,
+    "Change an interface's network, link, rate limit or filter, without a restart",
+)
+.dry_run();
 const REMOVE_INTERFACE: Endpoint<(String, String), Empty, Empty, Vm> = Endpoint::delete(
     "/v1/vms/{vm}/interfaces/{mac}",
     Role::Admin,
@@ -121,6 +148,8 @@ pub trait VmDevices {
     ) -> Answer<'_, VmAfterDetach>;
     /// Attaches a network interface. The VM may be running.
     fn add_vm_interface(&self, name: String, request: CreateInterface) -> Answer<'_, Vm>;
+    /// Changes the interface with this MAC address, and waits until the change is in effect.
+    fn change_vm_interface(&self, name: String, mac: String, request: ChangeInterface) -> Answer<'_, Vm>;
     /// Detaches the interface with this MAC address once the guest releases it.
     fn remove_vm_interface(&self, name: String, mac: String) -> Answer<'_, Vm>;
 }
@@ -134,6 +163,9 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             |ask| async move { ask.node.remove_vm_disk(ask.path.0, ask.path.1, ask.query).await },
         )
         .on(&ADD_INTERFACE, |ask| async move { ask.node.add_vm_interface(ask.path, ask.body).await })
+        .on(&CHANGE_INTERFACE, |ask| async move {
+            ask.node.change_vm_interface(ask.path.0, ask.path.1, ask.body).await
+        })
         .on(
             &REMOVE_INTERFACE,
             |ask| async move { ask.node.remove_vm_interface(ask.path.0, ask.path.1).await },
@@ -161,6 +193,15 @@ impl Client {
     /// See [`VmDevices::add_vm_interface`].
     pub async fn add_vm_interface(&self, name: &str, request: &CreateInterface) -> Result<Vm, ApiError> {
         self.send(&ADD_INTERFACE, name.into(), request).await
+    }
+    /// See [`VmDevices::change_vm_interface`].
+    pub async fn change_vm_interface(
+        &self,
+        name: &str,
+        mac: &str,
+        request: &ChangeInterface,
+    ) -> Result<Vm, ApiError> {
+        self.send(&CHANGE_INTERFACE, (name.into(), mac.into()), request).await
     }
     /// See [`VmDevices::remove_vm_interface`].
     pub async fn remove_vm_interface(&self, name: &str, mac: &str) -> Result<Vm, ApiError> {

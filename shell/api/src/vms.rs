@@ -9,6 +9,7 @@ use crate::error::ApiError;
 use crate::list::{List, ListQuery};
 use crate::routes::Routes;
 use crate::tasks::Task;
+use holdfast_network::{Allowance, Rate};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -179,10 +180,27 @@ pub struct VmInterface {
     pub model: InterfaceModel,
     /// IP addresses, if a guest agent reports them.
     pub addresses: Vec<String>,
-    /// True if the running guest does not have the interface yet.
+    /// True if the link is down, as if the cable were pulled.
+    pub down: bool,
+    /// Limit for each direction in bits per second; null if there is none.
+    pub rate: Option<u64>,
+    /// Kinds of frames that this guest may send, and others may not.
+    pub allowed: Vec<Allowance>,
+    /// True if the running guest does not have the interface yet, or not with these settings.
     pub attaching: bool,
     /// True if removal is pending. The interface is detached when the guest releases it or stops.
     pub detaching: bool,
+}
+
+impl VmInterface {
+    /// Describes the settings that differ from the default, each after a comma.
+    pub fn settings_text(&self) -> String {
+        let down = self.down.then(|| ", down".to_owned());
+        let rate =
+            self.rate.and_then(|bits| Rate::try_from(bits).ok()).map(|rate| format!(", at most {rate}"));
+        let allowed = self.allowed.iter().map(|allowance| format!(", allows {}", allowance.name()));
+        down.into_iter().chain(rate).chain(allowed).collect()
+    }
 }
 
 /// Details of how a virtual machine stopped.

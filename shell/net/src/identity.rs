@@ -5,9 +5,10 @@
 //! verified.
 
 use crate::ca::{Authority, NodeKey, PkiError, dns_names, read_text, write};
-use crate::name;
+use crate::console_certificate::ApiCertificates;
 use crate::paths::Paths;
 use crate::roster::{Members, key_of};
+use crate::{name, x509};
 use holdfast_atomic as atomic;
 use holdfast_types::{ClusterId, KeyHash, NodeId};
 use rustls::client::ResolvesClientCert;
@@ -69,6 +70,7 @@ struct Inner {
     current: Arc<CurrentKey>,
     connector: Arc<ClientConfig>,
     acceptor: Arc<ServerConfig>,
+    api_certificates: Arc<ApiCertificates>,
     key: KeyHash,
     members: Members,
     paths: Paths,
@@ -117,6 +119,7 @@ impl Identity {
             cluster,
             node,
             authority,
+            api_certificates: Arc::new(ApiCertificates::new(current.clone())),
             current,
             connector: Arc::new(connector),
             acceptor: Arc::new(acceptor),
@@ -181,6 +184,10 @@ impl Identity {
     pub fn acceptor(&self) -> Arc<ServerConfig> {
         self.0.acceptor.clone()
     }
+    /// Returns the certificates from which [`Self::api_acceptor`] chooses.
+    pub fn api_certificates(&self) -> &ApiCertificates {
+        &self.0.api_certificates
+    }
     /// Returns the TLS configuration for the API server. Its certificate chain includes the CA certificate,
     /// so a client that knows only the CA's hash can verify the server. Clients authenticate with a token.
     pub fn api_acceptor(&self) -> Result<Arc<ServerConfig>, IdentityError> {
@@ -189,7 +196,7 @@ impl Identity {
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(tls)?
             .with_no_client_auth()
-            .with_cert_resolver(self.0.current.clone());
+            .with_cert_resolver(self.0.api_certificates.clone());
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         Ok(Arc::new(config))
     }
@@ -232,35 +239,8 @@ impl ResolvesClientCert for CurrentKey {
 }
 
 /// Returns the start and the end of a certificate's validity.
-///
-/// The DER is scanned by hand: `webpki` does not expose the validity, and a full parser is a large dependency
-/// for one field. The validity is the first SEQUENCE of exactly two times (RFC 5280 4.1). The names before it
-/// contain no times.
 fn validity(certificate: &CertificateDer<'static>) -> Option<(SystemTime, SystemTime)> {
-    let der = certificate.as_ref();
-    let at = der.windows(2).enumerate().position(|(i, w)| w == [0x30, 0x1e] && is_utc_pair(&der[i + 2..]))?;
-    let (start, end) = der.get(at + 2..at + 2 + 30)?.split_at(15);
-    Some((utc_time(start)?, utc_time(end)?))
-}
-
-/// Decodes a UTCTime value with its tag and length.
-fn utc_time(der: &[u8]) -> Option<SystemTime> {
-    let text = std::str::from_utf8(der.get(2..)?).ok()?;
-    let number = |range: std::ops::Range<usize>| text.get(range)?.parse::<u16>().ok();
-    let year = number(0..2)?;
-    // RFC 5280 4.1.2.5.1: two-digit years of 50 or more mean 19xx.
-    let year = i32::from(year) + if year >= 50 { 1900 } else { 2000 };
-    let month = time::Month::try_from(number(2..4)? as u8).ok()?;
-    let date = time::Date::from_calendar_date(year, month, number(4..6)? as u8).ok()?;
-    let clock =
-        time::Time::from_hms(number(6..8)? as u8, number(8..10)? as u8, number(10..12)? as u8).ok()?;
-    Some(time::PrimitiveDateTime::new(date, clock).assume_utc().into())
-}
-
-/// Returns true if `der` starts with two 13-character UTCTime values.
-fn is_utc_pair(der: &[u8]) -> bool {
-    let one = |d: &[u8]| d.starts_with(&[0x17, 13]) && d.get(14) == Some(&b'Z');
-    one(der) && der.get(15..).is_some_and(one)
+    x509::fields(certificate).map(|fields| (fields.valid_from, fields.expires))
 }
 
 fn read_certificate(path: &Path) -> Result<CertificateDer<'static>, PkiError> {

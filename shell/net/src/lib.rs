@@ -14,6 +14,7 @@
 pub mod activation;
 pub mod ca;
 pub mod connect;
+pub mod console_certificate;
 pub mod frame;
 pub mod hello;
 pub mod identity;
@@ -27,6 +28,7 @@ pub mod relay;
 pub mod roster;
 pub mod stream;
 mod tcp_info;
+mod x509;
 
 pub use ca::{Authority, NodeKey, PkiError};
 pub use connect::{ConnectError, connect};

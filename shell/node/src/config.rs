@@ -299,6 +299,8 @@ pub struct Config {
     /// a read.
     pub reads: ReadCheck,
     pub ports: Ports,
+    /// Listen address for the console and the API: the management address, or else `address`.
+    pub api: IpAddr,
     /// Listen address for iSCSI.
     pub iscsi: IpAddr,
     /// Listen address for NBD.
@@ -318,6 +320,7 @@ impl Config {
             address,
             reads: ReadCheck::Lease,
             ports: Ports::default(),
+            api: address,
             iscsi: local,
             nbd: local,
             busy_poll: BUSY_POLL,
@@ -329,6 +332,10 @@ impl Config {
         SocketAddr::new(self.address, self.ports.node)
     }
     pub fn api_address(&self) -> SocketAddr {
+        SocketAddr::new(self.api, self.ports.api)
+    }
+    /// Returns the address in join tokens. A new host may have no route to the management address.
+    pub fn join_address(&self) -> SocketAddr {
         SocketAddr::new(self.address, self.ports.api)
     }
     /// Returns the address of the metrics page, which is always a loopback address.

@@ -151,6 +151,7 @@ async fn run_node(
         guard_socket: options.guard_socket.clone(),
         guard: Default::default(),
         witnesses: Default::default(),
+        management: Default::default(),
         scrubbed: ScrubCounters::default(),
         accepted,
         links: Default::default(),
@@ -159,6 +160,7 @@ async fn run_node(
         join_lookup: Default::default(),
         problems_since: Default::default(),
         alarms: Default::default(),
+        network_check: Default::default(),
         watched: Default::default(),
         dir,
     });

@@ -41,6 +41,8 @@ pub struct SetupOptions {
     pub dir: PathBuf,
     /// The address at which the other nodes reach this one.
     pub address: IpAddr,
+    /// The address of the console and the API, if it is not `address`.
+    pub management_address: Option<IpAddr>,
     /// The node's name.
     pub name: String,
     pub ports: Ports,
@@ -82,6 +84,9 @@ pub enum SetupError {
     /// The address is unspecified or multicast, so other nodes cannot reach it.
     #[error("address {address} cannot be reached by other nodes; use an address of this host")]
     Address { address: IpAddr },
+    /// The management address is unspecified or multicast, so no link can name it.
+    #[error("management address {address} must be one address of this host")]
+    ManagementAddress { address: IpAddr },
     /// The data directory already belongs to a node.
     #[error(
         "{dir} is already the data directory of a node; start its daemon to use that node, or, if the node \
@@ -135,7 +140,7 @@ impl SetupError {
     /// Returns the process exit code for this error: 2 for invalid input, otherwise 1.
     pub fn exit_code(&self) -> u8 {
         match self {
-            SetupError::Name { .. } | SetupError::Address { .. } => 2,
+            SetupError::Name { .. } | SetupError::Address { .. } | SetupError::ManagementAddress { .. } => 2,
             SetupError::Refused(e) => e.kind.exit_code(),
             _ => 1,
         }
@@ -157,7 +162,7 @@ pub fn init(
     let identity = Identity::create(&dir.identity(), &authority, NodeId(1))?;
     let pin = CaPin::from_certificate(identity.authority());
     let config = config(options);
-    let token = JoinToken { address: config.api_address(), pin, secret: Secret::generate() };
+    let token = JoinToken { address: config.join_address(), pin, secret: Secret::generate() };
     let token_expires_ms =
         crate::control::unix_ms() + Duration::from_secs(JOIN_TOKEN_HOURS * 3600).as_millis() as u64;
     let start = BootstrapMode::Init { token_hash: to_hex(&token.secret.hash()), token_expires_ms };
@@ -271,6 +276,9 @@ fn check(options: &SetupOptions) -> Result<(DataDir, Vec<ClaimedDisk>), SetupErr
     if options.address.is_unspecified() || options.address.is_multicast() {
         return Err(SetupError::Address { address: options.address });
     }
+    if let Some(address) = options.management_address.filter(|ip| ip.is_unspecified() || ip.is_multicast()) {
+        return Err(SetupError::ManagementAddress { address });
+    }
     let path = std::path::absolute(&options.dir)
         .map_err(|source| SetupError::Io { path: options.dir.clone(), source })?;
     let dir = DataDir::new(path);
@@ -313,7 +321,8 @@ fn make_private(folder: &Path) -> Result<(), SetupError> {
 }
 
 fn config(options: &SetupOptions) -> Config {
-    Config { ports: options.ports, ..Config::new(options.name.clone(), options.address) }
+    let api = options.management_address.unwrap_or(options.address);
+    Config { ports: options.ports, api, ..Config::new(options.name.clone(), options.address) }
 }
 
 /// Writes the node's files and wipes its disks. Writes `holdfast.toml` last, because its presence marks the

@@ -28,10 +28,26 @@ impl Processes {
         match change {
             DeviceChange::AddDisk(disk) => process.add_disk(disk).await?,
             DeviceChange::AddInterface(interface) => {
-                // First remove any tap that an earlier, failed attempt left behind.
-                taps::remove(from_ref(interface)).await?;
-                taps::create(from_ref(interface), self.host().systemd).await?;
-                process.add_interface(interface).await?;
+                let added = async {
+                    self.connect_taps(from_ref(interface)).await?;
+                    process.add_interface(interface).await
+                };
+                if let Err(error) = added.await {
+                    // No launch parameters list the tap, so nothing else would remove it.
+                    self.remove_taps(from_ref(interface)).await?;
+                    return Err(error);
+                }
+                process.set_link(interface).await?;
+            }
+            DeviceChange::SetInterface(interface) => {
+                // The guest may have ejected the adapter, and QEMU cannot use a new tap in place of a deleted one.
+                if !process.has_device(&interface_id(interface)).await? || taps::is_deleted(interface).await?
+                {
+                    return process.mark_unplugging(interface).await.map(|()| false);
+                }
+                process.mark_pending(interface.slot);
+                self.connect_taps(from_ref(interface)).await?;
+                process.set_link(interface).await?;
             }
             DeviceChange::RemoveDisk(disk) => {
                 if !process.try_unplug(&disk_id(disk)).await? {
@@ -40,11 +56,14 @@ impl Processes {
                 process.remove_nodes(disk).await?;
             }
             DeviceChange::RemoveInterface(interface) => {
+                if !interface.is_unplugging {
+                    process.mark_unplugging(interface).await?;
+                }
                 if !process.try_unplug(&interface_id(interface)).await? {
                     return Ok(false);
                 }
                 process.remove_netdev(interface).await;
-                taps::remove(from_ref(interface)).await?;
+                self.remove_taps(from_ref(interface)).await?;
             }
         }
         process.change_launch(change).await?;
@@ -71,6 +90,24 @@ impl Process {
         self.remove_netdev(interface).await;
         self.execute("netdev_add", netdev(&self.launch(), interface)).await?;
         self.execute("device_add", interface_device(interface, None)).await.map(drop)
+    }
+
+    async fn mark_unplugging(&self, interface: &LaunchInterface) -> Result<(), CommandError> {
+        let marked = LaunchInterface { is_unplugging: true, ..interface.clone() };
+        Ok(self.change_launch(&DeviceChange::SetInterface(marked)).await?)
+    }
+
+    /// Tells the guest whether its interface has a link. With one, announces the guest's address to the switches.
+    async fn set_link(&self, interface: &LaunchInterface) -> Result<(), CommandError> {
+        let (id, is_up) = (interface_id(interface), !interface.settings.is_down);
+        self.execute("set_link", json!({ "name": id, "up": is_up })).await?;
+        if is_up {
+            // These are the intervals that QEMU uses after a migration, in milliseconds.
+            let rounds =
+                json!({ "initial": 50, "max": 550, "rounds": 5, "step": 100, "interfaces": [id], "id": id });
+            self.execute("announce-self", rounds).await?;
+        }
+        Ok(())
     }
 
     /// Removes an interface's network backend, if it exists.

@@ -1,8 +1,7 @@
-//! Manages the QEMU processes on this host, their monitors, consoles and screens, and the guests' network
-//! bridges.
+//! Manages the QEMU processes on this host, their monitors, consoles, screens and taps.
 //!
 //! [`Hypervisor`] describes what this host can run. [`Processes`] starts processes and rediscovers them, and
-//! [`Process`] controls one. [`reconcile_bridges`] sets up the networks.
+//! [`Process`] controls one.
 //!
 //! Guarantees:
 //! - A process outlives the daemon, and the next daemon incarnation finds it.
@@ -14,13 +13,11 @@
 #![forbid(unsafe_code)]
 
 mod agent;
-mod bridges;
 mod console;
 mod devices;
 mod disk_sockets;
 mod grow;
 mod host;
-mod links;
 mod load;
 mod migration;
 mod monitor;
@@ -28,7 +25,6 @@ mod power_button;
 mod process;
 mod process_dir;
 mod processes;
-mod program;
 mod spawn;
 mod supervisor;
 mod system;
@@ -37,7 +33,6 @@ mod unit;
 mod variables;
 
 pub use agent::{AgentError, GuestInterface};
-pub use bridges::{Bridge, BridgeStatus, Uplink, reconcile_bridges};
 pub use console::Console;
 pub use disk_sockets::{DiskSockets, TRUSTED_SOCKET};
 pub use host::{Hypervisor, PROGRAM, UEFI_CODE, UEFI_VARIABLES};

@@ -107,6 +107,12 @@ impl Process {
         Ok(())
     }
 
+    /// Records that a change of an interface has begun. If it fails halfway, even a return to the old settings is work.
+    pub(crate) fn mark_pending(&self, slot: u8) {
+        let mut launch = self.launch.write().unwrap_or_else(PoisonError::into_inner);
+        Arc::make_mut(&mut launch).interfaces.iter_mut().for_each(|i| i.is_pending |= i.slot == slot);
+    }
+
     pub(crate) fn folder(&self) -> &ProcessDir {
         &self.folder
     }

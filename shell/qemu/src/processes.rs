@@ -6,8 +6,9 @@
 
 use crate::process::Process;
 use crate::process_dir::{ProcessDir, blocking, process_ids, read_last_error};
-use crate::{DiskSockets, Hypervisor, links, spawn, system::SystemProcess, taps, unit, variables};
-use holdfast_vm::{ExitReason, Launch, Lifecycle, uuid_text};
+use crate::{DiskSockets, Hypervisor, spawn, system::SystemProcess, taps, unit, variables};
+use holdfast_bridges::Bridges;
+use holdfast_vm::{ExitReason, Launch, LaunchInterface, Lifecycle, uuid_text};
 use std::collections::BTreeMap;
 use std::fs::DirBuilder;
 use std::io;
@@ -50,20 +51,30 @@ pub struct Processes {
     dir: PathBuf,
     host: Hypervisor,
     sockets: Arc<DiskSockets>,
+    bridges: Arc<Bridges>,
     known: Mutex<BTreeMap<u64, Arc<Process>>>,
 }
 
 impl Processes {
     /// Opens the registry in `dir`, creating the directory if needed. Call [`Processes::adopt`] to find
     /// existing processes.
-    pub fn open(dir: PathBuf, host: Hypervisor, sockets: Arc<DiskSockets>) -> io::Result<Self> {
+    pub fn open(
+        dir: PathBuf,
+        host: Hypervisor,
+        sockets: Arc<DiskSockets>,
+        bridges: Arc<Bridges>,
+    ) -> io::Result<Self> {
         // The process directories may be world-writable, so their parent must be private.
         DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
-        Ok(Self { dir, host, sockets, known: Mutex::default() })
+        Ok(Self { dir, host, sockets, bridges, known: Mutex::default() })
     }
 
     pub fn host(&self) -> &Hypervisor {
         &self.host
+    }
+
+    pub(crate) fn bridges(&self) -> &Bridges {
+        &self.bridges
     }
 
     /// Returns all processes that were started or adopted and not yet forgotten.
@@ -77,9 +88,13 @@ impl Processes {
 
     /// Starts a process. On return the guest is running, or still [`Lifecycle::Starting`] if its disks do not
     /// respond yet.
-    pub async fn start(&self, launch: Launch) -> Result<Arc<Process>, StartError> {
+    pub async fn start(&self, mut launch: Launch) -> Result<Arc<Process>, StartError> {
         if let Some(reason) = self.host.unavailable_reason() {
             return Err(StartError::HypervisorUnavailable(reason));
+        }
+        // Only the monitor can take a link down, and a migrating guest brings its links' states along.
+        for interface in &mut launch.interfaces {
+            interface.is_pending = interface.settings.is_down || launch.incoming;
         }
         let number = launch.process;
         let (path, to_save) = (self.path(number), launch.clone());
@@ -95,7 +110,7 @@ impl Processes {
                     unit::cancel_start(number).await;
                 }
                 self.sockets.close(number);
-                taps::remove(&launch.interfaces).await?;
+                self.remove_taps(&launch.interfaces).await?;
                 blocking(move || folder.forget()).await?;
                 return Err(e);
             }
@@ -113,7 +128,7 @@ impl Processes {
     async fn begin(&self, launch: &Launch, folder: &Arc<ProcessDir>) -> Result<SystemProcess, StartError> {
         self.open_disk_socket(launch.process, folder).await?;
         variables::fetch(launch, folder).await?;
-        taps::create(&launch.interfaces, self.host.systemd).await.map_err(StartError::Network)?;
+        self.connect_taps(&launch.interfaces).await.map_err(StartError::Network)?;
         match self.host.systemd {
             true => unit::start(launch, folder).await,
             false => {
@@ -126,19 +141,6 @@ impl Processes {
     async fn open_disk_socket(&self, process: u64, folder: &Arc<ProcessDir>) -> io::Result<()> {
         let (sockets, folder) = (Arc::clone(&self.sockets), Arc::clone(folder));
         blocking(move || sockets.open(process, &folder)).await
-    }
-
-    /// Reattaches the guests' taps to bridges that were recreated.
-    pub async fn reattach_taps(&self) -> io::Result<()> {
-        let living: Vec<_> = self.all().into_iter().filter(|p| taps::has_taps(&p.launch())).collect();
-        if living.is_empty() {
-            return Ok(());
-        }
-        let links = links::all().await?;
-        for process in living {
-            taps::reattach(&process.launch(), &links).await?;
-        }
-        Ok(())
     }
 
     /// Finds the processes of earlier daemon incarnations, including exited ones that were not forgotten.
@@ -189,6 +191,9 @@ impl Processes {
             });
             return Ok(Process::exited(launch, folder, ending));
         };
+        for port in launch.interfaces.iter().filter_map(LaunchInterface::port) {
+            self.bridges.adopt(port).await;
+        }
         // Supervise the process even without its socket, whose path a compromised QEMU can occupy.
         if let Err(error) = self.open_disk_socket(number, &folder).await {
             tracing::error!(process = number, %error, "cannot serve a VM's disks");
@@ -203,7 +208,7 @@ impl Processes {
             let text = format!("process {process} has not ended: stop it first");
             return Err(io::Error::new(io::ErrorKind::ResourceBusy, text));
         }
-        taps::remove(&gone.launch().interfaces).await?;
+        self.remove_taps(&gone.launch().interfaces).await?;
         self.sockets.close(process);
         gone.forget().await?;
         self.lock().remove(&process);

@@ -9,9 +9,9 @@
 use crate::host::PROGRAM;
 use crate::process_dir::{ProcessDir, QEMU_LOG, blocking};
 use crate::processes::StartError;
-use crate::program;
 use crate::system::SystemProcess;
-use crate::taps::has_taps;
+
+use holdfast_bridges::program;
 use holdfast_vm::{CONSOLE_LOG, Launch, command_line, uuid_text};
 use std::sync::Arc;
 use tokio::process::Command;
@@ -28,7 +28,7 @@ const SANDBOX_MOUNT_DIR: &str = "/mnt";
 const NAME_SERVERS: &str = "/run/systemd/resolve/resolv.conf";
 /// The option that blocks a unit's access to the host's loopback.
 const NO_LOOPBACK: &str = "--property=IPAddressDeny=localhost";
-/// The group that may use `/dev/kvm` and the guests' taps. systemd creates it on every host.
+/// The group that may use `/dev/kvm` and the guests' taps. udev's package creates it.
 pub(crate) const GROUP: &str = "kvm";
 /// Time that a guest gets to shut down at host shutdown.
 const SHUTDOWN_SECONDS: u32 = 60;
@@ -139,7 +139,9 @@ fn arguments(launch: &Launch, folder: &ProcessDir) -> Vec<String> {
         "KillSignal=SIGKILL".into(),
         "SuccessExitStatus=SIGKILL".into(),
     ];
-    if launch.kvm || has_taps(launch) {
+    // Any guest may get a tap while it runs. A unit with an unknown group would not start.
+    let has_group = |groups: String| groups.lines().any(|line| line.split(':').next() == Some(GROUP));
+    if launch.kvm || std::fs::read_to_string("/etc/group").is_ok_and(has_group) {
         properties.push(format!("SupplementaryGroups={GROUP}"));
     }
     arguments.extend(properties.into_iter().map(|p| format!("--property={p}")));

@@ -11,7 +11,7 @@ use futures::FutureExt;
 use holdfast_checksum::crc32c;
 use holdfast_cluster::{
     AddedDisk, ApiToken, ClusterMap, Command, Definition, DesiredState, HostCapabilities, Interface, Network,
-    NewDisk, NewImage, NewNode, NewTask, NewVm, Role, SingleCommand, TaskId, TokenHash, Uplink, apply,
+    NewDisk, NewImage, NewNode, NewTask, NewVm, Role, SingleCommand, TaskId, TokenHash, apply,
 };
 use holdfast_consensus::testing::{self, Received};
 use holdfast_net::frame::MAX_PAYLOAD_BYTES;
@@ -278,14 +278,14 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let task = || NewTask { node: NodeId(1), run: ProcessIncarnation(1), ..NewTask::default() }.into();
     let process = MAP.vms[&vm].run.map_or(ProcessId::NOBODY, |run| run.process);
     let image = NewImage { name: "c".into(), disk: disk("c").into(), task: task(), ..NewImage::default() };
-    let uplink = Some(Uplink { device: "eth0".into(), vlan: Some(7) });
+    let (uplink, vlans) = (Some("eth0".into()), holdfast_network::Vlans::Access(7));
     let epoch = segment.granted.epoch;
     let tail = LogPosition::new(epoch, Lsn(1));
     let commands = [
         create_volume("c"),
         create_vm("c", 2),
         Command::CreateImage(image.into()),
-        Command::CreateNetwork(Network { name: "c".into(), uplink, ..Network::default() }.into()),
+        Command::CreateNetwork(Network { name: "c".into(), uplink, vlans, ..Network::default() }.into()),
         Command::AddVmDisk { vm, disk: AddedDisk { new: disk("c"), ..AddedDisk::default() }.into() },
         Command::MigrateVm { vm, expect: process, node: NodeId(2), task: task(), now },
         Command::UseToken { hash: TokenHash([1; 32]), now, node: node(4) },

@@ -6,6 +6,7 @@ mod clocks;
 mod deaf;
 mod idle;
 mod load;
+mod network_check;
 mod node_backup;
 mod old_formats;
 mod partition;

@@ -148,8 +148,13 @@ fn a_port_that_is_blocked_between_two_hosts_is_gone_around() {
 fn count_lossy_paths(cluster: &Cluster, at: usize, says: &str) -> usize {
     let status = cluster.json(at, &["status"]);
     let problems = status["problems"].as_array().expect("status lists problems");
-    let is_one = |p: &&str| p.starts_with("packet loss from node") && p.contains(says);
-    problems.iter().filter_map(|p| p["summary"].as_str()).filter(is_one).count()
+    let is_one = |p: &&str| p.contains("packet loss from node") && p.contains(says);
+    problems
+        .iter()
+        .filter_map(|p| p["summary"].as_str())
+        .filter(is_one)
+        .map(|p| p.matches("from node").count())
+        .sum()
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// Timeout for a notification. An alarm is raised when a host has been silent for 20 s, and alarms are then
 /// batched for 10 s.
-const NOTIFY_TIMEOUT: Duration = Duration::from_secs(90);
+const NOTIFY_TIMEOUT: Duration = Duration::from_secs(150);
 
 #[test]
 fn a_host_that_dies_is_one_message_and_one_more_when_it_is_back() {

@@ -5,6 +5,7 @@
 //! ignored by default. To run them:
 //! `HOLDFAST_BROWSER=chromium-headless-shell cargo nextest run -p holdfast-tests --test operator console:: --run-ignored all`
 
+use crate::management::{Company, EC, NAME};
 use holdfast_tests::browser::Browser;
 use holdfast_tests::cluster::{Cluster, VOLUME};
 use holdfast_tests::wait::LIMIT;
@@ -173,4 +174,46 @@ fn the_console_undoes_writes_and_a_deletion() {
     cluster.assert_content(1, VOLUME, &[(0..8, 1)]);
     assert_eq!(cluster.snapshots(VOLUME).len(), 2);
     assert_same_origin(&browser, &cluster, 1);
+}
+
+#[test]
+#[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
+fn the_console_installs_and_removes_a_certificate() {
+    let cluster = Cluster::start(1);
+    let company = Company::new(&cluster);
+    company.issue("good", EC, "-1d");
+    let mut browser = Browser::start();
+    browser.open(&link(&cluster, 1, "admin"));
+    browser.wait_text(&["All is well"]);
+    browser.open(&format!("https://{}:7402/settings?tab=certificate", cluster.address(1)));
+    click(&mut browser, "main", "Install certificate…");
+    browser.wait_text(&["Private key"]);
+    browser.evaluate(&format!("document.querySelector('dialog [name=name]').value = '{NAME}'"));
+    for (key, outcome) in [("root.key", "the key belongs to no"), ("good.key", "https://hf.example.org:7402")]
+    {
+        for (field, file) in [("chain", "good.pem"), ("key", key)] {
+            browser.evaluate(&format!(
+                "{{ const chosen = new DataTransfer(); chosen.items.add(new File([{:?}], 'file'));
+                    document.querySelector('dialog [name={field}]').files = chosen.files; true }}",
+                company.shell(&format!("cat {file}"))
+            ));
+        }
+        click(&mut browser, "dialog[open]", "Install");
+        browser.wait_text(&[outcome]);
+    }
+    click(&mut browser, "main", "Remove…");
+    click(&mut browser, "dialog[open]", "Remove");
+    browser.wait_text(&["the cluster's own certificates"]);
+    assert_same_origin(&browser, &cluster, 1);
+}
+
+#[test]
+#[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
+fn the_console_shows_the_network_check() {
+    let cluster = Cluster::start(1);
+    let mut browser = Browser::start();
+    browser.open(&link(&cluster, 1, "viewer"));
+    browser.wait_text(&["All is well"]);
+    browser.open(&format!("https://{}:7402/settings?tab=networks", cluster.address(1)));
+    browser.wait_text(&["Network check", "Storage network", "untested"]);
 }

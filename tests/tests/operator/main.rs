@@ -10,6 +10,7 @@ mod diagnose;
 mod documented;
 mod first_minutes;
 mod guard;
+mod management;
 mod metrics_and_log;
 mod monitoring;
 mod recording;

@@ -13,7 +13,7 @@ const SKIPPED_FOLDERS: &[&str] = &[".git", "target", ".holdfast", "node_modules"
 
 /// Dependency layers from the bottom up. A package may depend only on packages in lower layers.
 const LAYERS: &[&[&str]] = &[
-    &["holdfast-types", "holdfast-checksum"],
+    &["holdfast-types", "holdfast-checksum", "holdfast-network"],
     &[
         "holdfast-account",
         "holdfast-alarm",
@@ -26,11 +26,12 @@ const LAYERS: &[&[&str]] = &[
     ],
     &["holdfast-cluster", "holdfast-iscsi", "holdfast-guard-core"],
     &["holdfast-engine", "holdfast-director"],
-    &["holdfast-agent", "holdfast-health"],
-    &["holdfast-atomic"],
+    &["holdfast-agent", "holdfast-health", "holdfast-netcheck"],
+    &["holdfast-atomic", "holdfast-bridges"],
     &[
         "holdfast-disk",
         "holdfast-journal",
+        "holdfast-probes",
         "holdfast-net",
         "holdfast-evidence",
         "holdfast-grammar",
@@ -49,7 +50,7 @@ const LAYERS: &[&[&str]] = &[
     &["holdfast-node"],
     &["holdfast", "holdfast-scale", "holdfast-sim", "holdfast-powercut", "holdfast-fuzz"],
     &["holdfast-tests"],
-    &["holdfast-bench"],
+    &["holdfast-bench", "holdfast-incident"],
 ];
 
 /// Names that are banned in the core, each with its replacement.
@@ -130,8 +131,10 @@ const HOST_RESETS: &[&str] = &[
 const UNSAFE_ALLOWED: &[&str] = &[
     "shell/disk/",
     "shell/net/src/tcp_info.rs",
+    "shell/probes/src/sys.rs",
     "tools/guard/src/sensors/sys.rs",
     "tests/src/libiscsi.rs",
+    "tests/src/tap.rs",
     "bench/src/interrupt.rs",
 ];
 

@@ -5,6 +5,7 @@ mod lifecycle;
 mod migration;
 mod networks;
 mod one_guest;
+mod ports;
 mod vm_agent;
 mod vm_devices;
 mod vm_disks;

@@ -3,6 +3,7 @@
 
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::hosts::{Cut, isolated};
+use holdfast_tests::ovs::OpenVswitch;
 use holdfast_tests::process::{ChildGuard, Signal, binary};
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::{fail_run, until, wait_for};
@@ -28,14 +29,15 @@ fn make_bridge(cluster: &Cluster, host: usize) {
 fn devices(cluster: &Cluster, host: usize, begin: &str) -> Vec<String> {
     let all = cluster.hosts().ip(host, &["-brief", "link"]);
     let names = all.lines().filter_map(|line| line.split(['@', ' ']).next());
-    names.filter(|name| name.starts_with(begin)).map(str::to_owned).collect()
+    // The ends of a tap's relay have its name and a letter.
+    names.filter(|name| name.starts_with(begin) && !name.ends_with(['i', 'o'])).map(str::to_owned).collect()
 }
 
 /// Waits until guest `from` can ping guest `to`. Assigns both IP addresses on every attempt, because a guest
 /// that has just booted may still reconfigure its interface.
 fn wait_reached(cluster: &Cluster, from: &str, to: &str) {
     until(&format!("{from} reaches {to}"), LIMIT, || {
-        cluster.type_into(to, 1, "ip address replace 10.9.0.2/24 dev eth0\n");
+        cluster.type_into(to, 1, "ip link set eth0 up; ip address replace 10.9.0.2/24 dev eth0\n");
         let ping = "ip address replace 10.9.0.1/24 dev eth0; ping -c 1 -W 2 10.9.0.2 >/dev/null && echo \"has\" reached it\n";
         cluster.type_into(from, 1, ping).contains("has reached it")
     });
@@ -61,6 +63,9 @@ fn guests_on_two_hosts_reach_each_other_and_a_host_without_the_bridge_has_none()
         cluster.hosts().ip(web, &["link", "delete", "br0"]);
         until("the host is known to lack it", LIMIT, || {
             cluster.json(3, &["network", "show", "lan"])["nodes"].as_array().map(Vec::len) == Some(1)
+        });
+        until("an alarm says so", LIMIT, || {
+            cluster.json(3, &["alarm", "ls"]).to_string().contains("running VMs have lost their network")
         });
         make_bridge(&cluster, web);
         wait_reached(&cluster, "web", "db");
@@ -158,7 +163,9 @@ fn an_isolated_host_silences_a_guest_before_its_replacement_sends_but_not_one_wi
                 (hosts("nodes"), hosts("missing")) == (count, 3 - count)
             });
         };
-        make_bridge(&cluster, 1);
+        // The same name is an Open vSwitch bridge here, and a Linux bridge on the other hosts.
+        let ovs = OpenVswitch::start(1, cluster.dir(1));
+        ovs.add_bridge("br0", "eth1");
         cluster.cli(1, &["network", "add", "lan", "--bridge", "br0"]);
         wait_hosts_with_lan(1);
 
@@ -196,5 +203,72 @@ fn an_isolated_host_silences_a_guest_before_its_replacement_sends_but_not_one_wi
         until("only the VM without HA is left on host 1", LIMIT, || {
             devices(&cluster, 1, "hft") == [&*pinned]
         });
+    });
+}
+
+/// Returns the VLANs of the guests' ports on a host's bridge `vs0`.
+fn guest_vlans(ovs: &OpenVswitch) -> Vec<String> {
+    let ports = ovs.vsctl(&["--format=csv", "--columns=name,tag", "list", "Port"]);
+    ports
+        .lines()
+        .filter(|line| line.starts_with("hft"))
+        .filter_map(|line| Some(line.split_once(',')?.1.into()))
+        .collect()
+}
+
+#[test]
+fn a_guest_on_open_vswitch_changes_its_network_and_its_port_follows_a_migration() {
+    isolated(|| {
+        let mut cluster = cluster_of_hosts(2);
+        cluster.hosts().plug(&[1, 2], "eth1");
+        let mut switches = [1, 2].map(|host| OpenVswitch::start(host, cluster.dir(host)));
+        switches.iter().for_each(|ovs| ovs.add_bridge("vs0", "eth1"));
+        for (network, vlan) in [("lan", "20"), ("dmz", "30")] {
+            cluster.cli(1, &["network", "add", network, "--bridge", "vs0", "--vlan", vlan]);
+        }
+        cluster.run_vm("web", &["--network", "dmz", "--overcommit"]);
+        cluster.run_vm("db", &["--overcommit"]);
+        let set = |cluster: &Cluster, vm: &str, options: &[&str]| {
+            let mac = cluster.vm(vm)["interfaces"][0]["mac"].as_str().unwrap().to_owned();
+            // A guest that still boots releases no device, and the command says so.
+            until(&format!("{vm} has {options:?}"), LIMIT, || {
+                cluster.try_cli(1, &[&["vm", "interface", "set", vm, &mac], options].concat()).is_ok()
+            });
+        };
+        let wait_carrier = |cluster: &Cluster, state: &str| {
+            until("the guest sees its link change", LIMIT, || {
+                cluster
+                    .type_into("web", 1, "echo link=$(cat /sys/class/net/eth0/carrier)\n")
+                    .contains(&format!("link={state}"))
+            });
+        };
+        let home = cluster.wait_vm_runs("web", None);
+        assert_eq!(guest_vlans(&switches[home - 1]), ["30"]);
+        wait_carrier(&cluster, "1");
+        set(&cluster, "web", &["--network", "lan", "--rate", "100M", "--down"]);
+        assert_eq!(guest_vlans(&switches[home - 1]), ["20"]);
+        assert!(cluster.cli(1, &["vm", "show", "web"]).contains(", down, at most 100 Mbit/s"));
+
+        cluster.cli(1, &["vm", "migrate", "web"]);
+        assert_eq!(guest_vlans(&switches[2 - home]), ["20"]);
+        until("the old port is gone", LIMIT, || guest_vlans(&switches[home - 1]).is_empty());
+        wait_carrier(&cluster, "0");
+        set(&cluster, "web", &["--up"]);
+        set(&cluster, "db", &["--network", "lan"]);
+        if cluster.wait_vm_runs("db", None) != home {
+            cluster.cli(1, &["vm", "migrate", "db"]);
+        }
+        wait_reached(&cluster, "web", "db");
+
+        cluster.kill(home);
+        switches[home - 1].restart_empty();
+        cluster.start_node(home);
+        switches[home - 1].add_bridge("vs0", "eth1");
+        cluster.wait_healthy();
+        wait_reached(&cluster, "web", "db");
+        for vm in ["web", "db"] {
+            cluster.cli(1, &["vm", "rm", vm, "--yes", "--force"]);
+        }
+        until("no port is left", LIMIT, || switches.iter().all(|ovs| guest_vlans(ovs).is_empty()));
     });
 }

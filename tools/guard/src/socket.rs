@@ -5,7 +5,7 @@ use crate::activity::Activity;
 use crate::job::Job;
 use crate::state::State;
 use holdfast_alarm::GuardSummary;
-use holdfast_guard_core::GuardRequest;
+use holdfast_guard_core::{GuardRequest, RaisedLink};
 use holdfast_journal::Journal;
 use serde::de::DeserializeOwned;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -24,6 +24,7 @@ const MAX_REQUEST_BYTES: u64 = 256;
 struct Answers {
     summary: GuardSummary,
     activity: Activity,
+    raised_links: Vec<RaisedLink>,
     journal: Option<Journal>,
     /// The time when the guard last declared that it is at work.
     confirmed: Option<Instant>,
@@ -41,6 +42,10 @@ impl Published {
     pub fn set(&self, summary: GuardSummary, activity: Activity) {
         let mut answers = self.lock();
         (answers.summary, answers.activity) = (summary.bounded(), activity);
+    }
+
+    pub fn set_raised_links(&self, links: Vec<RaisedLink>) {
+        self.lock().raised_links = links;
     }
 
     pub fn set_journal(&self, journal: Option<Journal>) {
@@ -81,6 +86,7 @@ impl Published {
             _ if answers.confirmed.is_none_or(|at| at.elapsed() >= STALE_AFTER) => return Ok(()),
             (GuardRequest::Summary, _) => serde_json::to_vec(&answers.summary)?,
             (GuardRequest::Activity, _) => serde_json::to_vec(&answers.activity)?,
+            (GuardRequest::RaisedLinks, _) => serde_json::to_vec(&answers.raised_links)?,
             (GuardRequest::Journal { from }, Some(journal)) => serde_json::to_vec(journal.page(from))?,
             (GuardRequest::Journal { .. }, None) => return Ok(()),
         };

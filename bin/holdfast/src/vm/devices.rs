@@ -4,8 +4,9 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, value};
 use clap::{Args, Subcommand, ValueEnum};
-use holdfast_api::vm_devices::{AddVmDisk, ChangeVm};
+use holdfast_api::vm_devices::{AddVmDisk, ChangeInterface, ChangeVm};
 use holdfast_api::vms::{BootDevice, CreateInterface, InterfaceModel, Vm};
+use holdfast_network::{Allowance, Rate};
 
 /// A type of boot device.
 #[derive(Clone, Copy, ValueEnum)]
@@ -198,6 +199,23 @@ pub enum Interface {
         #[arg(long)]
         mac: Option<String>,
     },
+    /// Change a network interface at once, without a restart
+    #[command(after_help = "Examples:
+  holdfast vm interface set web 52:54:00:12:34:56 --network dmz
+  holdfast vm interface set web 52:54:00:12:34:56 --down
+  holdfast vm interface set web 52:54:00:12:34:56 --rate 100M
+  holdfast vm interface set router 52:54:00:12:34:56 --allow dhcp-server,mac-spoofing
+
+A guest may send VLAN tags only on a network that was added with --trunk.")]
+    Set {
+        /// Name of the virtual machine
+        #[arg(value_parser = value::name)]
+        name: String,
+        /// MAC address of the interface, as shown by `holdfast vm show`
+        mac: String,
+        #[command(flatten)]
+        changes: InterfaceChanges,
+    },
     /// Detach a network interface once the guest releases it
     #[command(after_help = "Examples:
   holdfast vm interface rm web 52:54:00:12:34:56")]
@@ -210,12 +228,51 @@ pub enum Interface {
     },
 }
 
+/// The settings of an interface to change.
+#[derive(Args)]
+#[group(required = true, multiple = true)]
+pub struct InterfaceChanges {
+    /// Move the interface to this network
+    #[arg(long, value_parser = value::name)]
+    network: Option<String>,
+    /// Take the link down, as if the cable were pulled
+    #[arg(long)]
+    down: bool,
+    /// Bring the link up again
+    #[arg(long, conflicts_with = "down")]
+    up: bool,
+    /// Limit each direction to this many bits per second, such as 100M
+    #[arg(long)]
+    rate: Option<Rate>,
+    /// Remove the rate limit
+    #[arg(long, conflicts_with = "rate")]
+    no_rate: bool,
+    /// Let the guest send these kinds of frames: mac-spoofing, dhcp-server, spanning-tree
+    #[arg(long, value_name = "KINDS", value_delimiter = ',', value_parser = allowance)]
+    allow: Vec<Allowance>,
+    /// Withdraw what --allow has permitted
+    #[arg(long, value_name = "KINDS", value_delimiter = ',', value_parser = allowance)]
+    deny: Vec<Allowance>,
+}
+
+fn allowance(text: &str) -> Result<Allowance, String> {
+    let found = Allowance::ALL.into_iter().find(|allowance| allowance.name() == text);
+    found.ok_or_else(|| format!("choose from {}", Allowance::ALL.map(Allowance::name).join(", ")))
+}
+
 impl Interface {
     pub(super) fn run(self, context: &Context) -> Result<(), Failure> {
         let vm = match self {
             Interface::Add { name, network, mac } => {
                 let request = CreateInterface { network, mac, model: InterfaceModel::Virtio };
                 context.call(|c| async move { c.add_vm_interface(&name, &request).await })?
+            }
+            Interface::Set { name, mac, changes } => {
+                let InterfaceChanges { network, down, up, rate, no_rate, allow, deny } = changes;
+                let rate = rate.map(Rate::bits_per_second).or(no_rate.then_some(0));
+                let request =
+                    ChangeInterface { network, down: (down || up).then_some(down), rate, allow, deny };
+                context.call(|c| async move { c.change_vm_interface(&name, &mac, &request).await })?
             }
             Interface::Rm { name, mac } => {
                 context.call(|c| async move { c.remove_vm_interface(&name, &mac).await })?

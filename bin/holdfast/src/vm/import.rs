@@ -276,10 +276,15 @@ fn network(interface: Node<'_, '_>, networks: &[Network]) -> Result<String, Stri
         // the host's address.
         (None, None | Some("default")) => Ok("user".into()),
         (Some(bridge), _) => {
-            let network = networks.iter().find(|network| network.bridge == bridge);
+            let (vlan, trunk) = vlans(interface)?;
+            let option = vlan
+                .map(|id| format!(" --vlan {id}"))
+                .or(trunk.as_ref().map(|ids| format!(" --trunk {ids}")))
+                .unwrap_or_default();
+            let network = networks.iter().find(|n| n.bridge == bridge && n.vlan == vlan && n.trunk == trunk);
             network.map(|network| network.name.clone()).ok_or_else(|| {
                 format!(
-                    "no network uses bridge {bridge}; run `holdfast network add NAME --bridge {bridge}`, \
+                    "no network uses bridge {bridge}{option}; run `holdfast network add NAME --bridge {bridge}{option}`, \
                      or choose a network with --network"
                 )
             })
@@ -288,6 +293,18 @@ fn network(interface: Node<'_, '_>, networks: &[Network]) -> Result<String, Stri
             "the VM uses libvirt network {name}; choose one from `holdfast network ls` with --network"
         )),
     }
+}
+
+/// Returns an interface's single VLAN, or the VLANs of its trunk.
+fn vlans(interface: Node<'_, '_>) -> Result<(Option<u16>, Option<String>), String> {
+    let Some(vlan) = child(interface, "vlan") else { return Ok((None, None)) };
+    if children(vlan, "tag").any(|tag| tag.has_attribute("nativeMode")) {
+        return Err("a trunk cannot have a native VLAN here; choose a network with --network".into());
+    }
+    let ids: Vec<&str> = children(vlan, "tag").filter_map(|tag| tag.attribute("id")).collect();
+    let set = ids.join(",").parse::<holdfast_network::VlanSet>().map_err(|e| e.to_string())?;
+    let is_trunk = ids.len() > 1 || vlan.attribute("trunk") == Some("yes");
+    Ok(if is_trunk { (None, Some(set.to_string())) } else { (set.iter().next(), None) })
 }
 
 #[cfg(test)]
@@ -379,5 +396,23 @@ mod tests {
             let said = read(&text, &networks, &[]).expect_err("it cannot be");
             assert!(said.contains(why), "{said}");
         }
+    }
+
+    #[test]
+    fn an_interface_gets_only_a_network_with_its_vlans() {
+        let on = |name: &str, vlan| Network {
+            name: name.into(),
+            bridge: "vs0".into(),
+            vlan,
+            ..Network::default()
+        };
+        let chosen = |tags: &str| {
+            let text = format!("<interface><source bridge='vs0'/>{tags}</interface>");
+            network(Document::parse(&text).unwrap().root_element(), &[on("dmz", Some(20)), on("lan", None)])
+        };
+        assert_eq!(chosen(""), Ok("lan".into()));
+        assert_eq!(chosen("<vlan><tag id='20'/></vlan>"), Ok("dmz".into()));
+        let said = chosen("<vlan><tag id='20'/><tag id='21'/></vlan>").unwrap_err();
+        assert!(said.contains("network add NAME --bridge vs0 --trunk 20-21"), "{said}");
     }
 }

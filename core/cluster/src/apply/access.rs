@@ -1,13 +1,22 @@
-//! Command handlers for named API tokens, idempotent requests, and the alarm registry.
+//! Command handlers for named API tokens, the console's certificate, idempotent requests, and the alarm registry.
 
 use super::{Changed, Outcome, check_limit, check_name, check_text};
 use crate::{
-    ApiToken, ClusterMap, CommandError, IdempotentRequest, MAX_ANSWER_BYTES, MAX_API_TOKENS, MAX_REQUESTS,
-    REQUEST_RETENTION_SECONDS, RequestKey, SingleResult, UnixSeconds,
+    ApiToken, ClusterMap, CommandError, ConsoleCertificate, IdempotentRequest, MAX_ANSWER_BYTES,
+    MAX_API_TOKENS, MAX_REQUESTS, REQUEST_RETENTION_SECONDS, RequestKey, SingleResult, UnixSeconds,
 };
 use alloc::string::ToString;
 use holdfast_alarm::{AlarmChange, EntryNotFound};
 use holdfast_types::Growing;
+
+pub(super) fn set_certificate(
+    map: &mut ClusterMap,
+    certificate: Option<Growing<ConsoleCertificate>>,
+) -> Outcome {
+    let changed = if map.console_certificate == certificate { Changed::No } else { Changed::Yes };
+    map.console_certificate = certificate;
+    Ok((SingleResult::Done, changed))
+}
 
 pub(super) fn create_token(map: &mut ClusterMap, token: Growing<ApiToken>) -> Outcome {
     check_name("API token", &token.name)?;

@@ -7,13 +7,13 @@
 use super::vms::{change as change_vm, check, create_volume, find, set_writer};
 use super::{Changed, Outcome, networks, rollback, snapshots, volumes};
 use crate::{
-    AddedDisk, Board, ClusterMap, CommandError, Definition, Interface, MAX_VM_CDROMS, MAX_VM_CPUS,
-    MAX_VM_DISKS, MAX_VM_INTERFACES, MAX_VM_MEMORY_MIB, SingleResult, Subject, Vm, VmChange, VmDevice,
-    VmDisk, slot,
+    AddedDisk, Board, ClusterMap, CommandError, Definition, Interface, InterfaceChange, MAX_VM_CDROMS,
+    MAX_VM_CPUS, MAX_VM_DISKS, MAX_VM_INTERFACES, MAX_VM_MEMORY_MIB, SingleResult, Subject, Vm, VmChange,
+    VmDevice, VmDisk, slot,
 };
 use alloc::format;
-use alloc::string::String;
 use alloc::vec::Vec;
+use holdfast_network::mac_text;
 use holdfast_types::{Growing, ProcessId, VmId, VolumeId};
 
 pub(super) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outcome {
@@ -109,6 +109,33 @@ pub(super) fn add_interface(map: &mut ClusterMap, id: VmId, interface: Growing<I
         let interface = Interface { place, detaching: false, ..Interface::clone(&interface) };
         vm.definition.make_mut().interfaces.push(interface.into());
     });
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+pub(super) fn change_interface(map: &mut ClusterMap, id: VmId, change: &InterfaceChange) -> Outcome {
+    let vm = find_reconfigurable(map, id)?;
+    let Some(position) = vm.definition.interfaces.iter().position(|its| its.mac == change.mac) else {
+        let what = format!("interface {}", mac_text(change.mac));
+        return Err(CommandError::NoSuchDevice { vm: vm.name.clone(), what });
+    };
+    let old = &vm.definition.interfaces[position];
+    let mut new = old.clone();
+    let Interface { network, settings, .. } = new.make_mut();
+    network.clone_from(change.network.as_ref().unwrap_or(&old.network));
+    settings.is_down = change.is_down.unwrap_or(settings.is_down);
+    settings.rate = change.rate.unwrap_or(settings.rate);
+    settings.allowed = &(&settings.allowed | &change.allow) - &change.deny;
+    if new.network.is_empty() && new.settings.rate.is_some() {
+        return Err(CommandError::RateOnUserNetwork);
+    }
+    if !new.network.is_empty() && new.network != old.network {
+        networks::check_exists(map, &new.network)?;
+        check_macs_are_free(map, core::slice::from_ref(&new))?;
+    }
+    if new == *old {
+        return Ok((SingleResult::Done, Changed::No));
+    }
+    change_vm(map, id, |vm| vm.definition.make_mut().interfaces[position] = new);
     Ok((SingleResult::Done, Changed::Yes))
 }
 
@@ -223,8 +250,4 @@ fn detach_marked(map: &mut ClusterMap, id: VmId, is_meant: impl Fn(VmDevice) -> 
         disks.retain(|disk| !disk_goes(disk));
         interfaces.retain(|interface| !interface_goes(interface));
     });
-}
-
-fn mac_text(mac: [u8; 6]) -> String {
-    mac.map(|byte| format!("{byte:02x}")).join(":")
 }

@@ -130,6 +130,7 @@ fn route<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Outcome {
         }
         CommandOf::RotateAdminToken { hash } => tokens::rotate_admin(map, hash),
         CommandOf::SetChap { chap } => sessions::set_chap(map, chap),
+        CommandOf::SetConsoleCertificate { certificate } => access::set_certificate(map, certificate),
         CommandOf::Batch(_) | CommandOf::AtVersion { .. } => Err(CommandError::NestedBatch),
         CommandOf::RenewSession { nexus, gateway, session, volume, was } => {
             sessions::renew(map, SessionKey { nexus, volume }, FenceTarget { gateway, session }, was)
@@ -165,6 +166,7 @@ fn route<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Outcome {
         CommandOf::DeleteNetwork { name } => networks::delete(map, &name),
         CommandOf::ChangeVm { vm, change } => devices::change(map, vm, &change),
         CommandOf::AddVmDisk { vm, disk } => devices::add_disk(map, vm, &disk),
+        CommandOf::ChangeVmInterface { vm, change } => devices::change_interface(map, vm, &change),
         CommandOf::AddVmInterface { vm, interface } => devices::add_interface(map, vm, interface),
         CommandOf::RemoveVmDevice { vm, device } => devices::remove(map, vm, device),
         CommandOf::VmDeviceGone { vm, device, process } => devices::unplugged(map, vm, device, process),

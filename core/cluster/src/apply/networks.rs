@@ -2,8 +2,9 @@
 
 use super::{Changed, Outcome, check_limit, check_name};
 use crate::network::{bridge_name, is_device_name};
-use crate::{ClusterMap, CommandError, MAX_NETWORKS, Network, SingleResult, USER_NETWORK, Uplink, VLANS};
-use alloc::string::ToString;
+use crate::{ClusterMap, CommandError, MAX_NETWORKS, Network, SingleResult, USER_NETWORK};
+use alloc::{format, string::String, string::ToString};
+use holdfast_network::{CREATED_BRIDGE_PREFIX, VLAN_IDS, Vlans};
 use holdfast_types::Growing;
 
 pub(super) fn create(map: &mut ClusterMap, mut new: Growing<Network>) -> Outcome {
@@ -12,10 +13,17 @@ pub(super) fn create(map: &mut ClusterMap, mut new: Growing<Network>) -> Outcome
         return Err(CommandError::NameTaken { what: "network".into(), name: new.name.clone() });
     }
     check_limit("networks", map.networks.len(), MAX_NETWORKS)?;
+    if let Vlans::Access(id) = new.vlans
+        && !VLAN_IDS.contains(&id)
+    {
+        return Err(CommandError::BadVlan(id));
+    }
+    new.make_mut().id = map.version + 1;
     match &new.uplink {
-        Some(uplink) => {
-            check_uplink(map, uplink)?;
-            new.make_mut().bridge = bridge_name(map.version + 1);
+        Some(uplink) => new.make_mut().bridge = bridge_on(map, uplink, &new)?,
+        None if new.bridge.starts_with(CREATED_BRIDGE_PREFIX) => {
+            check_device(&new.bridge)?;
+            return Err(CommandError::ReservedBridge { bridge: new.bridge.clone() });
         }
         None => check_device(&new.bridge)?,
     }
@@ -23,17 +31,26 @@ pub(super) fn create(map: &mut ClusterMap, mut new: Growing<Network>) -> Outcome
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-fn check_uplink(map: &ClusterMap, uplink: &Uplink) -> Result<(), CommandError> {
-    check_device(&uplink.device)?;
-    if let Some(vlan) = uplink.vlan.filter(|vlan| !VLANS.contains(vlan)) {
-        return Err(CommandError::BadVlan(vlan));
-    }
-    match map.networks.values().find(|network| network.uplink.as_ref() == Some(uplink)) {
-        Some(taken) => {
-            Err(CommandError::UplinkTaken { uplink: uplink.to_string(), network: taken.name.clone() })
+/// Returns the name of the bridge to create for a network on `uplink`.
+///
+/// A single VLAN gets a VLAN device with a bridge of its own. That device takes its frames away from every trunk. The
+/// uplink itself can be in only one bridge, so trunks and the untagged network share it.
+fn bridge_on(map: &ClusterMap, uplink: &str, new: &Network) -> Result<String, CommandError> {
+    check_device(uplink)?;
+    let mut bridge = bridge_name(new.id);
+    for other in map.networks.values().filter(|other| other.uplink.as_deref() == Some(uplink)) {
+        let taken = |uplink| Err(CommandError::UplinkTaken { uplink, network: other.name.clone() });
+        match (&new.vlans, &other.vlans) {
+            (Vlans::Untagged, Vlans::Untagged) => return taken(uplink.into()),
+            (Vlans::Access(id), vlans) | (vlans, Vlans::Access(id)) => {
+                if vlans.contains(*id) {
+                    return taken(format!("VLAN {id} on {uplink}"));
+                }
+            }
+            _ => bridge.clone_from(&other.bridge),
         }
-        None => Ok(()),
     }
+    Ok(bridge)
 }
 
 fn check_device(name: &str) -> Result<(), CommandError> {

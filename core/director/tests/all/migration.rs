@@ -142,3 +142,31 @@ fn a_failure_that_a_wrong_clock_dated_next_year_delays_no_evacuation() {
         assert_eq!(holdfast_director::vms::VmScheduler::default().migrations(CLOCK, &map).len(), planned);
     }
 }
+
+#[test]
+fn a_host_with_a_broken_network_is_the_last_choice_but_stays_a_choice() {
+    use holdfast_alarm::{AlarmChange, Code, ObjectType, Problem, Subject};
+    let mut map = on_node_1(&["a"], 400);
+    let lan = Network { id: 7, name: "lan".into(), bridge: "br0".into(), ..Network::default() };
+    map.networks.insert("lan".into(), lan.into());
+    (1..=3).for_each(|node| facts(&mut map, node, |host| host.networks = vec![7]));
+    let definition = map.vms.get_mut(&VmId(1)).unwrap().make_mut().definition.make_mut();
+    definition.interfaces.push(Interface { network: "lan".into(), ..Interface::default() }.into());
+    let choices = |alarms: &[(Code, Subject)]| {
+        let mut map = map.clone();
+        let raised = alarms.iter().cloned().map(|(code, subject)| Problem::new(code, subject, String::new()));
+        let change =
+            AlarmChange::Evaluated { raised: raised.collect(), changed: vec![], ended: vec![], now: CLOCK };
+        must_apply(&mut map, Command::Alarm(change.into()));
+        let start = HostIndex::new(&map).place(&map.vms[&VmId(1)], CLOCK).unwrap();
+        (start.0, evacuation(&map, NodeId(1))[0].to.clone().unwrap().0)
+    };
+    let cut = |node, name| (Code::NetworkUnreachable, Subject::link(NodeId(node), name));
+    let lossy = |node| (Code::PacketsLost, Subject::new(ObjectType::Node, node));
+    for (good, bad) in [(2, 3), (3, 2)] {
+        assert_eq!(choices(&[cut(1, "lan"), cut(bad, "br0"), cut(good, "dmz")]), (good, good));
+        assert_eq!(choices(&[lossy(1), lossy(bad)]), (good, good));
+        assert_eq!(choices(&[cut(1, "lan"), cut(bad, "lan"), lossy(good)]), (good, good));
+    }
+    assert_eq!(choices(&[cut(1, "lan"), cut(2, "lan"), cut(3, "lan")]), choices(&[]));
+}

@@ -151,11 +151,15 @@ fn a_machine_starts_only_where_its_network_is_and_says_why_it_waits() {
         definition: Definition { memory_mib: 400, interfaces, ..Definition::default() }.into(),
         ..Vm::default()
     };
-    let facts = |bridges: &[&str], why: &str, memory_mib| {
-        let no_bridge =
-            [("br0".to_owned(), why.to_owned())].into_iter().filter(|_| !why.is_empty()).collect();
-        let bridges = bridges.iter().map(|b| (*b).to_owned()).collect();
-        HostCapabilities { memory_mib, bridges, bridge_errors: no_bridge, ..HostCapabilities::default() }
+    let lan = map.networks["lan"].id;
+    let facts = |networks: &[u64], why: &str, memory_mib| {
+        let network_errors = [(lan, why.to_owned())].into_iter().filter(|_| !why.is_empty()).collect();
+        HostCapabilities {
+            memory_mib,
+            networks: networks.into(),
+            network_errors,
+            ..HostCapabilities::default()
+        }
     };
     let mut tell = |node, facts: HostCapabilities| {
         must_apply(&mut map, Command::SetHostCapabilities { node: NodeId(node), facts: facts.into() });
@@ -165,9 +169,9 @@ fn a_machine_starts_only_where_its_network_is_and_says_why_it_waits() {
         tell(1, facts(&[], "eth0 has an address", 9000)),
         Err("no host has network lan: on node 1 eth0 has an address".into())
     );
-    assert_eq!(tell(2, facts(&["br0"], "", 2600)), Ok(NodeId(2)), "although others have more room");
+    assert_eq!(tell(2, facts(&[lan], "", 2600)), Ok(NodeId(2)), "although others have more room");
     assert_eq!(
-        tell(2, facts(&["br0"], "", 100)),
+        tell(2, facts(&[lan], "", 100)),
         Err("no host with its networks has 532 MiB of memory free for it and its QEMU".into())
     );
 }

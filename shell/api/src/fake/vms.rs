@@ -13,7 +13,7 @@ use crate::list::{List, ListQuery};
 use crate::maintenance::{Maintenance, Maintenances, SetMaintenance, VmRelocation};
 use crate::stats::{Chart, Line, Statistics, Stats, StatsQuery, Unit};
 use crate::tasks::{Progress, Task, TaskState, Tasks, Wait};
-use crate::vm_devices::{AddVmDisk, ChangeVm, RemoveVmDisk, VmAfterDetach, VmDevices};
+use crate::vm_devices::{AddVmDisk, ChangeInterface, ChangeVm, RemoveVmDisk, VmAfterDetach, VmDevices};
 use crate::vms::{
     CreateInterface, CreateVm, DeleteVm, FreezeVm, Frozen, MigrateVm, Vm, VmAction, VmDisk, VmState, Vms,
 };
@@ -130,6 +130,9 @@ impl VmDevices for Fake {
         answer(find(&name).map(|vm| VmAfterDetach { vm, deleted: None }))
     }
     fn add_vm_interface(&self, name: String, _request: CreateInterface) -> Answer<'_, Vm> {
+        answer(find(&name))
+    }
+    fn change_vm_interface(&self, name: String, _mac: String, _request: ChangeInterface) -> Answer<'_, Vm> {
         answer(find(&name))
     }
     fn remove_vm_interface(&self, name: String, _mac: String) -> Answer<'_, Vm> {

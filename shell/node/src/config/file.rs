@@ -44,6 +44,9 @@ nbd = 10809       # NBD
 [listen]
 iscsi = \"127.0.0.1\"   # On a non-loopback address, logins are refused until you run `holdfast chap set`.
 nbd = \"127.0.0.1\"     # NBD has no authentication: anyone who reaches this address can read and write.
+# Management address: one address of this host for the console and the API. The default is `address`.
+# If the two differ, the API port on `address` serves only joining hosts.
+# api = \"203.0.113.1\"
 
 # New addresses of other nodes, by node ID. Needed only if most nodes change their addresses at once.
 [moved]
@@ -78,6 +81,7 @@ struct FilePorts {
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct FileListen {
+    api: Option<Spanned<String>>,
     iscsi: Option<Spanned<String>>,
     nbd: Option<Spanned<String>>,
 }
@@ -108,6 +112,12 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
         let reason = format!("address {address} cannot be reached by other nodes");
         return Err(at(file.address.span(), reason));
     }
+    let api = file.listen.api.as_ref().map_or(Ok(address), |value| match ip("listen.api", value)? {
+        api if api.is_unspecified() || api.is_multicast() => {
+            Err(at(value.span(), format!("listen.api {api} must be one address of this host")))
+        }
+        api => Ok(api),
+    })?;
     let reads = match file.reads.as_ref().map(|value| (value.as_ref().as_str(), value.span())) {
         None | Some(("lease", _)) => ReadCheck::Lease,
         Some(("quorum", _)) => ReadCheck::Quorum,
@@ -137,6 +147,7 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
         address,
         reads,
         ports: ports(text, &file.ports)?,
+        api,
         iscsi: listen("listen.iscsi", &file.listen.iscsi)?,
         nbd: listen("listen.nbd", &file.listen.nbd)?,
         busy_poll,
@@ -206,8 +217,12 @@ pub fn render(config: &Config) -> String {
         changed.for_each(|(key, port, _)| text.push_str(&format!("{key} = {port}\n")));
     }
     let local = local_address(config.address);
-    if config.iscsi != local || config.nbd != local {
-        text.push_str(&format!("\n[listen]\niscsi = \"{}\"\nnbd = \"{}\"\n", config.iscsi, config.nbd));
+    let listen =
+        [("api", config.api, config.address), ("iscsi", config.iscsi, local), ("nbd", config.nbd, local)];
+    let mut changed = listen.into_iter().filter(|(_, ours, default)| ours != default).peekable();
+    if changed.peek().is_some() {
+        text.push_str("\n[listen]\n");
+        changed.for_each(|(key, ip, _)| text.push_str(&format!("{key} = \"{ip}\"\n")));
     }
     text
 }

@@ -113,7 +113,11 @@ impl Notifier {
         if let Some(own) = &self.local_registry {
             // Quorum is back. Keep the local registry until the notification targets have been told that the
             // alarms sent during the outage have ended.
-            let is_owed = own.alarms.values().any(|alarm| alarm.notified.0 > 0 && !alarm.end_notified);
+            let is_open = |alarm: &&Growing<Alarm>| alarm.notified.0 > 0 && !alarm.end_notified;
+            // The leader tells the end of an alarm that it has sent itself, which may take long.
+            let of_leader = map.alarms.iter().flat_map(|book| book.alarms.values()).filter(is_open);
+            let of_leader = BTreeSet::from_iter(of_leader.map(|alarm| alarm.key()));
+            let is_owed = own.alarms.values().filter(is_open).any(|alarm| !of_leader.contains(&alarm.key()));
             let problems = health::problems(&shared, &map, &SegmentHealth::new(&map), None, Vec::new());
             self.tick_local(&problems, now).await;
             if !is_owed {
@@ -288,11 +292,11 @@ fn for_target(message: &Message, min_severity: holdfast_alarm::Severity) -> Opti
 
 /// Reads a host's answer, which has just arrived, to a request that was sent at `begun`.
 fn host_facts(node: NodeId, answer: NodeAnswer, begun: u64) -> Option<HostFacts> {
-    let NodeAnswer::Host { clock_ms, certificate_ends } = answer else { return None };
+    let NodeAnswer::Host { clock_ms, certificate_ends, management_error } = answer else { return None };
     // Assume that the host read its clock halfway through the round trip.
     let between = begun.midpoint(unix_ms());
     let clock_ms = i64::try_from(clock_ms).ok()?.checked_sub(i64::try_from(between).ok()?)?;
-    Some(HostFacts { node, clock_ms, certificate_ends: UnixSeconds(certificate_ends) })
+    Some(HostFacts { node, clock_ms, certificate_ends: UnixSeconds(certificate_ends), management_error })
 }
 
 fn log(shared: &Shared, book: &AlarmRegistry, change: &AlarmChange) {

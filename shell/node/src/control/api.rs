@@ -4,10 +4,12 @@
 //! type has its own file.
 
 mod access;
+mod certificate;
 mod cluster;
 mod disks;
 mod events;
 mod joining;
+pub(super) mod listen;
 mod login;
 pub(super) mod named;
 mod nodes;
@@ -18,7 +20,6 @@ mod volumes;
 use super::events::EventAttributes;
 use super::{Shared, group};
 use holdfast_api::endpoint::Caller;
-use holdfast_api::server::{self, Access};
 use holdfast_api::{ApiError, Backend, ErrorKind};
 use holdfast_cluster::{
     ClusterMap, Command, CommandError, CommandResult, ResultOf, SingleCommand, SingleResult, apply,
@@ -40,25 +41,6 @@ pub struct NodeBackend(pub(super) Arc<Shared>, Arc<RequestContext>);
 struct RequestContext {
     caller: Caller,
     dry_run_map: Mutex<Option<Arc<ClusterMap>>>,
-}
-
-/// Serves the API on the Unix socket and over TLS, and serves the metrics page.
-pub async fn serve(shared: Arc<Shared>) -> anyhow::Result<()> {
-    let backend: Arc<dyn Backend> = Arc::new(NodeBackend::new(&shared));
-    let unix = server::bind_unix(&shared.dir.api_socket()).await?;
-    let tls = tokio::net::TcpListener::bind(shared.config.api_address()).await?;
-    let page = tokio::net::TcpListener::bind(shared.config.metrics_address()).await?;
-    let metrics = super::metrics::make(&shared);
-    tokio::join!(
-        server::serve_unix(unix, server::router(backend.clone(), Access::Socket)),
-        server::serve_tls(
-            tls,
-            shared.identity.api_acceptor()?,
-            server::router(backend, Access::Token(shared.accepted.clone()))
-        ),
-        server::serve_plain(page, server::metrics_router(metrics)),
-    );
-    Ok(())
 }
 
 pub(super) static NEXT_REQUEST_ID: AtomicU64 = AtomicU64::new(1);

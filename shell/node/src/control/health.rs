@@ -57,10 +57,13 @@ pub fn problems(
             .collect(),
         broken: shared.heartbeats.broken_paths(),
         lossy: shared.heartbeats.lossy_paths(),
+        devices: shared.network_check.storage_devices(),
         preparing,
         hosts: &hosts,
         space_history: &room,
     });
+    problems.extend(shared.network_check.problems(map));
+    problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
     let untold = shared.alarms.delivery_errors.lock().unwrap_or_else(|e| e.into_inner()).clone();
     problems.extend(untold.into_iter().map(|(target, why)| {
         let what = format!("cannot notify alarm target {target}: {why}");
@@ -87,7 +90,11 @@ pub fn problems(
 const fn is_leader_only(code: Code) -> bool {
     matches!(
         code,
-        Code::ClockSkew | Code::CertificateExpiring | Code::DiskFilling | Code::NotificationsFailing
+        Code::ClockSkew
+            | Code::CertificateExpiring
+            | Code::ManagementAddressUnusable
+            | Code::DiskFilling
+            | Code::NotificationsFailing
     )
 }
 

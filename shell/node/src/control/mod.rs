@@ -22,6 +22,7 @@ mod guard;
 pub mod health;
 pub mod members;
 pub mod metrics;
+mod network_check;
 mod node_requests;
 pub mod preparing;
 pub mod proposals;
@@ -131,6 +132,7 @@ pub struct Shared {
     pub guard: tokio::sync::watch::Sender<Option<holdfast_alarm::GuardSummary>>,
     /// The guards of other hosts that this node witnesses.
     pub witnesses: guard::Witnesses,
+    pub management: api::listen::ManagementListener,
     /// Scrub counters for the metrics page.
     pub scrubbed: scrub::ScrubCounters,
     /// The tokens that the API accepts.
@@ -147,6 +149,7 @@ pub struct Shared {
     pub problems_since: health::FirstSeen,
     /// Alarm state that is not in the cluster map.
     pub alarms: alarms::LocalAlarmState,
+    pub network_check: network_check::NetworkChecker,
     /// Cluster state for API clients that watch for changes.
     pub watched: watch::WatchState,
 }
@@ -240,6 +243,7 @@ pub async fn run(
     tasks.spawn(admin::sync_named_tokens(shared.clone()));
     tasks.spawn(alarms::run(shared.clone()));
     tasks.spawn(guard::run(shared.clone()));
+    tasks.spawn(network_check::run(shared.clone()));
     tasks.spawn(members::follow_map(shared.clone()));
     tasks.spawn(members::refresh_on_unknown_peer(shared.clone()));
     tasks.spawn(group::reconcile(shared.clone()));
@@ -261,7 +265,7 @@ pub async fn run(
     tasks.spawn(snapshots::schedules::take_snapshots(shared.clone()));
     tasks.spawn(snapshots::schedules::start_backup_jobs(shared.clone()));
     tasks.spawn(snapshots::shortage::report(shared.clone()));
-    tasks.spawn(api::serve(shared.clone()));
+    tasks.spawn(api::listen::serve(shared.clone()));
     let (leases, renewals) = vms::leases::start(shared.clone())?;
     tasks.spawn(renewals);
     tasks.spawn(vms::run(shared.clone()));
@@ -286,6 +290,7 @@ pub async fn run(
         }
     };
     if result.is_ok() {
+        shared.network_check.stop().await;
         stop::stop(&shared, &leases).await;
     }
     result

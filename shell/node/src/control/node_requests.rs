@@ -5,7 +5,9 @@ use super::ask::REPORT_TIMEOUT;
 use super::check::{self, SegmentCheckResult};
 use super::preparing::{self, PreparingDisk};
 use super::vms::{ProcessReport, guest_agent};
-use super::{Shared, admin, diagnosis, fences, guard, members, sessions, snapshots, unix_ms, why};
+use super::{
+    Shared, admin, diagnosis, fences, guard, members, network_check, sessions, snapshots, unix_ms, why,
+};
 use crate::liveness::rpc::RpcKind;
 use bytes::Bytes;
 use holdfast_api::event_log::LogQuery;
@@ -64,6 +66,10 @@ pub(super) enum NodeRequest {
     Logs(diagnosis::LogRequest),
     /// Asks another witness of a host whether it has sent a notice.
     HasDelivered { host: NodeId, keys: Vec<Fingerprint> },
+    /// Takes a step of the network checks.
+    Network(network_check::CheckRequest),
+    /// Redeems a login link that the node has created.
+    OpenLoginLink { code: String },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -92,6 +98,7 @@ pub(super) enum NodeAnswer {
     Host {
         clock_ms: u64,
         certificate_ends: u64,
+        management_error: Option<String>,
     },
     /// The announcement was proposed. Its sender learns the outcome from the leader.
     Announced,
@@ -99,6 +106,8 @@ pub(super) enum NodeAnswer {
     /// `None` if the guard does not answer.
     Journal(Option<Vec<Entry>>),
     HasDelivered(bool),
+    Network(Option<network_check::CheckReply>),
+    LoginLink(Result<holdfast_api::login::ConsoleUser, ApiError>),
     /// The bundle, or an error message.
     Logs(Result<holdfast_api::diagnosis::LogBundle, String>),
     NotUnderstood,
@@ -106,6 +115,8 @@ pub(super) enum NodeAnswer {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct NodeReport {
+    /// Listen address of the console and the API.
+    pub(super) api: Option<std::net::SocketAddr>,
     pub(super) sessions: Vec<Session>,
     pub(super) resyncs: Vec<Resync>,
     pub(super) preparing: Vec<PreparingDisk>,
@@ -155,7 +166,11 @@ pub async fn handle_request(shared: &Arc<Shared>, request: Bytes) -> Bytes {
         Ok(NodeRequest::Host) => {
             let ends = shared.identity.expires_at().and_then(|ends| ends.duration_since(UNIX_EPOCH).ok());
             let certificate_ends = ends.map_or(u64::MAX, |ends| ends.as_secs());
-            NodeAnswer::Host { clock_ms: unix_ms(), certificate_ends }
+            NodeAnswer::Host {
+                management_error: shared.management.error(),
+                clock_ms: unix_ms(),
+                certificate_ends,
+            }
         }
         Ok(NodeRequest::Members) => NodeAnswer::Members(members::roster(&shared.map())),
         Ok(NodeRequest::Announce(announcement)) => {
@@ -170,6 +185,8 @@ pub async fn handle_request(shared: &Arc<Shared>, request: Bytes) -> Bytes {
             NodeAnswer::HasDelivered(shared.witnesses.has_delivered(host, &keys))
         }
         Ok(NodeRequest::Logs(request)) => NodeAnswer::Logs(diagnosis::collect(shared, request).await),
+        Ok(NodeRequest::OpenLoginLink { code }) => NodeAnswer::LoginLink(shared.links.open(&code)),
+        Ok(NodeRequest::Network(request)) => NodeAnswer::Network(network_check::serve(shared, request).await),
         Err(_) => NodeAnswer::NotUnderstood,
     };
     serde_json::to_vec(&answer).unwrap_or_default().into()
@@ -184,8 +201,9 @@ async fn report(shared: &Shared) -> NodeReport {
     let (preparing, vms) = (preparing::local_disks(shared), shared.vms.report().await);
     let tasks = shared.vms.progress.lock().unwrap_or_else(|e| e.into_inner()).clone();
     let tasks = tasks.into_iter().filter_map(|(task, progress)| Some((task, progress?))).collect();
+    let api = Some(shared.config.api_address());
     let Some(status) = shared.data.status().await else {
-        return NodeReport { preparing, vms, tasks, ..NodeReport::default() };
+        return NodeReport { api, preparing, vms, tasks, ..NodeReport::default() };
     };
     let map = shared.map();
     let session = |s: &holdfast_engine::route::sessions::SessionStatus| Session {
@@ -214,6 +232,7 @@ async fn report(shared: &Shared) -> NodeReport {
         })
     });
     NodeReport {
+        api,
         sessions: status.sessions.iter().map(session).collect(),
         resyncs: resyncs.collect(),
         preparing,

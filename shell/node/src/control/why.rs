@@ -4,7 +4,7 @@
 use super::api::NodeBackend;
 use super::api::named::Named;
 use super::node_requests::{NodeAnswer, NodeRequest};
-use super::{Shared, recorder, unix_seconds, view};
+use super::{Shared, network_check, recorder, unix_seconds, view};
 use holdfast_account::{
     AccountFacts, Event, HostRecords, NodeNow, Object, RecorderHistory, VmNow, VolumeNow, account,
     incident_time,
@@ -83,7 +83,22 @@ impl NodeBackend {
         // The account names the hosts whose events are missing.
         let host = |node: &NodeId| HostRecords { node: node.0, events: events.remove(node), recorded: None };
         let asked = (self.0.node.0, unix_seconds().as_millis());
-        let mut facts = AccountFacts { object, at_ms, asked, hosts: map.nodes.keys().map(host).collect() };
+        let network_alarms = match self.find_named(&map, text)? {
+            Named::Node(node) => network_check::alarms_of(&map, &[node], None),
+            Named::Vm(vm) => {
+                let hosts =
+                    vm.run.map(|run| run.node).into_iter().chain(vm.ended.as_ref().map(|ended| ended.node));
+                network_check::alarms_of(&map, &Vec::from_iter(hosts), Some(vm))
+            }
+            Named::Volume(_) => Vec::new(),
+        };
+        let mut facts = AccountFacts {
+            object,
+            network_alarms,
+            at_ms,
+            asked,
+            hosts: map.nodes.keys().map(host).collect(),
+        };
         let Some(around_ms) = incident_time(&facts) else { return Ok(account(&facts)) };
         let read = |_, answer| match answer {
             NodeAnswer::Past(HistoryReply::Recorded(recorded)) => recorded,

@@ -12,6 +12,7 @@ use tempfile::TempDir;
 
 fn options(dir: &Path, disks: &[&str]) -> SetupOptions {
     SetupOptions {
+        management_address: None,
         dir: dir.into(),
         address: "127.0.0.1".parse().unwrap(),
         name: "alpha".into(),

@@ -78,7 +78,13 @@ fn processes_in(dir: PathBuf) -> Processes {
             }
         });
     });
-    Processes::open(dir, Hypervisor { systemd: false, ..Hypervisor::detect() }, Arc::new(sockets)).unwrap()
+    Processes::open(
+        dir,
+        Hypervisor { systemd: false, ..Hypervisor::detect() },
+        Arc::new(sockets),
+        Arc::default(),
+    )
+    .unwrap()
 }
 
 /// Signals one process through the system call. kill(1) is avoided because it treats a process group whose ID
@@ -130,8 +136,12 @@ async fn a_vm_runs_pauses_resumes_resets_and_stops() {
     let stage = Fixture::new();
     let processes = stage.processes();
     let mac = [0x52, 0x54, 0, 0, 0, 1];
-    let interface =
-        LaunchInterface { slot: 0, mac, network: LaunchNetwork::User { is_open: false }, e1000e: false };
+    let interface = LaunchInterface {
+        slot: 0,
+        mac,
+        network: LaunchNetwork::User { is_open: false },
+        ..Default::default()
+    };
     let process = processes.start(Launch { interfaces: vec![interface], ..launch(1) }).await.unwrap();
     reach(&process, Lifecycle::Running).await;
 

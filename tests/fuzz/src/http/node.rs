@@ -49,6 +49,7 @@ impl Node {
         // The process ID keeps the address apart from those of other clusters on this host.
         let [_, high, middle, low] = std::process::id().to_be_bytes();
         let options = SetupOptions {
+            management_address: None,
             dir: dir.clone(),
             address: [127, 220 + high % 32, middle, low].into(),
             name: NODE.into(),

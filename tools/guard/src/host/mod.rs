@@ -470,6 +470,10 @@ impl Host {
         self.has_unsaved_links = true;
     }
 
+    pub fn links(&self) -> &LinkLog {
+        &self.links
+    }
+
     pub fn is_saved(&self) -> bool {
         self.unsaved.is_empty()
             && !self.has_unsaved_links

@@ -545,6 +545,7 @@ impl Watch {
             (self.host.findings(), self.limits.iter().map(|(name, why)| format!("{name}: {why}")));
         let summary = summarise(&findings, limits.chain(self.host.not_checked()).collect());
         self.published.set(summary, self.host.activity().clone());
+        self.published.set_raised_links(self.host.links().raised());
         let logged = std::mem::take(&mut self.logged);
         for finding in findings {
             let key = (finding.fact.fingerprint.clone(), finding.fact.level);

@@ -1,11 +1,17 @@
 //! Tests for the VM network commands.
 
 use super::*;
+use holdfast_network::{Allowance, Vlans};
 
 fn add(name: &str, bridge: &str, uplink: Option<(&str, Option<u16>)>) -> Command {
-    let uplink = uplink.map(|(device, vlan)| Uplink { device: device.into(), vlan });
-    let (name, bridge) = (name.into(), bridge.into());
-    Command::CreateNetwork(Network { name, bridge, uplink, created: UnixSeconds(5) }.into())
+    let vlans = uplink.and_then(|(_, vlan)| vlan).map_or(Vlans::Untagged, Vlans::Access);
+    let (name, bridge, uplink) = (name.into(), bridge.into(), uplink.map(|(device, _)| device.into()));
+    Command::CreateNetwork(Network { name, bridge, uplink, vlans, ..Network::default() }.into())
+}
+
+fn add_trunk(name: &str, vlans: &str) -> Command {
+    let (uplink, vlans) = (Some("eth1".into()), Vlans::Trunk(vlans.parse().unwrap()));
+    Command::CreateNetwork(Network { name: name.into(), uplink, vlans, ..Network::default() }.into())
 }
 
 fn new_vm(name: &str, network: &str) -> Command {
@@ -48,6 +54,8 @@ fn invalid_networks_are_rejected_with_a_reason() {
         (add("a", "", Some(("eth1", Some(0)))), "there is no VLAN 0"),
         (add("a", "", Some(("eth1", Some(4095)))), "there is no VLAN 4095"),
         (add("a", "", Some(("eth1", Some(20)))), "VLAN 20 on eth1 already belongs to network dmz"),
+        (add_trunk("a", "10,15-25"), "VLAN 20 on eth1 already belongs to network dmz"),
+        (add("a", "hfb-1", None), "bridge hfb-1 has a name that Holdfast keeps"),
         (new_vm("web", "wan"), "there is no network named 'wan'"),
         (Command::DeleteNetwork { name: "wan".into() }, "there is no network named 'wan'"),
     ];
@@ -68,4 +76,42 @@ fn a_network_stays_while_a_machine_is_on_it() {
     ok(&mut map, Command::DeleteVm { vm: VmId(1) });
     ok(&mut map, delete);
     assert!(map.networks.is_empty());
+}
+
+#[test]
+fn trunks_share_their_uplinks_bridge_and_no_vlan_is_taken_from_them() {
+    let mut map = cluster(1);
+    ok(&mut map, add_trunk("edge", "10,20-29"));
+    ok(&mut map, add_trunk("lab", "25-40"));
+    ok(&mut map, add("lan", "", Some(("eth1", None))));
+    ok(&mut map, add("dmz", "", Some(("eth1", Some(11)))));
+    let shares = |name: &str| map.networks[name].bridge == map.networks["edge"].bridge;
+    assert_eq!(["lab", "lan", "dmz"].map(shares), [true, true, false]);
+    let said = refused(&mut map, add("a", "", Some(("eth1", Some(10)))));
+    assert_eq!(said, "VLAN 10 on eth1 already belongs to network edge");
+}
+
+#[test]
+fn a_change_of_an_interface_keeps_its_other_settings() {
+    let mut map = cluster(1);
+    for (network, vm) in [("lan", "web"), ("dmz", "mail")] {
+        ok(&mut map, add(network, network, None));
+        ok(&mut map, new_vm(vm, network));
+    }
+    let change = |change: InterfaceChange| Command::ChangeVmInterface { vm: VmId(1), change: change.into() };
+    let rate = "100M".parse().ok();
+    ok(
+        &mut map,
+        change(InterfaceChange { rate: Some(rate), allow: Allowance::ALL.into(), ..Default::default() }),
+    );
+    ok(&mut map, change(InterfaceChange { deny: [Allowance::DhcpServer].into(), ..Default::default() }));
+    let settings = &map.vms[&VmId(1)].definition.interfaces[0].settings;
+    assert_eq!((settings.rate, settings.allowed.len()), (rate, 2));
+    for (network, why) in [("wan", "no network named"), ("", "rate limit"), ("dmz", "mail")] {
+        let said = refused(
+            &mut map,
+            change(InterfaceChange { network: Some(network.into()), ..Default::default() }),
+        );
+        assert!(said.contains(why), "{said}");
+    }
 }

@@ -4,6 +4,7 @@ use super::text;
 use crate::control::Shared;
 use crate::control::curl::Curl;
 use holdfast_alarm::{DeliveryMethod, Message};
+use holdfast_api::certificate::console_url;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_net::pin::hmac_sha256;
 use std::fs::File;
@@ -28,8 +29,9 @@ pub(super) async fn check_installed(program: &str) -> Result<(), ApiError> {
 /// Sends a message to one target. Returns the reason if delivery fails.
 pub(super) async fn send(shared: &Shared, to: &DeliveryMethod, message: &Message) -> Result<(), String> {
     let map = shared.map();
-    let (registry, api) = (map.alarms.clone().unwrap_or_default(), shared.config.api_address());
-    let from = text::Sender { cluster: &map.name, node: shared.node.0, api, registry: &registry };
+    let registry = map.alarms.clone().unwrap_or_default();
+    let console = &console_url(map.console_certificate.as_deref(), shared.config.api_address());
+    let from = text::Sender { cluster: &map.name, node: shared.node.0, console, registry: &registry };
     let mut config = Curl::default();
     config.set("connect-timeout", "10").set("max-time", SEND_TIMEOUT_SECONDS);
     let letter = match to {

@@ -4,15 +4,14 @@ use super::answers::alarm;
 use holdfast_alarm::{Alarm, AlarmRegistry, Message, MessageKind, Severity};
 use holdfast_api::why::format_utc;
 use serde_json::json;
-use std::net::SocketAddr;
 
 /// The node that sends a message.
 pub(super) struct Sender<'a> {
     /// The cluster's name.
     pub(super) cluster: &'a str,
     pub(super) node: u16,
-    /// The node's API address, used for the documentation links in messages.
-    pub(super) api: SocketAddr,
+    /// The console's URL, used for the documentation links in messages.
+    pub(super) console: &'a str,
     /// The alarm registry in the cluster map.
     pub(super) registry: &'a AlarmRegistry,
 }
@@ -66,7 +65,7 @@ pub(super) fn plain(from: &Sender<'_>, message: &Message) -> String {
         if !alarm.advice.is_empty() {
             text += &format!("  what to do    {}\n", alarm.advice);
         }
-        text += &format!("  details       https://{}/docs/problems/{}\n", from.api, entry.word);
+        text += &format!("  details       {}/docs/problems/{}\n", from.console, entry.word);
         if message.kind == MessageKind::Notice {
             text += "  note          This node sends this as a witness, whatever the leader does. No mute applies.\n";
         } else if from.is_recorded(alarm) {
@@ -146,7 +145,7 @@ pub(super) fn alertmanager(from: &Sender<'_>, message: &Message) -> String {
             "annotations": {
                 "summary": alarm.summary,
                 "description": format!("{} {}", entry.impact, alarm.advice),
-                "runbook_url": format!("https://{}/docs/problems/{}", from.api, entry.word),
+                "runbook_url": format!("{}/docs/problems/{}", from.console, entry.word),
             },
             "startsAt": time(alarm.since.0),
         });
@@ -200,19 +199,19 @@ mod tests {
 
     #[test]
     fn an_unrecorded_alarm_has_no_acknowledge_command() {
-        let (api, message) = ("192.0.2.1:7402".parse().unwrap(), message(MessageKind::Raised));
+        let (console, message) = ("https://192.0.2.1:7402", message(MessageKind::Raised));
         let same_id = Alarm { code: Code::DiskFull, ..message.alarms[0].clone() };
         for registry in [AlarmRegistry::default(), registry_with(same_id)] {
-            let text = plain(&Sender { cluster: "lab", node: 1, api, registry: &registry }, &message);
+            let text = plain(&Sender { cluster: "lab", node: 1, console, registry: &registry }, &message);
             assert!(text.contains("was not recorded") && !text.contains("alarm ack"), "{text}");
         }
     }
 
     #[test]
     fn a_letter_says_what_is_wrong_what_it_means_and_what_to_do() {
-        let api = "192.0.2.1:7402".parse().unwrap();
+        let console = "https://192.0.2.1:7402";
         let registry = registry_with(message(MessageKind::Raised).alarms.remove(0));
-        let from = Sender { cluster: "lab", node: 1, api, registry: &registry };
+        let from = Sender { cluster: "lab", node: 1, console, registry: &registry };
         let mut text = email(
             &from,
             &message(MessageKind::Raised),

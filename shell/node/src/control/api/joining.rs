@@ -111,7 +111,7 @@ impl Joining for NodeBackend {
             let expires = UnixSeconds(unix_seconds().0 + JOIN_TOKEN_HOURS * 3600);
             self.propose(Command::CreateToken { hash: TokenHash(secret.hash()), expires }).await?;
             let pin = CaPin::from_certificate(self.0.identity.authority());
-            let token = JoinToken { address: self.0.config.api_address(), pin, secret }.to_string();
+            let token = JoinToken { address: self.0.config.join_address(), pin, secret }.to_string();
             self.audit("token-created", "a join token was created".into());
             let command = format!("holdfast join {token} --addr ADDRESS --disk PATH");
             Ok(Token { token, expires_ms: expires.as_millis(), command })

@@ -64,7 +64,7 @@ impl Nodes for NodeBackend {
             let map = view::observed_map(&self.0);
             let entry = map.nodes.get(&id).ok_or_else(|| ApiError::not_found("node", &node))?;
             let report = self.ask_for_reports(&map, [id].into()).await.answered.remove(&id);
-            let sessions = report.map(|r| r.sessions).unwrap_or_default();
+            let (api, sessions) = report.map(|r| (r.api, r.sessions)).unwrap_or_default();
             let here = (id == self.0.node).then_some(&self.0.config);
             Ok(NodeDetail {
                 node: view::node(
@@ -74,7 +74,7 @@ impl Nodes for NodeBackend {
                     &self.0.control.metrics().voters,
                     &map.owned_by_node(),
                 ),
-                api: here.map(|c| c.api_address()),
+                api,
                 iscsi: here.map(|c| c.iscsi_address()),
                 nbd: here.map(|c| c.nbd_address()),
                 attached: view::disks(&map, map.disks_of(id)).collect(),

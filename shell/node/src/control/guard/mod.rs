@@ -12,7 +12,7 @@ use holdfast_alarm::{GuardFinding, GuardSummary, Severity};
 use holdfast_api::event_log::NewEvent;
 use holdfast_api::events::EventLevel;
 use holdfast_cluster::Command;
-use holdfast_guard_core::{Entry, GuardRequest};
+use holdfast_guard_core::{Entry, GuardRequest, RaisedLink};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use std::time::Duration;
@@ -74,6 +74,11 @@ async fn publish(shared: &Shared, mut latest: watch::Receiver<Option<GuardSummar
 /// Returns a page of this host's journal, if the guard answers.
 pub(super) async fn journal(shared: &Shared, from: u64) -> Option<Vec<Entry>> {
     ask(shared, GuardRequest::Journal { from }).await
+}
+
+/// Returns the authors of this host's raised interfaces, if the guard answers.
+pub(super) async fn raised_links(shared: &Shared) -> Vec<RaisedLink> {
+    ask(shared, GuardRequest::RaisedLinks).await.unwrap_or_default()
 }
 
 async fn ask<T: DeserializeOwned>(shared: &Shared, request: GuardRequest) -> Option<T> {

@@ -8,6 +8,7 @@ use crate::control::unix_seconds;
 use holdfast_api::ApiError;
 use holdfast_api::vms::{BootDevice, CloudInit};
 use holdfast_cluster::{ClusterMap, Definition, Interface, NewDisk, NewVm, Vm, slot};
+use holdfast_network::PortSettings;
 use holdfast_types::{Attachment, DiskRole, SnapshotId};
 use holdfast_vm::{mac_text, uuid_text};
 use serde::{Deserialize, Serialize};
@@ -52,6 +53,7 @@ pub(in crate::control) struct Adapter {
     mac: String,
     slot: u8,
     e1000e: bool,
+    settings: PortSettings,
 }
 
 /// The volume to create for one disk of a [`Blueprint`].
@@ -77,6 +79,7 @@ impl Blueprint {
             mac: mac_text(interface.mac),
             slot: slot(interface.place, position),
             e1000e: interface.e1000e,
+            settings: interface.settings.clone(),
         });
         let board = vm.pending_config.clone().unwrap_or_else(|| definition.board());
         Some(Blueprint {
@@ -104,7 +107,13 @@ impl Blueprint {
     ) -> Result<(NewVm, Vec<Option<u16>>), ApiError> {
         let interface = |adapter: &Adapter| {
             let (network, place) = (adapter.network.clone(), adapter.slot.saturating_add(1));
-            Interface { mac: new_mac(), network, place, e1000e: adapter.e1000e, detaching: false }.into()
+            // The built-in network has no rate limits.
+            let settings = PortSettings {
+                rate: adapter.settings.rate.filter(|_| !network.is_empty()),
+                ..adapter.settings.clone()
+            };
+            Interface { mac: new_mac(), network, place, e1000e: adapter.e1000e, detaching: false, settings }
+                .into()
         };
         let definition = Definition {
             cpus: self.cpus,

@@ -7,13 +7,16 @@ use crate::control::api::{NodeBackend, default_copies};
 use crate::control::snapshots::held_note;
 use crate::control::unix_seconds;
 use holdfast_api::backend::Answer;
-use holdfast_api::vm_devices::{AddVmDisk, ChangeVm, RemoveVmDisk, VmAfterDetach, VmDevices};
-use holdfast_api::vms::{BootDevice, CreateInterface, InterfaceModel, Vm};
+use holdfast_api::vm_devices::{
+    AddVmDisk, ChangeInterface, ChangeVm, RemoveVmDisk, VmAfterDetach, VmDevices,
+};
+use holdfast_api::vms::{BootDevice, CreateInterface, InterfaceModel, Vm, VmState};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    AddedDisk, BootFrom, ClusterMap, Command, Interface, NewDisk, SingleCommand, USER_NETWORK, VmChange,
-    VmDevice,
+    AddedDisk, BootFrom, ClusterMap, Command, Interface, InterfaceChange, NewDisk, SingleCommand,
+    USER_NETWORK, VmChange, VmDevice,
 };
+use holdfast_network::{Rate, mac_text};
 use holdfast_types::VmId;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -41,9 +44,34 @@ pub(super) fn boot(order: &[BootDevice]) -> Vec<BootFrom> {
 /// Converts an interface request to the cluster map's representation, generating a MAC address if needed.
 pub(super) fn interface(request: &CreateInterface) -> Result<Interface, ApiError> {
     let mac = request.mac.as_deref().map(parse_mac).transpose()?.unwrap_or_else(new_mac);
-    let network = if request.network == USER_NETWORK { String::new() } else { request.network.clone() };
+    let network = stored_network(&request.network);
     let e1000e = request.model == InterfaceModel::E1000e;
     Ok(Interface { mac, network, e1000e, ..Interface::default() })
+}
+
+/// Returns the name by which the cluster map refers to a network.
+fn stored_network(name: &str) -> String {
+    if name == USER_NETWORK { String::new() } else { name.into() }
+}
+
+fn interface_change(mac: &str, request: ChangeInterface) -> Result<InterfaceChange, ApiError> {
+    let ChangeInterface { network, down, rate, allow, deny } = request;
+    let invalid = |what: String| ApiError::new(ErrorKind::Invalid, what);
+    if let Some(both) = allow.iter().find(|allowance| deny.contains(allowance)) {
+        return Err(invalid(format!("{} cannot be both allowed and denied", both.name())));
+    }
+    let limit = |bits| match bits {
+        0 => Ok(None),
+        _ => Rate::try_from(bits).map(Some).map_err(|e| invalid(format!("invalid rate {bits}: {e}"))),
+    };
+    Ok(InterfaceChange {
+        mac: parse_mac(mac)?,
+        network: network.as_deref().map(stored_network),
+        is_down: down,
+        rate: rate.map(limit).transpose()?,
+        allow: allow.into_iter().collect(),
+        deny: deny.into_iter().collect(),
+    })
 }
 
 fn parse_mac(text: &str) -> Result<[u8; 6], ApiError> {
@@ -116,23 +144,61 @@ impl NodeBackend {
     }
 
     /// Returns the VM once its process has all its devices, or as it is after a short wait.
-    async fn wait_until_attached(&self, mut vm: Vm) -> Result<Vm, ApiError> {
-        let until = Instant::now() + ATTACH_TIMEOUT;
-        while (vm.disks.iter().any(|disk| disk.attaching) || vm.interfaces.iter().any(|i| i.attaching))
-            && Instant::now() < until
-            && !self.caller().dry_run
-        {
+    async fn wait_until_attached(&self, vm: Vm) -> Result<Vm, ApiError> {
+        let is_attaching =
+            |vm: &Vm| vm.disks.iter().any(|disk| disk.attaching) || vm.interfaces.iter().any(|i| i.attaching);
+        self.wait_while(vm, ATTACH_TIMEOUT, is_attaching).await
+    }
+
+    /// Returns the VM once it is no longer pending, or as it is after `limit`.
+    async fn wait_while(
+        &self,
+        mut vm: Vm,
+        limit: Duration,
+        is_pending: impl Fn(&Vm) -> bool,
+    ) -> Result<Vm, ApiError> {
+        let until = Instant::now() + limit;
+        while is_pending(&vm) && Instant::now() < until && !self.caller().dry_run {
             sleep(POLL_INTERVAL).await;
             vm = self.show_vm(&self.0.map(), &vm.name).await?;
         }
         Ok(vm)
     }
 
+    async fn change_interface(&self, name: &str, change: InterfaceChange) -> Result<Vm, ApiError> {
+        let (map, mac) = (self.newest_map().await, mac_text(change.mac));
+        let vm = self.find_vm(&map, name)?.id;
+        if let Some(network) = &change.network {
+            self.check_host_has_network(vm, network).await?;
+        }
+        self.propose(Command::ChangeVmInterface { vm, change: change.into() }).await?;
+        let vm = self.show_vm(&*self.newest_map().await, name).await?;
+        if let Some(interface) = vm.interfaces.iter().find(|i| i.mac == mac) {
+            let (network, settings) = (&interface.network, interface.settings_text());
+            let what = format!("virtual machine {name} has interface {mac} on network {network}{settings}");
+            self.audit_with("vm-changed", what, [("vm", &name)]);
+        }
+        let is_pending = |vm: &Vm| {
+            matches!(vm.state, VmState::Unknown | VmState::Starting)
+                || vm.interfaces.iter().any(|i| i.mac == mac && i.attaching)
+        };
+        let vm = self.wait_while(vm, DETACH_TIMEOUT, is_pending).await?;
+        if !is_pending(&vm) || self.caller().dry_run {
+            return Ok(vm);
+        }
+        let why = vm.reason.map(|reason| format!(": {reason}")).unwrap_or_default();
+        Err(ApiError::new(
+            ErrorKind::Conflict,
+            format!("the change of {mac} is stored, but not in effect yet{why}"),
+        )
+        .hint(format!("its host keeps trying; see `holdfast vm show {name}` and `holdfast network check`")))
+    }
+
     /// Fails if the VM runs on a host that lacks the network. A host needs a moment to report a new network.
     async fn check_host_has_network(&self, vm: VmId, network: &str) -> Result<(), ApiError> {
         let missing = |map: &ClusterMap| {
             let node = map.vms.get(&vm)?.run?.node;
-            Some((node, map.hosts.get(&node)?.lacks_bridge(&map.networks.get(network)?.bridge)?))
+            Some((node, map.hosts.get(&node)?.lacks_network(map.networks.get(network)?)?))
         };
         let _ = timeout(ATTACH_TIMEOUT, self.0.control.map().wait_for(|map| missing(map).is_none())).await;
         let Some((node, why)) = missing(&self.0.map()) else { return Ok(()) };
@@ -215,6 +281,9 @@ impl VmDevices for NodeBackend {
             let what = format!("has a new interface on network {}", request.network);
             self.wait_until_attached(self.audit_and_show(&name, what).await?).await
         })
+    }
+    fn change_vm_interface(&self, name: String, mac: String, request: ChangeInterface) -> Answer<'_, Vm> {
+        Box::pin(async move { self.change_interface(&name, interface_change(&mac, request)?).await })
     }
     fn remove_vm_interface(&self, name: String, mac: String) -> Answer<'_, Vm> {
         Box::pin(async move { self.remove_interface_of_vm(&name, &mac).await })

@@ -26,10 +26,11 @@ pub mod view;
 use super::{RETRY_DELAY, Shared, unix_seconds};
 use holdfast_agent::{Agent, HostFeatures, LocalProcess, PLAN_INTERVAL};
 use holdfast_api::tasks::Progress;
+use holdfast_bridges::{BridgeStatus, Bridges};
 use holdfast_cluster::{ClusterMap, Command, HostCapabilities as Facts, TaskId};
-use holdfast_qemu::{BridgeStatus, GuestInterface, Hypervisor, Process, Processes, UEFI_CODE};
+use holdfast_qemu::{GuestInterface, Hypervisor, Process, Processes, UEFI_CODE};
 use holdfast_types::{ProcessId, Time};
-use holdfast_vm::{Launch, Lifecycle, PauseReason};
+use holdfast_vm::{Launch, LaunchInterface, Lifecycle, PauseReason};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -59,8 +60,7 @@ pub struct LocalVms {
     creation: tokio::sync::Mutex<()>,
     /// Timers that thaw frozen guest file systems, by process ID.
     thaws: Mutex<BTreeMap<u64, AbortHandle>>,
-    /// The bridges on this host. `None` before the first scan.
-    bridges: Mutex<Option<BridgeStatus>>,
+    pub(super) bridges: Arc<Bridges>,
     renewals: watch::Sender<bool>,
     /// The processes whose leases have ended under this daemon.
     frozen: watch::Sender<BTreeSet<ProcessId>>,
@@ -138,15 +138,6 @@ impl LocalVms {
         Ok(())
     }
 
-    /// Stores the host's bridges, and wakes the agent if they changed.
-    fn set_bridges(&self, found: BridgeStatus) {
-        let mut known = self.bridges.lock().unwrap_or_else(|e| e.into_inner());
-        if known.as_ref() != Some(&found) {
-            *known = Some(found);
-            self.changed.notify_one();
-        }
-    }
-
     /// Marks a task as running. Returns false if it is already running.
     fn begin_task(&self, task: TaskId) -> bool {
         let mut under_way = self.progress.lock().unwrap_or_else(|e| e.into_inner());
@@ -171,8 +162,8 @@ impl LocalVms {
             // report.
             let said = tokio::spawn(async move { process.addresses().await });
             let said = timeout(ADDRESS_TIMEOUT, said).await.ok().and_then(Result::ok);
-            let slots = Slots::of(&launch);
-            ProcessReport { process: launch.process, state, interfaces: said.unwrap_or_default(), slots }
+            let plugged = Plugged::of(&launch);
+            ProcessReport { process: launch.process, state, interfaces: said.unwrap_or_default(), plugged }
         };
         futures::future::join_all(self.all().into_iter().flatten().map(report)).await
     }
@@ -185,30 +176,21 @@ pub struct ProcessReport {
     pub state: ProcessState,
     /// The network addresses that the guest reports.
     pub interfaces: Vec<GuestInterface>,
-    pub slots: Slots,
+    pub plugged: Plugged,
 }
 
-/// The slots in which a process has a device, with one bit for each.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Slots {
-    pub disks: u32,
-    pub interfaces: u32,
+/// The devices that a process has.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Plugged {
+    /// The slots of the disks.
+    pub disks: Vec<u8>,
+    pub interfaces: Vec<LaunchInterface>,
 }
 
-impl Slots {
-    fn of(launch: &Launch) -> Self {
-        Self {
-            disks: launch
-                .disks
-                .iter()
-                .filter(|disk| !disk.cdrom)
-                .fold(0, |all, disk| all | Self::bit(disk.slot)),
-            interfaces: launch.interfaces.iter().fold(0, |all, interface| all | Self::bit(interface.slot)),
-        }
-    }
-
-    fn bit(slot: u8) -> u32 {
-        1_u32.checked_shl(slot.into()).unwrap_or(0)
+impl Plugged {
+    pub fn of(launch: &Launch) -> Self {
+        let disks = launch.disks.iter().filter(|disk| !disk.cdrom).map(|disk| disk.slot).collect();
+        Self { disks, interfaces: launch.interfaces.clone() }
     }
 }
 
@@ -303,7 +285,12 @@ pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
 
 /// Opens the VM directory and adopts the processes that an earlier daemon started.
 async fn find_processes(shared: &Arc<Shared>, host: &Hypervisor) -> std::io::Result<Processes> {
-    let processes = Processes::open(shared.dir.vms(), host.clone(), shared.disk_sockets.clone())?;
+    let processes = Processes::open(
+        shared.dir.vms(),
+        host.clone(),
+        shared.disk_sockets.clone(),
+        shared.vms.bridges.clone(),
+    )?;
     for process in processes.adopt().await? {
         watch_process(shared, &process);
         tokio::spawn(guest_agent::thaw_with_retries(process));
@@ -314,10 +301,9 @@ async fn find_processes(shared: &Arc<Shared>, host: &Hypervisor) -> std::io::Res
 /// Returns this host's capabilities for running VMs. Before the first bridge scan, the bridges are taken from
 /// the map.
 fn host_capabilities(shared: &Shared, host: &Hypervisor, resets: &[u64], map: &ClusterMap) -> Facts {
-    let bridges = shared.vms.bridges.lock().unwrap_or_else(|e| e.into_inner()).clone();
-    let BridgeStatus { bridges, missing } = bridges.unwrap_or_else(|| {
+    let BridgeStatus { networks, missing, .. } = shared.vms.bridges.status().unwrap_or_else(|| {
         let known = map.hosts.get(&shared.node).map(|known| Facts::clone(known)).unwrap_or_default();
-        BridgeStatus { bridges: known.bridges, missing: known.bridge_errors }
+        BridgeStatus { networks: known.networks, missing: known.network_errors, switch_fault: None }
     });
     Facts {
         cpus: host.cpus,
@@ -329,8 +315,8 @@ fn host_capabilities(shared: &Shared, host: &Hypervisor, resets: &[u64], map: &C
             .or_else(|| boots::quarantine_reason(resets, unix_seconds().0))
             .unwrap_or_default(),
         processor: host.processor.clone(),
-        bridges,
-        bridge_errors: missing,
+        networks,
+        network_errors: missing,
         uefi: host.uefi,
     }
 }

@@ -7,14 +7,10 @@ use holdfast_api::backend::Answer;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::networks::{AddNetwork, Network, Networks};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Command, Uplink};
-use holdfast_qemu::{Bridge, BridgeStatus, reconcile_bridges};
+use holdfast_bridges::HostNetwork;
+use holdfast_cluster::{ClusterMap, Command};
+use holdfast_network::{VlanSetError, Vlans};
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::timeout;
-
-/// Interval between bridge checks. An administrator or the host's network manager may have removed a bridge.
-const RECONCILE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Keeps this host's bridges in sync with the cluster map, and reports them to the VM agent.
 pub async fn maintain_bridges(shared: Arc<Shared>) -> anyhow::Result<()> {
@@ -23,48 +19,36 @@ pub async fn maintain_bridges(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut maps = shared.control.map();
     loop {
         let map = maps.borrow_and_update().clone();
-        let is_kept = match apply_networks(&shared, &map).await {
-            Ok(found) => {
-                shared.vms.set_bridges(found);
-                true
-            }
-            Err(error) => {
-                tracing::warn!(%error, "cannot configure this host's bridges");
-                false
-            }
-        };
-        let changed = maps.wait_for(|newer| newer.networks != map.networks);
-        if is_kept && map.networks.is_empty() {
-            changed.await?;
-        } else if let Ok(ended) = timeout(RECONCILE_INTERVAL, changed).await {
-            ended?;
+        let needed: Vec<HostNetwork> = map.networks.values().map(|network| host_network(network)).collect();
+        if shared.vms.bridges.reconcile(&format!("holdfast {}", map.cluster), &needed).await {
+            shared.vms.changed.notify_one();
+        }
+        tokio::select! {
+            changed = maps.wait_for(|newer| newer.networks != map.networks) => drop(changed?),
+            () = shared.vms.bridges.due() => {}
         }
     }
 }
 
-async fn apply_networks(shared: &Shared, map: &ClusterMap) -> std::io::Result<BridgeStatus> {
-    let uplink = |uplink: &Uplink| holdfast_qemu::Uplink { device: uplink.device.clone(), vlan: uplink.vlan };
-    let needed = map
-        .networks
-        .values()
-        .map(|network| Bridge { name: network.bridge.clone(), uplink: network.uplink.as_ref().map(uplink) });
-    let found = reconcile_bridges(&format!("holdfast {}", map.cluster), &needed.collect::<Vec<_>>()).await?;
-    if let Some(driver) = shared.vms.driver.get() {
-        driver.processes.reattach_taps().await?;
-    }
-    Ok(found)
+fn host_network(network: &holdfast_cluster::Network) -> HostNetwork {
+    let holdfast_cluster::Network { id, bridge, uplink, vlans, .. } = network.clone();
+    HostNetwork { id, bridge, uplink, vlans }
 }
 
 /// Validates a request for a new network and builds the control plane command.
 fn command(request: AddNetwork) -> Result<Command, ApiError> {
-    let AddNetwork { name, bridge, uplink, vlan } = request;
+    let AddNetwork { name, bridge, uplink, vlan, trunk } = request;
     let invalid = |what: &str, next: &str| Err(ApiError::new(ErrorKind::Invalid, what).hint(next));
-    let (bridge, uplink) = match (bridge, uplink) {
-        (Some(_), None) if vlan.is_some() => {
-            return invalid("a VLAN cannot be set for an existing bridge", "use --uplink with --vlan");
-        }
-        (Some(bridge), None) => (bridge, None),
-        (None, Some(device)) => (String::new(), Some(Uplink { device, vlan })),
+    let bad_trunk = |error: VlanSetError| ApiError::new(ErrorKind::Invalid, error.to_string());
+    let vlans = match (vlan, trunk) {
+        (None, None) => Vlans::Untagged,
+        (Some(id), None) => Vlans::Access(id),
+        (None, Some(trunk)) => Vlans::Trunk(trunk.parse().map_err(bad_trunk)?),
+        _ => return invalid("a network is either one VLAN or a trunk", "use --vlan or --trunk"),
+    };
+    let bridge = match (bridge, &uplink) {
+        (Some(bridge), None) => bridge,
+        (None, Some(_)) => String::new(),
         _ => {
             return invalid(
                 "a network needs either an existing bridge or an uplink, but not both",
@@ -72,7 +56,14 @@ fn command(request: AddNetwork) -> Result<Command, ApiError> {
             );
         }
     };
-    let network = holdfast_cluster::Network { name, bridge, uplink, created: unix_seconds() };
+    let network = holdfast_cluster::Network {
+        name,
+        bridge,
+        uplink,
+        vlans,
+        created: unix_seconds(),
+        ..Default::default()
+    };
     Ok(Command::CreateNetwork(network.into()))
 }
 
@@ -92,7 +83,7 @@ impl Networks for NodeBackend {
             let name = request.name.clone();
             self.propose(command(request)?).await?;
             let network = find(&*self.newest_map().await, &name)?;
-            let what = format!("network {name} added: bridge {}", network.bridge);
+            let what = format!("network {name} added: {}", network.device());
             self.audit("network-added", what);
             Ok(network)
         })

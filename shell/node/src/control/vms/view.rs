@@ -1,7 +1,8 @@
 //! Builds the API representation of VMs, images, networks and tasks from the cluster map and the nodes'
 //! process reports.
 
-use super::{ProcessReport, ProcessState, Slots};
+use super::{ProcessReport, ProcessState};
+use holdfast_agent::has_interface;
 use holdfast_api::images::Image;
 use holdfast_api::networks::{MissingBridge, Network};
 use holdfast_api::tasks::{Progress, Task, TaskState};
@@ -14,8 +15,9 @@ use holdfast_cluster::{
 };
 use holdfast_director::HostIndex;
 use holdfast_director::vms::TAKEOVER_AFTER;
+use holdfast_network::{Rate, Vlans};
 use holdfast_qemu::GuestInterface;
-use holdfast_types::NodeId;
+use holdfast_types::{NodeId, ProcessId};
 use holdfast_vm::mac_text;
 use std::collections::BTreeMap;
 
@@ -32,8 +34,10 @@ pub(crate) fn vm(
 ) -> Vm {
     let (state, reason) = state(map, hosts, vm, reports, clock, has_majority);
     let process = report_of(vm, reports);
-    let lacks =
-        |of: fn(Slots) -> u32, slot| process.is_some_and(|process| of(process.slots) & Slots::bit(slot) == 0);
+    let lacks_disk = |slot| process.is_some_and(|process| !process.plugged.disks.contains(&slot));
+    let lacks_interface = |i: &Interface| {
+        process.is_some_and(|p| !has_interface(map, ProcessId(p.process), &p.plugged.interfaces, i))
+    };
     let disk = |position, disk: &holdfast_cluster::VmDisk| {
         let volume = map.volumes.get(&disk.volume);
         VmDisk {
@@ -41,7 +45,7 @@ pub(crate) fn vm(
             size: volume.map_or(0, |v| v.size),
             bus: if disk.sata { DiskBus::Sata } else { DiskBus::Virtio },
             detaching: disk.detaching,
-            attaching: !disk.detaching && lacks(|has| has.disks, slot(disk.place, position)),
+            attaching: !disk.detaching && lacks_disk(slot(disk.place, position)),
             outlives_vm: disk.outlives_vm,
         }
     };
@@ -69,9 +73,8 @@ pub(crate) fn vm(
             .definition
             .interfaces
             .iter()
-            .enumerate()
-            .map(|(position, i)| VmInterface {
-                attaching: !i.detaching && lacks(|has| has.interfaces, slot(i.place, position)),
+            .map(|i| VmInterface {
+                attaching: !i.detaching && lacks_interface(i),
                 ..interface(i, process.map_or(&[], |process| &process.interfaces))
             })
             .collect(),
@@ -125,6 +128,9 @@ fn interface(interface: &Interface, said: &[GuestInterface]) -> VmInterface {
         mac,
         network: network.into(),
         model,
+        down: interface.settings.is_down,
+        rate: interface.settings.rate.map(Rate::bits_per_second),
+        allowed: interface.settings.allowed.iter().copied().collect(),
         detaching: interface.detaching,
         attaching: false,
     }
@@ -237,13 +243,14 @@ pub(crate) fn networks(map: &ClusterMap) -> impl Iterator<Item = Network> {
 }
 
 fn network(map: &ClusterMap, network: &holdfast_cluster::Network, vms: Vec<String>) -> Network {
-    let hosts = || map.hosts.iter().map(|(node, host)| (node.0, host.lacks_bridge(&network.bridge)));
+    let hosts = || map.hosts.iter().map(|(node, host)| (node.0, host.lacks_network(network)));
     let missing = hosts().filter_map(|(node, reason)| Some(MissingBridge { node, reason: reason? }));
     Network {
         name: network.name.clone(),
         bridge: network.bridge.clone(),
-        uplink: network.uplink.as_ref().map(|uplink| uplink.device.clone()),
-        vlan: network.uplink.as_ref().and_then(|uplink| uplink.vlan),
+        uplink: network.uplink.clone(),
+        vlan: if let Vlans::Access(id) = network.vlans { Some(id) } else { None },
+        trunk: if let Vlans::Trunk(set) = &network.vlans { Some(set.to_string()) } else { None },
         nodes: hosts().filter(|(_, missing)| missing.is_none()).map(|(node, _)| node).collect(),
         missing: missing.collect(),
         vms,

@@ -1,38 +1,13 @@
-//! The bridges that implement guest networks on this host. Some belong to the host's own configuration. This
-//! module creates the others on a device or VLAN, and recreates them if they disappear.
+//! Creates bridges on a device or VLAN, and recreates them if they disappear.
 //!
 //! The host never loses its own connectivity. A device is left alone if it has a host address or belongs to
 //! another bridge. A device that gets an address later is removed from its bridge.
 
-use crate::links::{self, Link, disable_ipv6, run};
-use std::collections::BTreeMap;
+use crate::HostNetwork;
+use crate::filter::{self, Filters};
+use crate::links::{self, Link, hide_host, run};
+use holdfast_network::{CREATED_BRIDGE_PREFIX, Vlans};
 use std::io;
-
-/// A bridge that guests need.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Bridge {
-    pub name: String,
-    /// The uplink to create the bridge on. `None` means that the host's own configuration provides the
-    /// bridge.
-    pub uplink: Option<Uplink>,
-}
-
-/// The network device that connects a bridge to the outside.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Uplink {
-    pub device: String,
-    /// The VLAN ID to use on `device`.
-    pub vlan: Option<u16>,
-}
-
-/// The availability of the required bridges on this host.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct BridgeStatus {
-    /// Names of the available bridges.
-    pub bridges: Vec<String>,
-    /// A human-readable reason for each missing bridge, by bridge name.
-    pub missing: BTreeMap<String, String>,
-}
 
 /// A step in setting up a bridge. Steps run in this order, and those already done are omitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,62 +21,70 @@ enum Step {
     Up(String),
 }
 
-/// Creates the `needed` bridges, deletes obsolete ones, and reports which are available.
-///
-/// Devices created here get `owner` as their alias. Only devices with that alias are ever deleted.
-pub async fn reconcile_bridges(owner: &str, needed: &[Bridge]) -> io::Result<BridgeStatus> {
-    let links = links::all().await?;
-    let mut found = BridgeStatus::default();
-    for bridge in needed {
-        let (steps, mut why) = plan(&links, owner, bridge);
-        for step in steps {
-            if let Err(error) = execute_step(&step, owner, bridge).await {
-                why = Some(error.to_string());
-                break;
-            }
-        }
-        match why {
-            None => found.bridges.push(bridge.name.clone()),
-            Some(why) => drop(found.missing.insert(bridge.name.clone(), why)),
-        }
+/// Creates or repairs a network's bridge on `uplink`, and updates `links`. New devices get `owner` as their alias.
+pub(crate) async fn provide(
+    links: &mut Vec<Link>,
+    filters: &mut Filters,
+    owner: &str,
+    network: &HostNetwork,
+    uplink: &str,
+) -> io::Result<()> {
+    let (steps, why) = plan(links, owner, network, uplink);
+    for step in &steps {
+        execute_step(step, filters, owner, &network.bridge, uplink).await?;
     }
-    let is_needed = |link: &&Link| needed.iter().any(|b| b.name == link.name || vlan_device(b) == link.name);
+    if !steps.is_empty() {
+        *links = links::all().await?;
+    }
+    if links.iter().any(|link| link.name == network.bridge && link.alias == owner) {
+        filters.keep(&network.bridge, filter::closed(&network.bridge)).await?;
+    }
+    why.map_or(Ok(()), |why| Err(io::Error::other(why)))
+}
+
+/// Deletes the devices with the alias `owner` that no network needs.
+pub(crate) async fn remove_obsolete(
+    links: &[Link],
+    filters: &mut Filters,
+    owner: &str,
+    needed: &[HostNetwork],
+) -> io::Result<()> {
+    let is_needed =
+        |link: &Link| needed.iter().any(|n| n.bridge == link.name || vlan_device(&n.bridge) == link.name);
     for link in links.iter().filter(|link| link.alias == owner && !is_needed(link)) {
-        run(&["link", "delete", "dev", &link.name]).await?;
+        links::delete(&link.name).await?;
+        filters.remove(&link.name).await;
     }
-    Ok(found)
+    Ok(())
 }
 
 /// Returns the name of a bridge's VLAN device. It derives from the bridge name, because the uplink name may
 /// be too long for a suffix.
-fn vlan_device(bridge: &Bridge) -> String {
-    format!("hfv{}", bridge.name.trim_start_matches("hfb"))
+fn vlan_device(bridge: &str) -> String {
+    format!("hfv-{}", bridge.trim_start_matches(CREATED_BRIDGE_PREFIX))
 }
 
-/// Returns the steps to execute for a bridge, and the reason if the bridge cannot be provided.
-fn plan(links: &[Link], owner: &str, bridge: &Bridge) -> (Vec<Step>, Option<String>) {
+/// Returns the steps to execute for a network's bridge, and the reason if the network cannot be provided.
+fn plan(links: &[Link], owner: &str, network: &HostNetwork, uplink: &str) -> (Vec<Step>, Option<String>) {
     let find = |name: &str| links.iter().find(|link| link.name == name);
-    let own = find(&bridge.name);
-    let Some(uplink) = &bridge.uplink else {
-        let is_there = own.is_some_and(Link::is_bridge);
-        return (Vec::new(), (!is_there).then(|| format!("there is no bridge {}", bridge.name)));
-    };
+    let (bridge, own) = (&network.bridge, find(&network.bridge));
+    let vlan = if let Vlans::Access(id) = network.vlans { Some(id) } else { None };
     let refused = |why: String| (Vec::new(), Some(why));
-    let Some(device) = find(&uplink.device) else {
-        return refused(format!("there is no device {}", uplink.device));
+    let Some(device) = find(uplink) else {
+        return refused(format!("there is no device {uplink}"));
     };
+    if let Some(why) = vlan_conflict(links, uplink, network) {
+        return refused(why);
+    }
     if let Some(other) = own.filter(|link| !link.alias.is_empty() && link.alias != owner) {
         return refused(format!(
             "device {} already exists and is managed by another program or node",
             other.name
         ));
     }
-    let port = match uplink.vlan {
-        None => uplink.device.clone(),
-        Some(_) => vlan_device(bridge),
-    };
-    if let Some(why) = uplink_conflict(links, device, bridge, uplink.vlan) {
-        let is_ours = uplink.vlan.is_none() && device.master.as_ref() == Some(&bridge.name);
+    let port = if vlan.is_some() { vlan_device(bridge) } else { uplink.to_owned() };
+    if let Some(why) = device_conflict(device, bridge).filter(|_| vlan.is_none()) {
+        let is_ours = device.master.as_ref() == Some(bridge);
         let leave = is_ours.then_some(Step::DetachPort(port));
         return (leave.into_iter().collect(), Some(why));
     }
@@ -114,34 +97,39 @@ fn plan(links: &[Link], owner: &str, bridge: &Bridge) -> (Vec<Step>, Option<Stri
     if own.is_none() {
         steps.push(Step::CreateBridge);
     }
-    mark(&mut steps, &bridge.name);
-    if let Some(vlan) = uplink.vlan {
+    mark(&mut steps, bridge);
+    if let Some(vlan) = vlan {
         if find(&port).is_none() {
             steps.push(Step::CreateVlan(vlan));
         }
         mark(&mut steps, &port);
     }
-    if find(&port).is_none_or(|link| link.master.as_ref() != Some(&bridge.name)) {
+    if find(&port).is_none_or(|link| link.master.as_ref() != Some(bridge)) {
         steps.push(Step::AttachPort(port.clone()));
     }
-    let mut devices = vec![&uplink.device, &port, &bridge.name];
+    let mut devices = vec![&device.name, &port, bridge];
     devices.dedup();
     let down = devices.into_iter().filter(|name| !find(name).is_some_and(Link::is_up));
     steps.extend(down.map(|name| Step::Up(name.clone())));
     (steps, None)
 }
 
-/// Returns the reason why `device`, or the given VLAN on it, must not be attached to the bridge.
-fn uplink_conflict(links: &[Link], device: &Link, bridge: &Bridge, vlan: Option<u16>) -> Option<String> {
+/// Returns the reason why one of the network's VLANs is unusable: another VLAN device receives all its frames.
+fn vlan_conflict(links: &[Link], uplink: &str, network: &HostNetwork) -> Option<String> {
+    let own = vlan_device(&network.bridge);
+    let mut others = links.iter().filter(|link| link.on.as_deref() == Some(uplink) && link.name != own);
+    let (name, id) =
+        others.find_map(|link| Some((&link.name, link.vlan().filter(|id| network.vlans.contains(*id))?)))?;
+    let advice = match network.vlans {
+        Vlans::Trunk(_) => "leave it out of the trunk",
+        _ => "make a bridge on it yourself and use --bridge",
+    };
+    Some(format!("{name} is VLAN {id} on {uplink} already: {advice}"))
+}
+
+/// Returns the reason why `device` itself must not be attached to the bridge.
+fn device_conflict(device: &Link, bridge: &str) -> Option<String> {
     let name = &device.name;
-    if let Some(vlan) = vlan {
-        let is_it = |link: &&Link| link.on.as_ref() == Some(name) && link.vlan() == Some(vlan);
-        let other = links.iter().filter(is_it).find(|link| link.name != vlan_device(bridge))?;
-        return Some(format!(
-            "{} is VLAN {vlan} on {name} already: make a bridge on it yourself and use --bridge",
-            other.name
-        ));
-    }
     if device.is_bridge() {
         return Some(format!("{name} is a bridge itself: use --bridge {name}"));
     }
@@ -150,29 +138,34 @@ fn uplink_conflict(links: &[Link], device: &Link, bridge: &Bridge, vlan: Option<
             "{name} has the host's own address {address}: make a bridge yourself and use --bridge"
         ));
     }
-    let master = device.master.as_ref().filter(|master| **master != bridge.name)?;
+    let master = device.master.as_ref().filter(|master| **master != bridge)?;
     Some(format!("{name} belongs to {master} already: use --bridge, or another device"))
 }
 
-async fn execute_step(step: &Step, owner: &str, bridge: &Bridge) -> io::Result<()> {
-    let name = &bridge.name;
+async fn execute_step(
+    step: &Step,
+    filters: &mut Filters,
+    owner: &str,
+    bridge: &str,
+    uplink: &str,
+) -> io::Result<()> {
     match step {
         Step::CreateBridge => {
-            run(&["link", "add", "name", name, "type", "bridge"]).await?;
-            return disable_ipv6(name);
+            run(&["link", "add", "name", bridge, "type", "bridge"]).await?;
+            filters.load(bridge, filter::closed(bridge)).await
         }
         Step::CreateVlan(vlan) => {
-            let device = bridge.uplink.as_ref().map_or("", |uplink| &uplink.device);
             let (own, vlan) = (vlan_device(bridge), vlan.to_string());
-            run(&["link", "add", "link", device, "name", &own, "type", "vlan", "id", &vlan]).await?;
-            return disable_ipv6(&own);
+            run(&["link", "add", "link", uplink, "name", &own, "type", "vlan", "id", &vlan]).await.map(drop)
         }
-        Step::Mark(device) => run(&["link", "set", "dev", device, "alias", owner]).await,
-        Step::AttachPort(port) => run(&["link", "set", "dev", port, "master", name]).await,
-        Step::DetachPort(port) => run(&["link", "set", "dev", port, "nomaster"]).await,
-        Step::Up(device) => run(&["link", "set", "dev", device, "up"]).await,
+        Step::Mark(device) => {
+            hide_host(device)?;
+            links::set(device, &["alias", owner]).await
+        }
+        Step::AttachPort(port) => links::set(port, &["master", bridge]).await,
+        Step::DetachPort(port) => links::set(port, &["nomaster"]).await,
+        Step::Up(device) => links::set(device, &["up"]).await,
     }
-    .map(drop)
 }
 
 #[cfg(test)]
@@ -195,8 +188,13 @@ mod tests {
         link
     }
 
-    fn on(device: &str, vlan: Option<u16>) -> Bridge {
-        Bridge { name: "hfb-1f".into(), uplink: Some(Uplink { device: device.into(), vlan }) }
+    fn plan_on(links: &[Link], uplink: &str, vlans: Vlans) -> (Vec<Step>, Option<String>) {
+        plan(
+            links,
+            OWNER,
+            &HostNetwork { id: 1, bridge: "hfb-1f".into(), uplink: Some(uplink.into()), vlans },
+            uplink,
+        )
     }
 
     #[test]
@@ -209,7 +207,7 @@ mod tests {
             Step::AttachPort("eth1".into()),
             Step::Up(bridge.clone()),
         ];
-        assert_eq!(plan(&free, OWNER, &on("eth1", None)), (wanted.to_vec(), None));
+        assert_eq!(plan_on(&free, "eth1", Vlans::Untagged), (wanted.to_vec(), None));
 
         let own = with(
             with(device("hfb-1f"), "ifalias", OWNER.into()),
@@ -217,17 +215,17 @@ mod tests {
             json!({ "info_kind": "bridge" }),
         );
         let port = with(device("eth1"), "master", "hfb-1f".into());
-        assert_eq!(plan(&links(&[port, own.clone()]), OWNER, &on("eth1", None)), (vec![], None));
+        assert_eq!(plan_on(&links(&[port, own.clone()]), "eth1", Vlans::Untagged), (vec![], None));
         let fell_off = links(&[with(device("eth1"), "flags", json!([])), own]);
         let wanted = vec![Step::AttachPort("eth1".into()), Step::Up("eth1".into())];
-        assert_eq!(plan(&fell_off, OWNER, &on("eth1", None)), (wanted, None));
+        assert_eq!(plan_on(&fell_off, "eth1", Vlans::Untagged), (wanted, None));
     }
 
     #[test]
     fn a_vlan_leaves_the_device_to_the_host() {
         let address = json!([{ "family": "inet", "scope": "global", "local": "10.0.0.1" }]);
         let host = with(device("enp129s0f0np0"), "addr_info", address);
-        let (steps, why) = plan(&links(std::slice::from_ref(&host)), OWNER, &on("enp129s0f0np0", Some(20)));
+        let (steps, why) = plan_on(&links(std::slice::from_ref(&host)), "enp129s0f0np0", Vlans::Access(20));
         assert_eq!(why, None);
         assert!(
             steps.contains(&Step::CreateVlan(20)) && steps.contains(&Step::AttachPort("hfv-1f".into())),
@@ -236,7 +234,7 @@ mod tests {
         assert!(!steps.iter().any(|s| *s == Step::AttachPort("enp129s0f0np0".into())), "{steps:?}");
         let vlan = json!({ "info_kind": "vlan", "info_data": { "id": 20 } });
         let other = with(with(device("dmz"), "link", "enp129s0f0np0".into()), "linkinfo", vlan);
-        let (steps, why) = plan(&links(&[host, other]), OWNER, &on("enp129s0f0np0", Some(20)));
+        let (steps, why) = plan_on(&links(&[host, other]), "enp129s0f0np0", Vlans::Access(20));
         assert!(steps.is_empty() && why.unwrap().starts_with("dmz is VLAN 20 on enp129s0f0np0 already"));
     }
 
@@ -255,11 +253,11 @@ mod tests {
             (bridge, "eth0 is a bridge itself: use --bridge eth0"),
         ];
         for (link, reason) in cases {
-            let (steps, why) = plan(&links(&[link]), OWNER, &on("eth0", None));
+            let (steps, why) = plan_on(&links(&[link]), "eth0", Vlans::Untagged);
             assert!(steps.is_empty() && why.as_ref().unwrap().starts_with(reason), "{steps:?} {why:?}");
         }
         let ours = links(&[with(addressed, "master", "hfb-1f".into())]);
-        let (steps, why) = plan(&ours, OWNER, &on("eth0", None));
+        let (steps, why) = plan_on(&ours, "eth0", Vlans::Untagged);
         assert!(steps == [Step::DetachPort("eth0".into())] && why.is_some(), "it got its address later");
     }
 }

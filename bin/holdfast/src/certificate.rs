@@ -1,0 +1,93 @@
+//! `holdfast certificate`.
+
+use crate::failure::Failure;
+use crate::global::Context;
+use crate::output;
+use clap::Subcommand;
+use holdfast_api::certificate::{CertificateStatus, MAX_PEM_BYTES, SetCertificate};
+use std::fs::File;
+use std::io::Read;
+use std::path::PathBuf;
+
+/// Use your own certificate for the console and the API
+#[derive(Subcommand)]
+pub enum Certificate {
+    /// Install or renew the certificate on all nodes, without a restart
+    #[command(after_help = "Examples:
+  holdfast certificate set --name hf.example.org --cert chain.pem --key key.pem
+  openssl pkey -in encrypted.pem | holdfast certificate set --name hf.example.org --cert chain.pem --key -")]
+    Set {
+        /// DNS name under which browsers reach the console
+        #[arg(long)]
+        name: String,
+        /// PEM file with the certificate and its intermediate certificates
+        #[arg(long, value_name = "FILE")]
+        cert: PathBuf,
+        /// PEM file with the unencrypted private key, or - for standard input
+        #[arg(long, value_name = "FILE")]
+        key: PathBuf,
+        /// Check the files, but change nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Show the console's address and the installed certificate
+    #[command(after_help = "Examples:
+  holdfast certificate show
+  holdfast certificate show --json | jq .certificate.expires_ms")]
+    Show,
+    /// Remove the certificate, and return to the cluster's own certificates
+    #[command(after_help = "Examples:
+  holdfast certificate rm")]
+    Rm,
+}
+
+impl Certificate {
+    pub fn run(self, context: &Context) -> Result<(), Failure> {
+        match self {
+            Certificate::Set { name, cert, key, dry_run } => {
+                let request = SetCertificate { name, chain: read_pem(cert)?, key: read_pem(key)? };
+                let status =
+                    context.call_or_dry_run(dry_run, |c| async move { c.set_certificate(&request).await })?;
+                let outcome = match dry_run {
+                    true => "The certificate can be installed. Nothing was changed.",
+                    false => "The certificate is installed.",
+                };
+                output::done(context.json(), &status, &format!("{outcome}\n{}", describe(&status)))
+            }
+            Certificate::Show => {
+                let status = context.call(|c| async move { c.certificate().await })?;
+                output::done(context.json(), &status, &describe(&status))
+            }
+            Certificate::Rm => {
+                let done = context.call(|c| async move { c.remove_certificate().await })?;
+                output::done(context.json(), &done, "The console uses the cluster's own certificates.")
+            }
+        }
+    }
+}
+
+fn describe(status: &CertificateStatus) -> String {
+    let mut rows = vec![("console", status.url.clone())];
+    match &status.certificate {
+        None => {
+            rows.push(("certificate", "the cluster's own; `holdfast certificate set` installs yours".into()))
+        }
+        Some(certificate) => rows.extend([
+            ("expires", output::time(certificate.expires_ms)),
+            ("chain length", certificate.chain_length.to_string()),
+            ("SHA-256", certificate.fingerprint.clone()),
+        ]),
+    }
+    output::fields(14, &rows)
+}
+
+/// Reads one byte more than the limit, so that the node refuses a long file and does not accept a part of it.
+fn read_pem(path: PathBuf) -> Result<String, Failure> {
+    let (mut bytes, limit) = (Vec::new(), MAX_PEM_BYTES as u64 + 1);
+    let read = match path.as_os_str() == "-" {
+        true => std::io::stdin().take(limit).read_to_end(&mut bytes),
+        false => File::open(&path).and_then(|file| file.take(limit).read_to_end(&mut bytes)),
+    };
+    read.map_err(|source| Failure::File { path, source })?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}

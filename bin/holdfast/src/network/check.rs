@@ -1,0 +1,124 @@
+//! `holdfast network check`.
+
+use crate::failure::Failure;
+use crate::global::Context;
+use crate::output;
+use clap::Args;
+use holdfast_api::network_check::{HostNetworks, NetworkCheck, NetworkResult, NetworkState};
+use std::time::{Duration, Instant};
+
+/// Number of rounds after which every result is newer than the command. The hosts' own checks lag behind the rounds.
+const FRESH_ROUNDS: u64 = 4;
+const MAX_WAIT: Duration = Duration::from_secs(45);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of networks side by side. Further ones get another table.
+const MAX_COLUMNS: usize = 6;
+
+/// Test the storage network and every guest network between all hosts
+#[derive(Args)]
+#[command(after_help = "Examples:
+  holdfast network check
+  holdfast --json network check --no-wait | jq -r '.faults[].summary'
+
+The check takes 10 to 45 seconds. The exit code is 1 if it finds a fault, or is incomplete.")]
+pub struct Check {
+    /// Print the last results of the background checks at once
+    #[arg(long)]
+    no_wait: bool,
+}
+
+impl Check {
+    pub fn run(self, context: &Context) -> Result<(), Failure> {
+        let fetch = || context.call(|c| async move { c.network_check().await });
+        let (mut check, began) = (fetch()?, Instant::now());
+        let mut first = check.round;
+        while !self.no_wait
+            && began.elapsed() < MAX_WAIT
+            && (check.round < first + FRESH_ROUNDS || has(&check, NetworkState::Checking))
+        {
+            std::thread::sleep(POLL_INTERVAL);
+            check = fetch()?;
+            // A new leader counts from zero.
+            first = first.min(check.round);
+        }
+        output::done(context.json(), &check, &text(&check))?;
+        if check.faults.is_empty() && is_complete(&check) { Ok(()) } else { Err(Failure::NetworkFaults) }
+    }
+}
+
+/// Returns true if every network has a result on every host that has it. A network on a single host needs none.
+fn is_complete(check: &NetworkCheck) -> bool {
+    (0..=check.networks.len()).all(|column| {
+        let states = check.hosts.iter().filter_map(|host| Some(results(host).nth(column)?.state));
+        let states = Vec::from_iter(states.filter(|state| *state != NetworkState::Missing));
+        states.len() < 2
+            || !states.iter().any(|state| matches!(state, NetworkState::Checking | NetworkState::Untested))
+    })
+}
+
+fn results(host: &HostNetworks) -> impl Iterator<Item = &NetworkResult> {
+    [&host.storage].into_iter().chain(&host.networks)
+}
+
+fn has(check: &NetworkCheck, state: NetworkState) -> bool {
+    check.hosts.iter().flat_map(results).any(|result| result.state == state)
+}
+
+fn text(check: &NetworkCheck) -> String {
+    let word = |it: &NetworkResult| {
+        it.code.map_or_else(|| output::api_name(&it.state), |code| output::api_name(&code))
+    };
+    let titles = Vec::from_iter(["STORAGE"].into_iter().chain(check.networks.iter().map(String::as_str)));
+    let mut parts = Vec::from_iter(titles.chunks(MAX_COLUMNS).enumerate().map(|(page, titles)| {
+        let row = |host: &HostNetworks| {
+            let cells = results(host).skip(page * MAX_COLUMNS).take(MAX_COLUMNS).map(word);
+            Vec::from_iter([host.node.to_string(), host.name.clone()].into_iter().chain(cells))
+        };
+        output::matrix_text(
+            &[&["NODE", "NAME"], titles].concat(),
+            &Vec::from_iter(check.hosts.iter().map(row)),
+        )
+    }));
+    let notes = [
+        (NetworkState::Checking, "checking: the probes need more time; check again."),
+        (
+            NetworkState::Untested,
+            "untested: the host does not answer or has no peer, or UDP port 7400 is blocked.",
+        ),
+        (NetworkState::Missing, "missing: the host lacks the bridge; `holdfast network show NAME` says why."),
+    ];
+    parts.extend(notes.into_iter().filter(|(state, _)| has(check, *state)).map(|(_, note)| note.into()));
+    parts.extend(check.faults.iter().map(|fault| {
+        let [summary, advice] = [&fault.summary, &fault.advice].map(|text| output::printable(text));
+        format!("{}: {summary}\n  next: {advice}", fault.code.entry().word)
+    }));
+    let verdict = if is_complete(check) { "No faults found." } else { "The check is incomplete." };
+    parts.extend(check.faults.is_empty().then(|| verdict.into()));
+    parts.join("\n\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_check_with_an_untested_host_reports_no_success() {
+        use NetworkState::{Missing, Ok, Untested};
+        for (states, verdict) in [([Ok, Untested], "incomplete."), ([Missing, Untested], "No faults found.")]
+        {
+            let host = |state: NetworkState| HostNetworks {
+                node: 1,
+                name: "a".into(),
+                storage: Ok.into(),
+                networks: vec![state.into()],
+            };
+            let check = NetworkCheck {
+                round: 9,
+                networks: vec!["lan".into()],
+                hosts: states.map(host).into(),
+                faults: vec![],
+            };
+            assert!(text(&check).ends_with(verdict), "{states:?}");
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! Plans the probes of a guest network, and keeps their results.
+//!
+//! A probe counts as lost only if its receiver was listening, and both ends report afterwards. Each host has a fixed
+//! number of peers, and a large trunk is probed a few VLANs at a time.
+
+use crate::blame::{Direction, blame, ends};
+use crate::report::{Lost, Order, Streak, TapReport, Vlan};
+use crate::text::list;
+use crate::{CONFIRM_ROUNDS, MAX_FRAMES_PER_TAP};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::{format, string::String, vec::Vec};
+use holdfast_types::NodeId;
+
+/// Distances to a host's peers, in both directions on the ring of all hosts.
+const PEER_DISTANCES: [usize; 3] = [1, 2, 7];
+/// Maximum number of a trunk's VLANs that take their turn in one round. As many failing ones are probed again.
+pub(crate) const MAX_VLANS_PER_TURN: usize = 16;
+/// Minimum number of failing VLANs that are probed again, however many trunks share a round.
+const MIN_RETRIES: usize = 4;
+const _: () = assert!((2 * MAX_VLANS_PER_TURN) * (2 * PEER_DISTANCES.len()) * 2 < MAX_FRAMES_PER_TAP);
+
+/// A guest network, as the leader needs to know it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GuestNetwork {
+    pub name: String,
+    /// The uplink or bridge that the operator named.
+    pub device: String,
+    /// The VLAN of a network that is no trunk.
+    pub access_vlan: Option<u16>,
+    /// The VLANs of a trunk.
+    pub trunk: Vec<u16>,
+    /// The hosts that have the network, whether they are up or not.
+    pub hosts: BTreeSet<NodeId>,
+}
+
+/// The confirmed failures of one kind that are blamed on the same host, or on none.
+#[derive(Debug, Default)]
+pub(crate) struct Finding {
+    vlans: BTreeSet<u16>,
+    pub directions: BTreeSet<Direction>,
+    mtu: u16,
+}
+
+impl Finding {
+    /// Returns the network's name with the failing VLANs.
+    pub fn name(&self, network: &GuestNetwork) -> String {
+        match Vec::from_iter(self.vlans.iter().chain(&network.access_vlan)) {
+            vlans if vlans.is_empty() => network.name.clone(),
+            vlans => format!("{} ({})", network.name, list("VLAN", vlans)),
+        }
+    }
+
+    pub fn describe(&self, culprit: Option<NodeId>, lost: Lost) -> String {
+        let others = list("node", ends(&self.directions).into_iter().filter(|node| Some(*node) != culprit));
+        let sends = self.directions.iter().any(|(from, _)| Some(*from) == culprit);
+        let receives = self.directions.iter().any(|(_, to)| Some(*to) == culprit);
+        let way = match (sends, receives) {
+            (true, true) => "to or from",
+            (true, false) => "to",
+            (false, true) => "from",
+            (false, false) => "between",
+        };
+        match lost {
+            Lost::All => format!("no frames pass {way} {others}"),
+            Lost::Large => {
+                format!("no frames with {} bytes pass {way} {others}, but small ones do", self.mtu)
+            }
+        }
+    }
+}
+
+/// The state of one network's probes.
+#[derive(Debug, Default)]
+pub(crate) struct Probes {
+    /// Number of VLANs that have had their turn.
+    turns: usize,
+    /// Number of rounds since every VLAN had its first turn.
+    rounds_since_sweep: u32,
+    /// Number of rounds that it takes to confirm a fault on any VLAN.
+    sweep_rounds: u32,
+    /// Number of rounds in which each host was tested both ways, since one of its failures last expired untested.
+    evidence: BTreeMap<NodeId, u32>,
+    is_reversed: bool,
+    vlans: Vec<Vlan>,
+    planned: Vec<Direction>,
+    /// The directions for which the last round has a result.
+    tested: Vec<Direction>,
+    mtus: BTreeMap<NodeId, u16>,
+    /// The failures, each with the number of rounds since its last result.
+    failing: BTreeMap<Vlan, BTreeMap<Direction, (Streak, u32)>>,
+}
+
+impl Probes {
+    /// Plans a round for the listening `hosts`, in which `share` VLANs take their turn.
+    pub fn plan(&mut self, network: &GuestNetwork, hosts: &[NodeId], share: usize) -> Vec<(NodeId, Order)> {
+        self.limit_retries(share.max(MIN_RETRIES));
+        let count = network.trunk.len().max(1);
+        self.sweep_rounds = count.div_ceil(share) as u32 + CONFIRM_ROUNDS;
+        let due = (self.turns..self.turns + share).map(|turn| network.trunk.get(turn % count).copied());
+        self.vlans = BTreeSet::from_iter(due.chain(self.failing.keys().copied())).into_iter().collect();
+        // A queue that overflows must not hit the same VLAN in each round.
+        self.is_reversed = !self.is_reversed;
+        if self.is_reversed {
+            self.vlans.reverse();
+        }
+        self.turns += share;
+        self.rounds_since_sweep = self.rounds_since_sweep.saturating_add(u32::from(self.turns >= count));
+        let order = |(at, host): (usize, &NodeId)| {
+            let steps = PEER_DISTANCES.into_iter().flat_map(|step| [step, hosts.len() - step % hosts.len()]);
+            let peers = steps.map(|step| hosts[(at + step) % hosts.len()]).filter(|peer| peer != host);
+            let has_missed = |peer: &NodeId| self.failing.values().any(|it| it.contains_key(&(*host, *peer)));
+            let broadcast_to = peers.clone().filter(has_missed).collect();
+            (*host, Order { vlans: self.vlans.clone(), peers: peers.collect(), broadcast_to })
+        };
+        let orders = Vec::from_iter(hosts.iter().enumerate().map(order));
+        self.planned =
+            orders.iter().flat_map(|(from, order)| order.peers.iter().map(|to| (*from, *to))).collect();
+        orders
+    }
+
+    /// Forgets failing VLANs until `most` are left. Those that fail just like another one go first, so that the dead
+    /// VLANs of one host hide no fault of another. An older failure keeps its place, so that it can be confirmed.
+    fn limit_retries(&mut self, most: usize) {
+        while self.failing.len() > most {
+            let worth = |vlan: &&Vlan| {
+                let kinds = |vlan: &Vlan| {
+                    self.failing[vlan].iter().map(|(direction, (streak, _))| (direction, streak.lost))
+                };
+                let is_unique =
+                    self.failing.keys().all(|other| other == *vlan || kinds(other).ne(kinds(vlan)));
+                (is_unique, self.failing[*vlan].values().map(|(streak, _)| streak.rounds).max())
+            };
+            let least = self.failing.keys().min_by_key(worth).copied();
+            self.failing.retain(|vlan, _| Some(*vlan) != least);
+        }
+    }
+
+    pub fn record(&mut self, reports: &BTreeMap<NodeId, &TapReport>) {
+        self.mtus.extend(reports.iter().map(|(node, report)| (*node, report.mtu)));
+        self.tested = core::mem::take(&mut self.planned);
+        self.tested.retain(|(from, to)| {
+            reports.contains_key(from) && reports.get(to).is_some_and(|it| it.missed.is_some())
+        });
+        self.tested.sort_unstable();
+        let is_tested = |direction: &Direction| self.tested.binary_search(direction).is_ok();
+        let (senders, receivers): (BTreeSet<_>, BTreeSet<_>) = self.tested.iter().copied().unzip();
+        for node in senders.intersection(&receivers) {
+            let rounds = self.evidence.entry(*node).or_default();
+            *rounds = rounds.saturating_add(1);
+        }
+        let before = core::mem::take(&mut self.failing);
+        for (vlan, failing) in &before {
+            for (direction, (streak, idle)) in failing {
+                if !is_tested(direction) && *idle < CONFIRM_ROUNDS {
+                    self.failing.entry(*vlan).or_default().insert(*direction, (*streak, idle + 1));
+                } else if !is_tested(direction) {
+                    self.evidence.extend([(direction.0, 0), (direction.1, 0)]);
+                }
+            }
+        }
+        for (to, report) in reports {
+            let missed = report.missed.iter().flatten();
+            for (vlan, from, lost) in
+                missed.filter(|(vlan, from, _)| self.vlans.contains(vlan) && is_tested(&(*from, *to)))
+            {
+                let streak = before.get(vlan).and_then(|it| Some(it.get(&(*from, *to))?.0));
+                self.failing
+                    .entry(*vlan)
+                    .or_default()
+                    .insert((*from, *to), (Streak::after(streak, *lost), 0));
+            }
+        }
+    }
+
+    pub fn findings(&self, suspects: &BTreeSet<NodeId>) -> BTreeMap<(Option<NodeId>, Lost), Finding> {
+        let mut findings: BTreeMap<_, Finding> = BTreeMap::new();
+        for (vlan, failing) in &self.failing {
+            let current = failing.iter().filter(|(_, (_, idle))| *idle == 0);
+            let current = current.map(|(direction, (streak, _))| (*direction, *streak)).collect();
+            for (key, directions) in blame(&self.tested, &current, suspects) {
+                let finding = findings.entry(key).or_default();
+                finding.mtu = directions.iter().map(|(from, _)| self.mtus[from]).fold(finding.mtu, u16::max);
+                finding.vlans.extend(*vlan);
+                finding.directions.extend(directions);
+            }
+        }
+        findings
+    }
+
+    /// Returns true if a fault of this host would be among the findings now.
+    pub fn would_find(&self, node: NodeId) -> bool {
+        let mut untested = self.failing.values().flatten().filter(|(_, (_, idle))| *idle > 0);
+        self.evidence.get(&node).is_some_and(|rounds| *rounds >= self.sweep_rounds)
+            && !untested.any(|((from, to), _)| *from == node || *to == node)
+    }
+
+    pub fn has_tested(&self, node: NodeId) -> bool {
+        self.tested.iter().any(|(from, to)| *from == node || *to == node)
+    }
+
+    /// Returns true if some probes of this host have failed, but not yet often enough.
+    pub fn is_in_doubt(&self, node: NodeId) -> bool {
+        let mut all = self.failing.values().flatten();
+        all.any(|((from, to), (streak, _))| (*from == node || *to == node) && !streak.is_confirmed())
+    }
+
+    /// Returns true if there has been time to confirm a fault on any VLAN.
+    pub fn has_swept(&self) -> bool {
+        self.rounds_since_sweep > CONFIRM_ROUNDS
+    }
+}

@@ -1,0 +1,251 @@
+//! The leader's verdicts. Each round calls [`Judge::plan`] and then [`Judge::conclude`].
+
+use crate::blame::ends;
+use crate::guests::{MAX_VLANS_PER_TURN, Probes};
+use crate::report::Lost;
+use crate::text::list;
+use crate::{CONFIRM_ROUNDS, GuestNetwork, HostReport, Order, Scope, storage};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::{format, string::String, vec::Vec};
+use holdfast_alarm::{Code, ObjectType, Problem, Subject};
+use holdfast_types::NodeId;
+
+/// Number of VLANs that take their turn in one round, over all trunks. Each trunk gets at least one.
+const VLANS_PER_ROUND: usize = 64;
+
+/// The cluster's hosts with their names, and its guest networks by ID.
+#[derive(Clone, Debug, Default)]
+pub struct Topology {
+    pub hosts: BTreeMap<NodeId, String>,
+    pub networks: BTreeMap<u64, GuestNetwork>,
+}
+
+impl Topology {
+    pub(crate) fn host(&self, node: NodeId) -> String {
+        self.hosts.get(&node).map_or_else(|| format!("node {node}"), |name| format!("node {node} ({name})"))
+    }
+
+    /// Returns the guest networks that a subject names, directly or by their device.
+    fn networks_of(&self, subject: &Subject) -> impl Iterator<Item = u64> {
+        let name =
+            subject.link_name().or((subject.object_type == ObjectType::Network).then_some(&subject.id));
+        let is_named =
+            move |network: &GuestNetwork| name.is_some_and(|it| it == network.name || it == network.device);
+        self.networks.iter().filter(move |(_, network)| is_named(network)).map(|(id, _)| *id)
+    }
+}
+
+/// A problem, with the hosts and networks that have it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Fault {
+    problem: Problem,
+    nodes: BTreeSet<NodeId>,
+    scopes: BTreeSet<Scope>,
+}
+
+impl Fault {
+    pub(crate) fn new(
+        code: Code,
+        subject: Subject,
+        summary: String,
+        nodes: impl IntoIterator<Item = NodeId>,
+        scopes: impl IntoIterator<Item = Scope>,
+    ) -> Self {
+        let problem = Problem::new(code, subject, summary);
+        Self { problem, nodes: nodes.into_iter().collect(), scopes: scopes.into_iter().collect() }
+    }
+}
+
+/// The state of one network on one host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CellState {
+    Sound,
+    /// The next rounds will tell.
+    Checking,
+    /// The host does not report, cannot probe, or has no peer.
+    Untested,
+    Faulty(Code),
+}
+
+/// The results of the rounds since this node became the leader.
+#[derive(Debug, Default)]
+pub struct Judge {
+    rounds: u64,
+    probes: BTreeMap<u64, Probes>,
+    reports: BTreeMap<NodeId, HostReport>,
+    /// Number of rounds in which each host has reported, less those in which it has not.
+    presence: BTreeMap<NodeId, u32>,
+    faults: Vec<Fault>,
+}
+
+impl Judge {
+    /// Takes the networks on which each host listens, and returns each host's orders by network ID.
+    pub fn plan(
+        &mut self,
+        topology: &Topology,
+        listening: &BTreeMap<NodeId, BTreeSet<u64>>,
+    ) -> BTreeMap<NodeId, BTreeMap<u64, Order>> {
+        self.probes.retain(|id, _| topology.networks.contains_key(id));
+        let trunks = topology.networks.values().filter(|network| !network.trunk.is_empty()).count();
+        let share = (VLANS_PER_ROUND / trunks.max(1)).clamp(1, MAX_VLANS_PER_TURN);
+        let mut orders: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
+        for (id, network) in &topology.networks {
+            let hosts =
+                Vec::from_iter(listening.iter().filter(|(_, ids)| ids.contains(id)).map(|(node, _)| *node));
+            for (node, order) in self.probes.entry(*id).or_default().plan(network, &hosts, share) {
+                orders.entry(node).or_default().insert(*id, order);
+            }
+        }
+        orders
+    }
+
+    /// Ends a round. `alarms` are the active alarms of the network checks, which an earlier leader may have raised.
+    pub fn conclude(
+        &mut self,
+        topology: &Topology,
+        reports: BTreeMap<NodeId, HostReport>,
+        alarms: &[Problem],
+    ) {
+        self.rounds += 1;
+        self.presence.retain(|node, _| topology.hosts.contains_key(node));
+        for node in topology.hosts.keys() {
+            let rounds = self.presence.entry(*node).or_default();
+            *rounds = if reports.contains_key(node) {
+                (*rounds + 1).min(CONFIRM_ROUNDS)
+            } else {
+                rounds.saturating_sub(1)
+            };
+        }
+        for (id, probes) in &mut self.probes {
+            probes.record(
+                &reports.iter().filter_map(|(node, report)| Some((*node, report.taps.get(id)?))).collect(),
+            );
+        }
+        self.reports = reports;
+        let known = Vec::from_iter(
+            self.problems().chain(alarms).filter(|it| is_probed(it.code)).map(|it| &it.subject),
+        );
+        let of_storage = known.iter().filter(|subject| subject.object_type == ObjectType::Node);
+        let mut faults =
+            storage::faults(topology, &self.reports, &of_storage.flat_map(|it| it.nodes()).collect());
+        faults.extend(self.guest_faults(topology, &known));
+        for (node, fault) in
+            self.reports.iter().flat_map(|(node, it)| it.faults.iter().map(|fault| (*node, fault)))
+        {
+            let subject = match fault.code {
+                Code::SwitchUnresponsive => Subject::new(ObjectType::Node, node),
+                _ => Subject::link(node, &fault.device),
+            };
+            let what = format!("{}, device {}: {}", topology.host(node), fault.device, fault.text);
+            faults.push(Fault::new(fault.code, subject, what, [node], fault.scopes.clone()));
+        }
+        // A host whose storage link flaps misses many rounds.
+        let is_away = |fault: &Fault| {
+            fault.nodes.iter().all(|it| topology.hosts.contains_key(it) && !self.reports.contains_key(it))
+        };
+        faults.extend(
+            self.faults.iter().filter(|it| it.problem.code == Code::LinkFlapping && is_away(it)).cloned(),
+        );
+        for alarm in alarms.iter().filter(|alarm| !self.can_clear(topology, alarm)) {
+            if faults.iter().all(|fault| fault.problem.key() != alarm.key()) {
+                let scopes = topology.networks_of(&alarm.subject).map(Scope::Guest).collect();
+                faults.push(Fault { problem: alarm.clone(), nodes: alarm.subject.nodes().collect(), scopes });
+            }
+        }
+        self.faults = faults;
+    }
+
+    pub fn rounds(&self) -> u64 {
+        self.rounds
+    }
+
+    pub fn problems(&self) -> impl Iterator<Item = &Problem> {
+        self.faults.iter().map(|fault| &fault.problem)
+    }
+
+    pub fn cell(&self, node: NodeId, scope: Scope) -> CellState {
+        if let Some(fault) =
+            self.faults.iter().find(|it| it.nodes.contains(&node) && it.scopes.contains(&scope))
+        {
+            return CellState::Faulty(fault.problem.code);
+        }
+        let Some(report) = self.reports.get(&node) else { return CellState::Untested };
+        let (is_in_doubt, is_tested) = match scope {
+            Scope::Storage => (
+                report.failing.iter().any(|(_, path)| !path.streak.is_confirmed()),
+                !report.reaches.is_empty(),
+            ),
+            Scope::Guest(id) => self.probes.get(&id).map_or((true, false), |probes| {
+                (probes.is_in_doubt(node) || !probes.has_swept(), probes.has_tested(node))
+            }),
+        };
+        match (is_in_doubt, is_tested) {
+            (true, _) => CellState::Checking,
+            (false, true) => CellState::Sound,
+            (false, false) => CellState::Untested,
+        }
+    }
+
+    /// Returns true if the checks would have found this alarm's fault. Silence ends no alarm.
+    fn can_clear(&self, topology: &Topology, alarm: &Problem) -> bool {
+        let is_present = |node| self.presence.get(&node).is_none_or(|rounds| *rounds == CONFIRM_ROUNDS);
+        let mut networks = topology.networks_of(&alarm.subject).filter(|_| is_probed(alarm.code));
+        let is_tested = |id| {
+            let hosts = &topology.networks[&id].hosts;
+            let is_meant = |host: &&NodeId| alarm.subject.nodes().all(|node| node == **host);
+            let would_find =
+                |host: &NodeId| self.probes.get(&id).is_some_and(|probes| probes.would_find(*host));
+            hosts.len() < 2 || hosts.iter().filter(is_meant).all(would_find)
+        };
+        alarm.subject.nodes().all(is_present) && networks.all(is_tested)
+    }
+
+    fn guest_faults(&self, topology: &Topology, known: &[&Subject]) -> Vec<Fault> {
+        let mut suspects: BTreeMap<u64, BTreeSet<NodeId>> = BTreeMap::new();
+        for subject in known {
+            topology
+                .networks_of(subject)
+                .for_each(|id| suspects.entry(id).or_default().extend(subject.nodes()));
+        }
+        let mut by_device: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (id, network) in &topology.networks {
+            let Some(probes) = self.probes.get(id) else { continue };
+            for ((culprit, lost), finding) in probes.findings(suspects.entry(*id).or_default()) {
+                by_device.entry((culprit, lost, &network.device)).or_default().push((*id, network, finding));
+            }
+        }
+        let mut faults = Vec::new();
+        for ((culprit, lost, device), found) in by_device {
+            // A device that fails for all its networks is one fault.
+            let on_device = topology.networks.values().filter(|network| network.device == *device).count();
+            // It stays that fault when a network is added.
+            let is_known = culprit.is_some_and(|node| known.contains(&&Subject::link(node, device)));
+            let is_whole = is_known || culprit.is_some() && found.len() == on_device;
+            for group in found.chunks(if is_whole { on_device } else { 1 }) {
+                let (_, network, finding) = &group[0];
+                let name = if group.len() == 1 && !is_known { &network.name } else { device };
+                let (subject, host, nodes) = match culprit {
+                    Some(node) => (Subject::link(node, name), topology.host(node) + ", ", [node].into()),
+                    None => {
+                        (Subject::new(ObjectType::Network, name), String::new(), ends(&finding.directions))
+                    }
+                };
+                let names = list("network", group.iter().map(|(_, network, finding)| finding.name(network)));
+                let what = format!("{host}device {device}: on {names}, {}", finding.describe(culprit, lost));
+                let code = if lost == Lost::All { Code::NetworkUnreachable } else { Code::MtuMismatch };
+                faults.push(Fault::new(
+                    code,
+                    subject,
+                    what,
+                    nodes,
+                    group.iter().map(|(id, ..)| Scope::Guest(*id)),
+                ));
+            }
+        }
+        faults
+    }
+}
+
+fn is_probed(code: Code) -> bool {
+    matches!(code, Code::NetworkUnreachable | Code::MtuMismatch | Code::PathOneWay)
+}

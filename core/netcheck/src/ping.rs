@@ -1,0 +1,161 @@
+//! Pings of several sizes on the storage network.
+//!
+//! They are UDP datagrams, because the faults that they find break the nodes' connections. An answer is always small,
+//! so a lost large ping shows the direction. Each datagram names its sender's device and the rival for its address,
+//! because the leader may be unable to ask that host.
+//!
+//! ```text
+//! tag | is answer | from | to | round | size | rival's MAC | device | padding
+//! ```
+
+use crate::key::{Key, TAG_BYTES};
+use crate::report::{FailingPath, HostReport, Lost, Mac, Streak};
+use alloc::{collections::BTreeMap, string::String, vec::Vec};
+use holdfast_types::NodeId;
+
+/// Size of the smallest ping. All sizes include the IP and UDP headers.
+const SMALL_BYTES: u16 = 128;
+/// The usual MTUs, which are tried on a path that drops full-size pings.
+const USUAL_MTUS: [u16; 6] = [8000, 4000, 1500, 1450, 1400, 1280];
+const DEVICE_BYTES: usize = 15;
+const BODY_BYTES: usize = 21 + DEVICE_BYTES;
+/// Number of rounds for which a peer's last ping counts. The rounds of two hosts are not in step.
+const HEARD_ROUNDS: u8 = 2;
+
+#[derive(Clone, Debug, Default)]
+struct Peer {
+    /// The sizes of this round's largest ping, and of the largest one that was answered.
+    sent: u16,
+    answered: u16,
+    /// Number of rounds for which the peer still counts as running.
+    heard: u8,
+    is_reached: bool,
+    failing: Option<FailingPath>,
+    device: String,
+    rival: Option<Mac>,
+}
+
+impl Peer {
+    fn end_round(&mut self) {
+        let lost = match self.answered {
+            // A daemon that pings also answers, so the pings to it are lost.
+            0 => (self.heard > 0).then_some(Lost::All),
+            size => (size < self.sent).then_some(Lost::Large),
+        };
+        let before = self.failing.take().map(|path| path.streak);
+        self.failing = lost.map(|lost| FailingPath {
+            streak: Streak::after(before, lost),
+            mtu: self.sent,
+            passes: self.answered,
+        });
+        self.is_reached = self.answered > SMALL_BYTES && lost.is_none();
+        self.heard = self.heard.saturating_sub(1);
+    }
+}
+
+/// A host's pings to all other hosts.
+#[derive(Clone, Debug)]
+pub struct Pinger {
+    key: Key,
+    me: NodeId,
+    header_bytes: u16,
+    round: u64,
+    device: String,
+    rival: Option<Mac>,
+    peers: BTreeMap<NodeId, Peer>,
+}
+
+impl Pinger {
+    pub fn new(key: Key, me: NodeId, is_ipv4: bool) -> Self {
+        let header_bytes = if is_ipv4 { 28 } else { 48 };
+        Self { key, me, header_bytes, round: 0, device: String::new(), rival: None, peers: BTreeMap::new() }
+    }
+
+    /// Sets the device that has this host's address, and the machine that has the address too.
+    pub fn describe(&mut self, device: String, rival: Option<Mac>) {
+        (self.device, self.rival) = (device, rival);
+    }
+
+    /// Begins a round with a number that was not used before. Takes the MTU of the route to each peer, and returns the
+    /// datagrams to send.
+    pub fn begin_round(&mut self, round: u64, mtus: &BTreeMap<NodeId, u16>) -> Vec<(NodeId, Vec<u8>)> {
+        self.round = round;
+        self.peers.retain(|node, _| mtus.contains_key(node));
+        let mut pings = Vec::new();
+        for (node, mtu) in mtus {
+            let peer = self.peers.entry(*node).or_default();
+            peer.end_round();
+            // Large pings to dead hosts would wait for ARP, and fill the socket's buffer.
+            let largest = if peer.answered > 0 { SMALL_BYTES.max(*mtu) } else { SMALL_BYTES };
+            (peer.sent, peer.answered) = (largest, 0);
+            let usual = USUAL_MTUS.into_iter().filter(|_| peer.failing.is_some());
+            let smaller = usual.chain([SMALL_BYTES]).filter(|size| *size < largest);
+            pings.extend([largest].into_iter().chain(smaller).map(|size| (*node, size)));
+        }
+        pings.into_iter().map(|(to, size)| (to, self.datagram(false, to, round, size))).collect()
+    }
+
+    /// Takes a datagram, and returns the answer to it with its recipient.
+    pub fn receive(&mut self, datagram: &[u8]) -> Option<(NodeId, Vec<u8>)> {
+        let (tag, rest) = datagram.split_first_chunk::<TAG_BYTES>()?;
+        let body = rest.first_chunk::<BODY_BYTES>()?;
+        let number = |at: usize| u16::from_be_bytes([body[at], body[at + 1]]);
+        let (from, to, size) = (NodeId(number(1)), NodeId(number(3)), number(13));
+        let round = u64::from_be_bytes(*body[5..].first_chunk()?);
+        let is_genuine = u128::from_be_bytes(*tag) == u128::from_be_bytes(self.key.tag(&[body]));
+        let peer = self.peers.get_mut(&from).filter(|_| is_genuine && to == self.me)?;
+        peer.rival = body[15..].first_chunk().copied().filter(|mac| *mac != [0; 6]);
+        peer.device = String::from_utf8_lossy(&body[21..]).trim_end_matches('\0').into();
+        if body[0] == 0 {
+            peer.heard = HEARD_ROUNDS;
+            return Some((from, self.datagram(true, from, round, size)));
+        }
+        match round == self.round {
+            true => peer.answered = peer.answered.max(size),
+            // A late answer shows a slow peer, and no broken path.
+            false => peer.failing = None,
+        }
+        None
+    }
+
+    /// Returns the storage device of each node that has named one.
+    pub fn devices(&self) -> impl Iterator<Item = (NodeId, String)> {
+        let all =
+            self.peers.iter().map(|(node, peer)| (*node, &peer.device)).chain([(self.me, &self.device)]);
+        all.filter(|(_, device)| !device.is_empty()).map(|(node, device)| (node, device.clone()))
+    }
+
+    /// Reports on the last round. Unanswered pings count only if the heartbeats have no direct path either, because
+    /// a firewall may block only UDP.
+    pub fn report(&self, has_direct_path: impl Fn(NodeId) -> bool) -> HostReport {
+        let mut report = HostReport::default();
+        report.rivals.extend(self.rival.map(|mac| (self.me, mac)));
+        for (node, peer) in &self.peers {
+            let failing = peer
+                .failing
+                .clone()
+                .filter(|path| path.streak.lost == Lost::Large || !has_direct_path(*node));
+            report.failing.extend(failing.map(|path| (*node, path)));
+            report.reaches.extend(peer.is_reached.then_some(*node));
+            report.rivals.extend(peer.rival.filter(|_| peer.heard > 0).map(|mac| (*node, mac)));
+        }
+        let is_named = |node: &NodeId| {
+            self.peers.get(node).is_none_or(|peer| peer.failing.is_some() || peer.rival.is_some())
+        };
+        report.devices = self.devices().filter(|(node, _)| is_named(node)).collect();
+        report
+    }
+
+    fn datagram(&self, is_answer: bool, to: NodeId, round: u64, size: u16) -> Vec<u8> {
+        let mut body = Vec::from([u8::from(is_answer)]);
+        body.extend([self.me.0, to.0].into_iter().flat_map(u16::to_be_bytes));
+        body.extend(round.to_be_bytes().into_iter().chain(size.to_be_bytes()));
+        body.extend(self.rival.unwrap_or_default().into_iter().chain(self.device.bytes()));
+        body.resize(BODY_BYTES, 0);
+        let mut datagram = [&self.key.tag(&[&body])[..], &body].concat();
+        if !is_answer {
+            datagram.resize(usize::from(size - self.header_bytes), 0);
+        }
+        datagram
+    }
+}

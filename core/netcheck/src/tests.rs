@@ -1,0 +1,258 @@
+use crate::*;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::{format, string::String, vec, vec::Vec};
+use holdfast_alarm::{Code, Problem};
+use holdfast_guard_core::RaisedLink;
+use holdfast_types::{Duration, NodeId, Time, UnixSeconds};
+
+const NONE: [&str; 0] = [];
+
+/// Hosts with one guest network and a storage network, whose frames a test may drop or change.
+struct World {
+    topology: Topology,
+    judge: Judge,
+    pingers: BTreeMap<NodeId, Pinger>,
+    alarms: Vec<Problem>,
+    round: u8,
+}
+
+impl World {
+    fn new(hosts: u16, trunk: impl IntoIterator<Item = u16>) -> Self {
+        let lan = GuestNetwork {
+            name: "lan".into(),
+            device: "br0".into(),
+            access_vlan: None,
+            trunk: trunk.into_iter().collect(),
+            hosts: (1..=hosts).map(NodeId).collect(),
+        };
+        let nodes = (1..=hosts).map(NodeId);
+        let topology = Topology {
+            hosts: nodes.clone().map(|node| (node, format!("h{node}"))).collect(),
+            networks: [(7, lan)].into(),
+        };
+        let pingers = nodes.map(|node| (node, Pinger::new(Key::new([0; 32]), node, true))).collect();
+        World { topology, judge: Judge::default(), pingers, alarms: Vec::new(), round: 0 }
+    }
+
+    fn faults(&self) -> Vec<String> {
+        self.judge.problems().map(|it| format!("{} {}", it.code.entry().word, it.subject.id)).collect()
+    }
+
+    /// Runs rounds on the guest network. `wire` takes sender, receiver and frame, and returns the frames that arrive.
+    fn probe_with(
+        &mut self,
+        rounds: u32,
+        mut wire: impl FnMut(u16, u16, Vec<u8>) -> Vec<Vec<u8>>,
+    ) -> Vec<String> {
+        for _ in 0..rounds {
+            self.round = self.round.wrapping_add(1);
+            let prober = |node| {
+                Prober::new(Key::new([self.round; 32]), 7, probe_mac(&Key::new([0; 32]), 7, node), 1500)
+            };
+            let orders = self
+                .judge
+                .plan(&self.topology, &self.pingers.keys().map(|node| (*node, [7].into())).collect());
+            let mut queues: BTreeMap<NodeId, Vec<_>> = BTreeMap::new();
+            for (from, order) in &orders {
+                let receivers = order[&7].peers.iter().flat_map(|peer| [peer; 2]).cycle();
+                for (count, (frame, to)) in prober(*from).frames(&order[&7]).zip(receivers).enumerate() {
+                    assert!(count < MAX_FRAMES_PER_TAP);
+                    queues.entry(*to).or_default().extend(wire(from.0, to.0, frame));
+                }
+            }
+            let reports = orders.iter().map(|(node, order)| {
+                let taps = [(7, prober(*node).report(&order[&7], queues.entry(*node).or_default()))].into();
+                (*node, HostReport { taps, ..HostReport::default() })
+            });
+            self.judge.conclude(&self.topology, reports.collect(), &self.alarms);
+        }
+        self.faults()
+    }
+
+    fn probe(&mut self, rounds: u32, drops: impl Fn(u16, u16, &[u8]) -> bool) -> Vec<String> {
+        self.probe_with(rounds, |from, to, frame| Vec::from_iter((!drops(from, to, &frame)).then_some(frame)))
+    }
+
+    /// Runs rounds on the storage network, in which node 3 cannot report.
+    fn ping(mut self, has_heartbeats: bool, drops: impl Fn(u16, u16, usize) -> bool) -> Vec<String> {
+        for round in 0..10 {
+            let mut queue = Vec::new();
+            for (from, pinger) in &mut self.pingers {
+                let mtus =
+                    self.topology.hosts.keys().filter(|to| *to != from).map(|to| (*to, 9000)).collect();
+                queue.extend(pinger.begin_round(round, &mtus).into_iter().map(|ping| (*from, ping)));
+            }
+            while let Some((from, (to, datagram))) = queue.pop() {
+                let pinger = self.pingers.get_mut(&to).filter(|_| !drops(from.0, to.0, datagram.len()));
+                queue.extend(pinger.and_then(|it| it.receive(&datagram)).map(|answer| (to, answer)));
+            }
+        }
+        let reports = self.pingers.iter().take(2).map(|(node, it)| (*node, it.report(|_| has_heartbeats)));
+        self.judge.conclude(&self.topology, reports.collect(), &[]);
+        self.faults()
+    }
+}
+
+fn cut(host: u16) -> impl Fn(u16, u16, &[u8]) -> bool {
+    move |from, to, _| from == host || to == host
+}
+
+#[test]
+fn the_host_outside_the_largest_group_is_at_fault() {
+    for hosts in [3, 4, 7, 100] {
+        let mut world = World::new(hosts, []);
+        assert_eq!(world.probe(CONFIRM_ROUNDS - 1, cut(2)), NONE);
+        assert_eq!(world.probe(1, cut(2)), ["network-unreachable 2/lan"]);
+        assert_eq!(world.probe(5, |_, to, frame| to == 3 && frame.len() > 1400), ["mtu-mismatch 3/lan"]);
+        assert_eq!(world.probe(1, |_, _, _| false), NONE);
+        assert_eq!(world.judge.cell(NodeId(3), Scope::Guest(7)), CellState::Sound);
+    }
+}
+
+#[test]
+fn a_fault_without_a_single_culprit_is_one_fault_of_the_network() {
+    assert_eq!(World::new(2, []).probe(5, cut(2)), ["network-unreachable lan"]);
+    assert_eq!(World::new(5, []).probe(5, |_, _, _| true), ["network-unreachable lan"]);
+    assert_eq!(World::new(5, []).probe(5, |from, to, _| (from, to) == (1, 2)), ["network-unreachable lan"]);
+}
+
+#[test]
+fn a_fault_keeps_its_name_when_hosts_die_or_the_leader_changes() {
+    let mut world = World::new(3, []);
+    let found = world.probe(5, cut(2));
+    assert_eq!(world.probe(CONFIRM_ROUNDS - 1, |_, _, _| true), found, "a second fault is not confirmed yet");
+    world.alarms = world.judge.problems().cloned().collect();
+    for dead in [3, 2] {
+        world.pingers.remove(&NodeId(dead));
+        world.judge = Judge::default();
+        (0..20).for_each(|_| assert_eq!(world.probe(1, cut(2)), found));
+    }
+}
+
+#[test]
+fn a_missing_vlan_of_the_largest_trunk_is_found_and_stays_found() {
+    let mut world = World::new(3, 1..=4094);
+    let drops = |from, _, frame: &[u8]| from == 2 && frame[14..16] == 4000_u16.to_be_bytes();
+    world.probe(300, drops);
+    let summaries = Vec::from_iter(world.judge.problems().map(|it| &it.summary));
+    assert_eq!(
+        summaries,
+        ["node 2 (h2), device br0: on network lan (VLAN 4000), no frames pass to nodes 1, 3"]
+    );
+    assert_eq!(World::new(20, 1..=4094).probe(5, cut(2)), ["network-unreachable 2/lan"]);
+}
+
+#[test]
+fn an_alarm_ends_only_after_its_host_has_passed_or_has_given_up_the_network() {
+    for is_repaired in [true, false] {
+        let mut world = World::new(3, []);
+        let found = world.probe(9, cut(2));
+        world.alarms = world.judge.problems().cloned().collect();
+        for _ in 0..20 {
+            assert_eq!(world.probe_with(1, |_, _, _| vec![vec![0; 60]; MAX_FRAMES_PER_TAP]), found);
+        }
+        (0..9).for_each(|_| assert_eq!(world.probe(1, cut(2)), found));
+        let left = if is_repaired {
+            world.probe(1, |_, _, _| false)
+        } else {
+            world.topology.networks.get_mut(&7).unwrap().hosts.remove(&NodeId(2));
+            world.probe_with(1, |_, _, _| vec![vec![0; 60]; MAX_FRAMES_PER_TAP])
+        };
+        assert_eq!(left, NONE);
+    }
+}
+
+#[test]
+fn many_dead_vlans_of_one_host_hide_no_fault_of_another() {
+    let mut world = World::new(3, 1..=100);
+    let first = |from, frame: &[u8]| from == 1 && frame[15] <= 50;
+    world.probe(20, |from, _, frame| first(from, frame));
+    let found = world.probe(15, |from, _, frame| first(from, frame) || (from, frame[15]) == (2, 70));
+    assert_eq!(found, ["network-unreachable 1/lan", "network-unreachable 2/lan"]);
+}
+
+#[test]
+fn replayed_and_retagged_frames_hide_no_fault() {
+    let (mut world, mut old) = (World::new(3, [10, 20]), Vec::new());
+    world.probe_with(1, |_, _, frame| {
+        old.push(frame.clone());
+        vec![frame]
+    });
+    let found = world.probe_with(5, |_, to, frame| match (to, frame[15]) {
+        (2, 20) => old.clone(),
+        (2, _) => vec![[&frame[..15], &[20], &frame[16..]].concat(), frame[..15].to_vec(), frame],
+        _ => vec![frame],
+    });
+    assert_eq!(found, ["network-unreachable 2/lan"]);
+}
+
+#[test]
+fn a_flooded_tap_neither_causes_nor_hides_a_fault() {
+    let flood = |is_cut: bool| {
+        World::new(3, []).probe_with(9, |from, to, frame| match (from, to) {
+            (_, 2) => vec![vec![0; 60]; MAX_FRAMES_PER_TAP],
+            (2, _) if is_cut => vec![],
+            _ => vec![frame],
+        })
+    };
+    assert_eq!(flood(false), NONE);
+    assert_eq!(flood(true), ["network-unreachable 2/lan"]);
+}
+
+#[test]
+fn pings_name_the_fault_of_a_host_that_cannot_report() {
+    let world = || World::new(3, []);
+    assert_eq!(world().ping(false, |_, to, bytes| to == 3 && bytes > 1500), ["mtu-mismatch 3"]);
+    assert_eq!(world().ping(false, |_, to, _| to == 3), ["path-one-way 3"]);
+    assert_eq!(world().ping(true, |_, to, _| to == 3), NONE, "a firewall blocks only UDP");
+    assert_eq!(world().ping(false, |from, to, _| from == 3 || to == 3), NONE, "the host is dead");
+    for (key, expected) in [(0, &["address-duplicate 3"][..]), (1, &NONE)] {
+        let (mut world, mut pinger) = (world(), Pinger::new(Key::new([key; 32]), NodeId(3), true));
+        pinger.describe("eth0".into(), Some([2; 6]));
+        world.pingers.insert(NodeId(3), pinger);
+        assert_eq!(world.ping(false, |_, to, _| to == 3), expected);
+    }
+}
+
+/// Returns the codes that a bond of `eth0` and `eth1` shows over time, while `eth1` works at the given seconds.
+fn bond_codes(works: impl Fn(u64) -> bool) -> Vec<Code> {
+    let (mut watch, mut codes) = (DeviceWatch::default(), BTreeSet::new());
+    for second in (0..300).step_by(5) {
+        let link = |is_working| Device { is_working, ..Device::default() };
+        let bond =
+            Device { kind: DeviceKind::Bond, lower: ["eth0".into(), "eth1".into()].into(), ..link(true) };
+        let devices = [
+            ("bond0", bond),
+            ("eth0", link(true)),
+            ("eth1", link(works(second))),
+            ("wlan0", link(second % 2 == 0)),
+        ];
+        watch.observe(
+            Time(Duration::from_secs(second).0),
+            UnixSeconds(second),
+            devices.map(|(name, it)| (name.into(), it)).into(),
+        );
+        codes.extend(
+            watch.faults(&[(Scope::Storage, "bond0")], &[], |_| false).iter().map(|fault| fault.code),
+        );
+    }
+    codes.into_iter().collect()
+}
+
+#[test]
+fn a_member_of_a_bond_is_either_lost_or_flapping() {
+    assert_eq!(bond_codes(|second| second != 20 && second != 40), []);
+    assert_eq!(bond_codes(|second| second < 20), [Code::BondDegraded]);
+    assert_eq!(bond_codes(|second| second % 20 < 10), [Code::LinkFlapping]);
+}
+
+#[test]
+fn a_port_that_was_up_from_the_start_is_a_fault_only_if_a_job_raised_it() {
+    let mut watch = DeviceWatch::default();
+    let port = Device { kind: DeviceKind::InternalPort, is_up: true, ..Device::default() };
+    watch.observe(Time(0), UnixSeconds(100), [("vs0".into(), port)].into());
+    for is_by_job in [false, true] {
+        let record = RaisedLink { link: "vs0".into(), at: UnixSeconds(50), author: "ip".into(), is_by_job };
+        assert_eq!(watch.faults(&[], &[record], |_| false).len(), usize::from(is_by_job));
+    }
+}

@@ -1,0 +1,93 @@
+//! The state of every network on every host.
+
+use crate::backend::Answer;
+use crate::client::Client;
+use crate::cluster::{Code, Problem};
+use crate::endpoint::{Empty, Endpoint};
+use crate::error::ApiError;
+use crate::routes::Routes;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The latest results of the network checks, which run all the time.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NetworkCheck {
+    /// Number of rounds that the current leader has completed.
+    pub round: u64,
+    /// The names of the guest networks.
+    pub networks: Vec<String>,
+    /// The results of each host.
+    pub hosts: Vec<HostNetworks>,
+    /// The faults, including those that are too recent for an alarm.
+    pub faults: Vec<Problem>,
+}
+
+/// The state of one host's networks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct HostNetworks {
+    /// Node ID.
+    pub node: u16,
+    /// Node name.
+    pub name: String,
+    /// The network between the nodes.
+    pub storage: NetworkResult,
+    /// The guest networks, in the order of their names in the check.
+    pub networks: Vec<NetworkResult>,
+}
+
+/// The result for one network on one host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NetworkResult {
+    /// The outcome of the check.
+    pub state: NetworkState,
+    /// The code of the fault, if there is one.
+    pub code: Option<Code>,
+}
+
+/// The outcome of a check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum NetworkState {
+    /// The probes arrive.
+    Ok,
+    /// More rounds are needed.
+    Checking,
+    /// The host does not answer, cannot send probes, or has no peer on the network.
+    Untested,
+    /// The host lacks the network's bridge.
+    Missing,
+    /// The network has a fault on this host.
+    Faulty,
+}
+
+impl From<NetworkState> for NetworkResult {
+    fn from(state: NetworkState) -> Self {
+        Self { state, code: None }
+    }
+}
+
+impl From<Code> for NetworkResult {
+    fn from(code: Code) -> Self {
+        Self { state: NetworkState::Faulty, code: Some(code) }
+    }
+}
+
+const CHECK: Endpoint<(), Empty, Empty, NetworkCheck> =
+    Endpoint::get("/v1/network-check", "Get the state of every network on every host");
+
+/// Operations that check the networks.
+pub trait NetworkChecks {
+    /// Returns the results of the leader's last round.
+    fn network_check(&self) -> Answer<'_, NetworkCheck>;
+}
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes.on(&CHECK, |ask| async move { ask.node.network_check().await })
+}
+
+impl Client {
+    /// See [`NetworkChecks::network_check`].
+    pub async fn network_check(&self) -> Result<NetworkCheck, ApiError> {
+        self.ask(&CHECK, ()).await
+    }
+}

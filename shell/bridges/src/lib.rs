@@ -1,0 +1,20 @@
+//! Connects taps to this host's Linux bridges and Open vSwitch bridges, and filters their frames (decision 0074).
+//!
+//! Guarantees:
+//! - A tap is raised only after its filter is loaded, and its bridge has it in the right VLANs.
+//! - Ports and filters are in the kernel, so they outlive the daemon.
+//! - [`Bridges::reconcile`] repairs what another program has removed.
+//! - A hanging Open vSwitch changes no working port, and never delays the removal of a tap for long.
+#![forbid(unsafe_code)]
+
+mod bridges;
+mod filter;
+pub mod links;
+pub mod ovs;
+mod ports;
+pub mod program;
+mod survey;
+mod uplinks;
+mod vlan_aware;
+
+pub use bridges::{BridgeStatus, Bridges, HostNetwork, SwitchFault};

@@ -1,0 +1,282 @@
+//! Runs this host's network probes and, on the leader, the rounds that judge them (docs/decisions/0076).
+
+use super::api::NodeBackend;
+use super::ask::REPORT_TIMEOUT;
+use super::node_requests::{NodeAnswer, NodeRequest};
+use super::{Shared, guard, health, unix_ms, unix_seconds, view};
+use holdfast_account::NetworkAlarm;
+use holdfast_alarm::{Alarm, Code, ObjectType, Problem};
+use holdfast_api::backend::Answer;
+use holdfast_api::network_check::{HostNetworks, NetworkCheck, NetworkChecks, NetworkState};
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_cluster::{ClusterMap, Network, Node, NodeState, Vm};
+use holdfast_health::SegmentHealth;
+use holdfast_net::{Authority, pin};
+use holdfast_netcheck::{CellState, GuestNetwork, HostReport, Judge, Key, Order, Scope, Topology};
+use holdfast_network::Vlans;
+use holdfast_probes::{HostProbes, ProbedNetwork, Situation};
+use holdfast_types::NodeId;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use tokio::time::{Duration, sleep, timeout};
+
+/// Interval between looks at this host's devices.
+const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+/// Time that the probe frames of a round have to arrive.
+const TRAVEL_TIME: Duration = Duration::from_secs(2);
+const ROUND_PAUSE: Duration = Duration::from_secs(1);
+const TABLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time that a stopping daemon spends on its taps. The next daemon takes over the rest.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The three steps of a round, each with the round's key, and the question for the leader's results.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum CheckRequest {
+    Listen(Key),
+    Send(Key, BTreeMap<u64, Order>),
+    Report(Key),
+    Table,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum CheckReply {
+    Listening(BTreeSet<u64>),
+    Sent,
+    Report(HostReport),
+    Table(NetworkCheck),
+}
+
+/// This host's probes, and the leader's results.
+#[derive(Default)]
+pub struct NetworkChecker {
+    probes: OnceLock<HostProbes>,
+    judge: Mutex<Judge>,
+}
+
+impl NetworkChecker {
+    /// Returns the faults that this node has found as the leader, or else those of the active alarms.
+    pub(super) fn problems(&self, map: &ClusterMap) -> Vec<Problem> {
+        let judge = self.judge();
+        if judge.rounds() == 0 { alarmed(map) } else { judge.problems().cloned().collect() }
+    }
+
+    pub(super) fn storage_devices(&self) -> BTreeMap<NodeId, String> {
+        self.probes.get().map(HostProbes::storage_devices).unwrap_or_default()
+    }
+
+    pub(super) async fn stop(&self) {
+        if let Some(probes) = self.probes.get() {
+            let _ = timeout(STOP_TIMEOUT, probes.stop()).await;
+        }
+    }
+
+    fn judge(&self) -> MutexGuard<'_, Judge> {
+        self.judge.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Checks the networks until the node stops.
+pub(super) async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
+    let lead = async {
+        loop {
+            sleep(ROUND_PAUSE).await;
+            match shared.control.is_leader() {
+                true => round(&shared).await,
+                false => *shared.network_check.judge() = Judge::default(),
+            }
+        }
+    };
+    tokio::join!(probe(&shared), lead);
+    Ok(())
+}
+
+async fn probe(shared: &Shared) {
+    let key = match shared.with_dir(|dir| Authority::load(&dir.identity())).await {
+        Ok(authority) => Key::new(pin::sha256(authority.secret_for("network probes").as_bytes())),
+        Err(error) => return tracing::warn!(%error, "cannot check this host's networks"),
+    };
+    let new = || HostProbes::new(key, shared.node, shared.config.node_address(), shared.vms.bridges.clone());
+    let probes = shared.network_check.probes.get_or_init(new);
+    let peers = || {
+        let map = shared.map();
+        let others = map.nodes.values().filter(|node| node.id != shared.node);
+        others.filter_map(|node| Some((node.id, node.address.parse().ok()?))).collect()
+    };
+    let look = async {
+        loop {
+            probes.look(situation(&shared.map(), shared.node), guard::raised_links(shared)).await;
+            sleep(LOOK_INTERVAL).await;
+        }
+    };
+    tokio::join!(probes.ping(unix_ms(), peers), look);
+}
+
+fn situation(map: &ClusterMap, me: NodeId) -> Situation {
+    let network =
+        |it: &Network| (it.id, ProbedNetwork { bridge: it.bridge.clone(), vlans: it.vlans.clone() });
+    let raised = alarmed(map)
+        .into_iter()
+        .filter(|it| it.code == Code::SwitchPortRaised && it.subject.nodes().eq([me]));
+    let own = map.vms.values().filter(|vm| vm.run.is_some_and(|run| run.node == me));
+    let used =
+        own.flat_map(|vm| &vm.definition.interfaces).filter_map(|it| Some(map.networks.get(&it.network)?.id));
+    Situation {
+        used: used.collect(),
+        now: holdfast_data::boot_time(),
+        clock: unix_seconds(),
+        networks: map.networks.values().map(|it| network(it)).collect(),
+        has_peers: map.nodes.len() > 1,
+        raised_ports: raised.filter_map(|it| it.subject.link_name().map(String::from)).collect(),
+    }
+}
+
+fn topology(map: &ClusterMap) -> Topology {
+    let network = |it: &Network| GuestNetwork {
+        name: it.name.clone(),
+        device: it.uplink.as_ref().unwrap_or(&it.bridge).clone(),
+        access_vlan: if let Vlans::Access(id) = it.vlans { Some(id) } else { None },
+        trunk: if let Vlans::Trunk(set) = &it.vlans { set.iter().collect() } else { Vec::new() },
+        hosts: map
+            .nodes
+            .keys()
+            .copied()
+            .filter(|node| map.hosts.get(node).is_some_and(|host| host.networks.contains(&it.id)))
+            .collect(),
+    };
+    Topology {
+        hosts: map.nodes.values().map(|node| (node.id, node.name.clone())).collect(),
+        networks: map.networks.values().map(|it| (it.id, network(it))).collect(),
+    }
+}
+
+fn alarmed(map: &ClusterMap) -> Vec<Problem> {
+    let active = map.alarms.iter().flat_map(|registry| registry.active());
+    active.filter(|alarm| alarm.code.is_from_network_check()).map(Alarm::last_problem).collect()
+}
+
+async fn round(shared: &Arc<Shared>) {
+    let (map, mut secret) = (shared.map(), [0; 32]);
+    pin::random(&mut secret);
+    let (key, topology) = (Key::new(secret), topology(&map));
+    let all = BTreeSet::from_iter(map.nodes.keys().copied());
+    let probing = if map.networks.is_empty() { BTreeSet::new() } else { all.clone() };
+    let read = |reply| if let CheckReply::Listening(networks) = reply { Some(networks) } else { None };
+    let listening = ask(shared, probing, REPORT_TIMEOUT, |_| CheckRequest::Listen(key), read).await;
+    let orders = shared.network_check.judge().plan(&topology, &listening);
+    let send = |node| CheckRequest::Send(key, orders[&node].clone());
+    let sent = ask(shared, orders.keys().copied().collect(), REPORT_TIMEOUT, send, Some).await;
+    sleep(TRAVEL_TIME).await;
+    let read = |reply| if let CheckReply::Report(report) = reply { Some(report) } else { None };
+    let mut reports = ask(shared, all, REPORT_TIMEOUT, |_| CheckRequest::Report(key), read).await;
+    // The frames of a late host may still be under way.
+    reports
+        .iter_mut()
+        .filter(|(node, _)| !sent.contains_key(node))
+        .for_each(|(_, report)| report.taps.clear());
+    shared.network_check.judge().conclude(&topology, reports, &alarmed(&shared.map()));
+}
+
+async fn ask<T>(
+    shared: &Arc<Shared>,
+    nodes: BTreeSet<NodeId>,
+    within: Duration,
+    request: impl Fn(NodeId) -> CheckRequest,
+    read: impl Fn(CheckReply) -> Option<T>,
+) -> BTreeMap<NodeId, T> {
+    let read = |_, answer| if let NodeAnswer::Network(reply) = answer { read(reply?) } else { None };
+    let request = |node| NodeRequest::Network(request(node));
+    NodeBackend::new(shared).ask_nodes(&shared.map(), nodes, within, request, read).await.answered
+}
+
+/// Serves another node's request. Returns `None` if this node does not probe, or is not the leader.
+pub(super) async fn serve(shared: &Shared, request: CheckRequest) -> Option<CheckReply> {
+    let probes = shared.network_check.probes.get();
+    match request {
+        CheckRequest::Listen(key) => Some(CheckReply::Listening(probes?.listen(key))),
+        CheckRequest::Send(key, orders) => {
+            probes?.send(key, orders).await;
+            Some(CheckReply::Sent)
+        }
+        CheckRequest::Report(key) => {
+            let (map, broken, me) = (shared.map(), shared.heartbeats.broken_paths(), shared.node);
+            let is_up = |node| map.nodes.get(&node).is_some_and(|it| it.state != NodeState::Down);
+            let has_direct_path = |node| is_up(node) && !broken.contains(&(me.min(node), me.max(node)));
+            Some(CheckReply::Report(probes?.report(key, has_direct_path)))
+        }
+        CheckRequest::Table => shared.control.is_leader().then(|| CheckReply::Table(table(shared))),
+    }
+}
+
+fn table(shared: &Shared) -> NetworkCheck {
+    let map = view::observed_map(shared);
+    let mut faults = health::problems(shared, &map, &SegmentHealth::new(&map), None, Vec::new());
+    faults.retain(|problem| problem.code.is_network_fault());
+    let judge = shared.network_check.judge();
+    let result = |node, scope, is_missing| match judge.cell(node, scope) {
+        CellState::Faulty(code) => code.into(),
+        _ if is_missing => NetworkState::Missing.into(),
+        CellState::Sound => NetworkState::Ok.into(),
+        CellState::Checking => NetworkState::Checking.into(),
+        CellState::Untested => NetworkState::Untested.into(),
+    };
+    let host = |node: &Node| {
+        let lacks =
+            |network: &Network| map.hosts.get(&node.id).is_some_and(|it| it.lacks_network(network).is_some());
+        let mut of_heartbeats = faults.iter().filter(|fault| !fault.code.is_from_network_check());
+        let path = of_heartbeats.find(|fault| fault.subject.nodes().any(|end| end == node.id));
+        HostNetworks {
+            node: node.id.0,
+            name: node.name.clone(),
+            storage: path.map_or_else(|| result(node.id, Scope::Storage, false), |fault| fault.code.into()),
+            networks: map
+                .networks
+                .values()
+                .map(|it| result(node.id, Scope::Guest(it.id), lacks(it)))
+                .collect(),
+        }
+    };
+    let hosts = map.nodes.values().map(host).collect();
+    NetworkCheck { round: judge.rounds(), networks: map.networks.keys().cloned().collect(), hosts, faults }
+}
+
+/// Returns the alarms about the networks of these hosts. With a VM, the guest networks of other VMs are left out.
+pub(super) fn alarms_of(map: &ClusterMap, hosts: &[NodeId], vm: Option<&Vm>) -> Vec<NetworkAlarm> {
+    let is_foreign = |name: &str| {
+        map.networks.contains_key(name)
+            && vm.is_some_and(|vm| vm.definition.interfaces.iter().all(|it| it.network != name))
+    };
+    let applies = |Alarm { subject, .. }: &Alarm| match subject.object_type {
+        ObjectType::Cluster => true,
+        ObjectType::Network => !is_foreign(&subject.id),
+        _ => {
+            subject.nodes().any(|node| hosts.contains(&node)) && !subject.link_name().is_some_and(is_foreign)
+        }
+    };
+    let all = map.alarms.iter().flat_map(|registry| registry.alarms.values());
+    let found =
+        all.filter(|alarm| alarm.code.is_network_fault() && applies(alarm)).map(|alarm| NetworkAlarm {
+            id: alarm.id,
+            summary: alarm.summary.clone(),
+            since_ms: alarm.since.as_millis(),
+            ended_ms: alarm.ended.map(|ended| ended.as_millis()),
+        });
+    found.collect()
+}
+
+impl NetworkChecks for NodeBackend {
+    fn network_check(&self) -> Answer<'_, NetworkCheck> {
+        Box::pin(async move {
+            let leader = self.0.control.leader().into_iter().collect();
+            let read = |reply| if let CheckReply::Table(table) = reply { Some(table) } else { None };
+            let tables = ask(&self.0, leader, TABLE_TIMEOUT, |_| CheckRequest::Table, read).await;
+            tables.into_values().next().ok_or_else(|| {
+                ApiError::new(
+                    ErrorKind::Unreachable,
+                    "the leader, which checks the networks, does not answer",
+                )
+                .hint("ask another node; `holdfast status` shows which nodes this one reaches")
+            })
+        })
+    }
+}

@@ -1,0 +1,205 @@
+//! All probes of one host.
+
+use crate::survey::Survey;
+use crate::sys::Wire;
+use crate::taps::{ProbedNetwork, Taps};
+use crate::{lock, pings};
+use holdfast_alarm::Code;
+use holdfast_bridges::{Bridges, SwitchFault};
+use holdfast_guard_core::RaisedLink;
+use holdfast_netcheck::{
+    AddressWatch, DeviceFault, DeviceWatch, HostReport, Key, Order, Pinger, Scope, probe_mac,
+};
+use holdfast_types::{NodeId, Time, UnixSeconds};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+
+/// The knowledge of the daemon that a look at the devices needs.
+#[derive(Clone, Debug)]
+pub struct Situation {
+    pub now: Time,
+    pub clock: UnixSeconds,
+    /// The guest networks, by ID.
+    pub networks: BTreeMap<u64, ProbedNetwork>,
+    /// The IDs of the networks on which this host runs a VM.
+    pub used: BTreeSet<u64>,
+    /// False if no other machine could receive this host's probes.
+    pub has_peers: bool,
+    /// The internal ports of this host that have an active alarm.
+    pub raised_ports: BTreeSet<String>,
+}
+
+/// A host's sockets and taps, with their latest observations.
+#[derive(Debug)]
+pub struct HostProbes {
+    key: Key,
+    node: NodeId,
+    address: SocketAddr,
+    bridges: Arc<Bridges>,
+    pinger: Mutex<Pinger>,
+    taps: Taps,
+    faults: Mutex<Vec<DeviceFault>>,
+    /// The state between two looks. `None` after [`Self::stop`].
+    looks: tokio::sync::Mutex<Option<Looks>>,
+}
+
+#[derive(Debug)]
+struct Looks {
+    survey: Survey,
+    devices: DeviceWatch,
+    address: AddressWatch,
+    /// The packet socket on the storage device, with that device's index.
+    wire: Option<(i32, Wire)>,
+    /// The steps whose failure has been logged.
+    failing: BTreeSet<&'static str>,
+}
+
+impl Looks {
+    /// Logs the first of a step's consecutive failures. Returns true on success.
+    fn note(&mut self, step: &'static str, result: io::Result<()>) -> bool {
+        match &result {
+            Ok(()) => drop(self.failing.remove(step)),
+            Err(error) if self.failing.insert(step) => {
+                tracing::warn!(%error, "the network checks cannot {step}")
+            }
+            Err(_) => {}
+        }
+        result.is_ok()
+    }
+
+    /// Reads the answers to the last question for this host's address, and asks again.
+    fn ask_for_address(&mut self, address: SocketAddr) -> io::Result<()> {
+        let answers = self.wire.as_ref().and_then(|(_, wire)| wire.drain().ok()).unwrap_or_default();
+        let own = BTreeSet::from_iter(self.survey.links().filter_map(|link| link.mac()));
+        self.address.observe(&answers, |mac| own.contains(&mac));
+        let link = self.survey.holder_of(address.ip()).filter(|_| !address.ip().is_loopback());
+        let Some((index, mac)) = link.and_then(|link| Some((link.ifindex, link.mac()?))) else {
+            return Ok(());
+        };
+        let wire = match self.wire.take() {
+            Some((bound, wire)) if bound == index => wire,
+            _ => Wire::device(index, self.address.ether_type(), self.address.pattern())?,
+        };
+        self.wire.insert((index, wire)).1.send(&self.address.probe(mac))
+    }
+}
+
+impl HostProbes {
+    /// Takes a key that all nodes of the cluster share, and this node's address.
+    pub fn new(key: Key, node: NodeId, address: SocketAddr, bridges: Arc<Bridges>) -> Self {
+        let looks = Looks {
+            survey: Survey::default(),
+            devices: DeviceWatch::default(),
+            address: AddressWatch::new(address.ip()),
+            wire: None,
+            failing: BTreeSet::new(),
+        };
+        let pinger = Pinger::new(key, node, address.is_ipv4()).into();
+        Self {
+            key,
+            node,
+            address,
+            bridges,
+            pinger,
+            taps: Taps::default(),
+            faults: Mutex::default(),
+            looks: Some(looks).into(),
+        }
+    }
+
+    /// Pings the other nodes for ever, unless the socket cannot be opened. `first_round` must differ at each start.
+    pub async fn ping(&self, first_round: u64, peers: impl Fn() -> BTreeMap<NodeId, SocketAddr>) {
+        if let Err(error) = pings::run(self.address, &self.pinger, first_round, peers).await {
+            tracing::warn!(%error, address = %self.address, "the network checks cannot open their UDP port");
+        }
+    }
+
+    /// Looks at the devices and maintains the taps. Awaits the guard's `authors` only if a port may have been raised.
+    pub async fn look(&self, situation: Situation, authors: impl Future<Output = Vec<RaisedLink>>) {
+        let Situation { now, clock, networks, used, has_peers, raised_ports } = situation;
+        let mut looks = self.looks.lock().await;
+        let Some(looks) = looks.as_mut() else { return };
+        if self.address.ip().is_loopback() && networks.is_empty() {
+            // A demo on one machine depends on no device.
+            return lock(&self.faults).clear();
+        }
+        let refreshed = looks.survey.refresh().await;
+        if !looks.note("list this host's devices", refreshed) {
+            return;
+        }
+        let asked = looks.ask_for_address(self.address);
+        looks.note("look for a duplicate of this host's address", asked);
+        let storage =
+            looks.survey.holder_of(self.address.ip()).map(|link| link.ifname.clone()).unwrap_or_default();
+        lock(&self.pinger).describe(storage.clone(), looks.address.rival());
+
+        looks.devices.observe(now, clock, looks.survey.devices());
+        let raised = if looks.devices.needs_authors() { authors.await } else { Vec::new() };
+        let mut roots =
+            Vec::from_iter(networks.iter().map(|(id, it)| (Scope::Guest(*id), it.bridge.as_str())));
+        roots.push((Scope::Storage, &storage));
+        let mut faults = looks.devices.faults(&roots, &raised, |port| raised_ports.contains(port));
+        // The daemon has no current list of networks before the first status.
+        let status = self.bridges.status();
+        if let Some(SwitchFault { bridge, reason }) = status.as_ref().and_then(|it| it.switch_fault.clone()) {
+            let scopes = roots.iter().filter(|(_, root)| *root == bridge).map(|(scope, _)| *scope).collect();
+            faults.push(DeviceFault { code: Code::SwitchUnresponsive, device: bridge, scopes, text: reason });
+        }
+        let missing = status.iter().filter(|it| it.switch_fault.is_none()).flat_map(|it| &it.missing);
+        for (id, reason) in missing.filter(|(id, _)| used.contains(id)) {
+            let Some(device) = networks.get(id).map(|it| it.bridge.clone()) else { continue };
+            let (code, text) =
+                (Code::NetworkUnreachable, format!("running VMs have lost their network: {reason}"));
+            if !faults.iter().any(|it| it.code == code && it.device == device) {
+                faults.push(DeviceFault { code, device, scopes: [Scope::Guest(*id)].into(), text });
+            }
+        }
+        *lock(&self.faults) = faults;
+
+        let Some(status) = status.filter(|_| !self.address.ip().is_loopback()) else { return };
+        let mut kept = self
+            .taps
+            .retain(&self.bridges, &looks.survey, |id| has_peers && networks.contains_key(&id))
+            .await;
+        for (id, network) in &networks {
+            // Each further tap would wait for the same hanging program.
+            let hangs = kept.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::TimedOut);
+            if has_peers && status.networks.contains(id) && !hangs {
+                let mac = probe_mac(&self.key, *id, self.node);
+                kept = self.taps.keep(&self.bridges, &looks.survey, *id, network, mac).await.and(kept);
+            }
+        }
+        looks.note("maintain a probe tap", kept);
+    }
+
+    /// Begins the round with this key. Returns the networks on which this host takes part.
+    pub fn listen(&self, key: Key) -> BTreeSet<u64> {
+        self.taps.listen(key, &self.bridges.status().unwrap_or_default().networks)
+    }
+
+    pub async fn send(&self, key: Key, orders: BTreeMap<u64, Order>) {
+        self.taps.send(key, orders).await;
+    }
+
+    /// Ends the round with this key, and returns all observations.
+    pub fn report(&self, key: Key, has_direct_path: impl Fn(NodeId) -> bool) -> HostReport {
+        let mut report = lock(&self.pinger).report(has_direct_path);
+        (report.faults, report.taps) = (lock(&self.faults).clone(), self.taps.report(key));
+        report
+    }
+
+    /// Returns the storage device of each node, as far as it is known.
+    pub fn storage_devices(&self) -> BTreeMap<NodeId, String> {
+        lock(&self.pinger).devices().collect()
+    }
+
+    /// Deletes the taps for good.
+    pub async fn stop(&self) {
+        if let Some(mut looks) = self.looks.lock().await.take() {
+            let removed = self.taps.retain(&self.bridges, &Survey::default(), |_| false).await;
+            looks.note("delete a probe tap", removed);
+        }
+    }
+}

@@ -1,0 +1,19 @@
+//! A host's part in the network checks: sockets, probe taps, and the list of its devices. holdfast-netcheck builds the
+//! probes and judges the results.
+//!
+//! A check that lacks a privilege or a program logs that once, and finds nothing.
+
+mod host;
+mod pings;
+mod survey;
+mod sys;
+mod taps;
+
+pub use host::{HostProbes, Situation};
+pub use taps::ProbedNetwork;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
