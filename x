@@ -22,7 +22,8 @@ readonly CLIENT_PACKAGES="qemu-utils qemu-block-extra libnbd-bin libiscsi-bin fi
 readonly VM_PACKAGES="qemu-system-x86 ovmf syslinux syslinux-common syslinux-efi mtools dosfstools busybox-static cpio kmod"
 readonly IMAGE=tiny
 readonly BROWSER=chromium-headless-shell # the name of both the Debian package and the program
-readonly TEST_PACKAGES="qemu-system-x86 libiscsi-dev fuse3 systemd systemd-container iproute2 nftables openssl procps libxml2-utils kmod cpio busybox-static isolinux genisoimage qemu-guest-agent python3-aiosmtpd prometheus faketime restic rclone openssh-server cron"
+readonly TEST_PACKAGES="qemu-system-x86 libiscsi-dev fuse3 systemd systemd-container iproute2 nftables openssl ethtool openvswitch-switch procps libxml2-utils kmod cpio busybox-static isolinux genisoimage qemu-guest-agent python3-aiosmtpd prometheus faketime restic rclone openssh-server cron"
+readonly INCIDENT_PACKAGES="qemu-utils libiscsi-dev fuse3 e2fsprogs iproute2 nftables ethtool openvswitch-switch procps cron"
 readonly PACKAGE_TEST_PACKAGES="mmdebstrap debian-archive-keyring systemd-container procps"
 
 # Incremental data makes the first build slower, and a checkout is often built only once. Set this to 1 if you edit.
@@ -52,6 +53,12 @@ Demo cluster:
   These commands accept --dir D, the cluster's directory (default: $HOLDFAST_DEMO_DIR, or ./.holdfast).
   holdfast ARGS    run the holdfast command on a running node; ./holdfast ARGS is the same
 
+The incident:
+  incident         replay the incident of examples/incident on simulated hosts, and check the outcome (4 to 5 minutes)
+    --hosts N        number of hosts, 3 to 7 (default: 5)
+    --outage S       seconds without the storage network, at least until cron's next minute (default: 120)
+    --logs FILE      save the logs of all hosts in this tar.gz file
+
 Development:
   test             check formatting, clippy and project conventions, then run the tests; lists those that it skips
     --all            also run the long scenarios in tests/long.txt
@@ -68,6 +75,8 @@ Development:
     --nodes N        number of daemons; each needs 1 GiB of disk space (default: 20)
     --minutes N      duration (default: 60)
   alarms           test which notifications real faults cause, and when (several minutes)
+  networks         time the alarm of each network fault, then check that a healthy network stays silent
+    --minutes N      duration of the silence (default: 60)
   guard            replay the incident 200 times with real cron, stop guards, flood, and time the notifications (15 minutes)
     --soak           instead migrate and back up for an hour under a guard, and measure its cost
     --bench          instead compare the benchmark with and without a guard (about 15 minutes)
@@ -151,6 +160,10 @@ install_missing() {
         fail "missing: ${missing[*]}; get them with: apt-get install ${missing[*]}"
     fi
     rm -f "$log"
+    # Debian starts a new service at once. The tests start their own Open vSwitch, so this machine needs none.
+    if [[ " ${missing[*]} " == *" openvswitch-switch "* && -d /run/systemd/system ]]; then
+        as_root systemctl disable --quiet --now openvswitch-switch
+    fi
 }
 
 toolchain() { sed -n 's/^channel *= *"\(.*\)"/\1/p' rust-toolchain.toml; }
@@ -743,6 +756,7 @@ skipped_tests() {
             soak) say "$program $name: ./x soak" ;;
             disasters) say "$program $name: ./x disasters" ;;
             alarm_faults) say "$program $name: ./x alarms" ;;
+            network_faults) say "$program $name: ./x networks" ;;
             console_rules) say "$program $name: ./x console" ;;
             snapshot_figures) say "$program $name: ./x snapshots" ;;
             *) [ -n "${HOLDFAST_BROWSER:-}" ] || say "$program $name: HOLDFAST_BROWSER=PATH_OF_CHROMIUM ./x test" ;;
@@ -806,6 +820,32 @@ stalls() {
     ! grep -q '^over' "$HOLDFAST_RECORD/figures" || fail "the measurements marked 'over' missed their goals"
 }
 
+# Replays the incident on simulated hosts.
+incident() {
+    local options=() sudo=()
+    while [ $# -gt 0 ]; do
+        case $1 in
+        --hosts) [[ ${2:-} =~ ^[3-7]$ ]] || bad "--hosts takes 3 to 7" ;;
+        --outage) [[ ${2:-} =~ ^[0-9]{1,4}$ ]] || bad "--outage takes seconds, such as 120" ;;
+        --logs) [ -n "${2:-}" ] || bad "--logs needs a file" ;;
+        -h | --help) usage; exit 0 ;;
+        *) bad "incident does not take '$1'; ./x help shows what it takes" ;;
+        esac
+        options+=("$1=$2")
+        shift 2
+    done
+    # shellcheck disable=SC2086 # lists of words
+    install_packages $BUILD_PACKAGES $VM_PACKAGES $INCIDENT_PACKAGES
+    install_toolchain
+    build "Holdfast and the replay" --workspace --bin=holdfast{,-guard,-diagnose,-incident} "${WITH_CLIPPY[@]}"
+    make_image
+    # The replay mounts its files here. The folder must not belong to root afterwards.
+    mkdir -p "$(target_dir)/clusters"
+    [ "$(id -u)" = 0 ] || sudo=(sudo setpriv --pdeathsig KILL)
+    cd "$called_from"
+    exec "${sudo[@]}" env HOLDFAST_BIN="$(binary)" "$(target_dir)/debug/holdfast-incident" "${options[@]}"
+}
+
 # Reports how VMs survive host, disk and network failures, using the release build.
 disasters() {
     [ $# = 0 ] || bad "disasters takes no arguments"
@@ -838,6 +878,19 @@ alarms() {
     build_tests
     cargo nextest run --workspace --locked --no-fail-fast "${WITH_CLIPPY[@]}" --test-threads $(($(nproc) * 3)) --retries 0 \
         --run-ignored only --success-output final -E 'test(/^alarm_faults::/)'
+}
+
+# Breaks the networks in each way that Holdfast names, and then leaves a healthy one alone.
+networks() {
+    [[ $# = 0 || $* =~ ^--minutes\ [1-9][0-9]{0,2}$ ]] || bad "networks takes only --minutes, from 1 to 999"
+    local silence=network_faults::a_healthy_network_stays_silent
+    build_tests
+    cargo nextest run --workspace --locked --no-fail-fast "${WITH_CLIPPY[@]}" --test-threads $(($(nproc) * 2)) --retries 0 \
+        --run-ignored only -E "test(/^network_faults::/) and not test(=$silence)"
+    cat "$HOLDFAST_RECORD/figures"
+    ! grep -qv '^ok' "$HOLDFAST_RECORD/figures" || fail "a fault was not named within a minute"
+    # The test runs without nextest, whose time limits are too short for it.
+    HOLDFAST_SILENT_MINUTES=${2:-60} cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test scenarios $silence -- --ignored --nocapture
 }
 
 # Runs the guard's long scenarios, and measures the time until their notifications arrive.
@@ -1001,8 +1054,8 @@ fuzz() {
 verb=${1:-help}
 [ $# = 0 ] || shift
 case $verb in
-up | down | clean | status | lint | bench | sim | stalls | snapshots | scale | soak | disasters | alarms | guard | console | upgrade) "$verb" "$@" ;;
-fuzz) fuzz "$@" ;;
+up | down | clean | status | lint | bench | sim | stalls | snapshots | scale | soak | disasters | alarms | networks | guard | console | upgrade) "$verb" "$@" ;;
+fuzz | incident) "$verb" "$@" ;;
 package) make_package "$@" ;;
 holdfast) run_holdfast "$@" ;;
 kill) kill_node "$@" ;;
