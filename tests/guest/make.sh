@@ -34,7 +34,8 @@ add_modules() {
     done
 }
 add_modules order virtio_pci virtio_net sd_mod iscsi_tcp crc32c_generic ocfs2 ocfs2_stack_o2cb
-add_modules network 9p 9pnet_virtio loop ext4 tun veth bridge 8021q bonding openvswitch nf_tables nft_limit nft_fwd_netdev
+add_modules network 9p 9pnet_virtio loop ext4 tun veth bridge 8021q bonding openvswitch nf_tables nft_limit nft_fwd_netdev \
+    nft_fib_netdev
 
 export PATH=$out/unpacked/usr/sbin:$out/unpacked/sbin:$out/unpacked/bin:$out/unpacked/usr/bin:/usr/sbin:/sbin:$PATH
 export LD_LIBRARY_PATH=$out/unpacked/usr/lib/x86_64-linux-gnu:$out/unpacked/lib/x86_64-linux-gnu

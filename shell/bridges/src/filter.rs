@@ -4,7 +4,7 @@
 use crate::links::Link;
 use crate::ports::Relay;
 use crate::program::run;
-use holdfast_network::{Allowance, Port, Vlans, mac_text};
+use holdfast_network::{Allowance, CREATED_BRIDGE_PREFIX, Port, Vlans, mac_text};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io;
@@ -149,6 +149,10 @@ fn forbidden(port: &Port) -> Vec<Rule> {
         format!("{payload} < 0x600 @ll,{llc},16 != 0x4242 @ll,{llc},64 != 0xaaaa0300000c010b"),
         "llc",
     ));
+    if port.bridge.starts_with(CREATED_BRIDGE_PREFIX) {
+        // The bridge is closed to the host, but a frame could leave by the uplink and return through another card.
+        rules.push(("fib daddr type local".into(), "host"));
+    }
     for allowance in Allowance::ALL.into_iter().filter(|allowance| !port.settings.allowed.contains(allowance))
     {
         let conditions = match allowance {

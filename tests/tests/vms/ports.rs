@@ -32,7 +32,7 @@ fn udp(from: u16, to: u16) -> Vec<u8> {
     [from, to, 8 + MARK.len() as u16, 0].map(u16::to_be_bytes).concat()
 }
 
-/// Returns the headers of a UDP packet from 192.0.2.2 to the host's address, 192.0.2.1.
+/// Returns the headers of a UDP packet from 192.0.2.2 to 192.0.2.1.
 fn ipv4(udp: &[u8]) -> Vec<u8> {
     let mut words = [0x4500, 28 + MARK.len() as u16, 0, 0, 0x4011, 0, 0xc000, 0x0202, 0xc000, 0x0201];
     words[5] = !((words.iter().map(|word| u32::from(*word)).sum::<u32>() % 0xffff) as u16);
@@ -113,7 +113,7 @@ struct Host {
 impl Host {
     fn new() -> Host {
         let (guest, wire) = (Tap::open(TAP), Tap::open("wire"));
-        shell("ip address add 192.0.2.1/32 dev lo; sysctl -qw net.ipv4.conf.all.rp_filter=0");
+        shell("sysctl -qw net.ipv4.conf.all.rp_filter=0");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let port = Port {
             name: TAP.into(),
@@ -205,14 +205,21 @@ impl Host {
     }
 
     fn check_host_is_unreachable(&self) {
+        shell("ip address add 192.0.2.1/32 dev lo");
         let socket = UdpSocket::bind("192.0.2.1:9").unwrap();
         let lldp = [1, 0x80, 0xc2, 0, 0, 0x0e];
-        self.sent(
+        let left = self.sent(
             &[ALL, lldp, [0xfe, 0x54, 0, 0, 0, 1]]
                 .map(|to| frame(to, GUEST, &self.tags().0, &ipv4(&udp(9, 9)))),
         );
+        if self.networks[0].uplink.is_some() {
+            assert!(left.is_empty(), "another card of the host could receive these frames");
+            let tags = self.tags().1;
+            passing(&self.wire, &self.guest, (OTHER, &tags), &[frame(ALL, OTHER, &tags, &ipv4(&udp(9, 9)))]);
+        }
         socket.send_to(b"", "192.0.2.1:9").unwrap();
         assert_eq!(socket.recv(&mut [0; 99]).unwrap(), 0, "the guest has reached its host");
+        shell("ip address delete 192.0.2.1/32 dev lo");
     }
 
     /// Checks that a reconciliation does not interrupt a working port.
