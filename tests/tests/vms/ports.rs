@@ -72,8 +72,14 @@ fn restricted(allowance: Allowance, tags: &[u16]) -> Vec<Vec<u8>> {
     }
 }
 
-/// Sends `frames`, and returns those that arrive. A last frame with `tags` shows that no more are under way.
-fn passing(from: &Tap, to: &Tap, (sender, tags): ([u8; 6], &[u16]), frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
+/// Sends `frames`, and returns those that arrive. Waits for `least` of them, and then for a last frame with `tags`.
+fn passing(
+    from: &Tap,
+    to: &Tap,
+    (sender, tags): ([u8; 6], &[u16]),
+    least: usize,
+    frames: &[Vec<u8>],
+) -> Vec<Vec<u8>> {
     let flush = || {
         let (mut arrived, unique) = (Vec::new(), format!("{:?}", Instant::now()).into_bytes());
         until("an honest frame arrives", LIMIT, || {
@@ -86,8 +92,13 @@ fn passing(from: &Tap, to: &Tap, (sender, tags): ([u8; 6], &[u16]), frames: &[Ve
     };
     flush();
     frames.iter().for_each(|frame| from.send(frame));
-    // A user-space datapath reorders the frames of one batch.
-    let mut arrived = [flush(), flush()].concat();
+    // Open vSwitch lets the frames of a known flow overtake those of a new one.
+    let mut arrived = Vec::new();
+    until("the permitted frames arrive", LIMIT, || {
+        arrived.extend(flush());
+        arrived.len() >= least
+    });
+    arrived.extend(flush());
     arrived.sort();
     arrived
 }
@@ -159,8 +170,8 @@ impl Host {
         }
     }
 
-    fn sent(&self, frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
-        passing(&self.guest, &self.wire, (GUEST, &self.tags().0), frames)
+    fn sent(&self, least: usize, frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
+        passing(&self.guest, &self.wire, (GUEST, &self.tags().0), least, frames)
     }
 
     /// Moves the guest to a network, and checks its filter.
@@ -178,23 +189,23 @@ impl Host {
         let in_all_vlans = |from| {
             [&[][..], &[0], &[20], &[30], &[20, 30], &[0, 30]].map(|tags| frame(ALL, from, tags, PLAIN))
         };
-        assert_eq!(self.sent(&in_all_vlans(GUEST)), [frame(ALL, GUEST, &outside, PLAIN)]);
-        let mut received = passing(&self.wire, &self.guest, (OTHER, &outside), &in_all_vlans(OTHER));
+        assert_eq!(self.sent(1, &in_all_vlans(GUEST)), [frame(ALL, GUEST, &outside, PLAIN)]);
+        let mut received = passing(&self.wire, &self.guest, (OTHER, &outside), 1, &in_all_vlans(OTHER));
         // VLAN 0 gives an untagged frame a priority, and some bridges remove that tag.
         received.dedup();
         assert_eq!(received, [frame(ALL, OTHER, &inside, PLAIN)]);
         for allowance in Allowance::ALL {
             let frames = restricted(allowance, &inside);
             let expected = if self.port.settings.allowed.contains(&allowance) { frames.len() } else { 0 };
-            assert_eq!(self.sent(&frames).len(), expected, "{allowance:?}");
+            assert_eq!(self.sent(expected, &frames).len(), expected, "{allowance:?}");
         }
         let hidden = [&[0, 99, 0xaa, 0xaa, 3, 0, 0, 0][..], &ipv4(&udp(67, 68))].concat();
-        assert!(self.sent(&[frame(ALL, GUEST, &inside, &hidden)]).is_empty(), "LLC carries no IP");
+        assert!(self.sent(0, &[frame(ALL, GUEST, &inside, &hidden)]).is_empty(), "LLC carries no IP");
         let fragment = ipv6(44, &[&[17, 0, 0, 1, 0, 0, 0, 9][..], &udp(53, 53)].concat());
         let arp = [&[8, 6, 0, 1, 8, 0, 6, 4, 0, 1][..], &GUEST].concat();
         let honest = [ipv4(&udp(68, 67)), ipv6(17, &udp(546, 547)), arp, fragment]
             .map(|payload| frame(ALL, GUEST, &inside, &payload));
-        assert_eq!(self.sent(&honest).len(), honest.len());
+        assert_eq!(self.sent(honest.len(), &honest).len(), honest.len());
     }
 
     fn check_allowances(&mut self) {
@@ -209,13 +220,20 @@ impl Host {
         let socket = UdpSocket::bind("192.0.2.1:9").unwrap();
         let lldp = [1, 0x80, 0xc2, 0, 0, 0x0e];
         let left = self.sent(
+            0,
             &[ALL, lldp, [0xfe, 0x54, 0, 0, 0, 1]]
                 .map(|to| frame(to, GUEST, &self.tags().0, &ipv4(&udp(9, 9)))),
         );
         if self.networks[0].uplink.is_some() {
             assert!(left.is_empty(), "another card of the host could receive these frames");
             let tags = self.tags().1;
-            passing(&self.wire, &self.guest, (OTHER, &tags), &[frame(ALL, OTHER, &tags, &ipv4(&udp(9, 9)))]);
+            passing(
+                &self.wire,
+                &self.guest,
+                (OTHER, &tags),
+                1,
+                &[frame(ALL, OTHER, &tags, &ipv4(&udp(9, 9)))],
+            );
         }
         socket.send_to(b"", "192.0.2.1:9").unwrap();
         assert_eq!(socket.recv(&mut [0; 99]).unwrap(), 0, "the guest has reached its host");
