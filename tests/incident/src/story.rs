@@ -103,10 +103,16 @@ impl Story {
                 .expect("the host can be written");
             self.site.shell(host, "/tmp/intruder.sh");
         }
-        let alarm = wait_for("the alarm names both hosts", LIMIT, || {
-            let alarm = self.site.wait_alarm(DESK, "host-changed", &format!("cron runs {JOB}"));
-            INFECTED.iter().all(|host| alarm.contains(&format!("node {host}"))).then_some(alarm)
-        });
+        let alarm = self.site.wait_alarm(DESK, "host-changed", &format!("cron runs {JOB}"));
+        // The alarm's summary changes at most once a minute, so it may not list the second host yet.
+        for host in INFECTED {
+            until("the host's guard names the job", LIMIT, || {
+                self.site
+                    .findings(host, "autostart-unexplained")
+                    .iter()
+                    .any(|finding| finding["path"] == CRONTAB)
+            });
+        }
         let took = began.elapsed();
         self.narrator.say("The cluster raises an alarm.");
         self.narrator.quote(&alarm);
