@@ -1,12 +1,16 @@
 //! Queries and configures this host's network devices with iproute2's `ip`.
 
 use serde::Deserialize;
+use serde_json::Value;
 use std::io;
+use std::net::IpAddr;
 
 /// A network device.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct Link {
+    #[serde(rename = "ifindex")]
+    pub index: i32,
     #[serde(rename = "ifname")]
     pub name: String,
     /// The parent device.
@@ -23,6 +27,9 @@ pub struct Link {
     info: Info,
     #[serde(rename = "addr_info")]
     addresses: Vec<Address>,
+    #[serde(rename = "address")]
+    mac: String,
+    stats64: Statistics,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -30,6 +37,28 @@ pub struct Link {
 struct Info {
     info_kind: String,
     info_data: Data,
+    info_slave_data: Membership,
+}
+
+/// A device's state in its bridge or bond.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+struct Membership {
+    state: Value,
+    mii_status: Value,
+    ad_aggregator_id: Value,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+struct Statistics {
+    tx: Counters,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+struct Counters {
+    carrier_changes: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -38,6 +67,7 @@ struct Data {
     id: Option<u32>,
     vlan_filtering: u8,
     vlan_default_pvid: u16,
+    ad_info: Value,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -49,6 +79,44 @@ struct Address {
 }
 
 impl Link {
+    /// Returns the driver's name for this kind of device, such as `bond`. It is empty for a network card.
+    pub fn kind(&self) -> &str {
+        &self.info.info_kind
+    }
+
+    pub fn mac(&self) -> Option<[u8; 6]> {
+        let bytes: Option<Vec<u8>> =
+            self.mac.split(':').map(|byte| u8::from_str_radix(byte, 16).ok()).collect();
+        bytes?.try_into().ok()
+    }
+
+    fn has_carrier(&self) -> bool {
+        self.flags.iter().any(|flag| flag == "LOWER_UP")
+    }
+
+    /// Returns how often the carrier has come or gone.
+    pub fn carrier_changes(&self) -> u64 {
+        self.stats64.tx.carrier_changes
+    }
+
+    /// Returns false while the spanning tree protocol holds a new port back.
+    pub fn forwards(&self) -> bool {
+        self.has_carrier() && self.info.info_slave_data.state.as_str().is_none_or(|it| it == "forwarding")
+    }
+
+    /// Returns true if the device has a carrier and, if `master` is a bond, that bond can use it.
+    pub fn works_in(&self, master: Option<&Link>) -> bool {
+        let Membership { mii_status, ad_aggregator_id, .. } = &self.info.info_slave_data;
+        let active = master.and_then(|bond| bond.info.info_data.ad_info.get("aggregator"));
+        self.has_carrier()
+            && mii_status.as_str().is_none_or(|it| it == "UP")
+            && active.is_none_or(|it| it == ad_aggregator_id)
+    }
+
+    pub fn holds(&self, address: IpAddr) -> bool {
+        self.addresses.iter().any(|it| it.local.parse() == Ok(address))
+    }
+
     pub fn is_bridge(&self) -> bool {
         self.info.info_kind == "bridge"
     }
@@ -81,8 +149,8 @@ impl Link {
 
 /// Lists all network devices.
 pub async fn all() -> io::Result<Vec<Link>> {
-    let text = run(&["-json", "-details", "address", "show"]).await?;
-    Ok(serde_json::from_slice(&text)?)
+    let text = run(&["-json", "-details", "-stats", "-stats", "address", "show"]).await?;
+    Ok(tokio::task::spawn_blocking(move || serde_json::from_slice(&text)).await??)
 }
 
 /// Runs `ip` and returns its stdout.

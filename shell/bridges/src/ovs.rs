@@ -14,8 +14,18 @@ pub const LIMIT: Duration = Duration::from_secs(5);
 const MARK: &str = "external_ids:owner=holdfast";
 
 /// Runs `ovs-vsctl` and returns its stdout. After a change it waits until the switch has applied it.
-pub async fn vsctl(arguments: &[&str]) -> io::Result<Vec<u8>> {
+async fn vsctl(arguments: &[&str]) -> io::Result<Vec<u8>> {
     run_within(LIMIT, "ovs-vsctl", arguments).await
+}
+
+/// Runs the `N` commands of `query` in one transaction, and returns the rows that each one lists.
+pub async fn tables<const N: usize>(query: &str) -> io::Result<[Vec<Value>; N]> {
+    let text = vsctl(&Vec::from_iter(["--format=json"].into_iter().chain(query.split(' ')))).await?;
+    let tables: Vec<Value> =
+        serde_json::Deserializer::from_slice(&text).into_iter().collect::<Result<_, _>>()?;
+    Ok(std::array::from_fn(|at| {
+        tables.get(at).and_then(|table| table["data"].as_array()).cloned().unwrap_or_default()
+    }))
 }
 
 /// Checks that `ovs-vswitchd` serves a bridge. The database has a process of its own, and answers without it.
@@ -57,20 +67,16 @@ impl Record {
 impl Database {
     pub(crate) async fn read() -> io::Result<Self> {
         let query = format!(
-            "--format=json -- --columns=name,datapath_type,ports list Bridge \
+            "-- --columns=name,datapath_type,ports list Bridge \
              -- --columns=name,_uuid,vlan_mode,tag,trunks find Port {MARK} \
              -- --columns=name find Interface {MARK} ofport>0"
         );
-        let text = vsctl(&query.split(' ').collect::<Vec<_>>()).await?;
-        let tables: Vec<Value> =
-            serde_json::Deserializer::from_slice(&text).into_iter().collect::<Result<_, _>>()?;
-        let rows =
-            |table: usize| tables.get(table).and_then(|table| table["data"].as_array()).into_iter().flatten();
+        let [bridges, ports, interfaces] = tables(&query).await?;
         let text = |cell: &Value| cell.as_str().unwrap_or_default().to_owned();
         let ids = |cell: &Value| members(cell).iter().filter_map(|id| id.as_u64()?.try_into().ok()).collect();
         let record = |port: &Value| {
-            let bridge = text(&rows(0).find(|bridge| members(&bridge[2]).contains(&port[1]))?[0]);
-            let is_open = rows(2).any(|interface| interface[0] == port[0]);
+            let bridge = text(&bridges.iter().find(|bridge| members(&bridge[2]).contains(&port[1]))?[0]);
+            let is_open = interfaces.iter().any(|interface| interface[0] == port[0]);
             Some((
                 text(&port[0]),
                 Record {
@@ -82,8 +88,8 @@ impl Database {
                 },
             ))
         };
-        let bridges = rows(0).map(|bridge| (text(&bridge[0]), bridge[1] == "netdev")).collect();
-        Ok(Self { bridges, ports: rows(1).filter_map(record).collect() })
+        let bridges = bridges.iter().map(|bridge| (text(&bridge[0]), bridge[1] == "netdev")).collect();
+        Ok(Self { bridges, ports: ports.iter().filter_map(record).collect() })
     }
 
     /// Returns `None` if there is no such bridge.

@@ -75,7 +75,7 @@ impl Looks {
         let own = BTreeSet::from_iter(self.survey.links().filter_map(|link| link.mac()));
         self.address.observe(&answers, |mac| own.contains(&mac));
         let link = self.survey.holder_of(address.ip()).filter(|_| !address.ip().is_loopback());
-        let Some((index, mac)) = link.and_then(|link| Some((link.ifindex, link.mac()?))) else {
+        let Some((index, mac)) = link.and_then(|link| Some((link.index, link.mac()?))) else {
             return Ok(());
         };
         let wire = match self.wire.take() {
@@ -132,7 +132,7 @@ impl HostProbes {
         let asked = looks.ask_for_address(self.address);
         looks.note("look for a duplicate of this host's address", asked);
         let storage =
-            looks.survey.holder_of(self.address.ip()).map(|link| link.ifname.clone()).unwrap_or_default();
+            looks.survey.holder_of(self.address.ip()).map(|link| link.name.clone()).unwrap_or_default();
         lock(&self.pinger).describe(storage.clone(), looks.address.rival());
 
         looks.devices.observe(now, clock, looks.survey.devices());

@@ -75,7 +75,7 @@ impl Taps {
         }
         for part in ["i", "o", ""].iter().filter_map(|end| survey.link(&format!("{name}{end}"))) {
             if part.mtu < needed {
-                program::run("ip", &["link", "set", "dev", &part.ifname, "mtu", &needed.to_string()]).await?;
+                program::run("ip", &["link", "set", "dev", &part.name, "mtu", &needed.to_string()]).await?;
             }
         }
         Ok(())
@@ -90,7 +90,7 @@ impl Taps {
     ) -> io::Result<()> {
         let mut all = BTreeSet::from_iter(lock(&self.0).keys().copied());
         all.extend(
-            survey.links().filter_map(|link| u64::from_str_radix(link.ifname.strip_prefix(PREFIX)?, 16).ok()),
+            survey.links().filter_map(|link| u64::from_str_radix(link.name.strip_prefix(PREFIX)?, 16).ok()),
         );
         for id in all.into_iter().filter(|id| !is_needed(*id)) {
             lock(&self.0).remove(&id);
