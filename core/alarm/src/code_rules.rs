@@ -90,7 +90,7 @@ impl Code {
 
     /// Returns true for the faults of hosts and links, which often return soon after they have ended.
     pub(crate) const fn may_flap(self) -> bool {
-        self.is_network_fault() || matches!(self, Code::NodeDown | Code::NodeStuck)
+        self.is_network_fault() || matches!(self, Code::NodeDown | Code::NodeStuck | Code::NoQuorum)
     }
 
     /// Returns true if the findings of a host's guard or of its witnesses raise this alarm.

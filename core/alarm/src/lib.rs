@@ -22,6 +22,7 @@ mod debouncer;
 mod flapping;
 mod guard;
 mod message;
+mod partition;
 mod problem;
 mod registry;
 
@@ -31,6 +32,7 @@ pub use code_name::UnknownCode;
 pub use debouncer::Debouncer;
 pub use guard::{GuardFinding, GuardSummary, MAX_GUARD_FINDINGS, MAX_UNLISTED_FINDINGS, WitnessReport};
 pub use message::{COLLECT_SECONDS, Message, MessageKind, due_messages};
+pub use partition::PartitionAlarms;
 pub use problem::{ObjectType, Problem, Severity, Subject};
 pub use registry::{
     Alarm, AlarmChange, AlarmRegistry, DeliveryMethod, EntryNotFound, Mute, NotificationTarget,

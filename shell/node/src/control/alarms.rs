@@ -17,8 +17,8 @@ use super::node_requests::{NodeAnswer, NodeRequest};
 use super::{Shared, health, unix_ms, unix_seconds, view};
 use futures::future::join_all;
 use holdfast_alarm::{
-    Alarm, AlarmChange, AlarmRegistry, Debouncer, Message, MessageKind, NotificationTarget, Problem,
-    due_messages,
+    Alarm, AlarmChange, AlarmRegistry, Debouncer, Message, MessageKind, NotificationTarget, PartitionAlarms,
+    Problem, due_messages,
 };
 use holdfast_cluster::{ClusterMap, Command, NodeFault};
 use holdfast_health::{HostFacts, SegmentHealth, SpaceHistory};
@@ -66,9 +66,7 @@ struct Notifier {
     shared: Arc<Shared>,
     debouncer: Debouncer,
     undelivered: Vec<Undelivered>,
-    /// Private alarm registry, used while there is no quorum to update the registry in the cluster map. It is
-    /// kept until the notification targets have been told that the alarms sent to them have ended.
-    local_registry: Option<AlarmRegistry>,
+    own: PartitionAlarms,
     hosts_polled_at: Option<Instant>,
     /// Cached problems, with the map they were computed from and the time of computation.
     cached_problems: Option<(Arc<ClusterMap>, Instant, Vec<Problem>)>,
@@ -76,18 +74,17 @@ struct Notifier {
 
 /// Raises alarms and sends notifications until the node stops.
 pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
-    let (watchman, late, own, asked, wrong) = (Debouncer::default(), Vec::new(), None, None, None);
-    let mut speaker = Notifier {
+    let mut notifier = Notifier {
         shared,
-        debouncer: watchman,
-        undelivered: late,
-        local_registry: own,
-        hosts_polled_at: asked,
-        cached_problems: wrong,
+        debouncer: Debouncer::default(),
+        undelivered: Vec::new(),
+        own: PartitionAlarms::default(),
+        hosts_polled_at: None,
+        cached_problems: None,
     };
     loop {
         sleep(TICK_INTERVAL).await;
-        speaker.tick().await;
+        notifier.tick().await;
     }
 }
 
@@ -97,34 +94,22 @@ impl Notifier {
         let (alone, now) = (view::Connectivity::now(&shared), unix_seconds());
         let map = view::observed_map(&shared);
         if alone.lost_majority() {
+            self.debouncer = Debouncer::default();
             let said = shared.heartbeats.statuses();
             let is_stuck = |node| {
                 said.get(node).is_some_and(|it| it.service.fault == Some(NodeFault::ControlThreadStuck))
             };
             let heard = map.nodes.keys().find(|node| !alone.silent.contains(node) && !is_stuck(*node));
             let speaks = heard == Some(&shared.node) && alone.age.is_some_and(|age| age >= NO_QUORUM_GRACE);
-            if speaks || self.local_registry.is_some() {
+            if speaks || self.own.registry().active().next().is_some() {
                 let problems =
                     health::problems(&shared, &map, &SegmentHealth::new(&map), Some(&alone), Vec::new());
-                self.tick_local(&problems, now).await;
+                self.tick_own(problems, false, now).await;
             }
             return;
         }
-        if let Some(own) = &self.local_registry {
-            // Quorum is back. Keep the local registry until the notification targets have been told that the
-            // alarms sent during the outage have ended.
-            let is_open = |alarm: &&Growing<Alarm>| alarm.notified.0 > 0 && !alarm.end_notified;
-            // The leader tells the end of an alarm that it has sent itself, which may take long.
-            let of_leader = map.alarms.iter().flat_map(|book| book.alarms.values()).filter(is_open);
-            let of_leader = BTreeSet::from_iter(of_leader.map(|alarm| alarm.key()));
-            let is_owed = own.alarms.values().filter(is_open).any(|alarm| !of_leader.contains(&alarm.key()));
-            let problems = health::problems(&shared, &map, &SegmentHealth::new(&map), None, Vec::new());
-            self.tick_local(&problems, now).await;
-            if !is_owed {
-                (self.local_registry, self.debouncer) = (None, Debouncer::default());
-            }
-            return;
-        }
+        let problems = if self.own.is_busy() { self.problems(&map) } else { Vec::new() };
+        self.tick_own(problems, true, now).await;
         shared.alarms.space_history.lock().unwrap_or_else(|e| e.into_inner()).sample(now, &map);
         if !shared.control.is_leader() {
             self.debouncer = Debouncer::default();
@@ -137,7 +122,6 @@ impl Notifier {
             log(&shared, &book, &change);
             self.propose(change).await;
         }
-        self.retry_undelivered().await;
         for message in due_messages(&book, now) {
             if let Some(told) = self.notify_targets(&book, &message).await {
                 self.propose(told).await;
@@ -159,22 +143,20 @@ impl Notifier {
         }
     }
 
-    async fn tick_local(&mut self, problems: &[Problem], now: UnixSeconds) {
-        let shared = self.shared.clone();
-        let known = || AlarmRegistry::clone(&shared.map().alarms.clone().unwrap_or_default());
-        let mut book = self.local_registry.take().unwrap_or_else(known);
-        if let Some(change) = self.debouncer.evaluate(now, problems, &book) {
-            log(&shared, &book, &change);
-            // The change was derived from this registry, so applying it cannot fail.
-            let _ = book.apply(change);
+    async fn tick_own(&mut self, problems: Vec<Problem>, has_quorum: bool, now: UnixSeconds) {
+        let cluster = self.shared.map().alarms.clone().unwrap_or_default();
+        if let Some(change) = self.own.evaluate(now, problems, &cluster, has_quorum) {
+            log(&self.shared, self.own.registry(), &change);
         }
-        self.retry_undelivered().await;
-        for message in due_messages(&book, now) {
-            if let Some(told) = self.notify_targets(&book, &message).await {
-                let _ = book.apply(told);
+        // A former leader leaves its messages to the new one.
+        if self.own.is_busy() || self.shared.control.is_leader() {
+            self.retry_undelivered().await;
+        }
+        for message in due_messages(self.own.registry(), now) {
+            if let Some(told) = self.notify_targets(&cluster, &message).await {
+                self.own.apply(told);
             }
         }
-        self.local_registry = Some(book);
     }
 
     async fn propose(&self, change: AlarmChange) {
