@@ -28,7 +28,7 @@ pub struct HostIndex<'a> {
     failed: Option<NodeId>,
     /// True if some host has KVM. Hosts without it then start no VMs.
     requires_kvm: bool,
-    network_faults: NetworkFaults<'a>,
+    pub(crate) network_faults: NetworkFaults<'a>,
 }
 
 /// A host and the memory that its VMs use.

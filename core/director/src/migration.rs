@@ -4,6 +4,7 @@
 //! and with KVM the target must have the same CPU model. Both conditions are checked before a migration
 //! starts.
 
+use crate::network_faults::NetworkRank;
 use crate::vms::{NO_UEFI, PendingReason, VmScheduler};
 use crate::{HostIndex, needed_mib};
 use alloc::format;
@@ -35,6 +36,8 @@ pub enum Obstacle {
     Unsupported(String),
     /// The host lacks one of the VM's networks, for the given reason.
     Network(String),
+    /// A network of the VM works on its host, but has an alarm on this one.
+    NetworkBroken,
     /// The host has too little free memory.
     Memory {
         /// Free memory of the host, in MiB.
@@ -65,6 +68,9 @@ impl fmt::Display for Obstacle {
             Obstacle::HostDown => f.write_str("it does not answer"),
             Obstacle::Maintenance => f.write_str("it is in maintenance"),
             Obstacle::Unsupported(why) | Obstacle::Network(why) => f.write_str(why),
+            Obstacle::NetworkBroken => {
+                f.write_str("a network of the VM is broken there; see `holdfast network check`")
+            }
             Obstacle::Memory { free, needs } => {
                 write!(f, "it has {free} MiB of memory free, but the VM needs {needs}")
             }
@@ -100,6 +106,12 @@ impl HostIndex<'_> {
             }
             Some(_) => return Err(Obstacle::Unsupported(NO_UEFI.into())),
             None => {}
+        }
+        let rank = self.network_faults.ranking(map, vm);
+        if rank(node) == NetworkRank::Broken
+            && source.is_some_and(|source| rank(source) != NetworkRank::Broken)
+        {
+            return Err(Obstacle::NetworkBroken);
         }
         if !has_hardware(host, &vm.hardware) {
             return Err(Obstacle::Qemu { has: host.qemu.clone(), needs: vm.hardware.clone() });

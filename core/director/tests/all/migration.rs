@@ -159,7 +159,7 @@ fn a_host_with_a_broken_network_is_the_last_choice_but_stays_a_choice() {
             AlarmChange::Evaluated { raised: raised.collect(), changed: vec![], ended: vec![], now: CLOCK };
         must_apply(&mut map, Command::Alarm(change.into()));
         let start = HostIndex::new(&map).place(&map.vms[&VmId(1)], CLOCK).unwrap();
-        (start.0, evacuation(&map, NodeId(1))[0].to.clone().unwrap().0)
+        (start.0, evacuation(&map, NodeId(1))[0].to.clone().map_or(0, |node| node.0))
     };
     let cut = |node, name| (Code::NetworkUnreachable, Subject::link(NodeId(node), name));
     let lossy = |node| (Code::PacketsLost, Subject::new(ObjectType::Node, node));
@@ -169,4 +169,9 @@ fn a_host_with_a_broken_network_is_the_last_choice_but_stays_a_choice() {
         assert_eq!(choices(&[cut(1, "lan"), cut(bad, "lan"), lossy(good)]), (good, good));
     }
     assert_eq!(choices(&[cut(1, "lan"), cut(2, "lan"), cut(3, "lan")]), choices(&[]));
+    assert_eq!(
+        choices(&[cut(2, "lan"), cut(3, "lan")]),
+        (1, 0),
+        "a working VM is not moved onto a dead network"
+    );
 }
