@@ -135,6 +135,22 @@ impl DeviceWatch {
         faults.take(MAX_FAULTS).collect()
     }
 
+    /// Returns true if every way from `bridge` to the wire has a device that is down or lacks a carrier.
+    pub fn is_unplugged(&self, bridge: &str) -> bool {
+        let (mut seen, mut due) = (BTreeSet::new(), Vec::from([bridge]));
+        while let Some(name) = due.pop() {
+            let Some(History { device, .. }) = self.devices.get(name) else { return false };
+            // The bridges and bonds of Open vSwitch forward without being up.
+            if seen.insert(name) && (device.kind != DeviceKind::Other || device.is_up && device.is_working) {
+                if device.lower.is_empty() {
+                    return false;
+                }
+                due.extend(device.lower.iter().map(String::as_str));
+            }
+        }
+        true
+    }
+
     /// Returns the networks that use each device.
     fn scopes<'a>(&'a self, roots: &[(Scope, &'a str)]) -> BTreeMap<&'a str, BTreeSet<Scope>> {
         let (mut scopes, mut due) = (BTreeMap::<_, BTreeSet<_>>::new(), roots.to_vec());

@@ -80,6 +80,8 @@ pub(crate) struct Probes {
     sweep_rounds: u32,
     /// Number of rounds in which each host was tested both ways, since one of its failures last expired untested.
     evidence: BTreeMap<NodeId, u32>,
+    /// Number of rounds for which each host stays in doubt, because it has lost a probe now and then.
+    doubts: BTreeMap<NodeId, u32>,
     is_reversed: bool,
     vlans: Vec<Vlan>,
     planned: Vec<Direction>,
@@ -170,6 +172,17 @@ impl Probes {
                     .insert((*from, *to), (Streak::after(streak, *lost), 0));
             }
         }
+        self.doubts.values_mut().for_each(|rounds| *rounds -= 1);
+        self.doubts.retain(|_, rounds| *rounds > 0);
+        for (vlan, failing) in &before {
+            for (direction, (streak, _)) in failing {
+                if !streak.is_confirmed()
+                    && !self.failing.get(vlan).is_some_and(|it| it.contains_key(direction))
+                {
+                    self.doubts.extend([(direction.0, CONFIRM_ROUNDS), (direction.1, CONFIRM_ROUNDS)]);
+                }
+            }
+        }
     }
 
     pub fn findings(&self, suspects: &BTreeSet<NodeId>) -> BTreeMap<(Option<NodeId>, Lost), Finding> {
@@ -201,7 +214,8 @@ impl Probes {
     /// Returns true if some probes of this host have failed, but not yet often enough.
     pub fn is_in_doubt(&self, node: NodeId) -> bool {
         let mut all = self.failing.values().flatten();
-        all.any(|((from, to), (streak, _))| (*from == node || *to == node) && !streak.is_confirmed())
+        self.doubts.contains_key(&node)
+            || all.any(|((from, to), (streak, _))| (*from == node || *to == node) && !streak.is_confirmed())
     }
 
     /// Returns true if there has been time to confirm a fault on any VLAN.

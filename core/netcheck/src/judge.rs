@@ -207,6 +207,9 @@ impl Judge {
                 .networks_of(subject)
                 .for_each(|id| suspects.entry(id).or_default().extend(subject.nodes()));
         }
+        for (node, report) in &self.reports {
+            report.unplugged.iter().for_each(|id| suspects.entry(*id).or_default().extend([*node]));
+        }
         let mut by_device: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (id, network) in &topology.networks {
             let Some(probes) = self.probes.get(id) else { continue };
@@ -218,11 +221,23 @@ impl Judge {
         for ((culprit, lost, device), found) in by_device {
             // A device that fails for all its networks is one fault.
             let on_device = topology.networks.values().filter(|network| network.device == *device).count();
-            // It stays that fault when a network is added.
-            let is_known = culprit.is_some_and(|node| known.contains(&&Subject::link(node, device)));
+            // It stays that fault when a network is added, but not once a network has passed.
+            let has_passed = |node| {
+                topology.networks.iter().any(|(id, network)| {
+                    network.device == *device
+                        && found.iter().all(|(failed, ..)| failed != id)
+                        && self.probes.get(id).is_some_and(|it| it.would_find(node) && !it.is_in_doubt(node))
+                })
+            };
+            let is_known = culprit
+                .is_some_and(|node| known.contains(&&Subject::link(node, device)) && !has_passed(node));
             let is_whole = is_known || culprit.is_some() && found.len() == on_device;
             for group in found.chunks(if is_whole { on_device } else { 1 }) {
-                let (_, network, finding) = &group[0];
+                let (id, network, finding) = &group[0];
+                let is_unplugged = culprit
+                    .and_then(|node| self.reports.get(&node))
+                    .is_some_and(|it| it.unplugged.contains(id));
+                let cause = if is_unplugged { "; the bridge or its uplink is down" } else { "" };
                 let name = if group.len() == 1 && !is_known { &network.name } else { device };
                 let (subject, host, nodes) = match culprit {
                     Some(node) => (Subject::link(node, name), topology.host(node) + ", ", [node].into()),
@@ -231,7 +246,8 @@ impl Judge {
                     }
                 };
                 let names = list("network", group.iter().map(|(_, network, finding)| finding.name(network)));
-                let what = format!("{host}device {device}: on {names}, {}", finding.describe(culprit, lost));
+                let what =
+                    format!("{host}device {device}: on {names}, {}{cause}", finding.describe(culprit, lost));
                 let code = if lost == Lost::All { Code::NetworkUnreachable } else { Code::MtuMismatch };
                 faults.push(Fault::new(
                     code,

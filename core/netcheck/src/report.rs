@@ -91,6 +91,8 @@ pub struct HostReport {
     /// The storage devices of this node and of the nodes above.
     pub(crate) devices: Vec<(NodeId, String)>,
     pub faults: Vec<DeviceFault>,
+    /// The IDs of the guest networks whose bridge or uplink is down on this host.
+    pub unplugged: BTreeSet<u64>,
     /// The results of the round, by network ID.
     pub taps: BTreeMap<u64, TapReport>,
 }

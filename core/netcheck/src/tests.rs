@@ -256,3 +256,35 @@ fn a_port_that_was_up_from_the_start_is_a_fault_only_if_a_job_raised_it() {
         assert_eq!(watch.faults(&[], &[record], |_| false).len(), usize::from(is_by_job));
     }
 }
+
+#[test]
+fn a_network_that_passes_only_broadcasts_never_looks_sound() {
+    let mut world = World::new(3, []);
+    for _ in 0..30 {
+        world.probe(1, |_, to, frame| to == 3 && frame[0] != 0xff);
+        assert_eq!(world.judge.cell(NodeId(3), Scope::Guest(7)), CellState::Checking);
+    }
+    world.probe(CONFIRM_ROUNDS + 1, |_, _, _| false);
+    assert_eq!(world.judge.cell(NodeId(3), Scope::Guest(7)), CellState::Sound);
+}
+
+#[test]
+fn a_device_that_works_for_one_network_again_is_no_longer_blamed_as_a_whole() {
+    let World { mut topology, mut judge, .. } = World::new(3, []);
+    topology.networks.insert(8, GuestNetwork { name: "dmz".into(), ..topology.networks[&7].clone() });
+    for (broken, subject) in [(&[7, 8][..], "2/br0"), (&[8], "2/dmz")] {
+        for _ in 0..10 {
+            judge.plan(&topology, &topology.hosts.keys().map(|node| (*node, [7, 8].into())).collect());
+            let missed =
+                |id| Vec::from_iter(broken.contains(&id).then_some((None, NodeId(2), report::Lost::All)));
+            let taps = [7, 8].map(|id| (id, TapReport { mtu: 1500, missed: Some(missed(id)) })).into();
+            let report = HostReport { taps, ..HostReport::default() };
+            judge.conclude(
+                &topology,
+                topology.hosts.keys().map(|node| (*node, report.clone())).collect(),
+                &[],
+            );
+        }
+        assert_eq!(Vec::from_iter(judge.problems().map(|it| &it.subject.id)), [subject]);
+    }
+}

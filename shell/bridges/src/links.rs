@@ -99,9 +99,10 @@ impl Link {
         self.stats64.tx.carrier_changes
     }
 
-    /// Returns false while the spanning tree protocol holds a new port back.
-    pub fn forwards(&self) -> bool {
-        self.has_carrier() && self.info.info_slave_data.state.as_str().is_none_or(|it| it == "forwarding")
+    /// Returns false while a new port has no carrier, or the spanning tree protocol holds it back.
+    pub fn has_settled(&self) -> bool {
+        self.has_carrier()
+            && !matches!(self.info.info_slave_data.state.as_str(), Some("listening" | "learning"))
     }
 
     /// Returns true if the device has a carrier and, if `master` is a bond, that bond can use it.

@@ -41,6 +41,7 @@ pub struct HostProbes {
     pinger: Mutex<Pinger>,
     taps: Taps,
     faults: Mutex<Vec<DeviceFault>>,
+    unplugged: Mutex<BTreeSet<u64>>,
     /// The state between two looks. `None` after [`Self::stop`].
     looks: tokio::sync::Mutex<Option<Looks>>,
 }
@@ -105,6 +106,7 @@ impl HostProbes {
             pinger,
             taps: Taps::default(),
             faults: Mutex::default(),
+            unplugged: Mutex::default(),
             looks: Some(looks).into(),
         }
     }
@@ -157,6 +159,11 @@ impl HostProbes {
             }
         }
         *lock(&self.faults) = faults;
+        *lock(&self.unplugged) = networks
+            .iter()
+            .filter(|(_, it)| looks.devices.is_unplugged(&it.bridge))
+            .map(|(id, _)| *id)
+            .collect();
 
         let Some(status) = status.filter(|_| !self.address.ip().is_loopback()) else { return };
         let mut kept = self
@@ -187,6 +194,7 @@ impl HostProbes {
     pub fn report(&self, key: Key, has_direct_path: impl Fn(NodeId) -> bool) -> HostReport {
         let mut report = lock(&self.pinger).report(has_direct_path);
         (report.faults, report.taps) = (lock(&self.faults).clone(), self.taps.report(key));
+        report.unplugged = lock(&self.unplugged).clone();
         report
     }
 

@@ -26,7 +26,7 @@ pub struct ProbedNetwork {
 struct Tap {
     wire: Arc<Wire>,
     mac: Mac,
-    /// The MTU of the network. `None` until the tap forwards frames.
+    /// The MTU of the network. `None` until the tap has settled.
     mtu: Option<u16>,
     round: Option<Round>,
 }
@@ -71,7 +71,7 @@ impl Taps {
         // A bridge follows its smallest port, and the tap must not hold it back when an operator raises the MTU.
         let needed = mtu.max(survey.uplink_mtu(&network.bridge).unwrap_or(0));
         if let Some(tap) = lock(&self.0).get_mut(&id) {
-            tap.mtu = u16::try_from(mtu).ok().filter(|_| link.forwards() && link.mtu >= mtu);
+            tap.mtu = u16::try_from(mtu).ok().filter(|_| link.has_settled() && link.mtu >= mtu);
         }
         for part in ["i", "o", ""].iter().filter_map(|end| survey.link(&format!("{name}{end}"))) {
             if part.mtu < needed {

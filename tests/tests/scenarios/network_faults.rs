@@ -325,3 +325,24 @@ fn a_duplicate_ipv6_address_is_named() {
         cluster.wait_named(began, 1, "address-duplicate", "02:00:00:00:00:06");
     });
 }
+
+#[test]
+#[ignore = "takes minutes: ./x networks"]
+fn a_bridge_that_is_down_and_an_uplink_without_carrier_are_both_named() {
+    isolated(|| {
+        let cluster = tested_hosts();
+        cluster.hosts().plug(&[1, 2, 3], "eth7");
+        (1..=3).for_each(|host| {
+            on_host(host, "ip link add br7 up type bridge; ip link set eth7 master br7 up");
+        });
+        cluster.cli(1, &["network", "add", "dmz", "--bridge", "br7"]);
+        cluster.wait_networks_ok();
+        let began = Instant::now();
+        on_host(2, "ip link set br7 down");
+        on_switch("ip link set eth7-3 down");
+        for host in [2, 3] {
+            cluster.wait_named(began, host, "network-unreachable", "the bridge or its uplink is down");
+        }
+        assert_eq!(cluster.network_alarms(), ["network-unreachable 2/dmz", "network-unreachable 3/dmz"]);
+    });
+}

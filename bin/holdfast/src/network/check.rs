@@ -80,7 +80,10 @@ fn text(check: &NetworkCheck) -> String {
         )
     }));
     let notes = [
-        (NetworkState::Checking, "checking: the probes need more time; check again."),
+        (
+            NetworkState::Checking,
+            "checking: the probes need more time; if this stays, the network loses some of them.",
+        ),
         (
             NetworkState::Untested,
             "untested: the host does not answer or has no peer, or UDP port 7400 is blocked.",
