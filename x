@@ -736,10 +736,10 @@ try_new_seeds() {
     "$(target_dir)/release/holdfast-sim" --mixed --seed "$(date +%s)000" --seconds "$1" |
         grep --line-buffered -E '^(FAILED|[0-9]+ runs)' | while IFS= read -r line; do
             say "${line:0:200}"
-            sed -n 's/^FAILED seed \([0-9]*\):.*/\1/p' <<<"$line" >>bin/sim/tests/failed_seeds.txt
+            sed -n 's/^FAILED seed \([0-9]*\):.*/\1/p' <<<"$line" >>tests/sim/tests/failed_seeds.txt
         done || status=1
     [ $status != 0 ] || return 0
-    say "The seeds were added to bin/sim/tests/failed_seeds.txt. To see a trace:" \
+    say "The seeds were added to tests/sim/tests/failed_seeds.txt. To see a trace:" \
         "  cargo run -p holdfast-sim -- --mixed --verbose --seed N"
     return 1
 }

@@ -503,7 +503,7 @@ fn the_rules_of_replication_that_are_cited_exist() {
         let name = name.to_lowercase();
         text.contains(&format!("### {name}")) || text.contains(&format!("**{name}"))
     };
-    let folders = ["core/", "shell/", "bin/", "docs/", "tests/", "tools/model/"];
+    let folders = ["core/", "shell/", "bin/", "docs/", "tests/"];
     let (mut cited, mut named, mut broken) = (0, 0, Vec::new());
     let is_judged =
         |s: &&Source| folders.iter().any(|f| s.path.starts_with(f)) && !s.path.ends_with("tidy.rs");

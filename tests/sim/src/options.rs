@@ -255,7 +255,7 @@ pub struct CommandLine {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum UsageError {
     /// An unknown option.
-    #[error("unknown option {0}; see the head of bin/sim/src/main.rs")]
+    #[error("unknown option {0}; see the head of tests/sim/src/main.rs")]
     Unknown(String),
     /// An option lacks its value.
     #[error("{0} needs a value")]
