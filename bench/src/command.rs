@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_that_fails_is_quoted_and_one_that_lacks_is_named() {
+    fn a_failing_program_is_quoted_and_a_missing_one_is_named() {
         let failed = run("sh", &["-c", "echo broken >&2; exit 3"]).expect_err("it exits 3").to_string();
         assert!(failed.contains("broken"), "{failed}");
         let lacks = run("no-such-program-here", &[]).expect_err("there is none").to_string();

@@ -121,7 +121,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_flushed_write_takes_its_write_and_its_flush() {
+    fn the_latency_of_a_flushed_write_includes_the_flush() {
         let times = |n: f64| json!({"mean": n, "percentile": {"50.000000": n, "99.000000": 2.0 * n}});
         let job = json!({
             "write": {"iops": 100.0, "bw_bytes": 409600, "total_ios": 200, "clat_ns": times(20e3)},

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn the_network_is_what_an_acknowledgement_took_beside_the_journal_of_the_other_copy() {
+    fn network_time_is_the_acknowledgement_time_minus_the_remote_journal_time() {
         let mut after = Counters::new();
         let owner = "holdfast_writes_total 10\nholdfast_write_own_journal_seconds_total 0.001\n\
                      holdfast_write_acknowledgements_total 20\nholdfast_write_acknowledgement_seconds_total 0.008\n\

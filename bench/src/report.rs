@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn json_says_the_same() {
+    fn the_json_report_matches_the_table() {
         let value: Value = serde_json::from_str(&json(&[example()])).expect("it is JSON");
         let row = &value[0]["rows"][0];
         assert_eq!((row["ratio_to_raw"].as_f64(), row["row"].as_str()), (Some(0.5), Some("write-1")));

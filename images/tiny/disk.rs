@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_is_right_with_the_count_expected_or_with_the_one_under_way() {
+    fn a_block_may_hold_the_expected_count_or_the_one_in_flight() {
         let layout = layout();
         let judge = |count, written| {
             layout.judge(written % SLOTS, count, &layout.encode(written % SLOTS, &record(written)))

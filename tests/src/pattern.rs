@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_is_its_blocks_one_after_the_other() {
+    fn a_run_is_the_concatenation_of_its_blocks() {
         assert_eq!(run(7, 3, 2), [content(7, 2), content(8, 2), content(9, 2)].concat());
         assert_eq!(run(7, 2, 0), [0; 2 * BLOCK]);
         assert_ne!(content(7, 2), content(7, 3));

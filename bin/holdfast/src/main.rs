@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn the_analyser_takes_what_every_command_takes() {
+    fn diagnose_accepts_the_global_options() {
         let globals = |command: &clap::Command| -> BTreeSet<String> {
             let of = |a: &clap::Arg| a.is_global_set().then(|| format!("{} {:?}", a.get_id(), a.get_long()));
             command.get_arguments().filter_map(of).collect()

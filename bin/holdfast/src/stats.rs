@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_goes_from_zero_to_its_highest_point() {
+    fn a_chart_is_scaled_from_zero_to_its_highest_point() {
         let line = |points: &[Option<f64>]| Line { name: String::new(), points: points.to_vec() };
         assert_eq!(sparkline(&line(&[None, Some(0.0), Some(2.0), Some(4.0)])), " ▁▅█");
         assert_eq!(sparkline(&line(&[Some(0.0); 60])), "▁".repeat(30));

@@ -84,7 +84,7 @@ fn fails(dir: &Path, line: &str) -> (i32, String) {
 }
 
 #[test]
-fn tables_are_as_recorded() {
+fn tables_match_their_snapshot() {
     let cluster = cluster();
     let mut text = String::new();
     for line in [
@@ -191,7 +191,7 @@ fn vm_run_reports_a_blocked_vm_before_the_start_timeout() {
 }
 
 #[test]
-fn json_is_what_the_api_says() {
+fn json_output_equals_the_api_response() {
     let cluster = cluster();
     cluster.ok("volume create demo --size 4G");
     let value = |line: &str| serde_json::from_str::<serde_json::Value>(&cluster.ok(line)).unwrap();
@@ -354,7 +354,7 @@ fn a_check_with_findings_prints_them_and_fails() {
 }
 
 #[test]
-fn a_check_tells_of_blocks_that_were_written_too_often_to_be_compared() {
+fn a_check_reports_blocks_that_were_written_too_often_to_be_compared() {
     let cluster = cluster();
     cluster.ok("volume create busy --size 4G");
     let said = cluster.ok("volume check busy");
@@ -463,7 +463,7 @@ fn a_second_host_joins_with_the_printed_token() {
 }
 
 #[test]
-fn diagnose_and_collect_go_on_as_the_program_beside_the_command_or_on_the_path() {
+fn diagnose_and_collect_run_the_program_beside_the_command_or_on_the_path() {
     let [own, path] = ["own", "path"]
         .map(|name| tempfile::Builder::new().prefix(name).tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap());
     let holdfast = own.path().join("holdfast");

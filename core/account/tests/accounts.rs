@@ -84,7 +84,7 @@ fn check(object: Object, hosts: Vec<HostRecords>, verdict: Verdict, headline: &s
 }
 
 #[test]
-fn a_machine_whose_host_was_lost() {
+fn why_explains_a_vm_whose_host_was_lost() {
     let recorded = |stretches: &[RecordedPeriod]| RecorderHistory {
         stretches: stretches.into(),
         ..RecorderHistory::default()
@@ -146,7 +146,7 @@ fn a_machine_whose_host_was_lost() {
 }
 
 #[test]
-fn a_host_that_is_back_and_has_not_recorded_anything_yet_is_not_guessed_about() {
+fn why_does_not_guess_about_a_returned_host_without_a_recording() {
     let of_1 = RecorderHistory { stretches: vec![stretch(1, 0, 0, 7)], ..RecorderHistory::default() };
     let account = checked_account(web("running", None), hosts(takeover(), of_1));
     assert!(
@@ -158,7 +158,7 @@ fn a_host_that_is_back_and_has_not_recorded_anything_yet_is_not_guessed_about() 
 }
 
 #[test]
-fn a_vm_that_died_with_its_only_host() {
+fn why_explains_a_vm_that_died_with_its_only_host() {
     let end = event(1, 85, "vm-ended", "its host has none of it any more", &[WEB, ("how", "gone")]);
     let reset = RecorderHistory {
         stretches: vec![stretch(1, 0, 0, 7), stretch(2, 0, 80, 600)],
@@ -169,7 +169,7 @@ fn a_vm_that_died_with_its_only_host() {
 }
 
 #[test]
-fn a_host_that_does_not_answer_is_not_guessed_about() {
+fn why_does_not_guess_about_a_silent_host() {
     let mut hosts = hosts(
         takeover(),
         RecorderHistory { stretches: vec![stretch(1, 0, 0, 7)], ..RecorderHistory::default() },
@@ -183,7 +183,7 @@ fn a_host_that_does_not_answer_is_not_guessed_about() {
 }
 
 #[test]
-fn a_machine_that_ended_on_a_host_that_lives() {
+fn why_explains_a_vm_that_ended_on_a_running_host() {
     let no_memory =
         KernelMessage { at_ms: at(18), text: "Out of memory: Killed process 4711 (qemu-system-x86)".into() };
     let other =
@@ -229,7 +229,7 @@ fn a_machine_that_ended_on_a_host_that_lives() {
 }
 
 #[test]
-fn a_machine_that_its_host_paused_says_why() {
+fn a_vm_that_its_host_paused_says_why() {
     let events = vec![event(1, 60, "vm-paused", "", &[WEB])];
     let said = "Virtual machine web was paused by node 1, which was cut off from the others, at 2027-01-15 03:13:00 UTC.";
     check(web("running", None), hosts(events, RecorderHistory::default()), Verdict::CauseFound, said);
@@ -274,7 +274,7 @@ fn a_process_that_is_found_dead_after_a_power_cut_did_not_crash() {
 }
 
 #[test]
-fn a_machine_that_moved_waits_or_was_never_heard_of() {
+fn why_explains_a_migrated_pending_or_unknown_vm() {
     let moved = event(1, 60, "vm-migrated", "", &[WEB, ("node", "2")]);
     let said = "Virtual machine web moved from node 1 to node 2 at 2027-01-15 03:13:00 UTC";
     let ordered = event(3, 50, "vm-migrates", "", &[WEB]);
@@ -311,7 +311,7 @@ fn a_machine_that_moved_waits_or_was_never_heard_of() {
 }
 
 #[test]
-fn a_node_that_was_away() {
+fn why_explains_the_absence_of_a_node() {
     let dead = event(2, 12, "liveness", "heartbeats", &[("node", "1"), ("liveness", "dead")]);
     let first = event(1, 0, "node-started", "", &[]);
     let back = event(1, 82, "node-started", "", &[]);
@@ -337,7 +337,7 @@ fn a_node_that_was_away() {
 }
 
 #[test]
-fn a_volume_whose_requests_waited() {
+fn why_explains_a_volume_whose_requests_waited() {
     let volume = |waits| {
         let copies = vec![(1, "aa".into()), (2, "bb".into())];
         Object::Volume(VolumeNow { name: "demo".into(), id: 3, copies, is_stalled: waits })

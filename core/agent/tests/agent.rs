@@ -71,7 +71,7 @@ impl Host {
 }
 
 #[test]
-fn an_action_that_fails_is_repeated_ever_later_and_delays_no_other() {
+fn a_failing_action_is_retried_with_backoff_and_delays_no_other() {
     let mut host = Host::new();
     must_apply(&mut host.map, Command::AddVmInterface { vm: VM, interface: Interface::default().into() });
     let times: Vec<u64> =

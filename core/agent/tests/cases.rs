@@ -6,7 +6,7 @@ use holdfast_vm::{ExitReason, Lifecycle, PauseReason};
 use std::fmt::Write;
 
 #[test]
-fn every_case_has_this_action() {
+fn the_action_for_every_case_matches_the_snapshot() {
     let roles = [Role::Active, Role::Sending, Role::Incoming, Role::Outgoing, Role::Loading];
     let pauses = [
         PauseReason::ByUs,

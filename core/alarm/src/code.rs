@@ -640,7 +640,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_code_has_one_word_and_is_found_by_it() {
+    fn each_code_has_a_unique_name() {
         let mut all = Code::ALL.to_vec();
         all.sort_unstable();
         all.dedup();

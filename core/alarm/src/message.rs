@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_set_back_keeps_nobody_waiting_and_repeats_nothing() {
+    fn a_clock_that_is_set_back_neither_delays_nor_repeats_a_message() {
         let mut book = AlarmRegistry::default();
         raise(&mut book, 5000, &[problem(Code::NodeDown, "2")]);
         assert_eq!(deliver(&mut book, 5000..5100), [(MessageKind::Raised, Vec::from([Code::NodeDown]), 0)]);

@@ -622,7 +622,7 @@ mod tests {
     use alloc::vec;
 
     #[test]
-    fn a_batch_in_a_batch_is_not_decoded_however_deep_it_claims_to_be() {
+    fn a_nested_batch_is_not_decoded() {
         let done = SingleResult::Done;
         let batch = Command::Batch(vec![SingleCommand::RemoveNode { node: NodeId(1) }]);
         let bytes = postcard::to_allocvec(&batch).expect("it can be written");

@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_connection_is_believed_after_a_third_of_a_second() {
+    fn a_refused_connection_counts_as_death_after_a_third_of_a_second() {
         let mut d = watching(&[A]);
         run(&mut d, 0, 1000, &[A]);
         for t in [1050, 1150, 1250] {
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_heartbeat_takes_a_refusal_back() {
+    fn a_heartbeat_cancels_a_refused_connection() {
         let mut d = watching(&[A]);
         d.refused(ms(50), A);
         assert_eq!(run(&mut d, 100, 1000, &[A]), vec![]);
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_node_gets_a_full_term_and_an_old_one_keeps_its_own() {
+    fn a_new_node_gets_a_full_timeout_and_a_known_one_keeps_its_deadline() {
         let mut d = watching(&[A]);
         run(&mut d, 0, 900, &[]);
         d.watch(ms(900), [run_of(A, 1), run_of(B, 1)]);
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_run_of_a_dead_node_is_not_dead_before_its_own_term_is_over() {
+    fn a_restarted_node_gets_a_full_timeout() {
         let mut d = watching(&[A]);
         d.refused(ms(50), A);
         run(&mut d, 100, 900, &[]);

@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn with_nothing_sent_any_more_it_ends_too() {
+    fn the_loss_state_expires_without_traffic() {
         let mut loss = PacketLoss::default();
         assert_eq!(run(&mut loss, 0, 10, |_| 1), Some(4));
         assert!(loss.evaluate(Time(33 * 2 * HALF)));

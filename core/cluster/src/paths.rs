@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_slept_doubts_nobody() {
+    fn a_node_that_was_frozen_suspects_no_path() {
         let mut p = watching();
         run(&mut p, 0..=1000, direct);
         p.record_heartbeat(ms(60_900), B, PeerPath::Relayed, false, vec![]);
@@ -492,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_that_loses_packets_is_gone_around_until_it_does_not() {
+    fn a_lossy_path_is_relayed_until_the_loss_ends() {
         let mut p = three();
         let told = run_lossy(&mut p, 10_100..=20_000, &[B], &[]);
         let lost = Packets { sent: 2 * 126, lost: 5 };
@@ -506,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_that_loses_packets_is_taken_where_every_other_does_too() {
+    fn a_lossy_path_is_used_if_all_paths_are_lossy() {
         // The lossy direct path to B must stay in use if relaying through C is no better. In the three cases,
         // this node's path to C, C's path to B, or C's path to this node is faulty too.
         for (lossy, poor) in [(&[B, C][..], &[][..]), (&[B], &[B]), (&[B], &[A])] {

@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_stands_only_between_a_won_pre_vote_and_the_next_message_of_a_leader() {
+    fn a_voter_is_a_candidate_only_between_a_won_pre_vote_and_the_next_leader_message() {
         let mut node = Candidacy::default();
         assert!(!node.may_stand());
         node.pre_vote_ended(ms(0), true);
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_that_receives_a_snapshot_does_not_stand_but_lets_others() {
+    fn a_voter_that_receives_a_snapshot_votes_but_is_no_candidate() {
         let mut node = Candidacy::default();
         node.leader_heard(ms(0), LEASE);
         node.chunk_expected(ms(0), Duration::from_secs(10));

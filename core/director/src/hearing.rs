@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deaf_node_stands_only_after_a_majority_had_time_to_elect_another() {
+    fn a_deaf_node_is_a_candidate_only_after_a_majority_had_time_to_elect_another() {
         let mut node = hearing(&[Alive, Dead, Dead]);
         for (at, result, stands) in [
             (5_000, LeaderSearch::NoMajority, false),

@@ -185,7 +185,7 @@ fn a_link_finding_ends_by_itself_and_its_acceptance_covers_one_interface() {
 }
 
 #[test]
-fn like_lines_are_one_finding_and_its_acceptance_covers_each_of_them() {
+fn similar_lines_are_one_finding_and_its_acceptance_covers_each_of_them() {
     let line = |name| Fact { text: "a shell runs this".into(), line: Some(1), ..job(name) };
     let mut file = ExaminedFile::default();
     record(&mut file, &[line("a"), line("b")], Writers::default());

@@ -56,7 +56,7 @@ fn a_guard_that_answers_only_now_and_then_counts_as_stopped() {
 }
 
 #[test]
-fn the_notice_of_one_silence_does_not_stand_for_the_next() {
+fn each_silence_needs_its_own_notice() {
     let mut witness = new_witness();
     for start in [0, 130] {
         witness.observe(at(start), UnixSeconds(start), true, JournalReply::Page(Vec::new()));

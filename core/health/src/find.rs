@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_without_faults_has_no_problems_and_one_with_faults_says_the_gravest_first() {
+    fn a_healthy_cluster_has_no_problems_and_faults_are_sorted_by_severity() {
         let well = map(&[NodeState::Up, NodeState::Up]);
         assert_eq!(problems(&HealthFacts::from_map(&well, NodeId(1))), Vec::new());
         let ill = map(&[NodeState::Stopped, NodeState::Up, NodeState::Down]);

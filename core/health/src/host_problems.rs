@@ -151,7 +151,7 @@ mod tests {
     use holdfast_types::DiskIncarnation;
 
     #[test]
-    fn a_clock_that_is_off_and_a_certificate_that_ends_are_told() {
+    fn a_wrong_clock_and_an_expiring_certificate_are_reported() {
         let host = |node, clock_ms, days| HostFacts {
             management_error: None,
             node: NodeId(node),
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_fills_up_is_told_a_week_before_and_a_large_copy_is_not() {
+    fn a_filling_disk_is_reported_a_week_ahead_but_one_large_copy_is_not() {
         let disk = |free| Disk {
             id: DiskId(1),
             node: NodeId(1),

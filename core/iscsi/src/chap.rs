@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_right_name_with_the_right_secret_proves_anything() {
+    fn authentication_needs_the_right_name_and_secret() {
         let challenge = Challenge::new(&[7; 32]);
         let right = answer(&challenge, "correct horse b");
         assert!(challenge.verify("alice", &right, &secret()));

@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_count_across_the_end_of_the_number_space() {
+    fn command_numbers_wrap_around() {
         let mut sequence = Sequence::new(u32::MAX);
         assert_eq!(sequence.arrived(u32::MAX, false), Arrival::InOrder);
         assert_eq!(sequence.arrived(0, false), Arrival::InOrder);

@@ -183,7 +183,7 @@ fn chunk(kind: u16, cookie: u64, payload: &[u8]) -> Vec<u8> {
 const ERROR: u32 = 1 << 31;
 
 #[test]
-fn the_server_greets_first_when_its_timer_is_asked() {
+fn the_server_sends_its_greeting_at_the_first_timer_poll() {
     let mut session = Session::new(NOW, SessionId(1), SessionConfig::default());
     assert_eq!(session.next_timer(), Some(NOW));
     let mut out = Vec::new();
@@ -238,7 +238,7 @@ fn list_names_every_volume() {
 }
 
 #[test]
-fn go_tells_size_flags_and_block_sizes() {
+fn the_go_option_returns_size_flags_and_block_sizes() {
     let mut client = Client::greeted();
     let mut export = vec![0, 0];
     export.put_u64(SIZE);
@@ -275,7 +275,7 @@ fn vm_export_names_work_only_on_the_vm_socket() {
 }
 
 #[test]
-fn options_that_are_not_offered_are_refused_and_others_follow() {
+fn an_unsupported_option_is_refused_and_negotiation_continues() {
     let mut client = Client::greeted();
     for unsupported in [5, 11, 4, 77] {
         assert_eq!(client.send(&option(unsupported, b"")), option_answer(unsupported, ERROR | 1, b""));
@@ -316,7 +316,7 @@ fn an_export_that_is_not_known_yet_is_refused_only_by_a_newer_map() {
 }
 
 #[test]
-fn a_list_has_what_is_known_when_no_newer_map_can_be_had() {
+fn list_returns_the_known_exports_if_the_map_cannot_be_refreshed() {
     let mut client = Client::greeted();
     client.knows_newest = false;
     assert_eq!(client.send(&option(3, b"")), b"");
@@ -367,7 +367,7 @@ fn simple_or_error(cookie: u64, error: u32) -> Vec<u8> {
 }
 
 #[test]
-fn a_read_is_answered_in_the_form_agreed_on() {
+fn a_read_reply_has_the_negotiated_form() {
     let mut client = Client::on_demo(false);
     assert_eq!(client.send(&command(0, 0, 7, 512, 1024)), b"");
     let (tag, request) = client.only_submitted();
@@ -412,7 +412,7 @@ fn a_write_keeps_its_payload_as_slices_of_the_input() {
 }
 
 #[test]
-fn flush_trim_zeroes_and_cache_become_what_they_mean() {
+fn flush_trim_zeroes_and_cache_map_to_their_block_requests() {
     let mut client = Client::on_demo(true);
     for (bytes, want) in [
         (command(0, 3, 1, 0, 0), BlockRequest::Flush),
@@ -429,7 +429,7 @@ fn flush_trim_zeroes_and_cache_become_what_they_mean() {
 }
 
 #[test]
-fn block_status_tells_runs_and_only_one_when_asked() {
+fn block_status_returns_all_runs_or_only_one_on_request() {
     let runs = vec![
         StatusRange { len: 4096, allocated: true },
         StatusRange { len: 4096, allocated: true },
@@ -522,7 +522,7 @@ fn disconnect_waits_for_commands_in_flight() {
 }
 
 #[test]
-fn a_deleted_volume_sends_its_clients_away() {
+fn deleting_a_volume_disconnects_its_clients() {
     let mut client = Client::on_demo(true);
     client.send(&command(0, 3, 1, 0, 0));
     let (tag, _) = client.only_submitted();

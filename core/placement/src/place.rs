@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_down_takes_a_minority_and_owns_nothing() {
+    fn a_down_node_gets_only_a_minority_of_copies_and_owns_nothing() {
         let mut disks = vec![disk(1, 10, 6, 0), disk(2, 20, 6, 0), disk(3, 30, 6, 0)];
         disks[0].up = false;
         let plan = place(&disks, &BTreeMap::new(), 3, 2).expect("two of three are up");

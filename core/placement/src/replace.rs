@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_nodes_other_disk_comes_first_then_the_lightest_on_a_node_without_a_copy() {
+    fn replacement_prefers_the_same_node_and_then_the_least_loaded_disk_elsewhere() {
         let mut disks = vec![disk(4, 40, 3), disk(2, 20, 0), disk(5, 50, 1), disk(1, 11, 9)];
         let others = [NodeId(2), NodeId(3)];
         let lost = copy(1, 10);

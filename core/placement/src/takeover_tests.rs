@@ -109,7 +109,7 @@ fn after_a_stuck_owner_every_node_gets_its_turn() {
 }
 
 #[test]
-fn a_stuck_owner_that_is_the_only_one_is_not_granted_the_same_again() {
+fn a_stuck_owner_without_an_alternative_gets_no_identical_grant() {
     let mut standing = active("u", 1, true);
     standing.activated = false;
     standing.stuck = true;

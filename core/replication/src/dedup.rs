@@ -230,7 +230,7 @@ mod tests {
     use holdfast_types::NodeId;
 
     #[test]
-    fn a_gateways_fence_takes_the_place_of_its_sessions_once_it_cannot_be_cut() {
+    fn a_committed_gateway_fence_replaces_its_session_fences() {
         let gateway = GatewayId { node: NodeId(1), incarnation: ProcessIncarnation(1) };
         let mut table = DedupTable::default();
         table.note_fence(Lsn(1), gateway, Some(SessionId(5)));

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn the_common_prefix_ends_where_the_epochs_part() {
+    fn the_common_prefix_ends_where_the_epochs_differ() {
         let a = index((0, 0), &[1, 1, 1, 2, 2]);
         assert_eq!(a.common(&index((0, 0), &[1, 1, 1, 3])), Some(at(1, 3)));
         assert_eq!(a.common(&index((0, 0), &[1, 1, 1, 2])), Some(at(2, 4)));
@@ -166,13 +166,13 @@ mod tests {
     }
 
     #[test]
-    fn logs_that_do_not_meet_have_nothing_in_common() {
+    fn disjoint_logs_have_no_common_prefix() {
         assert_eq!(index((3, 10), &[3]).common(&index((0, 0), &[1, 1])), None);
         assert_eq!(index((0, 0), &[1, 1]).common(&index((3, 10), &[])), None);
     }
 
     #[test]
-    fn a_cut_forgets_the_runs_after_it() {
+    fn truncation_removes_the_later_runs() {
         let mut a = index((0, 0), &[1, 1, 2, 3]);
         a.cut_after(Lsn(2));
         assert_eq!(a, index((0, 0), &[1, 1]));

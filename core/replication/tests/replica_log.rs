@@ -62,7 +62,7 @@ fn a_reset_log_does_not_acknowledge_its_old_records() {
 }
 
 #[test]
-fn a_log_that_was_cut_does_not_acknowledge_what_it_held_before() {
+fn a_truncated_log_does_not_acknowledge_its_removed_records() {
     let mut copy = Copy::new();
     let old = vec![record(at(1, 1)), record(at(2, 2)), record(at(2, 3)), record(at(2, 4))];
     copy.deliver(Body::Append { prev: LogPosition::ZERO, records: old, commit: Lsn(0) });

@@ -242,7 +242,7 @@ fn space_is_reserved_once_per_extent_and_again_after_a_discard() {
 }
 
 #[test]
-fn the_next_extent_is_asked_for_ahead_of_sequential_writes_while_there_is_plenty() {
+fn the_next_extent_is_reserved_ahead_of_sequential_writes_while_space_is_plentiful() {
     let mut scene = Scene::new();
     scene.spare = 1000;
     [0, 2, 4].into_iter().for_each(|extent| _ = scene.write(extent));

@@ -225,7 +225,7 @@ fn with_two_copies_activation_drops_a_hung_disk_within_a_second() {
 }
 
 #[test]
-fn an_owner_whose_own_disk_hangs_passes_the_segment_on_to_a_node_that_answers() {
+fn an_owner_with_a_hung_disk_hands_over_to_a_responsive_node() {
     let mut rig = Rig::new(3, &[1]);
     rig.advance(ms(900));
     assert_eq!(rig.takeover_candidates, [NodeId(2), NodeId(3)]);
@@ -264,7 +264,7 @@ fn an_owner_with_an_incomplete_copy_is_replaced_and_its_copy_dropped() {
 }
 
 #[test]
-fn an_owner_whose_disk_failed_answers_no_read_with_an_error_and_passes_on() {
+fn an_owner_with_a_failed_disk_hands_over_without_failing_a_read() {
     let mut rig = Rig::new(3, &[]);
     rig.activate();
     rig.read(1);
@@ -284,7 +284,7 @@ fn an_owner_whose_disk_failed_answers_no_read_with_an_error_and_passes_on() {
 }
 
 #[test]
-fn an_owner_whose_disk_falls_silent_passes_on_without_leases_to_wait_for() {
+fn an_owner_with_a_silent_disk_hands_over_and_releases_its_leases() {
     let mut rig = Rig::new(3, &[]);
     rig.activate();
     rig.read(1);
@@ -393,7 +393,7 @@ fn activation_does_not_wait_for_a_copy_that_is_too_far_behind() {
 }
 
 #[test]
-fn one_silent_copy_of_three_keeps_nobody_waiting() {
+fn one_silent_copy_of_three_causes_no_delay() {
     let mut rig = Rig::new(3, &[3]);
     assert_eq!(rig.now, Time(1));
     rig.activate();
@@ -434,7 +434,7 @@ fn a_takeover_without_a_hand_over_waits_for_the_leases() {
 }
 
 #[test]
-fn a_hand_over_that_control_does_not_answer_lets_reads_go_on() {
+fn a_hand_over_that_control_does_not_answer_lets_reads_continue() {
     let mut rig = Rig::new(3, &[]);
     rig.activate();
     rig.call(|o, now, out| {
@@ -447,7 +447,7 @@ fn a_hand_over_that_control_does_not_answer_lets_reads_go_on() {
 }
 
 #[test]
-fn a_hand_over_that_control_refuses_lets_reads_go_on_at_once() {
+fn a_hand_over_that_control_refuses_lets_reads_continue_at_once() {
     let mut rig = Rig::new(3, &[]);
     rig.activate();
     rig.call(|o, now, out| {
@@ -460,7 +460,7 @@ fn a_hand_over_that_control_refuses_lets_reads_go_on_at_once() {
 }
 
 #[test]
-fn a_copy_that_has_just_started_gives_no_lease_and_reads_go_on_all_the_same() {
+fn a_restarted_copy_grants_no_lease_but_reads_continue() {
     let mut rig = Rig::new(2, &[]);
     rig.activate();
     // Node 2 restarts and has forgotten its leases, so it grants none for a second. A read must still

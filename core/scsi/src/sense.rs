@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn descriptor_sense_has_one_descriptor_for_each_thing_said() {
+    fn descriptor_sense_has_one_descriptor_per_field() {
         let sense = Sense::parameter_field(9).with_information(5).descriptor();
         let expected = [
             0x72, 5, 0x26, 0, 0, 0, 0, 20, 0, 10, 0x80, 0, 0, 0, 0, 0, 0, 0, 0, 5, 2, 6, 0, 0, 0x80, 0, 9, 0,

@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_attention_waits_once_however_often_it_is_raised() {
+    fn a_repeated_unit_attention_is_queued_once() {
         let mut attentions = Attentions::power_on();
         attentions.raise(SenseCode::CAPACITY_CHANGED);
         attentions.raise(SenseCode::CAPACITY_CHANGED);

@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_device_that_grows_gets_pages_and_extents_behind_those_that_it_has() {
+    fn a_grown_device_appends_pages_and_extents() {
         let mut l = layout(1 << 30, &StoreConfig::default()).expect("fits");
         let before = l.clone();
         assert!(!l.grow((1 << 30) + GROWTH_MIN_BYTES - 1) && l == before, "a little is left alone");

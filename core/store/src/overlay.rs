@@ -236,7 +236,7 @@ mod tests {
     const E: ExtentIndex = ExtentIndex(3);
 
     #[test]
-    fn the_highest_lsn_decides_whatever_comes_first() {
+    fn the_highest_lsn_wins_in_any_order() {
         let mut o = Overlay::default();
         assert!(o.insert(E, 1, data(5)));
         assert!(!o.insert(E, 1, data(4)));

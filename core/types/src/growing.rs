@@ -138,7 +138,7 @@ mod tests {
     use alloc::vec::Vec;
 
     #[test]
-    fn a_record_in_a_list_grows_and_builds_before_and_after_read_each_other() {
+    fn old_and_new_builds_read_a_record_that_grew_inside_a_list() {
         type Earlier = Vec<Growing<(u32, String)>>;
         type Later = Vec<Growing<(u32, String, Option<u8>, Vec<u64>)>>;
         let earlier: Earlier = Vec::from(
@@ -154,7 +154,7 @@ mod tests {
         assert_eq!(postcard::from_bytes::<Earlier>(&bytes), Ok(earlier), "what is not known is left unread");
     }
     #[test]
-    fn an_optional_field_in_the_midst_of_a_record_grows() {
+    fn an_optional_field_inside_a_record_can_grow() {
         #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
         struct Outer<T: Clone + Serialize + DeserializeOwned> {
             #[serde(with = "optional", bound = "")]

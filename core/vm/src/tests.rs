@@ -64,17 +64,17 @@ fn lines(launch: &Launch) -> String {
 }
 
 #[test]
-fn a_small_machine_has_this_command_line() {
+fn the_command_line_of_a_small_vm_matches_its_snapshot() {
     insta::assert_snapshot!(lines(&small()));
 }
 
 #[test]
-fn a_machine_with_one_of_everything_has_this_command_line() {
+fn the_command_line_with_every_device_matches_its_snapshot() {
     insta::assert_snapshot!(lines(&large()));
 }
 
 #[test]
-fn a_windows_guest_has_these_other_arguments() {
+fn the_windows_arguments_match_their_snapshot() {
     let others = |base: Launch| {
         let (usual, windows) = (lines(&base), lines(&Launch { windows: true, ..base }));
         windows.lines().filter(|line| !usual.lines().any(|same| same == *line)).collect::<Vec<_>>().join("\n")
@@ -95,7 +95,7 @@ fn a_migration_that_does_not_converge_gets_longer_pauses_and_then_ends() {
 }
 
 #[test]
-fn a_disk_that_goes_moves_no_other() {
+fn removing_a_disk_moves_no_other() {
     let mut launch = Launch { boot: vec![Boot::Disk(0)], ..large() };
     let before = lines(&launch);
     launch.disks.remove(1);
@@ -156,7 +156,7 @@ fn an_adapter_that_is_wanted_again_is_still_unplugged_and_then_returns() {
 }
 
 #[test]
-fn a_launch_is_read_as_it_was_written() {
+fn a_launch_round_trips() {
     let text = serde_json::to_string(&large()).unwrap();
     assert!(text.contains("00112233-4455-6677-8899-aabbccddeeff"));
     assert_eq!(serde_json::from_str::<Launch>(&text).unwrap(), large());
@@ -174,7 +174,7 @@ fn lives() -> Vec<Lifecycle> {
 }
 
 #[test]
-fn every_state_meets_every_fact() {
+fn every_state_transition_matches_the_snapshot() {
     use RunState::*;
     let shutdown = |guest, reason: &str| Event::Shutdown { guest, reason: reason.into() };
     let error = |stops| Event::BlockIoError { node: "disk0".into(), reason: "EIO".into(), stops };
@@ -228,7 +228,7 @@ fn ready() -> Qmp {
 }
 
 #[test]
-fn answers_find_their_commands_in_any_order_and_in_any_pieces() {
+fn qmp_replies_match_their_commands_in_any_order_and_fragmentation() {
     let mut qmp = ready();
     let (first, bytes) = qmp.command("query-status", Value::Null);
     assert_eq!(bytes, b"{\"execute\":\"query-status\",\"id\":2}\n");
@@ -268,7 +268,7 @@ fn invalid_qmp_input_is_an_error() {
 
 proptest! {
     #[test]
-    fn no_bytes_make_it_panic(pieces in proptest::collection::vec("[{}\\[\\]\",:a-z0-9\n]{0,20}", 0..20)) {
+    fn arbitrary_bytes_cause_no_panic(pieces in proptest::collection::vec("[{}\\[\\]\",:a-z0-9\n]{0,20}", 0..20)) {
         let (mut fresh, mut used, mut out) = (Qmp::new(), ready(), Vec::new());
         for piece in &pieces {
             let _ = fresh.received(piece.as_bytes(), &mut out);
@@ -277,7 +277,7 @@ proptest! {
     }
 
     #[test]
-    fn no_greeting_that_is_nearly_one_makes_it_panic(at in 0..GREETING.len(), byte: u8) {
+    fn a_malformed_greeting_causes_no_panic(at in 0..GREETING.len(), byte: u8) {
         let mut greeting = [GREETING, b"\n"].concat();
         greeting[at] = byte;
         let _ = Qmp::new().received(&greeting, &mut Vec::new());

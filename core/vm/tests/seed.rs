@@ -14,7 +14,7 @@ fn run(line: &[&str]) -> String {
 }
 
 #[test]
-fn the_tools_of_fat_read_a_seed_and_find_nothing_wrong() {
+fn the_fat_tools_accept_a_seed() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     let image = file.path().to_str().expect("text");
     // Sizes in clusters: zero, less than one, exactly one, two, five, and almost the maximum.

@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_is_written_as_the_standard_has_it_and_reads_back() {
+    fn an_error_round_trips_in_the_standard_format() {
         let error = ApiError::not_found("virtual machine", "web").field("name");
         let written = serde_json::to_value(&error).unwrap();
         assert_eq!(written["type"], "/docs/errors/not-found");

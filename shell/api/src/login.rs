@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_lets_in_once_and_not_after_its_time() {
+    fn a_login_link_works_once_and_expires() {
         let (links, api) = (Links::default(), "192.0.2.1:7402".parse().unwrap());
         let make = |role| {
             links.create(&Caller::at_socket(), CreateLoginLink { role }, NodeId(1), api, None).unwrap()

@@ -103,7 +103,7 @@ mod tests {
     use prometheus_client::metrics::counter::Counter;
 
     #[tokio::test]
-    async fn the_page_is_brought_up_to_date_when_it_is_asked_for_and_has_help_and_unit() {
+    async fn the_metrics_page_is_current_and_has_help_texts_and_units() {
         let counter: Counter = Counter::default();
         let refreshed = counter.clone();
         let refresh: Refresh = Arc::new(move || {

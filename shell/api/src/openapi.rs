@@ -209,7 +209,7 @@ mod tests {
     /// Checks that `docs/openapi.json` matches the document generated from the code. Run with
     /// `HOLDFAST_UPDATE=1` to regenerate the file.
     #[test]
-    fn the_committed_document_is_that_of_the_code() {
+    fn the_committed_document_matches_the_code() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/openapi.json");
         let made = serde_json::to_string_pretty(&document(env!("CARGO_PKG_VERSION"))).unwrap() + "\n";
         if std::env::var_os("HOLDFAST_UPDATE").is_some() {
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn operations_have_names_of_their_own() {
+    fn operation_names_are_unique() {
         let operations = crate::server::routes().operations;
         let mut ids: Vec<String> = operations.iter().map(Operation::id).collect();
         ids.sort_unstable();

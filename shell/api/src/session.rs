@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn only_pages_of_this_server_change_anything_or_open_a_socket() {
+    fn changes_and_websockets_need_the_same_origin() {
         let accepted = accepted(1);
         let cookie = session("operator", false, now_seconds() + 60).signed(&accepted.session_key());
         let is_let = |method, headers: &[(&str, &str)]| {

@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_with_a_name_has_its_role_until_it_ends() {
+    fn a_named_token_has_its_role_until_it_expires() {
         let token = |byte| AdminToken { pin: CaPin([1; 32]), secret: Secret([byte; 16]) };
         let accepted = AcceptedTokens::new(token(0));
         let named = |name: &str, byte, expires| NamedToken {

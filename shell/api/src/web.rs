@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_names_only_files_that_there_are() {
+    fn the_page_refers_only_to_existing_files() {
         let base = format!("/ui/{BUILD}/");
         let names = PAGE.split(&base).skip(1).filter_map(|rest| rest.split('"').next());
         let names: Vec<&str> = names.filter(|name| !name.is_empty()).collect();

@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_of_a_checked_file_is_noticed_and_the_one_before_used() {
+    fn a_checked_file_with_a_flipped_bit_falls_back_to_its_previous_version() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("file.json");
         write_checked(&path, "{\"n\": 1}", PUBLIC).unwrap();
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_is_not_kept_as_the_one_before() {
+    fn a_damaged_file_is_not_kept_as_the_previous_version() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("file.json");
         write_checked(&path, "1", PUBLIC).unwrap();

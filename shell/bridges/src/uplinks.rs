@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bridge_is_made_on_a_free_device_and_only_what_is_missing_is_done_again() {
+    fn bridge_setup_uses_a_free_device_and_repeats_only_missing_steps() {
         let free = links(&[device("eth1")]);
         let bridge = "hfb-1f".to_owned();
         let wanted = [

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_comes_back_and_no_changed_bit_makes_another_of_it() {
+    fn a_value_round_trips_and_no_flipped_bit_yields_another_value() {
         let bytes = encode(&("control", 7u64)).expect("it can be written");
         assert_eq!(decode::<(String, u64)>(&bytes), Ok(("control".into(), 7)));
         for bit in 0..bytes.len() * 8 {
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_grows_at_its_end_and_builds_before_and_after_read_each_other() {
+    fn old_and_new_builds_read_a_value_with_appended_fields() {
         let earlier = encode(&(7u32, "seven")).expect("it can be written");
         let later = (7u32, String::from("seven"), Some(3u8), vec![1u64], 9u16);
         assert_eq!(

@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ticket_and_a_position_come_back_from_their_text_and_nothing_else_does() {
+    fn tickets_and_positions_round_trip_and_other_text_is_refused() {
         let position = RaftPosition { term: 7, index: 1234 };
         let ticket =
             RecoveryTicket { node: NodeId(3), position, generation: GroupGeneration(1 << 32 | 0xbeef) };
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_gives_way_to_a_later_one_and_twins_to_each_other() {
+    fn a_group_yields_to_a_later_generation_and_twin_groups_to_each_other() {
         let (first, other) = (GroupGeneration::default().next(5), GroupGeneration::default().next(6));
         assert!(
             GroupGeneration::default().gives_way_to(first) && !first.gives_way_to(GroupGeneration::default())

@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_are_polled_for_once_that_has_found_something_several_times() {
+    fn polling_starts_after_several_successful_polls() {
         let mut polling = Polling::new(MOST);
         for _ in 0..TRUST_THRESHOLD {
             sleep(&mut polling, Network, TRY_EVERY, Duration::from_micros(200));
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn never_polls_where_that_was_asked_for() {
+    fn polling_can_be_disabled() {
         let mut polling = Polling::new(Duration::ZERO);
         (0..10 * TRY_EVERY).for_each(|_| polling.slept(Network, Duration::ZERO));
         assert_eq!(polling.window(Network), Duration::ZERO);

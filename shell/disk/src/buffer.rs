@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn buffers_are_aligned_and_come_back() {
+    fn buffers_are_aligned_and_reused() {
         let pool = BufferPool::default();
         let mut buffer = pool.take(3 * BLOCK_BYTES);
         assert_eq!(buffer.as_mut_ptr() as usize % ALIGN, 0);

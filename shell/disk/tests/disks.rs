@@ -87,7 +87,7 @@ fn written_data_is_read_back() {
 }
 
 #[test]
-fn many_orders_go_on_at_once_over_two_disks() {
+fn many_orders_continue_at_once_over_two_disks() {
     over_both(async |backend| {
         let folder = folder();
         let mut disks = Disks::new(backend).unwrap();
@@ -136,7 +136,7 @@ fn aligned_and_unaligned_pieces_mix_in_one_write() {
 }
 
 #[test]
-fn large_orders_wait_for_their_place_and_all_get_done() {
+fn large_orders_queue_and_all_complete() {
     over_both(async |backend| {
         let folder = folder();
         let mut disks = Disks::new(backend).unwrap();
@@ -169,7 +169,7 @@ fn an_order_beyond_the_end_is_short_and_the_file_does_not_grow() {
 }
 
 #[test]
-fn a_file_that_was_cut_under_the_daemon_answers_short() {
+fn a_read_of_a_truncated_file_is_short() {
     over_both(async |backend| {
         let folder = folder();
         let path = new_disk(folder.path(), "disk", 8);
@@ -186,7 +186,7 @@ fn a_file_that_was_cut_under_the_daemon_answers_short() {
 }
 
 #[test]
-fn orders_that_are_no_whole_blocks_are_refused() {
+fn unaligned_orders_are_refused() {
     over_both(async |backend| {
         let folder = folder();
         let mut disks = Disks::new(backend).unwrap();
@@ -240,7 +240,7 @@ fn a_disk_serves_one_daemon_only() {
 }
 
 #[test]
-fn dropping_the_wait_loses_nothing() {
+fn cancelling_the_wait_loses_no_completion() {
     over_both(async |backend| {
         let folder = folder();
         let mut disks = Disks::new(backend).unwrap();
@@ -262,7 +262,7 @@ fn dropping_the_wait_loses_nothing() {
 }
 
 #[test]
-fn dropping_everything_with_orders_under_way_is_safe() {
+fn dropping_everything_with_orders_in_flight_is_safe() {
     over_both(async |backend| {
         let folder = folder();
         let path = new_disk(folder.path(), "disk", 512);

@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hello_reads_back_as_it_was_said() {
+    fn a_hello_round_trips() {
         for purpose in Purpose::ALL {
             for path in [PeerPath::Direct, PeerPath::Relayed] {
                 let hello =
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_reads_back_as_it_was_given() {
+    fn an_answer_round_trips() {
         let all = [
             HelloResponse::Welcome,
             HelloResponse::OtherVersion(7),

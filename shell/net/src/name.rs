@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_name_reads_back_as_it_was_made() {
+    fn a_node_name_round_trips() {
         let cluster = ClusterId(0x00ab);
         assert_eq!(parse_node_name(&node_name(cluster, NodeId(7))), Some((cluster, NodeId(7))));
         assert_eq!(parse_api_name(&api_name(cluster)), Some(cluster));
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_are_not_ours_say_nothing() {
+    fn foreign_names_are_not_parsed() {
         let c = "000000000000000000000000000000ab";
         for bad in [
             format!("node-0.{c}.holdfast"),

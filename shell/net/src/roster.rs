@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_roster_tells_members_from_those_that_left_changed_or_are_not_there_yet() {
+    fn a_roster_distinguishes_current_removed_changed_and_unknown_members() {
         let member = |n| Member { address: format!("10.0.0.{n}:7400"), key: KeyHash([n; 32]) };
         let members = [(NodeId(1), member(1)), (NodeId(3), member(3))].into();
         let roster = Roster { version: 9, next_node: 4, members };

@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn initiators_leave_half_of_few_files_to_the_node() {
+    fn initiators_may_use_only_half_of_a_low_file_limit() {
         assert_eq!(initiators(Some(1024)), 512);
         assert_eq!(initiators(Some(4097)), 2048);
         assert_eq!(initiators(Some(65536)), 4096);
@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_is_raised_to_what_the_process_may_have() {
+    fn the_file_limit_is_raised_to_the_hard_limit() {
         raise_limit();
         let limit = getrlimit(Resource::Nofile);
         assert_eq!(limit.current, limit.maximum);

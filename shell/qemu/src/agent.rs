@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_read_and_anything_else_is_none() {
+    fn guest_addresses_are_parsed_and_other_replies_are_ignored() {
         let said = json!([
             { "name": "lo", "hardware-address": "00:00:00:00:00:00", "ip-addresses": [{ "ip-address": "127.0.0.1" }] },
             { "name": "eth0", "hardware-address": "52:54:00:12:34:56", "ip-addresses": [

@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_that_cannot_run_machines_says_what_to_do() {
+    fn a_host_that_cannot_run_vms_says_what_to_do() {
         let host = |qemu| Hypervisor {
             qemu,
             kvm: false,
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_processor_runs_guests_if_it_says_so() {
+    fn virtualization_support_is_read_from_the_cpu_flags() {
         assert!(has_hardware_virtualisation("processor\t: 0\nflags\t\t: fpu vme svm lahf_lm\nflags\t: fpu"));
         assert!(!has_hardware_virtualisation("processor\t: 0\nflags\t\t: fpu vme hypervisor"));
         assert!(!has_hardware_virtualisation(""));

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn processor_time_is_found_behind_any_name() {
+    fn cpu_time_is_parsed_whatever_the_process_name_is() {
         let stat = "7 (qemu (a) b) S 1 7 7 0 -1 4194560 1 0 0 0 250 50 0 0 20 0 5 0 100 200";
         assert_eq!(cpu_ms(stat), Some(300 * 1000 / rustix::param::clock_ticks_per_second()));
         assert_eq!(cpu_ms("nothing"), None);

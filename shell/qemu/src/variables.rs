@@ -227,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_later_whole_copy_counts() {
+    fn the_newer_intact_copy_is_used() {
         let (older, later) = (encode_copy(7, b"older"), encode_copy(8, b"later"));
         let volume = [later.clone(), older.clone()].concat();
         assert_eq!(volume.len() as u64, volume_bytes(5));

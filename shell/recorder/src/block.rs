@@ -124,7 +124,7 @@ mod tests {
     use crate::record::{RecordData, Vitals};
 
     #[test]
-    fn a_block_is_as_the_document_draws_it() {
+    fn a_block_matches_the_documented_layout() {
         let vitals = Vitals {
             boot: 1,
             up_ms: 2,

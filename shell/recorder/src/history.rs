@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_a_boot_and_a_new_daemon_begin_a_stretch() {
+    fn a_gap_a_boot_or_a_daemon_restart_begins_a_new_stretch() {
         let seconds = [(0, 1, 0), (1, 1, 0), (4, 1, 0), (30, 1, 0), (31, 1, 9), (32, 2, 9)];
         let records = seconds.into_iter().map(|(at, boot, began)| second(at, boot, began));
         let told = history(records, NOON).stretches.into_iter();

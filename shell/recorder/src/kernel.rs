@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_are_read_and_others_passed_over() {
+    fn kernel_messages_are_parsed_and_other_lines_are_skipped() {
         let message = KernelMessage { sequence: 1249, level: 3, text: "Out of memory; killed".into() };
         let bytes = b"11,1249,14909771680,-;Out of memory; killed\n SUBSYSTEM=block\n";
         assert_eq!(parse(bytes), Some((14_909_771_680, message)));

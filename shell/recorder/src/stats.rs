@@ -124,7 +124,7 @@ mod tests {
     const MINUTE: u64 = 30_000_000;
 
     #[test]
-    fn each_step_has_what_was_done_in_it_and_none_what_is_not_asked_for() {
+    fn each_step_holds_its_own_activity_within_the_requested_range() {
         let volume = |volume, reads| VolumeUse { volume, io: Io { reads, ..Io::default() } };
         let vm = |vm, cpu_ms| VmUse { vm, load: VmLoad { cpu_ms, ..VmLoad::default() } };
         let vitals = |busy| RecordData::Vitals(Vitals { busy, ..Vitals::default() });

@@ -43,7 +43,7 @@ fn wait_for_samples(file: &Path, count: usize) -> Vec<Record> {
 }
 
 #[test]
-fn a_power_cut_takes_only_the_second_that_was_being_written() {
+fn a_power_cut_loses_only_the_second_that_was_being_written() {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("there is room");
     let (mount, backing) = (folder.path().join("mount"), folder.path().join("backing"));
     [&mount, &backing].into_iter().for_each(|folder| std::fs::create_dir(folder).expect("there is room"));

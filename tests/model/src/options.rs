@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_are_taken_and_what_a_state_has_no_room_for_is_refused() {
+    fn bounds_are_parsed_and_oversized_ones_are_refused() {
         let Ok(Command::Segment(Exploration::EveryState, options)) =
             parsed("segment dfs --epochs 2 --writes 1 --leases")
         else {
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn every_other_line_is_refused_with_a_reason() {
+    fn invalid_options_are_refused_with_a_reason() {
         for line in ["", "segment", "disk", "vm all", "segment dfs --epochs", "segment walk --change x"] {
             assert!(parsed(line).is_err(), "{line}");
         }

@@ -352,7 +352,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_two_processes_write_to_a_disk_by_all_rules() {
+    fn with_all_rules_no_two_processes_write_to_one_disk() {
         assert_eq!(explore(None), Explored { states: 139_394, fault: None });
     }
 

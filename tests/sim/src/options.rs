@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_says_which_seeds_run_under_which_faults() {
+    fn options_select_the_seeds_and_faults() {
         let line =
             read("--seeds 5..9 --nodes 5 --disks 2 --faults crash,bitflip --steps 7").expect("it is valid");
         assert_eq!((line.options.seed, line.end, line.options.nodes, line.options.steps), (5, 9, 5, 7));
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_line_is_refused() {
+    fn invalid_options_are_refused() {
         assert_eq!(read("--what"), Err(UsageError::Unknown("--what".into())));
         assert_eq!(read("--seed"), Err(UsageError::NoValue("--seed".into())));
         for bad in ["--nodes 2", "--disks 0", "--seeds 4..4", "--faults storm", "--steps x"] {

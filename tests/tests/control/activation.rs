@@ -55,7 +55,7 @@ fn a_daemon_takes_the_sockets_that_systemd_listens_on() {
 /// systemd listens on all addresses, as with `ListenStream=10809`, but the daemon's configuration allows no
 /// other hosts. The daemon must serve its own host and refuse another one.
 #[test]
-fn a_socket_that_others_reach_serves_only_whom_the_configuration_has() {
+fn a_public_activated_socket_serves_only_configured_clients() {
     isolated(|| {
         let mut cluster = Cluster::with(Options { hosts: true, ..Options::new(2) });
         cluster.kill(1);

@@ -21,7 +21,7 @@ fn cpu_waits(cluster: &Cluster) -> CpuWaits {
 
 /// After the third node has died, every change needs the blocked node's vote.
 #[test]
-fn heartbeats_consensus_and_planning_go_on_while_the_control_thread_is_blocked() {
+fn heartbeats_consensus_and_planning_continue_while_the_control_thread_is_blocked() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
     let (witness, victim) = (leader % 3 + 1, (leader + 1) % 3 + 1);

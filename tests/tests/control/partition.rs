@@ -130,17 +130,17 @@ fn writers_through(cluster: &Cluster, node: usize) -> Vec<(usize, Writer)> {
 }
 
 #[test]
-fn two_hosts_that_do_not_reach_one_another_go_on_through_the_third() {
+fn two_partitioned_hosts_communicate_through_the_third() {
     isolated(|| check_relay(Cut::All));
 }
 
 #[test]
-fn a_way_that_drops_large_packets_is_no_way() {
+fn a_path_that_drops_large_packets_is_not_used() {
     isolated(|| check_relay(Cut::Large));
 }
 
 #[test]
-fn a_port_that_is_blocked_between_two_hosts_is_gone_around() {
+fn a_blocked_port_between_two_hosts_is_bypassed() {
     isolated(|| check_relay(Cut::DataPort));
 }
 
@@ -158,7 +158,7 @@ fn count_lossy_paths(cluster: &Cluster, at: usize, says: &str) -> usize {
 }
 
 #[test]
-fn a_way_that_loses_packets_is_gone_around_where_another_one_does_not() {
+fn a_lossy_path_is_bypassed_if_another_is_clean() {
     isolated(|| {
         let cluster = start();
         let owner = cluster.owner(0);
@@ -226,7 +226,7 @@ fn a_way_that_loses_packets_is_gone_around_where_another_one_does_not() {
 }
 
 #[test]
-fn a_host_without_a_network_keeps_its_initiators_and_the_others_go_on() {
+fn a_host_without_a_network_keeps_its_initiators_and_the_others_continue() {
     isolated(|| {
         let cluster = start();
         let owner = cluster.owner(0);
@@ -276,7 +276,7 @@ fn a_host_without_a_network_keeps_its_initiators_and_the_others_go_on() {
 }
 
 #[test]
-fn a_leader_that_receives_no_heartbeats_passes_the_lead_on_and_declares_nobody_dead() {
+fn a_leader_that_receives_no_heartbeats_hands_over_leadership_and_declares_nobody_dead() {
     isolated(|| {
         let cluster = start();
         let deaf = cluster.leader();

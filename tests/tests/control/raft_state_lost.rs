@@ -36,7 +36,7 @@ fn damage(path: &Path, n: usize) -> std::io::Result<()> {
 }
 
 #[test]
-fn a_node_whose_control_database_is_damaged_or_gone_is_let_in_again_with_its_copies() {
+fn a_node_whose_control_database_is_damaged_or_gone_is_readmitted_with_its_copies() {
     let mut cluster = Cluster::start(3);
     let writer = Writer::start(WritePlan::through(&cluster, 1));
     writer.wait_more(500, LIMIT);
@@ -190,7 +190,7 @@ fn a_restored_leader_that_starts_first_after_all_nodes_died_gets_the_same_map_as
 /// If a single-node cluster loses its control database, no other node can readmit the node. The daemon must
 /// exit with an error instead of waiting silently.
 #[test]
-fn the_only_node_of_a_cluster_says_that_its_record_is_damaged_or_gone_and_ends() {
+fn a_single_node_exits_with_a_message_if_its_raft_state_is_damaged_or_missing() {
     let mut cluster = Cluster::start(1);
     let good = cluster.folder().join("good");
     cluster.kill(1);
@@ -212,7 +212,7 @@ fn the_only_node_of_a_cluster_says_that_its_record_is_damaged_or_gone_and_ends()
 /// The control database is stored in two files. If either is damaged or missing, the node must continue from
 /// the other, without help from other nodes.
 #[test]
-fn a_node_whose_control_database_is_damaged_in_one_file_goes_on_with_the_other() {
+fn a_node_whose_control_database_is_damaged_in_one_file_continues_with_the_other() {
     let mut cluster = Cluster::start(1);
     let connect = |c: &Cluster| Client::connect(c.address(1), VOLUME, LIMIT).expect("the export opens");
     for (turn, (damaged, what)) in [(0, 0), (1, 0), (0, 2), (1, 2)].into_iter().enumerate() {

@@ -30,7 +30,7 @@ fn problems(cluster: &Cluster, node: usize) -> String {
 }
 
 #[test]
-fn of_two_hosts_one_burns_and_the_other_goes_on_alone_and_gets_a_new_partner() {
+fn the_survivor_of_two_hosts_recovers_and_gets_a_new_partner() {
     let mut cluster = Cluster::start(2);
     let writer = Writer::start(WritePlan::through_any(&cluster, &[1]));
     writer.wait_more(1000, LIMIT);
@@ -90,7 +90,7 @@ fn of_two_hosts_one_burns_and_the_other_goes_on_alone_and_gets_a_new_partner() {
 }
 
 #[test]
-fn of_five_hosts_two_are_left_and_one_that_was_taken_for_lost_is_found_after_all() {
+fn two_of_five_hosts_recover_and_a_lost_one_reappears() {
     let mut options = Options::new(5);
     options.copies = Some(3);
     let mut cluster = Cluster::with(options);
@@ -155,7 +155,7 @@ fn of_five_hosts_two_are_left_and_one_that_was_taken_for_lost_is_found_after_all
 }
 
 #[test]
-fn where_acknowledged_writes_may_be_lost_it_is_said_first_and_what_is_left_is_served() {
+fn recovery_warns_of_lost_writes_and_then_serves_the_remaining_data() {
     let mut cluster = Cluster::start(3);
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     for block in 0..64 {

@@ -129,7 +129,7 @@ fn a_full_data_folder_ends_no_daemon_and_no_session_and_is_written_again_when_th
 /// A host's only disk hangs, which blocks both its copies and its data directory. Its CPU and network keep
 /// working, so its initiators must still be served from the other nodes' copies.
 #[test]
-fn the_machines_of_a_host_whose_only_disk_hangs_go_on_with_the_others_copies() {
+fn the_vms_of_a_host_with_a_hung_disk_continue_on_remote_copies() {
     let powered = FaultyDisks::new();
     let (flushes, environment) = FlushFaults::new(powered.folder());
     let mut cluster = Cluster::with(Options { environment, ..powered.options() });

@@ -11,7 +11,7 @@ use std::time::Duration;
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(150);
 
 #[test]
-fn a_host_that_dies_is_one_message_and_one_more_when_it_is_back() {
+fn a_dead_host_sends_one_notification_and_another_when_it_returns() {
     let mut cluster = Cluster::start(3);
     let (mail, web) =
         (MailServer::start(cluster.address(1), cluster.folder()), WebServer::start(cluster.address(1)));

@@ -170,7 +170,7 @@ fn a_node_whose_certificate_ended_while_it_was_off_renews_it_and_takes_part_agai
 /// When the daemon listens on a non-loopback address, it must require CHAP and report refused logins as
 /// events.
 #[test]
-fn beyond_this_host_nobody_logs_in_without_the_chap_secret_and_the_operator_hears_of_it() {
+fn a_remote_login_without_the_chap_secret_is_refused_and_reported() {
     isolated(listens_everywhere);
 }
 

@@ -72,7 +72,7 @@ fn bad_input_to_a_running_cluster_is_refused_in_one_line() {
 }
 
 #[test]
-fn a_volume_that_lacks_a_disk_which_is_still_being_prepared_is_made_when_it_is_there() {
+fn volume_creation_waits_for_a_disk_that_is_being_prepared() {
     let mut cluster = Cluster::start(1);
     for copies in ["2", "3"] {
         // `add_node` returns as soon as the node responds, before its disk is in the cluster map. Creating a
@@ -90,7 +90,7 @@ fn a_volume_that_lacks_a_disk_which_is_still_being_prepared_is_made_when_it_is_t
 }
 
 #[test]
-fn a_token_is_good_once_and_a_wrong_one_never() {
+fn a_join_token_works_once_and_a_wrong_one_never() {
     let mut cluster = Cluster::start(1);
     let token = cluster.json(1, &["token", "create"])["token"].as_str().expect("a token is text").to_owned();
     let new = |name: &str| cluster.folder().join(name).to_string_lossy().into_owned();

@@ -41,7 +41,7 @@ fn run_qemu(options: &[String]) -> String {
 }
 
 #[test]
-fn qemu_takes_the_lines_of_the_manual_and_connects() {
+fn qemu_connects_with_the_options_in_the_manual() {
     let cluster = Cluster::start(1);
     let write = format!("write -P {PATTERN} 0 4k");
     succeed("qemu-io", &["-f", "raw", "-c", &write, &cluster.nbd(1)]);
@@ -116,7 +116,7 @@ fn knows_reconnect_delay() -> bool {
 }
 
 #[test]
-fn the_schema_of_libvirt_takes_the_elements_of_the_manual() {
+fn the_xml_in_the_manual_passes_the_libvirt_schema() {
     let machine =
         |devices: &str| format!("<domain type='kvm'>{MACHINE}<devices>{devices}</devices></domain>");
     let disks = elements("disk");

@@ -131,7 +131,7 @@ fn up_on_a_terminal(dir: &str, folder: &std::path::Path) {
 }
 
 #[test]
-fn up_use_it_break_it_down_up_again_clean() {
+fn the_demo_cluster_starts_survives_faults_restarts_and_is_cleaned_up() {
     isolated(first_minutes);
 }
 
@@ -222,7 +222,7 @@ fn the_commands_of_the_readme_work_as_printed() {
 }
 
 #[test]
-fn up_takes_one_node_and_seven_with_as_many_copies_as_it_says() {
+fn up_starts_one_or_seven_nodes_with_the_stated_copies() {
     isolated(one_node_and_seven);
 }
 

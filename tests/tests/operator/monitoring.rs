@@ -11,7 +11,7 @@ use std::process::Command;
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/monitoring");
 
 #[test]
-fn the_rules_are_right_by_their_own_tests() {
+fn the_alert_rules_pass_their_tests() {
     succeed("promtool", &["check", "rules", &format!("{FOLDER}/alerts.yml")]);
     succeed("promtool", &["test", "rules", &format!("{FOLDER}/alerts_test.yml")]);
 }

@@ -93,7 +93,7 @@ fn superblock() -> Superblock {
 }
 
 #[test]
-fn the_superblock_is_as_drawn() {
+fn the_superblock_is_as_documented() {
     const ALL: u64 = u64::MAX;
     let with = |change: &dyn Fn(&mut Superblock)| {
         let mut s = superblock();
@@ -122,7 +122,7 @@ fn the_superblock_is_as_drawn() {
 }
 
 #[test]
-fn every_structure_on_a_disk_begins_as_drawn() {
+fn every_structure_on_a_disk_begins_as_documented() {
     let head = fields(&section(&document(), "# Formats"), 0);
     let drawn: Vec<(usize, usize)> = head.iter().map(|(at, size, _)| (*at, *size)).collect();
     assert_eq!(drawn, [(0, 8), (8, 4), (12, 2)]);
@@ -137,7 +137,7 @@ fn every_structure_on_a_disk_begins_as_drawn() {
 }
 
 #[test]
-fn the_extent_page_is_as_drawn() {
+fn the_extent_page_is_as_documented() {
     let empty = || {
         let mut page = Page::empty(KEY, 0, ExtentIndex(0));
         (page.references, page.location) = (0, Some(0));
@@ -181,7 +181,7 @@ fn the_extent_page_is_as_drawn() {
 }
 
 #[test]
-fn the_journal_batch_is_as_drawn() {
+fn the_journal_batch_is_as_documented() {
     const ALL: u64 = u64::MAX;
     let place = |sequence, offset| BatchPosition { sequence, offset };
     let zero = place(0, 0);
@@ -245,7 +245,7 @@ fn write_of_one_block() -> RecordBody {
 }
 
 #[test]
-fn the_journals_entries_are_as_drawn() {
+fn the_journals_entries_are_as_documented() {
     let text = section(&document(), "### Journal batch");
     let drawn = fields(&text, 1);
     let of = |volume, index, incarnation| SegmentKey {
@@ -296,7 +296,7 @@ fn the_journals_entries_are_as_drawn() {
 }
 
 #[test]
-fn the_cost_of_a_write_is_as_derived() {
+fn the_cost_of_a_write_is_as_documented() {
     let entry = encoded(&record(write_of_one_block(), Some(tag()))).len();
     let share = (BLOCK_BYTES - BATCH_HEADER_BYTES) / entry;
     let zero = BatchPosition { sequence: 0, offset: 0 };
@@ -317,7 +317,7 @@ fn the_cost_of_a_write_is_as_derived() {
 }
 
 #[test]
-fn a_disk_is_divided_as_drawn() {
+fn a_disk_is_divided_as_documented() {
     let parts = layout(6 << 30, &StoreConfig::default()).expect("6 GiB are enough");
     let drawn: Vec<[u64; 2]> = table(&section(&document(), "## A disk"), 0)
         .iter()
@@ -328,7 +328,7 @@ fn a_disk_is_divided_as_drawn() {
 }
 
 #[test]
-fn the_first_words_between_nodes_are_as_drawn() {
+fn the_handshake_between_nodes_is_as_documented() {
     use holdfast_net::hello::{ANSWER_BYTES, Hello, HelloResponse, Purpose, WIRE_VERSION};
     let hello_by = |path, purpose, node, run| {
         Hello { purpose, node: NodeId(node), incarnation: ProcessIncarnation(run), path }.encode()
@@ -368,7 +368,7 @@ fn the_first_words_between_nodes_are_as_drawn() {
 }
 
 #[test]
-fn bounds_and_versions_on_the_wire_are_as_drawn() {
+fn bounds_and_versions_on_the_wire_are_as_documented() {
     use holdfast_net::frame::{MAX_HEADER_BYTES, MAX_PAYLOAD_BYTES};
     use holdfast_replication::wire;
     let frame = section(&document(), "### Frame");
@@ -382,7 +382,7 @@ fn bounds_and_versions_on_the_wire_are_as_drawn() {
 }
 
 #[test]
-fn the_snapshot_messages_are_numbered_as_drawn() {
+fn the_snapshot_messages_are_numbered_as_documented() {
     use holdfast_replication::{Message, wire};
     use holdfast_types::{RequestId, SnapshotAnswer, SnapshotOp};
     let id = RequestId { gateway: gateway(), seq: 1 };
@@ -397,7 +397,7 @@ fn the_snapshot_messages_are_numbered_as_drawn() {
 }
 
 #[test]
-fn the_files_of_a_data_folder_are_as_drawn() {
+fn the_files_of_a_data_folder_are_as_documented() {
     let source = |name: &str| {
         let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../shell/node/src/");
         std::fs::read_to_string(format!("{folder}{name}")).expect("the code is there")

@@ -351,7 +351,7 @@ fn unsafe_code_stays_where_it_is_allowed_and_says_why_it_is_sound() {
 }
 
 #[test]
-fn no_file_is_too_long_for_one_idea() {
+fn no_file_exceeds_the_line_limit() {
     let sources = files(&[".rs"]);
     let judged = sources.iter().filter(|s| !is_test(&s.path));
     let until_tests = |s: &Source| s.text.lines().take_while(|l| !l.starts_with("#[cfg(test)]")).count();
@@ -361,7 +361,7 @@ fn no_file_is_too_long_for_one_idea() {
 }
 
 #[test]
-fn every_source_file_opens_with_what_it_is() {
+fn every_source_file_has_module_documentation() {
     let mut broken = Vec::new();
     // Skip `tests.rs` files. They count as part of the module that they test, and need no module doc of their
     // own.

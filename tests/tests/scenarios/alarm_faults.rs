@@ -60,7 +60,7 @@ impl Listener {
 
 #[test]
 #[ignore = "takes minutes: ./x alarms"]
-fn a_disk_that_does_not_answer() {
+fn a_silent_disk_raises_an_alarm() {
     let powered = FaultyDisks::new();
     let cluster = Cluster::with(powered.options());
     let listener = Listener::start(&cluster, cluster.address(1));
@@ -74,7 +74,7 @@ fn a_disk_that_does_not_answer() {
 
 #[test]
 #[ignore = "takes minutes: ./x alarms"]
-fn a_disk_that_is_slow() {
+fn a_slow_disk_raises_an_alarm() {
     let powered = FaultyDisks::new();
     let cluster = Cluster::with(powered.options());
     let listener = Listener::start(&cluster, cluster.address(1));
@@ -89,7 +89,7 @@ fn a_disk_that_is_slow() {
 
 #[test]
 #[ignore = "takes minutes: ./x alarms"]
-fn a_disk_that_is_gone_and_whose_copies_have_no_other_place() {
+fn a_missing_disk_without_a_replacement_raises_an_alarm() {
     let mut cluster = Cluster::start(3);
     let listener = Listener::start(&cluster, cluster.address(1));
     let victim = cluster.owner(0) % 3 + 1;
@@ -119,7 +119,7 @@ fn write(client: &mut Client, mut mib: Range<u64>) -> bool {
 
 #[test]
 #[ignore = "takes minutes: ./x alarms"]
-fn a_disk_that_is_full() {
+fn a_full_disk_raises_an_alarm() {
     let cluster = Cluster::with(Options { volume: "2G".to_owned(), ..Options::new(1) });
     let listener = Listener::start(&cluster, cluster.address(1));
     // Mute `disk-slow`, because other tests write to the same physical disk and may slow it down.
@@ -134,7 +134,7 @@ fn a_disk_that_is_full() {
 
 #[test]
 #[ignore = "takes minutes: ./x alarms"]
-fn a_disk_that_is_full_within_a_week_if_it_goes_on_like_this() {
+fn a_disk_that_will_be_full_within_a_week_raises_an_alarm() {
     let cluster = Cluster::with(Options { clocks: true, ..Options::new(3) });
     let listener = Listener::start(&cluster, cluster.address(1));
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
@@ -161,7 +161,7 @@ fn a_disk_that_is_full_within_a_week_if_it_goes_on_like_this() {
 
 #[test]
 #[ignore = "takes minutes: ./x alarms"]
-fn a_clock_that_is_off() {
+fn a_wrong_clock_raises_an_alarm() {
     let cluster = Cluster::with(Options { clocks: true, ..Options::new(3) });
     let listener = Listener::start(&cluster, cluster.address(1));
     // Shift the leader's clock, which is the reference for the other clocks and for all notifications.
@@ -177,7 +177,7 @@ fn a_clock_that_is_off() {
 
 #[test]
 #[ignore = "takes minutes: ./x alarms"]
-fn a_certificate_that_cannot_be_renewed() {
+fn a_certificate_that_cannot_be_renewed_raises_an_alarm() {
     let mut cluster = Cluster::with(Options { clocks: true, ..Options::new(3) });
     let listener = Listener::start(&cluster, cluster.address(1));
     // Simulate an operator who moves the secret CA key away. The loss goes unnoticed for most of a year.
@@ -205,7 +205,7 @@ fn on_hosts() -> (Cluster, Listener) {
 
 #[test]
 #[ignore = "takes minutes: ./x alarms"]
-fn two_hosts_that_do_not_reach_one_another() {
+fn a_partition_between_two_hosts_raises_an_alarm() {
     isolated(|| {
         let (cluster, listener) = on_hosts();
         cluster.hosts().cut(2, &[3], Cut::All);
@@ -218,7 +218,7 @@ fn two_hosts_that_do_not_reach_one_another() {
 
 #[test]
 #[ignore = "takes minutes: ./x alarms"]
-fn a_cable_that_loses_packets() {
+fn packet_loss_raises_an_alarm() {
     isolated(|| {
         let (cluster, listener) = on_hosts();
         cluster.hosts().cut(2, &[3], Cut::Loss);
@@ -231,7 +231,7 @@ fn a_cable_that_loses_packets() {
 
 #[test]
 #[ignore = "takes minutes: ./x alarms"]
-fn a_machine_that_crashes_again_and_again() {
+fn a_vm_in_a_crash_loop_raises_an_alarm() {
     let cluster = Cluster::start(3);
     cluster.add_image();
     let listener = Listener::start(&cluster, cluster.address(1));
@@ -254,7 +254,7 @@ fn a_machine_that_crashes_again_and_again() {
 
 #[test]
 #[ignore = "takes minutes: ./x alarms"]
-fn a_machine_that_no_host_can_run() {
+fn a_vm_that_no_host_can_run_raises_an_alarm() {
     let cluster = Cluster::start(3);
     cluster.add_image();
     let listener = Listener::start(&cluster, cluster.address(1));
@@ -270,7 +270,7 @@ fn a_machine_that_no_host_can_run() {
 
 #[test]
 #[ignore = "takes minutes: ./x alarms"]
-fn two_hosts_that_die_at_once_and_writes_that_wait_for_them() {
+fn writes_that_wait_for_two_dead_hosts_raise_an_alarm() {
     let mut cluster = Cluster::start(5);
     let (carriers, _) = cluster.copies();
     let living = (1..=5).find(|node| !carriers.contains(node)).expect("two have no copy");
@@ -286,7 +286,7 @@ fn two_hosts_that_die_at_once_and_writes_that_wait_for_them() {
 
 #[test]
 #[ignore = "takes minutes: ./x alarms"]
-fn a_pager_that_takes_nothing() {
+fn a_failing_notification_target_raises_an_alarm() {
     let mut cluster = Cluster::start(3);
     let listener = Listener::start(&cluster, cluster.address(1));
     cluster.cli(1, &["alarm", "target", "webhook", "dead", "http://127.0.0.1:1/"]);

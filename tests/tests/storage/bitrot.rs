@@ -37,7 +37,7 @@ fn repair_events(cluster: &Cluster) -> Vec<String> {
 }
 
 #[test]
-fn a_flipped_bit_on_the_owners_disk_is_found_on_read_answered_from_a_good_copy_healed_and_reported() {
+fn a_read_heals_and_reports_a_flipped_bit_on_the_owners_disk() {
     let mut cluster = Cluster::start(3);
     let block = 17;
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
@@ -225,12 +225,12 @@ fn flip_bit_in_page(disk: &Path, _: usize) {
 }
 
 #[test]
-fn a_bit_that_flipped_in_an_extents_page_while_its_node_was_down_is_mended_from_other_copies() {
+fn a_page_that_was_damaged_while_its_node_was_down_is_repaired() {
     check_page_damage(Cluster::start(3), false, flip_bit_in_page);
 }
 
 #[test]
-fn a_sector_of_an_extents_page_that_cannot_be_read_while_its_disk_is_opened_costs_a_copy_and_not_the_disk() {
+fn an_unreadable_page_at_startup_costs_a_copy_and_not_the_disk() {
     let powered = FaultyDisks::new();
     let cluster = check_page_damage(Cluster::with(powered.options()), false, |disk, node| {
         let newest = DiskImage::open(&powered.backing(node, disk)).newest_page(0);
@@ -243,7 +243,7 @@ fn a_sector_of_an_extents_page_that_cannot_be_read_while_its_disk_is_opened_cost
 }
 
 #[test]
-fn a_bit_that_flips_in_an_extents_page_while_its_node_serves_is_mended_and_no_initiator_sees_an_error() {
+fn a_page_that_is_damaged_in_service_is_repaired_without_client_errors() {
     check_page_damage(Cluster::start(3), true, flip_bit_in_page);
 }
 
@@ -322,7 +322,7 @@ fn a_disk_of_another_cluster_is_refused_by_name() {
 }
 
 #[test]
-fn a_full_disk_loses_nothing_and_goes_on_after_space_is_given_back() {
+fn a_full_disk_loses_nothing_and_continues_after_space_is_given_back() {
     let mut options = Options::new(1);
     options.volume = "2G".to_owned();
     let cluster = Cluster::with(options);

@@ -79,7 +79,7 @@ fn a_replicas_node_is_killed_and_a_writer_hardly_notices() {
 }
 
 #[test]
-fn the_control_leaders_node_is_killed_and_writes_go_on() {
+fn the_control_leaders_node_is_killed_and_writes_continue() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
     let through = another(&[leader]);
@@ -90,7 +90,7 @@ fn the_control_leaders_node_is_killed_and_writes_go_on() {
 }
 
 #[test]
-fn a_client_with_both_nodes_addresses_goes_on_over_the_other_one() {
+fn a_client_with_both_nodes_addresses_continues_over_the_other_one() {
     let mut cluster = Cluster::start(3);
     let owner = cluster.owner(0);
     let other = another(&[owner]);
@@ -163,7 +163,7 @@ impl Stream {
 }
 
 #[test]
-fn qemu_with_reconnect_delay_and_libiscsi_go_on_when_their_own_node_that_died_amid_their_writes_is_back() {
+fn qemu_and_libiscsi_resume_their_writes_when_their_node_returns() {
     let mut cluster = Cluster::start(3);
     let node = cluster.owner(0);
     let image = format!(
@@ -188,7 +188,7 @@ fn qemu_with_reconnect_delay_and_libiscsi_go_on_when_their_own_node_that_died_am
 }
 
 #[test]
-fn an_iscsi_client_with_both_nodes_addresses_goes_on_over_the_other_one() {
+fn an_iscsi_client_with_both_nodes_addresses_continues_over_the_other_one() {
     let mut cluster = Cluster::start(3);
     let owner = cluster.owner(0);
     let other = another(&[owner]);

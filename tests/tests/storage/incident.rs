@@ -91,7 +91,7 @@ fn written(guest: &mut Guest) -> u64 {
 }
 
 #[test]
-fn hosts_that_share_a_file_system_outwait_the_loss_of_the_storage_network() {
+fn hosts_that_share_a_file_system_survive_a_storage_network_outage() {
     isolated(|| {
         let cluster = Cluster::with(Options { hosts: true, ..Options::new(3) });
         let folder = cluster.folder().to_path_buf();

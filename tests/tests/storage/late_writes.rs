@@ -132,7 +132,7 @@ fn a_frozen_gateways_write_does_not_land_after_its_initiator_reconnected_under_a
 /// the abort is confirmed, it rewrites the block through another node. The aborted write must not overwrite
 /// the new data.
 #[test]
-fn an_aborted_write_does_not_land_after_its_initiator_was_told() {
+fn an_aborted_write_does_not_land_after_the_abort_is_confirmed() {
     isolated(|| {
         let cluster = Cluster::with(Options { hosts: true, ..Options::new(3) });
         let mut first = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
@@ -265,7 +265,7 @@ fn an_iscsi_initiator_that_stayed_with_a_frozen_node_keeps_its_session() {
 }
 
 #[test]
-fn an_nbd_client_that_hung_up_on_a_frozen_node_finds_nothing_of_it_later() {
+fn writes_of_an_nbd_client_that_left_a_frozen_node_never_land() {
     let (mut cluster, frozen, other) = start();
     let mut before = Client::connect(cluster.address(frozen), VOLUME, LIMIT).expect("the export opens");
     before.write(0, &content(0, 2)).expect("a write before");

@@ -48,7 +48,7 @@ fn a_volume_can_be_used_over_a_node_that_has_not_heard_of_it() {
 }
 
 #[test]
-fn a_crowd_of_idle_initiators_leaves_the_node_the_files_that_it_needs() {
+fn idle_initiators_do_not_exhaust_the_file_descriptors() {
     let mut cluster = Cluster::start(1);
     cluster.kill(1);
     let mut limited = Command::new("sh");

@@ -25,7 +25,7 @@ fn disks(cluster: &Cluster, node: usize) -> Vec<Value> {
 }
 
 #[test]
-fn a_host_that_is_gone_for_good_is_replaced_under_writes_and_frees_its_copy_when_it_is_back_after_all() {
+fn a_lost_host_is_replaced_under_writes_and_frees_its_copy_if_it_returns() {
     let mut cluster = cluster(4);
     let (carriers, _) = cluster.copies();
     let spare = (1..=4).find(|n| !carriers.contains(n)).expect("four nodes, three copies");
@@ -229,7 +229,7 @@ fn a_lost_disk_that_was_removed_is_not_opened_when_it_is_found_again() {
 /// as with multipath or LUKS. Second, `openings.json` cannot be updated at first, as when the data directory
 /// is full.
 #[test]
-fn a_disk_that_comes_late_or_whose_opening_cannot_be_noted_yet_is_opened_when_it_can_be() {
+fn opening_a_disk_is_retried_until_it_succeeds_and_is_recorded() {
     let mut cluster = cluster(3);
     let late = cluster.owner(0) % 3 + 1;
     let writer = Writer::start(WritePlan::through(&cluster, cluster.owner(0)));
@@ -266,7 +266,7 @@ fn a_disk_that_comes_late_or_whose_opening_cannot_be_noted_yet_is_opened_when_it
 /// The control plane uses every registered disk for capacity and placement, so a failed `disk add` must not
 /// leave one registered.
 #[test]
-fn a_disk_that_cannot_be_added_to_the_end_is_not_counted_on() {
+fn a_disk_whose_addition_fails_is_not_used() {
     let cluster = cluster(3);
     let node = cluster.owner(0);
     let ids = |c: &Cluster| disks(c, node).iter().map(|d| d["id"].to_string()).collect::<Vec<_>>();
@@ -304,7 +304,7 @@ fn a_disk_that_cannot_be_added_to_the_end_is_not_counted_on() {
 /// Simulates a daemon that died after registering a disk with the control plane, but before recording it
 /// locally. The disk must be reported as missing, and `disk rm` must remove it.
 #[test]
-fn a_disk_that_control_knows_and_its_node_does_not_is_said_to_be_missing() {
+fn a_disk_that_only_the_map_lists_is_reported_as_missing() {
     let mut cluster = cluster(3);
     let node = cluster.owner(0) % 3 + 1;
     let list = cluster.dir(node).join("disks.json");
@@ -335,7 +335,7 @@ fn a_disk_that_control_knows_and_its_node_does_not_is_said_to_be_missing() {
 }
 
 #[test]
-fn two_of_three_hosts_that_are_lost_at_once_need_an_operators_word_and_the_third_one_goes_on() {
+fn the_last_of_three_hosts_continues_after_the_operator_declares_two_lost() {
     let mut cluster = Cluster::start(5);
     let (carriers, _) = cluster.copies();
     let others: Vec<usize> = (1..=5).filter(|n| !carriers.contains(n)).collect();
@@ -428,7 +428,7 @@ fn two_of_three_disks_that_died_at_once_are_given_up_and_the_third_one_is_served
 /// The operator wrongly declares a frozen host lost, and the host resumes with its disk still open. The disk
 /// counts as failed until the daemon restarts, and then starts a new incarnation.
 #[test]
-fn a_host_that_was_taken_for_lost_and_goes_on_is_not_counted_on() {
+fn a_running_host_that_was_declared_lost_is_not_used() {
     let mut cluster = Cluster::start(3);
     let owner = cluster.owner(0);
     let (lost, asked) = (owner % 3 + 1, (owner + 1) % 3 + 1);

@@ -99,7 +99,7 @@ fn a_replica_that_missed_random_blocks_gets_only_the_changed_extents() {
 }
 
 #[test]
-fn a_replica_whose_journal_meets_the_owners_gets_records_and_no_image() {
+fn a_replica_whose_log_overlaps_the_owners_gets_records_and_no_image() {
     let mut cluster = Cluster::start(3);
     let owner = cluster.owner(0);
     let away = owner % 3 + 1;
@@ -140,7 +140,7 @@ fn a_replica_whose_journal_meets_the_owners_gets_records_and_no_image() {
 }
 
 #[test]
-fn a_check_compares_all_copies_while_writes_go_on() {
+fn a_check_compares_all_copies_while_writes_continue() {
     let cluster = Cluster::start(3);
     let writer = Writer::start(WritePlan::through(&cluster, 1));
     writer.wait_more(1000, LIMIT);
@@ -214,7 +214,7 @@ fn stop_cleanly(cluster: &mut Cluster, node: usize) {
 }
 
 #[test]
-fn a_check_right_after_a_node_came_back_waits_for_its_copy_and_one_that_is_away_is_named() {
+fn a_check_waits_for_a_returning_copy_and_names_an_absent_one() {
     let mut cluster = Cluster::start(3);
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     (0..16).for_each(|b| client.write(b * BLOCK as u64, &content(b, 1)).expect("a write"));

@@ -32,7 +32,7 @@ fn wait_resync_progress(cluster: &Cluster, node: usize, at_least: u64) -> (u64, 
 }
 
 #[test]
-fn a_resync_that_was_interrupted_goes_on_from_what_is_there() {
+fn a_resync_that_was_interrupted_continues_from_what_is_there() {
     let mut cluster = cluster();
     let owner = cluster.owner(0);
     let away = owner % 3 + 1;

@@ -101,7 +101,7 @@ fn a_read_of_a_disk_that_hangs_is_answered_by_another_node() {
 /// A node that starts with a hanging disk must not wait for it. The node serves its initiators from the other
 /// copies.
 #[test]
-fn a_node_that_starts_with_a_disk_that_hangs_serves_what_others_have() {
+fn a_node_that_starts_with_a_hung_disk_serves_from_remote_copies() {
     let (powered, mut cluster) = powered();
     let victim = cluster.owner(0);
     let writer = Writer::start(WritePlan::through(&cluster, victim % 3 + 1));

@@ -86,7 +86,7 @@ fn while_an_owners_disk_is_slow_other_nodes_serve() {
 /// A leader whose data directory is on a slow disk must pass leadership to another node. Otherwise every
 /// control plane change would wait for that disk, including takeovers from a failed host.
 #[test]
-fn a_leader_whose_data_folder_is_on_a_slow_disk_passes_the_lead_on() {
+fn a_leader_whose_data_folder_is_on_a_slow_disk_hands_over_leadership() {
     let powered = FaultyDisks::new();
     let (flushes, environment) = FlushFaults::new(powered.folder());
     let cluster = Cluster::with(Options { environment, ..powered.options() });

@@ -60,7 +60,7 @@ fn the_old_process_of_a_vm_on_a_frozen_host_cannot_write() {
 }
 
 #[test]
-fn a_machine_outlives_its_daemon_and_its_host_and_keeps_to_what_its_guest_wants() {
+fn a_vm_survives_its_daemon_and_its_host_and_obeys_a_guest_shutdown() {
     let mut cluster = Cluster::start(3);
     cluster.add_image();
     cluster.run_vm("web", &[]);
@@ -221,7 +221,7 @@ fn serve(cluster: &Cluster) -> String {
 }
 
 #[test]
-fn an_image_is_fetched_and_compared_with_what_was_published() {
+fn a_downloaded_image_is_verified_against_its_published_checksum() {
     let cluster = Cluster::start(3);
     cluster.add_image();
     let at = |name: &str| cluster.folder().join(name).to_string_lossy().into_owned();
@@ -263,7 +263,7 @@ fn an_image_is_fetched_and_compared_with_what_was_published() {
 }
 
 #[test]
-fn a_machine_has_the_disk_that_tells_its_guest_who_it_is() {
+fn a_vm_gets_a_cloud_init_seed_disk() {
     let cluster = Cluster::start(1);
     cluster.add_image();
     let key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJ1Nd4GEqFGHBFpmTFHJSVBtmkOuiPjkMVIMtXkUhEhc me";
@@ -306,7 +306,7 @@ fn a_machine_has_the_disk_that_tells_its_guest_who_it_is() {
 }
 
 #[test]
-fn a_machine_of_libvirts_is_taken_over_with_its_disks() {
+fn a_libvirt_vm_is_imported_with_its_disks() {
     let cluster = Cluster::start(1);
     cluster.add_image();
     let at = |name: &str| cluster.folder().join(name).to_string_lossy().into_owned();

@@ -30,7 +30,7 @@ fn wait_progress(pulse: &mut HeartbeatReader) -> GuestHeartbeat {
 }
 
 #[test]
-fn a_machine_moves_and_its_guest_does_not_notice() {
+fn a_vm_migrates_and_its_guest_does_not_notice() {
     let cluster = Cluster::start(3);
     cluster.add_image();
     cluster.run_vm("web", &[]);
@@ -70,7 +70,7 @@ fn a_machine_moves_and_its_guest_does_not_notice() {
 /// Kills QEMU or the daemon on the source or the target during a migration. The guest must continue or reboot
 /// from its disk. There must be no second instance and no leftover process.
 #[test]
-fn whatever_dies_in_a_migration_one_guest_is_left_and_its_disk_is_right() {
+fn any_crash_during_a_migration_leaves_one_guest_with_a_correct_disk() {
     let mut cluster = Cluster::start(3);
     cluster.add_image();
     cluster.run_vm("web", &[]);

@@ -44,7 +44,7 @@ fn wait_reached(cluster: &Cluster, from: &str, to: &str) {
 }
 
 #[test]
-fn guests_on_two_hosts_reach_each_other_and_a_host_without_the_bridge_has_none() {
+fn guests_on_two_hosts_reach_each_other_and_a_host_without_the_bridge_gets_no_vm() {
     isolated(|| {
         let mut cluster = cluster_of_hosts(3);
         cluster.hosts().plug(&[1, 2], "eth1");
@@ -90,7 +90,7 @@ fn guests_on_two_hosts_reach_each_other_and_a_host_without_the_bridge_has_none()
 }
 
 #[test]
-fn a_bridge_is_made_on_each_host_and_again_and_never_of_what_the_host_needs() {
+fn bridges_are_created_and_restored_on_each_host_but_never_take_its_own_devices() {
     isolated(|| {
         let cluster = cluster_of_hosts(2);
         cluster.hosts().plug(&[1, 2], "eth1");

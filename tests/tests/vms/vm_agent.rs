@@ -40,7 +40,7 @@ fn pause(cluster: &mut Cluster) -> UnixStream {
 }
 
 #[test]
-fn the_agent_says_the_guests_address_and_holds_its_file_systems_and_shuts_it_down() {
+fn the_guest_agent_reports_addresses_freezes_and_shuts_down() {
     let mut cluster = Cluster::start(1);
     cluster.add_image();
     cluster.cli(1, &["vm", "run", "tiny", "web", "--memory", "192M"]);

@@ -12,7 +12,7 @@ use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
 #[test]
-fn disks_and_interfaces_come_and_go_under_a_running_guest() {
+fn disks_and_interfaces_are_hot_plugged() {
     let cluster = Cluster::start(2);
     cluster.add_image();
     cluster.run_vm("web", &[]);
@@ -119,7 +119,7 @@ fn make_cdrom(cluster: &Cluster) -> String {
 }
 
 #[test]
-fn a_machine_is_installed_from_a_cdrom_and_boots_from_its_disk_from_then_on() {
+fn a_vm_is_installed_from_a_cdrom_and_boots_from_its_disk_from_then_on() {
     let cluster = Cluster::start(1);
     cluster.add_image();
     cluster.cli(1, &["image", "add", "installer", &make_cdrom(&cluster)]);
@@ -168,7 +168,7 @@ fn a_machine_is_installed_from_a_cdrom_and_boots_from_its_disk_from_then_on() {
 }
 
 #[test]
-fn a_machine_with_uefi_has_its_variables_wherever_it_runs_and_its_screen_is_seen() {
+fn uefi_variables_follow_a_vm_and_its_screen_is_visible() {
     let mut cluster = Cluster::start(3);
     cluster.add_image();
     // Give the VM 256 MiB instead of the usual 128 MiB, because UEFI firmware needs additional memory to load

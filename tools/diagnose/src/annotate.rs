@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn the_fields_are_the_programs_own_words() {
+    fn fields_are_quoted_from_the_log_line() {
         let found = Annotator::read()
             .unwrap()
             .annotate("Failed to mount /srv/a on sdb1: idle for 30.5 secs due to a lock");

@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_is_corrected_by_pairs_that_agree_and_by_nothing_less() {
+    fn a_clock_is_corrected_only_by_pairs_that_agree() {
         let hosts = fitted(&[300, 301, 300, 299], &[-75, -75]);
         assert_eq!((hosts["b"].clock_offset, hosts["c"].clock_offset), (300 * MICROS, -75 * MICROS));
         assert_eq!(hosts["b"].clock_evidence, "+300.0 s against a, from 4 events that both saw; corrected");

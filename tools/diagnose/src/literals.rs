@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn text_shorter_than_a_gram_holds_nothing() {
+    fn text_shorter_than_a_gram_has_no_match() {
         for text in [&b""[..], b"x", b"xmr", b"xmri"] {
             assert_eq!(found(&["xmrig"], text), []);
         }

@@ -485,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn the_files_of_this_tree_that_rules_name_are_there() {
+    fn repository_files_that_rules_cite_exist() {
         let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let set = RuleSet::read(Vec::new()).unwrap();
         let ours = set.rules.iter().filter(|r| r.id.starts_with("holdfast."));
@@ -495,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn a_title_takes_its_fields() {
+    fn a_title_is_filled_with_its_fields() {
         let fields = BTreeMap::from([("a".to_owned(), "1".to_owned())]);
         assert_eq!(fill("x {a} y {b} z", &fields), "x 1 y z");
     }

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_as_bad_as_its_worst_word() {
+    fn the_worst_keyword_sets_the_severity_of_a_line() {
         for (line, severity) in [
             ("nf_conntrack: table full, dropping packet", Some(Warning)),
             ("ERROR: connection refused", Some(Error)),

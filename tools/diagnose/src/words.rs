@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn every_text_that_can_be_shown_has_its_chinese_and_nothing_else_has() {
+    fn exactly_the_displayed_texts_have_a_chinese_translation() {
         let rules = &RuleSet::read(Vec::new()).expect("the rules compile");
         let knowledge =
             Knowledge::read(Vec::new(), Vec::new()).expect("the knowledge that comes with the program");
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_reads_as_english_until_it_is_told_to_speak_chinese() {
+    fn texts_are_english_unless_chinese_is_selected() {
         let mut said = Localised::new("that host's clock: {x}", &[("x", &3)]);
         said.zh = "三".to_owned();
         assert_eq!(said.to_string(), "that host's clock: 3");

@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_day_of_eight_centuries_goes_there_and_back() {
+    fn every_day_of_eight_centuries_round_trips() {
         for days in (-150_000..150_000).step_by(13) {
             let (y, m, d) = civil_from_days(days);
             assert_eq!(days_from_civil(y, m, d), days);

@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_names_its_host() {
+    fn the_host_is_derived_from_the_path() {
         assert_eq!(host_from_path("cas/cvk1/logdir/var/log/syslog").as_deref(), Some("cvk1"));
         assert_eq!(host_from_path("b/node-2.tar.gz/var/log/messages").as_deref(), Some("node-2"));
         assert_eq!(
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn kinds_follow_paths() {
+    fn the_file_kind_is_derived_from_the_path() {
         assert_eq!(kind_of("h/etc/crontab"), FileKind::SystemCrontab);
         assert_eq!(kind_of("h/var/spool/cron/crontabs/root"), FileKind::UserCrontab);
         assert_eq!(kind_of("h/var/log/syslog.1"), FileKind::Log);

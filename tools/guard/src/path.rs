@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_name_is_printable_and_leads_back_to_its_bytes() {
+    fn any_file_name_is_printable_and_round_trips() {
         for name in [&b"plain"[..], b"a\nb", b"\xff\x1b[2J", br"back\x41slash"] {
             let path = HostPath::new("/etc//cron.d/").join(name);
             assert!(path.as_str().bytes().all(|byte| (b' '..=b'~').contains(&byte)), "{path}");

@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_keeps_the_hardware_that_its_guest_has_drivers_for() {
+    fn a_vm_keeps_the_hardware_that_its_guest_has_drivers_for() {
         let (vm, Differences { left_out, .. }) = read(WINDOWS, &lan(), &[]).expect("it is one");
         assert_eq!((&*vm.name, vm.cpus, vm.memory, vm.uefi), ("erp-server", Some(4), Some(4097 * MIB), true));
         assert_eq!(vm.uuid.as_deref(), Some("4dea22b3-1d52-d8f3-2516-782e98ab3fa0"));

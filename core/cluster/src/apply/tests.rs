@@ -160,7 +160,7 @@ fn each_node_start_is_a_new_incarnation_and_stale_reports_are_rejected() {
 }
 
 #[test]
-fn a_disk_that_does_not_know_its_last_opening_is_a_new_incarnation_and_in_no_set() {
+fn a_disk_with_an_outdated_nonce_gets_a_new_incarnation_and_leaves_every_set() {
     let mut map = cluster(3);
     ok(&mut map, create("demo", 1 << 30, 3));
     let disk = DiskId(2);
@@ -217,7 +217,7 @@ fn copies_on_a_silent_disk_are_intact_but_unreachable() {
 }
 
 #[test]
-fn a_slow_disk_serves_and_counts_as_slow_where_others_are_not() {
+fn a_slow_disk_serves_and_counts_as_slow_only_beside_faster_ones() {
     let mut map = cluster(3);
     let incarnation = DiskIncarnation(1);
     let says = |disk, slow| Command::DiskSlow { disk: DiskId(disk), incarnation, slow };
@@ -268,7 +268,7 @@ fn a_volume_gets_segments_spread_over_disks_and_owners_in_the_first_epoch() {
 }
 
 #[test]
-fn volumes_that_cannot_be_are_refused_with_the_numbers() {
+fn impossible_volumes_are_refused_with_figures() {
     let mut map = cluster(3);
     ok(&mut map, create("demo", 1 << 30, 3));
     let table = [
@@ -352,7 +352,7 @@ fn a_deleted_volume_leaves_tombstones_until_every_copy_is_freed_and_its_id_is_no
 }
 
 #[test]
-fn a_grant_is_a_compare_and_set_and_an_activation_too() {
+fn grants_and_activations_are_compare_and_set() {
     let mut map = cluster(3);
     ok(&mut map, create("demo", 1 << 30, 3));
     let all = info(&map, 0).members;
@@ -568,7 +568,7 @@ fn the_map_survives_being_written_and_read() {
 }
 
 #[test]
-fn a_node_that_was_asked_to_stop_is_stopped_and_not_missing_until_it_starts_again() {
+fn a_node_that_was_stopped_on_purpose_is_not_reported_as_missing() {
     let mut map = cluster(3);
     let incarnation = ProcessIncarnation(1);
     let node = NodeId(2);

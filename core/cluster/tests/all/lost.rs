@@ -60,7 +60,7 @@ fn a_node_that_is_lost_is_replaced_at_once_and_only_if_others_have_everything() 
 }
 
 #[test]
-fn a_disk_that_is_not_found_is_waited_for_until_it_is_said_to_be_lost() {
+fn a_missing_disk_is_awaited_until_it_is_declared_lost() {
     let mut map = cluster(3, 3, 1);
     let lose = |map: &mut ClusterMap, node: u16, accept_loss: bool| {
         apply(map, Command::DiskLost { disk: disk_of(node, 0), accept_loss })

@@ -399,7 +399,7 @@ proptest! {
     }
 
     #[test]
-    fn a_map_that_was_recovered_goes_on_as_any_other_and_gives_nothing_out_twice(
+    fn a_recovered_map_keeps_the_invariants_and_reuses_no_id(
         steps in prop::collection::vec(step(), 1..80),
         lost in any::<u8>(),
         later in prop::collection::vec(step(), 1..60),

@@ -34,7 +34,7 @@ fn copies(set: &[ReplicaRef]) -> Vec<u16> {
 }
 
 #[test]
-fn of_two_nodes_the_one_that_is_left_has_everything_and_goes_on() {
+fn the_survivor_of_two_nodes_has_all_data_and_continues() {
     let mut map = cluster(2, 2, 3);
     assert_eq!(losses_without(&map, &lost([2])), []);
     let before = map.clone();
@@ -90,7 +90,7 @@ fn possible_data_loss_is_reported_beforehand_and_accepted_by_recovery() {
 }
 
 #[test]
-fn a_set_that_had_shrunk_to_those_that_are_left_loses_nothing() {
+fn a_set_that_had_shrunk_to_the_survivors_loses_nothing() {
     let mut map = cluster(3, 3, 1);
     let owner = info(&map, 0).granted.owner.0;
     let others: Vec<u16> = (1..=3).filter(|n| *n != owner).collect();
@@ -127,7 +127,7 @@ fn a_set_that_had_shrunk_to_those_that_are_left_loses_nothing() {
 }
 
 #[test]
-fn a_set_that_was_granted_may_have_been_activated_in_what_the_log_lacks() {
+fn recovery_assumes_that_a_granted_set_may_have_been_activated() {
     let mut map = cluster(3, 3, 1);
     let owner = info(&map, 0).granted.owner.0;
     let others: Vec<u16> = (1..=3).filter(|n| *n != owner).collect();

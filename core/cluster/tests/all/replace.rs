@@ -130,7 +130,7 @@ fn a_copy_on_an_emptied_disk_leaves_the_set() {
 }
 
 #[test]
-fn nothing_is_planned_for_nodes_when_more_than_a_third_is_away_but_for_disks_it_is() {
+fn only_disks_are_replaced_while_more_than_a_third_of_the_nodes_is_down() {
     let mut map = cluster(5, 3, 8);
     let away = nodes([NodeId(4), NodeId(5)]);
     down(&mut map, 5);
@@ -164,7 +164,7 @@ fn owners_take_over(map: &mut ClusterMap) {
 }
 
 #[test]
-fn only_a_few_copies_are_under_way_at_a_time() {
+fn only_a_few_copies_are_in_flight_at_a_time() {
     let mut map = cluster(4, 3, 40);
     let away = nodes([NodeId(4)]);
     down(&mut map, 4);

@@ -39,7 +39,7 @@ fn failover_simulation_finds_unplaceable_vms_and_respects_priority() {
 }
 
 #[test]
-fn a_new_machine_leaves_room_for_the_loss_of_a_host() {
+fn a_new_vm_leaves_room_for_the_loss_of_a_host() {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, &["a", "b", "c", "d"], 400);
     [1, 2, 3, 2].into_iter().zip(1..).for_each(|(node, vm)| start(&mut map, vm, node));
@@ -60,7 +60,7 @@ fn a_new_machine_leaves_room_for_the_loss_of_a_host() {
 }
 
 #[test]
-fn a_host_starts_some_machines_at_a_time() {
+fn a_host_limits_simultaneous_vm_starts() {
     let mut map = cluster(1, 1, 1);
     vms(&mut map, &["a", "b", "c", "d", "e", "f"], 50);
     let mut leader = Leader::new(TERMS);
@@ -74,7 +74,7 @@ fn a_host_starts_some_machines_at_a_time() {
 }
 
 #[test]
-fn a_disarmed_cluster_starts_no_machine_of_a_dead_host() {
+fn a_disarmed_cluster_starts_no_vm_of_a_dead_host() {
     let mut map = cluster(3, 3, 3);
     vms_with_copies(&mut map, &["a"], 400, 3);
     start(&mut map, 1, 1);
@@ -173,7 +173,7 @@ fn vms_that_are_still_being_created_use_up_failover_capacity() {
 }
 
 #[test]
-fn a_side_is_safe_by_its_voters_and_not_by_its_nodes() {
+fn the_safety_of_a_partition_depends_on_its_voters_and_not_its_nodes() {
     let mut map = cluster(9, 3, 1);
     vms(&mut map, &["a"], 400);
     map.vms.get_mut(&VmId(1)).unwrap().make_mut().definition.make_mut().disks.clear();

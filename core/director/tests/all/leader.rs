@@ -16,7 +16,7 @@ fn nothing_is_proposed_while_all_is_well() {
 }
 
 #[test]
-fn a_dead_node_is_down_and_its_segments_are_granted_in_one_batch_and_it_is_up_in_its_next_run_only() {
+fn a_dead_node_loses_its_segments_in_one_batch_and_is_up_only_in_its_next_run() {
     let mut map = cluster(3, 3, 3);
     let mut seen = all_alive(&map);
     let owned = map.segments.values().filter(|s| s.granted.owner == NodeId(2)).count();
@@ -56,7 +56,7 @@ fn an_unactivated_grant_times_out_and_the_next_owner_gets_a_full_timeout() {
 }
 
 #[test]
-fn a_later_format_is_proposed_once_every_node_said_in_its_current_run_that_it_knows_it() {
+fn a_newer_format_is_proposed_once_every_running_daemon_supports_it() {
     let later = Format(Format::KNOWN.0 + 1);
     let all_upgraded = |map: &ClusterMap| {
         let mut seen = all_alive(map);

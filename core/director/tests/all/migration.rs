@@ -83,7 +83,7 @@ fn evacuation_migrates_two_vms_at_a_time_and_predicts_unplaceable_vms() {
 }
 
 #[test]
-fn a_move_that_failed_is_begun_again_after_a_while() {
+fn a_failed_migration_is_retried_after_a_delay() {
     let mut map = on_node_1(&["a"], 400);
     must_apply(&mut map, Command::SetMaintenance { node: NodeId(1), on: true, now: CLOCK });
     let mut leader = Leader::new(TERMS);
@@ -105,7 +105,7 @@ fn a_move_that_failed_is_begun_again_after_a_while() {
 /// The target host dies after it has taken ownership of the disks, but before it has loaded all memory. The
 /// VM must resume in its source process instead of being restarted.
 #[test]
-fn a_machine_whose_target_is_lost_goes_on_where_it_came_from() {
+fn a_vm_continues_on_the_source_if_the_migration_target_is_lost() {
     let mut map = on_node_1(&["a"], 400);
     let task = NewTask { node: NodeId(1), run: map.nodes[&NodeId(1)].incarnation, ..NewTask::default() };
     let source = map.vms[&VmId(1)].run.unwrap();

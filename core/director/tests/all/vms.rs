@@ -79,7 +79,7 @@ fn a_host_that_returns_late_keeps_the_vms_that_no_other_host_has_taken() {
 }
 
 #[test]
-fn a_machine_that_crashes_at_once_waits_longer_each_time_and_says_so() {
+fn a_vm_that_crashes_at_once_waits_longer_each_time_and_says_so() {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, &["a"], 400);
     let mut clock = 10_000;
@@ -141,7 +141,7 @@ fn a_vm_that_fits_no_host_is_pending_with_a_reason() {
 }
 
 #[test]
-fn a_machine_starts_only_where_its_network_is_and_says_why_it_waits() {
+fn a_vm_starts_only_where_its_network_is_and_says_why_it_waits() {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, &[], 0);
     let network = Network { name: "lan".into(), bridge: "br0".into(), ..Network::default() };
@@ -177,7 +177,7 @@ fn a_machine_starts_only_where_its_network_is_and_says_why_it_waits() {
 }
 
 #[test]
-fn a_task_ends_with_the_run_of_its_daemon() {
+fn a_task_ends_when_its_daemon_restarts() {
     let mut map = cluster(3, 3, 3);
     let disk = NewDisk {
         name: "image-i".into(),

@@ -58,7 +58,7 @@ fn answer(gateway: &mut Gateway, seq: u64, result: SegmentResult) -> Vec<Gateway
 }
 
 #[test]
-fn a_request_without_an_owner_waits_and_then_goes() {
+fn a_request_waits_until_its_segment_has_an_owner() {
     let mut gateway = started();
     assert!(write(&mut gateway, 9).is_empty());
     let mut out = Vec::new();
@@ -69,7 +69,7 @@ fn a_request_without_an_owner_waits_and_then_goes() {
 }
 
 #[test]
-fn a_new_grant_sends_what_is_unanswered_again_under_the_same_number() {
+fn a_new_grant_resends_unanswered_requests_with_the_same_id() {
     let mut gateway = started();
     gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
     assert_eq!(sent(&write(&mut gateway, 1)), [(2, 1, 1)]);
@@ -81,7 +81,7 @@ fn a_new_grant_sends_what_is_unanswered_again_under_the_same_number() {
 }
 
 #[test]
-fn a_lost_link_sends_again_when_it_is_back() {
+fn requests_are_resent_when_a_lost_link_returns() {
     let mut gateway = started();
     gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
     write(&mut gateway, 1);
@@ -112,7 +112,7 @@ fn requests_are_resent_when_the_owner_reconnects() {
 }
 
 #[test]
-fn not_the_owner_waits_a_moment_and_tries_again() {
+fn a_not_owner_reply_is_retried_after_a_delay() {
     let mut gateway = started();
     gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
     write(&mut gateway, 1);
@@ -124,7 +124,7 @@ fn not_the_owner_waits_a_moment_and_tries_again() {
 }
 
 #[test]
-fn a_fenced_run_goes_on_under_its_new_id() {
+fn a_fenced_gateway_continues_under_its_new_id() {
     let mut gateway = started();
     gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
     write(&mut gateway, 1);
@@ -158,7 +158,7 @@ fn writes_of_a_new_incarnation_wait_for_those_of_the_previous_one() {
 }
 
 #[test]
-fn a_session_whose_initiator_went_elsewhere_ends_without_an_answer_and_the_run_goes_on() {
+fn a_superseded_session_ends_without_a_reply_and_the_gateway_continues() {
     let mut gateway = started();
     gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
     write(&mut gateway, 1);
@@ -173,7 +173,7 @@ fn a_session_whose_initiator_went_elsewhere_ends_without_an_answer_and_the_run_g
 }
 
 #[test]
-fn a_run_that_ended_sends_nothing_and_asks_for_another_number_once() {
+fn a_fenced_gateway_sends_nothing_and_requests_a_new_incarnation_once() {
     let mut gateway = started();
     gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
     let mut out = Vec::new();
@@ -203,7 +203,7 @@ fn a_flush_is_answered_after_the_writes_before_it() {
 }
 
 #[test]
-fn the_span_of_numbers_is_bounded() {
+fn the_range_of_pending_sequence_numbers_is_bounded() {
     let mut gateway = started();
     gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
     let sent_now: usize = (0..WRITE_SEQ_WINDOW + 50).map(|tag| write(&mut gateway, tag).len()).sum();
@@ -337,7 +337,7 @@ fn an_abandoned_unsent_write_is_never_sent() {
 }
 
 #[test]
-fn a_write_that_was_given_up_does_not_go_on_under_the_next_run() {
+fn an_abandoned_write_is_not_resent_under_the_next_incarnation() {
     let mut gateway = started();
     gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
     write(&mut gateway, 1);
@@ -365,7 +365,7 @@ fn admit(gateway: &mut Gateway, generation: Option<u64>) -> Vec<GatewayOutput> {
 }
 
 #[test]
-fn a_process_is_served_only_while_its_machines_disks_are_its_own() {
+fn a_process_is_served_only_while_it_holds_its_vms_disks() {
     let mut gateway = started();
     gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
     assert!(admit(&mut gateway, None).is_empty());
@@ -399,7 +399,7 @@ fn a_migration_target_can_read_and_its_writes_wait() {
 }
 
 #[test]
-fn a_refusal_that_comes_after_the_disks_were_given_back_is_passed_over() {
+fn a_refusal_that_comes_after_the_disks_were_given_back_is_ignored() {
     let mut gateway = started();
     gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
     admit(&mut gateway, Some(5));

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn only_segments_that_are_new_or_differ_are_listed_and_those_that_are_gone() {
+    fn only_new_changed_and_removed_segments_are_listed() {
         let before = map();
         let mut after = before.clone();
         assert_eq!(changed(&before, &after), (vec![], vec![], vec![]));
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_is_looked_at_when_a_node_or_an_own_disk_changes() {
+    fn all_segments_are_checked_when_a_node_or_a_local_disk_changes() {
         let before = map();
         let everything = |change: &dyn Fn(&mut ClusterMap)| {
             let mut after = before.clone();

@@ -178,7 +178,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_client_that_is_there_before_the_map_waits_for_control_and_is_served() {
+    fn a_client_that_connects_before_the_first_map_waits_and_is_served() {
         let mut engine = engine();
         assert_eq!(feed(&mut engine, login(), CLIENT), (vec![], false));
         assert!(!engine.wants_input(CLIENT), "no more is read from it");

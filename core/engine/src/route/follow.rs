@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn two_clear_windows_move_the_segment_once() {
+    fn ownership_moves_once_after_two_windows_with_a_dominant_gateway() {
         let mut follow = IoSourceTracker::default();
         assert!(window(&mut follow, 1, &[(2, 100)]).is_empty());
         assert_eq!(window(&mut follow, 2, &[(2, 100), (3, 5)]), [NodeId(2)]);

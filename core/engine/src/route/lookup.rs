@@ -58,7 +58,7 @@ mod tests {
     const NO_MAJORITY: Input = Input::MapRefreshDone { found: false };
 
     #[test]
-    fn a_volume_that_was_made_a_moment_ago_is_looked_for_and_served() {
+    fn a_volume_that_was_just_created_is_found_and_served() {
         let mut engine = engine();
         feed(&mut engine, vec![map(&[]), Input::Started(ProcessIncarnation(1))], CLIENT);
         assert_eq!(feed(&mut engine, login_on(CLIENT), CLIENT).0.len(), 18, "the greeting only");
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_majority_of_control_nothing_is_said_to_be_missing() {
+    fn no_volume_is_reported_as_missing_without_a_quorum() {
         let mut engine = engine();
         feed(&mut engine, vec![map(&["other"]), Input::Started(ProcessIncarnation(1))], CLIENT);
         feed(&mut engine, login_on(CLIENT), CLIENT);

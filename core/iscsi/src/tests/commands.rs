@@ -162,7 +162,7 @@ fn immediate_unsolicited_and_solicited_data_come_together_in_order() {
 }
 
 #[test]
-fn data_that_was_not_agreed_ends_its_command_only() {
+fn unnegotiated_data_fails_only_its_command() {
     let cases = [
         ("out of order", 1, (5, 0, true), 512, (0xb, 0x47, 5)),
         ("another offset", 1, (0, 512, true), 512, (0xb, 0x47, 5)),
@@ -278,7 +278,7 @@ fn commands_outside_of_the_window_are_ignored_and_a_gap_ends_the_session() {
 }
 
 #[test]
-fn a_resize_is_told_once_and_a_deletion_ends_the_session() {
+fn a_resize_is_reported_once_and_a_deletion_ends_the_session() {
     let mut client = Client::logged_in("");
     let mut changed = exports();
     changed.volumes.get_mut("demo").expect("it is there").size *= 2;
@@ -298,7 +298,7 @@ fn a_resize_is_told_once_and_a_deletion_ends_the_session() {
 }
 
 #[test]
-fn a_failure_of_the_volume_is_told_as_sense() {
+fn a_volume_failure_is_reported_as_sense_data() {
     let cases = [
         (BlockError::NoSpace, (7, 0x27, 7)),
         (BlockError::Unreadable, (3, 0x11, 0)),
@@ -344,7 +344,7 @@ fn reaction(mut client: Client, opcode: u8) -> String {
 }
 
 #[test]
-fn every_pdu_in_every_state_is_answered_as_recorded() {
+fn the_reply_to_every_pdu_in_every_state_matches_the_snapshot() {
     let opcodes = [0x00, 0x01, 0x02, 0x03, 0x04, 0x05, 0x06, 0x10, 0x1c, 0x20, 0x3f];
     let mut lines = Vec::new();
     for opcode in opcodes {

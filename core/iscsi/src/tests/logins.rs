@@ -15,7 +15,7 @@ fn outcome(flags: u8, text: &str) -> String {
 }
 
 #[test]
-fn the_matrix_of_logins_is_as_recorded() {
+fn the_login_matrix_matches_its_snapshot() {
     let base = [INITIATOR, TARGET].concat();
     let cases: [(&str, u8, String); 17] = [
         ("nothing said", NORMAL, String::new()),
@@ -100,7 +100,7 @@ fn a_target_is_found_however_its_name_is_spelled() {
 }
 
 #[test]
-fn a_discovery_names_what_is_known_when_no_newer_map_can_be_had() {
+fn discovery_lists_the_known_targets_if_the_map_cannot_be_refreshed() {
     let mut client = Client::connect(exports());
     client.knows_newest = false;
     client.login(NORMAL, &format!("{INITIATOR}SessionType=Discovery\0"));
@@ -178,7 +178,7 @@ fn with_a_secret_no_login_passes_without_chap() {
 }
 
 #[test]
-fn a_portal_that_other_hosts_reach_lets_nobody_in_while_no_secret_is_set() {
+fn a_public_portal_refuses_all_logins_without_a_secret() {
     let base = [INITIATOR, TARGET].concat();
     for text in [base.clone(), format!("{INITIATOR}SessionType=Discovery\0")] {
         let mut client = Client::connect_to(true, exports());
@@ -192,7 +192,7 @@ fn a_portal_that_other_hosts_reach_lets_nobody_in_while_no_secret_is_set() {
 }
 
 #[test]
-fn chap_is_answered_in_its_order_only() {
+fn chap_steps_are_accepted_only_in_order() {
     let base = [INITIATOR, TARGET].concat();
     let mut client = guarded();
     client.login(0, &format!("{base}AuthMethod=CHAP,None\0"));

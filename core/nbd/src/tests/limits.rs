@@ -5,7 +5,7 @@ use crate::wire;
 use proptest::prelude::*;
 
 #[test]
-fn input_is_not_wanted_while_much_is_in_flight() {
+fn input_pauses_while_too_much_is_in_flight() {
     let mut client = Client::on_demo(true);
     let write = [command(0, 1, 1, 0, 4 << 20), vec![5; 4 << 20]].concat();
     client.send(&write);
@@ -92,7 +92,7 @@ proptest! {
 }
 
 #[test]
-fn a_payload_that_drips_in_costs_no_more_than_its_bytes() {
+fn a_payload_in_tiny_pieces_uses_no_extra_memory() {
     let mut input = crate::input::Input::default();
     for i in 0..200_000u32 {
         input.push(Bytes::from(vec![i as u8]));

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_release_nothing_that_was_asked_before_counts() {
+    fn a_release_voids_all_earlier_lease_requests() {
         let mut leases = Leases::new(Duration::from_secs(1), 10);
         let (first, second) = (leases.request(Time(0)), leases.request(Time(0)));
         leases.granted(copy(1), first);

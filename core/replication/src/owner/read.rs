@@ -445,7 +445,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_is_cut_out_of_pieces() {
+    fn a_range_is_sliced_from_several_buffers() {
         let pieces = alloc::vec![
             Bytes::from_static(b"abcd"),
             Bytes::from_static(b"efgh"),

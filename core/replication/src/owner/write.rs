@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ragged_write_keeps_what_it_does_not_cover() {
+    fn an_unaligned_write_keeps_the_bytes_that_it_does_not_cover() {
         let blocks = BTreeMap::from([(BlockIndex(0), block(7)), (BlockIndex(2), block(9))]);
         let data = [Bytes::from(alloc::vec![1; 8192 - 512 + 512])];
         let RecordBody::Write(w) = write_body(512, &data, &blocks) else { panic!("a write") };
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ragged_zero_is_writes_at_the_edges_and_absence_between() {
+    fn unaligned_zeroing_writes_the_edges_and_discards_the_middle() {
         let blocks = BTreeMap::from([(BlockIndex(0), block(7)), (BlockIndex(3), block(9))]);
         let bodies = zero_bodies(512, 3 * 4096, &blocks, false);
         let [RecordBody::Write(head), RecordBody::Write(tail), RecordBody::Zero(middle)] = &bodies[..] else {

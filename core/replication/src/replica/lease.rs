@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_that_was_given_up_keeps_nobody_waiting() {
+    fn a_lease_that_was_given_up_causes_no_delay() {
         let mut lease = Lease::new(Time(0), L, Epoch(0));
         assert!(lease.grant(Time(0), NodeId(1), A));
         lease.release(Time(5), NodeId(2), A);
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_release_that_comes_after_the_next_question_ends_nothing() {
+    fn a_stale_release_does_not_end_a_newer_lease() {
         let mut lease = Lease::new(Time(0), L, Epoch(0));
         assert!(lease.grant(Time(0), NodeId(1), (Epoch(4), 2)));
         assert!(lease.grant(Time(1), NodeId(1), (Epoch(4), 1)), "an older question comes late");

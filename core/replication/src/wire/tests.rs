@@ -114,7 +114,7 @@ fn bodies() -> Vec<Body> {
 }
 
 #[test]
-fn every_message_between_owner_and_copy_comes_back_the_same() {
+fn every_message_between_owner_and_copy_round_trips() {
     for body in bodies() {
         round_trip(&Message::Replication(Envelope {
             segment: key(),
@@ -126,7 +126,7 @@ fn every_message_between_owner_and_copy_comes_back_the_same() {
 }
 
 #[test]
-fn every_request_and_reply_comes_back_the_same() {
+fn every_request_and_reply_round_trips() {
     let id = RequestId { gateway: gateway(), seq: 12 };
     let data = Bytes::from(vec![7u8; 1024]);
     let ops = [

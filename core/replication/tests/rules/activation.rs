@@ -101,7 +101,7 @@ fn an_in_sync_copy_that_lost_a_page_counts_for_the_seal_and_supplies_its_log() {
 
 /// No request is served before the control plane has recorded the epoch as active (replication.md H7).
 #[test]
-fn nothing_is_acknowledged_before_control_recorded_the_epoch_and_an_unknown_outcome_is_asked_again() {
+fn nothing_is_acknowledged_before_the_epoch_is_recorded_and_an_unknown_outcome_is_retried() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).start();
     script.request(write(1, 7));
     assert!(script.asks_for_activation() && !script.answered(1));
@@ -162,7 +162,7 @@ fn a_copy_that_has_just_started_keeps_no_activation_waiting() {
 
 /// The cost of a takeover must not depend on how much was ever written to the volume.
 #[test]
-fn an_owner_of_an_endless_log_is_active_at_once() {
+fn activation_is_immediate_however_long_the_log_is() {
     let mut setting = Setting::new(&[1, 2, 3], &[1, 2, 3]);
     setting.fakes.values_mut().for_each(|f| f.index = LogIndex::starting_at(at(8, 1 << 50)));
     let mut script = setting.active();

@@ -34,7 +34,7 @@ fn answer_with(script: &mut Script, extent: u32, blocks: impl Fn(u16) -> Vec<Blo
 }
 
 #[test]
-fn a_scrub_waits_between_extents_that_hold_something_and_only_then() {
+fn a_scrub_pauses_only_after_extents_with_data() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
     start(&mut script, PACE);
     answer(&mut script, 0, false);
@@ -56,7 +56,7 @@ fn a_scrub_waits_between_extents_that_hold_something_and_only_then() {
 }
 
 #[test]
-fn a_check_gives_way_to_clients_of_its_segment_and_of_others_on_its_node() {
+fn a_check_yields_to_clients_of_its_segment_and_of_others_on_its_node() {
     for clients in ["none", "of this segment", "of another one"] {
         let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
         // Let enough time pass that no activity from the activation counts as recent.

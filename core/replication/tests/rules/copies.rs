@@ -117,7 +117,7 @@ fn a_commit_of_a_new_epoch_does_not_reach_a_tail_that_was_not_compared_in_it() {
 /// A copy rejects an append unless it has the preceding record, with the same LSN and the same epoch
 /// (replication.md H8).
 #[test]
-fn an_append_that_follows_another_record_is_not_taken() {
+fn an_append_with_the_wrong_predecessor_is_refused() {
     let mut copy = Copy::settled();
     copy.append(OLD, 8, LogPosition::ZERO, &[at(8, 1), at(8, 2)], 0);
     copy.stored(1, StoreOutcome::Appended { last: at(8, 2) });
@@ -160,7 +160,7 @@ fn a_seal_reports_the_lease_that_another_owner_still_has() {
 
 /// After a log reset, a learner is complete only up to the LSN that its store reports (replication.md H16).
 #[test]
-fn a_learner_is_complete_up_to_what_its_store_says_and_not_up_to_its_logs_end() {
+fn a_learner_is_complete_up_to_its_stores_state_and_not_its_log_end() {
     let mut copy = Copy::settled();
     copy.append(OLD, 8, LogPosition::ZERO, &[at(8, 1), at(8, 2), at(8, 3)], 3);
     copy.stored(1, StoreOutcome::Appended { last: at(8, 3) });
@@ -176,7 +176,7 @@ fn a_learner_is_complete_up_to_what_its_store_says_and_not_up_to_its_logs_end() 
 /// If an owner tries to truncate applied records, the copy halts and reports `Diverged` (replication.md H6,
 /// H8).
 #[test]
-fn a_copy_that_is_told_to_cut_what_it_applied_halts() {
+fn a_copy_halts_if_it_is_asked_to_truncate_applied_records() {
     let mut copy = Copy::settled();
     copy.append(OLD, 8, LogPosition::ZERO, &[at(8, 1), at(8, 2)], 2);
     copy.stored(1, StoreOutcome::Appended { last: at(8, 2) });

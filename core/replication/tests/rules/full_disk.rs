@@ -62,7 +62,7 @@ fn an_owner_without_space_for_committed_records_requests_a_takeover() {
 /// An owner whose local disk hangs requests a takeover after 10 seconds, the timeout for dropping any in-sync
 /// copy.
 #[test]
-fn an_owner_whose_own_disk_hangs_while_it_serves_passes_the_segment_on() {
+fn an_owner_whose_own_disk_hangs_while_it_serves_hands_the_segment_over() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
     script.fakes.get_mut(&1).expect("it is there").silent = true;
     script.request(write(1, 7));

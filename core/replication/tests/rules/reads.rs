@@ -29,7 +29,7 @@ fn a_read_needs_the_leases_of_a_write_quorum() {
 /// The owner checks its leases after reading the data. If they expired during the read, it must withhold the
 /// reply, because the data may be stale (replication.md H10).
 #[test]
-fn data_that_comes_after_the_lease_has_passed_is_not_answered_under_it() {
+fn data_that_arrives_after_the_lease_expired_is_not_returned_under_it() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
     script.request(read(1));
     script.store_reads(7);
@@ -65,7 +65,7 @@ fn a_lease_that_is_granted_late_counts_from_when_it_was_asked_for() {
 /// With `ReadCheck::Quorum`, a read is answered only when a quorum has replied to a probe sent after the read
 /// arrived. This mode is for hosts whose clock may stop (replication.md H10).
 #[test]
-fn with_reads_quorum_an_answer_to_an_older_question_proves_nothing() {
+fn a_quorum_read_ignores_replies_to_older_probes() {
     let mut setting = Setting::new(&[1, 2, 3], &[1, 2, 3]);
     setting.config = OwnerConfig { reads: ReadCheck::Quorum, ..OwnerConfig::default() };
     let mut script = setting.active();
@@ -102,7 +102,7 @@ fn a_read_waits_until_the_own_copy_has_what_is_committed() {
 /// A replaced owner must answer a pending read with `NotOwner`. The gateway may have sent the read after it
 /// saw the new grant, so the grant alone does not trigger a resend.
 #[test]
-fn a_read_that_is_at_the_store_when_another_grant_comes_is_sent_back() {
+fn a_read_in_progress_is_redirected_after_a_new_grant() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
     script.request(read(1));
     let mut info = script.info.clone();

@@ -85,7 +85,7 @@ fn compare(script: &mut Script, lacking: &[ExtentIndex]) -> Vec<ExtentIndex> {
 }
 
 #[test]
-fn a_copy_that_begins_is_copied_before_it_is_compared() {
+fn a_new_copy_is_filled_before_it_is_compared() {
     let script = listed(None);
     assert_eq!(read(&script), EXTENTS);
 }
@@ -130,7 +130,7 @@ fn damage_in_a_block_older_than_its_image_is_ignored() {
 }
 
 #[test]
-fn a_copy_whose_answers_are_late_goes_on_from_what_it_has() {
+fn a_resync_with_late_replies_keeps_its_progress() {
     let mut script = listed(None);
     script.orders.clear();
     script.advance(milliseconds(3000));
@@ -192,7 +192,7 @@ fn pause_at(latency: Duration) -> Duration {
 }
 
 #[test]
-fn a_resync_gives_way_to_clients_by_their_latency_and_within_a_bound() {
+fn a_resync_yields_to_clients_by_their_latency_and_within_a_bound() {
     let idle = listed(None);
     assert_eq!(read(&idle), EXTENTS, "nobody writes: all at once");
     let around = |pause: Duration, wanted: u64| {
@@ -272,7 +272,7 @@ fn resyncs_share_a_node_limit_and_do_not_time_out_while_throttled() {
 }
 
 #[test]
-fn comparisons_give_way_to_clients_as_images_do() {
+fn comparisons_yield_to_clients_as_images_do() {
     let mut script = learning(Some(Lsn(0)));
     script.fakes.get_mut(&2).expect("a copy").silent = true;
     (2..60).for_each(|seq| slow_write(&mut script, seq, milliseconds(5)));

@@ -27,7 +27,7 @@ fn fences(script: &Script) -> Vec<Generation> {
 /// Once a VM boots from a disk, its previous process can no longer write to that disk (replication.md W1,
 /// W3).
 #[test]
-fn with_the_first_read_of_a_later_process_the_earlier_one_is_fenced() {
+fn the_first_read_of_a_newer_process_fences_the_older_one() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
     script.request(by(OLD, write(1, 7)));
     assert!(script.done(1));
@@ -47,7 +47,7 @@ fn with_the_first_read_of_a_later_process_the_earlier_one_is_fenced() {
 /// A VM migration fences the source process even in segments that the target process has not accessed
 /// (replication.md W2).
 #[test]
-fn a_segment_is_fenced_for_a_later_process_that_asks_nothing_of_it() {
+fn a_segment_is_fenced_even_if_the_newer_process_never_uses_it() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
     script.request(by(OLD, write(1, 7)));
     script.call(|o, now, out| o.fence(now, NEW.fence(), Some(SessionId(0)), 44, out));
@@ -89,7 +89,7 @@ fn a_write_that_is_being_merged_when_a_later_process_comes_is_refused() {
 
 /// A client without a generation may read a VM's disk, and does not fence the VM by doing so.
 #[test]
-fn a_bystander_reads_and_fences_nobody() {
+fn a_client_without_a_generation_reads_and_fences_nobody() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
     script.request(by(NEW, write(1, 7)));
     script.request(read(2));

@@ -114,7 +114,7 @@ fn a_miscompare_is_answered_only_under_a_lease() {
 /// A duplicate of a failed COMPARE AND WRITE must fail too, without comparing again. The content may match by
 /// then, but the initiator has been told that nothing was written (replication.md H12).
 #[test]
-fn a_repeated_compare_and_write_that_had_found_another_content_is_not_compared_again() {
+fn a_repeated_compare_and_write_that_had_miscompared_is_not_compared_again() {
     let mut setting = Setting::new(&[1, 2, 3], &[1, 2, 3]);
     setting.fakes.values_mut().for_each(|f| f.ignores_leases = true);
     let mut script = setting.active();
@@ -220,7 +220,7 @@ fn nothing_is_merged_into_a_damaged_block_before_it_is_healed() {
 /// A copy cannot serve a repair before it has the latest commit LSN. The owner sends the commit LSN first,
 /// instead of declaring the block unreadable.
 #[test]
-fn a_source_of_a_damaged_block_hears_of_the_commit_before_it_is_asked() {
+fn a_repair_source_learns_the_commit_point_before_it_is_read() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
     script.request(write(1, 7));
     assert!(script.done(1));
@@ -256,7 +256,7 @@ fn a_damaged_block_waits_for_a_copy_that_is_out_of_reach() {
 
 /// With fewer than `min_copies` in-sync copies, reads continue and writes wait (replication.md H22).
 #[test]
-fn below_min_copies_writes_wait_and_reads_go_on() {
+fn below_min_copies_writes_wait_and_reads_continue() {
     let mut setting = Setting::new(&[1, 2, 3], &[1]);
     setting.min_copies = 2;
     setting.config.queued_requests = 1;
@@ -277,7 +277,7 @@ fn below_min_copies_writes_wait_and_reads_go_on() {
 
 /// Writes continue while the control plane does not respond to the owner's proposals (replication.md H23).
 #[test]
-fn writes_go_on_while_control_says_nothing() {
+fn writes_continue_while_the_control_plane_is_silent() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
     script.fakes.get_mut(&3).expect("copy 3").silent = true;
     for seq in 1..=20 {

@@ -85,7 +85,7 @@ fn recorded(cases: &[(&str, Vec<u8>)]) -> String {
 }
 
 #[test]
-fn what_says_who_the_unit_is_is_as_recorded() {
+fn identification_commands_match_their_snapshot() {
     let inquiry = |page: u8| cdb(6, &[(0, &[0x12, 1, page, 0, 0xff])]);
     insta::assert_snapshot!(recorded(&[
         ("INQUIRY", cdb(6, &[(0, &[0x12, 0, 0, 0, 0xff])])),
@@ -125,7 +125,7 @@ fn what_says_who_the_unit_is_is_as_recorded() {
 }
 
 #[test]
-fn what_moves_data_is_as_recorded() {
+fn data_transfer_commands_match_their_snapshot() {
     let last = [0, 1, 0xff, 0xff];
     let beyond = [0, 2, 0, 0];
     insta::assert_snapshot!(recorded(&[
@@ -192,7 +192,7 @@ fn a_unit_attention_is_reported_once_by_the_first_eligible_command() {
 }
 
 #[test]
-fn a_unit_that_is_not_there_says_so_in_each_command_s_way() {
+fn each_command_reports_a_missing_unit_as_specified() {
     let other = Lun::from_bytes([0, 1, 0, 0, 0, 0, 0, 0]);
     let mut attentions = Attentions::power_on();
     let mut ask = |cdb: &[u8]| describe(&begin(cdb, other, &mut attentions));

@@ -50,7 +50,7 @@ fn run(
 }
 
 #[test]
-fn a_write_hands_its_pieces_on_without_a_copy() {
+fn a_write_forwards_its_buffers_without_copying() {
     let Step::NeedData { bytes: 1024, task } = start(&cdb(10, &[(0, &[0x2a]), (5, &[4]), (8, &[2])])) else {
         panic!("a write needs its data")
     };
@@ -65,7 +65,7 @@ fn a_write_hands_its_pieces_on_without_a_copy() {
 }
 
 #[test]
-fn fewer_whole_blocks_than_named_are_written_and_a_torn_block_is_not() {
+fn a_short_write_stores_whole_blocks_and_rejects_a_partial_one() {
     let two = cdb(10, &[(0, &[0x2a]), (8, &[2])]);
     assert_eq!(run(&two, &[1; 512], checked_answer).0, ["write 512 bytes at 0"]);
     let (requests, response) = run(&two, &[1; 700], checked_answer);
@@ -73,7 +73,7 @@ fn fewer_whole_blocks_than_named_are_written_and_a_torn_block_is_not() {
 }
 
 #[test]
-fn write_same_of_zeros_zeroes_and_of_a_pattern_writes_in_steps() {
+fn write_same_zeroes_a_range_or_writes_its_pattern_in_steps() {
     let same = cdb(16, &[(0, &[0x93, 0x08]), (9, &[1]), (11, &[0, 0x10, 0x01])]);
     assert_eq!(run(&same, &[0; 512], checked_answer).0, ["Zero { offset: 512, len: 2097664 }"]);
     let mut pattern = vec![0; 512];
@@ -165,7 +165,7 @@ fn get_lba_status_joins_runs_and_fits_the_allocation() {
 }
 
 #[test]
-fn mode_select_takes_what_changes_nothing_and_points_at_what_would() {
+fn mode_select_accepts_unchanged_values_and_points_at_a_changed_one() {
     let select = |bytes: u8| cdb(6, &[(0, &[0x15, 0x10, 0, 0, bytes])]);
     let control = [0x0a, 0x0a, 0, 0x10, 0, 0, 0, 0, 0xff, 0xff, 0, 0];
     let list = [&[0; 4][..], &control].concat();
@@ -201,7 +201,7 @@ fn every_failure_of_the_volume_has_its_sense() {
 }
 
 #[test]
-fn an_answer_that_does_not_fit_the_question_is_a_failure_and_not_data() {
+fn a_reply_of_the_wrong_kind_is_a_failure() {
     let short = |_: &BlockRequest| Ok(BlockReply::Data(vec![Bytes::from_static(&[1; 511])]));
     let (_, response) = run(&cdb(10, &[(0, &[0x28]), (8, &[1])]), &[], short);
     assert_eq!(describe_response(&response), "HardwareError 44/00");

@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_device_is_slow_after_five_periods_and_keeps_up_after_thirty() {
+    fn a_device_is_slow_after_five_periods_and_recovers_after_thirty() {
         let mut rig = Rig::new();
         rig.writes(FAST, 20);
         assert_eq!(rig.take_events(), vec![]);
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_slow_periods_are_passed_over() {
+    fn a_few_slow_periods_are_ignored() {
         let mut rig = Rig::new();
         for _ in 0..10 {
             rig.writes(SLOW, 4);

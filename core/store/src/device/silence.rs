@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_device_that_hangs_is_silent_once_and_answers_again_once() {
+    fn a_hang_and_its_end_are_each_reported_once() {
         let (mut silence, mut out) = (SilenceDetector::default(), Vec::new());
         silence.submitted(WRITE);
         silence.burst_ended(ms(1));

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn one_block_may_be_unreadable_however_often_and_a_second_one_not() {
+    fn the_limit_on_unreadable_blocks_counts_each_block_once() {
         let mut reads = RecoveryReads::new(1);
         for _ in 0..2 {
             reads.begin(3 * BLOCK, 3 * BLOCK);

@@ -460,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_entry_comes_back() {
+    fn every_kind_of_entry_round_trips() {
         let (batch, entries) = known();
         let header = BatchHeader::peek(&batch[..BLOCK_BYTES], 0x55).expect("it is a batch");
         assert_eq!((header.sequence, header.tail.sequence, header.pages), (20, 18, 7));
@@ -499,7 +499,7 @@ mod tests {
     }
 
     #[test]
-    fn no_bytes_make_it_panic() {
+    fn arbitrary_bytes_cause_no_panic() {
         let mut rng = Rng(1);
         for _ in 0..3000 {
             // Build a batch with a valid header checksum but random entries, so that the noise reaches the

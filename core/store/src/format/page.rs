@@ -306,7 +306,7 @@ mod tests {
         ";
 
     #[test]
-    fn a_page_of_another_formatting_or_a_damaged_one_is_none() {
+    fn a_damaged_page_or_one_from_an_earlier_formatting_is_rejected() {
         let bytes = known().encode(0x55);
         assert_eq!(Page::decode(&bytes, 0x56), None);
         let mut bad = bytes.clone();
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_counts_what_is_present_and_knows_its_newest() {
+    fn a_page_counts_its_present_blocks_and_knows_its_highest_lsn() {
         let page = known();
         assert_eq!((page.present_count(), page.newest()), (2, Lsn(14)));
         assert!(page.is_present(0) && !page.is_present(1) && page.is_present(255));

@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unreadable_slot_is_of_the_extent_that_the_other_one_names() {
+    fn an_unreadable_slot_belongs_to_the_extent_that_its_twin_names() {
         let judged = |other: &[u8]| evaluate_slots([(&nothing(), true), (other, false)], NONCE, DURABLE);
         let lost: Vec<ExtentIndex> = judged(&sound(1, 5)).lost.iter().map(|r| r.extent).collect();
         assert_eq!(lost, [ExtentIndex(1)]);

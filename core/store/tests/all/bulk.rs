@@ -32,7 +32,7 @@ fn places(rig: &Rig, block: u32, lsn: u64) -> Vec<u64> {
 }
 
 #[test]
-fn a_stream_lies_on_the_disk_once_and_is_read_before_and_after_it_is_in_place() {
+fn a_stream_is_stored_once_and_is_readable_before_and_after_writeback() {
     let mut rig = rig();
     let free = free_extents(&rig);
     for lsn in 1..=EXTENT_STEPS * 2 {
@@ -74,7 +74,7 @@ fn an_extent_that_is_overwritten_moves_and_its_old_place_is_free() {
 }
 
 #[test]
-fn a_part_of_an_extent_is_written_over_the_old_one_and_its_shadow_is_free() {
+fn a_partial_extent_is_written_in_place_and_its_shadow_is_freed() {
     let mut rig = rig();
     let free = free_extents(&rig);
     put_extent(&mut rig);
@@ -112,7 +112,7 @@ fn small_writes_into_a_stream_win_where_they_are_newer() {
 /// Corrupt data of a direct write in the last batch must count as a torn write, so the batch is discarded. In
 /// an earlier batch, which was durable, the record must be kept and the block reported as bad.
 #[test]
-fn data_that_is_not_whole_is_torn_in_the_last_batch_and_damaged_in_an_earlier_one() {
+fn incomplete_data_counts_as_torn_in_the_last_batch_and_as_damaged_before_it() {
     for is_last in [true, false] {
         let mut rig = rig();
         put(&mut rig, write(1, 1, EXTENT_BLOCKS * 3, 1));
@@ -143,7 +143,7 @@ fn data_that_is_not_whole_is_torn_in_the_last_batch_and_damaged_in_an_earlier_on
 }
 
 #[test]
-fn records_that_were_cut_off_leave_no_space_taken() {
+fn truncated_records_free_their_space() {
     let mut rig = rig();
     let free = free_extents(&rig);
     let bulk = append((1..=4).map(step).collect());
@@ -178,7 +178,7 @@ fn a_disk_that_is_nearly_full_keeps_its_space_for_data() {
 }
 
 #[test]
-fn an_extent_with_two_places_keeps_new_data_waiting_and_is_no_full_disk() {
+fn a_shadow_extent_delays_new_data_but_does_not_report_a_full_disk() {
     let config = StoreConfig { journal_bytes: Some(64 * MIB), dirty_limit_bytes: 8 << 20, ..small() };
     let mut rig = Rig::format(96 * MIB, config, 1);
     rig.call(|s, now, _| s.create_replica(now, key(0)));
@@ -209,7 +209,7 @@ fn log(rig: &mut Rig, last: u64) -> Vec<Record> {
 /// The log must still return a direct write's data after its blocks were overwritten in place. The store
 /// copies that data to the journal first.
 #[test]
-fn the_log_has_bulk_that_was_written_over_in_place() {
+fn the_log_keeps_direct_data_that_was_overwritten_in_place() {
     // Retain enough log that nothing is trimmed, regardless of the order of disk completions.
     let mut rig = Rig::format(48 * MIB, StoreConfig { log_retain_bytes: 4 * MIB, ..small() }, 1);
     rig.call(|s, now, _| s.create_replica(now, key(0)));
@@ -278,7 +278,7 @@ fn pinned_data_is_overwritten_only_after_its_journal_copy_is_durable() {
 }
 
 #[test]
-fn bulk_that_is_damaged_and_in_the_way_leaves_the_log() {
+fn damaged_direct_data_that_blocks_writeback_is_trimmed_from_the_log() {
     let mut rig = rig();
     put_extent(&mut rig);
     let place = places(&rig, 7, 1)[0];

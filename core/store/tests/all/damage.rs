@@ -13,7 +13,7 @@ fn place(rig: &Rig, n: u64) -> u64 {
 }
 
 #[test]
-fn a_flipped_bit_is_found_told_and_healed() {
+fn a_flipped_bit_is_found_reported_and_healed() {
     let mut rig = rig();
     put(&mut rig, write(1, 1, 0, 8));
     rig.idle();
@@ -41,7 +41,7 @@ fn a_flipped_bit_is_found_told_and_healed() {
 }
 
 #[test]
-fn damage_in_the_journal_is_of_a_block_and_not_of_the_disk() {
+fn journal_damage_costs_a_block_and_not_the_disk() {
     for unreadable in [false, true] {
         let mut rig = rig();
         put(&mut rig, write(1, 1, 0, 4));
@@ -117,7 +117,7 @@ fn damage(rig: &mut Rig, slot: u64, at: u64) {
 }
 
 #[test]
-fn a_damaged_page_makes_its_copy_incomplete_and_never_an_extent_of_zeros_or_of_old_blocks() {
+fn a_damaged_page_makes_its_copy_incomplete_and_never_yields_zeros_or_old_data() {
     // Each case is (writeback rounds, byte to damage in the page's newer slot). Byte 1500 is in the block
     // table, byte 50 is in the header, and `None` makes the slot unreadable. After two rounds, the other slot
     // holds an outdated page that must not be used.
@@ -285,7 +285,7 @@ fn an_unreadable_slot_beside_a_blank_one_costs_nothing() {
 }
 
 #[test]
-fn more_slots_than_a_few_that_cannot_be_read_refuse_the_disk() {
+fn a_disk_with_too_many_unreadable_slots_is_refused() {
     for (count, opens) in [(16, true), (17, false)] {
         let mut rig = rig();
         put(&mut rig, write(1, 1, 0, 4));

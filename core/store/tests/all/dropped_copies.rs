@@ -86,7 +86,7 @@ fn assert_is_whole(rig: &mut Rig) {
 }
 
 #[test]
-fn a_write_that_is_with_the_disk_does_not_land_on_what_another_copy_wrote_since() {
+fn a_write_in_flight_does_not_overwrite_newer_data_of_another_copy() {
     for seed in 1..=SEEDS {
         let (mut rig, layout) = dirty_copy(seed);
         begin_round(&mut rig, layout.extents);

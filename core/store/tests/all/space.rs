@@ -61,7 +61,7 @@ fn an_unused_reservation_is_released() {
 }
 
 #[test]
-fn an_older_record_does_not_use_up_what_is_kept_for_a_newer_one() {
+fn an_older_record_does_not_use_the_reservation_of_a_newer_one() {
     let mut rig = rig();
     rig.call(|s, now, _| s.create_replica(now, key(1)));
     let lsn = fill(&mut rig, 1);
@@ -78,7 +78,7 @@ fn an_older_record_does_not_use_up_what_is_kept_for_a_newer_one() {
 }
 
 #[test]
-fn an_extent_emptied_while_room_was_kept_in_it_becomes_free_when_that_ends() {
+fn an_emptied_extent_is_freed_when_its_reservation_ends() {
     let mut rig = rig();
     let lsn = fill(&mut rig, 0);
     assert_eq!(rig.run(key(0), reserve(0, lsn)), RESERVED);
@@ -92,7 +92,7 @@ fn an_extent_emptied_while_room_was_kept_in_it_becomes_free_when_that_ends() {
 }
 
 #[test]
-fn space_about_to_be_freed_is_refused_with_later() {
+fn a_request_for_space_that_is_about_to_be_freed_is_deferred() {
     let mut rig = rig();
     let lsn = fill(&mut rig, 0);
     assert_eq!(rig.run(key(0), reserve(100, lsn)), FULL);
@@ -108,7 +108,7 @@ fn space_about_to_be_freed_is_refused_with_later() {
 }
 
 #[test]
-fn a_copy_is_said_to_be_gone_when_no_crash_brings_it_back() {
+fn a_copy_is_reported_as_dropped_only_once_that_is_durable() {
     let mut rig = rig();
     put(&mut rig, write(1, 1, 0, 1));
     let drop_it = |rig: &mut Rig| rig.call(|s, now, out| s.drop_replica(now, key(0), out));
@@ -195,7 +195,7 @@ fn a_write_that_was_applied_and_discarded_claims_nothing_after_a_restart() {
 }
 
 #[test]
-fn promised_space_discarded_before_allocation_is_refused_with_later() {
+fn a_request_for_promised_space_that_was_discarded_early_is_deferred() {
     let mut rig = rig();
     let lsn = fill(&mut rig, 1);
     put(&mut rig, write(1, lsn + 1, 100 * EXTENT_BLOCKS, 1));
@@ -205,7 +205,7 @@ fn promised_space_discarded_before_allocation_is_refused_with_later() {
 }
 
 #[test]
-fn an_incomplete_copy_whose_discards_hold_all_pages_goes_on() {
+fn an_incomplete_copy_whose_discards_hold_all_pages_continues() {
     let mut rig = rig();
     let base = LogPosition::new(Epoch(1), Lsn(1));
     rig.run(key(0), StoreOrder::Reset { base, sealed: Epoch(1) });
@@ -231,7 +231,7 @@ fn an_incomplete_copy_whose_discards_hold_all_pages_goes_on() {
 }
 
 #[test]
-fn copies_that_hold_nothing_agree_whatever_they_know_of_the_discard() {
+fn empty_copies_agree_even_if_only_one_saw_the_discard() {
     let mut rig = rig();
     rig.call(|s, now, _| s.create_replica(now, key(1)));
     // Discard a never-written block on a complete copy (segment 0) and on a learner (segment 1). Only the
@@ -290,7 +290,7 @@ fn a_writer_that_outruns_the_disk_does_not_fill_the_memory() {
 }
 
 #[test]
-fn no_extent_waits_for_others_that_are_written_all_the_time() {
+fn busy_extents_do_not_starve_the_writeback_of_others() {
     let config = StoreConfig { journal_bytes: Some(64 * MIB), direct_from_blocks: u32::MAX, ..small() };
     let mut rig = Rig::format(128 * MIB, config, 1);
     rig.call(|s, now, _| s.create_replica(now, key(0)));

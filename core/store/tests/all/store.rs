@@ -70,7 +70,7 @@ fn queued_appends_share_a_flush() {
 }
 
 #[test]
-fn a_cut_record_does_not_come_back() {
+fn a_truncated_record_does_not_return() {
     let mut rig = rig();
     rig.run(key(0), append(vec![write(1, 1, 0, 1), write(1, 2, 1, 1), write(1, 3, 2, 1)]));
     let order =
@@ -103,7 +103,7 @@ fn a_discarded_extent_gives_its_space_back_and_leaves_a_tombstone() {
 }
 
 #[test]
-fn presence_is_told_in_runs() {
+fn presence_is_reported_in_runs() {
     let mut rig = rig();
     put(&mut rig, write(1, 1, 10, 5));
     rig.idle();
@@ -127,7 +127,7 @@ fn a_write_with_a_wrong_checksum_never_reaches_the_journal() {
 }
 
 #[test]
-fn a_failed_flush_fails_the_disk_for_good_and_for_all() {
+fn a_failed_flush_fails_the_whole_disk_permanently() {
     let mut rig = rig();
     rig.call(|s, now, _| s.create_replica(now, key(1)));
     rig.run(key(1), StoreOrder::Seal { epoch: Epoch(1) });
@@ -151,7 +151,7 @@ fn a_segment_without_a_copy_is_unknown() {
 }
 
 #[test]
-fn a_full_disk_refuses_data_takes_discards_and_goes_on() {
+fn a_full_disk_refuses_data_takes_discards_and_continues() {
     let mut rig = rig();
     let total = rig.store.usage().extents_total as u32;
     let mut lsn = 0;
@@ -175,7 +175,7 @@ fn a_full_disk_refuses_data_takes_discards_and_goes_on() {
 }
 
 #[test]
-fn appends_given_before_a_refusal_was_heard_of_are_refused_with_it() {
+fn appends_queued_behind_a_refused_one_are_refused_too() {
     let mut rig = rig();
     rig.run(key(0), append(vec![write(1, 1, 0, 1), write(1, 2, 0, 1)]));
     let mut bad = write(2, 2, 0, 1);
@@ -278,7 +278,7 @@ fn a_learner_merges_images_and_records_in_any_order() {
 }
 
 #[test]
-fn the_ring_goes_round_many_times() {
+fn the_ring_wraps_around_many_times() {
     let mut rig = rig();
     for lsn in 1..=120 {
         put(&mut rig, write(1, lsn, (lsn as u32 * 37) % 1000, 64));
@@ -464,7 +464,7 @@ fn nothing_is_left_to_do_after_a_checkpoint() {
 }
 
 #[test]
-fn a_checkpoint_ends_although_its_owner_goes_on_writing() {
+fn a_checkpoint_ends_although_its_owner_keeps_writing() {
     let mut rig = rig();
     for lsn in 1..=10 {
         put(&mut rig, write(1, lsn, lsn as u32 * 300, 2));
@@ -486,7 +486,7 @@ fn a_checkpoint_ends_although_its_owner_goes_on_writing() {
 }
 
 #[test]
-fn writing_back_keeps_few_orders_at_the_disk() {
+fn writeback_limits_its_requests_in_flight() {
     let mut rig = rig();
     for lsn in 1..=60 {
         put(&mut rig, write(1, lsn, lsn as u32 * 2, 1));

@@ -34,7 +34,7 @@ fn shown(seed: &Seed) -> String {
 }
 
 #[test]
-fn a_seed_with_one_of_everything_has_these_files() {
+fn a_full_seed_matches_its_snapshot() {
     let v4 = fixed(Ipv4Addr::new(10, 0, 0, 5), 24, Some(Ipv4Addr::new(10, 0, 0, 1).into()));
     let v6 = fixed(
         Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 5),
@@ -47,7 +47,7 @@ fn a_seed_with_one_of_everything_has_these_files() {
 }
 
 #[test]
-fn a_seed_with_nothing_asked_for_has_these_files() {
+fn a_default_seed_matches_its_snapshot() {
     insta::assert_snapshot!(shown(&seed()));
 }
 
@@ -59,7 +59,7 @@ fn the_operators_user_data_is_left_as_it_is() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_in_words_that_help() {
+fn an_invalid_seed_is_refused_with_advice() {
     let user = |user| Seed { user: Some(user), ..seed() };
     let network = |interface| Seed { network: vec![interface], ..seed() };
     let (here, there) = (Ipv4Addr::new(10, 0, 0, 5), Ipv4Addr::new(10, 0, 1, 1));

@@ -32,7 +32,7 @@ fn events_and_their_numbers_survive_a_restart() {
 }
 
 #[test]
-fn a_torn_last_line_is_cut_and_the_log_goes_on() {
+fn a_torn_last_line_is_cut_and_the_log_continues() {
     let folder = tempfile::tempdir().unwrap();
     let log = EventLog::open(folder.path(), 1).unwrap();
     log.append(event("one"));
@@ -72,7 +72,7 @@ fn flush(log: &EventLog) {
 }
 
 #[test]
-fn the_log_is_bounded_and_numbers_go_on() {
+fn the_log_is_bounded_and_numbers_continue() {
     let folder = tempfile::tempdir().unwrap();
     let log = EventLog::open(folder.path(), 1).unwrap();
     let long = "x".repeat(3 * MAX_TEXT);

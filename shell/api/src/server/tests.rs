@@ -148,7 +148,7 @@ async fn without_the_token_nothing_but_join_is_answered() {
 }
 
 #[tokio::test]
-async fn a_client_that_knows_another_cluster_gives_its_token_to_nobody_here() {
+async fn a_client_never_sends_its_token_to_another_cluster() {
     let served = serve().await;
     let other = AdminToken { pin: CaPin([3; 32]), secret: Secret::generate() };
     let error = Client::tls(served.address, other).status().await.unwrap_err();
@@ -221,7 +221,7 @@ async fn raw(served: &TestServer, bytes: &[u8]) -> String {
 }
 
 #[tokio::test]
-async fn bad_requests_are_answered_with_an_error_and_the_server_goes_on() {
+async fn bad_requests_are_answered_with_an_error_and_the_server_continues() {
     let served = serve().await;
     let post = |body: &str| {
         format!(
@@ -245,7 +245,7 @@ async fn bad_requests_are_answered_with_an_error_and_the_server_goes_on() {
 }
 
 #[tokio::test]
-async fn garbage_and_silent_connections_on_the_tls_port_keep_nobody_out() {
+async fn garbage_and_silent_connections_on_the_tls_port_block_no_client() {
     let served = serve().await;
     let mut silent = Vec::new();
     for _ in 0..2 * MAX_CONNECTIONS {
@@ -257,7 +257,7 @@ async fn garbage_and_silent_connections_on_the_tls_port_keep_nobody_out() {
 }
 
 #[tokio::test]
-async fn strangers_that_send_requests_and_stay_connected_keep_nobody_out() {
+async fn strangers_that_send_requests_and_stay_connected_block_no_client() {
     let served = serve().await;
     let mut strangers = Vec::new();
     for _ in 0..MAX_CONNECTIONS {
@@ -302,7 +302,7 @@ async fn the_metrics_page_is_served_in_plain_text() {
 }
 
 #[tokio::test]
-async fn machines_images_networks_and_tasks_answer_the_same_over_both_sockets() {
+async fn vms_images_networks_and_tasks_answer_the_same_over_both_sockets() {
     let served = serve().await;
     for client in [served.unix(), served.tls()] {
         let names: Vec<String> = client.vms().await.unwrap().into_iter().map(|vm| vm.name).collect();
@@ -398,7 +398,7 @@ async fn http_request(
 }
 
 #[tokio::test]
-async fn a_request_under_a_key_is_carried_out_once() {
+async fn a_request_with_an_idempotency_key_runs_once() {
     let served = serve().await;
     let (key, body) = ("idempotency-key: 7f1c\r\n", r#"{"name":"db","size":4096}"#);
     let (first, made) = http_request(&served, "POST", "/v1/volumes", key, body).await;
@@ -499,7 +499,7 @@ async fn a_browser_gets_events_and_many_requests_over_one_connection() {
 }
 
 #[tokio::test]
-async fn a_link_gives_one_browser_a_session_which_asks_by_its_cookie() {
+async fn a_login_link_gives_one_browser_a_session_cookie() {
     let served = serve().await;
     let path = served.folder.path().join("browser.sock");
     let socket = bind_unix(&path).await.unwrap();
@@ -546,7 +546,7 @@ async fn a_link_gives_one_browser_a_session_which_asks_by_its_cookie() {
 }
 
 #[tokio::test]
-async fn a_console_ends_with_its_own_token_and_not_with_another() {
+async fn a_console_closes_only_when_its_own_token_ends() {
     let served = serve().await;
     let (secret, other) = (Secret::generate(), Secret::generate());
     let token = |name: &str, secret: Secret| NamedToken {

@@ -115,7 +115,7 @@ fn another_layout_and_a_later_value_are_refused_with_their_version() {
 }
 
 #[test]
-fn a_flipped_bit_in_a_value_is_damage() {
+fn a_flipped_bit_in_a_value_is_reported_as_damage() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     open(&dir, 1).expect("a new database opens");
     let mut vote = crate::codec::encode(&openraft::Vote::<u64>::new(3, 1)).expect("it can be written");
@@ -128,7 +128,7 @@ fn a_flipped_bit_in_a_value_is_damage() {
 }
 
 #[test]
-fn a_file_that_is_garbage_or_cut_is_damage_and_no_panic() {
+fn a_garbage_or_truncated_file_is_reported_as_damage() {
     for (what, bytes) in [("garbage", vec![0xa5; 8192]), ("short", b"redb".to_vec())] {
         let dir = tempfile::tempdir().expect("a temporary directory");
         std::fs::write(dir.path().join("control.redb"), bytes).expect("written");
@@ -206,7 +206,7 @@ fn encoded(index: u64) -> Vec<u8> {
 }
 
 #[test]
-fn a_log_purged_beyond_the_snapshot_is_damage() {
+fn a_log_purged_beyond_the_snapshot_is_reported_as_damage() {
     let dir = voted();
     put(&dir, "snapshot", &snapshot(5));
     put(&dir, "purged", &encoded(5));
@@ -249,7 +249,7 @@ fn the_log_is_purged_on_the_disk_with_the_snapshot_that_replaces_it_and_not_befo
 }
 
 #[test]
-fn a_panic_of_the_library_is_a_write_that_failed_and_is_tried_again() {
+fn a_database_panic_counts_as_a_failed_write_and_is_retried() {
     // The write must succeed in the end, whether redb panics for one file (`times` is 1), for both files (2),
     // or also during the retry (3).
     for times in 1..=3 {
@@ -266,7 +266,7 @@ fn a_panic_of_the_library_is_a_write_that_failed_and_is_tried_again() {
 }
 
 #[test]
-fn of_two_good_files_the_newer_one_counts() {
+fn the_newer_of_two_intact_files_is_used() {
     for file in FILES {
         let dir = voted();
         let (path, older) = (dir.path().join(file), dir.path().join("older"));
@@ -278,7 +278,7 @@ fn of_two_good_files_the_newer_one_counts() {
 }
 
 #[test]
-fn two_damaged_files_are_damage() {
+fn opening_fails_if_both_files_are_damaged() {
     let dir = voted();
     FILES.iter().for_each(|file| cut(&dir.path().join(file)));
     let error = open(&dir, 1).expect_err("cut");

@@ -63,7 +63,7 @@ fn a_killed_follower_is_down_and_its_segments_have_other_owners() {
 }
 
 #[test]
-fn a_killed_leader_that_owned_segments_is_replaced_in_both() {
+fn a_killed_leader_is_replaced_as_leader_and_as_owner() {
     let mut cluster = running(3);
     volume(&cluster, 3);
     let leader = cluster.leader();
@@ -158,7 +158,7 @@ fn a_node_that_was_cut_off_is_up_again_when_it_is_heard() {
 }
 
 #[test]
-fn the_cluster_goes_on_to_a_later_format_when_its_last_host_has_been_upgraded() {
+fn the_format_is_raised_when_the_last_host_is_upgraded() {
     let mut cluster = Cluster::new(3, timings());
     let later = Format(Format::KNOWN.0 + 1);
     let build = |n: u16| if n == 3 { Format::KNOWN } else { later };

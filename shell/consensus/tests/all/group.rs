@@ -82,7 +82,7 @@ fn a_killed_leader_is_replaced_and_nothing_answered_is_lost() {
 }
 
 #[test]
-fn a_leader_that_is_to_stop_hands_the_lead_over_and_changes_go_on_at_once() {
+fn a_stopping_leader_hands_over_and_changes_continue_at_once() {
     let mut cluster = Cluster::new(3, timings());
     for n in 1..=3 {
         // Mark the nodes as up, because only such nodes can receive the leadership.
@@ -107,7 +107,7 @@ fn a_leader_that_is_to_stop_hands_the_lead_over_and_changes_go_on_at_once() {
 }
 
 #[test]
-fn a_node_that_does_not_lead_or_is_alone_hands_no_lead_over() {
+fn a_follower_or_single_node_hands_over_no_leadership() {
     let cluster = Cluster::new(2, timings());
     let leader = cluster.leader();
     let hands_over = |n: u16| {
@@ -122,7 +122,7 @@ fn a_node_that_does_not_lead_or_is_alone_hands_no_lead_over() {
 }
 
 #[test]
-fn all_nodes_killed_at_once_come_back_with_everything_answered() {
+fn killing_all_nodes_loses_no_acknowledged_change() {
     let mut cluster = Cluster::new(3, timings());
     for i in 0..10 {
         cluster.propose(1, pool(format!("p{i}"))).expect("a pool");
@@ -169,7 +169,7 @@ fn a_node_killed_in_the_middle_of_proposals_starts_from_its_disk() {
 }
 
 #[test]
-fn a_minority_changes_nothing_and_the_majority_goes_on() {
+fn a_minority_changes_nothing_and_the_majority_continues() {
     let short = Timings { propose: Duration::from_secs(3), ..timings() };
     let cluster = Cluster::new(3, short);
     let leader = cluster.leader();
@@ -246,7 +246,7 @@ fn a_dead_node_that_was_removed_has_no_vote_and_learns_of_it_when_it_is_back() {
 }
 
 #[test]
-fn a_removed_node_that_only_followed_is_told_when_it_asks() {
+fn a_removed_learner_is_informed_when_it_asks() {
     let mut cluster = Cluster::new(8, timings());
     let followers = cluster.nodes[&NodeId(1)].control.metrics().learners;
     assert_eq!(followers, [NodeId(8)], "more than seven do not vote");
@@ -315,7 +315,7 @@ fn goes_on_without_one_of_the_first_two(mut cluster: Cluster) {
 }
 
 #[test]
-fn a_join_that_is_repeated_ends_what_an_interrupted_one_began() {
+fn a_repeated_join_completes_an_interrupted_one() {
     let cluster = with_an_interrupted_join();
     let first = &cluster.nodes[&NodeId(1)];
     first.runtime.block_on(first.control.add_voter(NodeId(3), "10.0.0.3".into())).expect("it votes");
@@ -323,7 +323,7 @@ fn a_join_that_is_repeated_ends_what_an_interrupted_one_began() {
 }
 
 #[test]
-fn the_leader_ends_a_join_that_nobody_repeats() {
+fn the_leader_completes_a_join_that_nobody_repeats() {
     let cluster = with_an_interrupted_join();
     // Wait until the leader reports joint consensus, which a newly elected leader may not do at once. The
     // wait cannot miss that state, because only `end_joint` below completes the change.

@@ -33,7 +33,7 @@ fn wait_for_pool(cluster: &Cluster, n: u16, name: &str) {
 }
 
 #[test]
-fn one_of_three_goes_on_alone_with_everything_that_was_answered() {
+fn one_survivor_of_three_continues_with_every_acknowledged_change() {
     let mut cluster = Cluster::new(3, timings());
     cluster.propose(2, pool("before")).expect("all are there");
     wait_for_pool(&cluster, 1, "before");
@@ -134,7 +134,7 @@ fn a_node_that_joins_after_recovery_belongs_to_the_new_group() {
 }
 
 #[test]
-fn a_node_without_a_log_has_nothing_to_go_on_from() {
+fn a_node_without_a_log_cannot_recover_the_cluster() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let control = StoppedControl::open(dir.path(), NodeId(4)).expect("a new database opens");
     assert_eq!(control.position(), None);

@@ -24,7 +24,7 @@ fn unaligned_pieces_are_gathered_into_one() {
 }
 
 #[test]
-fn aligned_pieces_go_down_as_they_are() {
+fn aligned_pieces_are_submitted_unchanged() {
     let pool = BufferPool::default();
     let mut buffer = pool.take(2 * BLOCK_BYTES);
     buffer.as_mut_slice().fill(9);
@@ -72,7 +72,7 @@ fn job(disk: &Arc<OpenDisk>, kind: DiskOrderKind) -> Job {
 }
 
 #[test]
-fn a_short_write_goes_on_where_it_stopped() {
+fn a_short_write_continues_where_it_stopped() {
     let (_folder, disk) = file(4);
     let mut job = job(&disk, DiskOrderKind::Write { offset: 4096, data: block_pieces(3), durable: true });
     assert_eq!(job.handle_result(4096 + 512), None, "half a block counts as not written");

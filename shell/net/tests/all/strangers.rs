@@ -263,7 +263,7 @@ async fn a_client_without_a_certificate_is_refused() {
 }
 
 #[tokio::test]
-async fn garbage_and_silence_keep_nobody_out() {
+async fn garbage_and_silence_block_no_client() {
     let authority = Authority::create(ClusterId(5)).unwrap();
     let (one, two) = (member(&authority, 1), member(&authority, 2));
     share_roster(&[&one, &two]);
@@ -283,7 +283,7 @@ async fn garbage_and_silence_keep_nobody_out() {
 }
 
 #[tokio::test]
-async fn nobody_listening_and_nobody_answering_are_told_apart() {
+async fn a_refused_connection_differs_from_a_timeout() {
     let authority = Authority::create(ClusterId(5)).unwrap();
     let one = member(&authority, 1);
     let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -332,7 +332,7 @@ fn an_identity_with_a_foreign_key_or_authority_is_refused_by_name() {
 }
 
 #[test]
-fn keys_are_for_their_owner_only() {
+fn key_files_are_readable_only_by_their_owner() {
     use std::os::unix::fs::PermissionsExt;
     let one = member(&Authority::create(ClusterId(5)).unwrap(), 1);
     for file in ["ca.key", "node.key"] {

@@ -86,7 +86,7 @@ fn a_folder_without_configuration_says_how_to_make_one() {
 }
 
 #[test]
-fn a_damaged_disks_file_falls_back_to_the_one_before() {
+fn a_damaged_disks_file_falls_back_to_its_previous_version() {
     let folder = tempfile::tempdir().unwrap();
     let dir = DataDir::new(folder.path());
     assert_eq!(dir.load_disks().unwrap(), []);

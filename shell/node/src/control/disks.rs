@@ -400,7 +400,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unfinished_opening_of_ours_is_not_an_old_copy() {
+    fn an_interrupted_opening_is_not_mistaken_for_an_old_disk_image() {
         let openings = OpenNonces { accepted: 5, tried: vec![6, 7] };
         assert_eq!(openings.expected(5, 5), 5);
         assert_eq!(openings.expected(6, 5), 5);
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_copy_is_presented_as_what_it_is() {
+    fn an_old_disk_image_is_reported_as_old() {
         let openings = OpenNonces { accepted: 5, tried: vec![6] };
         assert_eq!(openings.expected(4, 5), 4);
         assert_eq!(openings.expected(6, 9), 6);

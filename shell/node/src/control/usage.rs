@@ -102,7 +102,7 @@ mod tests {
     use holdfast_engine::gateway::traffic::Traffic;
 
     #[test]
-    fn a_minute_has_what_was_done_since_the_one_before() {
+    fn each_minute_records_the_usage_since_the_previous_one() {
         let volume = |requests| {
             let reads = Traffic { requests, ..Traffic::default() };
             VolumeTraffic { reads, ..VolumeTraffic::default() }

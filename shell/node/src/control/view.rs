@@ -378,7 +378,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_majority_was_last_heard_when_its_last_member_was() {
+    fn the_last_contact_with_a_majority_is_that_with_its_stalest_member() {
         let now = Instant::now();
         let ago = |s| now.checked_sub(Duration::from_secs(s)).expect("the machine runs for longer");
         let voters: Vec<NodeId> = (1..=5).map(NodeId).collect();

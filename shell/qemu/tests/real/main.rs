@@ -363,7 +363,7 @@ async fn booted(stage: &Fixture) -> (Processes, Storage, Arc<Process>, holdfast_
 }
 
 #[tokio::test]
-async fn a_machine_waits_for_a_disk_that_comes_later() {
+async fn a_vm_waits_for_a_disk_that_comes_later() {
     let stage = Fixture::new();
     let (processes, mut storage) = (stage.processes(), Storage::new(&stage));
     let process = started_on(&processes, &storage, 1).await;

@@ -32,7 +32,7 @@ async fn migrate_until_switchover(processes: &Processes) -> (Arc<Process>, Arc<P
 }
 
 #[tokio::test]
-async fn a_guest_goes_on_in_another_process_once_it_is_told_to() {
+async fn a_guest_continues_in_the_target_process_only_on_command() {
     let stage = Fixture::new();
     let (source, target, _) = migrate_until_switchover(&stage.processes()).await;
     source.switch_over().await.unwrap();
@@ -55,7 +55,7 @@ async fn a_cancelled_migration_resumes_on_the_source() {
 }
 
 #[tokio::test]
-async fn a_guest_whose_target_dies_goes_on_where_it_was_however_late_that_is() {
+async fn a_guest_resumes_on_the_source_however_late_its_target_dies() {
     let stage = Fixture::new();
     let (source, target, carried) = migrate_until_switchover(&stage.processes()).await;
     carried.abort();

@@ -41,7 +41,7 @@ fn second(next: &mut u64, count: usize, length: usize) -> Vec<Record> {
 proptest! {
     /// A power cut may turn all writes of one second into garbage. All records flushed earlier must survive.
     #[test]
-    fn a_power_cut_takes_one_second_at_most(
+    fn a_power_cut_loses_at_most_one_second(
         seconds in prop::collection::vec((1..6_usize, 1..900_usize, any::<bool>()), 1..80),
         garbage in any::<u8>(),
     ) {
@@ -73,7 +73,7 @@ proptest! {
 
     /// A corrupt block does not affect other blocks, and no file content causes a panic.
     #[test]
-    fn damage_takes_only_its_own_block(at in 0..FILE_BLOCKS * BLOCK_BYTES, flipped in 1..=u8::MAX, cut in 0..FILE_BLOCKS * BLOCK_BYTES) {
+    fn damage_affects_only_its_own_block(at in 0..FILE_BLOCKS * BLOCK_BYTES, flipped in 1..=u8::MAX, cut in 0..FILE_BLOCKS * BLOCK_BYTES) {
         let (mut file, mut next) = (File(vec![0; FILE_BLOCKS * BLOCK_BYTES]), 0);
         let mut ring = file.open();
         for _ in 0..40 {
@@ -90,7 +90,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_panic(bytes in prop::collection::vec(any::<u8>(), 0..3 * BLOCK_BYTES)) {
+    fn arbitrary_bytes_cause_no_panic(bytes in prop::collection::vec(any::<u8>(), 0..3 * BLOCK_BYTES)) {
         let mut block = Block::new(0);
         block.push(&bytes[..bytes.len().min(2000)]);
         prop_assert!(records(&block.bytes()).count() <= 1);
@@ -99,6 +99,6 @@ proptest! {
 }
 
 #[test]
-fn a_file_that_is_too_short_is_no_ring() {
+fn a_ring_file_that_is_too_short_is_refused() {
     assert!(Ring::open(2 * BLOCK_BYTES as u64, None).is_none());
 }

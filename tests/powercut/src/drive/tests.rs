@@ -21,7 +21,7 @@ fn a_reader_sees_the_cache_and_the_disk_does_not() {
 }
 
 #[test]
-fn a_durable_write_takes_no_other_write_with_it() {
+fn a_durable_write_flushes_no_other_write() {
     for seed in 0..20 {
         let mut drive = drive(8192);
         drive.write(0, &[1; 4096], false).unwrap();
@@ -38,7 +38,7 @@ fn a_durable_write_takes_no_other_write_with_it() {
 }
 
 #[test]
-fn fates_differ_and_tearing_is_by_sector() {
+fn a_cut_keeps_drops_or_tears_writes_by_sector() {
     let mut drive = drive(1 << 20);
     for block in 0..256 {
         drive.write(block * 4096, &[9; 4096], false).unwrap();
@@ -53,7 +53,7 @@ fn fates_differ_and_tearing_is_by_sector() {
 }
 
 #[test]
-fn the_same_seed_leaves_the_same() {
+fn the_same_seed_leaves_the_same_content() {
     let leave = |seed| {
         let mut drive = drive(1 << 16);
         for i in 0..64u64 {
@@ -81,7 +81,7 @@ fn an_older_write_may_survive_where_the_newer_one_is_dropped() {
 }
 
 #[test]
-fn a_file_that_grew_unflushed_falls_back() {
+fn unflushed_growth_of_a_file_is_undone() {
     let mut drive = drive(0);
     drive.write(0, &[1; 700], false).unwrap();
     drive.flush().unwrap();

@@ -39,7 +39,7 @@ fn a_read_returns_what_was_written_last() {
 }
 
 #[test]
-fn a_write_under_way_may_be_seen_or_not() {
+fn a_write_in_flight_may_be_seen_or_not() {
     assert!(explained(&["w1", "r", "1=0", "r", "2=1", "0"]));
     assert!(explained(&["w1", "r", "1=1", "0"]));
     assert!(!explained(&["w1", "r", "1=1", "r", "2=0", "0"]));
@@ -53,7 +53,7 @@ fn an_unanswered_write_may_happen_late_but_never_comes_and_goes() {
 }
 
 #[test]
-fn two_zeroes_under_way_are_two_writes() {
+fn two_concurrent_zeroings_count_as_two_writes() {
     assert!(explained(&["w1", "0", "w0", "w0", "r", "3=0", "w2", "4", "r", "5=0"]));
     assert!(!explained(&["w1", "0", "w0", "r", "2=0", "w2", "3", "r", "4=0"]));
 }
@@ -113,7 +113,7 @@ fn the_checker_reports_when_it_gives_up() {
 }
 
 #[test]
-fn a_write_whose_session_was_superseded_has_happened_by_then_or_never_does() {
+fn a_write_of_a_superseded_session_takes_effect_before_that_or_never() {
     assert!(explained(&["w1", "0!", "r", "1=0"]));
     assert!(explained(&["w1", "0!", "r", "1=1"]));
     assert!(explained(&["w1", "w2", "1", "0!", "r", "2=1"]));

@@ -10,7 +10,7 @@ fn run(options: &Options, faults: &[FaultKind]) -> Summary {
 }
 
 #[test]
-fn nodes_of_several_disks_keep_every_promise_under_random_faults() {
+fn nodes_of_several_disks_keep_all_invariants_under_random_faults() {
     use FaultKind::{Control, Crash, Hang, Move, Partition, Pause, Slow, Stop, Volumes};
     for seed in seeds(10_000..10_020) {
         let options = Options { seed, disks: 2, steps: 500, discards: true, ..Options::default() };
@@ -24,7 +24,7 @@ fn nodes_of_several_disks_keep_every_promise_under_random_faults() {
 /// The copies of the lost disk move to another disk of the same node, while the daemon keeps using its
 /// remaining disks.
 #[test]
-fn one_disk_of_several_is_lost_or_fails_and_its_node_goes_on() {
+fn one_disk_of_several_is_lost_or_fails_and_its_node_continues() {
     use FaultKind::{Crash, Fail, Gone, Partition, Pause};
     let (mut replaced, mut failed) = (0, 0);
     for seed in seeds(10_100..10_118) {

@@ -24,12 +24,12 @@ const FAIR: [FaultKind; 5] =
     [FaultKind::Crash, FaultKind::Partition, FaultKind::Pause, FaultKind::Control, FaultKind::Disconnect];
 
 #[test]
-fn three_nodes_keep_every_promise_under_random_faults() {
+fn three_nodes_keep_all_invariants_under_random_faults() {
     random_faults(1000..1050, 3, &FAIR);
 }
 
 #[test]
-fn five_nodes_keep_every_promise_under_random_faults() {
+fn five_nodes_keep_all_invariants_under_random_faults() {
     random_faults(2000..2020, 5, &FAIR);
 }
 
@@ -46,7 +46,7 @@ fn a_node_or_a_disk_that_is_lost_for_ever_is_replaced_under_random_faults() {
 }
 
 #[test]
-fn one_node_keeps_every_promise_under_random_faults() {
+fn one_node_keeps_all_invariants_under_random_faults() {
     random_faults(
         3000..3015,
         1,
@@ -83,7 +83,7 @@ fn writes_of_an_abandoned_session_do_not_take_effect_after_failover() {
 /// All clients share one iSCSI initiator name, so a login may either add a path or replace an abandoned one.
 /// It must not end another session that is still in use.
 #[test]
-fn an_initiators_sessions_that_are_in_use_outlive_the_login_of_one_more() {
+fn a_new_login_keeps_the_active_sessions_of_its_initiator() {
     let mut superseded = 0;
     for seed in seeds(9440..9460) {
         let faults = [FaultKind::Move, FaultKind::Abort].into();
@@ -158,7 +158,7 @@ fn the_cluster_survives_a_failed_disk() {
 
 /// A delayed write for a deleted volume must not overwrite space that another volume has reused.
 #[test]
-fn volumes_come_and_go_beside_disks_that_are_late() {
+fn volumes_are_created_and_deleted_while_disks_are_late() {
     random_faults(9650..9680, 3, &[FaultKind::Volumes, FaultKind::Slow, FaultKind::Hang, FaultKind::Stop]);
 }
 
@@ -186,7 +186,7 @@ fn full_disks_refuse_new_data_and_lose_nothing() {
 /// copy moves to a disk with enough space, or waits if there is none. Seeing both cases takes hundreds of
 /// seeds.
 #[test]
-fn a_copy_that_its_full_disk_cannot_hold_goes_where_there_is_room_or_there_is_none() {
+fn a_copy_leaves_a_full_disk_if_another_has_room() {
     let (mut moved, mut left) = (0, 0);
     for seed in 10_450..13_400 {
         let options = Options { seed, nodes: 5, small_disks: true, ..Options::default() };
@@ -247,7 +247,7 @@ fn disaster(all: std::ops::Range<u64>, happen: impl Fn(&mut World) -> Result<(),
 }
 
 #[test]
-fn the_owner_crashes_under_writes() {
+fn an_owner_crash_under_writes_loses_nothing() {
     disaster(1..6, |world| {
         let owner = world.owner_of(first_segment(world));
         world.crash(owner, Cut::Torn);
@@ -261,7 +261,7 @@ fn the_owner_crashes_under_writes() {
 }
 
 #[test]
-fn all_three_lose_power_at_once() {
+fn a_power_cut_of_all_three_nodes_loses_nothing() {
     for cut in [Cut::LoseAll, Cut::Torn] {
         disaster(10..14, |world| {
             let nodes: Vec<NodeId> = world.nodes.keys().copied().collect();
@@ -274,7 +274,7 @@ fn all_three_lose_power_at_once() {
 }
 
 #[test]
-fn two_of_three_are_away_and_come_back() {
+fn an_outage_of_two_of_three_nodes_loses_nothing() {
     disaster(20..25, |world| {
         let away = [NodeId(2), NodeId(3)];
         away.iter().for_each(|n| world.crash(*n, Cut::LoseAll));
@@ -288,7 +288,7 @@ fn two_of_three_are_away_and_come_back() {
 }
 
 #[test]
-fn a_paused_owner_that_goes_on_after_a_takeover_reads_nothing_stale() {
+fn a_paused_owner_that_continues_after_a_takeover_reads_nothing_stale() {
     disaster(30..36, |world| {
         let owner = world.owner_of(first_segment(world));
         world.pause(owner);
@@ -512,7 +512,7 @@ fn acknowledging_before_the_flush_is_found_out_by_the_checker() {
 }
 
 #[test]
-fn a_healing_that_is_not_due_changes_nothing() {
+fn healing_a_healthy_cluster_changes_nothing() {
     let mut world = world(70);
     world.heal_all();
     assert!(world.nodes.values().all(|n| n.run == 1), "no node started twice: {:?}", Healing::Control);

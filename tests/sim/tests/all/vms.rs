@@ -32,7 +32,7 @@ impl Totals {
 /// The first read or write of a VM's new process must fence its old process. Without any fence, half of these
 /// seeds fail. If only writes set the fence, a third of the seeds fail.
 #[test]
-fn of_two_processes_of_a_machine_only_the_later_one_reads_and_writes() {
+fn only_the_newer_process_of_a_vm_reads_and_writes() {
     let mut happened = Totals::default();
     happened.run(11_000..11_060, 3, &[FaultKind::Pause]);
     assert_happened("a machine was taken over", happened.taken_over, 100);
@@ -42,7 +42,7 @@ fn of_two_processes_of_a_machine_only_the_later_one_reads_and_writes() {
 }
 
 #[test]
-fn machines_are_taken_over_under_random_faults() {
+fn vms_are_taken_over_under_random_faults() {
     use FaultKind::{Control, Crash, Disconnect, Partition, Pause, Stop};
     let mut happened = Totals::default();
     happened.run(11_100..11_160, 3, &[Crash, Partition, Pause, Control, Disconnect, Stop]);

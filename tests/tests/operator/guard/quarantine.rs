@@ -198,7 +198,7 @@ fn a_users_job_or_link_takes_none_of_roots_files_with_it() {
 }
 
 #[test]
-fn nothing_that_was_accepted_is_taken() {
+fn accepted_files_are_never_quarantined() {
     isolated(|| {
         let tree = tree_with_programs();
         let (keys, ours) = ("/.ssh/authorized_keys", "@daily root /bin/ours\n");

@@ -149,7 +149,7 @@ fn accepting_recent_changes_spares_old_and_critical_findings() {
 }
 
 #[test]
-fn the_guard_goes_on_without_rights_and_on_a_full_disk() {
+fn the_guard_continues_without_rights_and_on_a_full_disk() {
     isolated(|| {
         let mut tree = GuardedTree::new();
         let disk = SmallFs::mount(&tree.folder().join("small"), 1);

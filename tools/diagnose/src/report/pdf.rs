@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_of_a_file_points_at_its_objects() {
+    fn the_xref_table_points_at_its_objects() {
         let mut writer = Writer::default();
         writer.object("<< >>");
         writer.object("<< /A 1 >>");

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_paragraph_breaks_between_words_and_hangs() {
+    fn a_paragraph_wraps_between_words_with_a_hanging_indent() {
         let mut out = String::new();
         paragraph(&mut out, "  - ", 4, &"four ".repeat(50));
         let lines: Vec<&str> = out.lines().collect();

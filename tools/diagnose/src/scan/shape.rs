@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_addresses_and_ids_make_no_other_shape() {
+    fn numbers_addresses_and_ids_do_not_change_a_shape() {
         assert_eq!(
             shape_hash(b"guest 7 answered after 12 ms"),
             shape_hash(b"guest 12345 answered after -1 ms")

@@ -38,7 +38,7 @@ fn a_new_year_in_a_log_without_years_is_a_step_forward() {
 }
 
 #[test]
-fn a_clock_step_shows_against_the_kernels_own_count() {
+fn a_clock_step_is_detected_from_the_kernel_uptime() {
     let report = scan_text(
         "h/var/log/kern.log",
         b"Mar  3 10:00:00 h kernel: [  100.000000] a\nMar  3 11:00:01 h kernel: [  101.000000] b\nMar  3 11:00:02 h kernel: [  102.000000] c\n",

@@ -23,7 +23,7 @@ fn causes(report: &Report) -> Vec<&str> {
 }
 
 #[test]
-fn a_target_that_ends_is_what_cuts_off_the_initiators_of_other_hosts() {
+fn a_dead_target_explains_disconnects_on_other_hosts() {
     let report =
         report(&[("n1/var/log/syslog", TARGET.to_owned()), ("n2/var/log/syslog", initiator("10.20.0.1"))]);
     assert_eq!(causes(&report).first(), Some(&"storage-daemon-death"), "{:?}", causes(&report));
@@ -104,7 +104,7 @@ fn two_initiators(first: &str, second: &str) -> Report {
 }
 
 #[test]
-fn one_initiator_name_on_two_hosts_is_what_ends_their_sessions_in_turn() {
+fn a_duplicate_initiator_name_explains_alternating_disconnects() {
     let name = "iqn.2016-04.com.open-iscsi:2f5b7c3a9d1";
     let shared = two_initiators(name, name);
     assert_eq!(causes(&shared).first(), Some(&"initiator-shared"), "{:?}", causes(&shared));

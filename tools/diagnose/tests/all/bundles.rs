@@ -28,7 +28,7 @@ fn the_twin_without_malware_names_no_malware_and_says_what_would_decide() {
 }
 
 #[test]
-fn a_healthy_cluster_and_a_reset_without_a_word_get_no_cause() {
+fn a_healthy_cluster_and_a_silent_reset_get_no_cause() {
     assert!(story_report("healthy", 3).causes.is_empty());
     let silent = story_report("insufficient", 3);
     assert!(silent.causes.is_empty());
@@ -119,7 +119,7 @@ fn two_machines_with_one_name_are_kept_apart() {
 }
 
 #[test]
-fn half_an_archive_is_read_up_to_its_cut() {
+fn half_an_archive_is_read_as_far_as_possible() {
     let dir = tempfile::tempdir().expect("a folder");
     let mut packer = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     for i in 0..60_000u32 {
@@ -211,7 +211,7 @@ fn a_clock_that_goes_back_keeps_every_line_and_its_place() {
 }
 
 #[test]
-fn half_a_tar_is_read_up_to_its_cut() {
+fn half_a_tar_is_read_as_far_as_possible() {
     let dir = tempfile::tempdir().expect("a folder");
     let mut packer =
         tar::Builder::new(flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast()));

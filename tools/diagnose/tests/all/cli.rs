@@ -125,7 +125,7 @@ fn json_has_the_fields_that_were_promised() {
 }
 
 #[test]
-fn every_kind_of_file_is_the_same_bytes_twice() {
+fn every_output_format_is_reproducible() {
     let bundle = Bundle::story("split-brain");
     for (name, starts) in
         [("r.html", "<!doctype html>"), ("r.pdf", "%PDF-1.4"), ("r.json", "{"), ("r.txt", "kvm")]
@@ -148,7 +148,7 @@ fn every_kind_of_file_is_the_same_bytes_twice() {
 }
 
 #[test]
-fn a_pipe_gets_everything_and_brief_the_first_screen_of_it() {
+fn a_pipe_gets_the_full_report_and_brief_gets_the_first_screen() {
     let bundle = Bundle::story("split-brain");
     let (all, brief) = (out(&bundle.run(&["b"])), out(&bundle.run(&["b", "--brief"])));
     assert!(all.starts_with(&brief) && all.contains("\n== facts\n") && !brief.contains("\n== "));
@@ -222,7 +222,7 @@ fn a_line_with_an_error_keyword_is_quoted_and_counts_as_trouble() {
 }
 
 #[test]
-fn files_that_were_not_read_are_said_at_the_top() {
+fn unread_files_are_listed_at_the_top() {
     let bundle = Bundle::with("b/syslog", &routine_log());
     // `/proc/self/mem` serves as the unreadable file. Reading it from the start fails even for root.
     let output = bundle.run(&["b", "/proc/self/mem", "--brief"]);

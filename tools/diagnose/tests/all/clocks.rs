@@ -47,7 +47,7 @@ fn o2net(times: &[i64]) -> [Vec<(i64, String)>; 2] {
 }
 
 #[test]
-fn both_ends_of_an_o2net_connection_fit_two_clocks() {
+fn an_o2net_connection_aligns_two_clocks() {
     for ahead in [300, -47, 0] {
         let [mut a, mut b] = o2net(&[0, 600, 900]);
         // The link of host a fails 20 s before the disk of host b fills up. The report must keep this order,
@@ -65,7 +65,7 @@ fn both_ends_of_an_o2net_connection_fit_two_clocks() {
 }
 
 #[test]
-fn both_ends_of_a_drbd_handshake_fit_two_clocks() {
+fn a_drbd_handshake_aligns_two_clocks() {
     let handshake = |n: usize, swap: bool| {
         let (x, y) = (format!("{:016X}:{:016X}", 0xA0 + n, 4), format!("{:016X}:{:016X}", 0xB0 + n, 4));
         let (own, other) = if swap { (&y, &x) } else { (&x, &y) };

@@ -107,7 +107,7 @@ fn no_secret_leaves_a_host_in_a_packed_log() {
 }
 
 #[test]
-fn a_packed_log_that_is_cut_is_taken_up_to_its_cut_and_that_is_said() {
+fn a_truncated_compressed_log_is_collected_in_part_and_reported() {
     let lines: String = (0..50_000u32)
         .map(|i| format!("Mar  3 10:00:00 n7 app: {}\n", i.wrapping_mul(2_654_435_761)))
         .collect();

@@ -7,7 +7,7 @@ const DMESG: &str = "[    0.000000] Linux version 3.13.0-24-generic (x@y) #1\n\
                      [90011.500000] Kernel panic - not syncing: ocfs2 fencing\n";
 
 #[test]
-fn the_messages_of_a_dump_are_dated_by_its_folder_and_their_own_count() {
+fn dump_messages_are_dated_by_their_folder_and_the_uptime() {
     // Directory names used by Debian's kdump-tools and by kexec-tools.
     for folder in ["201601071820", "127.0.0.1-2016-01-07-18:20:11"] {
         let dir = tempfile::tempdir().expect("a folder");
@@ -76,7 +76,7 @@ fn boots_without_any_log_are_known_from_login_records() {
 }
 
 #[test]
-fn a_log_and_the_login_records_tell_of_one_boot() {
+fn a_boot_in_both_the_log_and_the_login_records_counts_once() {
     let dir = tempfile::tempdir().expect("a folder");
     let wtmp =
         [record(2, "reboot", T - 86_400), record(1, "shutdown", T - 60), record(2, "reboot", T)].concat();

@@ -73,7 +73,7 @@ fn three_unclean_boots_ask_for_the_console_of_that_host() {
 }
 
 #[test]
-fn only_the_first_of_a_chain_is_asked_for() {
+fn evidence_is_requested_only_for_the_first_failure_of_a_chain() {
     let report = report(&[(
         "var/log/syslog",
         "Mar  3 10:00:01 n1 kernel: [9.1] Kernel panic - not syncing: x\n\
@@ -87,7 +87,7 @@ fn only_the_first_of_a_chain_is_asked_for() {
 }
 
 #[test]
-fn a_path_of_a_disk_is_no_host_whose_logs_are_missing() {
+fn a_disk_path_is_not_mistaken_for_a_host() {
     let report = report(&[(
         "var/log/syslog",
         "Mar  3 10:00:01 n1 multipathd[400]: sdb: directio checker reports path is down\n\

@@ -51,7 +51,7 @@ fn fenced(first: &str, second: &str, sorry_at: &str) -> Report {
 }
 
 #[test]
-fn with_both_lines_the_first_decides_and_the_limits_agree() {
+fn the_earlier_fence_message_decides_and_matches_the_timeouts() {
     let disk = fenced(&disk_line("10:01:00", 60_000), &quorum_line("10:01:01"), "10:01:01");
     let fact = decided(&disk).expect("decided");
     assert_eq!((fact.rule.as_str(), fact.fields["timing"].as_str()), ("ocfs2.disk-decided", "agrees"));
@@ -84,7 +84,7 @@ fn with_both_lines_the_first_decides_and_the_limits_agree() {
 }
 
 #[test]
-fn lines_whose_order_goes_against_the_limits_are_a_contradiction() {
+fn an_order_that_conflicts_with_the_timeouts_is_a_contradiction() {
     let report = fenced(&quorum_line("10:01:00"), &disk_line("10:01:01", 60_000), "10:01:01");
     assert_eq!(decided(&report).map(|f| f.rule.as_str()), Some("ocfs2.quorum-decided"));
     assert!(
@@ -95,14 +95,14 @@ fn lines_whose_order_goes_against_the_limits_are_a_contradiction() {
 }
 
 #[test]
-fn the_threshold_is_that_of_the_disks_line() {
+fn the_threshold_is_read_from_the_disk_timeout_message() {
     let report = fenced(&disk_line("10:02:00", 120_000), &quorum_line("10:02:01"), "10:02:01");
     let fact = decided(&report).expect("decided");
     assert!(fact.title.contains("2 x (61 - 1) = 120 s") && !fact.title.contains("assumed"), "{}", fact.title);
 }
 
 #[test]
-fn without_a_line_of_the_fence_the_timer_that_fits_decides_and_the_threshold_is_called_assumed() {
+fn without_a_fence_message_the_matching_timer_decides_with_an_assumed_threshold() {
     let last = |at: &str| format!("Mar  3 {at} n1 app: the last line\n");
     // The host loses both its disk and its peers. The disk must be blamed: its timeout (60 s) expires at
     // 10:01:00, and the quorum timeout (66 s) only at 10:01:36.

@@ -53,7 +53,7 @@ fn a_torn_crontab_is_on_the_first_screen_with_its_byte_and_its_nuls() {
 }
 
 #[test]
-fn one_line_is_one_cause_and_advice_is_for_what_failed() {
+fn one_line_yields_one_cause_and_advice_fits_the_failure() {
     let (report, _) = screen("oom-storage", 1);
     let own = report.causes.iter().filter(|c| c.consequence_of.is_none()).map(|c| c.id.as_str());
     assert_eq!(own.collect::<Vec<_>>(), ["oom-storage-daemon"]);
@@ -94,7 +94,7 @@ fn without_a_cause_the_screen_says_what_failed_and_where() {
 }
 
 #[test]
-fn in_chinese_nothing_that_the_report_says_of_itself_is_english() {
+fn a_chinese_report_has_no_english_text_of_its_own() {
     let is_chinese = |text: &str| text.chars().any(|c| ('\u{4e00}'..='\u{9fff}').contains(&c));
     let mut seen = 0;
     for name in ["incident", "split-brain", "insufficient", "crontab-torn", "healthy"] {

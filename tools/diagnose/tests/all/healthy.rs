@@ -84,7 +84,7 @@ fn accusations(report: &Report) -> Vec<(&str, &str, &str)> {
 }
 
 #[test]
-fn nobody_is_accused_on_hosts_as_they_are_installed() {
+fn freshly_installed_hosts_show_no_malware() {
     let dir = tempfile::tempdir().expect("a folder");
     hosts(dir.path());
     let report = read(dir.path());

@@ -48,7 +48,7 @@ fn a_refused_disk_explains_the_copy_that_left() {
 }
 
 #[test]
-fn a_log_as_json_says_what_the_same_log_says_as_text() {
+fn json_and_text_logs_give_the_same_result() {
     // This bundle has no event log, so all facts must come from the daemons' JSON logs.
     let report = real("two-nodes-away-json");
     assert_eq!(values(&report, "node1", "holdfast.node-dead", "n3"), ["2", "3"]);

@@ -4,7 +4,7 @@ use crate::common::{report, syslog, week};
 use holdfast_diagnose::report::{Lang, pack, terminal};
 
 #[test]
-fn names_and_addresses_get_one_stand_in_each_and_secrets_are_removed() {
+fn names_and_addresses_get_one_placeholder_each_and_secrets_are_removed() {
     let lines = [
         "4 10:00:01 pumpd[4]: error: 192.168.7.20 (52:54:00:ab:cd:ef, fe80::5054:ff:feab:cdef) refused user anna",
         "4 10:00:02 pumpd[4]: error: kvmhost7.corp.example.org lost 192.168.7.20 and 127.0.0.1 in /home/anna/pump",

@@ -8,7 +8,7 @@ fn remarks(report: &Report) -> Vec<String> {
 }
 
 #[test]
-fn nothing_but_nuls_is_a_file_whose_data_never_reached_the_disk() {
+fn a_file_of_only_nuls_is_reported_as_never_written() {
     let report = syslog([0; 8192]);
     assert_eq!(report.facts.len(), 1);
     assert_eq!(
@@ -18,7 +18,7 @@ fn nothing_but_nuls_is_a_file_whose_data_never_reached_the_disk() {
 }
 
 #[test]
-fn a_clock_that_goes_back_is_said_with_the_line() {
+fn a_backward_clock_step_is_reported_with_its_line() {
     let lines =
         b"Mar  3 10:00:00 h a: x\nMar  3 09:00:00 h a: y\nMar  3 09:00:30 h a: y\nMar  2 10:00:00 h a: z\n";
     let said = "syslog [TimeGoesBack] the time goes back by a minute or more 2 times, first at line 2";

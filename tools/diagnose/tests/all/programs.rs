@@ -130,7 +130,7 @@ fn a_fault_in_the_kernel_says_in_which_function() {
 }
 
 #[test]
-fn damage_on_one_host_is_led_back_to_the_host_that_failed() {
+fn damage_on_one_host_is_traced_to_the_host_that_failed() {
     let flap = [
         "10:00:01 kernel: [81213.1] ixgbe 0000:01:00.0 eth1: NIC Link is Down",
         "10:00:05 kernel: [81217.1] ixgbe 0000:01:00.0 eth1: NIC Link is Up 10 Gbps",

@@ -74,7 +74,7 @@ fn errors_throughout_a_log_are_not_new_and_are_not_called_healthy() {
 }
 
 #[test]
-fn a_fault_that_goes_on_is_new_at_its_start() {
+fn a_fault_that_continues_is_new_at_its_start() {
     let hours =
         Vec::from_iter((3..24).map(|hour| format!("7 {hour:02}:30:00 valved[3]: valve {hour} is stuck")));
     let seen = syslog(week("n1", &Vec::from_iter(hours.iter().map(String::as_str))));
@@ -126,7 +126,7 @@ fn df_shows_a_full_file_system_unless_it_is_an_image() {
 }
 
 #[test]
-fn a_changed_pid_is_a_restart_unless_the_old_process_goes_on() {
+fn a_changed_pid_is_a_restart_unless_the_old_process_continues() {
     let restarts = |pids: &[u32]| {
         let lines =
             pids.iter().zip(0..).map(|(pid, n)| format!("Mar  3 10:00:{:02} n1 pumpd[{pid}]: turn\n", 4 * n));
@@ -195,7 +195,7 @@ fn an_old_file_does_not_make_the_routine_of_another_log_new() {
 }
 
 #[test]
-fn a_bundles_undated_log_yields_and_a_file_beside_the_bundle_is_quoted() {
+fn an_undated_log_in_a_bundle_is_skipped_but_an_added_file_is_quoted() {
     let seen = report(&[
         ("n1/COLLECT.txt", "files 2\n".to_owned()),
         ("n1/var/log/apt/term.log", "Unpacking\n".repeat(300) + "Failed to start qemu\n"),

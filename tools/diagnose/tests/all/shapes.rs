@@ -12,7 +12,7 @@ fn first(lines: &str) -> Option<String> {
 }
 
 #[test]
-fn a_medium_error_of_a_unit_that_a_target_presents_is_no_failed_disk() {
+fn a_medium_error_on_a_remote_lun_is_not_a_failed_disk() {
     let of = |unit: &str| {
         first(&format!(
             "Mar  3 10:00:01 n1 kernel: [9.1] sd 4:0:0:{unit}: [sdc] tag#0 Sense Key : Medium Error [current]\n\
@@ -92,7 +92,7 @@ fn a_split_brain_is_known_by_the_words_of_drbd_8_and_of_drbd_9() {
 }
 
 #[test]
-fn an_expired_certificate_speaks_for_itself_and_less_so_after_a_step_of_the_clock() {
+fn an_expired_certificate_is_weaker_evidence_after_a_clock_step() {
     for line in [
         "kubelet[7]: E0118 17:33:58.888700 7 bootstrap.go:265] part of the existing bootstrap client certificate is expired: 2020-12-06 18:55:55 +0000 UTC",
         "kubelet[7]: E0118 17:33:58.888700 7 bootstrap.go:265] part of the existing bootstrap client certificate in /etc/kubernetes/kubelet.conf is expired: 2020-12-06 18:55:55 +0000 UTC",
@@ -107,7 +107,7 @@ fn an_expired_certificate_speaks_for_itself_and_less_so_after_a_step_of_the_cloc
 }
 
 #[test]
-fn a_slow_loop_of_the_ha_manager_is_known_in_its_old_and_its_new_words() {
+fn a_slow_ha_manager_loop_is_recognised_in_both_wordings() {
     for words in ["loop take too long (47 seconds)", "loop took too long (47 seconds)"] {
         let seen = report(&format!("Mar  3 10:00:01 pve1 pve-ha-lrm[1200]: {words}\n"));
         assert!(seen.facts.iter().any(|f| f.rule == "pve.ha-lock-lost"), "{words}");

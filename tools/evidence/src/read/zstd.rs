@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_follow_one_another_and_skippable_ones_are_passed_over() {
+    fn frames_follow_one_another_and_skippable_ones_are_ignored() {
         let long = b"cvk1 kernel: o2hb: Unable to write\n".repeat(9000);
         let skippable = [&0x184D_2A53_u32.to_le_bytes()[..], &3_u32.to_le_bytes(), b"abc"].concat();
         let stream =
@@ -129,7 +129,7 @@ mod tests {
     /// The test file comes from the reference implementation:
     /// `seq 4000 | sed 's/$/ zstd by the reference/' | zstd -19 --check`.
     #[test]
-    fn a_frame_of_the_reference_is_read() {
+    fn a_frame_from_the_reference_encoder_is_read() {
         const FRAME: &[u8] = include_bytes!("testdata/reference.zst");
         let (text, end) = unpacked(FRAME);
         end.unwrap();

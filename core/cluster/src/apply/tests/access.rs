@@ -12,7 +12,7 @@ fn token(name: &str, hash: u8) -> Command {
 }
 
 #[test]
-fn a_token_has_a_name_of_its_own_and_is_gone_once_deleted() {
+fn token_names_are_unique_and_a_deleted_token_is_gone() {
     let mut map = cluster(1);
     ok(&mut map, token("ops", 1));
     ok(&mut map, token("ops", 1));
@@ -64,7 +64,7 @@ fn commands_based_on_an_outdated_map_version_are_rejected() {
 }
 
 #[test]
-fn a_task_that_makes_nothing_keeps_its_result() {
+fn a_check_task_keeps_its_first_result() {
     let mut map = cluster(1);
     let new = NewTask { actor: "ops".into(), work: TaskWork::Check(VolumeId(3)), ..NewTask::default() };
     ok(&mut map, Command::BeginTask { task: new.into(), now: NOW });

@@ -29,7 +29,7 @@ fn disks(map: &ClusterMap) -> Vec<(u64, u8)> {
 }
 
 #[test]
-fn a_running_machine_gets_disks_and_lets_them_go_and_the_others_stay_in_their_place() {
+fn attaching_and_detaching_disks_of_a_running_vm_moves_no_other_disk() {
     let mut map = cluster(3);
     ok(&mut map, new_vm("web", &["a", "b"], false));
     ok(&mut map, start(1, None, 1));
@@ -62,7 +62,7 @@ fn a_running_machine_gets_disks_and_lets_them_go_and_the_others_stay_in_their_pl
 }
 
 #[test]
-fn interfaces_come_and_go_by_their_address() {
+fn interfaces_are_added_and_removed_by_mac_address() {
     let mut map = cluster(2);
     ok(&mut map, new_vm("web", &["a"], false));
     let add = |mac, network: &str| Command::AddVmInterface {

@@ -47,7 +47,7 @@ fn error_of(map: &ClusterMap) -> &str {
 }
 
 #[test]
-fn a_machine_moves_in_three_steps_and_one_process_has_its_disks_at_each() {
+fn exactly_one_process_holds_the_disks_at_each_step_of_a_migration() {
     let (mut map, source, target) = moving();
     assert_eq!(disks(&map), (Some(source.process), Some(target.process)));
     assert_eq!(refused(&mut map, begin(source.process, 3)), "virtual machine web is already migrating");
@@ -86,7 +86,7 @@ fn a_target_that_ends_before_it_has_the_memory_gives_the_disks_back() {
 }
 
 #[test]
-fn a_target_whose_source_has_ended_goes_on_or_the_machine_has_ended() {
+fn after_the_source_ends_the_vm_depends_on_the_migration_target() {
     let (mut map, source, target) = moving();
     ok(&mut map, switch(target.process));
     ok(&mut map, end(source.process, VmExitKind::Crashed, 1010));
@@ -115,7 +115,7 @@ fn a_migration_aborted_before_the_switch_leaves_the_vm_on_the_source() {
 }
 
 #[test]
-fn a_cancel_that_comes_after_the_disks_have_changed_hands_comes_too_late() {
+fn a_migration_cannot_be_cancelled_after_the_switch() {
     let (mut map, _, target) = moving();
     ok(&mut map, switch(target.process));
     ok(&mut map, Command::EndTask { task: target.task, error: "cancelled".into(), now: NOW });
@@ -142,7 +142,7 @@ fn stopping_or_restarting_a_vm_aborts_its_migration() {
 }
 
 #[test]
-fn a_node_is_in_maintenance_until_it_is_not() {
+fn a_node_enters_and_leaves_maintenance() {
     let mut map = cluster(2);
     let maintain = |node, on| Command::SetMaintenance { node: NodeId(node), on, now: NOW };
     assert_eq!(refused(&mut map, maintain(7, true)), "there is no node 7");

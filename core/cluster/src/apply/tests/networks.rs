@@ -67,7 +67,7 @@ fn invalid_networks_are_rejected_with_a_reason() {
 }
 
 #[test]
-fn a_network_stays_while_a_machine_is_on_it() {
+fn a_network_in_use_cannot_be_removed() {
     let mut map = cluster(1);
     ok(&mut map, add("lan", "br0", None));
     ok(&mut map, new_vm("web", "lan"));

@@ -56,7 +56,7 @@ fn a_session_is_told_to_fence_its_predecessors_until_it_says_that_it_did() {
 }
 
 #[test]
-fn a_login_that_asks_late_does_not_take_the_place_of_a_later_one() {
+fn a_delayed_login_does_not_replace_a_newer_one() {
     let mut map = cluster(2);
     ok(&mut map, create("demo", 1 << 30, 2));
     let seen = map.version;
@@ -87,7 +87,7 @@ fn log_in_as(map: &mut ClusterMap, nexus: &str, node: u16) {
 }
 
 #[test]
-fn a_session_whose_initiator_stayed_goes_on_under_its_gateways_next_number() {
+fn a_session_is_renewed_under_the_next_gateway_incarnation() {
     let mut map = cluster(2);
     ok(&mut map, create("demo", 1 << 30, 2));
     assert!(refused(&mut map, renew("iqn.a,i,0x1")).contains("is not the one registered"));
@@ -159,7 +159,7 @@ fn sessions_that_ended_are_remembered_up_to_a_bound() {
 }
 
 #[test]
-fn a_node_that_is_declared_down_loses_its_gateways_number() {
+fn a_node_that_is_declared_down_loses_its_gateway_incarnation() {
     let mut map = cluster(1);
     let (node, incarnation) = (NodeId(1), ProcessIncarnation(1));
     assert_eq!(map.nodes[&node].highest_incarnation, 1);

@@ -42,7 +42,7 @@ pub(super) fn end(process: ProcessId, ending: VmExitKind, at: u64) -> Command {
 }
 
 #[test]
-fn a_machine_is_made_with_its_disks_or_not_at_all() {
+fn a_vm_is_made_with_its_disks_or_not_at_all() {
     let mut map = cluster(3);
     assert_eq!(ok(&mut map, new_vm("web", &["web", "data"], false)), CommandResult::Vm(VmId(1)));
     assert_eq!(map.volumes.len(), 2);

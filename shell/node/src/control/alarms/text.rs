@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_letter_says_what_is_wrong_what_it_means_and_what_to_do() {
+    fn a_notification_states_the_problem_its_impact_and_the_advice() {
         let console = "https://192.0.2.1:7402";
         let registry = registry_with(message(MessageKind::Raised).alarms.remove(0));
         let from = Sender { cluster: "lab", node: 1, console, registry: &registry };

@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_that_is_reset_again_and_again_gets_no_machines_for_a_while() {
+    fn a_host_that_is_reset_repeatedly_gets_no_vms_for_a_while() {
         let mut boots = Vec::new();
         for (id, now) in [("a", 1000), ("b", 1300), ("c", 1600)] {
             boots = boots_with(boots, id, now);
