@@ -2,10 +2,11 @@
 
 use crate::cpu_time;
 use holdfast_cluster::{
-    ClusterMap, Command, Definition, DesiredState, HostCapabilities, Interface, Liveness, Network, NewDisk,
-    NewNode, NewVm, SingleCommand, UnixSeconds, VmExit, VmExitKind, apply,
+    ClusterMap, Command, Definition, DesiredState, HostCapabilities, Interface, Network, NewDisk, NewNode,
+    NewVm, SingleCommand, UnixSeconds, VmExit, VmExitKind, apply,
 };
 use holdfast_director::{ACTIVATION_TIMEOUT, Decision, Leader, LeaderTimeouts, NodeObservation};
+use holdfast_liveness::Liveness;
 use holdfast_types::{
     ClusterId, DiskId, GrantReason, KeyHash, LogPosition, NodeId, SegmentCommand, SegmentInfo, Time,
 };

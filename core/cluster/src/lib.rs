@@ -1,4 +1,6 @@
-//! The cluster map, the pure function that changes it, the failure detector, and path selection.
+//! The cluster map, and the pure function that changes it.
+//!
+//! Each kind of object has a folder, with its `record`, its `command`, their handlers in `apply`, and its queries.
 //!
 //! Promise: for the same command, [`apply`] produces the same map and the same result on every node. It
 //! preserves the control plane's invariants from replication.md: granted epochs only rise, each segment has
@@ -12,85 +14,79 @@ extern crate alloc;
 #[cfg(test)]
 extern crate std;
 
-mod abandoned;
 mod access;
 mod apply;
-mod attention;
 mod backups;
-mod balance;
 mod bin;
-mod candidates;
 mod command;
-mod damage;
-mod detector;
+mod disks;
 mod error;
-mod evacuate;
-mod failing;
-mod flatten;
 mod format;
-mod held;
+mod images;
 mod limits;
-mod loss;
 mod map;
 mod mix;
-mod names;
-mod network;
-mod outages;
-mod packets;
-mod paths;
-mod plan;
+mod networks;
+mod nodes;
+mod pools;
 mod recover;
-mod replace;
-mod schedule;
-mod scrub;
 mod segments;
-mod service;
-mod shortage;
-mod siblings;
+mod sessions;
 mod snapshots;
-mod space;
+mod tasks;
 mod uptime;
-mod vm;
+mod vms;
+mod volumes;
 
-pub use abandoned::abandoned_sessions;
-pub use access::{ApiToken, ConsoleCertificate, IdempotentRequest, RequestKey, Role};
-pub use apply::apply;
-pub use backups::{
-    Attempt, BackupCommand, BackupDamage, BackupJob, BackupState, BackupTarget, BackupWork,
-    MAX_VANISHED_BACKUPS, Restored, StoredBackup,
+pub use access::record::{
+    ApiToken, ConsoleCertificate, IdempotentRequest, RequestKey, Role, Token, TokenHash,
 };
-pub use balance::{MoveObstacle, plan_balance, start_balancing};
-pub use bin::BinEntry;
+pub use apply::apply;
+pub use backups::command::BackupCommand;
+pub use backups::record::{
+    Attempt, BackupDamage, BackupJob, BackupState, BackupTarget, BackupWork, MAX_VANISHED_BACKUPS, Restored,
+    StoredBackup,
+};
+pub use bin::record::BinEntry;
 pub use command::{
     Command, CommandOf, CommandResult, FenceTarget, NewNode, NoBatch, ResultOf, SingleCommand, SingleResult,
 };
-pub use damage::{CopyCondition, CopyReport, segments_to_salvage};
-pub use detector::{Detector, DetectorConfig, Liveness, LivenessChange};
+pub use disks::failing::{DAMAGE_MEMORY_DAYS, DiskWear, FAILING_EXTENTS, Symptom};
+pub use disks::record::*;
+pub use disks::shortage::{MAX_RECLAIMABLE, Reclaimable, RecoveryPoint, SHORTAGE_PERCENT};
 pub use error::{CommandError, NameFault};
-pub use failing::{DAMAGE_MEMORY_DAYS, DiskWear, FAILING_EXTENTS, Symptom};
-pub use flatten::FlattenPlan;
 pub use format::Format;
-pub use held::{Held, Holder, Holders};
 pub use holdfast_placement::BalanceMove;
 pub use holdfast_types::{UnixSeconds, Uptime};
+pub use images::record::*;
 pub use limits::*;
-pub use loss::{Loss, losses, losses_without, segments_needing_disk};
-pub use map::*;
-pub use network::{MAX_DEVICE_BYTES, Network, USER_NETWORK};
-pub use outages::{CopyKey, ExpiredOutages, OutageTracker};
-pub use paths::{PathChange, PathConfig, PathEvent, PathFault, Paths};
-pub use plan::{BlockedSegment, ControlPlan, plan_grants};
+pub use map::ClusterMap;
+pub use networks::record::{MAX_DEVICE_BYTES, Network, USER_NETWORK};
+pub use nodes::record::*;
+pub use nodes::service::{CRASH_LOOP_STARTS, NodeFault, NodeService, ServicePhase, ServiceReport};
+pub use pools::balance::{MoveObstacle, plan_balance, start_balancing};
+pub use pools::record::*;
 pub use recover::recover;
-pub use replace::{
+pub use segments::copies::Tombstone;
+pub use segments::damage::{CopyCondition, CopyReport, segments_to_salvage};
+pub use segments::loss::{Loss, losses, losses_without, segments_needing_disk};
+pub use segments::outages::{CopyKey, ExpiredOutages, OutageTracker};
+pub use segments::plan::{BlockedSegment, ControlPlan, plan_grants};
+pub use segments::record::Segments;
+pub use segments::replace::{
     Replacement, ReplacementPlan, ReplacementReason, Unplaced, Waiting, plan_replacements, unmovable_copies,
 };
-pub use schedule::{Retention, Schedule};
-pub use scrub::due_for_scrub;
-pub use segments::Segments;
-pub use service::{CRASH_LOOP_STARTS, NodeFault, NodeService, ServicePhase, ServiceReport};
-pub use shortage::{MAX_RECLAIMABLE, Reclaimable, RecoveryPoint, SHORTAGE_PERCENT};
-pub use siblings::SiblingSessions;
-pub use snapshots::{LeftOut, NewSnapshot, Rollback, SnapshotCommand, Subject};
-pub use space::{Shortage, SpaceNeed, VolumeSpace};
+pub use segments::scrub::due_for_scrub;
+pub use sessions::abandoned::abandoned_sessions;
+pub use sessions::record::*;
+pub use sessions::siblings::SiblingSessions;
+pub use snapshots::command::SnapshotCommand;
+pub use snapshots::flatten::FlattenPlan;
+pub use snapshots::held::{Held, Holder, Holders};
+pub use snapshots::record::{LeftOut, NewSnapshot, Rollback, Subject};
+pub use snapshots::schedule::{Retention, Schedule};
+pub use tasks::record::*;
 pub use uptime::Moment;
-pub use vm::*;
+pub use vms::record::*;
+pub use volumes::record::*;
+pub use volumes::space::{Shortage, SpaceNeed, VolumeSpace};

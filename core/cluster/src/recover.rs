@@ -13,8 +13,8 @@
 //! beforehand. A segment with no surviving copy of S keeps its set and waits, because its other copies were
 //! not in sync.
 
-use crate::apply::snapshots::mark_doubtful;
-use crate::loss::{continue_with, disown, is_exchanging, too_few_survivors};
+use crate::segments::loss::{continue_with, disown, is_exchanging, too_few_survivors};
+use crate::snapshots::mark_doubtful;
 use crate::{ClusterMap, DiskState, NodeState};
 use alloc::{collections::BTreeSet, vec::Vec};
 use holdfast_types::{Generation, NodeId, ProcessIncarnation, SnapshotNumber};

@@ -5,7 +5,7 @@
 //! dead. So a deaf node makes no decisions, transfers its leadership, and does not stand for election against
 //! a leader.
 
-use holdfast_cluster::Liveness;
+use holdfast_liveness::Liveness;
 use holdfast_types::{Duration, NodeId, Time};
 
 /// Pause between a deaf node's searches for a leader.

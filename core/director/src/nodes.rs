@@ -5,9 +5,9 @@ use crate::Decision;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use holdfast_cluster::{
-    ClusterMap, Format, Liveness, Node, NodeFault, NodeService, NodeState, ServicePhase, ServiceReport,
-    SingleCommand,
+    ClusterMap, Format, Node, NodeFault, NodeService, NodeState, ServicePhase, ServiceReport, SingleCommand,
 };
+use holdfast_liveness::Liveness;
 use holdfast_types::{Duration, NodeId, ProcessIncarnation, Time, UnixSeconds};
 
 /// Time for which a node's map may stand still behind the leader's. It covers the transfer of a large map.

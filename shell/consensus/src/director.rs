@@ -9,12 +9,14 @@ use crate::planner::{Planner, PlanningJob};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use holdfast_cluster::{
-    BlockedSegment, ClusterMap, Command, CommandResult, Detector, DetectorConfig, Format, Liveness,
-    LivenessChange, PathChange, PathConfig, PathEvent, Paths, Replacement, ServiceReport, Unplaced,
+    BlockedSegment, ClusterMap, Command, CommandResult, Format, Replacement, ServiceReport, Unplaced,
 };
 use holdfast_director::vms::PlannedStart;
 use holdfast_director::{
     DeafnessTracker, Decision, DecisionOutcome, LeaderSearch, LeaderTimeouts, NodeObservation,
+};
+use holdfast_liveness::{
+    Detector, DetectorConfig, Liveness, LivenessChange, PathChange, PathConfig, PathEvent, Paths,
 };
 use holdfast_types::{NodeId, PeerPath, ProcessIncarnation, Time};
 use std::collections::{BTreeMap, BTreeSet};

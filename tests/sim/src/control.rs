@@ -8,11 +8,11 @@ use crate::failure::{Checker, Failure};
 use crate::faults::PermanentLoss;
 use crate::world::World;
 use holdfast_cluster::{
-    ClusterMap, Command, CommandOf, CommandResult, Liveness, ReplacementReason, SingleCommand, UnixSeconds,
-    apply,
+    ClusterMap, Command, CommandOf, CommandResult, ReplacementReason, SingleCommand, UnixSeconds, apply,
 };
 use holdfast_director::{Leader, NodeObservation};
 use holdfast_engine::{DiskOpen, Input, Registration};
+use holdfast_liveness::Liveness;
 use holdfast_store::{DiskIdentity, OpenReport};
 use holdfast_types::{ConnectionId, DiskId, Duration, NodeId, SegmentCommandResult, Time};
 use std::collections::BTreeMap;

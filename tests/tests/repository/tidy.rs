@@ -17,6 +17,7 @@ const LAYERS: &[&[&str]] = &[
     &[
         "holdfast-account",
         "holdfast-alarm",
+        "holdfast-liveness",
         "holdfast-placement",
         "holdfast-vm",
         "holdfast-scsi",

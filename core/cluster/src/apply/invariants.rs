@@ -34,7 +34,7 @@ pub(crate) fn check(map: &ClusterMap) {
     assert!(map.evacuating.iter().all(|disk| map.disks.contains_key(disk)), "an evacuating disk exists");
     assert!(map.wear.keys().all(|disk| map.disks.contains_key(disk)), "wear is removed with its disk");
     for (id, from) in &map.balancing {
-        let info = map.segments.get(id).filter(|info| crate::evacuate::has_extra_member(map, info));
+        let info = map.segments.get(id).filter(|info| crate::segments::evacuate::has_extra_member(map, info));
         let is_moving = info.is_some_and(|info| info.members.iter().any(|m| m.disk == *from));
         assert!(is_moving, "{id}: a balancing move has its old copy and an extra member");
     }

@@ -4,44 +4,34 @@
 //! Commands are atomic: each handler does all its checks before it changes anything. Debug builds and the
 //! property tests assert the invariants in `invariants.rs` after every command.
 
-mod access;
-mod backups;
-mod bin;
-mod damage;
-mod devices;
-mod disks;
 #[cfg(debug_assertions)]
 pub(crate) mod invariants;
-mod lost;
-mod members;
-mod migration;
-mod networks;
-mod nodes;
-mod rollback;
-mod segments;
-mod sessions;
-mod shortage;
-pub(crate) mod snapshots;
-mod space;
-mod tasks;
-mod tokens;
-mod vms;
-mod volumes;
-mod wear;
 
+use crate::access::apply::tokens;
+use crate::disks::apply::wear;
+use crate::segments::apply::damage;
+use crate::segments::apply::lost;
+use crate::segments::apply::members;
+use crate::vms::apply::devices;
+use crate::vms::apply::migration;
+use crate::volumes::apply::space;
 use crate::{
     ClusterMap, CommandError, CommandOf, CommandResult, FenceTarget, MAX_BATCH, MAX_NAME_CHARS,
     MAX_TEXT_BYTES, NameFault, SessionKey, SingleCommand, SingleResult,
+};
+use crate::{
+    access, backups, disks, images, networks, nodes, pools, segments, sessions, snapshots, tasks, vms,
+    volumes,
 };
 use alloc::{string::ToString, vec::Vec};
 use holdfast_types::ClusterId;
 
 /// A handler's result, and whether the handler changed the map.
-type Outcome = Result<(SingleResult, Changed), CommandError>;
+pub(crate) type Outcome = Result<(SingleResult, Changed), CommandError>;
 
 /// Whether a handler changed the map.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Changed {
+pub(crate) enum Changed {
     Yes,
     No,
 }
@@ -109,7 +99,7 @@ fn route<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Outcome {
         CommandOf::DiskSlow { disk, incarnation, slow } => disks::slow(map, disk, incarnation, slow),
         CommandOf::DiskFree { disk, size, free } => disks::free(map, disk, size, free),
         CommandOf::RemoveDisk { disk } => disks::remove(map, disk),
-        CommandOf::CreatePool { name } => volumes::create_pool(map, name),
+        CommandOf::CreatePool { name } => pools::create_pool(map, name),
         CommandOf::CreateVolume { name, size, copies, pool, created } => {
             volumes::create(map, volumes::NewVolume { name, size, copies, pool, created, origin: None })
         }
@@ -148,8 +138,8 @@ fn route<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Outcome {
         CommandOf::SetVmDesiredState { vm, wanted, now } => vms::set_desired_state(map, vm, wanted, now),
         CommandOf::StartVm { vm, expect, node, now } => vms::start(map, vm, expect, node, now),
         CommandOf::VmEnded { vm, process, ended } => vms::ended(map, vm, process, &ended),
-        CommandOf::CreateImage(new) => tasks::create_image(map, &new),
-        CommandOf::DeleteImage { name } => tasks::delete_image(map, &name),
+        CommandOf::CreateImage(new) => images::create_image(map, &new),
+        CommandOf::DeleteImage { name } => images::delete_image(map, &name),
         CommandOf::EndTask { task, error, now } => tasks::end(map, task, error, now),
         CommandOf::MigrateVm { vm, expect, node, task, now } => {
             migration::begin(map, vm, expect, (node, &task), now)
@@ -195,7 +185,7 @@ fn route<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Outcome {
         CommandOf::BalanceCopy { segment, expect, from, to } => {
             Ok(members::start_balancing(map, segment, expect, from, to))
         }
-        CommandOf::PauseBalancing { pool, paused } => volumes::pause_balancing(map, pool, paused),
+        CommandOf::PauseBalancing { pool, paused } => pools::pause_balancing(map, pool, paused),
         CommandOf::ReportDamage { disk, segment, extent, now } => {
             wear::report_damage(map, disk, (segment, extent), now)
         }
@@ -212,7 +202,7 @@ fn route<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Outcome {
 
 /// Checks that a name has 1 to 63 characters from a-z, 0-9 and '-'. Names appear in iSCSI names (RFC 3722)
 /// and in URLs.
-fn check_name(what: &str, name: &str) -> Result<(), CommandError> {
+pub(crate) fn check_name(what: &str, name: &str) -> Result<(), CommandError> {
     let chars = name.chars().count();
     let bad = name.chars().find(|c| !matches!(c, 'a'..='z' | '0'..='9' | '-'));
     let fault = match (chars, bad) {
@@ -226,18 +216,18 @@ fn check_name(what: &str, name: &str) -> Result<(), CommandError> {
     Err(CommandError::BadName { what: what.to_string(), name: shown, fault })
 }
 
-fn check_text(what: &str, text: &str, max: usize) -> Result<(), CommandError> {
+pub(crate) fn check_text(what: &str, text: &str, max: usize) -> Result<(), CommandError> {
     if text.len() > max {
         return Err(CommandError::TooLong { what: what.to_string(), bytes: text.len(), max });
     }
     Ok(())
 }
 
-fn check_path(what: &str, text: &str) -> Result<(), CommandError> {
+pub(crate) fn check_path(what: &str, text: &str) -> Result<(), CommandError> {
     check_text(what, text, MAX_TEXT_BYTES)
 }
 
-fn check_limit(what: &str, have: usize, limit: usize) -> Result<(), CommandError> {
+pub(crate) fn check_limit(what: &str, have: usize, limit: usize) -> Result<(), CommandError> {
     if have >= limit {
         return Err(CommandError::LimitReached { what: what.to_string(), limit });
     }

@@ -7,6 +7,7 @@ use holdfast_director::ha::{
     has_failover_capacity_for, may_run_elsewhere, predict_failover, unprotected_vms, vms_without_capacity,
 };
 use holdfast_director::outage::volumes_blocked_without;
+use holdfast_liveness::Liveness;
 use holdfast_types::*;
 
 fn start(map: &mut ClusterMap, vm: u64, node: u16) {

@@ -2,9 +2,10 @@
 
 use crate::common::{CLOCK, TERMS, all_alive, apply_decision, at, cluster, new_node};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandResult, Format, IdempotentRequest, Liveness, NodeState, SingleCommand, apply,
+    ClusterMap, Command, CommandResult, Format, IdempotentRequest, NodeState, SingleCommand, apply,
 };
 use holdfast_director::{Decision, DecisionOutcome, Leader, NodeObservation};
+use holdfast_liveness::Liveness;
 use holdfast_types::*;
 
 #[test]

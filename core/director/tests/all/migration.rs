@@ -5,6 +5,7 @@ use holdfast_cluster::*;
 use holdfast_director::HostIndex;
 use holdfast_director::Leader;
 use holdfast_director::migration::{Obstacle, evacuation};
+use holdfast_liveness::Liveness;
 use holdfast_types::*;
 
 /// Returns a three-node cluster with all the named VMs running on node 1.

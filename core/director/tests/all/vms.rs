@@ -4,6 +4,7 @@ use crate::common::{CLOCK, TERMS, all_alive, apply_decision, at, cluster, must_a
 use holdfast_cluster::*;
 use holdfast_director::HostIndex;
 use holdfast_director::{DecisionOutcome, Leader};
+use holdfast_liveness::Liveness;
 use holdfast_types::*;
 
 fn starts(outcome: &DecisionOutcome) -> Vec<(&str, u16, Option<u16>)> {

@@ -371,8 +371,8 @@ async fn direct(
 ) -> anyhow::Result<()> {
     let (events, mut directed) = mpsc::channel(DIRECTOR_EVENTS);
     let config = DirectorConfig {
-        detector: holdfast_cluster::DetectorConfig::default(),
-        paths: holdfast_cluster::PathConfig::default(),
+        detector: holdfast_liveness::DetectorConfig::default(),
+        paths: holdfast_liveness::PathConfig::default(),
         incarnation,
         max_format: Format::KNOWN,
         terms: LeaderTimeouts {

@@ -6,9 +6,10 @@ use holdfast_agent::{
     Action, Agent, Deadline, HEARTBEAT_TIMEOUT, HostFeatures, Leases, LocalProcess, Outcome, PLAN_INTERVAL,
     RENEW_INTERVAL, Step, launch, may_resume,
 };
-use holdfast_cluster::{ClusterMap, Command, Liveness, NodeFault, ServiceReport};
+use holdfast_cluster::{ClusterMap, Command, NodeFault, ServiceReport};
 use holdfast_director::ha::Contact;
 use holdfast_director::{NodeObservation, PROBE_INTERVAL, Probes, ServiceMonitor};
+use holdfast_liveness::Liveness;
 use holdfast_types::{Duration, NodeId, ProcessId, ProcessIncarnation, Time, VmId};
 use holdfast_vm::{ExitReason, Launch, Lifecycle, PauseReason};
 use std::collections::BTreeMap;

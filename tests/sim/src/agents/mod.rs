@@ -19,10 +19,11 @@ mod migration;
 
 use crate::failure::{Failure, Report, Trace};
 use holdfast_cluster::{
-    ClusterMap, Command, Definition, DesiredState, HostCapabilities, Liveness, NewDisk, NewNode, NewVm,
-    UnixSeconds, apply,
+    ClusterMap, Command, Definition, DesiredState, HostCapabilities, NewDisk, NewNode, NewVm, UnixSeconds,
+    apply,
 };
 use holdfast_director::{Leader, LeaderTimeouts, NodeObservation};
+use holdfast_liveness::Liveness;
 use holdfast_store::testing::Rng;
 use holdfast_types::{ClusterId, DiskId, Duration, KeyHash, NodeId, Time};
 use host::Host;

@@ -110,7 +110,7 @@ fn deleting_a_flattened_clone_frees_the_origin_although_a_later_snapshot_has_clo
 #[test]
 fn a_clone_that_was_salvaged_while_it_was_flattened_keeps_its_origin() {
     let (mut map, child, origin) = cloned();
-    crate::apply::snapshots::mark_doubtful(&mut map, child);
+    crate::snapshots::mark_doubtful(&mut map, child);
     assert!(refused(&mut map, flattened(child)).contains("was salvaged"));
     assert_eq!(map.origin_at(SnapshotId::live(child)), Some(origin));
 }

@@ -9,6 +9,7 @@ use holdfast_cluster::*;
 use holdfast_director::{
     ACTIVATION_TIMEOUT, BALANCE_PAUSE, Decision, DecisionOutcome, LeaderTimeouts, NodeObservation,
 };
+use holdfast_liveness::Liveness;
 use holdfast_types::{Duration, NodeId, Time};
 use std::collections::BTreeMap;
 

@@ -7,9 +7,10 @@
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
-use holdfast_cluster::{ClusterMap, Command, CommandResult, DetectorConfig, Format, NewNode, PathConfig};
+use holdfast_cluster::{ClusterMap, Command, CommandResult, Format, NewNode};
 use holdfast_consensus::*;
 use holdfast_director::LeaderTimeouts;
+use holdfast_liveness::{DetectorConfig, PathConfig};
 use holdfast_types::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

@@ -1,0 +1,67 @@
+//! Command handlers for single-use join tokens and for rotating the admin token. The map stores only hashes
+//! of the secrets.
+
+use crate::apply::{Changed, Outcome, check_limit};
+use crate::{
+    ClusterMap, CommandError, MAX_TOKENS, NewNode, Node, SingleResult, Token, TokenHash, UnixSeconds, nodes,
+};
+use holdfast_types::ProcessIncarnation;
+
+pub(crate) fn create(map: &mut ClusterMap, hash: TokenHash, expires: UnixSeconds) -> Outcome {
+    if map.tokens.contains_key(&hash) {
+        return Ok((SingleResult::Done, Changed::No));
+    }
+    if map.tokens.len() >= MAX_TOKENS {
+        // Make room by evicting the spent token that expires first. Spent tokens are kept only to answer
+        // retried joins.
+        let spent = map.tokens.iter().filter(|(_, t)| t.used.is_some());
+        if let Some(oldest) = spent.min_by_key(|(_, t)| t.expires).map(|(h, _)| *h) {
+            map.tokens.remove(&oldest);
+        }
+    }
+    check_limit("unused join tokens", map.tokens.len(), MAX_TOKENS)?;
+    map.tokens.insert(hash, Token { expires, used: None });
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+pub(crate) fn spend(map: &mut ClusterMap, hash: TokenHash, now: UnixSeconds, new: NewNode) -> Outcome {
+    let token = map.tokens.get(&hash).ok_or(CommandError::NoSuchToken)?;
+    if let Some(by) = token.used {
+        // Accept a spent token again only for the same node, and only until that node first starts. Otherwise
+        // anyone who finds the token could gain access to the cluster, because the other fields of the
+        // request are public.
+        let is_repeat = |n: &&mut Node| {
+            (&n.name, &n.address, n.incarnation) == (&new.name, &new.address, ProcessIncarnation(0))
+        };
+        return match map.nodes.get_mut(&by).filter(is_repeat) {
+            Some(node) if node.key == new.key => Ok((SingleResult::Node(by), Changed::No)),
+            Some(node) => {
+                node.key = new.key;
+                Ok((SingleResult::Node(by), Changed::Yes))
+            }
+            None => Err(CommandError::TokenUsed { by }),
+        };
+    }
+    if token.expires <= now {
+        return Err(CommandError::TokenExpired);
+    }
+    nodes::check_new(map, &new)?;
+    let node = nodes::admit(map, new);
+    // Prune expired tokens.
+    map.tokens.retain(|h, t| *h == hash || t.expires > now);
+    if let Some(token) = map.tokens.get_mut(&hash) {
+        token.used = Some(node);
+    }
+    Ok((SingleResult::Node(node), Changed::Yes))
+}
+
+/// Replaces the admin token. Also revokes unused join tokens, because any holder of the old admin token may
+/// have created them.
+pub(crate) fn rotate_admin(map: &mut ClusterMap, hash: TokenHash) -> Outcome {
+    if map.admin_token == Some(hash) {
+        return Ok((SingleResult::Done, Changed::No));
+    }
+    map.tokens.retain(|_, token| token.used.is_some());
+    map.admin_token = Some(hash);
+    Ok((SingleResult::Done, Changed::Yes))
+}

@@ -1,0 +1,281 @@
+//! Command handlers for backups.
+
+use crate::apply::{Changed, Outcome, check_limit, check_name, check_text};
+use crate::{
+    Attempt, BackupCommand, BackupDamage, BackupJob, BackupTarget, BackupWork, ClusterMap, CommandError,
+    MAX_VANISHED_BACKUPS, NewTask, NewVm, NodeState, Restored, Schedule, SingleResult, StoredBackup, Subject,
+    Task, TaskId, UnixSeconds, snapshots, tasks, vms, volumes,
+};
+use alloc::{collections::BTreeMap, format, string::String, vec, vec::Vec};
+use core::mem::take;
+use holdfast_types::{Growing, SnapshotId, SnapshotKind, VolumeId};
+
+const MAX_TARGETS: usize = 32;
+/// Maximum length of a location, a password or a credential.
+const MAX_TEXT_BYTES: usize = 1024;
+const MAX_CREDENTIALS: usize = 8;
+/// Length to which the description of damage is cut.
+const MAX_REASON_CHARS: usize = 2000;
+
+pub(crate) fn apply(map: &mut ClusterMap, command: BackupCommand) -> Outcome {
+    match command {
+        BackupCommand::AddTarget { name, target, last_sequence } => {
+            add_target(map, name, target, last_sequence)
+        }
+        BackupCommand::RemoveTarget { name } => remove_target(map, name),
+        BackupCommand::SetSchedule { subject, schedule } => set_schedule(map, subject, schedule),
+        BackupCommand::Begin { job, task, now } => begin(map, job, &task, now),
+        BackupCommand::Restore { target, backup, new, task, now } => {
+            check_target(map, &target)?;
+            let before = map.clone();
+            let (task, volumes) = create(map, new, task, now).inspect_err(|_| *map = before)?;
+            map.backup_jobs.insert(task, BackupJob { target, work: BackupWork::Restore { backup, volumes } });
+            Ok((SingleResult::Task(task), Changed::Yes))
+        }
+        BackupCommand::Stored { subject, backup, is_scheduled } => stored(map, subject, backup, is_scheduled),
+        BackupCommand::Damaged { target, reason, differing, vanished, now } => {
+            damaged(map, &target, &reason, differing, vanished, now)
+        }
+        BackupCommand::AcceptLoss { target } => accept_loss(map, &target),
+        BackupCommand::Checked { target, begun } => checked(map, &target, begun),
+        BackupCommand::Forget { backup } => forget(map, |last| last.id == backup),
+    }
+}
+
+fn check_target(map: &ClusterMap, name: &str) -> Result<(), CommandError> {
+    match map.backup_targets.contains_key(name) {
+        true => Ok(()),
+        false => Err(CommandError::NoSuchName { what: "backup target".into(), name: name.into() }),
+    }
+}
+
+fn add_target(
+    map: &mut ClusterMap,
+    name: String,
+    target: Growing<BackupTarget>,
+    last_sequence: u64,
+) -> Outcome {
+    check_name("backup target", &name)?;
+    if map.backup_targets.contains_key(&name) {
+        return Err(CommandError::NameTaken { what: "backup target".into(), name });
+    }
+    // Damage and running jobs are recorded by target, so a repository must have only one.
+    let is_same = |other: &BackupTarget| {
+        other.location == target.location
+            || !other.repository.is_empty() && other.repository == target.repository
+    };
+    if let Some((other, _)) = map.backup_targets.iter().find(|(_, other)| is_same(other)) {
+        return Err(CommandError::RepositoryTaken { target: other.clone() });
+    }
+    check_limit("backup targets", map.backup_targets.len(), MAX_TARGETS)?;
+    check_limit("credentials", target.credentials.len(), MAX_CREDENTIALS)?;
+    let credentials = target.credentials.iter().flat_map(|(key, value)| [key, value]);
+    for text in [&target.location, &target.password, &target.repository].into_iter().chain(credentials) {
+        check_text("setting of a backup target", text, MAX_TEXT_BYTES)?;
+    }
+    map.backup_targets.insert(name, target);
+    map.last_backup_sequence = map.last_backup_sequence.max(last_sequence);
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+fn remove_target(map: &mut ClusterMap, name: String) -> Outcome {
+    check_target(map, &name)?;
+    let mut scheduled =
+        map.backups.iter().filter(|(_, state)| state.schedule.as_ref().is_some_and(|s| s.0 == name));
+    let schedule = scheduled.next().map(|(subject, _)| format!("the schedule of {}", map.describe(*subject)));
+    let job =
+        map.backup_jobs.iter().find(|(_, job)| job.target == name).map(|(id, _)| format!("task {}", id.0));
+    if let Some(used_by) = schedule.or(job) {
+        return Err(CommandError::BackupTargetUsed { name, used_by });
+    }
+    map.backup_targets.remove(&name);
+    forget(map, |last| last.target == name)
+}
+
+/// Drops the records of some last backups, and their snapshots.
+fn forget(map: &mut ClusterMap, is_gone: impl Fn(&StoredBackup) -> bool) -> Outcome {
+    let mut unneeded = Vec::new();
+    for state in
+        map.backups.values_mut().filter(|state| state.last.as_ref().is_some_and(|last| is_gone(last)))
+    {
+        unneeded.extend(state.make_mut().last.take().iter().flat_map(|last| &last.snapshots));
+    }
+    delete_snapshots(map, unneeded);
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+/// Deletes snapshots, except those that a rollback needs.
+fn delete_snapshots(map: &mut ClusterMap, mut ids: Vec<SnapshotId>) {
+    ids.retain(|id| !map.rollback_needs(*id));
+    snapshots::delete(map, &ids);
+}
+
+fn set_schedule(
+    map: &mut ClusterMap,
+    subject: Subject,
+    schedule: Option<(String, Growing<Schedule>)>,
+) -> Outcome {
+    snapshots::check_exists(map, subject)?;
+    if let Some((target, schedule)) = &schedule {
+        check_target(map, target)?;
+        snapshots::check_schedule(schedule)?;
+    }
+    let state = map.backups.entry(subject).or_default().make_mut();
+    let old = state.schedule.take().filter(|old| schedule.as_ref().is_some_and(|new| new.0 == old.0));
+    if old.is_none() {
+        // The failures of another target must not delay this one.
+        state.attempt = Growing::default();
+    }
+    let last_run = old.and_then(|(_, old)| old.last_run);
+    state.schedule = schedule.map(|(target, new)| (target, new.starting(map.uptime, last_run).into()));
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+fn begin(map: &mut ClusterMap, job: BackupJob, task: &NewTask, now: UnixSeconds) -> Outcome {
+    check_target(map, &job.target)?;
+    if let BackupWork::Store { subject, .. } = job.work {
+        snapshots::check_exists(map, subject)?;
+    }
+    if job.work == BackupWork::Prune && map.backup_damage(&job.target).is_some() {
+        return Err(CommandError::BackupTargetDamaged { name: job.target });
+    }
+    if let Some(task) = map.conflicting_task(&job) {
+        return Err(CommandError::BackupRuns(task));
+    }
+    let task = tasks::begin(map, task, now)?;
+    map.backup_jobs.insert(task, job);
+    Ok((SingleResult::Task(task), Changed::Yes))
+}
+
+/// Creates the object of a restore. Returns its task, and the volumes to fill.
+fn create(
+    map: &mut ClusterMap,
+    new: Restored,
+    task: Growing<NewTask>,
+    now: UnixSeconds,
+) -> Result<(TaskId, Vec<(VolumeId, u16)>), CommandError> {
+    let (new, positions) = match new {
+        Restored::Vm(new, positions) => (NewVm { task: Some(task), ..NewVm::clone(&new) }, positions),
+        Restored::Volume(disk) => {
+            let volume = vms::create_volume(map, &disk, None, now)?;
+            vms::reserve_for_task(map, volume);
+            return Ok((tasks::begin(map, &task, now)?, vec![(volume, 0)]));
+        }
+    };
+    let taken = || CommandError::NameTaken { what: "virtual machine".into(), name: new.name.clone() };
+    let (SingleResult::Vm(vm), Changed::Yes) = vms::create(map, &new)? else { return Err(taken()) };
+    let volumes = map.volumes_of(Subject::Vm(vm)).into_iter().zip(positions);
+    Ok((TaskId(map.last_task), volumes.filter_map(|(volume, position)| Some((volume, position?))).collect()))
+}
+
+fn stored(
+    map: &mut ClusterMap,
+    subject: Subject,
+    backup: Growing<StoredBackup>,
+    is_scheduled: bool,
+) -> Outcome {
+    snapshots::check_exists(map, subject)?;
+    // A VM and one of its volumes can both have backups. Each keeps its own snapshots.
+    let others = map.backups.iter().filter(|(of, _)| **of != subject).flat_map(|(_, state)| &state.last);
+    let kept: Vec<SnapshotId> = others.flat_map(|last| &last.snapshots).copied().collect();
+    let earlier = |new: &SnapshotId| {
+        let all = map.lineages.get(&new.volume).into_iter().flat_map(|lineage| lineage.listed());
+        let earlier = all.filter(|s| s.kind == SnapshotKind::Backup && s.number < new.number);
+        earlier.map(|s| SnapshotId { volume: new.volume, number: s.number }).collect::<Vec<_>>()
+    };
+    let mut unneeded: Vec<SnapshotId> = backup.snapshots.iter().flat_map(earlier).collect();
+    // The previous backup may include a disk that was detached since.
+    let previous =
+        map.backups.get(&subject).into_iter().flat_map(|state| &state.last).flat_map(|l| &l.snapshots);
+    unneeded.extend(previous.filter(|old| backup.snapshots.iter().all(|new| new.volume != old.volume)));
+    unneeded.retain(|id| !kept.contains(id));
+    delete_snapshots(map, unneeded);
+    let state = map.backups.entry(subject).or_default().make_mut();
+    if let Some((_, schedule)) = state.schedule.as_mut().filter(|s| is_scheduled && s.0 == backup.target) {
+        schedule.make_mut().last_run = Some(backup.created);
+    }
+    map.backup_targets.entry(backup.target.clone()).and_modify(|target| target.make_mut().is_used = true);
+    map.last_backup_sequence = map.last_backup_sequence.max(backup.sequence);
+    state.last = Some(backup);
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+fn damaged(
+    map: &mut ClusterMap,
+    name: &str,
+    reason: &str,
+    differing: Option<String>,
+    vanished: BTreeMap<String, String>,
+    now: UnixSeconds,
+) -> Outcome {
+    let Some(target) = map.backup_targets.get_mut(name) else { return Ok((SingleResult::Done, Changed::No)) };
+    let damage: &mut BackupDamage = target.make_mut().damage.get_or_insert_default().make_mut();
+    (damage.reason, damage.version) = (reason.chars().take(MAX_REASON_CHARS).collect(), map.version + 1);
+    // Only a subject's last backup has snapshots to differ from, and it loses them here. The set thus stays small.
+    damage.differing.extend(differing.clone());
+    let room = MAX_VANISHED_BACKUPS.saturating_sub(damage.vanished.len());
+    damage.vanished.extend(vanished.into_iter().take(room));
+    let mut bases = Vec::new();
+    for state in map.backups.values_mut() {
+        if state.last.as_ref().is_some_and(|last| Some(&last.id) == differing.as_ref()) {
+            bases.extend(state.make_mut().last.iter_mut().flat_map(|l| take(&mut l.make_mut().snapshots)));
+        }
+    }
+    delete_snapshots(map, bases);
+    let pruning = map.backup_jobs.iter().find(|(_, job)| job.target == name && job.work == BackupWork::Prune);
+    if let Some((&task, _)) = pruning {
+        tasks::end(map, task, format!("stopped, because {reason}"), now)?;
+    }
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+fn accept_loss(map: &mut ClusterMap, name: &str) -> Outcome {
+    check_target(map, name)?;
+    let damage = map.backup_targets.get_mut(name).and_then(|target| target.make_mut().damage.as_mut());
+    let vanished = damage.map(|damage| take(&mut damage.make_mut().vanished)).unwrap_or_default();
+    forget(map, |last| vanished.contains_key(&last.id))
+}
+
+fn checked(map: &mut ClusterMap, name: &str, begun: u64) -> Outcome {
+    let target = map.backup_targets.get_mut(name);
+    let cleared =
+        target.and_then(|target| target.make_mut().damage.take_if(|damage| damage.version <= begun));
+    Ok((SingleResult::Done, if cleared.is_some() { Changed::Yes } else { Changed::No }))
+}
+
+/// Records the outcome of a task's job. A restored volume is released, or deleted after a failure.
+pub(crate) fn task_ended(map: &mut ClusterMap, task: TaskId, error: &str, now: UnixSeconds) {
+    let Some(BackupJob { target, work }) = map.backup_jobs.remove(&task) else { return };
+    let attempt = Attempt { ended: now, error: error.into() }.into();
+    let is_running = |task: &Task| {
+        map.nodes.get(&task.node).is_some_and(|n| n.incarnation == task.run && n.state == NodeState::Up)
+    };
+    let was_cut_short = !error.is_empty() && !map.tasks.get(&task).is_some_and(|task| is_running(task));
+    if let Some(marked) = map.backup_targets.get_mut(&target).filter(|_| work.may_mark()) {
+        marked.make_mut().last_task_at_marking = map.last_task;
+    }
+    match work {
+        // The end of a daemon says nothing about the repository. The job stays due, and another node starts it.
+        BackupWork::Verify { .. } | BackupWork::Check | BackupWork::Prune if was_cut_short => {}
+        BackupWork::Store { subject, .. } if map.volumes_of(subject).is_empty() => {}
+        BackupWork::Store { subject, .. } => {
+            map.backups.entry(subject).or_default().make_mut().attempt = attempt
+        }
+        BackupWork::Verify { .. } | BackupWork::Check => {
+            drop(map.backup_targets.entry(target).and_modify(|t| t.make_mut().verified = attempt))
+        }
+        BackupWork::Prune => {
+            drop(map.backup_targets.entry(target).and_modify(|t| t.make_mut().pruned = attempt))
+        }
+        BackupWork::Restore { volumes, .. } => {
+            for (volume, _) in volumes {
+                if error.is_empty() {
+                    vms::set_writer(map, volume, None);
+                } else {
+                    // Ignore the error: the volumes of a VM were deleted with it.
+                    let _ = volumes::delete_unused(map, volume);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! The commands for backups.
+
+use crate::{BackupJob, BackupTarget, NewTask, Restored, Schedule, StoredBackup, Subject};
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use holdfast_types::{Growing, UnixSeconds};
+use serde::{Deserialize, Serialize};
+
+/// A change to the records of backups. The order of variants is part of the log format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BackupCommand {
+    AddTarget {
+        name: String,
+        target: Growing<BackupTarget>,
+        /// The highest sequence number of the backups that the repository has.
+        last_sequence: u64,
+    },
+    /// Forgets a target that no schedule or job uses. Its repository stays.
+    RemoveTarget {
+        name: String,
+    },
+    SetSchedule {
+        subject: Subject,
+        schedule: Option<(String, Growing<Schedule>)>,
+    },
+    /// Starts any job except a restore. Returns `Task`.
+    Begin {
+        job: BackupJob,
+        task: Growing<NewTask>,
+        now: UnixSeconds,
+    },
+    /// Creates an object and starts the job that fills it. Returns `Task`.
+    Restore {
+        target: String,
+        backup: String,
+        new: Restored,
+        task: Growing<NewTask>,
+        now: UnixSeconds,
+    },
+    /// Records a backup, and deletes the snapshots of earlier ones.
+    Stored {
+        subject: Subject,
+        backup: Growing<StoredBackup>,
+        is_scheduled: bool,
+    },
+    /// Records damage in a target, and ends its pruning.
+    Damaged {
+        target: String,
+        reason: String,
+        /// A backup that differs from its snapshots. The next backup of its subject reads everything.
+        differing: Option<String>,
+        /// See [`BackupDamage::vanished`].
+        vanished: BTreeMap<String, String>,
+        now: UnixSeconds,
+    },
+    /// Gives up the backups that have vanished from a target, so that a check can pass without them.
+    AcceptLoss {
+        target: String,
+    },
+    /// Reports that a check has passed. It clears the damage that was known at map version `begun`.
+    Checked {
+        target: String,
+        begun: u64,
+    },
+    /// Drops the record and the snapshots of a backup that is about to be deleted.
+    Forget {
+        backup: String,
+    },
+}
+
+impl BackupCommand {
+    pub(crate) fn is_idempotent(&self) -> bool {
+        matches!(
+            self,
+            Self::SetSchedule { .. }
+                | Self::Stored { .. }
+                | Self::Damaged { .. }
+                | Self::Checked { .. }
+                | Self::Forget { .. }
+        )
+    }
+}

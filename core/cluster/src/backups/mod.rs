@@ -1,0 +1,7 @@
+//! Backups: targets, schedules and jobs.
+
+pub(crate) mod apply;
+pub(crate) mod command;
+pub(crate) mod record;
+
+pub(crate) use apply::*;

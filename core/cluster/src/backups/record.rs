@@ -1,0 +1,191 @@
+//! The control plane's records of backups: targets, schedules, running jobs, and the last result of each.
+//!
+//! The list of backups is not here. It is in the repository, so that it outlives the cluster.
+
+use crate::{ClusterMap, Moment, NewDisk, NewVm, Schedule, Subject, TaskId};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::{string::String, vec::Vec};
+use core::fmt;
+use holdfast_types::{Growing, SnapshotId, UnixSeconds, VolumeId};
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of vanished backups that a target remembers.
+pub const MAX_VANISHED_BACKUPS: usize = 1000;
+
+/// A repository outside the cluster.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupTarget {
+    pub location: String,
+    /// The secret that encrypts the repository.
+    pub password: String,
+    /// The secrets that open the location, by name.
+    pub credentials: BTreeMap<String, String>,
+    pub created: UnixSeconds,
+    /// True once this cluster has stored a backup there. Until then, another cluster may be pruning it.
+    pub is_used: bool,
+    /// The last attempt to read a backup back.
+    pub verified: Growing<Attempt>,
+    /// The last attempt to free unused data.
+    pub pruned: Growing<Attempt>,
+    /// The last task that had begun when a job ended that may have marked data as unused.
+    pub last_task_at_marking: u64,
+    /// The ID of the repository. Another repository at the location is refused.
+    pub repository: String,
+    /// Known damage. It pauses retention and pruning until a check has passed (docs/decisions/0063).
+    pub damage: Option<Growing<BackupDamage>>,
+}
+
+/// Damage in a repository. It concerns all backups there, because they share their chunks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupDamage {
+    /// The latest finding.
+    pub reason: String,
+    /// The map version of the latest finding.
+    pub version: u64,
+    /// The backups that are readable, but differ from their snapshots. A check fails while any of them exists.
+    pub differing: BTreeSet<String>,
+    /// The backups that have vanished, each with a description. A check fails until they are back or given up.
+    pub vanished: BTreeMap<String, String>,
+}
+
+impl fmt::Debug for BackupTarget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("BackupTarget").field("location", &self.location).finish_non_exhaustive()
+    }
+}
+
+/// The outcome of the last job of some kind.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attempt {
+    /// Zero if there was none.
+    pub ended: UnixSeconds,
+    /// Empty on success.
+    pub error: String,
+}
+
+/// The backups of a volume or a VM.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupState {
+    /// The name of the target that scheduled backups go to, and their schedule.
+    pub schedule: Option<(String, Growing<Schedule>)>,
+    pub last: Option<Growing<StoredBackup>>,
+    pub attempt: Growing<Attempt>,
+}
+
+/// A complete backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredBackup {
+    pub target: String,
+    /// The backup's ID in the repository.
+    pub id: String,
+    /// The snapshots that have the same content, unless they were deleted.
+    pub snapshots: Vec<SnapshotId>,
+    /// The time of the content.
+    pub created: Moment,
+    /// The backup's place in the order of all backups.
+    pub sequence: u64,
+}
+
+/// The work of a task with [`crate::TaskWork::Backup`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupJob {
+    pub target: String,
+    pub work: BackupWork,
+}
+
+/// The operation of a [`BackupJob`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BackupWork {
+    Store {
+        subject: Subject,
+        is_scheduled: bool,
+    },
+    /// Fills new volumes. Each is paired with the position of its disk in the backup.
+    Restore {
+        backup: String,
+        volumes: Vec<(VolumeId, u16)>,
+    },
+    /// Reads a backup back. `None` leaves the choice to the node.
+    Verify {
+        backup: Option<String>,
+    },
+    Prune,
+    /// Reads the whole repository. Only this job can establish that damage is gone.
+    Check,
+}
+
+impl BackupWork {
+    /// Returns true if the job may mark data as unused. Jobs that read do so while they recover marked data.
+    pub(crate) fn may_mark(&self) -> bool {
+        !matches!(self, Self::Store { .. })
+    }
+}
+
+/// The object that a restore creates.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Restored {
+    Volume(Growing<NewDisk>),
+    /// A VM, and for each of its volumes the position of the disk in the backup, if it has one.
+    Vm(Growing<NewVm>, Vec<Option<u16>>),
+}
+
+impl ClusterMap {
+    /// Returns the task that is restoring the volume from a backup.
+    pub fn restoring(&self, volume: VolumeId) -> Option<TaskId> {
+        let fills = |job: &BackupJob| matches!(&job.work, BackupWork::Restore { volumes, .. } if volumes.iter().any(|(v, _)| *v == volume));
+        self.backup_jobs.iter().find(|(_, job)| fills(job)).map(|(task, _)| *task)
+    }
+
+    /// Returns the damage that pauses retention and pruning in a target.
+    pub fn backup_damage(&self, target: &str) -> Option<&BackupDamage> {
+        self.backup_targets.get(target)?.damage.as_deref()
+    }
+
+    /// Returns the subjects whose last backup is in the target, each with that backup.
+    pub fn last_backups<'a>(&'a self, target: &'a str) -> impl Iterator<Item = (Subject, &'a StoredBackup)> {
+        let all =
+            self.backups.iter().filter_map(|(subject, state)| Some((*subject, &**state.last.as_ref()?)));
+        all.filter(move |(_, last)| last.target == target)
+    }
+
+    /// Returns the sequence number of a new backup. It exceeds those in all targets, and the `listed` ones of other
+    /// clusters. It follows the date where it can, which orders the backups of unrelated clusters.
+    pub fn next_backup_sequence(&self, date: UnixSeconds, listed: impl Iterator<Item = u64>) -> u64 {
+        listed.fold(self.last_backup_sequence, u64::max).saturating_add(1).max(date.0)
+    }
+
+    /// Returns those of a subject's scheduled backups in `target` that retention deletes. `all` lists them in their
+    /// order.
+    pub fn expired_backups<T>(&self, subject: Subject, target: &str, all: Vec<(T, Moment)>) -> Vec<T> {
+        let schedule = self.backups.get(&subject).and_then(|state| state.schedule.as_ref());
+        let schedule = schedule.filter(|(its, _)| its == target && self.backup_damage(target).is_none());
+        let Some((_, schedule)) = schedule else { return Vec::new() };
+        let (backups, times): (Vec<T>, Vec<Moment>) = all.into_iter().unzip();
+        backups.into_iter().zip(schedule.keeps(&times)).filter(|(_, keeps)| !keeps).map(|(b, _)| b).collect()
+    }
+
+    /// Returns the running task that `job` would get in the way of.
+    pub fn conflicting_task(&self, job: &BackupJob) -> Option<TaskId> {
+        let conflicts = |task: TaskId, other: &BackupJob| match (&job.work, &other.work) {
+            (BackupWork::Store { subject: a, .. }, BackupWork::Store { subject: b, .. }) => a == b,
+            (BackupWork::Prune | BackupWork::Check, BackupWork::Prune | BackupWork::Check)
+            | (BackupWork::Verify { .. }, BackupWork::Verify { .. }) => job.target == other.target,
+            // A backup that began before the repair may still use the damaged chunks, and the check would miss it.
+            (BackupWork::Check, BackupWork::Store { .. }) => {
+                job.target == other.target && self.backup_damage(&job.target).is_some()
+            }
+            // Pruning deletes marked data by its date, and a running backup's data looks unused. No clock may decide that.
+            (BackupWork::Prune, BackupWork::Store { .. }) => {
+                job.target == other.target && self.may_have_marked_data(&job.target, task)
+            }
+            _ => false,
+        };
+        self.backup_jobs.iter().find(|(task, other)| conflicts(**task, other)).map(|(task, _)| *task)
+    }
+
+    /// Returns true if a job that marks data has run in the target at any time since `backup` began.
+    fn may_have_marked_data(&self, target: &str, backup: TaskId) -> bool {
+        self.backup_targets.get(target).is_some_and(|target| backup.0 <= target.last_task_at_marking)
+            || self.backup_jobs.values().any(|job| job.target == target && job.work.may_mark())
+    }
+}

@@ -1,0 +1,99 @@
+//! Command handlers for the bin.
+
+use crate::apply::{Changed, Outcome, check_limit, check_name};
+use crate::{
+    BinEntry, ClusterMap, CommandError, DesiredState, MAX_VMS, SingleResult, Subject, UnixSeconds, Vm,
+    networks, slot, snapshots, vms, volumes,
+};
+use alloc::{format, string::ToString, vec, vec::Vec};
+use holdfast_types::Growing;
+
+pub(crate) fn add(map: &mut ClusterMap, subject: Subject, now: UnixSeconds) -> Outcome {
+    snapshots::check_exists(map, subject)?;
+    let name = map.name_of(subject).unwrap_or_default().to_string();
+    let (volumes, vm) = match subject {
+        Subject::Volume(id) => {
+            volumes::check_unattached(map, id)?;
+            (vec![id], None)
+        }
+        Subject::Vm(id) => {
+            let vm = vms::find(map, id)?;
+            if vm.run.is_some()
+                || vm.creation_task.is_some()
+                || vm.definition.disks.iter().all(|disk| disk.outlives_vm)
+            {
+                // The VM either cannot be deleted yet, or has no data of its own to keep.
+                return vms::delete(map, id);
+            }
+            (
+                vm.definition.own_volumes().collect(),
+                map.vms.remove(&id).map(|vm| without_attached_volumes(map, vm)),
+            )
+        }
+    };
+    map.forget_schedules(subject);
+    volumes.iter().for_each(|volume| volumes::hide(map, *volume));
+    map.bin.insert(map.version + 1, BinEntry { name, deleted: now, volumes, vm, uptime: map.uptime }.into());
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+fn without_attached_volumes(map: &ClusterMap, mut vm: Growing<Vm>) -> Growing<Vm> {
+    let attached = vm.definition.disks.iter().filter(|disk| disk.outlives_vm).map(|disk| disk.volume);
+    vm.make_mut().detached = map.detached_after(&vm, &Vec::from_iter(attached));
+    vm.make_mut().wanted = DesiredState::Stopped;
+    let disks = &mut vm.make_mut().definition.make_mut().disks;
+    for (position, disk) in disks.iter_mut().enumerate() {
+        disk.make_mut().place = slot(disk.place, position) + 1;
+    }
+    disks.retain(|disk| !disk.outlives_vm);
+    vm
+}
+
+pub(crate) fn restore(map: &mut ClusterMap, id: u64, name: &str) -> Outcome {
+    let entry = map.bin.get(&id).cloned();
+    let entry =
+        entry.ok_or_else(|| CommandError::NoSuchName { what: "bin entry".into(), name: id.to_string() })?;
+    match &entry.vm {
+        Some(vm) => check_vm(map, vm, name)?,
+        None if map.volume_named(name).is_some() => {
+            return Err(CommandError::NameTaken { what: "volume".into(), name: name.into() });
+        }
+        None => check_name("volume", name)?,
+    }
+    for volume in &entry.volumes {
+        let old = map.volumes[volume].plain_name();
+        let wanted =
+            old.strip_prefix(&entry.name).map_or_else(|| old.into(), |suffix| format!("{name}{suffix}"));
+        let free = map.free_volume_name(name, &wanted);
+        map.volumes.entry(*volume).and_modify(|volume| volume.name = free);
+    }
+    if let Some(mut vm) = entry.vm.clone() {
+        vm.make_mut().name = name.into();
+        vm.make_mut().definition.make_mut().cdroms.retain(|image| map.images.contains_key(image));
+        map.vms.insert(vm.id, vm);
+    }
+    map.bin.remove(&id);
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+fn check_vm(map: &ClusterMap, vm: &Vm, name: &str) -> Result<(), CommandError> {
+    check_name("virtual machine", name)?;
+    if let Some(other) = map.vms.values().find(|other| other.name == name || other.uuid == vm.uuid) {
+        let (what, name) =
+            if other.name == name { ("", name) } else { (" with the same UUID", other.name.as_str()) };
+        return Err(CommandError::NameTaken { what: format!("virtual machine{what}"), name: name.into() });
+    }
+    check_limit("virtual machines", map.vms.len(), MAX_VMS)?;
+    crate::vms::apply::devices::check_macs_are_free(map, &vm.definition.interfaces)?;
+    let networks = vm.definition.interfaces.iter().map(|interface| &interface.network);
+    networks.filter(|name| !name.is_empty()).try_for_each(|name| networks::check_exists(map, name))
+}
+
+pub(crate) fn delete(map: &mut ClusterMap, id: u64) -> (SingleResult, Changed) {
+    let Some(entry) = map.bin.remove(&id) else { return (SingleResult::Done, Changed::No) };
+    for volume in &entry.volumes {
+        // Ignore the error: the volumes of an entry always exist.
+        let _ = volumes::delete_unused(map, *volume);
+    }
+    (SingleResult::Done, Changed::Yes)
+}

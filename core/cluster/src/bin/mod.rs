@@ -1,0 +1,6 @@
+//! The bin, which keeps deleted volumes and VMs for a while.
+
+pub(crate) mod apply;
+pub(crate) mod record;
+
+pub(crate) use apply::*;

@@ -1,0 +1,209 @@
+//! Command handlers for the life cycle of disks.
+//!
+//! A disk in a new incarnation stays a member of its segments, and its copies must be resynced. These copies
+//! are not in the in-sync set S until a grant lists them (replication.md H5, H20, H21).
+
+pub(crate) mod shortage;
+pub(crate) mod wear;
+
+use crate::apply::{Changed, Outcome, check_limit, check_path};
+use crate::nodes::{count_segments_with_copy, forget_tombstones};
+use crate::volumes::apply::space;
+use crate::{ClusterMap, CommandError, Disk, DiskState, MAX_DISKS, SingleResult};
+use alloc::{string::String, vec::Vec};
+use holdfast_types::{DiskId, DiskIncarnation, NodeId};
+
+/// A disk that joins a pool.
+pub(crate) struct NewDisk {
+    pub(crate) disk: DiskId,
+    pub(crate) node: NodeId,
+    pub(crate) size: u64,
+    pub(crate) path: String,
+    pub(crate) pool: String,
+    pub(crate) boot_nonce: u64,
+}
+
+pub(crate) fn add(map: &mut ClusterMap, new: NewDisk) -> Outcome {
+    if let Some(have) = map.disks.get(&new.disk) {
+        return match have.node == new.node {
+            true => Ok((SingleResult::DiskIncarnation(have.incarnation), Changed::No)),
+            false => Err(CommandError::DiskTaken { disk: new.disk, node: have.node }),
+        };
+    }
+    check_path("path", &new.path)?;
+    check_limit("disks", map.disks.len(), MAX_DISKS)?;
+    if !map.nodes.contains_key(&new.node) {
+        return Err(CommandError::NoSuchNode(new.node));
+    }
+    if !map.pools.contains_key(&new.pool) {
+        return Err(CommandError::NoSuchName { what: "pool".into(), name: new.pool });
+    }
+    let incarnation = DiskIncarnation(1);
+    let disk = Disk {
+        id: new.disk,
+        node: new.node,
+        incarnation,
+        state: DiskState::Ok,
+        size: new.size,
+        free: new.size,
+        path: new.path,
+        boot_nonce: new.boot_nonce,
+        pool: new.pool,
+        slow: false,
+    };
+    map.disks.insert(new.disk, disk);
+    Ok((SingleResult::DiskIncarnation(incarnation), Changed::Yes))
+}
+
+pub(crate) fn opened(map: &mut ClusterMap, disk: DiskId, expect_nonce: u64, new_nonce: u64) -> Outcome {
+    let d = map.disks.get_mut(&disk).ok_or(CommandError::NoSuchDisk(disk))?;
+    if d.boot_nonce == new_nonce {
+        // The map already has the new nonce, so this command is a retry. Return the incarnation that the
+        // first attempt produced.
+        return Ok((SingleResult::DiskIncarnation(d.incarnation), Changed::No));
+    }
+    // Keep the disk's incarnation only if its nonce matches the map and it has not failed. A different nonce
+    // means that the disk's content is outdated (replication.md H20, H21).
+    let as_it_was = d.boot_nonce == expect_nonce && d.state != DiskState::Failed;
+    d.boot_nonce = new_nonce;
+    if as_it_was {
+        d.state = state_by_free_space(d);
+    } else {
+        start_next_incarnation(map, disk);
+    }
+    Ok((SingleResult::DiskIncarnation(map.disks[&disk].incarnation), Changed::Yes))
+}
+
+pub(crate) fn new_incarnation(
+    map: &mut ClusterMap,
+    disk: DiskId,
+    expect: DiskIncarnation,
+    boot_nonce: u64,
+) -> Outcome {
+    let d = map.disks.get_mut(&disk).ok_or(CommandError::NoSuchDisk(disk))?;
+    if d.incarnation != expect {
+        let repeat = d.boot_nonce == boot_nonce && d.incarnation.0 == expect.0.wrapping_add(1);
+        return match repeat {
+            true => Ok((SingleResult::DiskIncarnation(d.incarnation), Changed::No)),
+            false => Err(stale(d, expect)),
+        };
+    }
+    d.boot_nonce = boot_nonce;
+    start_next_incarnation(map, disk);
+    Ok((SingleResult::DiskIncarnation(map.disks[&disk].incarnation), Changed::Yes))
+}
+
+pub(crate) fn failed(map: &mut ClusterMap, disk: DiskId, incarnation: DiskIncarnation) -> Outcome {
+    set_state(map, disk, incarnation, DiskState::Failed)
+}
+
+pub(crate) fn missing(map: &mut ClusterMap, disk: DiskId, incarnation: DiskIncarnation) -> Outcome {
+    set_state(map, disk, incarnation, DiskState::Missing)
+}
+
+pub(crate) fn silent(
+    map: &mut ClusterMap,
+    disk: DiskId,
+    incarnation: DiskIncarnation,
+    silent: bool,
+) -> Outcome {
+    let d = map.disks.get(&disk).ok_or(CommandError::NoSuchDisk(disk))?;
+    let state = match (d.state, silent) {
+        (DiskState::Ok | DiskState::Full, true) => DiskState::Silent,
+        (DiskState::Silent, false) => state_by_free_space(d),
+        (other, _) => other,
+    };
+    set_state(map, disk, incarnation, state)
+}
+
+pub(crate) fn slow(map: &mut ClusterMap, disk: DiskId, incarnation: DiskIncarnation, slow: bool) -> Outcome {
+    let d = map.disks.get_mut(&disk).ok_or(CommandError::NoSuchDisk(disk))?;
+    if d.incarnation != incarnation {
+        return Err(stale(d, incarnation));
+    }
+    let changed = if d.slow == slow { Changed::No } else { Changed::Yes };
+    d.slow = slow;
+    Ok((SingleResult::Done, changed))
+}
+
+pub(crate) fn free(map: &mut ClusterMap, disk: DiskId, size: u64, free: u64) -> Outcome {
+    let d = map.disks.get_mut(&disk).ok_or(CommandError::NoSuchDisk(disk))?;
+    let before = (d.size, d.free, d.state);
+    d.size = size;
+    d.free = free.min(size);
+    if d.serves() {
+        d.state = state_by_free_space(d);
+    }
+    let changed = if before == (d.size, d.free, d.state) { Changed::No } else { Changed::Yes };
+    Ok((SingleResult::Done, changed))
+}
+
+pub(crate) fn evacuate(map: &mut ClusterMap, disk: DiskId, on: bool) -> Outcome {
+    if !map.disks.contains_key(&disk) {
+        return Err(CommandError::NoSuchDisk(disk));
+    }
+    let is_kept = !on && wear::keep(map, disk);
+    let changed = if on { map.evacuating.insert(disk) } else { map.evacuating.remove(&disk) || is_kept };
+    Ok((SingleResult::Done, if changed { Changed::Yes } else { Changed::No }))
+}
+
+/// Removes a disk that holds no copies and is evacuated, failed, missing, or on a node that is down. If the
+/// disk reappears, it must be added as a new disk.
+pub(crate) fn remove(map: &mut ClusterMap, disk: DiskId) -> Outcome {
+    let d = map.disks.get(&disk).ok_or(CommandError::NoSuchDisk(disk))?;
+    let is_out = matches!(d.state, DiskState::Failed | DiskState::Missing) || map.evacuating.contains(&disk);
+    if !is_out && map.nodes.get(&d.node).is_some_and(|n| n.state.is_responsive()) {
+        return Err(CommandError::DiskServes { disk });
+    }
+    match count_segments_with_copy(map, |copy| copy.disk == disk) {
+        0 => {}
+        copies => return Err(CommandError::DiskInUse { disk, copies }),
+    }
+    map.disks.remove(&disk);
+    map.evacuating.remove(&disk);
+    map.wear.remove(&disk);
+    map.reclaimable.remove(&disk);
+    forget_tombstones(map, |copy| copy.disk == disk);
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+fn state_by_free_space(disk: &Disk) -> DiskState {
+    if disk.is_nearly_full(disk.free) { DiskState::Full } else { DiskState::Ok }
+}
+
+fn stale(disk: &Disk, given: DiskIncarnation) -> CommandError {
+    CommandError::StaleDisk { disk: disk.id, given: given.0, current: disk.incarnation.0 }
+}
+
+fn set_state(map: &mut ClusterMap, disk: DiskId, incarnation: DiskIncarnation, state: DiskState) -> Outcome {
+    let d = map.disks.get_mut(&disk).ok_or(CommandError::NoSuchDisk(disk))?;
+    if d.incarnation != incarnation {
+        return Err(stale(d, incarnation));
+    }
+    // Never change the state of a failed disk here. Only a new disk incarnation clears `Failed`.
+    if d.state == state || d.state == DiskState::Failed {
+        return Ok((SingleResult::Done, Changed::No));
+    }
+    d.state = state;
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+/// Starts the disk's next incarnation, in which it is empty. Its copies remain members of their segments, but
+/// are outside the in-sync set S until they are resynced.
+fn start_next_incarnation(map: &mut ClusterMap, disk: DiskId) {
+    // The caller has already looked up the disk.
+    let d = map.disks.get_mut(&disk).expect("the disk is in the map");
+    d.incarnation.0 += 1;
+    d.free = d.size;
+    (d.state, d.slow) = (DiskState::Ok, false);
+    let (node, now) = (d.node, d.incarnation);
+    let on_disk = map.segments.on_node(node).filter(|info| info.members.iter().any(|m| m.disk == disk));
+    for segment in on_disk.map(|info| info.key.segment).collect::<Vec<_>>() {
+        map.segments.update(segment, |info| {
+            info.members.iter_mut().filter(|m| m.disk == disk).for_each(|m| m.incarnation = now);
+        });
+        space::copy_begun(map, segment, disk);
+    }
+    // Remove the disk from all tombstones, because it is now empty and has no copies left to free.
+    forget_tombstones(map, |copy| copy.disk == disk);
+}

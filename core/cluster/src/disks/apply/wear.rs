@@ -1,0 +1,45 @@
+//! Command handlers for the evidence that a disk is about to fail, and for its automatic evacuation.
+
+use crate::apply::{Changed, Outcome};
+use crate::{ClusterMap, CommandError, DAMAGE_MEMORY_DAYS, SingleResult, UnixSeconds};
+use holdfast_types::{DiskId, ExtentIndex, SegmentId};
+
+pub(crate) fn report_damage(
+    map: &mut ClusterMap,
+    disk: DiskId,
+    place: (SegmentId, ExtentIndex),
+    now: UnixSeconds,
+) -> Outcome {
+    if !map.disks.contains_key(&disk) {
+        return Err(CommandError::NoSuchDisk(disk));
+    }
+    if !map.wants_damage_reports(disk) {
+        return Ok((SingleResult::Done, Changed::No));
+    }
+    let damaged = &mut map.wear.entry(disk).or_default().make_mut().damaged;
+    let before = damaged.clone();
+    damaged.retain(|_, found| now.0.saturating_sub(found.0) < DAMAGE_MEMORY_DAYS * 24 * 3600);
+    damaged.entry(place).or_insert(now);
+    Ok((SingleResult::Done, if *damaged == before { Changed::No } else { Changed::Yes }))
+}
+
+/// Starts the evacuation. Checks the rules again, because an operator may have acted since the leader decided.
+pub(crate) fn evacuate(map: &mut ClusterMap, disk: DiskId) -> Outcome {
+    let d = map.disks.get(&disk).ok_or(CommandError::NoSuchDisk(disk))?;
+    let is_damaged = map.symptom(disk).is_some();
+    if !(is_damaged || d.slow) || !map.allows_automatic_evacuation(d) {
+        return Ok((SingleResult::Done, Changed::No));
+    }
+    map.wear.entry(disk).or_default().make_mut().stayed_slow = !is_damaged;
+    map.evacuating.insert(disk);
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+/// Records that an operator wants to keep using the disk. Returns false if the disk is not failing.
+pub(crate) fn keep(map: &mut ClusterMap, disk: DiskId) -> bool {
+    let is_failing = map.symptom(disk).is_some();
+    if is_failing {
+        map.wear.entry(disk).or_default().make_mut().is_kept = true;
+    }
+    is_failing
+}

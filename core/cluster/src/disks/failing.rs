@@ -1,0 +1,93 @@
+//! Recognises disks that are about to fail, and decides whether one may be evacuated automatically
+//! (docs/decisions/0057).
+
+use crate::volumes::space::Room;
+use crate::{ClusterMap, Disk, DiskState, UnixSeconds};
+use alloc::{collections::BTreeMap, vec::Vec};
+use holdfast_types::{DiskId, ExtentIndex, NodeId, SegmentId};
+use serde::{Deserialize, Serialize};
+
+/// Number of damaged extents from which a disk counts as failing. A single defect touches only a few.
+pub const FAILING_EXTENTS: usize = 16;
+/// Time for which a damaged extent counts. It spans several scrubs.
+pub const DAMAGE_MEMORY_DAYS: u64 = 30;
+/// An automatic evacuation must leave `size / RESERVE_FRACTION` free on its targets.
+const RESERVE_FRACTION: u64 = 10;
+
+/// The evidence that a disk is about to fail. It is kept until the disk is removed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskWear {
+    /// Extents in which damage was found, each with the time of the first finding.
+    pub damaged: BTreeMap<(SegmentId, ExtentIndex), UnixSeconds>,
+    /// True if the disk was evacuated because it stayed slow.
+    pub stayed_slow: bool,
+    /// True if an operator has cancelled the evacuation. The disk never counts as failing again.
+    pub is_kept: bool,
+}
+
+/// The reason why a disk counts as failing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Symptom {
+    Damage,
+    Slowness,
+}
+
+impl ClusterMap {
+    /// Returns the reason why the disk counts as failing, if it does.
+    pub fn symptom(&self, disk: DiskId) -> Option<Symptom> {
+        let wear = self.wear.get(&disk).filter(|wear| !wear.is_kept)?;
+        let damage = (wear.damaged.len() >= FAILING_EXTENTS).then_some(Symptom::Damage);
+        damage.or(wear.stayed_slow.then_some(Symptom::Slowness))
+    }
+
+    /// Returns true if more damage on this disk can still change a decision.
+    pub fn wants_damage_reports(&self, disk: DiskId) -> bool {
+        self.wear.get(&disk).is_none_or(|wear| !wear.is_kept && wear.damaged.len() < FAILING_EXTENTS)
+    }
+
+    /// Returns true if a working copy may move to this disk without an operator's request.
+    pub(crate) fn is_good_target(&self, disk: &Disk) -> bool {
+        disk.state == DiskState::Ok && !disk.slow && self.symptom(disk.id).is_none()
+    }
+
+    /// Returns true unless an operator keeps the disk, or must first deal with another failing disk of its
+    /// pool. The second rule stops a fault that all disks share from emptying one after another.
+    pub(crate) fn allows_automatic_evacuation(&self, disk: &Disk) -> bool {
+        let is_failing_in_pool = |other: &DiskId| {
+            self.symptom(*other).is_some() && self.disks.get(other).is_some_and(|d| d.pool == disk.pool)
+        };
+        self.wear.get(&disk.id).is_none_or(|wear| !wear.is_kept)
+            && !self.evacuating.contains(&disk.id)
+            && !self.evacuating.iter().any(is_failing_in_pool)
+    }
+
+    /// Returns true if it is safe to evacuate this failing disk now. The last check reads the segments of the
+    /// disk's node.
+    pub fn may_evacuate_failing(&self, disk: &Disk) -> bool {
+        let has_copies = |other: &DiskId| self.disks.get(other).is_some_and(|d| self.copies_on_disk(d) > 0);
+        disk.serves()
+            && self.allows_automatic_evacuation(disk)
+            && !self.evacuating.iter().any(has_copies)
+            && self.move_obstacle(&disk.pool).is_none()
+            && has_room_elsewhere(self, disk)
+    }
+}
+
+/// Returns true if every copy on `disk` has a target with space to spare.
+fn has_room_elsewhere(map: &ClusterMap, disk: &Disk) -> bool {
+    let room = Room::new(map);
+    let spare = |d: &Disk| (room.on(d.id) + d.job_reserve()).saturating_sub(d.size / RESERVE_FRACTION);
+    let others = map.disks_to_balance(&disk.pool).filter(|d| d.id != disk.id && map.is_good_target(d));
+    let mut targets: Vec<(NodeId, u64)> = others.map(|d| (d.node, spare(d))).collect();
+    // An evacuation fills the other disks of the same node first, so those must suffice.
+    if targets.iter().any(|(node, _)| *node == disk.node) {
+        targets.retain(|(node, _)| *node == disk.node);
+    }
+    let on_node = map.segments.on_node(disk.node);
+    on_node.filter(|info| info.members.iter().any(|m| m.disk == disk.id)).all(|info| {
+        let is_free = |node: NodeId| node == disk.node || info.members.iter().all(|m| m.node != node);
+        let (bytes, most) = (map.copy_bytes(info.key.segment), map.max_copy_bytes(info.key.segment));
+        let target = targets.iter_mut().find(|(node, spare)| *spare >= most && is_free(*node));
+        target.map(|(_, spare)| *spare -= bytes).is_some()
+    })
+}

@@ -1,0 +1,8 @@
+//! Disks: their life cycle, wear and shortage of space.
+
+pub(crate) mod apply;
+pub(crate) mod failing;
+pub(crate) mod record;
+pub(crate) mod shortage;
+
+pub(crate) use apply::*;

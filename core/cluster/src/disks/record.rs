@@ -1,0 +1,91 @@
+//! The record of a disk, and the queries about disks.
+
+use crate::{ClusterMap, FREE_SPACE_REPORT_FRACTION, FULL_FRACTION};
+use alloc::string::String;
+use holdfast_types::{DiskId, DiskIncarnation, NodeId, ReplicaRef};
+use serde::{Deserialize, Serialize};
+
+/// A disk of a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Disk {
+    pub id: DiskId,
+    pub node: NodeId,
+    /// The incarnation of the disk's content. It increases each time the disk restarts empty.
+    pub incarnation: DiskIncarnation,
+    pub state: DiskState,
+    /// Size in bytes.
+    pub size: u64,
+    /// Free space in bytes, as last reported.
+    pub free: u64,
+    /// Path of the device or file on the disk's node.
+    pub path: String,
+    /// Random value chosen when the disk was last opened. An outdated image of the disk has a different value
+    /// (replication.md H20).
+    pub boot_nonce: u64,
+    pub pool: String,
+    /// True if the node reports the disk as slow. For decisions, use [`ClusterMap::is_slow`].
+    pub slow: bool,
+}
+
+impl Disk {
+    /// Returns true if the disk serves reads and writes.
+    pub fn serves(&self) -> bool {
+        matches!(self.state, DiskState::Ok | DiskState::Full)
+    }
+    /// Returns the bytes that new data cannot use, including the journal and metadata.
+    pub fn used(&self) -> u64 {
+        self.size.saturating_sub(self.free)
+    }
+    /// Returns true if `free` bytes are too few for this disk to accept new segments.
+    pub const fn is_nearly_full(&self, free: u64) -> bool {
+        free < self.size / FULL_FRACTION
+    }
+    /// Returns true if `free` differs enough from the recorded value to be reported. The threshold keeps the
+    /// reports from filling the Raft log.
+    pub fn should_report_free(&self, free: u64) -> bool {
+        let is_far = free.abs_diff(self.free) >= self.report_step();
+        is_far || (free == 0) != (self.free == 0)
+    }
+    /// Returns the smallest change of the free space that is reported.
+    pub(crate) fn report_step(&self) -> u64 {
+        (self.size / FREE_SPACE_REPORT_FRACTION).max(1)
+    }
+}
+
+/// The state of a disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DiskState {
+    /// The disk serves I/O.
+    Ok,
+    /// The disk serves I/O but accepts no new segments.
+    Full,
+    /// The disk has failed and can return only in a new incarnation (replication.md H21).
+    Failed,
+    /// The node is running but cannot find the disk.
+    Missing,
+    /// The disk has stopped completing I/O requests. Its data is intact but unreachable.
+    Silent,
+}
+
+impl ClusterMap {
+    pub fn disks_of(&self, node: NodeId) -> impl Iterator<Item = &Disk> {
+        self.disks.values().filter(move |d| d.node == node)
+    }
+
+    /// Returns the number of segment copies on the disk.
+    pub fn copies_on_disk(&self, disk: &Disk) -> u64 {
+        let member = ReplicaRef { node: disk.node, disk: disk.id, incarnation: disk.incarnation };
+        self.segments.count_by_member().get(&member).copied().unwrap_or(0)
+    }
+
+    /// Returns true if the disk serves I/O but is slow compared with its pool, so its segments should be
+    /// owned elsewhere.
+    ///
+    /// Returns false if most of the pool is slow. The disks are then overloaded or share a device, and moving
+    /// ownership would not help.
+    pub fn is_slow(&self, disk: DiskId) -> bool {
+        let Some(disk) = self.disks.get(&disk).filter(|d| d.slow && d.serves()) else { return false };
+        let serving = || self.disks.values().filter(|d| d.serves() && d.pool == disk.pool);
+        2 * serving().filter(|d| d.slow).count() <= serving().count()
+    }
+}

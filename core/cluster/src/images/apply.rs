@@ -1,0 +1,45 @@
+//! Command handlers for images.
+
+use crate::apply::{Changed, Outcome, check_limit, check_name};
+use crate::{ClusterMap, CommandError, Image, MAX_IMAGES, NewImage, SingleResult, Vm, tasks, vms, volumes};
+use alloc::string::ToString;
+
+pub(crate) fn create_image(map: &mut ClusterMap, new: &NewImage) -> Outcome {
+    check_name("image", &new.name)?;
+    if map.images.contains_key(&new.name) {
+        return Err(CommandError::NameTaken { what: "image".into(), name: new.name.clone() });
+    }
+    check_limit("images", map.images.len(), MAX_IMAGES)?;
+    tasks::check_task_limit(map)?;
+    let volume = vms::create_derived_volume(map, &new.disk.name, &new.disk, None, new.created)?;
+    let task = tasks::begin(map, &new.task, new.created)?;
+    vms::reserve_for_task(map, volume);
+    let NewImage { name, source, format, checksum, created, .. } = new.clone();
+    let image =
+        Image { name: name.clone(), volume, creation_task: Some(task), source, format, checksum, created };
+    map.images.insert(name, image.into());
+    Ok((SingleResult::Task(task), Changed::Yes))
+}
+
+pub(crate) fn delete_image(map: &mut ClusterMap, name: &str) -> Outcome {
+    let image = map.images.get(name);
+    let image =
+        image.ok_or_else(|| CommandError::NoSuchName { what: "image".into(), name: name.to_string() })?;
+    if image.creation_task.is_some() {
+        return Err(CommandError::ImageUnfinished { name: name.to_string() });
+    }
+    let next = |vm: &Vm| vm.pending_config.as_ref().map(|next| next.cdroms.clone()).unwrap_or_default();
+    let is_in = |vm: &Vm| vm.definition.cdroms.iter().chain(&next(vm)).any(|cdrom| cdrom == name);
+    if let Some(vm) = map.vms.values().find(|vm| is_in(vm)) {
+        return Err(CommandError::ImageUsed { name: name.to_string(), vm: vm.name.clone() });
+    }
+    remove_image(map, name)
+}
+
+pub(crate) fn remove_image(map: &mut ClusterMap, name: &str) -> Outcome {
+    if let Some(image) = map.images.remove(name) {
+        // Ignore the error: the image's volume may already be deleted.
+        let _ = volumes::delete_unused(map, image.volume);
+    }
+    Ok((SingleResult::Done, Changed::Yes))
+}

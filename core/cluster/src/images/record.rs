@@ -1,0 +1,42 @@
+//! The record of an image.
+
+use crate::{NewDisk, NewTask, TaskId};
+use alloc::string::String;
+use holdfast_types::{Growing, UnixSeconds, VolumeId};
+use serde::{Deserialize, Serialize};
+
+/// A template volume. The disks of new VMs are clones of it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Image {
+    /// The image's name, unique in the cluster.
+    pub name: String,
+    /// The volume that holds the image's content.
+    pub volume: VolumeId,
+    /// The task that is still filling the volume. `None` once the image is complete.
+    pub creation_task: Option<TaskId>,
+    /// The import source: a URL, or a file on the host that runs the creation task.
+    pub source: String,
+    /// The `qemu-img` format name of `source`.
+    pub format: String,
+    /// Expected checksum of `source`: `sha256:` or `sha512:` followed by hexadecimal digits. Empty if none
+    /// was given.
+    pub checksum: String,
+    pub created: UnixSeconds,
+}
+
+/// An image to be created.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewImage {
+    pub name: String,
+    /// The volume to create for the image's content.
+    pub disk: Growing<NewDisk>,
+    /// See [`Image::source`].
+    pub source: String,
+    /// See [`Image::format`].
+    pub format: String,
+    /// See [`Image::checksum`].
+    pub checksum: String,
+    /// The task that fills the volume.
+    pub task: Growing<NewTask>,
+    pub created: UnixSeconds,
+}

@@ -1,0 +1,6 @@
+//! Networks of VMs.
+
+pub(crate) mod apply;
+pub(crate) mod record;
+
+pub(crate) use apply::*;

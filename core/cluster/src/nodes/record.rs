@@ -1,0 +1,138 @@
+//! The record of a node, and the queries about nodes.
+
+use crate::{ClusterMap, DiskState, Volume};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::{string::String, vec::Vec};
+use holdfast_types::{KeyHash, NodeId, ProcessIncarnation, write_quorum};
+use serde::{Deserialize, Serialize};
+
+/// A member of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Node {
+    pub id: NodeId,
+    /// The node's name, unique in the cluster.
+    pub name: String,
+    /// The node's IP address. Never used to identify the node.
+    pub address: String,
+    /// The current daemon incarnation. Zero before the first start.
+    pub incarnation: ProcessIncarnation,
+    pub state: NodeState,
+    /// Random value that the daemon chose at startup. It identifies a retried `NodeStarted` command.
+    pub boot_nonce: u64,
+    /// The highest incarnation assigned so far to the daemon or its gateway.
+    pub highest_incarnation: u64,
+    /// Hash of the node's key. A certificate for this node with any other key is rejected.
+    pub key: KeyHash,
+    pub service: crate::NodeService,
+    /// Number of times that the node has stopped being responsive. It tells two outages apart.
+    pub outages: u64,
+    /// The rack or room with which the host may fail. Hosts without one share the empty name.
+    pub failure_domain: String,
+}
+
+/// The state of a node according to the control plane.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NodeState {
+    /// The node responds.
+    Up,
+    /// The node does not respond, does not serve, or has never started.
+    Down,
+    /// The node responds but is shutting down. It hands over its segments and receives no new ones.
+    Stopping,
+    /// The node was shut down on request.
+    Stopped,
+}
+
+impl NodeState {
+    /// Returns true if the control plane considers the node responsive.
+    pub fn is_responsive(self) -> bool {
+        match self {
+            NodeState::Up | NodeState::Stopping => true,
+            NodeState::Down | NodeState::Stopped => false,
+        }
+    }
+}
+
+/// A host's self-reported resources and features for running VMs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostCapabilities {
+    pub cpus: u32,
+    pub memory_mib: u32,
+    /// The installed QEMU version.
+    pub qemu: String,
+    /// True if KVM is available. Otherwise QEMU emulates the CPU.
+    pub kvm: bool,
+    /// The reason why the host cannot run VMs. Empty if it can.
+    pub lacks: String,
+    /// The CPU model. A KVM guest cannot migrate to a different model.
+    pub processor: String,
+    /// The IDs of the networks that guests can connect to on this host.
+    pub networks: Vec<u64>,
+    /// The reason why each other network is unavailable, by its ID.
+    pub network_errors: BTreeMap<u64, String>,
+    /// True if UEFI firmware for guests is installed.
+    pub uefi: bool,
+}
+
+impl ClusterMap {
+    pub fn node_named(&self, name: &str) -> Option<&Node> {
+        self.nodes.values().find(|n| n.name == name)
+    }
+
+    /// Returns true if the node is not running and all its disks have failed, as after `holdfast node lost`.
+    pub fn is_lost(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|n| !n.state.is_responsive())
+            && self.disks_of(node).next().is_some()
+            && self.disks_of(node).all(|disk| disk.state == DiskState::Failed)
+    }
+
+    /// Returns a volume whose copies cannot leave `node`, because too few other nodes have disks in its pool.
+    pub fn volume_needing_node(&self, node: NodeId) -> Option<&Volume> {
+        let usable = self.disks.values().filter(|disk| disk.node != node && disk.state != DiskState::Failed);
+        let mut others: BTreeMap<&str, BTreeSet<NodeId>> = BTreeMap::new();
+        for disk in usable {
+            others.entry(&disk.pool).or_default().insert(disk.node);
+        }
+        self.volumes.values().find(|volume| {
+            others.get(volume.pool.as_str()).map_or(0, BTreeSet::len) < usize::from(volume.copies)
+                && self.segments.nodes_of_volume(volume.id).any(|holder| holder == node)
+        })
+    }
+
+    /// Returns the reason why a running node receives no VMs after repeated resets of its host.
+    pub fn quarantine_reason(&self, node: NodeId) -> Option<&str> {
+        self.nodes.get(&node).filter(|n| n.state.is_responsive())?;
+        let reason = self.hosts.get(&node)?.lacks.as_str();
+        reason.starts_with(HostCapabilities::QUARANTINE_PREFIX).then_some(reason)
+    }
+
+    /// Returns true if this ID belonged to a removed node. The ID never becomes valid again.
+    pub fn was_removed(&self, node: NodeId) -> bool {
+        (1..self.next_node).contains(&node.0) && !self.nodes.contains_key(&node)
+    }
+
+    /// Returns the IDs of all removed nodes.
+    pub fn removed_nodes(&self) -> impl Iterator<Item = NodeId> {
+        (1..self.next_node).map(NodeId).filter(|node| self.was_removed(*node))
+    }
+
+    /// Returns the number of segments that each node owns.
+    pub fn owned_by_node(&self) -> BTreeMap<NodeId, u64> {
+        let mut owned = BTreeMap::new();
+        for ((node, _), count) in self.segments.count_by_owner() {
+            *owned.entry(*node).or_default() += count;
+        }
+        owned
+    }
+
+    /// Returns true if some segment would lose its write quorum without `node`, but has another reachable
+    /// in-sync copy. Dropping the node from the in-sync set lets such a segment continue.
+    pub fn is_needed(&self, node: NodeId) -> bool {
+        self.segments.on_node(node).any(|segment| {
+            let set = &segment.active.set;
+            let mine = set.iter().any(|r| r.node == node);
+            let others = set.iter().filter(|r| r.node != node && self.reachable(r)).count();
+            mine && others > 0 && others < write_quorum(set.len())
+        })
+    }
+}

@@ -1,0 +1,146 @@
+//! Balances the disks of a pool: extracts their state from the map, and says when moves must wait.
+//!
+//! holdfast-placement chooses the moves (docs/decisions/0057). A copy then moves by the rules of
+//! [`crate::segments::evacuate`], so its segment never has fewer copies than before.
+
+use crate::mix::mix;
+use crate::segments::outages::resyncing;
+use crate::volumes::space::Room;
+use crate::{
+    ClusterMap, Disk, DiskState, FREE_SPACE_REPORT_FRACTION, NodeState, Replacement, ReplacementReason,
+    SingleCommand, Volume,
+};
+use alloc::vec::Vec;
+use holdfast_placement::{BalanceMove, DiskUsage, MovableSegment, USAGE_ERROR_PERCENT, balance, is_uneven};
+use holdfast_types::{EXTENT_BYTES, NodeId, ReplicaRef, SEGMENT_BYTES, SegmentId, SegmentInfo};
+
+/// Maximum number of segments that one plan reads. A larger pool is searched in another place each turn.
+const MAX_SEARCHED_SEGMENTS: usize = 8192;
+
+const _: () = assert!(USAGE_ERROR_PERCENT * FREE_SPACE_REPORT_FRACTION >= 100);
+
+/// The reason why no copy of a pool moves automatically at the moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MoveObstacle {
+    /// A node with a disk in the pool is not up, or is in maintenance.
+    NodeAway(NodeId),
+    /// A segment of the pool lacks a copy, or copies are being rebuilt or evacuated in any pool.
+    Repair,
+}
+
+impl ClusterMap {
+    /// Returns the disks that balancing compares: those that serve and are not evacuating.
+    pub fn disks_to_balance(&self, pool: &str) -> impl Iterator<Item = &Disk> {
+        self.disks.values().filter(move |d| d.pool == pool && d.serves() && !self.evacuating.contains(&d.id))
+    }
+
+    /// Returns true if the pool's disks differ by more than balancing tolerates.
+    pub fn is_uneven(&self, pool: &str) -> bool {
+        is_uneven(&usages(self, pool, |_| 0))
+    }
+
+    /// Returns the pool's balancing moves that are in progress.
+    pub fn running_moves(&self, pool: &str) -> impl Iterator<Item = BalanceMove> {
+        self.balancing.iter().filter(move |(id, _)| is_in_pool(self, **id, pool)).filter_map(|(id, disk)| {
+            let info = self.segments.get(id)?;
+            let from = *info.members.iter().find(|member| member.disk == *disk)?;
+            Some(BalanceMove { segment: info.key, from, to: *info.members.last()? })
+        })
+    }
+
+    /// Returns the reason why the pool must not start a move that only improves it.
+    pub fn move_obstacle(&self, pool: &str) -> Option<MoveObstacle> {
+        let disks = || self.disks.values().filter(|d| d.pool == pool);
+        let is_away = |node: &NodeId| {
+            self.nodes.get(node).is_none_or(|n| n.state != NodeState::Up)
+                || self.maintenance.contains_key(node)
+        };
+        // A node that was declared lost has only failed disks, and will not return.
+        if let Some(node) = disks().filter(|d| d.state != DiskState::Failed).map(|d| d.node).find(is_away) {
+            return Some(MoveObstacle::NodeAway(node));
+        }
+        let is_degraded = |info: &SegmentInfo| {
+            let id = info.key.segment;
+            let in_sync = info.members.iter().filter(|member| info.active.set.contains(member)).count();
+            let volume = self.volumes.get(&id.volume).filter(|volume| volume.pool == pool);
+            volume.is_some_and(|v| in_sync < v.copies.into() || self.copy_reports.contains_key(&id))
+        };
+        let needs_repair = disks().any(|d| !d.serves() && self.copies_on_disk(d) > 0)
+            || self.unsettled_segments().any(|info| is_degraded(info))
+            || resyncing(self).any(|(key, _)| !self.balancing.contains_key(&key.segment));
+        needs_repair.then_some(MoveObstacle::Repair)
+    }
+
+    /// Returns the size that balancing assumes for a copy. It is at least the segment's length, because clients can
+    /// fill a thin segment while it moves.
+    pub fn max_move_bytes(&self, volume: &Volume, index: u32) -> u64 {
+        let rest = volume.size.saturating_sub(u64::from(index) * SEGMENT_BYTES);
+        let length = rest.min(SEGMENT_BYTES).next_multiple_of(EXTENT_BYTES as u64);
+        length.max(self.max_copy_bytes(SegmentId { volume: volume.id, index }))
+    }
+}
+
+/// Returns up to `limit` moves that would balance the pool, even if it is paused or has a [`MoveObstacle`].
+/// `turn` selects the segments that are tried first, which spreads the moves over the volumes.
+pub fn plan_balance(map: &ClusterMap, pool: &str, turn: u64, limit: usize) -> Vec<BalanceMove> {
+    if !map.is_uneven(pool) {
+        return Vec::new();
+    }
+    let room = Room::new(map);
+    let disks = usages(map, pool, |d| if map.is_good_target(d) { room.on(d.id) } else { 0 });
+    let volumes: Vec<&Volume> = map.volumes.values().filter(|volume| volume.pool == pool).collect();
+    let segments = rotated(&volumes, mix(0, turn)).flat_map(|volume| {
+        rotated(map.segments.of_volume(volume.id), mix(volume.id.0, turn)).map(move |info| (*volume, info))
+    });
+    let movable = segments.take(MAX_SEARCHED_SEGMENTS).filter(|(_, info)| may_balance(map, info));
+    let movable = movable.map(|(volume, info)| MovableSegment {
+        key: info.key,
+        max_bytes: map.max_move_bytes(volume, info.key.segment.index),
+        owner: info.granted.owner,
+        copies: &info.members,
+    });
+    balance(&disks, &movable.collect::<Vec<_>>(), limit)
+}
+
+/// Returns the commands that start up to `limit` moves, unless the pool must wait.
+pub fn start_balancing(map: &ClusterMap, pool: &str, turn: u64, limit: usize) -> Vec<Replacement> {
+    if map.paused_pools.contains(pool) || !map.is_uneven(pool) || map.move_obstacle(pool).is_some() {
+        return Vec::new();
+    }
+    let start = |BalanceMove { segment, from, to }| {
+        let expect = map.segments[&segment.segment].granted.epoch;
+        let command = SingleCommand::BalanceCopy { segment, expect, from, to };
+        Replacement { command, segment, from, to, reason: ReplacementReason::Balancing }
+    };
+    plan_balance(map, pool, turn, limit).into_iter().map(start).collect()
+}
+
+/// Returns true if all members of the segment are in sync, and nothing else is changing them.
+pub(crate) fn may_balance(map: &ClusterMap, info: &SegmentInfo) -> bool {
+    let is_settled = |m: &ReplicaRef| info.active.set.contains(m) && !map.evacuating.contains(&m.disk);
+    info.active.epoch == info.granted.epoch
+        && info.members.iter().all(is_settled)
+        && !crate::segments::evacuate::has_extra_member(map, info)
+        && !map.tombstones.contains_key(&info.key)
+        && !map.unreadable_segments.contains(&info.key.segment)
+}
+
+fn usages(map: &ClusterMap, pool: &str, room: impl Fn(&Disk) -> u64) -> Vec<DiskUsage> {
+    let usage = |d: &Disk| DiskUsage {
+        replica: ReplicaRef { node: d.node, disk: d.id, incarnation: d.incarnation },
+        size: d.size,
+        used: d.used(),
+        room: room(d),
+    };
+    map.disks_to_balance(pool).map(usage).collect()
+}
+
+fn is_in_pool(map: &ClusterMap, segment: SegmentId, pool: &str) -> bool {
+    map.volumes.get(&segment.volume).is_some_and(|volume| volume.pool == pool)
+}
+
+/// Returns all items once, beginning at position `start` modulo their number.
+fn rotated<T>(items: &[T], start: u64) -> impl Iterator<Item = &T> {
+    let (before, after) = items.split_at((start % items.len().max(1) as u64) as usize);
+    after.iter().chain(before)
+}

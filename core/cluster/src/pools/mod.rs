@@ -1,0 +1,8 @@
+//! Pools of disks, and their balance.
+
+pub(crate) mod apply;
+pub(crate) mod balance;
+pub(crate) mod candidates;
+pub(crate) mod record;
+
+pub(crate) use apply::*;

@@ -1,0 +1,79 @@
+//! Handlers for the operator commands that declare a node or disk permanently lost, and that salvage a volume
+//! afterwards.
+
+use crate::apply::{Changed, Outcome};
+use crate::segments::damage::copy_to_salvage;
+use crate::segments::loss::{NO_DISKS, Survivors, continue_with, disown, survivors, too_few_survivors};
+use crate::{ClusterMap, CommandError, CopyCondition, DiskState, SingleResult};
+use alloc::{collections::BTreeSet, sync::Arc, vec, vec::Vec};
+use holdfast_types::{DiskId, NodeId, SegmentId, SegmentInfo, VolumeId};
+
+pub(crate) fn node(map: &mut ClusterMap, node: NodeId, accept_loss: bool) -> Outcome {
+    let state = map.nodes.get(&node).ok_or(CommandError::NoSuchNode(node))?.state;
+    if state.is_responsive() {
+        return Err(CommandError::NodeAnswers { node });
+    }
+    let disks = map.disks_of(node).map(|d| d.id).collect();
+    declare_lost(map, &disks, accept_loss)
+}
+
+pub(crate) fn disk(map: &mut ClusterMap, disk: DiskId, accept_loss: bool) -> Outcome {
+    let d = map.disks.get(&disk).ok_or(CommandError::NoSuchDisk(disk))?;
+    let is_damaged = map.copy_reports.keys().any(|s| map.has_condition(*s, disk, CopyCondition::Damaged));
+    if d.serves() && !d.slow && !is_damaged && map.nodes.get(&d.node).is_some_and(|n| n.state.is_responsive())
+    {
+        return Err(CommandError::DiskServes { disk });
+    }
+    declare_lost(map, &BTreeSet::from([disk]), accept_loss)
+}
+
+/// Marks the disks as failed. Requires `accept_loss` if this may lose acknowledged writes in any segment.
+fn declare_lost(map: &mut ClusterMap, lost: &BTreeSet<DiskId>, accept_loss: bool) -> Outcome {
+    let left = |info: &SegmentInfo, lost| {
+        (survivors(&map.disks, &info.active.set, lost), copy_to_salvage(map, info, lost).is_some())
+    };
+    let loses = |info: &&Arc<SegmentInfo>| left(info, lost) != left(info, &NO_DISKS);
+    let segments = map.segments.values().filter(loses).count();
+    if segments > 0 && !accept_loss {
+        return Err(CommandError::WouldLose { segments });
+    }
+    let mut changed = Changed::No;
+    for disk in map.disks.values_mut().filter(|d| lost.contains(&d.id) && d.state != DiskState::Failed) {
+        disk.state = DiskState::Failed;
+        changed = Changed::Yes;
+    }
+    Ok((SingleResult::Done, changed))
+}
+
+pub(crate) fn salvage(map: &mut ClusterMap, volume: VolumeId) -> Outcome {
+    let name = map.volumes.get(&volume).ok_or(CommandError::NoSuchVolume(volume))?.name.clone();
+    let (mut changed, mut gone) = (Changed::No, 0);
+    for info in map.segments_of(volume).cloned().collect::<Vec<_>>() {
+        let segment = info.key.segment;
+        let set = if let Some(copy) = map.salvage_source(&info) {
+            accept_damage(map, segment, copy.disk);
+            vec![copy]
+        } else if let Some(survivors) = too_few_survivors(map, &info) {
+            survivors
+        } else {
+            gone += usize::from(survivors(&map.disks, &info.active.set, &NO_DISKS) == Survivors::None);
+            continue;
+        };
+        continue_with(map, segment, set);
+        disown(map, segment, 1);
+        changed = Changed::Yes;
+    }
+    match changed {
+        Changed::No => Err(CommandError::NothingToSalvage { name, gone }),
+        Changed::Yes => {
+            crate::snapshots::mark_doubtful(map, volume);
+            Ok((SingleResult::Done, changed))
+        }
+    }
+}
+
+fn accept_damage(map: &mut ClusterMap, segment: SegmentId, disk: DiskId) {
+    if let Some(report) = map.copy_reports.get_mut(&segment).and_then(|reports| reports.get_mut(&disk)) {
+        report.make_mut().condition = CopyCondition::LossAccepted;
+    }
+}

@@ -1,0 +1,151 @@
+//! Command handlers for grants and activations. Each is a compare-and-set on the epoch, and is checked
+//! against the rules of replication.md §1 without trusting the proposer. A lost race yields `Stale`;
+//! `Refused` always means a rule violation.
+
+pub(crate) mod damage;
+pub(crate) mod lost;
+pub(crate) mod members;
+
+use crate::apply::Changed;
+use crate::segments::evacuate::{is_dispensable, may_join, wanted_copies};
+use crate::{ClusterMap, SingleResult};
+use alloc::vec::Vec;
+use holdfast_types::{
+    ActiveConfig, Epoch, Grant, GrantReason, NodeId, ReplicaRef, SegmentCommand, SegmentCommandResult,
+    SegmentInfo,
+};
+
+pub(crate) fn apply(map: &mut ClusterMap, command: SegmentCommand) -> (SingleResult, Changed) {
+    let result = decide(map, &command);
+    let result = match result {
+        Decision::Already => return (SingleResult::Segment(SegmentCommandResult::Done), Changed::No),
+        Decision::Refuse => SegmentCommandResult::Refused,
+        Decision::Stale(granted) => SegmentCommandResult::Stale { granted },
+        Decision::Accept => {
+            execute(map, command);
+            return (SingleResult::Segment(SegmentCommandResult::Done), Changed::Yes);
+        }
+    };
+    (SingleResult::Segment(result), Changed::No)
+}
+
+enum Decision {
+    Accept,
+    Already,
+    Stale(Epoch),
+    Refuse,
+}
+
+fn decide(map: &ClusterMap, command: &SegmentCommand) -> Decision {
+    let key = match command {
+        SegmentCommand::Grant { segment, .. } | SegmentCommand::Activated { segment, .. } => segment,
+    };
+    let Some(info) = map.segments.get(&key.segment).filter(|info| info.key == *key) else {
+        return Decision::Refuse;
+    };
+    match command {
+        SegmentCommand::Grant { expect, owner, owner_incarnation, set, reason, .. } => {
+            let next = Grant {
+                epoch: Epoch(expect.0.saturating_add(1)),
+                owner: *owner,
+                owner_incarnation: *owner_incarnation,
+                set: set.clone(),
+            };
+            if info.granted == next {
+                // Treat a grant identical to the current one as a retry. This is also correct for two
+                // different proposers, because both requested exactly this grant.
+                return Decision::Already;
+            }
+            if info.granted.epoch != *expect {
+                return Decision::Stale(info.granted.epoch);
+            }
+            let owner_runs = map.nodes.get(owner).is_some_and(|n| n.incarnation == *owner_incarnation);
+            match owner_runs && set_allowed(map, info, *owner, set, *reason) {
+                true => Decision::Accept,
+                false => Decision::Refuse,
+            }
+        }
+        SegmentCommand::Activated { epoch, tail, .. } => {
+            if info.granted.epoch != *epoch {
+                return Decision::Stale(info.granted.epoch);
+            }
+            if info.active.epoch == *epoch {
+                return if info.active.tail == *tail { Decision::Already } else { Decision::Refuse };
+            }
+            // Accept the activation only if `tail`, the position of the START record that opens the epoch, is
+            // in the new epoch. Its LSN must also exceed that of the previous START record.
+            let follows = tail.epoch == *epoch && tail.lsn > info.active.tail.lsn;
+            if follows { Decision::Accept } else { Decision::Refuse }
+        }
+    }
+}
+
+/// Returns true if `set` may succeed the active in-sync set S.
+///
+/// The set must contain a copy on the owner's node and must not list a node or disk twice. Only the active
+/// owner may add copies, and only resynced members on intact disks. An added copy displaces a copy on the same
+/// node, which must be moving.
+fn set_allowed(
+    map: &ClusterMap,
+    info: &SegmentInfo,
+    owner: NodeId,
+    set: &[ReplicaRef],
+    reason: GrantReason,
+) -> bool {
+    let distinct = |r: &ReplicaRef| set.iter().filter(|o| o.node == r.node || o.disk == r.disk).count() == 1;
+    if set.is_empty() || !set.iter().all(distinct) || !set.iter().any(|r| r.node == owner) {
+        return false;
+    }
+    let added: Vec<&ReplicaRef> = set.iter().filter(|r| !info.active.set.contains(r)).collect();
+    match reason {
+        GrantReason::Add => {
+            // Accept an addition only if the owner has activated its epoch and stays the owner. No other node
+            // can have resynced the added copies.
+            info.granted.epoch == info.active.epoch
+                && owner == info.granted.owner
+                && !added.is_empty()
+                && added.iter().all(|r| info.members.contains(r) && map.intact(r) && may_join(map, info, r))
+                && info.active.set.iter().all(|r| set.iter().any(|new| new.node == r.node))
+                && !added.iter().any(|r| map.has_tombstone(info.key, r))
+        }
+        GrantReason::FollowIo | GrantReason::Handover | GrantReason::SlowDisk => {
+            info.granted.epoch == info.active.epoch && added.is_empty() && set.len() == info.active.set.len()
+        }
+        GrantReason::Takeover | GrantReason::Drop => added.is_empty(),
+        // Refuse a proposed `Create` grant, because a segment gets its first grant when the segment is
+        // created.
+        GrantReason::Create => false,
+    }
+}
+
+fn execute(map: &mut ClusterMap, command: SegmentCommand) {
+    match command {
+        SegmentCommand::Grant { segment, owner, owner_incarnation, set, .. } => {
+            map.segments.update(segment.segment, |info| {
+                let epoch = Epoch(info.granted.epoch.0 + 1);
+                info.granted = Grant { epoch, owner, owner_incarnation, set };
+            });
+        }
+        SegmentCommand::Activated { segment, epoch, tail } => {
+            let before = map.segments.update(segment.segment, |info| {
+                assert_eq!(info.granted.epoch, epoch, "only the granted configuration is activated");
+                let active = ActiveConfig { epoch, set: info.granted.set.clone(), tail };
+                core::mem::replace(&mut info.active, active)
+            });
+            let before = before.expect("`decide` found the segment");
+            if let Some(copy) = superseded(map, &map.segments[&segment.segment], &before.set) {
+                members::release(map, segment, copy);
+            }
+            damage::activated(map, segment.segment);
+            crate::volumes::apply::space::members_changed(map, segment.segment);
+        }
+    }
+}
+
+/// Returns the copy that has left the in-sync set `before`, if the new set is complete without it. The copy is
+/// freed at once, because the owner would otherwise start to resync it.
+fn superseded(map: &ClusterMap, info: &SegmentInfo, before: &[ReplicaRef]) -> Option<ReplicaRef> {
+    let copy = before.iter().find(|copy| is_dispensable(map, info, copy))?;
+    let reachable = info.active.set.iter().filter(|r| map.reachable(r)).count();
+    (reachable >= wanted_copies(map, info)).then_some(*copy)
+}

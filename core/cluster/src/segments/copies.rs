@@ -1,0 +1,38 @@
+//! The state of a segment's copies: reachable, intact, or to be freed.
+
+use crate::{ClusterMap, DiskState};
+use alloc::vec::Vec;
+use holdfast_types::{ReplicaRef, SegmentKey};
+use serde::{Deserialize, Serialize};
+
+/// The copies of a segment that must be freed, because the segment was deleted or the copies were replaced.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tombstone {
+    /// The copies that have not been freed yet.
+    pub copies: Vec<ReplicaRef>,
+}
+
+impl ClusterMap {
+    /// Returns true if, according to the map, the copy is intact, its node responds, and its disk is not
+    /// silent.
+    pub fn reachable(&self, copy: &ReplicaRef) -> bool {
+        let node_up = self.nodes.get(&copy.node).is_some_and(|n| n.state.is_responsive());
+        let answers = self.disks.get(&copy.disk).is_some_and(|d| d.state != DiskState::Silent);
+        node_up && answers && self.intact(copy)
+    }
+
+    /// Returns true if the copy must be freed before its disk may hold this segment again.
+    pub fn has_tombstone(&self, segment: SegmentKey, copy: &ReplicaRef) -> bool {
+        self.tombstones.get(&segment).is_some_and(|tombstone| tombstone.copies.contains(copy))
+    }
+
+    /// Returns true if the copy's data exists: its disk is in the same incarnation and is neither failed nor
+    /// missing. The node may be down, and the disk may be silent.
+    pub fn intact(&self, copy: &ReplicaRef) -> bool {
+        self.disks.get(&copy.disk).is_some_and(|d| {
+            d.node == copy.node
+                && d.incarnation == copy.incarnation
+                && matches!(d.state, DiskState::Ok | DiskState::Full | DiskState::Silent)
+        })
+    }
+}

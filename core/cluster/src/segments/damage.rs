@@ -1,0 +1,90 @@
+//! Reports of damage on disks that still work (docs/decisions/0051).
+//!
+//! A copy that lost an extent page cannot serve reads, and only a complete copy can repair it. The state of its
+//! disk does not show this, so its node reports it. The other in-sync copies of the segment then report too. The
+//! control plane can thus tell a segment that will repair itself from a segment that needs an operator.
+
+use crate::ClusterMap;
+use crate::segments::loss::{NO_DISKS, remaining};
+use alloc::collections::{BTreeMap, BTreeSet};
+use holdfast_types::{DiskId, LogPosition, ReplicaRef, SegmentId, SegmentInfo, VolumeId};
+use serde::{Deserialize, Serialize};
+
+/// The state of an in-sync copy, as reported by its node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyReport {
+    pub condition: CopyCondition,
+    /// The position up to which the copy has trimmed its log.
+    pub trimmed: LogPosition,
+    /// The position of the last record in the copy's log.
+    pub last: LogPosition,
+}
+
+/// The condition of a copy's extents.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CopyCondition {
+    Complete,
+    /// The copy lost an extent page.
+    Damaged,
+    /// An operator chose to continue with this damaged copy. Its node must mark the copy as complete.
+    LossAccepted,
+}
+
+impl ClusterMap {
+    /// Returns the last report of a segment's copy on `disk`.
+    pub fn copy_report(&self, segment: SegmentId, disk: DiskId) -> Option<&CopyReport> {
+        self.copy_reports.get(&segment)?.get(&disk).map(|report| &**report)
+    }
+
+    /// Returns true if the control plane needs to know the state of this copy.
+    pub fn wants_report(&self, info: &SegmentInfo, copy: &ReplicaRef, is_damaged: bool) -> bool {
+        let segment = info.key.segment;
+        (is_damaged || self.copy_reports.contains_key(&segment))
+            && info.active.set.contains(copy)
+            && !self.has_condition(segment, copy.disk, CopyCondition::LossAccepted)
+    }
+
+    /// Returns true if the last report of a segment's copy on `disk` has this condition.
+    pub fn has_condition(&self, segment: SegmentId, disk: DiskId, condition: CopyCondition) -> bool {
+        self.copy_report(segment, disk).is_some_and(|report| report.condition == condition)
+    }
+
+    /// Returns true if the segment has no usable copy, and waits until an operator salvages a damaged one.
+    pub fn needs_salvage(&self, info: &SegmentInfo) -> bool {
+        self.salvage_source(info).is_some()
+    }
+
+    /// Returns the damaged copy with which a salvage would continue. It must be reachable, because the salvage
+    /// frees all other copies.
+    pub(crate) fn salvage_source(&self, info: &SegmentInfo) -> Option<ReplicaRef> {
+        copy_to_salvage(self, info, &NO_DISKS).filter(|copy| self.reachable(copy))
+    }
+}
+
+/// Returns the damaged copy with the longest log, if the segment has no usable copy apart from the `lost` disks.
+///
+/// A complete copy is usable if it can catch up from that log. A copy that has not reported may be usable too.
+pub(crate) fn copy_to_salvage(
+    map: &ClusterMap,
+    info: &SegmentInfo,
+    lost: &BTreeSet<DiskId>,
+) -> Option<ReplicaRef> {
+    let reports = map.copy_reports.get(&info.key.segment)?;
+    let left = || remaining(&map.disks, &info.active.set, lost).map(|copy| (copy, reports.get(&copy.disk)));
+    let damaged = left().filter_map(|(copy, report)| Some((copy, report?)));
+    let damaged = damaged.filter(|(_, report)| report.condition == CopyCondition::Damaged);
+    let (best, longest) = damaged.max_by_key(|(copy, report)| (report.last, map.reachable(copy)))?;
+    let is_usable =
+        |report: &CopyReport| report.condition != CopyCondition::Damaged && report.last >= longest.trimmed;
+    left().all(|(_, report)| report.is_some_and(|report| !is_usable(report))).then_some(best)
+}
+
+/// Counts, per volume, the segments that wait until an operator salvages a damaged copy.
+pub fn segments_to_salvage(map: &ClusterMap) -> BTreeMap<VolumeId, usize> {
+    let mut counts = BTreeMap::new();
+    let reported = map.copy_reports.keys().filter_map(|segment| map.segments.get(segment));
+    for info in reported.filter(|info| map.needs_salvage(info)) {
+        *counts.entry(info.key.segment.volume).or_default() += 1;
+    }
+    counts
+}

@@ -1,0 +1,15 @@
+//! Segments: their owners and copies, and the plans that repair them.
+
+pub(crate) mod apply;
+pub(crate) mod attention;
+pub(crate) mod copies;
+pub(crate) mod damage;
+pub(crate) mod evacuate;
+pub(crate) mod loss;
+pub(crate) mod outages;
+pub(crate) mod plan;
+pub(crate) mod record;
+pub(crate) mod replace;
+pub(crate) mod scrub;
+
+pub(crate) use apply::*;

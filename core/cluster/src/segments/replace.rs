@@ -1,0 +1,351 @@
+//! Plans the commands that the leader proposes to replace lost copies.
+//!
+//! A copy is lost when its node runs without its disk. It is also lost when its node is down or its disk is
+//! silent beyond the grace period.
+//!
+//! The copy must first leave the in-sync set S. The segment's owner drops copies on down nodes. This planner
+//! drops copies on lost or emptied disks, because an idle owner does not notice them. It does so even without
+//! a replacement disk, because the smaller S survives one more loss. Another disk then replaces the copy
+//! among the members, and the owner resyncs it like any learner.
+//!
+//! A copy is placed only on a disk that has room for it ([`crate::volumes::space`]). A copy outside S also counts as
+//! lost if its disk stays full, or becomes nearly full while the copy is built from nothing. Only one copy
+//! leaves a disk at a time, because the freed space may suffice for the next. Copies in S move to free
+//! space only through [`crate::pools::balance`].
+//!
+//! Copies on evacuating disks move with the capacity that lost copies leave unused. See [`crate::segments::evacuate`].
+//!
+//! To prevent rebuild storms, drops and concurrent rebuilds are limited across the cluster. Copies on down
+//! nodes are not replaced while more than a third of the nodes are down, which suggests a wider outage.
+
+use crate::segments::evacuate::{finish_move, has_extra_member, wanted_copies};
+use crate::segments::outages::resyncing;
+use crate::volumes::space::Room;
+use crate::{
+    ClusterMap, DiskState, ExpiredOutages, NodeState, Shortage, SingleCommand, pools::candidates::candidates,
+};
+use alloc::{collections::BTreeMap, string::String, vec::Vec};
+use core::cell::LazyCell;
+use holdfast_placement::{Candidate, replacement};
+use holdfast_types::{
+    DiskId, GrantReason, NodeId, ReplicaRef, SegmentCommand, SegmentId, SegmentInfo, SegmentKey, seal_quorum,
+    write_quorum,
+};
+
+/// Number of resyncing copies in the cluster at which no further replacement is started.
+const MAX_REBUILDS: usize = 4;
+/// Maximum number of drop grants per plan. Each grant briefly stalls a segment's I/O.
+const MAX_DROPS: usize = 32;
+
+/// The commands to propose for lost copies, and the copies that cannot be replaced.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReplacementPlan {
+    /// Grants that drop lost copies from the in-sync set S, and commands that finish moves. Each is a
+    /// compare-and-set.
+    pub drops: Vec<SingleCommand>,
+    pub replacements: Vec<Replacement>,
+    /// Lost copies for which no replacement disk is available.
+    pub unplaced: Vec<Unplaced>,
+}
+
+/// The planned replacement of a copy that is lost or moves to another disk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Replacement {
+    /// The command to propose, which is a compare-and-set.
+    pub command: SingleCommand,
+    pub segment: SegmentKey,
+    /// The old copy.
+    pub from: ReplicaRef,
+    /// The new copy.
+    pub to: ReplicaRef,
+    pub reason: ReplacementReason,
+}
+
+/// A lost copy for which no replacement disk is available.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unplaced {
+    pub segment: SegmentKey,
+    /// The lost copy.
+    pub copy: ReplicaRef,
+    /// The pool that lacks space.
+    pub pool: String,
+    pub reason: ReplacementReason,
+}
+
+/// The figures of some copies that no disk can take.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Waiting {
+    pub copies: u64,
+    /// The sum of their reported sizes.
+    pub bytes: u64,
+    /// The lack of space for the largest copy, on the roomiest disk that may take it. `None` if no disk may.
+    pub shortage: Option<Shortage>,
+}
+
+impl Waiting {
+    /// Returns the figures of lost copies.
+    pub fn of_unplaced(map: &ClusterMap, unplaced: &[&Unplaced]) -> Self {
+        let copies: Vec<_> = unplaced.iter().map(|u| (u.segment.segment, u.copy)).collect();
+        Self::new(map, &copies, &Room::beside_tasks(map))
+    }
+
+    fn new(map: &ClusterMap, copies: &[(SegmentId, ReplicaRef)], room: &Room) -> Self {
+        let shortage = |(segment, from): &(SegmentId, ReplicaRef)| {
+            let (info, pool) = (map.segments.get(segment)?, &map.volumes.get(&segment.volume)?.pool);
+            // Nearly full disks are no candidates, but their figures tell the operator where to free space.
+            let usable = map.disks_to_balance(pool).filter(|d| map.nodes[&d.node].state == NodeState::Up);
+            let is_apart = |node| info.members.iter().all(|m| m == from || m.node != node);
+            let targets = usable.filter(|d| is_apart(d.node));
+            room.shortage(targets.max_by_key(|d| (room.on(d.id), d.free))?.id, map.max_copy_bytes(*segment))
+        };
+        Self {
+            copies: copies.len() as u64,
+            bytes: copies.iter().map(|(segment, _)| map.copy_bytes(*segment)).sum(),
+            shortage: copies.iter().max_by_key(|(segment, _)| map.copy_bytes(*segment)).and_then(shortage),
+        }
+    }
+}
+
+/// The reason why a copy must be replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplacementReason {
+    /// The copy's disk has failed.
+    Failed,
+    /// The copy's node is running but cannot find the disk.
+    Missing,
+    /// The copy's node has been down for longer than the grace period.
+    Away,
+    /// The copy's disk has been silent for longer than the grace period.
+    Silent,
+    /// The copy is outside the in-sync set S, and its disk has no space to rebuild it.
+    NoRoom,
+    /// The copy is on an evacuating disk, and serves until its successor is in sync.
+    Evacuating,
+    /// The copy moves to an emptier disk, and serves until its successor is in sync.
+    Balancing,
+}
+
+/// Plans drops and replacements of lost copies, for all activated segments whose owner is up.
+pub fn plan_replacements(map: &ClusterMap, given_up: &ExpiredOutages) -> ReplacementPlan {
+    let mut plan = ReplacementPlan::default();
+    let waits = too_many_nodes_down(map);
+    let running = resyncing(map).filter(|copy| !given_up.resyncs.contains(copy)).count();
+    let mut slots = MAX_REBUILDS.saturating_sub(running);
+    let mut pools: BTreeMap<&str, Vec<Candidate>> = BTreeMap::new();
+    let mut room = LazyCell::new(|| Room::new(map));
+    let mut to_move = Vec::new();
+    'segments: for info in map.segments_to_repair().filter(|info| is_served(map, info)) {
+        let may_drop = plan.drops.len() < MAX_DROPS;
+        let drop = if may_drop { drop_of_lost(map, info, given_up) } else { None };
+        let is_lost = |copy: &ReplicaRef| reason(map, info.key, copy, given_up).is_some();
+        if drop.is_none()
+            && let Some(command) = finish_move(map, info, is_lost)
+        {
+            plan.drops.extend(may_drop.then_some(command));
+            continue;
+        }
+        // If this plan drops a copy from the segment's in-sync set, postpone the segment's replacements until
+        // that grant is activated.
+        let drops = drop.is_some();
+        plan.drops.extend(drop);
+        for from in &info.members {
+            let Some(reason) = reason(map, info.key, from, given_up) else { continue };
+            if reason == ReplacementReason::Away && waits {
+                continue;
+            }
+            let Some(volume) = map.volumes.get(&info.key.segment.volume) else { continue };
+            let disks = pools.entry(&volume.pool).or_insert_with(|| candidates(map, &volume.pool));
+            if first_place(map, info, from, disks, &room).is_none() {
+                let (segment, copy, pool) = (info.key, *from, volume.pool.clone());
+                plan.unplaced.push(Unplaced { segment, copy, pool, reason });
+                continue;
+            }
+            let is_in_set = info.active.set.iter().any(|r| r.disk == from.disk);
+            if drops
+                || is_in_set
+                || slots == 0
+                || reason == ReplacementReason::NoRoom && is_freeing_space(map, &plan, from.disk)
+            {
+                continue;
+            }
+            let Some(to) = place(map, info, from, disks, &room) else { continue };
+            slots -= 1;
+            count_new_copy(to, map.max_copy_bytes(info.key.segment), disks, &mut room);
+            let (segment, expect) = (info.key, info.granted.epoch);
+            let command = SingleCommand::ReplaceCopy { segment, expect, from: *from, to };
+            plan.replacements.push(Replacement { command, segment, from: *from, to, reason });
+            // Plan at most one replacement per segment. The map does not show this replacement yet, so a
+            // second one could choose the same node.
+            continue 'segments;
+        }
+        if !drops && copies_to_move(map, info).next().is_some() {
+            to_move.push(info);
+        }
+    }
+    // Volumes with few copies go first, because they suffer most if the disk fails.
+    to_move.sort_by_cached_key(|info| wanted_copies(map, info));
+    let moves = to_move.into_iter().filter_map(|info| {
+        let pool = &map.volumes.get(&info.key.segment.volume)?.pool;
+        let disks = pools.entry(pool).or_insert_with(|| candidates(map, pool));
+        let reason = ReplacementReason::Evacuating;
+        let (from, to) = copies_to_move(map, info)
+            .filter(|from| map.reachable(from))
+            .find_map(|from| Some((*from, place(map, info, from, disks, &room)?)))?;
+        count_new_copy(to, map.max_copy_bytes(info.key.segment), disks, &mut room);
+        let (segment, expect) = (info.key, info.granted.epoch);
+        let command = SingleCommand::MoveCopy { segment, expect, from, to };
+        Some(Replacement { command, segment, from, to, reason })
+    });
+    plan.replacements.extend(moves.take(slots));
+    plan
+}
+
+/// Returns, for each evacuating disk, the copies that would be left when the other disks have taken all they can.
+pub fn unmovable_copies(map: &ClusterMap) -> BTreeMap<DiskId, Waiting> {
+    if map.evacuating.is_empty() {
+        return BTreeMap::new();
+    }
+    let mut unmovable: BTreeMap<DiskId, Vec<_>> = BTreeMap::new();
+    let mut pools: BTreeMap<&str, Vec<Candidate>> = BTreeMap::new();
+    // Ignore the copies that are being built. A part of each is already missing from the free space.
+    let mut room = Room::beside_tasks(map);
+    for info in map.segments_to_repair() {
+        let segment = info.key.segment;
+        for from in copies_to_move(map, info) {
+            let Some(volume) = map.volumes.get(&segment.volume) else { continue };
+            let disks = pools.entry(&volume.pool).or_insert_with(|| candidates(map, &volume.pool));
+            match first_place(map, info, from, disks, &room) {
+                Some(to) => room.promise(to.disk, map.copy_bytes(segment)),
+                None => unmovable.entry(from.disk).or_default().push((segment, *from)),
+            }
+        }
+    }
+    unmovable.into_iter().map(|(disk, copies)| (disk, Waiting::new(map, &copies, &room))).collect()
+}
+
+/// Returns the segment's copies on evacuating disks, unless one of its copies is already moving.
+fn copies_to_move<'a>(map: &'a ClusterMap, info: &'a SegmentInfo) -> impl Iterator<Item = &'a ReplicaRef> {
+    info.members.iter().filter(|m| map.evacuating.contains(&m.disk) && !has_extra_member(map, info))
+}
+
+/// Accounts for a planned copy, so that the rest of the plan sees the added load.
+fn count_new_copy(to: ReplicaRef, bytes: u64, disks: &mut [Candidate], room: &mut Room) {
+    disks.iter_mut().filter(|d| d.replica == to).for_each(|d| d.copies += 1);
+    room.promise(to.disk, bytes);
+}
+
+/// Returns the reason why the copy is lost, or `None` if it is healthy or may return soon.
+fn reason(
+    map: &ClusterMap,
+    segment: SegmentKey,
+    copy: &ReplicaRef,
+    given_up: &ExpiredOutages,
+) -> Option<ReplacementReason> {
+    let node = map.nodes.get(&copy.node)?;
+    let disk = map.disks.get(&copy.disk)?;
+    match disk.state {
+        // Replace a copy on a failed disk without a grace period, even if its node is down. A disk failure is
+        // permanent.
+        DiskState::Failed => Some(ReplacementReason::Failed),
+        _ if !node.state.is_responsive() => {
+            given_up.nodes.contains(&copy.node).then_some(ReplacementReason::Away)
+        }
+        DiskState::Missing => Some(ReplacementReason::Missing),
+        DiskState::Silent => given_up.disks.contains(&copy.disk).then_some(ReplacementReason::Silent),
+        DiskState::Full if map.is_paused_copy(segment.segment, copy.disk) => Some(ReplacementReason::NoRoom),
+        DiskState::Full if disk.free == 0 && given_up.copies.contains(&(segment, *copy)) => {
+            Some(ReplacementReason::NoRoom)
+        }
+        DiskState::Ok | DiskState::Full => None,
+    }
+}
+
+/// Returns true if the disk is about to gain free space, through an existing tombstone or through this plan.
+fn is_freeing_space(map: &ClusterMap, plan: &ReplacementPlan, disk: DiskId) -> bool {
+    map.tombstones.values().flat_map(|t| &t.copies).any(|c| c.disk == disk)
+        || plan.replacements.iter().any(|r| r.from.disk == disk)
+}
+
+/// Returns true if more than a third of the nodes that ever started are unresponsive.
+fn too_many_nodes_down(map: &ClusterMap) -> bool {
+    let ran = || map.nodes.values().filter(|n| n.incarnation.0 > 0);
+    ran().filter(|n| !n.state.is_responsive()).count() * 3 > ran().count()
+}
+
+/// Returns true if the segment's granted owner is up and has activated the grant.
+fn is_served(map: &ClusterMap, info: &SegmentInfo) -> bool {
+    let owner = map.nodes.get(&info.granted.owner);
+    info.active.epoch == info.granted.epoch
+        && owner.is_some_and(|n| n.state == NodeState::Up && n.incarnation == info.granted.owner_incarnation)
+}
+
+/// Returns a disk if [`place`] would find one. This is much faster, because it stops at the first such disk.
+fn first_place(
+    map: &ClusterMap,
+    info: &SegmentInfo,
+    from: &ReplicaRef,
+    disks: &[Candidate],
+    room: &Room,
+) -> Option<ReplicaRef> {
+    let (others, fits) = (other_nodes(info, from), fits(map, info, room));
+    disks.iter().filter(fits).find_map(|disk| replacement([disk], from, &others))
+}
+
+/// Chooses the best of the disks that have room for the copy.
+fn place(
+    map: &ClusterMap,
+    info: &SegmentInfo,
+    from: &ReplicaRef,
+    disks: &[Candidate],
+    room: &Room,
+) -> Option<ReplicaRef> {
+    replacement(disks.iter().filter(fits(map, info, room)), from, &other_nodes(info, from))
+}
+
+fn other_nodes(info: &SegmentInfo, from: &ReplicaRef) -> Vec<NodeId> {
+    info.members.iter().filter(|m| *m != from).map(|m| m.node).collect()
+}
+
+/// Returns the test whether a disk has room for a copy of the segment, and holds no unfreed one.
+fn fits(map: &ClusterMap, info: &SegmentInfo, room: &Room) -> impl Fn(&&Candidate) -> bool {
+    let (bytes, unfreed) = (map.max_copy_bytes(info.key.segment), map.tombstones.get(&info.key));
+    move |candidate| {
+        let disk = candidate.replica.disk;
+        room.on(disk) >= bytes && unfreed.is_none_or(|t| t.copies.iter().all(|c| c.disk != disk))
+    }
+}
+
+/// Returns a grant that drops one copy on a lost or emptied disk from the in-sync set S.
+fn drop_of_lost(map: &ClusterMap, info: &SegmentInfo, given_up: &ExpiredOutages) -> Option<SingleCommand> {
+    let is_lost = |copy: &&ReplicaRef| {
+        let began_anew = map.disks.get(&copy.disk).is_none_or(|d| d.incarnation != copy.incarnation);
+        let reason = || reason(map, info.key, copy, given_up);
+        began_anew
+            || matches!(
+                reason(),
+                Some(ReplacementReason::Failed | ReplacementReason::Missing | ReplacementReason::Silent)
+            )
+    };
+    info.active.set.iter().filter(is_lost).find_map(|copy| drop_from_set(map, info, copy))
+}
+
+/// Returns a grant to the same owner for the in-sync set S without `lost`. Returns `None` unless the
+/// remaining copies can seal S and form a write quorum.
+fn drop_from_set(map: &ClusterMap, info: &SegmentInfo, lost: &ReplicaRef) -> Option<SingleCommand> {
+    let active = &info.active.set;
+    let set: Vec<ReplicaRef> = active.iter().filter(|r| r.disk != lost.disk).copied().collect();
+    let reachable = set.iter().filter(|r| map.reachable(r)).count();
+    let owner = info.granted.owner;
+    let has_owner = set.iter().any(|r| r.node == owner && map.reachable(r));
+    if !has_owner || reachable < seal_quorum(active.len()) || reachable < write_quorum(set.len()) {
+        return None;
+    }
+    Some(SingleCommand::Segment(SegmentCommand::Grant {
+        segment: info.key,
+        expect: info.granted.epoch,
+        owner,
+        owner_incarnation: info.granted.owner_incarnation,
+        set,
+        reason: GrantReason::Drop,
+    }))
+}

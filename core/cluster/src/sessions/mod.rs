@@ -1,0 +1,8 @@
+//! Initiator sessions.
+
+pub(crate) mod abandoned;
+pub(crate) mod apply;
+pub(crate) mod record;
+pub(crate) mod siblings;
+
+pub(crate) use apply::*;

@@ -1,0 +1,315 @@
+//! Command handlers for snapshots, clones and schedules (docs/replication.md §5).
+//!
+//! A snapshot is a new writer generation. A VM's process gets that generation at once, because all its writes
+//! pass through one gateway. Other clients get it only when every segment is fenced.
+
+pub(crate) mod rollback;
+
+use crate::apply::{Changed, Outcome, check_limit, check_name};
+use crate::disks::apply::shortage;
+use crate::volumes::{self, NewVolume};
+use crate::{
+    ClusterMap, CommandError, MAX_CLONE_DEPTH, MAX_SNAPSHOTS, MIN_SCHEDULE_SECONDS, Moment, NewSnapshot,
+    Schedule, SingleResult, SnapshotCommand, Subject, UnixSeconds, Volume, bin, vms,
+};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::{format, string::String, vec::Vec};
+use holdfast_types::{Generation, Growing, Snapshot, SnapshotId, SnapshotKind, SnapshotNumber, VolumeId};
+
+/// Maximum interval of a schedule: one year.
+const MAX_SCHEDULE_SECONDS: u64 = 366 * 24 * 3600;
+
+pub(crate) fn apply(map: &mut ClusterMap, command: SnapshotCommand) -> Outcome {
+    match command {
+        SnapshotCommand::Begin(new) => begin(map, &new),
+        SnapshotCommand::Finish { subject, snapshots, was_frozen } => {
+            finish(map, subject, &snapshots, was_frozen)
+        }
+        SnapshotCommand::Delete { snapshots } => {
+            snapshots.iter().try_for_each(|id| rollback::check_unused(map, *id))?;
+            Ok(delete(map, &snapshots))
+        }
+        SnapshotCommand::Abort { mut snapshots } => {
+            snapshots.retain(|id| map.snapshot(*id).is_some_and(|snapshot| snapshot.is_pending));
+            Ok(delete(map, &snapshots))
+        }
+        SnapshotCommand::Clone { origin, name, now } => clone(map, origin, name, now),
+        SnapshotCommand::Rollback { snapshots, task, now } => rollback::begin(map, &snapshots, &task, now),
+        SnapshotCommand::SetSchedule { subject, schedule } => set_schedule(map, subject, schedule),
+        SnapshotCommand::MoveToBin { subject, now } => bin::add(map, subject, now),
+        SnapshotCommand::RestoreFromBin { entry, name } => bin::restore(map, entry, &name),
+        SnapshotCommand::DeleteFromBin { entry } => Ok(bin::delete(map, entry)),
+        SnapshotCommand::ReportReclaimable { disk, items } => shortage::report(map, disk, items),
+        SnapshotCommand::SetReclaim { pool, after_seconds } => {
+            crate::pools::set_reclaim(map, pool, after_seconds)
+        }
+        SnapshotCommand::Flattened { volume, salvages } => flattened(map, volume, salvages),
+        SnapshotCommand::CountUptime { to } if to <= map.uptime => Ok((SingleResult::Done, Changed::No)),
+        SnapshotCommand::CountUptime { to } => {
+            map.uptime = to;
+            Ok((SingleResult::Done, Changed::Yes))
+        }
+    }
+}
+
+pub(crate) fn check_exists(map: &ClusterMap, subject: Subject) -> Result<(), CommandError> {
+    match subject {
+        Subject::Vm(id) => vms::find(map, id).map(drop),
+        Subject::Volume(id) if map.volumes_of(subject).is_empty() => Err(CommandError::NoSuchVolume(id)),
+        Subject::Volume(_) => Ok(()),
+    }
+}
+
+fn begin(map: &mut ClusterMap, new: &NewSnapshot) -> Outcome {
+    check_exists(map, new.subject)?;
+    if new.kind != SnapshotKind::Origin {
+        check_name("snapshot", &new.name)?;
+    }
+    let volumes = map.volumes_of(new.subject);
+    volumes.iter().try_for_each(|volume| check_can_snapshot(map, &map.volumes[volume], new))?;
+    let vm = if let Subject::Vm(id) = new.subject { map.vms.get(&id) } else { None };
+    // Only disks that were detached since may have a snapshot with this name.
+    if let Some(vm) = vm.filter(|vm| !vm.detached.is_empty())
+        && map.snapshots_of(new.subject).iter().any(|(snapshot, _)| snapshot.name == new.name)
+    {
+        return Err(CommandError::NameTaken {
+            what: "snapshot".into(),
+            name: format!("{}@{}", vm.name, new.name),
+        });
+    }
+    let attachments: BTreeMap<_, _> = vm.into_iter().flat_map(|vm| vm.attachments()).collect();
+    let group = if vm.is_some() { volumes.clone() } else { Vec::new() };
+    let mut ids = Vec::new();
+    for volume in volumes {
+        let lineage = map.lineages.entry(volume).or_default().make_mut();
+        lineage.last = lineage.last.next();
+        let (number, generation) = (lineage.last, Generation::new(map.version + 1, lineage.last));
+        let snapshot = Snapshot {
+            number,
+            name: new.name.clone(),
+            kind: new.kind,
+            generation,
+            created: new.now,
+            uptime: map.uptime,
+            size: map.volumes[&volume].size,
+            is_pending: true,
+            group: group.clone(),
+            attachment: attachments.get(&volume).copied(),
+            ..Snapshot::default()
+        };
+        lineage.snapshots.push(snapshot.into());
+        let writer = map.writers.entry(volume).or_default().make_mut();
+        if writer.generation.snapshot() == SnapshotNumber::NONE {
+            writer.since = writer.generation;
+        }
+        if writer.process.is_some() {
+            writer.generation = generation;
+        }
+        ids.push(SnapshotId { volume, number });
+    }
+    Ok((SingleResult::Snapshots(ids), Changed::Yes))
+}
+
+fn check_can_snapshot(map: &ClusterMap, volume: &Volume, new: &NewSnapshot) -> Result<(), CommandError> {
+    let name = volume.name.clone();
+    if let Some(vm) = map.vms.values().find(|vm| {
+        (vm.creation_task.is_some() || vm.migration.is_some())
+            && vm.definition.volumes().any(|v| v == volume.id)
+    }) {
+        let name = vm.name.clone();
+        return Err(if vm.migration.is_some() {
+            CommandError::VmMigrates { name }
+        } else {
+            CommandError::VmUnfinished { name }
+        });
+    }
+    if let Some(image) =
+        map.images.values().find(|image| image.volume == volume.id && image.creation_task.is_some())
+    {
+        return Err(CommandError::ImageUnfinished { name: image.name.clone() });
+    }
+    if let Some(task) = map.restoring(volume.id) {
+        return Err(CommandError::VolumeUsed { name, used_by: format!("being restored by task {}", task.0) });
+    }
+    if new.kind != SnapshotKind::Rollback {
+        rollback::check_none(map, volume.id)?;
+    }
+    let Some(lineage) = map.lineages.get(&volume.id) else { return Ok(()) };
+    if lineage.pending().is_some() {
+        return Err(CommandError::SnapshotPending { name });
+    }
+    if new.kind != SnapshotKind::Origin && lineage.named(&new.name).is_some() {
+        return Err(CommandError::NameTaken {
+            what: "snapshot".into(),
+            name: format!("{name}@{}", new.name),
+        });
+    }
+    check_limit("snapshots", lineage.last.next().0 as usize, SnapshotNumber::LIVE.0 as usize)?;
+    check_limit("snapshots", lineage.snapshots.len(), MAX_SNAPSHOTS)
+}
+
+fn finish(map: &mut ClusterMap, subject: Subject, ids: &[SnapshotId], was_frozen: bool) -> Outcome {
+    let all: Option<Vec<&Snapshot>> = ids.iter().map(|id| map.snapshot(*id)).collect();
+    let Some(kind) = all.ok_or(CommandError::SnapshotGone)?.iter().find(|s| s.is_pending).map(|s| s.kind)
+    else {
+        return Ok((SingleResult::Done, Changed::No));
+    };
+    for id in ids {
+        release_writers(map, *id);
+        change(map, *id, |snapshot| (snapshot.is_pending, snapshot.was_frozen) = (false, was_frozen));
+    }
+    match kind {
+        SnapshotKind::Scheduled => apply_retention(map, subject),
+        SnapshotKind::Rollback => rollback::snapshot_taken(map, ids),
+        _ => {}
+    }
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+/// Gives the generation of a pending snapshot to the volume's clients, whose writes may be waiting for it.
+fn release_writers(map: &mut ClusterMap, id: SnapshotId) {
+    let generation = map.snapshot(id).map(|snapshot| snapshot.generation).unwrap_or_default();
+    if let Some(writer) = map.writers.get_mut(&id.volume).filter(|writer| writer.generation < generation) {
+        writer.make_mut().generation = generation;
+    }
+}
+
+fn change(map: &mut ClusterMap, id: SnapshotId, how: impl FnOnce(&mut Snapshot)) {
+    let all = map.lineages.get_mut(&id.volume).map(|lineage| &mut lineage.make_mut().snapshots);
+    if let Some(snapshot) = all.and_then(|all| all.iter_mut().find(|snapshot| snapshot.number == id.number)) {
+        how(snapshot.make_mut());
+    }
+}
+
+/// Records the latest run of a subject's schedule, and deletes the snapshots that the schedule no longer keeps.
+fn apply_retention(map: &mut ClusterMap, subject: Subject) {
+    let mut all = map.snapshots_of(subject);
+    all.retain(|(s, _)| {
+        s.kind == SnapshotKind::Scheduled && s.group.is_empty() != matches!(subject, Subject::Vm(_))
+    });
+    let times: Vec<Moment> = all.iter().map(|(snapshot, _)| Moment::of(snapshot)).collect();
+    let all: Vec<Vec<SnapshotId>> = all.into_iter().map(|(_, ids)| ids).collect();
+    let Some(schedule) = map.snapshot_schedules.get_mut(&subject) else { return };
+    schedule.make_mut().last_run = times.last().copied();
+    let expired = all.into_iter().zip(schedule.keeps(&times)).filter(|(_, keeps)| !keeps);
+    let expired = expired.map(|(ids, _)| ids).filter(|ids| !ids.iter().any(|id| map.rollback_needs(*id)));
+    let expired: Vec<SnapshotId> = expired.flatten().collect();
+    delete(map, &expired);
+}
+
+/// Deletes snapshots, and hidden volumes that then have none left. A snapshot with clones becomes their
+/// nameless origin instead.
+pub(crate) fn delete(map: &mut ClusterMap, ids: &[SnapshotId]) -> (SingleResult, Changed) {
+    let changes = |id: &SnapshotId| {
+        let has_clones = || map.clones().any(|(_, origin)| origin == *id);
+        map.snapshot(*id).is_some_and(|snapshot| snapshot.kind != SnapshotKind::Origin || !has_clones())
+    };
+    let changed = if ids.iter().any(changes) { Changed::Yes } else { Changed::No };
+    remove(map, ids);
+    let volumes: BTreeSet<VolumeId> = ids.iter().map(|id| id.volume).collect();
+    volumes.into_iter().for_each(|volume| volumes::drop_if_unneeded(map, volume));
+    (SingleResult::Done, changed)
+}
+
+/// Ends a clone's dependence on its origin. Its existing snapshots may lack copied blocks, so they keep the origin.
+fn flattened(map: &mut ClusterMap, volume: VolumeId, salvages: u32) -> Outcome {
+    let name = map.volumes.get(&volume).ok_or(CommandError::NoSuchVolume(volume))?.name.clone();
+    let lineage = map.lineages.get_mut(&volume).filter(|l| l.origin_at(SnapshotNumber::LIVE).is_some());
+    let Some(lineage) = lineage else { return Ok((SingleResult::Done, Changed::No)) };
+    if lineage.salvages != salvages {
+        return Err(CommandError::SalvagedMeanwhile { name });
+    }
+    lineage.make_mut().flattened_after = Some(lineage.last);
+    release_unread_origin(map, volume);
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+/// Removes the origin of a flattened clone, once none of the clone's snapshots reads it.
+pub(crate) fn release_unread_origin(map: &mut ClusterMap, volume: VolumeId) {
+    let Some(lineage) = map.lineages.get_mut(&volume).filter(|l| l.flattened_after.is_some()) else { return };
+    if lineage.snapshots.first().is_none_or(|oldest| lineage.origin_at(oldest.number).is_none()) {
+        let lineage = lineage.make_mut();
+        lineage.flattened_after = None;
+        let origin = lineage.origin.take();
+        delete_if_nameless(map, origin);
+    }
+}
+
+/// Deletes the origin that a clone has given up, unless it has a name or other clones.
+pub(crate) fn delete_if_nameless(map: &mut ClusterMap, origin: Option<SnapshotId>) {
+    if let Some(origin) =
+        origin.filter(|id| map.snapshot(*id).is_some_and(|s| s.kind == SnapshotKind::Origin))
+    {
+        delete(map, &[origin]);
+    }
+}
+
+fn remove(map: &mut ClusterMap, ids: &[SnapshotId]) {
+    let origins: BTreeSet<SnapshotId> = map.clones().map(|(_, origin)| origin).collect();
+    for id in ids {
+        release_writers(map, *id);
+        if origins.contains(id) {
+            change(map, *id, |snapshot| {
+                (snapshot.kind, snapshot.name) = (SnapshotKind::Origin, String::new())
+            });
+        } else if map.snapshot(*id).is_some()
+            && let Some(lineage) = map.lineages.get_mut(&id.volume)
+        {
+            lineage.make_mut().snapshots.retain(|snapshot| snapshot.number != id.number);
+        }
+    }
+}
+
+/// Deletes all snapshots of a volume that is being deleted, except the origins of clones.
+pub(crate) fn remove_all(map: &mut ClusterMap, volume: VolumeId) {
+    let all = map.lineages.get(&volume).into_iter().flat_map(|lineage| &lineage.snapshots);
+    let ids: Vec<SnapshotId> = all.map(|snapshot| SnapshotId { volume, number: snapshot.number }).collect();
+    if !ids.is_empty() {
+        remove(map, &ids);
+    }
+}
+
+/// Marks a volume's snapshots after acknowledged writes may have been lost.
+pub(crate) fn mark_doubtful(map: &mut ClusterMap, volume: VolumeId) {
+    let Some(lineage) = map.lineages.get_mut(&volume).map(Growing::make_mut) else { return };
+    lineage.salvages = lineage.salvages.wrapping_add(1);
+    lineage.snapshots.iter_mut().for_each(|snapshot| snapshot.make_mut().is_doubtful = true);
+}
+
+fn clone(map: &mut ClusterMap, origin: SnapshotId, name: String, created: UnixSeconds) -> Outcome {
+    let size = check_origin(map, origin)?;
+    let Volume { pool, copies, .. } = map.volumes[&origin.volume].clone();
+    volumes::create(map, NewVolume { name, size, copies, pool, created, origin: Some(origin) })
+}
+
+/// Checks that a snapshot can get another clone, and returns its size.
+pub(crate) fn check_origin(map: &ClusterMap, origin: SnapshotId) -> Result<u64, CommandError> {
+    let snapshot = map.snapshot(origin).filter(|s| !s.is_pending).ok_or(CommandError::SnapshotGone)?;
+    let chain = core::iter::successors(Some(origin), |link| map.origin_at(*link));
+    match chain.count() <= MAX_CLONE_DEPTH {
+        true => Ok(snapshot.size),
+        false => Err(CommandError::ChainTooLong { max: MAX_CLONE_DEPTH }),
+    }
+}
+
+fn set_schedule(map: &mut ClusterMap, subject: Subject, schedule: Option<Growing<Schedule>>) -> Outcome {
+    check_exists(map, subject)?;
+    schedule.iter().try_for_each(|schedule| check_schedule(schedule))?;
+    let last_run = map.snapshot_schedules.remove(&subject).and_then(|old| old.last_run);
+    let schedule = schedule.map(|new| (subject, new.starting(map.uptime, last_run).into()));
+    map.snapshot_schedules.extend(schedule);
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+pub(crate) fn check_schedule(schedule: &Schedule) -> Result<(), CommandError> {
+    // Leave room for snapshots that are taken by hand.
+    let most = MAX_SNAPSHOTS - 24;
+    let fault = match (schedule.every_seconds, schedule.retention.most()) {
+        (every, _) if !(MIN_SCHEDULE_SECONDS..=MAX_SCHEDULE_SECONDS).contains(&every) => {
+            format!("has an interval from {MIN_SCHEDULE_SECONDS} s to one year, not {every} s")
+        }
+        (_, kept) if !(1..=most).contains(&kept) => format!("keeps 1 to {most} results, not {kept}"),
+        _ => return Ok(()),
+    };
+    Err(CommandError::BadSchedule(fault))
+}

@@ -1,0 +1,113 @@
+//! Command handlers for rollbacks (docs/decisions/0058).
+//!
+//! The rollback's task is the only writer of the volumes. It takes a snapshot of their current state, claims its
+//! space, and then overwrites the blocks that differ. If it ends before the claim, it leaves no trace. If it is
+//! interrupted while writing, the volumes stay read-only until another rollback succeeds.
+
+use crate::apply::{Changed, Outcome};
+use crate::vms::{self, set_writer};
+use crate::{
+    ClusterMap, CommandError, NewTask, Rollback, SingleResult, Subject, TaskId, TaskWork, UnixSeconds,
+    snapshots, tasks,
+};
+use alloc::{format, vec::Vec};
+use holdfast_types::{ProcessId, SnapshotId, VmId, VolumeId};
+
+/// Fails if the volume is being rolled back, or its rollback was interrupted.
+pub(crate) fn check_none(map: &ClusterMap, volume: VolumeId) -> Result<(), CommandError> {
+    let Some((rollback, volume)) = map.rollbacks.get(&volume).zip(map.volumes.get(&volume)) else {
+        return Ok(());
+    };
+    let name = volume.name.clone();
+    Err(if rollback.task.is_some() {
+        CommandError::RollbackRuns { name }
+    } else {
+        CommandError::RollbackUnfinished { name }
+    })
+}
+
+/// Fails if an unfinished rollback needs the snapshot.
+pub(crate) fn check_unused(map: &ClusterMap, id: SnapshotId) -> Result<(), CommandError> {
+    if map.rollback_needs(id) { check_none(map, id.volume) } else { Ok(()) }
+}
+
+pub(crate) fn begin(
+    map: &mut ClusterMap,
+    snapshots: &[SnapshotId],
+    task: &NewTask,
+    now: UnixSeconds,
+) -> Outcome {
+    for id in snapshots {
+        let volume = map.volumes.get(&id.volume).filter(|volume| !volume.is_hidden());
+        let name = volume.ok_or(CommandError::NoSuchVolume(id.volume))?.name.clone();
+        map.snapshot(*id).filter(|snapshot| snapshot.is_listed()).ok_or(CommandError::SnapshotGone)?;
+        let has_process = map.writers.get(&id.volume).is_some_and(|writer| writer.process.is_some());
+        match map.rollbacks.get(&id.volume) {
+            Some(rollback) if rollback.task.is_some() => return Err(CommandError::RollbackRuns { name }),
+            None if has_process => {
+                let used_by = map.used_by(id.volume).unwrap_or_else(|| "in use".into());
+                return Err(CommandError::VolumeUsed { name, used_by });
+            }
+            _ => {}
+        }
+    }
+    if let TaskWork::Rollback(Subject::Vm(vm)) = task.work {
+        check_disks(map, vm, snapshots)?;
+    }
+    let task = tasks::begin(map, task, now)?;
+    for id in snapshots {
+        let has_begun = map.rollbacks.contains_key(&id.volume);
+        let rollback =
+            Rollback { snapshot: id.number, task: Some(task), has_begun, unused_snapshot: Vec::new() };
+        map.rollbacks.insert(id.volume, rollback.into());
+        set_writer(map, id.volume, Some(ProcessId(map.version + 1)));
+    }
+    Ok((SingleResult::Task(task), Changed::Yes))
+}
+
+/// Fails if a VM has lost a disk of the snapshot, or if an unfinished rollback would remain on another disk.
+fn check_disks(map: &ClusterMap, vm: VmId, snapshots: &[SnapshotId]) -> Result<(), CommandError> {
+    let vm = vms::find(map, vm)?;
+    if let Some(id) = snapshots.iter().find(|id| vm.definition.volumes().all(|volume| volume != id.volume)) {
+        let what = format!("disk {}", map.volumes[&id.volume].name);
+        return Err(CommandError::NoSuchDevice { vm: vm.name.clone(), what });
+    }
+    let mut others = vm.definition.volumes().filter(|volume| snapshots.iter().all(|id| id.volume != *volume));
+    others.try_for_each(|volume| check_none(map, volume))
+}
+
+/// Gives the snapshot of the current state to its rollback. If the task has ended meanwhile, the snapshot stays as
+/// an ordinary one, because a repeat of the command that finishes it must get the same answer.
+pub(crate) fn snapshot_taken(map: &mut ClusterMap, parts: &[SnapshotId]) {
+    for part in parts {
+        if let Some(rollback) = map.rollbacks.get_mut(&part.volume).filter(|r| r.task.is_some()) {
+            rollback.make_mut().unused_snapshot.extend(parts);
+        }
+    }
+}
+
+/// Records that a task may write from now on.
+pub(crate) fn task_has_space(map: &mut ClusterMap, task: TaskId) {
+    for rollback in map.rollbacks.values_mut().filter(|rollback| rollback.task == Some(task)) {
+        let rollback = rollback.make_mut();
+        (rollback.has_begun, rollback.unused_snapshot) = (true, Vec::new());
+    }
+}
+
+/// Takes the volumes from a task that has ended.
+pub(crate) fn task_ended(map: &mut ClusterMap, task: TaskId, has_failed: bool) {
+    let of_task = map.rollbacks.iter().filter(|(_, rollback)| rollback.task == Some(task));
+    let of_task: Vec<(VolumeId, Rollback)> =
+        of_task.map(|(volume, rollback)| (*volume, Rollback::clone(rollback))).collect();
+    for (volume, mut rollback) in of_task {
+        let unused = core::mem::take(&mut rollback.unused_snapshot);
+        if has_failed && rollback.has_begun {
+            map.rollbacks.insert(volume, Rollback { task: None, ..rollback }.into());
+            set_writer(map, volume, Some(ProcessId::NOBODY));
+        } else {
+            map.rollbacks.remove(&volume);
+            set_writer(map, volume, None);
+        }
+        snapshots::delete(map, &unused);
+    }
+}

@@ -1,0 +1,185 @@
+//! Records and queries for snapshots, clones and rollbacks (docs/replication.md §5).
+
+use crate::{ClusterMap, TaskId, Vm};
+use alloc::collections::BTreeMap;
+use alloc::{format, string::String, vec, vec::Vec};
+use holdfast_types::{
+    SEGMENT_BYTES, Snapshot, SnapshotId, SnapshotKind, SnapshotNumber, UnixSeconds, VmId, VolumeId,
+};
+use serde::{Deserialize, Serialize};
+
+/// The object of a snapshot or a schedule: one volume, or all volumes of a VM at the same instant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Subject {
+    Volume(VolumeId),
+    Vm(VmId),
+}
+
+/// A snapshot to be taken.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewSnapshot {
+    pub subject: Subject,
+    pub name: String,
+    pub kind: SnapshotKind,
+    pub now: UnixSeconds,
+}
+
+/// The return of a volume to a snapshot. A task copies the blocks that differ.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rollback {
+    /// The snapshot to return to.
+    pub snapshot: SnapshotNumber,
+    /// The task that does the work. `None` after an interruption.
+    pub task: Option<TaskId>,
+    /// True once the task may have changed the volume. An interruption then leaves the volume read-only.
+    pub has_begun: bool,
+    /// The task's snapshot of the current state, until the task has its space. It is deleted if the task ends first.
+    /// It has a part on each disk of a VM, also on those that are not rolled back.
+    pub unused_snapshot: Vec<SnapshotId>,
+}
+
+/// A disk of a VM's snapshot that a rollback or a clone cannot simply use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeftOut {
+    /// The volume has its part of the snapshot, but no longer belongs to the VM.
+    Detached(VolumeId),
+    /// The volume, or its part of the snapshot, was deleted.
+    Deleted(VolumeId),
+}
+
+impl ClusterMap {
+    pub fn snapshot(&self, id: SnapshotId) -> Option<&Snapshot> {
+        self.lineages.get(&id.volume)?.get(id.number)
+    }
+
+    /// Returns the snapshot from which a state of a clone inherits the blocks of segment `index`. Segments that
+    /// were added to the clone later have none.
+    pub fn origin_of(&self, state: SnapshotId, index: u32) -> Option<SnapshotId> {
+        let origin = self.origin_at(state)?;
+        (u64::from(index) * SEGMENT_BYTES < self.snapshot(origin)?.size).then_some(origin)
+    }
+
+    /// Returns the origin of a snapshot, or of a volume's current content for [`SnapshotId::live`].
+    pub fn origin_at(&self, state: SnapshotId) -> Option<SnapshotId> {
+        self.lineages.get(&state.volume)?.origin_at(state.number)
+    }
+
+    /// Returns each clone with its origin, including flattened clones whose older snapshots still read it.
+    pub fn clones(&self) -> impl Iterator<Item = (VolumeId, SnapshotId)> {
+        self.lineages.iter().filter_map(|(volume, lineage)| Some((*volume, lineage.origin?)))
+    }
+
+    /// Returns the name of a volume, or `VOLUME@SNAPSHOT` for the export ID of a snapshot.
+    pub fn export_name(&self, id: VolumeId) -> Option<String> {
+        let Some(snapshot) = SnapshotId::from_export_id(id) else {
+            return Some(self.volumes.get(&id)?.name.clone());
+        };
+        Some(format!("{}@{}", self.volumes.get(&snapshot.volume)?.name, self.snapshot(snapshot)?.name))
+    }
+
+    /// Returns the subject's volumes. The list is empty if the subject does not exist.
+    pub fn volumes_of(&self, subject: Subject) -> Vec<VolumeId> {
+        match subject {
+            Subject::Volume(id) if self.volumes.get(&id).is_some_and(|volume| !volume.is_hidden()) => {
+                vec![id]
+            }
+            Subject::Volume(_) => Vec::new(),
+            Subject::Vm(id) => self.vms.get(&id).iter().flat_map(|vm| vm.definition.volumes()).collect(),
+        }
+    }
+
+    pub fn name_of(&self, subject: Subject) -> Option<&str> {
+        match subject {
+            Subject::Volume(id) => self.volumes.get(&id).map(|volume| volume.name.as_str()),
+            Subject::Vm(id) => self.vms.get(&id).map(|vm| vm.name.as_str()),
+        }
+    }
+
+    /// Describes the subject for messages, such as `virtual machine web`.
+    pub fn describe(&self, subject: Subject) -> String {
+        let kind = if matches!(subject, Subject::Vm(_)) { "virtual machine" } else { "volume" };
+        format!("{kind} {}", self.name_of(subject).unwrap_or("(deleted)"))
+    }
+
+    /// Returns the subject's volumes, and the former disks of a VM that may have parts of its snapshots.
+    pub fn volumes_with_snapshots_of(&self, subject: Subject) -> Vec<VolumeId> {
+        let mut volumes = self.volumes_of(subject);
+        if let Subject::Vm(id) = subject {
+            let detached = self.vms.get(&id).into_iter().flat_map(|vm| &vm.detached);
+            let is_other =
+                |volume: &&VolumeId| self.volumes.contains_key(volume) && !volumes.contains(volume);
+            volumes.extend(Vec::from_iter(detached.filter(is_other).copied()));
+        }
+        volumes
+    }
+
+    /// Returns the subject's listed snapshots, oldest first. Each has one ID for every volume that still has its
+    /// part, in the order in which the VM had the disks.
+    pub fn snapshots_of(&self, subject: Subject) -> Vec<(&Snapshot, Vec<SnapshotId>)> {
+        // The parts of a snapshot have the same map version.
+        let mut all: BTreeMap<(u64, SnapshotNumber), (&Snapshot, Vec<SnapshotId>)> = BTreeMap::new();
+        for volume in self.volumes_with_snapshots_of(subject) {
+            for snapshot in self.lineages.get(&volume).into_iter().flat_map(|lineage| lineage.listed()) {
+                let number = match subject {
+                    Subject::Volume(_) => snapshot.number,
+                    Subject::Vm(vm) if snapshot.is_of_vm(vm) => SnapshotNumber::NONE,
+                    Subject::Vm(_) => continue,
+                };
+                let (_, ids) =
+                    all.entry((snapshot.generation.version(), number)).or_insert((snapshot, Vec::new()));
+                ids.push(SnapshotId { volume, number: snapshot.number });
+            }
+        }
+        for (snapshot, ids) in all.values_mut() {
+            ids.sort_by_key(|id| snapshot.group.iter().position(|volume| *volume == id.volume));
+        }
+        all.into_values().collect()
+    }
+
+    /// Returns the disks that a VM had in one of its [`Self::snapshots_of`], and that are detached or deleted now.
+    /// A disk that the guest has yet to release counts as detached, because stopping the VM detaches it.
+    pub fn left_out(&self, subject: Subject, ids: &[SnapshotId]) -> Vec<LeftOut> {
+        let Subject::Vm(vm) = subject else { return Vec::new() };
+        let first = ids.first().and_then(|id| self.snapshot(*id));
+        let mut attached = self.volumes_of(subject);
+        let disks = || self.vms.get(&vm).into_iter().flat_map(|vm| &vm.definition.disks);
+        attached.retain(|volume| !disks().any(|disk| disk.volume == *volume && disk.detaching));
+        let judge = |&volume: &VolumeId| match ids.iter().any(|id| id.volume == volume) {
+            true => (!attached.contains(&volume)).then_some(LeftOut::Detached(volume)),
+            false => Some(LeftOut::Deleted(volume)),
+        };
+        first.into_iter().flat_map(|snapshot| &snapshot.group).filter_map(judge).collect()
+    }
+
+    /// Returns the new [`Vm::detached`] of a VM that loses the disks `volumes`.
+    pub(crate) fn detached_after(&self, vm: &Vm, volumes: &[VolumeId]) -> Vec<VolumeId> {
+        let has_part = |volume: &VolumeId| {
+            self.lineages
+                .get(volume)
+                .is_some_and(|lineage| lineage.snapshots.iter().any(|s| s.is_of_vm(vm.id)))
+        };
+        let earlier = vm.detached.iter().filter(|volume| !volumes.contains(volume));
+        earlier.chain(volumes).copied().filter(has_part).collect()
+    }
+
+    /// Removes the schedules of a subject that is being deleted, and the record of its backups.
+    pub(crate) fn forget_schedules(&mut self, subject: Subject) {
+        self.snapshot_schedules.remove(&subject);
+        self.backups.remove(&subject);
+    }
+
+    /// Returns true if an unfinished rollback returns to the snapshot, or is comparing with it.
+    pub fn rollback_needs(&self, id: SnapshotId) -> bool {
+        let Some((rollback, lineage)) = self.rollbacks.get(&id.volume).zip(self.lineages.get(&id.volume))
+        else {
+            return false;
+        };
+        rollback.snapshot == id.number || rollback.task.is_some() && lineage.last == id.number
+    }
+
+    /// Returns the rollback that keeps a VM from starting.
+    pub fn rollback_of(&self, vm: &Vm) -> Option<&Rollback> {
+        let volumes = vm.definition.volumes().take_while(|_| !self.rollbacks.is_empty());
+        volumes.filter_map(|volume| self.rollbacks.get(&volume)).next().map(|rollback| &**rollback)
+    }
+}

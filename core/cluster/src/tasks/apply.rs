@@ -1,0 +1,90 @@
+//! Command handlers for tasks. When a task fails, the same command
+//! deletes the VM or image that it was creating.
+
+use crate::apply::{Changed, Outcome, check_limit, check_text};
+use crate::snapshots::apply::rollback;
+use crate::vms::apply::migration;
+use crate::{
+    ClusterMap, CommandError, ENDED_TASKS, MAX_ANSWER_BYTES, MAX_TASKS, NewTask, SingleResult, Task, TaskId,
+    access, backups, images, vms,
+};
+use alloc::{string::String, vec::Vec};
+use holdfast_types::{UnixSeconds, VmId};
+
+pub(crate) fn check_task_limit(map: &ClusterMap) -> Result<(), CommandError> {
+    check_limit("tasks", map.tasks.values().filter(|t| t.ended.is_none()).count(), MAX_TASKS)
+}
+
+pub(crate) fn begin(map: &mut ClusterMap, new: &NewTask, now: UnixSeconds) -> Result<TaskId, CommandError> {
+    check_task_limit(map)?;
+    access::check_requester(&new.actor)?;
+    map.last_task += 1;
+    let id = TaskId(map.last_task);
+    let NewTask { description: what, node, run, actor: who, work } = new.clone();
+    map.tasks.insert(
+        id,
+        Task { id, description: what, node, run, actor: who, work, started: now, ..Task::default() }.into(),
+    );
+    Ok(id)
+}
+
+/// Records the success and the result of a task that creates no VM or image.
+pub(crate) fn done(map: &mut ClusterMap, id: TaskId, result: String, now: UnixSeconds) -> Outcome {
+    check_text("result", &result, MAX_ANSWER_BYTES)?;
+    let task = map.tasks.get_mut(&id).ok_or(CommandError::NoSuchTask(id))?;
+    if task.ended.is_some() {
+        return Ok((SingleResult::Done, Changed::No));
+    }
+    task.make_mut().result = result;
+    end(map, id, String::new(), now)
+}
+
+pub(crate) fn end(map: &mut ClusterMap, id: TaskId, error: String, now: UnixSeconds) -> Outcome {
+    let task = map.tasks.get_mut(&id).ok_or(CommandError::NoSuchTask(id))?;
+    if task.ended.is_some() {
+        return Ok((SingleResult::Done, Changed::No));
+    }
+    let has_failed = !error.is_empty();
+    let task = task.make_mut();
+    (task.ended, task.error) = (Some(now), error.clone());
+    let made: Vec<VmId> =
+        map.vms.values().filter(|vm| vm.creation_task == Some(id)).map(|vm| vm.id).collect();
+    for vm in made {
+        match has_failed {
+            true => vms::delete_with_disks(map, vm),
+            false => finish_creation(map, vm),
+        }
+    }
+    if has_failed {
+        migration::task_failed(map, id, now);
+    }
+    map.space_claims.remove(&id);
+    rollback::task_ended(map, id, has_failed);
+    backups::task_ended(map, id, &error, now);
+    let image = map.images.values().find(|image| image.creation_task == Some(id));
+    if let Some((name, volume)) = image.map(|image| (image.name.clone(), image.volume)) {
+        match has_failed {
+            true => drop(images::remove_image(map, &name)),
+            false => {
+                map.images.get_mut(&name).into_iter().for_each(|image| image.make_mut().creation_task = None);
+                vms::make_read_only(map, volume);
+            }
+        }
+    }
+    forget_oldest(map);
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+/// Marks the VM as fully created. Drops its first-boot configuration (`seed`) from the map, because the
+/// creation task has written it to a disk.
+fn finish_creation(map: &mut ClusterMap, id: VmId) {
+    vms::change(map, id, |vm| (vm.creation_task, vm.seed) = (None, String::new()));
+    vms::assign_disks(map, id, None);
+}
+
+fn forget_oldest(map: &mut ClusterMap) {
+    let ended: Vec<TaskId> = map.tasks.values().filter(|t| t.ended.is_some()).map(|t| t.id).collect();
+    for id in ended.iter().take(ended.len().saturating_sub(ENDED_TASKS)) {
+        map.tasks.remove(id);
+    }
+}

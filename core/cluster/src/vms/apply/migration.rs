@@ -1,0 +1,167 @@
+//! Command handlers for live migration. A migrating VM has two processes, and the phase determines which of
+//! them owns the disks:
+//!
+//! ```text
+//! begin    the source runs and owns the disks; the target receives the memory and may read the disks
+//! switch   the source is paused; the target owns the disks and loads the remaining memory
+//! loaded   the target resumes; the source never does
+//! ```
+//!
+//! If the target exits before `loaded`, the source gets the disks back and resumes without data loss. After
+//! `loaded`, an exit of the target is an exit of the VM (docs/replication.md, W2 and W5).
+
+use crate::apply::{Changed, Outcome};
+use crate::vms::{assign_disks, change, find};
+use crate::{
+    ClusterMap, CommandError, DesiredState, Migration, NewTask, SingleResult, TaskId, UnixSeconds, VmExit,
+    VmRun, tasks,
+};
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use holdfast_types::{NodeId, ProcessId, VmId, VolumeId};
+
+pub(crate) fn begin(
+    map: &mut ClusterMap,
+    id: VmId,
+    expect: ProcessId,
+    (node, task): (NodeId, &NewTask),
+    now: UnixSeconds,
+) -> Outcome {
+    let vm = find(map, id)?;
+    if vm.migration.is_some() {
+        return Err(CommandError::VmMigrates { name: vm.name.clone() });
+    }
+    let is_current =
+        vm.run.is_some_and(|run| run.process == expect && run.node != node && !run.loading_memory);
+    if !is_current || vm.wanted_of_process() != DesiredState::Running {
+        return Err(CommandError::StaleVm { name: vm.name.clone() });
+    }
+    if !map.nodes.contains_key(&node) {
+        return Err(CommandError::NoSuchNode(node));
+    }
+    let task = tasks::begin(map, task, now)?;
+    let process = ProcessId(map.version + 1);
+    change(map, id, |vm| vm.migration = Some(Migration { process, node, task }));
+    allow_reads(map, id, Some(process));
+    Ok((SingleResult::Task(task), Changed::Yes))
+}
+
+pub(crate) fn switch(map: &mut ClusterMap, id: VmId, process: ProcessId) -> Outcome {
+    let vm = find(map, id)?;
+    if vm.run.is_some_and(|run| run.process == process) {
+        return Ok((SingleResult::Done, Changed::No));
+    }
+    let (Some(run), Some(moving)) = (vm.run, vm.migration.filter(|m| m.process == process)) else {
+        return Err(CommandError::StaleVm { name: vm.name.clone() });
+    };
+    hand_over(map, id, run, moving, true);
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+pub(crate) fn loaded(map: &mut ClusterMap, id: VmId, process: ProcessId, now: UnixSeconds) -> Outcome {
+    let vm = find(map, id)?;
+    let Some(run) = vm.run.filter(|run| run.process == process) else {
+        return Err(CommandError::StaleVm { name: vm.name.clone() });
+    };
+    if !run.loading_memory {
+        return Ok((SingleResult::Done, Changed::No));
+    }
+    let moving = vm.migration;
+    change(map, id, |vm| {
+        vm.run = Some(VmRun { loading_memory: false, ..run });
+        (vm.migration, vm.migration_failed) = (None, UnixSeconds(0));
+    });
+    if let Some(moving) = moving {
+        // Ignore the error: the task may already have ended because its node went down.
+        let _ = tasks::end(map, moving.task, String::new(), now);
+    }
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+/// Rolls a migration back after the process that owns the VM's disks has exited. Returns true if the source
+/// got the disks back.
+///
+/// A rollback requires that the exited process was a target still loading memory, and that the source still
+/// exists.
+pub(crate) fn try_roll_back(map: &mut ClusterMap, id: VmId, ended: &VmExit) -> bool {
+    let Some(vm) = map.vms.get(&id).filter(|vm| vm.wanted_of_process() == DesiredState::Running) else {
+        return false;
+    };
+    let source = vm.migration.filter(|source| source.process != ProcessId::NOBODY);
+    let (Some(run), Some(source)) = (vm.run.filter(|run| run.loading_memory), source) else { return false };
+    hand_over(map, id, run, source, false);
+    abort(
+        map,
+        id,
+        &format!("its process on node {} ended before it had the memory: {}", run.node, ended.reason),
+        ended.at,
+    );
+    true
+}
+
+/// Updates the VM's migration after the exit of the process that does not own the disks. Ignores a process
+/// that is not part of the migration.
+pub(crate) fn other_ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &VmExit) -> Changed {
+    let Some(vm) = map.vms.get(&id).filter(|vm| vm.migration.is_some_and(|m| m.process == process)) else {
+        return Changed::No;
+    };
+    match vm.run.is_some_and(|run| run.loading_memory) {
+        // The source exited but may have sent all its memory. The migration continues and can no longer be
+        // rolled back.
+        true => change(map, id, |vm| vm.migration.iter_mut().for_each(|m| m.process = ProcessId::NOBODY)),
+        false => {
+            abort(map, id, &format!("its process on node {} ended: {}", ended.node, ended.reason), ended.at)
+        }
+    }
+    Changed::Yes
+}
+
+/// Aborts the migration whose task failed, unless the target process already owns the VM's disks. From then
+/// on, the outcome depends on the target process and not on the task.
+pub(crate) fn task_failed(map: &mut ClusterMap, task: TaskId, now: UnixSeconds) {
+    let is_its = |vm: &crate::Vm| {
+        vm.migration.is_some_and(|m| m.task == task) && vm.run.is_some_and(|run| !run.loading_memory)
+    };
+    let vm = map.vms.values().find(|vm| is_its(vm)).map(|vm| vm.id);
+    vm.into_iter().for_each(|id| mark_failed(map, id, now));
+}
+
+/// Aborts the VM's migration, if there is one.
+pub(crate) fn abort(map: &mut ClusterMap, id: VmId, why: &str, now: UnixSeconds) {
+    let Some(moving) = map.vms.get(&id).and_then(|vm| vm.migration) else { return };
+    mark_failed(map, id, now);
+    // Ignore the error: the task may already have ended because its node went down.
+    let _ = tasks::end(map, moving.task, why.to_string(), now);
+}
+
+fn mark_failed(map: &mut ClusterMap, id: VmId, now: UnixSeconds) {
+    change(map, id, |vm| (vm.migration, vm.migration_failed) = (None, now));
+    allow_reads(map, id, None);
+}
+
+/// Passes ownership of the VM's disks from `run` to the migration's other process, `to`. `loads` is true if
+/// that process must still load memory.
+fn hand_over(map: &mut ClusterMap, id: VmId, run: VmRun, to: Migration, loads: bool) {
+    let generation = assign_disks(map, id, Some(to.process));
+    change(map, id, |vm| {
+        vm.run = Some(VmRun {
+            process: to.process,
+            node: to.node,
+            generation,
+            since: run.since,
+            loading_memory: loads,
+        });
+        vm.stall = None;
+        vm.migration = Some(Migration { process: run.process, node: run.node, task: to.task });
+    });
+}
+
+/// Lets a migration target read the VM's disks before it owns them. `None` revokes the access.
+fn allow_reads(map: &mut ClusterMap, id: VmId, process: Option<ProcessId>) {
+    let vm = map.vms.get(&id);
+    let disks: Vec<VolumeId> = vm.iter().flat_map(|vm| vm.definition.volumes()).collect();
+    for disk in disks {
+        map.writers.get_mut(&disk).into_iter().for_each(|writer| writer.make_mut().next = process);
+    }
+}

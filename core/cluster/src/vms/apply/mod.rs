@@ -1,0 +1,300 @@
+//! Command handlers for the life cycle of VMs.
+//!
+//! A process receives all of a VM's disks at once, under a new generation. The generation is the map version
+//! that records the change, so it is never reused.
+
+pub(crate) mod devices;
+pub(crate) mod migration;
+
+use crate::apply::{Changed, Outcome, check_limit, check_name, check_text};
+use crate::volumes::{self, NewVolume};
+use crate::{
+    CRASH_RESET_SECONDS, ClusterMap, CommandError, Definition, DesiredState, HostCapabilities,
+    MAX_SEED_BYTES, MAX_VM_DISKS, MAX_VM_INTERFACES, MAX_VM_SATA_DISKS, MAX_VMS, NewDisk, NewVm,
+    RESTART_WINDOW_SECONDS, SingleResult, Subject, UnixSeconds, Vm, VmDisk, VmExit, VmExitKind, VmRun,
+    VmStall, VolumeWriter, networks, tasks,
+};
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use holdfast_types::{Generation, Growing, NodeId, ProcessId, SnapshotId, VmId, VolumeId};
+
+pub(crate) fn host_facts(map: &mut ClusterMap, node: NodeId, facts: Growing<HostCapabilities>) -> Outcome {
+    if !map.nodes.contains_key(&node) {
+        return Err(CommandError::NoSuchNode(node));
+    }
+    let is_news = map.hosts.get(&node) != Some(&facts);
+    map.hosts.insert(node, facts);
+    Ok((SingleResult::Done, if is_news { Changed::Yes } else { Changed::No }))
+}
+
+pub(crate) fn create(map: &mut ClusterMap, new: &NewVm) -> Outcome {
+    if let Some(vm) = map.vms.values().find(|vm| vm.uuid == new.uuid) {
+        return Ok((SingleResult::Vm(vm.id), Changed::No));
+    }
+    if new.checked_after.is_some_and(|last| last != map.last_vm) {
+        return Err(CommandError::MapChanged);
+    }
+    check_name("virtual machine", &new.name)?;
+    if map.vm_named(&new.name).is_some() {
+        return Err(CommandError::NameTaken { what: "virtual machine".into(), name: new.name.clone() });
+    }
+    check_limit("virtual machines", map.vms.len(), MAX_VMS)?;
+    check_definition(map, new)?;
+    let networks = new.definition.interfaces.iter().map(|interface| &interface.network);
+    networks.filter(|name| !name.is_empty()).try_for_each(|name| networks::check_exists(map, name))?;
+    devices::check_macs_are_free(map, &new.definition.interfaces)?;
+    check_text("text for the guest's first boot", &new.seed, MAX_SEED_BYTES)?;
+    let before = map.clone();
+    make(map, new).inspect_err(|_| *map = before)
+}
+
+fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
+    let mut definition = new.definition.clone();
+    let origin = |position: usize| new.origins.get(position).copied().flatten();
+    for (position, disk) in new.disks.iter().enumerate() {
+        let volume = create_derived_volume(map, &new.name, disk, origin(position), new.created)?;
+        let place = new.places.get(position).copied().unwrap_or(0);
+        let NewDisk { read_only, sata, source, format, .. } = NewDisk::clone(disk);
+        let disk = VmDisk { volume, read_only, place, sata, source, format, ..VmDisk::default() };
+        definition.make_mut().disks.push(disk.into());
+    }
+    if let Some(variables) = &new.uefi {
+        definition.make_mut().uefi =
+            Some(create_derived_volume(map, &new.name, variables, origin(new.disks.len()), new.created)?);
+    }
+    let made_by = new.task.as_ref().map(|task| tasks::begin(map, task, new.created)).transpose()?;
+    if made_by.is_some() {
+        definition.volumes().for_each(|volume| reserve_for_task(map, volume));
+    }
+    map.last_vm += 1;
+    let id = VmId(map.last_vm);
+    let vm = Vm {
+        id,
+        name: new.name.clone(),
+        uuid: new.uuid,
+        definition,
+        wanted: new.wanted,
+        pinned: new.pinned,
+        creation_task: made_by,
+        created: new.created,
+        seed: new.seed.clone(),
+        priority: new.priority,
+        ..Vm::default()
+    };
+    map.vms.insert(id, vm.into());
+    Ok((SingleResult::Vm(id), Changed::Yes))
+}
+
+fn check_definition(map: &ClusterMap, new: &NewVm) -> Result<(), CommandError> {
+    let Definition { disks, interfaces, .. } = &*new.definition;
+    devices::check_board(map, &new.definition.board())?;
+    check("disks", (new.disks.len() + disks.len()) as u64, 1, MAX_VM_DISKS as u64)?;
+    let last_sata = new.disks.iter().rposition(|disk| disk.sata).map_or(0, |position| position + 1);
+    check("SATA disks", last_sata as u64, 0, MAX_VM_SATA_DISKS as u64)?;
+    check("network interfaces", interfaces.len() as u64, 0, MAX_VM_INTERFACES as u64)
+}
+
+pub(crate) fn check(what: &str, given: u64, min: u64, max: u64) -> Result<(), CommandError> {
+    match (min..=max).contains(&given) {
+        true => Ok(()),
+        false => Err(CommandError::BadVm { what: what.to_string(), given, min, max }),
+    }
+}
+
+/// Works like [`create_volume`] for a name that was derived from `owner`, and may be taken or too long.
+pub(crate) fn create_derived_volume(
+    map: &mut ClusterMap,
+    owner: &str,
+    disk: &NewDisk,
+    origin: Option<SnapshotId>,
+    created: UnixSeconds,
+) -> Result<VolumeId, CommandError> {
+    let name = map.free_volume_name(owner, &disk.name);
+    create_volume(map, &NewDisk { name, ..disk.clone() }, origin, created)
+}
+
+/// Creates a volume that belongs to a VM or an image.
+pub(crate) fn create_volume(
+    map: &mut ClusterMap,
+    disk: &NewDisk,
+    origin: Option<SnapshotId>,
+    created: UnixSeconds,
+) -> Result<VolumeId, CommandError> {
+    let NewDisk { name, size, copies, pool, .. } = disk.clone();
+    match volumes::create(map, NewVolume { name, size, copies, pool, created, origin })? {
+        (SingleResult::Volume(volume), _) => Ok(volume),
+        _ => Err(CommandError::NoSuchName { what: "volume".into(), name: disk.name.clone() }),
+    }
+}
+
+pub(crate) fn delete(map: &mut ClusterMap, id: VmId) -> Outcome {
+    let vm = find(map, id)?;
+    if vm.run.is_some() {
+        return Err(CommandError::VmRuns { name: vm.name.clone() });
+    }
+    delete_with_disks(map, id);
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+/// Deletes a VM and the volumes that were created for it.
+pub(crate) fn delete_with_disks(map: &mut ClusterMap, id: VmId) {
+    let Some(vm) = map.vms.remove(&id) else { return };
+    map.forget_schedules(Subject::Vm(id));
+    for volume in vm.definition.own_volumes() {
+        // Ignore the error: the volume may already be deleted.
+        let _ = volumes::delete_unused(map, volume);
+    }
+}
+
+pub(crate) fn set_desired_state(
+    map: &mut ClusterMap,
+    id: VmId,
+    wanted: DesiredState,
+    now: UnixSeconds,
+) -> Outcome {
+    let vm = find(map, id)?;
+    // Turn a shutdown request into `Stopped` if the VM is not running, because there is no guest to shut
+    // down.
+    let wanted =
+        if wanted == DesiredState::ShutDown && vm.run.is_none() { DesiredState::Stopped } else { wanted };
+    if vm.wanted == wanted {
+        return Ok((SingleResult::Done, Changed::No));
+    }
+    let stops = wanted == DesiredState::Stopped && vm.run.is_some();
+    change(map, id, |vm| {
+        vm.is_stopping |= stops;
+        if wanted == DesiredState::Running && vm.run.is_some() {
+            vm.restart = now;
+        }
+        vm.wanted = wanted;
+        // Reset the crash count, so that a manual start is not delayed by the backoff from earlier crashes.
+        vm.ended.iter_mut().for_each(|ended| ended.crashes = 0);
+    });
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+pub(crate) fn disarm(map: &mut ClusterMap, until: UnixSeconds) -> (SingleResult, Changed) {
+    let was = core::mem::replace(&mut map.disarmed_until, until);
+    (SingleResult::Done, if was == until { Changed::No } else { Changed::Yes })
+}
+
+pub(crate) fn start(
+    map: &mut ClusterMap,
+    id: VmId,
+    expect: Option<ProcessId>,
+    node: NodeId,
+    now: UnixSeconds,
+) -> Outcome {
+    let vm = find(map, id)?;
+    if vm.run.map(|run| run.process) != expect
+        || vm.wanted != DesiredState::Running
+        || vm.creation_task.is_some()
+        || map.rollback_of(vm).is_some()
+    {
+        return Err(CommandError::StaleVm { name: vm.name.clone() });
+    }
+    if !map.nodes.contains_key(&node) {
+        return Err(CommandError::NoSuchNode(node));
+    }
+    migration::abort(map, id, "the machine was started anew meanwhile", now);
+    devices::apply_pending_changes(map, id);
+    let process = ProcessId(map.version + 1);
+    let generation = assign_disks(map, id, Some(process));
+    let hardware = map.hosts.get(&node).map(|host| hardware(&host.qemu)).unwrap_or_default();
+    change(map, id, |vm| {
+        vm.run = Some(VmRun { process, node, generation, since: now, loading_memory: false });
+        vm.hardware = vm.kept_hardware().map_or(hardware, String::from);
+        (vm.is_stopping, vm.stall, vm.upgrades_hardware) = (false, None, false);
+    });
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+/// Returns the part of a QEMU version that determines the guest's virtual hardware, such as `7.2` for
+/// `7.2.22`.
+fn hardware(qemu: &str) -> String {
+    qemu.split('.').take(2).collect::<Vec<_>>().join(".")
+}
+
+pub(crate) fn ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &VmExit) -> Outcome {
+    let Some(vm) = map.vms.get(&id) else { return Ok((SingleResult::Done, Changed::No)) };
+    let Some(run) = vm.run.filter(|run| run.process == process) else {
+        // The exited process is not the VM's current one. Its exit matters only if it is the other side of a
+        // migration. Otherwise it was superseded or already reported.
+        return Ok((SingleResult::Done, migration::other_ended(map, id, process, ended)));
+    };
+    if migration::try_roll_back(map, id, ended) {
+        return Ok((SingleResult::Done, Changed::Yes));
+    }
+    migration::abort(map, id, "the machine has ended", ended.at);
+    assign_disks(map, id, None);
+    change(map, id, |vm| {
+        let crashes_before = vm.ended.as_ref().map_or(0, |before| before.crashes);
+        let was_calm = ended.at.0.saturating_sub(run.since.0) >= CRASH_RESET_SECONDS;
+        let mut ended = ended.clone();
+        ended.crashes = match ended.ending {
+            VmExitKind::Crashed | VmExitKind::Refused if was_calm => 1,
+            VmExitKind::Crashed | VmExitKind::Refused => crashes_before + 1,
+            VmExitKind::Stopped | VmExitKind::ShutDown => 0,
+        };
+        let is_restart = ended.at.0 <= vm.restart.0 + RESTART_WINDOW_SECONDS;
+        if vm.wanted == DesiredState::ShutDown || ended.ending == VmExitKind::ShutDown && !is_restart {
+            vm.wanted = DesiredState::Stopped;
+        }
+        vm.restart = UnixSeconds(0);
+        (vm.run, vm.ended, vm.is_stopping, vm.stall) = (None, Some(ended), false, None);
+    });
+    devices::apply_pending_changes(map, id);
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+pub(crate) fn stalled(
+    map: &mut ClusterMap,
+    id: VmId,
+    process: ProcessId,
+    stall: Option<VmStall>,
+) -> (SingleResult, Changed) {
+    let is_new = |vm: &Growing<Vm>| vm.run.is_some_and(|run| run.process == process) && vm.stall != stall;
+    if !map.vms.get(&id).is_some_and(is_new) {
+        return (SingleResult::Done, Changed::No);
+    }
+    change(map, id, |vm| vm.stall = stall);
+    (SingleResult::Done, Changed::Yes)
+}
+
+/// Makes the volume read-only for all clients.
+pub(crate) fn make_read_only(map: &mut ClusterMap, volume: VolumeId) {
+    set_writer(map, volume, Some(ProcessId::NOBODY));
+}
+
+/// Makes the task that fills a new volume its only writer. The end of the task fences it like a VM's process.
+pub(crate) fn reserve_for_task(map: &mut ClusterMap, volume: VolumeId) {
+    set_writer(map, volume, Some(ProcessId(map.version + 1)));
+}
+
+/// Assigns write access to the volume under a new generation. `None` lets any client write.
+pub(crate) fn set_writer(map: &mut ClusterMap, volume: VolumeId, process: Option<ProcessId>) {
+    let snapshot = map.lineages.get(&volume).map(|lineage| lineage.last).unwrap_or_default();
+    let generation = Generation::new(map.version + 1, snapshot);
+    let since = if snapshot.0 > 0 { generation } else { Generation::NONE };
+    map.writers.insert(volume, VolumeWriter { generation, process, next: None, since }.into());
+}
+
+/// Assigns write access to all of the VM's disks under a new generation. Returns that generation as it
+/// is for a volume without snapshots.
+pub(crate) fn assign_disks(map: &mut ClusterMap, id: VmId, process: Option<ProcessId>) -> Generation {
+    let generation = Generation(map.version + 1);
+    let vm = map.vms.get(&id);
+    let disks: Vec<VolumeId> = vm.iter().flat_map(|vm| vm.definition.volumes()).collect();
+    disks.into_iter().for_each(|volume| set_writer(map, volume, process));
+    generation
+}
+
+pub(crate) fn find(map: &ClusterMap, id: VmId) -> Result<&Growing<Vm>, CommandError> {
+    map.vms.get(&id).ok_or(CommandError::NoSuchVm(id))
+}
+
+pub(crate) fn change(map: &mut ClusterMap, id: VmId, how: impl FnOnce(&mut Vm)) {
+    if let Some(vm) = map.vms.get_mut(&id) {
+        how(vm.make_mut());
+    }
+}

@@ -1,0 +1,6 @@
+//! Virtual machines: their life cycle, devices and migration.
+
+pub(crate) mod apply;
+pub(crate) mod record;
+
+pub(crate) use apply::*;

@@ -1,0 +1,275 @@
+//! Command handlers for volumes. Copies are placed when the command is applied, using only the map,
+//! so every node computes the same placement.
+
+pub(crate) mod space;
+
+use crate::apply::{Changed, Outcome, check_name};
+use crate::mix::mix;
+use crate::volumes::space::Room;
+use crate::{
+    ClusterMap, CommandError, MAX_COPIES, MAX_VOLUME_BYTES, OVERCOMMIT, SingleResult, Subject, Tombstone,
+    UnixSeconds, Volume, pools::candidates::candidates, snapshots,
+};
+use alloc::{format, string::String, sync::Arc, vec::Vec};
+use holdfast_placement::{Placement, place_segments};
+use holdfast_types::{
+    ActiveConfig, BLOCK_BYTES, ClusterId, DiskId, Epoch, Grant, Lineage, LogPosition, SEGMENT_BYTES,
+    SegmentId, SegmentIncarnation, SegmentInfo, SegmentKey, SnapshotId, VolumeId,
+};
+
+/// A volume to be created.
+pub(crate) struct NewVolume {
+    pub(crate) name: String,
+    pub(crate) size: u64,
+    pub(crate) copies: u8,
+    pub(crate) pool: String,
+    pub(crate) created: UnixSeconds,
+    /// The snapshot of which the volume is a clone.
+    pub(crate) origin: Option<SnapshotId>,
+}
+
+pub(crate) fn create(map: &mut ClusterMap, new: NewVolume) -> Outcome {
+    check_name("volume", &new.name)?;
+    check_blocks(new.size)?;
+    if new.copies == 0 || new.copies > MAX_COPIES {
+        return Err(CommandError::BadCopies { copies: new.copies, max: MAX_COPIES });
+    }
+    if map.volume_named(&new.name).is_some() {
+        return Err(CommandError::NameTaken { what: "volume".into(), name: new.name });
+    }
+    if !map.pools.contains_key(&new.pool) {
+        return Err(CommandError::NoSuchName { what: "pool".into(), name: new.pool });
+    }
+    let id = VolumeId(map.next_volume);
+    let inherited = new.origin.map(|origin| snapshots::check_origin(map, origin)).transpose()?.unwrap_or(0);
+    if new.size < inherited {
+        return Err(CommandError::CannotShrink { name: new.name, current: inherited, asked: new.size });
+    }
+    check_capacity(map, &new.pool, new.copies, (new.size, inherited), None)?;
+    let plan = plan_segments(map, &new.pool, new.copies, 0, new.size)?;
+    map.next_volume += 1;
+    let unique_id = unique_id(map.cluster, id);
+    add_segments(map, id, new.copies, 0, plan);
+    let NewVolume { name, size, copies, pool, created, origin } = new;
+    map.lineages.extend(origin.map(|_| (id, Lineage { origin, ..Lineage::default() }.into())));
+    map.volumes.insert(id, Volume { id, name, size, pool, copies, unique_id, created });
+    Ok((SingleResult::Volume(id), Changed::Yes))
+}
+
+pub(crate) fn resize(map: &mut ClusterMap, volume: VolumeId, size: u64) -> Outcome {
+    let v = map.volumes.get(&volume).ok_or(CommandError::NoSuchVolume(volume))?;
+    check_blocks(size)?;
+    if size < v.size {
+        return Err(CommandError::CannotShrink { name: v.name.clone(), current: v.size, asked: size });
+    }
+    if size == v.size {
+        return Ok((SingleResult::Done, Changed::No));
+    }
+    let have = segment_count(v.size);
+    let copies = v.copies;
+    check_capacity(map, &v.pool, copies, (size, inherited_bytes(map, volume)), Some(volume))?;
+    let plan = plan_segments(map, &v.pool, copies, have, size)?;
+    add_segments(map, volume, copies, have, plan);
+    if let Some(v) = map.volumes.get_mut(&volume) {
+        v.size = size;
+    }
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+pub(crate) fn delete(map: &mut ClusterMap, volume: VolumeId) -> Outcome {
+    snapshots::check_exists(map, Subject::Volume(volume))?;
+    check_unattached(map, volume)?;
+    delete_unused(map, volume)
+}
+
+/// Fails if a VM or an image uses the volume.
+pub(crate) fn check_unattached(map: &ClusterMap, volume: VolumeId) -> Result<(), CommandError> {
+    match map.used_by(volume).zip(map.volumes.get(&volume)) {
+        Some((used_by, v)) => Err(CommandError::VolumeUsed { name: v.name.clone(), used_by }),
+        None => Ok(()),
+    }
+}
+
+/// Deletes a volume without checking whether a VM or image uses it. If it has clones, it stays hidden in the map
+/// until they are deleted too.
+pub(crate) fn delete_unused(map: &mut ClusterMap, volume: VolumeId) -> Outcome {
+    if !map.volumes.contains_key(&volume) {
+        return Err(CommandError::NoSuchVolume(volume));
+    }
+    hide(map, volume);
+    map.rollbacks.remove(&volume);
+    snapshots::remove_all(map, volume);
+    drop_if_unneeded(map, volume);
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+/// Takes a volume from its clients and frees its name.
+pub(crate) fn hide(map: &mut ClusterMap, volume: VolumeId) {
+    map.volumes.entry(volume).and_modify(|v| v.name = format!("{}~{}", v.plain_name(), volume.0));
+    map.sessions.retain(|key, _| key.volume != volume);
+    map.forget_schedules(Subject::Volume(volume));
+}
+
+/// Removes a hidden volume that is not in the bin and has no clones. Its own origin may then be unneeded too,
+/// and so may that of a flattened clone which stays.
+pub(crate) fn drop_if_unneeded(map: &mut ClusterMap, volume: VolumeId) {
+    let is_needed = map.volumes.get(&volume).is_none_or(|v| !v.is_hidden())
+        || map.lineages.get(&volume).is_some_and(|lineage| !lineage.snapshots.is_empty())
+        || map.bin.values().any(|entry| entry.volumes.contains(&volume));
+    if is_needed {
+        return snapshots::release_unread_origin(map, volume);
+    }
+    map.volumes.remove(&volume);
+    for info in map.segments.remove_volume(volume) {
+        map.copy_reports.remove(&info.key.segment);
+        map.unreadable_segments.remove(&info.key.segment);
+        map.balancing.remove(&info.key.segment);
+        // List only the segment's members in the tombstone, because no other live copy exists. A copy that
+        // appears only in the in-sync set S was lost with an earlier incarnation of its disk.
+        let copies = &info.members;
+        if !copies.is_empty() {
+            // Extend the segment's tombstone instead of overwriting it, because it may already list replaced
+            // copies.
+            let tombstone =
+                map.tombstones.entry(info.key).or_insert_with(|| Tombstone { copies: Vec::new() });
+            tombstone.copies.extend(copies);
+        }
+    }
+    map.writers.remove(&volume);
+    map.volume_space.remove(&volume);
+    let origin = map.lineages.remove(&volume).and_then(|lineage| lineage.origin);
+    snapshots::delete_if_nameless(map, origin);
+}
+
+/// Returns the bytes of a clone that its origin can supply.
+fn inherited_bytes(map: &ClusterMap, volume: VolumeId) -> u64 {
+    let origin = map.origin_at(SnapshotId::live(volume)).and_then(|origin| map.snapshot(origin));
+    origin.map_or(0, |origin| origin.size)
+}
+
+pub(crate) fn segment_freed(map: &mut ClusterMap, segment: SegmentKey, disk: DiskId) -> Outcome {
+    let Some(tombstone) = map.tombstones.get_mut(&segment) else {
+        // No tombstone exists. If the segment is deleted or the disk is no longer a member, the copy was
+        // already freed, so accept the report as a retry. This is safe because segment IDs are never reused.
+        let member = |s: &Arc<SegmentInfo>| s.key != segment || s.members.iter().any(|m| m.disk == disk);
+        return match map.segments.get(&segment.segment).is_some_and(member) {
+            true => Err(CommandError::NoSuchTombstone(segment)),
+            false => Ok((SingleResult::Done, Changed::No)),
+        };
+    };
+    let before = tombstone.copies.len();
+    tombstone.copies.retain(|c| c.disk != disk);
+    let changed = if tombstone.copies.len() == before { Changed::No } else { Changed::Yes };
+    if tombstone.copies.is_empty() {
+        map.tombstones.remove(&segment);
+    }
+    Ok((SingleResult::Done, changed))
+}
+
+fn check_blocks(size: u64) -> Result<(), CommandError> {
+    match size != 0 && size.is_multiple_of(BLOCK_BYTES as u64) {
+        true => Ok(()),
+        false => Err(bad_size(size)),
+    }
+}
+
+fn bad_size(size: u64) -> CommandError {
+    CommandError::BadSize { size, block: BLOCK_BYTES as u64, max: MAX_VOLUME_BYTES }
+}
+
+fn segment_count(size: u64) -> u32 {
+    // The cast cannot truncate: `MAX_VOLUME_BYTES` keeps the count far below `u32::MAX`.
+    size.div_ceil(SEGMENT_BYTES) as u32
+}
+
+/// Returns the minimum size of the in-sync set S: 2 of 3 copies, 1 of 2, 1 of 1. Below this size, writes wait
+/// (replication.md H22).
+const fn min_copies(copies: u8) -> u8 {
+    copies.div_ceil(2)
+}
+
+/// Checks a volume size against the pool's overcommit limit and against `MAX_VOLUME_BYTES`. Volumes are
+/// thin-provisioned, so a pool may be overcommitted. Deleted volumes, and the bytes that clones inherit, do not
+/// count.
+///
+/// If both limits are exceeded, the error reports the pool's limit. Otherwise a user could reduce the size to
+/// `MAX_VOLUME_BYTES` and be rejected again.
+fn check_capacity(
+    map: &ClusterMap,
+    pool: &str,
+    copies: u8,
+    (size, inherited): (u64, u64),
+    instead_of: Option<VolumeId>,
+) -> Result<(), CommandError> {
+    let raw: u64 = map.disks.values().filter(|d| d.pool == pool).map(|d| d.size).fold(0, u64::saturating_add);
+    let others =
+        map.volumes.values().filter(|v| v.pool == pool && Some(v.id) != instead_of && !v.is_hidden());
+    // Compute in raw bytes over all copies, because volumes in a pool may have different numbers of copies.
+    let used_raw: u128 =
+        others.map(|v| u128::from(v.size - inherited_bytes(map, v.id)) * u128::from(v.copies)).sum();
+    let asked_raw = u128::from(size - inherited) * u128::from(copies);
+    let limit_raw = u128::from(raw) * u128::from(OVERCOMMIT);
+    // Skip the overcommit check for a pool without disks (`raw == 0`). Placement then fails with a clearer
+    // error about the missing disks.
+    if used_raw + asked_raw <= limit_raw || raw == 0 {
+        return if size <= MAX_VOLUME_BYTES { Ok(()) } else { Err(bad_size(size)) };
+    }
+    let per_copy = |raw: u128| u64::try_from(raw / u128::from(copies)).unwrap_or(u64::MAX);
+    Err(CommandError::PoolTooSmall {
+        pool: pool.into(),
+        asked: size,
+        used: per_copy(used_raw),
+        limit: per_copy(limit_raw),
+        raw,
+        copies,
+        overcommit: OVERCOMMIT,
+    })
+}
+
+/// Places the segments of a volume of `size` bytes, from the index `first` on.
+fn plan_segments(
+    map: &ClusterMap,
+    pool: &str,
+    copies: u8,
+    first: u32,
+    size: u64,
+) -> Result<Vec<Placement>, CommandError> {
+    let owned = map.owned_by_node();
+    let candidates = candidates(map, pool);
+    let room = Room::new(map);
+    let lengths =
+        (first..segment_count(size)).map(|index| SEGMENT_BYTES.min(size - u64::from(index) * SEGMENT_BYTES));
+    place_segments(&candidates, |disk| room.on(disk), &owned, usize::from(copies), lengths).map_err(|e| {
+        CommandError::NotEnoughDisks {
+            pool: pool.into(),
+            copies,
+            need: e.need,
+            have: e.have,
+            up: e.up,
+            need_up: e.need_up,
+        }
+    })
+}
+
+fn add_segments(map: &mut ClusterMap, volume: VolumeId, copies: u8, first: u32, plan: Vec<Placement>) {
+    for (index, members) in (first..).zip(plan) {
+        let segment = SegmentId { volume, index };
+        let owner = members[0].node;
+        // The lookup cannot panic, because copies are placed only on nodes that are in the map.
+        let owner_incarnation = map.nodes[&owner].incarnation;
+        let info = SegmentInfo {
+            key: SegmentKey { segment, incarnation: SegmentIncarnation(1) },
+            active: ActiveConfig { epoch: Epoch(0), set: members.clone(), tail: LogPosition::ZERO },
+            granted: Grant { epoch: Epoch(1), owner, owner_incarnation, set: members.clone() },
+            members,
+            min_copies: min_copies(copies),
+        };
+        map.segments.insert(info);
+    }
+}
+
+/// Derives an ID from the cluster and the volume, so that initiators can distinguish volumes of different
+/// clusters.
+fn unique_id(cluster: ClusterId, volume: VolumeId) -> u64 {
+    mix((cluster.0 >> 64) as u64 ^ cluster.0 as u64, volume.0)
+}

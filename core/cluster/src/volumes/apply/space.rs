@@ -1,0 +1,61 @@
+//! Command handlers for the sizes of copies, and for the space that tasks claim (docs/decisions/0066).
+
+use crate::apply::{Changed, Outcome};
+use crate::snapshots::apply::rollback;
+use crate::{ClusterMap, CommandError, SingleResult, SpaceNeed, TaskId};
+use alloc::vec::Vec;
+use holdfast_types::{DiskId, SegmentId};
+
+pub(crate) fn report_sizes(map: &mut ClusterMap, sizes: Vec<(SegmentId, u32)>) -> Outcome {
+    let mut changed = Changed::No;
+    for (segment, extents) in sizes {
+        if map.segments.contains_key(&segment) && extents != map.copy_extents(segment) {
+            let known = &mut map.volume_space.entry(segment.volume).or_default().make_mut().extents;
+            match extents {
+                0 => known.remove(&segment.index),
+                _ => known.insert(segment.index, extents),
+            };
+            changed = Changed::Yes;
+        }
+    }
+    Ok((SingleResult::Done, changed))
+}
+
+pub(crate) fn claim(map: &mut ClusterMap, task: TaskId, mut need: SpaceNeed) -> Outcome {
+    map.tasks.get(&task).filter(|task| task.ended.is_none()).ok_or(CommandError::NoSuchTask(task))?;
+    if let Some(claim) = map.space_claims.get(&task) {
+        need.extents.retain(|volume, _| !claim.extents.contains_key(volume));
+        if need.extents.is_empty() {
+            return Ok((SingleResult::Done, Changed::No));
+        }
+    }
+    map.check_space(&need).map_err(|shortage| CommandError::NoSpace(shortage.into()))?;
+    // Record the sizes that the segments will reach. The claim then shrinks as their owners report the growth.
+    for (&volume, list) in &mut need.extents {
+        for (index, extents) in (0..).zip(list).filter(|(_, extents)| **extents > 0) {
+            *extents = extents.saturating_add(map.copy_extents(SegmentId { volume, index }));
+        }
+    }
+    map.space_claims.entry(task).or_default().make_mut().extents.extend(need.extents);
+    rollback::task_has_space(map, task);
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+/// Records that a member of the segment begins empty, so that it will need the space of a whole copy.
+pub(crate) fn copy_begun(map: &mut ClusterMap, segment: SegmentId, disk: DiskId) {
+    map.volume_space.entry(segment.volume).or_default().make_mut().new_copies.insert((segment.index, disk));
+}
+
+/// Forgets the segment's new copies that are in sync now, or are no members any more.
+pub(crate) fn members_changed(map: &mut ClusterMap, segment: SegmentId) {
+    let (Some(space), Some(info)) = (map.volume_space.get_mut(&segment.volume), map.segments.get(&segment))
+    else {
+        return;
+    };
+    let is_learner =
+        |disk: DiskId| info.members.iter().any(|m| m.disk == disk && !info.active.set.contains(m));
+    let of_segment = space.new_copies.range((segment.index, DiskId(0))..=(segment.index, DiskId(u128::MAX)));
+    for ended in of_segment.filter(|(_, disk)| !is_learner(*disk)).copied().collect::<Vec<_>>() {
+        space.make_mut().new_copies.remove(&ended);
+    }
+}

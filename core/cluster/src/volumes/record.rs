@@ -1,0 +1,102 @@
+//! The record of a volume, and the volumes that gateways export.
+
+use crate::{ClusterMap, Vm};
+use alloc::{format, string::String, sync::Arc};
+use holdfast_types::{
+    ChapSecret, Export, Exports, Generation, Growing, ProcessId, SegmentInfo, UnixSeconds, VolumeId,
+};
+use serde::{Deserialize, Serialize};
+
+/// A virtual disk.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Volume {
+    pub id: VolumeId,
+    /// The volume's name, unique in the cluster. See [`Volume::is_hidden`].
+    pub name: String,
+    /// Size in bytes, a multiple of the block size.
+    pub size: u64,
+    pub pool: String,
+    /// Number of copies of each segment.
+    pub copies: u8,
+    /// Immutable ID from which the SCSI serial number and NAA identifier are derived.
+    pub unique_id: u64,
+    pub created: UnixSeconds,
+}
+
+impl Volume {
+    /// Returns true if the volume was deleted, but is in the bin or is the origin of clones. Its name is then
+    /// `NAME~ID`, which no other volume can have.
+    pub fn is_hidden(&self) -> bool {
+        self.name.contains('~')
+    }
+
+    /// Returns the name that the volume has, or had before it was deleted.
+    pub fn plain_name(&self) -> &str {
+        self.name.split_once('~').map_or(&self.name, |(name, _)| name)
+    }
+
+    fn export(&self) -> (String, Export) {
+        (self.name.clone(), Export { volume: self.id, size: self.size, unique_id: self.unique_id })
+    }
+}
+
+/// A record of which process may write to a volume that is or was a VM disk or an image.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeWriter {
+    /// The fencing generation. It increases with every change of writer and is never reused.
+    pub generation: Generation,
+    /// The process that may write. `None` means that no running VM uses the volume and any client may write.
+    /// Images use [`ProcessId::NOBODY`], which makes them read-only. A task that fills the volume counts as a
+    /// process.
+    pub process: Option<ProcessId>,
+    /// The target process of a migration. It may already read, but its writes wait.
+    pub next: Option<ProcessId>,
+    /// The generation under which `process` got the volume. Later ones belong to snapshots. Zero until the
+    /// volume's first snapshot.
+    pub since: Generation,
+}
+
+impl ClusterMap {
+    pub fn volume_named(&self, name: &str) -> Option<&Volume> {
+        self.volumes.values().find(|v| v.name == name && !v.is_hidden())
+    }
+
+    /// Describes the VM or image that uses the volume, for error messages. Returns `None` for a standalone
+    /// volume.
+    pub fn used_by(&self, volume: VolumeId) -> Option<String> {
+        let is_disk = |vm: &&Growing<Vm>| vm.definition.volumes().any(|its| its == volume);
+        let vm = self.vms.values().find(is_disk).map(|vm| format!("the disk of virtual machine {}", vm.name));
+        let image = self.images.values().find(|image| image.volume == volume);
+        let restore = || self.restoring(volume).map(|task| format!("being restored by task {}", task.0));
+        vm.or_else(|| image.map(|image| format!("the image {}", image.name))).or_else(restore)
+    }
+
+    /// Returns the volume's segments in index order.
+    pub fn segments_of(&self, volume: VolumeId) -> impl Iterator<Item = &Arc<SegmentInfo>> {
+        self.segments.of_volume(volume).iter()
+    }
+
+    /// Returns the volumes and the CHAP account that every gateway serves.
+    pub fn exports(&self) -> Exports {
+        Exports {
+            volumes: self.volumes.values().filter(|v| !v.is_hidden()).map(Volume::export).collect(),
+            lineages: self.lineages.clone(),
+            chap: self.chap.as_ref().map(|c| ChapSecret { user: c.user.clone(), secret: c.secret.clone() }),
+            not_joined: false,
+        }
+    }
+
+    /// Returns the disks and CD-ROMs of the VM that `process` runs or migrates. Returns no volumes for any
+    /// other process.
+    pub fn exports_for(&self, process: ProcessId) -> Exports {
+        let has_it = |vm: &&Growing<Vm>| {
+            vm.run.is_some_and(|run| run.process == process)
+                || vm.migration.is_some_and(|m| m.process == process)
+        };
+        let Some(vm) = self.vms.values().find(has_it) else { return Exports::default() };
+        let cdroms = vm.definition.cdroms.iter().filter_map(|name| Some(self.images.get(name)?.volume));
+        let all = vm.definition.disks.iter().map(|disk| disk.volume).chain(cdroms);
+        let volumes = all.filter_map(|volume| self.volumes.get(&volume)).map(Volume::export).collect();
+        Exports { volumes, ..Exports::default() }
+    }
+}
