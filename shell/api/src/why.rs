@@ -5,7 +5,7 @@ use crate::client::Client;
 use crate::endpoint::{Empty, Endpoint};
 use crate::error::ApiError;
 use crate::routes::Routes;
-pub use holdfast_account::{Claim, Evidence, Explanation, MissingEvidence, Source, Verdict, format_utc};
+pub use holdfast_why::{Claim, Evidence, Explanation, MissingEvidence, Source, Verdict, format_utc};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -2,7 +2,7 @@
 //! Performs no I/O.
 
 use crate::record::{DiskUse, Link, Peer, Record, RecordData, Vitals};
-use holdfast_account::{KernelMessage, LinkChange, RecordedPeriod, RecorderHistory, Silence, StuckDisk};
+use holdfast_why::{KernelMessage, LinkChange, RecordedPeriod, RecorderHistory, Silence, StuckDisk};
 use std::collections::BTreeMap;
 
 /// Time span before and after `around_ms` for which `history` reports kernel messages, link changes, stuck

@@ -9,7 +9,7 @@
 //!   limited time.
 //! - A copy of the file can be read on any machine ([`records`]).
 //!
-//! The recorder does not interpret its records (core/account does) and does not duplicate the event log.
+//! The recorder does not interpret its records (core/why does) and does not duplicate the event log.
 //!
 //! See docs/formats.md for the format and docs/decisions/0042 for the rationale.
 #![forbid(unsafe_code)]

@@ -15,7 +15,7 @@ const SKIPPED_FOLDERS: &[&str] = &[".git", "target", ".holdfast", "node_modules"
 const LAYERS: &[&[&str]] = &[
     &["holdfast-types", "holdfast-checksum", "holdfast-network"],
     &[
-        "holdfast-account",
+        "holdfast-why",
         "holdfast-alarm",
         "holdfast-liveness",
         "holdfast-placement",

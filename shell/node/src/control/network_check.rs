@@ -4,7 +4,7 @@ use super::api::NodeBackend;
 use super::ask::REPORT_TIMEOUT;
 use super::node_requests::{NodeAnswer, NodeRequest};
 use super::{Shared, guard, health, unix_ms, unix_seconds, view};
-use holdfast_account::NetworkAlarm;
+use holdfast_why::NetworkAlarm;
 use holdfast_alarm::{Alarm, Code, ObjectType, Problem};
 use holdfast_api::backend::Answer;
 use holdfast_api::network_check::{HostNetworks, NetworkCheck, NetworkChecks, NetworkState};

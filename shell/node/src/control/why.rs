@@ -1,11 +1,11 @@
 //! Collects the data for `holdfast why`: every node's events, and its flight recorder data around the time of
-//! the incident. `core/account` determines the cause from this data.
+//! the incident. `core/why` determines the cause from this data.
 
 use super::api::NodeBackend;
 use super::api::named::Named;
 use super::node_requests::{NodeAnswer, NodeRequest};
 use super::{Shared, network_check, recorder, unix_seconds, view};
-use holdfast_account::{
+use holdfast_why::{
     AccountFacts, Event, HostRecords, NodeNow, Object, RecorderHistory, VmNow, VolumeNow, account,
     incident_time,
 };

@@ -1,6 +1,6 @@
 //! Table-driven tests that build accounts from the records of typical incidents.
 
-use holdfast_account::*;
+use holdfast_why::*;
 
 /// Base time of all scenarios: 03:12:00 UTC on an arbitrary day.
 const NIGHT: u64 = 1_800_000_000_000 / 86_400_000 * 86_400_000 + (3 * 60 + 12) * 60_000;
