@@ -12,6 +12,7 @@ use holdfast_api::events::{Event, EventQuery};
 #[command(after_help = "Examples:
   holdfast events
   holdfast events --since 2h --last 1000
+  holdfast events --vm web
   holdfast events --recorded-by 3
   holdfast events --follow
   holdfast --json events --follow | jq -r 'select(.level == \"error\").message'
@@ -30,12 +31,24 @@ pub struct Events {
     /// Show only events recorded by the node with this ID
     #[arg(long, value_name = "NODE")]
     recorded_by: Option<u16>,
+    /// Show only the history of this virtual machine, which may have been deleted
+    #[arg(long, value_name = "VM")]
+    vm: Option<String>,
+    /// Show only the history of this volume
+    #[arg(long, value_name = "VOLUME", conflicts_with = "vm")]
+    volume: Option<String>,
 }
 
 impl Events {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
-        let query =
-            EventQuery { after: None, since_ms: self.since, last: Some(self.last), node: self.recorded_by };
+        let about = self.vm.map(|vm| format!("vm:{vm}")).or(self.volume.map(|name| format!("volume:{name}")));
+        let query = EventQuery {
+            after: None,
+            since_ms: self.since,
+            last: Some(self.last),
+            node: self.recorded_by,
+            about,
+        };
         if !self.follow {
             let events = context.call(|c| async move { c.events(&query).await })?;
             if context.json() {
@@ -68,5 +81,5 @@ impl Events {
 fn text(e: &Event) -> String {
     let why = if e.reason.is_empty() { String::new() } else { format!(" ({})", e.reason) };
     let (time, level) = (output::time(e.time_ms), output::api_name(&e.level));
-    output::printable(&format!("{time}  node {}  {level:7}  {}: {}{why}", e.node, e.actor, e.message))
+    output::printable(&format!("{time}  {}  {level:7}  {}: {}{why}", e.node_name, e.actor, e.message))
 }

@@ -54,7 +54,7 @@ fn text(account: &Explanation) -> String {
 /// `above`.
 fn claims(claims: &[Claim], above: &[Claim]) -> Vec<String> {
     let evidence = |e: &Evidence| {
-        format!("    [node {}, {}, {}] {}", e.node, output::api_name(&e.source), format_utc(e.at_ms), e.text)
+        format!("    [{}, {}, {}] {}", e.node_name, output::api_name(&e.source), format_utc(e.at_ms), e.text)
     };
     let mut lines = Vec::new();
     for claim in claims {

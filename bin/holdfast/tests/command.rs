@@ -1,10 +1,11 @@
 //! Runs the `holdfast` binary against an API server with a fake cluster. The tests check its output and its
 //! messages for invalid input.
 
-use holdfast_api::event_log::{EventLog, NewEvent};
+use holdfast_api::event_log::EventLog;
 use holdfast_api::fake::Fake;
 use holdfast_api::server::{Access, bind_unix, router, serve_tls, serve_unix};
 use holdfast_api::token::AcceptedTokens;
+use holdfast_events::Entry;
 use holdfast_net::Identity;
 use holdfast_types::NodeId;
 use std::io::{BufRead, BufReader, Write};
@@ -410,8 +411,13 @@ fn a_chap_secret_comes_from_standard_input_and_is_never_printed() {
 }
 
 fn log(cluster: &Cluster, what: &str) {
-    let event =
-        NewEvent { actor: "operator".into(), kind: "test", message: what.into(), ..NewEvent::default() };
+    let event = Entry {
+        node_name: "node 1".into(),
+        actor: "operator".into(),
+        kind: "test",
+        message: what.into(),
+        ..Entry::default()
+    };
     cluster.events.append(event);
 }
 

@@ -1,8 +1,9 @@
 //! The agent's memory of each process, and the choice of its next step.
 
+use crate::cases::PROCESS_LOST;
 use crate::devices::device_actions;
 use crate::isolation::Isolation;
-use crate::{Action, Case, HostFeatures, Outcome, PROCESS_LOST, Role, Step, launch};
+use crate::{Action, Case, HostFeatures, Outcome, Role, Step, launch};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{string::String, sync::Arc, vec::Vec};
 use holdfast_cluster::{ClusterMap, DesiredState, NodeState, Vm, VmExitKind, VmStall};
@@ -215,7 +216,7 @@ impl History {
 }
 
 fn lost() -> (VmExitKind, String) {
-    (VmExitKind::Crashed, PROCESS_LOST.into())
+    (VmExitKind::Lost, PROCESS_LOST.into())
 }
 
 /// Returns true if the guest runs, and its devices and clock may be changed.

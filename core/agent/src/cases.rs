@@ -6,7 +6,7 @@ use holdfast_cluster::{DesiredState, VmExitKind};
 use holdfast_vm::{ExitReason, Lifecycle, PauseReason};
 
 /// Exit reason for a VM whose host has no record of its process.
-pub const PROCESS_LOST: &str = "its process no longer exists on its host";
+pub(crate) const PROCESS_LOST: &str = "its process no longer exists on its host";
 
 /// The role that the map gives a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,9 +55,7 @@ impl Case<'_> {
                 Action::ReportExit(VmExitKind::Stopped, "stopped before it started".into())
             }
             // A new process would lack the guest's memory.
-            (Some(Outgoing | Loading), None, _) => {
-                Action::ReportExit(VmExitKind::Crashed, PROCESS_LOST.into())
-            }
+            (Some(Outgoing | Loading), None, _) => Action::ReportExit(VmExitKind::Lost, PROCESS_LOST.into()),
             (Some(_), Some(Ended(reason)), _) => Action::ReportExit(exit_kind(reason), reason.to_string()),
             (Some(_), Some(_), Stopped) => Action::Stop,
 
@@ -86,6 +84,7 @@ fn exit_kind(reason: &ExitReason) -> VmExitKind {
     match reason {
         ExitReason::Stopped => VmExitKind::Stopped,
         ExitReason::ShutDownByGuest => VmExitKind::ShutDown,
-        ExitReason::GuestPanicked | ExitReason::Crashed { .. } => VmExitKind::Crashed,
+        ExitReason::GuestPanicked => VmExitKind::Panicked,
+        ExitReason::Crashed { .. } => VmExitKind::Crashed,
     }
 }

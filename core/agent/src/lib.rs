@@ -23,7 +23,7 @@ mod migration;
 
 pub use action::{Action, Outcome, Step, may_resume};
 pub use agent::{Agent, LocalProcess, PLAN_INTERVAL};
-pub use cases::{Case, PROCESS_LOST, Role};
+pub use cases::{Case, Role};
 pub use devices::has_interface;
 pub use isolation::HEARTBEAT_TIMEOUT;
 pub use launch::{HostFeatures, launch};

@@ -204,7 +204,7 @@ impl fmt::Display for ExitReason {
             Self::ShutDownByGuest => f.write_str("the guest powered off"),
             Self::Stopped => f.write_str("stopped"),
             Self::GuestPanicked => f.write_str("the guest kernel panicked"),
-            Self::Crashed { how } => write!(f, "crashed: {how}"),
+            Self::Crashed { how } => f.write_str(how),
         }
     }
 }

@@ -1,8 +1,8 @@
 //! The output types. An account has a conclusion, a timeline, causes, contradictions and a list of missing
 //! evidence.
 
-use crate::facts::{AccountFacts, Event};
-use alloc::{format, string::String, vec, vec::Vec};
+use crate::facts::AccountFacts;
+use alloc::{format, string::String, vec::Vec};
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 
@@ -57,6 +57,8 @@ pub struct Claim {
 pub struct Evidence {
     /// The ID of the node that holds the record.
     pub node: u16,
+    /// The name of that node.
+    pub node_name: String,
     /// The time of the record by that host's clock, in milliseconds since 1970.
     pub at_ms: u64,
     /// The source of the record.
@@ -102,8 +104,8 @@ pub fn format_utc(ms: u64) -> String {
 
 impl MissingEvidence {
     /// Describes the missing records of an unreachable host.
-    pub(crate) fn host(node: u16, decides: &str) -> Self {
-        let what = format!("the event log and the flight recorder of node {node}, which does not answer");
+    pub(crate) fn host(name: &str, decides: &str) -> Self {
+        let what = format!("the event log and the flight recorder of {name}, which does not answer");
         Self { description: what, would_show: decides.into() }
     }
 }
@@ -112,11 +114,6 @@ impl Claim {
     /// Creates a claim with the time of its first piece of evidence.
     pub(crate) fn new(text: String, evidence: Vec<Evidence>) -> Self {
         Self { at_ms: evidence.first().map_or(0, |e| e.at_ms), text, evidence }
-    }
-
-    /// Creates a claim from an event's text, with the event as evidence.
-    pub(crate) fn from_event(event: &Event) -> Self {
-        Self::new(event.message.clone(), vec![event.evidence()])
     }
 }
 
@@ -132,7 +129,7 @@ impl Explanation {
         self.timeline.sort_by(|a, b| (a.at_ms, &a.text).cmp(&(b.at_ms, &b.text)));
         self.timeline.dedup();
         for host in facts.hosts.iter().filter(|host| host.events.is_none()) {
-            let missing = MissingEvidence::host(host.node, "what that node observed");
+            let missing = MissingEvidence::host(&host.name, "what that node observed");
             // Skip a host that is already listed, because the existing entry says more precisely what its
             // records would show.
             if self.missing_evidence.iter().all(|known| known.description != missing.description) {

@@ -1,12 +1,15 @@
 //! The input types: the records of the hosts, and the object's current state from the cluster map.
 
-use crate::answer::{Evidence, Source};
-use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
+use crate::answer::{Claim, Evidence, Source};
+use alloc::{format, string::String, vec::Vec};
+use holdfast_events::{Clue, Liveness, NodeEvent, VmEvent};
 use serde::{Deserialize, Serialize};
 
 /// Time by which an event may follow `AccountFacts::at_ms` and still be selected. Users usually specify only
 /// the minute of an incident.
 const TIME_TOLERANCE_MS: u64 = 60_000;
+/// Kernel log patterns that indicate a crash.
+const KERNEL_CRASH_PATTERNS: [&str; 4] = ["Kernel panic", "hard LOCKUP", "Oops:", "kernel BUG at"];
 
 /// All input needed to explain an incident.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +41,8 @@ pub struct VmNow {
     pub name: String,
     /// The state as text, such as `running` or `pending`.
     pub state: String,
+    /// True if the VM is running or stopped, so that its state needs no explanation.
+    pub is_settled: bool,
     /// Human-readable reason for the state.
     pub reason: Option<String>,
 }
@@ -68,27 +73,25 @@ pub struct VolumeNow {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HostRecords {
     pub node: u16,
+    pub name: String,
     /// The host's events. `None` if the host did not reply.
-    pub events: Option<Vec<Event>>,
+    pub events: Option<Vec<Record>>,
     /// The host's flight recorder data. `None` if the host has none or did not reply.
     pub recorded: Option<RecorderHistory>,
 }
 
 /// An entry from a host's event log.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Event {
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Record {
     /// Time of the event, in Unix milliseconds.
     pub at_ms: u64,
     /// The node that logged the event.
     pub node: u16,
-    /// Event type, such as `vm-started`.
-    pub kind: String,
+    pub clue: Clue,
     /// Human-readable description.
     pub message: String,
     /// Human-readable reason.
     pub reason: String,
-    /// Machine-readable attributes.
-    pub subjects: BTreeMap<String, String>,
 }
 
 /// A summary of flight recorder data around a point in time.
@@ -149,6 +152,32 @@ pub struct KernelMessage {
     /// Time of the message, in Unix milliseconds.
     pub at_ms: u64,
     pub text: String,
+    /// The message's meaning, if it can explain an incident.
+    pub fault: Option<KernelFault>,
+}
+
+/// A failure that the kernel has reported.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum KernelFault {
+    Crash,
+    /// The kernel has killed a process for lack of memory.
+    OutOfMemory {
+        pid: u32,
+        program: String,
+    },
+}
+
+impl KernelMessage {
+    /// Classifies a line of the kernel's log. No other rule reads the kernel's wording.
+    pub fn new(at_ms: u64, text: String) -> Self {
+        let killed = || {
+            let (pid, rest) = text.split_once("Killed process ")?.1.split_once(" (")?;
+            Some(KernelFault::OutOfMemory { pid: pid.parse().ok()?, program: rest.split(')').next()?.into() })
+        };
+        let is_crash = KERNEL_CRASH_PATTERNS.iter().any(|words| text.contains(words));
+        let fault = if is_crash { Some(KernelFault::Crash) } else { killed() };
+        Self { at_ms, text, fault }
+    }
 }
 
 /// A disk that had requests in flight but completed none.
@@ -164,27 +193,52 @@ pub struct StuckDisk {
     pub queue: u32,
 }
 
-impl Event {
-    /// Returns the value of the attribute named `what`.
-    pub fn about(&self, what: &str) -> Option<&str> {
-        self.subjects.get(what).map(String::as_str)
+impl Record {
+    /// Returns the event if it belongs to this VM.
+    pub(crate) fn of_vm(&self, vm: &str) -> Option<&VmEvent> {
+        match &self.clue {
+            Clue::Vm { name, event } if name == vm => Some(event),
+            _ => None,
+        }
     }
 
-    pub(crate) fn is(&self, kind: &str, what: &str, value: &str) -> bool {
-        self.kind == kind && self.about(what) == Some(value)
+    /// Returns the failure detector's verdict, if the event has one on this node.
+    pub(crate) fn liveness_of(&self, judged: u16) -> Option<Liveness> {
+        match self.clue {
+            Clue::Node(NodeEvent::Judged { node, liveness }) if node.0 == judged => Some(liveness),
+            _ => None,
+        }
     }
 
-    pub(crate) fn evidence(&self) -> Evidence {
+    pub(crate) fn is_death_of(&self, node: u16) -> bool {
+        self.liveness_of(node) == Some(Liveness::Dead)
+    }
+
+    pub(crate) fn is_start_of(&self, node: u16) -> bool {
+        self.node == node && matches!(self.clue, Clue::Node(NodeEvent::Started { .. }))
+    }
+
+    pub(crate) fn is_stop_of(&self, node: u16) -> bool {
+        self.node == node && matches!(self.clue, Clue::Node(NodeEvent::Stopped))
+    }
+
+    pub(crate) fn evidence(&self, facts: &AccountFacts) -> Evidence {
         let why = if self.reason.is_empty() { String::new() } else { format!(" ({})", self.reason) };
         let text = format!("{}{why}", self.message);
-        Evidence { node: self.node, at_ms: self.at_ms, source: Source::Event, text }
+        Evidence {
+            node: self.node,
+            node_name: facts.name(self.node),
+            at_ms: self.at_ms,
+            source: Source::Event,
+            text,
+        }
     }
 }
 
 impl HostRecords {
     /// Builds evidence that cites this host's flight recorder.
     pub(crate) fn recorder_evidence(&self, at_ms: u64, text: String) -> Evidence {
-        Evidence { node: self.node, at_ms, source: Source::Recorder, text }
+        Evidence { node: self.node, node_name: self.name.clone(), at_ms, source: Source::Recorder, text }
     }
 
     /// Returns this host's kernel messages in the inclusive time range.
@@ -195,18 +249,34 @@ impl HostRecords {
 
     /// Builds evidence from one of this host's kernel messages.
     pub(crate) fn kernel_evidence(&self, message: &KernelMessage) -> Evidence {
-        let KernelMessage { at_ms, text } = message.clone();
-        Evidence { node: self.node, at_ms, source: Source::Kernel, text }
+        let KernelMessage { at_ms, text, .. } = message.clone();
+        Evidence { node: self.node, node_name: self.name.clone(), at_ms, source: Source::Kernel, text }
     }
 }
 
 impl AccountFacts {
+    /// Returns a host's name, or its ID if it has left the cluster.
+    pub(crate) fn name(&self, node: u16) -> String {
+        self.host(node).map_or_else(|| format!("node {node}"), |host| host.name.clone())
+    }
+
+    /// Creates a claim from an event's text, with the event as evidence.
+    pub(crate) fn claim(&self, event: &Record) -> Claim {
+        let text = match event.clue {
+            Clue::Node(NodeEvent::Judged { node, liveness }) => {
+                format!("{} is {}", self.name(node.0), liveness.word())
+            }
+            _ => event.message.clone(),
+        };
+        Claim::new(text, [event.evidence(self)].into())
+    }
+
     pub(crate) fn host(&self, node: u16) -> Option<&HostRecords> {
         self.hosts.iter().find(|host| host.node == node)
     }
 
     /// Returns the latest matching event on any host, up to the requested time plus `TIME_TOLERANCE_MS`.
-    pub(crate) fn latest(&self, is_so: impl Fn(&Event) -> bool) -> Option<&Event> {
+    pub(crate) fn latest(&self, is_so: impl Fn(&Record) -> bool) -> Option<&Record> {
         let until = self.at_ms.map_or(u64::MAX, |at| at.saturating_add(TIME_TOLERANCE_MS));
         self.before(until, u64::MAX, is_so)
     }
@@ -216,15 +286,20 @@ impl AccountFacts {
         &self,
         at_ms: u64,
         within_ms: u64,
-        is_so: impl Fn(&Event) -> bool,
-    ) -> Option<&Event> {
+        is_so: impl Fn(&Record) -> bool,
+    ) -> Option<&Record> {
         let time = at_ms.saturating_sub(within_ms)..=at_ms;
         let all = self.hosts.iter().flat_map(|host| host.events.iter().flatten());
         all.filter(|event| time.contains(&event.at_ms) && is_so(event)).max_by_key(|event| event.at_ms)
     }
 
     /// Returns the earliest matching event at `at_ms` or up to `within_ms` later.
-    pub(crate) fn after(&self, at_ms: u64, within_ms: u64, is_so: impl Fn(&Event) -> bool) -> Option<&Event> {
+    pub(crate) fn after(
+        &self,
+        at_ms: u64,
+        within_ms: u64,
+        is_so: impl Fn(&Record) -> bool,
+    ) -> Option<&Record> {
         let time = at_ms..=at_ms.saturating_add(within_ms);
         let all = self.hosts.iter().flat_map(|host| host.events.iter().flatten());
         all.filter(|event| time.contains(&event.at_ms) && is_so(event)).min_by_key(|event| event.at_ms)

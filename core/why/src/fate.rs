@@ -3,7 +3,7 @@
 
 use crate::answer::{Claim, Evidence, MissingEvidence, format_utc};
 use crate::facts::{
-    AccountFacts, Event, HostRecords, KernelMessage, RecordedPeriod, RecorderHistory, Silence,
+    AccountFacts, HostRecords, KernelFault, KernelMessage, Record, RecordedPeriod, RecorderHistory, Silence,
 };
 use alloc::{format, string::String, vec, vec::Vec};
 
@@ -14,8 +14,6 @@ const SKEW_TOLERANCE_MS: u64 = 5_000;
 const LOST_WITHIN_MS: u64 = 60_000;
 /// Time range before a host's failure in which kernel messages count as related.
 const KERNEL_LOOKBACK_MS: u64 = 60_000;
-/// Kernel log patterns that indicate a crash.
-const KERNEL_CRASH_PATTERNS: [&str; 4] = ["Kernel panic", "hard LOCKUP", "Oops:", "kernel BUG at"];
 
 /// The conclusion about what happened to a host.
 #[derive(Debug, Default)]
@@ -34,7 +32,7 @@ pub(crate) struct Fate {
 pub(crate) fn fate(facts: &AccountFacts, node: u16, around_ms: u64) -> Fate {
     let silences = silences(facts, node, around_ms);
     let heard = silences.iter().map(|(_, silence)| silence.since_ms).max();
-    let claims = silence_claim(node, &silences).into_iter().collect();
+    let claims = silence_claim(&facts.name(node), &silences).into_iter().collect();
     let mut fate = Fate { claims, ..Fate::default() };
     let host = facts.host(node);
     let Some((host, recorded)) = host.and_then(|host| Some((host, host.recorded.as_ref()?))) else {
@@ -46,8 +44,10 @@ pub(crate) fn fate(facts: &AccountFacts, node: u16, around_ms: u64) -> Fate {
         |stretch: &RecordedPeriod| stretch.from_ms <= lost_ms && stretch.to_ms > lost_ms + SKEW_TOLERANCE_MS;
     match gap(recorded, heard, around_ms) {
         Some((before, after)) => fate.explain_gap(facts, host, before, after),
-        None if recorded.stretches.iter().any(has_it) => fate.explain_still_running(host, recorded, lost_ms),
-        None => fate.explain_unrecorded(node, lost_ms),
+        None if recorded.stretches.iter().any(has_it) => {
+            fate.explain_still_running(facts, host, recorded, lost_ms)
+        }
+        None => fate.explain_unrecorded(&host.name, lost_ms),
     }
     fate
 }
@@ -80,17 +80,16 @@ fn silences(facts: &AccountFacts, node: u16, around_ms: u64) -> Vec<(&HostRecord
     facts.hosts.iter().filter_map(of).collect()
 }
 
-fn silence_claim(node: u16, silences: &[(&HostRecords, Silence)]) -> Option<Claim> {
+fn silence_claim(name: &str, silences: &[(&HostRecords, Silence)]) -> Option<Claim> {
     let of = |(host, silence): &(&HostRecords, Silence)| {
         let until =
             silence.until_ms.map_or("since then".into(), |until| format!("until {}", format_utc(until)));
-        host.recorder_evidence(silence.since_ms, format!("no heartbeat from node {node} {until}"))
+        host.recorder_evidence(silence.since_ms, format!("no heartbeat from {name} {until}"))
     };
     let mut evidence: Vec<Evidence> = silences.iter().map(of).collect();
     evidence.sort_by_key(|evidence| evidence.at_ms);
-    (!evidence.is_empty()).then(|| {
-        Claim::new(format!("The other nodes stopped receiving heartbeats from node {node}."), evidence)
-    })
+    (!evidence.is_empty())
+        .then(|| Claim::new(format!("The other nodes stopped receiving heartbeats from {name}."), evidence))
 }
 
 /// Returns the periods before and after a gap in a host's recording. Searches around the last heartbeat if it
@@ -108,16 +107,16 @@ fn gap(
     pairs.rev().find(|(before, after)| before.to_ms <= to && after.from_ms >= from)
 }
 
-/// Finds the kernel's out-of-memory kill message for a process name or PID.
-pub(crate) fn find_oom_kill<'a>(
-    host: &'a HostRecords,
+/// Finds the kernel's out-of-memory kill message for a process, which `is_victim` selects by PID and program.
+pub(crate) fn find_oom_kill(
+    host: &HostRecords,
     from_ms: u64,
     to_ms: u64,
-    process: &str,
-) -> Option<&'a KernelMessage> {
-    let is_it = |message: &&KernelMessage| {
-        message.text.contains("Killed process")
-            && message.text.split([' ', '(', ')', ',']).any(|word| word == process)
+    is_victim: impl Fn(u32, &str) -> bool,
+) -> Option<&KernelMessage> {
+    let is_it = |message: &&KernelMessage| match &message.fault {
+        Some(KernelFault::OutOfMemory { pid, program }) => is_victim(*pid, program),
+        _ => false,
     };
     host.kernel(from_ms, to_ms).find(is_it)
 }
@@ -131,25 +130,23 @@ impl HostRecords {
 impl Fate {
     /// Handles a host whose records are unavailable, using only the other hosts' observations.
     fn explain_unreachable(&mut self, facts: &AccountFacts, node: u16, heard: Option<u64>, around_ms: u64) {
-        let is_dead = |event: &Event| {
-            event.is("liveness", "node", &format!("{node}")) && event.about("liveness") == Some("dead")
-        };
+        let is_dead = |event: &Record| event.is_death_of(node);
         let dead = facts.before(around_ms + SKEW_TOLERANCE_MS, LOST_WITHIN_MS, is_dead);
-        self.claims.extend(dead.map(Claim::from_event));
+        self.claims.extend(dead.map(|event| facts.claim(event)));
         self.text = match heard.or(dead.map(|event| event.at_ms)) {
             Some(since) => format!("became unreachable at {}", format_utc(since)),
             None => "did not answer".into(),
         };
         let decides =
             "whether its host lost power, froze or was cut off; ask again when its daemon is running";
-        self.missing.push(MissingEvidence::host(node, decides));
+        self.missing.push(MissingEvidence::host(&facts.name(node), decides));
     }
 
     /// Handles a reachable host whose flight recorder does not show what happened at `lost_ms`. For example,
     /// the host has just come back and has not recorded anything since.
-    fn explain_unrecorded(&mut self, node: u16, lost_ms: u64) {
+    fn explain_unrecorded(&mut self, name: &str, lost_ms: u64) {
         self.text = format!("became unreachable at {}", format_utc(lost_ms));
-        let what = format!("the records of node {node} for that time");
+        let what = format!("the records of {name} for that time");
         self.missing.push(MissingEvidence {
             description: what,
             would_show: "whether its host lost power, froze or was cut off".into(),
@@ -164,7 +161,7 @@ impl Fate {
         before: &RecordedPeriod,
         after: &RecordedPeriod,
     ) {
-        let (node, end) = (host.node, before.to_ms);
+        let (node, name, end) = (host.node, &host.name, before.to_ms);
         let at = format_utc(end);
         self.is_known = true;
         let mut evidence = vec![
@@ -181,17 +178,19 @@ impl Fate {
                 of.into()
             }),
         ];
-        let is_stop = |event: &Event| event.kind == "node-stopped" && event.node == node;
+        let is_stop = |event: &Record| event.is_stop_of(node);
         let stop =
             facts.before(after.from_ms, after.from_ms.saturating_sub(end) + SKEW_TOLERANCE_MS, is_stop);
         let has_booted = after.boot != before.boot;
-        let gives_up =
-            |message: &&KernelMessage| KERNEL_CRASH_PATTERNS.iter().any(|words| message.text.contains(words));
-        let last_words = host.kernel(end.saturating_sub(KERNEL_LOOKBACK_MS), after.from_ms).find(gives_up);
-        let no_memory = find_oom_kill(host, end.saturating_sub(SKEW_TOLERANCE_MS), after.from_ms, "holdfast");
+        let is_crash = |message: &&KernelMessage| message.fault == Some(KernelFault::Crash);
+        let last_words = host.kernel(end.saturating_sub(KERNEL_LOOKBACK_MS), after.from_ms).find(is_crash);
+        let no_memory =
+            find_oom_kill(host, end.saturating_sub(SKEW_TOLERANCE_MS), after.from_ms, |_, program| {
+                program == "holdfast"
+            });
         self.text = match (has_booted, stop, last_words, no_memory) {
             (_, Some(stop), _, _) => {
-                evidence.push(stop.evidence());
+                evidence.push(stop.evidence(facts));
                 let what = if has_booted {
                     "was shut down or rebooted cleanly"
                 } else {
@@ -204,7 +203,7 @@ impl Fate {
                 format!("went down at {at} because its kernel crashed")
             }
             (true, None, None, _) => {
-                let what = format!("the log of node {node}'s hardware (`ipmitool sel list`)");
+                let what = format!("the log of {name}'s hardware (`ipmitool sel list`)");
                 self.missing.push(MissingEvidence {
                     description: what,
                     would_show: "whether it was a reset or a loss of power".into(),
@@ -220,18 +219,24 @@ impl Fate {
                 format!("lost its daemon at {at}: the kernel killed it because the host ran out of memory")
             }
             (false, None, _, None) => {
-                let what = format!("`journalctl -u holdfast` on node {node}");
+                let what = format!("`journalctl -u holdfast` on {name}");
                 self.missing
                     .push(MissingEvidence { description: what, would_show: "what ended the daemon".into() });
                 format!("lost its daemon at {at}: it was killed or crashed while the host kept running")
             }
         };
-        self.claims.push(Claim::new(format!("Node {node} {}.", self.text), evidence));
+        self.claims.push(Claim::new(format!("Host {name} {}.", self.text), evidence));
     }
 
     /// Handles a host that recorded without a gap. It kept running, but its heartbeats did not arrive.
-    fn explain_still_running(&mut self, host: &HostRecords, recorded: &RecorderHistory, lost_ms: u64) {
-        let node = host.node;
+    fn explain_still_running(
+        &mut self,
+        facts: &AccountFacts,
+        host: &HostRecords,
+        recorded: &RecorderHistory,
+        lost_ms: u64,
+    ) {
+        let name = &host.name;
         let near = |at: u64| at.abs_diff(lost_ms) <= LOST_WITHIN_MS;
         let links = recorded.links.iter().filter(|link| !link.up && near(link.at_ms));
         let links = links.map(|link| {
@@ -239,13 +244,13 @@ impl Fate {
         });
         let silences = recorded.silences.iter().filter(|silence| near(silence.since_ms));
         let silences = silences.map(|s| {
-            host.recorder_evidence(s.since_ms, format!("no heartbeat from node {} since then", s.node))
+            host.recorder_evidence(s.since_ms, format!("no heartbeat from {} since then", facts.name(s.node)))
         });
         let evidence: Vec<Evidence> = links.chain(silences).collect();
         self.is_known = !evidence.is_empty();
         if self.is_known {
             self.text = format!("was cut off from the others at {}, but kept running", format_utc(lost_ms));
-            self.claims.push(Claim::new(format!("Node {node} {}.", self.text), evidence));
+            self.claims.push(Claim::new(format!("Host {name} {}.", self.text), evidence));
             return;
         }
         self.text = format!("was unreachable for the other nodes at {}", format_utc(lost_ms));
@@ -254,7 +259,7 @@ impl Fate {
             "continuous records for that time, with heartbeats from the other nodes".into(),
         )];
         self.contradictions.push(Claim::new(
-            format!("Node {node} was running at that time and received heartbeats."),
+            format!("Host {name} was running at that time and received heartbeats."),
             evidence,
         ));
     }

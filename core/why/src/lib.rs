@@ -21,8 +21,8 @@ mod volume;
 
 pub use answer::{Claim, Evidence, Explanation, MissingEvidence, Source, Verdict, format_utc};
 pub use facts::{
-    AccountFacts, Event, HostRecords, KernelMessage, LinkChange, NodeNow, Object, RecordedPeriod,
-    RecorderHistory, Silence, StuckDisk, VmNow, VolumeNow,
+    AccountFacts, HostRecords, KernelFault, KernelMessage, LinkChange, NodeNow, Object, Record,
+    RecordedPeriod, RecorderHistory, Silence, StuckDisk, VmNow, VolumeNow,
 };
 pub use network::NetworkAlarm;
 

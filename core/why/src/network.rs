@@ -30,6 +30,7 @@ pub(crate) fn add_faults(facts: &AccountFacts, account: &mut Explanation) {
         let until = alarm.ended_ms.map(|ms| format!(" until {}", format_utc(ms))).unwrap_or_default();
         let evidence = Evidence {
             node,
+            node_name: facts.name(node),
             at_ms: alarm.since_ms,
             source: Source::Map,
             text: format!("alarm {}", alarm.id),

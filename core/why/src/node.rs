@@ -1,7 +1,7 @@
 //! Explains why a node was down, whether it is up again, and what its guard has found.
 
 use crate::answer::{Claim, Evidence, Explanation, Source, Verdict, format_utc};
-use crate::facts::{AccountFacts, Event, NodeNow};
+use crate::facts::{AccountFacts, NodeNow, Record};
 use crate::fate::fate;
 use alloc::format;
 
@@ -10,12 +10,9 @@ use alloc::format;
 const LIVENESS_LOOKBACK_MS: u64 = 60_000;
 
 /// Returns the latest event in which the node was declared dead, or its daemon started or stopped.
-fn last<'a>(facts: &'a AccountFacts, node: &NodeNow) -> Option<&'a Event> {
-    let number = format!("{}", node.node);
-    facts.latest(|event| {
-        let is_lost = event.is("liveness", "node", &number) && event.about("liveness") == Some("dead");
-        is_lost || event.node == node.node && ["node-started", "node-stopped"].contains(&&*event.kind)
-    })
+fn last<'a>(facts: &'a AccountFacts, node: &NodeNow) -> Option<&'a Record> {
+    let node = node.node;
+    facts.latest(|event| event.is_death_of(node) || event.is_start_of(node) || event.is_stop_of(node))
 }
 
 pub(crate) fn incident_time(facts: &AccountFacts, node: &NodeNow) -> Option<u64> {
@@ -26,8 +23,13 @@ pub(crate) fn account(facts: &AccountFacts, node: &NodeNow) -> Explanation {
     let mut account = outage(facts, node);
     for (at_ms, text) in node.findings.iter().cloned() {
         let claim = format!("The guard reports: {text}");
-        let evidence =
-            Evidence { node: node.node, at_ms, source: Source::Map, text: "an open finding".into() };
+        let evidence = Evidence {
+            node: node.node,
+            node_name: facts.name(node.node),
+            at_ms,
+            source: Source::Map,
+            text: "an open finding".into(),
+        };
         account.timeline.push(Claim::new(claim, [evidence].into()));
     }
     match node.findings.len() {
@@ -39,23 +41,24 @@ pub(crate) fn account(facts: &AccountFacts, node: &NodeNow) -> Explanation {
 }
 
 fn outage(facts: &AccountFacts, node: &NodeNow) -> Explanation {
-    let number = node.node;
-    let Some(event) = last(facts, node) else { return Explanation::nothing(&format!("node {number}")) };
-    let is_start = |event: &Event| event.kind == "node-started" && event.node == number;
+    let (number, name) = (node.node, facts.name(node.node));
+    let Some(event) = last(facts, node) else { return Explanation::nothing(&format!("host {name}")) };
+    let is_start = |event: &Record| event.is_start_of(number);
     // Find the daemon start that ended the outage. A host can provide its records of a failure only once its
     // daemon runs again.
     let start = if is_start(event) { Some(event) } else { facts.after(event.at_ms, u64::MAX, is_start) };
-    let is_first =
-        |start: &Event| facts.before(start.at_ms.saturating_sub(1), u64::MAX, |e| e.node == number).is_none();
+    let is_first = |start: &Record| {
+        facts.before(start.at_ms.saturating_sub(1), u64::MAX, |e| e.node == number).is_none()
+    };
     if start.is_some_and(|start| start.at_ms == event.at_ms && is_first(start)) {
         return Explanation {
             verdict: Verdict::CauseFound,
             headline: format!(
-                "Node {number} started at {}; there are no earlier records.",
+                "Host {name} started at {}; there are no earlier records.",
                 format_utc(event.at_ms)
             ),
             at_ms: Some(event.at_ms),
-            timeline: [Claim::from_event(event)].into(),
+            timeline: [facts.claim(event)].into(),
             ..Explanation::default()
         };
     }
@@ -65,13 +68,13 @@ fn outage(facts: &AccountFacts, node: &NodeNow) -> Explanation {
         None if node.is_up => "it is up now".into(),
         None => "it is still down".into(),
     };
-    let is_told = |other: &Event| other.is("liveness", "node", &format!("{number}"));
+    let is_told = |other: &Record| other.liveness_of(number).is_some();
     let lost = facts.before(event.at_ms, LIVENESS_LOOKBACK_MS, is_told);
     let mut timeline = fate.claims.clone();
-    timeline.extend(lost.into_iter().chain([event]).chain(start).map(Claim::from_event));
+    timeline.extend(lost.into_iter().chain([event]).chain(start).map(|event| facts.claim(event)));
     Explanation {
         verdict: if fate.is_known { Verdict::CauseFound } else { Verdict::NothingConclusive },
-        headline: format!("Node {number} {}; {now}.", fate.text),
+        headline: format!("Host {name} {}; {now}.", fate.text),
         at_ms: Some(event.at_ms),
         timeline,
         causes: fate.claims,

@@ -1,9 +1,10 @@
 //! Explains when a volume's I/O stalled, and which host or disk caused the stall.
 
 use crate::answer::{Claim, Explanation, MissingEvidence, Verdict, format_utc};
-use crate::facts::{AccountFacts, Event, StuckDisk, VolumeNow};
+use crate::facts::{AccountFacts, Record, StuckDisk, VolumeNow};
 use crate::fate::fate;
 use alloc::{collections::BTreeSet, format, string::String, vec, vec::Vec};
+use holdfast_events::{Clue, StallEvent};
 
 /// Time range before a stall that is searched for its cause.
 const LOOKBACK_MS: u64 = 60_000;
@@ -12,22 +13,24 @@ const DETECTION_MS: u64 = 5_000;
 
 /// Returns true if the event reports a stall of the volume: a segment could not commit, or had too few
 /// reachable copies.
-fn is_stall(event: &Event, volume: &VolumeNow) -> bool {
-    let is_so = event.is("replication", "state", "stalled") || event.kind == "segments-wait";
-    is_so && mentions_volume(event, volume)
+fn is_stall(event: &Record, volume: &VolumeNow) -> bool {
+    match &event.clue {
+        Clue::Stall(StallEvent::Stalled { segment, .. }) => segment.volume.0 == volume.id,
+        Clue::Stall(StallEvent::SegmentsWait { volumes, .. }) => volumes.iter().any(|id| id.0 == volume.id),
+        _ => false,
+    }
 }
 
-fn mentions_volume(event: &Event, volume: &VolumeNow) -> bool {
-    let id = format!("{}", volume.id);
-    event.about("volume").is_some_and(|volumes| volumes.split(' ').any(|of| of == id))
+fn is_silence_of(event: &Record, silent: &str) -> bool {
+    matches!(&event.clue, Clue::Stall(StallEvent::DiskSilent { disk, .. }) if disk == silent)
 }
 
 /// Returns true if the event reports an unresponsive disk that holds a copy of the volume.
-fn is_silent_disk(event: &Event, volume: &VolumeNow) -> bool {
-    volume.copies.iter().any(|(_, disk)| event.is("disk-silent", "disk", disk))
+fn is_silent_disk(event: &Record, volume: &VolumeNow) -> bool {
+    volume.copies.iter().any(|(_, disk)| is_silence_of(event, disk))
 }
 
-fn last<'a>(facts: &'a AccountFacts, volume: &VolumeNow) -> Option<&'a Event> {
+fn last<'a>(facts: &'a AccountFacts, volume: &VolumeNow) -> Option<&'a Record> {
     facts.latest(|event| is_stall(event, volume) || is_silent_disk(event, volume))
 }
 
@@ -44,7 +47,7 @@ pub(crate) fn account(facts: &AccountFacts, volume: &VolumeNow) -> Explanation {
     let mut reasons = disks(facts, volume, last, &mut account);
     reasons.extend(hosts(facts, volume, last, &mut account));
     account.timeline = account.causes.clone();
-    account.timeline.push(Claim::from_event(last));
+    account.timeline.push(facts.claim(last));
     account.verdict = if reasons.is_empty() { Verdict::NothingConclusive } else { Verdict::CauseFound };
     // Several events report the same stall. The first of them gives the start time.
     let from = last.at_ms.saturating_sub(LOOKBACK_MS);
@@ -53,14 +56,18 @@ pub(crate) fn account(facts: &AccountFacts, volume: &VolumeNow) -> Explanation {
         account.headline = format!("No request to volume {name} is known to have waited, but {what}.");
         return account;
     };
-    let waited_ms = began.about("waited_ms").and_then(|ms| ms.parse().ok()).unwrap_or(0);
+    let waited_ms = match began.clue {
+        Clue::Stall(StallEvent::Stalled { waited_ms, .. }) => waited_ms,
+        _ => 0,
+    };
     let since = format_utc(began.at_ms.saturating_sub(waited_ms));
-    let goes_on = |event: &Event| {
-        mentions_volume(event, volume) && event.about("state") == Some("resumed")
-            || event.is("segments-wait", "volume", "")
+    let goes_on = |event: &Record| match &event.clue {
+        Clue::Stall(StallEvent::Resumed { segment, .. }) => segment.volume.0 == volume.id,
+        Clue::Stall(StallEvent::SegmentsWait { segments, .. }) => *segments == 0,
+        _ => false,
     };
     let resumed = facts.after(last.at_ms, u64::MAX, goes_on);
-    account.timeline.extend([began].into_iter().chain(resumed).map(Claim::from_event));
+    account.timeline.extend([began].into_iter().chain(resumed).map(|event| facts.claim(event)));
     let time = match resumed {
         Some(event) => format!("waited from {since} until {}", format_utc(event.at_ms)),
         None if volume.is_stalled => format!("have been waiting since {since}"),
@@ -79,12 +86,12 @@ pub(crate) fn account(facts: &AccountFacts, volume: &VolumeNow) -> Explanation {
 
 /// Adds a cause to `account` for each of the volume's disks that was unresponsive. Returns a phrase about
 /// each disk for the account's headline.
-fn disks(facts: &AccountFacts, volume: &VolumeNow, last: &Event, account: &mut Explanation) -> Vec<String> {
+fn disks(facts: &AccountFacts, volume: &VolumeNow, last: &Record, account: &mut Explanation) -> Vec<String> {
     let mut reasons = Vec::new();
     for (node, disk) in &volume.copies {
-        let is_silent = |event: &Event| event.is("disk-silent", "disk", disk);
+        let is_silent = |event: &Record| is_silence_of(event, disk);
         let Some(event) = facts.before(last.at_ms, LOOKBACK_MS, is_silent) else { continue };
-        let mut evidence = vec![event.evidence()];
+        let mut evidence = vec![event.evidence(facts)];
         if let Some(host) = facts.host(*node) {
             let stuck = host.recorded.iter().flat_map(|recorded| &recorded.disks);
             evidence.extend(stuck.map(|stuck| {
@@ -94,7 +101,8 @@ fn disks(facts: &AccountFacts, volume: &VolumeNow, last: &Event, account: &mut E
                 host.recorder_evidence(*since_ms, text)
             }));
         }
-        let what = format!("disk {disk} of node {node} stopped answering at {}", format_utc(event.at_ms));
+        let what =
+            format!("disk {disk} of {} stopped answering at {}", facts.name(*node), format_utc(event.at_ms));
         account.causes.push(Claim::new(format!("Volume {}: {what}.", volume.name), evidence));
         reasons.push(what);
     }
@@ -103,22 +111,20 @@ fn disks(facts: &AccountFacts, volume: &VolumeNow, last: &Event, account: &mut E
 
 /// Adds a cause to `account` for each host that holds a copy of the volume and was down. Returns a phrase
 /// about each host for the account's headline.
-fn hosts(facts: &AccountFacts, volume: &VolumeNow, last: &Event, account: &mut Explanation) -> Vec<String> {
+fn hosts(facts: &AccountFacts, volume: &VolumeNow, last: &Record, account: &mut Explanation) -> Vec<String> {
     let nodes: BTreeSet<u16> = volume.copies.iter().map(|(node, _)| *node).collect();
     let mut reasons = Vec::new();
     for node in nodes {
-        let is_told = |event: &Event| event.is("liveness", "node", &format!("{node}"));
-        let is_own =
-            |event: &Event| event.node == node && ["node-started", "node-stopped"].contains(&&*event.kind);
+        let is_told = |event: &Record| event.liveness_of(node).is_some();
+        let is_own = |event: &Record| event.is_start_of(node) || event.is_stop_of(node);
         // Use the node's last known state before the stall, however old it is.
         let word = facts.before(last.at_ms, u64::MAX, |event| is_told(event) || is_own(event));
-        let is_away =
-            |event: &&Event| event.about("liveness") == Some("dead") || event.kind == "node-stopped";
+        let is_away = |event: &&Record| event.is_death_of(node) || event.is_stop_of(node);
         let later = || facts.after(last.at_ms, DETECTION_MS, |event| is_told(event) && is_away(&event));
         let Some(event) = word.filter(is_away).or_else(later) else { continue };
         let fate = fate(facts, node, event.at_ms);
-        reasons.push(format!("node {node} {}", fate.text));
-        account.causes.push(Claim::from_event(event));
+        reasons.push(format!("{} {}", facts.name(node), fate.text));
+        account.causes.push(facts.claim(event));
         account.causes.extend(fate.claims);
         account.contradictions.extend(fate.contradictions);
         account.missing_evidence.extend(fate.missing);

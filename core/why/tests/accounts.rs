@@ -1,6 +1,9 @@
 //! Table-driven tests that build accounts from the records of typical incidents.
 
+use holdfast_events::{Clue, Exit, Liveness, NodeEvent, PowerRequest, StallEvent, VmEvent};
+use holdfast_types::{NodeId, SegmentId, VolumeId};
 use holdfast_why::*;
+use std::time::Duration;
 
 /// Base time of all scenarios: 03:12:00 UTC on an arbitrary day.
 const NIGHT: u64 = 1_800_000_000_000 / 86_400_000 * 86_400_000 + (3 * 60 + 12) * 60_000;
@@ -10,16 +13,12 @@ fn at(seconds: u64) -> u64 {
 }
 
 /// Builds an event that `node` logged `seconds` after `NIGHT`.
-fn event(node: u16, seconds: u64, kind: &str, why: &str, about: &[(&str, &str)]) -> Event {
-    let about = about.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
-    Event {
-        at_ms: at(seconds),
-        node,
-        kind: kind.into(),
-        message: kind.into(),
-        reason: why.into(),
-        subjects: about,
-    }
+fn event(node: u16, seconds: u64, clue: Clue) -> Record {
+    Record { at_ms: at(seconds), node, message: format!("{clue:?}"), reason: String::new(), clue }
+}
+
+fn of_web(node: u16, seconds: u64, happened: VmEvent) -> Record {
+    event(node, seconds, Clue::Vm { name: "web".into(), event: happened })
 }
 
 fn stretch(boot: u32, started_ms: u64, from: u64, to: u64) -> RecordedPeriod {
@@ -28,7 +27,7 @@ fn stretch(boot: u32, started_ms: u64, from: u64, to: u64) -> RecordedPeriod {
 
 /// Builds the records of three reachable hosts, with `of_1` as node 1's flight recorder data. If `of_1` has
 /// any recorded period, the other hosts stop receiving node 1's heartbeats at second 7.
-fn hosts(events: Vec<Event>, of_1: RecorderHistory) -> Vec<HostRecords> {
+fn hosts(events: Vec<Record>, of_1: RecorderHistory) -> Vec<HostRecords> {
     let is_lost = !of_1.stretches.is_empty();
     let silence = Silence { node: 1, since_ms: at(7), until_ms: Some(at(90)) };
     let host = |node| {
@@ -41,24 +40,36 @@ fn hosts(events: Vec<Event>, of_1: RecorderHistory) -> Vec<HostRecords> {
                 ..RecorderHistory::default()
             },
         };
-        HostRecords { node, events: Some(events), recorded: Some(recorded) }
+        HostRecords { node, name: format!("kvm{node}"), events: Some(events), recorded: Some(recorded) }
     };
     (1..=3).map(host).collect()
 }
 
 fn web(state: &str, reason: Option<&str>) -> Object {
-    Object::Vm(VmNow { name: "web".into(), state: state.into(), reason: reason.map(Into::into) })
+    Object::Vm(VmNow {
+        name: "web".into(),
+        state: state.into(),
+        is_settled: state != "pending",
+        reason: reason.map(Into::into),
+    })
 }
 
-const WEB: (&str, &str) = ("vm", "web");
+const STARTED: VmEvent = VmEvent::Started { node: NodeId(1), failed_host: None };
+const DEAD: Clue = Clue::Node(NodeEvent::Judged { node: NodeId(1), liveness: Liveness::Dead });
 
-fn takeover() -> Vec<Event> {
-    let why = "node 1, where it ran, does not answer";
-    vec![event(2, 19, "vm-started", why, &[WEB, ("node", "2"), ("gone", "1")])]
+fn takeover() -> Vec<Record> {
+    vec![of_web(2, 19, VmEvent::Started { node: NodeId(2), failed_host: Some(NodeId(1)) })]
 }
 
-fn ended(how: &str, why: &str) -> Event {
-    event(1, 19, "vm-ended", why, &[WEB, ("how", how), ("pid", "4711")])
+fn ended(exit: Exit, reason: &str) -> Record {
+    ended_at(19, exit, reason, Some(4711))
+}
+
+fn ended_at(seconds: u64, exit: Exit, reason: &str, pid: Option<u32>) -> Record {
+    Record {
+        reason: reason.into(),
+        ..of_web(1, seconds, VmEvent::Ended { exit, reason: reason.into(), pid })
+    }
 }
 
 /// Builds an account, and asserts that every claim has evidence and that the timeline is sorted.
@@ -89,9 +100,8 @@ fn why_explains_a_vm_whose_host_was_lost() {
         stretches: stretches.into(),
         ..RecorderHistory::default()
     };
-    let panic = KernelMessage { at_ms: at(7), text: "Kernel panic - not syncing: Fatal exception".into() };
-    let killed =
-        KernelMessage { at_ms: at(7), text: "Out of memory: Killed process 99 (holdfast) total-vm:1".into() };
+    let panic = KernelMessage::new(at(7), "Kernel panic - not syncing: Fatal exception".into());
+    let killed = KernelMessage::new(at(7), "Out of memory: Killed process 99 (holdfast) total-vm:1".into());
     let no_carrier = LinkChange { at_ms: at(7), name: "eth0".into(), up: false };
     let heard_none = Silence { node: 2, since_ms: at(7), until_ms: None };
     let (before, boot) = (stretch(1, 0, 0, 7), stretch(2, 0, 80, 600));
@@ -134,7 +144,8 @@ fn why_explains_a_vm_whose_host_was_lost() {
     ];
     for (of_1, verdict, fate) in cases {
         let account = checked_account(web("running", None), hosts(takeover(), of_1));
-        let start = "Virtual machine web was restarted on node 2 at 2027-01-15 03:12:19 UTC, because its host, node 1, ";
+        let start =
+            "Virtual machine web was restarted on kvm2 at 2027-01-15 03:12:19 UTC, because its host, kvm1, ";
         assert!(
             account.headline.starts_with(start) && account.headline.contains(fate),
             "{fate}: {}",
@@ -150,21 +161,21 @@ fn why_does_not_guess_about_a_returned_host_without_a_recording() {
     let of_1 = RecorderHistory { stretches: vec![stretch(1, 0, 0, 7)], ..RecorderHistory::default() };
     let account = checked_account(web("running", None), hosts(takeover(), of_1));
     assert!(
-        account.headline.ends_with("node 1, became unreachable at 2027-01-15 03:12:07 UTC."),
+        account.headline.ends_with("kvm1, became unreachable at 2027-01-15 03:12:07 UTC."),
         "{account:#?}"
     );
     assert_eq!((account.verdict, account.contradictions), (Verdict::NothingConclusive, Vec::new()));
-    assert_eq!(account.missing_evidence[0].description, "the records of node 1 for that time");
+    assert_eq!(account.missing_evidence[0].description, "the records of kvm1 for that time");
 }
 
 #[test]
 fn why_explains_a_vm_that_died_with_its_only_host() {
-    let end = event(1, 85, "vm-ended", "its host has none of it any more", &[WEB, ("how", "gone")]);
+    let end = ended_at(85, Exit::Lost, "", None);
     let reset = RecorderHistory {
         stretches: vec![stretch(1, 0, 0, 7), stretch(2, 0, 80, 600)],
         ..RecorderHistory::default()
     };
-    let headline = "Virtual machine web ended at 2027-01-15 03:13:25 UTC: its host, node 1, was reset or lost power at 2027-01-15 03:12:07 UTC.";
+    let headline = "Virtual machine web ended at 2027-01-15 03:13:25 UTC: its host, kvm1, was reset or lost power at 2027-01-15 03:12:07 UTC.";
     check(web("stopped", None), hosts(vec![end], reset), Verdict::CauseFound, headline);
 }
 
@@ -174,49 +185,55 @@ fn why_does_not_guess_about_a_silent_host() {
         takeover(),
         RecorderHistory { stretches: vec![stretch(1, 0, 0, 7)], ..RecorderHistory::default() },
     );
-    hosts[0] = HostRecords { node: 1, ..HostRecords::default() };
-    let headline = "Virtual machine web was restarted on node 2 at 2027-01-15 03:12:19 UTC, because its host, node 1, became unreachable at 2027-01-15 03:12:07 UTC.";
+    hosts[0] = HostRecords { node: 1, name: "kvm1".into(), ..HostRecords::default() };
+    let headline = "Virtual machine web was restarted on kvm2 at 2027-01-15 03:12:19 UTC, because its host, kvm1, became unreachable at 2027-01-15 03:12:07 UTC.";
     let account = check(web("running", None), hosts, Verdict::NothingConclusive, headline);
     let missing: Vec<&str> =
         account.missing_evidence.iter().map(|missing| missing.description.as_str()).collect();
-    assert_eq!(missing, ["the event log and the flight recorder of node 1, which does not answer"]);
+    assert_eq!(missing, ["the event log and the flight recorder of kvm1, which does not answer"]);
 }
 
 #[test]
 fn why_explains_a_vm_that_ended_on_a_running_host() {
-    let no_memory =
-        KernelMessage { at_ms: at(18), text: "Out of memory: Killed process 4711 (qemu-system-x86)".into() };
-    let other =
-        KernelMessage { at_ms: at(18), text: "Out of memory: Killed process 4712 (qemu-system-x86)".into() };
-    let command = |wanted| event(3, 10, "vm-wanted", "", &[WEB, ("wanted", wanted)]);
+    let no_memory = KernelMessage::new(at(18), "Out of memory: Killed process 4711 (qemu-system-x86)".into());
+    let other = KernelMessage::new(at(18), "Out of memory: Killed process 4712 (qemu-system-x86)".into());
+    let command = |wanted| of_web(3, 10, VmEvent::PowerRequested { request: wanted });
     let cases = [
         (
-            vec![ended("crashed", "crashed: signal 9")],
+            vec![ended(Exit::Crashed, "signal 9")],
             Some(no_memory),
-            "the kernel of node 1 killed its QEMU because the host ran out of memory",
+            "the kernel of kvm1 killed its QEMU because the host ran out of memory",
         ),
         (
-            vec![ended("crashed", "crashed: signal 9")],
+            vec![ended(Exit::Crashed, "signal 9")],
             Some(other),
-            "its QEMU on node 1 was killed or crashed (signal 9)",
+            "its QEMU on kvm1 was killed or crashed (signal 9)",
         ),
-        (vec![ended("panicked", "")], None, "its guest kernel panicked"),
-        (vec![ended("shut-down", "")], None, "its guest shut down by itself"),
-        (vec![ended("shut-down", ""), command("shutdown")], None, "its guest was shut down by command"),
-        (vec![ended("stopped", "stopped"), command("stop")], None, "it was stopped by command"),
+        (vec![ended(Exit::Panicked, "")], None, "its guest kernel panicked"),
+        (vec![ended(Exit::ShutDown, "")], None, "its guest shut down by itself"),
         (
-            vec![ended("stopped", "its host goes down"), command("start")],
+            vec![ended(Exit::ShutDown, ""), command(PowerRequest::ShutDown)],
             None,
-            "node 1 ended it (its host goes down)",
+            "its guest was shut down by command",
         ),
-        (vec![ended("refused", "no such file")], None, "node 1 could not start it (no such file)"),
+        (
+            vec![ended(Exit::Stopped, "stopped"), command(PowerRequest::Stop)],
+            None,
+            "it was stopped by command",
+        ),
+        (
+            vec![ended(Exit::Stopped, "its host goes down"), command(PowerRequest::Start)],
+            None,
+            "kvm1 ended it (its host goes down)",
+        ),
+        (vec![ended(Exit::Refused, "no such file")], None, "kvm1 could not start it (no such file)"),
     ];
     for (events, message, why) in cases {
         let of_1 = RecorderHistory { kernel: message.into_iter().collect(), ..RecorderHistory::default() };
         let headline = format!("Virtual machine web ended at 2027-01-15 03:12:19 UTC: {why}.");
         check(web("stopped", None), hosts(events.clone(), of_1.clone()), Verdict::CauseFound, &headline);
 
-        let again = event(2, 24, "vm-started", "it is to run", &[WEB, ("node", "1")]);
+        let again = of_web(2, 24, STARTED);
         let headline =
             format!("{}; it was started again at 2027-01-15 03:12:24 UTC.", headline.trim_end_matches('.'));
         check(
@@ -230,40 +247,39 @@ fn why_explains_a_vm_that_ended_on_a_running_host() {
 
 #[test]
 fn a_vm_that_its_host_paused_says_why() {
-    let events = vec![event(1, 60, "vm-paused", "", &[WEB])];
-    let said = "Virtual machine web was paused by node 1, which was cut off from the others, at 2027-01-15 03:13:00 UTC.";
+    let events = vec![of_web(1, 60, VmEvent::Paused)];
+    let said = "Virtual machine web was paused by kvm1, which was cut off from the others, at 2027-01-15 03:13:00 UTC.";
     check(web("running", None), hosts(events, RecorderHistory::default()), Verdict::CauseFound, said);
 }
 
 #[test]
 fn the_last_remaining_host_names_the_hosts_that_were_away() {
-    let mut hosts = hosts(vec![event(1, 60, "vm-paused", "", &[WEB])], RecorderHistory::default());
+    let mut hosts = hosts(vec![of_web(1, 60, VmEvent::Paused)], RecorderHistory::default());
     let silence = |node| Silence { node, since_ms: at(54), until_ms: None };
     hosts[0].recorded.iter_mut().for_each(|recorded| recorded.silences = vec![silence(2), silence(3)]);
     hosts[1]
         .recorded
         .iter_mut()
         .for_each(|r| r.stretches = vec![stretch(1, 0, 0, 54), stretch(2, 0, 200, 600)]);
-    hosts[2] = HostRecords { node: 3, ..HostRecords::default() };
-    let said = "Virtual machine web was paused by node 1 at 2027-01-15 03:13:00 UTC, because it had no majority: \
-        node 2 was reset or lost power at 2027-01-15 03:12:54 UTC; node 3 became unreachable at 2027-01-15 03:12:54 UTC.";
+    hosts[2] = HostRecords { node: 3, name: "kvm3".into(), ..HostRecords::default() };
+    let said = "Virtual machine web was paused by kvm1 at 2027-01-15 03:13:00 UTC, because it had no majority: \
+        kvm2 was reset or lost power at 2027-01-15 03:12:54 UTC; kvm3 became unreachable at 2027-01-15 03:12:54 UTC.";
     check(web("running", None), hosts, Verdict::NothingConclusive, said);
 }
 
 #[test]
 fn a_process_that_is_found_dead_after_a_power_cut_did_not_crash() {
-    let end =
-        event(1, 500, "vm-ended", "crashed: exit status unknown", &[WEB, ("how", "crashed"), ("pid", "")]);
+    let end = ended_at(500, Exit::Crashed, "exit status unknown", None);
     let reset = RecorderHistory {
         stretches: vec![stretch(1, 0, 0, 7), stretch(2, 0, 80, 600)],
         ..RecorderHistory::default()
     };
     let ended = "Virtual machine web ended at 2027-01-15 03:20:20 UTC: ";
     for (started, why) in [
-        (1, "its host, node 1, was reset or lost power at 2027-01-15 03:12:07 UTC."),
-        (90, "its QEMU on node 1 was killed or crashed (exit status unknown)."),
+        (1, "its host, kvm1, was reset or lost power at 2027-01-15 03:12:07 UTC."),
+        (90, "its QEMU on kvm1 was killed or crashed (exit status unknown)."),
     ] {
-        let events = vec![event(2, started, "vm-started", "", &[WEB, ("node", "1")]), end.clone()];
+        let events = vec![of_web(2, started, STARTED), end.clone()];
         check(
             web("stopped", None),
             hosts(events, reset.clone()),
@@ -275,10 +291,11 @@ fn a_process_that_is_found_dead_after_a_power_cut_did_not_crash() {
 
 #[test]
 fn why_explains_a_migrated_pending_or_unknown_vm() {
-    let moved = event(1, 60, "vm-migrated", "", &[WEB, ("node", "2")]);
-    let said = "Virtual machine web moved from node 1 to node 2 at 2027-01-15 03:13:00 UTC";
-    let ordered = event(3, 50, "vm-migrates", "", &[WEB]);
-    let emptied = event(3, 40, "maintenance", "", &[("node", "1"), ("on", "true")]);
+    let moved =
+        of_web(1, 60, VmEvent::Migrated { to: NodeId(2), took: Duration::ZERO, downtime: Duration::ZERO });
+    let said = "Virtual machine web moved from kvm1 to kvm2 at 2027-01-15 03:13:00 UTC";
+    let ordered = of_web(3, 50, VmEvent::MigrationRequested { to: NodeId(2) });
+    let emptied = event(3, 40, Clue::Node(NodeEvent::Maintenance { node: NodeId(1), on: true }));
     let cases = [
         (Some(ordered), Verdict::CauseFound, ", by command."),
         (Some(emptied), Verdict::CauseFound, ", because its host was put into maintenance."),
@@ -294,7 +311,7 @@ fn why_explains_a_migrated_pending_or_unknown_vm() {
         );
     }
     let headline = "Virtual machine web is pending now: no host has room. It ended at 2027-01-15 03:12:19 UTC: its guest kernel panicked.";
-    let events = vec![ended("panicked", "")];
+    let events = vec![ended(Exit::Panicked, "")];
     check(
         web("pending", Some("no host has room")),
         hosts(events, RecorderHistory::default()),
@@ -312,10 +329,10 @@ fn why_explains_a_migrated_pending_or_unknown_vm() {
 
 #[test]
 fn why_explains_the_absence_of_a_node() {
-    let dead = event(2, 12, "liveness", "heartbeats", &[("node", "1"), ("liveness", "dead")]);
-    let first = event(1, 0, "node-started", "", &[]);
-    let back = event(1, 82, "node-started", "", &[]);
-    let stopped = event(1, 7, "node-stopped", "asked to", &[]);
+    let dead = event(2, 12, DEAD);
+    let first = event(1, 0, Clue::Node(NodeEvent::Started { run: 1 }));
+    let back = event(1, 82, Clue::Node(NodeEvent::Started { run: 1 }));
+    let stopped = event(1, 7, Clue::Node(NodeEvent::Stopped));
     let node = |is_up| Object::Node(NodeNow { node: 1, is_up, ..NodeNow::default() });
     let reset = RecorderHistory {
         stretches: vec![stretch(1, 0, 0, 7), stretch(2, 0, 80, 600)],
@@ -323,16 +340,16 @@ fn why_explains_the_absence_of_a_node() {
     };
     let since = "its daemon has been running since 2027-01-15 03:13:22 UTC.";
     let events = vec![first.clone(), dead.clone(), back.clone()];
-    let headline = format!("Node 1 was reset or lost power at 2027-01-15 03:12:07 UTC; {since}");
+    let headline = format!("Host kvm1 was reset or lost power at 2027-01-15 03:12:07 UTC; {since}");
     check(node(true), hosts(events, reset.clone()), Verdict::CauseFound, &headline);
     let events = vec![first.clone(), stopped, back];
-    let headline = format!("Node 1 was shut down or rebooted cleanly at 2027-01-15 03:12:07 UTC; {since}");
+    let headline = format!("Host kvm1 was shut down or rebooted cleanly at 2027-01-15 03:12:07 UTC; {since}");
     check(node(true), hosts(events, reset.clone()), Verdict::CauseFound, &headline);
     let mut away = hosts(vec![dead], reset);
-    away[0] = HostRecords { node: 1, ..HostRecords::default() };
-    let headline = "Node 1 became unreachable at 2027-01-15 03:12:07 UTC; it is still down.";
+    away[0] = HostRecords { node: 1, name: "kvm1".into(), ..HostRecords::default() };
+    let headline = "Host kvm1 became unreachable at 2027-01-15 03:12:07 UTC; it is still down.";
     check(node(false), away, Verdict::NothingConclusive, headline);
-    let headline = "Node 1 started at 2027-01-15 03:12:00 UTC; there are no earlier records.";
+    let headline = "Host kvm1 started at 2027-01-15 03:12:00 UTC; there are no earlier records.";
     check(node(true), hosts(vec![first], RecorderHistory::default()), Verdict::CauseFound, headline);
 }
 
@@ -342,12 +359,21 @@ fn why_explains_a_volume_whose_requests_waited() {
         let copies = vec![(1, "aa".into()), (2, "bb".into())];
         Object::Volume(VolumeNow { name: "demo".into(), id: 3, copies, is_stalled: waits })
     };
-    let stalled =
-        event(2, 20, "replication", "", &[("volume", "3"), ("state", "stalled"), ("waited_ms", "10000")]);
-    let resumed = event(2, 95, "replication", "", &[("volume", "3"), ("state", "resumed")]);
-    let silent = event(1, 12, "disk-silent", "", &[("disk", "aa")]);
-    let dead = event(2, 12, "liveness", "heartbeats", &[("node", "1"), ("liveness", "dead")]);
-    let other = event(2, 99, "replication", "", &[("volume", "33"), ("state", "stalled")]);
+    let segment = |volume| SegmentId { volume: VolumeId(volume), index: 0 };
+    let stall = |volume| {
+        Clue::Stall(StallEvent::Stalled {
+            segment: segment(volume),
+            waited_ms: 10_000,
+            report: String::new(),
+        })
+    };
+    let stalled = event(2, 20, stall(3));
+    let resumed =
+        event(2, 95, Clue::Stall(StallEvent::Resumed { segment: segment(3), report: String::new() }));
+    let silent =
+        event(1, 12, Clue::Stall(StallEvent::DiskSilent { disk: "aa".into(), report: String::new() }));
+    let dead = event(2, 12, DEAD);
+    let other = event(2, 99, stall(33));
     let headline = "Requests to volume demo waited from 2027-01-15 03:12:10 UTC until 2027-01-15 03:13:35 UTC: the cause is not recorded.";
     let events = vec![stalled.clone(), resumed.clone(), other];
     check(
@@ -356,7 +382,7 @@ fn why_explains_a_volume_whose_requests_waited() {
         Verdict::NothingConclusive,
         headline,
     );
-    let headline = "Requests to volume demo waited from 2027-01-15 03:12:10 UTC until 2027-01-15 03:13:35 UTC: disk aa of node 1 stopped answering at 2027-01-15 03:12:12 UTC.";
+    let headline = "Requests to volume demo waited from 2027-01-15 03:12:10 UTC until 2027-01-15 03:13:35 UTC: disk aa of kvm1 stopped answering at 2027-01-15 03:12:12 UTC.";
     let with = |event| [events.clone(), vec![event]].concat();
     check(
         volume(false),
@@ -364,14 +390,14 @@ fn why_explains_a_volume_whose_requests_waited() {
         Verdict::CauseFound,
         headline,
     );
-    let headline = "No request to volume demo is known to have waited, but disk aa of node 1 stopped answering at 2027-01-15 03:12:12 UTC.";
+    let headline = "No request to volume demo is known to have waited, but disk aa of kvm1 stopped answering at 2027-01-15 03:12:12 UTC.";
     check(volume(false), hosts(vec![silent], RecorderHistory::default()), Verdict::CauseFound, headline);
     let reset = RecorderHistory {
         stretches: vec![stretch(1, 0, 0, 7), stretch(2, 0, 80, 600)],
         ..RecorderHistory::default()
     };
-    let headline = "Requests to volume demo have been waiting since 2027-01-15 03:12:10 UTC: node 1 was reset or lost power at 2027-01-15 03:12:07 UTC.";
-    for dead in [Event { at_ms: at(21), ..dead.clone() }, dead] {
+    let headline = "Requests to volume demo have been waiting since 2027-01-15 03:12:10 UTC: kvm1 was reset or lost power at 2027-01-15 03:12:07 UTC.";
+    for dead in [Record { at_ms: at(21), ..dead.clone() }, dead] {
         check(volume(true), hosts(vec![stalled.clone(), dead], reset.clone()), Verdict::CauseFound, headline);
     }
     let nothing = "No incident is recorded for volume demo: no request is known to have waited.";
@@ -380,8 +406,8 @@ fn why_explains_a_volume_whose_requests_waited() {
 
 #[test]
 fn the_requested_time_selects_the_incident() {
-    let late = event(1, 7200, "vm-ended", "", &[WEB, ("how", "panicked")]);
-    let events = vec![ended("shut-down", ""), late];
+    let late = ended_at(7200, Exit::Panicked, "", None);
+    let events = vec![ended(Exit::ShutDown, ""), late];
     let facts = |at_ms| AccountFacts {
         network_alarms: Vec::new(),
         object: web("stopped", None),

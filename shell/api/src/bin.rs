@@ -164,3 +164,10 @@ impl Client {
         self.query(&HELD, (), &SnapshotQuery { sizes }).await
     }
 }
+
+impl Deleted {
+    /// Lists the objects that hold the space, if there are any.
+    pub fn holders(&self) -> Option<String> {
+        (!self.held_by.is_empty()).then(|| Holder::list(&self.held_by))
+    }
+}

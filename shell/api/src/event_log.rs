@@ -13,10 +13,11 @@
 mod files;
 mod writer;
 
-use crate::events::{Event, EventLevel};
+use crate::events::Event;
 use futures::stream::{self, BoxStream, StreamExt};
+use holdfast_events::Entry;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -43,28 +44,14 @@ pub struct EventLogError {
 }
 
 /// A filter for reading the event log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogQuery {
     /// Exclusive lower bound on the sequence number.
     pub since: Option<u64>,
     /// Maximum number of events; the newest are returned.
     pub last: Option<usize>,
-}
-
-/// An event to append to the log.
-#[derive(Clone, Debug, Default)]
-pub struct NewEvent {
-    pub level: EventLevel,
-    /// The actor that caused the event.
-    pub actor: String,
-    /// Machine-readable event type.
-    pub kind: &'static str,
-    /// Human-readable description.
-    pub message: String,
-    /// The reason for the event.
-    pub reason: String,
-    /// See [`Event::subjects`].
-    pub subjects: BTreeMap<String, String>,
+    /// The object whose events are returned; see [`Event::is_about`].
+    pub about: Option<String>,
 }
 
 /// The event log of one node. Cheap to clone.
@@ -111,14 +98,19 @@ impl EventLog {
         Ok(Self(Arc::new(Shared { node, inner: Mutex::new(inner), last, written, damaged })))
     }
 
+    /// Returns the ID of the node that owns the log.
+    pub fn node(&self) -> u16 {
+        self.0.node
+    }
+
     /// Appends an event with the current time and returns its sequence number.
-    pub fn append(&self, event: NewEvent) -> u64 {
+    pub fn append(&self, event: Entry) -> u64 {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         self.append_at(event, now.as_millis() as u64)
     }
 
     /// Appends an event with the given time and returns its sequence number.
-    pub fn append_at(&self, event: NewEvent, time_ms: u64) -> u64 {
+    pub fn append_at(&self, event: Entry, time_ms: u64) -> u64 {
         let mut inner = self.lock();
         let seq = inner.next_seq;
         inner.next_seq += 1;
@@ -132,6 +124,8 @@ impl EventLog {
             message: truncate_text(event.message),
             reason: truncate_text(event.reason),
             subjects: event.subjects,
+            node_name: event.node_name,
+            clue: event.clue.and_then(|clue| serde_json::to_value(clue).ok()),
         };
         // Queue the event while still holding the lock, so that the writer thread receives events in sequence
         // order.
@@ -161,13 +155,14 @@ impl EventLog {
         let last = query.last.unwrap_or(MAX_QUERY_EVENTS).min(MAX_QUERY_EVENTS);
         let inner = self.lock();
         let oldest = inner.recent.front().map_or(inner.next_seq, |e| e.seq);
-        let enough = since + 1 >= oldest || inner.recent.len() >= last;
-        let newest: Vec<Event> = inner.recent.iter().filter(|e| e.seq > since).cloned().collect();
+        let is_wanted = |e: &Event| e.seq > since && query.about.as_ref().is_none_or(|it| e.is_about(it));
+        let newest: Vec<Event> = inner.recent.iter().filter(|e| is_wanted(e)).cloned().collect();
+        let enough = since.saturating_add(1) >= oldest || newest.len() >= last;
         drop(inner);
         // Read the files only for events older than those in memory. The newest events come from memory,
         // because they may not be in the files yet.
         let mut events = if enough { Vec::new() } else { self.0.written.read(since)? };
-        events.retain(|e| e.seq < oldest);
+        events.retain(|e| e.seq < oldest && is_wanted(e));
         events.extend(newest);
         let surplus = events.len().saturating_sub(last);
         events.drain(..surplus);
@@ -185,7 +180,8 @@ impl EventLog {
                 if *watch.borrow_and_update() <= seen {
                     watch.changed().await.ok()?;
                 }
-                let events = log.tail(LogQuery { since: Some(seen), last: None }).unwrap_or_default();
+                let events =
+                    log.tail(LogQuery { since: Some(seen), last: None, about: None }).unwrap_or_default();
                 if let Some(last) = events.last().map(|e| e.seq) {
                     return Some((stream::iter(events), (log, watch, last)));
                 }

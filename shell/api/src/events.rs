@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
+pub use holdfast_events::EventLevel;
+
 /// An entry in a node's event log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Event {
@@ -36,19 +38,19 @@ pub struct Event {
     /// `node`, and its value is the object's name or ID.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub subjects: BTreeMap<String, String>,
+    /// The name that the recording node had at the time.
+    #[serde(default)]
+    pub node_name: String,
+    /// The fields that `holdfast why` reads. Their form may change between versions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clue: Option<serde_json::Value>,
 }
 
-/// The severity level of an event.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum EventLevel {
-    /// Normal operation.
-    #[default]
-    Info,
-    /// Part of the cluster is missing or degraded.
-    Warning,
-    /// An operator must act.
-    Error,
+impl Event {
+    /// Returns true if one of the subjects is `object`, which is written as `TYPE:ID`.
+    pub fn is_about(&self, object: &str) -> bool {
+        object.split_once(':').is_some_and(|(key, id)| self.subjects.get(key).is_some_and(|own| own == id))
+    }
 }
 
 /// A filter for events.
@@ -67,6 +69,9 @@ pub struct EventQuery {
     /// Return only events of the node with this ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<u16>,
+    /// Return only the history of this object, such as `vm:web`, `volume:data` or `node:3`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub about: Option<String>,
 }
 
 /// Events from several nodes, oldest first.

@@ -467,7 +467,7 @@ impl Volumes for Fake {
 impl EventsOfNodes for Fake {
     fn events(&self, query: EventQuery) -> Answer<'_, Events> {
         let mut read_to = EventCursor::parse(query.after.as_deref().unwrap_or_default()).unwrap_or_default();
-        let tail = LogQuery { since: read_to.0.get(&1).copied(), last: query.last };
+        let tail = LogQuery { since: read_to.0.get(&1).copied(), last: query.last, about: None };
         let items = self.events.tail(tail).map_err(|e| ApiError::new(ErrorKind::Internal, e.to_string()));
         answer(items.map(|items| {
             items.iter().for_each(|event| read_to.advance(event));
@@ -475,7 +475,7 @@ impl EventsOfNodes for Fake {
         }))
     }
     fn follow_events(&self, query: EventQuery) -> Answer<'_, EventStream> {
-        let events = self.events.follow(LogQuery { since: None, last: query.last });
+        let events = self.events.follow(LogQuery { since: None, last: query.last, about: None });
         answer(events.map_err(|e| ApiError::new(ErrorKind::Internal, e.to_string())))
     }
 }

@@ -8,6 +8,7 @@ use crate::error::ApiError;
 use crate::routes::Routes;
 use crate::tasks::Task;
 use crate::volumes::Volume;
+use holdfast_events::Object;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -216,6 +217,14 @@ const CLONE_VM: Endpoint<String, Empty, CreateClone, Task> = Endpoint::post(
 .starts_task();
 
 impl SubjectType {
+    /// Returns the object of this type that has the name.
+    pub fn named(self, name: &str) -> Object {
+        match self {
+            SubjectType::Volume => Object::Volume(name.into()),
+            SubjectType::Vm => Object::Vm(name.into()),
+        }
+    }
+
     fn endpoints(self) -> &'static Endpoints {
         match self {
             SubjectType::Volume => &OF_VOLUME,

@@ -51,6 +51,39 @@ pub enum RefusalReason {
 }
 
 impl RefusalReason {
+    /// Returns the next step for the operator, or an empty string.
+    pub const fn advice(self) -> &'static str {
+        match self {
+            RefusalReason::Expired => {
+                "compare the clocks of both hosts; a node renews its certificate while it runs"
+            }
+            RefusalReason::OtherCluster => "a node of another cluster is configured to reach this address",
+            RefusalReason::OtherVersion => "run the same version on every node",
+            RefusalReason::OtherNode => {
+                "if a data directory was copied from another node, join that host again with an empty one"
+            }
+            RefusalReason::NotAMember => {
+                "`holdfast node ls` lists the members; if that host's node was removed, stop its daemon"
+            }
+            RefusalReason::OtherKey => {
+                "the certificate was issued with the cluster's CA key, which every current or former \
+                 member has; find out what runs at that address"
+            }
+            RefusalReason::NoCertificate => {
+                "the peer is not a node: find out which program connects from that address"
+            }
+            RefusalReason::ChapFailed => {
+                "compare the initiator's user and secret with those given to `holdfast chap set`"
+            }
+            RefusalReason::ChapNotSet => "set a CHAP secret with `holdfast chap set`",
+            RefusalReason::TooMany => {
+                "`holdfast node show` lists the sessions: close idle ones, or raise the daemon's open file \
+                 limit (LimitNOFILE in its unit, `ulimit -Hn` in a shell)"
+            }
+            RefusalReason::NotHoldfast | RefusalReason::TooSlow | RefusalReason::Closed => "",
+        }
+    }
+
     pub const ALL: [RefusalReason; 13] = [
         RefusalReason::NotHoldfast,
         RefusalReason::NoCertificate,

@@ -14,6 +14,7 @@ use holdfast_api::EventLog;
 use holdfast_api::event_log::EventLogError;
 use holdfast_cluster::{ClusterMap, losses_without};
 use holdfast_consensus::{StoppedControl, StoreError};
+use holdfast_events::MemberEvent;
 use holdfast_net::{Identity, IdentityError, pin};
 use holdfast_types::NodeId;
 use std::collections::BTreeSet;
@@ -270,14 +271,16 @@ impl StoppedNode {
             [] => String::new(),
             losses => format!("; accepted that acknowledged writes may be lost: {}", describe_losses(losses)),
         };
-        events.recovery(format!("recovering the control plane from this node{without}{accepted}"));
+        events.record(MemberEvent::Recovery {
+            step: format!("recovering the control plane from this node{without}{accepted}"),
+        });
         let mut drawn = [0; 4];
         pin::random(&mut drawn);
         let recovered = self.control.recover(&lost, u32::from_le_bytes(drawn))?;
         let (ticket, kept) = recovered.ok_or(RecoverError::NeverJoined)?;
-        events.recovery(format!(
+        events.record(MemberEvent::Recovery { step: format!(
             "this node is now the only voter; other nodes rejoin with `holdfast recover --follow {ticket}`"
-        ));
+        ) });
         Ok(Recovered { ticket, kept })
     }
 
@@ -294,10 +297,9 @@ impl StoppedNode {
             return Err(RecoverError::WouldForget { node: ticket.node, theirs: ticket.position, ours });
         }
         let events = Events::new(EventLog::open(&self.dir.events(), self.node.0)?);
-        events.recovery(format!(
-            "rejoining the control plane recovered on node {}, ticket {ticket}",
-            ticket.node
-        ));
+        events.record(MemberEvent::Recovery {
+            step: format!("rejoining the control plane recovered on node {}, ticket {ticket}", ticket.node),
+        });
         Ok(self.control.follow(ticket)?)
     }
 }

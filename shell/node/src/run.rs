@@ -123,6 +123,7 @@ async fn run_node(
     let disk_sockets = Arc::new(disk_sockets(&dir, data.clone()));
     let caller = liveness.rpc_client(identity.clone());
     let control = start_control(&liveness, &dir, node, &caller).await?;
+    let events = events.with_names_from(control.map());
     let heartbeats = Heartbeats::new(identity.clone(), events.clone());
     let shared = Arc::new(Shared {
         node,

@@ -35,7 +35,7 @@ pub fn history(records: impl Iterator<Item = Record>, around_ms: u64) -> Recorde
             RecordData::Link(link) => history.link(at_ms, link, is_near),
             RecordData::Disks(disks) if is_near => history.disks(at_ms, &disks),
             RecordData::Kernel(message) if is_near && message.level <= WARNING => {
-                push(&mut history.recorded.kernel, KernelMessage { at_ms, text: message.text });
+                push(&mut history.recorded.kernel, KernelMessage::new(at_ms, message.text));
             }
             RecordData::Disks(_)
             | RecordData::Kernel(_)

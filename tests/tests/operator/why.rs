@@ -30,10 +30,10 @@ fn the_host_that_lost_its_power_is_named_and_the_cause_once_it_is_back() {
         let home = cluster.wait_vm_runs("web", None);
         cluster.cut_power(home);
         let other = cluster.wait_vm_runs("web", Some(home));
-        let (on, host) = (format!("restarted on node {other}"), format!("its host, node {home}, "));
+        let (on, host) = (format!("restarted on node-{other}"), format!("its host, node-{home}, "));
         let account = wait_headline(&cluster, "web", &[&on, &host, "became unreachable"]);
         assert_eq!(account["verdict"], "nothing-conclusive", "{account:#}");
-        let missing = format!("the flight recorder of node {home}");
+        let missing = format!("the flight recorder of node-{home}");
         assert!(account["missing_evidence"].to_string().contains(&missing), "{account:#}");
 
         simulate_reboot(cluster.folder());
@@ -42,10 +42,18 @@ fn the_host_that_lost_its_power_is_named_and_the_cause_once_it_is_back() {
         let account = wait_headline(&cluster, "web", &[&on, &host, cause]);
         assert_eq!(account["verdict"], "cause-found", "{account:#}");
         println!("{}", cluster.cli(other, &["why", "web"]));
+        cluster.cli(other, &["vm", "stop", "web"]);
+        let history = cluster.cli(other, &["events", "--vm", "web"]);
+        for line in [format!("starts on node-{other} (it ran on node-{home},"), "requested to stop".into()] {
+            assert!(history.contains(&line), "{history}");
+        }
+        for noise in ["session", "this node", "node 1", "node 2", "node 3"] {
+            assert!(!history.contains(noise), "{history}");
+        }
         wait_headline(
             &cluster,
             &format!("node:{home}"),
-            &[&format!("Node {home} {cause}"), "its daemon has been running since"],
+            &[&format!("Host node-{home} {cause}"), "its daemon has been running since"],
         );
     });
 }
@@ -65,7 +73,7 @@ fn a_partition_is_distinguished_from_a_power_loss() {
             vm["state"] == "running" && vm["node"] != home
         });
         cluster.hosts().heal(home);
-        wait_headline(&cluster, "web", &[&format!("its host, node {home}, was cut off from the others at")]);
+        wait_headline(&cluster, "web", &[&format!("its host, node-{home}, was cut off from the others at")]);
     });
 }
 
@@ -76,7 +84,7 @@ fn a_qemu_that_was_killed_is_named_with_its_host_and_so_is_a_host_without_memory
     cluster.run_vm("web", &[]);
     let home = cluster.wait_vm_runs("web", None);
     cluster.signal_vms(home, Signal::Kill);
-    let killed = format!("its QEMU on node {home} was killed or crashed");
+    let killed = format!("its QEMU on node-{home} was killed or crashed");
     wait_headline(&cluster, "web", &[&killed, "started again"]);
 
     let home = cluster.wait_vm_runs("web", None);
@@ -84,7 +92,7 @@ fn a_qemu_that_was_killed_is_named_with_its_host_and_so_is_a_host_without_memory
     let said = format!("<3>Out of memory: Killed process {} (qemu-system-x86) total-vm:1kB\n", pids[0]);
     if std::fs::write("/dev/kmsg", said).is_ok() {
         cluster.signal_vms(home, Signal::Kill);
-        wait_headline(&cluster, "web", &[&format!("the kernel of node {home} killed its QEMU")]);
+        wait_headline(&cluster, "web", &[&format!("the kernel of node-{home} killed its QEMU")]);
     } else {
         record_skipped(
             "why.rs, a QEMU that the kernel killed",

@@ -15,7 +15,6 @@ const SKIPPED_FOLDERS: &[&str] = &[".git", "target", ".holdfast", "node_modules"
 const LAYERS: &[&[&str]] = &[
     &["holdfast-types", "holdfast-checksum", "holdfast-network"],
     &[
-        "holdfast-why",
         "holdfast-alarm",
         "holdfast-liveness",
         "holdfast-placement",
@@ -25,8 +24,8 @@ const LAYERS: &[&[&str]] = &[
         "holdfast-replication",
         "holdfast-store",
     ],
-    &["holdfast-cluster", "holdfast-iscsi", "holdfast-guard-core"],
-    &["holdfast-engine", "holdfast-director"],
+    &["holdfast-cluster", "holdfast-iscsi", "holdfast-events", "holdfast-guard-core"],
+    &["holdfast-engine", "holdfast-why", "holdfast-director"],
     &["holdfast-agent", "holdfast-health", "holdfast-netcheck"],
     &["holdfast-atomic", "holdfast-bridges"],
     &[

@@ -334,6 +334,10 @@ pub enum VmExitKind {
     Crashed,
     /// The process could not be started.
     Refused,
+    /// The guest's kernel panicked.
+    Panicked,
+    /// The host has no trace of the process, as after a reboot.
+    Lost,
 }
 
 /// A VM to be created together with its disks.

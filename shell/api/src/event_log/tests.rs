@@ -3,8 +3,8 @@
 use super::*;
 use std::fs;
 
-fn event(what: &str) -> NewEvent {
-    NewEvent { actor: "operator".into(), kind: "test", message: what.into(), ..NewEvent::default() }
+fn event(what: &str) -> Entry {
+    Entry { actor: "operator".into(), kind: "test", message: what.into(), ..Entry::default() }
 }
 
 fn messages(log: &EventLog, query: LogQuery) -> Vec<String> {
@@ -27,8 +27,8 @@ fn events_and_their_numbers_survive_a_restart() {
     let log = EventLog::open(folder.path(), 3).unwrap();
     assert_eq!(log.append(event("three")), 3);
     assert_eq!(messages(&log, LogQuery::default()), ["one", "two", "three"]);
-    assert_eq!(messages(&log, LogQuery { since: Some(2), last: None }), ["three"]);
-    assert_eq!(messages(&log, LogQuery { since: None, last: Some(1) }), ["three"]);
+    assert_eq!(messages(&log, LogQuery { since: Some(2), last: None, about: None }), ["three"]);
+    assert_eq!(messages(&log, LogQuery { since: None, last: Some(1), about: None }), ["three"]);
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn the_log_is_bounded_and_numbers_continue() {
     drop(log);
     let log = EventLog::open(folder.path(), 1).unwrap();
     assert_eq!(log.append(event("next")), total + 1);
-    let all = log.tail(LogQuery { since: Some(0), last: None }).unwrap();
+    let all = log.tail(LogQuery { since: Some(0), last: None, about: None }).unwrap();
     assert!(all.len() > RECENT, "older events are read from the files");
     assert!(all.windows(2).all(|w| w[0].seq + 1 == w[1].seq));
 }

@@ -226,7 +226,8 @@ impl Why for Fake {
     fn why(&self, object: String, query: WhyQuery) -> Answer<'_, Explanation> {
         let at_ms = query.at_ms.unwrap_or(FIXED_TIME_MS);
         let text = "the last second on record".into();
-        let evidence = vec![Evidence { node: 1, at_ms, source: Source::Recorder, text }];
+        let evidence =
+            vec![Evidence { node: 1, node_name: "node 1".into(), at_ms, source: Source::Recorder, text }];
         let claim = Claim { at_ms, text: "Node 1 was reset or lost its power.".into(), evidence };
         let what = "the log of node 1's hardware".into();
         answer(Ok(Explanation {

@@ -7,7 +7,7 @@ use crate::chap::SetChap;
 use crate::checks::CheckReport;
 use crate::disks::AddDisk;
 use crate::endpoint::Role;
-use crate::event_log::{EventLog, NewEvent};
+use crate::event_log::EventLog;
 use crate::events::EventQuery;
 use crate::fake::Fake;
 use crate::joining::JoinRequest;
@@ -19,6 +19,7 @@ use crate::vms::{CreateVm, VmAction};
 use crate::volumes::CreateVolume;
 use crate::watch::WatchEvent;
 use futures::StreamExt;
+use holdfast_events::Entry;
 use holdfast_net::{CaPin, Identity};
 use holdfast_types::NodeId;
 use std::net::SocketAddr;
@@ -175,7 +176,7 @@ async fn a_follower_of_events_gets_old_and_new_ones() {
     let served = serve().await;
     let log = |what: &str| {
         let event =
-            NewEvent { actor: "operator".into(), kind: "test", message: what.into(), ..NewEvent::default() };
+            Entry { actor: "operator".into(), kind: "test", message: what.into(), ..Entry::default() };
         served.events.append(event);
     };
     log("old");

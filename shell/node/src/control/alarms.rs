@@ -21,6 +21,7 @@ use holdfast_alarm::{
     Problem, due_messages,
 };
 use holdfast_cluster::{ClusterMap, Command, NodeFault};
+use holdfast_events::AlarmEvent;
 use holdfast_health::{HostFacts, SegmentHealth, SpaceHistory};
 use holdfast_types::{Growing, NodeId, UnixSeconds};
 use std::collections::{BTreeMap, BTreeSet};
@@ -283,7 +284,13 @@ fn host_facts(node: NodeId, answer: NodeAnswer, begun: u64) -> Option<HostFacts>
 
 fn log(shared: &Shared, book: &AlarmRegistry, change: &AlarmChange) {
     let AlarmChange::Evaluated { raised, ended, .. } = change else { return };
-    raised.iter().for_each(|problem| shared.events.alarm_raised(problem));
+    raised.iter().for_each(|problem| shared.events.record(AlarmEvent::Raised { problem: problem.clone() }));
     let over = ended.iter().filter_map(|id| book.alarms.get(id));
-    over.for_each(|alarm| shared.events.alarm_ended(alarm));
+    over.for_each(|alarm| {
+        shared.events.record(AlarmEvent::Ended {
+            code: alarm.code,
+            subject: alarm.subject.clone(),
+            summary: alarm.summary.clone(),
+        })
+    });
 }

@@ -17,7 +17,6 @@ pub(super) mod rebalancing;
 pub(super) mod stats;
 mod volumes;
 
-use super::events::EventAttributes;
 use super::{Shared, group};
 use holdfast_api::endpoint::Caller;
 use holdfast_api::{ApiError, Backend, ErrorKind};
@@ -72,19 +71,9 @@ impl NodeBackend {
     }
 
     /// Records an action of the caller in the event log. Does nothing in a dry run.
-    pub(super) fn audit(&self, kind: &'static str, what: String) {
-        self.audit_with(kind, what, []);
-    }
-
-    /// Records an action like `audit`, adding machine-readable attributes.
-    pub(super) fn audit_with<const N: usize>(
-        &self,
-        kind: &'static str,
-        what: String,
-        about: EventAttributes<N>,
-    ) {
+    pub(super) fn audit(&self, event: impl Into<holdfast_events::Event>) {
         if !self.caller().dry_run {
-            self.0.events.audit(self.caller(), kind, what, about);
+            self.0.events.audit(self.caller(), event);
         }
     }
 
@@ -155,7 +144,7 @@ impl NodeBackend {
     /// Fails with an explanation if this node is no longer a cluster member.
     pub(super) fn check_membership(&self) -> Result<(), ApiError> {
         match group::exclusion(*self.0.control.membership_status().borrow()) {
-            Some(cast_out) => Err(ApiError::new(ErrorKind::Refused, cast_out.why)),
+            Some(exclusion) => Err(ApiError::new(ErrorKind::Refused, exclusion.advice())),
             None => Ok(()),
         }
     }
@@ -165,12 +154,6 @@ impl Backend for NodeBackend {
     fn with_caller(&self, caller: Caller) -> Arc<dyn Backend> {
         Arc::new(Self(self.0.clone(), Arc::new(RequestContext { caller, dry_run_map: Mutex::default() })))
     }
-}
-
-/// Returns the words to append to an audit event if the caller accepted the loss of acknowledged writes, or
-/// else an empty string.
-fn accept_loss_suffix(request: &holdfast_api::nodes::DeclareLost) -> &'static str {
-    if request.accept_loss { ", accepting the loss of acknowledged writes" } else { "" }
 }
 
 /// Returns the default number of copies for a volume: 3, or the number of nodes if that is lower.

@@ -14,6 +14,7 @@ use anyhow::Context;
 use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, DiskState, segments_needing_disk};
 use holdfast_data::{DataHandle, boot_time};
 use holdfast_engine::{DiskOpen, EngineEvent};
+use holdfast_events::DiskEvent;
 use holdfast_store::{DiskIdentity, OpenReport, SILENT_AFTER, StoreEvent};
 use holdfast_types::{DiskId, DiskIncarnation, Time};
 use serde::{Deserialize, Serialize};
@@ -345,7 +346,7 @@ async fn report_open_failure(shared: &Shared, disk: DiskId, error: &anyhow::Erro
     // Only writing `openings.json` failed, so the disk itself may be healthy. Report it as silent
     // (unresponsive) rather than missing, so that its copies are not rebuilt immediately.
     tracing::error!(%disk, why, "a disk is not used yet");
-    shared.events.disk_refused(disk, why);
+    shared.events.record(DiskEvent::Refused { disk, reason: why.into() });
     report_silent(shared, disk).await;
 }
 

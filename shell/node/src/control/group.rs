@@ -9,6 +9,7 @@ use anyhow::Context;
 use holdfast_cluster::ClusterMap;
 use holdfast_consensus::{ControlMetrics, MAX_VOTERS, MembershipError, MembershipStatus};
 use holdfast_director::VoterPlanner;
+use holdfast_events::{DatabaseEvent, Exclusion, MemberEvent};
 use holdfast_types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -80,7 +81,7 @@ pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
                     Ok(()) => drop(strangers.remove(node)),
                     Err(MembershipError::OtherGroup { .. }) => {
                         if strangers.insert(*node) {
-                            shared.events.superseded_node_running(*node);
+                            shared.events.record(MemberEvent::LostNodeRunning { node: *node });
                         }
                     }
                     Err(error) => {
@@ -118,7 +119,7 @@ async fn swap_voter(shared: &Shared, planner: &mut VoterPlanner) {
     if let Some(swap) = swap.filter(|_| group.is_leader && !group.joint)
         && shared.control.swap_voter(swap).await
     {
-        shared.events.voter_replaced(swap);
+        shared.events.record(MemberEvent::VoterReplaced { from: swap.from, to: swap.to });
     }
 }
 
@@ -130,11 +131,11 @@ pub async fn report_write_failures(shared: Arc<Shared>) -> anyhow::Result<()> {
         match (shared.control.write_stall_reason(), since) {
             (Some(why), None) => {
                 since = Some(Instant::now());
-                shared.events.raft_write_failed(&why);
+                shared.events.record(DatabaseEvent::WriteFailed { reason: why });
             }
             (None, Some(began)) => {
                 since = None;
-                shared.events.raft_write_recovered(began.elapsed());
+                shared.events.record(DatabaseEvent::WriteRecovered { after: began.elapsed() });
             }
             _ => {}
         }
@@ -148,7 +149,7 @@ pub async fn report_reversions(shared: Arc<Shared>) -> anyhow::Result<()> {
     loop {
         let known = reversions.borrow_and_update().clone();
         known.iter().filter(|(node, times)| told.get(*node) != Some(*times)).for_each(|(node, _)| {
-            shared.events.raft_state_reverted(*node);
+            shared.events.record(DatabaseEvent::Reverted { node: *node });
         });
         told = known;
         reversions.changed().await.context("consensus has ended")?;
@@ -176,40 +177,21 @@ pub async fn notice_removal(shared: Arc<Shared>) -> anyhow::Result<()> {
         }
         () = asking => {}
     }
-    if let Some(cast_out) = exclusion(*standing.borrow()) {
-        tracing::error!(node = shared.node.0, "{}", cast_out.why);
-        shared.events.excluded(&cast_out);
+    if let Some(exclusion) = exclusion(*standing.borrow()) {
+        tracing::error!(node = shared.node.0, "{}", exclusion.advice());
+        shared.events.record(MemberEvent::Excluded { exclusion });
     }
     Ok(())
-}
-
-/// The reason why this node is no longer a cluster member.
-pub struct Exclusion {
-    /// The event kind under which the exclusion is logged, such as `node-was-removed`.
-    pub event: &'static str,
-    /// Explanation and advice for the operator.
-    pub why: &'static str,
 }
 
 /// Returns the reason why the node is excluded, or `None` if it is a member.
 pub fn exclusion(standing: MembershipStatus) -> Option<Exclusion> {
     match standing {
         MembershipStatus::Member => None,
-        MembershipStatus::Removed => Some(Exclusion { event: "node-was-removed", why: REMOVED }),
-        MembershipStatus::Superseded => Some(Exclusion { event: "node-was-superseded", why: SUPERSEDED }),
+        MembershipStatus::Removed => Some(Exclusion::Removed),
+        MembershipStatus::Superseded => Some(Exclusion::Superseded),
     }
 }
-
-/// Message for a node whose Raft group was replaced by running `holdfast recover` on another node.
-const SUPERSEDED: &str = "this node's control plane is obsolete, because it was recovered on another node: \
-    stop this daemon, then run on this host the `holdfast recover --follow` command that \
-    `holdfast events --last 10000` shows there";
-/// Message for a node that lost its Raft state.
-pub const RAFT_STATE_LOST: &str = "this node's control plane database is damaged or missing: the node is \
-    inactive until other nodes that form a majority readmit it; its disks and their copies are untouched \
-    (in a cluster of two nodes, see `holdfast recover --help` on the other node)";
-const REMOVED: &str = "this node was removed from the cluster and no longer serves requests: stop its \
-    daemon; to reuse the host, join it again with an empty data directory";
 
 #[cfg(test)]
 mod tests {

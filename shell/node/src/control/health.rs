@@ -99,11 +99,11 @@ const fn is_leader_only(code: Code) -> bool {
 }
 
 fn isolation_reason(shared: &Shared, alone: &Connectivity) -> health::Isolation {
-    if let Some(cast_out) = group::exclusion(*shared.control.membership_status().borrow()) {
-        return health::Isolation::Excluded(cast_out.why.into());
+    if let Some(exclusion) = group::exclusion(*shared.control.membership_status().borrow()) {
+        return health::Isolation::Excluded(exclusion.advice().into());
     }
     if shared.control.has_lost_state() {
-        return health::Isolation::RaftStateLost(group::RAFT_STATE_LOST.into());
+        return health::Isolation::RaftStateLost(holdfast_events::RAFT_STATE_LOST.into());
     }
     let (heard, of) = alone.voters;
     match alone.hears_majority() {

@@ -57,6 +57,7 @@ use holdfast_consensus::{Control, Director, DirectorConfig, ProposeError, blocki
 use holdfast_data::{DataHandle, Order, Peers, Report, boot_time};
 use holdfast_director::{ACTIVATION_TIMEOUT, BALANCE_PAUSE, LeaderTimeouts};
 use holdfast_engine::{EngineConfig, EngineEvent, Input};
+use holdfast_events::{DiskEvent, MemberEvent, NodeEvent};
 use holdfast_net::{Identity, Listener, Purpose, Refusals};
 use holdfast_replication::ReplicationEvent;
 use holdfast_store::StoreEvent;
@@ -328,9 +329,9 @@ async fn start_up(shared: Arc<Shared>, liveness: Liveness, had_forgotten: bool) 
         shared.data.input(Input::Map(map.clone()));
         shared.data.input(Input::Started(incarnation));
         tracing::info!(node = shared.node.0, incarnation = incarnation.0, "started");
-        shared.events.started(incarnation);
+        shared.events.record(NodeEvent::Started { run: incarnation.0 });
         if had_forgotten {
-            shared.events.readmitted();
+            shared.events.record(MemberEvent::Readmitted);
         }
         open_disks(&shared, bootstrap.as_ref(), &map).await?;
         add_first_disks(&shared, bootstrap.as_ref()).await?;
@@ -435,7 +436,9 @@ async fn open_disks(
     let mut disks = shared.disks.lock().await;
     let (mut listed, removed): (Vec<_>, Vec<_>) =
         shared.with_dir(DataDir::load_disks).await?.into_iter().partition(|d| map.disks.contains_key(&d.id));
-    removed.iter().for_each(|disk| shared.events.disk_skipped(disk));
+    removed.iter().for_each(|disk| {
+        shared.events.record(DiskEvent::Skipped { disk: disk.id, path: disk.path.display().to_string() })
+    });
     // If several disks were added at the same path, only the last one still exists.
     let superseded = |n: usize| listed[n + 1..].iter().any(|later| later.path == listed[n].path);
     listed = (0..listed.len()).filter(|n| !superseded(*n)).map(|n| listed[n].clone()).collect();
@@ -488,7 +491,7 @@ async fn add_first_disks(shared: &Shared, bootstrap: Option<&Bootstrap>) -> anyh
 
 pub(super) async fn refuse_disk(shared: &Shared, disk: DiskId, why: &str) {
     tracing::error!(%disk, why, "a disk is not used");
-    shared.events.disk_refused(disk, why);
+    shared.events.record(DiskEvent::Refused { disk, reason: why.into() });
     if let Some(entry) = shared.map().disks.get(&disk) {
         let command = Command::DiskMissing { disk, incarnation: entry.incarnation };
         if let Err(error) = shared.propose_until_done(command).await {

@@ -4,7 +4,6 @@ use super::api::NodeBackend;
 use super::ask::REPORT_TIMEOUT;
 use super::node_requests::{NodeAnswer, NodeRequest};
 use super::{Shared, guard, health, unix_ms, unix_seconds, view};
-use holdfast_why::NetworkAlarm;
 use holdfast_alarm::{Alarm, Code, ObjectType, Problem};
 use holdfast_api::backend::Answer;
 use holdfast_api::network_check::{HostNetworks, NetworkCheck, NetworkChecks, NetworkState};
@@ -16,6 +15,7 @@ use holdfast_netcheck::{CellState, GuestNetwork, HostReport, Judge, Key, Order, 
 use holdfast_network::Vlans;
 use holdfast_probes::{HostProbes, ProbedNetwork, Situation};
 use holdfast_types::NodeId;
+use holdfast_why::NetworkAlarm;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};

@@ -6,6 +6,7 @@
 
 use super::Shared;
 use super::events::Events;
+use holdfast_events::PathChange;
 use holdfast_net::{ConnectError, RefusalReason, RefusalStats};
 use holdfast_types::NodeId;
 use std::collections::BTreeMap;
@@ -114,7 +115,7 @@ impl ConnectFailureLog {
         let refused = matches!(error, ConnectError::NotThePeer { .. } | ConnectError::PeerRefuses { .. });
         let mut told = self.limiter.lock().unwrap_or_else(|e| e.into_inner());
         if refused && told.try_acquire(Instant::now(), to) {
-            self.events.connect_failed(to, error);
+            self.events.record(PathChange::NoConnection { node: to, reason: error.to_string() });
         }
     }
 }

@@ -3,9 +3,9 @@
 //! A repair that cannot finish is retried several times a second. Logging each attempt would soon push all other
 //! evidence out of the event log.
 
-use holdfast_api::event_log::NewEvent;
+use holdfast_events::Entry;
 use holdfast_replication::ReplicationEvent;
-use holdfast_types::SegmentId;
+use holdfast_types::{DiskId, SegmentId};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -20,28 +20,33 @@ const LOGGED_GRANTS: u64 = 20;
 
 /// A name that is equal for events of a segment that repeat each other.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Topic(String);
+pub(super) enum Topic {
+    /// The leader's grants while no node has come or gone.
+    Grants,
+    Resync(DiskId),
+    ResyncDiffers(DiskId),
+    Superseded,
+    /// An event that repeats with all its details. The text is only a key.
+    Identical(String),
+    /// All topics beyond `MAX_TOPICS`.
+    Other,
+}
 
 impl Topic {
     /// Returns the topic of an event that every retry emits again, or `None` for other events.
     pub(super) fn of(event: &ReplicationEvent) -> Option<Topic> {
         use ReplicationEvent as E;
-        Some(Topic(match event {
-            E::ResyncStarted { replica, .. } => format!("resync {}", replica.disk),
-            E::ResyncDiffers { replica, .. } => format!("differs {}", replica.disk),
-            E::Superseded { .. } => "superseded".into(),
+        Some(match event {
+            E::ResyncStarted { replica, .. } => Topic::Resync(replica.disk),
+            E::ResyncDiffers { replica, .. } => Topic::ResyncDiffers(replica.disk),
+            E::Superseded { .. } => Topic::Superseded,
             E::OwnCopyTooOld { .. }
             | E::OwnCopyIncomplete
             | E::BadBlock { .. }
             | E::Unreadable { .. }
-            | E::StoreRefused { .. } => event.to_string(),
+            | E::StoreRefused { .. } => Topic::Identical(event.to_string()),
             _ => return None,
-        }))
-    }
-
-    /// Returns the topic of the leader's grants while no node has come or gone.
-    pub(super) fn grants() -> Topic {
-        Topic("grants".into())
+        })
     }
 }
 
@@ -51,12 +56,12 @@ struct Counted {
     allowance: u64,
     /// Number of repeats that were not logged.
     count: u64,
-    last: Option<NewEvent>,
+    last: Option<Entry>,
 }
 
 impl Counted {
     /// Returns the last repeat with the count added to it, or `None` if there was no repeat.
-    fn take_summary(&mut self, now: Instant) -> Option<NewEvent> {
+    fn take_summary(&mut self, now: Instant) -> Option<Entry> {
         let mut event = self.last.take()?;
         let (count, seconds) = (std::mem::take(&mut self.count), (now - self.since).as_secs());
         self.since = now;
@@ -77,13 +82,13 @@ impl Repeats {
         now: Instant,
         segment: Option<SegmentId>,
         topic: Topic,
-        event: NewEvent,
-    ) -> Option<NewEvent> {
+        event: Entry,
+    ) -> Option<Entry> {
         let topics = self.0.entry(segment).or_default();
         let has_room = topics.len() < MAX_TOPICS || topics.contains_key(&topic);
-        let topic = if has_room { topic } else { Topic(String::new()) };
+        let topic = if has_room { topic } else { Topic::Other };
         let Some(counted) = topics.get_mut(&topic) else {
-            let allowance = if topic == Topic::grants() { LOGGED_GRANTS - 1 } else { 0 };
+            let allowance = if topic == Topic::Grants { LOGGED_GRANTS - 1 } else { 0 };
             topics.insert(topic, Counted { since: now, allowance, count: 0, last: None });
             return Some(event);
         };
@@ -96,13 +101,13 @@ impl Repeats {
     }
 
     /// Ends the counting for a segment that has made progress. Returns the summaries to log.
-    pub(super) fn end(&mut self, now: Instant, segment: SegmentId) -> Vec<NewEvent> {
+    pub(super) fn end(&mut self, now: Instant, segment: SegmentId) -> Vec<Entry> {
         let topics = self.0.remove(&Some(segment)).unwrap_or_default();
         topics.into_values().filter_map(|mut counted| counted.take_summary(now)).collect()
     }
 
     /// Returns the summaries that are due, and forgets the topics that did not repeat.
-    pub(super) fn take_due(&mut self, now: Instant) -> Vec<NewEvent> {
+    pub(super) fn take_due(&mut self, now: Instant) -> Vec<Entry> {
         let mut due = Vec::new();
         self.0.retain(|_, topics| {
             topics.retain(|_, counted| {
@@ -121,9 +126,9 @@ mod tests {
 
     const SEGMENT: SegmentId = SegmentId { volume: VolumeId(1), index: 0 };
 
-    fn unreadable(repeats: &mut Repeats, now: Instant, block: u32) -> Option<NewEvent> {
+    fn unreadable(repeats: &mut Repeats, now: Instant, block: u32) -> Option<Entry> {
         let event = ReplicationEvent::Unreadable { block: BlockIndex(block) };
-        let new = NewEvent { message: event.to_string(), ..NewEvent::default() };
+        let new = Entry { message: event.to_string(), ..Entry::default() };
         repeats.admit(now, Some(SEGMENT), Topic::of(&event).expect("it repeats"), new)
     }
 

@@ -10,6 +10,7 @@
 use super::{Shared, check::check_local, unix_seconds};
 use crate::config::ScrubState;
 use holdfast_cluster::{UnixSeconds, due_for_scrub};
+use holdfast_events::CopyEvent;
 use holdfast_types::Duration as Pace;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -53,7 +54,7 @@ pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
         let now = unix_seconds();
         let earliest = UnixSeconds(now.0.saturating_sub(every));
         if through < earliest {
-            shared.events.scrub_behind(earliest.0 - through.0);
+            shared.events.record(CopyEvent::ScrubBehind { seconds: earliest.0 - through.0 });
         }
         // Catch up on at most one scrub period. The upper bound `now` matters if the clock was set back.
         through = through.clamp(earliest, now);

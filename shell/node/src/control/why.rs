@@ -5,17 +5,19 @@ use super::api::NodeBackend;
 use super::api::named::Named;
 use super::node_requests::{NodeAnswer, NodeRequest};
 use super::{Shared, network_check, recorder, unix_seconds, view};
-use holdfast_why::{
-    AccountFacts, Event, HostRecords, NodeNow, Object, RecorderHistory, VmNow, VolumeNow, account,
-    incident_time,
-};
 use holdfast_api::ApiError;
 use holdfast_api::backend::Answer;
 use holdfast_api::cluster::Health;
 use holdfast_api::event_log::LogQuery;
+use holdfast_api::events::Event;
+use holdfast_api::vms::VmState;
 use holdfast_api::volumes::Volumes;
 use holdfast_api::why::{Explanation, Why, WhyQuery};
 use holdfast_types::NodeId;
+use holdfast_why::{
+    AccountFacts, HostRecords, NodeNow, Object, Record, RecorderHistory, VmNow, VolumeNow, account,
+    incident_time,
+};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::task::spawn_blocking;
@@ -26,7 +28,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// A request for a node's recorded history.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) enum HistoryRequest {
-    /// Requests all events that have machine-readable attributes (`Event::subjects`).
+    /// Requests all events that have a clue.
     Events,
     /// Requests the flight recorder data around the given time.
     Recorded { around_ms: u64 },
@@ -50,15 +52,19 @@ pub(super) async fn read_history(shared: &Shared, asked: HistoryRequest) -> Hist
 async fn events(shared: &Shared) -> Option<Vec<Event>> {
     let log = shared.events.log().clone();
     let events = spawn_blocking(move || log.tail(LogQuery::default())).await.ok()?.ok()?;
-    let event = |event: holdfast_api::events::Event| Event {
+    Some(events.into_iter().filter(|event| event.clue.is_some()).collect())
+}
+
+/// Returns `None` for a clue that only another version knows.
+fn decode(event: Event) -> Option<Record> {
+    let clue = serde_json::from_value(event.clue?).ok()?;
+    Some(Record {
         at_ms: event.time_ms,
         node: event.node,
-        kind: event.kind,
+        clue,
         message: event.message,
         reason: event.reason,
-        subjects: event.subjects,
-    };
-    Some(events.into_iter().filter(|event| !event.subjects.is_empty()).map(event).collect())
+    })
 }
 
 async fn recorded(shared: &Shared, around_ms: u64) -> Option<RecorderHistory> {
@@ -81,7 +87,12 @@ impl NodeBackend {
         let mut events = self.ask_nodes(&map, nodes, REPLY_TIMEOUT, request, read).await.answered;
         let answering = events.keys().copied().collect();
         // The account names the hosts whose events are missing.
-        let host = |node: &NodeId| HostRecords { node: node.0, events: events.remove(node), recorded: None };
+        let host = |node: &NodeId| HostRecords {
+            node: node.0,
+            name: map.nodes[node].name.clone(),
+            events: events.remove(node).map(|events| events.into_iter().filter_map(decode).collect()),
+            recorded: None,
+        };
         let asked = (self.0.node.0, unix_seconds().as_millis());
         let network_alarms = match self.find_named(&map, text)? {
             Named::Node(node) => network_check::alarms_of(&map, &[node], None),
@@ -118,7 +129,8 @@ impl NodeBackend {
                 let state = serde_json::to_value(vm.state).ok();
                 let state = state.and_then(|word| Some(word.as_str()?.replace('-', " ")));
                 let state = state.unwrap_or_default();
-                Ok(Object::Vm(VmNow { name: vm.name, state, reason: vm.reason }))
+                let is_settled = matches!(vm.state, VmState::Running | VmState::Stopped);
+                Ok(Object::Vm(VmNow { name: vm.name, state, is_settled, reason: vm.reason }))
             }
             Named::Node(node) => {
                 let is_up = map.nodes.get(&node).is_some_and(|n| n.state.is_responsive());

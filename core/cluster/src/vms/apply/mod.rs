@@ -232,8 +232,14 @@ pub(crate) fn ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &
         let was_calm = ended.at.0.saturating_sub(run.since.0) >= CRASH_RESET_SECONDS;
         let mut ended = ended.clone();
         ended.crashes = match ended.ending {
-            VmExitKind::Crashed | VmExitKind::Refused if was_calm => 1,
-            VmExitKind::Crashed | VmExitKind::Refused => crashes_before + 1,
+            VmExitKind::Crashed | VmExitKind::Refused | VmExitKind::Panicked | VmExitKind::Lost
+                if was_calm =>
+            {
+                1
+            }
+            VmExitKind::Crashed | VmExitKind::Refused | VmExitKind::Panicked | VmExitKind::Lost => {
+                crashes_before + 1
+            }
             VmExitKind::Stopped | VmExitKind::ShutDown => 0,
         };
         let is_restart = ended.at.0 <= vm.restart.0 + RESTART_WINDOW_SECONDS;

@@ -11,6 +11,7 @@ use holdfast_api::cluster::Severity;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::Command;
+use holdfast_events::AlarmEvent;
 use holdfast_types::{Growing, UnixSeconds};
 
 /// Maximum duration of a mute, in seconds.
@@ -134,7 +135,7 @@ impl Alarms for NodeBackend {
         Box::pin(async move {
             let (who, now) = (self.caller().who.clone(), unix_seconds());
             self.propose_alarm_change(AlarmChange::Acknowledge { alarm: id, who, now }).await?;
-            self.audit_with("alarm-acknowledged", format!("alarm {id} was acknowledged"), [("alarm", &id)]);
+            self.audit(AlarmEvent::Acknowledged { alarm: id });
             self.one_alarm(id)
         })
     }
@@ -173,15 +174,14 @@ impl Alarms for NodeBackend {
             let mute =
                 holdfast_alarm::Mute { id: 0, code, subject, until, reason: reason.clone(), actor: who };
             self.propose_alarm_change(AlarmChange::Mute(mute)).await?;
-            let which = code.as_ref().map_or("all alarms", |code| code.entry().word);
-            self.audit("alarms-muted", format!("{which} muted for {seconds} s: {reason}"));
+            self.audit(AlarmEvent::Muted { code, seconds, reason });
             Ok(())
         })
     }
     fn unmute(&self, id: u64) -> Answer<'_, ()> {
         Box::pin(async move {
             self.propose_alarm_change(AlarmChange::Unmute { mute: id }).await?;
-            self.audit("alarms-unmuted", format!("mute {id} ended"));
+            self.audit(AlarmEvent::Unmuted { mute: id });
             Ok(())
         })
     }
@@ -207,14 +207,14 @@ impl Alarms for NodeBackend {
             };
             send::check_installed("curl").await?;
             self.propose_alarm_change(AlarmChange::SetTarget(target)).await?;
-            self.audit("alarm-target-set", format!("alarm target {name} was set"));
+            self.audit(AlarmEvent::TargetSet { name });
             Ok(())
         })
     }
     fn delete_alarm_target(&self, name: String) -> Answer<'_, ()> {
         Box::pin(async move {
             self.propose_alarm_change(AlarmChange::DeleteTarget { name: name.clone() }).await?;
-            self.audit("alarm-target-deleted", format!("alarm target {name} was removed"));
+            self.audit(AlarmEvent::TargetDeleted { name });
             Ok(())
         })
     }

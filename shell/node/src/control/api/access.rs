@@ -9,6 +9,7 @@ use holdfast_api::list::{List, ListQuery};
 use holdfast_api::token::{AdminToken, Secret};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{Command, CommandError, IdempotentRequest, RequestKey, TokenHash, UnixSeconds};
+use holdfast_events::AccessAction;
 use holdfast_net::CaPin;
 use holdfast_net::pin::random;
 
@@ -46,7 +47,7 @@ impl Access for NodeBackend {
                 used: UnixSeconds(0),
             };
             self.propose(Command::CreateApiToken(new.into())).await?;
-            self.audit("api-token-created", format!("API token {name} was created with the role {role}"));
+            self.audit(AccessAction::ApiTokenCreated { name: name.clone(), role: role.to_string() });
             let map = self.newest_map().await;
             let about = map.api_tokens.get(&name).map(|one| token(one)).ok_or_else(unexpected_result)?;
             Ok(NewApiToken { token: AdminToken { pin, secret }.to_string(), about })
@@ -55,7 +56,7 @@ impl Access for NodeBackend {
     fn delete_api_token(&self, name: String) -> Answer<'_, ()> {
         Box::pin(async move {
             self.propose(Command::DeleteApiToken { name: name.clone() }).await?;
-            self.audit("api-token-deleted", format!("API token {name} was revoked"));
+            self.audit(AccessAction::ApiTokenDeleted { name });
             self.newest_map().await;
             Ok(())
         })
@@ -66,7 +67,7 @@ impl Access for NodeBackend {
             let pin = CaPin::from_certificate(shared.identity.authority());
             let token = AdminToken { pin, secret: Secret::generate() };
             self.propose(Command::RotateAdminToken { hash: TokenHash(token.secret.hash()) }).await?;
-            self.audit("admin-token-rotated", "the admin token was replaced".into());
+            self.audit(AccessAction::AdminTokenRotated);
             let map = self.newest_map().await;
             // Do not save the token if a concurrent rotation has already replaced it. This node then fetches
             // the newer token from its peers.

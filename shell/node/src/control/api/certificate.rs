@@ -6,6 +6,7 @@ use holdfast_api::backend::Answer;
 use holdfast_api::certificate::{CertificateStatus, Certificates, SetCertificate};
 use holdfast_api::why::format_utc;
 use holdfast_cluster::Command;
+use holdfast_events::AccessAction;
 
 impl Certificates for NodeBackend {
     fn certificate(&self) -> Answer<'_, CertificateStatus> {
@@ -18,9 +19,9 @@ impl Certificates for NodeBackend {
         Box::pin(async move {
             let certificate = request.validate()?;
             let (name, until) = (&certificate.name, format_utc(certificate.expires.as_millis()));
-            let what = format!("a certificate for {name} was installed, valid until {until}");
+            let installed = AccessAction::CertificateInstalled { name: name.clone(), until };
             self.propose(Command::SetConsoleCertificate { certificate: Some(certificate.into()) }).await?;
-            self.audit("certificate-installed", what);
+            self.audit(installed);
             self.certificate().await
         })
     }
@@ -28,7 +29,7 @@ impl Certificates for NodeBackend {
         Box::pin(async move {
             if let Some(old) = &self.confirmed_map().await?.console_certificate {
                 self.propose(Command::SetConsoleCertificate { certificate: None }).await?;
-                self.audit("certificate-removed", format!("the certificate for {} was removed", old.name));
+                self.audit(AccessAction::CertificateRemoved { name: old.name.clone() });
             }
             Ok(())
         })

@@ -1,6 +1,6 @@
 //! API handlers for disks.
 
-use super::{NodeBackend, accept_loss_suffix, unexpected_result};
+use super::{NodeBackend, unexpected_result};
 use crate::config::{DEFAULT_POOL, LocalDisk};
 use crate::control::preparing::PreparingDisk;
 use crate::control::view;
@@ -11,6 +11,7 @@ use holdfast_api::list::{List, ListQuery};
 use holdfast_api::nodes::DeclareLost;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, Command, DiskState, segments_needing_disk};
+use holdfast_events::ClusterAction;
 use holdfast_types::DiskId;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -45,7 +46,7 @@ impl NodeBackend {
     async fn take_disk_out(&self, text: &str) -> Result<(), ApiError> {
         let holdfast_cluster::Disk { id: disk, node, path, .. } = self.find_disk(text)?;
         self.propose(Command::RemoveDisk { disk }).await?;
-        self.audit("disk-removed", format!("disk {disk} at {path} on node {node} was removed"));
+        self.audit(ClusterAction::DiskRemoved { disk, path, node });
         Ok(())
     }
 
@@ -90,7 +91,7 @@ impl NodeBackend {
             return Err(refused(why));
         }
         disks.supersede(shared, &disk).await;
-        self.audit("disk-added", format!("disk {} at {}", disk.id, disk.path.display()));
+        self.audit(ClusterAction::DiskAdded { disk: disk.id, path: disk.path.display().to_string() });
         let map = self.newest_map().await;
         map.disks.get(&disk.id).map(|d| view::disk(&map, d)).ok_or_else(unexpected_result)
     }
@@ -144,11 +145,7 @@ impl Disks for NodeBackend {
         Box::pin(async move {
             let holdfast_cluster::Disk { id: disk, node, path, .. } = self.find_disk(&disk)?;
             self.propose(Command::DiskLost { disk, accept_loss: request.accept_loss }).await?;
-            let what = format!(
-                "disk {disk} at {path} on node {node} was declared lost{}",
-                accept_loss_suffix(&request)
-            );
-            self.audit("disk-lost", what);
+            self.audit(ClusterAction::DiskLost { disk, path, node, accept_loss: request.accept_loss });
             Ok(())
         })
     }
@@ -156,9 +153,7 @@ impl Disks for NodeBackend {
         Box::pin(async move {
             let holdfast_cluster::Disk { id: disk, node, path, .. } = self.find_disk(&disk)?;
             self.propose(Command::EvacuateDisk { disk, on: request.on }).await?;
-            let outcome = if request.on { "started" } else { "cancelled" };
-            let what = format!("the evacuation of disk {disk} at {path} on node {node} was {outcome}");
-            self.audit_with("disk-evacuation", what, [("disk", &disk), ("on", &request.on)]);
+            self.audit(ClusterAction::DiskEvacuation { disk, path, node, on: request.on });
             let map = self.newest_map().await;
             map.disks.get(&disk).map(|d| view::disk(&map, d)).ok_or_else(unexpected_result)
         })

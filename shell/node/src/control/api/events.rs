@@ -27,8 +27,15 @@ impl NodeBackend {
         let map = view::observed_map(&self.0);
         let nodes = map.nodes.keys().copied().filter(|node| query.node.is_none_or(|only| node.0 == only));
         let last = Some(query.last.unwrap_or(DEFAULT_EVENTS_PER_NODE));
-        let request =
-            |node: NodeId| NodeRequest::Events(LogQuery { since: read_to.0.get(&node.0).copied(), last });
+        // A follower reads all later events, so that its cursor advances and no node searches its files again.
+        let about = query.about.clone().filter(|_| since_ms == 0);
+        let request = |node: NodeId| {
+            NodeRequest::Events(LogQuery {
+                since: read_to.0.get(&node.0).copied(),
+                last,
+                about: about.clone(),
+            })
+        };
         let read = |_, answer| if let NodeAnswer::Events(events) = answer { events } else { None };
         let Answers { answered, silent } =
             self.ask_nodes(&map, nodes.collect(), REPLY_TIMEOUT, request, read).await;
@@ -40,6 +47,7 @@ impl NodeBackend {
             let is_known = read_to.0.contains_key(&event.node);
             event.time_ms >= query.since_ms.unwrap_or(0) && (is_known || event.time_ms >= since_ms)
         });
+        items.retain(|event| query.about.as_ref().is_none_or(|object| event.is_about(object)));
         items.sort_by_key(|event| (event.time_ms, event.node, event.seq));
         let surplus = items.len().saturating_sub(query.last.unwrap_or(usize::MAX));
         items.drain(..surplus);
@@ -47,7 +55,12 @@ impl NodeBackend {
     }
 }
 
+/// Checks the query, and returns its cursor.
 fn read_to(query: &EventQuery) -> Result<EventCursor, ApiError> {
+    if let Some(object) = query.about.as_ref().filter(|object| !object.contains(':')) {
+        let error = ApiError::new(ErrorKind::Invalid, format!("the object {object:?} has no type"));
+        return Err(error.hint("write it as vm:web, volume:data or node:3").field("about"));
+    }
     let text = query.after.as_deref().unwrap_or_default();
     EventCursor::parse(text).ok_or_else(|| {
         let what = format!("invalid event cursor {text:?}");

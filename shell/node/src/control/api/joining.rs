@@ -11,6 +11,7 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     Chap, ClusterMap, Command, CommandError, CommandResult, NewNode, Node, TokenHash, UnixSeconds,
 };
+use holdfast_events::{AccessAction, ClusterAction};
 use holdfast_net::roster::key_hash;
 use holdfast_net::{Authority, CaPin};
 use holdfast_types::NodeId;
@@ -84,7 +85,7 @@ impl NodeBackend {
         let internal = |e: &dyn std::fmt::Display| ApiError::new(ErrorKind::Internal, e.to_string());
         let authority = Authority::load(&shared.dir.identity()).map_err(|e| internal(&e))?;
         let certificate = authority.issue(node, &key).map_err(|e| internal(&e))?;
-        self.audit("node-joined", format!("node {node} ({}) was admitted", request.name));
+        self.audit(ClusterAction::NodeJoined { node, name: request.name.clone() });
         Ok(JoinAnswer {
             cluster: before.cluster.to_string(),
             cluster_name: before.name.clone(),
@@ -112,7 +113,7 @@ impl Joining for NodeBackend {
             self.propose(Command::CreateToken { hash: TokenHash(secret.hash()), expires }).await?;
             let pin = CaPin::from_certificate(self.0.identity.authority());
             let token = JoinToken { address: self.0.config.join_address(), pin, secret }.to_string();
-            self.audit("token-created", "a join token was created".into());
+            self.audit(AccessAction::JoinTokenCreated);
             let command = format!("holdfast join {token} --addr ADDRESS --disk PATH");
             Ok(Token { token, expires_ms: expires.as_millis(), command })
         })
@@ -125,14 +126,10 @@ impl Joining for NodeBackend {
 impl Logins for NodeBackend {
     fn set_chap(&self, chap: Option<SetChap>) -> Answer<'_, ()> {
         Box::pin(async move {
-            let what = if chap.is_some() {
-                "iSCSI logins require CHAP"
-            } else {
-                "iSCSI logins no longer require CHAP"
-            };
+            let action = if chap.is_some() { AccessAction::ChapSet } else { AccessAction::ChapRemoved };
             let chap = chap.map(|c| Chap { user: c.user, secret: c.secret });
             self.propose(Command::SetChap { chap }).await?;
-            self.audit("chap-set", what.into());
+            self.audit(action);
             Ok(())
         })
     }

@@ -7,6 +7,7 @@ use holdfast_api::backend::Answer;
 use holdfast_api::endpoint::Caller;
 use holdfast_api::login::{ConsoleUser, CreateLoginLink, Links, LoginLink, WebLogins};
 use holdfast_api::{ApiError, ErrorKind};
+use holdfast_events::AccessAction;
 use holdfast_types::NodeId;
 use tokio::sync::Semaphore;
 
@@ -37,8 +38,7 @@ impl WebLogins for NodeBackend {
             let (map, api) = (self.0.map(), self.0.config.api_address());
             let certificate = map.console_certificate.as_deref();
             let link = self.0.links.create(self.caller(), request, self.0.node, api, certificate)?;
-            let what = format!("a console login link was created with the role {}", link.role);
-            self.audit("login-link-created", what);
+            self.audit(AccessAction::LoginLinkCreated { role: link.role.to_string() });
             Ok(link)
         })
     }
@@ -49,8 +49,7 @@ impl WebLogins for NodeBackend {
                 None => self.0.links.open(&code)?,
             };
             let caller = Caller { who: guest.who.clone(), ..self.caller().clone() };
-            let what = format!("the console was opened, with the role {}", guest.role);
-            self.0.events.audit(&caller, "console-opened", what, []);
+            self.0.events.audit(&caller, AccessAction::ConsoleOpened { role: guest.role.to_string() });
             Ok(guest)
         })
     }

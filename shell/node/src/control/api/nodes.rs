@@ -1,6 +1,6 @@
 //! API handlers for nodes.
 
-use super::{NodeBackend, accept_loss_suffix};
+use super::NodeBackend;
 use crate::control::node_requests::NodeRequest;
 use crate::control::view;
 use holdfast_api::backend::Answer;
@@ -8,6 +8,7 @@ use holdfast_api::list::{List, ListQuery};
 use holdfast_api::nodes::{ChangeNode, DeclareLost, Node, NodeDetail, Nodes};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::Command;
+use holdfast_events::ClusterAction;
 use holdfast_types::NodeId;
 use std::time::Duration;
 
@@ -34,8 +35,7 @@ impl NodeBackend {
             )),
             _ => error,
         })?;
-        let what = format!("node {node} ({name}) and its disks were removed");
-        self.audit("node-removed", what);
+        self.audit(ClusterAction::NodeRemoved { node, name: name.clone() });
         if shared.control.has_left(node, VOTER_REMOVAL_TIMEOUT).await {
             return Ok(());
         }
@@ -86,7 +86,7 @@ impl Nodes for NodeBackend {
         Box::pin(async move {
             let (node, name) = (self.find_node(&node)?, request.failure_domain);
             self.propose(Command::SetFailureDomain { node, name: name.clone() }).await?;
-            self.audit("node-changed", format!("the failure domain of node {node} is now '{name}'"));
+            self.audit(ClusterAction::FailureDomainSet { node, name });
             Ok(())
         })
     }
@@ -100,9 +100,7 @@ impl Nodes for NodeBackend {
         Box::pin(async move {
             let (node, accept_loss) = (self.find_node(&node)?, request.accept_loss);
             self.propose(Command::NodeLost { node, accept_loss }).await?;
-            let what =
-                format!("node {node} and its disks were declared lost{}", accept_loss_suffix(&request));
-            self.audit("node-lost", what);
+            self.audit(ClusterAction::NodeLost { node, accept_loss: request.accept_loss });
             Ok(())
         })
     }

@@ -8,6 +8,7 @@ use holdfast_api::rebalancing::{
     BalanceState, CopyMove, DiskFill, Rebalancing, Rebalancings, SetRebalancing,
 };
 use holdfast_cluster::{BalanceMove, ClusterMap, Command, Disk, MoveObstacle, plan_balance};
+use holdfast_events::ClusterAction;
 use holdfast_types::SegmentId;
 use std::cmp::Reverse;
 
@@ -85,9 +86,7 @@ impl Rebalancings for NodeBackend {
         Box::pin(async move {
             let SetRebalancing { paused } = request;
             self.propose(Command::PauseBalancing { pool: pool.clone(), paused }).await?;
-            let outcome = if paused { "paused" } else { "resumed" };
-            let what = format!("the rebalancing of pool {pool} was {outcome}");
-            self.audit_with("pool-rebalancing", what, [("pool", &pool), ("paused", &paused)]);
+            self.audit(ClusterAction::Rebalancing { pool: pool.clone(), paused });
             rebalancing(&*self.newest_map().await, pool)
         })
     }

@@ -18,6 +18,7 @@ use holdfast_cluster::{
     ClusterMap, Command, CommandError, CommandResult, NewTask, SingleCommand, SnapshotCommand, Subject,
     TaskWork,
 };
+use holdfast_events::{ClusterAction, VolumeAction};
 use holdfast_health::SegmentHealth;
 use holdfast_types::{NodeId, VolumeId};
 use std::collections::BTreeMap;
@@ -156,8 +157,7 @@ impl Volumes for NodeBackend {
             let CommandResult::Volume(id) = self.propose_volume(command, &pool).await? else {
                 return Err(unexpected_result());
             };
-            let what = format!("volume {} of {} bytes created", request.name, request.size);
-            self.audit("volume-created", what);
+            self.audit(VolumeAction::Created { name: request.name.clone(), size: request.size });
             let map = self.newest_map().await;
             map.volumes.get(&id).map(|v| view::volume(&map, v)).ok_or_else(unexpected_result)
         })
@@ -168,7 +168,7 @@ impl Volumes for NodeBackend {
             let revision = |map: &ClusterMap| map.volumes.get(&volume).map(view::volume_revision);
             self.propose_if_match(revision, SingleCommand::ResizeVolume { volume, size: request.size })
                 .await?;
-            self.audit("volume-resized", format!("volume {name} was resized to {} bytes", request.size));
+            self.audit(VolumeAction::Resized { name, size: request.size });
             let map = self.newest_map().await;
             map.volumes.get(&volume).map(|v| view::volume(&map, v)).ok_or_else(unexpected_result)
         })
@@ -183,7 +183,7 @@ impl Volumes for NodeBackend {
             self.propose_if_match(revision, Self::delete_command(Subject::Volume(volume), request.now))
                 .await?;
             let deleted = self.show_deleted(&[volume]).await;
-            self.audit("volume-deleted", format!("volume {name} deleted{}", snapshots::held_note(&deleted)));
+            self.audit(VolumeAction::Deleted { name, held_by: deleted.holders() });
             Ok(deleted)
         })
     }
@@ -194,8 +194,7 @@ impl Volumes for NodeBackend {
             if !self.caller().dry_run {
                 tokio::spawn(snapshots::restore_boundary(self.0.clone(), volume));
             }
-            let what = format!("volume {name} was salvaged from its remaining copies");
-            self.audit("volume-salvaged", what);
+            self.audit(VolumeAction::Salvaged { name });
             Ok(())
         })
     }
@@ -229,8 +228,7 @@ impl Pools for NodeBackend {
             let SetReclaim { after_seconds } = request;
             let command = SnapshotCommand::SetReclaim { pool: pool.clone(), after_seconds };
             self.propose(Command::Snapshot(command)).await?;
-            let rule = after_seconds.map_or("off".into(), |seconds| format!("on, after {seconds} s"));
-            self.audit("pool-reclaim", format!("early deletion in pool {pool} was turned {rule}"));
+            self.audit(ClusterAction::ReclaimSet { pool: pool.clone(), after_seconds });
             let found = view::pools(&*self.newest_map().await).into_iter().find(|other| other.name == pool);
             found.ok_or_else(|| ApiError::not_found("pool", &pool))
         })

@@ -3,6 +3,7 @@
 use super::{Description, Repository};
 use crate::config::DEFAULT_POOL;
 use crate::control::api::{NodeBackend, default_copies, unexpected_result};
+use crate::control::events::object_of;
 use crate::control::snapshots::{api_schedule, cluster_schedule, subject_type};
 use crate::control::vms::blueprint::DiskSource;
 use crate::control::{unix_seconds, worker};
@@ -20,6 +21,7 @@ use holdfast_cluster::{
     self as cluster, Attempt, BackupCommand, BackupJob, BackupState, BackupWork, ClusterMap, Command,
     CommandResult, NewDisk, NewTask, Restored, Subject, TaskWork, USER_NETWORK,
 };
+use holdfast_events::{BackupAction, Object};
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -187,7 +189,7 @@ impl NodeBackend {
         let (id, backups) = Repository::new(&self.0, &name, &new).connect(is_new).await?;
         new.repository = id;
         self.propose(add(&new, backups.last().map_or(0, |backup| backup.sequence))).await?;
-        self.audit("backup-target-added", format!("backup target {name} added at {}", new.location));
+        self.audit(BackupAction::TargetAdded { name: name.clone(), location: new.location.clone() });
         self.newest_map().await;
         let backups = backups.len() as u64;
         Ok(NewBackupTarget { target: target(&name, &new), created: is_new, backups, password: generated })
@@ -206,8 +208,12 @@ impl NodeBackend {
         let what = format!("restore backup {backup:.8} as {}", request.name);
         let task = NewTask { work: TaskWork::Backup, ..self.new_task(&map, what.clone()) }.into();
         let (new, now) = (restored(&map, &manifest, request)?, unix_seconds());
+        let to = match &new {
+            Restored::Vm(vm, _) => Object::Vm(vm.name.clone()),
+            Restored::Volume(volume) => Object::Volume(volume.name.clone()),
+        };
         let task = self.begin_backup_task(BackupCommand::Restore { target, backup, new, task, now }).await?;
-        self.audit("backup-restored", format!("task {} was requested to {what}", task.id));
+        self.audit(BackupAction::Restoring { to, task: task.id, work: what });
         Ok(task)
     }
 }
@@ -226,7 +232,7 @@ impl Backups for NodeBackend {
     fn remove_backup_target(&self, name: String) -> Answer<'_, ()> {
         Box::pin(async move {
             self.propose(Command::Backup(BackupCommand::RemoveTarget { name: name.clone() })).await?;
-            self.audit("backup-target-removed", format!("backup target {name} removed"));
+            self.audit(BackupAction::TargetRemoved { name });
             Ok(())
         })
     }
@@ -244,7 +250,11 @@ impl Backups for NodeBackend {
             let subject = find_subject(&*self.newest_map().await, &request.name)?;
             let work = BackupWork::Store { subject, is_scheduled: false };
             let task = self.begin_backup_job(BackupJob { target, work }).await?;
-            self.audit("backup-requested", format!("task {} was requested to {}", task.id, task.description));
+            self.audit(BackupAction::Requested {
+                of: object_of(&self.0.map(), subject),
+                task: task.id,
+                work: task.description.clone(),
+            });
             Ok(task)
         })
     }
@@ -260,7 +270,7 @@ impl Backups for NodeBackend {
             // The weekly verification must not miss a backup that was deleted on purpose.
             self.propose(Command::Backup(BackupCommand::Forget { backup: backup.clone() })).await?;
             repository.ask::<()>(Operation::Forget { backups: vec![backup.clone()] }).await?;
-            self.audit("backup-deleted", format!("backup {backup:.8} deleted from target {target}"));
+            self.audit(BackupAction::Deleted { backup, target });
             Ok(())
         })
     }
@@ -297,10 +307,7 @@ impl Backups for NodeBackend {
     fn accept_backup_loss(&self, target: String) -> Answer<'_, ()> {
         Box::pin(async move {
             self.propose(Command::Backup(BackupCommand::AcceptLoss { target: target.clone() })).await?;
-            self.audit(
-                "backup-loss-accepted",
-                format!("the backups that have vanished from target {target} were given up"),
-            );
+            self.audit(BackupAction::LossAccepted { target });
             Ok(())
         })
     }
@@ -318,15 +325,11 @@ impl Backups for NodeBackend {
     fn schedule_backups(&self, name: String, schedule: Option<BackupSchedule>) -> Answer<'_, ()> {
         Box::pin(async move {
             let map = self.newest_map().await;
-            let (subject, outcome) =
-                (find_subject(&map, &name)?, if schedule.is_some() { "set" } else { "removed" });
+            let (subject, is_set) = (find_subject(&map, &name)?, schedule.is_some());
             let schedule =
                 schedule.map(|BackupSchedule { target, schedule }| (target, cluster_schedule(schedule)));
             self.propose(Command::Backup(BackupCommand::SetSchedule { subject, schedule })).await?;
-            self.audit(
-                "backups-scheduled",
-                format!("backup schedule of {} {outcome}", map.describe(subject)),
-            );
+            self.audit(BackupAction::Scheduled { of: object_of(&map, subject), is_set });
             Ok(())
         })
     }

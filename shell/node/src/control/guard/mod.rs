@@ -8,10 +8,9 @@ mod witness;
 pub(super) use witness::{Witnesses, running_witnesses};
 
 use super::Shared;
-use holdfast_alarm::{GuardFinding, GuardSummary, Severity};
-use holdfast_api::event_log::NewEvent;
-use holdfast_api::events::EventLevel;
+use holdfast_alarm::{GuardFinding, GuardSummary};
 use holdfast_cluster::Command;
+use holdfast_events::AlarmEvent;
 use holdfast_guard_core::{Entry, GuardRequest, RaisedLink};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
@@ -92,27 +91,14 @@ async fn ask<T: DeserializeOwned>(shared: &Shared, request: GuardRequest) -> Opt
 }
 
 fn log_changes(shared: &Shared, before: &GuardSummary, now: &GuardSummary) {
-    let log = |level, kind, finding: &GuardFinding, message, reason| {
-        let subjects =
-            [("node".into(), shared.node.to_string()), ("finding".into(), finding.id.clone())].into();
-        shared.events.log().append(NewEvent {
-            level,
-            actor: "guard".into(),
-            kind,
-            message,
-            reason,
-            subjects,
-        });
-    };
     let is_known = |new: &GuardFinding| {
         before.unlisted.contains(&new.id)
             || before.findings.iter().any(|old| old.id == new.id && old.severity >= new.severity)
     };
     for new in now.findings.iter().filter(|finding| !is_known(finding)) {
-        let level = if new.severity == Severity::Critical { EventLevel::Error } else { EventLevel::Warning };
-        log(level, "finding-opened", new, new.text.clone(), new.advice.clone());
+        shared.events.record(AlarmEvent::FindingOpened { finding: GuardFinding::clone(new) });
     }
     for old in before.findings.iter().filter(|old| now.ids().all(|id| *id != old.id)) {
-        log(EventLevel::Info, "finding-closed", old, format!("closed: {}", old.text), String::new());
+        shared.events.record(AlarmEvent::FindingClosed { finding: GuardFinding::clone(old) });
     }
 }

@@ -5,9 +5,8 @@ use super::witness::{TICK_INTERVAL, running_witnesses};
 use crate::control::api::NodeBackend;
 use crate::control::node_requests::{NodeAnswer, NodeRequest};
 use crate::control::{Shared, alarms};
-use holdfast_alarm::{NotificationTarget, Problem};
-use holdfast_api::event_log::NewEvent;
-use holdfast_api::events::EventLevel;
+use holdfast_alarm::NotificationTarget;
+use holdfast_events::AlarmEvent;
 use holdfast_guard_core::{Fingerprint, Notice, WITNESSES, overrulings};
 use holdfast_types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,7 +39,7 @@ pub(super) async fn deliver(shared: &Arc<Shared>) {
             let map = shared.map();
             let witnesses = running_witnesses(&map, host);
             let delivery = deliveries.entry(notice.keys.clone()).or_insert_with(|| {
-                log(shared, host, &notice.problem);
+                shared.events.record(AlarmEvent::Witnessed { host, problem: notice.problem.clone() });
                 let delay =
                     if witnesses.first() == Some(&shared.node) { Duration::ZERO } else { FIRST_WITNESS_TIME };
                 Delivery { next_try: Instant::now() + delay, tries: 0, told: BTreeSet::new() }
@@ -70,17 +69,6 @@ async fn has_delivered(shared: &Arc<Shared>, witnesses: Vec<NodeId>, host: NodeI
         .await
         .answered
         .is_empty()
-}
-
-fn log(shared: &Shared, host: NodeId, problem: &Problem) {
-    shared.events.log().append(NewEvent {
-        level: EventLevel::Warning,
-        actor: "witness".into(),
-        kind: "guard-witnessed",
-        message: problem.summary.clone(),
-        reason: problem.advice.clone(),
-        subjects: [("node".into(), host.to_string())].into(),
-    });
 }
 
 /// Tells the targets when somebody removes or mutes them. Two nodes do so, because one of them may be the intruder's.

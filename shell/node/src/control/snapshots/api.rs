@@ -1,8 +1,9 @@
 //! API handlers for snapshots and their schedules.
 
-use super::held::{api_holders, held_note};
+use super::held::api_holders;
 use super::{queries, take, timed_name};
 use crate::control::api::{NodeBackend, unexpected_result};
+use crate::control::events::object_of;
 use crate::control::unix_seconds;
 use holdfast_api::backend::Answer;
 use holdfast_api::bin::Deleted;
@@ -16,6 +17,7 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     ClusterMap, Command, Holders, LeftOut, Moment, Retention, Schedule, SnapshotCommand, Subject,
 };
+use holdfast_events::SnapshotAction;
 use holdfast_types::{Growing, SnapshotId, SnapshotKind, VolumeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -192,7 +194,7 @@ impl Snapshots for NodeBackend {
             let subject = find_subject(&map, of, &name)?;
             let name = request.name.unwrap_or_else(|| timed_name(&map, subject, ""));
             take(&self.0, subject, name.clone(), SnapshotKind::Manual).await?;
-            self.audit("snapshot-taken", format!("snapshot {name} of {} taken", map.describe(subject)));
+            self.audit(SnapshotAction::Taken { of: object_of(&map, subject), name: name.clone() });
             let all = list(&self.0.map(), subject, None).items;
             all.into_iter().find(|snapshot| snapshot.name == name).ok_or_else(unexpected_result)
         })
@@ -206,10 +208,11 @@ impl Snapshots for NodeBackend {
             let after = self.newest_map().await;
             let held_by = api_holders(&after, &Holders::new(&after).of_snapshots(snapshots));
             let deleted = Deleted { bin_entry: None, held_by };
-            self.audit(
-                "snapshot-deleted",
-                format!("snapshot {snapshot} of {} deleted{}", map.describe(subject), held_note(&deleted)),
-            );
+            self.audit(SnapshotAction::Deleted {
+                of: object_of(&map, subject),
+                name: snapshot,
+                held_by: deleted.holders(),
+            });
             Ok(deleted)
         })
     }
@@ -236,10 +239,10 @@ impl Snapshots for NodeBackend {
     ) -> Answer<'_, ()> {
         Box::pin(async move {
             let subject = find_subject(&*self.newest_map().await, of, &name)?;
-            let outcome = if schedule.is_some() { "set" } else { "removed" };
+            let is_set = schedule.is_some();
             let schedule = schedule.map(cluster_schedule);
             self.propose(Command::Snapshot(SnapshotCommand::SetSchedule { subject, schedule })).await?;
-            self.audit("snapshots-scheduled", format!("snapshot schedule of {} {name} {outcome}", of.noun()));
+            self.audit(SnapshotAction::Scheduled { of: of.named(&name), is_set });
             Ok(())
         })
     }

@@ -1,6 +1,6 @@
 //! API handlers for the bin.
 
-use super::held::{self, api_holders, held_note};
+use super::held::{self, api_holders};
 use crate::control::api::NodeBackend;
 use crate::control::{unix_seconds, view};
 use holdfast_api::backend::Answer;
@@ -9,6 +9,7 @@ use holdfast_api::list::{List, ListQuery};
 use holdfast_api::snapshots::{SnapshotQuery, SubjectType};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, Command, Holders, SingleCommand, SnapshotCommand, Subject};
+use holdfast_events::SnapshotAction;
 use holdfast_types::VolumeId;
 
 fn entries(map: &ClusterMap) -> impl Iterator<Item = BinEntry> {
@@ -74,7 +75,7 @@ impl Bin for NodeBackend {
             let name = request.name.unwrap_or(entry.name.clone());
             let command = SnapshotCommand::RestoreFromBin { entry: entry.id, name: name.clone() };
             self.propose(Command::Snapshot(command)).await?;
-            self.audit("bin-restored", format!("{} {name} restored from the bin", entry.subject_type.noun()));
+            self.audit(SnapshotAction::RestoredFromBin { object: entry.subject_type.named(&name) });
             self.newest_map().await;
             Ok(BinEntry { name, ..entry })
         })
@@ -86,8 +87,10 @@ impl Bin for NodeBackend {
             let volumes = map.bin.get(&id).map_or(&[][..], |entry| &entry.volumes);
             self.propose(Command::Snapshot(SnapshotCommand::DeleteFromBin { entry: id })).await?;
             let deleted = self.show_deleted(volumes).await;
-            let (noun, note) = (subject_type.noun(), held_note(&deleted));
-            self.audit("bin-deleted", format!("{noun} {name} deleted from the bin{note}"));
+            self.audit(SnapshotAction::DeletedFromBin {
+                object: subject_type.named(&name),
+                held_by: deleted.holders(),
+            });
             Ok(deleted)
         })
     }

@@ -13,6 +13,7 @@ use holdfast_api::volumes::Volume;
 use holdfast_cluster::{
     ClusterMap, Command, CommandError, CommandResult, NewDisk, NewVm, SnapshotCommand, Subject, Vm,
 };
+use holdfast_events::{VmEvent, VolumeAction};
 use holdfast_types::{SnapshotId, SnapshotKind};
 
 /// Name of the snapshot from which the disks of an image's VMs are cloned.
@@ -61,7 +62,7 @@ impl NodeBackend {
             self.release_origin(&request, vec![origin]).await;
         }
         let CommandResult::Volume(id) = created? else { return Err(unexpected_result()) };
-        self.audit("volume-created", format!("volume {} created as a clone of {name}", request.name));
+        self.audit(VolumeAction::Cloned { name: request.name.clone(), origin: name.to_owned() });
         let map = self.newest_map().await;
         map.volumes.get(&id).map(|volume| view::volume(&map, volume)).ok_or_else(deleted)
     }
@@ -95,8 +96,7 @@ impl NodeBackend {
         let what = format!("clone virtual machine {name} as {}", request.name);
         let new = NewVm { task: Some(self.new_task(&map, what.clone()).into()), ..new };
         self.propose(Command::CreateVm(new.into())).await?;
-        let made = format!("virtual machine {} created as a clone of {name}", request.name);
-        self.audit_with("vm-created", made, [("vm", &request.name)]);
+        self.audit(VmEvent::Cloned { origin: name.to_owned() }.of(&request.name));
         self.show_task_described(&what).await
     }
 

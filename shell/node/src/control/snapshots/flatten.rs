@@ -16,6 +16,7 @@ use holdfast_cluster::{
     Command, CommandResult, FlattenPlan, NewTask, SnapshotCommand, SpaceNeed, Subject, TaskId, TaskWork,
 };
 use holdfast_engine::{Input, SnapshotQuery};
+use holdfast_events::VolumeAction;
 use holdfast_types::{BlockRange, EXTENT_BYTES, ExtentIndex, SEGMENT_BYTES, SegmentId, VolumeId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,10 +37,7 @@ impl NodeBackend {
         };
         let command = Command::BeginTask { task: task.into(), now: unix_seconds() };
         let CommandResult::Task(id) = self.propose(command).await? else { return Err(unexpected_result()) };
-        self.audit(
-            "volume-flattened",
-            format!("volume {name} was requested to become independent of its origin"),
-        );
+        self.audit(VolumeAction::Flattening { name });
         self.show_new_task(id).await
     }
 }

@@ -3,7 +3,7 @@
 use super::api::USAGE_TIMEOUT;
 use super::queries;
 use crate::control::Shared;
-use holdfast_api::bin::{self as api, Deleted, HeldSpace, HeldSpaceList, HolderType};
+use holdfast_api::bin::{self as api, HeldSpace, HeldSpaceList, HolderType};
 use holdfast_cluster::{ClusterMap, Holder, Holders};
 use std::collections::BTreeSet;
 use tokio::time::{Instant, timeout_at};
@@ -18,14 +18,6 @@ pub(super) fn api_holders(map: &ClusterMap, holders: &BTreeSet<Holder>) -> Vec<a
         Some(api::Holder { holder_type, name })
     };
     holders.iter().filter_map(show).collect()
-}
-
-/// Returns the end of an event's text that names the holders, or an empty string.
-pub(in crate::control) fn held_note(deleted: &Deleted) -> String {
-    match &deleted.held_by[..] {
-        [] => String::new(),
-        holders => format!("; its space is held by {}", api::Holder::list(holders)),
-    }
 }
 
 pub(super) async fn list(shared: &Shared, map: &ClusterMap, sizes: bool) -> HeldSpaceList {

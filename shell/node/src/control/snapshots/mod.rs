@@ -29,7 +29,6 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 pub(super) use api::{api_schedule, cluster_schedule, subject_type};
-pub(super) use held::held_note;
 
 /// Time to wait for another snapshot of the same volume, or for its segments to accept writes.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);

@@ -3,6 +3,7 @@
 use super::api::{Purpose, find_whole_snapshot};
 use super::{queries, run_of, take, timed_name};
 use crate::control::api::{NodeBackend, unexpected_result};
+use crate::control::events::object_of;
 use crate::control::worker::{self, deleted, snapshot_export, task_export};
 use crate::control::{Shared, space, unix_seconds};
 use crate::worker::{Job, VolumeRollback};
@@ -14,6 +15,7 @@ use holdfast_cluster::{
     SpaceNeed, Subject, TaskId, TaskWork,
 };
 use holdfast_engine::SnapshotQuery;
+use holdfast_events::SnapshotAction;
 use holdfast_types::{BLOCK_BYTES, SEGMENT_BYTES, SegmentId, SnapshotId, SnapshotKind};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -63,10 +65,7 @@ impl NodeBackend {
         let ResultOf::Task(task) = results.into_iter().next().ok_or_else(unexpected_result)?? else {
             return Err(unexpected_result());
         };
-        self.audit(
-            "rolled-back",
-            format!("{} was requested to return to snapshot {name}", map.describe(subject)),
-        );
+        self.audit(SnapshotAction::RollingBack { of: object_of(&map, subject), name: name.to_owned() });
         self.show_new_task(task).await
     }
 }

@@ -2,10 +2,12 @@
 
 use super::{take, timed_name};
 use crate::control::api::NodeBackend;
+use crate::control::events::object_of;
 use crate::control::{Shared, unix_seconds};
 use futures::{StreamExt, stream};
 use holdfast_cluster::Subject;
 use holdfast_director::schedules::{due_backup_job, due_snapshots};
+use holdfast_events::AlarmEvent;
 use holdfast_types::SnapshotKind;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,7 +40,10 @@ pub(in crate::control) async fn take_snapshots(shared: Arc<Shared>) -> anyhow::R
         for (subject, error) in
             results.into_iter().filter_map(|(subject, result)| Some((subject, result.err()?)))
         {
-            shared.events.snapshot_failed(&map.describe(subject), &error.to_string());
+            shared.events.record(AlarmEvent::SnapshotFailed {
+                of: object_of(&map, subject),
+                reason: error.to_string(),
+            });
             let every = map.snapshot_schedules.get(&subject).map_or(0, |schedule| schedule.every_seconds);
             paused.insert(subject, Instant::now() + Duration::from_secs(every.min(RETRY_SECONDS)));
         }

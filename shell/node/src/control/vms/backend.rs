@@ -23,6 +23,7 @@ use holdfast_cluster::{
 };
 use holdfast_director::ha::has_failover_capacity_for;
 use holdfast_director::{HostIndex, migration, needed_mib, usable_mib};
+use holdfast_events::{PowerRequest, VmEvent};
 use holdfast_net::Purpose;
 use holdfast_qemu::{UEFI_VARIABLES, volume_bytes};
 use holdfast_types::{BLOCK_BYTES, Growing, NodeId, ProcessId, VmId};
@@ -150,13 +151,10 @@ impl NodeBackend {
             true => drop(self.propose_volume(Command::CreateVm(new.into()), &pool).await?),
             false => self.create_within_capacity(new, &pool).await?,
         }
-        let of = if request.image.is_empty() {
-            "created".into()
-        } else {
-            format!("created from image {}", request.image)
-        };
-        let made = format!("virtual machine {} {of}", request.name);
-        self.audit_with("vm-created", made, [("vm", &request.name)]);
+        self.audit(
+            VmEvent::Created { image: Some(request.image.clone()).filter(|image| !image.is_empty()) }
+                .of(&request.name),
+        );
         self.show_task_described(&what).await
     }
 
@@ -199,8 +197,7 @@ impl NodeBackend {
         self.wait_for_exit(id, "deleted by force").await?;
         self.propose_one(delete).await?;
         let deleted = self.show_deleted(&Vec::from_iter(vm.definition.own_volumes())).await;
-        let note = crate::control::snapshots::held_note(&deleted);
-        self.audit("vm-deleted", format!("virtual machine {name} and its own disks deleted{note}"));
+        self.audit(VmEvent::Deleted { held_by: deleted.holders() }.of(name));
         Ok(deleted)
     }
 
@@ -246,8 +243,7 @@ impl NodeBackend {
                 let answer = self.call_node(run.node, &NodeRequest::ResetVm { process: run.process }).await?;
                 return match answer {
                     NodeAnswer::VmReset(None) => {
-                        let what = format!("virtual machine {name} was reset");
-                        self.audit_with("vm-reset", what, [("vm", &name)]);
+                        self.audit(VmEvent::Reset.of(&name));
                         // A QEMU that did not answer was ended. Wait until its host has reported that.
                         let is_over = |map: &Arc<ClusterMap>| {
                             map.vms.get(&vm.id).is_none_or(|vm| vm.stall != Some(VmStall::Unresponsive))
@@ -261,8 +257,7 @@ impl NodeBackend {
             }
         };
         self.propose(Command::SetVmDesiredState { vm: vm.id, wanted, now: unix_seconds() }).await?;
-        let what = format!("virtual machine {name} was requested to {}", describe_wanted(wanted));
-        self.audit_with("vm-wanted", what, [("vm", &name), ("wanted", &action.as_str())]);
+        self.audit(VmEvent::PowerRequested { request: power_request(wanted) }.of(&name));
         let map = self.newest_map().await;
         self.show_vm(&map, &name).await
     }
@@ -293,17 +288,16 @@ impl NodeBackend {
         };
         let command = migration::command(&map, vm, to, unix_seconds()).ok_or_else(|| does_not_run(name))?;
         let CommandResult::Task(id) = self.propose(command).await? else { return Err(unexpected_result()) };
-        let what = format!("virtual machine {name} was requested to migrate to node {to}");
-        self.audit_with("vm-migrates", what, [("vm", &name)]);
+        self.audit(VmEvent::MigrationRequested { to }.of(name));
         self.show_new_task(id).await
     }
 }
 
-const fn describe_wanted(wanted: DesiredState) -> &'static str {
+const fn power_request(wanted: DesiredState) -> PowerRequest {
     match wanted {
-        DesiredState::Running => "start",
-        DesiredState::ShutDown => "shut down",
-        DesiredState::Stopped => "stop immediately",
+        DesiredState::Running => PowerRequest::Start,
+        DesiredState::ShutDown => PowerRequest::ShutDown,
+        DesiredState::Stopped => PowerRequest::Stop,
     }
 }
 

@@ -4,7 +4,6 @@ use super::backend::{fits_a_host, new_mac};
 use super::view;
 use crate::config::DEFAULT_POOL;
 use crate::control::api::{NodeBackend, default_copies};
-use crate::control::snapshots::held_note;
 use crate::control::unix_seconds;
 use holdfast_api::backend::Answer;
 use holdfast_api::vm_devices::{
@@ -16,6 +15,7 @@ use holdfast_cluster::{
     AddedDisk, BootFrom, ClusterMap, Command, Interface, InterfaceChange, NewDisk, SingleCommand,
     USER_NETWORK, VmChange, VmDevice,
 };
+use holdfast_events::{VmEvent, VolumeAction};
 use holdfast_network::{Rate, mac_text};
 use holdfast_types::VmId;
 use std::time::Duration;
@@ -103,13 +103,12 @@ impl NodeBackend {
         };
         let revision = |map: &ClusterMap| map.vms.get(&vm).map(|vm| view::revision(vm));
         self.propose_if_match(revision, SingleCommand::ChangeVm { vm, change: change.into() }).await?;
-        self.audit_and_show(name, "was changed".into()).await
+        self.audit_and_show(name, VmEvent::Changed).await
     }
 
     /// Logs a change and returns the updated VM.
-    async fn audit_and_show(&self, name: &str, what: String) -> Result<Vm, ApiError> {
-        let what = format!("virtual machine {name} {what}");
-        self.audit_with("vm-changed", what, [("vm", &name)]);
+    async fn audit_and_show(&self, name: &str, change: VmEvent) -> Result<Vm, ApiError> {
+        self.audit(change.of(name));
         let map = self.newest_map().await;
         self.show_vm(&map, name).await
     }
@@ -140,7 +139,7 @@ impl NodeBackend {
         let new = NewDisk { name: volume.clone(), size, copies, pool: pool.clone(), ..NewDisk::default() };
         let disk = AddedDisk { volume: known, new, created: unix_seconds() };
         self.propose_volume(Command::AddVmDisk { vm, disk: disk.into() }, &pool).await?;
-        self.wait_until_attached(self.audit_and_show(name, format!("now has disk {volume}")).await?).await
+        self.wait_until_attached(self.audit_and_show(name, VmEvent::DiskAdded { volume }).await?).await
     }
 
     /// Returns the VM once its process has all its devices, or as it is after a short wait.
@@ -175,8 +174,10 @@ impl NodeBackend {
         let vm = self.show_vm(&*self.newest_map().await, name).await?;
         if let Some(interface) = vm.interfaces.iter().find(|i| i.mac == mac) {
             let (network, settings) = (&interface.network, interface.settings_text());
-            let what = format!("virtual machine {name} has interface {mac} on network {network}{settings}");
-            self.audit_with("vm-changed", what, [("vm", &name)]);
+            self.audit(
+                VmEvent::InterfaceChanged { mac: interface.mac.clone(), network: network.clone(), settings }
+                    .of(name),
+            );
         }
         let is_pending = |vm: &Vm| {
             matches!(vm.state, VmState::Unknown | VmState::Starting)
@@ -230,7 +231,7 @@ impl NodeBackend {
         let id = map.volume_named(volume).map(|volume| volume.id);
         let id = id.ok_or_else(|| ApiError::not_found("volume", volume))?;
         let is_gone = self.detach_device(name, VmDevice::Disk(id)).await?;
-        let vm = self.audit_and_show(name, format!("was requested to detach disk {volume}")).await?;
+        let vm = self.audit_and_show(name, VmEvent::DiskDetaching { volume: volume.into() }).await?;
         if !is_gone {
             return Err(not_released(name, &format!("disk {volume}")));
         }
@@ -240,13 +241,13 @@ impl NodeBackend {
         self.check_unused(id, &format!("--disconnect to `holdfast volume rm {volume}`")).await?;
         self.propose_one(Self::delete_command(holdfast_cluster::Subject::Volume(id), false)).await?;
         let deleted = self.show_deleted(&[id]).await;
-        self.audit("volume-deleted", format!("volume {volume} deleted{}", held_note(&deleted)));
+        self.audit(VolumeAction::Deleted { name: volume.into(), held_by: deleted.holders() });
         Ok(VmAfterDetach { vm, deleted: Some(deleted) })
     }
 
     async fn remove_interface_of_vm(&self, name: &str, mac: &str) -> Result<Vm, ApiError> {
         let is_gone = self.detach_device(name, VmDevice::Interface(parse_mac(mac)?)).await?;
-        let vm = self.audit_and_show(name, format!("was requested to detach interface {mac}")).await?;
+        let vm = self.audit_and_show(name, VmEvent::InterfaceDetaching { mac: mac.to_string() }).await?;
         if is_gone { Ok(vm) } else { Err(not_released(name, &format!("interface {mac}"))) }
     }
 }
@@ -278,8 +279,8 @@ impl VmDevices for NodeBackend {
             let (vm, interface) = (self.find_vm(&map, &name)?.id, interface(&request)?);
             self.check_host_has_network(vm, &interface.network).await?;
             self.propose(Command::AddVmInterface { vm, interface: interface.into() }).await?;
-            let what = format!("has a new interface on network {}", request.network);
-            self.wait_until_attached(self.audit_and_show(&name, what).await?).await
+            let added = VmEvent::InterfaceAdded { network: request.network };
+            self.wait_until_attached(self.audit_and_show(&name, added).await?).await
         })
     }
     fn change_vm_interface(&self, name: String, mac: String, request: ChangeInterface) -> Answer<'_, Vm> {

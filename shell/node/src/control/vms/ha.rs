@@ -8,6 +8,7 @@ use holdfast_api::ha::{Disarm, HaStatus, HighAvailability, HostLoss};
 use holdfast_cluster::{ClusterMap, Command, UnixSeconds};
 use holdfast_director::ha;
 use holdfast_director::outage::has_majority_without;
+use holdfast_events::ClusterAction;
 use holdfast_types::NodeId;
 
 fn status(map: &ClusterMap, voters: &[NodeId]) -> HaStatus {
@@ -44,11 +45,7 @@ impl HighAvailability for NodeBackend {
                 seconds => UnixSeconds(unix_seconds().0.saturating_add(seconds)),
             };
             self.propose(Command::DisarmHa { until }).await?;
-            let what = match request.seconds {
-                0 => "high availability is armed".to_owned(),
-                seconds => format!("high availability is disarmed for {seconds} s"),
-            };
-            self.audit("ha-disarmed", what);
+            self.audit(ClusterAction::HaDisarmed { seconds: request.seconds });
             let voters = self.0.control.metrics().voters;
             Ok(status(&*self.newest_map().await, &voters))
         })

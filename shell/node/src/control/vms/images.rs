@@ -10,7 +10,6 @@ use super::{catalogue, fetch, view};
 use crate::config::DEFAULT_POOL;
 use crate::control::api::{NodeBackend, default_copies, unexpected_result};
 use crate::control::curl::without_secrets;
-use crate::control::snapshots::held_note;
 use crate::control::{Shared, space, unix_seconds, view as cluster_view};
 use holdfast_api::backend::Answer;
 use holdfast_api::bin::Deleted;
@@ -19,6 +18,7 @@ use holdfast_api::list::{List, ListQuery};
 use holdfast_api::tasks::{Progress, Task};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, Command, CommandResult, NewDisk, NewImage, TaskId, Volume};
+use holdfast_events::VolumeAction;
 use holdfast_qemu::TRUSTED_SOCKET;
 use holdfast_types::{BLOCK_BYTES, ProcessId, VolumeId};
 use holdfast_vm::Seed;
@@ -103,7 +103,7 @@ impl NodeBackend {
         let CommandResult::Task(id) = self.propose_volume(command, &pool).await? else {
             return Err(unexpected_result());
         };
-        self.audit("image-added", format!("image {} created from {shown}", request.name));
+        self.audit(VolumeAction::ImageAdded { name: request.name.clone(), source: shown });
         self.show_new_task(id).await
     }
 }
@@ -391,7 +391,7 @@ impl Images for NodeBackend {
             let volume = self.newest_map().await.images.get(&name).map(|image| image.volume);
             self.propose(Command::DeleteImage { name: name.clone() }).await?;
             let deleted = self.show_deleted(volume.as_slice()).await;
-            self.audit("image-deleted", format!("image {name} deleted{}", held_note(&deleted)));
+            self.audit(VolumeAction::ImageDeleted { name, held_by: deleted.holders() });
             Ok(deleted)
         })
     }

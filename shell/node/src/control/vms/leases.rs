@@ -7,6 +7,7 @@ use crate::watchdog::{Guest, Watchdog};
 use holdfast_agent::{LEASE, Leases, RENEW_INTERVAL};
 use holdfast_data::boot_time;
 use holdfast_director::ha::Contact;
+use holdfast_events::VmEvent;
 use holdfast_types::{ProcessId, Time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -105,7 +106,10 @@ fn note_frozen(shared: &Shared, leases: &Leases, before: &[ProcessId]) {
     let frozen = |id: &ProcessId| {
         shared.vms.process(*id).filter(|it| leases.end(*id).is_none() && it.state().borrow().is_alive())
     };
-    before.iter().filter_map(frozen).for_each(|process| shared.events.vm_frozen(&process.launch().name));
+    before
+        .iter()
+        .filter_map(frozen)
+        .for_each(|process| shared.events.record(VmEvent::Frozen.of(&process.launch().name)));
     let known = shared.vms.frozen.borrow().clone();
     shared
         .vms

@@ -8,6 +8,7 @@ use holdfast_api::maintenance::{Maintenance, Maintenances, SetMaintenance, VmRel
 use holdfast_cluster::{ClusterMap, Command, Vm};
 use holdfast_director::migration::{PlannedMigration, evacuation, has_just_failed};
 use holdfast_director::outage::{has_majority_without, volumes_blocked_without};
+use holdfast_events::NodeEvent;
 use holdfast_types::NodeId;
 
 /// Converts a planned migration to its API representation: the target node, or the reason why the VM stays.
@@ -62,11 +63,7 @@ impl Maintenances for NodeBackend {
         Box::pin(async move {
             let node = self.find_node(&node)?;
             self.propose(Command::SetMaintenance { node, on: request.on, now: unix_seconds() }).await?;
-            let what = match request.on {
-                true => format!("node {node} is in maintenance: its virtual machines are being evacuated"),
-                false => format!("node {node} is no longer in maintenance"),
-            };
-            self.audit_with("maintenance", what, [("node", &node), ("on", &request.on)]);
+            self.audit(NodeEvent::Maintenance { node, on: request.on });
             let voters = self.0.control.metrics().voters;
             Ok(maintenance(&*self.newest_map().await, &voters, node))
         })

@@ -8,6 +8,7 @@ use crate::control::{RETRY_DELAY, Shared, sessions};
 use holdfast_agent::{MigrationState, OutgoingMigration};
 use holdfast_api::tasks::Progress;
 use holdfast_cluster::Migration;
+use holdfast_events::VmEvent;
 use holdfast_net::{NodeStream, Purpose};
 use holdfast_qemu::Process;
 use holdfast_types::ProcessId;
@@ -67,7 +68,10 @@ pub(super) async fn send(shared: &Arc<Shared>, leaves: &OutgoingMigration) -> Re
             leaves.target.node
         ));
     }
-    shared.events.vm_migrated(&leaves.name, leaves.target.node, began.elapsed(), still_since.elapsed());
+    shared.events.record(
+        VmEvent::Migrated { to: leaves.target.node, took: began.elapsed(), downtime: still_since.elapsed() }
+            .of(&leaves.name),
+    );
     Ok(())
 }
 

@@ -9,6 +9,7 @@ use holdfast_api::networks::{AddNetwork, Network, Networks};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_bridges::HostNetwork;
 use holdfast_cluster::{ClusterMap, Command};
+use holdfast_events::ClusterAction;
 use holdfast_network::{VlanSetError, Vlans};
 use std::sync::Arc;
 
@@ -83,15 +84,14 @@ impl Networks for NodeBackend {
             let name = request.name.clone();
             self.propose(command(request)?).await?;
             let network = find(&*self.newest_map().await, &name)?;
-            let what = format!("network {name} added: {}", network.device());
-            self.audit("network-added", what);
+            self.audit(ClusterAction::NetworkAdded { name, device: network.device() });
             Ok(network)
         })
     }
     fn delete_network(&self, name: String) -> Answer<'_, ()> {
         Box::pin(async move {
             self.propose(Command::DeleteNetwork { name: name.clone() }).await?;
-            self.audit("network-deleted", format!("network {name} deleted"));
+            self.audit(ClusterAction::NetworkDeleted { name });
             self.newest_map().await;
             Ok(())
         })

@@ -4,6 +4,7 @@ use super::{Driver, watch_process};
 use crate::control::{Shared, unix_seconds};
 use holdfast_agent::{Action, Outcome, Step, launch, may_resume};
 use holdfast_cluster::{ClusterMap, NodeState, VmExitKind};
+use holdfast_events::VmEvent;
 use holdfast_qemu::{CommandError, Process};
 use holdfast_vm::LaunchDisk;
 use std::fmt::Display;
@@ -37,7 +38,7 @@ pub(super) async fn execute(shared: &Arc<Shared>, driver: &Driver, map: &Cluster
         (Action::ShutDown, Some(process)) => within(LIMIT, process.shutdown()).await,
         (Action::Pause, Some(process)) => {
             if !step.is_repeat {
-                shared.events.vm_paused(&process.launch().name);
+                shared.events.record(VmEvent::Paused.of(&process.launch().name));
             }
             within(QUICK_LIMIT, process.pause()).await
         }

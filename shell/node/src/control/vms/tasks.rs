@@ -9,6 +9,7 @@ use holdfast_api::backend::Answer;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::tasks::{Task, Tasks, Wait};
 use holdfast_cluster::{ClusterMap, Command, NewTask, TaskId, TaskWork};
+use holdfast_events::ClusterAction;
 use holdfast_types::Growing;
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,7 +95,7 @@ async fn execute(shared: Arc<Shared>, map: Arc<ClusterMap>, task: TaskId) {
         Ok(result) if result.is_empty() => Command::EndTask { task, error: String::new(), now },
         Ok(result) => Command::TaskDone { task, result, now },
         Err(error) => {
-            shared.events.task_failed(task, &error);
+            shared.events.task_failed(&map, task, &error);
             Command::EndTask { task, error, now }
         }
     };
@@ -138,7 +139,7 @@ impl Tasks for NodeBackend {
         Box::pin(async move {
             let error = "cancelled".to_owned();
             self.propose(Command::EndTask { task: TaskId(id), error, now: unix_seconds() }).await?;
-            self.audit("task-cancelled", format!("task {id} was cancelled"));
+            self.audit(ClusterAction::TaskCancelled { task: id });
             self.wait_for_task(id, Wait::default()).await
         })
     }

@@ -94,7 +94,7 @@ pub(crate) fn vm(
             cause: match ended.ending {
                 VmExitKind::Stopped => "stopped",
                 VmExitKind::ShutDown => "shut-down",
-                VmExitKind::Crashed => "crashed",
+                VmExitKind::Crashed | VmExitKind::Panicked | VmExitKind::Lost => "crashed",
                 VmExitKind::Refused => "refused",
             }
             .into(),

@@ -1,0 +1,263 @@
+//! The actions of the API's callers. Those that `holdfast why` reads are in `vm` and `node`.
+
+use crate::Object;
+use crate::entry::{Entry, info};
+use alloc::{format, string::String};
+use holdfast_types::{DiskId, NodeId};
+
+/// A change to nodes, disks, pools, networks or tasks.
+#[derive(Clone, Debug)]
+pub enum ClusterAction {
+    NodeJoined { node: NodeId, name: String },
+    NodeRemoved { node: NodeId, name: String },
+    NodeLost { node: NodeId, accept_loss: bool },
+    FailureDomainSet { node: NodeId, name: String },
+    DiskAdded { disk: DiskId, path: String },
+    DiskRemoved { disk: DiskId, path: String, node: NodeId },
+    DiskLost { disk: DiskId, path: String, node: NodeId, accept_loss: bool },
+    DiskEvacuation { disk: DiskId, path: String, node: NodeId, on: bool },
+    Rebalancing { pool: String, paused: bool },
+    ReclaimSet { pool: String, after_seconds: Option<u32> },
+    NetworkAdded { name: String, device: String },
+    NetworkDeleted { name: String },
+    HaDisarmed { seconds: u64 },
+    TaskCancelled { task: u64 },
+}
+
+impl ClusterAction {
+    pub(crate) fn describe(self) -> Entry {
+        match self {
+            Self::NodeJoined { node, name } => {
+                info("node-joined", format!("node {node} ({name}) was admitted")).about("node", node)
+            }
+            Self::NodeRemoved { node, name } => {
+                info("node-removed", format!("node {node} ({name}) and its disks were removed"))
+                    .about("node", node)
+            }
+            Self::NodeLost { node, accept_loss } => info(
+                "node-lost",
+                format!("node {node} and its disks were declared lost{}", loss(accept_loss)),
+            )
+            .about("node", node),
+            Self::FailureDomainSet { node, name } => {
+                info("node-changed", format!("the failure domain of node {node} is now '{name}'"))
+                    .about("node", node)
+            }
+            Self::DiskAdded { disk, path } => info("disk-added", format!("disk {disk} at {path}")),
+            Self::DiskRemoved { disk, path, node } => {
+                info("disk-removed", format!("disk {disk} at {path} on node {node} was removed"))
+                    .about("node", node)
+            }
+            Self::DiskLost { disk, path, node, accept_loss } => {
+                let loss = loss(accept_loss);
+                info("disk-lost", format!("disk {disk} at {path} on node {node} was declared lost{loss}"))
+                    .about("node", node)
+            }
+            Self::DiskEvacuation { disk, path, node, on } => {
+                let outcome = if on { "started" } else { "cancelled" };
+                let message = format!("the evacuation of disk {disk} at {path} on node {node} was {outcome}");
+                info("disk-evacuation", message).about("disk", disk).about("node", node)
+            }
+            Self::Rebalancing { pool, paused } => {
+                let outcome = if paused { "paused" } else { "resumed" };
+                info("pool-rebalancing", format!("the rebalancing of pool {pool} was {outcome}"))
+                    .about("pool", pool)
+            }
+            Self::ReclaimSet { pool, after_seconds } => {
+                let rule = after_seconds.map_or("off".into(), |seconds| format!("on, after {seconds} s"));
+                info("pool-reclaim", format!("early deletion in pool {pool} was turned {rule}"))
+                    .about("pool", pool)
+            }
+            Self::NetworkAdded { name, device } => {
+                info("network-added", format!("network {name} added: {device}"))
+            }
+            Self::NetworkDeleted { name } => info("network-deleted", format!("network {name} deleted")),
+            Self::HaDisarmed { seconds } => match seconds {
+                0 => info("ha-disarmed", "high availability is armed"),
+                _ => info("ha-disarmed", format!("high availability is disarmed for {seconds} s")),
+            },
+            Self::TaskCancelled { task } => info("task-cancelled", format!("task {task} was cancelled")),
+        }
+    }
+}
+
+/// A change to volumes or images. `held_by` lists the objects that keep the space in use.
+#[derive(Clone, Debug)]
+pub enum VolumeAction {
+    Created { name: String, size: u64 },
+    Cloned { name: String, origin: String },
+    Resized { name: String, size: u64 },
+    Deleted { name: String, held_by: Option<String> },
+    Salvaged { name: String },
+    Flattening { name: String },
+    ImageAdded { name: String, source: String },
+    ImageDeleted { name: String, held_by: Option<String> },
+}
+
+impl VolumeAction {
+    pub(crate) fn describe(self) -> Entry {
+        match self {
+            Self::Created { name, size } => {
+                info("volume-created", format!("volume {name} of {size} bytes created")).about("volume", name)
+            }
+            Self::Cloned { name, origin } => {
+                info("volume-created", format!("volume {name} created as a clone of {origin}"))
+                    .about("volume", name)
+            }
+            Self::Resized { name, size } => {
+                info("volume-resized", format!("volume {name} was resized to {size} bytes"))
+                    .about("volume", name)
+            }
+            Self::Deleted { name, held_by } => info("volume-deleted", format!("volume {name} deleted"))
+                .held_by(held_by)
+                .about("volume", name),
+            Self::Salvaged { name } => {
+                info("volume-salvaged", format!("volume {name} was salvaged from its remaining copies"))
+                    .about("volume", name)
+            }
+            Self::Flattening { name } => info(
+                "volume-flattened",
+                format!("volume {name} was requested to become independent of its origin"),
+            )
+            .about("volume", name),
+            Self::ImageAdded { name, source } => {
+                info("image-added", format!("image {name} created from {source}"))
+            }
+            Self::ImageDeleted { name, held_by } => {
+                info("image-deleted", format!("image {name} deleted")).held_by(held_by)
+            }
+        }
+    }
+}
+
+/// A change to snapshots or to the bin.
+#[derive(Clone, Debug)]
+pub enum SnapshotAction {
+    Taken { of: Object, name: String },
+    Deleted { of: Object, name: String, held_by: Option<String> },
+    Scheduled { of: Object, is_set: bool },
+    RollingBack { of: Object, name: String },
+    RestoredFromBin { object: Object },
+    DeletedFromBin { object: Object, held_by: Option<String> },
+}
+
+impl SnapshotAction {
+    pub(crate) fn describe(self) -> Entry {
+        match self {
+            Self::Taken { of, name } => {
+                info("snapshot-taken", format!("snapshot {name} of {of} taken")).of(of)
+            }
+            Self::Deleted { of, name, held_by } => {
+                info("snapshot-deleted", format!("snapshot {name} of {of} deleted")).held_by(held_by).of(of)
+            }
+            Self::Scheduled { of, is_set } => {
+                info("snapshots-scheduled", format!("snapshot schedule of {of} {}", set_or_removed(is_set)))
+                    .of(of)
+            }
+            Self::RollingBack { of, name } => {
+                info("rolled-back", format!("{of} was requested to return to snapshot {name}")).of(of)
+            }
+            Self::RestoredFromBin { object } => {
+                info("bin-restored", format!("{object} restored from the bin")).of(object)
+            }
+            Self::DeletedFromBin { object, held_by } => {
+                info("bin-deleted", format!("{object} deleted from the bin")).held_by(held_by).of(object)
+            }
+        }
+    }
+}
+
+/// A change to backups or their targets. `work` is the description of a task.
+#[derive(Clone, Debug)]
+pub enum BackupAction {
+    TargetAdded { name: String, location: String },
+    TargetRemoved { name: String },
+    Requested { of: Object, task: u64, work: String },
+    Restoring { to: Object, task: u64, work: String },
+    Deleted { backup: String, target: String },
+    LossAccepted { target: String },
+    Scheduled { of: Object, is_set: bool },
+}
+
+impl BackupAction {
+    pub(crate) fn describe(self) -> Entry {
+        match self {
+            Self::TargetAdded { name, location } => {
+                info("backup-target-added", format!("backup target {name} added at {location}"))
+            }
+            Self::TargetRemoved { name } => {
+                info("backup-target-removed", format!("backup target {name} removed"))
+            }
+            Self::Requested { of, task, work } => {
+                info("backup-requested", format!("task {task} was requested to {work}")).of(of)
+            }
+            Self::Restoring { to, task, work } => {
+                info("backup-restored", format!("task {task} was requested to {work}")).of(to)
+            }
+            Self::Deleted { backup, target } => {
+                info("backup-deleted", format!("backup {backup:.8} deleted from target {target}"))
+            }
+            Self::LossAccepted { target } => info(
+                "backup-loss-accepted",
+                format!("the backups that have vanished from target {target} were given up"),
+            ),
+            Self::Scheduled { of, is_set } => {
+                info("backups-scheduled", format!("backup schedule of {of} {}", set_or_removed(is_set)))
+                    .of(of)
+            }
+        }
+    }
+}
+
+/// A change to credentials, or a login. No variant may hold a secret.
+#[derive(Clone, Debug)]
+pub enum AccessAction {
+    ApiTokenCreated { name: String, role: String },
+    ApiTokenDeleted { name: String },
+    AdminTokenRotated,
+    JoinTokenCreated,
+    CertificateInstalled { name: String, until: String },
+    CertificateRemoved { name: String },
+    ChapSet,
+    ChapRemoved,
+    LoginLinkCreated { role: String },
+    ConsoleOpened { role: String },
+}
+
+impl AccessAction {
+    pub(crate) fn describe(self) -> Entry {
+        match self {
+            Self::ApiTokenCreated { name, role } => {
+                info("api-token-created", format!("API token {name} was created with the role {role}"))
+            }
+            Self::ApiTokenDeleted { name } => {
+                info("api-token-deleted", format!("API token {name} was revoked"))
+            }
+            Self::AdminTokenRotated => info("admin-token-rotated", "the admin token was replaced"),
+            Self::JoinTokenCreated => info("token-created", "a join token was created"),
+            Self::CertificateInstalled { name, until } => info(
+                "certificate-installed",
+                format!("a certificate for {name} was installed, valid until {until}"),
+            ),
+            Self::CertificateRemoved { name } => {
+                info("certificate-removed", format!("the certificate for {name} was removed"))
+            }
+            Self::ChapSet => info("chap-set", "iSCSI logins require CHAP"),
+            Self::ChapRemoved => info("chap-set", "iSCSI logins no longer require CHAP"),
+            Self::LoginLinkCreated { role } => {
+                info("login-link-created", format!("a console login link was created with the role {role}"))
+            }
+            Self::ConsoleOpened { role } => {
+                info("console-opened", format!("the console was opened, with the role {role}"))
+            }
+        }
+    }
+}
+
+fn loss(is_accepted: bool) -> &'static str {
+    if is_accepted { ", accepting the loss of acknowledged writes" } else { "" }
+}
+
+fn set_or_removed(is_set: bool) -> &'static str {
+    if is_set { "set" } else { "removed" }
+}

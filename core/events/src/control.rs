@@ -1,0 +1,191 @@
+//! The control plane: its database, its members and its leader.
+
+use crate::entry::{Entry, error, info, warning};
+use alloc::{format, string::String, string::ToString, vec::Vec};
+use core::time::Duration;
+use holdfast_types::NodeId;
+
+/// Explanation and advice for a node that has lost its Raft state.
+pub const RAFT_STATE_LOST: &str = "this node's control plane database is damaged or missing: the node is \
+    inactive until other nodes that form a majority readmit it; its disks and their copies are untouched \
+    (in a cluster of two nodes, see `holdfast recover --help` on the other node)";
+
+/// The reason why a node is no longer a cluster member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Exclusion {
+    Removed,
+    /// `holdfast recover` on another node has replaced the Raft group.
+    Superseded,
+}
+
+impl Exclusion {
+    /// Returns the explanation and advice for the operator.
+    pub const fn advice(self) -> &'static str {
+        match self {
+            Self::Removed => {
+                "this node was removed from the cluster and no longer serves requests: stop its \
+                 daemon; to reuse the host, join it again with an empty data directory"
+            }
+            Self::Superseded => {
+                "this node's control plane is obsolete, because it was recovered on another node: \
+                 stop this daemon, then run on this host the `holdfast recover --follow` command that \
+                 `holdfast events --last 10000` shows there"
+            }
+        }
+    }
+}
+
+/// A fault of the control plane's database, or its end.
+#[derive(Clone, Debug)]
+pub enum DatabaseEvent {
+    Missing,
+    Damaged { damage: String, saved_as: String },
+    Repaired { damage: String, saved_as: String },
+    WriteFailed { reason: String },
+    WriteRecovered { after: Duration },
+    Reverted { node: NodeId },
+}
+
+impl DatabaseEvent {
+    pub(crate) fn describe(self) -> Entry {
+        match self {
+            Self::Missing => error("control-state-lost", RAFT_STATE_LOST)
+                .because("the control plane database is missing or empty"),
+            Self::Damaged { damage, saved_as } => error("control-state-lost", RAFT_STATE_LOST)
+                .because(format!("the control plane database is damaged ({damage}), saved as {saved_as}")),
+            Self::Repaired { damage, saved_as } => warning(
+                "control-state-repaired",
+                "the control plane database was repaired from its second file; nothing was lost",
+            )
+            .because(format!("one file is damaged ({damage}), saved as {saved_as}")),
+            Self::WriteFailed { reason } => error(
+                "control-write-failed",
+                "cannot write the control plane database; this node continues with its last known state",
+            )
+            .because(reason),
+            Self::WriteRecovered { after } => info(
+                "control-write-recovered",
+                format!("the control plane database is writable again after {} ms", after.as_millis()),
+            ),
+            Self::Reverted { node } => error(
+                "control-reverted",
+                format!("node {node} has lost control plane changes that it had acknowledged"),
+            )
+            .because(
+                "its disk lost flushed writes, or the host or the database was restored to an earlier \
+                 state; the changes are sent again, but changes lost on two nodes at once may be \
+                 unrecoverable",
+            ),
+        }
+    }
+}
+
+/// A change to the members of the control plane.
+#[derive(Clone, Debug)]
+pub enum MemberEvent {
+    Excluded {
+        exclusion: Exclusion,
+    },
+    Readmitted,
+    VoterReplaced {
+        from: NodeId,
+        to: NodeId,
+    },
+    LostNodeRunning {
+        node: NodeId,
+    },
+    /// A step of `holdfast recover`.
+    Recovery {
+        step: String,
+    },
+}
+
+impl MemberEvent {
+    pub(crate) fn describe(self) -> Entry {
+        match self {
+            Self::Excluded { exclusion } => {
+                let kind = match exclusion {
+                    Exclusion::Removed => "node-was-removed",
+                    Exclusion::Superseded => "node-was-superseded",
+                };
+                error(kind, exclusion.advice()).because("reported by another node")
+            }
+            Self::Readmitted => info("node-readmitted", "this node has rejoined the control plane")
+                .by("control")
+                .because("a majority of the other nodes readmitted it"),
+            Self::VoterReplaced { from, to } => {
+                info("voter-replaced", format!("node {to} votes in place of node {from}"))
+                    .by("control")
+                    .because("voters must be up, and spread over the failure domains")
+            }
+            Self::LostNodeRunning { node } => {
+                error("lost-node-running", format!("node {node} is running with an obsolete control plane"))
+                    .by("control")
+                    .because(
+                        "it was declared lost in `holdfast recover`; stop its daemon, then run on its host \
+                         the `holdfast recover --follow` command that `holdfast events --last 10000` \
+                         shows; add --discard if it reports newer state",
+                    )
+            }
+            Self::Recovery { step } => warning("control-recovery", step)
+                .by("operator")
+                .because("the control plane lost its majority"),
+        }
+    }
+}
+
+/// A decision of the leader, or an obstacle to leading.
+#[derive(Clone, Debug)]
+pub enum LeaderEvent {
+    Directed { down: Vec<NodeId>, up: Vec<NodeId>, grants: usize, took: Duration },
+    ResignedStuck,
+    ResignedDeaf,
+    ResignedSlow,
+    FormatRaised { format: String },
+    SpaceReclaimed { deletion: String },
+    NoMajority { failure: String },
+    DaemonPaused { silence: Duration },
+}
+
+impl LeaderEvent {
+    pub(crate) fn describe(self) -> Entry {
+        match self {
+            Self::Directed { down, up, grants, took } => {
+                let [down, up] =
+                    [down, up].map(|nodes| Vec::from_iter(nodes.iter().map(NodeId::to_string)).join(", "));
+                warning("directed", format!("down: [{down}], up: [{up}], {grants} grants"))
+                    .because(format!("this node is the leader; took {} ms", took.as_millis()))
+            }
+            Self::ResignedStuck => warning("leadership-transferred", "this node transferred leadership")
+                .because("one of its threads is stuck"),
+            Self::ResignedDeaf => warning(
+                "leadership-transferred",
+                "this node transferred leadership: it receives no heartbeats from a majority",
+            )
+            .because(
+                "the other nodes answer its requests; check that this host's firewall accepts their \
+                 connections",
+            ),
+            Self::ResignedSlow => warning(
+                "leadership-transferred",
+                "this node transferred leadership: writes to its control plane database are slow",
+            )
+            .because("the disk that holds its data directory is slow"),
+            Self::FormatRaised { format } => info(
+                "format-raised",
+                format!(
+                    "the control plane was upgraded to format {format}: versions without support for it \
+                     can no longer take part"
+                ),
+            )
+            .because("every node supports the new format"),
+            Self::SpaceReclaimed { deletion } => warning("space-reclaimed", deletion),
+            Self::NoMajority { failure } => warning("no-majority", failure),
+            Self::DaemonPaused { silence } => warning(
+                "daemon-paused",
+                format!("this node sent no heartbeats for {:.1} s", silence.as_secs_f64()),
+            )
+            .because("its daemon got no processor time; other nodes may have declared it dead"),
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! The events that a node logs, with their texts (docs/decisions/0079).
+//!
+//! A new event is a variant and a match arm in the file of its family. Scripts and `tools/diagnose` read the
+//! `kind` words, so these never change. This crate does not store events or draw conclusions (see core/why).
+#![no_std]
+#![forbid(unsafe_code)]
+extern crate alloc;
+
+mod alarm;
+mod audit;
+mod control;
+mod entry;
+mod network;
+mod node;
+mod storage;
+mod vm;
+
+pub use alarm::AlarmEvent;
+pub use audit::{AccessAction, BackupAction, ClusterAction, SnapshotAction, VolumeAction};
+pub use control::{DatabaseEvent, Exclusion, LeaderEvent, MemberEvent, RAFT_STATE_LOST};
+pub use entry::{Entry, EventLevel, Hosts, Object};
+pub use network::{ConnectionEvent, PathChange, RelayCause};
+pub use node::{Liveness, NodeEvent};
+pub use storage::{CopyEvent, DiskEvent, DiskRecovery, RebuildCause, StallEvent};
+pub use vm::{Exit, PowerRequest, VmEvent};
+
+use alloc::string::String;
+use serde::{Deserialize, Serialize};
+
+/// An event of any family.
+#[derive(Clone, Debug)]
+pub enum Event {
+    Clue(Clue),
+    Cluster(ClusterAction),
+    Volume(VolumeAction),
+    Snapshot(SnapshotAction),
+    Backup(BackupAction),
+    Access(AccessAction),
+    Alarm(AlarmEvent),
+    Database(DatabaseEvent),
+    Member(MemberEvent),
+    Leader(LeaderEvent),
+    Disk(DiskEvent),
+    Copy(CopyEvent),
+    Path(PathChange),
+    Connection(ConnectionEvent),
+}
+
+/// An event that `holdfast why` reads. The log stores it as JSON beside its texts, so renaming a variant or a
+/// field hides the earlier events from `holdfast why`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Clue {
+    Vm { name: String, event: VmEvent },
+    Node(NodeEvent),
+    Stall(StallEvent),
+}
+
+impl Event {
+    /// Words the event for the log.
+    pub fn describe(self, hosts: &Hosts) -> Entry {
+        let entry = match self {
+            Self::Clue(clue) => Entry { clue: Some(clue.clone()), ..clue.describe(hosts) },
+            Self::Cluster(event) => event.describe(),
+            Self::Volume(event) => event.describe(),
+            Self::Snapshot(event) => event.describe(),
+            Self::Backup(event) => event.describe(),
+            Self::Access(event) => event.describe(),
+            Self::Alarm(event) => event.describe(hosts),
+            Self::Database(event) => event.describe().by("control"),
+            Self::Member(event) => event.describe(),
+            Self::Leader(event) => event.describe().by("control"),
+            Self::Disk(event) => event.describe(),
+            Self::Copy(event) => event.describe(),
+            Self::Path(event) => event.describe().by("network"),
+            Self::Connection(event) => event.describe(),
+        };
+        Entry { node_name: hosts.own_name(), ..entry }
+    }
+}
+
+impl Clue {
+    fn describe(self, hosts: &Hosts) -> Entry {
+        match self {
+            Self::Vm { name, event } => event.describe(&name, hosts).about("vm", name),
+            Self::Node(event) => event.describe(hosts),
+            Self::Stall(event) => event.describe(),
+        }
+    }
+}
+
+macro_rules! event_from {
+    ($($family:ty => $wrap:expr,)*) => {$(
+        impl From<$family> for Event {
+            fn from(event: $family) -> Self {
+                $wrap(event)
+            }
+        }
+    )*};
+}
+
+event_from! {
+    NodeEvent => |event| Self::Clue(Clue::Node(event)),
+    StallEvent => |event| Self::Clue(Clue::Stall(event)),
+    ClusterAction => Self::Cluster,
+    VolumeAction => Self::Volume,
+    SnapshotAction => Self::Snapshot,
+    BackupAction => Self::Backup,
+    AccessAction => Self::Access,
+    AlarmEvent => Self::Alarm,
+    DatabaseEvent => Self::Database,
+    MemberEvent => Self::Member,
+    LeaderEvent => Self::Leader,
+    DiskEvent => Self::Disk,
+    CopyEvent => Self::Copy,
+    PathChange => Self::Path,
+    ConnectionEvent => Self::Connection,
+}

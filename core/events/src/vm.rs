@@ -1,0 +1,185 @@
+//! The history of a VM. These texts call every host by its name.
+
+use crate::entry::{Entry, EventLevel, Hosts, info, warning};
+use crate::{Clue, Event};
+use alloc::{format, string::String};
+use core::time::Duration;
+use holdfast_types::NodeId;
+use serde::{Deserialize, Serialize};
+
+/// The way in which a VM's process ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Exit {
+    Stopped,
+    ShutDown,
+    /// The process could not be started.
+    Refused,
+    /// The daemon found no trace of the process.
+    Lost,
+    /// The guest's kernel panicked.
+    Panicked,
+    Crashed,
+}
+
+/// An operator's request for a power state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum PowerRequest {
+    Start,
+    ShutDown,
+    Stop,
+}
+
+/// Something that happened to a VM, or was asked of it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum VmEvent {
+    Created {
+        image: Option<String>,
+    },
+    Cloned {
+        origin: String,
+    },
+    Deleted {
+        held_by: Option<String>,
+    },
+    Changed,
+    DiskAdded {
+        volume: String,
+    },
+    DiskDetaching {
+        volume: String,
+    },
+    InterfaceAdded {
+        network: String,
+    },
+    InterfaceChanged {
+        mac: String,
+        network: String,
+        settings: String,
+    },
+    InterfaceDetaching {
+        mac: String,
+    },
+    PowerRequested {
+        request: PowerRequest,
+    },
+    Reset,
+    Started {
+        node: NodeId,
+        failed_host: Option<NodeId>,
+    },
+    /// The process has ended. It has no `pid` if it ended before the daemon started.
+    Ended {
+        exit: Exit,
+        reason: String,
+        pid: Option<u32>,
+    },
+    Paused,
+    Frozen,
+    MigrationRequested {
+        to: NodeId,
+    },
+    Migrated {
+        to: NodeId,
+        took: Duration,
+        downtime: Duration,
+    },
+}
+
+impl VmEvent {
+    /// Names the VM to which the event belongs.
+    pub fn of(self, vm: &str) -> Event {
+        Event::Clue(Clue::Vm { name: vm.into(), event: self })
+    }
+
+    pub(crate) fn describe(self, vm: &str, hosts: &Hosts) -> Entry {
+        match self {
+            Self::Created { image } => {
+                let from = image.map(|image| format!(" from image {image}")).unwrap_or_default();
+                info("vm-created", format!("virtual machine {vm} created{from}"))
+            }
+            Self::Cloned { origin } => {
+                info("vm-created", format!("virtual machine {vm} created as a clone of {origin}"))
+            }
+            Self::Deleted { held_by } => {
+                info("vm-deleted", format!("virtual machine {vm} and its own disks deleted")).held_by(held_by)
+            }
+            Self::Changed => info("vm-changed", format!("virtual machine {vm} was changed")),
+            Self::DiskAdded { volume } => {
+                info("vm-changed", format!("virtual machine {vm} now has disk {volume}"))
+                    .about("volume", volume)
+            }
+            Self::DiskDetaching { volume } => {
+                info("vm-changed", format!("virtual machine {vm} was requested to detach disk {volume}"))
+                    .about("volume", volume)
+            }
+            Self::InterfaceAdded { network } => {
+                info("vm-changed", format!("virtual machine {vm} has a new interface on network {network}"))
+            }
+            Self::InterfaceChanged { mac, network, settings } => info(
+                "vm-changed",
+                format!("virtual machine {vm} has interface {mac} on network {network}{settings}"),
+            ),
+            Self::InterfaceDetaching { mac } => {
+                info("vm-changed", format!("virtual machine {vm} was requested to detach interface {mac}"))
+            }
+            Self::PowerRequested { request } => {
+                let verb = match request {
+                    PowerRequest::Start => "start",
+                    PowerRequest::ShutDown => "shut down",
+                    PowerRequest::Stop => "stop immediately",
+                };
+                info("vm-wanted", format!("virtual machine {vm} was requested to {verb}"))
+            }
+            Self::Reset => info("vm-reset", format!("virtual machine {vm} was reset")),
+            Self::Started { node, failed_host } => {
+                let message = format!("virtual machine {vm} starts on {}", hosts.name(node));
+                let (level, reason) = match failed_host.map(|failed| hosts.name(failed)) {
+                    Some(failed) => {
+                        (EventLevel::Warning, format!("it ran on {failed}, which does not answer"))
+                    }
+                    None => (EventLevel::Info, "its desired state is running".into()),
+                };
+                Entry::new(level, "vm-started", message).by("control").because(reason).about("node", node)
+            }
+            Self::Ended { exit, reason, .. } => {
+                let (level, verb) = match exit {
+                    Exit::Stopped | Exit::ShutDown => (EventLevel::Info, "exited"),
+                    Exit::Refused => (EventLevel::Error, "could not start"),
+                    Exit::Lost => (EventLevel::Error, "was lost"),
+                    Exit::Panicked | Exit::Crashed => (EventLevel::Error, "crashed"),
+                };
+                Entry::new(level, "vm-ended", format!("virtual machine {vm} {verb} on {}", hosts.own_name()))
+                    .by("agent")
+                    .because(reason)
+            }
+            Self::Paused => {
+                let host = hosts.own_name();
+                warning("vm-paused", format!("virtual machine {vm} is paused on {host}"))
+                    .by("agent")
+                    .because(format!("{host} cannot reach a majority, so another host may start the VM"))
+            }
+            Self::Frozen => {
+                warning("vm-frozen", format!("virtual machine {vm} is frozen on {}", hosts.own_name()))
+                    .by("agent")
+                    .because(
+                        "its lease has ended; it continues when a majority confirms that it has no successor",
+                    )
+            }
+            Self::MigrationRequested { to } => info(
+                "vm-migrates",
+                format!("virtual machine {vm} was requested to migrate to {}", hosts.name(to)),
+            ),
+            Self::Migrated { to, took, downtime } => {
+                let (source, target) = (hosts.own_name(), hosts.name(to));
+                let (seconds, ms) = (took.as_secs_f64(), downtime.as_millis());
+                info("vm-migrated", format!("virtual machine {vm} migrated from {source} to {target}"))
+                    .by("agent")
+                    .because(format!("took {seconds:.1} s, with {ms} ms of downtime"))
+                    .about("node", to)
+            }
+        }
+    }
+}
