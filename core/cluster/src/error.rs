@@ -7,6 +7,28 @@ use holdfast_types::{ClusterId, DiskId, NodeId, SegmentKey, Size, VmId, VolumeId
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+/// The reason why a proposal failed.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum ProposeError {
+    /// The cluster rejected the command.
+    #[error(transparent)]
+    Rejected(#[from] CommandError),
+    /// No leader with a majority is available. The command was not applied.
+    #[error("the control plane has no majority at present; nothing was changed")]
+    Unavailable,
+    /// The command may or may not have been applied.
+    #[error("the control plane did not answer in time; the change may or may not have been made")]
+    Unknown,
+    /// The encoded command exceeds the size limit.
+    #[error("the command is {bytes} bytes long; the maximum is {max}")]
+    TooLong {
+        /// Encoded size of the command.
+        bytes: usize,
+        /// The size limit, in bytes.
+        max: usize,
+    },
+}
+
 /// The reason why a command was rejected. The map is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
 pub enum CommandError {

@@ -54,7 +54,7 @@ pub use command::{
 pub use disks::failing::{DAMAGE_MEMORY_DAYS, DiskWear, FAILING_EXTENTS, Symptom};
 pub use disks::record::*;
 pub use disks::shortage::{MAX_RECLAIMABLE, Reclaimable, RecoveryPoint, SHORTAGE_PERCENT};
-pub use error::{CommandError, NameFault};
+pub use error::{CommandError, NameFault, ProposeError};
 pub use format::Format;
 pub use holdfast_placement::BalanceMove;
 pub use holdfast_types::{UnixSeconds, Uptime};

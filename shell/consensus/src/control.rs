@@ -13,7 +13,7 @@ use crate::wire::{
 };
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
-use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult};
+use holdfast_cluster::{ClusterMap, Command, CommandResult, ProposeError};
 use holdfast_director::LeaderSearch;
 use holdfast_types::NodeId;
 use openraft::error::{InitializeError, InstallSnapshotError, RaftError};
@@ -96,28 +96,6 @@ pub enum StartError {
     /// openraft failed to start because the log or snapshot is unusable.
     #[error("the control plane could not start: {0}")]
     Library(#[from] openraft::error::Fatal<u64>),
-}
-
-/// The reason why a proposal failed.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum ProposeError {
-    /// The cluster rejected the command.
-    #[error(transparent)]
-    Rejected(#[from] CommandError),
-    /// No leader with a majority is available. The command was not applied.
-    #[error("the control plane has no majority at present; nothing was changed")]
-    Unavailable,
-    /// The command may or may not have been applied.
-    #[error("the control plane did not answer in time; the change may or may not have been made")]
-    Unknown,
-    /// The encoded command exceeds the size limit.
-    #[error("the command is {bytes} bytes long; the maximum is {max}")]
-    TooLong {
-        /// Encoded size of the command.
-        bytes: usize,
-        /// The size limit, in bytes.
-        max: usize,
-    },
 }
 
 /// A snapshot of the Raft state, for status output and metrics.

@@ -3,9 +3,9 @@
 //! (planner.rs).
 
 use crate::codec;
-use crate::control::{Control, ProposeError};
 use crate::heartbeat::{Beat, HeartbeatEvent, HeartbeatNetwork, HeartbeatStatus, filler};
 use crate::planner::{Planner, PlanningJob};
+use crate::{Control, ProposeError};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use holdfast_cluster::{

@@ -37,10 +37,11 @@ pub mod testing;
 mod wire;
 
 pub use blocking::blocking;
-pub use control::{Control, ControlConfig, ControlMetrics, MAX_VOTERS, ProposeError, StartError, Timings};
+pub use control::{Control, ControlConfig, ControlMetrics, MAX_VOTERS, StartError, Timings};
 pub use director::{Director, DirectorConfig, DirectorEvent};
 pub use group::MembershipStatus;
 pub use heartbeat::{HeartbeatEvent, HeartbeatNetwork, HeartbeatStatus};
+pub use holdfast_cluster::ProposeError;
 pub use members::MembershipError;
 pub use network::{Transport, TransportError, TransportFault};
 pub use recover::{GroupGeneration, ParseRecoveryError, RaftPosition, RecoveryTicket, StoppedControl};

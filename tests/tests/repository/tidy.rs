@@ -27,6 +27,7 @@ const LAYERS: &[&[&str]] = &[
     &["holdfast-cluster", "holdfast-iscsi", "holdfast-events", "holdfast-guard-core"],
     &["holdfast-engine", "holdfast-why", "holdfast-director"],
     &["holdfast-agent", "holdfast-health", "holdfast-netcheck"],
+    &["holdfast-procedures"],
     &["holdfast-atomic", "holdfast-bridges"],
     &[
         "holdfast-disk",

@@ -6,7 +6,7 @@
 //! Only an operator, never a planner, may decide to continue in that case.
 
 use crate::segments::damage::copy_to_salvage;
-use crate::{ClusterMap, CopyCondition, Disk, DiskState, Tombstone};
+use crate::{ClusterMap, CommandError, CopyCondition, Disk, DiskState, Tombstone};
 use alloc::{collections::BTreeMap, collections::BTreeSet, string::String, sync::Arc, vec::Vec};
 use holdfast_types::{
     DiskId, Epoch, Grant, LogPosition, NodeId, ProcessIncarnation, ReplicaRef, SegmentId, SegmentInfo,
@@ -64,6 +64,17 @@ pub fn losses_without(map: &ClusterMap, nodes: &BTreeSet<NodeId>) -> Vec<Loss> {
 pub(crate) fn is_exchanging(info: &SegmentInfo) -> bool {
     let displaces = |new: &ReplicaRef, old: &ReplicaRef| new.node == old.node && new.disk != old.disk;
     info.granted.set.iter().any(|new| info.active.set.iter().any(|old| displaces(new, old)))
+}
+
+impl ClusterMap {
+    /// Refuses to open a failed disk whose data is still needed, because opening would reformat the disk.
+    pub fn check_may_open(&self, disk: DiskId) -> Result<(), CommandError> {
+        let has_failed = self.disks.get(&disk).is_some_and(|d| d.state == DiskState::Failed);
+        match if has_failed { segments_needing_disk(self, disk) } else { 0 } {
+            0 => Ok(()),
+            segments => Err(CommandError::WouldLose { segments }),
+        }
+    }
 }
 
 /// Counts the segments whose acknowledged writes may exist only on this disk or on other failed disks.

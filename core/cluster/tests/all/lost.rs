@@ -76,8 +76,10 @@ fn a_missing_disk_is_awaited_until_it_is_declared_lost() {
     assert_eq!(map.disks[&disk_of(2, 0)].state, DiskState::Missing);
     lose(&mut map, 2, true).expect("it is accepted");
     assert_eq!(losses_now(&map), Some((1, 0)));
-    // A disk that reappears after it was declared lost starts empty.
+    // A disk that reappears after it was declared lost starts empty, once no volume needs it.
     let opened = Command::DiskOpened { disk: disk_of(2, 0), expect_nonce: 1, new_nonce: 2 };
+    assert_eq!(apply(&mut map, opened.clone()), Err(CommandError::WouldLose { segments: 1 }));
+    salvage(&mut map).expect("one copy is left");
     let answer = apply(&mut map, opened).expect("it is opened");
     assert_eq!(answer, CommandResult::DiskIncarnation(DiskIncarnation(2)));
 }
@@ -120,11 +122,10 @@ fn salvage_works_with_one_surviving_copy_of_three_but_not_with_none() {
         apply(map, failed).expect("it has failed");
     };
     fail(&mut map, 1);
-    fail(&mut map, 2);
-    assert_eq!(losses_now(&map), Some((2, 0)));
     // The copies on an emptied disk still count as lost.
     let opened = Command::DiskOpened { disk: disk_of(1, 0), expect_nonce: 1, new_nonce: 2 };
     apply(&mut map, opened).expect("it is opened");
+    fail(&mut map, 2);
     assert_eq!(losses_now(&map), Some((2, 0)));
     let mut gone = map.clone();
     salvage(&mut map).expect("one copy is left");

@@ -1,23 +1,23 @@
-//! Opens this node's disks in agreement with the control plane.
-//!
-//! Every opening has a random nonce, which the control plane stores by compare-and-set. This detects a disk
-//! that was rolled back to an older state (replication.md H20). The data directory stores the last accepted
-//! nonce and the pending ones, so that a crash during an opening is not mistaken for a rollback.
+//! Opens this node's disks, and drives the procedure that accepts or reformats them.
 //!
 //! A disk that cannot be opened is retried for as long as the daemon runs. A device may appear late at boot,
 //! or space may be freed in a full data directory. A failed disk may be reformatted once its data is no
 //! longer needed.
 
+use super::procedures::drive;
 use super::{Shared, refuse_disk};
 use crate::config::LocalDisk;
 use anyhow::Context;
-use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, DiskState, segments_needing_disk};
+use holdfast_cluster::{Command, CommandError, CommandResult};
 use holdfast_data::{DataHandle, boot_time};
 use holdfast_engine::{DiskOpen, EngineEvent};
 use holdfast_events::DiskEvent;
+use holdfast_procedures::Answer;
+use holdfast_procedures::disk::{
+    AcceptDisk, DiskAction, OPEN_RETRY_DELAY, Obstacle, OpenNonces, OpenOutcome,
+};
 use holdfast_store::{DiskIdentity, OpenReport, SILENT_AFTER, StoreEvent};
-use holdfast_types::{DiskId, DiskIncarnation, Time};
-use serde::{Deserialize, Serialize};
+use holdfast_types::{DiskId, Time};
 use std::collections::BTreeMap;
 use std::io::Seek;
 use std::path::{Path, PathBuf};
@@ -25,36 +25,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{sleep, timeout};
-
-/// Delay between attempts to open an unavailable disk.
-const OPEN_RETRY_DELAY: Duration = Duration::from_secs(5);
-
-/// The nonces with which a disk was opened.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct OpenNonces {
-    /// The last nonce that the control plane is known to have accepted.
-    accepted: u64,
-    /// Nonces of opening attempts after `accepted`. Each may have been written to the disk, and the control
-    /// plane may have accepted one of them. No copy was used during these attempts, so the disk's data is the
-    /// same under all these nonces.
-    tried: Vec<u64>,
-}
-
-/// Maximum number of unconfirmed nonces stored per disk.
-const MAX_TRIED_NONCES: usize = 1024;
-
-impl OpenNonces {
-    /// Returns the nonce that the control plane must hold for an opening of the disk to be accepted. A
-    /// mismatch means that the disk was rolled back.
-    ///
-    /// The result is normally `on_disk`. If this node's own interrupted openings explain a mismatch, the
-    /// result is `at_control`, so that the comparison succeeds.
-    fn expected(&self, on_disk: u64, at_control: u64) -> u64 {
-        let ours = |nonce| nonce == self.accepted || self.tried.contains(&nonce);
-        if self.tried.contains(&on_disk) && ours(at_control) { at_control } else { on_disk }
-    }
-}
 
 /// The control thread's state for this node's disks.
 #[derive(Default)]
@@ -84,15 +54,6 @@ struct NonceFileError(PathBuf);
 /// Returns true if `error` means that a failed disk may hold the only copy of acknowledged writes.
 pub(super) fn would_lose_data(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(CommandError::WouldLose { .. }))
-}
-
-/// Refuses to open a failed disk whose data is still needed, because opening would reformat the disk.
-fn check_needed(map: &ClusterMap, disk: DiskId) -> Result<(), CommandError> {
-    let has_failed = map.disks.get(&disk).is_some_and(|d| d.state == DiskState::Failed);
-    match if has_failed { segments_needing_disk(map, disk) } else { 0 } {
-        0 => Ok(()),
-        segments => Err(CommandError::WouldLose { segments }),
-    }
 }
 
 fn openings_file(shared: &Shared) -> PathBuf {
@@ -131,12 +92,8 @@ impl LocalDisks {
     /// neither other disks nor the node.
     pub async fn attach(&mut self, shared: &Arc<Shared>, disk: &LocalDisk) -> anyhow::Result<()> {
         let nonce = fresh_nonce();
-        check_needed(&shared.map(), disk.id)?;
         let mut openings = self.nonces(disk.id);
-        if openings.tried.len() == MAX_TRIED_NONCES {
-            openings.tried.remove(0);
-        }
-        openings.tried.push(nonce);
+        openings.begin_opening(&shared.map(), disk.id, nonce)?;
         self.save_nonces(shared, disk.id, openings)?;
         self.disks.insert(disk.id, disk.path.clone());
         let open = DiskOpen::Existing { boot_nonce: nonce };
@@ -146,12 +103,10 @@ impl LocalDisks {
         match timeout(Duration::from_nanos(SILENT_AFTER.0), &mut opening).await {
             Ok(opened) => {
                 let opened = opened.map_err(anyhow::Error::from).flatten();
-                // If the opening failed, its nonce never reached the disk, so remove it from `tried`. The
-                // list is bounded, and repeated failures would otherwise evict a nonce that is on the disk.
                 if opened.is_err()
                     && let Some(openings) = self.openings.get_mut(&id.to_string())
                 {
-                    openings.tried.pop();
+                    openings.cancel_opening();
                 }
                 opened
             }
@@ -162,21 +117,11 @@ impl LocalDisks {
         }
     }
 
-    /// Formats a disk with the incarnation that the control plane assigned, and opens it.
-    pub async fn format(
-        &mut self,
-        shared: &Shared,
-        data: &DataHandle,
-        disk: &LocalDisk,
-        incarnation: DiskIncarnation,
-        nonce: u64,
-    ) -> anyhow::Result<()> {
-        self.save_nonces(shared, disk.id, OpenNonces { accepted: nonce, tried: Vec::new() })?;
-        self.disks.insert(disk.id, disk.path.clone());
-        let map = shared.map();
-        let (cluster, node) = (map.cluster, shared.node);
-        let identity = DiskIdentity { cluster, node, disk: disk.id, incarnation, boot_nonce: nonce };
-        data.attach(disk.id, disk.path.clone(), DiskOpen::Format(identity)).await
+    /// Closes a disk's old incarnation, and formats the new one.
+    async fn reformat(&self, data: &DataHandle, identity: DiskIdentity) -> anyhow::Result<()> {
+        let path = self.disks.get(&identity.disk).cloned().context("an unknown disk was opened")?;
+        data.detach(identity.disk).await;
+        data.attach(identity.disk, path, DiskOpen::Format(identity)).await
     }
 
     /// Fills parts of a new file-backed disk with zeros, so that later writes there change no file system
@@ -215,7 +160,11 @@ impl LocalDisks {
         // map.
         let known =
             shared.control.linearizable_map().await.and_then(|m| m.disks.get(&disk.id).map(|d| d.boot_nonce));
-        self.format(shared, data, disk, incarnation, known.unwrap_or(nonce)).await
+        let (cluster, node, boot_nonce) = (shared.map().cluster, shared.node, known.unwrap_or(nonce));
+        self.save_nonces(shared, disk.id, OpenNonces::accepted(boot_nonce))?;
+        self.disks.insert(disk.id, disk.path.clone());
+        let identity = DiskIdentity { cluster, node, disk: disk.id, incarnation, boot_nonce };
+        data.attach(disk.id, disk.path.clone(), DiskOpen::Format(identity)).await
     }
 
     /// Detaches and unregisters a disk after adding it has failed.
@@ -242,42 +191,6 @@ impl LocalDisks {
             self.disks.remove(&disk.id);
             refuse_disk(shared, disk.id, &format!("disk {} was added at its path", new.id)).await;
         }
-    }
-
-    /// Validates a newly opened disk with the control plane, and reformats the disk if its incarnation is
-    /// outdated.
-    pub async fn confirm_open(
-        &mut self,
-        shared: &Shared,
-        data: &DataHandle,
-        disk: DiskId,
-        report: &OpenReport,
-    ) -> anyhow::Result<OpenOutcome> {
-        let identity = report.identity;
-        let openings = self.nonces(disk);
-        if identity.boot_nonce == openings.accepted {
-            return Ok(OpenOutcome::Accepted);
-        }
-        let map = shared.newest_map().await;
-        check_needed(&map, disk)?;
-        let known = map.disks.get(&disk).map(|d| d.boot_nonce).unwrap_or_default();
-        let expect = openings.expected(report.previous_boot_nonce, known);
-        let command = Command::DiskOpened { disk, expect_nonce: expect, new_nonce: identity.boot_nonce };
-        let CommandResult::DiskIncarnation(incarnation) = shared.propose_until_done(command).await? else {
-            anyhow::bail!("unexpected response from the control plane: expected a disk incarnation");
-        };
-        if incarnation == identity.incarnation {
-            self.save_nonces(shared, disk, OpenNonces { accepted: identity.boot_nonce, tried: Vec::new() })?;
-            return Ok(OpenOutcome::Accepted);
-        }
-        let path = self.disks.get(&disk).cloned().context("an unknown disk was opened")?;
-        let local = LocalDisk { path, id: disk };
-        let known =
-            shared.control.linearizable_map().await.and_then(|m| m.disks.get(&disk).map(|d| d.boot_nonce));
-        // Close the old incarnation before formatting the new one.
-        data.detach(disk).await;
-        self.format(shared, data, &local, incarnation, known.unwrap_or(identity.boot_nonce)).await?;
-        Ok(OpenOutcome::Regressed)
     }
 }
 
@@ -315,7 +228,7 @@ pub(super) fn open_later(shared: Arc<Shared>, disk: LocalDisk, mut error: anyhow
                 report_open_failure(&shared, disk.id, &error, &why).await;
                 said = why;
             }
-            sleep(OPEN_RETRY_DELAY).await;
+            sleep(Duration::from_nanos(OPEN_RETRY_DELAY.0)).await;
             if !shared.map().disks.contains_key(&disk.id) {
                 return;
             }
@@ -362,57 +275,29 @@ fn describe_open_failure(error: &anyhow::Error) -> String {
 
 /// Validates a newly opened disk with the control plane, retrying after temporary errors.
 pub(super) async fn disk_opened(shared: Arc<Shared>, disk: DiskId, report: OpenReport) {
-    let mut said = false;
-    loop {
-        let opened = shared.disks.lock().await.confirm_open(&shared, &shared.data, disk, &report).await;
-        let error = match opened {
-            Ok(opening) => {
-                return shared.events.disk_opened(disk, &report, opening == OpenOutcome::Regressed);
-            }
-            Err(error) => error,
-        };
-        let is_unnoted = error.is::<NonceFileError>();
-        if !is_unnoted && !would_lose_data(&error) {
-            return refuse_disk(&shared, disk, &format!("{error:#}")).await;
-        }
-        if !said && is_unnoted {
-            // The nonce could not be saved to `openings.json`. Only warn, because the control plane has
-            // accepted the disk and it is in use.
-            tracing::warn!(%disk, "cannot record yet that a disk was opened: {error:#}");
-        } else if !said {
-            refuse_disk(&shared, disk, &describe_open_failure(&error)).await;
-        }
-        said = true;
-        sleep(OPEN_RETRY_DELAY).await;
+    let procedure = AcceptDisk::new(&report, shared.disks.lock().await.nonces(disk));
+    match drive(&shared, procedure, |action| Box::pin(act(&shared, disk, action))).await {
+        Ok(outcome) => shared.events.disk_opened(disk, &report, outcome == OpenOutcome::Regressed),
+        Err(error) => refuse_disk(&shared, disk, &error.to_string()).await,
     }
 }
 
-/// The control plane's decision about an opened disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OpenOutcome {
-    /// The disk has the expected state.
-    Accepted,
-    /// The disk was rolled back to an older state. It starts empty, with a new incarnation.
-    Regressed,
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_interrupted_opening_is_not_mistaken_for_an_old_disk_image() {
-        let openings = OpenNonces { accepted: 5, tried: vec![6, 7] };
-        assert_eq!(openings.expected(5, 5), 5);
-        assert_eq!(openings.expected(6, 5), 5);
-        assert_eq!(openings.expected(6, 6), 6);
-        assert_eq!(openings.expected(7, 6), 6);
-    }
-
-    #[test]
-    fn an_old_disk_image_is_reported_as_old() {
-        let openings = OpenNonces { accepted: 5, tried: vec![6] };
-        assert_eq!(openings.expected(4, 5), 4);
-        assert_eq!(openings.expected(6, 9), 6);
+async fn act(shared: &Shared, disk: DiskId, action: DiskAction) -> Answer {
+    match action {
+        DiskAction::SaveNonces(disk, nonces) => {
+            shared.disks.lock().await.save_nonces(shared, disk, nonces).into()
+        }
+        DiskAction::Format(identity) => {
+            shared.disks.lock().await.reformat(&shared.data, identity).await.into()
+        }
+        DiskAction::Report(Obstacle::StillNeeded(error)) => {
+            refuse_disk(shared, disk, &describe_open_failure(&error.into())).await;
+            Answer::Done
+        }
+        // Only warn, because the control plane has accepted the disk and it is in use.
+        DiskAction::Report(Obstacle::NoncesNotSaved(why)) => {
+            tracing::warn!(%disk, "cannot record yet that a disk was opened: {why}");
+            Answer::Done
+        }
     }
 }

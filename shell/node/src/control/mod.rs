@@ -4,7 +4,6 @@
 //! All tasks share one current-thread runtime. None of them is on the I/O path, and none proves this node alive
 //! (see [`crate::liveness`]). A slow task still delays new maps for the engine, and with them a takeover.
 
-mod abandoned;
 pub mod admin;
 pub mod alarms;
 pub mod api;
@@ -25,6 +24,7 @@ pub mod metrics;
 mod network_check;
 mod node_requests;
 pub mod preparing;
+mod procedures;
 pub mod proposals;
 mod recorder;
 pub mod refusals;
@@ -339,7 +339,7 @@ async fn start_up(shared: Arc<Shared>, liveness: Liveness, had_forgotten: bool) 
             disk_reports::wait_until_opened(&shared).await;
             started.send_replace(true);
         };
-        tokio::join!(opened, abandoned::end_abandoned_sessions(shared.clone()));
+        tokio::join!(opened, sessions::end_abandoned_sessions(shared.clone()));
         Ok(())
     };
     // Other nodes expect heartbeats from now on, however long the disks take.

@@ -56,12 +56,14 @@ pub(crate) fn add(map: &mut ClusterMap, new: NewDisk) -> Outcome {
 }
 
 pub(crate) fn opened(map: &mut ClusterMap, disk: DiskId, expect_nonce: u64, new_nonce: u64) -> Outcome {
+    let may_open = map.check_may_open(disk);
     let d = map.disks.get_mut(&disk).ok_or(CommandError::NoSuchDisk(disk))?;
     if d.boot_nonce == new_nonce {
         // The map already has the new nonce, so this command is a retry. Return the incarnation that the
         // first attempt produced.
         return Ok((SingleResult::DiskIncarnation(d.incarnation), Changed::No));
     }
+    may_open?;
     // Keep the disk's incarnation only if its nonce matches the map and it has not failed. A different nonce
     // means that the disk's content is outdated (replication.md H20, H21).
     let as_it_was = d.boot_nonce == expect_nonce && d.state != DiskState::Failed;

@@ -12,28 +12,23 @@ pub(super) mod shortage;
 
 use super::api::{NodeBackend, api_error, unexpected_result};
 use super::node_requests::{NodeAnswer, NodeRequest};
+use super::procedures::drive;
 use super::vms::guest_agent::SnapshotFreeze;
-use super::{RETRY_DELAY, Shared, sessions, unix_seconds};
-use holdfast_api::backend::Answer;
+use super::{Shared, unix_seconds};
+use futures::future::BoxFuture;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, FenceTarget, NewSnapshot, SnapshotCommand, Subject,
-};
-use holdfast_consensus::ProposeError;
-use holdfast_director::protection::time_limit;
+use holdfast_cluster::{ClusterMap, NewSnapshot, Subject};
+use holdfast_data::boot_time;
 use holdfast_engine::Input;
-use holdfast_health::UnhealthySegments;
-use holdfast_types::{SessionId, SnapshotId, SnapshotKind, VolumeId};
+use holdfast_procedures::Answer;
+use holdfast_procedures::snapshot::{
+    RestoreBoundary, SnapshotAction, SnapshotError, TakeSnapshot, responsible_node, run_of,
+};
+use holdfast_types::{SnapshotId, SnapshotKind, VolumeId};
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::sync::Mutex;
 
 pub(super) use api::{api_schedule, cluster_schedule, subject_type};
-
-/// Time to wait for another snapshot of the same volume, or for its segments to accept writes.
-const READY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest time for the fences. With the other steps, it stays below the timeout of API clients.
-const MAX_FENCE_TIME: Duration = Duration::from_secs(30);
 
 /// Returns a name from the current time that none of the subject's snapshots has, such as `auto-20261226-020000`.
 pub(super) fn timed_name(map: &ClusterMap, subject: Subject, prefix: &str) -> String {
@@ -57,9 +52,7 @@ pub(super) async fn take(
     let (backend, map) = (NodeBackend::new(shared), shared.map());
     let new = NewSnapshot { subject, name, kind, now: unix_seconds() };
     backend.check_membership()?;
-    // Only a VM's host can freeze its guest, and knows when the guest's writes belong after the snapshot.
-    let host = run_of(&map, subject).map(|run| run.node);
-    let host = host.filter(|host| map.nodes.get(host).is_some_and(|node| node.state.is_responsive()));
+    let host = responsible_node(&map, subject);
     let answer = backend.call_node(host.unwrap_or(shared.node), &NodeRequest::Snapshot(new)).await?;
     let NodeAnswer::Snapshot(taken) = answer else { return Err(unexpected_result()) };
     shared.newest_map().await;
@@ -67,25 +60,38 @@ pub(super) async fn take(
 }
 
 /// Takes a snapshot from this node. It continues even if the caller goes away, because clients may wait for it.
-pub(super) fn take_here(shared: Arc<Shared>, new: NewSnapshot) -> Answer<'static, Vec<SnapshotId>> {
+pub(super) fn take_here(
+    shared: Arc<Shared>,
+    new: NewSnapshot,
+) -> BoxFuture<'static, Result<Vec<SnapshotId>, ApiError>> {
     let work = async move {
-        let (snapshots, was_frozen) = begin(&shared, &new).await?;
-        let fences = snapshots.clone().into_iter().map(|id| fence(&shared, id));
-        let is_fenced = !futures::future::join_all(fences).await.contains(&false);
-        let command = match is_fenced {
-            true => {
-                SnapshotCommand::Finish { subject: new.subject, snapshots: snapshots.clone(), was_frozen }
-            }
-            false => SnapshotCommand::Abort { snapshots: snapshots.clone() },
-        };
-        let ended = shared.propose_until_done(Command::Snapshot(command)).await;
-        if is_fenced && ended.is_ok() { Ok(snapshots) } else { Err(unavailable(&shared.map(), new.subject)) }
+        let (subject, freeze) = (new.subject, Mutex::new(None));
+        let procedure = TakeSnapshot::new(boot_time(), NewSnapshot { now: unix_seconds(), ..new });
+        let taken = drive(&shared, procedure, |action| Box::pin(act(&shared, &freeze, action))).await;
+        taken.map_err(|error| match error {
+            SnapshotError::Stalled => unavailable(&shared.map(), subject),
+            SnapshotError::Proposal(error) => api_error(error),
+            SnapshotError::UnexpectedResult => unexpected_result(),
+        })
     };
     Box::pin(async { tokio::spawn(work).await.map_err(|_| unexpected_result())? })
 }
 
-fn run_of(map: &ClusterMap, subject: Subject) -> Option<holdfast_cluster::VmRun> {
-    if let Subject::Vm(id) = subject { map.vms.get(&id)?.run } else { None }
+async fn act(shared: &Shared, freeze: &Mutex<Option<SnapshotFreeze>>, action: SnapshotAction) -> Answer {
+    match action {
+        SnapshotAction::Freeze(process) => {
+            *freeze.lock().await = Some(SnapshotFreeze::begin(shared, Some(process)).await)
+        }
+        SnapshotAction::UpdateEngine => {
+            shared.data.input(Input::Map(shared.map()));
+            // The engine answers only after it has handled the map.
+            shared.data.status().await;
+        }
+        SnapshotAction::Thaw => {
+            return Answer::Is(freeze.lock().await.take().is_some_and(SnapshotFreeze::end));
+        }
+    }
+    Answer::Done
 }
 
 fn unavailable(map: &ClusterMap, subject: Subject) -> ApiError {
@@ -95,57 +101,7 @@ fn unavailable(map: &ClusterMap, subject: Subject) -> ApiError {
         .hint("`holdfast status` shows which nodes or disks are unavailable")
 }
 
-/// Records pending snapshots. Also returns whether the guest was frozen at that instant.
-async fn begin(shared: &Arc<Shared>, new: &NewSnapshot) -> Result<(Vec<SnapshotId>, bool), ApiError> {
-    let until = Instant::now() + READY_TIMEOUT;
-    loop {
-        let (map, may_wait) = (shared.newest_map().await, Instant::now() < until);
-        let volumes = map.volumes_of(new.subject);
-        let is_stalled = volumes.iter().any(|volume| UnhealthySegments::of_volume(&map, *volume).stalled > 0);
-        let is_pending =
-            volumes.iter().any(|volume| map.lineages.get(volume).is_some_and(|l| l.pending().is_some()));
-        if may_wait && (is_stalled || is_pending) {
-            sleep(RETRY_DELAY).await;
-            continue;
-        } else if is_stalled {
-            return Err(unavailable(&map, new.subject));
-        }
-        let freeze = SnapshotFreeze::begin(shared, run_of(&map, new.subject).map(|run| run.process)).await;
-        let new = NewSnapshot { now: unix_seconds(), ..new.clone() };
-        let begun = shared.control.propose(Command::Snapshot(SnapshotCommand::Begin(new.into()))).await;
-        if begun.is_ok() {
-            // The guest may continue once this node's gateway gives its writes the new generation. The engine
-            // answers only after it has handled the map.
-            shared.data.input(Input::Map(shared.wait_for_newest_map().await));
-            shared.data.status().await;
-        }
-        let was_frozen = freeze.end();
-        match begun {
-            Ok(CommandResult::Snapshots(snapshots)) => return Ok((snapshots, was_frozen)),
-            Ok(_) => return Err(unexpected_result()),
-            Err(ProposeError::Rejected(CommandError::SnapshotPending { .. })) if may_wait => {}
-            Err(error) => return Err(api_error(error)),
-        }
-    }
-}
-
-/// Logs a snapshot's boundary in every segment of its volume. Returns false if that takes too long.
-async fn fence(shared: &Arc<Shared>, id: SnapshotId) -> bool {
-    let map = shared.map();
-    let Some(snapshot) = map.snapshot(id) else { return false };
-    let target = FenceTarget { gateway: snapshot.generation.fence(), session: SessionId(0) };
-    let segments: Vec<_> = map.segments_of(id.volume).map(|segment| segment.key).collect();
-    let limit = Duration::from_nanos(time_limit(&map, id).0).min(MAX_FENCE_TIME);
-    timeout(limit, sessions::fence_everywhere(shared, segments.into_iter(), target)).await.is_ok()
-}
-
-/// Logs the last boundary of a salvaged volume again. The remaining copy may have missed it, and would then never
-/// serve the snapshot or its clones.
+/// Logs the last boundary of a salvaged volume again.
 pub(super) async fn restore_boundary(shared: Arc<Shared>, volume: VolumeId) {
-    let map = shared.wait_for_newest_map().await;
-    let last =
-        map.lineages.get(&volume).and_then(|lineage| lineage.snapshots.iter().rfind(|s| !s.is_pending));
-    if let Some(id) = last.map(|snapshot| SnapshotId { volume, number: snapshot.number }) {
-        while shared.map().snapshot(id).is_some() && !fence(&shared, id).await {}
-    }
+    drive(&shared, RestoreBoundary::new(volume), |never| match never {}).await;
 }

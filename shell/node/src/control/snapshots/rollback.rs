@@ -2,10 +2,11 @@
 
 use super::api::{Purpose, find_whole_snapshot};
 use super::{queries, run_of, take, timed_name};
-use crate::control::api::{NodeBackend, unexpected_result};
+use crate::control::api::{NodeBackend, api_error, unexpected_result};
 use crate::control::events::object_of;
+use crate::control::procedures::drive;
 use crate::control::worker::{self, deleted, snapshot_export, task_export};
-use crate::control::{Shared, space, unix_seconds};
+use crate::control::{Shared, unix_seconds};
 use crate::worker::{Job, VolumeRollback};
 use holdfast_api::snapshots::Rollback;
 use holdfast_api::tasks::Task;
@@ -16,9 +17,11 @@ use holdfast_cluster::{
 };
 use holdfast_engine::SnapshotQuery;
 use holdfast_events::SnapshotAction;
+use holdfast_procedures::Answer;
+use holdfast_procedures::rollback::{Difference, RollBack, RollbackAction, RollbackError};
 use holdfast_types::{BLOCK_BYTES, SEGMENT_BYTES, SegmentId, SnapshotId, SnapshotKind};
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 impl NodeBackend {
     pub(super) async fn begin_rollback(
@@ -127,39 +130,68 @@ fn part_of(parts: &[SnapshotId], other: SnapshotId) -> Result<SnapshotId, ApiErr
     parts.iter().find(|id| id.volume == other.volume).copied().ok_or_else(deleted)
 }
 
-/// Keeps the current state as a snapshot, claims the space, and then overwrites the blocks that differ from the
-/// wanted snapshot.
+/// Drives the task of a rollback.
 pub(in crate::control) async fn execute(
     shared: &Arc<Shared>,
     subject: Subject,
     task: TaskId,
 ) -> Result<(), ApiError> {
-    let name = timed_name(&shared.map(), subject, "before-rollback-");
-    let taken = take(shared, subject, name, SnapshotKind::Rollback).await?;
-    let map = shared.wait_for_newest_map().await;
-    let (mut ids, mut volumes, mut need) = (Vec::new(), Vec::new(), SpaceNeed::default());
-    for (&volume, rollback) in map.rollbacks.iter().filter(|(_, rollback)| rollback.task == Some(task)) {
-        let wanted = SnapshotId { volume, number: rollback.snapshot };
-        let current = part_of(&taken, wanted)?;
-        let changed = queries::changed(shared, &map, wanted, current).await?;
-        need.add_ranges(volume, changed.iter().cloned());
-        ids.push(volume);
-        volumes.push(VolumeRollback {
-            volume: task_export(&map, volume)?,
-            current: snapshot_export(&map, current)?,
-            wanted: snapshot_export(&map, wanted)?,
-            changed,
-        });
-    }
-    if shared.map().check_space(&need).is_err() {
-        // The estimate counts whole extents, of which few blocks may differ. An exact count must read them all.
-        let job = Job::MeasureRollback(volumes.clone());
-        let measured: Vec<BTreeMap<u32, u64>> = worker::run(shared, &job, Some(task)).await?;
-        need = SpaceNeed::default();
-        for (volume, segments) in ids.into_iter().zip(measured) {
-            segments.into_iter().for_each(|(index, bytes)| need.add(SegmentId { volume, index }, bytes));
+    let failure = &OnceLock::new();
+    let fail = move |error: ApiError| Answer::Failed(failure.get_or_init(|| error).to_string());
+    let ended = drive(shared, RollBack::new(task), |action| {
+        Box::pin(async move { act(shared, subject, task, action).await.unwrap_or_else(fail) })
+    });
+    ended.await.map_err(|error| match error {
+        RollbackError::Action => failure.get().cloned().unwrap_or_else(unexpected_result),
+        RollbackError::VolumeGone => deleted(),
+        RollbackError::Claim(error) => api_error(error),
+    })
+}
+
+async fn act(
+    shared: &Arc<Shared>,
+    subject: Subject,
+    task: TaskId,
+    action: RollbackAction,
+) -> Result<Answer, ApiError> {
+    let map = shared.map();
+    match action {
+        RollbackAction::KeepCurrentState => {
+            let name = timed_name(&map, subject, "before-rollback-");
+            take(shared, subject, name, SnapshotKind::Rollback).await.map(Answer::Snapshots)
+        }
+        RollbackAction::ListChanges { wanted, current } => {
+            queries::changed(shared, &map, wanted, current).await.map(Answer::Ranges)
+        }
+        RollbackAction::Measure(volumes) => {
+            let job = Job::MeasureRollback(exports(&map, task, &volumes)?);
+            let measured: Vec<BTreeMap<u32, u64>> = worker::run(shared, &job, Some(task)).await?;
+            let mut need = SpaceNeed::default();
+            for (volume, segments) in volumes.iter().map(|it| it.wanted.volume).zip(measured) {
+                segments.into_iter().for_each(|(index, bytes)| need.add(SegmentId { volume, index }, bytes));
+            }
+            Ok(Answer::Need(need))
+        }
+        RollbackAction::Overwrite(volumes) => {
+            let job = Job::Rollback(exports(&map, task, &volumes)?);
+            worker::run(shared, &job, Some(task)).await.map(|()| Answer::Done)
         }
     }
-    space::claim(shared, task, need).await?;
-    worker::run(shared, &Job::Rollback(volumes), Some(task)).await
+}
+
+fn exports(map: &ClusterMap, task: TaskId, volumes: &[Difference]) -> Result<Vec<VolumeRollback>, ApiError> {
+    let export = |Difference { wanted, current, changed }: &Difference| {
+        // The export names the volume's writer, which must still be this task.
+        map.rollbacks
+            .get(&wanted.volume)
+            .filter(|rollback| rollback.task == Some(task))
+            .ok_or_else(deleted)?;
+        Ok(VolumeRollback {
+            volume: task_export(map, wanted.volume)?,
+            current: snapshot_export(map, *current)?,
+            wanted: snapshot_export(map, *wanted)?,
+            changed: changed.clone(),
+        })
+    };
+    volumes.iter().map(export).collect()
 }

@@ -1,0 +1,110 @@
+//! Fences and ends sessions that no gateway holds any more ([`abandoned_sessions`]).
+//!
+//! This cleanup is not urgent, because a new login under the same name fences the old session anyway.
+
+use crate::fencing::fence;
+use crate::session::EndFenced;
+use crate::{Answer, Context, Procedure};
+use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
+use core::convert::Infallible;
+use core::task::{Poll, ready};
+use holdfast_cluster::{ClusterMap, FenceTarget, SessionKey, abandoned_sessions};
+use holdfast_types::{Duration, NodeId, SegmentKey, Time};
+
+/// The daemon's interval between scans. A session is ended only if two consecutive scans find it abandoned.
+pub const SCAN_INTERVAL: Duration = Duration::from_secs(30);
+/// Timeout for fencing a session in one segment. After a timeout, the next scan tries again.
+const FENCE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Asks the engine for its open sessions. The answer is `Sessions`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct ListSessions;
+
+/// Ends abandoned sessions for as long as the daemon runs.
+pub struct EndAbandonedSessions {
+    node: NodeId,
+    interval: Duration,
+    /// The result of the last scan.
+    found: BTreeMap<SessionKey, FenceTarget>,
+    /// The sessions that the last two scans have found, and that are not handled yet.
+    due: Vec<(SessionKey, FenceTarget)>,
+    state: State,
+}
+
+enum State {
+    Choosing,
+    Sleeping(Time),
+    ReadingMap,
+    /// The map must be older than the list of open sessions.
+    Listing(Arc<ClusterMap>),
+    /// The segments are fenced one at a time, because each fence writes to the journal of every copy.
+    Fencing {
+        key: SessionKey,
+        session: FenceTarget,
+        fences: Vec<(SegmentKey, FenceTarget)>,
+        until: Time,
+    },
+    Ending(EndFenced),
+}
+
+impl EndAbandonedSessions {
+    pub fn new(node: NodeId, interval: Duration) -> Self {
+        Self { node, interval, found: BTreeMap::new(), due: Vec::new(), state: State::Choosing }
+    }
+
+    fn choose(&mut self, now: Time, map: &ClusterMap) -> State {
+        let Some((key, session)) = self.due.pop() else { return State::Sleeping(now + self.interval) };
+        let mut targets = map.sessions.get(&key).map(|known| known.unfenced.clone()).unwrap_or_default();
+        targets.push(session);
+        let segments = map.segments_of(key.volume);
+        let fences = segments.flat_map(|info| targets.iter().map(|target| (info.key, *target))).collect();
+        State::Fencing { key, session, fences, until: now + FENCE_TIMEOUT }
+    }
+}
+
+impl Procedure for EndAbandonedSessions {
+    type Action = ListSessions;
+    type Outcome = Infallible;
+
+    fn advance(&mut self, cx: &mut Context<'_, ListSessions>) -> Poll<Infallible> {
+        loop {
+            self.state = match &mut self.state {
+                State::Choosing => self.choose(cx.now, cx.map),
+                State::Sleeping(until) => {
+                    ready!(cx.wait_until(*until));
+                    if cx.map.sessions.values().all(|session| session.ended) {
+                        State::Choosing
+                    } else {
+                        State::ReadingMap
+                    }
+                }
+                // A stale map could lack segments to which a session has written.
+                State::ReadingMap => State::Listing(ready!(cx.newest_map())),
+                State::Listing(map) => {
+                    if let Answer::Sessions(open) = ready!(cx.act(ListSessions)) {
+                        let before =
+                            core::mem::replace(&mut self.found, abandoned_sessions(map, self.node, &open));
+                        self.due.extend(
+                            before.into_iter().filter(|(key, session)| self.found.get(key) == Some(session)),
+                        );
+                    }
+                    State::Choosing
+                }
+                State::Fencing { key, session, fences, until } => match fences.last() {
+                    None => State::Ending(EndFenced::new(key.clone(), *session)),
+                    Some(_) if cx.has_passed(*until) => State::Choosing,
+                    Some(&(segment, target)) => {
+                        ready!(fence(cx, segment, target));
+                        fences.pop();
+                        *until = cx.now + FENCE_TIMEOUT;
+                        continue;
+                    }
+                },
+                State::Ending(end) => {
+                    ready!(end.advance(cx));
+                    State::Choosing
+                }
+            };
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! Accepts an opened disk, or reformats it, in agreement with the control plane.
+//!
+//! Every opening has a random nonce, which the control plane stores by compare-and-set. This detects a disk
+//! that was rolled back to an older state (replication.md H20). The data directory stores the last accepted
+//! nonce and the pending ones, so that a crash during an opening is not mistaken for a rollback.
+
+use crate::{Answer, Context, Procedure};
+use alloc::{string::String, vec::Vec};
+use core::task::{Poll, ready};
+use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, ProposeError};
+use holdfast_store::{DiskIdentity, OpenReport};
+use holdfast_types::{DiskId, DiskIncarnation, Duration, Time};
+use serde::{Deserialize, Serialize};
+
+/// Delay between attempts to open or accept a disk.
+pub const OPEN_RETRY_DELAY: Duration = Duration::from_secs(5);
+/// Maximum number of unconfirmed nonces stored per disk.
+const MAX_TRIED_NONCES: usize = 1024;
+
+/// The nonces with which a disk was opened.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct OpenNonces {
+    /// The last nonce that the control plane is known to have accepted.
+    accepted: u64,
+    /// Nonces of opening attempts after `accepted`. Each may have been written to the disk, and the control
+    /// plane may have accepted one of them. No copy was used during these attempts, so the disk's data is the
+    /// same under all these nonces.
+    tried: Vec<u64>,
+}
+
+impl OpenNonces {
+    /// Returns the nonces of a disk for which the control plane holds `nonce`.
+    pub fn accepted(nonce: u64) -> Self {
+        Self { accepted: nonce, tried: Vec::new() }
+    }
+
+    /// Records an attempt to open the disk. The nonces must be saved before the attempt. Fails for a failed disk
+    /// whose data is still needed, because an opening writes to the disk.
+    pub fn begin_opening(&mut self, map: &ClusterMap, disk: DiskId, nonce: u64) -> Result<(), CommandError> {
+        map.check_may_open(disk)?;
+        if self.tried.len() == MAX_TRIED_NONCES {
+            self.tried.remove(0);
+        }
+        self.tried.push(nonce);
+        Ok(())
+    }
+
+    /// Forgets the last attempt, which never reached the disk. The list is bounded, and repeated failures would
+    /// otherwise evict a nonce that is on the disk.
+    pub fn cancel_opening(&mut self) {
+        self.tried.pop();
+    }
+
+    /// Returns the nonce that the control plane must hold for an opening of the disk to be accepted. A
+    /// mismatch means that the disk was rolled back.
+    ///
+    /// The result is normally `on_disk`. If this node's own interrupted openings explain a mismatch, the
+    /// result is `at_control`, so that the comparison succeeds.
+    fn expected(&self, on_disk: u64, at_control: u64) -> u64 {
+        let ours = |nonce| nonce == self.accepted || self.tried.contains(&nonce);
+        if self.tried.contains(&on_disk) && ours(at_control) { at_control } else { on_disk }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum DiskAction {
+    /// Stores the disk's nonces durably in the data directory.
+    SaveNonces(DiskId, OpenNonces),
+    /// Closes the disk, and formats it.
+    Format(DiskIdentity),
+    /// Tells the operator why the procedure waits.
+    Report(Obstacle),
+}
+
+/// A reason to try again later.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Obstacle {
+    /// The disk has failed, and may hold the only copy of acknowledged writes.
+    StillNeeded(CommandError),
+    NoncesNotSaved(String),
+}
+
+/// The control plane's decision about an opened disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OpenOutcome {
+    /// The disk has the expected state.
+    Accepted,
+    /// The disk had failed, or was rolled back to an older state. It starts empty, with a new incarnation.
+    Regressed,
+}
+
+/// The reason why an opened disk is not used.
+#[derive(Debug, thiserror::Error)]
+pub enum AcceptError {
+    #[error(transparent)]
+    Proposal(ProposeError),
+    #[error("unexpected response from the control plane: expected a disk incarnation")]
+    UnexpectedResult,
+    #[error("{0}")]
+    Format(String),
+}
+
+/// Validates a newly opened disk with the control plane, and reformats it if its incarnation is outdated.
+pub struct AcceptDisk {
+    identity: DiskIdentity,
+    previous_nonce: u64,
+    nonces: OpenNonces,
+    has_reported: bool,
+    state: State,
+}
+
+enum State {
+    ReadingMap,
+    Proposing {
+        expect_nonce: u64,
+    },
+    Saving(DiskIncarnation),
+    /// The node learns the new incarnation before it empties the disk.
+    RefreshingMap(DiskIncarnation),
+    Formatting(DiskIncarnation),
+    Reporting(Obstacle),
+    Waiting(Time),
+}
+
+impl AcceptDisk {
+    pub fn new(report: &OpenReport, nonces: OpenNonces) -> Self {
+        let (identity, previous_nonce) = (report.identity, report.previous_boot_nonce);
+        Self { identity, previous_nonce, nonces, has_reported: false, state: State::ReadingMap }
+    }
+}
+
+impl Procedure for AcceptDisk {
+    type Action = DiskAction;
+    type Outcome = Result<OpenOutcome, AcceptError>;
+
+    fn advance(&mut self, cx: &mut Context<'_, DiskAction>) -> Poll<Self::Outcome> {
+        let DiskIdentity { disk, boot_nonce: new_nonce, .. } = self.identity;
+        Poll::Ready(loop {
+            self.state = match self.state {
+                // The disk has just been formatted.
+                State::ReadingMap if new_nonce == self.nonces.accepted => break Ok(OpenOutcome::Accepted),
+                State::ReadingMap => {
+                    // The nonce of a stale map would fail the comparison, and a healthy disk would be emptied.
+                    let map = ready!(cx.newest_map());
+                    let known = map.disks.get(&disk).map(|known| known.boot_nonce).unwrap_or_default();
+                    State::Proposing { expect_nonce: self.nonces.expected(self.previous_nonce, known) }
+                }
+                State::Proposing { expect_nonce } => {
+                    match ready!(cx.propose(Command::DiskOpened { disk, expect_nonce, new_nonce })) {
+                        Ok(CommandResult::DiskIncarnation(incarnation)) => State::Saving(incarnation),
+                        Ok(_) => break Err(AcceptError::UnexpectedResult),
+                        Err(ProposeError::Rejected(error @ CommandError::WouldLose { .. })) => {
+                            State::Reporting(Obstacle::StillNeeded(error))
+                        }
+                        Err(error) => break Err(AcceptError::Proposal(error)),
+                    }
+                }
+                State::Saving(incarnation) => {
+                    match ready!(cx.act(DiskAction::SaveNonces(disk, OpenNonces::accepted(new_nonce)))) {
+                        Answer::Failed(why) => State::Reporting(Obstacle::NoncesNotSaved(why)),
+                        _ if incarnation == self.identity.incarnation => break Ok(OpenOutcome::Accepted),
+                        _ => State::RefreshingMap(incarnation),
+                    }
+                }
+                State::RefreshingMap(incarnation) => {
+                    ready!(cx.refresh_map());
+                    State::Formatting(incarnation)
+                }
+                State::Formatting(incarnation) => {
+                    match ready!(cx.act(DiskAction::Format(DiskIdentity { incarnation, ..self.identity }))) {
+                        Answer::Failed(why) => break Err(AcceptError::Format(why)),
+                        _ => break Ok(OpenOutcome::Regressed),
+                    }
+                }
+                State::Reporting(ref obstacle) => {
+                    if !self.has_reported {
+                        ready!(cx.act(DiskAction::Report(obstacle.clone())));
+                        self.has_reported = true;
+                    }
+                    State::Waiting(cx.now + OPEN_RETRY_DELAY)
+                }
+                State::Waiting(until) => {
+                    ready!(cx.wait_until(until));
+                    State::ReadingMap
+                }
+            };
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use alloc::vec;
+
+    #[test]
+    fn an_unfinished_opening_of_ours_is_not_an_old_copy() {
+        let openings = OpenNonces { accepted: 5, tried: vec![6, 7] };
+        assert_eq!(openings.expected(5, 5), 5);
+        assert_eq!(openings.expected(6, 5), 5);
+        assert_eq!(openings.expected(6, 6), 6);
+        assert_eq!(openings.expected(7, 6), 6);
+    }
+
+    #[test]
+    fn an_old_copy_is_presented_as_what_it_is() {
+        let openings = OpenNonces { accepted: 5, tried: vec![6] };
+        assert_eq!(openings.expected(4, 5), 4);
+        assert_eq!(openings.expected(6, 9), 6);
+    }
+}

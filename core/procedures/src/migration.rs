@@ -1,0 +1,293 @@
+//! The steps of a migration's source host. [`OutgoingMigration`] explains why their order is safe.
+//!
+//! The driver closes the connection to the target when the procedure ends. The target process then exits, unless
+//! it has received all memory.
+
+use crate::fencing::Fences;
+use crate::{Answer, Context, Procedure};
+use alloc::{string::String, vec::Vec};
+use core::task::{Poll, ready};
+use holdfast_agent::{MigrationState, OutgoingMigration};
+use holdfast_cluster::ProposeError;
+use holdfast_types::{Duration, NodeId, Time};
+use holdfast_vm::{CONVERGE_MINUTES, MemoryTransfer, downtime_limit_ms};
+
+/// Timeout for thawing the guest's file systems before a migration.
+const THAW_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time to wait for the target host to report why it rejected the guest.
+const TARGET_ERROR_WAIT: Duration = Duration::from_secs(3);
+/// Interval between polls of the migration progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum MigrationAction {
+    /// Thaws the guest's file systems, because the timer that ends a freeze exists only on this host.
+    Thaw,
+    /// Connects to the target process, waiting until it has started.
+    Connect,
+    /// Makes QEMU send the memory over that connection.
+    SendMemory,
+    /// Asks QEMU for its progress, and shows it in the task. The answer is `Transfer` or `Failed`.
+    QueryProgress,
+    AllowDowntime {
+        milliseconds: u64,
+    },
+    /// Waits for any event of QEMU.
+    AwaitEvent,
+    /// Waits until QEMU counts as unresponsive.
+    AwaitUnresponsive,
+    /// Makes QEMU send the rest of the memory. `Failed` means that nothing was sent.
+    SwitchOver,
+    /// Asks whether the guest must stay paused, because another host may restart its VM. The answer is `Is`.
+    IsHeldPaused,
+    /// Cancels the transfer, and resumes the guest.
+    Cancel,
+}
+
+/// The reason why a VM stays on its host.
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum MigrationError {
+    #[error("the migration was aborted")]
+    Aborted,
+    #[error("its QEMU does not answer")]
+    Unresponsive,
+    #[error("{0}")]
+    Connection(String),
+    #[error("{0}")]
+    Qemu(String),
+    #[error("QEMU did not wait for the disk handover")]
+    NoPause,
+    #[error(
+        "for {CONVERGE_MINUTES} minutes the guest changed its memory faster than it could be sent: try again when it is less busy"
+    )]
+    TooBusy,
+    #[error(transparent)]
+    HandoverRefused(ProposeError),
+    #[error("the disk handover timed out")]
+    HandoverTimedOut,
+    #[error("node {0} did not receive all memory: the VM stays on the source node")]
+    NotReceived(NodeId),
+}
+
+/// The times of a completed migration.
+#[derive(Clone, Copy, Debug)]
+pub struct Migrated {
+    pub total: Duration,
+    pub paused: Duration,
+}
+
+/// Migrates a VM away from this host.
+pub struct SendVm {
+    migration: OutgoingMigration,
+    began: Time,
+    state: State,
+}
+
+enum State {
+    Thawing,
+    Copying(Precopy),
+    HandingOver {
+        paused_at: Time,
+        until: Time,
+        step: Handover,
+    },
+    SwitchingOver {
+        paused_at: Time,
+    },
+    /// The target may run the guest, so only the agent may resume it here.
+    AwaitingArrival {
+        paused_at: Time,
+    },
+    Failed(MigrationError),
+    Resuming(MigrationError),
+}
+
+impl SendVm {
+    pub fn new(now: Time, migration: OutgoingMigration) -> Self {
+        Self { migration, began: now, state: State::Thawing }
+    }
+}
+
+impl Procedure for SendVm {
+    type Action = MigrationAction;
+    type Outcome = Result<Migrated, MigrationError>;
+
+    fn advance(&mut self, cx: &mut Context<'_, MigrationAction>) -> Poll<Self::Outcome> {
+        let (migration, now) = (&self.migration, cx.now);
+        Poll::Ready(loop {
+            self.state = match &mut self.state {
+                State::Thawing => {
+                    ready!(cx.act_before(self.began + THAW_TIMEOUT, MigrationAction::Thaw));
+                    State::Copying(Precopy {
+                        repeats_since: None,
+                        downtime_ms: downtime_limit_ms(0),
+                        step: CopyStep::Connecting,
+                    })
+                }
+                State::Copying(_) if migration.state(cx.map) != MigrationState::UnderWay => {
+                    State::Failed(MigrationError::Aborted)
+                }
+                State::Copying(_) if cx.act(MigrationAction::AwaitUnresponsive).is_ready() => {
+                    State::Failed(MigrationError::Unresponsive)
+                }
+                State::Copying(precopy) => match ready!(precopy.advance(cx)) {
+                    Ok(()) => State::HandingOver {
+                        paused_at: now,
+                        until: now + migration.handover_limit(cx.map),
+                        step: Handover::Proposing,
+                    },
+                    Err(error) => State::Failed(error),
+                },
+                State::HandingOver { until, .. } if cx.has_passed(*until) => {
+                    State::Failed(MigrationError::HandoverTimedOut)
+                }
+                State::HandingOver { paused_at, step, .. } => match ready!(step.advance(cx, migration)) {
+                    Ok(()) => State::SwitchingOver { paused_at: *paused_at },
+                    Err(error) => State::Failed(error),
+                },
+                State::SwitchingOver { paused_at } => {
+                    match ready!(command_qemu(cx, MigrationAction::SwitchOver)) {
+                        Ok(_) => State::AwaitingArrival { paused_at: *paused_at },
+                        Err(error) => State::Failed(error),
+                    }
+                }
+                State::AwaitingArrival { paused_at } => match migration.state(cx.map) {
+                    MigrationState::UnderWay => return Poll::Pending,
+                    MigrationState::Arrived => {
+                        break Ok(Migrated { total: now.since(self.began), paused: now.since(*paused_at) });
+                    }
+                    MigrationState::Aborted => break Err(MigrationError::NotReceived(migration.target.node)),
+                },
+                // If this host is cut off or its QEMU hangs, the agent resumes the guest later.
+                State::Failed(error) => match ready!(cx.act(MigrationAction::IsHeldPaused)).is_yes() {
+                    true => break Err(error.clone()),
+                    false => State::Resuming(error.clone()),
+                },
+                State::Resuming(error) => {
+                    if cx.act(MigrationAction::Cancel).is_pending() {
+                        ready!(cx.act(MigrationAction::AwaitUnresponsive));
+                    }
+                    break Err(error.clone());
+                }
+            };
+        })
+    }
+}
+
+/// Sends memory while the guest runs. On success, the guest is paused for the switchover.
+struct Precopy {
+    /// The time at which all memory had been sent once.
+    repeats_since: Option<Time>,
+    downtime_ms: Option<u64>,
+    step: CopyStep,
+}
+
+enum CopyStep {
+    Connecting,
+    /// The target host gets time to abort the migration with its own, more specific error.
+    Rejected {
+        why: String,
+        until: Time,
+    },
+    Starting,
+    Querying,
+    AllowingDowntime {
+        milliseconds: u64,
+    },
+    Waiting {
+        until: Time,
+    },
+}
+
+impl Precopy {
+    fn advance(&mut self, cx: &mut Context<'_, MigrationAction>) -> Poll<Result<(), MigrationError>> {
+        Poll::Ready(loop {
+            self.step = match self.step {
+                CopyStep::Connecting => match ready!(cx.act(MigrationAction::Connect)) {
+                    Answer::Failed(why) => CopyStep::Rejected { why, until: cx.now + TARGET_ERROR_WAIT },
+                    _ => CopyStep::Starting,
+                },
+                CopyStep::Rejected { ref why, until } => {
+                    ready!(cx.wait_until(until));
+                    break Err(MigrationError::Connection(why.clone()));
+                }
+                CopyStep::Starting => {
+                    ready!(command_qemu(cx, MigrationAction::SendMemory))?;
+                    CopyStep::Querying
+                }
+                CopyStep::Querying => match ready!(command_qemu(cx, MigrationAction::QueryProgress))? {
+                    Answer::Transfer(MemoryTransfer::PreSwitchover) => break Ok(()),
+                    Answer::Transfer(MemoryTransfer::Failed(why)) => break Err(MigrationError::Qemu(why)),
+                    Answer::Transfer(MemoryTransfer::Copying { is_repeating, .. }) => {
+                        self.pace(cx.now, is_repeating)?
+                    }
+                    _ => break Err(MigrationError::NoPause),
+                },
+                CopyStep::AllowingDowntime { milliseconds } => {
+                    ready!(command_qemu(cx, MigrationAction::AllowDowntime { milliseconds }))?;
+                    CopyStep::Waiting { until: cx.now + PROGRESS_INTERVAL }
+                }
+                CopyStep::Waiting { until } => {
+                    ready!(cx.act_before(until, MigrationAction::AwaitEvent));
+                    CopyStep::Querying
+                }
+            };
+        })
+    }
+
+    /// Allows a longer pause the longer the guest keeps changing its memory.
+    fn pace(&mut self, now: Time, is_repeating: bool) -> Result<CopyStep, MigrationError> {
+        self.repeats_since = self.repeats_since.or(is_repeating.then_some(now));
+        let seconds = self.repeats_since.map_or(0, |since| now.since(since).as_millis() / 1000);
+        let milliseconds = downtime_limit_ms(seconds).ok_or(MigrationError::TooBusy)?;
+        Ok(match self.downtime_ms.replace(milliseconds) == Some(milliseconds) {
+            true => CopyStep::Waiting { until: now + PROGRESS_INTERVAL },
+            false => CopyStep::AllowingDowntime { milliseconds },
+        })
+    }
+}
+
+/// Passes the disks of the paused guest to the target process.
+enum Handover {
+    Proposing,
+    ReadingMap,
+    Fencing(Vec<Fences>),
+}
+
+impl Handover {
+    fn advance(
+        &mut self,
+        cx: &mut Context<'_, MigrationAction>,
+        migration: &OutgoingMigration,
+    ) -> Poll<Result<(), MigrationError>> {
+        loop {
+            *self = match self {
+                Self::Proposing => {
+                    ready!(cx.propose(migration.handover())).map_err(MigrationError::HandoverRefused)?;
+                    Self::ReadingMap
+                }
+                Self::ReadingMap => {
+                    let map = ready!(cx.newest_map());
+                    let disks = migration.fences(&map).ok_or(MigrationError::Aborted)?;
+                    Self::Fencing(
+                        disks.iter().map(|(segments, target)| Fences::new(segments, &[*target])).collect(),
+                    )
+                }
+                Self::Fencing(disks) => {
+                    disks.retain_mut(|fences| fences.advance(cx).is_pending());
+                    return if disks.is_empty() { Poll::Ready(Ok(())) } else { Poll::Pending };
+                }
+            };
+        }
+    }
+}
+
+fn command_qemu(
+    cx: &mut Context<'_, MigrationAction>,
+    action: MigrationAction,
+) -> Poll<Result<Answer, MigrationError>> {
+    cx.act(action).map(|answer| match answer {
+        Answer::Failed(why) => Err(MigrationError::Qemu(why)),
+        answer => Ok(answer),
+    })
+}

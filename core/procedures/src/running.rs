@@ -1,0 +1,179 @@
+//! Keeps the open orders and the timer of a procedure.
+//!
+//! After each input, a procedure names everything that its state waits for. An order starts when it is first named,
+//! and is cancelled when it is no longer named. A state therefore stores no tickets, and never sees the late answer
+//! to a cancelled order.
+
+use crate::{Answer, Order, Output, Ticket};
+use alloc::{boxed::Box, sync::Arc, vec::Vec};
+use core::task::{Poll, ready};
+use holdfast_cluster::{ClusterMap, Command, CommandResult, ProposeError};
+use holdfast_types::{Duration, Time};
+
+/// Delay between the attempts of an order that must eventually succeed.
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// A state machine that ends with an outcome.
+pub trait Procedure {
+    type Action: Clone + PartialEq;
+    type Outcome;
+
+    /// Makes every transition that is possible now.
+    fn advance(&mut self, cx: &mut Context<'_, Self::Action>) -> Poll<Self::Outcome>;
+}
+
+/// A procedure in progress.
+pub struct Running<P: Procedure> {
+    procedure: P,
+    calls: Vec<Call<P::Action>>,
+    last_ticket: Ticket,
+    timer: Option<Time>,
+}
+
+struct Call<A> {
+    order: Order<A>,
+    state: CallState,
+    is_awaited: bool,
+}
+
+enum CallState {
+    DueAt(Time),
+    Started(Ticket),
+    Answered(Answer),
+}
+
+impl<P: Procedure> Running<P> {
+    pub fn new(procedure: P) -> Self {
+        Self { procedure, calls: Vec::new(), last_ticket: Ticket(0), timer: None }
+    }
+
+    /// Advances the procedure. Call this at the start, for each answer, for each new map of the node, and at
+    /// [`Running::next_timer`]. An outcome ends the procedure, and cancels its open orders.
+    pub fn handle(
+        &mut self,
+        now: Time,
+        map: &ClusterMap,
+        answer: Option<(Ticket, Answer)>,
+        out: &mut Vec<Output<P::Action>>,
+    ) -> Option<P::Outcome> {
+        if let Some((ticket, answer)) = answer
+            && let Some(call) = self
+                .calls
+                .iter_mut()
+                .find(|call| matches!(call.state, CallState::Started(open) if open == ticket))
+        {
+            call.state = CallState::Answered(answer);
+        }
+        let mut cx = Context { now, map, calls: &mut self.calls, timer: Time::NEVER };
+        if let Poll::Ready(outcome) = self.procedure.advance(&mut cx) {
+            return Some(outcome);
+        }
+        let mut timer = cx.timer;
+        self.calls.retain_mut(|call| {
+            match (&call.state, call.is_awaited) {
+                (CallState::Started(ticket), false) => out.push(Output::Cancel(*ticket)),
+                (CallState::DueAt(at), true) if now < *at => timer = timer.min(*at),
+                (CallState::DueAt(_), true) => {
+                    self.last_ticket.0 += 1;
+                    call.state = CallState::Started(self.last_ticket);
+                    out.push(Output::Start(self.last_ticket, call.order.clone()));
+                }
+                _ => {}
+            }
+            core::mem::take(&mut call.is_awaited)
+        });
+        self.timer = (timer != Time::NEVER).then_some(timer);
+        None
+    }
+
+    pub fn next_timer(&self) -> Option<Time> {
+        self.timer
+    }
+}
+
+/// A procedure's view of the time, the map and its orders.
+pub struct Context<'a, A> {
+    pub(crate) now: Time,
+    /// The node's own map, which may be stale.
+    pub(crate) map: &'a ClusterMap,
+    calls: &'a mut Vec<Call<A>>,
+    timer: Time,
+}
+
+impl<A: Clone + PartialEq> Context<'_, A> {
+    pub(crate) fn wait_until(&mut self, time: Time) -> Poll<()> {
+        if self.now >= time {
+            return Poll::Ready(());
+        }
+        self.timer = self.timer.min(time);
+        Poll::Pending
+    }
+
+    /// Returns true after the deadline. Before it, sets the timer.
+    pub(crate) fn has_passed(&mut self, deadline: Time) -> bool {
+        self.wait_until(deadline).is_ready()
+    }
+
+    /// Returns an order's answer, once. Starts the order unless an equal one is open.
+    pub(crate) fn ask(&mut self, order: Order<A>) -> Poll<Answer> {
+        let open = self.calls.iter().position(|call| call.order == order);
+        match open.map_or(CallState::DueAt(self.now), |index| self.calls.remove(index).state) {
+            CallState::Answered(answer) => Poll::Ready(answer),
+            state => {
+                self.calls.push(Call { order, state, is_awaited: true });
+                Poll::Pending
+            }
+        }
+    }
+
+    /// Repeats an order until `accept` takes its answer.
+    pub(crate) fn ask_until<T>(
+        &mut self,
+        order: Order<A>,
+        accept: impl FnOnce(Answer) -> Option<T>,
+    ) -> Poll<T> {
+        if let Some(accepted) = accept(ready!(self.ask(order.clone()))) {
+            return Poll::Ready(accepted);
+        }
+        self.calls.push(Call { order, state: CallState::DueAt(self.now + RETRY_DELAY), is_awaited: true });
+        Poll::Pending
+    }
+
+    pub(crate) fn act(&mut self, action: A) -> Poll<Answer> {
+        self.ask(Order::Act(action))
+    }
+
+    /// Waits for an action, but not beyond the deadline.
+    pub(crate) fn act_before(&mut self, deadline: Time, action: A) -> Poll<()> {
+        if self.has_passed(deadline) { Poll::Ready(()) } else { self.act(action).map(drop) }
+    }
+
+    pub(crate) fn propose_once(&mut self, command: Command) -> Poll<Result<CommandResult, ProposeError>> {
+        self.ask(Order::Propose(Box::new(command))).map(|answer| match answer {
+            Answer::Proposed(result) => result,
+            _ => Err(ProposeError::Unknown),
+        })
+    }
+
+    /// Repeats a proposal until it is accepted or rejected. The command must tolerate being applied twice.
+    pub(crate) fn propose(&mut self, command: Command) -> Poll<Result<CommandResult, ProposeError>> {
+        self.ask_until(Order::Propose(Box::new(command)), |answer| match answer {
+            Answer::Proposed(Err(ProposeError::Unavailable | ProposeError::Unknown)) => None,
+            Answer::Proposed(result) => Some(result),
+            _ => None,
+        })
+    }
+
+    /// Returns a map with all committed commands, waiting for a quorum if necessary.
+    pub(crate) fn newest_map(&mut self) -> Poll<Arc<ClusterMap>> {
+        self.ask_until(Order::ReadMap { is_patient: true }, |answer| match answer {
+            Answer::Map(map) => Some(map),
+            _ => None,
+        })
+    }
+
+    /// Updates the node's map if there is a quorum.
+    pub(crate) fn refresh_map(&mut self) -> Poll<()> {
+        self.ask(Order::ReadMap { is_patient: false }).map(drop)
+    }
+}

@@ -1,0 +1,183 @@
+//! Graceful shutdown. The steps are ordered so that no I/O has to wait for this node:
+//!
+//! 1. Hand over segment ownership, so that the new owners need not wait for leases to expire. Meanwhile,
+//!    report the VMs that have exited, so that other hosts restart them at once.
+//! 2. Hand over the Raft leadership.
+//! 3. Report this node as down while it still serves I/O, so that two-copy volumes can continue with their
+//!    other copy.
+//! 4. Write back all data once no write depends on this node's disks.
+//!
+//! If a step times out, failure detection takes over. No data is lost in either case.
+
+use crate::{Answer, Context, Procedure};
+use core::task::{Poll, ready};
+use holdfast_cluster::{ClusterMap, Command, NodeState};
+use holdfast_types::{Duration, NodeId, ProcessIncarnation, Time};
+
+/// Timeout for the whole graceful shutdown, after which the daemon exits anyway.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for handing over segment ownership.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout for reporting the VMs that have exited.
+const EXIT_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum time to wait until writes no longer need this node's copies.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Interval between polls of the number of segments still owned.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum StopAction {
+    /// Asks the engine how many segments it owns. The answer is `Count`.
+    CountOwnedSegments,
+    /// Asks the engine to begin handing over its segments.
+    HandOverSegments,
+    /// Waits until the VM agent has reported every VM whose process is gone. When the host shuts down, the agent
+    /// holds these reports back until the node has announced its stop. Without a report, the leader assumes that
+    /// the VM still runs and waits for the daemon to return.
+    AwaitExitReports,
+    /// Extends the guests' leases for a stop that the control plane has recorded after `asked_at`.
+    ExtendLeases { asked_at: Time },
+    /// Passes the Raft leadership to another voter, if this node has it.
+    HandOverLead,
+    /// Writes all committed data back to the extents.
+    WriteBack,
+    /// Records the clean stop, and shuts down consensus.
+    Close,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StopOutcome {
+    Clean,
+    TimedOut,
+}
+
+/// Prepares the exit of a daemon.
+pub struct PlannedStop {
+    node: NodeId,
+    began: Time,
+    state: State,
+}
+
+enum State {
+    Announcing(ProcessIncarnation),
+    /// Three steps run at the same time.
+    HandingOver {
+        since: Time,
+        segments: Option<Handover>,
+        has_reports: bool,
+        has_leases: bool,
+    },
+    HandingOverLead {
+        is_announced: bool,
+    },
+    ReportingDown(ProcessIncarnation),
+    ReleasingCopies {
+        until: Time,
+    },
+    WritingBack,
+    Closing,
+}
+
+enum Handover {
+    Counting { at: Time, before: usize },
+    Requesting { owned: usize },
+}
+
+impl PlannedStop {
+    pub fn new(now: Time, map: &ClusterMap, node: NodeId) -> Self {
+        let has_peer = map.nodes.values().any(|other| other.id != node && other.state == NodeState::Up);
+        let state = match map.nodes.get(&node) {
+            Some(known) if has_peer => State::Announcing(known.incarnation),
+            _ => State::HandingOverLead { is_announced: false },
+        };
+        Self { node, began: now, state }
+    }
+}
+
+impl Procedure for PlannedStop {
+    type Action = StopAction;
+    type Outcome = StopOutcome;
+
+    fn advance(&mut self, cx: &mut Context<'_, StopAction>) -> Poll<StopOutcome> {
+        let (node, now) = (self.node, cx.now);
+        while !cx.has_passed(self.began + STOP_TIMEOUT) {
+            self.state = match &mut self.state {
+                &mut State::Announcing(incarnation) => {
+                    match ready!(cx.propose_once(Command::NodeStopping { node, incarnation })) {
+                        Ok(_) => {
+                            let segments = Some(Handover::Counting { at: now, before: 0 });
+                            State::HandingOver { since: now, segments, has_reports: false, has_leases: false }
+                        }
+                        Err(_) => State::HandingOverLead { is_announced: false },
+                    }
+                }
+                State::HandingOver { since, segments, has_reports, has_leases } => {
+                    segments.take_if(|step| {
+                        cx.has_passed(*since + HANDOVER_TIMEOUT) || step.advance(cx).is_ready()
+                    });
+                    *has_reports = *has_reports
+                        || cx
+                            .act_before(*since + EXIT_REPORT_TIMEOUT, StopAction::AwaitExitReports)
+                            .is_ready();
+                    *has_leases =
+                        *has_leases || cx.act(StopAction::ExtendLeases { asked_at: self.began }).is_ready();
+                    if segments.is_some() || !*has_reports || !*has_leases {
+                        return Poll::Pending;
+                    }
+                    State::HandingOverLead { is_announced: true }
+                }
+                State::HandingOverLead { is_announced } => {
+                    ready!(cx.act(StopAction::HandOverLead));
+                    match cx.map.nodes.get(&node) {
+                        Some(known) if *is_announced => State::ReportingDown(known.incarnation),
+                        _ => State::WritingBack,
+                    }
+                }
+                &mut State::ReportingDown(incarnation) => {
+                    match ready!(cx.propose_once(Command::NodeDown { node, incarnation })) {
+                        Ok(_) => State::ReleasingCopies { until: now + RELEASE_TIMEOUT },
+                        Err(_) => State::WritingBack,
+                    }
+                }
+                State::ReleasingCopies { until } => {
+                    if cx.map.is_needed(node) {
+                        ready!(cx.wait_until(*until));
+                    }
+                    State::WritingBack
+                }
+                State::WritingBack => {
+                    ready!(cx.act(StopAction::WriteBack));
+                    State::Closing
+                }
+                State::Closing => return cx.act(StopAction::Close).map(|_| StopOutcome::Clean),
+            };
+        }
+        Poll::Ready(StopOutcome::TimedOut)
+    }
+}
+
+impl Handover {
+    /// Waits until the node owns no segment.
+    fn advance(&mut self, cx: &mut Context<'_, StopAction>) -> Poll<()> {
+        loop {
+            *self = match *self {
+                Self::Counting { at, before } => {
+                    ready!(cx.wait_until(at));
+                    match ready!(cx.act(StopAction::CountOwnedSegments)) {
+                        // Ask again if the number has not fallen. A segment cannot be handed over while an
+                        // activation or another grant is in flight.
+                        Answer::Count(owned @ 1..) if owned >= before => Self::Requesting { owned },
+                        Answer::Count(owned @ 1..) => {
+                            Self::Counting { at: cx.now + POLL_INTERVAL, before: owned }
+                        }
+                        _ => return Poll::Ready(()),
+                    }
+                }
+                Self::Requesting { owned } => {
+                    ready!(cx.act(StopAction::HandOverSegments));
+                    Self::Counting { at: cx.now + POLL_INTERVAL, before: owned }
+                }
+            };
+        }
+    }
+}

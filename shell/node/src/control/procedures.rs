@@ -1,0 +1,73 @@
+//! Drives the state machines of `holdfast-procedures` with the real clock, consensus and peers.
+
+use super::{Shared, node_requests};
+use futures::future::{BoxFuture, OptionFuture, abortable};
+use futures::stream::{FuturesUnordered, StreamExt};
+use holdfast_data::boot_time;
+use holdfast_procedures::{Answer, Order, Output, Procedure, Running};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Runs a procedure to its end. `act` performs its actions, and a cancelled action is dropped.
+pub(super) async fn drive<'a, P: Procedure>(
+    shared: &'a Arc<Shared>,
+    procedure: P,
+    act: impl Fn(P::Action) -> BoxFuture<'a, Answer>,
+) -> P::Outcome {
+    let (mut running, mut maps) = (Running::new(procedure), shared.control.map());
+    let (mut open, mut handles, mut answer) = (FuturesUnordered::new(), BTreeMap::new(), None);
+    loop {
+        let (now, map, mut outputs) = (boot_time(), maps.borrow_and_update().clone(), Vec::new());
+        if let Some(outcome) = running.handle(now, &map, answer.take(), &mut outputs) {
+            return outcome;
+        }
+        for output in outputs {
+            match output {
+                Output::Start(ticket, order) => {
+                    let (work, handle) = abortable(execute(shared, order, &act));
+                    handles.insert(ticket, handle);
+                    open.push(async move { (ticket, work.await) });
+                }
+                Output::Cancel(ticket) => {
+                    handles.remove(&ticket).into_iter().for_each(|handle| handle.abort())
+                }
+            }
+        }
+        let timer = running.next_timer().map(|at| tokio::time::sleep(Duration::from_nanos(at.since(now).0)));
+        tokio::select! {
+            biased;
+            Some((ticket, result)) = open.next() => {
+                handles.remove(&ticket);
+                answer = result.ok().map(|answer| (ticket, answer));
+            }
+            Some(()) = OptionFuture::from(timer) => {}
+            Ok(()) = maps.changed() => {}
+            // Consensus has ended, so the daemon is about to exit.
+            else => std::future::pending().await,
+        }
+    }
+}
+
+fn execute<'a, A>(
+    shared: &'a Arc<Shared>,
+    order: Order<A>,
+    act: impl Fn(A) -> BoxFuture<'a, Answer>,
+) -> BoxFuture<'a, Answer> {
+    match order {
+        Order::Propose(command) => {
+            Box::pin(async move { Answer::Proposed(shared.control.propose(*command).await) })
+        }
+        Order::ReadMap { is_patient } => Box::pin(async move {
+            let map = match is_patient {
+                true => shared.control.linearizable_map_within(Duration::MAX).await,
+                false => shared.control.linearizable_map().await,
+            };
+            map.map_or(Answer::Unknown, Answer::Map)
+        }),
+        Order::Fence { owner, segment, target } => {
+            Box::pin(async move { Answer::Is(node_requests::fence(shared, owner, segment, target).await) })
+        }
+        Order::Act(action) => act(action),
+    }
+}
