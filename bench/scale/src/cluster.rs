@@ -2,8 +2,8 @@
 
 use crate::cpu_time;
 use holdfast_cluster::{
-    ClusterMap, Command, Definition, DesiredState, HostCapabilities, Interface, Network, NewDisk, NewNode,
-    NewVm, SingleCommand, UnixSeconds, VmExit, VmExitKind, apply,
+    ClusterMap, Command, DesiredState, HostCapabilities, Interface, Network, NewDisk, NewNode, NewVm,
+    SingleCommand, UnixSeconds, VmExit, VmExitKind, VmSpec, apply,
 };
 use holdfast_director::{ACTIVATION_TIMEOUT, Decision, Leader, LeaderTimeouts, NodeObservation};
 use holdfast_liveness::Liveness;
@@ -212,8 +212,7 @@ pub fn new_vm(number: usize) -> NewVm {
     let interfaces = vec![interface.into()];
     NewVm {
         uuid: number as u128 + 1,
-        definition: Definition { cpus: 2, memory_mib: VM_MEMORY_MIB, interfaces, ..Default::default() }
-            .into(),
+        spec: VmSpec { interfaces, ..VmSpec::sized(2, VM_MEMORY_MIB) }.into(),
         disks: (0..VOLUMES_PER_VM).map(|n| disk(n).into()).collect(),
         wanted: DesiredState::Running,
         name,

@@ -3,6 +3,7 @@
 mod devices;
 mod import;
 mod screen;
+mod settings;
 
 use crate::failure::Failure;
 use crate::global::Context;
@@ -12,8 +13,8 @@ use holdfast_api::images::AddImage;
 use holdfast_api::size::show;
 use holdfast_api::snapshots::SubjectType;
 use holdfast_api::vms::{
-    self, BootDevice, CloudInit, CreateDisk, CreateInterface, CreateVm, DiskBus, FreezeVm, InterfaceModel,
-    MigrateVm, VmAction, VmState,
+    self, CloudInit, CreateDisk, CreateInterface, CreateVm, DiskBus, FreezeVm, InterfaceModel, MigrateVm,
+    VmAction, VmState,
 };
 use holdfast_api::{ApiError, Client};
 use std::io::{self, IsTerminal, Write};
@@ -132,17 +133,17 @@ the migration.")]
         #[arg(long, value_name = "NODE")]
         to: Option<String>,
     },
-    /// Change a virtual machine's settings; CPU, memory, CD-ROM and boot order changes take effect at the
+    /// Change a virtual machine's settings; CPU, memory, firmware and boot order changes take effect at the
     /// next start
     #[command(after_help = "Examples:
   holdfast vm set web --cpus 4 --memory 8G
   holdfast vm set web --cdrom rescue --boot cdrom,disk
   holdfast vm set web --no-cdrom --priority 10")]
     Set(devices::Set),
-    /// Attach or detach disks, even while the virtual machine is running
+    /// Attach, change or detach disks, even while the virtual machine is running
     #[command(subcommand)]
     Disk(devices::Disk),
-    /// Attach or detach network interfaces, even while the virtual machine is running
+    /// Attach, change or detach network interfaces, even while the virtual machine is running
     #[command(subcommand)]
     Interface(devices::Interface),
     /// Take a snapshot of all disks of a virtual machine at one instant, or delete one
@@ -256,12 +257,8 @@ Volumes that existed before they were attached to the virtual machine are kept."
 /// Options shared by the commands that create a virtual machine.
 #[derive(Args)]
 pub struct NewVmOptions {
-    /// Number of CPUs
-    #[arg(long, default_value_t = 1)]
-    cpus: u16,
-    /// Memory size
-    #[arg(long, default_value = "1G", value_parser = value::memory)]
-    memory: u64,
+    #[command(flatten)]
+    settings: settings::SettingFlags,
     /// Number of copies of each disk, on separate nodes [default: 3, or the number of nodes if smaller]
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
     copies: Option<u8>,
@@ -272,19 +269,9 @@ pub struct NewVmOptions {
     /// network]
     #[arg(long, value_name = "NETWORK", value_parser = value::name)]
     network: Vec<String>,
-    /// Boot with UEFI instead of BIOS
+    /// Use SATA and e1000e devices, which are slower than virtio but need no extra drivers
     #[arg(long)]
-    uefi: bool,
-    /// The guest is Windows: give it a clock in local time and Hyper-V's interfaces, and keep its virtual hardware
-    #[arg(long)]
-    windows: bool,
-    /// Do not restart the virtual machine on another node when its node fails
-    #[arg(long)]
-    no_ha: bool,
-    /// Start priority; if the cluster cannot run all virtual machines, those with higher values are started
-    /// first
-    #[arg(long, default_value_t = 0)]
-    priority: u8,
+    compatible: bool,
     /// Proceed even if the cluster could then no longer restart all virtual machines after a host failure
     #[arg(long)]
     overcommit: bool,
@@ -326,19 +313,14 @@ pub struct Run {
 
 /// Arguments of `holdfast vm install`.
 #[derive(Args)]
+#[command(mut_arg("cdrom", |flag| flag.required(true)), mut_arg("no_cdrom", |flag| flag.hide(true)))]
 pub struct Install {
     /// Name of the virtual machine: 1 to 63 characters from a-z, 0-9 and inner hyphens
     #[arg(value_parser = value::name)]
     name: String,
-    /// CD-ROM image from `holdfast image ls`; repeat to add a second CD-ROM with drivers
-    #[arg(long, value_name = "IMAGE", required = true, value_parser = value::name)]
-    cdrom: Vec<String>,
     /// Disk size
     #[arg(long, value_parser = value::volume_size)]
     disk: u64,
-    /// Use SATA and e1000e devices, which are slower than virtio but need no extra drivers
-    #[arg(long)]
-    compatible: bool,
     #[command(flatten)]
     like: NewVmOptions,
 }
@@ -462,25 +444,17 @@ impl Run {
             let image = AddImage { name: image.clone(), ..AddImage::default() };
             task::follow(&client, client.add_image(&image).await?.id, json).await?;
         }
-        let request = CreateVm { name, image, disk_size: disk, full_copy, cloud_init, ..like.request() };
+        let request =
+            CreateVm { name, image: Some(image), disk_size: disk, full_copy, cloud_init, ..like.request() };
         like.create(&client, &request, json).await
     }
 }
 
 impl Install {
     async fn run(self, client: Client, json: bool) -> Result<(), Failure> {
-        let Self { name, cdrom, disk, compatible, like } = self;
-        let mut request = CreateVm { name, cdroms: cdrom, ..like.request() };
-        let mut disk = CreateDisk { size: Some(disk), ..CreateDisk::default() };
-        if compatible {
-            disk.bus = DiskBus::Sata;
-            let networks = std::mem::take(&mut request.networks);
-            let networks = if networks.is_empty() { vec!["user".into()] } else { networks };
-            let model = InterfaceModel::E1000e;
-            request.interfaces =
-                networks.into_iter().map(|network| CreateInterface { network, mac: None, model }).collect();
-        }
-        request.disks = vec![disk];
+        let Self { name, disk, like } = self;
+        let mut request = CreateVm { name, ..like.request() };
+        request.disks = vec![CreateDisk { size: Some(disk), bus: request.disk_bus, ..CreateDisk::default() }];
         like.create(&client, &request, json).await?;
         if !json && io::stderr().is_terminal() {
             let next = format!("To see its screen: holdfast vm screen {}", request.name);
@@ -493,17 +467,19 @@ impl Install {
 impl NewVmOptions {
     /// Builds a creation request from these options.
     fn request(&self) -> CreateVm {
+        let (disk_bus, model) = match self.compatible {
+            true => (DiskBus::Sata, InterfaceModel::E1000e),
+            false => (DiskBus::Virtio, InterfaceModel::Virtio),
+        };
+        let networks = if self.network.is_empty() { vec!["user".into()] } else { self.network.clone() };
+        let interface = |network| CreateInterface { network, model, ..CreateInterface::default() };
         CreateVm {
-            cpus: Some(self.cpus),
-            memory: Some(self.memory),
+            settings: self.settings.patch(),
+            disk_bus,
             copies: self.copies,
             pool: self.pool.clone(),
-            networks: self.network.clone(),
-            uefi: self.uefi,
-            windows: self.windows,
-            no_ha: self.no_ha,
+            interfaces: Some(networks.into_iter().map(interface).collect()),
             stopped: self.stopped,
-            priority: self.priority,
             overcommit: self.overcommit,
             ..CreateVm::default()
         }
@@ -590,78 +566,56 @@ fn row(vm: &vms::Vm) -> [String; 6] {
         vm.name.clone(),
         state_text(vm.state),
         output::or_dash(vm.node),
-        vm.cpus.to_string(),
-        show(vm.memory),
+        vm.settings.cpus.to_string(),
+        show(vm.settings.memory),
         why,
     ]
 }
 
-/// Formats a boot order for display.
-fn boot_order_text(boot: &[BootDevice]) -> String {
-    boot.iter().map(output::api_name).collect::<Vec<_>>().join(", ")
-}
-
-/// Describes the changes that take effect at the next start.
-fn pending_changes_text(vm: &vms::Vm, next: &vms::VmPendingConfig) -> String {
-    let mut all = Vec::new();
-    if next.cpus != vm.cpus {
-        all.push(format!("{} CPUs", next.cpus));
-    }
-    if next.memory != vm.memory {
-        all.push(format!("{} of memory", show(next.memory)));
-    }
-    if next.cdroms != vm.cdroms {
-        all.push(if next.cdroms.is_empty() {
-            "no CD-ROM".into()
-        } else {
-            format!("CD-ROM {}", next.cdroms.join(", "))
-        });
-    }
-    if next.boot != vm.boot {
-        all.push(format!("boots from {}", boot_order_text(&next.boot)));
-    }
-    if next.windows != vm.windows {
-        all.push(if next.windows { "settings for Windows" } else { "no settings for Windows" }.into());
-    }
-    format!("{} at the next start", all.join(", "))
+/// Describes the bus or model that a device gets at the next start, after a comma.
+fn pending_text(next: Option<impl serde::Serialize>) -> String {
+    next.map(|next| format!(", {} at the next start", output::api_name(&next))).unwrap_or_default()
 }
 
 fn text(vm: &vms::Vm) -> String {
     let mut rows = vec![("name", format!("{} (ID {})", vm.name, vm.id)), ("state", state_text(vm.state))];
     rows.extend(vm.reason.clone().map(|reason| ("reason", reason)));
     rows.extend(vm.node.map(|node| ("node", node.to_string())));
-    let cpus = if vm.cpus == 1 { "1 CPU".to_owned() } else { format!("{} CPUs", vm.cpus) };
-    rows.push(("size", format!("{cpus}, {} of memory", show(vm.memory))));
-    rows.extend(vm.pending_config.as_ref().map(|next| ("pending", pending_changes_text(vm, next))));
     rows.extend(vm.image.clone().map(|image| ("image", image)));
-    let boot = if vm.uefi { ", with UEFI" } else { "" };
-    rows.push(("boots", format!("from {}{boot}", boot_order_text(&vm.boot))));
-    rows.extend(vm.windows.then(|| ("guest", "Windows".to_owned())));
+    rows.extend(settings::rows(&vm.settings));
+    rows.extend(
+        vm.changing_cdroms.then(|| ("cdrom", "changing (once the VM runs, and its QEMU answers)".into())),
+    );
+    rows.extend(
+        vm.pending_config.as_ref().map(|next| ("pending", settings::pending_text(&vm.settings, next))),
+    );
     let change = |attaching, detaching| match (attaching, detaching) {
         (_, true) => ", detaching (waiting for the guest)",
         (true, _) => ", attaching (once the VM runs, and its QEMU and network answer)",
         _ => "",
     };
     rows.extend(vm.disks.iter().map(|disk| {
+        let (pending, read_only) =
+            (pending_text(disk.pending_bus), if disk.read_only { ", read-only" } else { "" });
         let sata = if disk.bus == DiskBus::Sata { ", SATA" } else { "" };
         (
             "disk",
             format!(
-                "volume {}, {}{sata}{}",
+                "volume {}, {}{read_only}{sata}{pending}{}",
                 disk.volume,
                 show(disk.size),
                 change(disk.attaching, disk.detaching)
             ),
         )
     }));
-    rows.extend(vm.cdroms.iter().map(|image| ("cdrom", image.clone())));
     rows.extend(vm.interfaces.iter().map(|i| {
+        let pending = pending_text(i.pending_model);
         let e1000e = if i.model == InterfaceModel::E1000e { ", e1000e" } else { "" };
         let addresses: String = i.addresses.iter().map(|address| format!(", {address}")).collect();
         (
             "network",
             format!(
-                "{}, {}{e1000e}{addresses}{}{}",
+                "{}, {}{e1000e}{pending}{addresses}{}{}",
                 i.network,
                 i.mac,
                 i.settings_text(),
@@ -669,15 +623,6 @@ fn text(vm: &vms::Vm) -> String {
             ),
         )
     }));
-    let ha = if vm.high_availability {
-        "on (restarts on another node if its node fails)"
-    } else {
-        "off (stays on its node)"
-    };
-    rows.push(("ha", ha.into()));
-    if vm.priority > 0 {
-        rows.push(("priority", vm.priority.to_string()));
-    }
     rows.extend(vm.ended.as_ref().map(|ended| {
         let when = output::time(ended.at_ms);
         (

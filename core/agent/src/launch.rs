@@ -1,12 +1,9 @@
 //! Derives the launch parameters of a process from the cluster map.
 
-use alloc::{format, string::String, vec::Vec};
-use holdfast_cluster::{BootFrom, ClusterMap, Interface, MAX_VM_SATA_DISKS, Vm, VmDisk, slot};
+use alloc::{format, vec::Vec};
+use holdfast_cluster::{BootDevice, ClusterMap, Interface, Vm, VmDisk};
 use holdfast_types::{Growing, ProcessId};
-use holdfast_vm::{Boot, Firmware, Launch, LaunchDisk, LaunchInterface, LaunchNetwork, tap_name};
-
-/// Slot of the first CD-ROM, after the slots of the SATA disks.
-const FIRST_CDROM: u8 = MAX_VM_SATA_DISKS as u8;
+use holdfast_vm::{Boot, Firmware, Launch, LaunchDisk, LaunchInterface, LaunchNetwork, Medium, tap_name};
 
 /// The properties of a host that shape its processes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -20,16 +17,21 @@ pub struct HostFeatures {
     pub uefi_code: &'static str,
 }
 
-/// Expands the boot order to individual devices. An empty result means the default: disks in order, then
-/// CD-ROMs.
-fn boot_order(from: &[BootFrom], disks: &[LaunchDisk], interfaces: usize) -> Vec<Boot> {
-    let disks = |cdrom| (0..disks.len()).filter(move |n| disks[*n].cdrom == cdrom).map(Boot::Disk);
-    let devices = |from: &BootFrom| match from {
-        BootFrom::Disk => disks(false).collect::<Vec<_>>(),
-        BootFrom::Cdrom => disks(true).collect(),
-        BootFrom::Network => (0..interfaces).map(Boot::Interface).collect(),
+/// Expands the boot order to individual devices.
+fn boot_order(order: &[BootDevice], launch: &Launch) -> Vec<Boot> {
+    let devices = |kind: &BootDevice| match kind {
+        BootDevice::Disk => (0..launch.disks.len()).map(Boot::Disk).collect::<Vec<_>>(),
+        BootDevice::Cdrom => (0..launch.cdroms.len()).map(Boot::Cdrom).collect(),
+        BootDevice::Network => (0..launch.interfaces.len()).map(Boot::Interface).collect(),
     };
-    from.iter().flat_map(devices).collect()
+    order.iter().flat_map(devices).collect()
+}
+
+/// Returns the medium that a CD-ROM drive should have. An image belongs to no VM, so its export name lacks the
+/// `@vm.process` suffix of a disk.
+pub(crate) fn medium(map: &ClusterMap, vm: &Vm, drive: usize) -> Medium {
+    let volume = map.cdrom_volumes(&vm.spec.settings).nth(drive).and_then(|id| map.volumes.get(&id));
+    volume.map_or(Medium::Empty, |volume| Medium::Image(volume.name.clone()))
 }
 
 /// Builds the launch parameters for one of the VM's processes.
@@ -38,59 +40,44 @@ pub fn launch(map: &ClusterMap, host: &HostFeatures, vm: &Vm, process: ProcessId
     let volume = |id| map.volumes.get(&id).map(|v| v.name.clone()).unwrap_or_default();
     // Omit devices that are being detached, unless this process is a migration target. The migrating guest
     // still has them.
-    let stays = |leaves: bool| !leaves || incoming;
-    let disk = |(position, disk): (usize, &Growing<VmDisk>)| LaunchDisk {
-        slot: slot(disk.place, position),
+    let stays = |detaching: bool| !detaching || incoming;
+    let disk = |disk: &Growing<VmDisk>| LaunchDisk {
+        slot: disk.slot,
         export: format!("{}@{}.{process}", volume(disk.volume), vm.name),
         serial: format!("vol{}", disk.volume),
         read_only: disk.read_only,
-        // Attach even the cloud-init seed as a disk, because the kernels of cloud images have no CD-ROM
-        // drivers.
-        cdrom: false,
-        sata: disk.sata,
+        bus: disk.bus,
     };
-    // A CD-ROM image belongs to no VM, so its NBD export name lacks the `@vm.process` suffix that VM disks
-    // have.
-    let cdrom = |(position, image): (usize, &String)| LaunchDisk {
-        slot: FIRST_CDROM + position as u8,
-        export: map.images.get(image).map(|image| volume(image.volume)).unwrap_or_default(),
-        serial: format!("cdrom{position}"),
-        read_only: true,
-        cdrom: true,
-        sata: false,
+    let interface = |interface: &Growing<Interface>| {
+        launch_interface(map, host, ProcessId(process), interface.slot, interface)
     };
-    let definition = &*vm.definition;
-    let disks = definition.disks.iter().enumerate().filter(|(_, disk)| stays(disk.detaching)).map(disk);
-    let disks: Vec<LaunchDisk> = disks.chain(definition.cdroms.iter().enumerate().map(cdrom)).collect();
-    let interface = |(position, interface): (usize, &Growing<Interface>)| {
-        launch_interface(map, host, ProcessId(process), slot(interface.place, position), interface)
-    };
-    let interfaces =
-        definition.interfaces.iter().enumerate().filter(|(_, i)| stays(i.detaching)).map(interface);
-    let interfaces: Vec<LaunchInterface> = interfaces.collect();
-    Launch {
+    let spec = &*vm.spec;
+    let launch = Launch {
         name: vm.name.clone(),
         uuid: vm.uuid,
+        generation_id: vm.generation_id,
         process,
         generation: process,
-        cpus: definition.cpus,
-        memory_mib: definition.memory_mib,
-        firmware: match definition.uefi {
+        cpus: spec.settings.cpus,
+        memory_mib: spec.settings.memory_mib(),
+        firmware: match spec.uefi_variables.filter(|_| spec.settings.uefi) {
             None => Firmware::Bios,
             Some(variables) => {
                 let variables = format!("{}@{}.{process}", volume(variables), vm.name);
                 Firmware::Uefi { code: host.uefi_code.into(), variables }
             }
         },
-        machine: if vm.hardware.is_empty() { String::new() } else { format!("pc-q35-{}", vm.hardware) },
-        boot: boot_order(&definition.boot, &disks, interfaces.len()),
-        disks,
-        interfaces,
+        machine: vm.hardware.as_ref().map(|version| format!("pc-q35-{version}")),
+        boot: Vec::new(),
+        disks: spec.disks.iter().filter(|disk| stays(disk.detaching)).map(disk).collect(),
+        cdroms: core::array::from_fn(|drive| medium(map, vm, drive)),
+        interfaces: spec.interfaces.iter().filter(|i| stays(i.detaching)).map(interface).collect(),
         incoming,
         kvm: host.kvm,
-        windows: definition.windows,
+        windows: spec.settings.windows,
         vhost: host.vhost,
-    }
+    };
+    Launch { boot: boot_order(&spec.settings.boot, &launch), ..launch }
 }
 
 pub(crate) fn launch_interface(
@@ -113,7 +100,7 @@ pub(crate) fn launch_interface(
         slot,
         mac: interface.mac,
         network,
-        e1000e: interface.e1000e,
+        model: interface.model,
         settings,
         ..Default::default()
     }

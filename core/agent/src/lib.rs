@@ -24,7 +24,7 @@ mod migration;
 pub use action::{Action, Outcome, Step, may_resume};
 pub use agent::{Agent, LocalProcess, PLAN_INTERVAL};
 pub use cases::{Case, Role};
-pub use devices::has_interface;
+pub use devices::{has_cdroms, has_interface};
 pub use isolation::HEARTBEAT_TIMEOUT;
 pub use launch::{HostFeatures, launch};
 pub use lease::{Deadline, LEASE, Leases, RENEW_INTERVAL};

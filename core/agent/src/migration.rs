@@ -60,7 +60,7 @@ impl OutgoingMigration {
 
     /// Returns the time for the handover and its fences, after which the guest resumes on the source.
     pub fn handover_limit(&self, map: &ClusterMap) -> Duration {
-        let volumes = map.vms.get(&self.vm).into_iter().flat_map(|vm| vm.definition.volumes());
+        let volumes = map.vms.get(&self.vm).into_iter().flat_map(|vm| vm.spec.volumes());
         let segments = volumes.flat_map(|volume| map.segments_of(volume)).count() as u64;
         Duration(HANDOVER_LIMIT.0 + segments * LIMIT_PER_SEGMENT.0)
     }
@@ -74,7 +74,7 @@ impl OutgoingMigration {
             let segments = map.segments_of(volume).map(|segment| segment.key).collect();
             (segments, FenceTarget { gateway: generation.fence(), session: SessionId(0) })
         };
-        Some(vm.definition.volumes().map(fence).collect())
+        Some(vm.spec.volumes().map(fence).collect())
     }
 
     fn is_with_target(&self, vm: &Vm) -> bool {

@@ -26,7 +26,7 @@ impl Host {
         let mut map = cluster(3, 3, 1);
         vms(&mut map, &["a"], 400);
         // The VM's disk has one copy. Run it where that copy is not, so that it may be restarted elsewhere.
-        let volume = map.vms[&VM].definition.disks[0].volume;
+        let volume = map.vms[&VM].spec.disks[0].volume;
         assert!(map.segments_of(volume).all(|segment| segment.members[0].node != NODE));
         must_apply(&mut map, Command::StartVm { vm: VM, expect: None, node: NODE, now: CLOCK });
         let process = map.vms[&VM].run.expect("it was started").process;
@@ -147,7 +147,7 @@ fn a_vm_with_large_disks_gets_more_time_for_their_handover() {
     let task = host.map.vms[&VM].migration.expect("it has begun").task;
     let migration = OutgoingMigration::of_task(&host.map, task).expect("it is the task's");
     assert_eq!(migration.handover_limit(&host.map).as_millis(), 2001);
-    let volume = host.map.vms[&VM].definition.disks[0].volume;
+    let volume = host.map.vms[&VM].spec.disks[0].volume;
     must_apply(&mut host.map, Command::ResizeVolume { volume, size: 20 << 30 });
     assert_eq!(migration.handover_limit(&host.map).as_millis(), 2020);
     assert_eq!(migration.fences(&host.map), None, "the target does not own the disks yet");
@@ -156,7 +156,7 @@ fn a_vm_with_large_disks_gets_more_time_for_their_handover() {
 #[test]
 fn a_lease_ends_without_its_daemon_also_for_a_pinned_vm_and_heartbeats_do_not_revive_it() {
     let Host { mut map, .. } = Host::new();
-    map.vms.get_mut(&VM).expect("the VM").make_mut().pinned = true;
+    map.vms.get_mut(&VM).expect("the VM").make_mut().settings_mut().high_availability = false;
     let (mut leases, contact) = (holdfast_agent::Leases::new(NODE), common::contact(3, 1..=3));
     let process = map.vms[&VM].run.expect("it runs").process;
     leases.grant(at(0), &map);

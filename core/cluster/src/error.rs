@@ -109,6 +109,8 @@ pub enum CommandError {
     NoSuchVm(VmId),
     #[error("virtual machine {name} is running")]
     VmRuns { name: String },
+    #[error("disk {name} is read-only, which a SATA disk cannot be")]
+    ReadOnlySata { name: String },
     #[error("virtual machine {name} was stopped, restarted or migrated in the meantime")]
     StaleVm { name: String },
     #[error("volume '{name}' is {used_by}")]

@@ -57,6 +57,7 @@ pub use disks::shortage::{MAX_RECLAIMABLE, Reclaimable, RecoveryPoint, SHORTAGE_
 pub use error::{CommandError, NameFault, ProposeError};
 pub use format::Format;
 pub use holdfast_placement::BalanceMove;
+pub use holdfast_settings::{BootDevice, DiskBus, InterfaceModel, VmSettings, VmSettingsPatch};
 pub use holdfast_types::{UnixSeconds, Uptime};
 pub use images::record::*;
 pub use limits::*;

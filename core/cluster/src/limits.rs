@@ -50,10 +50,6 @@ pub const MAX_VM_CPUS: u16 = 255;
 pub const MAX_VM_MEMORY_MIB: u32 = 4 << 20;
 /// Maximum number of disks per VM.
 pub const MAX_VM_DISKS: usize = 16;
-/// Maximum number of SATA disks per VM. Only the first `MAX_VM_SATA_DISKS` disks can use SATA.
-pub const MAX_VM_SATA_DISKS: usize = 4;
-/// Maximum number of CD-ROMs per VM: one for the installer and one for drivers.
-pub const MAX_VM_CDROMS: usize = 2;
 /// Maximum number of network interfaces per VM.
 pub const MAX_VM_INTERFACES: usize = 8;
 /// Maximum size of a guest's first-boot configuration: its name, keys and user-data.

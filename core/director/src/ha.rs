@@ -56,7 +56,7 @@ fn left_behind(
     };
     vms_by_host(map).into_iter().filter(move |(node, _)| is_running(node)).flat_map(move |(node, vms)| {
         let restarts = restart(hosts.without(node), &vms, has_majority_without(node), clock);
-        let left = restarts.filter(|(vm, to)| to.is_err() && !vm.pinned);
+        let left = restarts.filter(|(vm, to)| to.is_err() && vm.spec.settings.high_availability);
         left.map(|left| (node, planned(left))).collect::<Vec<_>>()
     })
 }
@@ -67,7 +67,7 @@ fn vms_by_host(map: &ClusterMap) -> BTreeMap<NodeId, Vec<&Vm>> {
     for vm in map.vms.values().filter(|vm| vm.wanted == DesiredState::Running) {
         vm.run.into_iter().for_each(|run| by_host.entry(run.node).or_default().push(vm));
     }
-    by_host.values_mut().for_each(|vms| vms.sort_by_key(|vm| Reverse(vm.priority)));
+    by_host.values_mut().for_each(|vms| vms.sort_by_key(|vm| Reverse(vm.spec.settings.priority)));
     by_host
 }
 
@@ -97,7 +97,7 @@ fn planned((vm, to): Restart<'_>) -> PlannedMigration {
 /// Returns true if adding `new` does not increase the number of VMs that could not restart after a host
 /// failure. VMs that are about to start count as running. Always returns true for a pinned VM or a single-host cluster, because neither can fail over.
 pub fn has_failover_capacity_for(map: &ClusterMap, new: &NewVm, clock: UnixSeconds) -> bool {
-    if map.hosts.len() < 2 || new.pinned {
+    if map.hosts.len() < 2 || !new.spec.settings.high_availability {
         return true;
     }
     let map = &with_waiting_vms_started(map, clock);
@@ -159,9 +159,9 @@ pub fn may_run_elsewhere(map: &ClusterMap, me: NodeId, contact: &Contact, vm: &V
         return false;
     }
     let is_partition = contact.heard.values().all(|takes_me_for_up| *takes_me_for_up);
-    let mut segments = vm.definition.disks.iter().flat_map(|disk| map.segments_of(disk.volume));
+    let mut segments = vm.spec.disks.iter().flat_map(|disk| map.segments_of(disk.volume));
     !is_partition
-        || vm.definition.disks.is_empty()
+        || vm.spec.disks.is_empty()
         || !segments.all(|segment| has_write_quorum(map, segment, is_near))
 }
 
@@ -176,13 +176,8 @@ pub fn may_run_beyond_partition(
 ) -> bool {
     // A node with a fault is heard, so it is not beyond a partition.
     let is_silent = map.nodes.get(&node).is_some_and(|node| node.service.fault.is_none());
-    let first = vm
-        .definition
-        .disks
-        .iter()
-        .map(|disk| disk.volume)
-        .min()
-        .and_then(|volume| map.segments_of(volume).next());
+    let first =
+        vm.spec.disks.iter().map(|disk| disk.volume).min().and_then(|volume| map.segments_of(volume).next());
     is_silent
         && can_fail_over(map, vm)
         && first.is_some_and(|segment| has_write_quorum(map, segment, is_away))
@@ -195,5 +190,5 @@ fn has_write_quorum(map: &ClusterMap, segment: &SegmentInfo, is_on_side: impl Fn
 
 /// Returns false for a VM that never restarts on another host.
 pub fn can_fail_over(map: &ClusterMap, vm: &Vm) -> bool {
-    !vm.pinned && map.nodes.len() > 1
+    vm.spec.settings.high_availability && map.nodes.len() > 1
 }

@@ -65,7 +65,7 @@ impl<'a> HostIndex<'a> {
         });
         index.hosts = hosts.collect();
         for vm in map.vms.values() {
-            nodes_of(vm).for_each(|node| index.assign(node, vm.definition.memory_mib));
+            nodes_of(vm).for_each(|node| index.assign(node, vm.spec.settings.memory_mib()));
         }
         index
     }
@@ -82,8 +82,10 @@ impl<'a> HostIndex<'a> {
             return Err(delay);
         }
         let home = vm.run.map(|run| run.node).or(vm.ended.as_ref().map(|ended| ended.node));
-        // A pinned VM may start only on its previous host, unless that host has been removed from the cluster.
-        if let Some(home) = home.filter(|home| vm.pinned && self.map.nodes.contains_key(home)) {
+        // Without high availability, a VM starts only on its previous host, unless that host has been removed.
+        if let Some(home) =
+            home.filter(|home| !vm.spec.settings.high_availability && self.map.nodes.contains_key(home))
+        {
             let missing = || self.host(home).and_then(|host| self.obstacle_to_start(vm, host));
             return match self.map.maintenance.contains_key(&home) {
                 true => Err(PendingReason::Maintenance(home)),
@@ -156,21 +158,21 @@ impl<'a> HostIndex<'a> {
     /// Checks the host for the UEFI firmware and networks that the VM needs. Returns the first missing
     /// requirement.
     pub(crate) fn missing_requirement(&self, vm: &Vm, host: &HostLoad) -> Option<PendingReason> {
-        let (node, pinned) = (host.node, vm.pinned);
-        if vm.definition.uefi.is_some() && !host.capabilities.uefi {
-            return Some(PendingReason::Uefi { pinned, node });
+        let (node, high_availability) = (host.node, vm.spec.settings.high_availability);
+        if (vm.spec.settings.uefi || vm.settings_at_start().uefi) && !host.capabilities.uefi {
+            return Some(PendingReason::Uefi { high_availability, node });
         }
-        let mut networks = vm.definition.interfaces.iter().filter_map(|i| self.map.networks.get(&i.network));
+        let mut networks = vm.spec.interfaces.iter().filter_map(|i| self.map.networks.get(&i.network));
         networks.find_map(|network| {
             let why = host.capabilities.lacks_network(network)?;
-            Some(PendingReason::Network { name: network.name.clone(), pinned, node, why })
+            Some(PendingReason::Network { name: network.name.clone(), high_availability, node, why })
         })
     }
 
     /// Counts the segments of the VM's disks that have a copy on each host. The result is indexed by node ID.
     fn copies_by_node(&self, vm: &Vm) -> Vec<u32> {
         let mut copies = vec![0; self.hosts.last().map_or(0, |last| usize::from(last.node.0) + 1)];
-        for disk in &vm.definition.disks {
+        for disk in &vm.spec.disks {
             self.map.segments.nodes_of_volume(disk.volume).for_each(|node| {
                 copies.get_mut(usize::from(node.0)).into_iter().for_each(|count| *count += 1);
             });
@@ -182,7 +184,7 @@ impl<'a> HostIndex<'a> {
     pub(crate) fn start(&mut self, vm: &Vm, node: NodeId) {
         for earlier in nodes_of(vm) {
             if let Some(host) = self.host_mut(earlier) {
-                host.assigned_mib -= needed_mib(vm.definition.memory_mib);
+                host.assigned_mib -= needed_mib(vm.spec.settings.memory_mib());
             }
         }
         self.assign(node, vm.memory_at_start());

@@ -113,14 +113,14 @@ impl HostIndex<'_> {
         {
             return Err(Obstacle::NetworkBroken);
         }
-        if !has_hardware(host, &vm.hardware) {
-            return Err(Obstacle::Qemu { has: host.qemu.clone(), needs: vm.hardware.clone() });
+        if let Some(needs) = vm.hardware.as_ref().filter(|needs| !has_hardware(host, needs)) {
+            return Err(Obstacle::Qemu { has: host.qemu.clone(), needs: needs.clone() });
         }
         let own = source.and_then(|source| map.hosts.get(&source));
         if let Some(own) = own.filter(|own| processor(own) != processor(host)) {
             return Err(Obstacle::Processor { has: processor(host), needs: processor(own) });
         }
-        let (free, needs) = (load.free_mib(), needed_mib(vm.definition.memory_mib));
+        let (free, needs) = (load.free_mib(), needed_mib(vm.spec.settings.memory_mib()));
         if free < needs {
             return Err(Obstacle::Memory { free, needs });
         }
@@ -154,7 +154,7 @@ pub fn check_can_leave(vm: &Vm) -> Result<(), String> {
 /// Returns true if the VM's last migration failed so recently that no automatic one starts.
 pub fn has_just_failed(vm: &Vm, clock: UnixSeconds) -> bool {
     // A failure that a wrong clock dated in the future must not delay the VM until then.
-    vm.migration_failed.0 > 0 && clock.0.abs_diff(vm.migration_failed.0) < RETRY_DELAY_SECONDS
+    vm.migration_failed.is_some_and(|failed| clock.0.abs_diff(failed.0) < RETRY_DELAY_SECONDS)
 }
 
 /// Returns true if the host's QEMU is at least version `hardware`. QEMU supports the virtual hardware of all
@@ -201,12 +201,12 @@ pub fn evacuation(map: &ClusterMap, node: NodeId) -> Vec<PlannedMigration> {
     let mut hosts = None;
     let plan = |vm: &Vm| {
         let hosts = hosts.get_or_insert_with(|| HostIndex::new(map));
-        let to = match vm.pinned {
-            true => Err("it was created with --no-ha and stays on its host: stop it or migrate it manually"
+        let to = match vm.spec.settings.high_availability {
+            false => Err("it was created with --no-ha and stays on its host: stop it or migrate it manually"
                 .to_string()),
-            false => hosts.migration_target(vm),
+            true => hosts.migration_target(vm),
         };
-        to.iter().for_each(|to| hosts.assign(*to, vm.definition.memory_mib));
+        to.iter().for_each(|to| hosts.assign(*to, vm.spec.settings.memory_mib()));
         PlannedMigration { vm: vm.id, name: vm.name.clone(), to }
     };
     here.filter(|vm| vm.wanted_of_process() == DesiredState::Running).map(plan).collect()

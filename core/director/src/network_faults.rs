@@ -42,7 +42,7 @@ impl<'a> NetworkFaults<'a> {
 
     /// Returns a function that ranks each host for this VM.
     pub fn ranking(&self, map: &'a ClusterMap, vm: &Vm) -> impl Fn(NodeId) -> NetworkRank {
-        let interfaces = vm.definition.interfaces.iter().filter(|_| !self.broken.is_empty());
+        let interfaces = vm.spec.interfaces.iter().filter(|_| !self.broken.is_empty());
         let networks = interfaces.filter_map(|interface| map.networks.get(&interface.network));
         let names =
             Vec::from_iter(networks.flat_map(|it| [&it.name, it.uplink.as_ref().unwrap_or(&it.bridge)]));

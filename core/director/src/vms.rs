@@ -63,8 +63,8 @@ pub enum PendingReason {
     Network {
         /// Name of the missing network.
         name: String,
-        /// True if the VM is pinned to its host.
-        pinned: bool,
+        /// False if the VM must stay on its host.
+        high_availability: bool,
         /// The host that the VM is pinned to, or else the first eligible host.
         node: NodeId,
         /// The reason why `node` lacks the network.
@@ -72,8 +72,8 @@ pub enum PendingReason {
     },
     /// The VM boots with UEFI, and no eligible host has UEFI firmware for guests.
     Uefi {
-        /// True if the VM is pinned to its host.
-        pinned: bool,
+        /// False if the VM must stay on its host.
+        high_availability: bool,
         /// The host that the VM is pinned to, or else the first eligible host.
         node: NodeId,
     },
@@ -119,13 +119,15 @@ impl fmt::Display for PendingReason {
                 "it keeps the virtual hardware of QEMU {needs}, but node {node} has an older QEMU: upgrade it, \
                  or run `holdfast vm set VM --upgrade-hardware`"
             ),
-            PendingReason::Network { name, pinned: true, node, why } => {
+            PendingReason::Network { name, high_availability: false, node, why } => {
                 write!(f, "it stays on node {node}, which lacks network {name}: {why}")
             }
             PendingReason::Network { name, node, why, .. } => {
                 write!(f, "no host has network {name}: on node {node} {why}")
             }
-            PendingReason::Uefi { pinned: true, node } => write!(f, "it stays on node {node}: {NO_UEFI}"),
+            PendingReason::Uefi { high_availability: false, node } => {
+                write!(f, "it stays on node {node}: {NO_UEFI}")
+            }
             PendingReason::Uefi { node, .. } => {
                 write!(f, "no host can boot it; for example node {node}: {NO_UEFI}")
             }
@@ -183,7 +185,7 @@ impl VmScheduler {
         if due.is_empty() {
             return Vec::new();
         }
-        due.sort_by_key(|vm| Reverse(vm.priority));
+        due.sort_by_key(|vm| Reverse(vm.spec.settings.priority));
         let (mut hosts, mut just_started) = (HostIndex::new(map), just_started(map, clock));
         let mut starts = Vec::new();
         let is_open =
@@ -191,7 +193,7 @@ impl VmScheduler {
         let mut open: BTreeSet<NodeId> = hosts.usable().filter(is_open).map(|host| host.node).collect();
         for vm in due {
             // After a power cut, thousands of VMs wait for their turn. Placing them would only take time.
-            if open.is_empty() && !vm.pinned {
+            if open.is_empty() && vm.spec.settings.high_availability {
                 continue;
             }
             let Ok(node) = hosts.place(vm, clock) else { continue };

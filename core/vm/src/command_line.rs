@@ -6,9 +6,13 @@
 //!
 //! Source: qemu(1), docs/pcie.txt and qapi/block-core.json of QEMU 7.2.
 
-use crate::{Boot, Firmware, Launch, LaunchDisk, LaunchInterface, LaunchNetwork, mac_text, uuid_text};
+use crate::{
+    Boot, DiskBus, Firmware, InterfaceModel, Launch, LaunchDisk, LaunchInterface, LaunchNetwork, Medium,
+    mac_text, uuid_text,
+};
 use alloc::{
     borrow::ToOwned,
+    collections::BTreeSet,
     format,
     string::{String, ToString},
     vec::Vec,
@@ -43,6 +47,12 @@ pub const INTERFACE_PORTS: u8 = 8;
 /// First device number on the PCIe root bus that is used for hot-plug ports. Each device number holds eight
 /// ports. Lower numbers belong to the devices that every VM has.
 const FIRST_PORT_DEVICE: u8 = 0x10;
+/// Number of ports of a SATA controller.
+const SATA_PORTS: u8 = 6;
+/// Number of disk slots on the board's own SATA controller. Its other ports have the CD-ROM drives.
+const BOARD_SATA_DISKS: u8 = 4;
+/// Device number of the first additional SATA controller.
+const FIRST_SATA_DEVICE: u8 = 0x7;
 
 /// QEMU's ID for the thread that serves the virtio disks.
 const DISK_THREAD: &str = "disk-thread";
@@ -57,6 +67,7 @@ pub fn command_line(launch: &Launch) -> Vec<String> {
     line.board(launch);
     line.sockets();
     line.fixed_devices();
+    line.device(format!("vmgenid,id=vmgenid,guid={}", uuid_text(launch.generation_id)));
     line.add("-object", format!("iothread,id={DISK_THREAD}"));
     for port in 0..DISK_PORTS {
         line.port("disk", port, port);
@@ -64,6 +75,10 @@ pub fn command_line(launch: &Launch) -> Vec<String> {
     for port in 0..INTERFACE_PORTS {
         line.port("net", port, DISK_PORTS + port);
     }
+    for (drive, medium) in launch.cdroms.iter().enumerate() {
+        line.cdrom(drive, medium, boot_index(launch, Boot::Cdrom(drive)));
+    }
+    line.sata_controllers(&launch.disks);
     for (position, disk) in launch.disks.iter().enumerate() {
         line.disk(disk, boot_index(launch, Boot::Disk(position)));
     }
@@ -79,7 +94,7 @@ pub fn command_line(launch: &Launch) -> Vec<String> {
 
 /// Returns QEMU's block node name for a disk.
 pub fn node_name(disk: &LaunchDisk) -> String {
-    format!("{}{}", if disk.cdrom { "cdrom" } else { "disk" }, disk.slot)
+    format!("disk{}", disk.slot)
 }
 
 /// Returns the block node name of a disk's NBD connection. A disk gets a new connection each time it grows.
@@ -89,12 +104,36 @@ pub fn connection_name(disk: &LaunchDisk, number: u64) -> String {
 
 /// Returns the `blockdev-add` arguments for a disk's NBD connection.
 pub fn connection_node(disk: &LaunchDisk, name: &str) -> Value {
+    nbd_node(name, &disk.export, disk.read_only)
+}
+
+/// Returns QEMU's device ID for a CD-ROM drive.
+pub fn cdrom_id(drive: usize) -> String {
+    format!("drive-cdrom{drive}")
+}
+
+/// Returns QEMU's block node name for the medium of a CD-ROM drive.
+pub fn cdrom_node_name(drive: usize) -> String {
+    format!("cdrom{drive}")
+}
+
+/// Returns the `blockdev-add` arguments for the medium of a CD-ROM drive.
+pub fn cdrom_node(drive: usize, export: &str) -> Value {
+    nbd_node(&cdrom_node_name(drive), export, true)
+}
+
+/// Returns the additional SATA controller and its port for a slot, or `None` if the board's controller has it.
+fn additional_sata_port(slot: u8) -> Option<(u8, u8)> {
+    slot.checked_sub(BOARD_SATA_DISKS).map(|port| (port / SATA_PORTS, port % SATA_PORTS))
+}
+
+fn nbd_node(name: &str, export: &str, read_only: bool) -> Value {
     json!({
         "driver": "nbd",
         "node-name": name,
         "server": { "type": "unix", "path": DISKS },
-        "export": disk.export,
-        "read-only": disk.read_only || disk.cdrom,
+        "export": export,
+        "read-only": read_only,
         "discard": "unmap",
         "open-timeout": DISK_TIMEOUT_SECONDS,
         "reconnect-delay": DISK_TIMEOUT_SECONDS,
@@ -108,7 +147,7 @@ pub fn disk_node(disk: &LaunchDisk, connection: &str) -> Value {
         "driver": "raw",
         "node-name": node_name(disk),
         "file": connection,
-        "read-only": disk.read_only || disk.cdrom,
+        "read-only": disk.read_only,
         "discard": "unmap",
     })
 }
@@ -116,10 +155,10 @@ pub fn disk_node(disk: &LaunchDisk, connection: &str) -> Value {
 /// Returns the `device_add` arguments for a disk.
 pub fn disk_device(disk: &LaunchDisk, boot_index: Option<usize>) -> Value {
     let (slot, node) = (disk.slot, node_name(disk));
-    let (driver, bus) = match (disk.cdrom, disk.sata) {
-        (true, _) => ("ide-cd", format!("ide.{slot}")),
-        (_, true) => ("ide-hd", format!("ide.{slot}")),
-        _ => ("virtio-blk-pci", format!("disk-port{slot}")),
+    let (driver, bus) = match (disk.bus, additional_sata_port(slot)) {
+        (DiskBus::Sata, None) => ("ide-hd", format!("ide.{slot}")),
+        (DiskBus::Sata, Some((controller, port))) => ("ide-hd", format!("sata{controller}.{port}")),
+        (DiskBus::Virtio, _) => ("virtio-blk-pci", format!("disk-port{slot}")),
     };
     let mut device = json!({
         "driver": driver,
@@ -130,7 +169,7 @@ pub fn disk_device(disk: &LaunchDisk, boot_index: Option<usize>) -> Value {
         "werror": "stop",
         "rerror": "stop",
     });
-    if !disk.cdrom && !disk.sata {
+    if disk.bus == DiskBus::Virtio {
         device["iothread"] = DISK_THREAD.into();
     }
     if let Some(index) = boot_index {
@@ -155,7 +194,7 @@ pub fn netdev(launch: &Launch, interface: &LaunchInterface) -> Value {
     match &interface.network {
         LaunchNetwork::User { is_open } => json!({ "type": "user", "id": id, "restrict": !is_open }),
         LaunchNetwork::Tap { name, .. } => {
-            let vhost = launch.vhost && !interface.e1000e;
+            let vhost = launch.vhost && interface.model == InterfaceModel::Virtio;
             json!({ "type": "tap", "id": id, "ifname": name, "script": "no", "downscript": "no", "vhost": vhost })
         }
     }
@@ -169,7 +208,7 @@ pub fn netdev_id(interface: &LaunchInterface) -> String {
 /// Returns the `device_add` arguments for a network interface.
 pub fn interface_device(interface: &LaunchInterface, boot_index: Option<usize>) -> Value {
     let mut device = json!({
-        "driver": if interface.e1000e { "e1000e" } else { "virtio-net-pci" },
+        "driver": if interface.model == InterfaceModel::E1000e { "e1000e" } else { "virtio-net-pci" },
         "id": interface_id(interface),
         "bus": format!("net-port{}", interface.slot),
         "netdev": netdev_id(interface),
@@ -232,7 +271,7 @@ impl Arguments {
         self.flag("-nodefaults");
         self.flag("-no-user-config");
         self.add("-sandbox", "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny");
-        let machine = if launch.machine.is_empty() { "q35" } else { &launch.machine };
+        let machine = launch.machine.as_deref().unwrap_or("q35");
         // Keep the guest's memory out of core dumps. It holds secrets, and dumping it delays the restart.
         let mut machine = format!("{},vmport=off,dump-guest-core=off", escape_commas(machine));
         if launch.windows {
@@ -310,6 +349,32 @@ impl Arguments {
              addr={device:#x}.{function},multifunction=on,io-reserve=0",
             chassis = place + 1,
         ));
+    }
+
+    /// Adds the SATA controllers that the disks need beyond the board's own.
+    fn sata_controllers(&mut self, disks: &[LaunchDisk]) {
+        let sata = disks.iter().filter(|disk| disk.bus == DiskBus::Sata);
+        let needed: BTreeSet<u8> = sata.filter_map(|disk| Some(additional_sata_port(disk.slot)?.0)).collect();
+        for number in needed {
+            self.device(format!(
+                "ich9-ahci,id=sata{number},bus=pcie.0,addr={:#x}",
+                FIRST_SATA_DEVICE + number
+            ));
+        }
+    }
+
+    /// Adds a CD-ROM drive. Its read errors go to the guest, which an ejected medium must not pause.
+    fn cdrom(&mut self, drive: usize, medium: &Medium, boot_index: Option<usize>) {
+        let (bus, node) = (format!("ide.{}", usize::from(BOARD_SATA_DISKS) + drive), cdrom_node_name(drive));
+        let mut device = json!({ "driver": "ide-cd", "id": cdrom_id(drive), "bus": bus, "serial": node });
+        if let Medium::Image(export) = medium {
+            self.add("-blockdev", cdrom_node(drive, export).to_string());
+            device["drive"] = node.into();
+        }
+        if let Some(index) = boot_index {
+            device["bootindex"] = index.into();
+        }
+        self.device(device.to_string());
     }
 
     fn disk(&mut self, disk: &LaunchDisk, boot_index: Option<usize>) {

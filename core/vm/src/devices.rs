@@ -1,7 +1,7 @@
 //! Compares a process's disks and interfaces with the desired ones. Devices are hot-plugged and unplugged one
 //! at a time.
 
-use crate::{Launch, LaunchDisk, LaunchInterface};
+use crate::{DiskBus, Launch, LaunchDisk, LaunchInterface, Medium};
 use core::mem::discriminant;
 
 /// A hot-plug or unplug step.
@@ -15,12 +15,14 @@ pub enum DeviceChange {
     RemoveInterface(LaunchInterface),
     /// Gives a plugged interface another bridge, other VLANs or other settings.
     SetInterface(LaunchInterface),
+    /// Changes the medium of the CD-ROM drive at this position, even if the guest has locked it.
+    SetMedium(usize, Medium),
 }
 
 impl DeviceChange {
     /// Returns the next step from the devices of `has` towards those of `wanted`, or `None` if they match.
     ///
-    /// Removals come first, because a new device may need the freed slot. SATA disks and CD-ROMs are fixed
+    /// Removals come first, because a new device may need the freed slot. SATA disks are fixed
     /// for the lifetime of the process.
     pub fn next(has: &Launch, wanted: &Launch) -> Option<Self> {
         let disk_in = |launch: &Launch, disk: &LaunchDisk| launch.disks.iter().any(|d| is_same_disk(d, disk));
@@ -28,7 +30,7 @@ impl DeviceChange {
             launch.interfaces.iter().any(|i| is_same_adapter(i, interface))
         };
         let missing = |from: &Launch, of: &Launch| {
-            let mut disks = of.disks.iter().filter(|disk| !disk.cdrom && !disk.sata);
+            let mut disks = of.disks.iter().filter(|disk| disk.bus == DiskBus::Virtio);
             disks.find(|disk| !disk_in(from, disk)).cloned()
         };
         let lacks = |from: &Launch, of: &Launch| {
@@ -53,9 +55,17 @@ impl DeviceChange {
         (next != *has).then_some(Self::SetInterface(next))
     }
 
+    /// Returns the changes that give the CD-ROM drives of `has` the media of `wanted`.
+    pub fn for_cdroms(has: &Launch, wanted: &Launch) -> impl Iterator<Item = Self> {
+        let changed =
+            wanted.cdroms.iter().enumerate().filter(|(drive, medium)| has.cdroms[*drive] != **medium);
+        changed.map(|(drive, medium)| Self::SetMedium(drive, medium.clone()))
+    }
+
     /// Records this change in the device lists of `launch`.
     pub fn apply(&self, launch: &mut Launch) {
         match self.clone() {
+            Self::SetMedium(drive, medium) => launch.cdroms[drive] = medium,
             Self::AddDisk(disk) => launch.disks.push(disk),
             Self::RemoveDisk(disk) => launch.disks.retain(|d| !is_same_disk(d, &disk)),
             Self::AddInterface(interface) => launch.interfaces.push(interface),
@@ -69,7 +79,7 @@ impl DeviceChange {
 
 /// Returns true if `a` and `b` are the same disk in the same slot.
 fn is_same_disk(a: &LaunchDisk, b: &LaunchDisk) -> bool {
-    (a.slot, &a.serial, a.cdrom) == (b.slot, &b.serial, b.cdrom)
+    (a.slot, &a.serial) == (b.slot, &b.serial)
 }
 
 /// Returns true if `a` can become `b` while it is plugged in. QEMU cannot exchange a tap for its user-mode network.

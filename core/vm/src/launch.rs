@@ -3,6 +3,7 @@
 
 use alloc::{format, string::String, vec::Vec};
 use holdfast_network::{Port, PortSettings, Vlans};
+use holdfast_settings::{CDROM_DRIVES, DiskBus, InterfaceModel};
 use serde::{Deserialize, Serialize};
 
 /// The parameters for one start of a VM.
@@ -13,6 +14,9 @@ pub struct Launch {
     /// The hardware UUID that the guest sees. It stays the same across restarts.
     #[serde(with = "as_text")]
     pub uuid: u128,
+    /// The value of the `vmgenid` device, by which the guest notices a rollback.
+    #[serde(with = "as_text")]
+    pub generation_id: u128,
     /// The ID of this start, unique among all starts of all VMs. This is not a PID.
     pub process: u64,
     /// A number that lets the guest tell its starts apart, passed to it through `fw_cfg`. The daemon sets it
@@ -21,10 +25,11 @@ pub struct Launch {
     pub cpus: u16,
     pub memory_mib: u32,
     pub firmware: Firmware,
-    /// QEMU's machine type, such as `pc-q35-7.2`. Empty selects the newest type that this QEMU supports.
-    pub machine: String,
-    /// Disks and CD-ROMs.
+    /// QEMU's machine type, such as `pc-q35-7.2`. `None` selects the newest type that this QEMU supports.
+    pub machine: Option<String>,
     pub disks: Vec<LaunchDisk>,
+    /// The CD-ROM drives. Empty ones exist too, because a drive cannot be hot-plugged.
+    pub cdroms: [Medium; CDROM_DRIVES],
     pub interfaces: Vec<LaunchInterface>,
     /// The boot order. If empty, the disks are tried in list order.
     pub boot: Vec<Boot>,
@@ -57,7 +62,7 @@ pub enum Firmware {
 /// A disk, backed by an NBD export on the socket [`crate::DISKS`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LaunchDisk {
-    /// The 0-based slot. There are 16 slots for virtio disks and 6 separate slots for SATA disks and CD-ROMs.
+    /// The slot, from 0 to 15.
     /// A guest may identify a disk by its slot, so adding or removing other disks does not change it.
     pub slot: u8,
     /// The name of the NBD export.
@@ -65,10 +70,18 @@ pub struct LaunchDisk {
     /// The serial number that the guest sees, at most 20 bytes.
     pub serial: String,
     pub read_only: bool,
-    /// True if the guest sees a CD-ROM.
-    pub cdrom: bool,
-    /// True if the guest sees a SATA disk, which needs no virtio driver.
-    pub sata: bool,
+    pub bus: DiskBus,
+}
+
+/// The content of a CD-ROM drive.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Medium {
+    #[default]
+    Empty,
+    /// The NBD export with this name.
+    Image(String),
+    /// A change has begun, so the drive may have the old medium, the new one, or none.
+    Changing,
 }
 
 /// A network interface.
@@ -78,8 +91,7 @@ pub struct LaunchInterface {
     pub slot: u8,
     pub mac: [u8; 6],
     pub network: LaunchNetwork,
-    /// True if the guest sees an Intel 82574, which needs no virtio driver.
-    pub e1000e: bool,
+    pub model: InterfaceModel,
     pub settings: PortSettings,
     /// True if the network or the settings may not be in effect yet.
     pub is_pending: bool,
@@ -122,8 +134,10 @@ impl Default for LaunchNetwork {
 /// A boot device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Boot {
-    /// The disk or CD-ROM at this position of [`Launch::disks`].
+    /// The disk at this position of [`Launch::disks`].
     Disk(usize),
+    /// The drive at this position of [`Launch::cdroms`].
+    Cdrom(usize),
     /// The interface at this position of [`Launch::interfaces`].
     Interface(usize),
 }

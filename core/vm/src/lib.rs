@@ -20,6 +20,7 @@ mod command_line;
 mod devices;
 mod event;
 mod fat;
+mod foreign;
 mod launch;
 mod life;
 mod migration;
@@ -28,14 +29,18 @@ mod seed;
 mod user_data;
 
 pub use command_line::{
-    AGENT, CONSOLE, CONSOLE_LOG, DISKS, HOST_MONITOR, INTERFACE_PORTS, MONITOR, SCREEN, VARIABLES,
-    command_line, connection_name, connection_node, disk_device, disk_id, disk_node, interface_device,
-    interface_id, netdev, netdev_id, node_name,
+    AGENT, CONSOLE, CONSOLE_LOG, DISKS, HOST_MONITOR, INTERFACE_PORTS, MONITOR, SCREEN, VARIABLES, cdrom_id,
+    cdrom_node, cdrom_node_name, command_line, connection_name, connection_node, disk_device, disk_id,
+    disk_node, interface_device, interface_id, netdev, netdev_id, node_name,
 };
 pub use devices::DeviceChange;
 pub use event::Event;
+pub use foreign::ForeignFile;
 pub use holdfast_network::mac_text;
-pub use launch::{Boot, Firmware, Launch, LaunchDisk, LaunchInterface, LaunchNetwork, tap_name, uuid_text};
+pub use holdfast_settings::{DiskBus, InterfaceModel};
+pub use launch::{
+    Boot, Firmware, Launch, LaunchDisk, LaunchInterface, LaunchNetwork, Medium, tap_name, uuid_text,
+};
 pub use life::{ExitReason, Lifecycle, PauseReason, ProcessInput, RunState, needs_status_query};
 pub use migration::{
     CONVERGE_MINUTES, MemoryTransfer, MigrationSide, capabilities, downtime_limit_ms, parameters,

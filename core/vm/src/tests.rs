@@ -9,6 +9,7 @@ fn small() -> Launch {
     Launch {
         name: "web".into(),
         uuid: 0x0011_2233_4455_6677_8899_aabb_ccdd_eeff,
+        generation_id: 0xabc,
         process: 7,
         generation: 3,
         cpus: 1,
@@ -19,7 +20,7 @@ fn small() -> Launch {
 
 fn disk(slot: u8, export: &str) -> LaunchDisk {
     let serial = format!("serial-{slot}");
-    LaunchDisk { slot, export: export.into(), serial, read_only: false, cdrom: false, sata: false }
+    LaunchDisk { slot, export: export.into(), serial, read_only: false, bus: DiskBus::Virtio }
 }
 
 /// Returns a VM with every kind of device, and with names that need escaping for QEMU.
@@ -33,24 +34,25 @@ fn large() -> Launch {
         cpus: 4,
         memory_mib: 4096,
         firmware: uefi,
-        machine: "pc-q35-7.2".into(),
+        machine: Some("pc-q35-7.2".into()),
+        cdroms: [Medium::Image("image-tools".into()), Medium::Empty],
         disks: vec![
             disk(0, "root@web.7"),
             LaunchDisk { read_only: true, ..disk(9, "data,old@web.7") },
-            LaunchDisk { cdrom: true, ..disk(0, "seed@web.7") },
-            LaunchDisk { sata: true, ..disk(1, "old@web.7") },
+            LaunchDisk { bus: DiskBus::Sata, ..disk(15, "last@web.7") },
+            LaunchDisk { bus: DiskBus::Sata, ..disk(1, "old@web.7") },
         ],
         interfaces: vec![
             LaunchInterface {
                 slot: 0,
                 mac,
                 network: LaunchNetwork::User { is_open: true },
-                e1000e: true,
+                model: InterfaceModel::E1000e,
                 ..Default::default()
             },
             LaunchInterface { slot: 3, mac, network: tap, ..Default::default() },
         ],
-        boot: vec![Boot::Disk(2), Boot::Interface(1), Boot::Disk(0)],
+        boot: vec![Boot::Cdrom(0), Boot::Interface(1), Boot::Disk(0)],
         incoming: true,
         kvm: true,
         vhost: true,
@@ -121,10 +123,11 @@ fn device_changes_converge_one_step_at_a_time() {
             DeviceChange::AddInterface(_) => "interface comes".into(),
             DeviceChange::RemoveInterface(_) => "interface goes".into(),
             DeviceChange::SetInterface(_) => "interface changes".into(),
+            DeviceChange::SetMedium(..) => "medium changes".into(),
         });
     }
     assert_eq!(steps, ["disk serial-9 goes", "interface goes", "disk another comes", "interface comes"]);
-    assert!(has.disks.iter().any(|disk| disk.sata), "a SATA disk stays");
+    assert!(has.disks.iter().any(|disk| disk.slot == 1), "a SATA disk stays");
 }
 
 #[test]
@@ -282,4 +285,13 @@ proptest! {
         greeting[at] = byte;
         let _ = Qmp::new().received(&greeting, &mut Vec::new());
     }
+}
+
+#[test]
+fn an_interrupted_cdrom_change_is_repeated_even_for_the_old_medium() {
+    let (mut has, wanted) = (large(), large());
+    assert_eq!(DeviceChange::for_cdroms(&has, &wanted).count(), 0);
+    DeviceChange::SetMedium(0, Medium::Changing).apply(&mut has);
+    let changes: Vec<_> = DeviceChange::for_cdroms(&has, &wanted).collect();
+    assert_eq!(changes, [DeviceChange::SetMedium(0, wanted.cdroms[0].clone())]);
 }

@@ -125,6 +125,7 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         E::BadVm { .. } => (Invalid, "choose another number"),
         E::NoSuchVm(_) => return (NotFound, list_hint("virtual machine")),
         E::NoSuchTask(_) => return (NotFound, list_hint("task")),
+        E::ReadOnlySata { .. } => (Invalid, "use the bus virtio for this disk"),
         E::VmRuns { name } => {
             return (Conflict, format!("stop it first, with `holdfast vm stop {name}`, or add --force"));
         }

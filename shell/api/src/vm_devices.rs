@@ -7,7 +7,7 @@ use crate::client::Client;
 use crate::endpoint::{Empty, Endpoint, Role};
 use crate::error::ApiError;
 use crate::routes::Routes;
-use crate::vms::{BootDevice, CreateInterface, Vm};
+use crate::vms::{CreateInterface, DiskBus, InterfaceModel, Vm, VmSettingsPatch};
 use holdfast_network::Allowance;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -15,28 +15,8 @@ use serde::{Deserialize, Serialize};
 /// A request to reconfigure a virtual machine. Omitted fields stay unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ChangeVm {
-    /// Number of CPUs. Takes effect at the next start.
-    #[serde(default)]
-    pub cpus: Option<u16>,
-    /// Memory in bytes. Takes effect at the next start.
-    #[serde(default)]
-    pub memory: Option<u64>,
-    /// Images to attach as CD-ROMs. Takes effect at the next start.
-    #[serde(default)]
-    pub cdroms: Option<Vec<String>>,
-    /// Boot order. An empty list means disks first, then CD-ROMs. Takes effect at the next start.
-    #[serde(default)]
-    pub boot: Option<Vec<BootDevice>>,
-    /// Start priority. If the cluster cannot run all virtual machines, those with higher values are started
-    /// first.
-    #[serde(default)]
-    pub priority: Option<u8>,
-    /// True to restart the virtual machine on another node when its node fails.
-    #[serde(default)]
-    pub high_availability: Option<bool>,
-    /// True if the guest is Windows. Takes effect at the next start.
-    #[serde(default)]
-    pub windows: Option<bool>,
+    #[serde(flatten)]
+    pub settings: VmSettingsPatch,
     /// Give a Windows guest its host's newest virtual hardware at the next start. Other guests always get it.
     #[serde(default)]
     pub upgrade_hardware: bool,
@@ -65,12 +45,26 @@ pub struct AddVmDisk {
     pub force: bool,
 }
 
+/// A request to change a disk of a virtual machine. Omitted fields stay unchanged.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ChangeVmDisk {
+    /// The bus through which the guest sees the disk.
+    #[serde(default)]
+    pub bus: Option<DiskBus>,
+    /// Boot from this disk before the other disks.
+    #[serde(default)]
+    pub boot_first: bool,
+}
+
 /// A request to change a network interface. Omitted fields stay unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ChangeInterface {
     /// The network to move to. A move to or from `user` unplugs the adapter and plugs it in again.
     #[serde(default)]
     pub network: Option<String>,
+    /// Network adapter model. Takes effect at the next start.
+    #[serde(default)]
+    pub model: Option<InterfaceModel>,
     /// True to take the link down, as if the cable were pulled; false to bring it up.
     #[serde(default)]
     pub down: Option<bool>,
@@ -110,6 +104,12 @@ const ADD_DISK: Endpoint<String, Empty, AddVmDisk, Vm> = Endpoint::post(
     "Attach a disk to a running or stopped virtual machine",
 )
 .dry_run();
+const CHANGE_DISK: Endpoint<(String, String), Empty, ChangeVmDisk, Vm> = Endpoint::patch(
+    "/v1/vms/{vm}/disks/{volume}",
+    Role::Admin,
+    "Change a disk's bus or boot order for the next start",
+)
+.dry_run();
 const REMOVE_DISK: Endpoint<(String, String), RemoveVmDisk, Empty, VmAfterDetach> = Endpoint::delete(
     "/v1/vms/{vm}/disks/{volume}",
     Role::Admin,
@@ -124,7 +124,7 @@ const ADD_INTERFACE: Endpoint<String, Empty, CreateInterface, Vm> = Endpoint::po
 const CHANGE_INTERFACE: Endpoint<(String, String), Empty, ChangeInterface, Vm> = Endpoint::patch(
     "/v1/vms/{vm}/interfaces/{mac}",
     Role::Admin,
-    "Change an interface's network, link, rate limit or filter, without a restart",
+    "Change an interface's network, link, rate limit, filter or model",
 )
 .dry_run();
 const REMOVE_INTERFACE: Endpoint<(String, String), Empty, Empty, Vm> = Endpoint::delete(
@@ -139,6 +139,7 @@ pub trait VmDevices {
     fn change_vm(&self, name: String, request: ChangeVm) -> Answer<'_, Vm>;
     /// Attaches a disk. The VM may be running.
     fn add_vm_disk(&self, name: String, request: AddVmDisk) -> Answer<'_, Vm>;
+    fn change_vm_disk(&self, name: String, volume: String, request: ChangeVmDisk) -> Answer<'_, Vm>;
     /// Detaches the disk backed by `volume` once the guest releases it.
     fn remove_vm_disk(
         &self,
@@ -162,6 +163,10 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             &REMOVE_DISK,
             |ask| async move { ask.node.remove_vm_disk(ask.path.0, ask.path.1, ask.query).await },
         )
+        .on(
+            &CHANGE_DISK,
+            |ask| async move { ask.node.change_vm_disk(ask.path.0, ask.path.1, ask.body).await },
+        )
         .on(&ADD_INTERFACE, |ask| async move { ask.node.add_vm_interface(ask.path, ask.body).await })
         .on(&CHANGE_INTERFACE, |ask| async move {
             ask.node.change_vm_interface(ask.path.0, ask.path.1, ask.body).await
@@ -180,6 +185,15 @@ impl Client {
     /// See [`VmDevices::add_vm_disk`].
     pub async fn add_vm_disk(&self, name: &str, request: &AddVmDisk) -> Result<Vm, ApiError> {
         self.send(&ADD_DISK, name.into(), request).await
+    }
+    /// See [`VmDevices::change_vm_disk`].
+    pub async fn change_vm_disk(
+        &self,
+        name: &str,
+        volume: &str,
+        request: &ChangeVmDisk,
+    ) -> Result<Vm, ApiError> {
+        self.send(&CHANGE_DISK, (name.into(), volume.into()), request).await
     }
     /// See [`VmDevices::remove_vm_disk`].
     pub async fn remove_vm_disk(

@@ -10,6 +10,7 @@ use crate::list::{List, ListQuery};
 use crate::routes::Routes;
 use crate::tasks::Task;
 use holdfast_network::{Allowance, Rate};
+pub use holdfast_settings::{BootDevice, DiskBus, InterfaceModel, VmSettings, VmSettingsPatch};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -46,6 +47,8 @@ pub struct Vm {
     pub id: u64,
     /// Hardware UUID seen by the guest.
     pub uuid: String,
+    /// Generation ID (`vmgenid`) seen by the guest. A rollback changes it; clones and restored backups get their own.
+    pub generation_id: String,
     /// Current state.
     pub state: VmState,
     /// The reason for the current state.
@@ -55,31 +58,18 @@ pub struct Vm {
     /// Fencing generation, which increases with each start and migration. The virtual machine's disks reject
     /// writes from older generations.
     pub generation: u64,
-    /// Number of CPUs.
-    pub cpus: u16,
-    /// Memory in bytes.
-    pub memory: u64,
-    /// True if the virtual machine is restarted on another node when its node fails.
-    pub high_availability: bool,
-    /// Start priority. If the cluster cannot run all virtual machines, those with higher values are started
-    /// first.
-    pub priority: u8,
+    #[serde(flatten)]
+    pub settings: VmSettings,
     /// The image that the virtual machine was created from.
     pub image: Option<String>,
-    /// True for UEFI firmware, false for BIOS.
-    pub uefi: bool,
-    /// True if the guest is Windows.
-    pub windows: bool,
-    /// Boot order.
-    pub boot: Vec<BootDevice>,
-    /// Attached disks.
+    /// Attached disks, in boot order.
     pub disks: Vec<VmDisk>,
-    /// Images attached as CD-ROMs.
-    pub cdroms: Vec<String>,
+    /// True if the running guest does not have the images in `cdroms` yet.
+    pub changing_cdroms: bool,
     /// Network interfaces.
     pub interfaces: Vec<VmInterface>,
     /// Settings that take effect at the next start, if they differ from the current ones.
-    pub pending_config: Option<VmPendingConfig>,
+    pub pending_config: Option<VmSettings>,
     /// ID of the task that creates the disks, while it is running.
     pub task: Option<u64>,
     /// Destination node of a migration in progress.
@@ -103,55 +93,6 @@ impl Vm {
     }
 }
 
-/// A type of boot device.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum BootDevice {
-    /// Boot from the disks, trying them in order.
-    Disk,
-    /// Boot from the CD-ROMs, trying them in order.
-    Cdrom,
-    /// Boot from the network, trying the interfaces in order.
-    Network,
-}
-
-/// Settings that take effect at the next start of a virtual machine.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct VmPendingConfig {
-    /// Number of CPUs.
-    pub cpus: u16,
-    /// Memory in bytes.
-    pub memory: u64,
-    /// Images attached as CD-ROMs.
-    pub cdroms: Vec<String>,
-    /// Boot order.
-    pub boot: Vec<BootDevice>,
-    /// True if the guest is Windows.
-    pub windows: bool,
-}
-
-/// The bus through which a guest sees a disk.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum DiskBus {
-    /// Virtio: fast, but the guest needs a driver.
-    #[default]
-    Virtio,
-    /// SATA: supported by every guest without extra drivers.
-    Sata,
-}
-
-/// The network adapter model that a guest sees.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum InterfaceModel {
-    /// Virtio: fast, but the guest needs a driver.
-    #[default]
-    Virtio,
-    /// Intel 82574: supported by every guest without extra drivers.
-    E1000e,
-}
-
 /// A disk of a virtual machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VmDisk {
@@ -161,6 +102,10 @@ pub struct VmDisk {
     pub size: u64,
     /// The bus through which the guest sees the disk.
     pub bus: DiskBus,
+    /// The bus after the next start, if it differs.
+    pub pending_bus: Option<DiskBus>,
+    /// True if the guest cannot write to the disk.
+    pub read_only: bool,
     /// True if the running guest does not have the disk yet.
     pub attaching: bool,
     /// True if removal is pending. The disk is detached when the guest releases it or stops.
@@ -178,6 +123,8 @@ pub struct VmInterface {
     pub network: String,
     /// Network adapter model.
     pub model: InterfaceModel,
+    /// The model after the next start, if it differs.
+    pub pending_model: Option<InterfaceModel>,
     /// IP addresses, if a guest agent reports them.
     pub addresses: Vec<String>,
     /// True if the link is down, as if the cable were pulled.
@@ -223,13 +170,12 @@ pub struct CreateVm {
     pub name: String,
     /// The image to create the first disk from. If omitted, `disks` defines all disks.
     #[serde(default)]
-    pub image: String,
-    /// Number of CPUs. Defaults to 1.
+    pub image: Option<String>,
+    #[serde(flatten)]
+    pub settings: VmSettingsPatch,
+    /// Bus of the disk created from the image.
     #[serde(default)]
-    pub cpus: Option<u16>,
-    /// Memory in bytes. Defaults to 1 GiB.
-    #[serde(default)]
-    pub memory: Option<u64>,
+    pub disk_bus: DiskBus,
     /// Size in bytes of the disk created from the image. Defaults to the image's size.
     #[serde(default)]
     pub disk_size: Option<u64>,
@@ -239,18 +185,6 @@ pub struct CreateVm {
     /// Additional disks, or all disks if no image is given.
     #[serde(default)]
     pub disks: Vec<CreateDisk>,
-    /// Images to attach as CD-ROMs.
-    #[serde(default)]
-    pub cdroms: Vec<String>,
-    /// Boot order. Defaults to disks first, then CD-ROMs.
-    #[serde(default)]
-    pub boot: Vec<BootDevice>,
-    /// Boot with UEFI instead of BIOS.
-    #[serde(default)]
-    pub uefi: bool,
-    /// The guest is Windows: give it a clock in local time and Hyper-V's interfaces, and keep its virtual hardware.
-    #[serde(default)]
-    pub windows: bool,
     /// Hardware UUID seen by the guest. Generated if omitted.
     #[serde(default)]
     pub uuid: Option<String>,
@@ -263,20 +197,13 @@ pub struct CreateVm {
     /// Networks to attach, with one interface each.
     #[serde(default)]
     pub networks: Vec<String>,
-    /// Interfaces in addition to those from `networks`. If both lists are empty, the virtual machine gets one
-    /// interface on the built-in NAT network `user`.
+    /// Interfaces in addition to those from `networks`. If omitted, and `networks` is empty, the virtual
+    /// machine gets one interface on the built-in NAT network `user`.
     #[serde(default)]
-    pub interfaces: Vec<CreateInterface>,
-    /// Do not restart the virtual machine on another node when its node fails.
-    #[serde(default)]
-    pub no_ha: bool,
+    pub interfaces: Option<Vec<CreateInterface>>,
     /// Create the virtual machine without starting it.
     #[serde(default)]
     pub stopped: bool,
-    /// Start priority. If the cluster cannot run all virtual machines, those with higher values are started
-    /// first.
-    #[serde(default)]
-    pub priority: u8,
     /// Proceed even if the cluster could then no longer restart all virtual machines after a host failure.
     #[serde(default)]
     pub overcommit: bool,
@@ -294,6 +221,16 @@ pub struct CreateDisk {
     /// File to import, on the node that receives the request. If omitted, the disk is empty.
     #[serde(default)]
     pub source: Option<String>,
+    /// Format of `source`: `raw`, `qcow2`, `vmdk`, `vhdx` or `vpc`. If omitted, it is guessed from the content, which
+    /// the guest of a raw disk controls.
+    #[serde(default)]
+    pub format: Option<String>,
+    /// True if the guest must not write to the disk.
+    #[serde(default)]
+    pub read_only: bool,
+    /// Rank in the boot order, lowest first. Disks without one follow in list order.
+    #[serde(default)]
+    pub boot_order: Option<u32>,
     /// The bus through which the guest sees the disk.
     #[serde(default)]
     pub bus: DiskBus,
@@ -310,6 +247,9 @@ pub struct CreateInterface {
     /// Network adapter model.
     #[serde(default)]
     pub model: InterfaceModel,
+    /// True if the link is down, as if the cable were pulled.
+    #[serde(default)]
+    pub down: bool,
 }
 
 /// First-boot configuration for a guest with cloud-init. The guest always receives the virtual machine's name

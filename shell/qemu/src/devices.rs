@@ -5,8 +5,9 @@ use crate::monitor::CommandError;
 use crate::process::Process;
 use crate::{Processes, taps};
 use holdfast_vm::{
-    DeviceChange, Event, LaunchDisk, LaunchInterface, connection_name, connection_node, disk_device, disk_id,
-    disk_node, interface_device, interface_id, netdev, netdev_id, node_name,
+    DeviceChange, Event, LaunchDisk, LaunchInterface, Medium, cdrom_id, cdrom_node, cdrom_node_name,
+    connection_name, connection_node, disk_device, disk_id, disk_node, interface_device, interface_id,
+    netdev, netdev_id, node_name,
 };
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -26,6 +27,7 @@ impl Processes {
         change: &DeviceChange,
     ) -> Result<bool, CommandError> {
         match change {
+            DeviceChange::SetMedium(drive, medium) => process.set_medium(*drive, medium).await?,
             DeviceChange::AddDisk(disk) => process.add_disk(disk).await?,
             DeviceChange::AddInterface(interface) => {
                 let added = async {
@@ -72,6 +74,21 @@ impl Processes {
 }
 
 impl Process {
+    async fn set_medium(&self, drive: usize, medium: &Medium) -> Result<(), CommandError> {
+        // If the daemon ends halfway, the next one repeats the change, even if the old medium is wanted again.
+        self.change_launch(&DeviceChange::SetMedium(drive, Medium::Changing)).await?;
+        let (id, node) = (cdrom_id(drive), cdrom_node_name(drive));
+        self.execute("eject", json!({ "id": id, "force": true })).await?;
+        if self.block_nodes().await?.contains_key(&node) {
+            self.execute("blockdev-del", json!({ "node-name": node })).await?;
+        }
+        if let Medium::Image(export) = medium {
+            self.execute("blockdev-add", cdrom_node(drive, export)).await?;
+            self.execute("blockdev-insert-medium", json!({ "id": id, "node-name": node })).await?;
+        }
+        self.execute("blockdev-close-tray", json!({ "id": id })).await.map(drop)
+    }
+
     async fn add_disk(&self, disk: &LaunchDisk) -> Result<(), CommandError> {
         if self.has_device(&disk_id(disk)).await? {
             return Ok(());

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use futures::FutureExt;
 use holdfast_checksum::crc32c;
 use holdfast_cluster::{
-    AddedDisk, ApiToken, ClusterMap, Command, Definition, DesiredState, HostCapabilities, Interface, Network,
-    NewDisk, NewImage, NewNode, NewTask, NewVm, Role, SingleCommand, TaskId, TokenHash, apply,
+    AddedDisk, ApiToken, ClusterMap, Command, DesiredState, HostCapabilities, Interface, Network, NewDisk,
+    NewImage, NewNode, NewTask, NewVm, Role, SingleCommand, TaskId, TokenHash, VmSpec, apply,
 };
 use holdfast_consensus::testing::{self, Received};
 use holdfast_net::frame::MAX_PAYLOAD_BYTES;
@@ -186,12 +186,11 @@ fn disk(name: &str) -> NewDisk {
 }
 
 fn create_vm(name: &str, uuid: u8) -> Command {
-    let interface = Interface { mac: [2, 0, 0, 0, 0, uuid], ..Interface::default() };
-    let definition =
-        Definition { cpus: 1, memory_mib: 256, interfaces: vec![interface.into()], ..Definition::default() };
-    let (definition, disks) = (definition.into(), vec![disk(name).into()]);
+    let interface = Interface { mac: [2, 0, 0, 0, 0, uuid], network: "user".into(), ..Interface::default() };
+    let spec = VmSpec { interfaces: vec![interface.into()], ..VmSpec::sized(1, 256) };
+    let (spec, disks) = (spec.into(), vec![disk(name).into()]);
     let wanted = DesiredState::Running;
-    let new = NewVm { name: name.into(), uuid: uuid.into(), definition, disks, wanted, ..NewVm::default() };
+    let new = NewVm { name: name.into(), uuid: uuid.into(), spec, disks, wanted, ..NewVm::default() };
     Command::CreateVm(new.into())
 }
 

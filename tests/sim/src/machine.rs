@@ -18,7 +18,7 @@ use crate::nbd;
 use crate::options::FaultKind;
 use crate::world::{POOL, VOLUME_BYTES, World};
 use holdfast_cluster::{
-    Command, CommandResult, Definition, DesiredState, NewDisk, NewVm, UnixSeconds, VmExit, VmRun,
+    Command, CommandResult, DesiredState, NewDisk, NewVm, UnixSeconds, VmExit, VmRun, VmSpec,
 };
 use holdfast_engine::FrontEndKind;
 use holdfast_types::{
@@ -102,14 +102,14 @@ impl World {
             pool: POOL.into(),
             ..NewDisk::default()
         };
-        let definition = Definition { cpus: 1, memory_mib: 512, ..Definition::default() };
+        let spec = VmSpec::sized(1, 512);
         let (name, disks, wanted) = ("guest".into(), vec![disk], DesiredState::Running);
-        let (definition, disks) = (definition.into(), disks.into_iter().map(Growing::from).collect());
-        let new = NewVm { name, uuid: 1, definition, disks, wanted, ..NewVm::default() };
+        let (spec, disks) = (spec.into(), disks.into_iter().map(Growing::from).collect());
+        let new = NewVm { name, uuid: 1, spec, disks, wanted, ..NewVm::default() };
         let result = self.control.apply(Command::CreateVm(new.into()));
         self.note(|| format!("control: a virtual machine is made -> {result:?}"));
         let Ok(CommandResult::Vm(vm)) = result else { return };
-        let volume = self.map().vms[&vm].definition.disks[0].volume;
+        let volume = self.map().vms[&vm].spec.disks[0].volume;
         self.machine.vm = Some((vm, volume));
         for n in 0..BYSTANDERS {
             let home = NodeId((n % self.nodes.len()) as u16 + 1);

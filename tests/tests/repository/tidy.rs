@@ -13,7 +13,7 @@ const SKIPPED_FOLDERS: &[&str] = &[".git", "target", ".holdfast", "node_modules"
 
 /// Dependency layers from the bottom up. A package may depend only on packages in lower layers.
 const LAYERS: &[&[&str]] = &[
-    &["holdfast-types", "holdfast-checksum", "holdfast-network"],
+    &["holdfast-types", "holdfast-checksum", "holdfast-network", "holdfast-settings"],
     &[
         "holdfast-alarm",
         "holdfast-liveness",

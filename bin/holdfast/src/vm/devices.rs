@@ -1,63 +1,14 @@
 //! `holdfast vm set`, `vm disk` and `vm interface`.
 
+use super::settings::SettingFlags;
 use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, value};
-use clap::{Args, Subcommand, ValueEnum};
-use holdfast_api::vm_devices::{AddVmDisk, ChangeInterface, ChangeVm};
-use holdfast_api::vms::{BootDevice, CreateInterface, InterfaceModel, Vm};
+use clap::{Args, Subcommand};
+use holdfast_api::vm_devices::{AddVmDisk, ChangeInterface, ChangeVm, ChangeVmDisk};
+use holdfast_api::vms::{CreateInterface, DiskBus, InterfaceModel, Vm};
+use holdfast_api::{ApiError, ErrorKind};
 use holdfast_network::{Allowance, Rate};
-
-/// A type of boot device.
-#[derive(Clone, Copy, ValueEnum)]
-pub enum Boot {
-    /// The attached disks
-    Disk,
-    /// The attached CD-ROMs
-    Cdrom,
-    /// The network interfaces
-    Network,
-}
-
-/// The settings to change.
-#[derive(Args)]
-#[group(required = true, multiple = true)]
-pub struct Changes {
-    /// Number of CPUs
-    #[arg(long)]
-    cpus: Option<u16>,
-    /// Memory size
-    #[arg(long, value_parser = value::memory)]
-    memory: Option<u64>,
-    /// Image to attach as a CD-ROM, replacing the current CD-ROMs; give it twice for two CD-ROMs
-    #[arg(long, value_name = "IMAGE", value_parser = value::name)]
-    cdrom: Vec<String>,
-    /// Remove all CD-ROMs
-    #[arg(long, conflicts_with = "cdrom")]
-    no_cdrom: bool,
-    /// Boot order, such as cdrom,disk
-    #[arg(long, value_delimiter = ',')]
-    boot: Vec<Boot>,
-    /// Start priority; if the cluster cannot run all virtual machines, those with higher values are started
-    /// first
-    #[arg(long)]
-    priority: Option<u8>,
-    /// Restart the virtual machine on another node when its node fails
-    #[arg(long)]
-    ha: bool,
-    /// Do not restart the virtual machine on another node when its node fails
-    #[arg(long, conflicts_with = "ha")]
-    no_ha: bool,
-    /// The guest is Windows: give it a clock in local time and Hyper-V's interfaces, and keep its virtual hardware
-    #[arg(long)]
-    windows: bool,
-    /// The guest is not Windows
-    #[arg(long, conflicts_with = "windows")]
-    no_windows: bool,
-    /// Give a Windows guest its host's newest virtual hardware at the next start
-    #[arg(long)]
-    upgrade_hardware: bool,
-}
 
 /// Arguments of `holdfast vm set`.
 #[derive(Args)]
@@ -66,39 +17,20 @@ pub struct Set {
     #[arg(value_parser = value::name)]
     name: String,
     #[command(flatten)]
-    changes: Changes,
+    settings: SettingFlags,
+    /// Give a Windows guest its host's newest virtual hardware at the next start
+    #[arg(long)]
+    upgrade_hardware: bool,
 }
 
 impl Set {
     pub(super) fn run(self, context: &Context) -> Result<(), Failure> {
-        let Changes {
-            cpus,
-            memory,
-            cdrom,
-            no_cdrom,
-            boot,
-            priority,
-            ha,
-            no_ha,
-            windows,
-            no_windows,
-            upgrade_hardware,
-        } = self.changes;
-        let device = |boot: &Boot| match boot {
-            Boot::Disk => BootDevice::Disk,
-            Boot::Cdrom => BootDevice::Cdrom,
-            Boot::Network => BootDevice::Network,
-        };
-        let request = ChangeVm {
-            cpus,
-            memory,
-            cdroms: (no_cdrom || !cdrom.is_empty()).then_some(cdrom),
-            boot: (!boot.is_empty()).then(|| boot.iter().map(device).collect()),
-            priority,
-            high_availability: (ha || no_ha).then_some(ha),
-            windows: (windows || no_windows).then_some(windows),
-            upgrade_hardware,
-        };
+        let request = ChangeVm { settings: self.settings.patch(), upgrade_hardware: self.upgrade_hardware };
+        if request == ChangeVm::default() {
+            return Err(ApiError::new(ErrorKind::Invalid, "no setting was given")
+                .hint("`holdfast vm set --help` lists them")
+                .into());
+        }
         let name = self.name;
         show(context, &context.call(|c| async move { c.change_vm(&name, &request).await })?)
     }
@@ -135,6 +67,24 @@ If the volume does not exist, it is created with the given --size.")]
         #[arg(long, requires = "volume")]
         force: bool,
     },
+    /// Change a disk for the next start
+    #[command(after_help = "Examples:
+  holdfast vm disk set erp erp --bus virtio
+  holdfast vm disk set web web-2 --boot-first")]
+    Set {
+        /// Name of the virtual machine
+        #[arg(value_parser = value::name)]
+        name: String,
+        /// Volume that backs the disk
+        #[arg(value_parser = value::name)]
+        volume: String,
+        /// Bus: virtio is fast, and sata needs no extra driver
+        #[arg(long, value_parser = api_value::<DiskBus>, required_unless_present = "boot_first")]
+        bus: Option<DiskBus>,
+        /// Boot from this disk before the other disks
+        #[arg(long)]
+        boot_first: bool,
+    },
     /// Detach a disk once the guest releases it
     #[command(after_help = "Examples:
   holdfast vm disk rm web archive
@@ -163,6 +113,13 @@ impl Disk {
             Disk::Add { name, volume, size, copies, pool, force } => {
                 let request = AddVmDisk { volume, size, copies, pool, force };
                 show(context, &context.call(|c| async move { c.add_vm_disk(&name, &request).await })?)
+            }
+            Disk::Set { name, volume, bus, boot_first } => {
+                let request = ChangeVmDisk { bus, boot_first };
+                show(
+                    context,
+                    &context.call(|c| async move { c.change_vm_disk(&name, &volume, &request).await })?,
+                )
             }
             Disk::Rm { name, volume, delete, yes } => {
                 if delete {
@@ -198,8 +155,11 @@ pub enum Interface {
         /// MAC address [default: generated]
         #[arg(long)]
         mac: Option<String>,
+        /// Adapter model: virtio is fast, and e1000e needs no extra driver
+        #[arg(long, default_value = "virtio", value_parser = api_value::<InterfaceModel>)]
+        model: InterfaceModel,
     },
-    /// Change a network interface at once, without a restart
+    /// Change a network interface; only another model needs a restart
     #[command(after_help = "Examples:
   holdfast vm interface set web 52:54:00:12:34:56 --network dmz
   holdfast vm interface set web 52:54:00:12:34:56 --down
@@ -235,6 +195,9 @@ pub struct InterfaceChanges {
     /// Move the interface to this network
     #[arg(long, value_parser = value::name)]
     network: Option<String>,
+    /// Adapter model after the next start: virtio is fast, and e1000e needs no extra driver
+    #[arg(long, value_parser = api_value::<InterfaceModel>)]
+    model: Option<InterfaceModel>,
     /// Take the link down, as if the cable were pulled
     #[arg(long)]
     down: bool,
@@ -255,6 +218,11 @@ pub struct InterfaceChanges {
     deny: Vec<Allowance>,
 }
 
+/// Parses a value by its name in the API.
+fn api_value<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, serde_json::Error> {
+    serde_json::from_value(text.into())
+}
+
 fn allowance(text: &str) -> Result<Allowance, String> {
     let found = Allowance::ALL.into_iter().find(|allowance| allowance.name() == text);
     found.ok_or_else(|| format!("choose from {}", Allowance::ALL.map(Allowance::name).join(", ")))
@@ -263,15 +231,15 @@ fn allowance(text: &str) -> Result<Allowance, String> {
 impl Interface {
     pub(super) fn run(self, context: &Context) -> Result<(), Failure> {
         let vm = match self {
-            Interface::Add { name, network, mac } => {
-                let request = CreateInterface { network, mac, model: InterfaceModel::Virtio };
+            Interface::Add { name, network, mac, model } => {
+                let request = CreateInterface { network, mac, model, down: false };
                 context.call(|c| async move { c.add_vm_interface(&name, &request).await })?
             }
             Interface::Set { name, mac, changes } => {
-                let InterfaceChanges { network, down, up, rate, no_rate, allow, deny } = changes;
+                let InterfaceChanges { network, model, down, up, rate, no_rate, allow, deny } = changes;
                 let rate = rate.map(Rate::bits_per_second).or(no_rate.then_some(0));
                 let request =
-                    ChangeInterface { network, down: (down || up).then_some(down), rate, allow, deny };
+                    ChangeInterface { network, model, down: (down || up).then_some(down), rate, allow, deny };
                 context.call(|c| async move { c.change_vm_interface(&name, &mac, &request).await })?
             }
             Interface::Rm { name, mac } => {

@@ -5,18 +5,25 @@
 //!
 //! Source: <https://libvirt.org/formatdomain.html>
 
+mod left_out;
+
 use super::print_state;
 use crate::failure::Failure;
 use crate::{output, task, value};
 use clap::Args;
-use holdfast_api::Client;
 use holdfast_api::networks::Network;
-use holdfast_api::vms::{BootDevice, CreateDisk, CreateInterface, CreateVm, DiskBus, InterfaceModel};
+use holdfast_api::vms::{
+    BootDevice, CreateDisk, CreateInterface, CreateVm, DiskBus, InterfaceModel, Vm, VmSettingsPatch,
+};
+use holdfast_api::{ApiError, Client, ErrorKind};
+use holdfast_vm::ForeignFile;
 use roxmltree::{Document, Node};
-use std::io;
+use std::io::{self, Read};
 use std::path::PathBuf;
 
 const MIB: u64 = 1 << 20;
+/// Limit for reading the file, which may be a disk that was named by mistake.
+const MAX_XML_BYTES: u64 = 4 * MIB;
 
 /// Arguments of `holdfast vm import`.
 #[derive(Args)]
@@ -36,7 +43,10 @@ pub struct Import {
     /// Pool for the disks [default: default]
     #[arg(long, value_parser = value::name)]
     pool: Option<String>,
-    /// Import nothing; list what to change in the guest before you shut it down, and what would be left out
+    /// Proceed even if the cluster could then no longer restart all virtual machines after a host failure
+    #[arg(long)]
+    overcommit: bool,
+    /// Import nothing; make the same checks, and list what to change in the guest and what would be left out
     #[arg(long)]
     dry_run: bool,
 }
@@ -47,6 +57,15 @@ struct Differences {
     /// Changes to make in the guest, so that it boots and has a network on its new hardware.
     preparations: Vec<String>,
     left_out: Vec<String>,
+}
+
+/// The output of `--json`.
+#[derive(serde::Serialize)]
+struct Imported {
+    #[serde(flatten)]
+    vm: Vm,
+    #[serde(flatten)]
+    differences: Differences,
 }
 
 impl Differences {
@@ -62,14 +81,30 @@ impl Differences {
 impl Import {
     pub(super) async fn run(self, client: Client, json: bool) -> Result<(), Failure> {
         let failed = |source| Failure::File { path: self.file.clone(), source };
-        let text = std::fs::read_to_string(&self.file).map_err(failed)?;
+        let mut bytes = Vec::new();
+        std::fs::File::open(&self.file)
+            .and_then(|file| file.take(MAX_XML_BYTES).read_to_end(&mut bytes))
+            .map_err(failed)?;
+        if let Some(foreign) = ForeignFile::detect(&bytes) {
+            let what = format!("{} is {foreign}", self.file.display());
+            return Err(ApiError::new(ErrorKind::Invalid, what).hint(foreign.hint()).into());
+        }
+        let text = String::from_utf8_lossy(&bytes);
         let networks = client.networks().await?;
         let found = read(&text, &networks, &self.network);
         let (found, differences) =
             found.map_err(|why| failed(io::Error::new(io::ErrorKind::InvalidData, why)))?;
         let name = self.name.clone().unwrap_or(found.name);
-        let request = CreateVm { name, copies: self.copies, pool: self.pool, stopped: true, ..found };
+        let request = CreateVm {
+            name,
+            copies: self.copies,
+            pool: self.pool,
+            overcommit: self.overcommit,
+            stopped: true,
+            ..found
+        };
         if self.dry_run {
+            client.dry_run().create_vm(&request).await?;
             if json {
                 return output::json(&differences);
             }
@@ -78,18 +113,20 @@ impl Import {
         }
         let making = client.create_vm(&request).await?;
         task::follow(&client, making.id, json).await?;
-        if !json {
-            differences.print(
-                "If the guest was not prepared as follows, do that under libvirt and import it again:",
-            )?;
+        let vm = client.vm(&request.name).await?;
+        if json {
+            return output::json(&Imported { vm, differences });
         }
-        print_state(&client.vm(&request.name).await?, json)
+        differences
+            .print("If the guest was not prepared as follows, do that under libvirt and import it again:")?;
+        print_state(&vm, json)
     }
 }
 
 /// Parses libvirt domain XML. Returns the creation request, and what will be different for the guest.
 fn read(text: &str, networks: &[Network], given: &[String]) -> Result<(CreateVm, Differences), String> {
-    let document = Document::parse(text).map_err(|e| e.to_string())?;
+    let document =
+        Document::parse(text).map_err(|e| format!("not the XML that `virsh dumpxml NAME` prints: {e}"))?;
     let domain = document.root_element();
     if !domain.has_tag_name("domain") {
         return Err("not a libvirt domain definition; `virsh dumpxml NAME` prints one".into());
@@ -98,63 +135,96 @@ fn read(text: &str, networks: &[Network], given: &[String]) -> Result<(CreateVm,
     if !["kvm", "qemu"].contains(&kind) {
         return Err(format!("a VM of type {kind:?} cannot run here, only kvm and qemu"));
     }
+    let os = child(domain, "os");
+    let architecture = os.and_then(|os| attribute(os, "type", "arch"));
+    if let Some(other) = architecture.filter(|name| !["x86_64", "i686"].contains(name)) {
+        return Err(format!("a guest for {other} cannot run here, only x86"));
+    }
     let devices = child(domain, "devices").ok_or("it has no devices")?;
     let (disks, mut left_out) = disks(devices)?;
     let mut interfaces = Vec::new();
     for (position, interface) in children(devices, "interface").enumerate() {
         let network = given.get(position).cloned().map_or_else(|| network(interface, networks), Ok)?;
         let mac = child(interface, "mac").and_then(|mac| mac.attribute("address")).map(str::to_owned);
-        let is_virtio = child(interface, "model").and_then(|m| m.attribute("type")) == Some("virtio");
+        let is_virtio =
+            attribute(interface, "model", "type").is_some_and(|model| model.starts_with("virtio"));
+        let down = attribute(interface, "link", "state") == Some("down");
         let model = if is_virtio { InterfaceModel::Virtio } else { InterfaceModel::E1000e };
-        interfaces.push(CreateInterface { network, mac, model });
+        interfaces.push(CreateInterface { network, mac, model, down });
     }
-    for (device, what) in
-        [("hostdev", "a host device"), ("tpm", "its TPM"), ("filesystem", "a shared directory")]
-    {
-        left_out.extend(children(devices, device).map(|_| what.to_owned()));
+    if given.len() > interfaces.len() {
+        return Err(format!("it has no interface for --network {}", given[interfaces.len()]));
     }
-    let os = child(domain, "os");
+    left_out.extend(left_out::list(domain));
     let loader = os.and_then(|os| child(os, "loader"));
     let uefi = os.and_then(|os| os.attribute("firmware")) == Some("efi")
         || loader.and_then(|loader| loader.attribute("type")) == Some("pflash");
     if uefi {
         left_out.push("its UEFI variables, which include its boot entries".into());
     }
-    let windows = child(domain, "features").is_some_and(|features| child(features, "hyperv").is_some())
-        || child(domain, "clock").and_then(|clock| clock.attribute("offset")) == Some("localtime");
-    let number = |name| child(domain, name).and_then(|node| node.text()?.trim().parse::<u64>().ok());
+    let offset = attribute(domain, "clock", "offset");
+    let windows = is_windows(domain);
+    if let Some(offset) = offset.filter(|offset| *offset != if windows { "localtime" } else { "utc" }) {
+        left_out.push(format!("its clock offset {offset}; Windows gets local time, and other guests UTC"));
+    }
+    let boot = os.map(boot).filter(|order| !order.is_empty()).unwrap_or_else(|| boot_by_device(devices));
+    let settings = VmSettingsPatch {
+        cpus: Some(cpus(domain)?),
+        memory: Some(memory(domain).ok_or("it does not say how much memory it has")?),
+        boot: Some(boot),
+        uefi: Some(uefi),
+        windows: Some(windows),
+        ..VmSettingsPatch::default()
+    };
     let request = CreateVm {
         name: sanitise_name(child(domain, "name").and_then(|name| name.text()).unwrap_or_default()),
         uuid: child(domain, "uuid").and_then(|uuid| uuid.text()).map(|uuid| uuid.trim().to_owned()),
-        cpus: Some(number("vcpu").and_then(|count| count.try_into().ok()).unwrap_or(1)),
-        memory: Some(memory(domain).ok_or("it does not say how much memory it has")?),
-        boot: os.map(boot).filter(|order| !order.is_empty()).unwrap_or_else(|| boot_by_device(devices)),
+        settings,
         disks,
-        interfaces,
-        uefi,
-        windows,
+        interfaces: Some(interfaces),
         ..CreateVm::default()
     };
     let preparations = preparations(devices, &request);
     Ok((request, Differences { preparations, left_out }))
 }
 
+/// Returns true for Windows. Hyper-V settings or a clock in local time count only if the system is not named.
+fn is_windows(domain: Node<'_, '_>) -> bool {
+    let mut metadata = children(domain, "metadata").flat_map(|metadata| metadata.descendants());
+    match metadata.find(|node| node.has_tag_name("os")).and_then(|os| os.attribute("id")) {
+        Some(system) => system.contains("microsoft.com/win"),
+        None => {
+            child(domain, "features").is_some_and(|features| child(features, "hyperv").is_some())
+                || attribute(domain, "clock", "offset") == Some("localtime")
+        }
+    }
+}
+
+/// Returns the number of CPUs that the guest has, which may be fewer than its maximum.
+fn cpus(domain: Node<'_, '_>) -> Result<u16, String> {
+    let Some(vcpu) = child(domain, "vcpu") else { return Ok(1) };
+    let count = vcpu.attribute("current").or(vcpu.text()).unwrap_or_default().trim();
+    count.parse().map_err(|_| format!("{count:?} in <vcpu> is not a number of CPUs"))
+}
+
 /// Returns the changes that the guest needs while it still runs on its old hardware.
 fn preparations(devices: Node<'_, '_>, vm: &CreateVm) -> Vec<String> {
-    let disks =
-        || children(devices, "disk").filter(|disk| matches!(disk.attribute("device"), None | Some("disk")));
+    let disks = || {
+        children(devices, "disk")
+            .filter(|disk| matches!(disk.attribute("device"), None | Some("disk" | "lun")))
+    };
     let changes_bus = disks().any(|disk| {
         !matches!(child(disk, "target").and_then(|t| t.attribute("bus")), Some("virtio" | "sata"))
     });
     let has_serial = disks().any(|disk| child(disk, "serial").or(child(disk, "wwn")).is_some());
-    let (has_network, linux) = (!vm.interfaces.is_empty(), !vm.windows);
+    let (has_network, linux) = (child(devices, "interface").is_some(), vm.settings.windows != Some(true));
     let all = [
         (
             has_network && linux,
             "Its interfaces get other names: match them by MAC address (netplan: `match: macaddress`, systemd: a .link file).",
         ),
         (
-            has_network && vm.windows,
+            has_network && !linux,
             "Its network adapters count as new: note their static addresses, and set them again afterwards.",
         ),
         (
@@ -162,11 +232,11 @@ fn preparations(devices: Node<'_, '_>, vm: &CreateVm) -> Vec<String> {
             "Its disks become SATA: add the driver ahci to its initramfs (`dracut --force --no-hostonly`, or `MODULES=most`).",
         ),
         (
-            changes_bus && vm.windows,
+            changes_bus && !linux,
             "Its disks become SATA: make the driver storahci start at boot (`sc config storahci start= boot`).",
         ),
         (
-            vm.uefi && linux,
+            vm.settings.uefi == Some(true) && linux,
             "It needs a boot loader in EFI/BOOT: run `grub-install --removable` if that folder is missing.",
         ),
         (
@@ -183,7 +253,7 @@ fn boot_by_device(devices: Node<'_, '_>) -> Vec<BootDevice> {
         let kind = match (device.tag_name().name(), device.attribute("device")) {
             ("interface", _) => BootDevice::Network,
             ("disk", Some("cdrom")) => BootDevice::Cdrom,
-            ("disk", None | Some("disk")) => BootDevice::Disk,
+            ("disk", None | Some("disk" | "lun")) => BootDevice::Disk,
             _ => return None,
         };
         Some((child(device, "boot")?.attribute("order")?.parse::<u32>().ok()?, kind))
@@ -205,6 +275,11 @@ fn children<'a, 'd>(of: Node<'a, 'd>, name: &'a str) -> impl Iterator<Item = Nod
 
 fn child<'a, 'd>(of: Node<'a, 'd>, name: &'a str) -> Option<Node<'a, 'd>> {
     children(of, name).next()
+}
+
+/// Returns an attribute of a child element.
+fn attribute<'a>(of: Node<'a, '_>, element: &'a str, name: &str) -> Option<&'a str> {
+    child(of, element)?.attribute(name)
 }
 
 /// Converts a libvirt name to the characters allowed in VM names.
@@ -248,7 +323,7 @@ fn disks(devices: Node<'_, '_>) -> Result<(Vec<CreateDisk>, Vec<String>), String
         let target = child(disk, "target");
         let name = target.and_then(|target| target.attribute("dev")).unwrap_or("a disk");
         let source = child(disk, "source");
-        if !matches!(disk.attribute("device"), None | Some("disk")) {
+        if matches!(disk.attribute("device"), Some("cdrom" | "floppy")) {
             left_out.extend(
                 source
                     .map(|_| format!("{name}, which is a {}", disk.attribute("device").unwrap_or_default())),
@@ -263,7 +338,28 @@ fn disks(devices: Node<'_, '_>) -> Result<(Vec<CreateDisk>, Vec<String>), String
         })?;
         let is_virtio = target.and_then(|target| target.attribute("bus")) == Some("virtio");
         let bus = if is_virtio { DiskBus::Virtio } else { DiskBus::Sata };
-        disks.push(CreateDisk { size: None, source: Some(path.to_owned()), bus });
+        for (element, why) in [
+            ("encryption", "is encrypted by QEMU; decrypt it with `qemu-img convert`"),
+            ("slices", "is only a part of its file; copy that part to a file"),
+            ("shareable", "is shared with other VMs, which a copy would not be; decide on one owner"),
+        ] {
+            if disk.descendants().any(|node| node.has_tag_name(element)) {
+                return Err(format!("{name} {why}, and update the XML"));
+            }
+        }
+        if let Some(base) = child(disk, "backingStore").and_then(|store| attribute(store, "source", "file")) {
+            return Err(format!("{name} depends on another file: {base}; join them with `virsh blockpull`"));
+        }
+        let rank =
+            |text: &str| text.parse().map_err(|_| format!("{name} has the invalid boot order {text:?}"));
+        disks.push(CreateDisk {
+            size: None,
+            source: Some(path.to_owned()),
+            format: attribute(disk, "driver", "type").map(str::to_owned),
+            read_only: child(disk, "readonly").is_some(),
+            boot_order: attribute(disk, "boot", "order").map(rank).transpose()?,
+            bus,
+        });
     }
     Ok((disks, left_out))
 }
@@ -274,7 +370,11 @@ fn network(interface: Node<'_, '_>, networks: &[Network]) -> Result<String, Stri
     match (source("bridge"), source("network")) {
         // Map libvirt's `default` network to Holdfast's built-in `user` network, because both are NAT behind
         // the host's address.
-        (None, None | Some("default")) => Ok("user".into()),
+        (_, Some("default")) => Ok("user".into()),
+        (None, None) => match interface.attribute("type") {
+            None | Some("user") => Ok("user".into()),
+            Some(kind) => Err(format!("an interface has the type {kind}; choose its network with --network")),
+        },
         (Some(bridge), _) => {
             let (vlan, trunk) = vlans(interface)?;
             let option = vlan
@@ -342,21 +442,33 @@ mod tests {
     #[test]
     fn a_vm_keeps_the_hardware_that_its_guest_has_drivers_for() {
         let (vm, Differences { left_out, .. }) = read(WINDOWS, &lan(), &[]).expect("it is one");
-        assert_eq!((&*vm.name, vm.cpus, vm.memory, vm.uefi), ("erp-server", Some(4), Some(4097 * MIB), true));
+        assert_eq!(
+            (&*vm.name, vm.settings.cpus, vm.settings.memory, vm.settings.uefi),
+            ("erp-server", Some(4), Some(4097 * MIB), Some(true))
+        );
         assert_eq!(vm.uuid.as_deref(), Some("4dea22b3-1d52-d8f3-2516-782e98ab3fa0"));
-        assert_eq!(vm.boot, [BootDevice::Cdrom, BootDevice::Disk]);
-        let disk = |source: &str, bus| CreateDisk { size: None, source: Some(source.into()), bus };
-        assert_eq!(vm.disks, [disk("/srv/erp.qcow2", DiskBus::Sata), disk("/dev/vg0/data", DiskBus::Virtio)]);
+        assert_eq!(vm.settings.boot.unwrap(), [BootDevice::Cdrom, BootDevice::Disk]);
+        let disk = |source: &str, format: &str, bus| CreateDisk {
+            source: Some(source.into()),
+            format: Some(format.into()),
+            bus,
+            ..CreateDisk::default()
+        };
+        assert_eq!(
+            vm.disks,
+            [disk("/srv/erp.qcow2", "qcow2", DiskBus::Sata), disk("/dev/vg0/data", "raw", DiskBus::Virtio)]
+        );
         let interface = |network: &str, last: &str, model| CreateInterface {
             network: network.into(),
             mac: Some(format!("52:54:00:12:34:{last}")),
             model,
+            down: false,
         };
         let [e1000e, virtio] = [InterfaceModel::E1000e, InterfaceModel::Virtio];
-        assert_eq!(vm.interfaces, [interface("lan", "56", e1000e), interface("user", "57", virtio)]);
+        assert_eq!(vm.interfaces.unwrap(), [interface("lan", "56", e1000e), interface("user", "57", virtio)]);
         assert_eq!(left_out.len(), 3, "{left_out:?}");
         let (vm, _) = read(WINDOWS, &[], &["dmz".into()]).expect("its networks are named");
-        assert_eq!(vm.interfaces[0].network, "dmz");
+        assert_eq!(vm.interfaces.unwrap()[0].network, "dmz");
     }
 
     #[test]
@@ -368,17 +480,23 @@ mod tests {
         let scsi = WINDOWS.replace("dev='sda' bus='sata'", "dev='sda' bus='scsi'");
         let (vm, linux) = advice(&scsi);
         let expected = ["macaddress", "dracut", "grub-install --removable", "by UUID"];
-        assert!(!vm.windows && expected.iter().all(|words| linux.contains(words)), "{linux}");
+        assert!(
+            !vm.settings.windows.unwrap() && expected.iter().all(|words| linux.contains(words)),
+            "{linux}"
+        );
         assert!(!advice(WINDOWS).1.contains("SATA"));
         for mark in ["<clock offset='localtime'/>", "<features><hyperv/></features>"] {
             let (vm, windows) = advice(&scsi.replace("<devices>", &format!("{mark}<devices>")));
-            assert!(vm.windows && windows.contains("storahci") && !windows.contains("grub"), "{windows}");
+            assert!(
+                vm.settings.windows.unwrap() && windows.contains("storahci") && !windows.contains("grub"),
+                "{windows}"
+            );
         }
         let by_device = WINDOWS
             .replace("<boot dev='cdrom'/><boot dev='hd'/>", "")
             .replace("bus='virtio'/>", "bus='virtio'/><boot order='2'/>")
             .replace("<model type='e1000e'/>", "<boot order='1'/>");
-        assert_eq!(advice(&by_device).0.boot, [BootDevice::Network, BootDevice::Disk]);
+        assert_eq!(advice(&by_device).0.settings.boot.unwrap(), [BootDevice::Network, BootDevice::Disk]);
     }
 
     #[test]
@@ -390,7 +508,11 @@ mod tests {
             (on_ceph, lan(), "sda is neither a file nor a device"),
             (WINDOWS.replace("type='kvm'", "type='lxc'"), lan(), "\"lxc\" cannot run here"),
             ("<network/>".into(), lan(), "virsh dumpxml"),
-            ("nothing".into(), lan(), ""),
+            ("nothing".into(), lan(), "virsh dumpxml"),
+            (WINDOWS.replace("x86_64", "aarch64"), lan(), "aarch64 cannot run here"),
+            (WINDOWS.replace(">4<", ">many<"), lan(), "not a number of CPUs"),
+            (WINDOWS.replace("bus='virtio'/>", "bus='virtio'/><shareable/>"), lan(), "vdb is shared"),
+            (WINDOWS.replace("<source bridge='br0'/>", ""), lan(), "choose its network"),
             (WINDOWS.replace("KiB", "parsec"), lan(), "how much memory"),
         ] {
             let said = read(&text, &networks, &[]).expect_err("it cannot be");
@@ -414,5 +536,23 @@ mod tests {
         assert_eq!(chosen("<vlan><tag id='20'/></vlan>"), Ok("dmz".into()));
         let said = chosen("<vlan><tag id='20'/><tag id='21'/></vlan>").unwrap_err();
         assert!(said.contains("network add NAME --bridge vs0 --trunk 20-21"), "{said}");
+    }
+
+    #[test]
+    fn a_stated_fact_is_imported_or_reported() {
+        let text = WINDOWS
+            .replace("placement='static'", "current='2'")
+            .replace("bus='virtio'/>", "bus='virtio'/><readonly/><boot order='1'/><iotune/>")
+            .replace("<model type='e1000e'/>", "<model type='rtl8139'/><link state='down'/>")
+            .replace("</os>", "<loader secure='yes'/></os><novelty/>");
+        let (vm, Differences { left_out, .. }) = read(&text, &lan(), &[]).expect("a valid domain");
+        assert_eq!(
+            (vm.settings.cpus, vm.disks[1].read_only, vm.disks[1].boot_order),
+            (Some(2), true, Some(1))
+        );
+        assert!(vm.interfaces.unwrap()[0].down);
+        for words in ["<iotune> of vdb", "rtl8139", "Secure Boot", "<novelty>"] {
+            assert!(left_out.iter().any(|what| what.contains(words)), "{words}: {left_out:?}");
+        }
     }
 }

@@ -3,7 +3,7 @@
 use crate::apply::{Changed, Outcome, check_limit, check_name};
 use crate::{
     BinEntry, ClusterMap, CommandError, DesiredState, MAX_VMS, SingleResult, Subject, UnixSeconds, Vm,
-    networks, slot, snapshots, vms, volumes,
+    networks, snapshots, vms, volumes,
 };
 use alloc::{format, string::ToString, vec, vec::Vec};
 use holdfast_types::Growing;
@@ -20,15 +20,12 @@ pub(crate) fn add(map: &mut ClusterMap, subject: Subject, now: UnixSeconds) -> O
             let vm = vms::find(map, id)?;
             if vm.run.is_some()
                 || vm.creation_task.is_some()
-                || vm.definition.disks.iter().all(|disk| disk.outlives_vm)
+                || vm.spec.disks.iter().all(|disk| disk.outlives_vm)
             {
                 // The VM either cannot be deleted yet, or has no data of its own to keep.
                 return vms::delete(map, id);
             }
-            (
-                vm.definition.own_volumes().collect(),
-                map.vms.remove(&id).map(|vm| without_attached_volumes(map, vm)),
-            )
+            (vm.spec.own_volumes().collect(), map.vms.remove(&id).map(|vm| without_attached_volumes(map, vm)))
         }
     };
     map.forget_schedules(subject);
@@ -38,14 +35,10 @@ pub(crate) fn add(map: &mut ClusterMap, subject: Subject, now: UnixSeconds) -> O
 }
 
 fn without_attached_volumes(map: &ClusterMap, mut vm: Growing<Vm>) -> Growing<Vm> {
-    let attached = vm.definition.disks.iter().filter(|disk| disk.outlives_vm).map(|disk| disk.volume);
+    let attached = vm.spec.disks.iter().filter(|disk| disk.outlives_vm).map(|disk| disk.volume);
     vm.make_mut().detached = map.detached_after(&vm, &Vec::from_iter(attached));
     vm.make_mut().wanted = DesiredState::Stopped;
-    let disks = &mut vm.make_mut().definition.make_mut().disks;
-    for (position, disk) in disks.iter_mut().enumerate() {
-        disk.make_mut().place = slot(disk.place, position) + 1;
-    }
-    disks.retain(|disk| !disk.outlives_vm);
+    vm.make_mut().spec.make_mut().disks.retain(|disk| !disk.outlives_vm);
     vm
 }
 
@@ -69,7 +62,7 @@ pub(crate) fn restore(map: &mut ClusterMap, id: u64, name: &str) -> Outcome {
     }
     if let Some(mut vm) = entry.vm.clone() {
         vm.make_mut().name = name.into();
-        vm.make_mut().definition.make_mut().cdroms.retain(|image| map.images.contains_key(image));
+        vm.make_mut().settings_mut().cdroms.retain(|image| map.images.contains_key(image));
         map.vms.insert(vm.id, vm);
     }
     map.bin.remove(&id);
@@ -84,9 +77,9 @@ fn check_vm(map: &ClusterMap, vm: &Vm, name: &str) -> Result<(), CommandError> {
         return Err(CommandError::NameTaken { what: format!("virtual machine{what}"), name: name.into() });
     }
     check_limit("virtual machines", map.vms.len(), MAX_VMS)?;
-    crate::vms::apply::devices::check_macs_are_free(map, &vm.definition.interfaces)?;
-    let networks = vm.definition.interfaces.iter().map(|interface| &interface.network);
-    networks.filter(|name| !name.is_empty()).try_for_each(|name| networks::check_exists(map, name))
+    crate::vms::apply::devices::check_macs_are_free(map, &vm.spec.interfaces)?;
+    let mut bridged = vm.spec.interfaces.iter().filter(|interface| interface.is_bridged());
+    bridged.try_for_each(|interface| networks::check_exists(map, &interface.network))
 }
 
 pub(crate) fn delete(map: &mut ClusterMap, id: u64) -> (SingleResult, Changed) {

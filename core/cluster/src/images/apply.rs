@@ -28,8 +28,9 @@ pub(crate) fn delete_image(map: &mut ClusterMap, name: &str) -> Outcome {
     if image.creation_task.is_some() {
         return Err(CommandError::ImageUnfinished { name: name.to_string() });
     }
-    let next = |vm: &Vm| vm.pending_config.as_ref().map(|next| next.cdroms.clone()).unwrap_or_default();
-    let is_in = |vm: &Vm| vm.definition.cdroms.iter().chain(&next(vm)).any(|cdrom| cdrom == name);
+    let is_in = |vm: &Vm| {
+        vm.spec.settings.cdroms.iter().any(|cdrom| cdrom == name) || vm.ejecting.contains(&image.volume)
+    };
     if let Some(vm) = map.vms.values().find(|vm| is_in(vm)) {
         return Err(CommandError::ImageUsed { name: name.to_string(), vm: vm.name.clone() });
     }

@@ -62,7 +62,7 @@ fn check_device(name: &str) -> Result<(), CommandError> {
 
 pub(crate) fn delete(map: &mut ClusterMap, name: &str) -> Outcome {
     check_exists(map, name)?;
-    let uses = |vm: &&Growing<crate::Vm>| vm.definition.interfaces.iter().any(|i| i.network == name);
+    let uses = |vm: &&Growing<crate::Vm>| vm.spec.interfaces.iter().any(|i| i.network == name);
     if let Some(vm) = map.vms.values().find(uses) {
         return Err(CommandError::NetworkUsed { name: name.to_string(), vm: vm.name.clone() });
     }

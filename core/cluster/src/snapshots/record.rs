@@ -84,7 +84,7 @@ impl ClusterMap {
                 vec![id]
             }
             Subject::Volume(_) => Vec::new(),
-            Subject::Vm(id) => self.vms.get(&id).iter().flat_map(|vm| vm.definition.volumes()).collect(),
+            Subject::Vm(id) => self.vms.get(&id).iter().flat_map(|vm| vm.spec.volumes()).collect(),
         }
     }
 
@@ -142,7 +142,7 @@ impl ClusterMap {
         let Subject::Vm(vm) = subject else { return Vec::new() };
         let first = ids.first().and_then(|id| self.snapshot(*id));
         let mut attached = self.volumes_of(subject);
-        let disks = || self.vms.get(&vm).into_iter().flat_map(|vm| &vm.definition.disks);
+        let disks = || self.vms.get(&vm).into_iter().flat_map(|vm| &vm.spec.disks);
         attached.retain(|volume| !disks().any(|disk| disk.volume == *volume && disk.detaching));
         let judge = |&volume: &VolumeId| match ids.iter().any(|id| id.volume == volume) {
             true => (!attached.contains(&volume)).then_some(LeftOut::Detached(volume)),
@@ -179,7 +179,7 @@ impl ClusterMap {
 
     /// Returns the rollback that keeps a VM from starting.
     pub fn rollback_of(&self, vm: &Vm) -> Option<&Rollback> {
-        let volumes = vm.definition.volumes().take_while(|_| !self.rollbacks.is_empty());
+        let volumes = vm.spec.volumes().take_while(|_| !self.rollbacks.is_empty());
         volumes.filter_map(|volume| self.rollbacks.get(&volume)).next().map(|rollback| &**rollback)
     }
 }

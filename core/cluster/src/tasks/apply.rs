@@ -75,10 +75,13 @@ pub(crate) fn end(map: &mut ClusterMap, id: TaskId, error: String, now: UnixSeco
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-/// Marks the VM as fully created. Drops its first-boot configuration (`seed`) from the map, because the
+/// Marks the VM as fully created. Drops its first-boot configuration from the map, because the
 /// creation task has written it to a disk.
 fn finish_creation(map: &mut ClusterMap, id: VmId) {
-    vms::change(map, id, |vm| (vm.creation_task, vm.seed) = (None, String::new()));
+    vms::change(map, id, |vm| {
+        vm.creation_task = None;
+        vm.spec.make_mut().disks.iter_mut().for_each(|disk| disk.make_mut().content = None);
+    });
     vms::assign_disks(map, id, None);
 }
 

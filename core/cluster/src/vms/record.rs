@@ -1,7 +1,10 @@
 //! The control plane's records of VMs: hardware, desired state and placement.
 //! The agent in shell/node acts on these records, and core/director decides the placement.
 
-use crate::{ClusterMap, NewTask, TaskId};
+use crate::mix::mix;
+use crate::{
+    ClusterMap, DiskBus, InterfaceModel, NewTask, TaskId, USER_NETWORK, VmSettings, VmSettingsPatch,
+};
 use alloc::collections::BTreeSet;
 use alloc::{string::String, vec::Vec};
 use holdfast_network::{Allowance, PortSettings, Rate};
@@ -18,13 +21,15 @@ pub struct Vm {
     pub name: String,
     /// The hardware UUID that the guest sees. It never changes.
     pub uuid: u128,
-    pub definition: Growing<Definition>,
+    /// The generation ID that the guest sees. It changes when the guest's disks return to an earlier state.
+    pub generation_id: u128,
+    /// The image from which the VM was created.
+    pub image: Option<String>,
+    pub spec: Growing<VmSpec>,
     pub wanted: DesiredState,
-    /// Time of the last start request that arrived while the VM was stopping, or zero. If the guest shuts
+    /// Time of the last start request that arrived while the VM was stopping. If the guest shuts
     /// down within `RESTART_WINDOW_SECONDS` of this time, the VM is started again.
-    pub restart: UnixSeconds,
-    /// True if the VM is pinned to its host. It is not restarted elsewhere when the host fails.
-    pub pinned: bool,
+    pub restart: Option<UnixSeconds>,
     /// The task that is still filling the VM's disks. The VM cannot start until this task ends.
     pub creation_task: Option<TaskId>,
     /// The VM's current process, if any.
@@ -34,22 +39,17 @@ pub struct Vm {
     #[serde(with = "holdfast_types::growing::optional")]
     pub ended: Option<VmExit>,
     pub created: UnixSeconds,
-    /// The guest's first-boot configuration as JSON, kept until it is written to the VM's last disk. Empty if
-    /// there is none.
-    pub seed: String,
     /// The live migration in progress, if any.
     #[serde(with = "holdfast_types::growing::optional")]
     pub migration: Option<Migration>,
-    /// The time when the last migration failed. Zero if it did not fail.
-    pub migration_failed: UnixSeconds,
+    /// The time when the last migration failed, if it did.
+    pub migration_failed: Option<UnixSeconds>,
     /// The QEMU version that started the VM, such as `7.2`. The guest keeps this version's virtual hardware
     /// across migrations. A Windows guest also keeps it across starts.
-    pub hardware: String,
-    /// Scheduling priority. VMs with a higher value start first and are preferred when not all VMs fit.
-    pub priority: u8,
-    /// Changed hardware settings that take effect at the next start.
+    pub hardware: Option<String>,
+    /// The settings for the next start, if they differ from the current ones.
     #[serde(with = "holdfast_types::growing::optional")]
-    pub pending_config: Option<Board>,
+    pub pending_config: Option<VmSettings>,
     /// True from a stop request until the process has exited, even if `wanted` changes in between.
     pub is_stopping: bool,
     /// The reason why the current process makes no progress, as its host has reported it.
@@ -58,6 +58,9 @@ pub struct Vm {
     pub upgrades_hardware: bool,
     /// Former disks that had a part of one of the VM's snapshots when a disk was last detached.
     pub detached: Vec<VolumeId>,
+    /// The volumes of former CD-ROMs that the process may still have open. They stay exported until its host reports
+    /// otherwise, because QEMU would wait forever for an export that is gone.
+    pub ejecting: BTreeSet<VolumeId>,
 }
 
 /// The reason why a guest makes no progress although its process exists.
@@ -76,141 +79,125 @@ impl Vm {
     }
     /// Returns the virtual hardware that the VM must get at its next start, if it keeps its hardware.
     pub fn kept_hardware(&self) -> Option<&str> {
-        let windows = self.pending_config.as_ref().map_or(self.definition.windows, |next| next.windows);
-        (windows && !self.upgrades_hardware && !self.hardware.is_empty()).then_some(&self.hardware)
+        self.hardware.as_deref().filter(|_| self.settings_at_start().windows && !self.upgrades_hardware)
+    }
+    pub fn settings_at_start(&self) -> &VmSettings {
+        self.pending_config.as_ref().unwrap_or(&self.spec.settings)
+    }
+    pub fn settings_mut(&mut self) -> &mut VmSettings {
+        self.spec.make_mut().settings.make_mut()
+    }
+    /// Derives another generation ID. Every node computes the same one for the map version `version`.
+    pub(crate) fn renew_generation_id(&mut self, version: u64) {
+        let high = mix(mix((self.uuid >> 64) as u64, self.created.0), version);
+        self.generation_id = u128::from(high) << 64 | u128::from(mix(self.uuid as u64, high));
     }
     /// Returns the memory size that the VM will have at its next start, in MiB.
     pub fn memory_at_start(&self) -> u32 {
-        self.pending_config.as_ref().map_or(self.definition.memory_mib, |next| next.memory_mib)
+        self.settings_at_start().memory_mib()
     }
     /// Returns each of the VM's volumes with the way in which it is attached.
     pub fn attachments(&self) -> impl Iterator<Item = (VolumeId, Attachment)> {
-        let (vm, definition) = (self.id, &self.definition);
-        let disks = definition.disks.iter().enumerate().map(move |(position, disk)| {
-            // Only the seed is created read-only.
-            let role = if disk.read_only && !disk.outlives_vm { DiskRole::Seed } else { DiskRole::Disk };
-            let slot = slot(disk.place, position);
-            (disk.volume, Attachment { vm, role, slot, sata: disk.sata, read_only: disk.read_only })
+        let (vm, spec) = (self.id, &self.spec);
+        let disks = spec.disks.iter().map(move |disk| {
+            let VmDisk { volume, role, slot, bus, read_only, .. } = **disk;
+            (volume, Attachment { vm, role, slot, sata: bus == DiskBus::Sata, read_only })
         });
         let uefi = Attachment { vm, role: DiskRole::Uefi, ..Attachment::default() };
-        disks.chain(definition.uefi.map(|volume| (volume, uefi)))
+        disks.chain(spec.uefi_variables.map(|volume| (volume, uefi)))
     }
     /// Returns true if the device is attached, even if it is marked for removal.
     pub fn has_device(&self, device: VmDevice) -> bool {
         match device {
-            VmDevice::Disk(volume) => self.definition.disks.iter().any(|disk| disk.volume == volume),
-            VmDevice::Interface(mac) => self.definition.interfaces.iter().any(|its| its.mac == mac),
+            VmDevice::Disk(volume) => self.spec.disks.iter().any(|disk| disk.volume == volume),
+            VmDevice::Interface(mac) => self.spec.interfaces.iter().any(|its| its.mac == mac),
+            VmDevice::EjectedCdrom(volume) => self.ejecting.contains(&volume),
         }
     }
 }
 
-/// The hardware settings that cannot change while a VM runs.
+/// The settings and devices of a VM.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Board {
-    /// See [`Definition::cpus`].
-    pub cpus: u16,
-    /// See [`Definition::memory_mib`].
-    pub memory_mib: u32,
-    /// See [`Definition::cdroms`].
-    pub cdroms: Vec<String>,
-    /// See [`Definition::boot`].
-    pub boot: Vec<BootFrom>,
-    /// See [`Definition::windows`].
-    pub windows: bool,
-}
-
-/// The hardware configuration of a VM.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Definition {
-    pub cpus: u16,
-    pub memory_mib: u32,
-    /// The VM's disks. With the default boot order, the VM boots from the first one.
+pub struct VmSpec {
+    pub settings: Growing<VmSettings>,
+    /// The VM's disks, in boot order.
     pub disks: Vec<Growing<VmDisk>>,
     pub interfaces: Vec<Growing<Interface>>,
-    /// The image from which the first disk was created.
-    pub image: String,
-    /// Names of the images attached as CD-ROMs.
-    pub cdroms: Vec<String>,
-    /// The boot order. Empty means disks, then CD-ROMs.
-    pub boot: Vec<BootFrom>,
-    /// The volume that stores the UEFI variables. `None` means that the VM boots with a BIOS.
-    pub uefi: Option<VolumeId>,
-    /// True if the guest is Windows, which needs a clock in local time and Hyper-V's interfaces.
-    pub windows: bool,
+    /// The volume that stores the UEFI variables. A VM that changes to BIOS keeps it, for the way back.
+    pub uefi_variables: Option<VolumeId>,
 }
 
-impl Definition {
+impl VmSpec {
+    /// Returns a VM of this size with default settings and no devices.
+    pub fn sized(cpus: u16, memory_mib: u32) -> Self {
+        let settings = VmSettings { cpus, memory: u64::from(memory_mib) << 20, ..VmSettings::default() };
+        Self { settings: settings.into(), ..Self::default() }
+    }
+
     /// Returns the volumes that belong exclusively to this VM.
     pub fn volumes(&self) -> impl Iterator<Item = VolumeId> {
-        self.disks.iter().map(|disk| disk.volume).chain(self.uefi)
+        self.disks.iter().map(|disk| disk.volume).chain(self.uefi_variables)
     }
 
     /// Returns the volumes that were created for this VM, and are deleted with it.
     pub fn own_volumes(&self) -> impl Iterator<Item = VolumeId> {
-        self.disks.iter().filter(|disk| !disk.outlives_vm).map(|disk| disk.volume).chain(self.uefi)
+        self.disks.iter().filter(|disk| !disk.outlives_vm).map(|disk| disk.volume).chain(self.uefi_variables)
     }
-
-    /// Returns the settings that cannot change while the VM runs.
-    pub fn board(&self) -> Board {
-        let Self { cpus, memory_mib, cdroms, boot, windows, .. } = self.clone();
-        Board { cpus, memory_mib, cdroms, boot, windows }
-    }
-
-    pub fn set_board(&mut self, board: Board) {
-        let Board { cpus, memory_mib, cdroms, boot, windows } = board;
-        self.windows = windows;
-        (self.cpus, self.memory_mib, self.cdroms, self.boot) = (cpus, memory_mib, cdroms, boot);
-    }
-}
-
-/// A class of boot devices.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum BootFrom {
-    /// The VM's disks, in list order.
-    Disk,
-    /// The VM's CD-ROMs, in list order.
-    Cdrom,
-    /// The VM's network interfaces, in list order.
-    Network,
 }
 
 /// A disk of a virtual machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VmDisk {
     pub volume: VolumeId,
+    pub role: DiskRole,
     pub read_only: bool,
-    /// The device's slot, counted from 1. It stays fixed when other devices are added or removed. Zero means
-    /// that the list position determines the slot.
-    pub place: u8,
-    /// True for a SATA disk, which every guest supports. Otherwise the guest needs a virtio driver.
-    pub sata: bool,
+    /// The device's slot, counted from 0. It stays fixed when other devices are added or removed.
+    pub slot: u8,
+    pub bus: DiskBus,
+    /// The bus for the next start, if it differs.
+    pub pending_bus: Option<DiskBus>,
     /// True if the device is to be removed as soon as the guest releases it or exits.
-    // Keep the serialised name `leaves`. The revision that the API reports for a VM is a hash of its settings
-    // as JSON, so another name would change the revision.
     pub detaching: bool,
-    /// The file to import, on the host that runs the creation task. Empty if there is none.
-    pub source: String,
-    /// The `qemu-img` format name of `source`.
-    pub format: String,
+    /// The initial content. It is kept until the VM's creation task ends.
+    pub content: Option<DiskContent>,
     /// True if the volume existed before it was attached. It is kept when the VM is deleted.
     pub outlives_vm: bool,
+}
+
+/// The initial content of a VM's disk.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DiskContent {
+    /// The blocks of a snapshot, which the disk shares.
+    Clone(SnapshotId),
+    /// A copy of an image's volume.
+    Image(VolumeId),
+    /// A copy of a file on the host that runs the creation task. `format` is a format name of `qemu-img`.
+    File { path: String, format: String },
+    /// The guest's first-boot configuration, as JSON.
+    Seed(String),
 }
 
 /// A network interface of a virtual machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Interface {
     pub mac: [u8; 6],
-    /// Name of the attached network. Empty means [`crate::USER_NETWORK`].
+    /// Name of the attached network, which may be [`USER_NETWORK`].
     pub network: String,
-    /// See [`VmDisk::place`].
-    pub place: u8,
-    /// True for an Intel 82574, which every guest supports. Otherwise the guest needs a virtio driver.
-    pub e1000e: bool,
+    /// See [`VmDisk::slot`].
+    pub slot: u8,
+    pub model: InterfaceModel,
+    /// The model for the next start, if it differs.
+    pub pending_model: Option<InterfaceModel>,
     /// See [`VmDisk::detaching`].
-    // Keep the serialised name `leaves`. The revision that the API reports for a VM is a hash of its settings
-    // as JSON, so another name would change the revision.
     pub detaching: bool,
     pub settings: PortSettings,
+}
+
+impl Interface {
+    /// Returns true if the interface is on one of the map's networks, and false on the built-in one.
+    pub fn is_bridged(&self) -> bool {
+        self.network != USER_NETWORK
+    }
 }
 
 /// A change of a network interface. Fields that are `None` stay as they are.
@@ -220,16 +207,12 @@ pub struct InterfaceChange {
     pub mac: [u8; 6],
     /// See [`Interface::network`].
     pub network: Option<String>,
+    pub model: Option<InterfaceModel>,
     pub is_down: Option<bool>,
     /// The new limit; `Some(None)` removes it.
     pub rate: Option<Option<Rate>>,
     pub allow: BTreeSet<Allowance>,
     pub deny: BTreeSet<Allowance>,
-}
-
-/// Returns a device's slot, counted from 0. Uses `place` if it is set, and the list position otherwise.
-pub fn slot(place: u8, position: usize) -> u8 {
-    place.checked_sub(1).unwrap_or(position as u8)
 }
 
 /// The unique identifier of a hot-pluggable device.
@@ -239,6 +222,8 @@ pub enum VmDevice {
     Disk(VolumeId),
     /// A network interface, identified by its MAC address.
     Interface([u8; 6]),
+    /// An entry of [`Vm::ejecting`].
+    EjectedCdrom(VolumeId),
 }
 
 /// A disk to add to a VM.
@@ -251,25 +236,31 @@ pub struct AddedDisk {
     pub created: UnixSeconds,
 }
 
-/// Changes to a VM's settings. Fields that are `None` stay unchanged.
+/// A change of a VM's settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VmChange {
-    /// See [`Definition::cpus`].
-    pub cpus: Option<u16>,
-    /// See [`Definition::memory_mib`].
-    pub memory_mib: Option<u32>,
-    /// See [`Definition::cdroms`].
-    pub cdroms: Option<Vec<String>>,
-    /// See [`Definition::boot`].
-    pub boot: Option<Vec<BootFrom>>,
-    /// See [`Vm::priority`].
-    pub priority: Option<u8>,
-    /// See [`Vm::pinned`].
-    pub pinned: Option<bool>,
-    /// See [`Definition::windows`].
-    pub windows: Option<bool>,
+    pub settings: Growing<VmSettingsPatch>,
     /// True to set [`Vm::upgrades_hardware`].
     pub upgrade_hardware: bool,
+    /// The volume to create if the VM gets UEFI for the first time.
+    pub uefi_variables: Option<Growing<NewDisk>>,
+    pub disk: Option<Growing<VmDiskChange>>,
+    pub now: UnixSeconds,
+}
+
+impl From<VmSettingsPatch> for VmChange {
+    fn from(settings: VmSettingsPatch) -> Self {
+        Self { settings: settings.into(), ..Self::default() }
+    }
+}
+
+/// A change of one of a VM's disks. It takes effect at the next start.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VmDiskChange {
+    pub volume: VolumeId,
+    pub bus: Option<DiskBus>,
+    /// True to boot from this disk before the others.
+    pub boot_first: bool,
 }
 
 /// The desired state of a VM.
@@ -346,28 +337,17 @@ pub struct NewVm {
     pub name: String,
     /// The VM's UUID. A retry with the same UUID finds the existing VM.
     pub uuid: u128,
-    /// The hardware configuration, without disks.
-    pub definition: Growing<Definition>,
-    /// The volumes to create as the VM's disks.
+    /// The settings and interfaces.
+    pub spec: Growing<VmSpec>,
+    /// The volumes to create: the disks in boot order, and then the UEFI variables.
     pub disks: Vec<Growing<NewDisk>>,
     /// The desired state once the disks are ready.
     pub wanted: DesiredState,
-    /// See [`Vm::pinned`].
-    pub pinned: bool,
+    /// See [`Vm::image`].
+    pub image: Option<String>,
     /// The task that fills the disks.
     pub task: Option<Growing<NewTask>>,
     pub created: UnixSeconds,
-    /// The guest's first-boot configuration (see [`Vm::seed`]). It is written to the last disk in `disks`.
-    pub seed: String,
-    /// See [`Vm::priority`].
-    pub priority: u8,
-    /// The volume to create for the UEFI variables. `None` means that the VM boots with a BIOS.
-    #[serde(with = "holdfast_types::growing::optional")]
-    pub uefi: Option<NewDisk>,
-    /// The snapshots of which `disks`, and then `uefi`, are clones. Volumes without an entry start empty.
-    pub origins: Vec<Option<SnapshotId>>,
-    /// The slots of `disks`; see [`VmDisk::place`]. Disks without an entry take their list position.
-    pub places: Vec<u8>,
     /// The map's `last_vm` when the failover capacity was checked. The command fails if a VM was created since.
     pub checked_after: Option<u64>,
 }
@@ -383,12 +363,12 @@ pub struct NewDisk {
     pub pool: String,
     /// See [`VmDisk::read_only`].
     pub read_only: bool,
-    /// See [`VmDisk::sata`].
-    pub sata: bool,
-    /// See [`VmDisk::source`].
-    pub source: String,
-    /// See [`VmDisk::format`].
-    pub format: String,
+    pub role: DiskRole,
+    pub bus: DiskBus,
+    /// See [`VmDisk::slot`]. `None` takes the first free one.
+    pub slot: Option<u8>,
+    /// The initial content. `None` leaves the volume empty.
+    pub content: Option<DiskContent>,
 }
 
 impl ClusterMap {

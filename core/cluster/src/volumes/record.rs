@@ -1,6 +1,6 @@
 //! The record of a volume, and the volumes that gateways export.
 
-use crate::{ClusterMap, Vm};
+use crate::{ClusterMap, Vm, VmSettings};
 use alloc::{format, string::String, sync::Arc};
 use holdfast_types::{
     ChapSecret, Export, Exports, Generation, Growing, ProcessId, SegmentInfo, UnixSeconds, VolumeId,
@@ -64,7 +64,7 @@ impl ClusterMap {
     /// Describes the VM or image that uses the volume, for error messages. Returns `None` for a standalone
     /// volume.
     pub fn used_by(&self, volume: VolumeId) -> Option<String> {
-        let is_disk = |vm: &&Growing<Vm>| vm.definition.volumes().any(|its| its == volume);
+        let is_disk = |vm: &&Growing<Vm>| vm.spec.volumes().any(|its| its == volume);
         let vm = self.vms.values().find(is_disk).map(|vm| format!("the disk of virtual machine {}", vm.name));
         let image = self.images.values().find(|image| image.volume == volume);
         let restore = || self.restoring(volume).map(|task| format!("being restored by task {}", task.0));
@@ -86,6 +86,10 @@ impl ClusterMap {
         }
     }
 
+    /// Returns the volumes of the images in a VM's CD-ROM drives.
+    pub fn cdrom_volumes(&self, settings: &VmSettings) -> impl Iterator<Item = VolumeId> {
+        settings.cdroms.iter().filter_map(|name| Some(self.images.get(name)?.volume))
+    }
     /// Returns the disks and CD-ROMs of the VM that `process` runs or migrates. Returns no volumes for any
     /// other process.
     pub fn exports_for(&self, process: ProcessId) -> Exports {
@@ -94,8 +98,8 @@ impl ClusterMap {
                 || vm.migration.is_some_and(|m| m.process == process)
         };
         let Some(vm) = self.vms.values().find(has_it) else { return Exports::default() };
-        let cdroms = vm.definition.cdroms.iter().filter_map(|name| Some(self.images.get(name)?.volume));
-        let all = vm.definition.disks.iter().map(|disk| disk.volume).chain(cdroms);
+        let cdroms = self.cdrom_volumes(&vm.spec.settings).chain(vm.ejecting.iter().copied());
+        let all = vm.spec.disks.iter().map(|disk| disk.volume).chain(cdroms);
         let volumes = all.filter_map(|volume| self.volumes.get(&volume)).map(Volume::export).collect();
         Exports { volumes, ..Exports::default() }
     }

@@ -33,7 +33,7 @@ fn failover_simulation_finds_unplaceable_vms_and_respects_priority() {
         Command::SetVmDesiredState { vm: VmId(6), wanted: DesiredState::Stopped, now: CLOCK },
     );
     must_apply(&mut map, Command::VmEnded { vm: VmId(6), process, ended: ended.into() });
-    map.vms.get_mut(&VmId(2)).unwrap().make_mut().priority = 1;
+    map.vms.get_mut(&VmId(2)).unwrap().make_mut().settings_mut().priority = 1;
     let goes = predict_failover(&map, &[1, 2, 3].map(NodeId), NodeId(1), CLOCK);
     assert_eq!((goes[0].name.as_str(), goes[0].to.clone()), ("b", Ok(NodeId(3))));
     assert!(goes[1].to.is_err());
@@ -52,12 +52,14 @@ fn a_new_vm_leaves_room_for_the_loss_of_a_host() {
             pool: "default".into(),
             ..NewDisk::default()
         };
-        let definition = Definition { cpus: 1, memory_mib, ..Definition::default() }.into();
-        NewVm { name: "new".into(), uuid: 1000, definition, disks: vec![disk.into()], ..NewVm::default() }
+        let spec = VmSpec::sized(1, memory_mib).into();
+        NewVm { name: "new".into(), uuid: 1000, spec, disks: vec![disk.into()], ..NewVm::default() }
     };
     assert!(has_failover_capacity_for(&map, &new(100), CLOCK));
     assert!(!has_failover_capacity_for(&map, &new(450), CLOCK), "the two of node 2 would not find a place");
-    assert!(has_failover_capacity_for(&map, &NewVm { pinned: true, ..new(450) }, CLOCK));
+    let mut without_ha = new(450);
+    without_ha.spec.make_mut().settings.make_mut().high_availability = false;
+    assert!(has_failover_capacity_for(&map, &without_ha, CLOCK));
 }
 
 #[test]
@@ -112,7 +114,7 @@ fn an_isolated_host_assumes_failover_unless_it_holds_the_vms_disks() {
         ),
         "it hears a majority"
     );
-    map.vms.get_mut(&VmId(1)).unwrap().make_mut().pinned = true;
+    map.vms.get_mut(&VmId(1)).unwrap().make_mut().settings_mut().high_availability = false;
     assert!(
         !may_run_elsewhere(&map, elsewhere, &contact(3, []), &map.vms[&VmId(1)]),
         "nobody starts it elsewhere"
@@ -165,9 +167,8 @@ fn vms_that_are_still_being_created_use_up_failover_capacity() {
     map.vms.values_mut().for_each(|vm| vm.make_mut().creation_task = Some(TaskId(1)));
     let disk =
         NewDisk { name: "c".into(), size: 1 << 20, copies: 1, pool: "default".into(), ..NewDisk::default() };
-    let definition = Definition { cpus: 1, memory_mib: 400, ..Definition::default() }.into();
-    let new =
-        NewVm { name: "c".into(), uuid: 1000, definition, disks: vec![disk.into()], ..NewVm::default() };
+    let spec = VmSpec::sized(1, 400).into();
+    let new = NewVm { name: "c".into(), uuid: 1000, spec, disks: vec![disk.into()], ..NewVm::default() };
     assert!(!has_failover_capacity_for(&map, &new, CLOCK));
     let outdated = NewVm { checked_after: Some(1), ..new };
     assert_eq!(apply(&mut map, Command::CreateVm(outdated.into())), Err(CommandError::MapChanged));
@@ -177,7 +178,7 @@ fn vms_that_are_still_being_created_use_up_failover_capacity() {
 fn the_safety_of_a_partition_depends_on_its_voters_and_not_its_nodes() {
     let mut map = cluster(9, 3, 1);
     vms(&mut map, &["a"], 400);
-    map.vms.get_mut(&VmId(1)).unwrap().make_mut().definition.make_mut().disks.clear();
+    map.vms.get_mut(&VmId(1)).unwrap().make_mut().spec.make_mut().disks.clear();
     assert!(may_run_elsewhere(&map, NodeId(9), &contact(7, 5..=8), &map.vms[&VmId(1)]));
     assert!(!may_run_elsewhere(&map, NodeId(1), &contact(7, 2..=4), &map.vms[&VmId(1)]));
 }

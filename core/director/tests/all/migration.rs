@@ -139,7 +139,7 @@ fn a_failure_that_a_wrong_clock_dated_next_year_delays_no_evacuation() {
     let mut map = on_node_1(&["a"], 400);
     must_apply(&mut map, Command::SetMaintenance { node: NodeId(1), on: true, now: CLOCK });
     for (failed, planned) in [(CLOCK.0 - 59, 0), (CLOCK.0 - 60, 1), (CLOCK.0 + 365 * 86_400, 1)] {
-        map.vms.values_mut().for_each(|vm| vm.make_mut().migration_failed = UnixSeconds(failed));
+        map.vms.values_mut().for_each(|vm| vm.make_mut().migration_failed = Some(UnixSeconds(failed)));
         assert_eq!(holdfast_director::vms::VmScheduler::default().migrations(CLOCK, &map).len(), planned);
     }
 }
@@ -151,8 +151,8 @@ fn a_host_with_a_broken_network_is_the_last_choice_but_stays_a_choice() {
     let lan = Network { id: 7, name: "lan".into(), bridge: "br0".into(), ..Network::default() };
     map.networks.insert("lan".into(), lan.into());
     (1..=3).for_each(|node| facts(&mut map, node, |host| host.networks = vec![7]));
-    let definition = map.vms.get_mut(&VmId(1)).unwrap().make_mut().definition.make_mut();
-    definition.interfaces.push(Interface { network: "lan".into(), ..Interface::default() }.into());
+    let spec = map.vms.get_mut(&VmId(1)).unwrap().make_mut().spec.make_mut();
+    spec.interfaces.push(Interface { network: "lan".into(), ..Interface::default() }.into());
     let choices = |alarms: &[(Code, Subject)]| {
         let mut map = map.clone();
         let raised = alarms.iter().cloned().map(|(code, subject)| Problem::new(code, subject, String::new()));

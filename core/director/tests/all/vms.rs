@@ -148,10 +148,7 @@ fn a_vm_starts_only_where_its_network_is_and_says_why_it_waits() {
     let network = Network { name: "lan".into(), bridge: "br0".into(), ..Network::default() };
     must_apply(&mut map, Command::CreateNetwork(network.into()));
     let interfaces = vec![Interface { network: "lan".into(), ..Interface::default() }.into()];
-    let vm = Vm {
-        definition: Definition { memory_mib: 400, interfaces, ..Definition::default() }.into(),
-        ..Vm::default()
-    };
+    let vm = Vm { spec: VmSpec { interfaces, ..VmSpec::sized(1, 400) }.into(), ..Vm::default() };
     let lan = map.networks["lan"].id;
     let facts = |networks: &[u64], why: &str, memory_mib| {
         let network_errors = [(lan, why.to_owned())].into_iter().filter(|_| !why.is_empty()).collect();
@@ -259,13 +256,17 @@ fn only_a_windows_guest_keeps_its_hardware_until_it_is_upgraded() {
         place(map)?;
         let expect = map.vms[&VmId(1)].run.map(|run| run.process);
         must_apply(map, Command::StartVm { vm: VmId(1), expect, node: NodeId(1), now: CLOCK });
-        Ok::<_, String>(map.vms[&VmId(1)].hardware.clone())
+        Ok::<_, String>(map.vms[&VmId(1)].hardware.clone().expect("the VM has started"))
     };
     let none = VmChange::default;
     assert_eq!(restart_with(&mut map, "7.2.22", none()), Ok("7.2".into()));
     assert_eq!(restart_with(&mut map, "8.2.0", none()), Ok("8.2".into()));
     assert_eq!(
-        restart_with(&mut map, "10.0.2", VmChange { windows: Some(true), ..none() }),
+        restart_with(
+            &mut map,
+            "10.0.2",
+            VmSettingsPatch { windows: Some(true), ..Default::default() }.into()
+        ),
         Ok("8.2".into())
     );
     assert!(restart_with(&mut map, "7.2.22", none()).is_err_and(|why| why.contains("hardware of QEMU 8.2")));

@@ -162,7 +162,7 @@ fn initiators_that_never_return_do_not_fill_the_unanswered_set() {
 fn set_writer(engine: &mut Engine, process: Option<ProcessId>, generation: u64) {
     let (mut map, mut vm) = (ClusterMap::clone(&engine.map), Vm::default());
     vm.run = process.map(|process| VmRun { process, ..VmRun::default() });
-    vm.definition.make_mut().disks.push(VmDisk { volume: VolumeId(1), ..VmDisk::default() }.into());
+    vm.spec.make_mut().disks.push(VmDisk { volume: VolumeId(1), ..VmDisk::default() }.into());
     map.vms.insert(vm.id, vm.into());
     map.writers.insert(
         VolumeId(1),

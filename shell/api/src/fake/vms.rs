@@ -13,9 +13,12 @@ use crate::list::{List, ListQuery};
 use crate::maintenance::{Maintenance, Maintenances, SetMaintenance, VmRelocation};
 use crate::stats::{Chart, Line, Statistics, Stats, StatsQuery, Unit};
 use crate::tasks::{Progress, Task, TaskState, Tasks, Wait};
-use crate::vm_devices::{AddVmDisk, ChangeInterface, ChangeVm, RemoveVmDisk, VmAfterDetach, VmDevices};
+use crate::vm_devices::{
+    AddVmDisk, ChangeInterface, ChangeVm, ChangeVmDisk, RemoveVmDisk, VmAfterDetach, VmDevices,
+};
 use crate::vms::{
-    CreateInterface, CreateVm, DeleteVm, FreezeVm, Frozen, MigrateVm, Vm, VmAction, VmDisk, VmState, Vms,
+    CreateInterface, CreateVm, DeleteVm, FreezeVm, Frozen, MigrateVm, Vm, VmAction, VmDisk, VmSettings,
+    VmState, Vms,
 };
 use crate::watch::{ObjectType, Watch, WatchEvent, WatchEventStream};
 use crate::why::{Claim, Evidence, Explanation, MissingEvidence, Source, Verdict, Why, WhyQuery};
@@ -30,9 +33,7 @@ fn some_vms() -> Vec<Vm> {
         reason: reason.map(String::from),
         node,
         generation: 40,
-        cpus: 1,
-        memory: 256 << 20,
-        high_availability: true,
+        settings: VmSettings { memory: 256 << 20, boot: Vec::new(), ..VmSettings::default() },
         image: Some("tiny".into()),
         disks: vec![VmDisk { volume: name.into(), size: 64 << 20, ..VmDisk::default() }],
         created_ms: FIXED_TIME_MS,
@@ -72,7 +73,11 @@ impl Vms for Fake {
         answer(find(&name))
     }
     fn create_vm(&self, request: CreateVm) -> Answer<'_, Task> {
-        answer(Ok(a_task(format!("copy image {} to the disk of {}", request.image, request.name))))
+        answer(Ok(a_task(format!(
+            "copy image {} to the disk of {}",
+            request.image.unwrap_or_default(),
+            request.name
+        ))))
     }
     fn delete_vm(&self, name: String, request: DeleteVm) -> Answer<'_, Deleted> {
         answer(find(&name).map(|_| Deleted { bin_entry: (!request.now).then_some(41), held_by: Vec::new() }))
@@ -116,9 +121,12 @@ impl Vms for Fake {
 /// Stub implementation that checks only that the VM exists. Changes are neither validated nor stored.
 impl VmDevices for Fake {
     fn change_vm(&self, name: String, request: ChangeVm) -> Answer<'_, Vm> {
-        answer(find(&name).map(|vm| Vm { cpus: request.cpus.unwrap_or(vm.cpus), ..vm }))
+        answer(find(&name).map(|vm| Vm { settings: vm.settings.patched(&request.settings), ..vm }))
     }
     fn add_vm_disk(&self, name: String, _request: AddVmDisk) -> Answer<'_, Vm> {
+        answer(find(&name))
+    }
+    fn change_vm_disk(&self, name: String, _volume: String, _request: ChangeVmDisk) -> Answer<'_, Vm> {
         answer(find(&name))
     }
     fn remove_vm_disk(

@@ -311,7 +311,7 @@ async fn vms_images_networks_and_tasks_answer_the_same_over_both_sockets() {
         assert_eq!(client.vm("web").await.unwrap().node, Some(2));
         let wrong = client.vm("nobody").await.unwrap_err();
         assert_eq!(wrong.hint.as_deref(), Some("list them with `holdfast vm ls`"));
-        let request = CreateVm { name: "db".into(), image: "tiny".into(), ..CreateVm::default() };
+        let request = CreateVm { name: "db".into(), image: Some("tiny".into()), ..CreateVm::default() };
         let task = client.create_vm(&request).await.unwrap();
         assert_eq!(client.task(task.id, Wait::default()).await.unwrap().state, TaskState::Done);
         for action in VmAction::ALL {
@@ -557,7 +557,7 @@ async fn a_console_closes_only_when_its_own_token_ends() {
         expires: None,
     };
     served.accepted.set_named_tokens(vec![token("leaver", secret), token("other", other)]);
-    let vm = CreateVm { name: "web".into(), image: "tiny".into(), ..CreateVm::default() };
+    let vm = CreateVm { name: "web".into(), image: Some("tiny".into()), ..CreateVm::default() };
     served.unix().create_vm(&vm).await.unwrap();
     let client = Client::tls(served.address, AdminToken { secret, ..served.fake.admin_token });
     let mut console = client.vm_console("web").await.unwrap();

@@ -120,7 +120,7 @@ fn situation(map: &ClusterMap, me: NodeId) -> Situation {
         .filter(|it| it.code == Code::SwitchPortRaised && it.subject.nodes().eq([me]));
     let own = map.vms.values().filter(|vm| vm.run.is_some_and(|run| run.node == me));
     let used =
-        own.flat_map(|vm| &vm.definition.interfaces).filter_map(|it| Some(map.networks.get(&it.network)?.id));
+        own.flat_map(|vm| &vm.spec.interfaces).filter_map(|it| Some(map.networks.get(&it.network)?.id));
     Situation {
         used: used.collect(),
         now: holdfast_data::boot_time(),
@@ -244,7 +244,7 @@ fn table(shared: &Shared) -> NetworkCheck {
 pub(super) fn alarms_of(map: &ClusterMap, hosts: &[NodeId], vm: Option<&Vm>) -> Vec<NetworkAlarm> {
     let is_foreign = |name: &str| {
         map.networks.contains_key(name)
-            && vm.is_some_and(|vm| vm.definition.interfaces.iter().all(|it| it.network != name))
+            && vm.is_some_and(|vm| vm.spec.interfaces.iter().all(|it| it.network != name))
     };
     let applies = |Alarm { subject, .. }: &Alarm| match subject.object_type {
         ObjectType::Cluster => true,

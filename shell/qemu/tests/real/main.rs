@@ -275,7 +275,7 @@ async fn an_invalid_launch_reports_why_and_leaves_nothing_behind() {
     let processes = stage.processes();
     let no_firmware = Firmware::Uefi { code: "/none".into(), variables: "none".into() };
     let bad = [
-        (Launch { machine: "pc-q35-99.9".into(), ..launch(1) }, "unsupported machine type"),
+        (Launch { machine: Some("pc-q35-99.9".into()), ..launch(1) }, "unsupported machine type"),
         (Launch { memory_mib: 1 << 30, ..launch(2) }, "cannot set up guest memory"),
         (Launch { firmware: no_firmware, incoming: true, ..launch(3) }, "Could not open '/none'"),
     ];
@@ -307,8 +307,7 @@ impl Storage {
             export: "volume@test.1".into(),
             serial: "volume".into(),
             read_only: false,
-            cdrom: false,
-            sata: false,
+            bus: holdfast_vm::DiskBus::Virtio,
         }
     }
 

@@ -5,7 +5,7 @@
 
 use axum::http::{Method, Request, header};
 use bytes::Bytes;
-use holdfast_api::vms::{CreateDisk, CreateVm};
+use holdfast_api::vms::{CreateDisk, CreateVm, VmSettingsPatch};
 use holdfast_api::volumes::CreateVolume;
 use holdfast_api::{ApiError, Client};
 use holdfast_node::RunOptions;
@@ -79,7 +79,7 @@ impl Node {
         let disks = vec![CreateDisk { size: Some(1 << 20), ..CreateDisk::default() }];
         let vm = CreateVm {
             name: VM.into(),
-            memory: Some(128 << 20),
+            settings: VmSettingsPatch { memory: Some(128 << 20), ..Default::default() },
             disks,
             stopped: true,
             ..CreateVm::default()

@@ -93,9 +93,9 @@ fn sample(name: &str) -> Option<Value> {
         "mac" => json!("52:54:00:00:00:01"),
         "ssh_keys" => json!("ssh-ed25519 AAAA a@b"),
         "password_hash" => json!("$6$salt$hash"),
-        "image" => json!(""),
+
         "sort" => json!("-name"),
-        "source" | "user_data" => Value::Null,
+        "image" | "source" | "user_data" => Value::Null,
         _ => return None,
     })
 }

@@ -269,7 +269,7 @@ impl Host {
         let mut has_changed = false;
         for (id, qemu) in self.processes.iter_mut().filter(|(_, qemu)| self.has_control && qemu.runs_guest())
         {
-            let volume = cluster.map.vms[&qemu.vm].definition.disks[0].volume;
+            let volume = cluster.map.vms[&qemu.vm].spec.disks[0].volume;
             if cluster.map.writers[&volume].process != Some(*id) {
                 continue;
             }

@@ -19,8 +19,7 @@ mod migration;
 
 use crate::failure::{Failure, Report, Trace};
 use holdfast_cluster::{
-    ClusterMap, Command, Definition, DesiredState, HostCapabilities, NewDisk, NewNode, NewVm, UnixSeconds,
-    apply,
+    ClusterMap, Command, DesiredState, HostCapabilities, NewDisk, NewNode, NewVm, UnixSeconds, VmSpec, apply,
 };
 use holdfast_director::{Leader, LeaderTimeouts, NodeObservation};
 use holdfast_liveness::Liveness;
@@ -236,9 +235,7 @@ fn create_vm(number: u8) -> Command {
         pool: "default".into(),
         ..NewDisk::default()
     };
-    let definition = Definition { cpus: 1, memory_mib: 512, ..Definition::default() }.into();
+    let spec = VmSpec::sized(1, 512).into();
     let (disks, wanted) = (vec![disk.into()], DesiredState::Running);
-    Command::CreateVm(
-        NewVm { name, uuid: number.into(), definition, disks, wanted, ..NewVm::default() }.into(),
-    )
+    Command::CreateVm(NewVm { name, uuid: number.into(), spec, disks, wanted, ..NewVm::default() }.into())
 }

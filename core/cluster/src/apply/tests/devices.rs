@@ -22,10 +22,17 @@ pub(super) fn remove(volume: u64) -> Command {
     Command::RemoveVmDevice { vm: VmId(1), device: VmDevice::Disk(VolumeId(volume)) }
 }
 
+fn change(change: VmChange) -> Command {
+    Command::ChangeVm { vm: VmId(1), change: change.into() }
+}
+
+fn set(settings: VmSettingsPatch) -> Command {
+    change(settings.into())
+}
+
 /// Returns the volume ID and the slot of each of the VM's disks.
 fn disks(map: &ClusterMap) -> Vec<(u64, u8)> {
-    let disks = vm(map).definition.disks.iter().enumerate();
-    disks.map(|(position, disk)| (disk.volume.0, slot(disk.place, position))).collect()
+    vm(map).spec.disks.iter().map(|disk| (disk.volume.0, disk.slot)).collect()
 }
 
 #[test]
@@ -71,13 +78,12 @@ fn interfaces_are_added_and_removed_by_mac_address() {
     };
     let remove = |mac| Command::RemoveVmDevice { vm: VmId(1), device: VmDevice::Interface([mac; 6]) };
     assert_eq!(refused(&mut map, add(1, "lan")), "there is no network named 'lan'");
-    (1..=3).for_each(|mac| drop(ok(&mut map, add(mac, ""))));
-    assert!(refused(&mut map, add(2, "")).contains("'02:02:02:02:02:02' already"));
+    (1..=3).for_each(|mac| drop(ok(&mut map, add(mac, USER_NETWORK))));
+    assert!(refused(&mut map, add(2, USER_NETWORK)).contains("'02:02:02:02:02:02' already"));
     ok(&mut map, remove(1));
     assert_eq!(refused(&mut map, remove(1)), "virtual machine web has no interface 01:01:01:01:01:01");
-    ok(&mut map, add(4, ""));
-    let interfaces = vm(&map).definition.interfaces.iter().enumerate();
-    let places: Vec<_> = interfaces.map(|(n, its)| (its.mac[0], slot(its.place, n))).collect();
+    ok(&mut map, add(4, USER_NETWORK));
+    let places: Vec<_> = vm(&map).spec.interfaces.iter().map(|its| (its.mac[0], its.slot)).collect();
     assert_eq!(places, [(2, 1), (3, 2), (4, 0)]);
 }
 
@@ -85,24 +91,28 @@ fn interfaces_are_added_and_removed_by_mac_address() {
 fn cpu_and_memory_changes_take_effect_at_the_next_start() {
     let mut map = cluster(2);
     ok(&mut map, new_vm("web", &["a"], false));
-    let change = |change: VmChange| Command::ChangeVm { vm: VmId(1), change: change.into() };
-    let memory = |memory_mib| change(VmChange { memory_mib: Some(memory_mib), ..VmChange::default() });
+
+    let memory = |mib: u64| set(VmSettingsPatch { memory: Some(mib << 20), ..Default::default() });
     ok(&mut map, memory(512));
-    assert_eq!((vm(&map).definition.memory_mib, &vm(&map).pending_config), (512, &None), "it does not run");
+    assert_eq!(
+        (vm(&map).spec.settings.memory_mib(), &vm(&map).pending_config),
+        (512, &None),
+        "it does not run"
+    );
     ok(&mut map, start(1, None, 1));
     ok(&mut map, memory(1024));
-    ok(&mut map, change(VmChange { cpus: Some(2), priority: Some(3), ..VmChange::default() }));
-    assert_eq!((vm(&map).definition.memory_mib, vm(&map).memory_at_start()), (512, 1024));
-    assert_eq!(vm(&map).priority, 3);
+    ok(&mut map, set(VmSettingsPatch { cpus: Some(2), priority: Some(3), ..Default::default() }));
+    assert_eq!((vm(&map).spec.settings.memory_mib(), vm(&map).memory_at_start()), (512, 1024));
+    assert_eq!(vm(&map).spec.settings.priority, 3);
     // Restart the VM on node 2, as after a host failure. The pending CPU and memory changes must take effect.
     let first = run_of(&map).process;
     ok(&mut map, start(1, Some(first), 2));
-    let definition = &vm(&map).definition;
-    assert_eq!((definition.cpus, definition.memory_mib, &vm(&map).pending_config), (2, 1024, &None));
+    let spec = &vm(&map).spec;
+    assert_eq!((spec.settings.cpus, spec.settings.memory_mib(), &vm(&map).pending_config), (2, 1024, &None));
     ok(&mut map, memory(512));
     ok(&mut map, memory(1024));
     assert_eq!(vm(&map).pending_config, None, "that is what it has");
-    let no_image = change(VmChange { cdroms: Some(vec!["cd".into()]), ..VmChange::default() });
+    let no_image = set(VmSettingsPatch { cdroms: Some(vec!["cd".into()]), ..Default::default() });
     assert_eq!(refused(&mut map, no_image), "there is no image named 'cd'");
 }
 
@@ -117,4 +127,37 @@ fn a_volume_that_existed_before_it_was_attached_outlives_the_vm() {
     ok(&mut map, Command::DeleteVm { vm: VmId(1) });
     assert_eq!(map.volumes.keys().collect::<Vec<_>>(), [&VolumeId(1)]);
     assert_eq!(map.writers[&VolumeId(1)].process, None, "any client may write to it");
+}
+
+#[test]
+fn bus_and_firmware_change_at_the_next_start() {
+    let mut map = cluster(2);
+    ok(&mut map, new_vm("web", &["a", "b"], false));
+    ok(&mut map, start(1, None, 1));
+    let disk = VmDiskChange { volume: VolumeId(2), bus: Some(DiskBus::Sata), boot_first: true };
+    let variables = NewDisk {
+        name: "web-uefi".into(),
+        size: 1 << 20,
+        copies: 1,
+        pool: "default".into(),
+        ..NewDisk::default()
+    };
+    let uefi = |is_on| VmSettingsPatch { uefi: Some(is_on), ..Default::default() };
+    ok(
+        &mut map,
+        change(VmChange {
+            disk: Some(disk.into()),
+            uefi_variables: Some(variables.into()),
+            ..uefi(true).into()
+        }),
+    );
+    let hardware = |map: &ClusterMap| (vm(map).spec.disks[0].bus, vm(map).spec.settings.uefi);
+    assert_eq!(hardware(&map), (DiskBus::Virtio, false));
+    let process = run_of(&map).process;
+    ok(&mut map, end(process, VmExitKind::Stopped, 1010));
+    assert_eq!(hardware(&map), (DiskBus::Sata, true));
+    assert_eq!(disks(&map), [(2, 1), (1, 0)], "the boot order moves no disk to another slot");
+    ok(&mut map, set(uefi(false)));
+    ok(&mut map, set(uefi(true)));
+    assert_eq!(vm(&map).spec.uefi_variables, Some(VolumeId(3)), "the variables are kept");
 }

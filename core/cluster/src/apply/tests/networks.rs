@@ -18,9 +18,9 @@ fn new_vm(name: &str, network: &str) -> Command {
     let disk =
         NewDisk { name: name.into(), size: 1 << 30, copies: 1, pool: "default".into(), ..NewDisk::default() };
     let interfaces = vec![Interface { network: network.into(), ..Interface::default() }.into()];
-    let definition = Definition { cpus: 1, memory_mib: 256, interfaces, ..Definition::default() };
+    let spec = VmSpec { interfaces, ..VmSpec::sized(1, 256) };
     let (uuid, disks) = (name.len() as u128, vec![disk.into()]);
-    let new = NewVm { name: name.into(), uuid, definition: definition.into(), disks, ..NewVm::default() };
+    let new = NewVm { name: name.into(), uuid, spec: spec.into(), disks, ..NewVm::default() };
     Command::CreateVm(new.into())
 }
 
@@ -105,9 +105,9 @@ fn a_change_of_an_interface_keeps_its_other_settings() {
         change(InterfaceChange { rate: Some(rate), allow: Allowance::ALL.into(), ..Default::default() }),
     );
     ok(&mut map, change(InterfaceChange { deny: [Allowance::DhcpServer].into(), ..Default::default() }));
-    let settings = &map.vms[&VmId(1)].definition.interfaces[0].settings;
+    let settings = &map.vms[&VmId(1)].spec.interfaces[0].settings;
     assert_eq!((settings.rate, settings.allowed.len()), (rate, 2));
-    for (network, why) in [("wan", "no network named"), ("", "rate limit"), ("dmz", "mail")] {
+    for (network, why) in [("wan", "no network named"), (USER_NETWORK, "rate limit"), ("dmz", "mail")] {
         let said = refused(
             &mut map,
             change(InterfaceChange { network: Some(network.into()), ..Default::default() }),

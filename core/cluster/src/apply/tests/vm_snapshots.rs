@@ -68,7 +68,7 @@ fn a_disk_is_left_out_of_a_rollback_as_soon_as_its_detaching_is_requested() {
 }
 
 fn disk_names(map: &ClusterMap, vm: &str) -> Vec<String> {
-    let volumes = map.vm_named(vm).expect("the VM exists").definition.volumes();
+    let volumes = map.vm_named(vm).expect("the VM exists").spec.volumes();
     volumes.map(|volume| map.volumes[&volume].name.clone()).collect()
 }
 
@@ -138,4 +138,20 @@ fn a_vm_returns_from_the_bin_although_the_name_of_a_disk_was_taken() {
     ok(&mut map, create("db-2", 1 << 20, 1));
     ok(&mut map, Command::Snapshot(SnapshotCommand::RestoreFromBin { entry, name: "db".into() }));
     assert_eq!(disk_names(&map, "db"), ["db", "db-2-alt"]);
+}
+
+#[test]
+fn the_generation_id_changes_once_a_rollback_may_write() {
+    let (mut map, old) = with_later_disk();
+    let id = |map: &ClusterMap| map.vms[&VmId(1)].generation_id;
+    let first = id(&map);
+    ok(&mut map, roll_back(&old));
+    cancel(&mut map);
+    let mut started = map.clone();
+    ok(&mut started, start(1, None, 1));
+    assert_eq!(id(&started), first);
+    ok(&mut map, roll_back(&old));
+    let task = TaskId(map.last_task);
+    ok(&mut map, Command::ClaimSpace { task, need: SpaceNeed::default() });
+    assert_ne!(id(&map), first);
 }

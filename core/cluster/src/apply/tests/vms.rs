@@ -18,7 +18,7 @@ pub(super) fn new_vm(name: &str, disks: &[&str], has_task: bool) -> Command {
     let new = NewVm {
         name: name.into(),
         uuid: name.len() as u128,
-        definition: Definition { cpus: 1, memory_mib: 256, ..Definition::default() }.into(),
+        spec: VmSpec::sized(1, 256).into(),
         disks: disks.iter().map(|name| disk(name).into()).collect(),
         wanted: DesiredState::Running,
         task: has_task.then(|| task.into()),

@@ -113,8 +113,7 @@ fn begin(map: &mut ClusterMap, new: &NewSnapshot) -> Outcome {
 fn check_can_snapshot(map: &ClusterMap, volume: &Volume, new: &NewSnapshot) -> Result<(), CommandError> {
     let name = volume.name.clone();
     if let Some(vm) = map.vms.values().find(|vm| {
-        (vm.creation_task.is_some() || vm.migration.is_some())
-            && vm.definition.volumes().any(|v| v == volume.id)
+        (vm.creation_task.is_some() || vm.migration.is_some()) && vm.spec.volumes().any(|v| v == volume.id)
     }) {
         let name = vm.name.clone();
         return Err(if vm.migration.is_some() {

@@ -68,11 +68,11 @@ pub(crate) fn begin(
 /// Fails if a VM has lost a disk of the snapshot, or if an unfinished rollback would remain on another disk.
 fn check_disks(map: &ClusterMap, vm: VmId, snapshots: &[SnapshotId]) -> Result<(), CommandError> {
     let vm = vms::find(map, vm)?;
-    if let Some(id) = snapshots.iter().find(|id| vm.definition.volumes().all(|volume| volume != id.volume)) {
+    if let Some(id) = snapshots.iter().find(|id| vm.spec.volumes().all(|volume| volume != id.volume)) {
         let what = format!("disk {}", map.volumes[&id.volume].name);
         return Err(CommandError::NoSuchDevice { vm: vm.name.clone(), what });
     }
-    let mut others = vm.definition.volumes().filter(|volume| snapshots.iter().all(|id| id.volume != *volume));
+    let mut others = vm.spec.volumes().filter(|volume| snapshots.iter().all(|id| id.volume != *volume));
     others.try_for_each(|volume| check_none(map, volume))
 }
 
@@ -86,8 +86,12 @@ pub(crate) fn snapshot_taken(map: &mut ClusterMap, parts: &[SnapshotId]) {
     }
 }
 
-/// Records that a task may write from now on.
+/// Records that a task may write from now on. A VM whose disk it rolls back gets another generation ID.
 pub(crate) fn task_has_space(map: &mut ClusterMap, task: TaskId) {
+    let rolls_back = |volume| map.rollbacks.get(&volume).is_some_and(|rollback| rollback.task == Some(task));
+    for vm in map.vms.values_mut().filter(|vm| vm.spec.volumes().any(rolls_back)) {
+        vm.make_mut().renew_generation_id(map.version + 1);
+    }
     for rollback in map.rollbacks.values_mut().filter(|rollback| rollback.task == Some(task)) {
         let rollback = rollback.make_mut();
         (rollback.has_begun, rollback.unused_snapshot) = (true, Vec::new());

@@ -70,7 +70,7 @@ pub(crate) fn loaded(map: &mut ClusterMap, id: VmId, process: ProcessId, now: Un
     let moving = vm.migration;
     change(map, id, |vm| {
         vm.run = Some(VmRun { loading_memory: false, ..run });
-        (vm.migration, vm.migration_failed) = (None, UnixSeconds(0));
+        (vm.migration, vm.migration_failed) = (None, None);
     });
     if let Some(moving) = moving {
         // Ignore the error: the task may already have ended because its node went down.
@@ -136,7 +136,7 @@ pub(crate) fn abort(map: &mut ClusterMap, id: VmId, why: &str, now: UnixSeconds)
 }
 
 fn mark_failed(map: &mut ClusterMap, id: VmId, now: UnixSeconds) {
-    change(map, id, |vm| (vm.migration, vm.migration_failed) = (None, now));
+    change(map, id, |vm| (vm.migration, vm.migration_failed) = (None, Some(now)));
     allow_reads(map, id, None);
 }
 
@@ -160,7 +160,7 @@ fn hand_over(map: &mut ClusterMap, id: VmId, run: VmRun, to: Migration, loads: b
 /// Lets a migration target read the VM's disks before it owns them. `None` revokes the access.
 fn allow_reads(map: &mut ClusterMap, id: VmId, process: Option<ProcessId>) {
     let vm = map.vms.get(&id);
-    let disks: Vec<VolumeId> = vm.iter().flat_map(|vm| vm.definition.volumes()).collect();
+    let disks: Vec<VolumeId> = vm.iter().flat_map(|vm| vm.spec.volumes()).collect();
     for disk in disks {
         map.writers.get_mut(&disk).into_iter().for_each(|writer| writer.make_mut().next = process);
     }

@@ -9,14 +9,14 @@ pub(crate) mod migration;
 use crate::apply::{Changed, Outcome, check_limit, check_name, check_text};
 use crate::volumes::{self, NewVolume};
 use crate::{
-    CRASH_RESET_SECONDS, ClusterMap, CommandError, Definition, DesiredState, HostCapabilities,
-    MAX_SEED_BYTES, MAX_VM_DISKS, MAX_VM_INTERFACES, MAX_VM_SATA_DISKS, MAX_VMS, NewDisk, NewVm,
-    RESTART_WINDOW_SECONDS, SingleResult, Subject, UnixSeconds, Vm, VmDisk, VmExit, VmExitKind, VmRun,
-    VmStall, VolumeWriter, networks, tasks,
+    CRASH_RESET_SECONDS, ClusterMap, CommandError, DesiredState, DiskContent, HostCapabilities,
+    MAX_SEED_BYTES, MAX_VM_DISKS, MAX_VM_INTERFACES, MAX_VMS, NewDisk, NewVm, RESTART_WINDOW_SECONDS,
+    SingleResult, Subject, UnixSeconds, Vm, VmDisk, VmExit, VmExitKind, VmRun, VmSpec, VmStall, VolumeWriter,
+    networks, tasks,
 };
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
-use holdfast_types::{Generation, Growing, NodeId, ProcessId, SnapshotId, VmId, VolumeId};
+use holdfast_types::{DiskRole, Generation, Growing, NodeId, ProcessId, SnapshotId, VmId, VolumeId};
 
 pub(crate) fn host_facts(map: &mut ClusterMap, node: NodeId, facts: Growing<HostCapabilities>) -> Outcome {
     if !map.nodes.contains_key(&node) {
@@ -39,58 +39,65 @@ pub(crate) fn create(map: &mut ClusterMap, new: &NewVm) -> Outcome {
         return Err(CommandError::NameTaken { what: "virtual machine".into(), name: new.name.clone() });
     }
     check_limit("virtual machines", map.vms.len(), MAX_VMS)?;
-    check_definition(map, new)?;
-    let networks = new.definition.interfaces.iter().map(|interface| &interface.network);
-    networks.filter(|name| !name.is_empty()).try_for_each(|name| networks::check_exists(map, name))?;
-    devices::check_macs_are_free(map, &new.definition.interfaces)?;
-    check_text("text for the guest's first boot", &new.seed, MAX_SEED_BYTES)?;
+    check_spec(map, new)?;
+    let mut bridged = new.spec.interfaces.iter().filter(|interface| interface.is_bridged());
+    bridged.try_for_each(|interface| networks::check_exists(map, &interface.network))?;
+    devices::check_macs_are_free(map, &new.spec.interfaces)?;
     let before = map.clone();
     make(map, new).inspect_err(|_| *map = before)
 }
 
 fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
-    let mut definition = new.definition.clone();
-    let origin = |position: usize| new.origins.get(position).copied().flatten();
-    for (position, disk) in new.disks.iter().enumerate() {
-        let volume = create_derived_volume(map, &new.name, disk, origin(position), new.created)?;
-        let place = new.places.get(position).copied().unwrap_or(0);
-        let NewDisk { read_only, sata, source, format, .. } = NewDisk::clone(disk);
-        let disk = VmDisk { volume, read_only, place, sata, source, format, ..VmDisk::default() };
-        definition.make_mut().disks.push(disk.into());
+    let mut spec = new.spec.clone();
+    let VmSpec { settings, disks, uefi_variables, .. } = spec.make_mut();
+    for disk in &new.disks {
+        let NewDisk { role, read_only, bus, slot, content, .. } = NewDisk::clone(disk);
+        let origin = if let Some(DiskContent::Clone(origin)) = content { Some(origin) } else { None };
+        let volume = create_derived_volume(map, &new.name, disk, origin, new.created)?;
+        if role == DiskRole::Uefi {
+            *uefi_variables = Some(volume);
+        } else {
+            let taken =
+                disks.iter().map(|disk| disk.slot).chain(new.disks.iter().filter_map(|disk| disk.slot));
+            let slot = slot.unwrap_or_else(|| devices::free_slot(taken));
+            disks.push(VmDisk { volume, role, read_only, slot, bus, content, ..VmDisk::default() }.into());
+        }
     }
-    if let Some(variables) = &new.uefi {
-        definition.make_mut().uefi =
-            Some(create_derived_volume(map, &new.name, variables, origin(new.disks.len()), new.created)?);
-    }
+    // A snapshot without UEFI variables dates from before the change to UEFI, so its clone needs the BIOS.
+    settings.make_mut().uefi &= uefi_variables.is_some();
     let made_by = new.task.as_ref().map(|task| tasks::begin(map, task, new.created)).transpose()?;
     if made_by.is_some() {
-        definition.volumes().for_each(|volume| reserve_for_task(map, volume));
+        spec.volumes().for_each(|volume| reserve_for_task(map, volume));
     }
     map.last_vm += 1;
     let id = VmId(map.last_vm);
-    let vm = Vm {
+    let mut vm = Vm {
         id,
         name: new.name.clone(),
         uuid: new.uuid,
-        definition,
+        spec,
         wanted: new.wanted,
-        pinned: new.pinned,
+        image: new.image.clone(),
         creation_task: made_by,
         created: new.created,
-        seed: new.seed.clone(),
-        priority: new.priority,
         ..Vm::default()
     };
+    vm.renew_generation_id(map.version + 1);
     map.vms.insert(id, vm.into());
     Ok((SingleResult::Vm(id), Changed::Yes))
 }
 
-fn check_definition(map: &ClusterMap, new: &NewVm) -> Result<(), CommandError> {
-    let Definition { disks, interfaces, .. } = &*new.definition;
-    devices::check_board(map, &new.definition.board())?;
-    check("disks", (new.disks.len() + disks.len()) as u64, 1, MAX_VM_DISKS as u64)?;
-    let last_sata = new.disks.iter().rposition(|disk| disk.sata).map_or(0, |position| position + 1);
-    check("SATA disks", last_sata as u64, 0, MAX_VM_SATA_DISKS as u64)?;
+fn check_spec(map: &ClusterMap, new: &NewVm) -> Result<(), CommandError> {
+    let VmSpec { disks, interfaces, .. } = &*new.spec;
+    devices::check_settings(map, &new.spec.settings)?;
+    let new_disks = new.disks.iter().filter(|disk| disk.role != DiskRole::Uefi).count();
+    check("disks", (new_disks + disks.len()) as u64, 1, MAX_VM_DISKS as u64)?;
+    for disk in &new.disks {
+        devices::check_bus(&disk.name, disk.bus, disk.read_only)?;
+        if let Some(DiskContent::Seed(seed)) = &disk.content {
+            check_text("text for the guest's first boot", seed, MAX_SEED_BYTES)?;
+        }
+    }
     check("network interfaces", interfaces.len() as u64, 0, MAX_VM_INTERFACES as u64)
 }
 
@@ -140,7 +147,7 @@ pub(crate) fn delete(map: &mut ClusterMap, id: VmId) -> Outcome {
 pub(crate) fn delete_with_disks(map: &mut ClusterMap, id: VmId) {
     let Some(vm) = map.vms.remove(&id) else { return };
     map.forget_schedules(Subject::Vm(id));
-    for volume in vm.definition.own_volumes() {
+    for volume in vm.spec.own_volumes() {
         // Ignore the error: the volume may already be deleted.
         let _ = volumes::delete_unused(map, volume);
     }
@@ -164,7 +171,7 @@ pub(crate) fn set_desired_state(
     change(map, id, |vm| {
         vm.is_stopping |= stops;
         if wanted == DesiredState::Running && vm.run.is_some() {
-            vm.restart = now;
+            vm.restart = Some(now);
         }
         vm.wanted = wanted;
         // Reset the crash count, so that a manual start is not delayed by the backoff from earlier crashes.
@@ -200,10 +207,10 @@ pub(crate) fn start(
     devices::apply_pending_changes(map, id);
     let process = ProcessId(map.version + 1);
     let generation = assign_disks(map, id, Some(process));
-    let hardware = map.hosts.get(&node).map(|host| hardware(&host.qemu)).unwrap_or_default();
+    let hardware = map.hosts.get(&node).map(|host| hardware(&host.qemu));
     change(map, id, |vm| {
         vm.run = Some(VmRun { process, node, generation, since: now, loading_memory: false });
-        vm.hardware = vm.kept_hardware().map_or(hardware, String::from);
+        vm.hardware = vm.kept_hardware().map(String::from).or(hardware);
         (vm.is_stopping, vm.stall, vm.upgrades_hardware) = (false, None, false);
     });
     Ok((SingleResult::Done, Changed::Yes))
@@ -242,11 +249,11 @@ pub(crate) fn ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &
             }
             VmExitKind::Stopped | VmExitKind::ShutDown => 0,
         };
-        let is_restart = ended.at.0 <= vm.restart.0 + RESTART_WINDOW_SECONDS;
+        let is_restart = vm.restart.is_some_and(|asked| ended.at.0 <= asked.0 + RESTART_WINDOW_SECONDS);
         if vm.wanted == DesiredState::ShutDown || ended.ending == VmExitKind::ShutDown && !is_restart {
             vm.wanted = DesiredState::Stopped;
         }
-        vm.restart = UnixSeconds(0);
+        vm.restart = None;
         (vm.run, vm.ended, vm.is_stopping, vm.stall) = (None, Some(ended), false, None);
     });
     devices::apply_pending_changes(map, id);
@@ -290,7 +297,7 @@ pub(crate) fn set_writer(map: &mut ClusterMap, volume: VolumeId, process: Option
 pub(crate) fn assign_disks(map: &mut ClusterMap, id: VmId, process: Option<ProcessId>) -> Generation {
     let generation = Generation(map.version + 1);
     let vm = map.vms.get(&id);
-    let disks: Vec<VolumeId> = vm.iter().flat_map(|vm| vm.definition.volumes()).collect();
+    let disks: Vec<VolumeId> = vm.iter().flat_map(|vm| vm.spec.volumes()).collect();
     disks.into_iter().for_each(|volume| set_writer(map, volume, process));
     generation
 }

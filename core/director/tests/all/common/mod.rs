@@ -56,12 +56,12 @@ pub fn vms_with_copies(map: &mut ClusterMap, names: &[&str], memory_mib: u32, co
             pool: "default".into(),
             ..NewDisk::default()
         };
-        let definition = Definition { cpus: 1, memory_mib, ..Definition::default() }.into();
+        let spec = VmSpec::sized(1, memory_mib).into();
         let uuid = name.bytes().fold(0, |sum, byte| sum << 8 | u128::from(byte));
         let (name, disks, wanted) = ((*name).into(), vec![disk.into()], DesiredState::Running);
         must_apply(
             map,
-            Command::CreateVm(NewVm { name, uuid, definition, disks, wanted, ..NewVm::default() }.into()),
+            Command::CreateVm(NewVm { name, uuid, spec, disks, wanted, ..NewVm::default() }.into()),
         );
     }
 }

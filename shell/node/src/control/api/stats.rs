@@ -54,8 +54,8 @@ impl NodeBackend {
             Some(Named::Node(node)) => only = Some(node),
             Some(Named::Volume(volume)) => asked.volumes = Some(vec![volume.id.0]),
             Some(Named::Vm(vm)) => {
-                asked.volumes = Some(vm.definition.disks.iter().map(|disk| disk.volume.0).collect());
-                (asked.vm, cpus) = (Some(vm.id.0), vm.definition.cpus);
+                asked.volumes = Some(vm.spec.disks.iter().map(|disk| disk.volume.0).collect());
+                (asked.vm, cpus) = (Some(vm.id.0), vm.spec.settings.cpus);
             }
         }
         let nodes = map.nodes.keys().copied().filter(|node| only.is_none_or(|only| *node == only)).collect();

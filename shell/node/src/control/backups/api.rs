@@ -123,8 +123,8 @@ fn restored(map: &ClusterMap, manifest: &Manifest, request: RestoreBackup) -> Re
     };
     for interface in &mut blueprint.interfaces {
         if let Some(network) = &request.network {
-            interface.network = if network == USER_NETWORK { String::new() } else { network.clone() };
-        } else if !interface.network.is_empty() && !map.networks.contains_key(&interface.network) {
+            interface.network.clone_from(network);
+        } else if interface.network != USER_NETWORK && !map.networks.contains_key(&interface.network) {
             return Err(
                 ApiError::not_found("network", &interface.network).hint("create it, or add --network")
             );

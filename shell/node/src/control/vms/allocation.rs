@@ -2,7 +2,8 @@
 
 use super::images::{PROGRAM, last_line, not_installed};
 use crate::control::{Shared, space};
-use holdfast_cluster::{SpaceNeed, TaskId};
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_cluster::{ClusterMap, CommandError, DiskContent, SpaceNeed, TaskId, Vm};
 use holdfast_types::{EXTENT_BYTES, VolumeId};
 use serde::Deserialize;
 use std::io::{self, SeekFrom};
@@ -38,6 +39,24 @@ pub(super) async fn claim(shared: &Shared, task: TaskId, imports: &[Import<'_>])
     if imports.is_empty() {
         return Ok(());
     }
+    let need = measure(shared, &*shared.newest_map().await, imports).await?;
+    space::claim(shared, task, need).await.map_err(|e| e.to_string())
+}
+
+/// Fails if the task of a new VM would find no space for its files. `map` is the result of a dry run.
+pub(super) async fn check_files_fit(shared: &Shared, map: &ClusterMap, vm: &Vm) -> Result<(), ApiError> {
+    let files = vm.spec.disks.iter().filter_map(|disk| match &disk.content {
+        Some(DiskContent::File { path, format }) => {
+            Some(Import { source: path, format, volume: disk.volume })
+        }
+        _ => None,
+    });
+    let files: Vec<Import> = files.collect();
+    let need = measure(shared, map, &files).await.map_err(|why| ApiError::new(ErrorKind::Invalid, why))?;
+    map.check_space(&need).map(drop).map_err(|shortage| CommandError::NoSpace(shortage.into()).into())
+}
+
+async fn measure(shared: &Shared, map: &ClusterMap, imports: &[Import<'_>]) -> Result<SpaceNeed, String> {
     let mut allocated = Vec::new();
     for import in imports {
         allocated.push(allocated_runs(shared, import).await?);
@@ -50,7 +69,7 @@ pub(super) async fn claim(shared: &Shared, task: TaskId, imports: &[Import<'_>])
             .for_each(|(import, runs)| need.add_ranges(import.volume, runs.iter().map(Run::range)));
         need
     };
-    if shared.newest_map().await.check_space(&need(&allocated)).is_err() {
+    if map.check_space(&need(&allocated)).is_err() {
         // A block device or a preallocated file may hold mostly zeros, which are not copied. Only reading tells.
         for (import, runs) in imports.iter().zip(&mut allocated) {
             if Path::new(import.source).is_absolute() {
@@ -60,13 +79,13 @@ pub(super) async fn claim(shared: &Shared, task: TaskId, imports: &[Import<'_>])
             }
         }
     }
-    space::claim(shared, task, need(&allocated)).await.map_err(|e| e.to_string())
+    Ok(need(&allocated))
 }
 
 /// Returns the runs that are not known to read as zeros.
 async fn allocated_runs(shared: &Shared, import: &Import<'_>) -> Result<Vec<Run>, String> {
     let mut command = tokio::process::Command::new(PROGRAM);
-    command.args(["map", "--output=json", "-f", import.format, import.source]);
+    command.args(["map", "--force-share", "--output=json", "-f", import.format, import.source]);
     let output = command.current_dir(shared.dir.vms()).kill_on_drop(true).output().await;
     let output = output.map_err(|e| not_installed(&e).to_string())?;
     if !output.status.success() {

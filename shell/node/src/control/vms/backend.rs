@@ -1,7 +1,7 @@
 //! API handlers for VMs.
 
 use super::view::{self, Reports};
-use super::{devices, images};
+use super::{allocation, devices, images};
 use crate::config::DEFAULT_POOL;
 use crate::control::api::{NodeBackend, default_copies, unexpected_result};
 use crate::control::node_requests::{NodeAnswer, NodeRequest};
@@ -13,28 +13,26 @@ use holdfast_api::list::{List, ListQuery};
 use holdfast_api::size::show;
 use holdfast_api::tasks::{Progress, Task};
 use holdfast_api::vms::{
-    CloudInit, CreateDisk, CreateInterface, CreateVm, DeleteVm, DiskBus, FreezeVm, Frozen, MigrateVm, Vm,
-    VmAction, Vms,
+    CloudInit, CreateDisk, CreateInterface, CreateVm, DeleteVm, FreezeVm, Frozen, MigrateVm, Vm, VmAction,
+    Vms,
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, Definition, DesiredState, Interface, NewDisk, NewVm,
-    SingleCommand, Subject, USER_NETWORK, VmExit, VmExitKind, VmStall,
+    ClusterMap, Command, CommandError, CommandResult, DesiredState, DiskContent, Interface, NewDisk, NewVm,
+    SingleCommand, Subject, USER_NETWORK, VmExit, VmExitKind, VmSettings, VmSpec, VmStall,
 };
 use holdfast_director::ha::has_failover_capacity_for;
 use holdfast_director::{HostIndex, migration, needed_mib, usable_mib};
 use holdfast_events::{PowerRequest, VmEvent};
 use holdfast_net::Purpose;
 use holdfast_qemu::{UEFI_VARIABLES, volume_bytes};
-use holdfast_types::{BLOCK_BYTES, Growing, NodeId, ProcessId, VmId};
+use holdfast_types::{BLOCK_BYTES, DiskRole, Growing, NodeId, ProcessId, VmId, VolumeId};
 use holdfast_vm::{Seed, SeedAddress, SeedInterface, SeedUser, check_user_data, uuid_text};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Default memory size of a VM, in bytes.
-const DEFAULT_MEMORY: u64 = 1 << 30;
 /// Time that deletion waits for the VM's process to exit. After that, the VM is fenced and deleted anyway.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -76,8 +74,8 @@ impl NodeBackend {
 
     async fn make_vm(&self, request: CreateVm) -> Result<Task, ApiError> {
         let map = self.newest_map().await;
-        let memory = request.memory.unwrap_or(DEFAULT_MEMORY);
-        fits_a_host(&map, memory)?;
+        let settings = VmSettings::default().patched(&request.settings);
+        fits_a_host(&map, settings.memory)?;
         let uuid = request.uuid.as_deref().map(parse_uuid).transpose()?.unwrap_or_else(new_uuid);
         if let Some(other) = map.vms.values().find(|vm| vm.uuid == uuid) {
             let what = format!("virtual machine {} already has this UUID", other.name);
@@ -87,75 +85,77 @@ impl NodeBackend {
         let copies = request.copies.unwrap_or_else(|| default_copies(&map));
         let disk =
             |name: String, size| NewDisk { name, size, copies, pool: pool.clone(), ..NewDisk::default() };
-        let mut disks = Vec::new();
-        if !request.image.is_empty() {
-            disks.push(disk(request.name.clone(), size_by_image(&map, &request)?));
-        }
-        for other in &request.disks {
-            let name = match disks.len() {
-                0 => request.name.clone(),
-                number => format!("{}-{}", request.name, number + 1),
-            };
-            let (size, source, format) = size_by_source(other).await?;
-            let sata = other.bus == DiskBus::Sata;
-            disks.push(NewDisk { source, format, sata, ..disk(name, size) });
-        }
         let interfaces = interfaces(&request)?;
         request.cloud_init.iter().try_for_each(check_cloud_init)?;
-        let (seed, seed_bytes) = seed(&request.name, uuid, request.cloud_init.as_ref(), &interfaces)?;
-        if seed_bytes > 0 {
-            disks.push(NewDisk { read_only: true, ..disk(format!("{}-seed", request.name), seed_bytes) });
+        let mut disks = self.new_disks(&map, &request, disk(request.name.clone(), 0)).await?;
+        if let Some(cloud_init) = &request.cloud_init {
+            let (content, size) = seed(&request.name, uuid, cloud_init, &interfaces)?;
+            let volume = disk(format!("{}-seed", request.name), size);
+            disks.push(NewDisk { role: DiskRole::Seed, read_only: true, content: Some(content), ..volume });
         }
-        let uefi = match request.uefi {
-            true => Some(disk(format!("{}-uefi", request.name), uefi_bytes().await?)),
-            false => None,
-        };
-        let origin = match disks.first().filter(|_| !request.image.is_empty() && !request.full_copy) {
-            Some(disk) => self.image_origin(&request.image, disk).await?,
-            None => None,
-        };
+        if settings.uefi {
+            disks.push(uefi_variables(&request.name, &pool, copies).await?);
+        }
+        let is_clone = disks.iter().any(|disk| matches!(disk.content, Some(DiskContent::Clone(_))));
         // The image's snapshot may be new.
-        let map = if origin.is_some() { self.newest_map().await } else { map };
-        let what = match request.image.as_str() {
-            "" => format!("create the disks of virtual machine {}", request.name),
-            image if origin.is_some() => format!("clone image {image} for virtual machine {}", request.name),
-            image => format!("copy image {image} to the disk of virtual machine {}", request.name),
+        let map = if is_clone { self.newest_map().await } else { map };
+        let what = match &request.image {
+            None => format!("create the disks of virtual machine {}", request.name),
+            Some(image) if is_clone => format!("clone image {image} for virtual machine {}", request.name),
+            Some(image) => format!("copy image {image} to the disk of virtual machine {}", request.name),
         };
         let new = NewVm {
             name: request.name.clone(),
             uuid,
-            definition: Definition {
-                cpus: request.cpus.unwrap_or(1),
-                memory_mib: u32::try_from(memory >> 20).unwrap_or(u32::MAX),
-                interfaces,
-                windows: request.windows,
-                image: request.image.clone(),
-                cdroms: request.cdroms.clone(),
-                boot: devices::boot(&request.boot),
-                ..Definition::default()
-            }
-            .into(),
+            image: request.image.clone(),
+            spec: VmSpec { settings: settings.into(), interfaces, ..VmSpec::default() }.into(),
             disks: disks.into_iter().map(Growing::from).collect(),
-            seed,
             wanted: if request.stopped { DesiredState::Stopped } else { DesiredState::Running },
-            pinned: request.no_ha,
             task: Some(self.new_task(&map, what.clone()).into()),
             created: unix_seconds(),
-            priority: request.priority,
-            uefi,
-            origins: origin.map(Some).into_iter().collect(),
-            places: Vec::new(),
             checked_after: None,
         };
         match request.overcommit {
             true => drop(self.propose_volume(Command::CreateVm(new.into()), &pool).await?),
             false => self.create_within_capacity(new, &pool).await?,
         }
-        self.audit(
-            VmEvent::Created { image: Some(request.image.clone()).filter(|image| !image.is_empty()) }
-                .of(&request.name),
-        );
+        if self.caller().dry_run {
+            let map = self.newest_map().await;
+            allocation::check_files_fit(&self.0, &map, self.find_vm(&map, &request.name)?).await?;
+        }
+        self.audit(VmEvent::Created { image: request.image }.of(&request.name));
         self.show_task_described(&what).await
+    }
+
+    /// Returns the disks that a request asks for, in boot order. `template` has their pool and copies.
+    async fn new_disks(
+        &self,
+        map: &ClusterMap,
+        request: &CreateVm,
+        template: NewDisk,
+    ) -> Result<Vec<NewDisk>, ApiError> {
+        let mut disks = Vec::new();
+        if let Some(image) = &request.image {
+            let (size, volume) = size_by_image(map, image, request.disk_size)?;
+            let disk = NewDisk { size, bus: request.disk_bus, slot: Some(0), ..template.clone() };
+            let origin = if request.full_copy { None } else { self.image_origin(image, &disk).await? };
+            let content = Some(origin.map_or(DiskContent::Image(volume), DiskContent::Clone));
+            disks.push((None, NewDisk { content, ..disk }));
+        }
+        for disk in &request.disks {
+            let name = match disks.len() {
+                0 => request.name.clone(),
+                number => format!("{}-{}", request.name, number + 1),
+            };
+            let (size, content) = size_by_source(disk, self.caller().dry_run).await?;
+            let (slot, bus, read_only) = (u8::try_from(disks.len()).ok(), disk.bus, disk.read_only);
+            disks.push((
+                disk.boot_order,
+                NewDisk { name, size, slot, bus, read_only, content, ..template.clone() },
+            ));
+        }
+        disks.sort_by_key(|(rank, _)| (rank.is_none(), *rank));
+        Ok(disks.into_iter().map(|(_, disk)| disk).collect())
     }
 
     /// Creates the VM, unless the cluster could then no longer restart all VMs after a host failure.
@@ -189,14 +189,14 @@ impl NodeBackend {
         }
         // The only client of unfinished disks is the task that fills them.
         if !force && vm.creation_task.is_none() {
-            self.check_no_clients(&map, &vm.definition.own_volumes().collect::<Vec<_>>(), "--force").await?;
+            self.check_no_clients(&map, &vm.spec.own_volumes().collect::<Vec<_>>(), "--force").await?;
         }
         let want =
             SingleCommand::SetVmDesiredState { vm: id, wanted: DesiredState::Stopped, now: unix_seconds() };
         self.propose_if_match(|map| map.vms.get(&id).map(|vm| view::revision(vm)), want).await?;
         self.wait_for_exit(id, "deleted by force").await?;
         self.propose_one(delete).await?;
-        let deleted = self.show_deleted(&Vec::from_iter(vm.definition.own_volumes())).await;
+        let deleted = self.show_deleted(&Vec::from_iter(vm.spec.own_volumes())).await;
         self.audit(VmEvent::Deleted { held_by: deleted.holders() }.of(name));
         Ok(deleted)
     }
@@ -329,16 +329,14 @@ fn check_cloud_init(given: &CloudInit) -> Result<(), ApiError> {
     }
 }
 
-/// Returns the cloud-init seed as JSON for the cluster map, and the size of the seed disk. Returns an empty
-/// string and zero without cloud-init.
+/// Returns the content and the size of a cloud-init seed disk.
 pub(super) fn seed(
     name: &str,
     uuid: u128,
-    told: Option<&CloudInit>,
+    given: &CloudInit,
     interfaces: &[Growing<Interface>],
-) -> Result<(String, u64), ApiError> {
-    let Some(told) = told else { return Ok((String::new(), 0)) };
-    let CloudInit { user, ssh_keys, password_hash, user_data } = told.clone();
+) -> Result<(DiskContent, u64), ApiError> {
+    let CloudInit { user, ssh_keys, password_hash, user_data } = given.clone();
     let dhcp = |interface: &Growing<Interface>| SeedInterface {
         mac: interface.mac,
         address: SeedAddress::Dhcp,
@@ -354,7 +352,7 @@ pub(super) fn seed(
     };
     let image = seed.image().map_err(|e| ApiError::new(ErrorKind::Invalid, e.to_string()))?;
     // Serialising strings and lists cannot fail.
-    Ok((serde_json::to_string(&seed).unwrap_or_default(), image.len() as u64))
+    Ok((DiskContent::Seed(serde_json::to_string(&seed).unwrap_or_default()), image.len() as u64))
 }
 
 /// Rejects a VM that no host could run, because it would stay pending forever.
@@ -388,47 +386,51 @@ pub(super) fn new_uuid() -> u128 {
     u128::from_be_bytes(random) & !(0xf << 76) & !(0x3 << 62) | 4 << 76 | 2 << 62
 }
 
-/// Returns the size of the VM disk that is copied from `request.image`. Fails if the image is missing,
+/// Returns the size of a disk that starts as an image, and the image's volume. Fails if the image is missing,
 /// unfinished or larger than the requested size.
-fn size_by_image(map: &ClusterMap, request: &CreateVm) -> Result<u64, ApiError> {
-    let image = map.images.get(&request.image);
-    let image = image.ok_or_else(|| ApiError::not_found("image", &request.image))?;
+fn size_by_image(map: &ClusterMap, name: &str, size: Option<u64>) -> Result<(u64, VolumeId), ApiError> {
+    let image = map.images.get(name).ok_or_else(|| ApiError::not_found("image", name))?;
     if image.creation_task.is_some() {
         return Err(CommandError::ImageUnfinished { name: image.name.clone() }.into());
     }
     let source = map.volumes.get(&image.volume).ok_or_else(unexpected_result)?;
-    let size = request.disk_size.unwrap_or(source.size);
+    let size = size.unwrap_or(source.size);
     if size < source.size {
         let (given, name, needs) = (show(size), &image.name, show(source.size));
         let what = format!("a disk of {given} is too small for image {name}, which needs {needs}");
         return Err(ApiError::new(ErrorKind::Invalid, what).hint("specify a larger --disk, or omit it"));
     }
-    Ok(size)
+    Ok((size, image.volume))
 }
 
-/// Returns the size, source file and format of a new disk. Source and format are empty for a blank disk.
-async fn size_by_source(disk: &CreateDisk) -> Result<(u64, String, String), ApiError> {
+/// Returns the size and the content of a new disk. See [`images::probe_file`] for `may_be_in_use`.
+async fn size_by_source(
+    disk: &CreateDisk,
+    may_be_in_use: bool,
+) -> Result<(u64, Option<DiskContent>), ApiError> {
     let invalid = |what: String, next: &str| Err(ApiError::new(ErrorKind::Invalid, what).hint(next));
     let Some(source) = &disk.source else {
         return match disk.size {
-            Some(size) => Ok((size, String::new(), String::new())),
+            Some(size) => Ok((size, None)),
             None => invalid("a disk has neither a size nor a source".into(), "specify a size or a source"),
         };
     };
-    let (needs, format) = images::probe_file(source).await?;
+    let (needs, format) = images::probe_file(source, disk.format.as_deref(), may_be_in_use).await?;
     let needs = needs.next_multiple_of(BLOCK_BYTES as u64);
     let size = disk.size.unwrap_or(needs);
     if size < needs {
         let what = format!("a disk of {} is too small for {source}, which needs {}", show(size), show(needs));
         return invalid(what, "specify a larger size, or omit it");
     }
-    Ok((size, source.clone(), format))
+    Ok((size, Some(DiskContent::File { path: source.clone(), format })))
 }
 
-/// Returns the size of the volume for UEFI variables. The size is the same on all hosts.
-async fn uefi_bytes() -> Result<u64, ApiError> {
+/// Returns the volume to create for a VM's UEFI variables. Its size is the same on all hosts.
+pub(super) async fn uefi_variables(vm: &str, pool: &str, copies: u8) -> Result<NewDisk, ApiError> {
+    let (name, pool) = (format!("{vm}-uefi"), pool.into());
+    let disk = NewDisk { name, pool, copies, role: DiskRole::Uefi, ..NewDisk::default() };
     let file = tokio::fs::metadata(UEFI_VARIABLES).await;
-    file.map(|file| volume_bytes(file.len())).map_err(|_| {
+    file.map(|file| NewDisk { size: volume_bytes(file.len()), ..disk }).map_err(|_| {
         let what = "this host has no UEFI firmware for virtual machines";
         ApiError::new(ErrorKind::Refused, what)
             .hint("apt-get install ovmf on each host, then restart its daemon")
@@ -450,8 +452,8 @@ fn parse_uuid(text: &str) -> Result<u128, ApiError> {
 fn interfaces(request: &CreateVm) -> Result<Vec<Growing<Interface>>, ApiError> {
     let on = |network: &str| CreateInterface { network: network.into(), ..CreateInterface::default() };
     let mut all: Vec<_> = request.networks.iter().map(|network| on(network)).collect();
-    all.extend(request.interfaces.clone());
-    if all.is_empty() {
+    all.extend(request.interfaces.iter().flatten().cloned());
+    if all.is_empty() && request.interfaces.is_none() {
         all.push(on(USER_NETWORK));
     }
     all.iter().map(|interface| Ok(devices::interface(interface)?.into())).collect()

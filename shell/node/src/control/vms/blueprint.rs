@@ -3,11 +3,13 @@
 //! Backups store it as JSON, and any later version must read it. Fields may be added, but never renamed.
 
 use super::backend::{new_mac, new_uuid, seed};
-use super::{devices, view};
 use crate::control::unix_seconds;
 use holdfast_api::ApiError;
-use holdfast_api::vms::{BootDevice, CloudInit};
-use holdfast_cluster::{ClusterMap, Definition, Interface, NewDisk, NewVm, Vm, slot};
+use holdfast_api::vms::CloudInit;
+use holdfast_cluster::{
+    ClusterMap, DiskBus, DiskContent, Interface, InterfaceModel, NewDisk, NewVm, USER_NETWORK, Vm,
+    VmSettings, VmSpec,
+};
 use holdfast_network::PortSettings;
 use holdfast_types::{Attachment, DiskRole, SnapshotId};
 use holdfast_vm::{mac_text, uuid_text};
@@ -22,13 +24,7 @@ const USER_DATA: &str = "#cloud-config\nusers: []\n";
 pub(in crate::control) struct Blueprint {
     /// The original's UUID, for information.
     uuid: String,
-    cpus: u16,
-    memory_mib: u32,
-    boot: Vec<BootDevice>,
-    cdroms: Vec<String>,
-    windows: bool,
-    high_availability: bool,
-    priority: u8,
+    settings: VmSettings,
     /// An entry for each volume, in the order of the backup's disks.
     disks: Vec<Disk>,
     pub interfaces: Vec<Adapter>,
@@ -39,7 +35,7 @@ pub(in crate::control) struct Blueprint {
 struct Disk {
     role: DiskRole,
     slot: u8,
-    sata: bool,
+    bus: DiskBus,
     read_only: bool,
 }
 
@@ -47,12 +43,11 @@ struct Disk {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(in crate::control) struct Adapter {
-    /// Empty for the built-in network.
     pub network: String,
     /// The original's address, for information.
     mac: String,
     slot: u8,
-    e1000e: bool,
+    model: InterfaceModel,
     settings: PortSettings,
 }
 
@@ -67,30 +62,23 @@ pub(in crate::control) struct DiskSource {
 impl Blueprint {
     /// Describes a VM with the disks of one of its snapshots. Returns `None` if a part of the snapshot is gone.
     pub fn of(map: &ClusterMap, vm: &Vm, parts: &[SnapshotId]) -> Option<Blueprint> {
-        let definition = &vm.definition;
+        let spec = &vm.spec;
         let disk = |part: &SnapshotId| {
             let Attachment { role, slot, sata, read_only, .. } = map.snapshot(*part)?.attachment?;
-            Some(Disk { role, slot, sata, read_only })
+            Some(Disk { role, slot, bus: if sata { DiskBus::Sata } else { DiskBus::Virtio }, read_only })
         };
-        let interfaces =
-            definition.interfaces.iter().enumerate().filter(|(_, interface)| !interface.detaching);
-        let interfaces = interfaces.map(|(position, interface)| Adapter {
+        let interfaces = spec.interfaces.iter().filter(|interface| !interface.detaching);
+        let interfaces = interfaces.map(|interface| Adapter {
             network: interface.network.clone(),
             mac: mac_text(interface.mac),
-            slot: slot(interface.place, position),
-            e1000e: interface.e1000e,
+            slot: interface.slot,
+            model: interface.model,
             settings: interface.settings.clone(),
         });
-        let board = vm.pending_config.clone().unwrap_or_else(|| definition.board());
         Some(Blueprint {
             uuid: uuid_text(vm.uuid),
-            cpus: board.cpus,
-            memory_mib: board.memory_mib,
-            boot: view::boot(&board.boot),
-            cdroms: board.cdroms,
-            windows: board.windows,
-            high_availability: !vm.pinned,
-            priority: vm.priority,
+            // The disks were written under the current firmware.
+            settings: VmSettings { uefi: spec.settings.uefi, ..vm.settings_at_start().clone() },
             disks: parts.iter().map(disk).collect::<Option<_>>()?,
             interfaces: interfaces.collect(),
         })
@@ -106,59 +94,50 @@ impl Blueprint {
         sources: &[DiskSource],
     ) -> Result<(NewVm, Vec<Option<u16>>), ApiError> {
         let interface = |adapter: &Adapter| {
-            let (network, place) = (adapter.network.clone(), adapter.slot.saturating_add(1));
+            let (network, slot, model) = (adapter.network.clone(), adapter.slot, adapter.model);
             // The built-in network has no rate limits.
             let settings = PortSettings {
-                rate: adapter.settings.rate.filter(|_| !network.is_empty()),
+                rate: adapter.settings.rate.filter(|_| network != USER_NETWORK),
                 ..adapter.settings.clone()
             };
-            Interface { mac: new_mac(), network, place, e1000e: adapter.e1000e, detaching: false, settings }
-                .into()
+            Interface { mac: new_mac(), network, slot, model, settings, ..Interface::default() }.into()
         };
-        let definition = Definition {
-            cpus: self.cpus,
-            memory_mib: self.memory_mib,
+        let mut settings = self.settings.clone();
+        settings.cdroms.retain(|image| map.images.contains_key(image));
+        let spec = VmSpec {
+            settings: settings.into(),
             interfaces: self.interfaces.iter().map(interface).collect(),
-            cdroms: self.cdroms.iter().filter(|image| map.images.contains_key(*image)).cloned().collect(),
-            boot: devices::boot(&self.boot),
-            windows: self.windows,
-            ..Definition::default()
+            ..VmSpec::default()
         };
         let mut new = NewVm {
             name: name.into(),
             uuid: new_uuid(),
-            definition: definition.into(),
-            pinned: !self.high_availability,
-            priority: self.priority,
+            spec: spec.into(),
             created: unix_seconds(),
             ..NewVm::default()
         };
         let mut disks: Vec<(u16, (&Disk, &DiskSource))> = (0..).zip(self.disks.iter().zip(sources)).collect();
         disks.sort_by_key(|(_, (disk, _))| disk.role);
         let mut positions = Vec::new();
-        for (position, (&Disk { role, slot, sata, read_only }, source)) in disks {
+        for (position, (&Disk { role, slot, bus, read_only }, source)) in disks {
             let (size, copies, pool) = (source.size, source.copies, source.pool.clone());
+            let (slot, content) =
+                ((role != DiskRole::Uefi).then_some(slot), source.origin.map(DiskContent::Clone));
             let mut disk =
-                NewDisk { name: name.into(), size, copies, pool, read_only, sata, ..NewDisk::default() };
+                NewDisk { name: name.into(), size, copies, pool, role, read_only, bus, slot, content };
             match role {
                 DiskRole::Disk if new.disks.is_empty() => {}
                 DiskRole::Disk => disk.name += &format!("-{}", new.disks.len() + 1),
                 DiskRole::Seed => {
                     let cloud_init = CloudInit { user_data: Some(USER_DATA.into()), ..CloudInit::default() };
-                    (new.seed, disk.size) =
-                        seed(name, new.uuid, Some(&cloud_init), &new.definition.interfaces)?;
+                    let (content, size) = seed(name, new.uuid, &cloud_init, &new.spec.interfaces)?;
+                    (disk.content, disk.size) = (Some(content), size);
                     disk.name += "-seed";
                 }
                 DiskRole::Uefi => disk.name += "-uefi",
             }
-            new.origins.push(source.origin.filter(|_| role != DiskRole::Seed));
             positions.push((role != DiskRole::Seed).then_some(position));
-            if role == DiskRole::Uefi {
-                new.uefi = Some(disk);
-            } else {
-                new.disks.push(disk.into());
-                new.places.push(slot.saturating_add(1));
-            }
+            new.disks.push(disk.into());
         }
         Ok((new, positions))
     }

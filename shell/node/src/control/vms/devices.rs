@@ -1,22 +1,22 @@
 //! API handlers that change a VM's hardware.
 
-use super::backend::{fits_a_host, new_mac};
+use super::backend::{fits_a_host, new_mac, uefi_variables};
 use super::view;
 use crate::config::DEFAULT_POOL;
-use crate::control::api::{NodeBackend, default_copies};
+use crate::control::api::{NodeBackend, default_copies, unexpected_result};
 use crate::control::unix_seconds;
 use holdfast_api::backend::Answer;
 use holdfast_api::vm_devices::{
-    AddVmDisk, ChangeInterface, ChangeVm, RemoveVmDisk, VmAfterDetach, VmDevices,
+    AddVmDisk, ChangeInterface, ChangeVm, ChangeVmDisk, RemoveVmDisk, VmAfterDetach, VmDevices,
 };
-use holdfast_api::vms::{BootDevice, CreateInterface, InterfaceModel, Vm, VmState};
+use holdfast_api::vms::{CreateInterface, Vm, VmState};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    AddedDisk, BootFrom, ClusterMap, Command, Interface, InterfaceChange, NewDisk, SingleCommand,
-    USER_NETWORK, VmChange, VmDevice,
+    AddedDisk, ClusterMap, Command, Interface, InterfaceChange, NewDisk, SingleCommand, VmChange, VmDevice,
+    VmDiskChange,
 };
 use holdfast_events::{VmEvent, VolumeAction};
-use holdfast_network::{Rate, mac_text};
+use holdfast_network::{PortSettings, Rate, mac_text};
 use holdfast_types::VmId;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -28,34 +28,21 @@ const DETACH_TIMEOUT: Duration = Duration::from_secs(15);
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-fn boot_from(device: &BootDevice) -> BootFrom {
-    match device {
-        BootDevice::Disk => BootFrom::Disk,
-        BootDevice::Cdrom => BootFrom::Cdrom,
-        BootDevice::Network => BootFrom::Network,
-    }
-}
-
-/// Converts a boot order from the API to the cluster map's representation.
-pub(super) fn boot(order: &[BootDevice]) -> Vec<BootFrom> {
-    order.iter().map(boot_from).collect()
-}
-
 /// Converts an interface request to the cluster map's representation, generating a MAC address if needed.
 pub(super) fn interface(request: &CreateInterface) -> Result<Interface, ApiError> {
     let mac = request.mac.as_deref().map(parse_mac).transpose()?.unwrap_or_else(new_mac);
-    let network = stored_network(&request.network);
-    let e1000e = request.model == InterfaceModel::E1000e;
-    Ok(Interface { mac, network, e1000e, ..Interface::default() })
-}
-
-/// Returns the name by which the cluster map refers to a network.
-fn stored_network(name: &str) -> String {
-    if name == USER_NETWORK { String::new() } else { name.into() }
+    let settings = PortSettings { is_down: request.down, ..PortSettings::default() };
+    Ok(Interface {
+        mac,
+        network: request.network.clone(),
+        model: request.model,
+        settings,
+        ..Interface::default()
+    })
 }
 
 fn interface_change(mac: &str, request: ChangeInterface) -> Result<InterfaceChange, ApiError> {
-    let ChangeInterface { network, down, rate, allow, deny } = request;
+    let ChangeInterface { network, model, down, rate, allow, deny } = request;
     let invalid = |what: String| ApiError::new(ErrorKind::Invalid, what);
     if let Some(both) = allow.iter().find(|allowance| deny.contains(allowance)) {
         return Err(invalid(format!("{} cannot be both allowed and denied", both.name())));
@@ -66,7 +53,8 @@ fn interface_change(mac: &str, request: ChangeInterface) -> Result<InterfaceChan
     };
     Ok(InterfaceChange {
         mac: parse_mac(mac)?,
-        network: network.as_deref().map(stored_network),
+        network,
+        model,
         is_down: down,
         rate: rate.map(limit).transpose()?,
         allow: allow.into_iter().collect(),
@@ -87,22 +75,30 @@ fn parse_mac(text: &str) -> Result<[u8; 6], ApiError> {
 impl NodeBackend {
     async fn change(&self, name: &str, request: ChangeVm) -> Result<Vm, ApiError> {
         let map = self.newest_map().await;
-        let vm = self.find_vm(&map, name)?.id;
-        if let Some(memory) = request.memory {
+        let (current, ChangeVm { settings, upgrade_hardware }) = (self.find_vm(&map, name)?, request);
+        if let Some(memory) = settings.memory {
             fits_a_host(&map, memory)?;
         }
-        let change = VmChange {
-            cpus: request.cpus,
-            memory_mib: request.memory.map(|bytes| u32::try_from(bytes >> 20).unwrap_or(u32::MAX)),
-            cdroms: request.cdroms,
-            boot: request.boot.as_deref().map(boot),
-            priority: request.priority,
-            pinned: request.high_availability.map(|is_on| !is_on),
-            windows: request.windows,
-            upgrade_hardware: request.upgrade_hardware,
-        };
+        let (vm, has_cdroms) = (current.id, settings.cdroms.is_some());
+        let mut change = VmChange { upgrade_hardware, now: unix_seconds(), ..settings.into() };
+        if change.settings.uefi == Some(true) && current.spec.uefi_variables.is_none() {
+            let disk =
+                current.spec.volumes().find_map(|id| map.volumes.get(&id)).ok_or_else(unexpected_result)?;
+            change.uefi_variables = Some(uefi_variables(name, &disk.pool, disk.copies).await?.into());
+        }
         let revision = |map: &ClusterMap| map.vms.get(&vm).map(|vm| view::revision(vm));
         self.propose_if_match(revision, SingleCommand::ChangeVm { vm, change: change.into() }).await?;
+        let vm = self.audit_and_show(name, VmEvent::Changed).await?;
+        self.wait_while(vm, DETACH_TIMEOUT, |vm| has_cdroms && vm.changing_cdroms).await
+    }
+
+    async fn change_disk(&self, name: &str, volume: &str, request: ChangeVmDisk) -> Result<Vm, ApiError> {
+        let map = self.newest_map().await;
+        let vm = self.find_vm(&map, name)?.id;
+        let volume = map.volume_named(volume).ok_or_else(|| ApiError::not_found("volume", volume))?.id;
+        let disk = VmDiskChange { volume, bus: request.bus, boot_first: request.boot_first };
+        let change = VmChange { disk: Some(disk.into()), ..VmChange::default() };
+        self.propose(Command::ChangeVm { vm, change: change.into() }).await?;
         self.audit_and_show(name, VmEvent::Changed).await
     }
 
@@ -264,6 +260,9 @@ impl VmDevices for NodeBackend {
     }
     fn add_vm_disk(&self, name: String, request: AddVmDisk) -> Answer<'_, Vm> {
         Box::pin(async move { self.add_disk_to_vm(&name, request).await })
+    }
+    fn change_vm_disk(&self, name: String, volume: String, request: ChangeVmDisk) -> Answer<'_, Vm> {
+        Box::pin(async move { self.change_disk(&name, &volume, request).await })
     }
     fn remove_vm_disk(
         &self,

@@ -2,7 +2,7 @@
 //!
 //! Downloads use curl(1). Verification uses sha256sum(1) and sha512sum(1).
 
-use super::images::last_stderr_line;
+use super::images::{check_not_foreign, last_stderr_line};
 use crate::control::curl::{Curl, without_secrets};
 use holdfast_api::size::show;
 use holdfast_api::tasks::Progress;
@@ -69,6 +69,7 @@ async fn fetch_prefix(url: &str, most: u64) -> Result<(Vec<u8>, Option<u64>), Ap
 /// Returns the virtual size and the format of the disk image at `url`.
 pub(super) async fn probe_url(url: &str) -> Result<(u64, String), ApiError> {
     let (head, length) = fetch_prefix(url, HEAD_BYTES).await?;
+    check_not_foreign(&without_secrets(url), &head)?;
     detect_format(&head, length).ok_or_else(|| {
         let url = without_secrets(url);
         ApiError::new(

@@ -17,11 +17,11 @@ use holdfast_api::images::{AddImage, Image, Images, is_url};
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::tasks::{Progress, Task};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Command, CommandResult, NewDisk, NewImage, TaskId, Volume};
+use holdfast_cluster::{ClusterMap, Command, CommandResult, DiskContent, NewDisk, NewImage, TaskId, Volume};
 use holdfast_events::VolumeAction;
 use holdfast_qemu::TRUSTED_SOCKET;
 use holdfast_types::{BLOCK_BYTES, ProcessId, VolumeId};
-use holdfast_vm::Seed;
+use holdfast_vm::{ForeignFile, Seed};
 use serde::Deserialize;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -81,7 +81,7 @@ impl NodeBackend {
         let (source, checksum) = resolve_source(&request).await?;
         let (virtual_size, format) = match is_url(&source) {
             true => fetch::probe_url(&source).await?,
-            false => probe_file(&source).await?,
+            false => probe_file(&source, None, false).await?,
         };
         let pool = request.pool.clone().unwrap_or_else(|| DEFAULT_POOL.into());
         let map = self.newest_map().await;
@@ -137,29 +137,45 @@ async fn resolve_source(request: &AddImage) -> Result<(String, String), ApiError
 }
 
 /// Returns the virtual size and format of a local disk image. Fails if the file cannot be used as a source.
-pub(super) async fn probe_file(path: &str) -> Result<(u64, String), ApiError> {
+///
+/// A stated `format` is never questioned, because a raw disk may hold anything. `may_be_in_use` permits a file
+/// that a running guest has locked.
+pub(super) async fn probe_file(
+    path: &str,
+    format: Option<&str>,
+    may_be_in_use: bool,
+) -> Result<(u64, String), ApiError> {
     let invalid = |what: String| ApiError::new(ErrorKind::Invalid, what);
     if !Path::new(path).is_absolute() {
         return Err(invalid(format!("{path:?} is not an absolute path of a file on the node's host")));
     }
-    if let Err(error) = tokio::fs::File::open(path).await {
+    let mut head = Vec::new();
+    let read = async {
+        tokio::fs::File::open(path).await?.take(ForeignFile::HEAD_BYTES as u64).read_to_end(&mut head).await
+    };
+    if let Err(error) = read.await {
         return Err(invalid(format!("{path}: {error}"))
             .hint("the file must be on the host of the node that receives the request"));
     }
     let mut command = tokio::process::Command::new(PROGRAM);
-    let output = command.args(["info", "--output=json", "--", path]).kill_on_drop(true).output().await;
+    command.args(["info", "--output=json"]).args(may_be_in_use.then_some("--force-share"));
+    match format {
+        Some(format) => {
+            check_format(path, format)?;
+            command.args(["-f", format]);
+        }
+        None => check_not_foreign(path, &head)?,
+    }
+    let output = command.args(["--", path]).kill_on_drop(true).output().await;
     let output = output.map_err(|e| not_installed(&e))?;
     if !output.status.success() {
-        return Err(invalid(last_line(&output.stderr)).hint("the file may be damaged or truncated"));
+        return Err(invalid(last_line(&output.stderr))
+            .hint("the file may be damaged or truncated, or a guest still uses it"));
     }
     let info: Info = serde_json::from_slice(&output.stdout).map_err(|e| {
         ApiError::new(ErrorKind::Internal, format!("cannot parse the output of {PROGRAM}: {e}"))
     })?;
-    if !FORMATS.contains(&info.format.as_str()) {
-        let what =
-            format!("{path} has the format {}; supported formats are {}", info.format, FORMATS.join(", "));
-        return Err(invalid(what));
-    }
+    check_format(path, &info.format)?;
     let (virtual_size, format) = (info.virtual_size, info.format.clone());
     match info.other_file(path) {
         Some(other) => Err(invalid(format!("{path} depends on another file: {other}")).hint(format!(
@@ -168,6 +184,20 @@ pub(super) async fn probe_file(path: &str) -> Result<(u64, String), ApiError> {
         None if virtual_size == 0 => Err(invalid(format!("{path} is empty"))),
         None => Ok((virtual_size, format)),
     }
+}
+
+fn check_format(path: &str, format: &str) -> Result<(), ApiError> {
+    if FORMATS.contains(&format) {
+        return Ok(());
+    }
+    let what = format!("{path} has the format {format}; supported formats are {}", FORMATS.join(", "));
+    Err(ApiError::new(ErrorKind::Invalid, what))
+}
+
+/// Fails if the first bytes of `source` are those of an archive, or of one of VMware's descriptions.
+pub(super) fn check_not_foreign(source: &str, head: &[u8]) -> Result<(), ApiError> {
+    let Some(foreign) = ForeignFile::detect(head) else { return Ok(()) };
+    Err(ApiError::new(ErrorKind::Invalid, format!("{source} is {foreign}")).hint(foreign.hint()))
 }
 
 pub(super) fn not_installed(error: &io::Error) -> ApiError {
@@ -218,24 +248,18 @@ fn volumes_to_fill(map: &ClusterMap, task: TaskId) -> Option<Vec<(Target, Conten
         return Some(vec![(volume(image.volume)?, Content::Source { source, format, checksum })]);
     }
     let vm = map.vms.values().find(|vm| vm.creation_task == Some(task))?;
-    let (disks, mut all) = (&vm.definition.disks, Vec::new());
-    if !vm.seed.is_empty() {
-        all.push((volume(disks.last()?.volume)?, Content::Seed(vm.seed.clone())));
-    }
-    let is_clone = map.lineages.get(&disks.first()?.volume).is_some_and(|lineage| lineage.origin.is_some());
-    if !vm.definition.image.is_empty() && !is_clone {
-        // An unfinished image can only be a later one with the same name.
-        let image = map.images.get(&vm.definition.image).filter(|image| image.creation_task.is_none())?;
-        let image = map.volumes.get(&image.volume)?;
-        let (source, format) = (url(image, None), "raw".into());
-        all.push((
-            volume(disks.first()?.volume)?,
-            Content::Source { source, format, checksum: String::new() },
-        ));
-    }
-    for disk in disks.iter().filter(|disk| !disk.source.is_empty()) {
-        let (source, format) = (disk.source.clone(), disk.format.clone());
-        all.push((volume(disk.volume)?, Content::Source { source, format, checksum: String::new() }));
+    let copy = |source, format| Content::Source { source, format, checksum: Default::default() };
+    let mut all = Vec::new();
+    for disk in &vm.spec.disks {
+        let content = match disk.content.clone() {
+            None | Some(DiskContent::Clone(_)) => continue,
+            Some(DiskContent::Seed(seed)) => Content::Seed(seed),
+            Some(DiskContent::File { path, format }) => copy(path, format),
+            Some(DiskContent::Image(id)) => {
+                copy(url(map.volumes.get(&id).filter(|v| !v.is_hidden())?, None), "raw".into())
+            }
+        };
+        all.push((volume(disk.volume)?, content));
     }
     Some(all)
 }
@@ -322,7 +346,7 @@ async fn import(
     fetch::fetch(source, &file, |progress| shared.vms.set_progress(task, progress)).await?;
     fetch::verify(&file, checksum).await?;
     // Only the first bytes were probed so far. Validate the complete file.
-    probe_file(&path).await.map_err(|e| e.to_string())?;
+    probe_file(&path, None, false).await.map_err(|e| e.to_string())?;
     allocation::claim(shared, task, &[Import { source: &path, format, volume: volume.id }]).await?;
     convert(shared, task, &path, format, volume).await
 }

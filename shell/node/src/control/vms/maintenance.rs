@@ -28,7 +28,7 @@ fn maintenance(map: &ClusterMap, voters: &[NodeId], node: NodeId) -> Maintenance
         })
     };
     let failure = |vm: &Vm| {
-        let has_failed = map.maintenance.get(&node).is_some_and(|since| *since <= vm.migration_failed);
+        let has_failed = map.maintenance.get(&node).is_some_and(|since| Some(*since) <= vm.migration_failed);
         let why = "its migration failed and is retried every minute; `holdfast task ls` shows the error";
         (has_failed && has_just_failed(vm, unix_seconds())).then(|| why.to_owned())
     };

@@ -30,7 +30,7 @@ use holdfast_bridges::{BridgeStatus, Bridges};
 use holdfast_cluster::{ClusterMap, Command, HostCapabilities as Facts, TaskId};
 use holdfast_qemu::{GuestInterface, Hypervisor, Process, Processes, UEFI_CODE};
 use holdfast_types::{ProcessId, Time};
-use holdfast_vm::{Launch, LaunchInterface, Lifecycle, PauseReason};
+use holdfast_vm::{Launch, LaunchInterface, Lifecycle, Medium, PauseReason};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -184,13 +184,14 @@ pub struct ProcessReport {
 pub struct Plugged {
     /// The slots of the disks.
     pub disks: Vec<u8>,
+    pub cdroms: Vec<Medium>,
     pub interfaces: Vec<LaunchInterface>,
 }
 
 impl Plugged {
     pub fn of(launch: &Launch) -> Self {
-        let disks = launch.disks.iter().filter(|disk| !disk.cdrom).map(|disk| disk.slot).collect();
-        Self { disks, interfaces: launch.interfaces.clone() }
+        let disks = launch.disks.iter().map(|disk| disk.slot).collect();
+        Self { disks, cdroms: launch.cdroms.to_vec(), interfaces: launch.interfaces.clone() }
     }
 }
 

@@ -82,7 +82,7 @@ async fn start(shared: &Arc<Shared>, driver: &Driver, map: &ClusterMap, step: &S
 
 async fn grow(process: &Process, sizes: &[(u8, u64)]) -> Result<(), CommandError> {
     let launch = process.launch();
-    let size = |disk: &LaunchDisk| sizes.iter().find(|(slot, _)| !disk.cdrom && *slot == disk.slot);
+    let size = |disk: &LaunchDisk| sizes.iter().find(|(slot, _)| *slot == disk.slot);
     for disk in &launch.disks {
         if let Some((_, size)) = size(disk) {
             process.grow(disk, *size).await?;

@@ -2,23 +2,20 @@
 //! process reports.
 
 use super::{ProcessReport, ProcessState};
-use holdfast_agent::has_interface;
+use holdfast_agent::{has_cdroms, has_interface};
 use holdfast_api::images::Image;
 use holdfast_api::networks::{MissingBridge, Network};
 use holdfast_api::tasks::{Progress, Task, TaskState};
-use holdfast_api::vms::{
-    BootDevice, DiskBus, InterfaceModel, Vm, VmDisk, VmEnded, VmInterface, VmPendingConfig, VmState,
-};
+use holdfast_api::vms::{Vm, VmDisk, VmEnded, VmInterface, VmState};
 use holdfast_cluster::{
-    BootFrom, ClusterMap, DesiredState, Interface, NodeState, USER_NETWORK, UnixSeconds, VmExitKind, VmStall,
-    slot,
+    ClusterMap, DesiredState, Interface, NodeState, UnixSeconds, VmExitKind, VmSettings, VmStall,
 };
 use holdfast_director::HostIndex;
 use holdfast_director::vms::TAKEOVER_AFTER;
 use holdfast_network::{Rate, Vlans};
 use holdfast_qemu::GuestInterface;
 use holdfast_types::{NodeId, ProcessId};
-use holdfast_vm::mac_text;
+use holdfast_vm::{mac_text, uuid_text};
 use std::collections::BTreeMap;
 
 /// Process reports by node. A node that did not answer is missing, and the state of its VMs is unknown.
@@ -38,18 +35,20 @@ pub(crate) fn vm(
     let lacks_interface = |i: &Interface| {
         process.is_some_and(|p| !has_interface(map, ProcessId(p.process), &p.plugged.interfaces, i))
     };
-    let disk = |position, disk: &holdfast_cluster::VmDisk| {
+    let disk = |disk: &holdfast_cluster::VmDisk| {
         let volume = map.volumes.get(&disk.volume);
         VmDisk {
             volume: volume.map(|v| v.name.clone()).unwrap_or_default(),
             size: volume.map_or(0, |v| v.size),
-            bus: if disk.sata { DiskBus::Sata } else { DiskBus::Virtio },
+            bus: disk.bus,
+            pending_bus: disk.pending_bus,
+            read_only: disk.read_only,
             detaching: disk.detaching,
-            attaching: !disk.detaching && lacks_disk(slot(disk.place, position)),
+            attaching: !disk.detaching && lacks_disk(disk.slot),
             outlives_vm: disk.outlives_vm,
         }
     };
-    let writer = vm.definition.disks.first().and_then(|disk| map.writers.get(&disk.volume));
+    let writer = vm.spec.disks.first().and_then(|disk| map.writers.get(&disk.volume));
     Vm {
         name: vm.name.clone(),
         id: vm.id.0,
@@ -59,18 +58,13 @@ pub(crate) fn vm(
         node: vm.run.map(|run| run.node.0),
         generation: writer
             .map_or(0, |writer| if writer.since.0 > 0 { writer.since } else { writer.generation }.version()),
-        cpus: vm.definition.cpus,
-        memory: u64::from(vm.definition.memory_mib) << 20,
-        high_availability: !vm.pinned,
-        priority: vm.priority,
-        image: Some(vm.definition.image.clone()).filter(|image| !image.is_empty()),
-        uefi: vm.definition.uefi.is_some(),
-        windows: vm.definition.windows,
-        boot: boot(&vm.definition.boot),
-        disks: vm.definition.disks.iter().enumerate().map(|(position, d)| disk(position, d)).collect(),
-        cdroms: vm.definition.cdroms.clone(),
+        generation_id: uuid_text(vm.generation_id),
+        settings: VmSettings::clone(&vm.spec.settings),
+        image: vm.image.clone(),
+        disks: vm.spec.disks.iter().map(|d| disk(d)).collect(),
+        changing_cdroms: process.is_some_and(|process| !has_cdroms(map, vm, &process.plugged.cdroms)),
         interfaces: vm
-            .definition
+            .spec
             .interfaces
             .iter()
             .map(|i| VmInterface {
@@ -78,13 +72,7 @@ pub(crate) fn vm(
                 ..interface(i, process.map_or(&[], |process| &process.interfaces))
             })
             .collect(),
-        pending_config: vm.pending_config.as_ref().map(|next| VmPendingConfig {
-            cpus: next.cpus,
-            memory: u64::from(next.memory_mib) << 20,
-            cdroms: next.cdroms.clone(),
-            boot: boot(&next.boot),
-            windows: next.windows,
-        }),
+        pending_config: vm.pending_config.clone(),
         task: vm.creation_task.map(|task| task.0),
         migration_target: vm
             .migration
@@ -109,7 +97,7 @@ pub(crate) fn vm(
 
 /// Returns a revision string that changes whenever the VM's settings change.
 pub(crate) fn revision(vm: &holdfast_cluster::Vm) -> String {
-    crate::control::view::revision(&(&*vm.definition, &vm.pending_config, vm.priority, vm.pinned))
+    crate::control::view::revision(&(&*vm.spec, &vm.pending_config))
 }
 
 /// Returns the report about the VM's current process.
@@ -119,32 +107,20 @@ fn report_of<'a>(vm: &holdfast_cluster::Vm, reports: &'a Reports) -> Option<&'a 
 }
 
 fn interface(interface: &Interface, said: &[GuestInterface]) -> VmInterface {
-    let network = if interface.network.is_empty() { USER_NETWORK } else { &interface.network };
-    let model = if interface.e1000e { InterfaceModel::E1000e } else { InterfaceModel::Virtio };
     let mac = mac_text(interface.mac);
     let addresses = said.iter().find(|said| said.mac.eq_ignore_ascii_case(&mac)).map(|said| &said.addresses);
     VmInterface {
         addresses: addresses.cloned().unwrap_or_default(),
         mac,
-        network: network.into(),
-        model,
+        network: interface.network.clone(),
+        model: interface.model,
+        pending_model: interface.pending_model,
         down: interface.settings.is_down,
         rate: interface.settings.rate.map(Rate::bits_per_second),
         allowed: interface.settings.allowed.iter().copied().collect(),
         detaching: interface.detaching,
         attaching: false,
     }
-}
-
-/// Returns the boot order, or the default order if none is configured.
-pub(super) fn boot(from: &[BootFrom]) -> Vec<BootDevice> {
-    let device = |from: &BootFrom| match from {
-        BootFrom::Disk => BootDevice::Disk,
-        BootFrom::Cdrom => BootDevice::Cdrom,
-        BootFrom::Network => BootDevice::Network,
-    };
-    let usual = [BootFrom::Disk, BootFrom::Cdrom];
-    if from.is_empty() { &usual } else { from }.iter().map(device).collect()
 }
 
 fn state(
@@ -172,14 +148,14 @@ fn state(
     let node = run.node;
     let is_away = |node| map.nodes.get(&node).is_none_or(|n| !n.state.is_responsive());
     if is_away(node) {
-        let next = match (map.nodes.get(&node).map(|n| n.state), vm.pinned) {
+        let next = match (map.nodes.get(&node).map(|n| n.state), vm.spec.settings.high_availability) {
             _ if has_majority && holdfast_director::ha::may_run_beyond_partition(map, vm, node, is_away) => {
                 "the VM may still run there; it waits until the hosts with its disk return or are declared lost"
             }
             _ if vm.wanted != DesiredState::Running => {
                 "the VM was requested to stop, and will be marked as stopped"
             }
-            (_, true) => "the VM has no high availability and waits for that node",
+            (_, false) => "the VM has no high availability and waits for that node",
             (Some(NodeState::Stopped), _) => {
                 "its daemon was stopped; the VM continues when the daemon is back"
             }
@@ -229,7 +205,7 @@ pub(crate) fn image(map: &ClusterMap, image: &holdfast_cluster::Image) -> Image 
 pub(crate) fn networks(map: &ClusterMap) -> impl Iterator<Item = Network> {
     let mut vms: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for vm in map.vms.values() {
-        for interface in &vm.definition.interfaces {
+        for interface in &vm.spec.interfaces {
             let names = vms.entry(&interface.network).or_default();
             // A VM may have several interfaces on one network.
             if names.last() != Some(&vm.name) {

@@ -1,0 +1,94 @@
+//! Lists what a libvirt definition states and the imported VM lacks.
+//!
+//! An element is reported unless it is known to be covered, so that nothing unknown is dropped silently.
+
+use super::{attribute, child, children};
+use roxmltree::Node;
+
+/// Returns the children of an element that are imported, that every VM has, or that only concern libvirt. Returns
+/// `None` for an element that is covered as a whole.
+fn covered_children(element: &str) -> Option<&'static str> {
+    Some(match element {
+        "domain" => {
+            "name uuid genid metadata memory currentMemory vcpu resource os features cpu clock devices \
+             on_poweroff on_reboot on_crash pm seclabel iothreads"
+        }
+        "os" => "type boot loader nvram firmware",
+        "features" => "acpi apic pae hyperv vmport smm",
+        "cpu" => "",
+        "devices" => {
+            "emulator disk interface controller serial console channel input graphics video audio \
+             memballoon rng watchdog panic"
+        }
+        "disk" => "driver source target backingStore boot readonly alias address",
+        "interface" => "mac source model link vlan virtualport boot target driver alias address",
+        _ => return None,
+    })
+}
+
+/// Describes everything in a domain that is not imported, except for removable media, the clock and UEFI variables.
+pub(super) fn list(domain: Node<'_, '_>) -> Vec<String> {
+    let mut found = Vec::new();
+    visit(domain, &mut found);
+    found.dedup();
+    found
+}
+
+fn visit(parent: Node<'_, '_>, found: &mut Vec<String>) {
+    let Some(covered) = covered_children(parent.tag_name().name()) else { return };
+    for node in parent.children().filter(Node::is_element) {
+        match node.tag_name().name() {
+            name if covered.split(' ').any(|known| known == name) => {
+                found.extend(lost_detail(parent, node));
+                visit(node, found);
+            }
+            "hostdev" => found.push("a host device".into()),
+            "tpm" => found.push("its TPM".into()),
+            "filesystem" => found.push("a shared directory".into()),
+            name => found.push(format!("<{name}> of {}", label(parent))),
+        }
+    }
+}
+
+/// Names an element as the operator finds it in the file.
+fn label(node: Node<'_, '_>) -> String {
+    let device = attribute(node, "mac", "address").or(attribute(node, "target", "dev"));
+    device.map_or_else(|| format!("<{}>", node.tag_name().name()), str::to_owned)
+}
+
+/// Describes what is lost of an element that is otherwise covered.
+fn lost_detail(parent: Node<'_, '_>, node: Node<'_, '_>) -> Option<String> {
+    let is_secure_boot = |feature: Node<'_, '_>| {
+        feature.attribute("name") == Some("secure-boot") && feature.attribute("enabled") == Some("yes")
+    };
+    match node.tag_name().name() {
+        "loader" if node.attribute("secure") == Some("yes") => Some("Secure Boot".into()),
+        "firmware" if children(node, "feature").any(is_secure_boot) => Some("Secure Boot".into()),
+        "genid" => Some("its generation ID; it gets a new one, as after a restore".into()),
+        "type" => node
+            .attribute("machine")
+            .filter(|name| !name.contains("q35"))
+            .map(|name| format!("the machine type {name}; it becomes q35")),
+        "currentMemory" if node.text() != child(parent, "memory")?.text() => {
+            Some("<currentMemory>; the guest gets all of <memory>".into())
+        }
+        "model" => node
+            .attribute("type")
+            .filter(|model| !model.starts_with("virtio") && *model != "e1000e")
+            .map(|model| format!("the model {model} of {}; it becomes e1000e", label(parent))),
+        "disk" if node.attribute("device") == Some("lun") => {
+            Some(format!("SCSI passthrough for {}; its data is copied", label(node)))
+        }
+        "interface" if child(node, "boot").is_some() && child(parent, "interface") != Some(node) => {
+            Some(format!("the boot order of {}; all interfaces are tried in turn", label(node)))
+        }
+        "serial" => node
+            .attribute("type")
+            .filter(|kind| *kind != "pty")
+            .map(|kind| format!("the serial port of type {kind}")),
+        "channel" => attribute(node, "target", "name")
+            .filter(|name| *name != "org.qemu.guest_agent.0")
+            .map(|name| format!("the channel {name}")),
+        _ => None,
+    }
+}

@@ -1,0 +1,123 @@
+//! The settings of a VM on the command line: the flags of `vm run`, `vm install` and `vm set`, and their display.
+
+use crate::{output, value};
+use clap::{Args, ValueEnum};
+use holdfast_api::size::show;
+use holdfast_api::vms::{BootDevice, VmSettings, VmSettingsPatch};
+
+/// A type of boot device.
+#[derive(Clone, Copy, ValueEnum)]
+enum Boot {
+    /// The attached disks
+    Disk,
+    /// The attached CD-ROMs
+    Cdrom,
+    /// The network interfaces
+    Network,
+}
+
+/// The flags for the fields of [`VmSettings`].
+#[derive(Args)]
+pub struct SettingFlags {
+    /// Number of CPUs; initially 1
+    #[arg(long)]
+    cpus: Option<u16>,
+    /// Memory size; initially 1G
+    #[arg(long, value_parser = value::memory)]
+    memory: Option<u64>,
+    /// CD-ROM from `holdfast image ls`, replacing the current ones; give it twice for both drives
+    #[arg(long, value_name = "IMAGE", value_parser = value::name)]
+    cdrom: Vec<String>,
+    /// Eject all CD-ROMs
+    #[arg(long, conflicts_with = "cdrom")]
+    no_cdrom: bool,
+    /// Boot order, such as cdrom,disk
+    #[arg(long, value_delimiter = ',')]
+    boot: Vec<Boot>,
+    /// Start priority; if the cluster cannot run all virtual machines, those with higher values are started
+    /// first
+    #[arg(long)]
+    priority: Option<u8>,
+    /// High availability: restart the virtual machine on another node when its node fails; initially on
+    #[arg(long)]
+    ha: bool,
+    /// Do not restart the virtual machine on another node when its node fails
+    #[arg(long, conflicts_with = "ha")]
+    no_ha: bool,
+    /// The guest is Windows: give it a clock in local time and Hyper-V's interfaces, and keep its virtual hardware
+    #[arg(long)]
+    windows: bool,
+    /// The guest is not Windows
+    #[arg(long, conflicts_with = "windows")]
+    no_windows: bool,
+    /// Boot with UEFI instead of BIOS
+    #[arg(long)]
+    uefi: bool,
+    /// Boot with BIOS
+    #[arg(long, conflicts_with = "uefi")]
+    no_uefi: bool,
+}
+
+impl SettingFlags {
+    pub(super) fn patch(&self) -> VmSettingsPatch {
+        let switch = |on: bool, off: bool| (on || off).then_some(on);
+        let device = |boot: &Boot| match boot {
+            Boot::Disk => BootDevice::Disk,
+            Boot::Cdrom => BootDevice::Cdrom,
+            Boot::Network => BootDevice::Network,
+        };
+        VmSettingsPatch {
+            cpus: self.cpus,
+            memory: self.memory,
+            uefi: switch(self.uefi, self.no_uefi),
+            windows: switch(self.windows, self.no_windows),
+            boot: (!self.boot.is_empty()).then(|| self.boot.iter().map(device).collect()),
+            cdroms: (self.no_cdrom || !self.cdrom.is_empty()).then(|| self.cdrom.clone()),
+            high_availability: switch(self.ha, self.no_ha),
+            priority: self.priority,
+        }
+    }
+}
+
+fn cpus_text(settings: &VmSettings) -> String {
+    if settings.cpus == 1 { "1 CPU".into() } else { format!("{} CPUs", settings.cpus) }
+}
+
+fn boot_order_text(settings: &VmSettings) -> String {
+    settings.boot.iter().map(output::api_name).collect::<Vec<_>>().join(", ")
+}
+
+/// Returns the rows of `vm show`.
+pub(super) fn rows(settings: &VmSettings) -> Vec<(&'static str, String)> {
+    let firmware = if settings.uefi { ", with UEFI" } else { "" };
+    let ha = match settings.high_availability {
+        true => "on (restarts on another node if its node fails)",
+        false => "off (stays on its node)",
+    };
+    let mut rows = vec![
+        ("size", format!("{}, {} of memory", cpus_text(settings), show(settings.memory))),
+        ("boots", format!("from {}{firmware}", boot_order_text(settings))),
+        ("ha", ha.into()),
+    ];
+    rows.extend((settings.priority > 0).then(|| ("priority", settings.priority.to_string())));
+    rows.extend(settings.windows.then(|| ("guest", "Windows".into())));
+    rows.extend(settings.cdroms.iter().map(|image| ("cdrom", image.clone())));
+    rows
+}
+
+/// Describes the changes that take effect at the next start.
+pub(super) fn pending_text(now: &VmSettings, next: &VmSettings) -> String {
+    let all = [
+        (next.cpus != now.cpus, cpus_text(next)),
+        (next.memory != now.memory, format!("{} of memory", show(next.memory))),
+        (next.uefi != now.uefi, if next.uefi { "UEFI" } else { "BIOS" }.into()),
+        (next.boot != now.boot, format!("boots from {}", boot_order_text(next))),
+        (
+            next.windows != now.windows,
+            format!("{}settings for Windows", if next.windows { "" } else { "no " }),
+        ),
+    ];
+    let changes: Vec<String> =
+        all.into_iter().filter_map(|(differs, text)| differs.then_some(text)).collect();
+    format!("{} at the next start", changes.join(", "))
+}

@@ -1,0 +1,150 @@
+//! The settings of a VM. The cluster map, the API and backups all use these types (docs/decisions/0078).
+//!
+//! The map stores fields by position, and backups store them by name. A new field therefore goes at the end, has a
+//! default that encodes as zeros, and needs `#[serde(default)]`.
+#![no_std]
+#![forbid(unsafe_code)]
+extern crate alloc;
+
+use alloc::{string::String, vec::Vec};
+use serde::{Deserialize, Serialize};
+
+/// Number of CD-ROM drives that every VM has.
+pub const CDROM_DRIVES: usize = 2;
+const MIB: u64 = 1 << 20;
+const DEFAULT_BOOT: [BootDevice; 2] = [BootDevice::Disk, BootDevice::Cdrom];
+
+/// The settings of a virtual machine.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct VmSettings {
+    /// Number of CPUs.
+    pub cpus: u16,
+    /// Memory in bytes.
+    pub memory: u64,
+    /// True for UEFI firmware, false for BIOS.
+    pub uefi: bool,
+    /// True if the guest is Windows.
+    pub windows: bool,
+    /// Boot order.
+    pub boot: Vec<BootDevice>,
+    /// Images in the CD-ROM drives.
+    pub cdroms: Vec<String>,
+    /// True if the virtual machine is restarted on another node when its node fails.
+    pub high_availability: bool,
+    /// Start priority. If the cluster cannot run all virtual machines, those with higher values are started first.
+    pub priority: u8,
+}
+
+/// Values for some settings. The others stay unchanged, or have their defaults in a new virtual machine.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct VmSettingsPatch {
+    /// Number of CPUs; initially 1. Takes effect at the next start.
+    pub cpus: Option<u16>,
+    /// Memory in bytes, rounded down to whole MiB; initially 1 GiB. Takes effect at the next start.
+    pub memory: Option<u64>,
+    /// True for UEFI firmware; initially false, for BIOS. Takes effect at the next start.
+    pub uefi: Option<bool>,
+    /// True if the guest is Windows. It gets a clock in local time and Hyper-V's interfaces, and keeps its virtual
+    /// hardware. Takes effect at the next start.
+    pub windows: Option<bool>,
+    /// Boot order. An empty list selects the initial order: disks, then CD-ROMs. Takes effect at the next start.
+    pub boot: Option<Vec<BootDevice>>,
+    /// Images for the two CD-ROM drives. Takes effect at once.
+    pub cdroms: Option<Vec<String>>,
+    /// True to restart the virtual machine on another node when its node fails; initially true.
+    pub high_availability: Option<bool>,
+    /// Start priority; initially 0. If not all virtual machines fit, those with higher values are started first.
+    pub priority: Option<u8>,
+}
+
+impl Default for VmSettings {
+    fn default() -> Self {
+        Self {
+            cpus: 1,
+            memory: 1024 * MIB,
+            uefi: false,
+            windows: false,
+            boot: DEFAULT_BOOT.into(),
+            cdroms: Vec::new(),
+            high_availability: true,
+            priority: 0,
+        }
+    }
+}
+
+impl VmSettings {
+    /// Returns the memory size in MiB, or `u32::MAX` if it is larger.
+    pub fn memory_mib(&self) -> u32 {
+        u32::try_from(self.memory / MIB).unwrap_or(u32::MAX)
+    }
+
+    /// Returns these settings with the values that `patch` has.
+    pub fn patched(&self, patch: &VmSettingsPatch) -> Self {
+        Self {
+            cpus: patch.cpus.unwrap_or(self.cpus),
+            memory: patch.memory.unwrap_or(self.memory) / MIB * MIB,
+            uefi: patch.uefi.unwrap_or(self.uefi),
+            windows: patch.windows.unwrap_or(self.windows),
+            boot: boot_order(patch.boot.as_ref().unwrap_or(&self.boot)),
+            cdroms: patch.cdroms.as_ref().unwrap_or(&self.cdroms).clone(),
+            high_availability: patch.high_availability.unwrap_or(self.high_availability),
+            priority: patch.priority.unwrap_or(self.priority),
+        }
+    }
+
+    /// Returns these settings with the values of `wanted` that can change while the guest runs.
+    pub fn with_live_changes(&self, wanted: &Self) -> Self {
+        let Self { cdroms, high_availability, priority, .. } = wanted.clone();
+        Self { cdroms, high_availability, priority, ..self.clone() }
+    }
+}
+
+/// Removes repetitions, and replaces an empty list by the default.
+fn boot_order(given: &[BootDevice]) -> Vec<BootDevice> {
+    let mut order = Vec::new();
+    for device in if given.is_empty() { &DEFAULT_BOOT } else { given } {
+        if !order.contains(device) {
+            order.push(*device);
+        }
+    }
+    order
+}
+
+/// A type of boot device.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum BootDevice {
+    /// Boot from the disks, trying them in order.
+    Disk,
+    /// Boot from the CD-ROMs, trying them in order.
+    Cdrom,
+    /// Boot from the network, trying the interfaces in order.
+    Network,
+}
+
+/// The bus through which a guest sees a disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum DiskBus {
+    /// Virtio: fast, but the guest needs a driver.
+    #[default]
+    Virtio,
+    /// SATA: supported by every guest without extra drivers.
+    Sata,
+}
+
+/// The network adapter model that a guest sees.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum InterfaceModel {
+    /// Virtio: fast, but the guest needs a driver.
+    #[default]
+    Virtio,
+    /// Intel 82574: supported by every guest without extra drivers.
+    E1000e,
+}
