@@ -2,8 +2,9 @@
 
 use crate::cpu_time;
 use holdfast_cluster::{
-    ClusterMap, Command, DesiredState, HostCapabilities, Interface, Network, NewDisk, NewNode, NewVm,
-    SingleCommand, UnixSeconds, VmExit, VmExitKind, VmSpec, apply,
+    ClusterMap, Command, DesiredState, DiskCommand, HostCapabilities, Interface, Network, NetworkCommand,
+    NewDisk, NewNode, NewVm, NodeCommand, SingleCommand, UnixSeconds, VmCommand, VmExit, VmExitKind, VmSpec,
+    apply,
 };
 use holdfast_director::{ACTIVATION_TIMEOUT, Decision, Leader, LeaderTimeouts, NodeObservation};
 use holdfast_liveness::Liveness;
@@ -44,9 +45,9 @@ impl Cluster {
         let node =
             |n: u16| NewNode { name: format!("host{n}"), address: address(n), key: KeyHash([n as u8; 32]) };
         change(Command::Bootstrap { cluster: ClusterId(1), name: "scale".into(), first: node(1) });
-        (2..=hosts).for_each(|n| change(Command::AddNode(node(n))));
+        (2..=hosts).for_each(|n| change(Command::Node(NodeCommand::Add(node(n)))));
         let network = Network { name: NETWORK.into(), bridge: BRIDGE.into(), ..Network::default() };
-        change(Command::CreateNetwork(network.into()));
+        change(Command::Network(NetworkCommand::Create(network.into())));
         let networks = vec![map.networks[NETWORK].id];
         let mut change = |command| drop(apply(&mut map, command).expect("the command is valid"));
         // The VMs use about two thirds of the memory.
@@ -54,24 +55,24 @@ impl Cluster {
         let capabilities =
             HostCapabilities { cpus: 64, memory_mib, qemu: "7.2".into(), networks, ..Default::default() };
         for node in (1..=hosts).map(NodeId) {
-            change(Command::NodeStarted { node, boot_nonce: 1, address: address(node.0) });
-            change(Command::SetHostCapabilities { node, facts: capabilities.clone().into() });
+            change(Command::Node(NodeCommand::Started { node, boot_nonce: 1, address: address(node.0) }));
+            change(Command::Node(NodeCommand::SetCapabilities { node, facts: capabilities.clone().into() }));
             for n in 0..DISKS_PER_HOST {
                 let (disk, path) = (
                     DiskId(u128::MAX / 1000 * u128::from(node.0) + u128::from(n)),
                     format!("/dev/nvme{n}n1"),
                 );
-                change(Command::AddDisk {
+                change(Command::Disk(DiskCommand::Add {
                     disk,
                     node,
                     size: DISK_BYTES,
                     path,
                     pool: POOL.into(),
                     boot_nonce: 1,
-                });
+                }));
             }
         }
-        (0..vms).for_each(|n| change(Command::CreateVm(new_vm(n).into())));
+        (0..vms).for_each(|n| change(Command::Vm(VmCommand::Create(new_vm(n).into()))));
         let terms = LeaderTimeouts {
             stuck_after: ACTIVATION_TIMEOUT,
             replace_after: holdfast_types::Duration::from_secs(600),
@@ -148,9 +149,15 @@ impl Cluster {
     /// Reports all disks as half full, and adds an empty one.
     pub fn add_empty_disk(&mut self) {
         let (size, free) = (DISK_BYTES, DISK_BYTES / 2);
-        self.commit(self.map.clone().disks.keys().map(|&disk| SingleCommand::DiskFree { disk, size, free }));
+        self.commit(
+            self.map
+                .clone()
+                .disks
+                .keys()
+                .map(|&disk| SingleCommand::Disk(DiskCommand::Free { disk, size, free })),
+        );
         let (disk, node, path, pool) = (DiskId(1), NodeId(1), "/dev/new".into(), POOL.into());
-        self.commit([SingleCommand::AddDisk { disk, node, size, path, pool, boot_nonce: 1 }]);
+        self.commit([SingleCommand::Disk(DiskCommand::Add { disk, node, size, path, pool, boot_nonce: 1 })]);
     }
 
     /// Stops the heartbeats of a node.
@@ -179,16 +186,14 @@ impl Cluster {
     /// Restarts all daemons, which then report that their VMs are gone.
     pub fn cut_power(&mut self) {
         let (map, at) = (self.map.clone(), self.clock());
-        let started = |node: &NodeId| SingleCommand::NodeStarted {
-            node: *node,
-            boot_nonce: 2,
-            address: address(node.0),
+        let started = |node: &NodeId| {
+            SingleCommand::Node(NodeCommand::Started { node: *node, boot_nonce: 2, address: address(node.0) })
         };
         self.commit(map.nodes.keys().map(started));
         self.commit(map.vms.values().filter_map(|vm| {
             let run = vm.run?;
             let ended = VmExit { ending: VmExitKind::Crashed, node: run.node, at, ..VmExit::default() };
-            Some(SingleCommand::VmEnded { vm: vm.id, process: run.process, ended: ended.into() })
+            Some(SingleCommand::Vm(VmCommand::Ended { vm: vm.id, process: run.process, ended: ended.into() }))
         }));
     }
 }

@@ -6,7 +6,7 @@ use crate::median_time;
 use holdfast_agent::{HostFeatures, launch};
 use holdfast_alarm::{AlarmRegistry, Debouncer, Problem};
 use holdfast_api::watch::Objects;
-use holdfast_cluster::SingleCommand;
+use holdfast_cluster::{SingleCommand, VmCommand};
 use holdfast_director::ha::has_failover_capacity_for;
 use holdfast_health::{HealthFacts, SegmentHealth, problems};
 use holdfast_node::control::view;
@@ -71,7 +71,7 @@ pub fn vm_run(cluster: &Cluster) -> Duration {
     let new = new_vm(cluster.map.vms.len());
     median_time(|| {
         let fits = has_failover_capacity_for(&cluster.map, &new, cluster.clock());
-        cluster.clone().commit([SingleCommand::CreateVm(new.clone().into())]);
+        cluster.clone().commit([SingleCommand::Vm(VmCommand::Create(new.clone().into()))]);
         fits
     })
 }

@@ -1,7 +1,7 @@
 //! The actions that the agent asks for, and their outcomes.
 
 use alloc::{string::String, vec::Vec};
-use holdfast_cluster::{ClusterMap, Command, UnixSeconds, VmDevice, VmExit, VmExitKind, VmStall};
+use holdfast_cluster::{ClusterMap, Command, UnixSeconds, VmCommand, VmDevice, VmExit, VmExitKind, VmStall};
 use holdfast_types::{NodeId, ProcessId, VmId};
 use holdfast_vm::DeviceChange;
 
@@ -61,14 +61,14 @@ impl Step {
     pub fn command(&self, node: NodeId, now: UnixSeconds) -> Option<Command> {
         let (vm, process) = (self.vm?, self.process);
         Some(match self.action.clone() {
-            Action::ReportDetached(device) => Command::VmDeviceGone { vm, device, process },
-            Action::ReportLoaded => Command::VmLoaded { vm, process, now },
-            Action::ReportStall(stall) => Command::VmStalled { vm, process, stall },
-            Action::ReportExit(ending, reason) => Command::VmEnded {
+            Action::ReportDetached(device) => Command::Vm(VmCommand::DeviceGone { vm, device, process }),
+            Action::ReportLoaded => Command::Vm(VmCommand::Loaded { vm, process, now }),
+            Action::ReportStall(stall) => Command::Vm(VmCommand::Stalled { vm, process, stall }),
+            Action::ReportExit(ending, reason) => Command::Vm(VmCommand::Ended {
                 vm,
                 process,
                 ended: VmExit { ending, reason, node, at: now, crashes: 0 }.into(),
-            },
+            }),
             _ => return None,
         })
     }

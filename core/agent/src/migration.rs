@@ -5,7 +5,7 @@
 //! rest. Until it is sent, the source may therefore resume, whatever the outcome of the proposal.
 
 use alloc::{string::String, vec::Vec};
-use holdfast_cluster::{ClusterMap, Command, FenceTarget, Migration, TaskId, Vm};
+use holdfast_cluster::{ClusterMap, Command, FenceTarget, Migration, TaskId, Vm, VmCommand};
 use holdfast_types::{Duration, ProcessId, SegmentKey, SessionId, VmId};
 
 /// The longest pause of a guest with small disks while these pass to the target.
@@ -55,7 +55,7 @@ impl OutgoingMigration {
 
     /// Returns the command that passes the disks to the target.
     pub fn handover(&self) -> Command {
-        Command::SwitchVm { vm: self.vm, process: self.target.process }
+        Command::Vm(VmCommand::Switch { vm: self.vm, process: self.target.process })
     }
 
     /// Returns the time for the handover and its fences, after which the guest resumes on the source.

@@ -5,7 +5,9 @@ mod common;
 
 use common::{CLOCK, at, cluster, must_apply, vms};
 use holdfast_agent::{Action, Agent, HostFeatures, LocalProcess, Outcome, OutgoingMigration, Step, launch};
-use holdfast_cluster::{ClusterMap, Command, DesiredState, Interface, VmExitKind, VmStall};
+use holdfast_cluster::{
+    ClusterMap, Command, DesiredState, Interface, VmCommand, VmExitKind, VmStall, VolumeCommand,
+};
 use holdfast_director::migration;
 use holdfast_types::{NodeId, VmId};
 use holdfast_vm::{Lifecycle, PauseReason};
@@ -28,7 +30,7 @@ impl Host {
         // The VM's disk has one copy. Run it where that copy is not, so that it may be restarted elsewhere.
         let volume = map.vms[&VM].spec.disks[0].volume;
         assert!(map.segments_of(volume).all(|segment| segment.members[0].node != NODE));
-        must_apply(&mut map, Command::StartVm { vm: VM, expect: None, node: NODE, now: CLOCK });
+        must_apply(&mut map, Command::Vm(VmCommand::Start { vm: VM, expect: None, node: NODE, now: CLOCK }));
         let process = map.vms[&VM].run.expect("it was started").process;
         let launch = launch(&map, &HostFeatures::default(), &map.vms[&VM], process).into();
         let processes = vec![LocalProcess { launch, life: Lifecycle::Running, is_unresponsive: false }];
@@ -66,14 +68,17 @@ impl Host {
     }
 
     fn want(&mut self, wanted: DesiredState) {
-        must_apply(&mut self.map, Command::SetVmDesiredState { vm: VM, wanted, now: CLOCK });
+        must_apply(&mut self.map, Command::Vm(VmCommand::SetDesiredState { vm: VM, wanted, now: CLOCK }));
     }
 }
 
 #[test]
 fn a_failing_action_is_retried_with_backoff_and_delays_no_other() {
     let mut host = Host::new();
-    must_apply(&mut host.map, Command::AddVmInterface { vm: VM, interface: Interface::default().into() });
+    must_apply(
+        &mut host.map,
+        Command::Vm(VmCommand::AddInterface { vm: VM, interface: Interface::default().into() }),
+    );
     let times: Vec<u64> =
         host.run(10..110, Outcome::Failed("no bridge".into())).into_iter().map(|(at, _)| at).collect();
     assert_eq!(times, [10, 11, 13, 17, 25, 41, 71, 101]);
@@ -148,7 +153,7 @@ fn a_vm_with_large_disks_gets_more_time_for_their_handover() {
     let migration = OutgoingMigration::of_task(&host.map, task).expect("it is the task's");
     assert_eq!(migration.handover_limit(&host.map).as_millis(), 2001);
     let volume = host.map.vms[&VM].spec.disks[0].volume;
-    must_apply(&mut host.map, Command::ResizeVolume { volume, size: 20 << 30 });
+    must_apply(&mut host.map, Command::Volume(VolumeCommand::Resize { volume, size: 20 << 30 }));
     assert_eq!(migration.handover_limit(&host.map).as_millis(), 2020);
     assert_eq!(migration.fences(&host.map), None, "the target does not own the disks yet");
 }

@@ -13,7 +13,7 @@ pub struct Format(pub u8);
 
 impl Format {
     /// The format of a new cluster. Lower numbers mark the data of development builds, which is refused.
-    pub const FIRST: Format = Format(38);
+    pub const FIRST: Format = Format(39);
     /// The latest format that this build supports.
     pub const KNOWN: Format = Format::FIRST;
 
@@ -38,6 +38,7 @@ impl fmt::Display for Format {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::NodeCommand;
     use crate::{Command, SingleCommand, UnixSeconds};
     use alloc::{vec, vec::Vec};
     use holdfast_alarm::{AlarmChange, AlarmRegistry, Code, Problem, Subject};
@@ -72,7 +73,8 @@ mod tests {
 
     #[test]
     fn raising_the_format_locks_out_builds_that_lack_it() {
-        let (to, other) = (Format(Format::KNOWN.0 + 1), SingleCommand::RemoveNode { node: NodeId(1) });
+        let (to, other) =
+            (Format(Format::KNOWN.0 + 1), SingleCommand::Node(NodeCommand::Remove { node: NodeId(1) }));
         assert_eq!(Command::Batch(vec![other.clone()]).format(), Format::FIRST);
         assert_eq!(Command::Batch(vec![other, SingleCommand::RaiseFormat { to }]).format(), to);
     }

@@ -38,6 +38,7 @@ mod uptime;
 mod vms;
 mod volumes;
 
+pub use access::command::*;
 pub use access::record::{
     ApiToken, ConsoleCertificate, IdempotentRequest, RequestKey, Role, Token, TokenHash,
 };
@@ -47,10 +48,10 @@ pub use backups::record::{
     Attempt, BackupDamage, BackupJob, BackupState, BackupTarget, BackupWork, MAX_VANISHED_BACKUPS, Restored,
     StoredBackup,
 };
+pub use bin::command::*;
 pub use bin::record::BinEntry;
-pub use command::{
-    Command, CommandOf, CommandResult, FenceTarget, NewNode, NoBatch, ResultOf, SingleCommand, SingleResult,
-};
+pub use command::{Command, CommandOf, CommandResult, NoBatch, ResultOf, SingleCommand, SingleResult};
+pub use disks::command::*;
 pub use disks::failing::{DAMAGE_MEMORY_DAYS, DiskWear, FAILING_EXTENTS, Symptom};
 pub use disks::record::*;
 pub use disks::shortage::{MAX_RECLAIMABLE, Reclaimable, RecoveryPoint, SHORTAGE_PERCENT};
@@ -59,15 +60,20 @@ pub use format::Format;
 pub use holdfast_placement::BalanceMove;
 pub use holdfast_settings::{BootDevice, DiskBus, InterfaceModel, VmSettings, VmSettingsPatch};
 pub use holdfast_types::{UnixSeconds, Uptime};
+pub use images::command::*;
 pub use images::record::*;
 pub use limits::*;
 pub use map::ClusterMap;
+pub use networks::command::*;
 pub use networks::record::{MAX_DEVICE_BYTES, Network, USER_NETWORK};
+pub use nodes::command::*;
 pub use nodes::record::*;
 pub use nodes::service::{CRASH_LOOP_STARTS, NodeFault, NodeService, ServicePhase, ServiceReport};
 pub use pools::balance::{MoveObstacle, plan_balance, start_balancing};
+pub use pools::command::*;
 pub use pools::record::*;
 pub use recover::recover;
+pub use segments::command::*;
 pub use segments::copies::Tombstone;
 pub use segments::damage::{CopyCondition, CopyReport, segments_to_salvage};
 pub use segments::loss::{Loss, losses, losses_without, segments_needing_disk};
@@ -79,6 +85,7 @@ pub use segments::replace::{
 };
 pub use segments::scrub::due_for_scrub;
 pub use sessions::abandoned::abandoned_sessions;
+pub use sessions::command::*;
 pub use sessions::record::*;
 pub use sessions::siblings::SiblingSessions;
 pub use snapshots::command::SnapshotCommand;
@@ -86,8 +93,11 @@ pub use snapshots::flatten::FlattenPlan;
 pub use snapshots::held::{Held, Holder, Holders};
 pub use snapshots::record::{LeftOut, NewSnapshot, Rollback, Subject};
 pub use snapshots::schedule::{Retention, Schedule};
+pub use tasks::command::*;
 pub use tasks::record::*;
 pub use uptime::Moment;
+pub use vms::command::*;
 pub use vms::record::*;
+pub use volumes::command::*;
 pub use volumes::record::*;
 pub use volumes::space::{Shortage, SpaceNeed, VolumeSpace};

@@ -3,8 +3,7 @@
 use crate::vms::PlannedStart;
 use alloc::{string::String, vec::Vec};
 use holdfast_cluster::{
-    BlockedSegment, CommandResult, Format, Replacement, SingleCommand, SingleResult, SnapshotCommand,
-    Unplaced,
+    BlockedSegment, CommandResult, Format, Replacement, SingleCommand, SingleResult, Unplaced, VmCommand,
 };
 use holdfast_types::{NodeId, SegmentCommandResult};
 
@@ -30,7 +29,7 @@ pub struct Decision {
     /// VMs that the batch starts.
     pub starts: Vec<PlannedStart>,
     /// The deletions that the batch makes because a disk is short of space, each with a description.
-    pub reclaimed: Vec<(SnapshotCommand, String)>,
+    pub reclaimed: Vec<(SingleCommand, String)>,
 }
 
 /// The changes that took effect when the control plane applied a decision.
@@ -59,11 +58,11 @@ impl Decision {
         for (command, result) in self.commands.iter().zip(results) {
             match (command, result) {
                 (SingleCommand::RaiseFormat { to }, Ok(_)) => outcome.raised = Some(*to),
-                (SingleCommand::Snapshot(command), Ok(_)) => {
+                (command @ (SingleCommand::Snapshot(_) | SingleCommand::Bin(_)), Ok(_)) => {
                     let found = self.reclaimed.iter().find(|(other, _)| other == command);
                     outcome.reclaimed.extend(found.map(|(_, description)| description.clone()));
                 }
-                (SingleCommand::StartVm { .. }, Ok(_)) => {
+                (SingleCommand::Vm(VmCommand::Start { .. }), Ok(_)) => {
                     outcome
                         .started
                         .extend(self.starts.iter().find(|start| start.command == *command).cloned());

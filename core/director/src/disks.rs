@@ -2,7 +2,7 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use holdfast_cluster::{ClusterMap, Disk, Replacement, SingleCommand, start_balancing};
+use holdfast_cluster::{ClusterMap, Disk, DiskCommand, Replacement, SingleCommand, start_balancing};
 use holdfast_types::{DiskId, Duration, SegmentKey, Time};
 
 /// Pause between two rounds of balancing. Disks report their new usage in this time.
@@ -75,6 +75,6 @@ impl FailingDisks {
         failing.peek()?;
         self.next_check = now + FAILING_CHECK_INTERVAL;
         let disk = failing.find(|disk| map.may_evacuate_failing(disk))?.id;
-        Some(SingleCommand::EvacuateFailingDisk { disk })
+        Some(SingleCommand::Disk(DiskCommand::EvacuateFailing { disk }))
     }
 }

@@ -10,7 +10,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use holdfast_cluster::{
-    ClusterMap, Command, CommandResult, DesiredState, NewVm, UnixSeconds, Vm, VmRun, apply,
+    ClusterMap, Command, CommandResult, DesiredState, NewVm, UnixSeconds, Vm, VmCommand, VmRun, apply,
 };
 use holdfast_types::{NodeId, SegmentInfo, write_quorum};
 
@@ -103,13 +103,15 @@ pub fn has_failover_capacity_for(map: &ClusterMap, new: &NewVm, clock: UnixSecon
     let map = &with_waiting_vms_started(map, clock);
     let mut next = map.clone();
     let made = NewVm { task: None, checked_after: None, wanted: DesiredState::Running, ..new.clone() };
-    let Ok(CommandResult::Vm(id)) = apply(&mut next, Command::CreateVm(made.into())) else { return true };
+    let Ok(CommandResult::Vm(id)) = apply(&mut next, Command::Vm(VmCommand::Create(made.into()))) else {
+        return true;
+    };
     let node = match next.vms.get(&id).map(|vm| HostIndex::new(&next).place(vm, clock)) {
         Some(Ok(node)) => node,
         // The new VM cannot be placed at all. Return false only if the reason is a lack of memory.
         waits => return !matches!(waits, Some(Err(PendingReason::NoHost { lacks: None, .. }))),
     };
-    let start = Command::StartVm { vm: id, expect: None, node, now: clock };
+    let start = Command::Vm(VmCommand::Start { vm: id, expect: None, node, now: clock });
     if apply(&mut next, start).is_err() {
         return true;
     }

@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 use core::fmt;
 use holdfast_cluster::{
     ClusterMap, CommandOf, DesiredState, HostCapabilities, NewTask, NodeState, SingleCommand, UnixSeconds,
-    Vm, VmExit, VmExitKind, VmRun, VmStall,
+    Vm, VmCommand, VmExit, VmExitKind, VmRun, VmStall,
 };
 use holdfast_types::{NodeId, ProcessId, Time, VmId};
 
@@ -181,7 +181,7 @@ pub fn command<B>(map: &ClusterMap, vm: &Vm, to: NodeId, now: UnixSeconds) -> Op
     let run = map.nodes.get(&from.node)?.incarnation;
     let what = format!("move virtual machine {} from node {} to node {to}", vm.name, from.node);
     let task = NewTask { description: what, node: from.node, run, ..NewTask::default() }.into();
-    Some(CommandOf::MigrateVm { vm: vm.id, expect: from.process, node: to, task, now })
+    Some(CommandOf::Vm(VmCommand::Migrate { vm: vm.id, expect: from.process, node: to, task, now }))
 }
 
 /// The planned destination of a VM whose host is evacuated or fails.
@@ -237,7 +237,7 @@ impl VmScheduler {
             let (process, node) = target.or(is_lost.then_some(other))?;
             let why = format!("node {node} does not answer");
             let ended = VmExit { ending: VmExitKind::Stopped, reason: why, node, at: clock, crashes: 0 };
-            Some(SingleCommand::VmEnded { vm: vm.id, process, ended: ended.into() })
+            Some(SingleCommand::Vm(VmCommand::Ended { vm: vm.id, process, ended: ended.into() }))
         });
         lost.collect()
     }

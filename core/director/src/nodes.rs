@@ -5,7 +5,8 @@ use crate::Decision;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use holdfast_cluster::{
-    ClusterMap, Format, Node, NodeFault, NodeService, NodeState, ServicePhase, ServiceReport, SingleCommand,
+    ClusterMap, Format, Node, NodeCommand, NodeFault, NodeService, NodeState, ServicePhase, ServiceReport,
+    SingleCommand,
 };
 use holdfast_liveness::Liveness;
 use holdfast_types::{Duration, NodeId, ProcessIncarnation, Time, UnixSeconds};
@@ -65,7 +66,11 @@ impl NodeJudge {
         for (node, service) in nodes {
             let (id, incarnation) = (node.id, node.incarnation);
             if service != node.service {
-                decision.commands.push(SingleCommand::SetNodeService { node: id, incarnation, service });
+                decision.commands.push(SingleCommand::Node(NodeCommand::SetService {
+                    node: id,
+                    incarnation,
+                    service,
+                }));
             }
             let has_failed = match service.fault {
                 Some(NodeFault::CrashLoop | NodeFault::DataThreadStuck | NodeFault::LeaseThreadStuck) => true,
@@ -80,10 +85,10 @@ impl NodeJudge {
             if node.state.is_responsive() && (has_failed || liveness(node) == Some(Liveness::Dead)) {
                 decision.down.push(id);
                 decision.silent.extend((!has_failed).then_some(id));
-                decision.commands.push(SingleCommand::NodeDown { node: id, incarnation });
+                decision.commands.push(SingleCommand::Node(NodeCommand::Down { node: id, incarnation }));
             } else if node.state == NodeState::Down && is_alive && !has_failed {
                 decision.up.push(id);
-                decision.commands.push(SingleCommand::NodeUp { node: id, incarnation });
+                decision.commands.push(SingleCommand::Node(NodeCommand::Up { node: id, incarnation }));
             }
         }
         decision

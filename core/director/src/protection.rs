@@ -4,7 +4,7 @@ use crate::Decision;
 use crate::reclaim::Reclaimer;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{vec, vec::Vec};
-use holdfast_cluster::{ClusterMap, SingleCommand, SnapshotCommand};
+use holdfast_cluster::{BinCommand, ClusterMap, SingleCommand, SnapshotCommand};
 use holdfast_types::{Duration, SnapshotId, SnapshotKind, Time};
 
 /// Time for which a pending snapshot may hold up the writes of ordinary clients.
@@ -29,20 +29,20 @@ pub(crate) struct SnapshotKeeper {
 
 impl SnapshotKeeper {
     pub fn plan(&mut self, now: Time, map: &ClusterMap, decision: &mut Decision) {
-        let mut commands = self.abandoned(now, map);
+        let commands = &mut decision.commands;
+        commands.extend(self.abandoned(now, map).into_iter().map(SingleCommand::Snapshot));
         if now >= self.next_cleanup {
             self.next_cleanup = now + CLEANUP_INTERVAL;
-            commands.extend(self.unused_origins(now, map));
+            commands.extend(self.unused_origins(now, map).map(SingleCommand::Snapshot));
             let expired = map.bin.iter().filter(|(_, entry)| entry.seconds_left(map.uptime) == 0);
             commands.extend(
                 expired
                     .take(MAX_DELETIONS)
-                    .map(|(entry, _)| SnapshotCommand::DeleteFromBin { entry: *entry }),
+                    .map(|(entry, _)| SingleCommand::Bin(BinCommand::Delete { entry: *entry })),
             );
             decision.reclaimed = self.reclaimer.plan(now, map);
             commands.extend(decision.reclaimed.iter().map(|(command, _)| command.clone()));
         }
-        decision.commands.extend(commands.into_iter().map(SingleCommand::Snapshot));
     }
 
     /// Aborts the snapshots whose proposer has not finished them in time.

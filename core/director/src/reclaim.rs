@@ -2,7 +2,7 @@
 
 use alloc::collections::BTreeMap;
 use alloc::{format, string::String, vec::Vec};
-use holdfast_cluster::{ClusterMap, Disk, RecoveryPoint, SnapshotCommand};
+use holdfast_cluster::{BinCommand, ClusterMap, Disk, RecoveryPoint, SingleCommand, SnapshotCommand};
 use holdfast_types::{DiskId, Duration, SnapshotId, SnapshotKind, Time, VolumeId};
 
 /// Minimum time between two rounds of deletions for one disk. The disk frees the space in the background.
@@ -20,7 +20,7 @@ pub(crate) struct Reclaimer {
 
 impl Reclaimer {
     /// Returns the deletions that are due, each with a description for the event log.
-    pub fn plan(&mut self, now: Time, map: &ClusterMap) -> Vec<(SnapshotCommand, String)> {
+    pub fn plan(&mut self, now: Time, map: &ClusterMap) -> Vec<(SingleCommand, String)> {
         if now.since(core::mem::replace(&mut self.planned_at, now)) > MAX_GAP {
             self.waits.clear();
         }
@@ -80,10 +80,10 @@ fn is_expendable(map: &ClusterMap, point: &RecoveryPoint) -> bool {
     map.volumes_in(point).iter().all(allows) && map.snapshots_in(point).iter().all(has_successor)
 }
 
-fn deletion(map: &ClusterMap, point: &RecoveryPoint, disk: &Disk) -> Option<(SnapshotCommand, String)> {
+fn deletion(map: &ClusterMap, point: &RecoveryPoint, disk: &Disk) -> Option<(SingleCommand, String)> {
     let command = match point {
-        RecoveryPoint::BinEntry(entry) => SnapshotCommand::DeleteFromBin { entry: *entry },
-        _ => SnapshotCommand::Delete { snapshots: map.snapshots_in(point) },
+        RecoveryPoint::BinEntry(entry) => SingleCommand::Bin(BinCommand::Delete { entry: *entry }),
+        _ => SingleCommand::Snapshot(SnapshotCommand::Delete { snapshots: map.snapshots_in(point) }),
     };
     let (what, path, node) = (map.describe_point(point)?, &disk.path, disk.node);
     Some((command, format!("{what} was deleted, because disk {path} of node {node} is short of space")))

@@ -3,7 +3,7 @@
 //! The uptime rises by one step at a time, however long the last step is ago. A time without a leader therefore
 //! does not count, and nothing that was stamped just before a step looks much older than it is.
 
-use holdfast_cluster::{ClusterMap, SingleCommand, SnapshotCommand, Uptime};
+use holdfast_cluster::{ClusterMap, SingleCommand, Uptime};
 use holdfast_types::{Duration, Time};
 
 /// Longest delay of a step that the next step makes up for. Without that, the uptime would lag more with each step.
@@ -31,7 +31,7 @@ impl UptimeCounter {
     pub fn plan(&mut self, now: Time, map: &ClusterMap) -> Option<SingleCommand> {
         self.observe_map(now, map);
         let ((uptime, since), step) = self.reached.zip(map.uptime_step())?;
-        let command = SnapshotCommand::CountUptime { to: Uptime(uptime.0 + step) };
-        (now.since(since) >= Duration::from_secs(step)).then_some(SingleCommand::Snapshot(command))
+        let command = SingleCommand::CountUptime { to: Uptime(uptime.0 + step) };
+        (now.since(since) >= Duration::from_secs(step)).then_some(command)
     }
 }

@@ -12,8 +12,8 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::fmt;
 use holdfast_cluster::{
-    CRASH_RESET_SECONDS, ClusterMap, DesiredState, NodeState, SingleCommand, Task, TaskId, UnixSeconds, Vm,
-    VmExit, VmExitKind, VmRun,
+    CRASH_RESET_SECONDS, ClusterMap, DesiredState, NodeState, SingleCommand, Task, TaskCommand, TaskId,
+    UnixSeconds, Vm, VmCommand, VmExit, VmExitKind, VmRun,
 };
 use holdfast_types::{Duration, Growing, NodeId, Time, VmId};
 
@@ -211,7 +211,7 @@ impl VmScheduler {
                 name: vm.name.clone(),
                 node,
                 failed_host: vm.run.map(|run| run.node),
-                command: SingleCommand::StartVm { vm: vm.id, expect, node, now: clock },
+                command: SingleCommand::Vm(VmCommand::Start { vm: vm.id, expect, node, now: clock }),
             });
         }
         starts
@@ -232,7 +232,7 @@ impl VmScheduler {
             let why = format!("node {}, where it ran, does not answer", run.node);
             let ended =
                 VmExit { ending: VmExitKind::Stopped, reason: why, node: run.node, at: clock, crashes: 0 };
-            SingleCommand::VmEnded { vm, process: run.process, ended: ended.into() }
+            SingleCommand::Vm(VmCommand::Ended { vm, process: run.process, ended: ended.into() })
         };
         lost.take(MAX_EXITS).map(end).collect()
     }
@@ -245,7 +245,7 @@ impl VmScheduler {
         let lost = goes_on.filter(|task| has_ended(task.node, task.run) || self.is_lost(now, map, task.node));
         let end = |task: &Growing<Task>| {
             let error = format!("node {} stopped while running this task: retry the operation", task.node);
-            SingleCommand::EndTask { task: task.id, error, now: clock }
+            SingleCommand::Task(TaskCommand::End { task: task.id, error, now: clock })
         };
         lost.map(end).collect()
     }

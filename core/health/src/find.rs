@@ -291,6 +291,7 @@ fn raft_write_problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use holdfast_cluster::NodeCommand;
     use holdfast_cluster::{Command, Disk, DiskState, HostCapabilities, Node, apply};
     use holdfast_types::{DiskId, DiskIncarnation, KeyHash, ProcessIncarnation};
     use std::string::ToString;
@@ -389,7 +390,8 @@ mod tests {
             ["node lost", "disk add", "node rm 2"].map(|text| found.iter().any(|p| p.advice.contains(text)))
         };
         assert_eq!(advised(&map), [true, false, false]);
-        apply(&mut map, Command::NodeLost { node: NodeId(2), accept_loss: false }).expect("it is down");
+        apply(&mut map, Command::Node(NodeCommand::Lost { node: NodeId(2), accept_loss: false }))
+            .expect("it is down");
         assert_eq!(advised(&map), [false, false, true]);
     }
 

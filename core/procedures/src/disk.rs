@@ -7,7 +7,7 @@
 use crate::{Answer, Context, Procedure};
 use alloc::{string::String, vec::Vec};
 use core::task::{Poll, ready};
-use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, ProposeError};
+use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, DiskCommand, ProposeError};
 use holdfast_store::{DiskIdentity, OpenReport};
 use holdfast_types::{DiskId, DiskIncarnation, Duration, Time};
 use serde::{Deserialize, Serialize};
@@ -147,7 +147,11 @@ impl Procedure for AcceptDisk {
                     State::Proposing { expect_nonce: self.nonces.expected(self.previous_nonce, known) }
                 }
                 State::Proposing { expect_nonce } => {
-                    match ready!(cx.propose(Command::DiskOpened { disk, expect_nonce, new_nonce })) {
+                    match ready!(cx.propose(Command::Disk(DiskCommand::Opened {
+                        disk,
+                        expect_nonce,
+                        new_nonce
+                    }))) {
                         Ok(CommandResult::DiskIncarnation(incarnation)) => State::Saving(incarnation),
                         Ok(_) => break Err(AcceptError::UnexpectedResult),
                         Err(ProposeError::Rejected(error @ CommandError::WouldLose { .. })) => {

@@ -5,7 +5,7 @@ use crate::{Answer, Context, Procedure};
 use alloc::vec::Vec;
 use core::ops::Range;
 use core::task::{Poll, ready};
-use holdfast_cluster::{ClusterMap, Command, ProposeError, SpaceNeed, TaskId};
+use holdfast_cluster::{ClusterMap, Command, ProposeError, SpaceNeed, TaskCommand, TaskId};
 use holdfast_types::SnapshotId;
 
 /// The difference between a volume's current state and the wanted snapshot.
@@ -108,7 +108,7 @@ impl Procedure for RollBack {
                     _ => break Err(RollbackError::Action),
                 },
                 State::Claiming(need) => {
-                    ready!(cx.propose(Command::ClaimSpace { task, need: need.clone() }))
+                    ready!(cx.propose(Command::Task(TaskCommand::ClaimSpace { task, need: need.clone() })))
                         .map_err(RollbackError::Claim)?;
                     State::Overwriting
                 }

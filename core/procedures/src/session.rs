@@ -13,7 +13,7 @@ use alloc::{collections::BTreeMap, vec::Vec};
 use core::convert::Infallible;
 use core::task::{Poll, ready};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandResult, FenceTarget, Session, SessionKey, SiblingSessions,
+    ClusterMap, Command, CommandResult, FenceTarget, Session, SessionCommand, SessionKey, SiblingSessions,
 };
 use holdfast_engine::{Input, Registration};
 use holdfast_types::{ConnectionId, Duration, SessionId, Time};
@@ -167,8 +167,8 @@ impl RegisterSession {
     fn command(&self, seen: u64) -> Command {
         let Registration { nexus, volume, gateway, session, renews, .. } = self.registration.clone();
         match renews {
-            None => Command::RegisterSession { nexus, gateway, session, volume, seen },
-            Some(was) => Command::RenewSession { nexus, gateway, session, volume, was },
+            None => Command::Session(SessionCommand::Register { nexus, gateway, session, volume, seen }),
+            Some(was) => Command::Session(SessionCommand::Renew { nexus, gateway, session, volume, was }),
         }
     }
 
@@ -314,9 +314,9 @@ fn fenced(
     SessionKey { nexus, volume }: SessionKey,
     FenceTarget { gateway, session }: FenceTarget,
 ) -> Command {
-    Command::SessionFenced { nexus, gateway, session, volume }
+    Command::Session(SessionCommand::Fenced { nexus, gateway, session, volume })
 }
 
 fn ended(SessionKey { nexus, volume }: SessionKey, FenceTarget { gateway, session }: FenceTarget) -> Command {
-    Command::EndSession { nexus, gateway, session, volume }
+    Command::Session(SessionCommand::End { nexus, gateway, session, volume })
 }

@@ -11,7 +11,7 @@
 
 use crate::{Answer, Context, Procedure};
 use core::task::{Poll, ready};
-use holdfast_cluster::{ClusterMap, Command, NodeState};
+use holdfast_cluster::{ClusterMap, Command, NodeCommand, NodeState};
 use holdfast_types::{Duration, NodeId, ProcessIncarnation, Time};
 
 /// Timeout for the whole graceful shutdown, after which the daemon exits anyway.
@@ -103,7 +103,8 @@ impl Procedure for PlannedStop {
         while !cx.has_passed(self.began + STOP_TIMEOUT) {
             self.state = match &mut self.state {
                 &mut State::Announcing(incarnation) => {
-                    match ready!(cx.propose_once(Command::NodeStopping { node, incarnation })) {
+                    match ready!(cx.propose_once(Command::Node(NodeCommand::Stopping { node, incarnation })))
+                    {
                         Ok(_) => {
                             let segments = Some(Handover::Counting { at: now, before: 0 });
                             State::HandingOver { since: now, segments, has_reports: false, has_leases: false }
@@ -134,7 +135,7 @@ impl Procedure for PlannedStop {
                     }
                 }
                 &mut State::ReportingDown(incarnation) => {
-                    match ready!(cx.propose_once(Command::NodeDown { node, incarnation })) {
+                    match ready!(cx.propose_once(Command::Node(NodeCommand::Down { node, incarnation }))) {
                         Ok(_) => State::ReleasingCopies { until: now + RELEASE_TIMEOUT },
                         Err(_) => State::WritingBack,
                     }

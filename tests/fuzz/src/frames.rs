@@ -10,8 +10,10 @@ use bytes::Bytes;
 use futures::FutureExt;
 use holdfast_checksum::crc32c;
 use holdfast_cluster::{
-    AddedDisk, ApiToken, ClusterMap, Command, DesiredState, HostCapabilities, Interface, Network, NewDisk,
-    NewImage, NewNode, NewTask, NewVm, Role, SingleCommand, TaskId, TokenHash, VmSpec, apply,
+    AccessCommand, AddedDisk, ApiToken, ClusterMap, Command, DesiredState, DiskCommand, HostCapabilities,
+    ImageCommand, Interface, Network, NetworkCommand, NewDisk, NewImage, NewNode, NewTask, NewVm,
+    NodeCommand, Role, SingleCommand, TaskCommand, TaskId, TokenHash, VmCommand, VmSpec, VolumeCommand,
+    apply,
 };
 use holdfast_consensus::testing::{self, Received};
 use holdfast_net::frame::MAX_PAYLOAD_BYTES;
@@ -159,8 +161,12 @@ fn command(map: &mut ClusterMap, argument: &[u8]) -> bool {
     let is_batch = matches!(command, Command::Batch(_) | Command::AtVersion { .. });
     let has_large_disk = |map: &ClusterMap| map.disks.values().any(|disk| disk.size > DISK_BYTES_MAX);
     // A batch could add a large disk and fill it in one step.
-    let sizes_a_disk =
-        |single: &_| matches!(single, SingleCommand::AddDisk { .. } | SingleCommand::DiskFree { .. });
+    let sizes_a_disk = |single: &_| {
+        matches!(
+            single,
+            SingleCommand::Disk(DiskCommand::Add { .. }) | SingleCommand::Disk(DiskCommand::Free { .. })
+        )
+    };
     if let Command::Batch(commands) | Command::AtVersion { commands, .. } = &command
         && commands.iter().any(sizes_a_disk)
     {
@@ -191,36 +197,36 @@ fn create_vm(name: &str, uuid: u8) -> Command {
     let (spec, disks) = (spec.into(), vec![disk(name).into()]);
     let wanted = DesiredState::Running;
     let new = NewVm { name: name.into(), uuid: uuid.into(), spec, disks, wanted, ..NewVm::default() };
-    Command::CreateVm(new.into())
+    Command::Vm(VmCommand::Create(new.into()))
 }
 
 fn create_volume(name: &str) -> Command {
     let NewDisk { name, size, copies, pool, .. } = disk(name);
-    Command::CreateVolume { name, size, copies, pool, created: UnixSeconds(1) }
+    Command::Volume(VolumeCommand::Create { name, size, copies, pool, created: UnixSeconds(1) })
 }
 
 /// A cluster with three nodes, a volume, a running VM and a join token. Most IDs are 1, so they are easy to hit.
 static MAP: LazyLock<ClusterMap> = LazyLock::new(|| {
     let mut commands = vec![
         Command::Bootstrap { cluster: ClusterId(1), name: "c".into(), first: node(1) },
-        Command::AddNode(node(2)),
-        Command::AddNode(node(3)),
+        Command::Node(NodeCommand::Add(node(2))),
+        Command::Node(NodeCommand::Add(node(3))),
     ];
     for n in 1..=3 {
         let (node, address, pool) = (NodeId(n), format!("n{n}"), "default".into());
         let facts = HostCapabilities { cpus: 4, memory_mib: 8192, ..HostCapabilities::default() }.into();
         let (disk, size) = (DiskId(n.into()), DISK_BYTES_MAX / 8);
         commands.extend([
-            Command::NodeStarted { node, boot_nonce: 1, address },
-            Command::AddDisk { disk, node, size, path: "/d".into(), pool, boot_nonce: 1 },
-            Command::SetHostCapabilities { node, facts },
+            Command::Node(NodeCommand::Started { node, boot_nonce: 1, address }),
+            Command::Disk(DiskCommand::Add { disk, node, size, path: "/d".into(), pool, boot_nonce: 1 }),
+            Command::Node(NodeCommand::SetCapabilities { node, facts }),
         ]);
     }
     commands.extend([
         create_volume("a"),
         create_vm("b", 1),
-        Command::StartVm { vm: VmId(1), expect: None, node: NodeId(1), now: UnixSeconds(1) },
-        Command::CreateToken { hash: TokenHash([1; 32]), expires: UnixSeconds(9) },
+        Command::Vm(VmCommand::Start { vm: VmId(1), expect: None, node: NodeId(1), now: UnixSeconds(1) }),
+        Command::Access(AccessCommand::CreateJoinToken { hash: TokenHash([1; 32]), expires: UnixSeconds(9) }),
     ]);
     let mut map = ClusterMap::default();
     for command in commands {
@@ -283,11 +289,16 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let commands = [
         create_volume("c"),
         create_vm("c", 2),
-        Command::CreateImage(image.into()),
-        Command::CreateNetwork(Network { name: "c".into(), uplink, vlans, ..Network::default() }.into()),
-        Command::AddVmDisk { vm, disk: AddedDisk { new: disk("c"), ..AddedDisk::default() }.into() },
-        Command::MigrateVm { vm, expect: process, node: NodeId(2), task: task(), now },
-        Command::UseToken { hash: TokenHash([1; 32]), now, node: node(4) },
+        Command::Image(ImageCommand::Create(image.into())),
+        Command::Network(NetworkCommand::Create(
+            Network { name: "c".into(), uplink, vlans, ..Network::default() }.into(),
+        )),
+        Command::Vm(VmCommand::AddDisk {
+            vm,
+            disk: AddedDisk { new: disk("c"), ..AddedDisk::default() }.into(),
+        }),
+        Command::Vm(VmCommand::Migrate { vm, expect: process, node: NodeId(2), task: task(), now }),
+        Command::Node(NodeCommand::Join { hash: TokenHash([1; 32]), now, node: node(4) }),
         Command::Segment(SegmentCommand::Activated { segment: segment.key, epoch, tail }),
     ];
     let encode = |command: &Command| postcard::to_allocvec(command).expect("a command can be encoded");
@@ -296,17 +307,27 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let (role, hash) = (Role::Viewer, TokenHash([2; 32]));
     let token = ApiToken { name: "c".into(), hash, role, created: now, expires: Some(now), used: now };
     let last_task = TaskId(MAP.tasks.len() as u64 + 1);
-    let fail = || Command::EndTask { task: last_task, error: "e".into(), now };
+    let fail = || Command::Task(TaskCommand::End { task: last_task, error: "e".into(), now });
     let [_, _, create_image, _, _, migrate, ..] = commands.clone();
     let pairs = [
-        [Command::NodeDown { node, incarnation }, Command::NodeLost { node, accept_loss: true }],
-        [Command::VmEnded { vm, process, ended: Default::default() }, Command::DeleteVm { vm }],
-        [Command::CreateApiToken(token.into()), Command::DeleteApiToken { name: "c".into() }],
+        [
+            Command::Node(NodeCommand::Down { node, incarnation }),
+            Command::Node(NodeCommand::Lost { node, accept_loss: true }),
+        ],
+        [
+            Command::Vm(VmCommand::Ended { vm, process, ended: Default::default() }),
+            Command::Vm(VmCommand::Delete { vm }),
+        ],
+        [
+            Command::Access(AccessCommand::CreateApiToken(token.into())),
+            Command::Access(AccessCommand::DeleteApiToken { name: "c".into() }),
+        ],
         [create_image, fail()],
         [migrate, fail()],
     ];
     seeds.extend(pairs.iter().map(|[a, b]| single(COMMAND, &encode(a)).step(COMMAND, &encode(b))));
-    seeds.extend((0..80).map(|variant| single(COMMAND, &[&[variant][..], &[1; 40]].concat())));
+    let variants = (0..24).flat_map(|object| (0..20).map(move |change| [object, change]));
+    seeds.extend(variants.map(|variant| single(COMMAND, &[&variant[..], &[1; 40]].concat())));
     // Drop the outlines that match no variant.
     seeds.into_iter().map(|script| script.0).filter(|seed| run(seed) > 0).collect()
 }

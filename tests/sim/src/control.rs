@@ -8,7 +8,8 @@ use crate::failure::{Checker, Failure};
 use crate::faults::PermanentLoss;
 use crate::world::World;
 use holdfast_cluster::{
-    ClusterMap, Command, CommandOf, CommandResult, ReplacementReason, SingleCommand, UnixSeconds, apply,
+    ClusterMap, Command, CommandOf, CommandResult, DiskCommand, ReplacementReason, SingleCommand,
+    UnixSeconds, apply,
 };
 use holdfast_director::{Leader, NodeObservation};
 use holdfast_engine::{DiskOpen, Input, Registration};
@@ -212,7 +213,7 @@ impl World {
     pub(crate) fn attach(&mut self, node: NodeId, disk: DiskId) -> Result<(), Failure> {
         if self.faults.gone == Some(PermanentLoss::Disk(disk)) {
             let incarnation = self.control.map.disks.get(&disk).map(|d| d.incarnation).unwrap_or_default();
-            self.call(node, Command::DiskMissing { disk, incarnation }, OnReply::Nothing);
+            self.call(node, Command::Disk(DiskCommand::Missing { disk, incarnation }), OnReply::Nothing);
             return Ok(());
         }
         if let Some(identity) = self.disk(disk).format {
@@ -245,8 +246,11 @@ impl World {
             return;
         }
         let expect_nonce = this.openings.expected(report.previous_boot_nonce, known);
-        let command =
-            Command::DiskOpened { disk: identity.disk, expect_nonce, new_nonce: identity.boot_nonce };
+        let command = Command::Disk(DiskCommand::Opened {
+            disk: identity.disk,
+            expect_nonce,
+            new_nonce: identity.boot_nonce,
+        });
         self.call(node, command, OnReply::Open(identity));
     }
 
@@ -256,7 +260,7 @@ impl World {
         let Some(expect) = self.control.map.disks.get(&disk).map(|d| d.incarnation) else { return };
         self.call(
             node,
-            Command::NewDiskIncarnation { disk, expect, boot_nonce: nonce },
+            Command::Disk(DiskCommand::NewIncarnation { disk, expect, boot_nonce: nonce }),
             OnReply::Wipe(disk, nonce),
         );
     }

@@ -7,7 +7,7 @@ use crate::control::OnReply;
 use crate::event::Event;
 use crate::failure::Failure;
 use crate::world::World;
-use holdfast_cluster::{Command, FenceTarget, SessionKey, SiblingSessions};
+use holdfast_cluster::{Command, FenceTarget, SessionCommand, SessionKey, SiblingSessions};
 use holdfast_engine::{Input, Registration};
 use holdfast_types::{ConnectionId, Duration, NodeId, SegmentKey, Time};
 use std::collections::BTreeMap;
@@ -218,15 +218,24 @@ impl World {
         if let Some(asked) = self.fencing.pending.remove(&number) {
             let PendingRegistration { node, connection, registration, supersedes, to_end: over, .. } = asked;
             for (SessionKey { nexus, volume }, FenceTarget { gateway, session }) in over {
-                let fenced = Command::SessionFenced { nexus: nexus.clone(), gateway, session, volume };
+                let fenced = Command::Session(SessionCommand::Fenced {
+                    nexus: nexus.clone(),
+                    gateway,
+                    session,
+                    volume,
+                });
                 self.call(node, fenced, OnReply::Nothing);
-                self.call(node, Command::EndSession { nexus, gateway, session, volume }, OnReply::Nothing);
+                self.call(
+                    node,
+                    Command::Session(SessionCommand::End { nexus, gateway, session, volume }),
+                    OnReply::Nothing,
+                );
             }
             if !supersedes {
                 return self.input(node, Input::SessionRegistered { connection, registration });
             }
             let Registration { nexus, volume, gateway, session, .. } = registration.clone();
-            let done = Command::SessionFenced { nexus, gateway, session, volume };
+            let done = Command::Session(SessionCommand::Fenced { nexus, gateway, session, volume });
             self.call(node, done, OnReply::Fenced(connection, registration));
         }
         Ok(())

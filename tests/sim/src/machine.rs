@@ -18,7 +18,7 @@ use crate::nbd;
 use crate::options::FaultKind;
 use crate::world::{POOL, VOLUME_BYTES, World};
 use holdfast_cluster::{
-    Command, CommandResult, DesiredState, NewDisk, NewVm, UnixSeconds, VmExit, VmRun, VmSpec,
+    Command, CommandResult, DesiredState, NewDisk, NewVm, UnixSeconds, VmCommand, VmExit, VmRun, VmSpec,
 };
 use holdfast_engine::FrontEndKind;
 use holdfast_types::{
@@ -106,7 +106,7 @@ impl World {
         let (name, disks, wanted) = ("guest".into(), vec![disk], DesiredState::Running);
         let (spec, disks) = (spec.into(), disks.into_iter().map(Growing::from).collect());
         let new = NewVm { name, uuid: 1, spec, disks, wanted, ..NewVm::default() };
-        let result = self.control.apply(Command::CreateVm(new.into()));
+        let result = self.control.apply(Command::Vm(VmCommand::Create(new.into())));
         self.note(|| format!("control: a virtual machine is made -> {result:?}"));
         let Ok(CommandResult::Vm(vm)) = result else { return };
         let volume = self.map().vms[&vm].spec.disks[0].volume;
@@ -183,7 +183,11 @@ impl World {
         let this = self.clients.iter().position(|c| c.role() == ClientRole::Process(run.process));
         this.into_iter().for_each(|client| self.end_process(client));
         let ended = VmExit { node: run.node, ..VmExit::default() };
-        let result = self.control.apply(Command::VmEnded { vm, process: run.process, ended: ended.into() });
+        let result = self.control.apply(Command::Vm(VmCommand::Ended {
+            vm,
+            process: run.process,
+            ended: ended.into(),
+        }));
         self.note(|| format!("control: process {} has ended -> {result:?}", run.process));
         self.watch.vms_ended += 1;
         self.writer_changed();
@@ -216,7 +220,7 @@ impl World {
         let Some((vm, _)) = self.machine.vm else { return };
         let (before, now) = (self.run(), UnixSeconds(self.queue.now().0 / 1_000_000_000));
         let expect = before.map(|run| run.process);
-        let result = self.control.apply(Command::StartVm { vm, expect, node, now });
+        let result = self.control.apply(Command::Vm(VmCommand::Start { vm, expect, node, now }));
         let Some(run) = self.run().filter(|_| result.is_ok()) else {
             return self.note(|| format!("control: the machine does not start: {result:?}"));
         };

@@ -8,7 +8,10 @@ use crate::event::Event;
 use crate::failure::Failure;
 use crate::options::FaultKind;
 use crate::world::{POOL, VOLUME, VOLUME_BYTES, World};
-use holdfast_cluster::{Command, CommandResult, SnapshotCommand, UnixSeconds};
+use holdfast_cluster::{
+    Command, CommandResult, DiskCommand, NodeCommand, PoolCommand, SnapshotCommand, UnixSeconds,
+    VolumeCommand,
+};
 use holdfast_types::{DiskId, Duration, NodeId, VolumeId};
 use std::collections::BTreeSet;
 
@@ -51,11 +54,11 @@ impl World {
         let command = match self.rng.one_in(3) {
             true => {
                 let size = self.map().volumes.get(&volume).map_or(0, |v| v.size) + MORE_BYTES;
-                Command::ResizeVolume { volume, size }
+                Command::Volume(VolumeCommand::Resize { volume, size })
             }
             false => {
                 self.operator.current = None;
-                Command::DeleteVolume { volume }
+                Command::Volume(VolumeCommand::Delete { volume })
             }
         };
         let result = self.control.apply(command.clone());
@@ -70,10 +73,12 @@ impl World {
         let map = self.map();
         let nodes = map.nodes.values().filter(|n| !n.state.is_responsive());
         let disks_of = |node: NodeId| self.nodes[&node].disks.keys().copied().collect();
-        let nodes = nodes.map(|n| (disks_of(n.id), Command::NodeLost { node: n.id, accept_loss: false }));
+        let nodes = nodes
+            .map(|n| (disks_of(n.id), Command::Node(NodeCommand::Lost { node: n.id, accept_loss: false })));
         let disks = map.disks.values().filter(|d| d.slow);
-        let disks =
-            disks.map(|d| (BTreeSet::from([d.id]), Command::DiskLost { disk: d.id, accept_loss: false }));
+        let disks = disks.map(|d| {
+            (BTreeSet::from([d.id]), Command::Disk(DiskCommand::Lost { disk: d.id, accept_loss: false }))
+        });
         let lost: Vec<(BTreeSet<DiskId>, Command)> = nodes.chain(disks).collect();
         let which = self.rng.below(lost.len().max(1) as u64) as usize;
         let Some((disks, command)) = lost.into_iter().nth(which) else { return };
@@ -116,7 +121,10 @@ impl World {
             true => map.segments.values().flat_map(|s| &s.members).map(|m| m.disk).collect(),
             false => map.evacuating.iter().copied().collect(),
         };
-        let command = Command::EvacuateDisk { disk: disks[self.rng.below(disks.len() as u64) as usize], on };
+        let command = Command::Disk(DiskCommand::Evacuate {
+            disk: disks[self.rng.below(disks.len() as u64) as usize],
+            on,
+        });
         let result = self.control.apply(command.clone());
         self.note(|| format!("operator: {command:?} -> {result:?}"));
     }
@@ -125,7 +133,7 @@ impl World {
         if self.control.unavailable {
             return;
         }
-        let command = Command::PauseBalancing { pool: POOL.into(), paused };
+        let command = Command::Pool(PoolCommand::PauseBalancing { pool: POOL.into(), paused });
         let result = self.control.apply(command.clone());
         self.note(|| format!("operator: {command:?} -> {result:?}"));
     }
@@ -146,8 +154,13 @@ impl World {
         let copies = if fragile { most } else { 1 + self.rng.below(most.into()) as u8 };
         let number = self.operator.created + 1;
         let (name, pool) = (name(number), POOL.to_owned());
-        let command =
-            Command::CreateVolume { name, size: VOLUME_BYTES, copies, pool, created: UnixSeconds(0) };
+        let command = Command::Volume(VolumeCommand::Create {
+            name,
+            size: VOLUME_BYTES,
+            copies,
+            pool,
+            created: UnixSeconds(0),
+        });
         let result = self.control.apply(command.clone());
         self.note(|| format!("operator: {command:?} -> {result:?}"));
         if let Ok(CommandResult::Volume(volume)) = result {
@@ -175,7 +188,7 @@ impl World {
 
     pub(crate) fn delete_operators_volume(&mut self) {
         if let Some((_, volume)) = self.operator.current.take() {
-            let result = self.control.apply(Command::DeleteVolume { volume });
+            let result = self.control.apply(Command::Volume(VolumeCommand::Delete { volume }));
             self.note(|| format!("operator: volume {volume} is deleted -> {result:?}"));
         }
     }

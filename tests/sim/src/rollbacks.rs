@@ -13,7 +13,8 @@ use crate::session::Session;
 use crate::world::{VOLUME_BYTES, World};
 use bytes::Bytes;
 use holdfast_cluster::{
-    Command, CommandResult, NewTask, SnapshotCommand, SpaceNeed, Subject, TaskId, TaskWork, UnixSeconds,
+    Command, CommandResult, NewTask, SnapshotCommand, SpaceNeed, Subject, TaskCommand, TaskId, TaskWork,
+    UnixSeconds,
 };
 use holdfast_engine::{Input, SnapshotQuery};
 use holdfast_types::{
@@ -202,7 +203,8 @@ impl World {
                 let writer = map.writers.get(&volume).and_then(|writer| writer.process);
                 let Some((name, writer)) = map.export_name(volume).zip(writer) else { return Ok(Vec::new()) };
                 // The task claims nothing, so that rollbacks also meet disks that fill up while they write.
-                let claim = Command::ClaimSpace { task: task.id, need: SpaceNeed::default() };
+                let claim =
+                    Command::Task(TaskCommand::ClaimSpace { task: task.id, need: SpaceNeed::default() });
                 if self.control.apply(claim).is_err() {
                     return Ok(Vec::new());
                 }
@@ -288,8 +290,11 @@ impl World {
     /// writes may still take effect.
     pub(crate) fn end_rollback(&mut self, error: &str) -> Result<(), Failure> {
         let Some(task) = self.rollbacks.task.take() else { return Ok(()) };
-        let result =
-            self.control.apply(Command::EndTask { task: task.id, error: error.into(), now: UnixSeconds(0) });
+        let result = self.control.apply(Command::Task(TaskCommand::End {
+            task: task.id,
+            error: error.into(),
+            now: UnixSeconds(0),
+        }));
         self.note(|| format!("operator: the rollback to {:?} ends ({error:?}) -> {result:?}", task.wanted));
         self.watch.rollbacks += u64::from(error.is_empty());
         match task.stage {

@@ -7,7 +7,7 @@ use crate::disk::node_of;
 use crate::failure::{Checker, Failure};
 use crate::options::FaultKind;
 use crate::world::World;
-use holdfast_cluster::{Command, DiskState};
+use holdfast_cluster::{Command, DiskCommand, DiskState};
 use holdfast_engine::route::disks::DiskPhase;
 use holdfast_store::testing::Rng;
 use holdfast_store::{Store, Usage};
@@ -111,12 +111,13 @@ impl World {
                 |w: &World| w.map().disks.get(&disk).filter(|d| d.incarnation == incarnation).cloned();
             let silent = usage.is_silent;
             if known(self).is_some_and(|d| silent != (d.state == DiskState::Silent)) {
-                let result = self.control.apply(Command::DiskSilent { disk, incarnation, silent });
+                let result =
+                    self.control.apply(Command::Disk(DiskCommand::Silent { disk, incarnation, silent }));
                 self.note(|| format!("control: disk {disk} is silent: {silent} -> {result:?}"));
             }
             let slow = usage.is_slow;
             if known(self).is_some_and(|d| slow != d.slow) {
-                let result = self.control.apply(Command::DiskSlow { disk, incarnation, slow });
+                let result = self.control.apply(Command::Disk(DiskCommand::Slow { disk, incarnation, slow }));
                 self.note(|| format!("control: disk {disk} is slow: {slow} -> {result:?}"));
             }
             let free = usage.extents_for_new_data * self.claimed_extent_bytes();
@@ -124,7 +125,7 @@ impl World {
             else {
                 continue;
             };
-            let result = self.control.apply(Command::DiskFree { disk, size, free });
+            let result = self.control.apply(Command::Disk(DiskCommand::Free { disk, size, free }));
             self.note(|| format!("control: disk {disk} has {free} bytes left -> {result:?}"));
         }
     }

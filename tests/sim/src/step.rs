@@ -9,7 +9,7 @@ use crate::snapshots::FIRST_SNAPSHOT_FENCE;
 use crate::stopping::Stop;
 use crate::world::World;
 use bytes::Bytes;
-use holdfast_cluster::Command;
+use holdfast_cluster::{Command, CopyCommand, NodeCommand, SessionCommand};
 use holdfast_engine::{Input, Output, Registration};
 use holdfast_types::{CloseReason, DiskOrderKind, Duration, NodeId};
 
@@ -224,10 +224,14 @@ impl World {
             Output::RenewGateway => {
                 let incarnation =
                     self.control.map.nodes.get(&node).map(|n| n.incarnation).unwrap_or_default();
-                self.call(node, Command::GatewayRenewed { node, incarnation }, OnReply::Renew);
+                self.call(
+                    node,
+                    Command::Node(NodeCommand::GatewayRenewed { node, incarnation }),
+                    OnReply::Renew,
+                );
             }
             Output::Freed { segment, disk } => {
-                self.call(node, Command::SegmentFreed { segment, disk }, OnReply::Nothing);
+                self.call(node, Command::Copy(CopyCommand::Freed { segment, disk }), OnReply::Nothing);
             }
             Output::DiskOpened { report, .. } => self.disk_opened(node, &report),
             Output::DiskRefused { disk, error } => self.disk_refused(node, disk, error)?,
@@ -247,8 +251,12 @@ impl World {
             Output::RegisterSession { connection, registration } => {
                 let Registration { nexus, volume, gateway, session, seen, renews } = registration.clone();
                 let command = match renews {
-                    None => Command::RegisterSession { nexus, gateway, session, volume, seen },
-                    Some(was) => Command::RenewSession { nexus, gateway, session, volume, was },
+                    None => {
+                        Command::Session(SessionCommand::Register { nexus, gateway, session, volume, seen })
+                    }
+                    Some(was) => {
+                        Command::Session(SessionCommand::Renew { nexus, gateway, session, volume, was })
+                    }
                 };
                 self.call(node, command, OnReply::Register(connection, registration));
                 // A login that is answered before its registration is the harder case.
@@ -256,7 +264,11 @@ impl World {
             }
             Output::EndSession(registration) => {
                 let Registration { nexus, volume, gateway, session, .. } = registration;
-                self.call(node, Command::EndSession { nexus, gateway, session, volume }, OnReply::Nothing);
+                self.call(
+                    node,
+                    Command::Session(SessionCommand::End { nexus, gateway, session, volume }),
+                    OnReply::Nothing,
+                );
             }
             Output::SessionFenced { number, done } if number >= FIRST_SNAPSHOT_FENCE => {
                 self.snapshots.fenced(number, done)

@@ -6,7 +6,7 @@ use crate::event::Event;
 use crate::failure::Failure;
 use crate::faults::Healing;
 use crate::world::World;
-use holdfast_cluster::{Command, NodeState};
+use holdfast_cluster::{Command, NodeCommand, NodeState};
 use holdfast_engine::Input;
 use holdfast_store::testing::Cut;
 use holdfast_types::{Duration, NodeId, ProcessIncarnation, Time};
@@ -54,7 +54,7 @@ impl World {
         }
         self.note(|| format!("fault: node {node} is asked to stop"));
         let others = self.map().nodes.values().any(|n| n.id != node && n.state == NodeState::Up);
-        let stopping = |node, incarnation| Command::NodeStopping { node, incarnation };
+        let stopping = |node, incarnation| Command::Node(NodeCommand::Stopping { node, incarnation });
         let announced = others && self.notify_control(node, stopping);
         let stage = if announced { Stage::Handover { left: 0 } } else { Stage::Writeback };
         let (process, since) = (self.nodes[&node].run, self.queue.now());
@@ -97,9 +97,9 @@ impl World {
                     self.enter(Stop { stage: Stage::Handover { left: owned }, ..stop });
                     return if owned >= left { self.input(node, Input::HandOver) } else { Ok(()) };
                 }
-                let stage = match self
-                    .notify_control(node, |node, incarnation| Command::NodeDown { node, incarnation })
-                {
+                let stage = match self.notify_control(node, |node, incarnation| {
+                    Command::Node(NodeCommand::Down { node, incarnation })
+                }) {
                     true => Stage::AwaitingRelease,
                     false => Stage::Writeback,
                 };

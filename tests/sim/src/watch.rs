@@ -5,7 +5,7 @@ use crate::event::Event;
 use crate::failure::{Checker, Failure};
 use crate::faults::Healing;
 use crate::world::World;
-use holdfast_cluster::Command;
+use holdfast_cluster::{Command, DiskCommand};
 use holdfast_engine::EngineEvent;
 use holdfast_replication::ReplicationEvent;
 use holdfast_store::testing::Cut;
@@ -135,7 +135,8 @@ impl World {
             {
                 self.note(|| format!("node {node}: {event:?}"));
                 let known = self.control.map.disks.get(disk).map(|d| d.incarnation);
-                let failed = known.map(|incarnation| Command::DiskFailed { disk: *disk, incarnation });
+                let failed =
+                    known.map(|incarnation| Command::Disk(DiskCommand::Failed { disk: *disk, incarnation }));
                 failed.into_iter().for_each(|command| self.call(node, command, OnReply::Nothing));
             }
             EngineEvent::Store {

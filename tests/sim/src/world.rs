@@ -17,7 +17,7 @@ use crate::options::{FaultKind, Options};
 use crate::rollbacks::Rollbacks;
 use crate::snapshots::Snapshots;
 use crate::watch::Watch;
-use holdfast_cluster::{ClusterMap, Command, NewNode, UnixSeconds};
+use holdfast_cluster::{ClusterMap, Command, DiskCommand, NewNode, NodeCommand, UnixSeconds, VolumeCommand};
 use holdfast_director::{ACTIVATION_TIMEOUT, Leader, LeaderTimeouts};
 use holdfast_engine::{ClientKind, ConnectionInfo, Engine, EngineConfig, FrontEndKind, Input};
 use holdfast_replication::{OwnerConfig, ReplicaConfig};
@@ -147,7 +147,7 @@ impl World {
             let admitted = NewNode { name, address, key: KeyHash::default() };
             commands.push(match n {
                 1 => Command::Bootstrap { cluster: CLUSTER, name: "sim".into(), first: admitted },
-                _ => Command::AddNode(admitted),
+                _ => Command::Node(NodeCommand::Add(admitted)),
             });
             let mut disks = BTreeMap::new();
             for number in 0..self.options.disks {
@@ -180,7 +180,7 @@ impl World {
     pub(crate) fn blank_disk(&mut self, disk: DiskId, size: u64) -> (DiskIdentity, Command) {
         let (node, incarnation, boot_nonce) = (node_of(disk), DiskIncarnation(1), self.rng.draw().max(1));
         let (path, pool) = (disk.to_string(), POOL.to_owned());
-        let command = Command::AddDisk { disk, node, size, path, pool, boot_nonce };
+        let command = Command::Disk(DiskCommand::Add { disk, node, size, path, pool, boot_nonce });
         (DiskIdentity { cluster: CLUSTER, node, disk, incarnation, boot_nonce }, command)
     }
 
@@ -231,8 +231,13 @@ impl World {
         };
         let copies = self.options.nodes.min(most) as u8;
         let (name, pool) = (VOLUME.to_owned(), POOL.to_owned());
-        let volume =
-            Command::CreateVolume { name, size: VOLUME_BYTES, copies, pool, created: UnixSeconds(0) };
+        let volume = Command::Volume(VolumeCommand::Create {
+            name,
+            size: VOLUME_BYTES,
+            copies,
+            pool,
+            created: UnixSeconds(0),
+        });
         let error = |e| Failure::new(Checker::NoError, format!("the volume cannot be made: {e}"));
         self.control.apply(volume).map_err(error)?;
         for _ in 0..nodes.len() * CLIENTS_PER_NODE {
@@ -324,7 +329,7 @@ impl World {
         self.seen.remove(&node);
         let boot_nonce = self.rng.draw().max(1);
         let address = format!("10.0.0.{node}:1");
-        self.call(node, Command::NodeStarted { node, boot_nonce, address }, OnReply::Start);
+        self.call(node, Command::Node(NodeCommand::Started { node, boot_nonce, address }), OnReply::Start);
         self.queue.after(Duration::from_millis(1), Event::PollMap { node, process });
         let peers: Vec<NodeId> = self.nodes.keys().copied().filter(|n| *n != node).collect();
         for to in peers {

@@ -1,6 +1,7 @@
 //! Access to the cluster: join tokens, API tokens, the certificate, and retried requests.
 
 pub(crate) mod apply;
+pub(crate) mod command;
 pub(crate) mod record;
 
 pub(crate) use apply::*;

@@ -20,7 +20,10 @@ fn run(map: &mut ClusterMap, command: Command) -> Result<CommandResult, CommandE
     if answer.is_err() {
         assert_eq!(*map, before, "a refused command changes nothing: {command:?}");
     }
-    if command.is_idempotent() && answer.is_ok() && !matches!(command, Command::GatewayRenewed { .. }) {
+    if command.is_idempotent()
+        && answer.is_ok()
+        && !matches!(command, Command::Node(NodeCommand::GatewayRenewed { .. }))
+    {
         let after = map.clone();
         assert_eq!(apply(map, command.clone()), answer, "a repeat gets the same answer: {command:?}");
         assert_eq!(*map, after, "a repeat changes nothing: {command:?}");
@@ -45,22 +48,28 @@ fn new_node(name: &str, n: u8) -> NewNode {
 }
 
 fn started(node: u16, boot_nonce: u64) -> Command {
-    Command::NodeStarted { node: NodeId(node), boot_nonce, address: format!("10.0.0.{node}") }
+    Command::Node(NodeCommand::Started { node: NodeId(node), boot_nonce, address: format!("10.0.0.{node}") })
 }
 
 fn add_disk(node: u16, gib: u64) -> Command {
-    Command::AddDisk {
+    Command::Disk(DiskCommand::Add {
         disk: DiskId(u128::from(node)),
         node: NodeId(node),
         size: gib << 30,
         path: "/dev/sdb".into(),
         pool: "default".into(),
         boot_nonce: 1,
-    }
+    })
 }
 
 fn create(name: &str, size: u64, copies: u8) -> Command {
-    Command::CreateVolume { name: name.into(), size, copies, pool: "default".into(), created: UnixSeconds(5) }
+    Command::Volume(VolumeCommand::Create {
+        name: name.into(),
+        size,
+        copies,
+        pool: "default".into(),
+        created: UnixSeconds(5),
+    })
 }
 
 /// Returns a map with `nodes` running nodes, each with one 10 GiB disk.
@@ -68,7 +77,7 @@ fn cluster(nodes: u16) -> ClusterMap {
     let mut map = ClusterMap::default();
     ok(&mut map, bootstrap(7));
     for n in 2..=nodes {
-        ok(&mut map, Command::AddNode(new_node(&format!("n{n}"), n as u8)));
+        ok(&mut map, Command::Node(NodeCommand::Add(new_node(&format!("n{n}"), n as u8))));
     }
     for n in 1..=nodes {
         ok(&mut map, started(n, 100 + u64::from(n)));
@@ -148,14 +157,17 @@ fn each_node_start_is_a_new_incarnation_and_stale_reports_are_rejected() {
     let mut map = cluster(1);
     let run_of = |n| CommandResult::Incarnation(ProcessIncarnation(n));
     assert_eq!(ok(&mut map, started(1, 9)), run_of(2));
-    let late = Command::NodeDown { node: NodeId(1), incarnation: ProcessIncarnation(1) };
+    let late = Command::Node(NodeCommand::Down { node: NodeId(1), incarnation: ProcessIncarnation(1) });
     assert!(refused(&mut map, late).contains("incarnation 2"));
     assert_eq!(map.nodes[&NodeId(1)].state, NodeState::Up);
     let incarnation = ProcessIncarnation(2);
-    ok(&mut map, Command::NodeStopping { node: NodeId(1), incarnation });
-    ok(&mut map, Command::NodeUp { node: NodeId(1), incarnation });
+    ok(&mut map, Command::Node(NodeCommand::Stopping { node: NodeId(1), incarnation }));
+    ok(&mut map, Command::Node(NodeCommand::Up { node: NodeId(1), incarnation }));
     assert_eq!(map.nodes[&NodeId(1)].state, NodeState::Stopping, "answering is not staying");
-    assert_eq!(ok(&mut map, Command::GatewayRenewed { node: NodeId(1), incarnation }), run_of(3));
+    assert_eq!(
+        ok(&mut map, Command::Node(NodeCommand::GatewayRenewed { node: NodeId(1), incarnation })),
+        run_of(3)
+    );
     assert_eq!(ok(&mut map, started(1, 10)), run_of(4), "a gateway's number is not given to a daemon again");
 }
 
@@ -164,7 +176,8 @@ fn a_disk_with_an_outdated_nonce_gets_a_new_incarnation_and_leaves_every_set() {
     let mut map = cluster(3);
     ok(&mut map, create("demo", 1 << 30, 3));
     let disk = DiskId(2);
-    let opened = |expect_nonce, new_nonce| Command::DiskOpened { disk, expect_nonce, new_nonce };
+    let opened =
+        |expect_nonce, new_nonce| Command::Disk(DiskCommand::Opened { disk, expect_nonce, new_nonce });
     let incarnation = |n| CommandResult::DiskIncarnation(DiskIncarnation(n));
     assert_eq!(ok(&mut map, opened(1, 50)), incarnation(1));
     // Open an outdated image of the disk, which still has the previous nonce. The disk must get a new
@@ -181,16 +194,18 @@ fn a_disk_with_an_outdated_nonce_gets_a_new_incarnation_and_leaves_every_set() {
 fn a_failed_disk_comes_back_only_in_a_new_incarnation() {
     let mut map = cluster(1);
     let (disk, incarnation) = (DiskId(1), DiskIncarnation(1));
-    ok(&mut map, Command::DiskFailed { disk, incarnation });
-    ok(&mut map, Command::DiskMissing { disk, incarnation });
-    ok(&mut map, Command::DiskFree { disk, size: 10 << 30, free: 1 << 30 });
+    ok(&mut map, Command::Disk(DiskCommand::Failed { disk, incarnation }));
+    ok(&mut map, Command::Disk(DiskCommand::Missing { disk, incarnation }));
+    ok(&mut map, Command::Disk(DiskCommand::Free { disk, size: 10 << 30, free: 1 << 30 }));
     assert_eq!(map.disks[&disk].state, DiskState::Failed);
-    let opened = Command::DiskOpened { disk, expect_nonce: 1, new_nonce: 2 };
+    let opened = Command::Disk(DiskCommand::Opened { disk, expect_nonce: 1, new_nonce: 2 });
     assert_eq!(ok(&mut map, opened), CommandResult::DiskIncarnation(DiskIncarnation(2)));
     assert_eq!(map.disks[&disk].state, DiskState::Ok);
-    let again = Command::NewDiskIncarnation { disk, expect: DiskIncarnation(2), boot_nonce: 3 };
+    let again =
+        Command::Disk(DiskCommand::NewIncarnation { disk, expect: DiskIncarnation(2), boot_nonce: 3 });
     assert_eq!(ok(&mut map, again), CommandResult::DiskIncarnation(DiskIncarnation(3)));
-    let stale = Command::NewDiskIncarnation { disk, expect: DiskIncarnation(1), boot_nonce: 4 };
+    let stale =
+        Command::Disk(DiskCommand::NewIncarnation { disk, expect: DiskIncarnation(1), boot_nonce: 4 });
     assert!(refused(&mut map, stale).contains("incarnation 3, not 1"));
 }
 
@@ -199,18 +214,18 @@ fn copies_on_a_silent_disk_are_intact_but_unreachable() {
     let mut map = cluster(3);
     ok(&mut map, create("demo", 1 << 30, 3));
     let (disk, incarnation) = (DiskId(1), DiskIncarnation(1));
-    let says = |silent| Command::DiskSilent { disk, incarnation, silent };
+    let says = |silent| Command::Disk(DiskCommand::Silent { disk, incarnation, silent });
     ok(&mut map, says(true));
     let copy = ReplicaRef { node: NodeId(1), disk, incarnation };
     assert!(map.intact(&copy) && !map.reachable(&copy));
     assert!(refused(&mut map, create("other", 1 << 30, 3)).contains("in pool 'default': found 2 (2 up)"));
     // A free-space report does not clear the `Silent` state.
-    ok(&mut map, Command::DiskFree { disk, size: 10 << 30, free: 0 });
+    ok(&mut map, Command::Disk(DiskCommand::Free { disk, size: 10 << 30, free: 0 }));
     assert_eq!(map.disks[&disk].state, DiskState::Silent);
     ok(&mut map, says(false));
     assert_eq!(map.disks[&disk].state, DiskState::Full);
     assert!(map.reachable(&copy));
-    ok(&mut map, Command::DiskMissing { disk, incarnation });
+    ok(&mut map, Command::Disk(DiskCommand::Missing { disk, incarnation }));
     ok(&mut map, says(true));
     ok(&mut map, says(false));
     assert_eq!(map.disks[&disk].state, DiskState::Missing, "that is another trouble");
@@ -220,7 +235,7 @@ fn copies_on_a_silent_disk_are_intact_but_unreachable() {
 fn a_slow_disk_serves_and_counts_as_slow_only_beside_faster_ones() {
     let mut map = cluster(3);
     let incarnation = DiskIncarnation(1);
-    let says = |disk, slow| Command::DiskSlow { disk: DiskId(disk), incarnation, slow };
+    let says = |disk, slow| Command::Disk(DiskCommand::Slow { disk: DiskId(disk), incarnation, slow });
     let slow = |map: &ClusterMap| (1..=3).filter(|d| map.is_slow(DiskId(*d))).collect::<Vec<_>>();
     ok(&mut map, says(1, true));
     assert_eq!(slow(&map), [1]);
@@ -229,12 +244,15 @@ fn a_slow_disk_serves_and_counts_as_slow_only_beside_faster_ones() {
     assert_ne!(info(&map, 0).granted.owner, NodeId(1));
     ok(&mut map, says(2, true));
     assert_eq!(slow(&map), [0u128; 0], "most are: no place is better");
-    ok(&mut map, Command::DiskMissing { disk: DiskId(2), incarnation });
+    ok(&mut map, Command::Disk(DiskCommand::Missing { disk: DiskId(2), incarnation }));
     assert_eq!(slow(&map), [1], "one of two that serve");
     ok(&mut map, says(1, false));
     ok(&mut map, says(2, true));
     assert_eq!(slow(&map), [0u128; 0], "it does not serve");
-    ok(&mut map, Command::NewDiskIncarnation { disk: DiskId(2), expect: incarnation, boot_nonce: 3 });
+    ok(
+        &mut map,
+        Command::Disk(DiskCommand::NewIncarnation { disk: DiskId(2), expect: incarnation, boot_nonce: 3 }),
+    );
     assert_eq!((slow(&map), map.disks[&DiskId(2)].slow), (vec![], false), "that was another device, perhaps");
     assert!(refused(&mut map, says(2, true)).contains("incarnation 2, not 1"));
 }
@@ -242,11 +260,11 @@ fn a_slow_disk_serves_and_counts_as_slow_only_beside_faster_ones() {
 #[test]
 fn a_disk_that_runs_full_takes_no_new_segments() {
     let mut map = cluster(2);
-    ok(&mut map, Command::DiskFree { disk: DiskId(1), size: 10 << 30, free: 1000 });
+    ok(&mut map, Command::Disk(DiskCommand::Free { disk: DiskId(1), size: 10 << 30, free: 1000 }));
     assert_eq!(map.disks[&DiskId(1)].state, DiskState::Full);
     let said = refused(&mut map, create("demo", 1 << 30, 2));
     assert!(said.contains("in pool 'default': found 1 (1 up), but a volume with 2 copies needs 2"), "{said}");
-    ok(&mut map, Command::DiskFree { disk: DiskId(1), size: 20 << 30, free: 10 << 30 });
+    ok(&mut map, Command::Disk(DiskCommand::Free { disk: DiskId(1), size: 20 << 30, free: 10 << 30 }));
     ok(&mut map, create("demo", 1 << 30, 2));
 }
 
@@ -295,25 +313,25 @@ fn impossible_volumes_are_refused_with_figures() {
         assert!(said.contains(why), "{said}");
     }
     let size = 100 << 40;
-    ok(&mut map, Command::DiskFree { disk: DiskId(1), size, free: size });
+    ok(&mut map, Command::Disk(DiskCommand::Free { disk: DiskId(1), size, free: size }));
     let said = refused(&mut map, create("v", 65 << 40, 1));
     assert_eq!(said, "a volume of 65 TiB is too large: the maximum is 64 TiB");
-    let no_pool = Command::CreateVolume {
+    let no_pool = Command::Volume(VolumeCommand::Create {
         name: "v".into(),
         size: 4096,
         copies: 1,
         pool: "x".into(),
         created: UnixSeconds(0),
-    };
+    });
     assert_eq!(refused(&mut map, no_pool), "there is no pool named 'x'");
 }
 
 #[test]
 fn a_volume_is_refused_while_a_write_quorum_of_its_nodes_is_down() {
     let mut map = cluster(3);
-    ok(&mut map, Command::NodeDown { node: NodeId(2), incarnation: ProcessIncarnation(1) });
+    ok(&mut map, Command::Node(NodeCommand::Down { node: NodeId(2), incarnation: ProcessIncarnation(1) }));
     ok(&mut map, create("demo", 1 << 30, 3));
-    ok(&mut map, Command::NodeDown { node: NodeId(3), incarnation: ProcessIncarnation(1) });
+    ok(&mut map, Command::Node(NodeCommand::Down { node: NodeId(3), incarnation: ProcessIncarnation(1) }));
     assert!(
         refused(&mut map, create("two", 1 << 30, 3))
             .contains("(1 up), but a volume with 3 copies needs 3 (2 up)")
@@ -324,13 +342,14 @@ fn a_volume_is_refused_while_a_write_quorum_of_its_nodes_is_down() {
 fn a_volume_grows_and_does_not_shrink() {
     let mut map = cluster(3);
     ok(&mut map, create("demo", 1 << 30, 3));
-    let resize = |size| Command::ResizeVolume { volume: VolumeId(1), size };
+    let resize = |size| Command::Volume(VolumeCommand::Resize { volume: VolumeId(1), size });
     ok(&mut map, resize(3 << 30));
     assert_eq!(map.segments_of(VolumeId(1)).map(|s| s.key.segment.index).collect::<Vec<_>>(), [0, 1, 2]);
     assert!(refused(&mut map, resize(2 << 30)).contains("is 3 GiB and cannot shrink to 2 GiB"));
     assert!(refused(&mut map, resize(50 << 40)).contains("50 TiB is too large for pool 'default'"));
     assert!(
-        refused(&mut map, Command::ResizeVolume { volume: VolumeId(9), size: 4096 }).contains("no volume 9")
+        refused(&mut map, Command::Volume(VolumeCommand::Resize { volume: VolumeId(9), size: 4096 }))
+            .contains("no volume 9")
     );
 }
 
@@ -339,9 +358,9 @@ fn a_deleted_volume_leaves_tombstones_until_every_copy_is_freed_and_its_id_is_no
     let mut map = cluster(2);
     ok(&mut map, create("demo", 1 << 30, 2));
     let key = info(&map, 0).key;
-    let freed = |disk| Command::SegmentFreed { segment: key, disk: DiskId(disk) };
+    let freed = |disk| Command::Copy(CopyCommand::Freed { segment: key, disk: DiskId(disk) });
     assert!(refused(&mut map, freed(1)).contains("is not being deleted"));
-    ok(&mut map, Command::DeleteVolume { volume: VolumeId(1) });
+    ok(&mut map, Command::Volume(VolumeCommand::Delete { volume: VolumeId(1) }));
     assert!(map.segments.is_empty());
     assert_eq!(map.tombstones[&key].copies.len(), 2);
     ok(&mut map, freed(1));
@@ -435,19 +454,23 @@ fn a_grant_to_an_ended_run_of_a_daemon_is_refused() {
 fn a_token_admits_one_node_once() {
     let mut map = cluster(1);
     let hash = TokenHash([3; 32]);
-    let spend = |now, name: &str| Command::UseToken { hash, now: UnixSeconds(now), node: new_node(name, 2) };
+    let spend = |now, name: &str| {
+        Command::Node(NodeCommand::Join { hash, now: UnixSeconds(now), node: new_node(name, 2) })
+    };
     assert_eq!(run(&mut map, spend(0, "n2")), Err(CommandError::NoSuchToken));
-    ok(&mut map, Command::CreateToken { hash, expires: UnixSeconds(100) });
+    ok(&mut map, Command::Access(AccessCommand::CreateJoinToken { hash, expires: UnixSeconds(100) }));
     assert_eq!(run(&mut map, spend(100, "n2")), Err(CommandError::TokenExpired));
     assert!(refused(&mut map, spend(99, "n1")).contains("there is a node named 'n1' already"));
     assert_eq!(ok(&mut map, spend(99, "n2")), CommandResult::Node(NodeId(2)));
     assert_eq!(run(&mut map, spend(99, "n3")), Err(CommandError::TokenUsed { by: NodeId(2) }));
     assert_eq!(ok(&mut map, spend(99, "n2")), CommandResult::Node(NodeId(2)), "the answer was lost");
     // A retried join presents a new key. The key can be replaced only until the node first starts.
-    let again = |n| Command::UseToken {
-        hash,
-        now: UnixSeconds(99),
-        node: NewNode { key: KeyHash([n; 32]), ..new_node("n2", 2) },
+    let again = |n| {
+        Command::Node(NodeCommand::Join {
+            hash,
+            now: UnixSeconds(99),
+            node: NewNode { key: KeyHash([n; 32]), ..new_node("n2", 2) },
+        })
     };
     assert_eq!(ok(&mut map, again(10)), CommandResult::Node(NodeId(2)));
     assert_eq!(map.nodes[&NodeId(2)].key, KeyHash([10; 32]));
@@ -465,11 +488,13 @@ fn rotating_the_admin_token_revokes_unused_join_tokens() {
     let mut map = cluster(1);
     let [spent, open, admin] = [1, 2, 3].map(|n| TokenHash([n; 32]));
     for hash in [spent, open] {
-        ok(&mut map, Command::CreateToken { hash, expires: UnixSeconds(100) });
+        ok(&mut map, Command::Access(AccessCommand::CreateJoinToken { hash, expires: UnixSeconds(100) }));
     }
-    let join = |hash, n| Command::UseToken { hash, now: UnixSeconds(1), node: new_node(&format!("n{n}"), n) };
+    let join = |hash, n| {
+        Command::Node(NodeCommand::Join { hash, now: UnixSeconds(1), node: new_node(&format!("n{n}"), n) })
+    };
     ok(&mut map, join(spent, 2));
-    ok(&mut map, Command::RotateAdminToken { hash: admin });
+    ok(&mut map, Command::Access(AccessCommand::RotateAdminToken { hash: admin }));
     assert_eq!(map.admin_token, Some(admin));
     assert_eq!(run(&mut map, join(open, 3)), Err(CommandError::NoSuchToken));
     assert_eq!(ok(&mut map, join(spent, 2)), CommandResult::Node(NodeId(2)), "its answer may have been lost");
@@ -478,10 +503,12 @@ fn rotating_the_admin_token_revokes_unused_join_tokens() {
 #[test]
 fn a_batch_succeeds_command_by_command() {
     let mut map = cluster(1);
-    let started = |node, boot_nonce| SingleCommand::NodeStarted {
-        node: NodeId(node),
-        boot_nonce,
-        address: "10.0.0.1".into(),
+    let started = |node, boot_nonce| {
+        SingleCommand::Node(NodeCommand::Started {
+            node: NodeId(node),
+            boot_nonce,
+            address: "10.0.0.1".into(),
+        })
     };
     let batch = Command::Batch(vec![started(1, 5), started(9, 5)]);
     let CommandResult::Batch(results) = ok(&mut map, batch) else { panic!("a batch answers as one") };
@@ -491,7 +518,7 @@ fn a_batch_succeeds_command_by_command() {
 
 fn down(map: &mut ClusterMap, node: NodeId) {
     let incarnation = map.nodes[&node].incarnation;
-    ok(map, Command::NodeDown { node, incarnation });
+    ok(map, Command::Node(NodeCommand::Down { node, incarnation }));
 }
 
 #[test]
@@ -503,23 +530,31 @@ fn only_a_down_node_without_copies_can_be_removed() {
     let idle =
         (1..=3).map(NodeId).find(|n| members.iter().all(|m| m.node != *n)).expect("three nodes, two copies");
     assert_eq!(
-        run(&mut map, Command::RemoveNode { node: idle }),
+        run(&mut map, Command::Node(NodeCommand::Remove { node: idle })),
         Err(CommandError::NodeAnswers { node: idle })
     );
     down(&mut map, busy);
-    assert!(refused(&mut map, Command::RemoveNode { node: busy }).contains("still holds 1 copies"));
+    assert!(
+        refused(&mut map, Command::Node(NodeCommand::Remove { node: busy })).contains("still holds 1 copies")
+    );
     down(&mut map, idle);
     assert!(!map.was_removed(idle));
-    ok(&mut map, Command::RemoveNode { node: idle });
+    ok(&mut map, Command::Node(NodeCommand::Remove { node: idle }));
     assert!(map.was_removed(idle) && map.disks_of(idle).next().is_none());
     // The removed node's daemon and disk cannot rejoin, and its ID is not reused.
     assert_eq!(run(&mut map, started(idle.0, 9)), Err(CommandError::NoSuchNode(idle)));
     let disk = DiskId(u128::from(idle.0));
-    let opened = Command::DiskOpened { disk, expect_nonce: 1, new_nonce: 2 };
+    let opened = Command::Disk(DiskCommand::Opened { disk, expect_nonce: 1, new_nonce: 2 });
     assert_eq!(run(&mut map, opened), Err(CommandError::NoSuchDisk(disk)));
-    assert_eq!(ok(&mut map, Command::AddNode(new_node("new", 9))), CommandResult::Node(NodeId(4)));
+    assert_eq!(
+        ok(&mut map, Command::Node(NodeCommand::Add(new_node("new", 9)))),
+        CommandResult::Node(NodeId(4))
+    );
     let never = NodeId(5);
-    assert_eq!(run(&mut map, Command::RemoveNode { node: never }), Err(CommandError::NoSuchNode(never)));
+    assert_eq!(
+        run(&mut map, Command::Node(NodeCommand::Remove { node: never })),
+        Err(CommandError::NoSuchNode(never))
+    );
     assert!(!map.was_removed(never));
 }
 
@@ -530,15 +565,15 @@ fn only_a_lost_disk_without_copies_can_be_removed() {
     let members = info(&map, 0).members;
     let (busy, incarnation) = (members[1].disk, DiskIncarnation(1));
     let idle = (1..=3).map(DiskId).find(|d| members.iter().all(|m| m.disk != *d)).expect("it has no copy");
-    let remove = |disk| Command::RemoveDisk { disk };
+    let remove = |disk| Command::Disk(DiskCommand::Remove { disk });
     assert_eq!(run(&mut map, remove(idle)), Err(CommandError::DiskServes { disk: idle }));
-    ok(&mut map, Command::DiskMissing { disk: busy, incarnation });
+    ok(&mut map, Command::Disk(DiskCommand::Missing { disk: busy, incarnation }));
     assert!(refused(&mut map, remove(busy)).contains("still holds 1 copies"));
-    ok(&mut map, Command::DiskMissing { disk: idle, incarnation });
+    ok(&mut map, Command::Disk(DiskCommand::Missing { disk: idle, incarnation }));
     ok(&mut map, remove(idle));
     assert_eq!(run(&mut map, remove(idle)), Err(CommandError::NoSuchDisk(idle)));
     // Removing a disk also removes its copies from the tombstones of a deleted volume.
-    ok(&mut map, Command::DeleteVolume { volume: VolumeId(1) });
+    ok(&mut map, Command::Volume(VolumeCommand::Delete { volume: VolumeId(1) }));
     assert!(map.tombstones.values().any(|t| t.copies.iter().any(|c| c.disk == busy)));
     ok(&mut map, remove(busy));
     assert!(!map.tombstones.values().any(|t| t.copies.iter().any(|c| c.disk == busy)));
@@ -552,8 +587,11 @@ fn only_a_lost_disk_without_copies_can_be_removed() {
 #[test]
 fn chap_secrets_are_bounded_and_never_printed() {
     let mut map = cluster(1);
-    let chap =
-        |secret: &str| Command::SetChap { chap: Some(Chap { user: "u".into(), secret: secret.into() }) };
+    let chap = |secret: &str| {
+        Command::Session(SessionCommand::SetChap {
+            chap: Some(Chap { user: "u".into(), secret: secret.into() }),
+        })
+    };
     assert!(refused(&mut map, chap("short")).contains("12 to 255 are allowed"));
     ok(&mut map, chap("a-long-enough-secret"));
     assert!(!format!("{map:?}").contains("long-enough"));
@@ -572,12 +610,12 @@ fn a_node_that_was_stopped_on_purpose_is_not_reported_as_missing() {
     let mut map = cluster(3);
     let incarnation = ProcessIncarnation(1);
     let node = NodeId(2);
-    ok(&mut map, Command::NodeStopping { node, incarnation });
-    ok(&mut map, Command::NodeDown { node, incarnation });
+    ok(&mut map, Command::Node(NodeCommand::Stopping { node, incarnation }));
+    ok(&mut map, Command::Node(NodeCommand::Down { node, incarnation }));
     assert_eq!(map.nodes[&node].state, NodeState::Stopped);
     // The node must stay `Stopped`, even if it responds for a moment longer and is then reported down again.
-    ok(&mut map, Command::NodeUp { node, incarnation });
-    ok(&mut map, Command::NodeDown { node, incarnation });
+    ok(&mut map, Command::Node(NodeCommand::Up { node, incarnation }));
+    ok(&mut map, Command::Node(NodeCommand::Down { node, incarnation }));
     assert_eq!(map.nodes[&node].state, NodeState::Stopped);
     ok(&mut map, started(2, 77));
     assert_eq!(map.nodes[&node].state, NodeState::Up);

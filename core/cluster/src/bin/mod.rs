@@ -1,6 +1,7 @@
 //! The bin, which keeps deleted volumes and VMs for a while.
 
 pub(crate) mod apply;
+pub(crate) mod command;
 pub(crate) mod record;
 
 pub(crate) use apply::*;

@@ -1,6 +1,7 @@
 //! Disks: their life cycle, wear and shortage of space.
 
 pub(crate) mod apply;
+pub(crate) mod command;
 pub(crate) mod failing;
 pub(crate) mod record;
 pub(crate) mod shortage;

@@ -1,6 +1,7 @@
 //! Networks of VMs.
 
 pub(crate) mod apply;
+pub(crate) mod command;
 pub(crate) mod record;
 
 pub(crate) use apply::*;

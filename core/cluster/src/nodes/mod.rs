@@ -1,6 +1,7 @@
 //! Nodes: their life cycle, and the reports of their hosts.
 
 pub(crate) mod apply;
+pub(crate) mod command;
 pub(crate) mod record;
 pub(crate) mod service;
 

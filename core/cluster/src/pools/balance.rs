@@ -7,8 +7,8 @@ use crate::mix::mix;
 use crate::segments::outages::resyncing;
 use crate::volumes::space::Room;
 use crate::{
-    ClusterMap, Disk, DiskState, FREE_SPACE_REPORT_FRACTION, NodeState, Replacement, ReplacementReason,
-    SingleCommand, Volume,
+    ClusterMap, CopyCommand, Disk, DiskState, FREE_SPACE_REPORT_FRACTION, NodeState, Replacement,
+    ReplacementReason, SingleCommand, Volume,
 };
 use alloc::vec::Vec;
 use holdfast_placement::{BalanceMove, DiskUsage, MovableSegment, USAGE_ERROR_PERCENT, balance, is_uneven};
@@ -109,7 +109,7 @@ pub fn start_balancing(map: &ClusterMap, pool: &str, turn: u64, limit: usize) ->
     }
     let start = |BalanceMove { segment, from, to }| {
         let expect = map.segments[&segment.segment].granted.epoch;
-        let command = SingleCommand::BalanceCopy { segment, expect, from, to };
+        let command = SingleCommand::Copy(CopyCommand::Balance { segment, expect, from, to });
         Replacement { command, segment, from, to, reason: ReplacementReason::Balancing }
     };
     plan_balance(map, pool, turn, limit).into_iter().map(start).collect()

@@ -3,6 +3,7 @@
 pub(crate) mod apply;
 pub(crate) mod balance;
 pub(crate) mod candidates;
+pub(crate) mod command;
 pub(crate) mod record;
 
 pub(crate) use apply::*;

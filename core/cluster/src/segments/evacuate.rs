@@ -8,7 +8,7 @@
 //! The map records only which disks are evacuating, and which copies move for balance. Every step follows from
 //! the segment's current state, so a move survives faults, a new leader and a cancellation.
 
-use crate::{ClusterMap, DiskState, NodeState, SingleCommand};
+use crate::{ClusterMap, CopyCommand, DiskState, NodeState, SingleCommand};
 use alloc::vec::Vec;
 use holdfast_types::{GrantReason, ReplicaRef, SegmentCommand, SegmentInfo};
 
@@ -65,9 +65,11 @@ pub(crate) fn finish_move(
     // Try the newest member first, because it is likely to hold the least data.
     let mut dispensable = info.members.iter().rev().filter(|m| is_dispensable(map, info, m));
     match dispensable.find(|m| is_lost(m) || is_abandoned(m) || !may_join(map, info, m)) {
-        Some(copy) => {
-            Some(SingleCommand::RemoveCopy { segment: info.key, expect: info.granted.epoch, copy: *copy })
-        }
+        Some(copy) => Some(SingleCommand::Copy(CopyCommand::Remove {
+            segment: info.key,
+            expect: info.granted.epoch,
+            copy: *copy,
+        })),
         None => drop_extra_copy(map, info),
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod apply;
 pub(crate) mod attention;
+pub(crate) mod command;
 pub(crate) mod copies;
 pub(crate) mod damage;
 pub(crate) mod evacuate;

@@ -22,7 +22,8 @@ use crate::segments::evacuate::{finish_move, has_extra_member, wanted_copies};
 use crate::segments::outages::resyncing;
 use crate::volumes::space::Room;
 use crate::{
-    ClusterMap, DiskState, ExpiredOutages, NodeState, Shortage, SingleCommand, pools::candidates::candidates,
+    ClusterMap, CopyCommand, DiskState, ExpiredOutages, NodeState, Shortage, SingleCommand,
+    pools::candidates::candidates,
 };
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use core::cell::LazyCell;
@@ -172,7 +173,7 @@ pub fn plan_replacements(map: &ClusterMap, given_up: &ExpiredOutages) -> Replace
             slots -= 1;
             count_new_copy(to, map.max_copy_bytes(info.key.segment), disks, &mut room);
             let (segment, expect) = (info.key, info.granted.epoch);
-            let command = SingleCommand::ReplaceCopy { segment, expect, from: *from, to };
+            let command = SingleCommand::Copy(CopyCommand::Replace { segment, expect, from: *from, to });
             plan.replacements.push(Replacement { command, segment, from: *from, to, reason });
             // Plan at most one replacement per segment. The map does not show this replacement yet, so a
             // second one could choose the same node.
@@ -193,7 +194,7 @@ pub fn plan_replacements(map: &ClusterMap, given_up: &ExpiredOutages) -> Replace
             .find_map(|from| Some((*from, place(map, info, from, disks, &room)?)))?;
         count_new_copy(to, map.max_copy_bytes(info.key.segment), disks, &mut room);
         let (segment, expect) = (info.key, info.granted.epoch);
-        let command = SingleCommand::MoveCopy { segment, expect, from, to };
+        let command = SingleCommand::Copy(CopyCommand::Move { segment, expect, from, to });
         Some(Replacement { command, segment, from, to, reason })
     });
     plan.replacements.extend(moves.take(slots));

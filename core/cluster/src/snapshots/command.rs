@@ -1,11 +1,11 @@
 //! The commands for snapshots, clones and rollbacks.
 
-use crate::{NewSnapshot, NewTask, Reclaimable, Schedule, Subject};
+use crate::{NewSnapshot, NewTask, Schedule, Subject};
 use alloc::{string::String, vec::Vec};
-use holdfast_types::{DiskId, Growing, SnapshotId, UnixSeconds, Uptime, VolumeId};
+use holdfast_types::{Growing, SnapshotId, UnixSeconds, VolumeId};
 use serde::{Deserialize, Serialize};
 
-/// A change to snapshots, clones, schedules or the bin. The order of variants is part of the log format.
+/// A change to snapshots, clones or schedules. The order of variants is part of the log format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SnapshotCommand {
     /// Records a pending snapshot of each of the subject's volumes. The proposer must then fence all their
@@ -23,18 +23,6 @@ pub enum SnapshotCommand {
     Rollback { snapshots: Vec<SnapshotId>, task: Growing<NewTask>, now: UnixSeconds },
     /// Sets or removes the schedule of a subject.
     SetSchedule { subject: Subject, schedule: Option<Growing<Schedule>> },
-    /// Moves a volume, or a stopped VM with its own volumes, to the bin.
-    MoveToBin { subject: Subject, now: UnixSeconds },
-    /// Takes an entry out of the bin, under this name.
-    RestoreFromBin { entry: u64, name: String },
-    /// Deletes an entry of the bin permanently.
-    DeleteFromBin { entry: u64 },
-    /// Lists the recovery points that hold space on a disk which is short of it. An empty list ends the report.
-    ReportReclaimable { disk: DiskId, items: Vec<Reclaimable> },
-    /// Sets [`crate::Pool::reclaim_after_seconds`].
-    SetReclaim { pool: String, after_seconds: Option<u32> },
-    /// Raises the cluster's uptime. A lower value is ignored.
-    CountUptime { to: Uptime },
     /// Reports that a clone has copied all blocks that it inherited. `salvages` is the lineage's count from before
     /// the first block was looked at.
     Flattened { volume: VolumeId, salvages: u32 },
@@ -48,10 +36,6 @@ impl SnapshotCommand {
                 | Self::Delete { .. }
                 | Self::Abort { .. }
                 | Self::SetSchedule { .. }
-                | Self::DeleteFromBin { .. }
-                | Self::ReportReclaimable { .. }
-                | Self::SetReclaim { .. }
-                | Self::CountUptime { .. }
                 | Self::Flattened { .. }
         )
     }

@@ -4,7 +4,7 @@
 //! A job may use a disk's free space, except for a reserve and for what running jobs will still write. The map
 //! knows these figures only approximately, and nothing here stops a client from taking the space of a job.
 
-use crate::{ClusterMap, Disk, DiskState, FULL_FRACTION, SingleCommand, TaskId};
+use crate::{ClusterMap, Disk, DiskState, FULL_FRACTION, SingleCommand, TaskId, VolumeCommand};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, sync::Arc, vec::Vec};
 use core::{fmt, ops::Range};
@@ -193,7 +193,7 @@ impl ClusterMap {
         };
         let changed = measured.filter(differs).take(MAX_REPORTED_SEGMENTS);
         let sizes: Vec<_> = changed.map(|(segment, bytes)| (segment, extents(bytes))).collect();
-        (!sizes.is_empty()).then_some(SingleCommand::ReportSizes(sizes))
+        (!sizes.is_empty()).then_some(SingleCommand::Volume(VolumeCommand::ReportSizes(sizes)))
     }
 
     /// Checks that a task's need fits on the disks of all copies. The error is about the disk that lacks most.

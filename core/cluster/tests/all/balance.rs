@@ -22,8 +22,11 @@ fn uneven(node: u16) -> ClusterMap {
     let mut map = cluster(3, 3, 6);
     (1..=3).for_each(|n| set_used(&mut map, disk_of(n, 0), 6 << 30));
     if node == 4 {
-        must(&mut map, Command::AddNode(new_node(4)));
-        must(&mut map, Command::NodeStarted { node: NodeId(4), boot_nonce: 5, address: "n4".into() });
+        must(&mut map, Command::Node(NodeCommand::Add(new_node(4))));
+        must(
+            &mut map,
+            Command::Node(NodeCommand::Started { node: NodeId(4), boot_nonce: 5, address: "n4".into() }),
+        );
     }
     add_disk(&mut map, node, 1);
     map
@@ -59,12 +62,12 @@ fn nothing_moves_while_a_host_is_away_or_copies_need_repair() {
     let (node, disk, incarnation) = (NodeId(3), disk_of(3, 0), DiskIncarnation(1));
     let run = ProcessIncarnation(1);
     for (command, obstacle) in [
-        (Command::NodeDown { node, incarnation: run }, NodeAway(node)),
-        (Command::NodeStopping { node, incarnation: run }, NodeAway(node)),
-        (Command::SetMaintenance { node, on: true, now: UnixSeconds(1) }, NodeAway(node)),
-        (Command::DiskFailed { disk, incarnation }, Repair),
-        (Command::DiskSilent { disk, incarnation, silent: true }, Repair),
-        (Command::NewDiskIncarnation { disk, expect: incarnation, boot_nonce: 9 }, Repair),
+        (Command::Node(NodeCommand::Down { node, incarnation: run }), NodeAway(node)),
+        (Command::Node(NodeCommand::Stopping { node, incarnation: run }), NodeAway(node)),
+        (Command::Node(NodeCommand::SetMaintenance { node, on: true, now: UnixSeconds(1) }), NodeAway(node)),
+        (Command::Disk(DiskCommand::Failed { disk, incarnation }), Repair),
+        (Command::Disk(DiskCommand::Silent { disk, incarnation, silent: true }), Repair),
+        (Command::Disk(DiskCommand::NewIncarnation { disk, expect: incarnation, boot_nonce: 9 }), Repair),
     ] {
         let mut map = uneven(1);
         must(&mut map, command);
@@ -76,7 +79,7 @@ fn nothing_moves_while_a_host_is_away_or_copies_need_repair() {
 fn an_evacuation_goes_first() {
     let mut map = uneven(1);
     add_disk(&mut map, 2, 1);
-    must(&mut map, Command::EvacuateDisk { disk: disk_of(2, 0), on: true });
+    must(&mut map, Command::Disk(DiskCommand::Evacuate { disk: disk_of(2, 0), on: true }));
     let first = plan_replacements(&map, &ExpiredOutages::default()).replacements.remove(0);
     assert_eq!(propose(&mut map, first.command), DONE);
     assert_eq!(map.move_obstacle(POOL), Some(MoveObstacle::Repair));
@@ -86,23 +89,26 @@ fn an_evacuation_goes_first() {
 fn a_paused_pool_finishes_its_moves_and_starts_none() {
     let (mut map, _) = moving(1);
     let late = planned(&map).remove(0);
-    must(&mut map, Command::PauseBalancing { pool: POOL.into(), paused: true });
+    must(&mut map, Command::Pool(PoolCommand::PauseBalancing { pool: POOL.into(), paused: true }));
     assert_eq!(propose(&mut map, late.command), REFUSED);
     finish_moves(&mut map);
     assert!(planned(&map).is_empty() && !plan_balance(&map, POOL, 0, 1).is_empty());
-    must(&mut map, Command::PauseBalancing { pool: POOL.into(), paused: false });
+    must(&mut map, Command::Pool(PoolCommand::PauseBalancing { pool: POOL.into(), paused: false }));
     assert!(!planned(&map).is_empty());
-    assert!(apply(&mut map, Command::PauseBalancing { pool: "other".into(), paused: true }).is_err());
+    assert!(
+        apply(&mut map, Command::Pool(PoolCommand::PauseBalancing { pool: "other".into(), paused: true }))
+            .is_err()
+    );
 }
 
 #[test]
 fn a_move_is_abandoned_if_its_target_goes_away_or_fills_up() {
     let (disk, incarnation) = (disk_of(4, 1), DiskIncarnation(1));
     for fault in [
-        Command::NodeDown { node: NodeId(4), incarnation: ProcessIncarnation(1) },
-        Command::DiskFailed { disk, incarnation },
-        Command::DiskFree { disk, size: 10 << 30, free: 1 << 20 },
-        Command::EvacuateDisk { disk, on: true },
+        Command::Node(NodeCommand::Down { node: NodeId(4), incarnation: ProcessIncarnation(1) }),
+        Command::Disk(DiskCommand::Failed { disk, incarnation }),
+        Command::Disk(DiskCommand::Free { disk, size: 10 << 30, free: 1 << 20 }),
+        Command::Disk(DiskCommand::Evacuate { disk, on: true }),
     ] {
         let (mut map, Replacement { segment, from, to, .. }) = moving(4);
         must(&mut map, fault);
@@ -117,7 +123,7 @@ fn a_move_is_abandoned_if_its_target_goes_away_or_fills_up() {
 #[test]
 fn a_deleted_volume_ends_its_moves() {
     let (mut map, Replacement { segment, to, .. }) = moving(1);
-    must(&mut map, Command::DeleteVolume { volume: VolumeId(1) });
+    must(&mut map, Command::Volume(VolumeCommand::Delete { volume: VolumeId(1) }));
     assert!(map.has_tombstone(segment, &to) && map.balancing.is_empty());
 }
 
@@ -203,7 +209,7 @@ proptest! {
         // The first disks are full if all their copies have the largest size.
         let mut map = cluster(nodes, copies, (u64::from(nodes) * 10 / u64::from(copies)).min(30));
         let resize = |map: &mut ClusterMap, disk, gib: u64| {
-            must(map, Command::DiskFree { disk, size: (gib * scale) << 30, free: (gib * scale) << 30 });
+            must(map, Command::Disk(DiskCommand::Free { disk, size: (gib * scale) << 30, free: (gib * scale) << 30 }));
         };
         (1..=nodes).for_each(|node| resize(&mut map, disk_of(node, 0), 10));
         for ((node, gib), nth) in added.into_iter().zip(1..) {

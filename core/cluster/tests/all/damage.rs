@@ -17,7 +17,8 @@ fn report(map: &mut ClusterMap, copy: ReplicaRef, condition: CopyCondition, trim
     let (segment, epoch) = (info(map, 0).key, info(map, 0).active.epoch);
     let at = |lsn| LogPosition::new(epoch, Lsn(lsn));
     let report = CopyReport { condition, trimmed: at(trimmed), last: at(last) };
-    apply(map, Command::ReportCopy { segment, epoch, copy, report: report.into() }).expect("a report");
+    apply(map, Command::Copy(CopyCommand::Report { segment, epoch, copy, report: report.into() }))
+        .expect("a report");
 }
 
 fn needs_salvage(map: &ClusterMap) -> bool {
@@ -25,7 +26,7 @@ fn needs_salvage(map: &ClusterMap) -> bool {
 }
 
 fn salvage(map: &mut ClusterMap) -> Result<CommandResult, CommandError> {
-    apply(map, Command::Salvage { volume: VolumeId(1) })
+    apply(map, Command::Volume(VolumeCommand::Salvage { volume: VolumeId(1) }))
 }
 
 fn lose_node(
@@ -34,7 +35,7 @@ fn lose_node(
     accept_loss: bool,
 ) -> Result<CommandResult, CommandError> {
     down(map, copy.node.0);
-    apply(map, Command::NodeLost { node: copy.node, accept_loss })
+    apply(map, Command::Node(NodeCommand::Lost { node: copy.node, accept_loss }))
 }
 
 fn grant(map: &mut ClusterMap, set: &[ReplicaRef], reason: GrantReason) -> SegmentCommandResult {
@@ -94,7 +95,7 @@ fn a_salvage_never_chooses_an_unreachable_copy() {
 #[test]
 fn a_working_disk_may_be_declared_lost_if_its_copy_is_damaged() {
     let (mut map, copies) = current_cluster(3, 2);
-    let lose = Command::DiskLost { disk: copies[0].disk, accept_loss: false };
+    let lose = Command::Disk(DiskCommand::Lost { disk: copies[0].disk, accept_loss: false });
     assert_eq!(apply(&mut map, lose.clone()), Err(CommandError::DiskServes { disk: copies[0].disk }));
     report(&mut map, copies[0], Damaged, 0, 9);
     assert_eq!(lose_node(&mut map.clone(), copies[1], false), Err(CommandError::WouldLose { segments: 1 }));
@@ -112,7 +113,8 @@ fn reports_end_when_the_damaged_copy_leaves_the_set() {
     let report = (*map.copy_report(segment.segment, copies[2].disk).expect("it is recorded")).into();
     assert_eq!(grant(&mut map, &copies[..2], GrantReason::Drop), DONE);
     assert_eq!(grant(&mut map, &copies, GrantReason::Add), DONE);
-    apply(&mut map, Command::ReportCopy { segment, epoch, copy: copies[2], report }).expect("a late report");
+    apply(&mut map, Command::Copy(CopyCommand::Report { segment, epoch, copy: copies[2], report }))
+        .expect("a late report");
     assert!(map.copy_reports.is_empty());
 }
 
@@ -139,6 +141,7 @@ fn a_member_outside_the_set_starts_empty_after_a_salvage() {
     let segment = info(&map, 0).key;
     assert_eq!(map.tombstones[&segment].copies, [copies[3]]);
     assert_eq!(grant(&mut map, &[copies[0], copies[3]], GrantReason::Add), REFUSED);
-    apply(&mut map, Command::SegmentFreed { segment, disk: copies[3].disk }).expect("it is freed");
+    apply(&mut map, Command::Copy(CopyCommand::Freed { segment, disk: copies[3].disk }))
+        .expect("it is freed");
     assert_eq!(grant(&mut map, &[copies[0], copies[3]], GrantReason::Add), DONE);
 }

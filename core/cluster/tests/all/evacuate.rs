@@ -6,7 +6,7 @@ use holdfast_types::*;
 use std::collections::BTreeSet;
 
 fn evacuate(map: &mut ClusterMap, disk: DiskId, on: bool) {
-    apply(map, Command::EvacuateDisk { disk, on }).expect("the disk exists");
+    apply(map, Command::Disk(DiskCommand::Evacuate { disk, on })).expect("the disk exists");
 }
 
 fn plan(map: &ClusterMap) -> ReplacementPlan {
@@ -58,7 +58,8 @@ fn copies_on(map: &ClusterMap, disk: DiskId) -> usize {
 }
 
 fn fail(map: &mut ClusterMap, disk: DiskId) {
-    apply(map, Command::DiskFailed { disk, incarnation: DiskIncarnation(1) }).expect("the disk exists");
+    apply(map, Command::Disk(DiskCommand::Failed { disk, incarnation: DiskIncarnation(1) }))
+        .expect("the disk exists");
 }
 
 /// Starts to move a copy of a single segment with three copies: not the owner's, and to the same node if
@@ -89,16 +90,19 @@ fn every_copy_moves_without_a_loss_of_redundancy_and_the_disk_can_then_be_remove
         }
         let held = copies_on(&map, disk);
         assert!(held > 0);
-        assert_eq!(apply(&mut map, Command::RemoveDisk { disk }), Err(CommandError::DiskServes { disk }));
+        assert_eq!(
+            apply(&mut map, Command::Disk(DiskCommand::Remove { disk })),
+            Err(CommandError::DiskServes { disk })
+        );
         evacuate(&mut map, disk, true);
         let in_use = CommandError::DiskInUse { disk, copies: held };
-        assert_eq!(apply(&mut map, Command::RemoveDisk { disk }), Err(in_use));
+        assert_eq!(apply(&mut map, Command::Disk(DiskCommand::Remove { disk })), Err(in_use));
         assert_eq!(plan(&map).replacements.len(), held.min(4), "four copies move at a time");
         settle(&mut map, copies.into());
         assert_eq!(copies_on(&map, disk_of(1, 1)), if to_same_node { held } else { 0 });
         assert!(map.segments.values().all(|s| s.members.len() == usize::from(copies)));
         assert_eq!(map.tombstones.len(), held);
-        apply(&mut map, Command::RemoveDisk { disk }).expect("the disk is empty");
+        apply(&mut map, Command::Disk(DiskCommand::Remove { disk })).expect("the disk is empty");
         assert!(map.evacuating.is_empty());
     }
 }
@@ -111,7 +115,7 @@ fn copies_without_a_place_stay_in_sync_and_move_once_a_disk_has_space() {
     evacuate(&mut map, old, true);
     assert_eq!((plan(&map), unmovable(&map)), (ReplacementPlan::default(), [(old, 2)].into()));
     add_disk(&mut map, 1, 1);
-    let free = |free| Command::DiskFree { disk: new, size: 10 << 30, free };
+    let free = |free| Command::Disk(DiskCommand::Free { disk: new, size: 10 << 30, free });
     apply(&mut map, free(900 << 20)).expect("a report");
     assert_eq!((plan(&map), unmovable(&map)), (ReplacementPlan::default(), [(old, 2)].into()));
     apply(&mut map, free(5 << 30)).expect("a report");
@@ -136,7 +140,8 @@ fn an_evacuating_disk_receives_no_new_copies() {
     let members = info(&map, 0).members;
     let spare = *map.disks.keys().find(|d| members.iter().all(|m| m.disk != **d)).expect("a spare disk");
     evacuate(&mut map, spare, true);
-    apply(&mut map, Command::ResizeVolume { volume: VolumeId(1), size: 4 << 30 }).expect("it grows");
+    apply(&mut map, Command::Volume(VolumeCommand::Resize { volume: VolumeId(1), size: 4 << 30 }))
+        .expect("it grows");
     activate(&mut map);
     fail(&mut map, members[1].disk);
     assert_eq!((copies_on(&map, spare), plan(&map).unplaced.len()), (0, 4));
@@ -181,7 +186,8 @@ fn the_old_copy_stays_while_another_copy_is_unreachable() {
 fn a_copy_in_the_in_sync_set_cannot_be_removed() {
     let (mut map, old, new) = moving(3);
     let before = info(&map, 0);
-    let remove = |expect, copy| SingleCommand::RemoveCopy { segment: before.key, expect, copy };
+    let remove =
+        |expect, copy| SingleCommand::Copy(CopyCommand::Remove { segment: before.key, expect, copy });
     assert_eq!(propose(&mut map, remove(before.granted.epoch, old)), REFUSED);
     assert_eq!(add(&mut map, &before, new), DONE);
     let pending = info(&map, 0).granted.epoch;

@@ -6,11 +6,11 @@ use holdfast_types::*;
 use std::collections::BTreeSet;
 
 fn lose(map: &mut ClusterMap, node: u16, accept_loss: bool) -> Result<CommandResult, CommandError> {
-    apply(map, Command::NodeLost { node: NodeId(node), accept_loss })
+    apply(map, Command::Node(NodeCommand::Lost { node: NodeId(node), accept_loss }))
 }
 
 fn salvage(map: &mut ClusterMap) -> Result<CommandResult, CommandError> {
-    apply(map, Command::Salvage { volume: VolumeId(1) })
+    apply(map, Command::Volume(VolumeCommand::Salvage { volume: VolumeId(1) }))
 }
 
 fn losses_now(map: &ClusterMap) -> Option<(usize, usize)> {
@@ -55,7 +55,8 @@ fn a_node_that_is_lost_is_replaced_at_once_and_only_if_others_have_everything() 
         assert_eq!(propose(&mut map, plan.replacements[0].command.clone()), DONE);
     }
     for lost in [carriers[1], carriers[2]] {
-        apply(&mut map, Command::RemoveNode { node: NodeId(lost) }).expect("nothing of it is needed");
+        apply(&mut map, Command::Node(NodeCommand::Remove { node: NodeId(lost) }))
+            .expect("nothing of it is needed");
     }
 }
 
@@ -63,11 +64,12 @@ fn a_node_that_is_lost_is_replaced_at_once_and_only_if_others_have_everything() 
 fn a_missing_disk_is_awaited_until_it_is_declared_lost() {
     let mut map = cluster(3, 3, 1);
     let lose = |map: &mut ClusterMap, node: u16, accept_loss: bool| {
-        apply(map, Command::DiskLost { disk: disk_of(node, 0), accept_loss })
+        apply(map, Command::Disk(DiskCommand::Lost { disk: disk_of(node, 0), accept_loss }))
     };
     assert_eq!(lose(&mut map, 1, true), Err(CommandError::DiskServes { disk: disk_of(1, 0) }));
     for node in [1, 2] {
-        let missing = Command::DiskMissing { disk: disk_of(node, 0), incarnation: DiskIncarnation(1) };
+        let missing =
+            Command::Disk(DiskCommand::Missing { disk: disk_of(node, 0), incarnation: DiskIncarnation(1) });
         apply(&mut map, missing).expect("it is not found");
     }
     assert_eq!(losses_now(&map), None, "they may be found");
@@ -77,7 +79,7 @@ fn a_missing_disk_is_awaited_until_it_is_declared_lost() {
     lose(&mut map, 2, true).expect("it is accepted");
     assert_eq!(losses_now(&map), Some((1, 0)));
     // A disk that reappears after it was declared lost starts empty, once no volume needs it.
-    let opened = Command::DiskOpened { disk: disk_of(2, 0), expect_nonce: 1, new_nonce: 2 };
+    let opened = Command::Disk(DiskCommand::Opened { disk: disk_of(2, 0), expect_nonce: 1, new_nonce: 2 });
     assert_eq!(apply(&mut map, opened.clone()), Err(CommandError::WouldLose { segments: 1 }));
     salvage(&mut map).expect("one copy is left");
     let answer = apply(&mut map, opened).expect("it is opened");
@@ -88,12 +90,13 @@ fn a_missing_disk_is_awaited_until_it_is_declared_lost() {
 fn a_silent_disk_of_a_node_that_answers_may_be_given_up() {
     let mut map = cluster(3, 3, 1);
     let disk = disk_of(1, 0);
-    let silent = Command::DiskSilent { disk, incarnation: DiskIncarnation(1), silent: true };
+    let silent = Command::Disk(DiskCommand::Silent { disk, incarnation: DiskIncarnation(1), silent: true });
     apply(&mut map, silent).expect("control is told");
     assert_eq!(losses_now(&map), None, "it may answer again");
-    apply(&mut map, Command::DiskLost { disk, accept_loss: false }).expect("two others are left");
+    apply(&mut map, Command::Disk(DiskCommand::Lost { disk, accept_loss: false }))
+        .expect("two others are left");
     assert_eq!(map.disks[&disk].state, DiskState::Failed);
-    let answers = Command::DiskSilent { disk, incarnation: DiskIncarnation(1), silent: false };
+    let answers = Command::Disk(DiskCommand::Silent { disk, incarnation: DiskIncarnation(1), silent: false });
     apply(&mut map, answers).expect("control is told");
     assert_eq!(map.disks[&disk].state, DiskState::Failed, "for good");
 }
@@ -102,11 +105,11 @@ fn a_silent_disk_of_a_node_that_answers_may_be_given_up() {
 fn a_slow_disk_may_be_given_up_although_it_serves() {
     let mut map = cluster(3, 3, 1);
     let lose = |map: &mut ClusterMap, node: u16| {
-        apply(map, Command::DiskLost { disk: disk_of(node, 0), accept_loss: false })
+        apply(map, Command::Disk(DiskCommand::Lost { disk: disk_of(node, 0), accept_loss: false }))
     };
     for node in 1..=3 {
         let incarnation = DiskIncarnation(1);
-        let slow = Command::DiskSlow { disk: disk_of(node, 0), incarnation, slow: true };
+        let slow = Command::Disk(DiskCommand::Slow { disk: disk_of(node, 0), incarnation, slow: true });
         apply(&mut map, slow).expect("control is told");
     }
     lose(&mut map, 1).expect("two others are left");
@@ -118,12 +121,13 @@ fn a_slow_disk_may_be_given_up_although_it_serves() {
 fn salvage_works_with_one_surviving_copy_of_three_but_not_with_none() {
     let mut map = cluster(3, 3, 2);
     let fail = |map: &mut ClusterMap, node: u16| {
-        let failed = Command::DiskFailed { disk: disk_of(node, 0), incarnation: DiskIncarnation(1) };
+        let failed =
+            Command::Disk(DiskCommand::Failed { disk: disk_of(node, 0), incarnation: DiskIncarnation(1) });
         apply(map, failed).expect("it has failed");
     };
     fail(&mut map, 1);
     // The copies on an emptied disk still count as lost.
-    let opened = Command::DiskOpened { disk: disk_of(1, 0), expect_nonce: 1, new_nonce: 2 };
+    let opened = Command::Disk(DiskCommand::Opened { disk: disk_of(1, 0), expect_nonce: 1, new_nonce: 2 });
     apply(&mut map, opened).expect("it is opened");
     fail(&mut map, 2);
     assert_eq!(losses_now(&map), Some((2, 0)));
@@ -143,7 +147,8 @@ fn a_disk_is_needed_while_acknowledged_writes_may_be_nowhere_else() {
     let mut map = cluster(3, 3, 1);
     let needed = |map: &ClusterMap| [1, 2, 3].map(|node| segments_needing_disk(map, disk_of(node, 0)));
     let fail = |map: &mut ClusterMap, node| {
-        let failed = Command::DiskFailed { disk: disk_of(node, 0), incarnation: DiskIncarnation(1) };
+        let failed =
+            Command::Disk(DiskCommand::Failed { disk: disk_of(node, 0), incarnation: DiskIncarnation(1) });
         apply(map, failed).expect("it is known")
     };
     down(&mut map, 2);
@@ -157,7 +162,8 @@ fn a_disk_is_needed_while_acknowledged_writes_may_be_nowhere_else() {
     let mut only = cluster(1, 1, 1);
     fail(&mut only, 1);
     assert_eq!(segments_needing_disk(&only, disk_of(1, 0)), 1);
-    apply(&mut only, Command::DeleteVolume { volume: VolumeId(1) }).expect("nobody wants it");
+    apply(&mut only, Command::Volume(VolumeCommand::Delete { volume: VolumeId(1) }))
+        .expect("nobody wants it");
     assert_eq!(segments_needing_disk(&only, disk_of(1, 0)), 0);
 }
 

@@ -102,7 +102,7 @@ fn fresh() -> ClusterMap {
     let first = SingleCommand::Bootstrap { cluster: ClusterId(1), name: "c".into(), first: new_node(1) };
     apply(&mut map, first).expect("a new map");
     for n in 2..=5 {
-        apply(&mut map, SingleCommand::AddNode(new_node(n))).expect("a node");
+        apply(&mut map, SingleCommand::Node(NodeCommand::Add(new_node(n)))).expect("a node");
     }
     for n in 1..=5 {
         for command in [commands(&map, &Step::Start(n, 1)), commands(&map, &Step::Disk(n))].concat() {
@@ -129,49 +129,61 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
     let disk = |n: u16| DiskId(u128::from(n));
     let generation = |n: u16| map.disks.get(&disk(n)).map_or(DiskIncarnation(0), |d| d.incarnation);
     let one = match *step {
-        Step::Start(n, nonce) => {
-            SingleCommand::NodeStarted { node: NodeId(n), boot_nonce: nonce, address: format!("a{n}") }
+        Step::Start(n, nonce) => SingleCommand::Node(NodeCommand::Started {
+            node: NodeId(n),
+            boot_nonce: nonce,
+            address: format!("a{n}"),
+        }),
+        Step::Down(n) => SingleCommand::Node(NodeCommand::Down { node: NodeId(n), incarnation: run(n) }),
+        Step::Up(n) => SingleCommand::Node(NodeCommand::Up { node: NodeId(n), incarnation: run(n) }),
+        Step::Stopping(n) => {
+            SingleCommand::Node(NodeCommand::Stopping { node: NodeId(n), incarnation: run(n) })
         }
-        Step::Down(n) => SingleCommand::NodeDown { node: NodeId(n), incarnation: run(n) },
-        Step::Up(n) => SingleCommand::NodeUp { node: NodeId(n), incarnation: run(n) },
-        Step::Stopping(n) => SingleCommand::NodeStopping { node: NodeId(n), incarnation: run(n) },
-        Step::Disk(n) | Step::Spare(n) => SingleCommand::AddDisk {
+        Step::Disk(n) | Step::Spare(n) => SingleCommand::Disk(DiskCommand::Add {
             disk: disk(if matches!(step, Step::Spare(_)) { n + 10 } else { n }),
             node: NodeId(n),
             size: 10 << 30,
             path: "p".into(),
             pool: "default".into(),
             boot_nonce: 1,
-        },
+        }),
         Step::Open(n, knows) => {
             let nonce = map.disks.get(&disk(n)).map_or(0, |d| d.boot_nonce);
             let expect_nonce = if knows { nonce } else { nonce.wrapping_sub(1) };
-            SingleCommand::DiskOpened { disk: disk(n), expect_nonce, new_nonce: nonce + 1 }
+            SingleCommand::Disk(DiskCommand::Opened { disk: disk(n), expect_nonce, new_nonce: nonce + 1 })
         }
-        Step::Fail(n) => SingleCommand::DiskFailed { disk: disk(n), incarnation: generation(n) },
-        Step::Wipe(n) => {
-            SingleCommand::NewDiskIncarnation { disk: disk(n), expect: generation(n), boot_nonce: 7 }
+        Step::Fail(n) => {
+            SingleCommand::Disk(DiskCommand::Failed { disk: disk(n), incarnation: generation(n) })
         }
-        Step::Full(n, full) => {
-            SingleCommand::DiskFree { disk: disk(n), size: 10 << 30, free: if full { 0 } else { 9 << 30 } }
+        Step::Wipe(n) => SingleCommand::Disk(DiskCommand::NewIncarnation {
+            disk: disk(n),
+            expect: generation(n),
+            boot_nonce: 7,
+        }),
+        Step::Full(n, full) => SingleCommand::Disk(DiskCommand::Free {
+            disk: disk(n),
+            size: 10 << 30,
+            free: if full { 0 } else { 9 << 30 },
+        }),
+        Step::Slow(n, slow) => {
+            SingleCommand::Disk(DiskCommand::Slow { disk: disk(n), incarnation: generation(n), slow })
         }
-        Step::Slow(n, slow) => SingleCommand::DiskSlow { disk: disk(n), incarnation: generation(n), slow },
         Step::Silent(n, silent) => {
-            SingleCommand::DiskSilent { disk: disk(n), incarnation: generation(n), silent }
+            SingleCommand::Disk(DiskCommand::Silent { disk: disk(n), incarnation: generation(n), silent })
         }
-        Step::Create(segments, copies) => SingleCommand::CreateVolume {
+        Step::Create(segments, copies) => SingleCommand::Volume(VolumeCommand::Create {
             name: format!("v{}", map.next_volume),
             size: u64::from(segments) << 30,
             copies,
             pool: "default".into(),
             created: UnixSeconds(0),
-        },
+        }),
         Step::Grow(n) => {
             let id = volume(map, n);
             let size = map.volumes.get(&id).map_or(4096, |v| v.size + (1 << 29));
-            SingleCommand::ResizeVolume { volume: id, size }
+            SingleCommand::Volume(VolumeCommand::Resize { volume: id, size })
         }
-        Step::Delete(n) => SingleCommand::DeleteVolume { volume: volume(map, n) },
+        Step::Delete(n) => SingleCommand::Volume(VolumeCommand::Delete { volume: volume(map, n) }),
         Step::Grant { segment, owner, mask, reason, late } => {
             let Some(info) = pick(map, segment) else { return vec![] };
             let all: BTreeSet<_> = info.members.iter().chain(&info.active.set).copied().collect();
@@ -194,14 +206,19 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
                 reason: reasons[usize::from(reason)],
             })
         }
-        Step::Evacuate(n, on) => SingleCommand::EvacuateDisk { disk: disk(n), on },
-        Step::Failing(n) => SingleCommand::EvacuateFailingDisk { disk: disk(n) },
+        Step::Evacuate(n, on) => SingleCommand::Disk(DiskCommand::Evacuate { disk: disk(n), on }),
+        Step::Failing(n) => SingleCommand::Disk(DiskCommand::EvacuateFailing { disk: disk(n) }),
         Step::Balance(n, target) => {
             let target = map.disks.values().nth(usize::from(target) % map.disks.len().max(1));
             let Some((info, d)) = pick(map, n).zip(target) else { return vec![] };
             let from = info.members[usize::from(n) % info.members.len()];
             let to = ReplicaRef { node: d.node, disk: d.id, incarnation: d.incarnation };
-            SingleCommand::BalanceCopy { segment: info.key, expect: info.granted.epoch, from, to }
+            SingleCommand::Copy(CopyCommand::Balance {
+                segment: info.key,
+                expect: info.granted.epoch,
+                from,
+                to,
+            })
         }
         Step::Resynced(n) => {
             let Some(SegmentInfo { key, granted, members, .. }) = pick(map, n) else { return vec![] };
@@ -224,7 +241,7 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
         Step::Freed(n, node) => {
             let count = map.tombstones.len().max(1);
             let Some(key) = map.tombstones.keys().nth(usize::from(n) % count) else { return vec![] };
-            SingleCommand::SegmentFreed { segment: *key, disk: disk(node) }
+            SingleCommand::Copy(CopyCommand::Freed { segment: *key, disk: disk(node) })
         }
         Step::Plan => return plan_grants(map, &BTreeSet::new()).grants,
         // The planned drops and replacements can all be applied in sequence, because each is for a different
@@ -234,28 +251,30 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
             let plan = plan_replacements(map, &ExpiredOutages::without_grace_period(map, away));
             return plan.drops.into_iter().chain(plan.replacements.into_iter().map(|r| r.command)).collect();
         }
-        Step::RemoveNode(n) => SingleCommand::RemoveNode { node: NodeId(n) },
-        Step::RemoveDisk(n) => SingleCommand::RemoveDisk { disk: disk(n) },
-        Step::Lost(n, accept_loss) => SingleCommand::NodeLost { node: NodeId(n), accept_loss },
-        Step::LostDisk(n, accept_loss) => SingleCommand::DiskLost { disk: disk(n), accept_loss },
-        Step::Salvage(n) => SingleCommand::Salvage { volume: volume(map, n) },
+        Step::RemoveNode(n) => SingleCommand::Node(NodeCommand::Remove { node: NodeId(n) }),
+        Step::RemoveDisk(n) => SingleCommand::Disk(DiskCommand::Remove { disk: disk(n) }),
+        Step::Lost(n, accept_loss) => SingleCommand::Node(NodeCommand::Lost { node: NodeId(n), accept_loss }),
+        Step::LostDisk(n, accept_loss) => {
+            SingleCommand::Disk(DiskCommand::Lost { disk: disk(n), accept_loss })
+        }
+        Step::Salvage(n) => SingleCommand::Volume(VolumeCommand::Salvage { volume: volume(map, n) }),
         Step::Session(nexus, n, session) if session % 4 == 3 => {
             let (session, was) = (session - 1, GatewayId { node: NodeId(n), incarnation: run(n) });
-            SingleCommand::RenewSession {
+            SingleCommand::Session(SessionCommand::Renew {
                 nexus: format!("x{nexus}"),
                 gateway: GatewayId { incarnation: ProcessIncarnation(was.incarnation.0 + 1), ..was },
                 session: SessionId(u64::from(session)),
                 volume: volume(map, session),
                 was,
-            }
+            })
         }
-        Step::Session(nexus, n, session) => SingleCommand::RegisterSession {
+        Step::Session(nexus, n, session) => SingleCommand::Session(SessionCommand::Register {
             nexus: format!("x{nexus}"),
             gateway: GatewayId { node: NodeId(n), incarnation: run(n) },
             session: SessionId(u64::from(session)),
             volume: volume(map, session),
             seen: map.version.saturating_sub(u64::from(session) % 3),
-        },
+        }),
     };
     vec![one]
 }

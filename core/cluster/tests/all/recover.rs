@@ -11,7 +11,11 @@ fn lost(nodes: impl IntoIterator<Item = u16>) -> BTreeSet<NodeId> {
 }
 
 fn start(map: &mut ClusterMap, node: u16, nonce: u64) -> ProcessIncarnation {
-    let started = Command::NodeStarted { node: NodeId(node), boot_nonce: nonce, address: format!("n{node}") };
+    let started = Command::Node(NodeCommand::Started {
+        node: NodeId(node),
+        boot_nonce: nonce,
+        address: format!("n{node}"),
+    });
     match apply(map, started).expect("it runs") {
         CommandResult::Incarnation(run) => run,
         other => panic!("{other:?}"),
@@ -49,7 +53,8 @@ fn the_survivor_of_two_nodes_has_all_data_and_continues() {
     }
     // Add a third node. It must receive the replacements for node 2's copies without a grace period, because
     // node 2 was declared lost.
-    let CommandResult::Node(third) = apply(&mut map, Command::AddNode(new_node(3))).expect("it is admitted")
+    let CommandResult::Node(third) =
+        apply(&mut map, Command::Node(NodeCommand::Add(new_node(3)))).expect("it is admitted")
     else {
         panic!("no node")
     };
@@ -62,7 +67,7 @@ fn the_survivor_of_two_nodes_has_all_data_and_continues() {
         assert_eq!((r.from.node, r.to.node, r.reason), (NodeId(2), third, ReplacementReason::Failed));
         assert_eq!(propose(&mut map, r.command), DONE);
     }
-    apply(&mut map, Command::RemoveNode { node: NodeId(2) }).expect("nothing of it is needed");
+    apply(&mut map, Command::Node(NodeCommand::Remove { node: NodeId(2) })).expect("nothing of it is needed");
 }
 
 #[test]
@@ -164,12 +169,14 @@ fn a_lost_node_that_reappears_comes_back_empty() {
     recover(&mut map, &lost([2, 3]));
     start(&mut map, 1, 77);
     take_over(&mut map);
-    let beat_of_before = Command::NodeUp { node: NodeId(3), incarnation: ProcessIncarnation(1) };
+    let beat_of_before =
+        Command::Node(NodeCommand::Up { node: NodeId(3), incarnation: ProcessIncarnation(1) });
     apply(&mut map, beat_of_before).expect_err("a run of before is not heard");
     start(&mut map, 3, 78);
     // The disk of the node that was declared lost must get a new, empty incarnation, even though its nonce
     // matches the map.
-    let opened = Command::DiskOpened { disk: disk_of(3, 0), expect_nonce: nonce, new_nonce: 9 };
+    let opened =
+        Command::Disk(DiskCommand::Opened { disk: disk_of(3, 0), expect_nonce: nonce, new_nonce: 9 });
     let answer = apply(&mut map, opened).expect("it is opened");
     assert_eq!(answer, CommandResult::DiskIncarnation(DiskIncarnation(2)));
     let member = info(&map, 0).members.into_iter().find(|m| m.node == NodeId(3)).expect("a member still");
@@ -180,7 +187,10 @@ fn a_lost_node_that_reappears_comes_back_empty() {
 #[test]
 fn survivors_keep_their_disks_and_tokens_are_forgotten() {
     let mut map = cluster(5, 3, 4);
-    let token = Command::CreateToken { hash: TokenHash([7; 32]), expires: UnixSeconds(u64::MAX) };
+    let token = Command::Access(AccessCommand::CreateJoinToken {
+        hash: TokenHash([7; 32]),
+        expires: UnixSeconds(u64::MAX),
+    });
     apply(&mut map, token).expect("a token");
     let nonce = map.disks[&disk_of(2, 0)].boot_nonce;
     recover(&mut map, &lost([3, 4, 5]));
@@ -188,7 +198,8 @@ fn survivors_keep_their_disks_and_tokens_are_forgotten() {
     for survivor in [1, 2] {
         start(&mut map, survivor, 77);
     }
-    let opened = Command::DiskOpened { disk: disk_of(2, 0), expect_nonce: nonce, new_nonce: 9 };
+    let opened =
+        Command::Disk(DiskCommand::Opened { disk: disk_of(2, 0), expect_nonce: nonce, new_nonce: 9 });
     let answer = apply(&mut map, opened).expect("it is opened");
     assert_eq!(answer, CommandResult::DiskIncarnation(DiskIncarnation(1)), "its content counts");
     take_over(&mut map);

@@ -78,7 +78,8 @@ fn a_failed_disk_is_dropped_and_replaced_at_once_by_its_nodes_other_disk() {
     let mut map = cluster(4, 3, 1);
     let (lost, _) = follower_and_spare(&map);
     add_disk(&mut map, lost, 1);
-    let failed = Command::DiskFailed { disk: disk_of(lost, 0), incarnation: DiskIncarnation(1) };
+    let failed =
+        Command::Disk(DiskCommand::Failed { disk: disk_of(lost, 0), incarnation: DiskIncarnation(1) });
     apply(&mut map, failed).expect("it fails");
     let plan = plan_replacements(&map, &none());
     assert_eq!((plan.drops.len(), plan.replacements.len()), (1, 0), "first it leaves S: {plan:?}");
@@ -96,7 +97,7 @@ fn a_failed_disk_is_dropped_and_replaced_at_once_by_its_nodes_other_disk() {
 #[test]
 fn a_failed_disk_leaves_the_set_although_no_other_one_can_take_its_place() {
     let mut map = cluster(3, 3, 40);
-    let failed = Command::DiskFailed { disk: disk_of(3, 0), incarnation: DiskIncarnation(1) };
+    let failed = Command::Disk(DiskCommand::Failed { disk: disk_of(3, 0), incarnation: DiskIncarnation(1) });
     apply(&mut map, failed).expect("it fails");
     let mut plans = 0;
     while map.segments.values().any(|s| s.active.set.iter().any(|r| r.node == NodeId(3))) {
@@ -118,8 +119,11 @@ fn a_copy_on_an_emptied_disk_leaves_the_set() {
     let mut map = cluster(3, 3, 1);
     let owner = info(&map, 0).granted.owner;
     let anew = info(&map, 0).members.iter().find(|m| m.node != owner).expect("another copy").node.0;
-    let begin =
-        Command::NewDiskIncarnation { disk: disk_of(anew, 0), expect: DiskIncarnation(1), boot_nonce: 77 };
+    let begin = Command::Disk(DiskCommand::NewIncarnation {
+        disk: disk_of(anew, 0),
+        expect: DiskIncarnation(1),
+        boot_nonce: 77,
+    });
     apply(&mut map, begin).expect("it begins anew");
     let plan = plan_replacements(&map, &none());
     assert_eq!((plan.drops.len(), plan.replacements.len()), (1, 0), "{plan:?}");
@@ -142,7 +146,7 @@ fn only_disks_are_replaced_while_more_than_a_third_of_the_nodes_is_down() {
     assert_eq!(plan, ReplacementPlan::default(), "two of five: an outage, not a host");
     // Copies on a failed disk must be replaced even while two of the five nodes are down. Unlike a node
     // outage, a reported disk failure is known to be permanent.
-    let failed = Command::DiskFailed { disk: disk_of(1, 0), incarnation: DiskIncarnation(1) };
+    let failed = Command::Disk(DiskCommand::Failed { disk: disk_of(1, 0), incarnation: DiskIncarnation(1) });
     apply(&mut map, failed).expect("it fails");
     add_disk(&mut map, 1, 1);
     owners_drop_and_take_over(&mut map);
@@ -223,7 +227,7 @@ fn invalid_replacements_are_refused_and_outdated_ones_are_stale() {
     };
     let replace = |map: &ClusterMap, from, to| {
         let info = info(map, 0);
-        SingleCommand::ReplaceCopy { segment: info.key, expect: info.granted.epoch, from, to }
+        SingleCommand::Copy(CopyCommand::Replace { segment: info.key, expect: info.granted.epoch, from, to })
     };
     let (from, to) = (copy(lost), copy(spare));
     let early = replace(&map, from, to);
@@ -238,11 +242,12 @@ fn invalid_replacements_are_refused_and_outdated_ones_are_stale() {
     assert_eq!(propose(&mut map, older), REFUSED, "another incarnation of the disk");
     let itself = replace(&map, from, from);
     assert_eq!(propose(&mut map, itself), REFUSED, "its node is down, and it is the same disk");
-    let full = Command::DiskFree { disk: to.disk, size: 10 << 30, free: 0 };
+    let full = Command::Disk(DiskCommand::Free { disk: to.disk, size: 10 << 30, free: 0 });
     apply(&mut map, full).expect("it is full");
     let no_room = replace(&map, from, to);
     assert_eq!(propose(&mut map, no_room.clone()), REFUSED, "no room");
-    apply(&mut map, Command::DiskFree { disk: to.disk, size: 10 << 30, free: 9 << 30 }).expect("it has room");
+    apply(&mut map, Command::Disk(DiskCommand::Free { disk: to.disk, size: 10 << 30, free: 9 << 30 }))
+        .expect("it has room");
     assert_eq!(propose(&mut map, no_room), DONE);
     // A copy in the granted set cannot be replaced either, even before activation.
     let s = info(&map, 0);
@@ -270,9 +275,11 @@ fn the_old_copy_is_freed_when_it_is_back_and_no_copy_is_placed_over_it_before() 
     assert_eq!(propose(&mut map, first.command), DONE);
     // The lost node returns, and the replacement disk fails before its resync completes. The copy must not
     // move back to the returned node until the old copy there is freed.
-    let started = Command::NodeStarted { node: NodeId(lost), boot_nonce: 9, address: "x".into() };
+    let started =
+        Command::Node(NodeCommand::Started { node: NodeId(lost), boot_nonce: 9, address: "x".into() });
     apply(&mut map, started).expect("it is back");
-    let failed = Command::DiskFailed { disk: disk_of(spare, 0), incarnation: DiskIncarnation(1) };
+    let failed =
+        Command::Disk(DiskCommand::Failed { disk: disk_of(spare, 0), incarnation: DiskIncarnation(1) });
     apply(&mut map, failed).expect("it fails");
     let plan = plan_replacements(&map, &none());
     assert_eq!(
@@ -280,7 +287,7 @@ fn the_old_copy_is_freed_when_it_is_back_and_no_copy_is_placed_over_it_before() 
         (0, 1),
         "the old copy is not freed yet: {plan:?}"
     );
-    let freed = Command::SegmentFreed { segment: first.segment, disk: disk_of(lost, 0) };
+    let freed = Command::Copy(CopyCommand::Freed { segment: first.segment, disk: disk_of(lost, 0) });
     for _ in 0..2 {
         assert_eq!(apply(&mut map, freed.clone()), Ok(CommandResult::Done), "and so is a repeat");
     }
@@ -302,7 +309,7 @@ fn a_deleted_volume_frees_its_copies_and_those_that_were_replaced() {
     owners_drop(&mut map);
     let r = plan_replacements(&map, &nodes([NodeId(lost)])).replacements[0].clone();
     assert_eq!(propose(&mut map, r.command), DONE);
-    apply(&mut map, Command::DeleteVolume { volume: VolumeId(1) }).expect("it is deleted");
+    apply(&mut map, Command::Volume(VolumeCommand::Delete { volume: VolumeId(1) })).expect("it is deleted");
     assert_eq!(map.tombstones[&r.segment].copies.len(), 4);
 }
 
@@ -337,7 +344,7 @@ fn leave(map: &mut ClusterMap, index: u32, node: u16) {
 }
 
 fn free(map: &mut ClusterMap, disk: DiskId, free: u64) {
-    apply(map, Command::DiskFree { disk, size: 10 << 30, free }).expect("control is told");
+    apply(map, Command::Disk(DiskCommand::Free { disk, size: 10 << 30, free })).expect("control is told");
 }
 
 #[test]
@@ -345,7 +352,8 @@ fn copies_on_a_silent_disk_are_replaced_after_the_grace_period() {
     let mut map = cluster(4, 3, 1);
     let (follower, spare) = follower_and_spare(&map);
     let (from, to) = (disk_of(follower, 0), disk_of(spare, 0));
-    let silent = |silent| Command::DiskSilent { disk: from, incarnation: DiskIncarnation(1), silent };
+    let silent =
+        |silent| Command::Disk(DiskCommand::Silent { disk: from, incarnation: DiskIncarnation(1), silent });
     let mut patience = OutageTracker::default();
     apply(&mut map, silent(true)).expect("control is told");
     expired_at(&mut patience, 0, &map);
@@ -440,7 +448,7 @@ fn free_space_or_resync_progress_restarts_the_grace_period() {
     assert!(expired_at(&mut patience, 31, &map).copies.is_empty());
     down(&mut map, node);
     expired_at(&mut patience, 35, &map);
-    let up = Command::NodeUp { node: NodeId(node), incarnation: ProcessIncarnation(1) };
+    let up = Command::Node(NodeCommand::Up { node: NodeId(node), incarnation: ProcessIncarnation(1) });
     apply(&mut map, up).expect("it is back");
     assert!(expired_at(&mut patience, 41, &map).copies.is_empty(), "it was away in between");
 }
@@ -475,7 +483,7 @@ fn one_copy_at_a_time_leaves_a_full_disk_and_a_target_is_not_promised_twice() {
         assert!(taken.insert(r.to.disk), "a disk with room for one is promised to two");
         assert_eq!(propose(&mut map, r.command), DONE);
         assert!(plan_replacements(&map, &all).replacements.is_empty(), "it is giving back room");
-        let freed = Command::SegmentFreed { segment: r.segment, disk: full };
+        let freed = Command::Copy(CopyCommand::Freed { segment: r.segment, disk: full });
         apply(&mut map, freed).expect("it is freed");
     }
     assert!(taken.len() > 1, "{taken:?}");

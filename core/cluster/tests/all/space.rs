@@ -16,7 +16,7 @@ fn must(map: &mut ClusterMap, command: Command) -> CommandResult {
 /// Reports that jobs may use this many bytes of a disk.
 fn set_room(map: &mut ClusterMap, disk: DiskId, bytes: u64) {
     let (size, reserve) = (map.disks[&disk].size, map.disks[&disk].job_reserve());
-    must(map, Command::DiskFree { disk, size, free: bytes + reserve });
+    must(map, Command::Disk(DiskCommand::Free { disk, size, free: bytes + reserve }));
 }
 
 fn need(index: u32, bytes: u64) -> SpaceNeed {
@@ -31,11 +31,11 @@ fn begin(map: &mut ClusterMap, command: Command) -> TaskId {
 }
 
 fn new_task(map: &mut ClusterMap) -> TaskId {
-    begin(map, Command::BeginTask { task: NewTask::default().into(), now: NOW })
+    begin(map, Command::Task(TaskCommand::Begin { task: NewTask::default().into(), now: NOW }))
 }
 
 fn claim(map: &mut ClusterMap, task: TaskId, need: SpaceNeed) -> Result<(), Shortage> {
-    match apply(map, Command::ClaimSpace { task, need }) {
+    match apply(map, Command::Task(TaskCommand::ClaimSpace { task, need })) {
         Ok(_) => Ok(()),
         Err(CommandError::NoSpace(shortage)) => Err(*shortage),
         Err(other) => panic!("{other}"),
@@ -43,7 +43,7 @@ fn claim(map: &mut ClusterMap, task: TaskId, need: SpaceNeed) -> Result<(), Shor
 }
 
 fn fail(map: &mut ClusterMap, task: TaskId) {
-    must(map, Command::EndTask { task, error: "failed".into(), now: NOW });
+    must(map, Command::Task(TaskCommand::End { task, error: "failed".into(), now: NOW }));
 }
 
 fn plan(map: &ClusterMap) -> ReplacementPlan {
@@ -67,7 +67,8 @@ fn a_refusal_has_the_figures_of_the_disk_that_lacks_most_and_changes_nothing() {
     set_used(&mut map, disk_of(2, 0), 9728 * MIB);
     let (before, mut both) = (map.clone(), need(0, 100 * MIB));
     both.add(SegmentId { volume: DEMO, index: 1 }, 200 * MIB);
-    let refused = apply(&mut map, Command::ClaimSpace { task, need: both }).expect_err("it does not fit");
+    let refused = apply(&mut map, Command::Task(TaskCommand::ClaimSpace { task, need: both }))
+        .expect_err("it does not fit");
     assert_eq!(
         refused.to_string(),
         "too little space: the job needs up to 300 MiB, but disk /dev/sd0 of node 2 has 512 MiB free and keeps \
@@ -163,7 +164,7 @@ fn with_lost_copy() -> (ClusterMap, DiskId) {
     set_size(&mut map, 0, 3 * GIB);
     let lost = *info(&map, 0).members.last().expect("a copy");
     add_disk(&mut map, lost.node.0, 1);
-    must(&mut map, Command::DiskFailed { disk: lost.disk, incarnation: lost.incarnation });
+    must(&mut map, Command::Disk(DiskCommand::Failed { disk: lost.disk, incarnation: lost.incarnation }));
     let drop = plan(&map).drops.remove(0);
     assert_eq!(propose(&mut map, drop), DONE);
     activate(&mut map);
@@ -210,7 +211,10 @@ fn a_rebuild_pauses_on_a_disk_that_becomes_nearly_full_and_then_leaves_it() {
 fn an_emptied_disk_keeps_the_space_for_its_copies() {
     let (mut map, disk) = (cluster(3, 3, 1), disk_of(2, 0));
     set_size(&mut map, 0, 8 * GIB);
-    must(&mut map, Command::NewDiskIncarnation { disk, expect: DiskIncarnation(1), boot_nonce: 9 });
+    must(
+        &mut map,
+        Command::Disk(DiskCommand::NewIncarnation { disk, expect: DiskIncarnation(1), boot_nonce: 9 }),
+    );
     assert_eq!(map.check_space(&need(0, GIB)).map_err(|s| s.promised), Err(9 * GIB));
 }
 
@@ -220,7 +224,7 @@ fn an_evacuation_knows_beforehand_what_will_not_fit_and_never_fills_its_target()
     (0..3).for_each(|index| set_size(&mut map, index, 2 * GIB));
     add_disk(&mut map, 1, 1);
     set_room(&mut map, new, 5 * GIB);
-    must(&mut map, Command::EvacuateDisk { disk: old, on: true });
+    must(&mut map, Command::Disk(DiskCommand::Evacuate { disk: old, on: true }));
     let Waiting { copies, bytes, shortage } = unmovable_copies(&map)[&old].clone();
     assert_eq!((copies, bytes, shortage.map(|s| s.available())), (1, 2 * GIB, Some(GIB)));
     let moves = plan(&map).replacements;
@@ -240,7 +244,7 @@ fn balancing_and_evacuation_leave_a_task_its_space() {
     set_used(&mut map, full, 8 * GIB);
     assert_eq!(claim(&mut map, task, need(1, 9 * GIB)), Ok(()));
     let mut evacuating = map.clone();
-    must(&mut evacuating, Command::EvacuateDisk { disk: full, on: true });
+    must(&mut evacuating, Command::Disk(DiskCommand::Evacuate { disk: full, on: true }));
     assert_eq!((plan_balance(&map, "default", 0, 1), plan(&evacuating).replacements), (vec![], vec![]));
     fail(&mut map, task);
     fail(&mut evacuating, task);
@@ -254,7 +258,7 @@ fn new_segments_avoid_a_disk_whose_room_is_used_or_claimed() {
     add_disk(&mut map, 1, 1);
     let create = |map: &mut ClusterMap, name: &str, size| {
         let (name, pool) = (name.into(), "default".into());
-        let command = Command::CreateVolume { name, size, copies: 1, pool, created: NOW };
+        let command = Command::Volume(VolumeCommand::Create { name, size, copies: 1, pool, created: NOW });
         let CommandResult::Volume(volume) = must(map, command) else { panic!("it creates a volume") };
         map.segments[&SegmentId { volume, index: 0 }].members[0].disk
     };

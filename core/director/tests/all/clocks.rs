@@ -77,8 +77,8 @@ fn a_wrong_clock_neither_ends_a_schedule_nor_deletes_a_snapshot_early() {
 
 fn with_bin_entry(deleted: u64) -> ClusterMap {
     let mut map = start();
-    let command = SnapshotCommand::MoveToBin { subject: DEMO, now: UnixSeconds(deleted) };
-    must_apply(&mut map, Command::Snapshot(command));
+    let command = BinCommand::Add { subject: DEMO, now: UnixSeconds(deleted) };
+    must_apply(&mut map, Command::Bin(command));
     map
 }
 

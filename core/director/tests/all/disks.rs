@@ -44,14 +44,17 @@ impl Rig {
 
     fn slow(&mut self, node: u16, slow: bool) {
         let (disk, incarnation) = (disk_of(node, 0), DiskIncarnation(1));
-        must_apply(&mut self.map, Command::DiskSlow { disk, incarnation, slow });
+        must_apply(&mut self.map, Command::Disk(DiskCommand::Slow { disk, incarnation, slow }));
     }
 
     fn damage(&mut self, node: u16, extents: std::ops::Range<usize>, now: u64) {
         let (disk, now) = (disk_of(node, 0), UnixSeconds(now));
         let segment = SegmentId { volume: VolumeId(1), index: 0 };
         for extent in extents.map(|n| ExtentIndex(n as u32)) {
-            must_apply(&mut self.map, Command::ReportDamage { disk, segment, extent, now });
+            must_apply(
+                &mut self.map,
+                Command::Disk(DiskCommand::ReportDamage { disk, segment, extent, now }),
+            );
         }
     }
 }
@@ -125,7 +128,7 @@ fn a_failing_disk_waits_for_a_target_with_room_and_for_all_hosts() {
     set_used(&mut rig.map, disk_of(1, 1), 4 << 30);
     assert_eq!(rig.evacuating(100), [], "the target would be full");
     set_used(&mut rig.map, disk_of(1, 1), 3 << 30);
-    let maintenance = |on| Command::SetMaintenance { node: NodeId(3), on, now: CLOCK };
+    let maintenance = |on| Command::Node(NodeCommand::SetMaintenance { node: NodeId(3), on, now: CLOCK });
     must_apply(&mut rig.map, maintenance(true));
     assert_eq!(rig.evacuating(200), []);
     must_apply(&mut rig.map, maintenance(false));
@@ -140,7 +143,7 @@ fn the_next_failing_disk_waits_until_the_first_is_removed() {
         assert_eq!(rig.evacuating(100 * round), [disk_of(1, 0)]);
         finish_moves(&mut rig.map);
     }
-    must_apply(&mut rig.map, Command::RemoveDisk { disk: disk_of(1, 0) });
+    must_apply(&mut rig.map, Command::Disk(DiskCommand::Remove { disk: disk_of(1, 0) }));
     assert_eq!(rig.evacuating(1000), [disk_of(2, 0)]);
 }
 
@@ -150,9 +153,9 @@ fn a_cancelled_evacuation_is_not_started_again() {
     rig.slow(1, true);
     rig.step(0);
     assert_eq!(rig.evacuating(HOUR), [disk]);
-    must_apply(&mut rig.map, Command::EvacuateDisk { disk, on: false });
+    must_apply(&mut rig.map, Command::Disk(DiskCommand::Evacuate { disk, on: false }));
     // The command may come from a leader that has not seen the cancellation.
-    must_apply(&mut rig.map, Command::EvacuateFailingDisk { disk });
+    must_apply(&mut rig.map, Command::Disk(DiskCommand::EvacuateFailing { disk }));
     rig.damage(1, 0..FAILING_EXTENTS, 0);
     assert_eq!((rig.step(DAY).commands, rig.evacuating(2 * DAY)), (vec![], vec![]));
     assert_eq!(rig.map.symptom(disk), None);

@@ -11,7 +11,10 @@ use holdfast_liveness::Liveness;
 use holdfast_types::*;
 
 fn start(map: &mut ClusterMap, vm: u64, node: u16) {
-    must_apply(map, Command::StartVm { vm: VmId(vm), expect: None, node: NodeId(node), now: CLOCK });
+    must_apply(
+        map,
+        Command::Vm(VmCommand::Start { vm: VmId(vm), expect: None, node: NodeId(node), now: CLOCK }),
+    );
 }
 
 #[test]
@@ -30,9 +33,9 @@ fn failover_simulation_finds_unplaceable_vms_and_respects_priority() {
     let process = map.vms[&VmId(6)].run.unwrap().process;
     must_apply(
         &mut map,
-        Command::SetVmDesiredState { vm: VmId(6), wanted: DesiredState::Stopped, now: CLOCK },
+        Command::Vm(VmCommand::SetDesiredState { vm: VmId(6), wanted: DesiredState::Stopped, now: CLOCK }),
     );
-    must_apply(&mut map, Command::VmEnded { vm: VmId(6), process, ended: ended.into() });
+    must_apply(&mut map, Command::Vm(VmCommand::Ended { vm: VmId(6), process, ended: ended.into() }));
     map.vms.get_mut(&VmId(2)).unwrap().make_mut().settings_mut().priority = 1;
     let goes = predict_failover(&map, &[1, 2, 3].map(NodeId), NodeId(1), CLOCK);
     assert_eq!((goes[0].name.as_str(), goes[0].to.clone()), ("b", Ok(NodeId(3))));
@@ -82,8 +85,8 @@ fn a_disarmed_cluster_starts_no_vm_of_a_dead_host() {
     vms_with_copies(&mut map, &["a"], 400, 3);
     start(&mut map, 1, 1);
     let incarnation = map.nodes[&NodeId(1)].incarnation;
-    must_apply(&mut map, Command::NodeDown { node: NodeId(1), incarnation });
-    must_apply(&mut map, Command::DisarmHa { until: UnixSeconds(2000) });
+    must_apply(&mut map, Command::Node(NodeCommand::Down { node: NodeId(1), incarnation }));
+    must_apply(&mut map, Command::Vm(VmCommand::DisarmHa { until: UnixSeconds(2000) }));
     let mut leader = Leader::new(TERMS);
     let mut seen = all_alive(&map);
     seen.get_mut(&NodeId(1)).unwrap().liveness = Liveness::Dead;
@@ -123,7 +126,7 @@ fn an_isolated_host_assumes_failover_unless_it_holds_the_vms_disks() {
 
 fn down(map: &mut ClusterMap, node: NodeId) {
     let incarnation = map.nodes[&node].incarnation;
-    must_apply(map, Command::NodeDown { node, incarnation });
+    must_apply(map, Command::Node(NodeCommand::Down { node, incarnation }));
 }
 
 #[test]
@@ -149,7 +152,10 @@ fn a_stop_blocks_only_volumes_that_would_keep_too_few_copies() {
     {
         let mut map = cluster(5, 5, 5);
         let (name, pool) = ("v".into(), "default".into());
-        must_apply(&mut map, Command::CreateVolume { name, size: 1 << 30, copies, pool, created: CLOCK });
+        must_apply(
+            &mut map,
+            Command::Volume(VolumeCommand::Create { name, size: 1 << 30, copies, pool, created: CLOCK }),
+        );
         let volume = map.volume_named("v").unwrap().id;
         let members = map.segments_of(volume).next().unwrap().members.clone();
         members[1..=absent].iter().for_each(|copy| down(&mut map, copy.node));
@@ -171,7 +177,10 @@ fn vms_that_are_still_being_created_use_up_failover_capacity() {
     let new = NewVm { name: "c".into(), uuid: 1000, spec, disks: vec![disk.into()], ..NewVm::default() };
     assert!(!has_failover_capacity_for(&map, &new, CLOCK));
     let outdated = NewVm { checked_after: Some(1), ..new };
-    assert_eq!(apply(&mut map, Command::CreateVm(outdated.into())), Err(CommandError::MapChanged));
+    assert_eq!(
+        apply(&mut map, Command::Vm(VmCommand::Create(outdated.into()))),
+        Err(CommandError::MapChanged)
+    );
 }
 
 #[test]

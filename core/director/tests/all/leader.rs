@@ -2,7 +2,8 @@
 
 use crate::common::{CLOCK, TERMS, all_alive, apply_decision, at, cluster, new_node};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandResult, Format, IdempotentRequest, NodeState, SingleCommand, apply,
+    ClusterMap, Command, CommandResult, Format, IdempotentRequest, NodeCommand, NodeState, SingleCommand,
+    apply,
 };
 use holdfast_director::{Decision, DecisionOutcome, Leader, NodeObservation};
 use holdfast_liveness::Liveness;
@@ -78,9 +79,9 @@ fn a_newer_format_is_proposed_once_every_running_daemon_supports_it() {
         [],
         "it may have another build in this run"
     );
-    apply(&mut map, Command::AddNode(new_node(4))).expect("a node");
+    apply(&mut map, Command::Node(NodeCommand::Add(new_node(4)))).expect("a node");
     assert_eq!(leader.decide(at(4), CLOCK, &map, &all_upgraded(&map)).commands, [], "node 4 never ran");
-    apply(&mut map, Command::RemoveNode { node: NodeId(4) }).expect("it never ran");
+    apply(&mut map, Command::Node(NodeCommand::Remove { node: NodeId(4) })).expect("it never ran");
     let decision = leader.decide(at(5), CLOCK, &map, &all_upgraded(&map));
     assert_eq!(decision.commands, [SingleCommand::RaiseFormat { to: later }]);
     let raised = DecisionOutcome { raised: Some(later), ..DecisionOutcome::default() };
@@ -101,7 +102,7 @@ fn an_idempotent_request_is_abandoned_when_its_daemon_restarts() {
     let request =
         IdempotentRequest { daemon: Some((node, map.nodes[&node].incarnation)), ..Default::default() };
     assert_eq!(request.abandoned_by(&map), None);
-    apply(&mut map, Command::NodeStarted { node, boot_nonce: 99, address: "n2".into() })
+    apply(&mut map, Command::Node(NodeCommand::Started { node, boot_nonce: 99, address: "n2".into() }))
         .expect("it restarts");
     assert_eq!(request.abandoned_by(&map), Some(node));
     assert_eq!(IdempotentRequest { status: 200, ..request }.abandoned_by(&map), None, "it has a response");

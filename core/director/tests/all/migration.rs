@@ -13,7 +13,7 @@ fn on_node_1(names: &[&str], memory_mib: u32) -> ClusterMap {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, names, memory_mib);
     for vm in map.vms.keys().copied().collect::<Vec<_>>() {
-        must_apply(&mut map, Command::StartVm { vm, expect: None, node: NodeId(1), now: CLOCK });
+        must_apply(&mut map, Command::Vm(VmCommand::Start { vm, expect: None, node: NodeId(1), now: CLOCK }));
     }
     map
 }
@@ -21,7 +21,7 @@ fn on_node_1(names: &[&str], memory_mib: u32) -> ClusterMap {
 fn facts(map: &mut ClusterMap, node: u16, change: impl FnOnce(&mut HostCapabilities)) {
     let mut facts = map.hosts[&NodeId(node)].clone();
     change(facts.make_mut());
-    must_apply(map, Command::SetHostCapabilities { node: NodeId(node), facts });
+    must_apply(map, Command::Node(NodeCommand::SetCapabilities { node: NodeId(node), facts }));
 }
 
 fn obstacle(map: &ClusterMap, node: u16) -> Option<Obstacle> {
@@ -60,23 +60,27 @@ fn evacuation_migrates_two_vms_at_a_time_and_predicts_unplaceable_vms() {
     let stays: Vec<&str> = plan.iter().filter(|l| l.to.is_err()).map(|l| l.name.as_str()).collect();
     assert_eq!(stays, ["e"], "two fit each of the others");
     assert!(map.maintenance.is_empty(), "it was only asked");
-    must_apply(&mut map, Command::SetMaintenance { node: NodeId(1), on: true, now: CLOCK });
+    must_apply(
+        &mut map,
+        Command::Node(NodeCommand::SetMaintenance { node: NodeId(1), on: true, now: CLOCK }),
+    );
     let mut leader = Leader::new(TERMS);
     let seen = all_alive(&map);
     let mut moved = 0;
     for round in 0..4 {
         leader.observe_map(at(round), &map);
         let decision = leader.decide(at(round), CLOCK, &map, &seen);
-        let moves = decision.commands.iter().filter(|c| matches!(c, SingleCommand::MigrateVm { .. }));
+        let moves =
+            decision.commands.iter().filter(|c| matches!(c, SingleCommand::Vm(VmCommand::Migrate { .. })));
         let moves: Vec<SingleCommand> = moves.cloned().collect();
         assert!(moves.len() <= 2, "{moves:?}");
         moved += moves.len();
         for command in moves {
-            let SingleCommand::MigrateVm { vm, .. } = command else { continue };
+            let SingleCommand::Vm(VmCommand::Migrate { vm, .. }) = command else { continue };
             apply(&mut map, command).expect("it is allowed");
             let process = map.vms[&vm].migration.expect("it moves").process;
-            must_apply(&mut map, Command::SwitchVm { vm, process });
-            must_apply(&mut map, Command::VmLoaded { vm, process, now: CLOCK });
+            must_apply(&mut map, Command::Vm(VmCommand::Switch { vm, process }));
+            must_apply(&mut map, Command::Vm(VmCommand::Loaded { vm, process, now: CLOCK }));
         }
     }
     assert_eq!(moved, 4);
@@ -86,19 +90,25 @@ fn evacuation_migrates_two_vms_at_a_time_and_predicts_unplaceable_vms() {
 #[test]
 fn a_failed_migration_is_retried_after_a_delay() {
     let mut map = on_node_1(&["a"], 400);
-    must_apply(&mut map, Command::SetMaintenance { node: NodeId(1), on: true, now: CLOCK });
+    must_apply(
+        &mut map,
+        Command::Node(NodeCommand::SetMaintenance { node: NodeId(1), on: true, now: CLOCK }),
+    );
     let mut leader = Leader::new(TERMS);
     let seen = all_alive(&map);
     let mut moves = |map: &ClusterMap, clock: u64| {
         leader.observe_map(at(0), map);
         let commands = leader.decide(at(0), UnixSeconds(clock), map, &seen).commands;
-        commands.into_iter().find(|c| matches!(c, SingleCommand::MigrateVm { .. }))
+        commands.into_iter().find(|c| matches!(c, SingleCommand::Vm(VmCommand::Migrate { .. })))
     };
     let begin = moves(&map, 1000).expect("it leaves");
     apply(&mut map, begin).expect("it is allowed");
     assert_eq!(moves(&map, 1001), None, "it is on its way");
     let task = map.vms[&VmId(1)].migration.expect("it moves").task;
-    must_apply(&mut map, Command::EndTask { task, error: "no".into(), now: UnixSeconds(1002) });
+    must_apply(
+        &mut map,
+        Command::Task(TaskCommand::End { task, error: "no".into(), now: UnixSeconds(1002) }),
+    );
     assert_eq!(moves(&map, 1061), None);
     assert!(moves(&map, 1062).is_some());
 }
@@ -110,18 +120,18 @@ fn a_vm_continues_on_the_source_if_the_migration_target_is_lost() {
     let mut map = on_node_1(&["a"], 400);
     let task = NewTask { node: NodeId(1), run: map.nodes[&NodeId(1)].incarnation, ..NewTask::default() };
     let source = map.vms[&VmId(1)].run.unwrap();
-    let command = Command::MigrateVm {
+    let command = Command::Vm(VmCommand::Migrate {
         vm: VmId(1),
         expect: source.process,
         node: NodeId(2),
         task: task.into(),
         now: CLOCK,
-    };
+    });
     must_apply(&mut map, command);
     let process = map.vms[&VmId(1)].migration.unwrap().process;
-    must_apply(&mut map, Command::SwitchVm { vm: VmId(1), process });
+    must_apply(&mut map, Command::Vm(VmCommand::Switch { vm: VmId(1), process }));
     let incarnation = map.nodes[&NodeId(2)].incarnation;
-    must_apply(&mut map, Command::NodeDown { node: NodeId(2), incarnation });
+    must_apply(&mut map, Command::Node(NodeCommand::Down { node: NodeId(2), incarnation }));
     let mut leader = Leader::new(TERMS);
     let mut seen = all_alive(&map);
     seen.get_mut(&NodeId(2)).unwrap().liveness = Liveness::Dead;
@@ -137,7 +147,10 @@ fn a_vm_continues_on_the_source_if_the_migration_target_is_lost() {
 #[test]
 fn a_failure_that_a_wrong_clock_dated_next_year_delays_no_evacuation() {
     let mut map = on_node_1(&["a"], 400);
-    must_apply(&mut map, Command::SetMaintenance { node: NodeId(1), on: true, now: CLOCK });
+    must_apply(
+        &mut map,
+        Command::Node(NodeCommand::SetMaintenance { node: NodeId(1), on: true, now: CLOCK }),
+    );
     for (failed, planned) in [(CLOCK.0 - 59, 0), (CLOCK.0 - 60, 1), (CLOCK.0 + 365 * 86_400, 1)] {
         map.vms.values_mut().for_each(|vm| vm.make_mut().migration_failed = Some(UnixSeconds(failed)));
         assert_eq!(holdfast_director::vms::VmScheduler::default().migrations(CLOCK, &map).len(), planned);

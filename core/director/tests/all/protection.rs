@@ -70,7 +70,7 @@ impl Filling {
             take(&mut map, name, kind, now);
         }
         let pool = "default".into();
-        must_apply(&mut map, Command::Snapshot(SnapshotCommand::SetReclaim { pool, after_seconds }));
+        must_apply(&mut map, Command::Pool(PoolCommand::SetReclaim { pool, after_seconds }));
         Self { map, leader: Leader::new(TERMS), seconds: 0 }
     }
 
@@ -95,16 +95,16 @@ impl Filling {
             )
         });
         let items = self.map.sum_reclaimable(&usage.collect::<Vec<_>>());
-        must_apply(
-            &mut self.map,
-            Command::Snapshot(SnapshotCommand::ReportReclaimable { disk: disk.id, items }),
-        );
+        must_apply(&mut self.map, Command::Disk(DiskCommand::ReportReclaimable { disk: disk.id, items }));
     }
 
     /// Returns the snapshots that are left after `seconds` with this much free space on the first disk.
     fn left_after(&mut self, seconds: u64, free_percent: u64) -> String {
         let Disk { id: disk, size, .. } = self.disk();
-        must_apply(&mut self.map, Command::DiskFree { disk, size, free: size / 100 * free_percent });
+        must_apply(
+            &mut self.map,
+            Command::Disk(DiskCommand::Free { disk, size, free: size / 100 * free_percent }),
+        );
         for _ in 0..seconds / 5 {
             self.seconds += 5;
             decide(&mut self.leader, &mut self.map, self.seconds);
@@ -175,7 +175,7 @@ fn snapshots_that_share_their_blocks_are_listed_and_deleted_together() {
     let with_older = |name| Some(format!("snapshot demo@{name} with all older ones"));
     assert_eq!(listed.collect::<Vec<_>>(), [(with_older("new"), 4), (with_older("old"), 2)]);
     let disk = cluster.disk().id;
-    must_apply(&mut cluster.map, Command::Snapshot(SnapshotCommand::ReportReclaimable { disk, items }));
+    must_apply(&mut cluster.map, Command::Disk(DiskCommand::ReportReclaimable { disk, items }));
     assert_eq!(cluster.left_after(HOUR, 0), "middle new");
 }
 
@@ -194,13 +194,13 @@ fn the_bin_keeps_a_volume_for_a_week_and_a_clone_keeps_its_origin_longer() {
     let (mut map, mut leader) = (start(), Leader::new(TERMS));
     let (origin, now) = (take(&mut map, "base", SnapshotKind::Manual, 0)[0], UnixSeconds(0));
     must_apply(&mut map, Command::Snapshot(SnapshotCommand::Clone { origin, name: "clone".into(), now }));
-    must_apply(&mut map, Command::Snapshot(SnapshotCommand::MoveToBin { subject: DEMO, now }));
+    must_apply(&mut map, Command::Bin(BinCommand::Add { subject: DEMO, now }));
     (0..=7 * DAY).step_by(600).for_each(|seconds| decide(&mut leader, &mut map, seconds));
     assert_eq!(map.bin.len(), 1);
     (7 * DAY..7 * DAY + HOUR).step_by(600).for_each(|seconds| decide(&mut leader, &mut map, seconds));
     assert!(map.bin.is_empty() && map.snapshot(origin).is_some());
     let volume = map.volume_named("clone").expect("the clone stays").id;
-    must_apply(&mut map, Command::DeleteVolume { volume });
+    must_apply(&mut map, Command::Volume(VolumeCommand::Delete { volume }));
     assert!(map.volumes.is_empty() && map.lineages.is_empty() && map.segments.is_empty());
 }
 
@@ -259,7 +259,7 @@ fn in_two_weeks_backups_and_prunings_run_daily_and_verifications_weekly() {
         }
         attempts.extend(matches!(job.work, BackupWork::Store { .. }).then_some(seconds - BEGIN));
         let task = TaskId(map.last_task);
-        must_apply(&mut map, Command::EndTask { task, error, now });
+        must_apply(&mut map, Command::Task(TaskCommand::End { task, error, now }));
     }
     assert_eq!(attempts[..4], [0, 900, DAY, 2 * DAY], "a failure is retried after 15 minutes");
     assert_eq!((attempts.len(), prunings, verifications, names(&map).len()), (15, 14, 2, 1));

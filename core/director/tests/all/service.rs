@@ -1,7 +1,7 @@
 //! Tests the verdicts on nodes that answer but do not serve.
 
 use crate::common::{CLOCK, TERMS, all_alive, apply_decision, at, cluster, must_apply, vms};
-use holdfast_cluster::{ClusterMap, Command, NodeFault, NodeState, ServicePhase};
+use holdfast_cluster::{ClusterMap, Command, NodeCommand, NodeFault, NodeState, ServicePhase, VolumeCommand};
 use holdfast_director::{Leader, NodeObservation, Probes, ServiceMonitor};
 use holdfast_types::{NodeId, VolumeId};
 
@@ -24,7 +24,7 @@ fn judged(
 }
 
 fn restart(map: &mut ClusterMap, node: NodeId, boot_nonce: u64) {
-    must_apply(map, Command::NodeStarted { node, boot_nonce, address: "a".into() });
+    must_apply(map, Command::Node(NodeCommand::Started { node, boot_nonce, address: "a".into() }));
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn a_node_that_cannot_write_stays_up_and_gets_no_vm() {
 fn an_owner_gets_a_limited_number_of_grants_at_once_after_a_power_cut() {
     let mut map = cluster(3, 3, 1);
     map.disks.values_mut().for_each(|disk| (disk.size, disk.free) = (1 << 43, 1 << 43));
-    must_apply(&mut map, Command::ResizeVolume { volume: VolumeId(1), size: 4000 << 30 });
+    must_apply(&mut map, Command::Volume(VolumeCommand::Resize { volume: VolumeId(1), size: 4000 << 30 }));
     (1..=3).for_each(|node| restart(&mut map, NodeId(node), 9));
     judged(&mut map, &[0; 10], |_, _, _| {});
     assert_eq!(map.segments.values().filter(|it| it.granted.owner_incarnation.0 == 2).count(), 3 * 1024);

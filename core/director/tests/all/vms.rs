@@ -27,7 +27,10 @@ fn vms_start_where_memory_is_free_and_fail_over_after_the_timeout() {
         "two fit a host: {nodes:?}"
     );
     let home = nodes[0];
-    let down = Command::NodeDown { node: NodeId(home), incarnation: map.nodes[&NodeId(home)].incarnation };
+    let down = Command::Node(NodeCommand::Down {
+        node: NodeId(home),
+        incarnation: map.nodes[&NodeId(home)].incarnation,
+    });
     must_apply(&mut map, down);
     leader.observe_map(at(2), &map);
     let mut seen = seen;
@@ -48,13 +51,13 @@ fn the_vms_of_a_deliberately_stopped_daemon_fail_over_after_60_seconds() {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, &["a"], 400);
     let node = NodeId(2);
-    must_apply(&mut map, Command::StartVm { vm: VmId(1), expect: None, node, now: CLOCK });
+    must_apply(&mut map, Command::Vm(VmCommand::Start { vm: VmId(1), expect: None, node, now: CLOCK }));
     let mut leader = Leader::new(TERMS);
     let incarnation = map.nodes[&node].incarnation;
-    must_apply(&mut map, Command::NodeStopping { node, incarnation });
+    must_apply(&mut map, Command::Node(NodeCommand::Stopping { node, incarnation }));
     leader.observe_map(at(0), &map);
     // The time that the daemon takes to hand over its segments does not count.
-    must_apply(&mut map, Command::NodeDown { node, incarnation });
+    must_apply(&mut map, Command::Node(NodeCommand::Down { node, incarnation }));
     leader.observe_map(at(5), &map);
     let mut seen = all_alive(&map);
     seen.get_mut(&node).expect("it was seen").liveness = Liveness::Dead;
@@ -69,9 +72,9 @@ fn a_host_that_returns_late_keeps_the_vms_that_no_other_host_has_taken() {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, &["a"], 400);
     let node = NodeId(2);
-    must_apply(&mut map, Command::StartVm { vm: VmId(1), expect: None, node, now: CLOCK });
+    must_apply(&mut map, Command::Vm(VmCommand::Start { vm: VmId(1), expect: None, node, now: CLOCK }));
     let (run, incarnation) = (map.vms[&VmId(1)].run, map.nodes[&node].incarnation);
-    must_apply(&mut map, Command::NodeDown { node, incarnation });
+    must_apply(&mut map, Command::Node(NodeCommand::Down { node, incarnation }));
     let mut leader = Leader::new(TERMS);
     leader.observe_map(at(0), &map);
     let decision = leader.decide(at(100), CLOCK, &map, &all_alive(&map));
@@ -92,10 +95,13 @@ fn a_vm_that_crashes_at_once_waits_longer_each_time_and_says_so() {
         }
         pauses.push(clock - waited);
         let now = UnixSeconds(clock);
-        must_apply(&mut map, Command::StartVm { vm: VmId(1), expect: None, node: NodeId(1), now });
+        must_apply(
+            &mut map,
+            Command::Vm(VmCommand::Start { vm: VmId(1), expect: None, node: NodeId(1), now }),
+        );
         let process = map.vms[&VmId(1)].run.expect("it was started").process;
         let ended = VmExit { ending: VmExitKind::Crashed, at: now, ..VmExit::default() };
-        must_apply(&mut map, Command::VmEnded { vm: VmId(1), process, ended: ended.into() });
+        must_apply(&mut map, Command::Vm(VmCommand::Ended { vm: VmId(1), process, ended: ended.into() }));
     }
     assert_eq!(pauses, [0, 0, 5, 10, 20, 40, 80, 160, 300]);
     let said =
@@ -108,13 +114,13 @@ fn starts_and_crashes_that_a_wrong_clock_dated_next_year_delay_no_vm() {
     let mut map = cluster(1, 1, 1);
     vms(&mut map, &["a", "b", "c", "d", "e"], 100);
     let now = UnixSeconds(CLOCK.0 + 365 * 86_400);
-    let start = |vm| Command::StartVm { vm: VmId(vm), expect: None, node: NodeId(1), now };
+    let start = |vm| Command::Vm(VmCommand::Start { vm: VmId(vm), expect: None, node: NodeId(1), now });
     (1..=4).for_each(|vm| must_apply(&mut map, start(vm)));
     for _ in 0..3 {
         must_apply(&mut map, start(5));
         let process = map.vms[&VmId(5)].run.expect("it was started").process;
         let ended = VmExit { ending: VmExitKind::Crashed, at: now, ..VmExit::default() };
-        must_apply(&mut map, Command::VmEnded { vm: VmId(5), process, ended: ended.into() });
+        must_apply(&mut map, Command::Vm(VmCommand::Ended { vm: VmId(5), process, ended: ended.into() }));
     }
     let mut leader = Leader::new(TERMS);
     leader.observe_map(at(0), &map);
@@ -136,7 +142,10 @@ fn a_vm_that_fits_no_host_is_pending_with_a_reason() {
             memory_mib: 4000,
             ..HostCapabilities::default()
         };
-        must_apply(&mut map, Command::SetHostCapabilities { node: NodeId(node), facts: facts.into() });
+        must_apply(
+            &mut map,
+            Command::Node(NodeCommand::SetCapabilities { node: NodeId(node), facts: facts.into() }),
+        );
     }
     assert_eq!(said(&map), "no host can run virtual machines: QEMU is not installed");
 }
@@ -146,7 +155,7 @@ fn a_vm_starts_only_where_its_network_is_and_says_why_it_waits() {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, &[], 0);
     let network = Network { name: "lan".into(), bridge: "br0".into(), ..Network::default() };
-    must_apply(&mut map, Command::CreateNetwork(network.into()));
+    must_apply(&mut map, Command::Network(NetworkCommand::Create(network.into())));
     let interfaces = vec![Interface { network: "lan".into(), ..Interface::default() }.into()];
     let vm = Vm { spec: VmSpec { interfaces, ..VmSpec::sized(1, 400) }.into(), ..Vm::default() };
     let lan = map.networks["lan"].id;
@@ -160,7 +169,10 @@ fn a_vm_starts_only_where_its_network_is_and_says_why_it_waits() {
         }
     };
     let mut tell = |node, facts: HostCapabilities| {
-        must_apply(&mut map, Command::SetHostCapabilities { node: NodeId(node), facts: facts.into() });
+        must_apply(
+            &mut map,
+            Command::Node(NodeCommand::SetCapabilities { node: NodeId(node), facts: facts.into() }),
+        );
         HostIndex::new(&map).place(&vm, CLOCK).map_err(|waits| waits.to_string())
     };
     assert_eq!(
@@ -192,16 +204,16 @@ fn a_task_ends_when_its_daemon_restarts() {
     };
     must_apply(
         &mut map,
-        Command::CreateImage(
+        Command::Image(ImageCommand::Create(
             NewImage { name: "i".into(), disk: disk.into(), task: task.into(), ..NewImage::default() }.into(),
-        ),
+        )),
     );
     let mut leader = Leader::new(TERMS);
     let seen = all_alive(&map);
     assert_eq!(leader.decide(at(1), CLOCK, &map, &seen).commands, []);
     must_apply(
         &mut map,
-        Command::NodeStarted { node: NodeId(2), boot_nonce: 99, address: "10.0.0.2".into() },
+        Command::Node(NodeCommand::Started { node: NodeId(2), boot_nonce: 99, address: "10.0.0.2".into() }),
     );
     let seen = all_alive(&map);
     let decision = leader.decide(at(2), CLOCK, &map, &seen);
@@ -216,7 +228,7 @@ fn a_task_ends_when_its_daemon_restarts() {
 fn change_host(map: &mut ClusterMap, node: u16, change: impl FnOnce(&mut HostCapabilities)) {
     let mut facts = map.hosts[&NodeId(node)].clone();
     change(facts.make_mut());
-    must_apply(map, Command::SetHostCapabilities { node: NodeId(node), facts });
+    must_apply(map, Command::Node(NodeCommand::SetCapabilities { node: NodeId(node), facts }));
 }
 
 fn place(map: &ClusterMap) -> Result<u16, String> {
@@ -240,7 +252,10 @@ fn a_host_without_kvm_starts_no_vm_if_another_has_it() {
     assert_eq!(place(&map), Ok(2));
     change_host(&mut map, 2, |host| host.memory_mib = 100);
     assert_eq!(place(&map), Err("no host with KVM has 532 MiB of memory free for it and its QEMU".into()));
-    must_apply(&mut map, Command::SetMaintenance { node: NodeId(2), on: true, now: CLOCK });
+    must_apply(
+        &mut map,
+        Command::Node(NodeCommand::SetMaintenance { node: NodeId(2), on: true, now: CLOCK }),
+    );
     assert_eq!(place(&map), Err("no host with KVM can take it, and node 1 would have to emulate it".into()));
     change_host(&mut map, 2, |host| host.kvm = false);
     assert_eq!(place(&map), Ok(1), "a cluster without any KVM emulates");
@@ -252,10 +267,10 @@ fn only_a_windows_guest_keeps_its_hardware_until_it_is_upgraded() {
     vms(&mut map, &["a"], 400);
     let restart_with = |map: &mut ClusterMap, qemu: &str, change: VmChange| {
         change_host(map, 1, |host| host.qemu = qemu.into());
-        must_apply(map, Command::ChangeVm { vm: VmId(1), change: change.into() });
+        must_apply(map, Command::Vm(VmCommand::Change { vm: VmId(1), change: change.into() }));
         place(map)?;
         let expect = map.vms[&VmId(1)].run.map(|run| run.process);
-        must_apply(map, Command::StartVm { vm: VmId(1), expect, node: NodeId(1), now: CLOCK });
+        must_apply(map, Command::Vm(VmCommand::Start { vm: VmId(1), expect, node: NodeId(1), now: CLOCK }));
         Ok::<_, String>(map.vms[&VmId(1)].hardware.clone().expect("the VM has started"))
     };
     let none = VmChange::default;
@@ -281,15 +296,18 @@ fn only_a_windows_guest_keeps_its_hardware_until_it_is_upgraded() {
 fn a_vm_that_is_cut_off_with_its_disk_gets_a_successor_only_after_its_lease() {
     let mut map = cluster(3, 3, 1);
     vms_with_copies(&mut map, &["a"], 400, 3);
-    must_apply(&mut map, Command::StartVm { vm: VmId(1), expect: None, node: NodeId(1), now: CLOCK });
+    must_apply(
+        &mut map,
+        Command::Vm(VmCommand::Start { vm: VmId(1), expect: None, node: NodeId(1), now: CLOCK }),
+    );
     let (mut scheduler, incarnation) =
         (holdfast_director::vms::VmScheduler::default(), map.nodes[&NodeId(1)].incarnation);
     for node in [1, 2].map(NodeId) {
-        must_apply(&mut map, Command::NodeDown { node, incarnation });
+        must_apply(&mut map, Command::Node(NodeCommand::Down { node, incarnation }));
     }
     scheduler.observe_map(at(0), &map);
     assert_eq!(scheduler.plan(at(60), CLOCK, &map), []);
-    must_apply(&mut map, Command::NodeUp { node: NodeId(2), incarnation });
+    must_apply(&mut map, Command::Node(NodeCommand::Up { node: NodeId(2), incarnation }));
     scheduler.observe_map(at(60), &map);
     assert_eq!([69, 70].map(|second| scheduler.plan(at(second), CLOCK, &map).len()), [0, 1]);
 }

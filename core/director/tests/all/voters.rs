@@ -1,7 +1,7 @@
 //! Tests the choice of the voters.
 
 use crate::common::{at, cluster, must_apply};
-use holdfast_cluster::{ClusterMap, Command};
+use holdfast_cluster::{ClusterMap, Command, NodeCommand};
 use holdfast_director::VoterPlanner;
 use holdfast_types::NodeId;
 
@@ -25,7 +25,10 @@ fn healthy_voters_stay_unless_a_swap_spreads_them_better() {
     for node in 8..=13 {
         must_apply(
             &mut map,
-            Command::SetFailureDomain { node: NodeId(node), name: format!("rack{}", node % 2) },
+            Command::Node(NodeCommand::SetFailureDomain {
+                node: NodeId(node),
+                name: format!("rack{}", node % 2),
+            }),
         );
     }
     assert_eq!(swaps(&map), [(0, 7, 8), (1, 6, 9), (2, 5, 10), (3, 4, 11)]);
@@ -36,7 +39,7 @@ fn a_voter_that_stays_down_is_replaced_by_a_live_node() {
     let mut map = cluster(9, 3, 1);
     for node in [NodeId(2), NodeId(8)] {
         let incarnation = map.nodes[&node].incarnation;
-        must_apply(&mut map, Command::NodeDown { node, incarnation });
+        must_apply(&mut map, Command::Node(NodeCommand::Down { node, incarnation }));
     }
     assert_eq!(swaps(&map), [(30, 2, 9)]);
 }

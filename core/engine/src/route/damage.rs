@@ -3,7 +3,7 @@
 use crate::Engine;
 use crate::io::Outputs;
 use alloc::vec::Vec;
-use holdfast_cluster::{CopyCondition, CopyReport, SingleCommand};
+use holdfast_cluster::{CopyCommand, CopyCondition, CopyReport, SingleCommand};
 use holdfast_replication::Replica;
 use holdfast_types::{SegmentInfo, SegmentKey, Time};
 
@@ -25,7 +25,8 @@ impl Engine {
         let report = CopyReport { condition, trimmed: state.trim, last: state.last };
         let is_known = self.map.copy_report(segment.segment, copy.disk) == Some(&report);
         let epoch = info.active.epoch;
-        (!is_known).then(|| SingleCommand::ReportCopy { segment, epoch, copy, report: report.into() })
+        (!is_known)
+            .then(|| SingleCommand::Copy(CopyCommand::Report { segment, epoch, copy, report: report.into() }))
     }
 
     /// Marks the local copy as complete if an operator has salvaged the segment from it.

@@ -3,7 +3,7 @@
 use super::*;
 use crate::raft_types::{Entry, LogId, SnapshotMeta, StorageError, TypeConfig, Vote};
 use crate::state_machine::StateMachine;
-use holdfast_cluster::Command;
+use holdfast_cluster::{Command, PoolCommand};
 use openraft::storage::RaftLogStorage;
 use openraft::testing::{StoreBuilder, Suite};
 use openraft::{EntryPayload, RaftLogReader};
@@ -33,7 +33,7 @@ async fn an_append_holds_many_small_entries_but_only_one_large_one() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let (writer, mut loaded, _) = Writer::open(dir.path(), NodeId(1)).expect("a new database opens");
     for (index, bytes) in (1..).zip([10, 10, 200_000, 200_000, 300_000]) {
-        let payload = EntryPayload::Normal(Command::CreatePool { name: "p".repeat(bytes) });
+        let payload = EntryPayload::Normal(Command::Pool(PoolCommand::Create { name: "p".repeat(bytes) }));
         loaded.log.insert(index, Entry { log_id: log_id(index), payload });
     }
     let mut log = LogStore::new(writer, loaded);

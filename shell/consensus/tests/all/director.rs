@@ -2,19 +2,22 @@
 //! A restarted daemon takes over the segments of its previous incarnation.
 
 use crate::common::{Cluster, timings};
-use holdfast_cluster::{Command, CommandResult, Format, NodeState, TokenHash, UnixSeconds};
+use holdfast_cluster::{
+    AccessCommand, Command, CommandResult, Format, NodeState, PoolCommand, TokenHash, UnixSeconds,
+    VolumeCommand,
+};
 use holdfast_consensus::StoppedControl;
 use holdfast_types::*;
 use std::time::Instant;
 
 fn volume(cluster: &Cluster, copies: u8) {
-    let create = Command::CreateVolume {
+    let create = Command::Volume(VolumeCommand::Create {
         name: "demo".into(),
         size: 6 << 30,
         copies,
         pool: "default".into(),
         created: UnixSeconds(1),
-    };
+    });
     assert_eq!(cluster.propose(1, create), Ok(CommandResult::Volume(VolumeId(1))));
     activate_all(cluster);
 }
@@ -132,7 +135,8 @@ fn the_next_run_of_a_dead_node_is_not_taken_for_the_dead_one() {
     // Wait until the leader accepts a heartbeat from the restarted node. Its director has then processed the
     // map with the new incarnation.
     cluster.wait_beat(leader, victim);
-    let token = Command::CreateToken { hash: TokenHash([1; 32]), expires: UnixSeconds(1) };
+    let token =
+        Command::Access(AccessCommand::CreateJoinToken { hash: TokenHash([1; 32]), expires: UnixSeconds(1) });
     cluster.propose(leader, token).expect("what the director proposed is decided");
     let node = cluster.map(leader).nodes[&NodeId(victim)].clone();
     assert_eq!(node.state, NodeState::Up, "[timeout] its heartbeats were late");
@@ -169,7 +173,8 @@ fn the_format_is_raised_when_the_last_host_is_upgraded() {
         (1..=3).filter(|from| *from != n).for_each(|from| cluster.wait_beat(n, from));
     }
     // Use a command as a barrier: the leader's earlier proposals are committed before it.
-    let token = Command::CreateToken { hash: TokenHash([1; 32]), expires: UnixSeconds(1) };
+    let token =
+        Command::Access(AccessCommand::CreateJoinToken { hash: TokenHash([1; 32]), expires: UnixSeconds(1) });
     cluster.propose(1, token).expect("it is decided");
     assert_eq!(cluster.map(1).format, Format::KNOWN, "node 3 could not read it");
     cluster.kill(3);
@@ -213,7 +218,7 @@ fn a_follower_that_was_cut_off_from_the_leader_does_not_depose_it() {
     // Fifty heartbeats span several election timeouts.
     (0..50).for_each(|_| cluster.wait_beat(cut_off, other));
     cluster.heal();
-    cluster.propose(leader, Command::CreatePool { name: "after".into() }).expect("a majority");
+    cluster.propose(leader, Command::Pool(PoolCommand::Create { name: "after".into() })).expect("a majority");
     cluster.wait("the follower has caught up", |c| c.map(cut_off).pools.contains_key("after").then_some(()));
     assert_eq!([term(leader), term(cut_off)], [before; 2], "[timeout] there was an election");
 }
@@ -239,9 +244,13 @@ fn a_restarted_leader_that_nobody_can_reach_finds_its_successor() {
     let mut cluster = Cluster::new(3, timings());
     let former = cluster.leader();
     cluster.kill(former);
-    cluster.propose(cluster.leader(), Command::CreatePool { name: "before".into() }).expect("a majority");
+    cluster
+        .propose(cluster.leader(), Command::Pool(PoolCommand::Create { name: "before".into() }))
+        .expect("a majority");
     cluster.deafen(former);
     cluster.start(former);
     assert!(!cluster.nodes[&NodeId(former)].control.is_leader());
-    cluster.propose(former, Command::CreatePool { name: "after".into() }).expect("the leader is found");
+    cluster
+        .propose(former, Command::Pool(PoolCommand::Create { name: "after".into() }))
+        .expect("the leader is found");
 }

@@ -2,7 +2,7 @@
 //! nodes.
 
 use crate::common::{Cluster, new_node, timings};
-use holdfast_cluster::{Command, CommandError, CommandResult};
+use holdfast_cluster::{Command, CommandError, CommandResult, NodeCommand, PoolCommand};
 use holdfast_consensus::{MembershipStatus, ProposeError, Timings};
 use holdfast_types::*;
 use std::collections::BTreeSet;
@@ -11,13 +11,17 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 fn pool(name: impl Into<String>) -> Command {
-    Command::CreatePool { name: name.into() }
+    Command::Pool(PoolCommand::Create { name: name.into() })
 }
 
 fn address(node: u16, n: u64) -> Command {
     // Use `NodeStarted` as a test command because it is safe to retry, and each new nonce `n` changes the
     // map.
-    Command::NodeStarted { node: NodeId(node), boot_nonce: n, address: format!("10.0.0.{node}") }
+    Command::Node(NodeCommand::Started {
+        node: NodeId(node),
+        boot_nonce: n,
+        address: format!("10.0.0.{node}"),
+    })
 }
 
 #[test]
@@ -216,8 +220,10 @@ fn a_node_that_missed_the_purged_log_gets_a_snapshot() {
 /// Removes a node in the same order as the daemon: from the map, then from the Raft group.
 fn remove(cluster: &Cluster, by: u16, node: u16) {
     let run = cluster.map(by).nodes[&NodeId(node)].incarnation;
-    cluster.propose(by, Command::NodeDown { node: NodeId(node), incarnation: run }).expect("it is down");
-    cluster.propose(by, Command::RemoveNode { node: NodeId(node) }).expect("it is removed");
+    cluster
+        .propose(by, Command::Node(NodeCommand::Down { node: NodeId(node), incarnation: run }))
+        .expect("it is down");
+    cluster.propose(by, Command::Node(NodeCommand::Remove { node: NodeId(node) })).expect("it is removed");
     let first = &cluster.nodes[&NodeId(by)];
     first.runtime.block_on(first.control.remove_voter(NodeId(node))).expect("its vote is gone");
     let has_left = first.runtime.block_on(first.control.has_left(NodeId(node), Duration::from_secs(60)));
@@ -287,7 +293,10 @@ fn garbage_and_impostors_are_answered_and_change_nothing() {
 /// Returns a cluster with two voters and a third node whose join was interrupted in joint consensus.
 fn with_an_interrupted_join() -> Cluster {
     let mut cluster = Cluster::new(2, timings());
-    assert_eq!(cluster.propose(1, Command::AddNode(new_node(3))), Ok(CommandResult::Node(NodeId(3))));
+    assert_eq!(
+        cluster.propose(1, Command::Node(NodeCommand::Add(new_node(3)))),
+        Ok(CommandResult::Node(NodeId(3)))
+    );
     cluster.start(3);
     let node = &cluster.nodes[&NodeId(cluster.leader())];
     let mut join = node.control.add_voter(NodeId(3), "10.0.0.3".into());

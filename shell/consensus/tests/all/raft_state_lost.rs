@@ -2,13 +2,13 @@
 //! readmitted.
 
 use crate::common::{Cluster, timings};
-use holdfast_cluster::{Command, CommandResult};
+use holdfast_cluster::{Command, CommandResult, PoolCommand};
 use holdfast_consensus::ProposeError;
 use holdfast_types::*;
 use std::path::PathBuf;
 
 fn make_pool(cluster: &Cluster, n: u16, name: &str) -> Result<CommandResult, ProposeError> {
-    cluster.propose(n, Command::CreatePool { name: name.into() })
+    cluster.propose(n, Command::Pool(PoolCommand::Create { name: name.into() }))
 }
 
 /// Waits until the leader knows that node `n` lost its Raft state, then readmits it.

@@ -3,13 +3,13 @@
 //! group.
 
 use crate::common::{Cluster, new_node, timings};
-use holdfast_cluster::{Command, CommandResult};
+use holdfast_cluster::{Command, CommandResult, NodeCommand, PoolCommand};
 use holdfast_consensus::*;
 use holdfast_types::*;
 use std::collections::BTreeSet;
 
 fn pool(name: &str) -> Command {
-    Command::CreatePool { name: name.into() }
+    Command::Pool(PoolCommand::Create { name: name.into() })
 }
 
 /// Opens the database of a killed node.
@@ -122,7 +122,7 @@ fn a_node_that_joins_after_recovery_belongs_to_the_new_group() {
     }
     recover(&cluster, 1, &[2]);
     cluster.start(1);
-    let add = Command::AddNode(new_node(3));
+    let add = Command::Node(NodeCommand::Add(new_node(3)));
     let CommandResult::Node(third) = cluster.propose(1, add).unwrap() else { panic!("it is not admitted") };
     cluster.start(third.0);
     let first = &cluster.nodes[&NodeId(1)];

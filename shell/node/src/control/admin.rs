@@ -9,7 +9,7 @@ use super::api::NodeBackend;
 use super::node_requests::{NodeAnswer, NodeRequest};
 use anyhow::Context;
 use holdfast_api::token::{AdminToken, NamedToken};
-use holdfast_cluster::{ApiToken, Command, TokenHash, UnixSeconds};
+use holdfast_cluster::{AccessCommand, ApiToken, Command, TokenHash, UnixSeconds};
 use holdfast_types::Growing;
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,7 +51,7 @@ pub async fn sync_named_tokens(shared: Arc<Shared>) -> anyhow::Result<()> {
         for (name, at) in shared.accepted.take_used() {
             let is_news =
                 map.api_tokens.get(&name).is_some_and(|token| at >= token.used.0 + USAGE_REPORT_SECONDS);
-            let command = Command::ApiTokenUsed { name, at: UnixSeconds(at) };
+            let command = Command::Access(AccessCommand::ApiTokenUsed { name, at: UnixSeconds(at) });
             if is_news && let Err(error) = shared.control.propose(command).await {
                 tracing::debug!(%error, "cannot record the use of a token in the control plane");
             }

@@ -7,7 +7,9 @@
 //! blocks are reported too.
 
 use super::{Shared, unix_seconds};
-use holdfast_cluster::{Command, Disk, DiskState, FAILING_EXTENTS, MAX_BATCH, SingleCommand};
+use holdfast_cluster::{
+    Command, CopyCommand, Disk, DiskCommand, DiskState, FAILING_EXTENTS, MAX_BATCH, SingleCommand,
+};
 use holdfast_engine::EngineEvent;
 use holdfast_engine::route::disks::DiskPhase;
 use holdfast_replication::ReplicationEvent;
@@ -35,16 +37,22 @@ pub async fn report(shared: Arc<Shared>) -> anyhow::Result<()> {
             // Report a disk as responsive only after it has been opened.
             let is_open = *phase != DiskPhase::Opening;
             if usage.is_silent != (disk.state == DiskState::Silent) && (is_open || usage.is_silent) {
-                let command = Command::DiskSilent { disk: *id, incarnation, silent: usage.is_silent };
+                let command =
+                    Command::Disk(DiskCommand::Silent { disk: *id, incarnation, silent: usage.is_silent });
                 try_propose(&shared, command).await;
                 continue;
             }
             if usage.is_slow != disk.slow && is_open {
-                try_propose(&shared, Command::DiskSlow { disk: *id, incarnation, slow: usage.is_slow }).await;
+                try_propose(
+                    &shared,
+                    Command::Disk(DiskCommand::Slow { disk: *id, incarnation, slow: usage.is_slow }),
+                )
+                .await;
             }
             let Some(free) = free_space_to_report(disk, usage).filter(|_| is_open) else { continue };
             shared.events.disk_space_changed(disk, free);
-            let command = Command::DiskFree { disk: *id, size: disk.size.max(usage.disk_bytes), free };
+            let command =
+                Command::Disk(DiskCommand::Free { disk: *id, size: disk.size.max(usage.disk_bytes), free });
             try_propose(&shared, command).await;
         }
         let found = std::mem::take(&mut *shared.unreadable.lock().unwrap_or_else(|e| e.into_inner()));
@@ -99,7 +107,9 @@ async fn report_damage(shared: &Shared) {
     let (map, now) = (shared.map(), unix_seconds());
     for (disk, extents) in found {
         if map.wants_damage_reports(disk) {
-            let report = |(segment, extent)| SingleCommand::ReportDamage { disk, segment, extent, now };
+            let report = |(segment, extent)| {
+                SingleCommand::Disk(DiskCommand::ReportDamage { disk, segment, extent, now })
+            };
             try_propose(shared, Command::Batch(extents.into_iter().map(report).collect())).await;
         }
     }
@@ -109,7 +119,7 @@ async fn report_damage(shared: &Shared) {
 pub async fn report_unreadable(shared: &Shared, segment: SegmentId, unreadable: bool) {
     let map = shared.map();
     if map.unreadable_segments.contains(&segment) != unreadable {
-        try_propose(shared, Command::ReportUnreadable { segment, unreadable }).await;
+        try_propose(shared, Command::Copy(CopyCommand::ReportUnreadable { segment, unreadable })).await;
     }
 }
 

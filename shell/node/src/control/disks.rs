@@ -8,7 +8,7 @@ use super::procedures::drive;
 use super::{Shared, refuse_disk};
 use crate::config::LocalDisk;
 use anyhow::Context;
-use holdfast_cluster::{Command, CommandError, CommandResult};
+use holdfast_cluster::{Command, CommandError, CommandResult, DiskCommand};
 use holdfast_data::{DataHandle, boot_time};
 use holdfast_engine::{DiskOpen, EngineEvent};
 use holdfast_events::DiskEvent;
@@ -145,14 +145,14 @@ impl LocalDisks {
         let nonce = fresh_nonce();
         let size = disk_size(&disk.path)?;
         let path = disk.path.display().to_string();
-        let command = Command::AddDisk {
+        let command = Command::Disk(DiskCommand::Add {
             disk: disk.id,
             node: shared.node,
             size,
             path,
             pool: pool.into(),
             boot_nonce: nonce,
-        };
+        });
         let CommandResult::DiskIncarnation(incarnation) = shared.propose_until_done(command).await? else {
             anyhow::bail!("unexpected response from the control plane: expected a disk incarnation");
         };
@@ -177,7 +177,9 @@ impl LocalDisks {
         refuse_disk(shared, disk.id, why).await;
         // Removal is rejected if copies were already placed on the disk. They are rebuilt elsewhere, and an
         // operator must remove the disk.
-        if let Err(error) = shared.propose_until_done(Command::RemoveDisk { disk: disk.id }).await {
+        if let Err(error) =
+            shared.propose_until_done(Command::Disk(DiskCommand::Remove { disk: disk.id })).await
+        {
             tracing::warn!(%error, disk = %disk.id, "cannot remove a partially added disk");
         }
     }
@@ -212,7 +214,7 @@ async fn await_hung_open(
 
 async fn report_silent(shared: &Shared, disk: DiskId) {
     let Some(incarnation) = shared.map().disks.get(&disk).map(|d| d.incarnation) else { return };
-    let command = Command::DiskSilent { disk, incarnation, silent: true };
+    let command = Command::Disk(DiskCommand::Silent { disk, incarnation, silent: true });
     if let Err(error) = shared.propose_until_done(command).await {
         tracing::warn!(%error, "cannot report a silent disk to the control plane");
     }

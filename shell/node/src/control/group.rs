@@ -196,6 +196,7 @@ pub fn exclusion(standing: MembershipStatus) -> Option<Exclusion> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use holdfast_cluster::NodeCommand;
     use holdfast_cluster::{Command, NewNode, apply};
     use holdfast_types::{ClusterId, KeyHash, ProcessIncarnation};
 
@@ -207,8 +208,8 @@ mod tests {
         let mut map = ClusterMap::default();
         let mut commands =
             vec![Command::Bootstrap { cluster: ClusterId(1), name: "c".into(), first: new_node(1) }];
-        commands.extend((2..=nodes).map(|n| Command::AddNode(new_node(n))));
-        commands.extend(removed.iter().map(|n| Command::RemoveNode { node: NodeId(*n) }));
+        commands.extend((2..=nodes).map(|n| Command::Node(NodeCommand::Add(new_node(n)))));
+        commands.extend(removed.iter().map(|n| Command::Node(NodeCommand::Remove { node: NodeId(*n) })));
         for command in commands {
             apply(&mut map, command).expect("it applies");
         }

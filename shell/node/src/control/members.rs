@@ -11,7 +11,7 @@ use super::node_requests::{NodeAnswer, NodeRequest};
 use crate::liveness::rpc::RpcKind;
 use anyhow::Context;
 use futures::future::join_all;
-use holdfast_cluster::{ClusterMap, Command};
+use holdfast_cluster::{ClusterMap, Command, NodeCommand};
 use holdfast_net::{Member, MovedNodes, Roster};
 use holdfast_types::NodeId;
 use serde::{Deserialize, Serialize};
@@ -37,7 +37,11 @@ pub(super) struct Announcement {
 
 impl Announcement {
     pub(super) fn command(&self) -> Command {
-        Command::NodeStarted { node: self.node, boot_nonce: self.boot_nonce, address: self.address.clone() }
+        Command::Node(NodeCommand::Started {
+            node: self.node,
+            boot_nonce: self.boot_nonce,
+            address: self.address.clone(),
+        })
     }
 }
 
@@ -153,11 +157,22 @@ mod tests {
     fn another_nodes_roster_adds_members_but_cannot_lock_out_those_that_have_run() {
         let new =
             |n| NewNode { name: format!("n{n}"), address: format!("10.0.0.{n}:7400"), key: KeyHash([n; 32]) };
-        let started =
-            |n| Command::NodeStarted { node: NodeId(n), boot_nonce: 1, address: format!("10.0.0.{n}:7400") };
+        let started = |n| {
+            Command::Node(NodeCommand::Started {
+                node: NodeId(n),
+                boot_nonce: 1,
+                address: format!("10.0.0.{n}:7400"),
+            })
+        };
         let first = Command::Bootstrap { cluster: ClusterId(1), name: "test".into(), first: new(1) };
         let mut map = ClusterMap::default();
-        for command in [first, Command::AddNode(new(2)), Command::AddNode(new(3)), started(1), started(2)] {
+        for command in [
+            first,
+            Command::Node(NodeCommand::Add(new(2))),
+            Command::Node(NodeCommand::Add(new(3))),
+            started(1),
+            started(2),
+        ] {
             apply(&mut map, command).unwrap();
         }
         let forged = |n| (NodeId(n), Member { address: String::new(), key: KeyHash([9; 32]) });

@@ -51,7 +51,8 @@ use events::Events;
 use holdfast_api::login::Links;
 use holdfast_api::token::AcceptedTokens;
 use holdfast_cluster::{
-    ClusterMap, Command, CommandResult, Disk, DiskState, Format, NewNode, TokenHash, UnixSeconds,
+    AccessCommand, ClusterMap, Command, CommandResult, Disk, DiskCommand, DiskState, Format, NewNode,
+    NodeCommand, TokenHash, UnixSeconds,
 };
 use holdfast_consensus::{Control, Director, DirectorConfig, ProposeError, blocking};
 use holdfast_data::{DataHandle, Order, Peers, Report, boot_time};
@@ -420,7 +421,7 @@ async fn first_run(shared: &Shared, bootstrap: &Bootstrap) -> anyhow::Result<()>
     let hash = holdfast_api::token::from_hex(token_hash).and_then(|h| h.try_into().ok());
     let hash = TokenHash(hash.context("bootstrap.json: invalid token hash")?);
     let expires = UnixSeconds(token_expires_ms / 1000);
-    shared.propose_until_done(Command::CreateToken { hash, expires }).await?;
+    shared.propose_until_done(Command::Access(AccessCommand::CreateJoinToken { hash, expires })).await?;
     Ok(())
 }
 
@@ -493,7 +494,7 @@ pub(super) async fn refuse_disk(shared: &Shared, disk: DiskId, why: &str) {
     tracing::error!(%disk, why, "a disk is not used");
     shared.events.record(DiskEvent::Refused { disk, reason: why.into() });
     if let Some(entry) = shared.map().disks.get(&disk) {
-        let command = Command::DiskMissing { disk, incarnation: entry.incarnation };
+        let command = Command::Disk(DiskCommand::Missing { disk, incarnation: entry.incarnation });
         if let Err(error) = shared.propose_until_done(command).await {
             tracing::warn!(%error, "cannot report a missing disk to the control plane");
         }
@@ -636,7 +637,7 @@ async fn fetch_map_for_engine(shared: Arc<Shared>) {
 
 async fn renew_gateway(shared: Arc<Shared>) {
     let Some(incarnation) = shared.map().nodes.get(&shared.node).map(|n| n.incarnation) else { return };
-    let command = Command::GatewayRenewed { node: shared.node, incarnation };
+    let command = Command::Node(NodeCommand::GatewayRenewed { node: shared.node, incarnation });
     match shared.propose_until_done(command).await {
         Ok(CommandResult::Incarnation(run)) => {
             tracing::info!(run = run.0, "this node's gateway has a new incarnation");
@@ -654,7 +655,7 @@ async fn renew_gateway(shared: Arc<Shared>) {
 
 async fn disk_failed(shared: Arc<Shared>, disk: DiskId) {
     if let Some(entry) = shared.map().disks.get(&disk) {
-        let command = Command::DiskFailed { disk, incarnation: entry.incarnation };
+        let command = Command::Disk(DiskCommand::Failed { disk, incarnation: entry.incarnation });
         if let Err(error) = shared.propose_until_done(command).await {
             tracing::warn!(%error, "cannot report a failed disk to the control plane");
         }

@@ -5,7 +5,7 @@
 
 use super::Shared;
 use futures::future::BoxFuture;
-use holdfast_cluster::{Command, CommandError, CommandResult, SingleCommand, SingleResult};
+use holdfast_cluster::{Command, CommandError, CommandResult, CopyCommand, SingleCommand, SingleResult};
 use holdfast_consensus::ProposeError;
 use holdfast_engine::Input;
 use holdfast_types::{DiskId, SegmentCommand, SegmentCommandResult, SegmentKey};
@@ -48,8 +48,9 @@ pub async fn run_freed(
 ) -> anyhow::Result<()> {
     let mut together = Vec::new();
     while freed.recv_many(&mut together, MAX_BATCH).await > 0 {
-        let commands =
-            together.drain(..).map(|(segment, disk)| SingleCommand::SegmentFreed { segment, disk });
+        let commands = together
+            .drain(..)
+            .map(|(segment, disk)| SingleCommand::Copy(CopyCommand::Freed { segment, disk }));
         // Only warn on failure. Copies whose report is lost are freed again when their disk is next opened.
         if let Err(error) = shared.propose_until_done(Command::Batch(commands.collect())).await {
             tracing::warn!(%error, "cannot report freed copies to the control plane");

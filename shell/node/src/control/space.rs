@@ -4,11 +4,11 @@
 
 use super::Shared;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{Command, CommandError, SpaceNeed, TaskId};
+use holdfast_cluster::{Command, CommandError, SpaceNeed, TaskCommand, TaskId};
 
 /// Sets space aside until the task ends. A refusal has the bytes needed and the bytes free.
 pub(super) async fn claim(shared: &Shared, task: TaskId, need: SpaceNeed) -> Result<(), ApiError> {
-    let claimed = shared.propose_until_done(Command::ClaimSpace { task, need }).await;
+    let claimed = shared.propose_until_done(Command::Task(TaskCommand::ClaimSpace { task, need })).await;
     claimed.map(drop).map_err(|error| match error.downcast() {
         Ok(refusal) => super::api::api_error(refusal),
         Err(other) => ApiError::new(ErrorKind::Internal, other.to_string()),

@@ -2,7 +2,7 @@
 
 use super::host::Qemu;
 use super::{Simulation, VMS};
-use holdfast_cluster::{Command, DesiredState, NodeFault};
+use holdfast_cluster::{Command, DesiredState, NodeCommand, NodeFault, VmCommand};
 use holdfast_director::{HostIndex, migration};
 use holdfast_types::{NodeId, Time, VmId};
 use holdfast_vm::ExitReason;
@@ -19,7 +19,7 @@ impl Simulation {
         let Some(host) = self.hosts.get_mut(&node) else { return };
         let qemu = host.processes.values_mut().find(|qemu| qemu.vm == vm && qemu.life.is_alive());
         let choice = cluster.rng.below(30);
-        let want = |wanted| Command::SetVmDesiredState { vm, wanted, now: clock };
+        let want = |wanted| Command::Vm(VmCommand::SetDesiredState { vm, wanted, now: clock });
         let what = match (choice, qemu) {
             (0, _) => {
                 host.processes.values_mut().for_each(Qemu::crash);
@@ -67,7 +67,7 @@ impl Simulation {
             (14, _) if host.has_control => {
                 let on = cluster.map.maintenance.is_empty();
                 let node = cluster.map.maintenance.keys().next().copied().unwrap_or(node);
-                cluster.propose(Command::SetMaintenance { node, on, now: clock });
+                cluster.propose(Command::Node(NodeCommand::SetMaintenance { node, on, now: clock }));
                 "switches a maintenance"
             }
             (15, _) if cluster.rng.one_in(2) => {
@@ -114,7 +114,11 @@ impl Simulation {
         for (node, host) in &mut self.hosts {
             [host.down_until, host.cut_until, host.split_until, host.crashes_until] = [Time(0); 4];
             host.processes.values_mut().for_each(|qemu| qemu.hangs_since = None);
-            cluster.propose(Command::SetMaintenance { node: *node, on: false, now: cluster.clock() });
+            cluster.propose(Command::Node(NodeCommand::SetMaintenance {
+                node: *node,
+                on: false,
+                now: cluster.clock(),
+            }));
         }
         cluster.note("everything heals");
     }

@@ -6,7 +6,7 @@ use holdfast_agent::{
     Action, Agent, Deadline, HEARTBEAT_TIMEOUT, HostFeatures, Leases, LocalProcess, Outcome, PLAN_INTERVAL,
     RENEW_INTERVAL, Step, launch, may_resume,
 };
-use holdfast_cluster::{ClusterMap, Command, NodeFault, ServiceReport};
+use holdfast_cluster::{ClusterMap, Command, NodeCommand, NodeFault, ServiceReport};
 use holdfast_director::ha::Contact;
 use holdfast_director::{NodeObservation, PROBE_INTERVAL, Probes, ServiceMonitor};
 use holdfast_liveness::Liveness;
@@ -182,7 +182,11 @@ impl Host {
     fn start_daemon(&mut self, cluster: &mut Cluster) {
         let (now, node) = (cluster.now, self.node);
         self.processes.values_mut().for_each(|qemu| qemu.deadline.daemon_started(now));
-        cluster.propose(Command::NodeStarted { node, boot_nonce: now.0, address: format!("n{node}") });
+        cluster.propose(Command::Node(NodeCommand::Started {
+            node,
+            boot_nonce: now.0,
+            address: format!("n{node}"),
+        }));
         cluster.checks.note_daemon_started();
         self.daemon = Some(Daemon {
             agent: Agent::new(node, HostFeatures::default()),
@@ -202,10 +206,10 @@ impl Host {
     /// Stops the daemon in good order.
     pub fn stop_daemon(&mut self, cluster: &mut Cluster) {
         let Some(Daemon { incarnation, mut leases, .. }) = self.daemon.take() else { return };
-        cluster.propose(Command::NodeStopping { node: self.node, incarnation });
+        cluster.propose(Command::Node(NodeCommand::Stopping { node: self.node, incarnation }));
         leases.extend_for_stop(cluster.now);
         self.tell_watchdog(&leases);
-        cluster.propose(Command::NodeDown { node: self.node, incarnation });
+        cluster.propose(Command::Node(NodeCommand::Down { node: self.node, incarnation }));
     }
 
     fn tell_watchdog(&mut self, leases: &Leases) {

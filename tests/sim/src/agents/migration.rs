@@ -3,7 +3,7 @@
 use super::host::{Host, Qemu};
 use super::{Cluster, Simulation};
 use holdfast_agent::{MigrationState, OutgoingMigration};
-use holdfast_cluster::{Command, NodeFault};
+use holdfast_cluster::{Command, NodeFault, TaskCommand};
 use holdfast_types::{NodeId, Time};
 use holdfast_vm::{Lifecycle, PauseReason};
 use std::collections::BTreeMap;
@@ -92,7 +92,7 @@ impl Transfer {
         self.phase = match self.phase {
             Phase::Failed if has_control => {
                 let (task, error) = (self.migration.target.task, "failed".into());
-                cluster.propose(Command::EndTask { task, error, now: cluster.clock() });
+                cluster.propose(Command::Task(TaskCommand::End { task, error, now: cluster.clock() }));
                 hosts
                     .entry(self.node)
                     .and_modify(|host| host.daemon.iter_mut().for_each(|d| d.map = cluster.map.clone()));

@@ -19,7 +19,8 @@ mod migration;
 
 use crate::failure::{Failure, Report, Trace};
 use holdfast_cluster::{
-    ClusterMap, Command, DesiredState, HostCapabilities, NewDisk, NewNode, NewVm, UnixSeconds, VmSpec, apply,
+    ClusterMap, Command, DesiredState, DiskCommand, HostCapabilities, NewDisk, NewNode, NewVm, NodeCommand,
+    UnixSeconds, VmCommand, VmSpec, apply,
 };
 use holdfast_director::{Leader, LeaderTimeouts, NodeObservation};
 use holdfast_liveness::Liveness;
@@ -218,11 +219,18 @@ fn add_host(node: NodeId) -> Vec<Command> {
     vec![
         match node.0 {
             1 => Command::Bootstrap { cluster: ClusterId(1), name: "c".into(), first: new },
-            _ => Command::AddNode(new),
+            _ => Command::Node(NodeCommand::Add(new)),
         },
-        Command::NodeStarted { node, boot_nonce: 0, address: name },
-        Command::AddDisk { disk, node, size: 10 << 30, path: "/disk".into(), pool, boot_nonce: 1 },
-        Command::SetHostCapabilities { node, facts: facts.into() },
+        Command::Node(NodeCommand::Started { node, boot_nonce: 0, address: name }),
+        Command::Disk(DiskCommand::Add {
+            disk,
+            node,
+            size: 10 << 30,
+            path: "/disk".into(),
+            pool,
+            boot_nonce: 1,
+        }),
+        Command::Node(NodeCommand::SetCapabilities { node, facts: facts.into() }),
     ]
 }
 
@@ -237,5 +245,7 @@ fn create_vm(number: u8) -> Command {
     };
     let spec = VmSpec::sized(1, 512).into();
     let (disks, wanted) = (vec![disk.into()], DesiredState::Running);
-    Command::CreateVm(NewVm { name, uuid: number.into(), spec, disks, wanted, ..NewVm::default() }.into())
+    Command::Vm(VmCommand::Create(
+        NewVm { name, uuid: number.into(), spec, disks, wanted, ..NewVm::default() }.into(),
+    ))
 }

@@ -1,6 +1,6 @@
 //! Pairs of ordinary faults after which a segment must become healthy again, if possible without an operator.
 
-use holdfast_cluster::Command;
+use holdfast_cluster::{Command, DiskCommand, VolumeCommand};
 use holdfast_director::{ACTIVATION_TIMEOUT, Leader, LeaderTimeouts};
 use holdfast_sim::disk::disk_id;
 use holdfast_sim::faults::PermanentLoss;
@@ -85,7 +85,7 @@ fn a_rebuild_pauses_while_its_disk_is_nearly_full() {
         world.run_until(LIMIT, "the copy is placed anew", |w| new(w).is_some())?;
         let copy = new(world).expect("it was placed");
         let (disk, size) = (copy.disk, world.map().disks[&copy.disk].size);
-        world.control.apply(Command::DiskFree { disk, size, free: 1 }).expect("a report");
+        world.control.apply(Command::Disk(DiskCommand::Free { disk, size, free: 1 })).expect("a report");
         world.control.last_disk_report = Time(u64::MAX);
         each(world, Verb::Write, 0..2)?;
         assert!(!first_segment(world).active.set.contains(&copy));
@@ -199,7 +199,10 @@ fn a_segment_whose_copies_all_lost_a_page_waits_for_a_salvage_and_then_becomes_h
             world.run_until(LIMIT, "the copies report", |w| w.map().needs_salvage(&first_segment(w)))?;
             world.run_for(LIMIT)?;
             let volume = first_segment(world).key.segment.volume;
-            world.control.apply(Command::Salvage { volume }).expect("the segment still waits");
+            world
+                .control
+                .apply(Command::Volume(VolumeCommand::Salvage { volume }))
+                .expect("the segment still waits");
             // Replace the lost data. The final checks show that the other extent kept its data.
             each(world, Verb::Write, [0])
         });

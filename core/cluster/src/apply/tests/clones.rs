@@ -61,7 +61,7 @@ fn holders(map: &ClusterMap) -> Vec<Holder> {
 fn a_deleted_origin_is_freed_when_its_last_clone_is_flattened() {
     let (mut map, first, origin) = cloned();
     let second = clone(&mut map, origin, "second");
-    ok(&mut map, Command::DeleteVolume { volume: BASE });
+    ok(&mut map, Command::Volume(VolumeCommand::Delete { volume: BASE }));
     assert_eq!(holders(&map), [Holder::Clone(first), Holder::Clone(second)]);
     ok(&mut map, flattened(first));
     ok(&mut map, flattened(first));
@@ -76,7 +76,7 @@ fn only_the_earlier_snapshots_of_a_flattened_clone_and_their_clones_keep_the_ori
     let (mut map, child, origin) = cloned();
     let early = snapshot(&mut map, child, "early");
     let grandchild = clone(&mut map, early, "grandchild");
-    ok(&mut map, Command::DeleteVolume { volume: BASE });
+    ok(&mut map, Command::Volume(VolumeCommand::Delete { volume: BASE }));
     ok(&mut map, flattened(child));
     let late = snapshot(&mut map, child, "late");
     let states = [early, late, SnapshotId::live(child)];
@@ -84,13 +84,10 @@ fn only_the_earlier_snapshots_of_a_flattened_clone_and_their_clones_keep_the_ori
     assert_eq!(holders(&map), [Holder::Snapshot(early)]);
     delete(&mut map, early);
     assert_eq!(holders(&map), [Holder::Clone(grandchild)]);
-    ok(
-        &mut map,
-        Command::Snapshot(SnapshotCommand::MoveToBin { subject: Subject::Volume(grandchild), now: NOW }),
-    );
+    ok(&mut map, Command::Bin(BinCommand::Add { subject: Subject::Volume(grandchild), now: NOW }));
     let entry = map.version;
     assert_eq!(holders(&map), [Holder::BinEntry(entry)]);
-    ok(&mut map, Command::Snapshot(SnapshotCommand::DeleteFromBin { entry }));
+    ok(&mut map, Command::Bin(BinCommand::Delete { entry }));
     assert_eq!(Vec::from_iter(map.volumes.keys()), [&child]);
     assert!(map.snapshot(late).is_some() && Holders::new(&map).all().is_empty());
 }
@@ -102,8 +99,8 @@ fn deleting_a_flattened_clone_frees_the_origin_although_a_later_snapshot_has_clo
     ok(&mut map, flattened(child));
     let late = snapshot(&mut map, child, "late");
     clone(&mut map, late, "grandchild");
-    ok(&mut map, Command::DeleteVolume { volume: BASE });
-    ok(&mut map, Command::DeleteVolume { volume: child });
+    ok(&mut map, Command::Volume(VolumeCommand::Delete { volume: BASE }));
+    ok(&mut map, Command::Volume(VolumeCommand::Delete { volume: child }));
     assert!(!map.volumes.contains_key(&BASE) && map.snapshot(late).is_some());
 }
 
@@ -137,7 +134,7 @@ fn held_space_is_what_would_be_freed_without_the_holders() {
     delete(&mut map, gold);
     delete(&mut map, newest);
     assert_eq!(held(&map, &usage), [(false, 1 + 8)]);
-    ok(&mut map, Command::DeleteVolume { volume: BASE });
+    ok(&mut map, Command::Volume(VolumeCommand::Delete { volume: BASE }));
     usage.remove(1);
     assert_eq!(held(&map, &usage), [(true, 1 + 16 + 64)]);
 }

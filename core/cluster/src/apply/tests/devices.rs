@@ -10,20 +10,23 @@ fn vm(map: &ClusterMap) -> &Vm {
 pub(super) fn add(name: &str) -> Command {
     let new =
         NewDisk { name: name.into(), size: 1 << 30, copies: 1, pool: "default".into(), ..NewDisk::default() };
-    Command::AddVmDisk { vm: VmId(1), disk: AddedDisk { new, created: NOW, ..AddedDisk::default() }.into() }
+    Command::Vm(VmCommand::AddDisk {
+        vm: VmId(1),
+        disk: AddedDisk { new, created: NOW, ..AddedDisk::default() }.into(),
+    })
 }
 
 pub(super) fn attach(volume: u64) -> Command {
     let volume = Some(VolumeId(volume));
-    Command::AddVmDisk { vm: VmId(1), disk: AddedDisk { volume, ..AddedDisk::default() }.into() }
+    Command::Vm(VmCommand::AddDisk { vm: VmId(1), disk: AddedDisk { volume, ..AddedDisk::default() }.into() })
 }
 
 pub(super) fn remove(volume: u64) -> Command {
-    Command::RemoveVmDevice { vm: VmId(1), device: VmDevice::Disk(VolumeId(volume)) }
+    Command::Vm(VmCommand::RemoveDevice { vm: VmId(1), device: VmDevice::Disk(VolumeId(volume)) })
 }
 
 fn change(change: VmChange) -> Command {
-    Command::ChangeVm { vm: VmId(1), change: change.into() }
+    Command::Vm(VmCommand::Change { vm: VmId(1), change: change.into() })
 }
 
 fn set(settings: VmSettingsPatch) -> Command {
@@ -47,8 +50,13 @@ fn attaching_and_detaching_disks_of_a_running_vm_moves_no_other_disk() {
 
     ok(&mut map, remove(2));
     assert_eq!(disks(&map).len(), 3, "the guest has not let it go");
-    assert!(refused(&mut map, Command::DeleteVolume { volume: VolumeId(2) }).contains("is the disk of"));
-    let gone = |process| Command::VmDeviceGone { vm: VmId(1), device: VmDevice::Disk(VolumeId(2)), process };
+    assert!(
+        refused(&mut map, Command::Volume(VolumeCommand::Delete { volume: VolumeId(2) }))
+            .contains("is the disk of")
+    );
+    let gone = |process| {
+        Command::Vm(VmCommand::DeviceGone { vm: VmId(1), device: VmDevice::Disk(VolumeId(2)), process })
+    };
     ok(&mut map, gone(ProcessId(process.0 + 1)));
     assert_eq!(disks(&map).len(), 3, "that process does not have it");
     ok(&mut map, gone(process));
@@ -72,11 +80,14 @@ fn attaching_and_detaching_disks_of_a_running_vm_moves_no_other_disk() {
 fn interfaces_are_added_and_removed_by_mac_address() {
     let mut map = cluster(2);
     ok(&mut map, new_vm("web", &["a"], false));
-    let add = |mac, network: &str| Command::AddVmInterface {
-        vm: VmId(1),
-        interface: Interface { mac: [mac; 6], network: network.into(), ..Interface::default() }.into(),
+    let add = |mac, network: &str| {
+        Command::Vm(VmCommand::AddInterface {
+            vm: VmId(1),
+            interface: Interface { mac: [mac; 6], network: network.into(), ..Interface::default() }.into(),
+        })
     };
-    let remove = |mac| Command::RemoveVmDevice { vm: VmId(1), device: VmDevice::Interface([mac; 6]) };
+    let remove =
+        |mac| Command::Vm(VmCommand::RemoveDevice { vm: VmId(1), device: VmDevice::Interface([mac; 6]) });
     assert_eq!(refused(&mut map, add(1, "lan")), "there is no network named 'lan'");
     (1..=3).for_each(|mac| drop(ok(&mut map, add(mac, USER_NETWORK))));
     assert!(refused(&mut map, add(2, USER_NETWORK)).contains("'02:02:02:02:02:02' already"));
@@ -120,11 +131,14 @@ fn cpu_and_memory_changes_take_effect_at_the_next_start() {
 fn a_volume_that_existed_before_it_was_attached_outlives_the_vm() {
     let mut map = cluster(3);
     let (name, pool) = ("archive".into(), "default".into());
-    ok(&mut map, Command::CreateVolume { name, size: 1 << 30, copies: 1, pool, created: NOW });
+    ok(
+        &mut map,
+        Command::Volume(VolumeCommand::Create { name, size: 1 << 30, copies: 1, pool, created: NOW }),
+    );
     ok(&mut map, new_vm("web", &["web"], false));
     ok(&mut map, attach(1));
     ok(&mut map, add("web-2"));
-    ok(&mut map, Command::DeleteVm { vm: VmId(1) });
+    ok(&mut map, Command::Vm(VmCommand::Delete { vm: VmId(1) }));
     assert_eq!(map.volumes.keys().collect::<Vec<_>>(), [&VolumeId(1)]);
     assert_eq!(map.writers[&VolumeId(1)].process, None, "any client may write to it");
 }

@@ -10,15 +10,15 @@ fn begin(expect: ProcessId, node: u16) -> Command {
         run: ProcessIncarnation(1),
         ..NewTask::default()
     };
-    Command::MigrateVm { vm: VmId(1), expect, node: NodeId(node), task: task.into(), now: NOW }
+    Command::Vm(VmCommand::Migrate { vm: VmId(1), expect, node: NodeId(node), task: task.into(), now: NOW })
 }
 
 fn switch(process: ProcessId) -> Command {
-    Command::SwitchVm { vm: VmId(1), process }
+    Command::Vm(VmCommand::Switch { vm: VmId(1), process })
 }
 
 fn loaded(process: ProcessId) -> Command {
-    Command::VmLoaded { vm: VmId(1), process, now: NOW }
+    Command::Vm(VmCommand::Loaded { vm: VmId(1), process, now: NOW })
 }
 
 /// Starts migrating a VM from node 1 to node 2. Returns the map, the source and the target.
@@ -101,8 +101,9 @@ fn after_the_source_ends_the_vm_depends_on_the_migration_target() {
 
 #[test]
 fn a_migration_aborted_before_the_switch_leaves_the_vm_on_the_source() {
-    let cancel =
-        |target: Migration| Command::EndTask { task: target.task, error: "cancelled".into(), now: NOW };
+    let cancel = |target: Migration| {
+        Command::Task(TaskCommand::End { task: target.task, error: "cancelled".into(), now: NOW })
+    };
     let target_ends = |target: Migration| end(target.process, VmExitKind::Refused, 1010);
     for end_move in [&cancel as &dyn Fn(Migration) -> Command, &target_ends] {
         let (mut map, source, target) = moving();
@@ -118,7 +119,7 @@ fn a_migration_aborted_before_the_switch_leaves_the_vm_on_the_source() {
 fn a_migration_cannot_be_cancelled_after_the_switch() {
     let (mut map, _, target) = moving();
     ok(&mut map, switch(target.process));
-    ok(&mut map, Command::EndTask { task: target.task, error: "cancelled".into(), now: NOW });
+    ok(&mut map, Command::Task(TaskCommand::End { task: target.task, error: "cancelled".into(), now: NOW }));
     assert!(run_of(&map).loading_memory && map.vms[&VmId(1)].migration.is_some());
     ok(&mut map, loaded(target.process));
     assert_eq!(run_of(&map).process, target.process);
@@ -132,7 +133,10 @@ fn stopping_or_restarting_a_vm_aborts_its_migration() {
     assert_eq!(error_of(&map), "the machine was started anew meanwhile");
     let (mut map, _, _) = moving();
     ok(&mut map, switch(target.process));
-    ok(&mut map, Command::SetVmDesiredState { vm: VmId(1), wanted: DesiredState::Stopped, now: NOW });
+    ok(
+        &mut map,
+        Command::Vm(VmCommand::SetDesiredState { vm: VmId(1), wanted: DesiredState::Stopped, now: NOW }),
+    );
     ok(&mut map, end(target.process, VmExitKind::Stopped, 1010));
     assert_eq!(
         (map.vms[&VmId(1)].run, map.vms[&VmId(1)].migration),
@@ -144,7 +148,7 @@ fn stopping_or_restarting_a_vm_aborts_its_migration() {
 #[test]
 fn a_node_enters_and_leaves_maintenance() {
     let mut map = cluster(2);
-    let maintain = |node, on| Command::SetMaintenance { node: NodeId(node), on, now: NOW };
+    let maintain = |node, on| Command::Node(NodeCommand::SetMaintenance { node: NodeId(node), on, now: NOW });
     assert_eq!(refused(&mut map, maintain(7, true)), "there is no node 7");
     ok(&mut map, maintain(2, true));
     assert_eq!(map.maintenance.keys().collect::<Vec<_>>(), [&NodeId(2)]);

@@ -6,12 +6,16 @@ use holdfast_network::{Allowance, Vlans};
 fn add(name: &str, bridge: &str, uplink: Option<(&str, Option<u16>)>) -> Command {
     let vlans = uplink.and_then(|(_, vlan)| vlan).map_or(Vlans::Untagged, Vlans::Access);
     let (name, bridge, uplink) = (name.into(), bridge.into(), uplink.map(|(device, _)| device.into()));
-    Command::CreateNetwork(Network { name, bridge, uplink, vlans, ..Network::default() }.into())
+    Command::Network(NetworkCommand::Create(
+        Network { name, bridge, uplink, vlans, ..Network::default() }.into(),
+    ))
 }
 
 fn add_trunk(name: &str, vlans: &str) -> Command {
     let (uplink, vlans) = (Some("eth1".into()), Vlans::Trunk(vlans.parse().unwrap()));
-    Command::CreateNetwork(Network { name: name.into(), uplink, vlans, ..Network::default() }.into())
+    Command::Network(NetworkCommand::Create(
+        Network { name: name.into(), uplink, vlans, ..Network::default() }.into(),
+    ))
 }
 
 fn new_vm(name: &str, network: &str) -> Command {
@@ -21,7 +25,7 @@ fn new_vm(name: &str, network: &str) -> Command {
     let spec = VmSpec { interfaces, ..VmSpec::sized(1, 256) };
     let (uuid, disks) = (name.len() as u128, vec![disk.into()]);
     let new = NewVm { name: name.into(), uuid, spec: spec.into(), disks, ..NewVm::default() };
-    Command::CreateVm(new.into())
+    Command::Vm(VmCommand::Create(new.into()))
 }
 
 #[test]
@@ -33,7 +37,7 @@ fn a_network_uses_an_existing_bridge_or_gets_a_unique_bridge_name() {
     ok(&mut map, add("dmz", "", uplink));
     let first = map.networks["dmz"].bridge.clone();
     assert!(first.starts_with("hfb-") && first.len() <= MAX_DEVICE_BYTES, "{first}");
-    ok(&mut map, Command::DeleteNetwork { name: "dmz".into() });
+    ok(&mut map, Command::Network(NetworkCommand::Delete { name: "dmz".into() }));
     ok(&mut map, add("dmz", "", uplink));
     assert_ne!(map.networks["dmz"].bridge, first, "a host that was away tells one from the other");
 }
@@ -57,7 +61,7 @@ fn invalid_networks_are_rejected_with_a_reason() {
         (add_trunk("a", "10,15-25"), "VLAN 20 on eth1 already belongs to network dmz"),
         (add("a", "hfb-1", None), "bridge hfb-1 has a name that Holdfast keeps"),
         (new_vm("web", "wan"), "there is no network named 'wan'"),
-        (Command::DeleteNetwork { name: "wan".into() }, "there is no network named 'wan'"),
+        (Command::Network(NetworkCommand::Delete { name: "wan".into() }), "there is no network named 'wan'"),
     ];
     for (command, why) in cases {
         let said = refused(&mut map, command);
@@ -71,9 +75,9 @@ fn a_network_in_use_cannot_be_removed() {
     let mut map = cluster(1);
     ok(&mut map, add("lan", "br0", None));
     ok(&mut map, new_vm("web", "lan"));
-    let delete = Command::DeleteNetwork { name: "lan".into() };
+    let delete = Command::Network(NetworkCommand::Delete { name: "lan".into() });
     assert_eq!(refused(&mut map, delete.clone()), "network lan is used by virtual machine web");
-    ok(&mut map, Command::DeleteVm { vm: VmId(1) });
+    ok(&mut map, Command::Vm(VmCommand::Delete { vm: VmId(1) }));
     ok(&mut map, delete);
     assert!(map.networks.is_empty());
 }
@@ -98,7 +102,9 @@ fn a_change_of_an_interface_keeps_its_other_settings() {
         ok(&mut map, add(network, network, None));
         ok(&mut map, new_vm(vm, network));
     }
-    let change = |change: InterfaceChange| Command::ChangeVmInterface { vm: VmId(1), change: change.into() };
+    let change = |change: InterfaceChange| {
+        Command::Vm(VmCommand::ChangeInterface { vm: VmId(1), change: change.into() })
+    };
     let rate = "100M".parse().ok();
     ok(
         &mut map,

@@ -11,17 +11,17 @@ const SESSION: SessionId = SessionId(4);
 
 fn register(node: u16, seen: u64) -> Command {
     let (nexus, gateway) = ("iqn.x".into(), gateway_of(node));
-    Command::RegisterSession { nexus, gateway, session: SESSION, volume: VolumeId(1), seen }
+    Command::Session(SessionCommand::Register { nexus, gateway, session: SESSION, volume: VolumeId(1), seen })
 }
 
 fn end(node: u16) -> Command {
     let (nexus, gateway) = ("iqn.x".into(), gateway_of(node));
-    Command::EndSession { nexus, gateway, session: SESSION, volume: VolumeId(1) }
+    Command::Session(SessionCommand::End { nexus, gateway, session: SESSION, volume: VolumeId(1) })
 }
 
 fn fenced(node: u16) -> Command {
     let (nexus, gateway) = ("iqn.x".into(), gateway_of(node));
-    Command::SessionFenced { nexus, gateway, session: SESSION, volume: VolumeId(1) }
+    Command::Session(SessionCommand::Fenced { nexus, gateway, session: SESSION, volume: VolumeId(1) })
 }
 
 /// Registers a login whose gateway knows the latest map. Returns the sessions to fence.
@@ -77,13 +77,19 @@ fn a_delayed_login_does_not_replace_a_newer_one() {
 fn renew(nexus: &str) -> Command {
     let gateway = GatewayId { node: NodeId(1), incarnation: ProcessIncarnation(2) };
     let was = gateway_of(1);
-    Command::RenewSession { nexus: nexus.into(), gateway, session: SESSION, volume: VolumeId(1), was }
+    Command::Session(SessionCommand::Renew {
+        nexus: nexus.into(),
+        gateway,
+        session: SESSION,
+        volume: VolumeId(1),
+        was,
+    })
 }
 
 fn log_in_as(map: &mut ClusterMap, nexus: &str, node: u16) {
     let (nexus, gateway, seen) = (nexus.into(), gateway_of(node), map.version);
     let volume = VolumeId(1);
-    ok(map, Command::RegisterSession { nexus, gateway, session: SESSION, volume, seen });
+    ok(map, Command::Session(SessionCommand::Register { nexus, gateway, session: SESSION, volume, seen }));
 }
 
 #[test]
@@ -101,7 +107,7 @@ fn a_session_is_renewed_under_the_next_gateway_incarnation() {
     // A later login of the same nexus must be told to fence the renewed session under gateway incarnation 2.
     let seen = map.version;
     let (nexus, gateway, volume) = ("iqn.a,i,0x1".into(), gateway_of(2), VolumeId(1));
-    let later = Command::RegisterSession { nexus, gateway, session: SESSION, volume, seen };
+    let later = Command::Session(SessionCommand::Register { nexus, gateway, session: SESSION, volume, seen });
     let gateway = GatewayId { node: NodeId(1), incarnation: ProcessIncarnation(2) };
     assert_eq!(ok(&mut map, later), CommandResult::Fence(vec![FenceTarget { gateway, session: SESSION }]));
     assert!(refused(&mut map, renew("iqn.a,i,0x1")).contains("is not the one registered"));
@@ -116,7 +122,12 @@ fn a_session_is_not_renewed_once_its_initiator_had_another_path() {
         log_in_as(&mut map, "iqn.a,i,0x1", 1);
         if ends {
             let (nexus, gateway) = ("iqn.a,i,0x2".into(), gateway_of(2));
-            let end = Command::EndSession { nexus, gateway, session: SESSION, volume: VolumeId(1) };
+            let end = Command::Session(SessionCommand::End {
+                nexus,
+                gateway,
+                session: SESSION,
+                volume: VolumeId(1),
+            });
             ok(&mut map, end);
             // End enough sessions to evict the initiator's ended session on node 2 from the map. The renewal
             // on node 1 must still fail.
@@ -124,7 +135,7 @@ fn a_session_is_not_renewed_once_its_initiator_had_another_path() {
                 let nexus = format!("iqn.{n}");
                 log_in_as(&mut map, &nexus, 2);
                 let (gateway, session, volume) = (gateway_of(2), SESSION, VolumeId(1));
-                ok(&mut map, Command::EndSession { nexus, gateway, session, volume });
+                ok(&mut map, Command::Session(SessionCommand::End { nexus, gateway, session, volume }));
             }
             assert!(!map.sessions.keys().any(|k| k.nexus == "iqn.a,i,0x2"));
         }
@@ -151,8 +162,17 @@ fn sessions_that_ended_are_remembered_up_to_a_bound() {
     for n in 0..MAX_ENDED_SESSIONS + 1 {
         let (nexus, gateway, session, volume) = (format!("iqn.{n}"), gateway_of(1), SESSION, VolumeId(1));
         let seen = map.version;
-        ok(&mut map, Command::RegisterSession { nexus: nexus.clone(), gateway, session, volume, seen });
-        ok(&mut map, Command::EndSession { nexus, gateway, session, volume });
+        ok(
+            &mut map,
+            Command::Session(SessionCommand::Register {
+                nexus: nexus.clone(),
+                gateway,
+                session,
+                volume,
+                seen,
+            }),
+        );
+        ok(&mut map, Command::Session(SessionCommand::End { nexus, gateway, session, volume }));
     }
     assert_eq!(map.sessions.len(), MAX_ENDED_SESSIONS);
     assert_eq!(map.sessions_forgotten, first, "the oldest one");
@@ -163,10 +183,10 @@ fn a_node_that_is_declared_down_loses_its_gateway_incarnation() {
     let mut map = cluster(1);
     let (node, incarnation) = (NodeId(1), ProcessIncarnation(1));
     assert_eq!(map.nodes[&node].highest_incarnation, 1);
-    ok(&mut map, Command::NodeDown { node, incarnation });
+    ok(&mut map, Command::Node(NodeCommand::Down { node, incarnation }));
     assert_eq!(map.nodes[&node].highest_incarnation, 2, "a request under number 1 is known to be an old one");
-    ok(&mut map, Command::NodeUp { node, incarnation });
-    let renewed = ok(&mut map, Command::GatewayRenewed { node, incarnation });
+    ok(&mut map, Command::Node(NodeCommand::Up { node, incarnation }));
+    let renewed = ok(&mut map, Command::Node(NodeCommand::GatewayRenewed { node, incarnation }));
     assert_eq!(renewed, CommandResult::Incarnation(ProcessIncarnation(3)));
 }
 
@@ -195,8 +215,11 @@ fn an_initiators_other_sessions_are_known_by_its_name() {
     assert_eq!(beside(&map, seen).open.into_values().collect::<Vec<_>>(), [vec![target(1), target(3)]]);
     assert!(beside(&map, seen).is_overtaken);
     let (nexus, gateway, session, volume) = ("iqn.a,i,0x1".into(), gateway_of(3), SESSION, VolumeId(1));
-    ok(&mut map, Command::SessionFenced { nexus, gateway, session, volume });
-    ok(&mut map, Command::EndSession { nexus: "iqn.a,i,0x1".into(), gateway, session, volume });
+    ok(&mut map, Command::Session(SessionCommand::Fenced { nexus, gateway, session, volume }));
+    ok(
+        &mut map,
+        Command::Session(SessionCommand::End { nexus: "iqn.a,i,0x1".into(), gateway, session, volume }),
+    );
     assert_eq!(beside(&map, seen), SiblingSessions { open: [].into(), is_overtaken: true });
 }
 

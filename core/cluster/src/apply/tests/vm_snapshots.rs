@@ -19,7 +19,7 @@ fn roll_back(snapshots: &[SnapshotId]) -> Command {
 
 fn cancel(map: &mut ClusterMap) {
     let task = TaskId(map.last_task);
-    ok(map, Command::EndTask { task, error: "cancelled".into(), now: NOW });
+    ok(map, Command::Task(TaskCommand::End { task, error: "cancelled".into(), now: NOW }));
 }
 
 /// Returns a map with a VM, and a snapshot that lacks the VM's second disk.
@@ -47,7 +47,7 @@ fn a_rollback_must_include_each_disk_whose_rollback_was_interrupted() {
     let both = take(&mut map, WEB, "both", SnapshotKind::Manual);
     ok(&mut map, roll_back(&both));
     let task = TaskId(map.last_task);
-    ok(&mut map, Command::ClaimSpace { task, need: SpaceNeed::default() });
+    ok(&mut map, Command::Task(TaskCommand::ClaimSpace { task, need: SpaceNeed::default() }));
     cancel(&mut map);
     assert!(refused(&mut map, roll_back(&old)).contains("the rollback of volume later was interrupted"));
     ok(&mut map, roll_back(&both));
@@ -88,7 +88,7 @@ fn a_snapshot_keeps_its_disks_and_their_slots_when_all_disks_are_replaced() {
     ok(&mut map, attach(2));
     assert_eq!(listed(&map, WEB), [("good".into(), vec![1, 2])]);
     assert_eq!(map.snapshot(ids[1]).and_then(|part| part.attachment).map(|disk| disk.slot), Some(1));
-    ok(&mut map, Command::DeleteVolume { volume: VolumeId(1) });
+    ok(&mut map, Command::Volume(VolumeCommand::Delete { volume: VolumeId(1) }));
     assert_eq!(listed(&map, WEB), [("good".into(), vec![2])]);
     assert_eq!(map.left_out(WEB, &ids[1..]), [LeftOut::Deleted(VolumeId(1))]);
 }
@@ -104,8 +104,8 @@ fn a_disk_does_not_bring_its_snapshots_to_another_vm_and_they_still_expire() {
     take(&mut map, WEB, "first", SnapshotKind::Scheduled);
     ok(&mut map, remove(2));
     let disk = AddedDisk { volume: Some(VolumeId(2)), ..AddedDisk::default() }.into();
-    ok(&mut map, Command::AddVmDisk { vm: VmId(2), disk });
-    ok(&mut map, Command::RemoveVmDevice { vm: VmId(2), device: VmDevice::Disk(VolumeId(3)) });
+    ok(&mut map, Command::Vm(VmCommand::AddDisk { vm: VmId(2), disk }));
+    ok(&mut map, Command::Vm(VmCommand::RemoveDevice { vm: VmId(2), device: VmDevice::Disk(VolumeId(3)) }));
     assert_eq!(listed(&map, Subject::Vm(VmId(2))), []);
     take(&mut map, WEB, "second", SnapshotKind::Scheduled);
     assert_eq!(listed(&map, Subject::Volume(VolumeId(2))), []);
@@ -133,10 +133,10 @@ fn derived_names_that_are_taken_or_too_long_get_a_fallback() {
 fn a_vm_returns_from_the_bin_although_the_name_of_a_disk_was_taken() {
     let mut map = cluster(3);
     ok(&mut map, new_vm("db", &["db", "db-2"], false));
-    ok(&mut map, Command::Snapshot(SnapshotCommand::MoveToBin { subject: WEB, now: NOW }));
+    ok(&mut map, Command::Bin(BinCommand::Add { subject: WEB, now: NOW }));
     let entry = map.version;
     ok(&mut map, create("db-2", 1 << 20, 1));
-    ok(&mut map, Command::Snapshot(SnapshotCommand::RestoreFromBin { entry, name: "db".into() }));
+    ok(&mut map, Command::Bin(BinCommand::Restore { entry, name: "db".into() }));
     assert_eq!(disk_names(&map, "db"), ["db", "db-2-alt"]);
 }
 
@@ -152,6 +152,6 @@ fn the_generation_id_changes_once_a_rollback_may_write() {
     assert_eq!(id(&started), first);
     ok(&mut map, roll_back(&old));
     let task = TaskId(map.last_task);
-    ok(&mut map, Command::ClaimSpace { task, need: SpaceNeed::default() });
+    ok(&mut map, Command::Task(TaskCommand::ClaimSpace { task, need: SpaceNeed::default() }));
     assert_ne!(id(&map), first);
 }

@@ -25,11 +25,11 @@ pub(super) fn new_vm(name: &str, disks: &[&str], has_task: bool) -> Command {
         created: NOW,
         ..NewVm::default()
     };
-    Command::CreateVm(new.into())
+    Command::Vm(VmCommand::Create(new.into()))
 }
 
 pub(super) fn start(vm: u64, expect: Option<ProcessId>, node: u16) -> Command {
-    Command::StartVm { vm: VmId(vm), expect, node: NodeId(node), now: NOW }
+    Command::Vm(VmCommand::Start { vm: VmId(vm), expect, node: NodeId(node), now: NOW })
 }
 
 pub(super) fn run_of(map: &ClusterMap) -> VmRun {
@@ -38,7 +38,7 @@ pub(super) fn run_of(map: &ClusterMap) -> VmRun {
 
 pub(super) fn end(process: ProcessId, ending: VmExitKind, at: u64) -> Command {
     let ended = VmExit { ending, node: NodeId(1), at: UnixSeconds(at), ..VmExit::default() };
-    Command::VmEnded { vm: VmId(1), process, ended: ended.into() }
+    Command::Vm(VmCommand::Ended { vm: VmId(1), process, ended: ended.into() })
 }
 
 #[test]
@@ -48,9 +48,9 @@ fn a_vm_is_made_with_its_disks_or_not_at_all() {
     assert_eq!(map.volumes.len(), 2);
     assert!(refused(&mut map, new_vm("mail", &["mail", "no name"], true)).contains("no name"));
     assert_eq!((map.volumes.len(), map.tasks.len()), (2, 0));
-    let again = refused(&mut map, Command::DeleteVolume { volume: VolumeId(1) });
+    let again = refused(&mut map, Command::Volume(VolumeCommand::Delete { volume: VolumeId(1) }));
     assert_eq!(again, "volume 'web' is the disk of virtual machine web");
-    ok(&mut map, Command::DeleteVm { vm: VmId(1) });
+    ok(&mut map, Command::Vm(VmCommand::Delete { vm: VmId(1) }));
     assert!(map.volumes.is_empty() && map.vms.is_empty());
 }
 
@@ -107,22 +107,22 @@ fn a_failed_task_deletes_its_unfinished_vm_or_image() {
         created: NOW,
         ..NewImage::default()
     };
-    let image = || Command::CreateImage(image.clone().into());
+    let image = || Command::Image(ImageCommand::Create(image.clone().into()));
     assert_eq!(ok(&mut map, image()), CommandResult::Task(TaskId(2)));
     assert_eq!(
-        refused(&mut map, Command::DeleteImage { name: "tiny".into() }),
+        refused(&mut map, Command::Image(ImageCommand::Delete { name: "tiny".into() })),
         "image tiny is still being created"
     );
     for task in [TaskId(1), TaskId(2)] {
-        ok(&mut map, Command::EndTask { task, error: "no room".into(), now: NOW });
+        ok(&mut map, Command::Task(TaskCommand::End { task, error: "no room".into(), now: NOW }));
     }
     assert!(map.vms.is_empty() && map.images.is_empty() && map.volumes.is_empty());
     assert_eq!(map.tasks[&TaskId(1)].error, "no room");
     ok(&mut map, image());
-    ok(&mut map, Command::EndTask { task: TaskId(3), error: String::new(), now: NOW });
+    ok(&mut map, Command::Task(TaskCommand::End { task: TaskId(3), error: String::new(), now: NOW }));
     let sealed = map.writers.values().next().and_then(|writer| writer.process);
     assert_eq!(sealed, Some(ProcessId::NOBODY), "what is made of it later is what it is now");
-    ok(&mut map, Command::DeleteImage { name: "tiny".into() });
+    ok(&mut map, Command::Image(ImageCommand::Delete { name: "tiny".into() }));
     assert!(map.volumes.is_empty());
 }
 
@@ -130,7 +130,8 @@ fn a_failed_task_deletes_its_unfinished_vm_or_image() {
 fn a_start_while_the_guest_shuts_down_is_a_start_and_a_later_shutdown_is_the_guests_own() {
     let mut map = cluster(3);
     ok(&mut map, new_vm("web", &["web"], false));
-    let want = |wanted, now| Command::SetVmDesiredState { vm: VmId(1), wanted, now: UnixSeconds(now) };
+    let want =
+        |wanted, now| Command::Vm(VmCommand::SetDesiredState { vm: VmId(1), wanted, now: UnixSeconds(now) });
     for (ended_at, wanted) in [(2010, DesiredState::Running), (5000, DesiredState::Stopped)] {
         ok(&mut map, start(1, None, 1));
         ok(&mut map, want(DesiredState::ShutDown, 2000));
@@ -147,7 +148,7 @@ fn the_task_that_fills_a_disk_is_its_only_writer_until_it_ends() {
     ok(&mut map, new_vm("web", &["web"], true));
     let filling = *map.writers[&VolumeId(1)];
     assert!(filling.process.is_some_and(|process| process != ProcessId::NOBODY));
-    ok(&mut map, Command::EndTask { task: TaskId(1), error: String::new(), now: NOW });
+    ok(&mut map, Command::Task(TaskCommand::End { task: TaskId(1), error: String::new(), now: NOW }));
     let filled = *map.writers[&VolumeId(1)];
     assert!(filled.process.is_none() && filled.generation > filling.generation);
     ok(&mut map, start(1, None, 1));

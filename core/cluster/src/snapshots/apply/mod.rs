@@ -6,11 +6,10 @@
 pub(crate) mod rollback;
 
 use crate::apply::{Changed, Outcome, check_limit, check_name};
-use crate::disks::apply::shortage;
 use crate::volumes::{self, NewVolume};
 use crate::{
     ClusterMap, CommandError, MAX_CLONE_DEPTH, MAX_SNAPSHOTS, MIN_SCHEDULE_SECONDS, Moment, NewSnapshot,
-    Schedule, SingleResult, SnapshotCommand, Subject, UnixSeconds, Volume, bin, vms,
+    Schedule, SingleResult, SnapshotCommand, Subject, UnixSeconds, Volume, vms,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, vec::Vec};
@@ -36,19 +35,7 @@ pub(crate) fn apply(map: &mut ClusterMap, command: SnapshotCommand) -> Outcome {
         SnapshotCommand::Clone { origin, name, now } => clone(map, origin, name, now),
         SnapshotCommand::Rollback { snapshots, task, now } => rollback::begin(map, &snapshots, &task, now),
         SnapshotCommand::SetSchedule { subject, schedule } => set_schedule(map, subject, schedule),
-        SnapshotCommand::MoveToBin { subject, now } => bin::add(map, subject, now),
-        SnapshotCommand::RestoreFromBin { entry, name } => bin::restore(map, entry, &name),
-        SnapshotCommand::DeleteFromBin { entry } => Ok(bin::delete(map, entry)),
-        SnapshotCommand::ReportReclaimable { disk, items } => shortage::report(map, disk, items),
-        SnapshotCommand::SetReclaim { pool, after_seconds } => {
-            crate::pools::set_reclaim(map, pool, after_seconds)
-        }
         SnapshotCommand::Flattened { volume, salvages } => flattened(map, volume, salvages),
-        SnapshotCommand::CountUptime { to } if to <= map.uptime => Ok((SingleResult::Done, Changed::No)),
-        SnapshotCommand::CountUptime { to } => {
-            map.uptime = to;
-            Ok((SingleResult::Done, Changed::Yes))
-        }
     }
 }
 

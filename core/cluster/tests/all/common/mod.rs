@@ -13,14 +13,14 @@ pub fn disk_of(node: u16, nth: u16) -> DiskId {
 }
 
 pub fn add_disk(map: &mut ClusterMap, node: u16, nth: u16) {
-    let command = Command::AddDisk {
+    let command = Command::Disk(DiskCommand::Add {
         disk: disk_of(node, nth),
         node: NodeId(node),
         size: 10 << 30,
         path: format!("/dev/sd{nth}"),
         pool: "default".into(),
         boot_nonce: 1,
-    };
+    });
     apply(map, command).expect("a disk");
 }
 
@@ -36,21 +36,22 @@ pub fn cluster(nodes: u16, copies: u8, segments: u64) -> ClusterMap {
     apply(&mut map, first).expect("a cluster");
     for n in 1..=nodes {
         if n > 1 {
-            apply(&mut map, Command::AddNode(new_node(n))).expect("a node");
+            apply(&mut map, Command::Node(NodeCommand::Add(new_node(n)))).expect("a node");
         }
-        let started = Command::NodeStarted { node: NodeId(n), boot_nonce: 5, address: name(n) };
+        let started =
+            Command::Node(NodeCommand::Started { node: NodeId(n), boot_nonce: 5, address: name(n) });
         apply(&mut map, started).expect("it runs");
     }
     for n in 1..=nodes {
         add_disk(&mut map, n, 0);
     }
-    let create = Command::CreateVolume {
+    let create = Command::Volume(VolumeCommand::Create {
         name: "demo".into(),
         size: segments << 30,
         copies,
         pool: "default".into(),
         created: UnixSeconds(1),
-    };
+    });
     apply(&mut map, create).expect("a volume");
     activate(&mut map);
     map
@@ -82,7 +83,7 @@ pub fn info(map: &ClusterMap, index: u32) -> SegmentInfo {
 }
 
 pub fn down(map: &mut ClusterMap, node: u16) {
-    let command = Command::NodeDown { node: NodeId(node), incarnation: ProcessIncarnation(1) };
+    let command = Command::Node(NodeCommand::Down { node: NodeId(node), incarnation: ProcessIncarnation(1) });
     apply(map, command).expect("it is down");
 }
 
@@ -101,13 +102,13 @@ pub fn learner(info: &SegmentInfo) -> Option<ReplicaRef> {
 /// Reports that the disk uses this many bytes.
 pub fn set_used(map: &mut ClusterMap, disk: DiskId, used: u64) {
     let size = map.disks[&disk].size;
-    apply(map, Command::DiskFree { disk, size, free: size - used }).expect("the disk exists");
+    apply(map, Command::Disk(DiskCommand::Free { disk, size, free: size - used })).expect("the disk exists");
 }
 
 /// Reports the size of a segment's copies.
 pub fn set_size(map: &mut ClusterMap, index: u32, bytes: u64) {
     let size = (SegmentId { volume: VolumeId(1), index }, (bytes / EXTENT_BYTES as u64) as u32);
-    apply(map, Command::ReportSizes(vec![size])).expect("a report");
+    apply(map, Command::Volume(VolumeCommand::ReportSizes(vec![size]))).expect("a report");
 }
 
 /// Completes the moves in progress, as the owners and the leader would. Asserts that no in-sync set shrinks
@@ -135,7 +136,7 @@ pub fn finish_moves(map: &mut ClusterMap) {
 pub fn free_tombstones(map: &mut ClusterMap) {
     for (segment, tombstone) in map.tombstones.clone() {
         for copy in tombstone.copies {
-            apply(map, Command::SegmentFreed { segment, disk: copy.disk }).expect("it is freed");
+            apply(map, Command::Copy(CopyCommand::Freed { segment, disk: copy.disk })).expect("it is freed");
         }
     }
 }

@@ -46,7 +46,7 @@ pub fn vms_with_copies(map: &mut ClusterMap, names: &[&str], memory_mib: u32, co
     let facts =
         HostCapabilities { cpus: 4, memory_mib: 2600, qemu: "7.2".into(), ..HostCapabilities::default() };
     for node in map.nodes.keys().copied().collect::<Vec<_>>() {
-        must_apply(map, Command::SetHostCapabilities { node, facts: facts.clone().into() });
+        must_apply(map, Command::Node(NodeCommand::SetCapabilities { node, facts: facts.clone().into() }));
     }
     for name in names {
         let disk = NewDisk {
@@ -61,7 +61,9 @@ pub fn vms_with_copies(map: &mut ClusterMap, names: &[&str], memory_mib: u32, co
         let (name, disks, wanted) = ((*name).into(), vec![disk.into()], DesiredState::Running);
         must_apply(
             map,
-            Command::CreateVm(NewVm { name, uuid, spec, disks, wanted, ..NewVm::default() }.into()),
+            Command::Vm(VmCommand::Create(
+                NewVm { name, uuid, spec, disks, wanted, ..NewVm::default() }.into(),
+            )),
         );
     }
 }

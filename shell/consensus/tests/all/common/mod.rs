@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
-use holdfast_cluster::{ClusterMap, Command, CommandResult, Format, NewNode};
+use holdfast_cluster::{ClusterMap, Command, CommandResult, DiskCommand, Format, NewNode, NodeCommand};
 use holdfast_consensus::*;
 use holdfast_director::LeaderTimeouts;
 use holdfast_liveness::{DetectorConfig, PathConfig};
@@ -157,7 +157,7 @@ impl Cluster {
         let admitted = first.runtime.block_on(first.control.bootstrap(command));
         assert_eq!(admitted, Ok(CommandResult::Node(NodeId(1))));
         for n in 2..=count {
-            let add = Command::AddNode(new_node(n));
+            let add = Command::Node(NodeCommand::Add(new_node(n)));
             assert_eq!(cluster.propose(1, add), Ok(CommandResult::Node(NodeId(n))));
             cluster.start(n);
             let first = &cluster.nodes[&NodeId(1)];
@@ -278,18 +278,19 @@ impl Cluster {
     /// Works like `run_node`, but simulates a build that supports formats only up to `knows`.
     pub fn run_build(&mut self, n: u16, nonce: u64, knows: Format) -> mpsc::Receiver<DirectorEvent> {
         let node = NodeId(n);
-        let started = Command::NodeStarted { node, boot_nonce: nonce, address: format!("10.0.0.{n}") };
+        let started =
+            Command::Node(NodeCommand::Started { node, boot_nonce: nonce, address: format!("10.0.0.{n}") });
         let CommandResult::Incarnation(incarnation) = self.propose(n, started).unwrap() else {
             panic!("node {n} is not started");
         };
-        let disk = Command::AddDisk {
+        let disk = Command::Disk(DiskCommand::Add {
             disk: DiskId(u128::from(n)),
             node,
             size: 6 << 30,
             path: format!("/disks/{n}"),
             pool: "default".into(),
             boot_nonce: nonce,
-        };
+        });
         self.propose(n, disk).unwrap();
         let (events, taken) = mpsc::channel(1024);
         let running = &self.nodes[&node];

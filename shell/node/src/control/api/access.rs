@@ -8,7 +8,9 @@ use holdfast_api::idempotency::{IdempotencyLookup, IdempotencyStore};
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::token::{AdminToken, Secret};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{Command, CommandError, IdempotentRequest, RequestKey, TokenHash, UnixSeconds};
+use holdfast_cluster::{
+    AccessCommand, Command, CommandError, IdempotentRequest, RequestKey, TokenHash, UnixSeconds,
+};
 use holdfast_events::AccessAction;
 use holdfast_net::CaPin;
 use holdfast_net::pin::random;
@@ -46,7 +48,7 @@ impl Access for NodeBackend {
                 expires: days.map(|days| UnixSeconds(now.0 + u64::from(days) * DAY_SECONDS)),
                 used: UnixSeconds(0),
             };
-            self.propose(Command::CreateApiToken(new.into())).await?;
+            self.propose(Command::Access(AccessCommand::CreateApiToken(new.into()))).await?;
             self.audit(AccessAction::ApiTokenCreated { name: name.clone(), role: role.to_string() });
             let map = self.newest_map().await;
             let about = map.api_tokens.get(&name).map(|one| token(one)).ok_or_else(unexpected_result)?;
@@ -55,7 +57,7 @@ impl Access for NodeBackend {
     }
     fn delete_api_token(&self, name: String) -> Answer<'_, ()> {
         Box::pin(async move {
-            self.propose(Command::DeleteApiToken { name: name.clone() }).await?;
+            self.propose(Command::Access(AccessCommand::DeleteApiToken { name: name.clone() })).await?;
             self.audit(AccessAction::ApiTokenDeleted { name });
             self.newest_map().await;
             Ok(())
@@ -66,7 +68,10 @@ impl Access for NodeBackend {
             let shared = &self.0;
             let pin = CaPin::from_certificate(shared.identity.authority());
             let token = AdminToken { pin, secret: Secret::generate() };
-            self.propose(Command::RotateAdminToken { hash: TokenHash(token.secret.hash()) }).await?;
+            self.propose(Command::Access(AccessCommand::RotateAdminToken {
+                hash: TokenHash(token.secret.hash()),
+            }))
+            .await?;
             self.audit(AccessAction::AdminTokenRotated);
             let map = self.newest_map().await;
             // Do not save the token if a concurrent rotation has already replaced it. This node then fetches
@@ -98,7 +103,10 @@ impl IdempotencyStore for NodeBackend {
                 began: unix_seconds(),
                 ..IdempotentRequest::default()
             };
-            let known = match self.propose(Command::BeginRequest { key, request: request.into() }).await {
+            let known = match self
+                .propose(Command::Access(AccessCommand::BeginRequest { key, request: request.into() }))
+                .await
+            {
                 Ok(_) => return Ok(IdempotencyLookup::New { attempt }),
                 Err(error) => error,
             };
@@ -127,10 +135,10 @@ impl IdempotencyStore for NodeBackend {
         Box::pin(async move {
             let key = RequestKey(key);
             let command = match answer {
-                None => Command::ForgetRequest { key, attempt },
+                None => Command::Access(AccessCommand::ForgetRequest { key, attempt }),
                 Some((status, body)) => {
                     let answer = IdempotentRequest { attempt, status, body, ..IdempotentRequest::default() };
-                    Command::EndRequest { key, answer: answer.into() }
+                    Command::Access(AccessCommand::EndRequest { key, answer: answer.into() })
                 }
             };
             self.propose(command).await.map(drop)

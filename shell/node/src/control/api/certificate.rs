@@ -5,7 +5,7 @@ use crate::control::Shared;
 use holdfast_api::backend::Answer;
 use holdfast_api::certificate::{CertificateStatus, Certificates, SetCertificate};
 use holdfast_api::why::format_utc;
-use holdfast_cluster::Command;
+use holdfast_cluster::{AccessCommand, Command};
 use holdfast_events::AccessAction;
 
 impl Certificates for NodeBackend {
@@ -20,7 +20,10 @@ impl Certificates for NodeBackend {
             let certificate = request.validate()?;
             let (name, until) = (&certificate.name, format_utc(certificate.expires.as_millis()));
             let installed = AccessAction::CertificateInstalled { name: name.clone(), until };
-            self.propose(Command::SetConsoleCertificate { certificate: Some(certificate.into()) }).await?;
+            self.propose(Command::Access(AccessCommand::SetConsoleCertificate {
+                certificate: Some(certificate.into()),
+            }))
+            .await?;
             self.audit(installed);
             self.certificate().await
         })
@@ -28,7 +31,8 @@ impl Certificates for NodeBackend {
     fn remove_certificate(&self) -> Answer<'_, ()> {
         Box::pin(async move {
             if let Some(old) = &self.confirmed_map().await?.console_certificate {
-                self.propose(Command::SetConsoleCertificate { certificate: None }).await?;
+                self.propose(Command::Access(AccessCommand::SetConsoleCertificate { certificate: None }))
+                    .await?;
                 self.audit(AccessAction::CertificateRemoved { name: old.name.clone() });
             }
             Ok(())

@@ -10,7 +10,7 @@ use holdfast_api::disks::{AddDisk, Disk, Disks, SetEvacuation};
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::nodes::DeclareLost;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Command, DiskState, segments_needing_disk};
+use holdfast_cluster::{ClusterMap, Command, DiskCommand, DiskState, segments_needing_disk};
 use holdfast_events::ClusterAction;
 use holdfast_types::DiskId;
 use std::path::PathBuf;
@@ -45,7 +45,7 @@ impl NodeBackend {
 
     async fn take_disk_out(&self, text: &str) -> Result<(), ApiError> {
         let holdfast_cluster::Disk { id: disk, node, path, .. } = self.find_disk(text)?;
-        self.propose(Command::RemoveDisk { disk }).await?;
+        self.propose(Command::Disk(DiskCommand::Remove { disk })).await?;
         self.audit(ClusterAction::DiskRemoved { disk, path, node });
         Ok(())
     }
@@ -144,7 +144,7 @@ impl Disks for NodeBackend {
     fn lose_disk(&self, disk: String, request: DeclareLost) -> Answer<'_, ()> {
         Box::pin(async move {
             let holdfast_cluster::Disk { id: disk, node, path, .. } = self.find_disk(&disk)?;
-            self.propose(Command::DiskLost { disk, accept_loss: request.accept_loss }).await?;
+            self.propose(Command::Disk(DiskCommand::Lost { disk, accept_loss: request.accept_loss })).await?;
             self.audit(ClusterAction::DiskLost { disk, path, node, accept_loss: request.accept_loss });
             Ok(())
         })
@@ -152,7 +152,7 @@ impl Disks for NodeBackend {
     fn evacuate_disk(&self, disk: String, request: SetEvacuation) -> Answer<'_, Disk> {
         Box::pin(async move {
             let holdfast_cluster::Disk { id: disk, node, path, .. } = self.find_disk(&disk)?;
-            self.propose(Command::EvacuateDisk { disk, on: request.on }).await?;
+            self.propose(Command::Disk(DiskCommand::Evacuate { disk, on: request.on })).await?;
             self.audit(ClusterAction::DiskEvacuation { disk, path, node, on: request.on });
             let map = self.newest_map().await;
             map.disks.get(&disk).map(|d| view::disk(&map, d)).ok_or_else(unexpected_result)

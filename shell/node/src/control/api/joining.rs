@@ -9,7 +9,8 @@ use holdfast_api::joining::{JoinAnswer, JoinRequest, Joining, Peer, Token};
 use holdfast_api::token::{self, JOIN_TOKEN_HOURS, JoinToken, Secret};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    Chap, ClusterMap, Command, CommandError, CommandResult, NewNode, Node, TokenHash, UnixSeconds,
+    AccessCommand, Chap, ClusterMap, Command, CommandError, CommandResult, NewNode, Node, NodeCommand,
+    SessionCommand, TokenHash, UnixSeconds,
 };
 use holdfast_events::{AccessAction, ClusterAction};
 use holdfast_net::roster::key_hash;
@@ -80,7 +81,7 @@ impl NodeBackend {
             known.try_for_each(|id| check_may_wipe(&map, *id))?;
         }
         let new = NewNode { name: request.name.clone(), address, key: key_hash(&key) };
-        let command = Command::UseToken { hash, now: unix_seconds(), node: new };
+        let command = Command::Node(NodeCommand::Join { hash, now: unix_seconds(), node: new });
         let CommandResult::Node(node) = self.propose(command).await? else { return Err(unexpected_result()) };
         let internal = |e: &dyn std::fmt::Display| ApiError::new(ErrorKind::Internal, e.to_string());
         let authority = Authority::load(&shared.dir.identity()).map_err(|e| internal(&e))?;
@@ -110,7 +111,11 @@ impl Joining for NodeBackend {
         Box::pin(async move {
             let secret = Secret::generate();
             let expires = UnixSeconds(unix_seconds().0 + JOIN_TOKEN_HOURS * 3600);
-            self.propose(Command::CreateToken { hash: TokenHash(secret.hash()), expires }).await?;
+            self.propose(Command::Access(AccessCommand::CreateJoinToken {
+                hash: TokenHash(secret.hash()),
+                expires,
+            }))
+            .await?;
             let pin = CaPin::from_certificate(self.0.identity.authority());
             let token = JoinToken { address: self.0.config.join_address(), pin, secret }.to_string();
             self.audit(AccessAction::JoinTokenCreated);
@@ -128,7 +133,7 @@ impl Logins for NodeBackend {
         Box::pin(async move {
             let action = if chap.is_some() { AccessAction::ChapSet } else { AccessAction::ChapRemoved };
             let chap = chap.map(|c| Chap { user: c.user, secret: c.secret });
-            self.propose(Command::SetChap { chap }).await?;
+            self.propose(Command::Session(SessionCommand::SetChap { chap })).await?;
             self.audit(action);
             Ok(())
         })

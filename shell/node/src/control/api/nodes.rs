@@ -7,7 +7,7 @@ use holdfast_api::backend::Answer;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::nodes::{ChangeNode, DeclareLost, Node, NodeDetail, Nodes};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::Command;
+use holdfast_cluster::{Command, NodeCommand};
 use holdfast_events::ClusterAction;
 use holdfast_types::NodeId;
 use std::time::Duration;
@@ -26,7 +26,7 @@ impl NodeBackend {
         let shared = &self.0;
         let node = self.find_node(text)?;
         let name = shared.map().nodes.get(&node).map(|n| n.name.clone()).unwrap_or_default();
-        let removed = self.propose(Command::RemoveNode { node }).await;
+        let removed = self.propose(Command::Node(NodeCommand::Remove { node })).await;
         removed.map_err(|error| match shared.map().volume_needing_node(node) {
             Some(volume) if error.kind == ErrorKind::Refused => error.hint(format!(
                 "it cannot be removed yet, because no other node can take its copies of volume '{}' \
@@ -85,7 +85,7 @@ impl Nodes for NodeBackend {
     fn change_node(&self, node: String, request: ChangeNode) -> Answer<'_, ()> {
         Box::pin(async move {
             let (node, name) = (self.find_node(&node)?, request.failure_domain);
-            self.propose(Command::SetFailureDomain { node, name: name.clone() }).await?;
+            self.propose(Command::Node(NodeCommand::SetFailureDomain { node, name: name.clone() })).await?;
             self.audit(ClusterAction::FailureDomainSet { node, name });
             Ok(())
         })
@@ -99,7 +99,7 @@ impl Nodes for NodeBackend {
     fn lose_node(&self, node: String, request: DeclareLost) -> Answer<'_, ()> {
         Box::pin(async move {
             let (node, accept_loss) = (self.find_node(&node)?, request.accept_loss);
-            self.propose(Command::NodeLost { node, accept_loss }).await?;
+            self.propose(Command::Node(NodeCommand::Lost { node, accept_loss })).await?;
             self.audit(ClusterAction::NodeLost { node, accept_loss: request.accept_loss });
             Ok(())
         })

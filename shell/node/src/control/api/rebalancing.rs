@@ -7,7 +7,7 @@ use holdfast_api::backend::Answer;
 use holdfast_api::rebalancing::{
     BalanceState, CopyMove, DiskFill, Rebalancing, Rebalancings, SetRebalancing,
 };
-use holdfast_cluster::{BalanceMove, ClusterMap, Command, Disk, MoveObstacle, plan_balance};
+use holdfast_cluster::{BalanceMove, ClusterMap, Command, Disk, MoveObstacle, PoolCommand, plan_balance};
 use holdfast_events::ClusterAction;
 use holdfast_types::SegmentId;
 use std::cmp::Reverse;
@@ -85,7 +85,7 @@ impl Rebalancings for NodeBackend {
     fn set_rebalancing(&self, pool: String, request: SetRebalancing) -> Answer<'_, Rebalancing> {
         Box::pin(async move {
             let SetRebalancing { paused } = request;
-            self.propose(Command::PauseBalancing { pool: pool.clone(), paused }).await?;
+            self.propose(Command::Pool(PoolCommand::PauseBalancing { pool: pool.clone(), paused })).await?;
             self.audit(ClusterAction::Rebalancing { pool: pool.clone(), paused });
             rebalancing(&*self.newest_map().await, pool)
         })

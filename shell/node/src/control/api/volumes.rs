@@ -15,8 +15,8 @@ use holdfast_api::volumes::{
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, NewTask, SingleCommand, SnapshotCommand, Subject,
-    TaskWork,
+    ClusterMap, Command, CommandError, CommandResult, NewTask, PoolCommand, SingleCommand, Subject,
+    TaskCommand, TaskWork, VolumeCommand,
 };
 use holdfast_events::{ClusterAction, VolumeAction};
 use holdfast_health::SegmentHealth;
@@ -147,13 +147,13 @@ impl Volumes for NodeBackend {
     fn create_volume(&self, request: CreateVolume) -> Answer<'_, Volume> {
         Box::pin(async move {
             let pool = request.pool.unwrap_or_else(|| DEFAULT_POOL.into());
-            let command = Command::CreateVolume {
+            let command = Command::Volume(VolumeCommand::Create {
                 name: request.name.clone(),
                 size: request.size,
                 copies: request.copies.unwrap_or_else(|| default_copies(&self.0.map())),
                 pool: pool.clone(),
                 created: unix_seconds(),
-            };
+            });
             let CommandResult::Volume(id) = self.propose_volume(command, &pool).await? else {
                 return Err(unexpected_result());
             };
@@ -166,8 +166,11 @@ impl Volumes for NodeBackend {
         Box::pin(async move {
             let volume = self.find_volume(&name)?.id;
             let revision = |map: &ClusterMap| map.volumes.get(&volume).map(view::volume_revision);
-            self.propose_if_match(revision, SingleCommand::ResizeVolume { volume, size: request.size })
-                .await?;
+            self.propose_if_match(
+                revision,
+                SingleCommand::Volume(VolumeCommand::Resize { volume, size: request.size }),
+            )
+            .await?;
             self.audit(VolumeAction::Resized { name, size: request.size });
             let map = self.newest_map().await;
             map.volumes.get(&volume).map(|v| view::volume(&map, v)).ok_or_else(unexpected_result)
@@ -190,7 +193,7 @@ impl Volumes for NodeBackend {
     fn salvage_volume(&self, name: String) -> Answer<'_, ()> {
         Box::pin(async move {
             let volume = self.find_stored_volume(&name)?.id;
-            self.propose(Command::Salvage { volume }).await?;
+            self.propose(Command::Volume(VolumeCommand::Salvage { volume })).await?;
             if !self.caller().dry_run {
                 tokio::spawn(snapshots::restore_boundary(self.0.clone(), volume));
             }
@@ -205,7 +208,7 @@ impl Volumes for NodeBackend {
                 work: TaskWork::Check(volume),
                 ..self.new_task(&map, format!("check volume {name}"))
             };
-            let command = Command::BeginTask { task: task.into(), now: unix_seconds() };
+            let command = Command::Task(TaskCommand::Begin { task: task.into(), now: unix_seconds() });
             let CommandResult::Task(id) = self.propose(command).await? else {
                 return Err(unexpected_result());
             };
@@ -226,8 +229,8 @@ impl Pools for NodeBackend {
     fn set_reclaim(&self, pool: String, request: SetReclaim) -> Answer<'_, Pool> {
         Box::pin(async move {
             let SetReclaim { after_seconds } = request;
-            let command = SnapshotCommand::SetReclaim { pool: pool.clone(), after_seconds };
-            self.propose(Command::Snapshot(command)).await?;
+            let command = PoolCommand::SetReclaim { pool: pool.clone(), after_seconds };
+            self.propose(Command::Pool(command)).await?;
             self.audit(ClusterAction::ReclaimSet { pool: pool.clone(), after_seconds });
             let found = view::pools(&*self.newest_map().await).into_iter().find(|other| other.name == pool);
             found.ok_or_else(|| ApiError::not_found("pool", &pool))

@@ -9,7 +9,7 @@ pub(super) use witness::{Witnesses, running_witnesses};
 
 use super::Shared;
 use holdfast_alarm::{GuardFinding, GuardSummary};
-use holdfast_cluster::Command;
+use holdfast_cluster::{Command, NodeCommand};
 use holdfast_events::AlarmEvent;
 use holdfast_guard_core::{Entry, GuardRequest, RaisedLink};
 use serde::de::DeserializeOwned;
@@ -62,7 +62,8 @@ async fn publish(shared: &Shared, mut latest: watch::Receiver<Option<GuardSummar
         let Some(summary) = latest.borrow_and_update().clone() else { continue };
         if shared.map().guards.get(&shared.node).is_none_or(|stored| **stored != summary) {
             // The next poll repeats a proposal that fails.
-            let command = Command::ReportGuard { node: shared.node, summary: summary.into() };
+            let command =
+                Command::Node(NodeCommand::ReportGuard { node: shared.node, summary: summary.into() });
             if let Err(error) = shared.control.propose(command).await {
                 tracing::debug!(%error, "cannot store the guard's summary; will retry");
             }

@@ -5,7 +5,7 @@ use crate::control::api::NodeBackend;
 use crate::control::node_requests::{NodeAnswer, NodeRequest};
 use crate::control::{Shared, unix_seconds, view};
 use holdfast_alarm::WitnessReport;
-use holdfast_cluster::{ClusterMap, Command};
+use holdfast_cluster::{ClusterMap, Command, NodeCommand};
 use holdfast_consensus::blocking;
 use holdfast_data::boot_time;
 use holdfast_guard_core::{
@@ -170,7 +170,8 @@ pub(super) async fn publish(shared: &Shared) {
             .for_each(|it| it.witness.report(&mut report, it.write_error.as_deref()));
         if is_loaded && *shared.map().witnesses.get(&shared.node).cloned().unwrap_or_default() != report {
             // The next tick repeats a proposal that fails.
-            let command = Command::ReportWitness { node: shared.node, report: report.into() };
+            let command =
+                Command::Node(NodeCommand::ReportWitness { node: shared.node, report: report.into() });
             if let Err(error) = shared.control.propose(command).await {
                 tracing::debug!(%error, "cannot store the report of a witness; will retry");
             }

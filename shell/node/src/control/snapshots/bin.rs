@@ -8,7 +8,9 @@ use holdfast_api::bin::{Bin, BinEntry, Deleted, HeldSpaceList, RestoreFromBin};
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::snapshots::{SnapshotQuery, SubjectType};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Command, Holders, SingleCommand, SnapshotCommand, Subject};
+use holdfast_cluster::{
+    BinCommand, ClusterMap, Command, Holders, SingleCommand, Subject, VmCommand, VolumeCommand,
+};
 use holdfast_events::SnapshotAction;
 use holdfast_types::VolumeId;
 
@@ -45,9 +47,11 @@ impl NodeBackend {
     /// Returns the command that deletes a subject, or moves it to the bin.
     pub(in crate::control) fn delete_command(subject: Subject, is_permanent: bool) -> SingleCommand {
         match subject {
-            Subject::Volume(volume) if is_permanent => SingleCommand::DeleteVolume { volume },
-            Subject::Vm(vm) if is_permanent => SingleCommand::DeleteVm { vm },
-            _ => SingleCommand::Snapshot(SnapshotCommand::MoveToBin { subject, now: unix_seconds() }),
+            Subject::Volume(volume) if is_permanent => {
+                SingleCommand::Volume(VolumeCommand::Delete { volume })
+            }
+            Subject::Vm(vm) if is_permanent => SingleCommand::Vm(VmCommand::Delete { vm }),
+            _ => SingleCommand::Bin(BinCommand::Add { subject, now: unix_seconds() }),
         }
     }
 
@@ -73,8 +77,8 @@ impl Bin for NodeBackend {
         Box::pin(async move {
             let entry = find(&*self.newest_map().await, &entry)?;
             let name = request.name.unwrap_or(entry.name.clone());
-            let command = SnapshotCommand::RestoreFromBin { entry: entry.id, name: name.clone() };
-            self.propose(Command::Snapshot(command)).await?;
+            let command = BinCommand::Restore { entry: entry.id, name: name.clone() };
+            self.propose(Command::Bin(command)).await?;
             self.audit(SnapshotAction::RestoredFromBin { object: entry.subject_type.named(&name) });
             self.newest_map().await;
             Ok(BinEntry { name, ..entry })
@@ -85,7 +89,7 @@ impl Bin for NodeBackend {
             let map = self.newest_map().await;
             let BinEntry { id, subject_type, name, .. } = find(&map, &entry)?;
             let volumes = map.bin.get(&id).map_or(&[][..], |entry| &entry.volumes);
-            self.propose(Command::Snapshot(SnapshotCommand::DeleteFromBin { entry: id })).await?;
+            self.propose(Command::Bin(BinCommand::Delete { entry: id })).await?;
             let deleted = self.show_deleted(volumes).await;
             self.audit(SnapshotAction::DeletedFromBin {
                 object: subject_type.named(&name),

@@ -11,7 +11,7 @@ use holdfast_api::snapshots::{CreateClone, SubjectType};
 use holdfast_api::tasks::Task;
 use holdfast_api::volumes::Volume;
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, NewDisk, NewVm, SnapshotCommand, Subject, Vm,
+    ClusterMap, Command, CommandError, CommandResult, NewDisk, NewVm, SnapshotCommand, Subject, Vm, VmCommand,
 };
 use holdfast_events::{VmEvent, VolumeAction};
 use holdfast_types::{SnapshotId, SnapshotKind};
@@ -95,7 +95,7 @@ impl NodeBackend {
             Blueprint::of(&map, vm, origins).ok_or_else(deleted)?.new_vm(&map, &request.name, &sources)?;
         let what = format!("clone virtual machine {name} as {}", request.name);
         let new = NewVm { task: Some(self.new_task(&map, what.clone()).into()), ..new };
-        self.propose(Command::CreateVm(new.into())).await?;
+        self.propose(Command::Vm(VmCommand::Create(new.into()))).await?;
         self.audit(VmEvent::Cloned { origin: name.to_owned() }.of(&request.name));
         self.show_task_described(&what).await
     }

@@ -13,7 +13,8 @@ use holdfast_api::snapshots::SubjectType;
 use holdfast_api::tasks::{Progress, Task};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    Command, CommandResult, FlattenPlan, NewTask, SnapshotCommand, SpaceNeed, Subject, TaskId, TaskWork,
+    Command, CommandResult, FlattenPlan, NewTask, SnapshotCommand, SpaceNeed, Subject, TaskCommand, TaskId,
+    TaskWork,
 };
 use holdfast_engine::{Input, SnapshotQuery};
 use holdfast_events::VolumeAction;
@@ -35,7 +36,7 @@ impl NodeBackend {
             work: TaskWork::Flatten(volume),
             ..self.new_task(&map, format!("flatten volume {name}"))
         };
-        let command = Command::BeginTask { task: task.into(), now: unix_seconds() };
+        let command = Command::Task(TaskCommand::Begin { task: task.into(), now: unix_seconds() });
         let CommandResult::Task(id) = self.propose(command).await? else { return Err(unexpected_result()) };
         self.audit(VolumeAction::Flattening { name });
         self.show_new_task(id).await

@@ -13,7 +13,7 @@ use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     ClusterMap, Command, CommandError, DesiredState, NewTask, ResultOf, SingleCommand, SnapshotCommand,
-    SpaceNeed, Subject, TaskId, TaskWork,
+    SpaceNeed, Subject, TaskId, TaskWork, VmCommand,
 };
 use holdfast_engine::SnapshotQuery;
 use holdfast_events::SnapshotAction;
@@ -37,7 +37,8 @@ impl NodeBackend {
         let volumes: Vec<_> = snapshots.iter().map(|id| id.volume).collect();
         let begin = SnapshotCommand::Rollback { snapshots: snapshots.clone(), task, now: unix_seconds() };
         let mut commands = vec![SingleCommand::Snapshot(begin)];
-        let wanted = |vm, wanted| SingleCommand::SetVmDesiredState { vm, wanted, now: unix_seconds() };
+        let wanted =
+            |vm, wanted| SingleCommand::Vm(VmCommand::SetDesiredState { vm, wanted, now: unix_seconds() });
         match (subject, run_of(&map, subject)) {
             (Subject::Vm(_), Some(_)) if !request.restart => {
                 let what = format!("{} is running", map.describe(subject));

@@ -2,7 +2,7 @@
 
 use super::queries;
 use crate::control::Shared;
-use holdfast_cluster::{ClusterMap, Command, Disk, Reclaimable, SnapshotCommand};
+use holdfast_cluster::{ClusterMap, Command, Disk, DiskCommand, Reclaimable};
 use holdfast_store::Usage;
 use holdfast_types::EXTENT_BYTES;
 use std::sync::Arc;
@@ -22,8 +22,8 @@ pub async fn report(shared: Arc<Shared>) -> anyhow::Result<()> {
         for disk in map.disks.values().filter(|disk| disk.node == shared.node) {
             let items = measure(&shared, &map, disk).await;
             if shared.map().reclaimable.get(&disk.id).map_or(&[][..], Vec::as_slice) != items {
-                let command = SnapshotCommand::ReportReclaimable { disk: disk.id, items };
-                if let Err(error) = shared.control.propose(Command::Snapshot(command)).await {
+                let command = DiskCommand::ReportReclaimable { disk: disk.id, items };
+                if let Err(error) = shared.control.propose(Command::Disk(command)).await {
                     tracing::debug!(%error, "cannot report what holds a disk's space; will retry");
                 }
             }

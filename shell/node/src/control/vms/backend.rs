@@ -19,7 +19,7 @@ use holdfast_api::vms::{
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     ClusterMap, Command, CommandError, CommandResult, DesiredState, DiskContent, Interface, NewDisk, NewVm,
-    SingleCommand, Subject, USER_NETWORK, VmExit, VmExitKind, VmSettings, VmSpec, VmStall,
+    SingleCommand, Subject, USER_NETWORK, VmCommand, VmExit, VmExitKind, VmSettings, VmSpec, VmStall,
 };
 use holdfast_director::ha::has_failover_capacity_for;
 use holdfast_director::{HostIndex, migration, needed_mib, usable_mib};
@@ -116,7 +116,7 @@ impl NodeBackend {
             checked_after: None,
         };
         match request.overcommit {
-            true => drop(self.propose_volume(Command::CreateVm(new.into()), &pool).await?),
+            true => drop(self.propose_volume(Command::Vm(VmCommand::Create(new.into())), &pool).await?),
             false => self.create_within_capacity(new, &pool).await?,
         }
         if self.caller().dry_run {
@@ -171,7 +171,7 @@ impl NodeBackend {
                 ));
             }
             new.checked_after = Some(map.last_vm);
-            match self.propose_volume(Command::CreateVm(new.clone().into()), pool).await {
+            match self.propose_volume(Command::Vm(VmCommand::Create(new.clone().into())), pool).await {
                 Err(error) if error.kind == ErrorKind::Changed => {}
                 result => return result.map(drop),
             }
@@ -191,8 +191,11 @@ impl NodeBackend {
         if !force && vm.creation_task.is_none() {
             self.check_no_clients(&map, &vm.spec.own_volumes().collect::<Vec<_>>(), "--force").await?;
         }
-        let want =
-            SingleCommand::SetVmDesiredState { vm: id, wanted: DesiredState::Stopped, now: unix_seconds() };
+        let want = SingleCommand::Vm(VmCommand::SetDesiredState {
+            vm: id,
+            wanted: DesiredState::Stopped,
+            now: unix_seconds(),
+        });
         self.propose_if_match(|map| map.vms.get(&id).map(|vm| view::revision(vm)), want).await?;
         self.wait_for_exit(id, "deleted by force").await?;
         self.propose_one(delete).await?;
@@ -214,7 +217,7 @@ impl NodeBackend {
                     at: unix_seconds(),
                     ..VmExit::default()
                 };
-                self.propose(Command::VmEnded { vm: id, process, ended: ended.into() }).await?;
+                self.propose(Command::Vm(VmCommand::Ended { vm: id, process, ended: ended.into() })).await?;
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -256,7 +259,8 @@ impl NodeBackend {
                 };
             }
         };
-        self.propose(Command::SetVmDesiredState { vm: vm.id, wanted, now: unix_seconds() }).await?;
+        self.propose(Command::Vm(VmCommand::SetDesiredState { vm: vm.id, wanted, now: unix_seconds() }))
+            .await?;
         self.audit(VmEvent::PowerRequested { request: power_request(wanted) }.of(&name));
         let map = self.newest_map().await;
         self.show_vm(&map, &name).await

@@ -12,8 +12,8 @@ use holdfast_api::vm_devices::{
 use holdfast_api::vms::{CreateInterface, Vm, VmState};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    AddedDisk, ClusterMap, Command, Interface, InterfaceChange, NewDisk, SingleCommand, VmChange, VmDevice,
-    VmDiskChange,
+    AddedDisk, ClusterMap, Command, Interface, InterfaceChange, NewDisk, SingleCommand, VmChange, VmCommand,
+    VmDevice, VmDiskChange,
 };
 use holdfast_events::{VmEvent, VolumeAction};
 use holdfast_network::{PortSettings, Rate, mac_text};
@@ -87,7 +87,8 @@ impl NodeBackend {
             change.uefi_variables = Some(uefi_variables(name, &disk.pool, disk.copies).await?.into());
         }
         let revision = |map: &ClusterMap| map.vms.get(&vm).map(|vm| view::revision(vm));
-        self.propose_if_match(revision, SingleCommand::ChangeVm { vm, change: change.into() }).await?;
+        self.propose_if_match(revision, SingleCommand::Vm(VmCommand::Change { vm, change: change.into() }))
+            .await?;
         let vm = self.audit_and_show(name, VmEvent::Changed).await?;
         self.wait_while(vm, DETACH_TIMEOUT, |vm| has_cdroms && vm.changing_cdroms).await
     }
@@ -98,7 +99,7 @@ impl NodeBackend {
         let volume = map.volume_named(volume).ok_or_else(|| ApiError::not_found("volume", volume))?.id;
         let disk = VmDiskChange { volume, bus: request.bus, boot_first: request.boot_first };
         let change = VmChange { disk: Some(disk.into()), ..VmChange::default() };
-        self.propose(Command::ChangeVm { vm, change: change.into() }).await?;
+        self.propose(Command::Vm(VmCommand::Change { vm, change: change.into() })).await?;
         self.audit_and_show(name, VmEvent::Changed).await
     }
 
@@ -134,7 +135,7 @@ impl NodeBackend {
         let copies = request.copies.unwrap_or_else(|| default_copies(&map));
         let new = NewDisk { name: volume.clone(), size, copies, pool: pool.clone(), ..NewDisk::default() };
         let disk = AddedDisk { volume: known, new, created: unix_seconds() };
-        self.propose_volume(Command::AddVmDisk { vm, disk: disk.into() }, &pool).await?;
+        self.propose_volume(Command::Vm(VmCommand::AddDisk { vm, disk: disk.into() }), &pool).await?;
         self.wait_until_attached(self.audit_and_show(name, VmEvent::DiskAdded { volume }).await?).await
     }
 
@@ -166,7 +167,7 @@ impl NodeBackend {
         if let Some(network) = &change.network {
             self.check_host_has_network(vm, network).await?;
         }
-        self.propose(Command::ChangeVmInterface { vm, change: change.into() }).await?;
+        self.propose(Command::Vm(VmCommand::ChangeInterface { vm, change: change.into() })).await?;
         let vm = self.show_vm(&*self.newest_map().await, name).await?;
         if let Some(interface) = vm.interfaces.iter().find(|i| i.mac == mac) {
             let (network, settings) = (&interface.network, interface.settings_text());
@@ -211,7 +212,7 @@ impl NodeBackend {
     async fn detach_device(&self, name: &str, device: VmDevice) -> Result<bool, ApiError> {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, name)?.id;
-        self.propose(Command::RemoveVmDevice { vm, device }).await?;
+        self.propose(Command::Vm(VmCommand::RemoveDevice { vm, device })).await?;
         let mut maps = self.0.control.map();
         let has = |map: &ClusterMap| map.vms.get(&vm).is_some_and(|vm| vm.has_device(device));
         Ok(timeout(DETACH_TIMEOUT, maps.wait_for(|map| !has(map))).await.is_ok())
@@ -277,7 +278,7 @@ impl VmDevices for NodeBackend {
             let map = self.newest_map().await;
             let (vm, interface) = (self.find_vm(&map, &name)?.id, interface(&request)?);
             self.check_host_has_network(vm, &interface.network).await?;
-            self.propose(Command::AddVmInterface { vm, interface: interface.into() }).await?;
+            self.propose(Command::Vm(VmCommand::AddInterface { vm, interface: interface.into() })).await?;
             let added = VmEvent::InterfaceAdded { network: request.network };
             self.wait_until_attached(self.audit_and_show(&name, added).await?).await
         })

@@ -5,7 +5,7 @@ use crate::control::api::NodeBackend;
 use crate::control::{unix_seconds, view};
 use holdfast_api::backend::Answer;
 use holdfast_api::ha::{Disarm, HaStatus, HighAvailability, HostLoss};
-use holdfast_cluster::{ClusterMap, Command, UnixSeconds};
+use holdfast_cluster::{ClusterMap, Command, UnixSeconds, VmCommand};
 use holdfast_director::ha;
 use holdfast_director::outage::has_majority_without;
 use holdfast_events::ClusterAction;
@@ -44,7 +44,7 @@ impl HighAvailability for NodeBackend {
                 0 => UnixSeconds(0),
                 seconds => UnixSeconds(unix_seconds().0.saturating_add(seconds)),
             };
-            self.propose(Command::DisarmHa { until }).await?;
+            self.propose(Command::Vm(VmCommand::DisarmHa { until })).await?;
             self.audit(ClusterAction::HaDisarmed { seconds: request.seconds });
             let voters = self.0.control.metrics().voters;
             Ok(status(&*self.newest_map().await, &voters))

@@ -17,7 +17,9 @@ use holdfast_api::images::{AddImage, Image, Images, is_url};
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::tasks::{Progress, Task};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Command, CommandResult, DiskContent, NewDisk, NewImage, TaskId, Volume};
+use holdfast_cluster::{
+    ClusterMap, Command, CommandResult, DiskContent, ImageCommand, NewDisk, NewImage, TaskId, Volume,
+};
 use holdfast_events::VolumeAction;
 use holdfast_qemu::TRUSTED_SOCKET;
 use holdfast_types::{BLOCK_BYTES, ProcessId, VolumeId};
@@ -99,7 +101,7 @@ impl NodeBackend {
             task: self.new_task(&map, what).into(),
             created: unix_seconds(),
         };
-        let command = Command::CreateImage(new.into());
+        let command = Command::Image(ImageCommand::Create(new.into()));
         let CommandResult::Task(id) = self.propose_volume(command, &pool).await? else {
             return Err(unexpected_result());
         };
@@ -413,7 +415,7 @@ impl Images for NodeBackend {
     fn delete_image(&self, name: String) -> Answer<'_, Deleted> {
         Box::pin(async move {
             let volume = self.newest_map().await.images.get(&name).map(|image| image.volume);
-            self.propose(Command::DeleteImage { name: name.clone() }).await?;
+            self.propose(Command::Image(ImageCommand::Delete { name: name.clone() })).await?;
             let deleted = self.show_deleted(volume.as_slice()).await;
             self.audit(VolumeAction::ImageDeleted { name, held_by: deleted.holders() });
             Ok(deleted)

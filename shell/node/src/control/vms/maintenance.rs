@@ -5,7 +5,7 @@ use crate::control::api::NodeBackend;
 use crate::control::{unix_seconds, view};
 use holdfast_api::backend::Answer;
 use holdfast_api::maintenance::{Maintenance, Maintenances, SetMaintenance, VmRelocation};
-use holdfast_cluster::{ClusterMap, Command, Vm};
+use holdfast_cluster::{ClusterMap, Command, NodeCommand, Vm};
 use holdfast_director::migration::{PlannedMigration, evacuation, has_just_failed};
 use holdfast_director::outage::{has_majority_without, volumes_blocked_without};
 use holdfast_events::NodeEvent;
@@ -62,7 +62,12 @@ impl Maintenances for NodeBackend {
     fn maintain(&self, node: String, request: SetMaintenance) -> Answer<'_, Maintenance> {
         Box::pin(async move {
             let node = self.find_node(&node)?;
-            self.propose(Command::SetMaintenance { node, on: request.on, now: unix_seconds() }).await?;
+            self.propose(Command::Node(NodeCommand::SetMaintenance {
+                node,
+                on: request.on,
+                now: unix_seconds(),
+            }))
+            .await?;
             self.audit(NodeEvent::Maintenance { node, on: request.on });
             let voters = self.0.control.metrics().voters;
             Ok(maintenance(&*self.newest_map().await, &voters, node))

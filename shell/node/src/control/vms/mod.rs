@@ -27,7 +27,7 @@ use super::{RETRY_DELAY, Shared, unix_seconds};
 use holdfast_agent::{Agent, HostFeatures, LocalProcess, PLAN_INTERVAL};
 use holdfast_api::tasks::Progress;
 use holdfast_bridges::{BridgeStatus, Bridges};
-use holdfast_cluster::{ClusterMap, Command, HostCapabilities as Facts, TaskId};
+use holdfast_cluster::{ClusterMap, Command, HostCapabilities as Facts, NodeCommand, TaskId};
 use holdfast_qemu::{GuestInterface, Hypervisor, Process, Processes, UEFI_CODE};
 use holdfast_types::{ProcessId, Time};
 use holdfast_vm::{Launch, LaunchInterface, Lifecycle, Medium, PauseReason};
@@ -268,7 +268,8 @@ pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
         let known = map.hosts.get(&shared.node);
         let facts = host_capabilities(&shared, &host, &resets, &map);
         if known.is_none_or(|known| **known != facts) {
-            let command = Command::SetHostCapabilities { node: shared.node, facts: facts.into() };
+            let command =
+                Command::Node(NodeCommand::SetCapabilities { node: shared.node, facts: facts.into() });
             if let Err(error) = shared.control.propose(command).await {
                 tracing::debug!(%error, "cannot report this host's VM resources to the control plane yet");
                 tokio::time::sleep(RETRY_DELAY).await;

@@ -8,7 +8,7 @@ use holdfast_api::list::{List, ListQuery};
 use holdfast_api::networks::{AddNetwork, Network, Networks};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_bridges::HostNetwork;
-use holdfast_cluster::{ClusterMap, Command};
+use holdfast_cluster::{ClusterMap, Command, NetworkCommand};
 use holdfast_events::ClusterAction;
 use holdfast_network::{VlanSetError, Vlans};
 use std::sync::Arc;
@@ -65,7 +65,7 @@ fn command(request: AddNetwork) -> Result<Command, ApiError> {
         created: unix_seconds(),
         ..Default::default()
     };
-    Ok(Command::CreateNetwork(network.into()))
+    Ok(Command::Network(NetworkCommand::Create(network.into())))
 }
 
 impl Networks for NodeBackend {
@@ -90,7 +90,7 @@ impl Networks for NodeBackend {
     }
     fn delete_network(&self, name: String) -> Answer<'_, ()> {
         Box::pin(async move {
-            self.propose(Command::DeleteNetwork { name: name.clone() }).await?;
+            self.propose(Command::Network(NetworkCommand::Delete { name: name.clone() })).await?;
             self.audit(ClusterAction::NetworkDeleted { name });
             self.newest_map().await;
             Ok(())

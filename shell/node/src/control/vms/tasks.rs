@@ -8,7 +8,7 @@ use holdfast_api::ApiError;
 use holdfast_api::backend::Answer;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::tasks::{Task, Tasks, Wait};
-use holdfast_cluster::{ClusterMap, Command, NewTask, TaskId, TaskWork};
+use holdfast_cluster::{ClusterMap, Command, NewTask, TaskCommand, TaskId, TaskWork};
 use holdfast_events::ClusterAction;
 use holdfast_types::Growing;
 use std::sync::Arc;
@@ -92,11 +92,13 @@ async fn execute(shared: Arc<Shared>, map: Arc<ClusterMap>, task: TaskId) {
     };
     let now = unix_seconds();
     let command = match done {
-        Ok(result) if result.is_empty() => Command::EndTask { task, error: String::new(), now },
-        Ok(result) => Command::TaskDone { task, result, now },
+        Ok(result) if result.is_empty() => {
+            Command::Task(TaskCommand::End { task, error: String::new(), now })
+        }
+        Ok(result) => Command::Task(TaskCommand::Done { task, result, now }),
         Err(error) => {
             shared.events.task_failed(&map, task, &error);
-            Command::EndTask { task, error, now }
+            Command::Task(TaskCommand::End { task, error, now })
         }
     };
     if let Err(error) = shared.propose_until_done(command).await {
@@ -138,7 +140,8 @@ impl Tasks for NodeBackend {
     fn cancel_task(&self, id: u64) -> Answer<'_, Task> {
         Box::pin(async move {
             let error = "cancelled".to_owned();
-            self.propose(Command::EndTask { task: TaskId(id), error, now: unix_seconds() }).await?;
+            self.propose(Command::Task(TaskCommand::End { task: TaskId(id), error, now: unix_seconds() }))
+                .await?;
             self.audit(ClusterAction::TaskCancelled { task: id });
             self.wait_for_task(id, Wait::default()).await
         })

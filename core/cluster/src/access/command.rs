@@ -1,0 +1,52 @@
+//! The commands for tokens, the certificate and retried requests.
+
+use crate::access::apply::tokens;
+use crate::apply::Outcome;
+use crate::{ApiToken, ClusterMap, ConsoleCertificate, IdempotentRequest, RequestKey, TokenHash, access};
+use alloc::string::String;
+use holdfast_types::{Growing, UnixSeconds};
+use serde::{Deserialize, Serialize};
+
+/// A change to tokens, the certificate and retried requests. The order of variants is part of the log format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AccessCommand {
+    /// Registers a join token.
+    CreateJoinToken { hash: TokenHash, expires: UnixSeconds },
+    /// Replaces the hash of the API's admin token and revokes unused join tokens.
+    RotateAdminToken { hash: TokenHash },
+    /// Registers a named API token.
+    CreateApiToken(Growing<ApiToken>),
+    /// Records the time of an API token's last use.
+    ApiTokenUsed { name: String, at: UnixSeconds },
+    /// Revokes a named API token.
+    DeleteApiToken { name: String },
+    /// Installs or removes the certificate of the console and the API.
+    SetConsoleCertificate { certificate: Option<Growing<ConsoleCertificate>> },
+    /// Claims an idempotency key before the request is executed. Fails if another attempt has claimed the
+    /// key.
+    BeginRequest { key: RequestKey, request: Growing<IdempotentRequest> },
+    /// Stores the response to a request under its idempotency key.
+    EndRequest { key: RequestKey, answer: Growing<IdempotentRequest> },
+    /// Releases the idempotency key of a request that was not executed, so that it can be retried.
+    ForgetRequest { key: RequestKey, attempt: u64 },
+}
+
+impl AccessCommand {
+    pub(crate) fn is_idempotent(&self) -> bool {
+        !matches!(self, Self::DeleteApiToken { .. })
+    }
+
+    pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
+        match self {
+            Self::CreateJoinToken { hash, expires } => tokens::create(map, hash, expires),
+            Self::RotateAdminToken { hash } => tokens::rotate_admin(map, hash),
+            Self::CreateApiToken(token) => access::create_token(map, token),
+            Self::ApiTokenUsed { name, at } => access::token_used(map, &name, at),
+            Self::DeleteApiToken { name } => access::delete_token(map, &name),
+            Self::SetConsoleCertificate { certificate } => access::set_certificate(map, certificate),
+            Self::BeginRequest { key, request } => access::begin_request(map, key, request),
+            Self::EndRequest { key, answer } => access::end_request(map, key, &answer),
+            Self::ForgetRequest { key, attempt } => access::forget_request(map, key, attempt),
+        }
+    }
+}

@@ -1,0 +1,32 @@
+//! The commands for the bin.
+
+use crate::apply::Outcome;
+use crate::{ClusterMap, Subject, bin};
+use alloc::string::String;
+use holdfast_types::UnixSeconds;
+use serde::{Deserialize, Serialize};
+
+/// A change to the bin. The order of variants is part of the log format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BinCommand {
+    /// Moves a volume, or a stopped VM with its own volumes, to the bin.
+    Add { subject: Subject, now: UnixSeconds },
+    /// Takes an entry out of the bin, under this name.
+    Restore { entry: u64, name: String },
+    /// Deletes an entry of the bin permanently.
+    Delete { entry: u64 },
+}
+
+impl BinCommand {
+    pub(crate) fn is_idempotent(&self) -> bool {
+        !matches!(self, Self::Add { .. } | Self::Restore { .. })
+    }
+
+    pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
+        match self {
+            Self::Add { subject, now } => bin::add(map, subject, now),
+            Self::Restore { entry, name } => bin::restore(map, entry, &name),
+            Self::Delete { entry } => Ok(bin::delete(map, entry)),
+        }
+    }
+}

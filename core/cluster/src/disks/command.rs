@@ -1,0 +1,80 @@
+//! The commands for disks.
+
+use crate::apply::Outcome;
+use crate::disks::apply::{shortage, wear};
+use crate::segments::apply::lost;
+use crate::{ClusterMap, Reclaimable, disks};
+use alloc::{string::String, vec::Vec};
+use holdfast_types::{DiskId, DiskIncarnation, ExtentIndex, NodeId, SegmentId, UnixSeconds};
+use serde::{Deserialize, Serialize};
+
+/// A change to disks. The order of variants is part of the log format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DiskCommand {
+    /// Adds a formatted disk to a pool. Returns `DiskIncarnation`.
+    Add { disk: DiskId, node: NodeId, size: u64, path: String, pool: String, boot_nonce: u64 },
+    /// Reports that a disk was opened and contained `expect_nonce`. If the map has a different nonce, the
+    /// disk's content is outdated and the disk gets a new incarnation. Returns `DiskIncarnation`.
+    Opened { disk: DiskId, expect_nonce: u64, new_nonce: u64 },
+    /// Reports that a disk was wiped or has regressed to an older state, and starts empty. Returns
+    /// `DiskIncarnation`.
+    NewIncarnation { disk: DiskId, expect: DiskIncarnation, boot_nonce: u64 },
+    /// Reports that a disk failed a flush or had too many other errors.
+    Failed { disk: DiskId, incarnation: DiskIncarnation },
+    /// Reports that a running node cannot find its disk.
+    Missing { disk: DiskId, incarnation: DiskIncarnation },
+    /// Reports that a disk has stopped completing I/O requests, or has resumed.
+    Silent { disk: DiskId, incarnation: DiskIncarnation, silent: bool },
+    /// Reports that a disk has become slow, or has recovered.
+    Slow { disk: DiskId, incarnation: DiskIncarnation, slow: bool },
+    /// Reports a disk's size and free space, in bytes.
+    Free { disk: DiskId, size: u64, free: u64 },
+    /// Reports that a disk has returned damaged data from an extent.
+    ReportDamage { disk: DiskId, segment: SegmentId, extent: ExtentIndex, now: UnixSeconds },
+    /// Lists the recovery points that hold space on a disk which is short of it. An empty list ends the report.
+    ReportReclaimable { disk: DiskId, items: Vec<Reclaimable> },
+    /// Starts or cancels the evacuation of a disk. After a cancellation, a failing disk is never evacuated
+    /// automatically.
+    Evacuate { disk: DiskId, on: bool },
+    /// Starts the evacuation of a damaged or slow disk. Ignored if an operator keeps the disk, or if another
+    /// failing disk of its pool is evacuating.
+    EvacuateFailing { disk: DiskId },
+    /// Declares a disk permanently lost and marks it as failed. Fails while the disk serves I/O, unless it is
+    /// slow or has a damaged copy. `accept_loss` works as in `NodeCommand::Lost`.
+    Lost { disk: DiskId, accept_loss: bool },
+    /// Removes a disk permanently. Fails while the disk holds copies, or serves I/O and is not evacuating.
+    Remove { disk: DiskId },
+}
+
+impl DiskCommand {
+    pub(crate) fn is_idempotent(&self) -> bool {
+        !matches!(self, Self::Remove { .. })
+    }
+
+    pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
+        match self {
+            Self::Add { disk, node, size, path, pool, boot_nonce } => {
+                disks::add(map, disks::NewDisk { disk, node, size, path, pool, boot_nonce })
+            }
+            Self::Opened { disk, expect_nonce, new_nonce } => {
+                disks::opened(map, disk, expect_nonce, new_nonce)
+            }
+            Self::NewIncarnation { disk, expect, boot_nonce } => {
+                disks::new_incarnation(map, disk, expect, boot_nonce)
+            }
+            Self::Failed { disk, incarnation } => disks::failed(map, disk, incarnation),
+            Self::Missing { disk, incarnation } => disks::missing(map, disk, incarnation),
+            Self::Silent { disk, incarnation, silent } => disks::silent(map, disk, incarnation, silent),
+            Self::Slow { disk, incarnation, slow } => disks::slow(map, disk, incarnation, slow),
+            Self::Free { disk, size, free } => disks::free(map, disk, size, free),
+            Self::ReportDamage { disk, segment, extent, now } => {
+                wear::report_damage(map, disk, (segment, extent), now)
+            }
+            Self::ReportReclaimable { disk, items } => shortage::report(map, disk, items),
+            Self::Evacuate { disk, on } => disks::evacuate(map, disk, on),
+            Self::EvacuateFailing { disk } => wear::evacuate(map, disk),
+            Self::Lost { disk, accept_loss } => lost::disk(map, disk, accept_loss),
+            Self::Remove { disk } => disks::remove(map, disk),
+        }
+    }
+}

@@ -1,0 +1,25 @@
+//! The commands for images.
+
+use crate::apply::Outcome;
+use crate::{ClusterMap, NewImage, images};
+use alloc::string::String;
+use holdfast_types::Growing;
+use serde::{Deserialize, Serialize};
+
+/// A change to images. The order of variants is part of the log format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ImageCommand {
+    /// Creates an image, its volume, and the task that fills the volume. Returns `Task`.
+    Create(Growing<NewImage>),
+    /// Deletes an image that is no CD-ROM of a VM.
+    Delete { name: String },
+}
+
+impl ImageCommand {
+    pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
+        match self {
+            Self::Create(new) => images::create_image(map, &new),
+            Self::Delete { name } => images::delete_image(map, &name),
+        }
+    }
+}

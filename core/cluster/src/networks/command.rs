@@ -1,0 +1,25 @@
+//! The commands for networks.
+
+use crate::apply::Outcome;
+use crate::{ClusterMap, Network, networks};
+use alloc::string::String;
+use holdfast_types::Growing;
+use serde::{Deserialize, Serialize};
+
+/// A change to networks. The order of variants is part of the log format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NetworkCommand {
+    /// Creates a VM network. If the network has an uplink, the control plane chooses the bridge name.
+    Create(Growing<Network>),
+    /// Deletes a network that no VM uses.
+    Delete { name: String },
+}
+
+impl NetworkCommand {
+    pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
+        match self {
+            Self::Create(new) => networks::create(map, new),
+            Self::Delete { name } => networks::delete(map, &name),
+        }
+    }
+}

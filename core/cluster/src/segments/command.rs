@@ -1,0 +1,54 @@
+//! The commands for the copies of segments.
+
+use crate::apply::Outcome;
+use crate::segments::apply::{damage, members};
+use crate::{ClusterMap, CopyReport, volumes};
+use holdfast_types::{DiskId, Epoch, Growing, ReplicaRef, SegmentId, SegmentKey};
+use serde::{Deserialize, Serialize};
+
+/// A change to the copies of segments. The order of variants is part of the log format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CopyCommand {
+    /// Replaces the member `from` with the learner `to`, which must then be resynced. `from` must not be in
+    /// the active or granted in-sync set. This is a compare-and-set on the granted epoch. Returns `Segment`.
+    Replace { segment: SegmentKey, expect: Epoch, from: ReplicaRef, to: ReplicaRef },
+    /// Adds the learner `to` as an extra member, to succeed the member `from` on an evacuating disk. This is a
+    /// compare-and-set on the granted epoch. Returns `Segment`.
+    Move { segment: SegmentKey, expect: Epoch, from: ReplicaRef, to: ReplicaRef },
+    /// Works like `Move` for a copy on a disk that is not evacuating. All members must be in sync, and the
+    /// pool must not be paused. Returns `Segment`.
+    Balance { segment: SegmentKey, expect: Epoch, from: ReplicaRef, to: ReplicaRef },
+    /// Frees a copy of a segment that has an extra member. The copy must not be in the active or granted
+    /// in-sync set. This is a compare-and-set on the granted epoch. Returns `Segment`.
+    Remove { segment: SegmentKey, expect: Epoch, copy: ReplicaRef },
+    /// Reports that a disk has freed a copy that is listed in a tombstone.
+    Freed { segment: SegmentKey, disk: DiskId },
+    /// Reports the state of an in-sync copy. Ignored unless `epoch` is the segment's active epoch.
+    Report { segment: SegmentKey, epoch: Epoch, copy: ReplicaRef, report: Growing<CopyReport> },
+    /// Reports whether a segment has a block that no copy can read.
+    ReportUnreadable { segment: SegmentId, unreadable: bool },
+}
+
+impl CopyCommand {
+    pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
+        match self {
+            Self::Replace { segment, expect, from, to } => {
+                Ok(members::replace(map, segment, expect, from, to))
+            }
+            Self::Move { segment, expect, from, to } => {
+                Ok(members::start_move(map, segment, expect, from, to))
+            }
+            Self::Balance { segment, expect, from, to } => {
+                Ok(members::start_balancing(map, segment, expect, from, to))
+            }
+            Self::Remove { segment, expect, copy } => Ok(members::remove(map, segment, expect, copy)),
+            Self::Freed { segment, disk } => volumes::segment_freed(map, segment, disk),
+            Self::Report { segment, epoch, copy, report } => {
+                damage::report_copy(map, segment, epoch, copy, report)
+            }
+            Self::ReportUnreadable { segment, unreadable } => {
+                damage::report_unreadable(map, segment, unreadable)
+            }
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! The commands for initiator sessions.
+
+use crate::apply::Outcome;
+use crate::{Chap, ClusterMap, SessionKey, sessions};
+use alloc::string::String;
+use holdfast_types::{GatewayId, SessionId, VolumeId};
+use serde::{Deserialize, Serialize};
+
+/// A session whose requests must be fenced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FenceTarget {
+    pub gateway: GatewayId,
+    pub session: SessionId,
+}
+
+/// A change to initiator sessions. The order of variants is part of the log format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SessionCommand {
+    /// Records that an initiator's nexus writes to a volume through `gateway`. `seen` is the map version that
+    /// the gateway knew at login. Returns `Fence` with the earlier sessions to fence.
+    Register { nexus: String, gateway: GatewayId, session: SessionId, volume: VolumeId, seen: u64 },
+    /// Reports that the earlier sessions returned by `Register` are fenced in the segment logs.
+    Fenced { nexus: String, gateway: GatewayId, session: SessionId, volume: VolumeId },
+    /// Moves a session from the gateway incarnation `was` to a later one. Used when a node was declared dead
+    /// but the initiator stayed connected. Returns `Fence`.
+    Renew { nexus: String, gateway: GatewayId, session: SessionId, volume: VolumeId, was: GatewayId },
+    /// Reports that an initiator's session has ended and has no requests in flight.
+    End { nexus: String, gateway: GatewayId, session: SessionId, volume: VolumeId },
+    /// Sets or clears the CHAP account.
+    SetChap { chap: Option<Chap> },
+}
+
+impl SessionCommand {
+    pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
+        match self {
+            Self::Register { nexus, gateway, session, volume, seen } => {
+                sessions::register(map, SessionKey { nexus, volume }, FenceTarget { gateway, session }, seen)
+            }
+            Self::Fenced { nexus, gateway, session, volume } => {
+                sessions::fenced(map, nexus, gateway, session, volume)
+            }
+            Self::Renew { nexus, gateway, session, volume, was } => {
+                sessions::renew(map, SessionKey { nexus, volume }, FenceTarget { gateway, session }, was)
+            }
+            Self::End { nexus, gateway, session, volume } => {
+                sessions::end(map, nexus, gateway, session, volume)
+            }
+            Self::SetChap { chap } => sessions::set_chap(map, chap),
+        }
+    }
+}

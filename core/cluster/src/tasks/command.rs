@@ -1,0 +1,39 @@
+//! The commands for tasks.
+
+use crate::apply::{Changed, Outcome};
+use crate::volumes::apply::space;
+use crate::{ClusterMap, NewTask, SingleResult, SpaceNeed, TaskId, tasks};
+use alloc::string::String;
+use holdfast_types::{Growing, UnixSeconds};
+use serde::{Deserialize, Serialize};
+
+/// A change to tasks. The order of variants is part of the log format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TaskCommand {
+    /// Starts a task that creates no VM or image. Returns `Task`.
+    Begin { task: Growing<NewTask>, now: UnixSeconds },
+    /// Sets space aside for a running task until it ends, or fails with `NoSpace`. A task claims each volume
+    /// once; later claims for that volume are ignored.
+    ClaimSpace { task: TaskId, need: SpaceNeed },
+    /// Records the success and the result of a task.
+    Done { task: TaskId, result: String, now: UnixSeconds },
+    /// Ends a task. If `error` is not empty, the VM or image that the task was creating is deleted.
+    End { task: TaskId, error: String, now: UnixSeconds },
+}
+
+impl TaskCommand {
+    pub(crate) fn is_idempotent(&self) -> bool {
+        !matches!(self, Self::Begin { .. })
+    }
+
+    pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
+        match self {
+            Self::Begin { task, now } => {
+                tasks::begin(map, &task, now).map(|id| (SingleResult::Task(id), Changed::Yes))
+            }
+            Self::ClaimSpace { task, need } => space::claim(map, task, need),
+            Self::Done { task, result, now } => tasks::done(map, task, result, now),
+            Self::End { task, error, now } => tasks::end(map, task, error, now),
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! The commands for VMs.
+
+use crate::apply::Outcome;
+use crate::vms::apply::devices;
+use crate::vms::apply::migration;
+use crate::{
+    AddedDisk, ClusterMap, DesiredState, Interface, InterfaceChange, NewTask, NewVm, VmChange, VmDevice,
+    VmExit, VmStall, vms,
+};
+use holdfast_types::{Growing, NodeId, ProcessId, UnixSeconds, VmId};
+use serde::{Deserialize, Serialize};
+
+/// A change to VMs. The order of variants is part of the log format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum VmCommand {
+    /// Creates a VM, its disks, and the task that fills them. A retry with the same UUID gets the same VM.
+    /// Returns `Vm`.
+    Create(Growing<NewVm>),
+    /// Changes a VM's settings. For a running VM, hardware changes take effect at the next start.
+    Change { vm: VmId, change: Growing<VmChange> },
+    /// Sets the desired state of a VM.
+    SetDesiredState { vm: VmId, wanted: DesiredState, now: UnixSeconds },
+    /// Assigns the VM a new process on `node`. This is a compare-and-set: `expect` must be the VM's current
+    /// process.
+    Start { vm: VmId, expect: Option<ProcessId>, node: NodeId, now: UnixSeconds },
+    /// Reports that a process has stalled, or that it makes progress again. Ignored unless it is the VM's current one.
+    Stalled { vm: VmId, process: ProcessId, stall: Option<VmStall> },
+    /// Reports that a VM process has exited.
+    Ended { vm: VmId, process: ProcessId, ended: Growing<VmExit> },
+    /// Starts a live migration to `node`. `expect` must be the VM's current process. Returns `Task`.
+    Migrate { vm: VmId, expect: ProcessId, node: NodeId, task: Growing<NewTask>, now: UnixSeconds },
+    /// Passes ownership of the VM's disks to the migration target `process` while the guest is paused.
+    Switch { vm: VmId, process: ProcessId },
+    /// Reports that the migration target has loaded all memory. The guest then resumes on the target, and can
+    /// no longer resume on the source.
+    Loaded { vm: VmId, process: ProcessId, now: UnixSeconds },
+    /// Adds a disk to a VM, which may be running. Returns `Volume`.
+    AddDisk { vm: VmId, disk: Growing<AddedDisk> },
+    /// Adds a network interface to a VM, which may be running.
+    AddInterface { vm: VmId, interface: Growing<Interface> },
+    /// Changes a network interface of a VM, which may be running.
+    ChangeInterface { vm: VmId, change: Growing<InterfaceChange> },
+    /// Removes a device from a VM: immediately if the VM is stopped, otherwise when the guest releases the
+    /// device.
+    RemoveDevice { vm: VmId, device: VmDevice },
+    /// Reports that the guest in `process` has released the device.
+    DeviceGone { vm: VmId, device: VmDevice, process: ProcessId },
+    /// Deletes a stopped VM and its disks, except those that existed before they were attached.
+    Delete { vm: VmId },
+    /// Suspends HA until the given time: the VMs of an unresponsive host are not restarted elsewhere.
+    DisarmHa { until: UnixSeconds },
+}
+
+impl VmCommand {
+    pub(crate) fn is_idempotent(&self) -> bool {
+        !matches!(
+            self,
+            Self::Start { .. }
+                | Self::Migrate { .. }
+                | Self::AddDisk { .. }
+                | Self::AddInterface { .. }
+                | Self::ChangeInterface { .. }
+                | Self::RemoveDevice { .. }
+                | Self::Delete { .. }
+        )
+    }
+
+    pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
+        match self {
+            Self::Create(new) => vms::create(map, &new),
+            Self::Change { vm, change } => devices::change(map, vm, &change),
+            Self::SetDesiredState { vm, wanted, now } => vms::set_desired_state(map, vm, wanted, now),
+            Self::Start { vm, expect, node, now } => vms::start(map, vm, expect, node, now),
+            Self::Stalled { vm, process, stall } => Ok(vms::stalled(map, vm, process, stall)),
+            Self::Ended { vm, process, ended } => vms::ended(map, vm, process, &ended),
+            Self::Migrate { vm, expect, node, task, now } => {
+                migration::begin(map, vm, expect, (node, &task), now)
+            }
+            Self::Switch { vm, process } => migration::switch(map, vm, process),
+            Self::Loaded { vm, process, now } => migration::loaded(map, vm, process, now),
+            Self::AddDisk { vm, disk } => devices::add_disk(map, vm, &disk),
+            Self::AddInterface { vm, interface } => devices::add_interface(map, vm, interface),
+            Self::ChangeInterface { vm, change } => devices::change_interface(map, vm, &change),
+            Self::RemoveDevice { vm, device } => devices::remove(map, vm, device),
+            Self::DeviceGone { vm, device, process } => devices::unplugged(map, vm, device, process),
+            Self::Delete { vm } => vms::delete(map, vm),
+            Self::DisarmHa { until } => Ok(vms::disarm(map, until)),
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! The commands for volumes.
+
+use crate::apply::Outcome;
+use crate::segments::apply::lost;
+use crate::volumes::apply::space;
+use crate::{ClusterMap, volumes};
+use alloc::{string::String, vec::Vec};
+use holdfast_types::{SegmentId, UnixSeconds, VolumeId};
+use serde::{Deserialize, Serialize};
+
+/// A change to volumes. The order of variants is part of the log format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum VolumeCommand {
+    /// Creates a volume. Its copies are placed when the command is applied. Returns `Volume`.
+    Create { name: String, size: u64, copies: u8, pool: String, created: UnixSeconds },
+    /// Grows a volume.
+    Resize { volume: VolumeId, size: u64 },
+    /// Reports the extents that the owners' copies of segments hold. See [`crate::ClusterMap::size_report`].
+    ReportSizes(Vec<(SegmentId, u32)>),
+    /// Shrinks the in-sync set S to the surviving copies, in each of the volume's segments that has too few
+    /// survivors for an activation. Acknowledged writes may be lost.
+    Salvage { volume: VolumeId },
+    /// Deletes a volume and leaves tombstones for its segments.
+    Delete { volume: VolumeId },
+}
+
+impl VolumeCommand {
+    pub(crate) fn is_idempotent(&self) -> bool {
+        !matches!(self, Self::Create { .. } | Self::Salvage { .. } | Self::Delete { .. })
+    }
+
+    pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
+        match self {
+            Self::Create { name, size, copies, pool, created } => {
+                volumes::create(map, volumes::NewVolume { name, size, copies, pool, created, origin: None })
+            }
+            Self::Resize { volume, size } => volumes::resize(map, volume, size),
+            Self::ReportSizes(sizes) => space::report_sizes(map, sizes),
+            Self::Salvage { volume } => lost::salvage(map, volume),
+            Self::Delete { volume } => volumes::delete(map, volume),
+        }
+    }
+}
