@@ -2,13 +2,12 @@
 //! [`crate::apply`] changes.
 
 use crate::{
-    ApiToken, BackupJob, BackupState, BackupTarget, BinEntry, Chap, CopyReport, Disk, DiskWear, Format,
-    HostCapabilities, IdempotentRequest, Image, Network, Node, Pool, RequestKey, Rollback, Schedule,
-    Segments, Session, SessionKey, Subject, Task, TaskId, Token, TokenHash, Tombstone, Vm, Volume,
-    VolumeWriter,
+    ApiToken, BackupState, BackupTarget, BinEntry, Chap, CopyReport, Disk, Format, IdempotentRequest, Image,
+    Network, Node, Pool, RequestKey, Rollback, Schedule, Segments, Session, SessionKey, Subject, Task,
+    TaskId, Token, TokenHash, Tombstone, Vm, Volume, VolumeWriter,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::{string::String, vec::Vec};
+use alloc::string::String;
 use holdfast_alarm::AlarmRegistry;
 use holdfast_types::{
     ClusterId, DiskId, Growing, Lineage, NodeId, SegmentId, SegmentKey, UnixSeconds, Uptime, VmId, VolumeId,
@@ -20,8 +19,8 @@ use serde::{Deserialize, Serialize};
 ///
 /// Fields are serialised in declaration order, so a new field must go at the end. Its default must encode as
 /// zeros (0, false, `None`, empty), because fields missing from an older map are read as zeros. Other values
-/// may be proposed only after the cluster has agreed on the [`Format`] that adds the field. Nested records
-/// such as [`Node`] and [`Disk`] cannot gain fields in this way.
+/// may be proposed only after the cluster has agreed on the [`Format`] that adds the field. The records
+/// of objects gain fields in the same way, so a fact about one object belongs in its record (docs/decisions/0077).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterMap {
     /// The cluster ID. Zero before [`crate::Command::Bootstrap`].
@@ -30,11 +29,15 @@ pub struct ClusterMap {
     /// Number of applied commands that changed the map.
     pub version: u64,
     /// Every node that was admitted and not removed.
+    #[serde(with = "growing_values")]
     pub nodes: BTreeMap<NodeId, Node>,
     /// Every disk that was added and not removed.
+    #[serde(with = "growing_values")]
     pub disks: BTreeMap<DiskId, Disk>,
     /// Pools by name.
+    #[serde(with = "growing_values")]
     pub pools: BTreeMap<String, Pool>,
+    #[serde(with = "growing_values")]
     pub volumes: BTreeMap<VolumeId, Volume>,
     pub segments: Segments,
     /// Copies to be freed: all copies of deleted segments, and replaced copies of live segments. A copy is
@@ -70,10 +73,6 @@ pub struct ClusterMap {
     pub tasks: BTreeMap<TaskId, Growing<Task>>,
     /// The last task ID that was assigned.
     pub last_task: u64,
-    /// Each host's capabilities for running VMs.
-    pub hosts: BTreeMap<NodeId, Growing<HostCapabilities>>,
-    /// Nodes in maintenance mode, with the time when they entered it. These nodes should run no VMs.
-    pub maintenance: BTreeMap<NodeId, UnixSeconds>,
     /// The time until which HA is suspended: the VMs of an unresponsive host are not restarted elsewhere.
     pub disarmed_until: UnixSeconds,
     /// VM networks by name.
@@ -88,16 +87,8 @@ pub struct ClusterMap {
     pub copy_reports: BTreeMap<SegmentId, BTreeMap<DiskId, Growing<CopyReport>>>,
     /// Segments with a block that no copy can read.
     pub unreadable_segments: BTreeSet<SegmentId>,
-    /// Disks that receive no new copies, and whose copies move to other disks.
-    pub evacuating: BTreeSet<DiskId>,
     /// Segments with a copy that is moving to balance its pool, each with the disk that the copy leaves.
     pub balancing: BTreeMap<SegmentId, DiskId>,
-    /// Pools in which an operator has paused balancing.
-    pub paused_pools: BTreeSet<String>,
-    /// Evidence against the disks that have shown signs of failing.
-    pub wear: BTreeMap<DiskId, Growing<DiskWear>>,
-    /// The largest recovery points on each disk that is short of space. Use [`ClusterMap::reclaimable_on`].
-    pub reclaimable: BTreeMap<DiskId, Vec<crate::Reclaimable>>,
     /// The origin and the snapshots of each volume that is a clone or has had a snapshot.
     pub lineages: BTreeMap<VolumeId, Growing<Lineage>>,
     /// Rollbacks that are in progress or were interrupted.
@@ -108,18 +99,31 @@ pub struct ClusterMap {
     /// Backup targets by name.
     pub backup_targets: BTreeMap<String, Growing<BackupTarget>>,
     pub backups: BTreeMap<Subject, Growing<BackupState>>,
-    /// The work of the running tasks that use a backup target.
-    pub backup_jobs: BTreeMap<TaskId, BackupJob>,
     /// The highest sequence number of the backups that this cluster has stored, or has found in a new target.
     pub last_backup_sequence: u64,
     pub uptime: Uptime,
-    /// The sizes of each volume's copies. Use [`ClusterMap::copy_bytes`].
-    pub volume_space: BTreeMap<VolumeId, Growing<crate::VolumeSpace>>,
-    /// The sizes to which running tasks will make the copies of segments grow.
-    pub space_claims: BTreeMap<TaskId, Growing<crate::SpaceNeed>>,
-    /// The last summary of each host's guard. A host whose guard has never run has none.
-    pub guards: BTreeMap<NodeId, Growing<holdfast_alarm::GuardSummary>>,
-    /// The last report of each node as a witness of other hosts. An empty report is not stored.
-    pub witnesses: BTreeMap<NodeId, Growing<holdfast_alarm::WitnessReport>>,
     pub console_certificate: Option<Growing<crate::ConsoleCertificate>>,
+}
+
+/// Encodes each record of a table as a [`Growing`] one, so that it can gain fields.
+mod growing_values {
+    use super::{BTreeMap, Growing};
+    use serde::{Deserialize, Deserializer, Serialize, Serializer, de::DeserializeOwned};
+
+    pub(super) fn serialize<K: Serialize, V: Serialize, S: Serializer>(
+        table: &BTreeMap<K, V>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(table.iter().map(|(key, record)| (key, Growing::from(record))))
+    }
+
+    pub(super) fn deserialize<'d, K, V, D>(deserializer: D) -> Result<BTreeMap<K, V>, D::Error>
+    where
+        K: Deserialize<'d> + Ord,
+        V: DeserializeOwned + Clone,
+        D: Deserializer<'d>,
+    {
+        let table = BTreeMap::<K, Growing<V>>::deserialize(deserializer)?;
+        Ok(table.into_iter().map(|(key, record)| (key, V::clone(&record))).collect())
+    }
 }

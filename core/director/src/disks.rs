@@ -68,7 +68,7 @@ impl FailingDisks {
         if now < self.next_check {
             return None;
         }
-        let damaged = map.wear.keys().filter(|disk| map.symptom(**disk).is_some());
+        let damaged = map.disks.keys().filter(|disk| map.symptom(**disk).is_some());
         let slow = self.slow_since.iter().filter(|(_, since)| now.since(**since) >= after);
         let failing = damaged.chain(slow.map(|(disk, _)| disk)).filter_map(|disk| map.disks.get(disk));
         let mut failing = failing.peekable();

@@ -52,7 +52,7 @@ fn left_behind(
 ) -> impl Iterator<Item = (NodeId, PlannedMigration)> {
     let hosts = HostIndex::new(map);
     let is_running = |node: &NodeId| {
-        map.hosts.contains_key(node) && map.nodes.get(node).is_some_and(|n| n.state.is_responsive())
+        map.host(*node).is_some() && map.nodes.get(node).is_some_and(|n| n.state.is_responsive())
     };
     vms_by_host(map).into_iter().filter(move |(node, _)| is_running(node)).flat_map(move |(node, vms)| {
         let restarts = restart(hosts.without(node), &vms, has_majority_without(node), clock);
@@ -97,7 +97,7 @@ fn planned((vm, to): Restart<'_>) -> PlannedMigration {
 /// Returns true if adding `new` does not increase the number of VMs that could not restart after a host
 /// failure. VMs that are about to start count as running. Always returns true for a pinned VM or a single-host cluster, because neither can fail over.
 pub fn has_failover_capacity_for(map: &ClusterMap, new: &NewVm, clock: UnixSeconds) -> bool {
-    if map.hosts.len() < 2 || !new.spec.settings.high_availability {
+    if map.hosts().count() < 2 || !new.spec.settings.high_availability {
         return true;
     }
     let map = &with_waiting_vms_started(map, clock);

@@ -57,7 +57,7 @@ impl<'a> HostIndex<'a> {
             requires_kvm: has_kvm(map),
             network_faults: NetworkFaults::new(map),
         };
-        let hosts = map.hosts.iter().map(|(node, capabilities)| HostLoad {
+        let hosts = map.hosts().map(|(node, capabilities)| HostLoad {
             node: *node,
             capabilities,
             is_available: index.is_available(*node),
@@ -87,7 +87,7 @@ impl<'a> HostIndex<'a> {
             home.filter(|home| !vm.spec.settings.high_availability && self.map.nodes.contains_key(home))
         {
             let missing = || self.host(home).and_then(|host| self.obstacle_to_start(vm, host));
-            return match self.map.maintenance.contains_key(&home) {
+            return match self.map.is_in_maintenance(home) {
                 true => Err(PendingReason::Maintenance(home)),
                 false if self.is_available(home) => missing().map_or(Ok(home), Err),
                 false => Err(PendingReason::HostDown(home)),
@@ -227,7 +227,7 @@ impl<'a> HostIndex<'a> {
     fn is_available(&self, node: NodeId) -> bool {
         let is_up =
             self.map.nodes.get(&node).is_some_and(|n| n.state == NodeState::Up && n.service.fault.is_none());
-        is_up && self.failed != Some(node) && !self.map.maintenance.contains_key(&node)
+        is_up && self.failed != Some(node) && !self.map.is_in_maintenance(node)
     }
 }
 
@@ -249,5 +249,5 @@ pub fn needed_mib(guest_mib: u32) -> u64 {
 
 /// Returns true if some host runs VMs with KVM.
 pub fn has_kvm(map: &ClusterMap) -> bool {
-    map.hosts.values().any(|host| host.kvm && !host.qemu.is_empty())
+    map.hosts().any(|(_, host)| host.kvm && !host.qemu.is_empty())
 }

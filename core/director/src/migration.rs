@@ -94,7 +94,7 @@ impl HostIndex<'_> {
         let is_up = map.nodes.get(&node).is_some_and(|n| n.state == NodeState::Up);
         let Some(load) = self.host(node).filter(|_| is_up) else { return Err(Obstacle::HostDown) };
         let host = load.capabilities;
-        if map.maintenance.contains_key(&node) {
+        if map.is_in_maintenance(node) {
             return Err(Obstacle::Maintenance);
         }
         if !host.lacks.is_empty() {
@@ -116,7 +116,7 @@ impl HostIndex<'_> {
         if let Some(needs) = vm.hardware.as_ref().filter(|needs| !has_hardware(host, needs)) {
             return Err(Obstacle::Qemu { has: host.qemu.clone(), needs: needs.clone() });
         }
-        let own = source.and_then(|source| map.hosts.get(&source));
+        let own = source.and_then(|source| map.host(source));
         if let Some(own) = own.filter(|own| processor(own) != processor(host)) {
             return Err(Obstacle::Processor { has: processor(host), needs: processor(own) });
         }
@@ -221,7 +221,7 @@ impl VmScheduler {
             let to = planned.to.ok().filter(|_| !has_just_failed(vm, clock))?;
             command(map, vm, to, clock)
         };
-        let planned = map.maintenance.keys().flat_map(|node| evacuation(map, *node));
+        let planned = map.in_maintenance().flat_map(|node| evacuation(map, node));
         planned.filter_map(start).take(MAX_CONCURRENT_MIGRATIONS.saturating_sub(under_way)).collect()
     }
 

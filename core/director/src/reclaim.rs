@@ -26,7 +26,7 @@ impl Reclaimer {
         }
         let before = core::mem::take(&mut self.waits);
         let mut chosen: BTreeMap<&RecoveryPoint, &Disk> = BTreeMap::new();
-        for disk in map.reclaimable.keys().filter_map(|id| map.disks.get(id)) {
+        for disk in map.disks.values().filter(|disk| !disk.reclaimable.is_empty()) {
             let is_current = map.nodes.get(&disk.node).is_some_and(|node| node.state.is_responsive());
             let Some(seconds) = reclaim_after(map, &disk.pool).filter(|_| is_current) else { continue };
             let points = choose(map, disk);
@@ -49,7 +49,7 @@ fn reclaim_after(map: &ClusterMap, pool: &str) -> Option<u32> {
 }
 
 /// Returns the oldest recovery points that may be deleted, as many as end the disk's shortage.
-fn choose<'a>(map: &'a ClusterMap, disk: &Disk) -> Vec<&'a RecoveryPoint> {
+fn choose<'a>(map: &ClusterMap, disk: &'a Disk) -> Vec<&'a RecoveryPoint> {
     let mut items = map.reclaimable_on(disk);
     items.retain(|item| is_expendable(map, &item.point));
     // Order by map version, which no clock can change.

@@ -22,7 +22,7 @@ pub fn due_snapshots(map: &ClusterMap, node: NodeId, now: UnixSeconds) -> Vec<Su
 
 /// Returns the job that `node` must start now. The one that has been due longest comes first.
 pub fn due_backup_job(map: &ClusterMap, node: NodeId, now: UnixSeconds) -> Option<BackupJob> {
-    let running = map.backup_jobs.keys().filter(|id| map.tasks.get(id).is_some_and(|task| task.node == node));
+    let running = map.backup_jobs().filter(|(id, _)| map.tasks.get(id).is_some_and(|task| task.node == node));
     if running.count() >= MAX_JOBS_PER_NODE {
         return None;
     }
@@ -32,7 +32,7 @@ pub fn due_backup_job(map: &ClusterMap, node: NodeId, now: UnixSeconds) -> Optio
         map.backups.iter().filter(|(subject, _)| node_for(map, **subject, &up) == Some(node))
     {
         let Some((target, schedule)) = &state.schedule else { continue };
-        let retry = next(&state.attempt, now, 0, RETRY_SECONDS.min(schedule.every_seconds));
+        let retry = next(state.attempt.as_deref(), now, 0, RETRY_SECONDS.min(schedule.every_seconds));
         let work = BackupWork::Store { subject, is_scheduled: true };
         all.push((schedule.due(map.moment(now)).0.max(retry), BackupJob { target: target.clone(), work }));
     }
@@ -40,10 +40,10 @@ pub fn due_backup_job(map: &ClusterMap, node: NodeId, now: UnixSeconds) -> Optio
         let job = |work| BackupJob { target: name.clone(), work };
         let first = after(target.created, HOUR_SECONDS, now);
         if target.is_used {
-            let verify = next(&target.verified, now, VERIFY_SECONDS, 6 * HOUR_SECONDS).max(first);
+            let verify = next(target.verified.as_deref(), now, VERIFY_SECONDS, 6 * HOUR_SECONDS).max(first);
             all.push((verify, job(BackupWork::Verify { backup: None })));
             if target.damage.is_none() {
-                let prune = next(&target.pruned, now, PRUNE_SECONDS, 6 * HOUR_SECONDS).max(first);
+                let prune = next(target.pruned.as_deref(), now, PRUNE_SECONDS, 6 * HOUR_SECONDS).max(first);
                 all.push((prune, job(BackupWork::Prune)));
             }
         }
@@ -53,8 +53,9 @@ pub fn due_backup_job(map: &ClusterMap, node: NodeId, now: UnixSeconds) -> Optio
 }
 
 /// Returns the earliest time for the attempt after `last`, given the pauses after a success and a failure.
-fn next(last: &Attempt, now: UnixSeconds, after_success: u64, after_failure: u64) -> u64 {
-    after(last.ended, if last.error.is_empty() { after_success } else { after_failure }, now)
+fn next(last: Option<&Attempt>, now: UnixSeconds, after_success: u64, after_failure: u64) -> u64 {
+    let Some(last) = last else { return 0 };
+    after(last.ended, if last.error.is_none() { after_success } else { after_failure }, now)
 }
 
 /// Returns the end of a pause that began at `start`. A start that is more than the pause ahead of `now` comes from a

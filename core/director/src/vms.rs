@@ -245,7 +245,7 @@ impl VmScheduler {
         let lost = goes_on.filter(|task| has_ended(task.node, task.run) || self.is_lost(now, map, task.node));
         let end = |task: &Growing<Task>| {
             let error = format!("node {} stopped while running this task: retry the operation", task.node);
-            SingleCommand::Task(TaskCommand::End { task: task.id, error, now: clock })
+            SingleCommand::Task(TaskCommand::End { task: task.id, error: Some(error), now: clock })
         };
         lost.map(end).collect()
     }

@@ -41,7 +41,7 @@ impl VoterPlanner {
             |node: &Node| fit.iter().filter(|voter| voter.failure_domain == node.failure_domain).count();
         let candidates = candidates.iter().filter_map(|id| map.nodes.get(id)).filter(is_fit);
         let to = candidates
-            .filter(|node| !map.maintenance.contains_key(&node.id))
+            .filter(|node| !map.is_in_maintenance(node.id))
             .min_by_key(|node| votes_beside(node))?;
         let from = if unfit.is_empty() {
             let crowded =

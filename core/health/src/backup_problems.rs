@@ -27,12 +27,9 @@ pub(crate) fn check_backups(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> 
     }
     for (&subject, state) in &map.backups {
         if state.schedule.as_ref().is_some_and(|(_, schedule)| schedule.is_overdue(now)) {
-            let separator = if state.attempt.error.is_empty() { "" } else { ": " };
-            let what = format!(
-                "the backup of {} is overdue{separator}{}",
-                map.describe(subject),
-                state.attempt.error
-            );
+            let error = state.attempt.as_ref().and_then(|attempt| attempt.error.as_ref());
+            let cause = error.map(|error| format!(": {error}")).unwrap_or_default();
+            let what = format!("the backup of {} is overdue{cause}", map.describe(subject));
             found.push(problem(Code::BackupOverdue, subject, what));
         }
     }
@@ -42,14 +39,15 @@ pub(crate) fn check_backups(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> 
 
 /// Returns one problem for all targets that have damage, or whose last verification failed.
 fn check_targets(map: &ClusterMap) -> Option<Problem> {
-    let describe =
-        |(name, target): (&String, &Growing<BackupTarget>)| match (&target.damage, &target.verified.error) {
-            (Some(damage), _) => {
-                Some(format!("retention and pruning of backup target {name} are paused: {}", damage.reason))
-            }
-            (None, error) if error.is_empty() => None,
-            (None, error) => Some(format!("the verification of backup target {name} failed: {error}")),
-        };
+    let describe = |(name, target): (&String, &Growing<BackupTarget>)| match &target.damage {
+        Some(damage) => {
+            Some(format!("retention and pruning of backup target {name} are paused: {}", damage.reason))
+        }
+        None => {
+            let error = target.verified.as_ref()?.error.as_ref()?;
+            Some(format!("the verification of backup target {name} failed: {error}"))
+        }
+    };
     let all: Vec<String> = map.backup_targets.iter().filter_map(describe).collect();
     let problem = Problem::new(Code::BackupUnverified, Subject::cluster(), all.join("; "));
     if map.backup_targets.values().any(|target| target.damage.is_some()) {

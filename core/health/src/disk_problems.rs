@@ -42,11 +42,12 @@ pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
                 .advice("check whether the disks are overloaded or share an overloaded device")
         }
     });
-    let short = map.reclaimable.keys().filter_map(|disk| short_of_space(map, map.disks.get(disk)?));
-    state
-        .chain(slow)
-        .chain(short)
-        .chain(map.wear.keys().filter_map(|disk| failing(map, map.disks.get(disk)?)))
+    let short = map
+        .disks
+        .values()
+        .filter(|disk| !disk.reclaimable.is_empty())
+        .filter_map(|disk| short_of_space(map, disk));
+    state.chain(slow).chain(short).chain(map.disks.values().filter_map(|disk| failing(map, disk)))
 }
 
 /// Returns the problem of a disk on which deleting snapshots or entries of the bin would free needed space.
@@ -70,7 +71,7 @@ fn failing(map: &ClusterMap, disk: &Disk) -> Option<Problem> {
         Symptom::Slowness => "was slow for a long time".into(),
     };
     let id = disk.id;
-    let (state, next) = match (map.evacuating.contains(&id), map.copies_on_disk(disk)) {
+    let (state, next) = match (map.is_evacuating(id), map.copies_on_disk(disk)) {
         (true, 0) => ("is evacuated", format!("remove it with `holdfast disk rm {id}` and replace it")),
         (true, _) => {
             ("is being evacuated", "replace it when `holdfast disk ls` shows it as evacuated".into())

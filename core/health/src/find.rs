@@ -229,7 +229,7 @@ fn node(map: &ClusterMap, node: &holdfast_cluster::Node) -> Option<Problem> {
         problem.advice = lost_node_advice(map, node.id);
     }
     // A node in maintenance is expected to be down, so lower the severity.
-    Some(match map.maintenance.contains_key(&node.id) {
+    Some(match map.is_in_maintenance(node.id) {
         true => Problem {
             severity: Severity::Info,
             summary: format!("{}, in maintenance", problem.summary),
@@ -314,6 +314,10 @@ mod tests {
                 outages: 0,
                 failure_domain: Default::default(),
                 key,
+                maintenance_since: None,
+                capabilities: None,
+                guard: None,
+                witness: Default::default(),
             };
             map.nodes.insert(id, node);
         }
@@ -382,6 +386,9 @@ mod tests {
             boot_nonce: 0,
             pool: "default".into(),
             slow: false,
+            is_evacuating: false,
+            wear: Default::default(),
+            reclaimable: Default::default(),
         };
         map.cluster = holdfast_types::ClusterId(1);
         map.disks.insert(disk.id, disk);
@@ -403,7 +410,7 @@ mod tests {
         {
             for (node, kvm) in [(1, first), (2, false)] {
                 let host = HostCapabilities { kvm, qemu: "7.2".into(), ..HostCapabilities::default() };
-                map.hosts.insert(NodeId(node), host.into());
+                map.nodes.get_mut(&NodeId(node)).unwrap().capabilities = Some(host.into());
             }
             let found = problems(&HealthFacts::from_map(&map, NodeId(1)));
             assert_eq!(found.first().map(|problem| problem.summary.as_str()), expected);
@@ -415,7 +422,7 @@ mod tests {
         let mut map = map(&[NodeState::Up, NodeState::Up]);
         for (node, reason) in [(1, "QEMU is not installed"), (2, "it was reset 3 times")] {
             let host = HostCapabilities { lacks: reason.into(), ..HostCapabilities::default() };
-            map.hosts.insert(NodeId(node), host.into());
+            map.nodes.get_mut(&NodeId(node)).unwrap().capabilities = Some(host.into());
         }
         let found = problems(&HealthFacts::from_map(&map, NodeId(1)));
         assert_eq!(found.len(), 1, "{found:?}");

@@ -18,10 +18,10 @@ pub fn witness_findings(map: &ClusterMap, host: NodeId) -> Vec<&GuardFinding> {
 }
 
 fn witnessed(map: &ClusterMap) -> impl Iterator<Item = (NodeId, &GuardFinding)> {
-    let all = map.witnesses.iter().flat_map(|(witness, report)| {
+    let all = map.nodes.values().flat_map(|node| {
         // A witness that is down cannot see a guard return, so the host's own word counts then.
-        let is_up = map.nodes.get(witness).is_some_and(|node| node.state.is_responsive());
-        let is_back = |host| map.guards.get(host).is_some_and(|guard| guard.is_running);
+        let (report, is_up) = (&node.witness, node.state.is_responsive());
+        let is_back = |host: &NodeId| map.guard(*host).is_some_and(|guard| guard.is_running);
         report.stopped.iter().filter(move |(host, _)| is_up || !is_back(host)).chain(&report.journals)
     });
     all.filter(|(host, _)| map.nodes.contains_key(host)).map(|(host, finding)| (*host, finding))
@@ -29,7 +29,7 @@ fn witnessed(map: &ClusterMap) -> impl Iterator<Item = (NodeId, &GuardFinding)> 
 
 pub(crate) fn guard_findings(map: &ClusterMap) -> Vec<Problem> {
     let mut by_id: BTreeMap<&str, Vec<(NodeId, &GuardFinding)>> = BTreeMap::new();
-    for (node, summary) in &map.guards {
+    for (node, summary) in map.guards() {
         for finding in &summary.findings {
             by_id.entry(&finding.id).or_default().push((*node, finding));
         }
@@ -38,17 +38,16 @@ pub(crate) fn guard_findings(map: &ClusterMap) -> Vec<Problem> {
         by_id.insert(&finding.id, [(host, finding)].into());
     }
     // A finding that others have pushed off a host's list is still open.
-    let unlisted = BTreeSet::from_iter(map.guards.values().flat_map(|summary| &summary.unlisted));
+    let unlisted = BTreeSet::from_iter(map.guards().flat_map(|(_, summary)| &summary.unlisted));
     let displaced = map.alarms.iter().flat_map(|registry| registry.active()).filter(|alarm| {
         let Subject { object_type, id } = &alarm.subject;
         *object_type == ObjectType::Finding && unlisted.contains(id) && !by_id.contains_key(id.as_str())
     });
     let displaced = Vec::from_iter(displaced.map(Alarm::last_problem));
-    let crowded =
-        map.guards.iter().filter(|(_, summary)| !summary.unlisted.is_empty()).map(|(node, summary)| {
-            let what = format!("node {node} has {} open findings, which are too many to list", summary.total);
-            Problem::new(Code::HostChanged, Subject::new(ObjectType::Node, node), what)
-        });
+    let crowded = map.guards().filter(|(_, summary)| !summary.unlisted.is_empty()).map(|(node, summary)| {
+        let what = format!("node {node} has {} open findings, which are too many to list", summary.total);
+        Problem::new(Code::HostChanged, Subject::new(ObjectType::Node, node), what)
+    });
     by_id.into_values().filter_map(problem).chain(displaced).chain(crowded).collect()
 }
 
@@ -76,6 +75,16 @@ fn problem(mut instances: Vec<(NodeId, &GuardFinding)>) -> Option<Problem> {
 mod tests {
     use super::*;
     use holdfast_alarm::{AlarmChange, AlarmRegistry, GuardSummary, Severity};
+    use holdfast_cluster::{NewNode, Node};
+
+    fn guarded(id: u16, summary: GuardSummary) -> (NodeId, Node) {
+        let new = NewNode {
+            name: format!("n{id}"),
+            address: format!("n{id}"),
+            key: holdfast_types::KeyHash([0; 32]),
+        };
+        (NodeId(id), Node { guard: Some(summary.into()), ..Node::new(NodeId(id), new) })
+    }
 
     #[test]
     fn each_finding_is_one_problem_however_many_hosts_have_it() {
@@ -91,7 +100,7 @@ mod tests {
         let mut map = ClusterMap::default();
         for (node, found) in [(1, &[a, b][..]), (2, &[("a", Severity::Critical)]), (3, &[a])] {
             let findings = found.iter().map(finding).collect();
-            map.guards.insert(NodeId(node), GuardSummary { findings, ..GuardSummary::default() }.into());
+            map.nodes.extend([guarded(node, GuardSummary { findings, ..GuardSummary::default() })]);
         }
         let problems = guard_findings(&map);
         assert_eq!(
@@ -105,11 +114,8 @@ mod tests {
             .apply(AlarmChange::Evaluated { raised: problems, changed: Vec::new(), ended: Vec::new(), now })
             .unwrap();
         map.alarms = Some(registry.into());
-        map.guards = [(
-            NodeId(1),
-            GuardSummary { unlisted: ["b".into()].into(), total: 13, ..GuardSummary::default() }.into(),
-        )]
-        .into();
+        let crowded = GuardSummary { unlisted: ["b".into()].into(), total: 13, ..GuardSummary::default() };
+        map.nodes = [guarded(1, crowded)].into();
         assert_eq!(
             Vec::from_iter(guard_findings(&map).into_iter().map(|problem| problem.summary)),
             ["node 1: job b", "node 1 has 13 open findings, which are too many to list"]

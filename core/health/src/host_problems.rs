@@ -192,6 +192,9 @@ mod tests {
             boot_nonce: 0,
             pool: "default".into(),
             slow: false,
+            is_evacuating: false,
+            wear: Default::default(),
+            reclaimable: Default::default(),
         };
         let mut map = ClusterMap::default();
         let mut room = SpaceHistory::default();

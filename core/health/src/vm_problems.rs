@@ -36,12 +36,10 @@ fn quarantine(map: &ClusterMap, Node { id, name, .. }: &Node) -> Option<Problem>
 /// Returns a problem for each host that has QEMU but no KVM, if other hosts have KVM.
 fn hosts_without_kvm(map: &ClusterMap) -> impl Iterator<Item = Problem> {
     let is_expected = has_kvm(map);
-    map.hosts.iter().filter(move |(_, host)| is_expected && !host.kvm && !host.qemu.is_empty()).map(
-        |(node, _)| {
-            let what = format!("node {node} has no KVM, and starts no virtual machines");
-            Problem::new(Code::HostWithoutKvm, Subject::new(ObjectType::Node, node), what)
-        },
-    )
+    map.hosts().filter(move |(_, host)| is_expected && !host.kvm && !host.qemu.is_empty()).map(|(node, _)| {
+        let what = format!("node {node} has no KVM, and starts no virtual machines");
+        Problem::new(Code::HostWithoutKvm, Subject::new(ObjectType::Node, node), what)
+    })
 }
 
 /// Returns a problem if the VM's host is up and has reported that the guest makes no progress.
@@ -87,7 +85,7 @@ fn check_vm(hosts: &HostIndex<'_>, vm: &Vm, now: UnixSeconds) -> Option<Problem>
 /// Returns a problem for the first host whose failure would leave a VM without a place to run. Single-host
 /// clusters are exempt.
 fn failover_capacity_problem(map: &ClusterMap, now: UnixSeconds) -> Option<Problem> {
-    if map.hosts.len() < 2 {
+    if map.hosts().count() < 2 {
         return None;
     }
     let mut losses = ha::vms_without_capacity(map, now);

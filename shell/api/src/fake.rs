@@ -292,6 +292,10 @@ impl Clusters for Fake {
             outages: 0,
             failure_domain: Default::default(),
             key: KeyHash([7; 32]),
+            maintenance_since: None,
+            capabilities: None,
+            guard: None,
+            witness: Default::default(),
         };
         map.nodes.insert(down.id, down);
         let mut problems = problems(&HealthFacts::from_map(&map, NodeId(1)));

@@ -116,10 +116,10 @@ impl World {
             return;
         }
         let map = self.map();
-        let on = map.evacuating.is_empty() || self.rng.one_in(3);
+        let on = map.evacuating().next().is_none() || self.rng.one_in(3);
         let disks: Vec<DiskId> = match on {
             true => map.segments.values().flat_map(|s| &s.members).map(|m| m.disk).collect(),
-            false => map.evacuating.iter().copied().collect(),
+            false => map.evacuating().collect(),
         };
         let command = Command::Disk(DiskCommand::Evacuate {
             disk: disks[self.rng.below(disks.len() as u64) as usize],

@@ -13,8 +13,7 @@ use crate::session::Session;
 use crate::world::{VOLUME_BYTES, World};
 use bytes::Bytes;
 use holdfast_cluster::{
-    Command, CommandResult, NewTask, SnapshotCommand, SpaceNeed, Subject, TaskCommand, TaskId, TaskWork,
-    UnixSeconds,
+    Command, CommandResult, NewTask, SnapshotCommand, SpaceNeed, Subject, TaskCommand, TaskId, UnixSeconds,
 };
 use holdfast_engine::{Input, SnapshotQuery};
 use holdfast_types::{
@@ -121,9 +120,10 @@ impl World {
             return;
         };
         let Some((wanted, number, values)) = self.any_rollback_target() else { return };
-        let work = TaskWork::Rollback(Subject::Volume(wanted.volume));
-        let task = NewTask { node, run, work, ..NewTask::default() }.into();
-        let command = SnapshotCommand::Rollback { snapshots: vec![wanted], task, now: UnixSeconds(0) };
+        let subject = Subject::Volume(wanted.volume);
+        let task = NewTask { node, run, ..NewTask::default() }.into();
+        let command =
+            SnapshotCommand::Rollback { subject, snapshots: vec![wanted], task, now: UnixSeconds(0) };
         let Some(CommandResult::Task(id)) = self.apply_snapshot_command(command) else { return };
         let (process, since, stage) = (self.nodes[&node].run, self.queue.now(), Stage::Begun);
         self.rollbacks.task = Some(Task { id, node, process, since, number, wanted, values, stage });
@@ -292,7 +292,7 @@ impl World {
         let Some(task) = self.rollbacks.task.take() else { return Ok(()) };
         let result = self.control.apply(Command::Task(TaskCommand::End {
             task: task.id,
-            error: error.into(),
+            error: (!error.is_empty()).then(|| error.into()),
             now: UnixSeconds(0),
         }));
         self.note(|| format!("operator: the rollback to {:?} ends ({error:?}) -> {result:?}", task.wanted));

@@ -155,8 +155,7 @@ impl World {
     /// Returns true if no copy is moving, and the copies still on evacuating disks fit on no other disk.
     fn evacuations_have_ended(&self) -> bool {
         let map = &self.control.map;
-        let stays =
-            |s: &SegmentInfo, m: &ReplicaRef| !map.evacuating.contains(&m.disk) || !self.has_place(s, m);
+        let stays = |s: &SegmentInfo, m: &ReplicaRef| !map.is_evacuating(m.disk) || !self.has_place(s, m);
         let has_ended = |s: &Arc<SegmentInfo>| {
             s.members.len() == usize::from(map.volumes[&s.key.segment.volume].copies)
                 && s.members.iter().all(|m| stays(s, m))
@@ -199,7 +198,7 @@ impl World {
         };
         let takes_it = |disk: &DiskId| {
             *disk != copy.disk
-                && !self.control.map.evacuating.contains(disk)
+                && !self.control.map.is_evacuating(*disk)
                 && info.members.iter().all(|m| m == copy || m.node != node_of(*disk))
                 && !self.lost_copies(*disk)
                 && spare(*disk).is_none_or(|spare| spare >= needed(disk))

@@ -4,6 +4,7 @@ use crate::access::apply::tokens;
 use crate::apply::Outcome;
 use crate::{ApiToken, ClusterMap, ConsoleCertificate, IdempotentRequest, RequestKey, TokenHash, access};
 use alloc::string::String;
+use alloc::vec::Vec;
 use holdfast_types::{Growing, UnixSeconds};
 use serde::{Deserialize, Serialize};
 
@@ -26,7 +27,7 @@ pub enum AccessCommand {
     /// key.
     BeginRequest { key: RequestKey, request: Growing<IdempotentRequest> },
     /// Stores the response to a request under its idempotency key.
-    EndRequest { key: RequestKey, answer: Growing<IdempotentRequest> },
+    EndRequest { key: RequestKey, attempt: u64, status: u16, body: Vec<u8> },
     /// Releases the idempotency key of a request that was not executed, so that it can be retried.
     ForgetRequest { key: RequestKey, attempt: u64 },
 }
@@ -45,7 +46,9 @@ impl AccessCommand {
             Self::DeleteApiToken { name } => access::delete_token(map, &name),
             Self::SetConsoleCertificate { certificate } => access::set_certificate(map, certificate),
             Self::BeginRequest { key, request } => access::begin_request(map, key, request),
-            Self::EndRequest { key, answer } => access::end_request(map, key, &answer),
+            Self::EndRequest { key, attempt, status, body } => {
+                access::end_request(map, key, attempt, status, body)
+            }
             Self::ForgetRequest { key, attempt } => access::forget_request(map, key, attempt),
         }
     }

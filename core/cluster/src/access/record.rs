@@ -41,8 +41,8 @@ pub struct ApiToken {
     pub created: UnixSeconds,
     /// The time from which the token is rejected. `None` means that it never expires.
     pub expires: Option<UnixSeconds>,
-    /// Time of the last use, accurate to one hour. Zero if the token was never used.
-    pub used: UnixSeconds,
+    /// Time of the last use, accurate to one hour. `None` if the token was never used.
+    pub used: Option<UnixSeconds>,
 }
 
 /// The certificate that the operator has installed for the console and the API. The node that proposes it has
@@ -87,10 +87,8 @@ pub struct IdempotentRequest {
     pub attempt: u64,
     /// The time when the request arrived.
     pub began: UnixSeconds,
-    /// HTTP status of the response. Zero while there is no response yet.
-    pub status: u16,
-    /// Body of the response.
-    pub body: Vec<u8>,
+    /// HTTP status and body of the response, once there is one.
+    pub response: Option<(u16, Vec<u8>)>,
     /// The daemon that executes the request. `None` if its node was not in the map.
     pub daemon: Option<(NodeId, ProcessIncarnation)>,
 }
@@ -98,7 +96,7 @@ pub struct IdempotentRequest {
 impl IdempotentRequest {
     /// Returns the node that began the request, if it has stopped or restarted without storing a response.
     pub fn abandoned_by(&self, map: &ClusterMap) -> Option<NodeId> {
-        let (node, run) = self.daemon.filter(|_| self.status == 0)?;
+        let (node, run) = self.daemon.filter(|_| self.response.is_none())?;
         let is_running =
             map.nodes.get(&node).is_some_and(|n| n.incarnation == run && n.state.is_responsive());
         (!is_running).then_some(node)

@@ -1,7 +1,7 @@
 //! Invariants that hold for every cluster map, regardless of the commands proposed. Debug builds and the
 //! property tests check them after each command. Release builds rely on the handlers' own checks.
 
-use crate::{ClusterMap, DiskState};
+use crate::{ClusterMap, DiskState, Volume};
 use alloc::collections::BTreeSet;
 use holdfast_types::{ReplicaRef, SegmentId, SegmentInfo};
 
@@ -29,10 +29,9 @@ pub(crate) fn check(map: &ClusterMap) {
     }
     for disk in map.disks.values() {
         assert!(map.nodes.contains_key(&disk.node), "a disk belongs to a node");
+        assert!(map.pools.contains_key(&disk.pool), "a disk belongs to a pool");
         assert!(disk.state == DiskState::Failed || disk.incarnation.0 > 0, "incarnations count from one");
     }
-    assert!(map.evacuating.iter().all(|disk| map.disks.contains_key(disk)), "an evacuating disk exists");
-    assert!(map.wear.keys().all(|disk| map.disks.contains_key(disk)), "wear is removed with its disk");
     for (id, from) in &map.balancing {
         let info = map.segments.get(id).filter(|info| crate::segments::evacuate::has_extra_member(map, info));
         let is_moving = info.is_some_and(|info| info.members.iter().any(|m| m.disk == *from));
@@ -44,15 +43,17 @@ pub(crate) fn check(map: &ClusterMap) {
         assert!(map.volumes.contains_key(volume), "records are deleted with their volume")
     });
     assert!(map.clones().all(|(_, origin)| map.snapshot(origin).is_some()), "the origin of a clone exists");
-    for (&volume, space) in &map.volume_space {
-        assert!(map.volumes.contains_key(&volume), "sizes are deleted with their volume");
+    for (&volume, Volume { space, pool, .. }) in &map.volumes {
+        assert!(map.pools.contains_key(pool), "a volume belongs to a pool");
         for &(index, disk) in &space.new_copies {
             let members = &map.segments[&SegmentId { volume, index }].members;
             assert!(members.iter().any(|m| m.disk == disk), "a new copy is a member");
         }
     }
-    let is_running = |id| map.tasks.get(id).is_some_and(|task| task.ended.is_none());
-    assert!(map.space_claims.keys().all(is_running), "a claim ends with its task");
+    assert!(
+        map.tasks.values().all(|task| task.ended.is_none() || task.claim.is_none()),
+        "a claim ends with its task"
+    );
     for lineage in map.lineages.values().filter(|lineage| lineage.flattened_after.is_some()) {
         let is_read = lineage.snapshots.iter().any(|snapshot| lineage.origin_at(snapshot.number).is_some());
         assert!(is_read, "a flattened clone keeps its origin only for its snapshots");

@@ -4,7 +4,7 @@ use crate::apply::{Changed, Outcome, check_limit, check_name, check_text};
 use crate::{
     Attempt, BackupCommand, BackupDamage, BackupJob, BackupTarget, BackupWork, ClusterMap, CommandError,
     MAX_VANISHED_BACKUPS, NewTask, NewVm, NodeState, Restored, Schedule, SingleResult, StoredBackup, Subject,
-    Task, TaskId, UnixSeconds, snapshots, tasks, vms, volumes,
+    TaskId, TaskWork, UnixSeconds, snapshots, tasks, vms, volumes,
 };
 use alloc::{collections::BTreeMap, format, string::String, vec, vec::Vec};
 use core::mem::take;
@@ -28,8 +28,10 @@ pub(crate) fn apply(map: &mut ClusterMap, command: BackupCommand) -> Outcome {
         BackupCommand::Restore { target, backup, new, task, now } => {
             check_target(map, &target)?;
             let before = map.clone();
-            let (task, volumes) = create(map, new, task, now).inspect_err(|_| *map = before)?;
-            map.backup_jobs.insert(task, BackupJob { target, work: BackupWork::Restore { backup, volumes } });
+            let work = |volumes| {
+                TaskWork::Backup(BackupJob { target, work: BackupWork::Restore { backup, volumes } })
+            };
+            let task = create(map, new, task, work, now).inspect_err(|_| *map = before)?;
             Ok((SingleResult::Task(task), Changed::Yes))
         }
         BackupCommand::Stored { subject, backup, is_scheduled } => stored(map, subject, backup, is_scheduled),
@@ -83,8 +85,7 @@ fn remove_target(map: &mut ClusterMap, name: String) -> Outcome {
     let mut scheduled =
         map.backups.iter().filter(|(_, state)| state.schedule.as_ref().is_some_and(|s| s.0 == name));
     let schedule = scheduled.next().map(|(subject, _)| format!("the schedule of {}", map.describe(*subject)));
-    let job =
-        map.backup_jobs.iter().find(|(_, job)| job.target == name).map(|(id, _)| format!("task {}", id.0));
+    let job = map.backup_jobs().find(|(_, job)| job.target == name).map(|(id, _)| format!("task {}", id.0));
     if let Some(used_by) = schedule.or(job) {
         return Err(CommandError::BackupTargetUsed { name, used_by });
     }
@@ -124,7 +125,7 @@ fn set_schedule(
     let old = state.schedule.take().filter(|old| schedule.as_ref().is_some_and(|new| new.0 == old.0));
     if old.is_none() {
         // The failures of another target must not delay this one.
-        state.attempt = Growing::default();
+        state.attempt = None;
     }
     let last_run = old.and_then(|(_, old)| old.last_run);
     state.schedule = schedule.map(|(target, new)| (target, new.starting(map.uptime, last_run).into()));
@@ -142,30 +143,33 @@ fn begin(map: &mut ClusterMap, job: BackupJob, task: &NewTask, now: UnixSeconds)
     if let Some(task) = map.conflicting_task(&job) {
         return Err(CommandError::BackupRuns(task));
     }
-    let task = tasks::begin(map, task, now)?;
-    map.backup_jobs.insert(task, job);
+    let task = tasks::begin(map, task, TaskWork::Backup(job), now)?;
     Ok((SingleResult::Task(task), Changed::Yes))
 }
 
-/// Creates the object of a restore. Returns its task, and the volumes to fill.
+/// Creates the object of a restore. Returns its task, whose `work` depends on the volumes to fill.
 fn create(
     map: &mut ClusterMap,
     new: Restored,
     task: Growing<NewTask>,
+    work: impl FnOnce(Vec<(VolumeId, u16)>) -> TaskWork,
     now: UnixSeconds,
-) -> Result<(TaskId, Vec<(VolumeId, u16)>), CommandError> {
+) -> Result<TaskId, CommandError> {
     let (new, positions) = match new {
         Restored::Vm(new, positions) => (NewVm { task: Some(task), ..NewVm::clone(&new) }, positions),
         Restored::Volume(disk) => {
             let volume = vms::create_volume(map, &disk, None, now)?;
             vms::reserve_for_task(map, volume);
-            return Ok((tasks::begin(map, &task, now)?, vec![(volume, 0)]));
+            return tasks::begin(map, &task, work(vec![(volume, 0)]), now);
         }
     };
     let taken = || CommandError::NameTaken { what: "virtual machine".into(), name: new.name.clone() };
     let (SingleResult::Vm(vm), Changed::Yes) = vms::create(map, &new)? else { return Err(taken()) };
     let volumes = map.volumes_of(Subject::Vm(vm)).into_iter().zip(positions);
-    Ok((TaskId(map.last_task), volumes.filter_map(|(volume, position)| Some((volume, position?))).collect()))
+    let work = work(volumes.filter_map(|(volume, position)| Some((volume, position?))).collect());
+    let task = TaskId(map.last_task);
+    map.tasks.entry(task).and_modify(|task| task.make_mut().work = work);
+    Ok(task)
 }
 
 fn stored(
@@ -222,9 +226,9 @@ fn damaged(
         }
     }
     delete_snapshots(map, bases);
-    let pruning = map.backup_jobs.iter().find(|(_, job)| job.target == name && job.work == BackupWork::Prune);
+    let pruning = map.backup_jobs().find(|(_, job)| job.target == name && job.work == BackupWork::Prune);
     if let Some((&task, _)) = pruning {
-        tasks::end(map, task, format!("stopped, because {reason}"), now)?;
+        tasks::end(map, task, Some(format!("stopped, because {reason}")), now)?;
     }
     Ok((SingleResult::Done, Changed::Yes))
 }
@@ -244,13 +248,13 @@ fn checked(map: &mut ClusterMap, name: &str, begun: u64) -> Outcome {
 }
 
 /// Records the outcome of a task's job. A restored volume is released, or deleted after a failure.
-pub(crate) fn task_ended(map: &mut ClusterMap, task: TaskId, error: &str, now: UnixSeconds) {
-    let Some(BackupJob { target, work }) = map.backup_jobs.remove(&task) else { return };
-    let attempt = Attempt { ended: now, error: error.into() }.into();
-    let is_running = |task: &Task| {
-        map.nodes.get(&task.node).is_some_and(|n| n.incarnation == task.run && n.state == NodeState::Up)
-    };
-    let was_cut_short = !error.is_empty() && !map.tasks.get(&task).is_some_and(|task| is_running(task));
+pub(crate) fn task_ended(map: &mut ClusterMap, task: TaskId, now: UnixSeconds) {
+    let Some(task) = map.tasks.get(&task).cloned() else { return };
+    let TaskWork::Backup(BackupJob { target, work }) = task.work.clone() else { return };
+    let attempt = Some(Attempt { ended: now, error: task.error.clone() }.into());
+    let is_running =
+        map.nodes.get(&task.node).is_some_and(|n| n.incarnation == task.run && n.state == NodeState::Up);
+    let was_cut_short = task.error.is_some() && !is_running;
     if let Some(marked) = map.backup_targets.get_mut(&target).filter(|_| work.may_mark()) {
         marked.make_mut().last_task_at_marking = map.last_task;
     }
@@ -269,7 +273,7 @@ pub(crate) fn task_ended(map: &mut ClusterMap, task: TaskId, error: &str, now: U
         }
         BackupWork::Restore { volumes, .. } => {
             for (volume, _) in volumes {
-                if error.is_empty() {
+                if task.error.is_none() {
                     vms::set_writer(map, volume, None);
                 } else {
                     // Ignore the error: the volumes of a VM were deleted with it.

@@ -2,7 +2,7 @@
 //!
 //! The list of backups is not here. It is in the repository, so that it outlives the cluster.
 
-use crate::{ClusterMap, Moment, NewDisk, NewVm, Schedule, Subject, TaskId};
+use crate::{ClusterMap, Moment, NewDisk, NewVm, Schedule, Subject, Task, TaskId, TaskWork};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{string::String, vec::Vec};
 use core::fmt;
@@ -24,9 +24,9 @@ pub struct BackupTarget {
     /// True once this cluster has stored a backup there. Until then, another cluster may be pruning it.
     pub is_used: bool,
     /// The last attempt to read a backup back.
-    pub verified: Growing<Attempt>,
+    pub verified: Option<Growing<Attempt>>,
     /// The last attempt to free unused data.
-    pub pruned: Growing<Attempt>,
+    pub pruned: Option<Growing<Attempt>>,
     /// The last task that had begun when a job ended that may have marked data as unused.
     pub last_task_at_marking: u64,
     /// The ID of the repository. Another repository at the location is refused.
@@ -57,10 +57,9 @@ impl fmt::Debug for BackupTarget {
 /// The outcome of the last job of some kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attempt {
-    /// Zero if there was none.
     pub ended: UnixSeconds,
-    /// Empty on success.
-    pub error: String,
+    /// `None` on success.
+    pub error: Option<String>,
 }
 
 /// The backups of a volume or a VM.
@@ -69,7 +68,7 @@ pub struct BackupState {
     /// The name of the target that scheduled backups go to, and their schedule.
     pub schedule: Option<(String, Growing<Schedule>)>,
     pub last: Option<Growing<StoredBackup>>,
-    pub attempt: Growing<Attempt>,
+    pub attempt: Option<Growing<Attempt>>,
 }
 
 /// A complete backup.
@@ -129,11 +128,28 @@ pub enum Restored {
     Vm(Growing<NewVm>, Vec<Option<u16>>),
 }
 
+fn running_job(task: &Task) -> Option<&BackupJob> {
+    match &task.work {
+        TaskWork::Backup(job) if task.ended.is_none() => Some(job),
+        _ => None,
+    }
+}
+
 impl ClusterMap {
+    /// Returns the job of a running task that uses a backup target.
+    pub fn backup_job(&self, task: TaskId) -> Option<&BackupJob> {
+        running_job(self.tasks.get(&task)?)
+    }
+
+    /// Returns the running tasks that use a backup target, each with its job.
+    pub fn backup_jobs(&self) -> impl Iterator<Item = (&TaskId, &BackupJob)> {
+        self.tasks.iter().filter_map(|(id, task)| Some((id, running_job(task)?)))
+    }
+
     /// Returns the task that is restoring the volume from a backup.
     pub fn restoring(&self, volume: VolumeId) -> Option<TaskId> {
         let fills = |job: &BackupJob| matches!(&job.work, BackupWork::Restore { volumes, .. } if volumes.iter().any(|(v, _)| *v == volume));
-        self.backup_jobs.iter().find(|(_, job)| fills(job)).map(|(task, _)| *task)
+        self.backup_jobs().find(|(_, job)| fills(job)).map(|(task, _)| *task)
     }
 
     /// Returns the damage that pauses retention and pruning in a target.
@@ -180,12 +196,12 @@ impl ClusterMap {
             }
             _ => false,
         };
-        self.backup_jobs.iter().find(|(task, other)| conflicts(**task, other)).map(|(task, _)| *task)
+        self.backup_jobs().find(|(task, other)| conflicts(**task, other)).map(|(task, _)| *task)
     }
 
     /// Returns true if a job that marks data has run in the target at any time since `backup` began.
     fn may_have_marked_data(&self, target: &str, backup: TaskId) -> bool {
         self.backup_targets.get(target).is_some_and(|target| backup.0 <= target.last_task_at_marking)
-            || self.backup_jobs.values().any(|job| job.target == target && job.work.may_mark())
+            || self.backup_jobs().any(|(_, job)| job.target == target && job.work.may_mark())
     }
 }

@@ -54,11 +54,11 @@ pub(crate) fn restore(map: &mut ClusterMap, id: u64, name: &str) -> Outcome {
         None => check_name("volume", name)?,
     }
     for volume in &entry.volumes {
-        let old = map.volumes[volume].plain_name();
+        let Some(old) = &map.volumes[volume].former_name else { continue };
         let wanted =
             old.strip_prefix(&entry.name).map_or_else(|| old.into(), |suffix| format!("{name}{suffix}"));
         let free = map.free_volume_name(name, &wanted);
-        map.volumes.entry(*volume).and_modify(|volume| volume.name = free);
+        map.volumes.entry(*volume).and_modify(|volume| (volume.name, volume.former_name) = (free, None));
     }
     if let Some(mut vm) = entry.vm.clone() {
         vm.make_mut().name = name.into();

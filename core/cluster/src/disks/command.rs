@@ -1,7 +1,7 @@
 //! The commands for disks.
 
 use crate::apply::Outcome;
-use crate::disks::apply::{shortage, wear};
+use crate::disks::apply::wear;
 use crate::segments::apply::lost;
 use crate::{ClusterMap, Reclaimable, disks};
 use alloc::{string::String, vec::Vec};
@@ -70,7 +70,7 @@ impl DiskCommand {
             Self::ReportDamage { disk, segment, extent, now } => {
                 wear::report_damage(map, disk, (segment, extent), now)
             }
-            Self::ReportReclaimable { disk, items } => shortage::report(map, disk, items),
+            Self::ReportReclaimable { disk, items } => disks::report_reclaimable(map, disk, items),
             Self::Evacuate { disk, on } => disks::evacuate(map, disk, on),
             Self::EvacuateFailing { disk } => wear::evacuate(map, disk),
             Self::Lost { disk, accept_loss } => lost::disk(map, disk, accept_loss),

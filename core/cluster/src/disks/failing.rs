@@ -35,14 +35,14 @@ pub enum Symptom {
 impl ClusterMap {
     /// Returns the reason why the disk counts as failing, if it does.
     pub fn symptom(&self, disk: DiskId) -> Option<Symptom> {
-        let wear = self.wear.get(&disk).filter(|wear| !wear.is_kept)?;
+        let wear = &self.disks.get(&disk).filter(|d| !d.wear.is_kept)?.wear;
         let damage = (wear.damaged.len() >= FAILING_EXTENTS).then_some(Symptom::Damage);
         damage.or(wear.stayed_slow.then_some(Symptom::Slowness))
     }
 
     /// Returns true if more damage on this disk can still change a decision.
     pub fn wants_damage_reports(&self, disk: DiskId) -> bool {
-        self.wear.get(&disk).is_none_or(|wear| !wear.is_kept && wear.damaged.len() < FAILING_EXTENTS)
+        self.disks.get(&disk).is_none_or(|d| !d.wear.is_kept && d.wear.damaged.len() < FAILING_EXTENTS)
     }
 
     /// Returns true if a working copy may move to this disk without an operator's request.
@@ -53,21 +53,17 @@ impl ClusterMap {
     /// Returns true unless an operator keeps the disk, or must first deal with another failing disk of its
     /// pool. The second rule stops a fault that all disks share from emptying one after another.
     pub(crate) fn allows_automatic_evacuation(&self, disk: &Disk) -> bool {
-        let is_failing_in_pool = |other: &DiskId| {
-            self.symptom(*other).is_some() && self.disks.get(other).is_some_and(|d| d.pool == disk.pool)
-        };
-        self.wear.get(&disk.id).is_none_or(|wear| !wear.is_kept)
-            && !self.evacuating.contains(&disk.id)
-            && !self.evacuating.iter().any(is_failing_in_pool)
+        let comes_first =
+            |other: &Disk| other.is_evacuating && other.pool == disk.pool && self.symptom(other.id).is_some();
+        !disk.wear.is_kept && !disk.is_evacuating && !self.disks.values().any(comes_first)
     }
 
     /// Returns true if it is safe to evacuate this failing disk now. The last check reads the segments of the
     /// disk's node.
     pub fn may_evacuate_failing(&self, disk: &Disk) -> bool {
-        let has_copies = |other: &DiskId| self.disks.get(other).is_some_and(|d| self.copies_on_disk(d) > 0);
         disk.serves()
             && self.allows_automatic_evacuation(disk)
-            && !self.evacuating.iter().any(has_copies)
+            && !self.disks.values().any(|other| other.is_evacuating && self.copies_on_disk(other) > 0)
             && self.move_obstacle(&disk.pool).is_none()
             && has_room_elsewhere(self, disk)
     }

@@ -1,8 +1,8 @@
 //! The record of a disk, and the queries about disks.
 
-use crate::{ClusterMap, FREE_SPACE_REPORT_FRACTION, FULL_FRACTION};
-use alloc::string::String;
-use holdfast_types::{DiskId, DiskIncarnation, NodeId, ReplicaRef};
+use crate::{ClusterMap, DiskWear, FREE_SPACE_REPORT_FRACTION, FULL_FRACTION, Reclaimable};
+use alloc::{string::String, vec::Vec};
+use holdfast_types::{DiskId, DiskIncarnation, Growing, NodeId, ReplicaRef};
 use serde::{Deserialize, Serialize};
 
 /// A disk of a node.
@@ -25,6 +25,11 @@ pub struct Disk {
     pub pool: String,
     /// True if the node reports the disk as slow. For decisions, use [`ClusterMap::is_slow`].
     pub slow: bool,
+    /// True if the disk receives no new copies, and its copies move to other disks.
+    pub is_evacuating: bool,
+    pub wear: Growing<DiskWear>,
+    /// The largest recovery points, while the disk is short of space. Use [`ClusterMap::reclaimable_on`].
+    pub reclaimable: Growing<Vec<Reclaimable>>,
 }
 
 impl Disk {
@@ -68,6 +73,15 @@ pub enum DiskState {
 }
 
 impl ClusterMap {
+    pub fn is_evacuating(&self, disk: DiskId) -> bool {
+        self.disks.get(&disk).is_some_and(|disk| disk.is_evacuating)
+    }
+
+    /// Returns the disks that are being evacuated.
+    pub fn evacuating(&self) -> impl Iterator<Item = DiskId> {
+        self.disks.values().filter(|disk| disk.is_evacuating).map(|disk| disk.id)
+    }
+
     pub fn disks_of(&self, node: NodeId) -> impl Iterator<Item = &Disk> {
         self.disks.values().filter(move |d| d.node == node)
     }

@@ -44,11 +44,13 @@ impl Disk {
 impl ClusterMap {
     /// Returns what could be deleted to free space on a disk, largest first. The list is empty unless the disk is
     /// short of space.
-    pub fn reclaimable_on(&self, disk: &Disk) -> Vec<&Reclaimable> {
+    pub fn reclaimable_on<'a>(&self, disk: &'a Disk) -> Vec<&'a Reclaimable> {
         let is_short = disk.serves() && disk.shortfall(disk.free) > 0;
-        let Some(reported) = self.reclaimable.get(&disk.id).filter(|_| is_short) else { return Vec::new() };
+        if !is_short || disk.reclaimable.is_empty() {
+            return Vec::new();
+        }
         let users = Users::new(self);
-        reported.iter().filter(|item| users.can_delete(&item.point)).collect()
+        disk.reclaimable.iter().filter(|item| users.can_delete(&item.point)).collect()
     }
 
     /// Returns the segments on a disk whose usage [`ClusterMap::sum_reclaimable`] needs.
@@ -183,7 +185,7 @@ struct Users<'a> {
 impl<'a> Users<'a> {
     fn new(map: &'a ClusterMap) -> Self {
         let origins: BTreeSet<SnapshotId> = map.clones().map(|(_, origin)| origin).collect();
-        let being_stored = map.backup_jobs.values().filter_map(|job| match job.work {
+        let being_stored = map.backup_jobs().filter_map(|(_, job)| match job.work {
             BackupWork::Store { subject, .. } => Some(map.volumes_of(subject)),
             _ => None,
         });

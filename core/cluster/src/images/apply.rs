@@ -1,7 +1,9 @@
 //! Command handlers for images.
 
 use crate::apply::{Changed, Outcome, check_limit, check_name};
-use crate::{ClusterMap, CommandError, Image, MAX_IMAGES, NewImage, SingleResult, Vm, tasks, vms, volumes};
+use crate::{
+    ClusterMap, CommandError, Image, MAX_IMAGES, NewImage, SingleResult, TaskWork, Vm, tasks, vms, volumes,
+};
 use alloc::string::ToString;
 
 pub(crate) fn create_image(map: &mut ClusterMap, new: &NewImage) -> Outcome {
@@ -12,7 +14,7 @@ pub(crate) fn create_image(map: &mut ClusterMap, new: &NewImage) -> Outcome {
     check_limit("images", map.images.len(), MAX_IMAGES)?;
     tasks::check_task_limit(map)?;
     let volume = vms::create_derived_volume(map, &new.disk.name, &new.disk, None, new.created)?;
-    let task = tasks::begin(map, &new.task, new.created)?;
+    let task = tasks::begin(map, &new.task, TaskWork::CreateImage, new.created)?;
     vms::reserve_for_task(map, volume);
     let NewImage { name, source, format, checksum, created, .. } = new.clone();
     let image =

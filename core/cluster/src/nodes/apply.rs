@@ -1,14 +1,13 @@
 //! Command handlers for the life cycle of nodes, from admission to removal.
 
-use crate::apply::{Changed, Outcome, check_limit, check_name, check_path};
+use crate::apply::{Changed, Outcome, check_limit, check_name, check_path, set};
 use crate::{
     ClusterMap, CommandError, Format, MAX_NODES, NewNode, Node, NodeService, NodeState, Pool, SingleResult,
     UnixSeconds,
 };
 use alloc::string::String;
 use alloc::sync::Arc;
-use holdfast_alarm::{GuardSummary, WitnessReport};
-use holdfast_types::{ClusterId, Growing, NodeId, ProcessIncarnation, ReplicaRef, SegmentInfo};
+use holdfast_types::{ClusterId, NodeId, ProcessIncarnation, ReplicaRef, SegmentInfo};
 
 /// Name of the pool that `holdfast init` creates.
 const DEFAULT_POOL: &str = "default";
@@ -29,7 +28,7 @@ pub(crate) fn bootstrap(map: &mut ClusterMap, cluster: ClusterId, name: String, 
     check_name("node", &first.name)?;
     check_path("address", &first.address)?;
     *map = ClusterMap { cluster, name, next_node: 1, next_volume: 1, ..ClusterMap::default() };
-    map.pools.insert(DEFAULT_POOL.into(), Pool { name: DEFAULT_POOL.into(), reclaim_after_seconds: None });
+    map.pools.insert(DEFAULT_POOL.into(), Pool::new(DEFAULT_POOL.into()));
     let admitted = admit(map, first);
     assert_eq!(admitted, id, "the first node has number 1");
     Ok((SingleResult::Node(id), Changed::Yes))
@@ -67,30 +66,16 @@ pub(crate) fn check_new(map: &ClusterMap, new: &NewNode) -> Result<(), CommandEr
 }
 
 /// Admits a node that the caller has already validated.
-pub(crate) fn admit(map: &mut ClusterMap, NewNode { name, address, key }: NewNode) -> NodeId {
+pub(crate) fn admit(map: &mut ClusterMap, new: NewNode) -> NodeId {
     let id = NodeId(map.next_node);
     map.next_node += 1;
-    let incarnation = ProcessIncarnation(0);
-    let node = Node {
-        id,
-        name,
-        address,
-        incarnation,
-        state: NodeState::Down,
-        boot_nonce: 0,
-        highest_incarnation: 0,
-        service: Default::default(),
-        outages: 0,
-        failure_domain: Default::default(),
-        key,
-    };
-    map.nodes.insert(id, node);
+    map.nodes.insert(id, Node::new(id, new));
     id
 }
 
 pub(crate) fn started(map: &mut ClusterMap, node: NodeId, boot_nonce: u64, address: String) -> Outcome {
     check_path("address", &address)?;
-    let n = map.nodes.get_mut(&node).ok_or(CommandError::NoSuchNode(node))?;
+    let n = find(map, node)?;
     if n.incarnation != ProcessIncarnation(0) && n.boot_nonce == boot_nonce {
         return Ok((SingleResult::Incarnation(n.incarnation), Changed::No));
     }
@@ -158,13 +143,6 @@ pub(crate) fn remove(map: &mut ClusterMap, node: NodeId) -> Outcome {
     }
     map.nodes.remove(&node);
     map.disks.retain(|_, d| d.node != node);
-    map.evacuating.retain(|disk| map.disks.contains_key(disk));
-    map.reclaimable.retain(|disk, _| map.disks.contains_key(disk));
-    map.wear.retain(|disk, _| map.disks.contains_key(disk));
-    map.hosts.remove(&node);
-    map.guards.remove(&node);
-    map.witnesses.remove(&node);
-    map.maintenance.remove(&node);
     forget_tombstones(map, |copy| copy.node == node);
     Ok((SingleResult::Done, Changed::Yes))
 }
@@ -175,49 +153,18 @@ pub(crate) fn set_service(
     incarnation: ProcessIncarnation,
     service: NodeService,
 ) -> Outcome {
-    let is_same = core::mem::replace(&mut current(map, node, incarnation)?.service, service) == service;
-    Ok((SingleResult::Done, if is_same { Changed::No } else { Changed::Yes }))
+    set(&mut current(map, node, incarnation)?.service, service)
 }
 
-pub(crate) fn set_failure_domain(map: &mut ClusterMap, node: NodeId, name: String) -> Outcome {
-    if !name.is_empty() {
-        check_name("failure domain", &name)?;
-    }
-    let n = map.nodes.get_mut(&node).ok_or(CommandError::NoSuchNode(node))?;
-    let is_same = core::mem::replace(&mut n.failure_domain, name) == n.failure_domain;
-    Ok((SingleResult::Done, if is_same { Changed::No } else { Changed::Yes }))
-}
-
-pub(crate) fn report_guard(map: &mut ClusterMap, node: NodeId, summary: Growing<GuardSummary>) -> Outcome {
-    if !map.nodes.contains_key(&node) {
-        return Err(CommandError::NoSuchNode(node));
-    }
-    let is_same = map.guards.insert(node, summary.clone()) == Some(summary);
-    Ok((SingleResult::Done, if is_same { Changed::No } else { Changed::Yes }))
-}
-
-pub(crate) fn report_witness(map: &mut ClusterMap, node: NodeId, report: Growing<WitnessReport>) -> Outcome {
-    if !map.nodes.contains_key(&node) {
-        return Err(CommandError::NoSuchNode(node));
-    }
-    let report = Some(report).filter(|report| **report != WitnessReport::default());
-    let is_same = map.witnesses.remove(&node) == report;
-    map.witnesses.extend(report.map(|report| (node, report)));
-    Ok((SingleResult::Done, if is_same { Changed::No } else { Changed::Yes }))
+pub(crate) fn set_failure_domain(map: &mut ClusterMap, node: NodeId, name: Option<String>) -> Outcome {
+    name.iter().try_for_each(|name| check_name("failure domain", name))?;
+    set(&mut find(map, node)?.failure_domain, name)
 }
 
 pub(crate) fn maintain(map: &mut ClusterMap, node: NodeId, on: bool, now: UnixSeconds) -> Outcome {
-    if !map.nodes.contains_key(&node) {
-        return Err(CommandError::NoSuchNode(node));
-    }
-    if map.maintenance.contains_key(&node) == on {
-        return Ok((SingleResult::Done, Changed::No));
-    }
-    match on {
-        true => map.maintenance.insert(node, now),
-        false => map.maintenance.remove(&node),
-    };
-    Ok((SingleResult::Done, Changed::Yes))
+    let since = &mut find(map, node)?.maintenance_since;
+    let wanted = on.then(|| since.unwrap_or(now));
+    set(since, wanted)
 }
 
 /// Counts the segments that have a matching copy among their members or in their active or granted in-sync
@@ -243,7 +190,7 @@ fn current(
     node: NodeId,
     incarnation: ProcessIncarnation,
 ) -> Result<&mut Node, CommandError> {
-    let n = map.nodes.get_mut(&node).ok_or(CommandError::NoSuchNode(node))?;
+    let n = find(map, node)?;
     if n.incarnation != incarnation {
         return Err(CommandError::StaleNode { node, given: incarnation.0, current: n.incarnation.0 });
     }
@@ -265,4 +212,8 @@ fn set_state(
 fn enter(node: &mut Node, state: NodeState) {
     node.outages += u64::from(node.state.is_responsive() && !state.is_responsive());
     node.state = state;
+}
+
+pub(crate) fn find(map: &mut ClusterMap, node: NodeId) -> Result<&mut Node, CommandError> {
+    map.nodes.get_mut(&node).ok_or(CommandError::NoSuchNode(node))
 }

@@ -1,9 +1,9 @@
 //! The commands for nodes.
 
 use crate::access::apply::tokens;
-use crate::apply::Outcome;
+use crate::apply::{Outcome, set};
 use crate::segments::apply::lost;
-use crate::{ClusterMap, HostCapabilities, NodeService, TokenHash, nodes, vms};
+use crate::{ClusterMap, HostCapabilities, NodeService, TokenHash, nodes};
 use alloc::string::String;
 use holdfast_alarm::{GuardSummary, WitnessReport};
 use holdfast_types::{Growing, KeyHash, NodeId, ProcessIncarnation, UnixSeconds};
@@ -42,8 +42,8 @@ pub enum NodeCommand {
     SetService { node: NodeId, incarnation: ProcessIncarnation, service: NodeService },
     /// Reports a host's capabilities for running VMs.
     SetCapabilities { node: NodeId, facts: Growing<HostCapabilities> },
-    /// Puts a node into a failure domain. An empty name takes it out.
-    SetFailureDomain { node: NodeId, name: String },
+    /// Puts a node into a failure domain. `None` takes it out.
+    SetFailureDomain { node: NodeId, name: Option<String> },
     /// Turns maintenance mode on or off. A node in maintenance should run no VMs.
     SetMaintenance { node: NodeId, on: bool, now: UnixSeconds },
     /// Replaces the summary of a host's guard.
@@ -70,11 +70,13 @@ impl NodeCommand {
             Self::SetService { node, incarnation, service } => {
                 nodes::set_service(map, node, incarnation, service)
             }
-            Self::SetCapabilities { node, facts } => vms::host_facts(map, node, facts),
+            Self::SetCapabilities { node, facts } => {
+                set(&mut nodes::find(map, node)?.capabilities, Some(facts))
+            }
             Self::SetFailureDomain { node, name } => nodes::set_failure_domain(map, node, name),
             Self::SetMaintenance { node, on, now } => nodes::maintain(map, node, on, now),
-            Self::ReportGuard { node, summary } => nodes::report_guard(map, node, summary),
-            Self::ReportWitness { node, report } => nodes::report_witness(map, node, report),
+            Self::ReportGuard { node, summary } => set(&mut nodes::find(map, node)?.guard, Some(summary)),
+            Self::ReportWitness { node, report } => set(&mut nodes::find(map, node)?.witness, report),
             Self::Lost { node, accept_loss } => lost::node(map, node, accept_loss),
             Self::Remove { node } => nodes::remove(map, node),
         }

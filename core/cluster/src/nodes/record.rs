@@ -1,9 +1,10 @@
 //! The record of a node, and the queries about nodes.
 
-use crate::{ClusterMap, DiskState, Volume};
+use crate::{ClusterMap, DiskState, NewNode, Volume};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{string::String, vec::Vec};
-use holdfast_types::{KeyHash, NodeId, ProcessIncarnation, write_quorum};
+use holdfast_alarm::{GuardSummary, WitnessReport};
+use holdfast_types::{Growing, KeyHash, NodeId, ProcessIncarnation, UnixSeconds, write_quorum};
 use serde::{Deserialize, Serialize};
 
 /// A member of the cluster.
@@ -26,8 +27,39 @@ pub struct Node {
     pub service: crate::NodeService,
     /// Number of times that the node has stopped being responsive. It tells two outages apart.
     pub outages: u64,
-    /// The rack or room with which the host may fail. Hosts without one share the empty name.
-    pub failure_domain: String,
+    /// The rack or room with which the host may fail. Hosts without one count as one domain.
+    pub failure_domain: Option<String>,
+    /// The time when the node entered maintenance mode, in which it should run no VMs.
+    pub maintenance_since: Option<UnixSeconds>,
+    /// `None` until the daemon has first reported them.
+    pub capabilities: Option<Growing<HostCapabilities>>,
+    /// The last summary of the host's guard. `None` if the guard has never run.
+    pub guard: Option<Growing<GuardSummary>>,
+    /// The node's last report as a witness of other hosts.
+    pub witness: Growing<WitnessReport>,
+}
+
+impl Node {
+    /// Returns the record of a node that has never started.
+    pub fn new(id: NodeId, NewNode { name, address, key }: NewNode) -> Self {
+        Self {
+            id,
+            name,
+            address,
+            key,
+            incarnation: ProcessIncarnation(0),
+            state: NodeState::Down,
+            boot_nonce: 0,
+            highest_incarnation: 0,
+            service: Default::default(),
+            outages: 0,
+            failure_domain: None,
+            maintenance_since: None,
+            capabilities: None,
+            guard: None,
+            witness: Growing::default(),
+        }
+    }
 }
 
 /// The state of a node according to the control plane.
@@ -75,6 +107,38 @@ pub struct HostCapabilities {
 }
 
 impl ClusterMap {
+    /// Returns the capabilities of a node's host, if it has reported them.
+    pub fn host(&self, node: NodeId) -> Option<&Growing<HostCapabilities>> {
+        self.nodes.get(&node)?.capabilities.as_ref()
+    }
+
+    /// Returns the hosts that have reported their capabilities.
+    pub fn hosts(&self) -> impl Iterator<Item = (&NodeId, &Growing<HostCapabilities>)> {
+        self.nodes.iter().filter_map(|(id, node)| Some((id, node.capabilities.as_ref()?)))
+    }
+
+    pub fn guard(&self, node: NodeId) -> Option<&Growing<GuardSummary>> {
+        self.nodes.get(&node)?.guard.as_ref()
+    }
+
+    /// Returns the last summary of each guard that has ever run.
+    pub fn guards(&self) -> impl Iterator<Item = (&NodeId, &Growing<GuardSummary>)> {
+        self.nodes.iter().filter_map(|(id, node)| Some((id, node.guard.as_ref()?)))
+    }
+
+    pub fn maintenance_since(&self, node: NodeId) -> Option<UnixSeconds> {
+        self.nodes.get(&node)?.maintenance_since
+    }
+
+    pub fn is_in_maintenance(&self, node: NodeId) -> bool {
+        self.maintenance_since(node).is_some()
+    }
+
+    /// Returns the nodes that are in maintenance mode.
+    pub fn in_maintenance(&self) -> impl Iterator<Item = NodeId> {
+        self.nodes.values().filter(|node| node.maintenance_since.is_some()).map(|node| node.id)
+    }
+
     pub fn node_named(&self, name: &str) -> Option<&Node> {
         self.nodes.values().find(|n| n.name == name)
     }
@@ -102,7 +166,7 @@ impl ClusterMap {
     /// Returns the reason why a running node receives no VMs after repeated resets of its host.
     pub fn quarantine_reason(&self, node: NodeId) -> Option<&str> {
         self.nodes.get(&node).filter(|n| n.state.is_responsive())?;
-        let reason = self.hosts.get(&node)?.lacks.as_str();
+        let reason = self.host(node)?.lacks.as_str();
         reason.starts_with(HostCapabilities::QUARANTINE_PREFIX).then_some(reason)
     }
 

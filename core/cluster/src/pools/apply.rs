@@ -1,6 +1,6 @@
 //! Command handlers for pools.
 
-use crate::apply::{Changed, Outcome, check_limit, check_name};
+use crate::apply::{Changed, Outcome, check_limit, check_name, set};
 use crate::{ClusterMap, CommandError, MAX_POOLS, Pool, SingleResult};
 use alloc::string::String;
 
@@ -10,22 +10,18 @@ pub(crate) fn create_pool(map: &mut ClusterMap, name: String) -> Outcome {
         return Err(CommandError::NameTaken { what: "pool".into(), name });
     }
     check_limit("pools", map.pools.len(), MAX_POOLS)?;
-    map.pools.insert(name.clone(), Pool { name, reclaim_after_seconds: None });
+    map.pools.insert(name.clone(), Pool::new(name));
     Ok((SingleResult::Done, Changed::Yes))
 }
 
 pub(crate) fn pause_balancing(map: &mut ClusterMap, pool: String, paused: bool) -> Outcome {
-    if !map.pools.contains_key(&pool) {
-        return Err(CommandError::NoSuchName { what: "pool".into(), name: pool });
-    }
-    let changed = if paused { map.paused_pools.insert(pool) } else { map.paused_pools.remove(&pool) };
-    Ok((SingleResult::Done, if changed { Changed::Yes } else { Changed::No }))
+    set(&mut find(map, pool)?.is_balancing_paused, paused)
 }
 
 pub(crate) fn set_reclaim(map: &mut ClusterMap, pool: String, after_seconds: Option<u32>) -> Outcome {
-    let Some(pool) = map.pools.get_mut(&pool) else {
-        return Err(CommandError::NoSuchName { what: "pool".into(), name: pool });
-    };
-    let before = core::mem::replace(&mut pool.reclaim_after_seconds, after_seconds);
-    Ok((SingleResult::Done, if before == after_seconds { Changed::No } else { Changed::Yes }))
+    set(&mut find(map, pool)?.reclaim_after_seconds, after_seconds)
+}
+
+fn find(map: &mut ClusterMap, name: String) -> Result<&mut Pool, CommandError> {
+    map.pools.get_mut(&name).ok_or_else(|| CommandError::NoSuchName { what: "pool".into(), name })
 }

@@ -31,7 +31,7 @@ pub enum MoveObstacle {
 impl ClusterMap {
     /// Returns the disks that balancing compares: those that serve and are not evacuating.
     pub fn disks_to_balance(&self, pool: &str) -> impl Iterator<Item = &Disk> {
-        self.disks.values().filter(move |d| d.pool == pool && d.serves() && !self.evacuating.contains(&d.id))
+        self.disks.values().filter(move |d| d.pool == pool && d.serves() && !d.is_evacuating)
     }
 
     /// Returns true if the pool's disks differ by more than balancing tolerates.
@@ -52,8 +52,7 @@ impl ClusterMap {
     pub fn move_obstacle(&self, pool: &str) -> Option<MoveObstacle> {
         let disks = || self.disks.values().filter(|d| d.pool == pool);
         let is_away = |node: &NodeId| {
-            self.nodes.get(node).is_none_or(|n| n.state != NodeState::Up)
-                || self.maintenance.contains_key(node)
+            self.nodes.get(node).is_none_or(|n| n.state != NodeState::Up) || self.is_in_maintenance(*node)
         };
         // A node that was declared lost has only failed disks, and will not return.
         if let Some(node) = disks().filter(|d| d.state != DiskState::Failed).map(|d| d.node).find(is_away) {
@@ -104,7 +103,7 @@ pub fn plan_balance(map: &ClusterMap, pool: &str, turn: u64, limit: usize) -> Ve
 
 /// Returns the commands that start up to `limit` moves, unless the pool must wait.
 pub fn start_balancing(map: &ClusterMap, pool: &str, turn: u64, limit: usize) -> Vec<Replacement> {
-    if map.paused_pools.contains(pool) || !map.is_uneven(pool) || map.move_obstacle(pool).is_some() {
+    if map.is_balancing_paused(pool) || !map.is_uneven(pool) || map.move_obstacle(pool).is_some() {
         return Vec::new();
     }
     let start = |BalanceMove { segment, from, to }| {
@@ -117,7 +116,7 @@ pub fn start_balancing(map: &ClusterMap, pool: &str, turn: u64, limit: usize) ->
 
 /// Returns true if all members of the segment are in sync, and nothing else is changing them.
 pub(crate) fn may_balance(map: &ClusterMap, info: &SegmentInfo) -> bool {
-    let is_settled = |m: &ReplicaRef| info.active.set.contains(m) && !map.evacuating.contains(&m.disk);
+    let is_settled = |m: &ReplicaRef| info.active.set.contains(m) && !map.is_evacuating(m.disk);
     info.active.epoch == info.granted.epoch
         && info.members.iter().all(is_settled)
         && !crate::segments::evacuate::has_extra_member(map, info)

@@ -19,5 +19,5 @@ pub(crate) fn candidates(map: &ClusterMap, pool: &str) -> Vec<Candidate> {
         })
     };
     let usable = map.disks.values().filter(|d| d.pool == pool && d.state == DiskState::Ok);
-    usable.filter(|d| !map.evacuating.contains(&d.id)).filter_map(candidate).collect()
+    usable.filter(|d| !d.is_evacuating).filter_map(candidate).collect()
 }

@@ -75,7 +75,7 @@ impl ClusterMap {
     fn nodes_with_faulty_copies(&self) -> Vec<bool> {
         let mut table = Vec::new();
         let copies = self.segments.count_by_member().keys();
-        for copy in copies.filter(|copy| !self.reachable(copy) || self.evacuating.contains(&copy.disk)) {
+        for copy in copies.filter(|copy| !self.reachable(copy) || self.is_evacuating(copy.disk)) {
             let at = usize::from(copy.node.0);
             table.resize(table.len().max(at + 1), false);
             table[at] = true;

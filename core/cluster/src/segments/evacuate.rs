@@ -23,7 +23,7 @@ pub(crate) fn has_extra_member(map: &ClusterMap, info: &SegmentInfo) -> bool {
 
 /// Returns true if the copy is on an evacuating disk, or is moving to balance its pool.
 fn is_leaving(map: &ClusterMap, info: &SegmentInfo, copy: &ReplicaRef) -> bool {
-    map.evacuating.contains(&copy.disk) || map.balancing.get(&info.key.segment) == Some(&copy.disk)
+    map.is_evacuating(copy.disk) || map.balancing.get(&info.key.segment) == Some(&copy.disk)
 }
 
 /// Returns true if the in-sync set lacks a copy, or if `learner` relieves a copy that is leaving the set.

@@ -203,7 +203,7 @@ pub fn plan_replacements(map: &ClusterMap, given_up: &ExpiredOutages) -> Replace
 
 /// Returns, for each evacuating disk, the copies that would be left when the other disks have taken all they can.
 pub fn unmovable_copies(map: &ClusterMap) -> BTreeMap<DiskId, Waiting> {
-    if map.evacuating.is_empty() {
+    if map.evacuating().next().is_none() {
         return BTreeMap::new();
     }
     let mut unmovable: BTreeMap<DiskId, Vec<_>> = BTreeMap::new();
@@ -226,7 +226,7 @@ pub fn unmovable_copies(map: &ClusterMap) -> BTreeMap<DiskId, Waiting> {
 
 /// Returns the segment's copies on evacuating disks, unless one of its copies is already moving.
 fn copies_to_move<'a>(map: &'a ClusterMap, info: &'a SegmentInfo) -> impl Iterator<Item = &'a ReplicaRef> {
-    info.members.iter().filter(|m| map.evacuating.contains(&m.disk) && !has_extra_member(map, info))
+    info.members.iter().filter(|m| map.is_evacuating(m.disk) && !has_extra_member(map, info))
 }
 
 /// Accounts for a planned copy, so that the rest of the plan sees the added load.

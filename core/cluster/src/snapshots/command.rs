@@ -20,7 +20,7 @@ pub enum SnapshotCommand {
     /// Creates a clone of a snapshot, in the pool of its volume. Returns `Volume`.
     Clone { origin: SnapshotId, name: String, now: UnixSeconds },
     /// Reserves the volumes of `snapshots` for a task that rolls them back. Returns `Task`.
-    Rollback { snapshots: Vec<SnapshotId>, task: Growing<NewTask>, now: UnixSeconds },
+    Rollback { subject: Subject, snapshots: Vec<SnapshotId>, task: Growing<NewTask>, now: UnixSeconds },
     /// Sets or removes the schedule of a subject.
     SetSchedule { subject: Subject, schedule: Option<Growing<Schedule>> },
     /// Reports that a clone has copied all blocks that it inherited. `salvages` is the lineage's count from before

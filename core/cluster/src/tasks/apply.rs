@@ -6,7 +6,7 @@ use crate::snapshots::apply::rollback;
 use crate::vms::apply::migration;
 use crate::{
     ClusterMap, CommandError, ENDED_TASKS, MAX_ANSWER_BYTES, MAX_TASKS, NewTask, SingleResult, Task, TaskId,
-    access, backups, images, vms,
+    TaskWork, access, backups, images, vms,
 };
 use alloc::{string::String, vec::Vec};
 use holdfast_types::{UnixSeconds, VmId};
@@ -15,16 +15,31 @@ pub(crate) fn check_task_limit(map: &ClusterMap) -> Result<(), CommandError> {
     check_limit("tasks", map.tasks.values().filter(|t| t.ended.is_none()).count(), MAX_TASKS)
 }
 
-pub(crate) fn begin(map: &mut ClusterMap, new: &NewTask, now: UnixSeconds) -> Result<TaskId, CommandError> {
+pub(crate) fn begin(
+    map: &mut ClusterMap,
+    new: &NewTask,
+    work: TaskWork,
+    now: UnixSeconds,
+) -> Result<TaskId, CommandError> {
     check_task_limit(map)?;
-    access::check_requester(&new.actor)?;
+    new.actor.iter().try_for_each(|actor| access::check_requester(actor))?;
     map.last_task += 1;
     let id = TaskId(map.last_task);
-    let NewTask { description: what, node, run, actor: who, work } = new.clone();
-    map.tasks.insert(
+    let NewTask { description, node, run, actor } = new.clone();
+    let task = Task {
         id,
-        Task { id, description: what, node, run, actor: who, work, started: now, ..Task::default() }.into(),
-    );
+        description,
+        node,
+        run,
+        actor,
+        work,
+        started: now,
+        ended: None,
+        error: None,
+        result: None,
+        claim: None,
+    };
+    map.tasks.insert(id, task.into());
     Ok(id)
 }
 
@@ -35,18 +50,18 @@ pub(crate) fn done(map: &mut ClusterMap, id: TaskId, result: String, now: UnixSe
     if task.ended.is_some() {
         return Ok((SingleResult::Done, Changed::No));
     }
-    task.make_mut().result = result;
-    end(map, id, String::new(), now)
+    task.make_mut().result = Some(result);
+    end(map, id, None, now)
 }
 
-pub(crate) fn end(map: &mut ClusterMap, id: TaskId, error: String, now: UnixSeconds) -> Outcome {
+pub(crate) fn end(map: &mut ClusterMap, id: TaskId, error: Option<String>, now: UnixSeconds) -> Outcome {
     let task = map.tasks.get_mut(&id).ok_or(CommandError::NoSuchTask(id))?;
     if task.ended.is_some() {
         return Ok((SingleResult::Done, Changed::No));
     }
-    let has_failed = !error.is_empty();
+    let has_failed = error.is_some();
     let task = task.make_mut();
-    (task.ended, task.error) = (Some(now), error.clone());
+    (task.ended, task.error, task.claim) = (Some(now), error, None);
     let made: Vec<VmId> =
         map.vms.values().filter(|vm| vm.creation_task == Some(id)).map(|vm| vm.id).collect();
     for vm in made {
@@ -58,9 +73,8 @@ pub(crate) fn end(map: &mut ClusterMap, id: TaskId, error: String, now: UnixSeco
     if has_failed {
         migration::task_failed(map, id, now);
     }
-    map.space_claims.remove(&id);
     rollback::task_ended(map, id, has_failed);
-    backups::task_ended(map, id, &error, now);
+    backups::task_ended(map, id, now);
     let image = map.images.values().find(|image| image.creation_task == Some(id));
     if let Some((name, volume)) = image.map(|image| (image.name.clone(), image.volume)) {
         match has_failed {

@@ -2,7 +2,7 @@
 
 use crate::apply::{Changed, Outcome};
 use crate::volumes::apply::space;
-use crate::{ClusterMap, NewTask, SingleResult, SpaceNeed, TaskId, tasks};
+use crate::{ClusterMap, NewTask, SingleResult, SpaceNeed, TaskId, TaskWork, tasks};
 use alloc::string::String;
 use holdfast_types::{Growing, UnixSeconds};
 use serde::{Deserialize, Serialize};
@@ -11,14 +11,14 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TaskCommand {
     /// Starts a task that creates no VM or image. Returns `Task`.
-    Begin { task: Growing<NewTask>, now: UnixSeconds },
+    Begin { task: Growing<NewTask>, work: TaskWork, now: UnixSeconds },
     /// Sets space aside for a running task until it ends, or fails with `NoSpace`. A task claims each volume
     /// once; later claims for that volume are ignored.
     ClaimSpace { task: TaskId, need: SpaceNeed },
     /// Records the success and the result of a task.
     Done { task: TaskId, result: String, now: UnixSeconds },
-    /// Ends a task. If `error` is not empty, the VM or image that the task was creating is deleted.
-    End { task: TaskId, error: String, now: UnixSeconds },
+    /// Ends a task. With an `error`, the VM or image that the task was creating is deleted.
+    End { task: TaskId, error: Option<String>, now: UnixSeconds },
 }
 
 impl TaskCommand {
@@ -28,8 +28,8 @@ impl TaskCommand {
 
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
         match self {
-            Self::Begin { task, now } => {
-                tasks::begin(map, &task, now).map(|id| (SingleResult::Task(id), Changed::Yes))
+            Self::Begin { task, work, now } => {
+                tasks::begin(map, &task, work, now).map(|id| (SingleResult::Task(id), Changed::Yes))
             }
             Self::ClaimSpace { task, need } => space::claim(map, task, need),
             Self::Done { task, result, now } => tasks::done(map, task, result, now),

@@ -1,7 +1,8 @@
 //! The record of a task.
 
+use crate::{BackupJob, SpaceNeed};
 use alloc::string::String;
-use holdfast_types::{NodeId, ProcessIncarnation, UnixSeconds, VolumeId};
+use holdfast_types::{Growing, NodeId, ProcessIncarnation, UnixSeconds, VolumeId};
 use serde::{Deserialize, Serialize};
 
 /// The ID of a task. The control plane assigns IDs from 1 and never reuses them.
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub struct TaskId(pub u64);
 
 /// A long-running operation that executes on one node.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Task {
     pub id: TaskId,
     /// Human-readable description, such as "copy image tiny to the disk of virtual machine web".
@@ -21,34 +22,38 @@ pub struct Task {
     pub started: UnixSeconds,
     /// The time when the task ended. `None` while it is in progress.
     pub ended: Option<UnixSeconds>,
-    /// The error message. Empty unless the task failed.
-    pub error: String,
-    /// Name of the requester. Empty if the cluster started the task itself.
-    pub actor: String,
+    /// The error message. `None` unless the task failed.
+    pub error: Option<String>,
+    /// Name of the requester. `None` if the cluster started the task itself.
+    pub actor: Option<String>,
     /// The operation that the node must execute.
     pub work: TaskWork,
-    /// The result as JSON. Empty if there is none.
-    pub result: String,
+    /// The result as JSON. `None` if there is none.
+    pub result: Option<String>,
+    /// The sizes to which the task will make the copies of segments grow. The claim ends with the task.
+    pub claim: Option<Growing<SpaceNeed>>,
 }
 
 /// The operation that a task performs.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TaskWork {
-    /// The task creates a VM or an image, or migrates a VM. The details are in the VM or image record that
-    /// holds the task's ID.
-    #[default]
-    Implicit,
+    /// The task fills the disks of the VM whose `creation_task` it is.
+    CreateVm,
+    /// The task fills the image whose `creation_task` it is.
+    CreateImage,
+    /// The task sends the memory of the VM whose `migration` names it.
+    Migrate,
     /// The task compares the copies of a volume.
     Check(VolumeId),
     /// The task returns volumes to a snapshot. The details are in [`crate::ClusterMap::rollbacks`].
     Rollback(crate::Subject),
-    /// The task uses a backup target. The details are in [`crate::ClusterMap::backup_jobs`].
-    Backup,
+    /// The task uses a backup target.
+    Backup(BackupJob),
     /// The task copies the blocks that a clone inherits.
     Flatten(VolumeId),
 }
 
-/// A task to be started.
+/// A task to be started. The command that starts it determines its work.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewTask {
     /// Human-readable description of the task.
@@ -57,8 +62,6 @@ pub struct NewTask {
     pub node: NodeId,
     /// The daemon incarnation that executes the task.
     pub run: ProcessIncarnation,
-    /// See [`Task::who`].
-    pub actor: String,
-    /// See [`Task::work`].
-    pub work: TaskWork,
+    /// See [`Task::actor`].
+    pub actor: Option<String>,
 }

@@ -21,18 +21,17 @@ pub struct Volume {
     /// Immutable ID from which the SCSI serial number and NAA identifier are derived.
     pub unique_id: u64,
     pub created: UnixSeconds,
+    /// The name that the volume had until it was deleted. `None` for a live volume.
+    pub former_name: Option<String>,
+    /// The sizes of the volume's copies. Use [`ClusterMap::copy_bytes`].
+    pub space: Growing<crate::VolumeSpace>,
 }
 
 impl Volume {
-    /// Returns true if the volume was deleted, but is in the bin or is the origin of clones. Its name is then
-    /// `NAME~ID`, which no other volume can have.
+    /// Returns true if the volume was deleted, but is in the bin or is the origin of clones. Messages then
+    /// call it `NAME~ID`, because another volume may take its name.
     pub fn is_hidden(&self) -> bool {
-        self.name.contains('~')
-    }
-
-    /// Returns the name that the volume has, or had before it was deleted.
-    pub fn plain_name(&self) -> &str {
-        self.name.split_once('~').map_or(&self.name, |(name, _)| name)
+        self.former_name.is_some()
     }
 
     fn export(&self) -> (String, Export) {

@@ -4,11 +4,11 @@
 //! A job may use a disk's free space, except for a reserve and for what running jobs will still write. The map
 //! knows these figures only approximately, and nothing here stops a client from taking the space of a job.
 
-use crate::{ClusterMap, Disk, DiskState, FULL_FRACTION, SingleCommand, TaskId, VolumeCommand};
+use crate::{ClusterMap, Disk, DiskState, FULL_FRACTION, SingleCommand, TaskId, Volume, VolumeCommand};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, sync::Arc, vec::Vec};
 use core::{fmt, ops::Range};
-use holdfast_types::{DiskId, EXTENT_BYTES, Growing, SEGMENT_BYTES, SegmentId, SegmentInfo, Size, VolumeId};
+use holdfast_types::{DiskId, EXTENT_BYTES, SEGMENT_BYTES, SegmentId, SegmentInfo, Size, VolumeId};
 use serde::{Deserialize, Serialize};
 
 const EXTENT: u64 = EXTENT_BYTES as u64;
@@ -125,7 +125,7 @@ impl<'a> Room<'a> {
     /// Accounts for the running tasks, and for the copies that are being built.
     pub fn new(map: &'a ClusterMap) -> Self {
         let mut room = Self::beside_tasks(map);
-        for (&volume, space) in &map.volume_space {
+        for (&volume, Volume { space, .. }) in &map.volumes {
             for &(index, disk) in &space.new_copies {
                 room.promise(disk, map.max_copy_bytes(SegmentId { volume, index }));
             }
@@ -135,7 +135,8 @@ impl<'a> Room<'a> {
 
     /// Accounts only for the running tasks.
     pub fn beside_tasks(map: &'a ClusterMap) -> Self {
-        let remaining = map.space_claims.values().flat_map(|claim| map.unwritten(claim));
+        let remaining =
+            map.tasks.values().filter_map(|task| task.claim.as_ref()).flat_map(|claim| map.unwritten(claim));
         Self { map, promised: map.by_disk(remaining) }
     }
 
@@ -175,7 +176,7 @@ impl ClusterMap {
 
     /// Returns [`Self::copy_bytes`] in extents.
     pub(crate) fn copy_extents(&self, segment: SegmentId) -> u32 {
-        let space = self.volume_space.get(&segment.volume);
+        let space = self.volumes.get(&segment.volume).map(|volume| &volume.space);
         space.and_then(|space| space.extents.get(&segment.index)).copied().unwrap_or(0)
     }
 
@@ -210,7 +211,8 @@ impl ClusterMap {
     /// writes have taken its space and need the rest.
     pub fn check_claim(&self, task: TaskId) -> Result<(), Shortage> {
         let is_full = |disk: &Disk| disk.state == DiskState::Full;
-        let Some(claim) = self.space_claims.get(&task).filter(|_| self.disks.values().any(is_full)) else {
+        let claim = self.tasks.get(&task).and_then(|task| task.claim.as_ref());
+        let Some(claim) = claim.filter(|_| self.disks.values().any(is_full)) else {
             return Ok(());
         };
         let room = Room { map: self, promised: BTreeMap::new() };
@@ -222,10 +224,10 @@ impl ClusterMap {
     /// Returns true if the copy is being built from nothing on a disk that is nearly full. Its node takes no data
     /// for it then, so that the rest of the disk is left to clients.
     pub fn is_paused_copy(&self, segment: SegmentId, disk: DiskId) -> bool {
-        let is_new = |space: &Growing<VolumeSpace>| space.new_copies.contains(&(segment.index, disk));
+        let is_new = |volume: &Volume| volume.space.new_copies.contains(&(segment.index, disk));
         let is_joining = |info: &Arc<SegmentInfo>| info.granted.set.iter().any(|copy| copy.disk == disk);
         self.disks.get(&disk).is_some_and(|d| d.state == DiskState::Full)
-            && self.volume_space.get(&segment.volume).is_some_and(is_new)
+            && self.volumes.get(&segment.volume).is_some_and(is_new)
             && !self.segments.get(&segment).is_some_and(is_joining)
     }
 

@@ -103,7 +103,7 @@ fn every_copy_moves_without_a_loss_of_redundancy_and_the_disk_can_then_be_remove
         assert!(map.segments.values().all(|s| s.members.len() == usize::from(copies)));
         assert_eq!(map.tombstones.len(), held);
         apply(&mut map, Command::Disk(DiskCommand::Remove { disk })).expect("the disk is empty");
-        assert!(map.evacuating.is_empty());
+        assert!(map.evacuating().next().is_none());
     }
 }
 

@@ -378,7 +378,7 @@ fn check_index(map: &ClusterMap) {
         let is_settled =
             active.epoch == granted.epoch && [members.len(), active.set.len(), in_sync] == [copies; 3];
         assert_eq!(unsettled.contains(key), !is_settled, "{info:?}");
-        let is_faulty = |copy: &ReplicaRef| !map.reachable(copy) || map.evacuating.contains(&copy.disk);
+        let is_faulty = |copy: &ReplicaRef| !map.reachable(copy) || map.is_evacuating(copy.disk);
         assert!(to_repair.contains(key) || !members.iter().any(is_faulty), "{info:?}");
         assert!(to_check.contains(key) || map.nodes[&granted.owner].incarnation == granted.owner_incarnation);
         assert!(members.iter().all(|copy| map.segments.on_node(copy.node).any(|other| other.key == *key)));

@@ -31,7 +31,14 @@ fn begin(map: &mut ClusterMap, command: Command) -> TaskId {
 }
 
 fn new_task(map: &mut ClusterMap) -> TaskId {
-    begin(map, Command::Task(TaskCommand::Begin { task: NewTask::default().into(), now: NOW }))
+    begin(
+        map,
+        Command::Task(TaskCommand::Begin {
+            work: TaskWork::Flatten(VolumeId(1)),
+            task: NewTask::default().into(),
+            now: NOW,
+        }),
+    )
 }
 
 fn claim(map: &mut ClusterMap, task: TaskId, need: SpaceNeed) -> Result<(), Shortage> {
@@ -43,7 +50,7 @@ fn claim(map: &mut ClusterMap, task: TaskId, need: SpaceNeed) -> Result<(), Shor
 }
 
 fn fail(map: &mut ClusterMap, task: TaskId) {
-    must(map, Command::Task(TaskCommand::End { task, error: "failed".into(), now: NOW }));
+    must(map, Command::Task(TaskCommand::End { task, error: Some("failed".into()), now: NOW }));
 }
 
 fn plan(map: &ClusterMap) -> ReplacementPlan {
@@ -132,8 +139,15 @@ fn a_rollback_leaves_no_trace_unless_it_got_its_space() {
     // Each attempt fails. The outcome is whether the volume is read-only, and its number of snapshots.
     let mut attempt = |name: &str, bytes| {
         let (snapshots, task) = (good.clone(), NewTask::default().into());
-        let task =
-            begin(&mut map, Command::Snapshot(SnapshotCommand::Rollback { snapshots, task, now: NOW }));
+        let task = begin(
+            &mut map,
+            Command::Snapshot(SnapshotCommand::Rollback {
+                subject: Subject::Volume(VolumeId(1)),
+                snapshots,
+                task,
+                now: NOW,
+            }),
+        );
         snapshot(&mut map, name, SnapshotKind::Rollback);
         assert_eq!(claim(&mut map, task, need(0, bytes)).is_ok(), bytes == MIB);
         fail(&mut map, task);

@@ -122,20 +122,22 @@ fn a_new_leader_continues_the_step_and_late_steps_do_not_add_up() {
 #[test]
 fn attempts_that_are_dated_in_the_future_delay_no_job() {
     let (mut map, ahead) = (start(), UnixSeconds(MONDAY + 30 * DAY));
-    let attempt = |error: &str| Attempt { ended: ahead, error: error.into() }.into();
-    let (verified, pruned) = (attempt(""), attempt("failed"));
+    let attempt = |error: Option<&str>| Some(Attempt { ended: ahead, error: error.map(String::from) }.into());
+    let (verified, pruned) = (attempt(None), attempt(Some("failed")));
     let target = BackupTarget { created: ahead, is_used: true, verified, pruned, ..BackupTarget::default() };
     map.backup_targets.insert("nas".into(), target.into());
     let schedule = Schedule { every_seconds: DAY, since: map.moment(ahead), ..Schedule::default() };
     let state = BackupState {
         schedule: Some(("nas".into(), schedule.into())),
         last: None,
-        attempt: attempt("failed"),
+        attempt: attempt(Some("failed")),
     };
     map.backups.insert(DEMO, state.into());
-    for task in 1..=3 {
+    for _ in 0..3 {
         let job = (1..=3).find_map(|node| due_backup_job(&map, NodeId(node), UnixSeconds(MONDAY)));
-        map.backup_jobs.insert(TaskId(task), job.expect("a backup, a verification and a pruning are due"));
+        let job = job.expect("a backup, a verification and a pruning are due");
+        let (task, now) = (NewTask::default().into(), UnixSeconds(MONDAY));
+        must_apply(&mut map, Command::Task(TaskCommand::Begin { task, work: TaskWork::Backup(job), now }));
     }
 }
 

@@ -27,7 +27,7 @@ fn store(map: &mut ClusterMap, id: &str) {
 
 fn with_backup() -> ClusterMap {
     let mut map = start();
-    let verified = Attempt { ended: NOW, error: String::new() }.into();
+    let verified = Some(Attempt { ended: NOW, error: None }.into());
     let target = BackupTarget { verified, ..BackupTarget::default() }.into();
     change(&mut map, BackupCommand::AddTarget { name: "nas".into(), target, last_sequence: 0 });
     set_schedule(&mut map, true);
@@ -72,7 +72,7 @@ fn only_a_check_that_began_after_the_last_finding_ends_the_pause() {
     change(&mut map, BackupCommand::Checked { target: "nas".into(), begun });
     store(&mut map, "second");
     let task = begin(&mut map, BackupWork::Verify { backup: None }).expect("a verification may run");
-    must_apply(&mut map, Command::Task(TaskCommand::End { task, error: String::new(), now: NOW }));
+    must_apply(&mut map, Command::Task(TaskCommand::End { task, error: None, now: NOW }));
     change(&mut map, BackupCommand::Forget { backup: "second".into() });
     [false, true].into_iter().for_each(|is_on| set_schedule(&mut map, is_on));
     assert!(!prunes(&map) && expired(&map).is_empty());
@@ -114,7 +114,7 @@ fn a_backup_keeps_its_snapshot_unless_it_differs_from_it() {
 fn a_running_backup_sees_at_most_one_pruning() {
     let mut map = with_backup();
     let end = |map: &mut ClusterMap, task| {
-        must_apply(map, Command::Task(TaskCommand::End { task, error: String::new(), now: NOW }));
+        must_apply(map, Command::Task(TaskCommand::End { task, error: None, now: NOW }));
     };
     let store = BackupWork::Store { subject: DEMO, is_scheduled: false };
     let backup = begin(&mut map, store.clone()).expect("a backup");

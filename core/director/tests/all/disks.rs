@@ -39,7 +39,7 @@ impl Rig {
     /// Returns the evacuating disks after a step.
     fn evacuating(&mut self, seconds: u64) -> Vec<DiskId> {
         self.step(seconds);
-        self.map.evacuating.iter().copied().collect()
+        self.map.evacuating().collect()
     }
 
     fn slow(&mut self, node: u16, slow: bool) {

@@ -105,5 +105,9 @@ fn an_idempotent_request_is_abandoned_when_its_daemon_restarts() {
     apply(&mut map, Command::Node(NodeCommand::Started { node, boot_nonce: 99, address: "n2".into() }))
         .expect("it restarts");
     assert_eq!(request.abandoned_by(&map), Some(node));
-    assert_eq!(IdempotentRequest { status: 200, ..request }.abandoned_by(&map), None, "it has a response");
+    assert_eq!(
+        IdempotentRequest { response: Some((200, Vec::new())), ..request }.abandoned_by(&map),
+        None,
+        "it has a response"
+    );
 }

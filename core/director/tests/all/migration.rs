@@ -19,7 +19,7 @@ fn on_node_1(names: &[&str], memory_mib: u32) -> ClusterMap {
 }
 
 fn facts(map: &mut ClusterMap, node: u16, change: impl FnOnce(&mut HostCapabilities)) {
-    let mut facts = map.hosts[&NodeId(node)].clone();
+    let mut facts = map.host(NodeId(node)).expect("the host has reported").clone();
     change(facts.make_mut());
     must_apply(map, Command::Node(NodeCommand::SetCapabilities { node: NodeId(node), facts }));
 }
@@ -59,7 +59,7 @@ fn evacuation_migrates_two_vms_at_a_time_and_predicts_unplaceable_vms() {
     let plan = evacuation(&map, NodeId(1));
     let stays: Vec<&str> = plan.iter().filter(|l| l.to.is_err()).map(|l| l.name.as_str()).collect();
     assert_eq!(stays, ["e"], "two fit each of the others");
-    assert!(map.maintenance.is_empty(), "it was only asked");
+    assert!(map.in_maintenance().next().is_none(), "it was only asked");
     must_apply(
         &mut map,
         Command::Node(NodeCommand::SetMaintenance { node: NodeId(1), on: true, now: CLOCK }),
@@ -107,7 +107,7 @@ fn a_failed_migration_is_retried_after_a_delay() {
     let task = map.vms[&VmId(1)].migration.expect("it moves").task;
     must_apply(
         &mut map,
-        Command::Task(TaskCommand::End { task, error: "no".into(), now: UnixSeconds(1002) }),
+        Command::Task(TaskCommand::End { task, error: Some("no".into()), now: UnixSeconds(1002) }),
     );
     assert_eq!(moves(&map, 1061), None);
     assert!(moves(&map, 1062).is_some());

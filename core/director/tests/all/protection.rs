@@ -229,16 +229,15 @@ fn in_two_weeks_backups_and_prunings_run_daily_and_verifications_weekly() {
     {
         let now = UnixSeconds(seconds);
         let Some(job) = due_backup_job(&map, node, now) else { continue };
-        let task =
-            NewTask { node, run: map.nodes[&node].incarnation, work: TaskWork::Backup, ..NewTask::default() };
+        let task = NewTask { node, run: map.nodes[&node].incarnation, ..NewTask::default() };
         must_apply(
             &mut map,
             Command::Backup(BackupCommand::Begin { job: job.clone(), task: task.into(), now }),
         );
         assert_ne!(due_backup_job(&map, node, now).as_ref(), Some(&job), "a running job is not due");
-        let mut error = String::new();
+        let mut error = None;
         match job.work {
-            BackupWork::Store { .. } if attempts.is_empty() => error = "the share is full".into(),
+            BackupWork::Store { .. } if attempts.is_empty() => error = Some("the share is full".into()),
             BackupWork::Store { subject, .. } => {
                 let snapshots = take(&mut map, &format!("b{seconds}"), SnapshotKind::Backup, seconds);
                 let backup = StoredBackup {

@@ -219,14 +219,18 @@ fn a_task_ends_when_its_daemon_restarts() {
     let decision = leader.decide(at(2), CLOCK, &map, &seen);
     apply_decision(&mut map, &decision);
     assert!(
-        map.images.is_empty() && map.tasks.values().all(|task| task.error.contains("node 2")),
+        map.images.is_empty()
+            && map
+                .tasks
+                .values()
+                .all(|task| task.error.as_ref().is_some_and(|error| error.contains("node 2"))),
         "{:?}",
         map.tasks
     );
 }
 
 fn change_host(map: &mut ClusterMap, node: u16, change: impl FnOnce(&mut HostCapabilities)) {
-    let mut facts = map.hosts[&NodeId(node)].clone();
+    let mut facts = map.host(NodeId(node)).expect("the host has reported").clone();
     change(facts.make_mut());
     must_apply(map, Command::Node(NodeCommand::SetCapabilities { node: NodeId(node), facts }));
 }

@@ -27,7 +27,7 @@ fn healthy_voters_stay_unless_a_swap_spreads_them_better() {
             &mut map,
             Command::Node(NodeCommand::SetFailureDomain {
                 node: NodeId(node),
-                name: format!("rack{}", node % 2),
+                name: Some(format!("rack{}", node % 2)),
             }),
         );
     }

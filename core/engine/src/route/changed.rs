@@ -7,7 +7,7 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::iter;
-use holdfast_cluster::{ClusterMap, Disk};
+use holdfast_cluster::{ClusterMap, Disk, Node};
 use holdfast_types::{NodeId, ReplicaRef, SegmentInfo, SegmentKey};
 
 /// The parts of a cluster map that the engine must reconcile.
@@ -68,7 +68,11 @@ impl MapDiff {
         // may be used and where requests may go.
         let of_disk = |d: &Disk| (d.id, d.incarnation, d.boot_nonce, d.state);
         let disks = |map: &ClusterMap| map.disks_of(node).map(of_disk).collect::<Vec<_>>();
-        match before.nodes == map.nodes && disks(before) == disks(map) {
+        // A node's name and its host's reports do not concern the engine.
+        let of_node = |n: &Node| (n.id, n.incarnation, n.highest_incarnation, n.state, n.service, n.outages);
+        match before.nodes.values().map(of_node).eq(map.nodes.values().map(of_node))
+            && disks(before) == disks(map)
+        {
             true => changed,
             false => Self::everything(map, changed.gone),
         }
@@ -79,7 +83,7 @@ impl MapDiff {
 mod tests {
     use super::*;
     use alloc::vec;
-    use holdfast_cluster::{DiskState, Node, NodeState, Tombstone};
+    use holdfast_cluster::{DiskState, NodeState, Tombstone};
     use holdfast_types::{
         DiskId, DiskIncarnation, Epoch, KeyHash, ProcessIncarnation, SegmentId, SegmentIncarnation, VolumeId,
     };
@@ -110,6 +114,9 @@ mod tests {
             boot_nonce: 1,
             pool: "default".into(),
             slow: false,
+            is_evacuating: false,
+            wear: Default::default(),
+            reclaimable: Default::default(),
         }
     }
 
@@ -180,6 +187,10 @@ mod tests {
             outages: 0,
             failure_domain: Default::default(),
             key: KeyHash([0; 32]),
+            maintenance_since: None,
+            capabilities: None,
+            guard: None,
+            witness: Default::default(),
         };
         assert!(everything(&|map| drop(map.nodes.insert(node.id, node.clone()))));
     }

@@ -131,6 +131,8 @@ pub(crate) mod tests {
                 copies: 1,
                 unique_id: 1,
                 created: UnixSeconds(0),
+                former_name: None,
+                space: Default::default(),
             };
             map.volumes.insert(id, volume);
         }

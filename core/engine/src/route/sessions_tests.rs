@@ -25,6 +25,8 @@ fn engine() -> Engine {
         copies: 1,
         unique_id: 1,
         created: UnixSeconds(0),
+        former_name: None,
+        space: Default::default(),
     };
     // List this node in the map; otherwise it serves no client.
     let node = Node {
@@ -39,6 +41,10 @@ fn engine() -> Engine {
         outages: 0,
         failure_domain: Default::default(),
         key: KeyHash([0; 32]),
+        maintenance_since: None,
+        capabilities: None,
+        guard: None,
+        witness: Default::default(),
     };
     map.nodes.insert(node.id, node);
     let segment = SegmentId { volume: volume.id, index: 0 };

@@ -49,8 +49,10 @@ pub async fn sync_named_tokens(shared: Arc<Shared>) -> anyhow::Result<()> {
             known = Some(map.api_tokens.clone());
         }
         for (name, at) in shared.accepted.take_used() {
-            let is_news =
-                map.api_tokens.get(&name).is_some_and(|token| at >= token.used.0 + USAGE_REPORT_SECONDS);
+            let is_news = map
+                .api_tokens
+                .get(&name)
+                .is_some_and(|token| token.used.is_none_or(|used| at >= used.0 + USAGE_REPORT_SECONDS));
             let command = Command::Access(AccessCommand::ApiTokenUsed { name, at: UnixSeconds(at) });
             if is_news && let Err(error) = shared.control.propose(command).await {
                 tracing::debug!(%error, "cannot record the use of a token in the control plane");

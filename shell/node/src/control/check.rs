@@ -189,6 +189,10 @@ mod tests {
                 outages: 0,
                 failure_domain: Default::default(),
                 key: KeyHash::default(),
+                maintenance_since: None,
+                capabilities: None,
+                guard: None,
+                witness: Default::default(),
             };
             map.nodes.insert(id, node);
         }

@@ -163,6 +163,9 @@ mod tests {
             boot_nonce: 1,
             pool: "default".into(),
             slow: false,
+            is_evacuating: false,
+            wear: Default::default(),
+            reclaimable: Default::default(),
         }
     }
     fn usage(extents: u64) -> Usage {

@@ -141,7 +141,7 @@ fn topology(map: &ClusterMap) -> Topology {
             .nodes
             .keys()
             .copied()
-            .filter(|node| map.hosts.get(node).is_some_and(|host| host.networks.contains(&it.id)))
+            .filter(|node| map.host(*node).is_some_and(|host| host.networks.contains(&it.id)))
             .collect(),
     };
     Topology {
@@ -222,7 +222,7 @@ fn table(shared: &Shared) -> NetworkCheck {
     };
     let host = |node: &Node| {
         let lacks =
-            |network: &Network| map.hosts.get(&node.id).is_some_and(|it| it.lacks_network(network).is_some());
+            |network: &Network| map.host(node.id).is_some_and(|it| it.lacks_network(network).is_some());
         let mut of_heartbeats = faults.iter().filter(|fault| !fault.code.is_from_network_check());
         let path = of_heartbeats.find(|fault| fault.subject.nodes().any(|end| end == node.id));
         HostNetworks {

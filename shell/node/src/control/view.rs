@@ -52,15 +52,15 @@ pub fn node(
         state: node_state(node.state),
         leader: leader == Some(node.id) && node.state.is_responsive(),
         voter: voters.contains(&node.id),
-        failure_domain: Some(node.failure_domain.clone()).filter(|name| !name.is_empty()),
+        failure_domain: node.failure_domain.clone(),
         fault: node.service.fault.map(|fault| fault.to_string()),
         incarnation: node.incarnation.0,
         disks: map.disks_of(node.id).count() as u32,
         owned_segments: owned.get(&node.id).copied().unwrap_or(0),
         copies: map.disks_of(node.id).map(|disk| map.copies_on_disk(disk)).sum(),
-        maintenance: map.maintenance.contains_key(&node.id),
+        maintenance: map.is_in_maintenance(node.id),
         quarantine_reason: map.quarantine_reason(node.id).map(str::to_owned),
-        guard: map.guards.get(&node.id).map(|summary| guard(map, node.id, summary)),
+        guard: map.guard(node.id).map(|summary| guard(map, node.id, summary)),
     }
 }
 
@@ -103,7 +103,7 @@ fn disk_with(
     unmovable: &OnceCell<BTreeMap<DiskId, Waiting>>,
 ) -> disks::Disk {
     let copies = map.copies_on_disk(disk);
-    let evacuation = map.evacuating.contains(&disk.id).then(|| {
+    let evacuation = map.is_evacuating(disk.id).then(|| {
         let waiting =
             unmovable.get_or_init(|| unmovable_copies(map)).get(&disk.id).cloned().unwrap_or_default();
         disks::Evacuation {

@@ -134,7 +134,7 @@ impl NodeBackend {
             }
             Named::Node(node) => {
                 let is_up = map.nodes.get(&node).is_some_and(|n| n.state.is_responsive());
-                let findings = map.guards.get(&node).into_iter().flat_map(|guard| &guard.findings);
+                let findings = map.guard(node).into_iter().flat_map(|guard| &guard.findings);
                 let findings = findings
                     .chain(holdfast_health::witness_findings(&map, node))
                     .map(|f| (f.since.unwrap_or(unix_seconds()).as_millis(), f.text.clone()));

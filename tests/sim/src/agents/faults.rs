@@ -65,8 +65,8 @@ impl Simulation {
                 "starts a VM"
             }
             (14, _) if host.has_control => {
-                let on = cluster.map.maintenance.is_empty();
-                let node = cluster.map.maintenance.keys().next().copied().unwrap_or(node);
+                let on = cluster.map.in_maintenance().next().is_none();
+                let node = cluster.map.in_maintenance().next().unwrap_or(node);
                 cluster.propose(Command::Node(NodeCommand::SetMaintenance { node, on, now: clock }));
                 "switches a maintenance"
             }

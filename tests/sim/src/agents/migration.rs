@@ -92,7 +92,11 @@ impl Transfer {
         self.phase = match self.phase {
             Phase::Failed if has_control => {
                 let (task, error) = (self.migration.target.task, "failed".into());
-                cluster.propose(Command::Task(TaskCommand::End { task, error, now: cluster.clock() }));
+                cluster.propose(Command::Task(TaskCommand::End {
+                    task,
+                    error: Some(error),
+                    now: cluster.clock(),
+                }));
                 hosts
                     .entry(self.node)
                     .and_modify(|host| host.daemon.iter_mut().for_each(|d| d.map = cluster.map.clone()));

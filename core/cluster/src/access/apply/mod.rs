@@ -8,6 +8,7 @@ use crate::{
     MAX_API_TOKENS, MAX_REQUESTS, REQUEST_RETENTION_SECONDS, RequestKey, SingleResult, UnixSeconds,
 };
 use alloc::string::ToString;
+use alloc::vec::Vec;
 use holdfast_alarm::{AlarmChange, EntryNotFound};
 use holdfast_types::Growing;
 
@@ -42,9 +43,9 @@ pub(crate) fn delete_token(map: &mut ClusterMap, name: &str) -> Outcome {
 
 pub(crate) fn token_used(map: &mut ClusterMap, name: &str, at: UnixSeconds) -> Outcome {
     // Ignore an unknown token instead of failing, because the token may have been deleted since it was used.
-    let token = map.api_tokens.get_mut(name).filter(|token| token.used < at);
+    let token = map.api_tokens.get_mut(name).filter(|token| token.used < Some(at));
     let changed = if token.is_some() { Changed::Yes } else { Changed::No };
-    token.into_iter().for_each(|token| token.make_mut().used = at);
+    token.into_iter().for_each(|token| token.make_mut().used = Some(at));
     Ok((SingleResult::Done, changed))
 }
 
@@ -70,17 +71,22 @@ pub(crate) fn begin_request(
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-pub(crate) fn end_request(map: &mut ClusterMap, key: RequestKey, answer: &IdempotentRequest) -> Outcome {
-    if answer.body.len() > MAX_ANSWER_BYTES {
-        let (what, bytes) = ("answer".into(), answer.body.len());
+pub(crate) fn end_request(
+    map: &mut ClusterMap,
+    key: RequestKey,
+    attempt: u64,
+    status: u16,
+    body: Vec<u8>,
+) -> Outcome {
+    if body.len() > MAX_ANSWER_BYTES {
+        let (what, bytes) = ("answer".into(), body.len());
         return Err(CommandError::TooLong { what, bytes, max: MAX_ANSWER_BYTES });
     }
-    let Some(request) = map.requests.get_mut(&key).filter(|r| r.attempt == answer.attempt && r.status == 0)
+    let Some(request) = map.requests.get_mut(&key).filter(|r| r.attempt == attempt && r.response.is_none())
     else {
         return Ok((SingleResult::Done, Changed::No));
     };
-    let request = request.make_mut();
-    (request.status, request.body) = (answer.status, answer.body.clone());
+    request.make_mut().response = Some((status, body));
     Ok((SingleResult::Done, Changed::Yes))
 }
 

@@ -7,7 +7,7 @@ const NOW: UnixSeconds = UnixSeconds(1000);
 
 fn token(name: &str, hash: u8) -> Command {
     let (hash, role) = (TokenHash([hash; 32]), Role::Viewer);
-    let token = ApiToken { name: name.into(), hash, role, created: NOW, expires: None, used: UnixSeconds(0) };
+    let token = ApiToken { name: name.into(), hash, role, created: NOW, expires: None, used: None };
     Command::Access(AccessCommand::CreateApiToken(token.into()))
 }
 
@@ -18,7 +18,7 @@ fn token_names_are_unique_and_a_deleted_token_is_gone() {
     ok(&mut map, token("ops", 1));
     assert!(matches!(apply(&mut map, token("ops", 2)), Err(CommandError::NameTaken { .. })));
     ok(&mut map, Command::Access(AccessCommand::ApiTokenUsed { name: "ops".into(), at: UnixSeconds(7200) }));
-    assert_eq!(map.api_tokens["ops"].used, UnixSeconds(7200));
+    assert_eq!(map.api_tokens["ops"].used, Some(UnixSeconds(7200)));
     ok(&mut map, Command::Access(AccessCommand::DeleteApiToken { name: "ops".into() }));
     assert!(apply(&mut map, Command::Access(AccessCommand::DeleteApiToken { name: "ops".into() })).is_err());
 }
@@ -40,10 +40,12 @@ fn a_request_is_carried_out_once_and_its_answer_kept_for_a_day() {
     // A retried proposal has the same attempt ID and is accepted.
     ok(&mut map, begin(key, attempt(1, NOW)));
     assert_eq!(apply(&mut map, begin(key, attempt(2, NOW))), Err(CommandError::RequestKnown));
-    let answer = |n, body: &str| IdempotentRequest { status: 200, body: body.into(), ..attempt(n, NOW) };
-    ok(&mut map, Command::Access(AccessCommand::EndRequest { key, answer: answer(2, "not mine").into() }));
-    ok(&mut map, Command::Access(AccessCommand::EndRequest { key, answer: answer(1, "done").into() }));
-    assert_eq!(map.requests[&key].body, b"done");
+    let answer = |attempt, body: &str| {
+        Command::Access(AccessCommand::EndRequest { key, attempt, status: 200, body: body.into() })
+    };
+    ok(&mut map, answer(2, "not mine"));
+    ok(&mut map, answer(1, "done"));
+    assert_eq!(map.requests[&key].response, Some((200, b"done".into())));
     let next_day = UnixSeconds(NOW.0 + crate::REQUEST_RETENTION_SECONDS);
     ok(&mut map, begin(RequestKey([2; 32]), attempt(3, next_day)));
     assert!(!map.requests.contains_key(&key));
@@ -68,11 +70,17 @@ fn commands_based_on_an_outdated_map_version_are_rejected() {
 #[test]
 fn a_check_task_keeps_its_first_result() {
     let mut map = cluster(1);
-    let new = NewTask { actor: "ops".into(), work: TaskWork::Check(VolumeId(3)), ..NewTask::default() };
-    ok(&mut map, Command::Task(TaskCommand::Begin { task: new.into(), now: NOW }));
+    let new = NewTask { actor: Some("ops".into()), ..NewTask::default() };
+    ok(
+        &mut map,
+        Command::Task(TaskCommand::Begin { task: new.into(), work: TaskWork::Check(VolumeId(3)), now: NOW }),
+    );
     let task = TaskId(1);
     ok(&mut map, Command::Task(TaskCommand::Done { task, result: "{}".into(), now: NOW }));
     ok(&mut map, Command::Task(TaskCommand::Done { task, result: "another".into(), now: NOW }));
     let task = &map.tasks[&task];
-    assert_eq!((task.actor.as_str(), task.result.as_str(), task.ended), ("ops", "{}", Some(NOW)));
+    assert_eq!(
+        (task.actor.as_deref(), task.result.as_deref(), task.ended),
+        (Some("ops"), Some("{}"), Some(NOW))
+    );
 }

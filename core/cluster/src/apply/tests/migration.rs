@@ -43,7 +43,7 @@ fn disks(map: &ClusterMap) -> (Option<ProcessId>, Option<ProcessId>) {
 fn error_of(map: &ClusterMap) -> &str {
     let task = &map.tasks[&TaskId(1)];
     assert!(task.ended.is_some());
-    &task.error
+    task.error.as_deref().unwrap_or_default()
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn after_the_source_ends_the_vm_depends_on_the_migration_target() {
 #[test]
 fn a_migration_aborted_before_the_switch_leaves_the_vm_on_the_source() {
     let cancel = |target: Migration| {
-        Command::Task(TaskCommand::End { task: target.task, error: "cancelled".into(), now: NOW })
+        Command::Task(TaskCommand::End { task: target.task, error: Some("cancelled".into()), now: NOW })
     };
     let target_ends = |target: Migration| end(target.process, VmExitKind::Refused, 1010);
     for end_move in [&cancel as &dyn Fn(Migration) -> Command, &target_ends] {
@@ -119,7 +119,10 @@ fn a_migration_aborted_before_the_switch_leaves_the_vm_on_the_source() {
 fn a_migration_cannot_be_cancelled_after_the_switch() {
     let (mut map, _, target) = moving();
     ok(&mut map, switch(target.process));
-    ok(&mut map, Command::Task(TaskCommand::End { task: target.task, error: "cancelled".into(), now: NOW }));
+    ok(
+        &mut map,
+        Command::Task(TaskCommand::End { task: target.task, error: Some("cancelled".into()), now: NOW }),
+    );
     assert!(run_of(&map).loading_memory && map.vms[&VmId(1)].migration.is_some());
     ok(&mut map, loaded(target.process));
     assert_eq!(run_of(&map).process, target.process);
@@ -151,7 +154,7 @@ fn a_node_enters_and_leaves_maintenance() {
     let maintain = |node, on| Command::Node(NodeCommand::SetMaintenance { node: NodeId(node), on, now: NOW });
     assert_eq!(refused(&mut map, maintain(7, true)), "there is no node 7");
     ok(&mut map, maintain(2, true));
-    assert_eq!(map.maintenance.keys().collect::<Vec<_>>(), [&NodeId(2)]);
+    assert_eq!(map.in_maintenance().collect::<Vec<_>>(), [NodeId(2)]);
     ok(&mut map, maintain(2, false));
-    assert!(map.maintenance.is_empty());
+    assert!(map.in_maintenance().next().is_none());
 }

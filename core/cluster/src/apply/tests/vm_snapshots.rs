@@ -13,13 +13,18 @@ fn listed(map: &ClusterMap, subject: Subject) -> Vec<(String, Vec<u64>)> {
 }
 
 fn roll_back(snapshots: &[SnapshotId]) -> Command {
-    let task = NewTask { work: TaskWork::Rollback(WEB), ..NewTask::default() }.into();
-    Command::Snapshot(SnapshotCommand::Rollback { snapshots: snapshots.to_vec(), task, now: NOW })
+    let task = NewTask::default().into();
+    Command::Snapshot(SnapshotCommand::Rollback {
+        subject: WEB,
+        snapshots: snapshots.to_vec(),
+        task,
+        now: NOW,
+    })
 }
 
 fn cancel(map: &mut ClusterMap) {
     let task = TaskId(map.last_task);
-    ok(map, Command::Task(TaskCommand::End { task, error: "cancelled".into(), now: NOW }));
+    ok(map, Command::Task(TaskCommand::End { task, error: Some("cancelled".into()), now: NOW }));
 }
 
 /// Returns a map with a VM, and a snapshot that lacks the VM's second disk.

@@ -114,12 +114,12 @@ fn a_failed_task_deletes_its_unfinished_vm_or_image() {
         "image tiny is still being created"
     );
     for task in [TaskId(1), TaskId(2)] {
-        ok(&mut map, Command::Task(TaskCommand::End { task, error: "no room".into(), now: NOW }));
+        ok(&mut map, Command::Task(TaskCommand::End { task, error: Some("no room".into()), now: NOW }));
     }
     assert!(map.vms.is_empty() && map.images.is_empty() && map.volumes.is_empty());
-    assert_eq!(map.tasks[&TaskId(1)].error, "no room");
+    assert_eq!(map.tasks[&TaskId(1)].error.as_deref(), Some("no room"));
     ok(&mut map, image());
-    ok(&mut map, Command::Task(TaskCommand::End { task: TaskId(3), error: String::new(), now: NOW }));
+    ok(&mut map, Command::Task(TaskCommand::End { task: TaskId(3), error: None, now: NOW }));
     let sealed = map.writers.values().next().and_then(|writer| writer.process);
     assert_eq!(sealed, Some(ProcessId::NOBODY), "what is made of it later is what it is now");
     ok(&mut map, Command::Image(ImageCommand::Delete { name: "tiny".into() }));
@@ -148,7 +148,7 @@ fn the_task_that_fills_a_disk_is_its_only_writer_until_it_ends() {
     ok(&mut map, new_vm("web", &["web"], true));
     let filling = *map.writers[&VolumeId(1)];
     assert!(filling.process.is_some_and(|process| process != ProcessId::NOBODY));
-    ok(&mut map, Command::Task(TaskCommand::End { task: TaskId(1), error: String::new(), now: NOW }));
+    ok(&mut map, Command::Task(TaskCommand::End { task: TaskId(1), error: None, now: NOW }));
     let filled = *map.writers[&VolumeId(1)];
     assert!(filled.process.is_none() && filled.generation > filling.generation);
     ok(&mut map, start(1, None, 1));

@@ -3,13 +3,14 @@
 //! A disk in a new incarnation stays a member of its segments, and its copies must be resynced. These copies
 //! are not in the in-sync set S until a grant lists them (replication.md H5, H20, H21).
 
-pub(crate) mod shortage;
 pub(crate) mod wear;
 
-use crate::apply::{Changed, Outcome, check_limit, check_path};
+use crate::apply::{Changed, Outcome, check_limit, check_path, set};
 use crate::nodes::{count_segments_with_copy, forget_tombstones};
 use crate::volumes::apply::space;
-use crate::{ClusterMap, CommandError, Disk, DiskState, MAX_DISKS, SingleResult};
+use crate::{
+    ClusterMap, CommandError, Disk, DiskState, MAX_DISKS, MAX_RECLAIMABLE, Reclaimable, SingleResult,
+};
 use alloc::{string::String, vec::Vec};
 use holdfast_types::{DiskId, DiskIncarnation, NodeId};
 
@@ -50,6 +51,9 @@ pub(crate) fn add(map: &mut ClusterMap, new: NewDisk) -> Outcome {
         boot_nonce: new.boot_nonce,
         pool: new.pool,
         slow: false,
+        is_evacuating: false,
+        wear: Default::default(),
+        reclaimable: Default::default(),
     };
     map.disks.insert(new.disk, disk);
     Ok((SingleResult::DiskIncarnation(incarnation), Changed::Yes))
@@ -57,7 +61,7 @@ pub(crate) fn add(map: &mut ClusterMap, new: NewDisk) -> Outcome {
 
 pub(crate) fn opened(map: &mut ClusterMap, disk: DiskId, expect_nonce: u64, new_nonce: u64) -> Outcome {
     let may_open = map.check_may_open(disk);
-    let d = map.disks.get_mut(&disk).ok_or(CommandError::NoSuchDisk(disk))?;
+    let d = find(map, disk)?;
     if d.boot_nonce == new_nonce {
         // The map already has the new nonce, so this command is a retry. Return the incarnation that the
         // first attempt produced.
@@ -82,7 +86,7 @@ pub(crate) fn new_incarnation(
     expect: DiskIncarnation,
     boot_nonce: u64,
 ) -> Outcome {
-    let d = map.disks.get_mut(&disk).ok_or(CommandError::NoSuchDisk(disk))?;
+    let d = find(map, disk)?;
     if d.incarnation != expect {
         let repeat = d.boot_nonce == boot_nonce && d.incarnation.0 == expect.0.wrapping_add(1);
         return match repeat {
@@ -119,7 +123,7 @@ pub(crate) fn silent(
 }
 
 pub(crate) fn slow(map: &mut ClusterMap, disk: DiskId, incarnation: DiskIncarnation, slow: bool) -> Outcome {
-    let d = map.disks.get_mut(&disk).ok_or(CommandError::NoSuchDisk(disk))?;
+    let d = find(map, disk)?;
     if d.incarnation != incarnation {
         return Err(stale(d, incarnation));
     }
@@ -129,7 +133,7 @@ pub(crate) fn slow(map: &mut ClusterMap, disk: DiskId, incarnation: DiskIncarnat
 }
 
 pub(crate) fn free(map: &mut ClusterMap, disk: DiskId, size: u64, free: u64) -> Outcome {
-    let d = map.disks.get_mut(&disk).ok_or(CommandError::NoSuchDisk(disk))?;
+    let d = find(map, disk)?;
     let before = (d.size, d.free, d.state);
     d.size = size;
     d.free = free.min(size);
@@ -141,19 +145,21 @@ pub(crate) fn free(map: &mut ClusterMap, disk: DiskId, size: u64, free: u64) -> 
 }
 
 pub(crate) fn evacuate(map: &mut ClusterMap, disk: DiskId, on: bool) -> Outcome {
-    if !map.disks.contains_key(&disk) {
-        return Err(CommandError::NoSuchDisk(disk));
+    // A cancellation means that the operator wants to keep using a failing disk.
+    let is_kept = !on && map.symptom(disk).is_some();
+    let d = find(map, disk)?;
+    if is_kept {
+        (d.wear.make_mut().is_kept, d.is_evacuating) = (true, false);
+        return Ok((SingleResult::Done, Changed::Yes));
     }
-    let is_kept = !on && wear::keep(map, disk);
-    let changed = if on { map.evacuating.insert(disk) } else { map.evacuating.remove(&disk) || is_kept };
-    Ok((SingleResult::Done, if changed { Changed::Yes } else { Changed::No }))
+    set(&mut d.is_evacuating, on)
 }
 
 /// Removes a disk that holds no copies and is evacuated, failed, missing, or on a node that is down. If the
 /// disk reappears, it must be added as a new disk.
 pub(crate) fn remove(map: &mut ClusterMap, disk: DiskId) -> Outcome {
     let d = map.disks.get(&disk).ok_or(CommandError::NoSuchDisk(disk))?;
-    let is_out = matches!(d.state, DiskState::Failed | DiskState::Missing) || map.evacuating.contains(&disk);
+    let is_out = matches!(d.state, DiskState::Failed | DiskState::Missing) || d.is_evacuating;
     if !is_out && map.nodes.get(&d.node).is_some_and(|n| n.state.is_responsive()) {
         return Err(CommandError::DiskServes { disk });
     }
@@ -162,11 +168,17 @@ pub(crate) fn remove(map: &mut ClusterMap, disk: DiskId) -> Outcome {
         copies => return Err(CommandError::DiskInUse { disk, copies }),
     }
     map.disks.remove(&disk);
-    map.evacuating.remove(&disk);
-    map.wear.remove(&disk);
-    map.reclaimable.remove(&disk);
     forget_tombstones(map, |copy| copy.disk == disk);
     Ok((SingleResult::Done, Changed::Yes))
+}
+
+pub(crate) fn report_reclaimable(map: &mut ClusterMap, disk: DiskId, mut items: Vec<Reclaimable>) -> Outcome {
+    items.truncate(MAX_RECLAIMABLE);
+    set(&mut find(map, disk)?.reclaimable, items.into())
+}
+
+fn find(map: &mut ClusterMap, disk: DiskId) -> Result<&mut Disk, CommandError> {
+    map.disks.get_mut(&disk).ok_or(CommandError::NoSuchDisk(disk))
 }
 
 fn state_by_free_space(disk: &Disk) -> DiskState {
@@ -178,7 +190,7 @@ fn stale(disk: &Disk, given: DiskIncarnation) -> CommandError {
 }
 
 fn set_state(map: &mut ClusterMap, disk: DiskId, incarnation: DiskIncarnation, state: DiskState) -> Outcome {
-    let d = map.disks.get_mut(&disk).ok_or(CommandError::NoSuchDisk(disk))?;
+    let d = find(map, disk)?;
     if d.incarnation != incarnation {
         return Err(stale(d, incarnation));
     }

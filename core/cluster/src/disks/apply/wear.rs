@@ -1,5 +1,6 @@
 //! Command handlers for the evidence that a disk is about to fail, and for its automatic evacuation.
 
+use super::find;
 use crate::apply::{Changed, Outcome};
 use crate::{ClusterMap, CommandError, DAMAGE_MEMORY_DAYS, SingleResult, UnixSeconds};
 use holdfast_types::{DiskId, ExtentIndex, SegmentId};
@@ -16,7 +17,7 @@ pub(crate) fn report_damage(
     if !map.wants_damage_reports(disk) {
         return Ok((SingleResult::Done, Changed::No));
     }
-    let damaged = &mut map.wear.entry(disk).or_default().make_mut().damaged;
+    let damaged = &mut find(map, disk)?.wear.make_mut().damaged;
     let before = damaged.clone();
     damaged.retain(|_, found| now.0.saturating_sub(found.0) < DAMAGE_MEMORY_DAYS * 24 * 3600);
     damaged.entry(place).or_insert(now);
@@ -30,16 +31,7 @@ pub(crate) fn evacuate(map: &mut ClusterMap, disk: DiskId) -> Outcome {
     if !(is_damaged || d.slow) || !map.allows_automatic_evacuation(d) {
         return Ok((SingleResult::Done, Changed::No));
     }
-    map.wear.entry(disk).or_default().make_mut().stayed_slow = !is_damaged;
-    map.evacuating.insert(disk);
+    let d = find(map, disk)?;
+    (d.wear.make_mut().stayed_slow, d.is_evacuating) = (!is_damaged, true);
     Ok((SingleResult::Done, Changed::Yes))
-}
-
-/// Records that an operator wants to keep using the disk. Returns false if the disk is not failing.
-pub(crate) fn keep(map: &mut ClusterMap, disk: DiskId) -> bool {
-    let is_failing = map.symptom(disk).is_some();
-    if is_failing {
-        map.wear.entry(disk).or_default().make_mut().is_kept = true;
-    }
-    is_failing
 }

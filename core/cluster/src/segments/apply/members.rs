@@ -58,7 +58,7 @@ pub(crate) fn start_move(
     if has_extra_member(map, info) {
         return if info.members.contains(&to) { REPEATED } else { REFUSED };
     }
-    let must_move = info.members.contains(&from) && map.evacuating.contains(&from.disk);
+    let must_move = info.members.contains(&from) && map.is_evacuating(from.disk);
     if !must_move || !may_enter(map, info, &from, &to) {
         return REFUSED;
     }
@@ -81,7 +81,7 @@ pub(crate) fn start_balancing(
     if map.balancing.get(&segment.segment) == Some(&from.disk) && info.members.contains(&to) {
         return REPEATED;
     }
-    let is_paused = map.disks.get(&from.disk).is_some_and(|d| map.paused_pools.contains(&d.pool));
+    let is_paused = map.disks.get(&from.disk).is_some_and(|d| map.is_balancing_paused(&d.pool));
     let may_move = !is_paused && info.members.contains(&from) && may_balance(map, info);
     if !may_move || !may_enter(map, info, &from, &to) {
         return REFUSED;
@@ -150,7 +150,7 @@ fn may_enter(map: &ClusterMap, info: &SegmentInfo, from: &ReplicaRef, to: &Repli
             && d.incarnation == to.incarnation
             && d.state == DiskState::Ok
             && d.pool == volume.pool
-            && !map.evacuating.contains(&d.id)
+            && !d.is_evacuating
     });
     let up = map.nodes.get(&to.node).is_some_and(|n| n.incarnation.0 > 0 && n.state == NodeState::Up);
     // The in-sync sets need no check, because they list only disks of members.

@@ -33,7 +33,9 @@ pub(crate) fn apply(map: &mut ClusterMap, command: SnapshotCommand) -> Outcome {
             Ok(delete(map, &snapshots))
         }
         SnapshotCommand::Clone { origin, name, now } => clone(map, origin, name, now),
-        SnapshotCommand::Rollback { snapshots, task, now } => rollback::begin(map, &snapshots, &task, now),
+        SnapshotCommand::Rollback { subject, snapshots, task, now } => {
+            rollback::begin(map, subject, &snapshots, &task, now)
+        }
         SnapshotCommand::SetSchedule { subject, schedule } => set_schedule(map, subject, schedule),
         SnapshotCommand::Flattened { volume, salvages } => flattened(map, volume, salvages),
     }

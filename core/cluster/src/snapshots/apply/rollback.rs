@@ -33,6 +33,7 @@ pub(crate) fn check_unused(map: &ClusterMap, id: SnapshotId) -> Result<(), Comma
 
 pub(crate) fn begin(
     map: &mut ClusterMap,
+    subject: Subject,
     snapshots: &[SnapshotId],
     task: &NewTask,
     now: UnixSeconds,
@@ -51,10 +52,10 @@ pub(crate) fn begin(
             _ => {}
         }
     }
-    if let TaskWork::Rollback(Subject::Vm(vm)) = task.work {
+    if let Subject::Vm(vm) = subject {
         check_disks(map, vm, snapshots)?;
     }
-    let task = tasks::begin(map, task, now)?;
+    let task = tasks::begin(map, task, TaskWork::Rollback(subject), now)?;
     for id in snapshots {
         let has_begun = map.rollbacks.contains_key(&id.volume);
         let rollback =

@@ -13,11 +13,11 @@
 use crate::apply::{Changed, Outcome};
 use crate::vms::{assign_disks, change, find};
 use crate::{
-    ClusterMap, CommandError, DesiredState, Migration, NewTask, SingleResult, TaskId, UnixSeconds, VmExit,
-    VmRun, tasks,
+    ClusterMap, CommandError, DesiredState, Migration, NewTask, SingleResult, TaskId, TaskWork, UnixSeconds,
+    VmExit, VmRun, tasks,
 };
 use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::ToString;
 use alloc::vec::Vec;
 use holdfast_types::{NodeId, ProcessId, VmId, VolumeId};
 
@@ -40,7 +40,7 @@ pub(crate) fn begin(
     if !map.nodes.contains_key(&node) {
         return Err(CommandError::NoSuchNode(node));
     }
-    let task = tasks::begin(map, task, now)?;
+    let task = tasks::begin(map, task, TaskWork::Migrate, now)?;
     let process = ProcessId(map.version + 1);
     change(map, id, |vm| vm.migration = Some(Migration { process, node, task }));
     allow_reads(map, id, Some(process));
@@ -74,7 +74,7 @@ pub(crate) fn loaded(map: &mut ClusterMap, id: VmId, process: ProcessId, now: Un
     });
     if let Some(moving) = moving {
         // Ignore the error: the task may already have ended because its node went down.
-        let _ = tasks::end(map, moving.task, String::new(), now);
+        let _ = tasks::end(map, moving.task, None, now);
     }
     Ok((SingleResult::Done, Changed::Yes))
 }
@@ -132,7 +132,7 @@ pub(crate) fn abort(map: &mut ClusterMap, id: VmId, why: &str, now: UnixSeconds)
     let Some(moving) = map.vms.get(&id).and_then(|vm| vm.migration) else { return };
     mark_failed(map, id, now);
     // Ignore the error: the task may already have ended because its node went down.
-    let _ = tasks::end(map, moving.task, why.to_string(), now);
+    let _ = tasks::end(map, moving.task, Some(why.to_string()), now);
 }
 
 fn mark_failed(map: &mut ClusterMap, id: VmId, now: UnixSeconds) {

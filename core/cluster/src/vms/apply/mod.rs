@@ -9,23 +9,13 @@ pub(crate) mod migration;
 use crate::apply::{Changed, Outcome, check_limit, check_name, check_text};
 use crate::volumes::{self, NewVolume};
 use crate::{
-    CRASH_RESET_SECONDS, ClusterMap, CommandError, DesiredState, DiskContent, HostCapabilities,
-    MAX_SEED_BYTES, MAX_VM_DISKS, MAX_VM_INTERFACES, MAX_VMS, NewDisk, NewVm, RESTART_WINDOW_SECONDS,
-    SingleResult, Subject, UnixSeconds, Vm, VmDisk, VmExit, VmExitKind, VmRun, VmSpec, VmStall, VolumeWriter,
-    networks, tasks,
+    CRASH_RESET_SECONDS, ClusterMap, CommandError, DesiredState, DiskContent, MAX_SEED_BYTES, MAX_VM_DISKS,
+    MAX_VM_INTERFACES, MAX_VMS, NewDisk, NewVm, RESTART_WINDOW_SECONDS, SingleResult, Subject, TaskWork,
+    UnixSeconds, Vm, VmDisk, VmExit, VmExitKind, VmRun, VmSpec, VmStall, VolumeWriter, networks, tasks,
 };
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use holdfast_types::{DiskRole, Generation, Growing, NodeId, ProcessId, SnapshotId, VmId, VolumeId};
-
-pub(crate) fn host_facts(map: &mut ClusterMap, node: NodeId, facts: Growing<HostCapabilities>) -> Outcome {
-    if !map.nodes.contains_key(&node) {
-        return Err(CommandError::NoSuchNode(node));
-    }
-    let is_news = map.hosts.get(&node) != Some(&facts);
-    map.hosts.insert(node, facts);
-    Ok((SingleResult::Done, if is_news { Changed::Yes } else { Changed::No }))
-}
 
 pub(crate) fn create(map: &mut ClusterMap, new: &NewVm) -> Outcome {
     if let Some(vm) = map.vms.values().find(|vm| vm.uuid == new.uuid) {
@@ -65,7 +55,8 @@ fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
     }
     // A snapshot without UEFI variables dates from before the change to UEFI, so its clone needs the BIOS.
     settings.make_mut().uefi &= uefi_variables.is_some();
-    let made_by = new.task.as_ref().map(|task| tasks::begin(map, task, new.created)).transpose()?;
+    let made_by =
+        new.task.as_ref().map(|task| tasks::begin(map, task, TaskWork::CreateVm, new.created)).transpose()?;
     if made_by.is_some() {
         spec.volumes().for_each(|volume| reserve_for_task(map, volume));
     }
@@ -207,7 +198,7 @@ pub(crate) fn start(
     devices::apply_pending_changes(map, id);
     let process = ProcessId(map.version + 1);
     let generation = assign_disks(map, id, Some(process));
-    let hardware = map.hosts.get(&node).map(|host| hardware(&host.qemu));
+    let hardware = map.host(node).map(|host| hardware(&host.qemu));
     change(map, id, |vm| {
         vm.run = Some(VmRun { process, node, generation, since: now, loading_memory: false });
         vm.hardware = vm.kept_hardware().map(String::from).or(hardware);

@@ -52,7 +52,20 @@ pub(crate) fn create(map: &mut ClusterMap, new: NewVolume) -> Outcome {
     add_segments(map, id, new.copies, 0, plan);
     let NewVolume { name, size, copies, pool, created, origin } = new;
     map.lineages.extend(origin.map(|_| (id, Lineage { origin, ..Lineage::default() }.into())));
-    map.volumes.insert(id, Volume { id, name, size, pool, copies, unique_id, created });
+    map.volumes.insert(
+        id,
+        Volume {
+            id,
+            name,
+            size,
+            pool,
+            copies,
+            unique_id,
+            created,
+            former_name: None,
+            space: Default::default(),
+        },
+    );
     Ok((SingleResult::Volume(id), Changed::Yes))
 }
 
@@ -105,7 +118,10 @@ pub(crate) fn delete_unused(map: &mut ClusterMap, volume: VolumeId) -> Outcome {
 
 /// Takes a volume from its clients and frees its name.
 pub(crate) fn hide(map: &mut ClusterMap, volume: VolumeId) {
-    map.volumes.entry(volume).and_modify(|v| v.name = format!("{}~{}", v.plain_name(), volume.0));
+    if let Some(v) = map.volumes.get_mut(&volume).filter(|v| !v.is_hidden()) {
+        v.former_name = Some(v.name.clone());
+        v.name = format!("{}~{}", v.name, volume.0);
+    }
     map.sessions.retain(|key, _| key.volume != volume);
     map.forget_schedules(Subject::Volume(volume));
 }
@@ -136,7 +152,6 @@ pub(crate) fn drop_if_unneeded(map: &mut ClusterMap, volume: VolumeId) {
         }
     }
     map.writers.remove(&volume);
-    map.volume_space.remove(&volume);
     let origin = map.lineages.remove(&volume).and_then(|lineage| lineage.origin);
     snapshots::delete_if_nameless(map, origin);
 }

@@ -2,15 +2,18 @@
 
 use crate::apply::{Changed, Outcome};
 use crate::snapshots::apply::rollback;
-use crate::{ClusterMap, CommandError, SingleResult, SpaceNeed, TaskId};
+use crate::{ClusterMap, CommandError, SingleResult, SpaceNeed, TaskId, Volume};
 use alloc::vec::Vec;
 use holdfast_types::{DiskId, SegmentId};
 
 pub(crate) fn report_sizes(map: &mut ClusterMap, sizes: Vec<(SegmentId, u32)>) -> Outcome {
     let mut changed = Changed::No;
     for (segment, extents) in sizes {
-        if map.segments.contains_key(&segment) && extents != map.copy_extents(segment) {
-            let known = &mut map.volume_space.entry(segment.volume).or_default().make_mut().extents;
+        if map.segments.contains_key(&segment)
+            && extents != map.copy_extents(segment)
+            && let Some(volume) = map.volumes.get_mut(&segment.volume)
+        {
+            let known = &mut volume.space.make_mut().extents;
             match extents {
                 0 => known.remove(&segment.index),
                 _ => known.insert(segment.index, extents),
@@ -22,8 +25,9 @@ pub(crate) fn report_sizes(map: &mut ClusterMap, sizes: Vec<(SegmentId, u32)>) -
 }
 
 pub(crate) fn claim(map: &mut ClusterMap, task: TaskId, mut need: SpaceNeed) -> Outcome {
-    map.tasks.get(&task).filter(|task| task.ended.is_none()).ok_or(CommandError::NoSuchTask(task))?;
-    if let Some(claim) = map.space_claims.get(&task) {
+    let running =
+        map.tasks.get(&task).filter(|task| task.ended.is_none()).ok_or(CommandError::NoSuchTask(task))?;
+    if let Some(claim) = &running.claim {
         need.extents.retain(|volume, _| !claim.extents.contains_key(volume));
         if need.extents.is_empty() {
             return Ok((SingleResult::Done, Changed::No));
@@ -36,19 +40,24 @@ pub(crate) fn claim(map: &mut ClusterMap, task: TaskId, mut need: SpaceNeed) -> 
             *extents = extents.saturating_add(map.copy_extents(SegmentId { volume, index }));
         }
     }
-    map.space_claims.entry(task).or_default().make_mut().extents.extend(need.extents);
+    if let Some(running) = map.tasks.get_mut(&task) {
+        running.make_mut().claim.get_or_insert_default().make_mut().extents.extend(need.extents);
+    }
     rollback::task_has_space(map, task);
     Ok((SingleResult::Done, Changed::Yes))
 }
 
 /// Records that a member of the segment begins empty, so that it will need the space of a whole copy.
 pub(crate) fn copy_begun(map: &mut ClusterMap, segment: SegmentId, disk: DiskId) {
-    map.volume_space.entry(segment.volume).or_default().make_mut().new_copies.insert((segment.index, disk));
+    if let Some(volume) = map.volumes.get_mut(&segment.volume) {
+        volume.space.make_mut().new_copies.insert((segment.index, disk));
+    }
 }
 
 /// Forgets the segment's new copies that are in sync now, or are no members any more.
 pub(crate) fn members_changed(map: &mut ClusterMap, segment: SegmentId) {
-    let (Some(space), Some(info)) = (map.volume_space.get_mut(&segment.volume), map.segments.get(&segment))
+    let (Some(Volume { space, .. }), Some(info)) =
+        (map.volumes.get_mut(&segment.volume), map.segments.get(&segment))
     else {
         return;
     };

@@ -23,7 +23,7 @@ fn token(token: &holdfast_cluster::ApiToken) -> ApiToken {
         role: token.role,
         created_ms: token.created.as_millis(),
         expires_ms: token.expires.map(UnixSeconds::as_millis),
-        last_used_ms: Some(token.used.as_millis()).filter(|at| *at > 0),
+        last_used_ms: token.used.map(UnixSeconds::as_millis),
     }
 }
 
@@ -46,7 +46,7 @@ impl Access for NodeBackend {
                 role,
                 created: now,
                 expires: days.map(|days| UnixSeconds(now.0 + u64::from(days) * DAY_SECONDS)),
-                used: UnixSeconds(0),
+                used: None,
             };
             self.propose(Command::Access(AccessCommand::CreateApiToken(new.into()))).await?;
             self.audit(AccessAction::ApiTokenCreated { name: name.clone(), role: role.to_string() });
@@ -125,9 +125,9 @@ impl IdempotencyStore for NodeBackend {
                 return Err(ApiError::new(ErrorKind::Unknown, what)
                     .hint("check the outcome; if necessary, repeat the request with a new Idempotency-Key"));
             }
-            match request.status {
-                0 => Err(CommandError::RequestKnown.into()),
-                status => Ok(IdempotencyLookup::Answered { status, body: request.body.clone() }),
+            match request.response.clone() {
+                None => Err(CommandError::RequestKnown.into()),
+                Some((status, body)) => Ok(IdempotencyLookup::Answered { status, body }),
             }
         })
     }
@@ -137,8 +137,7 @@ impl IdempotencyStore for NodeBackend {
             let command = match answer {
                 None => Command::Access(AccessCommand::ForgetRequest { key, attempt }),
                 Some((status, body)) => {
-                    let answer = IdempotentRequest { attempt, status, body, ..IdempotentRequest::default() };
-                    Command::Access(AccessCommand::EndRequest { key, answer: answer.into() })
+                    Command::Access(AccessCommand::EndRequest { key, attempt, status, body })
                 }
             };
             self.propose(command).await.map(drop)

@@ -85,7 +85,11 @@ impl Nodes for NodeBackend {
     fn change_node(&self, node: String, request: ChangeNode) -> Answer<'_, ()> {
         Box::pin(async move {
             let (node, name) = (self.find_node(&node)?, request.failure_domain);
-            self.propose(Command::Node(NodeCommand::SetFailureDomain { node, name: name.clone() })).await?;
+            self.propose(Command::Node(NodeCommand::SetFailureDomain {
+                node,
+                name: Some(name.clone()).filter(|name| !name.is_empty()),
+            }))
+            .await?;
             self.audit(ClusterAction::FailureDomainSet { node, name });
             Ok(())
         })

@@ -18,7 +18,7 @@ const MAX_PREVIEW_MOVES: usize = 20;
 /// Returns the state of a pool's rebalancing, and its explanation.
 pub(in crate::control) fn state(map: &ClusterMap, pool: &str) -> (BalanceState, String) {
     let moving = (BalanceState::Rebalancing, "copies move from fuller disks to emptier ones".into());
-    if map.paused_pools.contains(pool) {
+    if map.is_balancing_paused(pool) {
         let reason = format!("no further moves start until `holdfast pool rebalance {pool} --resume`");
         return (BalanceState::Paused, reason);
     }

@@ -15,8 +15,8 @@ use holdfast_api::volumes::{
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, NewTask, PoolCommand, SingleCommand, Subject,
-    TaskCommand, TaskWork, VolumeCommand,
+    ClusterMap, Command, CommandError, CommandResult, PoolCommand, SingleCommand, Subject, TaskCommand,
+    TaskWork, VolumeCommand,
 };
 use holdfast_events::{ClusterAction, VolumeAction};
 use holdfast_health::SegmentHealth;
@@ -204,11 +204,8 @@ impl Volumes for NodeBackend {
     fn check_volume(&self, name: String) -> Answer<'_, Task> {
         Box::pin(async move {
             let (map, volume) = (self.newest_map().await, self.find_stored_volume(&name)?.id);
-            let task = NewTask {
-                work: TaskWork::Check(volume),
-                ..self.new_task(&map, format!("check volume {name}"))
-            };
-            let command = Command::Task(TaskCommand::Begin { task: task.into(), now: unix_seconds() });
+            let (task, work) = (self.new_task(&map, format!("check volume {name}")), TaskWork::Check(volume));
+            let command = Command::Task(TaskCommand::Begin { task: task.into(), work, now: unix_seconds() });
             let CommandResult::Task(id) = self.propose(command).await? else {
                 return Err(unexpected_result());
             };

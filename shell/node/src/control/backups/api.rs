@@ -19,7 +19,7 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup::Manifest;
 use holdfast_cluster::{
     self as cluster, Attempt, BackupCommand, BackupJob, BackupState, BackupWork, ClusterMap, Command,
-    CommandResult, NewDisk, NewTask, Restored, Subject, TaskWork, USER_NETWORK,
+    CommandResult, NewDisk, Restored, Subject, USER_NETWORK,
 };
 use holdfast_events::{BackupAction, Object};
 use serde::de::DeserializeOwned;
@@ -73,13 +73,12 @@ fn find_subject(map: &ClusterMap, text: &str) -> Result<Subject, ApiError> {
     })
 }
 
-fn attempt(attempt: &Attempt) -> Option<BackupAttempt> {
-    let error = Some(attempt.error.clone()).filter(|error| !error.is_empty());
-    (attempt.ended.0 > 0).then(|| BackupAttempt { ended_ms: attempt.ended.as_millis(), error })
+fn attempt(attempt: &Attempt) -> BackupAttempt {
+    BackupAttempt { ended_ms: attempt.ended.as_millis(), error: attempt.error.clone() }
 }
 
 fn target(name: &str, target: &cluster::BackupTarget) -> BackupTarget {
-    let (verified, pruned) = (attempt(&target.verified), attempt(&target.pruned));
+    let (verified, pruned) = (target.verified.as_deref().map(attempt), target.pruned.as_deref().map(attempt));
     let (location, repository) = (target.location.clone(), target.repository.clone());
     let damage = target.damage.as_ref().map(|damage| damage.reason.clone());
     BackupTarget { name: name.into(), location, repository, verified, pruned, damage }
@@ -95,7 +94,7 @@ fn status(map: &ClusterMap, subject: Subject, state: &BackupState) -> BackupStat
             .map(|(target, s)| BackupSchedule { target: target.clone(), schedule: api_schedule(s) }),
         last_ms: state.last.as_ref().map(|last| last.created.date.as_millis()),
         next_ms: schedule.map(|(_, schedule)| schedule.due(map.moment(unix_seconds())).as_millis()),
-        attempt: attempt(&state.attempt),
+        attempt: state.attempt.as_deref().map(attempt),
         damage: target.and_then(|target| map.backup_damage(target)).map(|damage| damage.reason.clone()),
     }
 }
@@ -153,7 +152,7 @@ impl NodeBackend {
             BackupWork::Check => format!("verify all data in backup target {}", job.target),
             _ => format!("verify a backup in target {}", job.target),
         };
-        let task = NewTask { work: TaskWork::Backup, ..self.new_task(&map, what) }.into();
+        let task = self.new_task(&map, what).into();
         self.begin_backup_task(BackupCommand::Begin { job, task, now: unix_seconds() }).await
     }
 
@@ -206,7 +205,7 @@ impl NodeBackend {
             .ask(Operation::Manifest { backup: backup.clone() })
             .await?;
         let what = format!("restore backup {backup:.8} as {}", request.name);
-        let task = NewTask { work: TaskWork::Backup, ..self.new_task(&map, what.clone()) }.into();
+        let task = self.new_task(&map, what.clone()).into();
         let (new, now) = (restored(&map, &manifest, request)?, unix_seconds());
         let to = match &new {
             Restored::Vm(vm, _) => Object::Vm(vm.name.clone()),

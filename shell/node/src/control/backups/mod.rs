@@ -108,7 +108,7 @@ pub(super) async fn execute(
     map: &ClusterMap,
     task: TaskId,
 ) -> Result<String, ApiError> {
-    let job = map.backup_jobs.get(&task).ok_or_else(deleted)?;
+    let job = map.backup_job(task).ok_or_else(deleted)?;
     let repository = Repository { task: Some(task), ..Repository::find(shared, map, &job.target)? };
     match &job.work {
         &BackupWork::Store { subject, is_scheduled } => {

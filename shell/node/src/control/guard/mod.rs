@@ -44,7 +44,7 @@ async fn follow(shared: &Shared, latest: &watch::Sender<Option<GuardSummary>>) {
     let mut answered = Instant::now();
     loop {
         sleep(POLL_INTERVAL).await;
-        let in_map = || shared.map().guards.get(&shared.node).map(|summary| GuardSummary::clone(summary));
+        let in_map = || shared.map().guard(shared.node).map(|summary| GuardSummary::clone(summary));
         let known = latest.borrow().clone().or_else(in_map);
         if let Some(summary) = ask(shared, GuardRequest::Summary).await.map(GuardSummary::bounded) {
             answered = Instant::now();
@@ -60,7 +60,7 @@ async fn follow(shared: &Shared, latest: &watch::Sender<Option<GuardSummary>>) {
 async fn publish(shared: &Shared, mut latest: watch::Receiver<Option<GuardSummary>>) {
     while latest.changed().await.is_ok() {
         let Some(summary) = latest.borrow_and_update().clone() else { continue };
-        if shared.map().guards.get(&shared.node).is_none_or(|stored| **stored != summary) {
+        if shared.map().guard(shared.node).is_none_or(|stored| **stored != summary) {
             // The next poll repeats a proposal that fails.
             let command =
                 Command::Node(NodeCommand::ReportGuard { node: shared.node, summary: summary.into() });

@@ -94,7 +94,7 @@ pub(super) async fn fetch(shared: &Arc<Shared>) {
                 _ => JournalReply::Silent,
             };
             map.alarms.iter().for_each(|registry| it.witness.follow_alarms(registry));
-            let new = it.witness.observe(boot_time(), unix_seconds(), map.guards.contains_key(host), reply);
+            let new = it.witness.observe(boot_time(), unix_seconds(), map.guard(*host).is_some(), reply);
             if new.len() + 1 >= PAGE_ENTRIES {
                 ticks.reset_immediately();
             }
@@ -168,7 +168,7 @@ pub(super) async fn publish(shared: &Shared) {
             .lock()
             .values()
             .for_each(|it| it.witness.report(&mut report, it.write_error.as_deref()));
-        if is_loaded && *shared.map().witnesses.get(&shared.node).cloned().unwrap_or_default() != report {
+        if is_loaded && shared.map().nodes.get(&shared.node).is_some_and(|node| *node.witness != report) {
             // The next tick repeats a proposal that fails.
             let command =
                 Command::Node(NodeCommand::ReportWitness { node: shared.node, report: report.into() });

@@ -13,8 +13,7 @@ use holdfast_api::snapshots::SubjectType;
 use holdfast_api::tasks::{Progress, Task};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    Command, CommandResult, FlattenPlan, NewTask, SnapshotCommand, SpaceNeed, Subject, TaskCommand, TaskId,
-    TaskWork,
+    Command, CommandResult, FlattenPlan, SnapshotCommand, SpaceNeed, Subject, TaskCommand, TaskId, TaskWork,
 };
 use holdfast_engine::{Input, SnapshotQuery};
 use holdfast_events::VolumeAction;
@@ -32,11 +31,8 @@ impl NodeBackend {
         let volume =
             *map.volumes_of(find_subject(&map, SubjectType::Volume, &name)?).first().ok_or_else(deleted)?;
         map.segments_to_flatten(volume)?;
-        let task = NewTask {
-            work: TaskWork::Flatten(volume),
-            ..self.new_task(&map, format!("flatten volume {name}"))
-        };
-        let command = Command::Task(TaskCommand::Begin { task: task.into(), now: unix_seconds() });
+        let (task, work) = (self.new_task(&map, format!("flatten volume {name}")), TaskWork::Flatten(volume));
+        let command = Command::Task(TaskCommand::Begin { task: task.into(), work, now: unix_seconds() });
         let CommandResult::Task(id) = self.propose(command).await? else { return Err(unexpected_result()) };
         self.audit(VolumeAction::Flattening { name });
         self.show_new_task(id).await

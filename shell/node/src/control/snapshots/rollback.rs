@@ -12,8 +12,8 @@ use holdfast_api::snapshots::Rollback;
 use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, DesiredState, NewTask, ResultOf, SingleCommand, SnapshotCommand,
-    SpaceNeed, Subject, TaskId, TaskWork, VmCommand,
+    ClusterMap, Command, CommandError, DesiredState, ResultOf, SingleCommand, SnapshotCommand, SpaceNeed,
+    Subject, TaskId, VmCommand,
 };
 use holdfast_engine::SnapshotQuery;
 use holdfast_events::SnapshotAction;
@@ -33,9 +33,10 @@ impl NodeBackend {
         let map = self.newest_map().await;
         let snapshots = find_whole_snapshot(&map, subject, name, (Purpose::Rollback, request.partial))?;
         let what = format!("roll {} back to snapshot {name}", map.describe(subject));
-        let task = NewTask { work: TaskWork::Rollback(subject), ..self.new_task(&map, what) }.into();
+        let task = self.new_task(&map, what).into();
         let volumes: Vec<_> = snapshots.iter().map(|id| id.volume).collect();
-        let begin = SnapshotCommand::Rollback { snapshots: snapshots.clone(), task, now: unix_seconds() };
+        let begin =
+            SnapshotCommand::Rollback { subject, snapshots: snapshots.clone(), task, now: unix_seconds() };
         let mut commands = vec![SingleCommand::Snapshot(begin)];
         let wanted =
             |vm, wanted| SingleCommand::Vm(VmCommand::SetDesiredState { vm, wanted, now: unix_seconds() });

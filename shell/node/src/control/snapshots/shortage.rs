@@ -21,7 +21,7 @@ pub async fn report(shared: Arc<Shared>) -> anyhow::Result<()> {
         let (began, map) = (Instant::now(), shared.map());
         for disk in map.disks.values().filter(|disk| disk.node == shared.node) {
             let items = measure(&shared, &map, disk).await;
-            if shared.map().reclaimable.get(&disk.id).map_or(&[][..], Vec::as_slice) != items {
+            if shared.map().disks.get(&disk.id).is_some_and(|known| *known.reclaimable != items) {
                 let command = DiskCommand::ReportReclaimable { disk: disk.id, items };
                 if let Err(error) = shared.control.propose(Command::Disk(command)).await {
                     tracing::debug!(%error, "cannot report what holds a disk's space; will retry");
@@ -70,6 +70,9 @@ mod tests {
             boot_nonce: 1,
             pool: "default".into(),
             slow: false,
+            is_evacuating: false,
+            wear: Default::default(),
+            reclaimable: Default::default(),
         };
         let usage = |is_backing_full| Usage { extents_total: 900, is_backing_full, ..Usage::default() };
         assert!(!lacks_extents(&disk, &usage(true)));

@@ -361,12 +361,12 @@ pub(super) fn seed(
 
 /// Rejects a VM that no host could run, because it would stay pending forever.
 pub(super) fn fits_a_host(map: &ClusterMap, memory: u64) -> Result<(), ApiError> {
-    let Some(largest) = map.hosts.values().map(|host| usable_mib(host) << 20).max() else {
+    let Some(largest) = map.hosts().map(|(_, host)| usable_mib(host) << 20).max() else {
         let what = "no host has reported yet whether it can run virtual machines";
         return Err(ApiError::new(ErrorKind::Unavailable, what).hint("try again in a moment"));
     };
-    if let Some(host) =
-        map.hosts.values().next().filter(|_| map.hosts.values().all(|host| !host.lacks.is_empty()))
+    if let Some((_, host)) =
+        map.hosts().next().filter(|_| map.hosts().all(|(_, host)| !host.lacks.is_empty()))
     {
         let what = format!("no host can run virtual machines: {}", host.lacks);
         return Err(ApiError::new(ErrorKind::Refused, what)

@@ -196,7 +196,7 @@ impl NodeBackend {
     async fn check_host_has_network(&self, vm: VmId, network: &str) -> Result<(), ApiError> {
         let missing = |map: &ClusterMap| {
             let node = map.vms.get(&vm)?.run?.node;
-            Some((node, map.hosts.get(&node)?.lacks_network(map.networks.get(network)?)?))
+            Some((node, map.host(node)?.lacks_network(map.networks.get(network)?)?))
         };
         let _ = timeout(ATTACH_TIMEOUT, self.0.control.map().wait_for(|map| missing(map).is_none())).await;
         let Some((node, why)) = missing(&self.0.map()) else { return Ok(()) };

@@ -28,7 +28,7 @@ fn maintenance(map: &ClusterMap, voters: &[NodeId], node: NodeId) -> Maintenance
         })
     };
     let failure = |vm: &Vm| {
-        let has_failed = map.maintenance.get(&node).is_some_and(|since| Some(*since) <= vm.migration_failed);
+        let has_failed = map.maintenance_since(node).is_some_and(|since| Some(since) <= vm.migration_failed);
         let why = "its migration failed and is retried every minute; `holdfast task ls` shows the error";
         (has_failed && has_just_failed(vm, unix_seconds())).then(|| why.to_owned())
     };
@@ -43,7 +43,7 @@ fn maintenance(map: &ClusterMap, voters: &[NodeId], node: NodeId) -> Maintenance
     };
     Maintenance {
         node: node.0,
-        since_ms: map.maintenance.get(&node).map(|since| since.as_millis()),
+        since_ms: map.maintenance_since(node).map(|since| since.as_millis()),
         vms: map.vms.values().filter_map(|vm| on_its_way(vm)).chain(waits).collect(),
         stop_blocks_writes: !blocked.is_empty(),
         single_copy_volumes: names(true),

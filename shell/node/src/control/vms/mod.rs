@@ -265,7 +265,7 @@ pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut maps = shared.control.map();
     loop {
         let map = maps.borrow_and_update().clone();
-        let known = map.hosts.get(&shared.node);
+        let known = map.host(shared.node);
         let facts = host_capabilities(&shared, &host, &resets, &map);
         if known.is_none_or(|known| **known != facts) {
             let command =
@@ -304,7 +304,7 @@ async fn find_processes(shared: &Arc<Shared>, host: &Hypervisor) -> std::io::Res
 /// the map.
 fn host_capabilities(shared: &Shared, host: &Hypervisor, resets: &[u64], map: &ClusterMap) -> Facts {
     let BridgeStatus { networks, missing, .. } = shared.vms.bridges.status().unwrap_or_else(|| {
-        let known = map.hosts.get(&shared.node).map(|known| Facts::clone(known)).unwrap_or_default();
+        let known = map.host(shared.node).map(|known| Facts::clone(known)).unwrap_or_default();
         BridgeStatus { networks: known.networks, missing: known.network_errors, switch_fault: None }
     });
     Facts {

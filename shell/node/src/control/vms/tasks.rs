@@ -27,8 +27,8 @@ impl NodeBackend {
     /// Builds a task that is assigned to this node's current daemon incarnation.
     pub(in crate::control) fn new_task(&self, map: &ClusterMap, what: String) -> NewTask {
         let run = map.nodes.get(&self.0.node).map(|n| n.incarnation).unwrap_or_default();
-        let actor = self.caller().who.clone();
-        NewTask { description: what, node: self.0.node, run, actor, ..NewTask::default() }
+        let actor = Some(self.caller().who.clone()).filter(|who| !who.is_empty());
+        NewTask { description: what, node: self.0.node, run, actor }
     }
 
     /// Returns the API representation of a task that was just created.
@@ -69,36 +69,36 @@ pub(super) fn start_assigned(shared: &Arc<Shared>, map: &Arc<ClusterMap>) {
     };
     for task in map.tasks.values().filter(is_mine) {
         if shared.vms.begin_task(task.id) {
-            tokio::spawn(execute(shared.clone(), map.clone(), task.id));
+            tokio::spawn(execute(shared.clone(), map.clone(), task.id, task.work.clone()));
         }
     }
 }
 
-async fn execute(shared: Arc<Shared>, map: Arc<ClusterMap>, task: TaskId) {
-    let work = map.tasks.get(&task).map(|task| task.work).unwrap_or_default();
-    let done = match (work, holdfast_agent::OutgoingMigration::of_task(&map, task)) {
-        (TaskWork::Check(volume), _) => check::volume(&shared, volume, task).await,
-        (TaskWork::Rollback(subject), _) => {
-            until_ended(&shared, task, rollback::execute(&shared, subject, task))
-                .await
-                .map(|()| String::new())
-        }
-        (TaskWork::Flatten(volume), _) => {
+async fn execute(shared: Arc<Shared>, map: Arc<ClusterMap>, task: TaskId, work: TaskWork) {
+    let done = match work {
+        TaskWork::Check(volume) => check::volume(&shared, volume, task).await,
+        TaskWork::Rollback(subject) => until_ended(&shared, task, rollback::execute(&shared, subject, task))
+            .await
+            .map(|()| String::new()),
+        TaskWork::Flatten(volume) => {
             until_ended(&shared, task, flatten::execute(&shared, volume, task)).await.map(|()| String::new())
         }
-        (TaskWork::Backup, _) => until_ended(&shared, task, backups::execute(&shared, &map, task)).await,
-        (TaskWork::Implicit, Some(leaves)) => migration::send(&shared, &leaves).await.map(|()| String::new()),
-        (TaskWork::Implicit, None) => images::fill(&shared, &map, task).await.map(|()| String::new()),
+        TaskWork::Backup(_) => until_ended(&shared, task, backups::execute(&shared, &map, task)).await,
+        TaskWork::Migrate => match holdfast_agent::OutgoingMigration::of_task(&map, task) {
+            Some(outgoing) => migration::send(&shared, &outgoing).await.map(|()| String::new()),
+            None => Err("the virtual machine is no longer migrating".into()),
+        },
+        TaskWork::CreateVm | TaskWork::CreateImage => {
+            images::fill(&shared, &map, task).await.map(|()| String::new())
+        }
     };
     let now = unix_seconds();
     let command = match done {
-        Ok(result) if result.is_empty() => {
-            Command::Task(TaskCommand::End { task, error: String::new(), now })
-        }
+        Ok(result) if result.is_empty() => Command::Task(TaskCommand::End { task, error: None, now }),
         Ok(result) => Command::Task(TaskCommand::Done { task, result, now }),
         Err(error) => {
             shared.events.task_failed(&map, task, &error);
-            Command::Task(TaskCommand::End { task, error, now })
+            Command::Task(TaskCommand::End { task, error: Some(error), now })
         }
     };
     if let Err(error) = shared.propose_until_done(command).await {
@@ -140,8 +140,12 @@ impl Tasks for NodeBackend {
     fn cancel_task(&self, id: u64) -> Answer<'_, Task> {
         Box::pin(async move {
             let error = "cancelled".to_owned();
-            self.propose(Command::Task(TaskCommand::End { task: TaskId(id), error, now: unix_seconds() }))
-                .await?;
+            self.propose(Command::Task(TaskCommand::End {
+                task: TaskId(id),
+                error: Some(error),
+                now: unix_seconds(),
+            }))
+            .await?;
             self.audit(ClusterAction::TaskCancelled { task: id });
             self.wait_for_task(id, Wait::default()).await
         })

@@ -219,7 +219,7 @@ pub(crate) fn networks(map: &ClusterMap) -> impl Iterator<Item = Network> {
 }
 
 fn network(map: &ClusterMap, network: &holdfast_cluster::Network, vms: Vec<String>) -> Network {
-    let hosts = || map.hosts.iter().map(|(node, host)| (node.0, host.lacks_network(network)));
+    let hosts = || map.hosts().map(|(node, host)| (node.0, host.lacks_network(network)));
     let missing = hosts().filter_map(|(node, reason)| Some(MissingBridge { node, reason: reason? }));
     Network {
         name: network.name.clone(),
@@ -235,7 +235,7 @@ fn network(map: &ClusterMap, network: &holdfast_cluster::Network, vms: Vec<Strin
 }
 
 pub(crate) fn task(task: &holdfast_cluster::Task, progress: Option<Progress>) -> Task {
-    let state = match (task.ended, task.error.is_empty()) {
+    let state = match (task.ended, task.error.is_none()) {
         (None, _) => TaskState::Running,
         (Some(_), true) => TaskState::Done,
         (Some(_), false) => TaskState::Failed,
@@ -246,11 +246,11 @@ pub(crate) fn task(task: &holdfast_cluster::Task, progress: Option<Progress>) ->
         node: task.node.0,
         state,
         progress,
-        error: Some(task.error.clone()).filter(|error| !error.is_empty()),
+        error: task.error.clone(),
         started_ms: task.started.as_millis(),
         ended_ms: task.ended.map(|at| at.as_millis()),
-        actor: Some(task.actor.clone()).filter(|who| !who.is_empty()),
-        result: serde_json::from_str(&task.result).ok(),
+        actor: task.actor.clone(),
+        result: task.result.as_ref().and_then(|result| serde_json::from_str(result).ok()),
     }
 }
 
