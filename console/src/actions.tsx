@@ -20,8 +20,10 @@ export interface Action<T> {
   part?: string;
   /** Starts an action that needs input or confirmation. */
   run?: (it: T) => void;
-  /** Builds the request of an action that needs no dialog. These actions can also run in bulk. */
+  /** Builds the request of an action that needs no input. These actions can also run in bulk. */
   order?: (it: T) => Order;
+  /** Describes the effect of an `order` that the user must confirm first. */
+  confirm?: (it: T) => Pick<Question, "title" | "about">;
   /** True if the action keeps disks busy, and so must not run in bulk. */
   isHeavy?: boolean;
 }
@@ -29,10 +31,12 @@ export interface Action<T> {
 /** An API request, with the notification to show when it succeeds. */
 type Order = [method: "POST" | "PUT" | "DELETE", path: string, said: string, body?: object];
 
-export function startAction<T>({ run, order }: Action<T>, it: T) {
+export function startAction<T>({ label, run, order, confirm }: Action<T>, it: T) {
   if (!order) return run?.(it);
   const [method, path, said, body] = order(it);
-  void callApi(method, path, body).then(() => note(said), showError);
+  const act = () => callApi(method, path, body).then(() => said);
+  if (confirm) openDialog({ ...confirm(it), verb: label, act });
+  else void act().then(note, showError);
 }
 
 /** Navigates to `to` if the page of the deleted object is still open. */
@@ -83,6 +87,7 @@ const vmActions: Action<Vm>[] = [
   {
     label: "Shut down", role: "operator", fits: (vm) => vm.state === "running",
     order: (vm) => ["POST", `${vmPath(vm)}/shutdown`, `${vm.name} was asked to shut down`],
+    confirm: (vm) => ({ title: `Shut down ${vm.name}?`, about: "The guest is asked to shut down. The VM stays off until you start it." }),
   },
   {
     label: "Migrate…", role: "operator", fits: (vm) => vm.state === "running" && !vm.migration_target,
@@ -646,7 +651,7 @@ const bulkDialog = <T,>(action: Action<T>, them: T[], name: (it: T) => string): 
   },
 });
 
-/** Buttons that apply an action to all search results. */
+/** Buttons that apply an action to all listed objects. */
 export const BulkActions = <N extends ObjectType>({ of, them, name }: { of: N; them: Objects[N][]; name: (it: Objects[N]) => string }) => (
   <>
     {((actions[of] ?? []) as Action<Objects[N]>[]).map((action) => {

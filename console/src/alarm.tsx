@@ -34,7 +34,7 @@ function AlarmItem({ of: alarm, effects }: { of: Alarm; effects: Alarm[] }) {
         {isMuted(alarm) && <p class="dim">Muted until {time(muted_until_ms!)}</p>}
       </div>
       <span class="since">
-        <Age at={since_ms} />
+        <Age at={since_ms} isOngoing />
         <a class="dim" href={`/docs/problems/${code}`} target="_blank" rel="noreferrer">{code}</a>
         <span class="buttons">
           {(subject.type !== "cluster" || page !== "/") && <a class="button" href={page}>Open</a>}

@@ -32,9 +32,9 @@ export function State({ of, tone = TONES[of] ?? "unknown", children }: { of: str
 
 export const SeverityMark = ({ of }: { of: Severity }) => <State of={of} />;
 
-/** Shows an age, with the exact time as a tooltip. */
-export const Age = ({ at }: { at?: number | null }) =>
-  at ? <time title={time(at)}>{span(now.value - at)}</time> : <span class="dim">–</span>;
+/** Shows an age, with the exact time as a tooltip. For an ongoing state, it is a duration. */
+export const Age = ({ at, isOngoing }: { at?: number | null; isOngoing?: boolean }) =>
+  at ? <time title={time(at)}>{span(now.value - at)}{!isOngoing && " ago"}</time> : <span class="dim">–</span>;
 
 /** Renders a text from the API, with the parts in backticks as code. */
 export const Text = ({ of }: { of: string }) => (

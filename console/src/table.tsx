@@ -30,7 +30,7 @@ interface Props<T> {
   /** The page heading, if the table is the whole page. A title also enables the search field. */
   title?: string;
   tools?: ComponentChildren;
-  /** Renders the bulk actions for the search results. */
+  /** Renders the bulk actions for the listed rows. */
   many?: (found: T[]) => ComponentChildren;
   /** The initial sort column. `-size` sorts by size, largest first. */
   sort?: string;
@@ -74,7 +74,7 @@ export function Table<T>(props: Props<T>) {
               onInput={(event) => setParam("q", event.currentTarget.value)} />
           </label>
           {facet && <Picker rows={found} facet={facet} picked={picked} />}
-          <span class="tools">{(words.length > 0 || picked) && props.many?.(shown)}{props.tools}</span>
+          <span class="tools">{props.many?.(shown)}{props.tools}</span>
         </header>
       )}
       {shown.length ? (

@@ -74,7 +74,7 @@ function Guard({ of: { guard, name } }: { of: Node }) {
                 <p>{text}</p>
                 <p class="advice"><b>To do</b> <Text of={`on this host, ${advice}`} /></p>
               </div>
-              <span class="since"><Age at={since_ms} /><code>{id}</code></span>
+              <span class="since"><Age at={since_ms} isOngoing /><code>{id}</code></span>
             </li>
           ))}
         </ul>

@@ -28,7 +28,7 @@ function verdict(): [Shape, string, string] {
 export function Overview() {
   const [shape, headline, served] = verdict();
   const [nodes, vms, volumes] = [all("node"), all("vm"), all("volume")];
-  const share = (part: number, of: number) => (part === of ? `${of}` : `${part} of ${of}`);
+  const share = (part: number, of: number, noun: string) => (part === of ? "" : `${part} of `) + count(of, noun);
   const running = vms.filter((vm) => vm.state === "running").length;
   const wanted = vms.filter((vm) => vm.state !== "stopped").length;
   // The watch stream does not contain the forecasts.
@@ -42,9 +42,9 @@ export function Overview() {
         <div>
           <h1>{headline}</h1>
           <p>
-            {served} · <a href="/hosts">{share(nodes.filter((node) => node.state === "up").length, nodes.length)} hosts up</a> ·{" "}
-            <a href="/vms">{share(running, wanted)} VMs running</a> ·{" "}
-            <a href="/volumes">{share(volumes.filter((volume) => volume.health === "healthy").length, volumes.length)} volumes healthy</a>
+            {served} · <a href="/hosts">{share(nodes.filter((node) => node.state === "up").length, nodes.length, "host")} up</a> ·{" "}
+            <a href="/vms">{share(running, wanted, "VM")} running</a> ·{" "}
+            <a href="/volumes">{share(volumes.filter((volume) => volume.health === "healthy").length, volumes.length, "volume")} healthy</a>
           </p>
         </div>
       </header>
