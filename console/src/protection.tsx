@@ -28,7 +28,7 @@ const takeSnapshot = (of: Named) =>
   openDialog({
     title: `Take a snapshot of ${of.name}`,
     about: of.type === "vm" ? "The snapshot holds all disks at one instant, but not the memory." : undefined,
-    fields: [{ name: "name", label: "Name", hint: "defaults to the current time" }],
+    fields: [{ name: "name", label: "Name", hint: "defaults to the current time" }, { name: "description", label: "Description" }],
     verb: "Take snapshot",
     act: async (values) => {
       const { name, frozen } = await callApi<Snapshot>("POST", `${pathOf(of)}/snapshots`, values);

@@ -6,14 +6,16 @@ import { bytes, count, minute, time } from "./format.js";
 import { Attempt, Facts, Paused, Section, State, Text } from "./parts.js";
 import { type Named, backupStatusOf, pathOf, snapshotActions, unscheduleBackups, unscheduleSnapshots } from "./protection.js";
 import { scheduleText } from "./schedule.js";
-import { lastTaskEnd, one } from "./store.js";
+import { all, lastTaskEnd, one } from "./store.js";
 import { type Column, Table } from "./table.js";
 import type { BackupStatus, Snapshot, SnapshotList } from "./types.js";
 
-/** Shows a clone's origin, which is `VOLUME` or `VOLUME@SNAPSHOT`. Links to the volume if it still exists. */
+/** Shows a clone's origin, which is `VOLUME` or `VOLUME@SNAPSHOT`. Names an image, or links to the volume if it still exists. */
 export function Origin({ of }: { of: string }) {
-  const [volume = ""] = of.split("@");
-  return one("volume", volume) ? <a href={`/volumes/${volume}`}>{of}</a> : <>{of}</>;
+  const [volume = "", snapshot] = of.split("@");
+  const image = all("image").find((image) => image.volume === volume);
+  if (image) return <>image {image.name}</>;
+  return <>{snapshot && `snapshot ${snapshot} of `}{one("volume", volume) ? <a href={`/volumes/${volume}`}>{volume}</a> : volume}</>;
 }
 
 const notes = ({ frozen, clones, detached, missing }: Snapshot) =>
@@ -39,6 +41,7 @@ export function Snapshots({ of, volumes, tools }: { of: Named; volumes: string[]
         act={(snapshot) => <ActionButtons of={snapshotActions(of)} it={snapshot} name={snapshot.name} />}
         columns={[
           { title: "Snapshot", by: (snapshot) => snapshot.name, show: ({ name, doubtful }) => <>{name} {doubtful && <State of="warning">may be inconsistent</State>}</> },
+          { title: "Description", by: (snapshot) => snapshot.description ?? "", wide: true, rare: true },
           { title: "Kind", by: (snapshot) => snapshot.kind, wide: true },
           { title: "Created", by: (snapshot) => snapshot.created_ms, show: (snapshot) => time(snapshot.created_ms), right: true },
           size("Exclusive", "exclusive"), size("Total", "total"),

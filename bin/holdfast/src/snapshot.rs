@@ -16,9 +16,11 @@ pub struct Take {
     /// Name of the volume or virtual machine
     #[arg(value_parser = value::name)]
     name: String,
-    /// Snapshot name [default: the current time]
-    #[arg(value_parser = value::name)]
+    /// Snapshot name; a title like "Before update" becomes before-update [default: the current time]
     snapshot: Option<String>,
+    /// Text to show in the list of snapshots
+    #[arg(long, value_name = "TEXT", conflicts_with = "rm")]
+    description: Option<String>,
     /// Delete the snapshot instead; its clones stay
     #[arg(long, requires = "snapshot")]
     rm: bool,
@@ -31,6 +33,10 @@ impl Take {
     pub fn run(self, context: &Context, of: SubjectType) -> Result<(), Failure> {
         let (name, noun) = (&self.name, of.noun());
         if let Some(snapshot) = self.snapshot.as_ref().filter(|_| self.rm) {
+            value::name(snapshot).map_err(|_| {
+                ApiError::new(ErrorKind::Invalid, format!("{snapshot:?} is not a snapshot name"))
+                    .hint(format!("list the names with `holdfast {} snapshots {name}`", of.command()))
+            })?;
             require_confirmation(
                 self.yes,
                 snapshot,
@@ -46,7 +52,7 @@ impl Take {
                 ),
             );
         }
-        let request = CreateSnapshot { name: self.snapshot };
+        let request = CreateSnapshot { name: self.snapshot, description: self.description };
         let taken = context.call(|c| async move { c.create_snapshot(of, name, &request).await })?;
         let frozen = if taken.frozen { ", with its file systems frozen" } else { "" };
         output::done(
@@ -99,7 +105,8 @@ fn notes(snapshot: &Snapshot) -> String {
         |what: &str, names: &[String]| (!names.is_empty()).then(|| format!("{what} {}", names.join(" and ")));
     let (detached, missing) =
         (disks("includes detached", &snapshot.detached), disks("lacks", &snapshot.missing));
-    [frozen, clones, doubtful, detached, missing].into_iter().flatten().collect::<Vec<String>>().join(", ")
+    let notes = [snapshot.description.clone(), frozen, clones, doubtful, detached, missing];
+    notes.into_iter().flatten().collect::<Vec<String>>().join(", ")
 }
 
 /// Arguments of `rollback`.

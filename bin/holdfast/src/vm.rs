@@ -149,6 +149,7 @@ the migration.")]
     /// Take a snapshot of all disks of a virtual machine at one instant, or delete one
     #[command(after_help = "Examples:
   holdfast vm snapshot web before-update
+  holdfast vm snapshot web v2 --description 'Old database'
   holdfast vm snapshot web before-update --rm
 
 If the guest runs qemu-guest-agent, its file systems are frozen for at most 2 s. The snapshot

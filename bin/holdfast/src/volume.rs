@@ -60,6 +60,7 @@ pub enum Volume {
     /// Take a snapshot of a volume without stopping its writes, or delete one
     #[command(after_help = "Examples:
   holdfast volume snapshot demo before-update
+  holdfast volume snapshot demo v2 --description 'Old database'
   holdfast volume snapshot demo before-update --rm
 
 Every node serves the snapshot read-only, as demo@before-update over NBD and as demo.before-update

@@ -115,6 +115,7 @@ pub struct Snapshot {
     pub uptime: Uptime,
     /// `None` unless this is a part of a VM's snapshot.
     pub attachment: Option<Attachment>,
+    pub description: Option<String>,
 }
 
 impl Snapshot {

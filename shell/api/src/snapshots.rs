@@ -54,6 +54,8 @@ pub struct SpaceUsage {
 pub struct Snapshot {
     /// Snapshot name.
     pub name: String,
+    /// The text that was given when the snapshot was taken.
+    pub description: Option<String>,
     /// The reason why the snapshot was taken.
     pub kind: SnapshotKind,
     /// Creation time.
@@ -121,9 +123,27 @@ pub struct SnapshotQuery {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CreateSnapshot {
-    /// Snapshot name: 1 to 63 characters from a-z, 0-9 and inner hyphens. Defaults to the current time.
+    /// Snapshot name: 1 to 63 characters from a-z, 0-9 and inner hyphens. Defaults to the current time. Other text is
+    /// converted to such a name, and becomes the default description.
     #[serde(default)]
     pub name: Option<String>,
+    /// Free text of at most 256 bytes.
+    #[serde(default)]
+    pub description: Option<String>,
+}
+
+impl CreateSnapshot {
+    /// Converts a title such as "Before update" to a name, and keeps the title as the default description. A title
+    /// that cannot be converted leaves no name.
+    pub fn normalized(self) -> Self {
+        let is_plain = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
+        let is_name = |text: &str| text.trim_matches('-') == text && text.bytes().all(is_plain);
+        let Some(title) = self.name.as_deref().filter(|text| !is_name(text)) else { return self };
+        let words = title.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+        let name = words.collect::<Vec<_>>().join("-").to_ascii_lowercase();
+        let name = (title.is_ascii() && !name.is_empty()).then_some(name);
+        Self { name, description: self.description.or(self.name) }
+    }
 }
 
 /// A request to return to a snapshot. The current state is kept as a new snapshot.
@@ -358,5 +378,31 @@ impl Client {
     /// See [`Snapshots::clone_vm`].
     pub async fn clone_vm(&self, name: &str, request: &CreateClone) -> Result<Task, ApiError> {
         self.send(&CLONE_VM, name.into(), request).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_title_becomes_a_name_and_the_default_description() {
+        let request = |name: Option<&str>, description: Option<&str>| CreateSnapshot {
+            name: name.map(Into::into),
+            description: description.map(Into::into),
+        };
+        for (title, name) in [
+            ("Before update", Some("before-update")),
+            (" v1.2 (old)", Some("v1-2-old")),
+            ("a-", Some("a")),
+            ("Änderung", None),
+            ("?", None),
+        ] {
+            assert_eq!(request(Some(title), None).normalized(), request(name, Some(title)));
+            assert_eq!(request(Some(title), Some("own")).normalized(), request(name, Some("own")));
+        }
+        for name in [None, Some("a--1")] {
+            assert_eq!(request(name, None).normalized(), request(name, None));
+        }
     }
 }

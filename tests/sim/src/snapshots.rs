@@ -183,7 +183,7 @@ impl World {
         }
         self.snapshots.next += 1;
         let name = format!("s{}", self.snapshots.next);
-        let new = NewSnapshot { subject, name, kind, now: UnixSeconds(0) };
+        let new = NewSnapshot { subject, name, description: None, kind, now: UnixSeconds(0) };
         let CommandResult::Snapshots(ids) =
             self.apply_snapshot_command(SnapshotCommand::Begin(new.into()))?
         else {

@@ -145,11 +145,13 @@ fn the_console_undoes_writes_and_a_deletion() {
     cluster.fill(VOLUME, 0..8, 1);
     let mut browser = Browser::start();
     browser.open(&link(&cluster, 1, "admin"));
-    browser.wait_text(&["All is well"]);
+    browser.wait_text(&["All is well", "1 host up", "1 volume healthy"]);
     browser.open(&format!("https://{}:7402/volumes/{VOLUME}", cluster.address(1)));
     click(&mut browser, "main", "Take snapshot…");
+    browser.wait_text(&["defaults to the current time"]);
+    browser.evaluate("document.querySelector('dialog [name=name]').value = 'Before update'");
     click(&mut browser, "dialog[open]", "Take snapshot");
-    browser.wait_text(&["is taken", "manual"]);
+    browser.wait_text(&["before-update is taken", "Before update", "manual", " ago"]);
 
     cluster.fill(VOLUME, 0..8, 2);
     click(&mut browser, "main", "Roll back…");

@@ -147,6 +147,10 @@ fn the_console_keeps_its_rules() {
     cluster.wait_vm_runs("web", None);
     open(&mut browser, &cluster, 1, "/vms");
     browser.wait_text(&["web", "running"]);
+    choose(&mut browser, "web: shut down");
+    browser.wait_text(&["Shut down web?"]);
+    open(&mut browser, &cluster, 1, "/vms/web");
+    browser.wait_text(&["running", "image tiny"]);
     choose(&mut browser, "web: stop");
     browser.wait_text(&["as if its power were cut"]);
     // Skip the first button, which cancels the dialog.

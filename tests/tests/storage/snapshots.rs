@@ -176,7 +176,11 @@ fn snapshots_and_clones_stay_right_while_owners_die_and_all_space_comes_back() {
 fn a_rollback_keeps_the_previous_state_and_sizes_add_up() {
     let cluster = start(Options { volume: "64M".into(), ..Options::new(3) });
     cluster.fill(VOLUME, 0..512, 1);
-    cluster.run(1, "volume snapshot demo before-update");
+    let too_long = cluster.refused(1, &["volume", "snapshot", VOLUME, "--description", &"x".repeat(257)]);
+    assert!(too_long.contains("at most 256"), "{too_long}");
+    let taken = cluster.json(1, &["volume", "snapshot", VOLUME, "Before update"]);
+    assert_eq!(taken["name"], "before-update");
+    assert_eq!(taken["description"], "Before update");
     cluster.run(1, "volume resize demo --size 2G");
     let far = SEGMENT_BLOCKS..SEGMENT_BLOCKS + 4;
     cluster.fill(VOLUME, 500..600, 2);

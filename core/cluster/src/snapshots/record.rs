@@ -20,6 +20,7 @@ pub enum Subject {
 pub struct NewSnapshot {
     pub subject: Subject,
     pub name: String,
+    pub description: Option<String>,
     pub kind: SnapshotKind,
     pub now: UnixSeconds,
 }

@@ -125,7 +125,7 @@ fn a_job_must_stop_when_a_disk_that_it_writes_becomes_nearly_full() {
 fn a_rollback_leaves_no_trace_unless_it_got_its_space() {
     let snapshot = |map: &mut ClusterMap, name: &str, kind| {
         let (subject, name) = (Subject::Volume(DEMO), name.into());
-        let new = NewSnapshot { subject, name, kind, now: NOW }.into();
+        let new = NewSnapshot { subject, name, description: None, kind, now: NOW }.into();
         let CommandResult::Snapshots(snapshots) = must(map, Command::Snapshot(SnapshotCommand::Begin(new)))
         else {
             panic!("it takes a snapshot")

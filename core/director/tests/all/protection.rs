@@ -15,7 +15,8 @@ pub fn start() -> ClusterMap {
 }
 
 fn begin(map: &mut ClusterMap, name: &str, kind: SnapshotKind, now: u64) -> Vec<SnapshotId> {
-    let new = NewSnapshot { subject: DEMO, name: name.into(), kind, now: UnixSeconds(now) };
+    let new =
+        NewSnapshot { subject: DEMO, name: name.into(), description: None, kind, now: UnixSeconds(now) };
     match apply(map, Command::Snapshot(SnapshotCommand::Begin(new.into()))) {
         Ok(CommandResult::Snapshots(ids)) => ids,
         other => panic!("{other:?}"),

@@ -11,7 +11,7 @@ pub(super) fn take(
     name: &str,
     kind: SnapshotKind,
 ) -> Vec<SnapshotId> {
-    let new = NewSnapshot { subject, name: name.into(), kind, now: NOW };
+    let new = NewSnapshot { subject, name: name.into(), description: None, kind, now: NOW };
     let CommandResult::Snapshots(snapshots) = ok(map, Command::Snapshot(SnapshotCommand::Begin(new.into())))
     else {
         panic!("a snapshot has IDs")

@@ -86,7 +86,13 @@ fn a_snapshot_keeps_its_disks_and_their_slots_when_all_disks_are_replaced() {
         ok(&mut map, command);
     }
     assert_eq!(listed(&map, WEB), [("good".into(), vec![1, 2])]);
-    let again = NewSnapshot { subject: WEB, name: "good".into(), kind: SnapshotKind::Manual, now: NOW };
+    let again = NewSnapshot {
+        subject: WEB,
+        name: "good".into(),
+        description: None,
+        kind: SnapshotKind::Manual,
+        now: NOW,
+    };
     assert!(refused(&mut map, Command::Snapshot(SnapshotCommand::Begin(again.into()))).contains("web@good"));
     assert_eq!(map.left_out(WEB, &ids), [1, 2].map(|volume| LeftOut::Detached(VolumeId(volume))));
 

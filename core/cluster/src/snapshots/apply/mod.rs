@@ -5,7 +5,7 @@
 
 pub(crate) mod rollback;
 
-use crate::apply::{Changed, Outcome, check_limit, check_name};
+use crate::apply::{Changed, Outcome, check_limit, check_name, check_text};
 use crate::volumes::{self, NewVolume};
 use crate::{
     ClusterMap, CommandError, MAX_CLONE_DEPTH, MAX_SNAPSHOTS, MIN_SCHEDULE_SECONDS, Moment, NewSnapshot,
@@ -17,6 +17,8 @@ use holdfast_types::{Generation, Growing, Snapshot, SnapshotId, SnapshotKind, Sn
 
 /// Maximum interval of a schedule: one year.
 const MAX_SCHEDULE_SECONDS: u64 = 366 * 24 * 3600;
+/// Maximum length of a snapshot's description. The map stores it for each of the snapshot's volumes.
+const MAX_DESCRIPTION_BYTES: usize = 256;
 
 pub(crate) fn apply(map: &mut ClusterMap, command: SnapshotCommand) -> Outcome {
     match command {
@@ -54,6 +56,7 @@ fn begin(map: &mut ClusterMap, new: &NewSnapshot) -> Outcome {
     if new.kind != SnapshotKind::Origin {
         check_name("snapshot", &new.name)?;
     }
+    check_text("description", new.description.as_deref().unwrap_or_default(), MAX_DESCRIPTION_BYTES)?;
     let volumes = map.volumes_of(new.subject);
     volumes.iter().try_for_each(|volume| check_can_snapshot(map, &map.volumes[volume], new))?;
     let vm = if let Subject::Vm(id) = new.subject { map.vms.get(&id) } else { None };
@@ -76,6 +79,7 @@ fn begin(map: &mut ClusterMap, new: &NewSnapshot) -> Outcome {
         let snapshot = Snapshot {
             number,
             name: new.name.clone(),
+            description: new.description.clone(),
             kind: new.kind,
             generation,
             created: new.now,

@@ -1,7 +1,7 @@
 //! API handlers for snapshots and their schedules.
 
 use super::held::api_holders;
-use super::{queries, take, timed_name};
+use super::{queries, take_new, timed_name};
 use crate::control::api::{NodeBackend, unexpected_result};
 use crate::control::events::object_of;
 use crate::control::unix_seconds;
@@ -15,7 +15,7 @@ use holdfast_api::tasks::Task;
 use holdfast_api::volumes::Volume;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, Holders, LeftOut, Moment, Retention, Schedule, SnapshotCommand, Subject,
+    ClusterMap, Command, Holders, LeftOut, Moment, NewSnapshot, Retention, Schedule, SnapshotCommand, Subject,
 };
 use holdfast_events::SnapshotAction;
 use holdfast_types::{Growing, SnapshotId, SnapshotKind, VolumeId};
@@ -145,6 +145,7 @@ fn list(
     }
     let items = map.snapshots_of(subject).into_iter().map(|(snapshot, ids)| api::Snapshot {
         name: snapshot.name.clone(),
+        description: snapshot.description.clone(),
         kind: match snapshot.kind {
             SnapshotKind::Manual | SnapshotKind::Origin => api::SnapshotKind::Manual,
             SnapshotKind::Scheduled => api::SnapshotKind::Scheduled,
@@ -192,8 +193,10 @@ impl Snapshots for NodeBackend {
         Box::pin(async move {
             let map = self.newest_map().await;
             let subject = find_subject(&map, of, &name)?;
-            let name = request.name.unwrap_or_else(|| timed_name(&map, subject, ""));
-            take(&self.0, subject, name.clone(), SnapshotKind::Manual).await?;
+            let CreateSnapshot { name, description } = request.normalized();
+            let name = name.unwrap_or_else(|| timed_name(&map, subject, ""));
+            let (kind, now) = (SnapshotKind::Manual, unix_seconds());
+            take_new(&self.0, NewSnapshot { subject, name: name.clone(), description, kind, now }).await?;
             self.audit(SnapshotAction::Taken { of: object_of(&map, subject), name: name.clone() });
             let all = list(&self.0.map(), subject, None).items;
             all.into_iter().find(|snapshot| snapshot.name == name).ok_or_else(unexpected_result)

@@ -49,10 +49,14 @@ pub(super) async fn take(
     name: String,
     kind: SnapshotKind,
 ) -> Result<Vec<SnapshotId>, ApiError> {
+    take_new(shared, NewSnapshot { subject, name, description: None, kind, now: unix_seconds() }).await
+}
+
+/// Works like [`take`], for a snapshot that may have a description.
+pub(super) async fn take_new(shared: &Arc<Shared>, new: NewSnapshot) -> Result<Vec<SnapshotId>, ApiError> {
     let (backend, map) = (NodeBackend::new(shared), shared.map());
-    let new = NewSnapshot { subject, name, kind, now: unix_seconds() };
     backend.check_membership()?;
-    let host = responsible_node(&map, subject);
+    let host = responsible_node(&map, new.subject);
     let answer = backend.call_node(host.unwrap_or(shared.node), &NodeRequest::Snapshot(new)).await?;
     let NodeAnswer::Snapshot(taken) = answer else { return Err(unexpected_result()) };
     shared.newest_map().await;
