@@ -9,6 +9,7 @@ import { go, place } from "./place.js";
 import { freedNote, protections, targetCreations } from "./protection.js";
 import { type ObjectType, type Objects, all, cluster, readOnlyReason, may, nodeName } from "./store.js";
 import type { Deleted, Disk, HaStatus, Maintenance, NewApiToken, Pool, Rebalancing, Role, Task, Token, Vm, Volume } from "./types.js";
+import { NEW_SETTINGS, busField, modelField, settingFields, withSettings } from "./vm-settings.js";
 
 export interface Action<T> {
   label: string;
@@ -106,15 +107,10 @@ const vmActions: Action<Vm>[] = [
     run: (vm) =>
       openDialog({
         title: `Change ${vm.name}`,
-        about: isOff(vm) ? undefined : "CPU and memory changes take effect at the next start.",
-        fields: [
-          { name: "cpus", label: "CPUs", kind: "number", value: vm.pending_config?.cpus ?? vm.cpus },
-          { name: "memory", label: "Memory", kind: "size", value: exactBytes(vm.pending_config?.memory ?? vm.memory) },
-          { name: "priority", label: "Priority", kind: "number", value: vm.priority, hint: "higher values start first if not all VMs fit" },
-          { name: "high_availability", label: "Restart on another host if its host fails", kind: "check", value: vm.high_availability },
-        ],
+        about: isOff(vm) ? undefined : "CD-ROMs, priority and the restart on another host change at once. The rest takes effect at the next start.",
+        fields: settingFields(vm.pending_config ?? vm),
         verb: "Change",
-        act: async (values) => void (await callApi("PATCH", vmPath(vm), values)),
+        act: async (values) => void (await callApi("PATCH", vmPath(vm), withSettings(values))),
       }),
   },
   {
@@ -137,7 +133,7 @@ const vmActions: Action<Vm>[] = [
     run: (vm) =>
       openDialog({
         title: `Add a network interface to ${vm.name}`,
-        fields: [{ name: "network", label: "Network", kind: "choice", options: ["user", ...all("network").map((network) => network.name)] }],
+        fields: [{ name: "network", label: "Network", kind: "choice", options: ["user", ...all("network").map((network) => network.name)] }, modelField()],
         verb: "Add",
         act: async (values) => void (await callApi("POST", `${vmPath(vm)}/interfaces`, values)),
       }),
@@ -427,13 +423,13 @@ export const actions: { [N in ObjectType]?: Action<Objects[N]>[] } = {
   ],
 };
 
-async function createVm({ image, cdrom, disk_size, user, ssh_keys, high_availability, ...rest }: Values) {
+async function createVm({ image, disk_size, bus, networks = [], model, user, ssh_keys, ...rest }: Values) {
+  const chosen = networks as string[];
   const keys = ssh_keys as string[];
   await callApi("POST", "/vms", {
-    ...withNumbers(rest, "copies"),
-    no_ha: !high_availability,
-    cdroms: cdrom ? [cdrom] : [],
-    ...(image ? { image, disk_size } : { disks: [{ size: disk_size }] }),
+    ...withNumbers(withSettings(rest), "copies"),
+    interfaces: (chosen.length ? chosen : ["user"]).map((network) => ({ network, model })),
+    ...(image ? { image, disk_size, disk_bus: bus } : { disks: [{ size: disk_size, bus }] }),
     ...((user || keys.length) && { cloud_init: { user, ssh_keys: keys } }),
   });
   go(`/vms/${rest.name}`);
@@ -466,18 +462,15 @@ export const creations: (Action<void> & { type: string })[] = [
         fields: [
           { name: "name", label: "Name", required: true },
           { name: "image", label: "Image", kind: "choice", options: [...images, ["", "none (empty disk)"]], value: images[0]?.[0] },
-          { name: "cpus", label: "CPUs", kind: "number", value: 2 },
-          { name: "memory", label: "Memory", kind: "size", value: "2G" },
+          ...settingFields(NEW_SETTINGS, true),
           { name: "disk_size", label: "Disk", kind: "size", hint: "like 40G; defaults to the size of the image" },
           copies(),
           ...poolField(),
           ...(networks.length ? [{ name: "networks", label: "Networks", kind: "several", options: networks, hint: "defaults to NAT, with outgoing connections only" } as const] : []),
           { name: "user", label: "Login user", hint: "for images with cloud-init" },
           { name: "ssh_keys", label: "Public SSH keys", kind: "lines" },
-          { name: "cdrom", label: "CD-ROM", kind: "choice", options: [["", "none"], ...images], isRare: true },
-          { name: "uefi", label: "Boot with UEFI", kind: "check", isRare: true },
-          { name: "windows", label: "The guest is Windows", kind: "check", isRare: true },
-          { name: "high_availability", label: "Restart on another host if its host fails", kind: "check", value: true, isRare: true },
+          { ...busField(), isRare: true },
+          { ...modelField(), isRare: true },
           { name: "overcommit", label: "Overcommit: create it even if some VMs could not restart after a host failure", kind: "check", isRare: true },
           { name: "stopped", label: "Do not start it", kind: "check", isRare: true },
         ],

@@ -10,7 +10,8 @@ import { Age, Facts, NotFound, Section, State, Text } from "../parts.js";
 import { BackupSummary, Origin, Snapshots } from "../snapshots.js";
 import { all, readOnlyReason, may, nodeName, one } from "../store.js";
 import { type Column, Table } from "../table.js";
-import type { Allowance, Vm, VmInterface } from "../types.js";
+import type { Allowance, Vm, VmDisk, VmInterface } from "../types.js";
+import { busField, modelField, pendingText, settingFacts } from "../vm-settings.js";
 
 const diskSize = (vm: Vm) => vm.disks.reduce((sum, disk) => sum + disk.size, 0);
 const addresses = (vm: Vm) => vm.interfaces.flatMap((one) => one.addresses).join(" ");
@@ -49,27 +50,47 @@ const Remove = ({ vm, what, path }: { vm: Vm; what: string; path: string }) =>
     </button>
   );
 
+/** Button that changes a disk's bus, or makes it the boot disk. */
+const ChangeDisk = ({ vm, it }: { vm: Vm; it: VmDisk }) =>
+  may("admin") && (
+    <button class="bare" disabled={!!readOnlyReason.value} aria-label={`Change disk ${it.volume}`}
+      onClick={() =>
+        openDialog({
+          title: `Change disk ${it.volume} of ${vm.name}`, about: "The change takes effect at the next start. The guest needs a driver for the bus.",
+          fields: [
+            busField(it.pending_bus ?? it.bus),
+            ...(vm.disks[0]?.volume === it.volume ? [] : [{ name: "boot_first", label: "Boot from this disk before the other disks", kind: "check" } as const]),
+          ],
+          verb: "Change",
+          act: async (values) => void (await callApi("PATCH", `/vms/${encodeURIComponent(vm.name)}/disks/${encodeURIComponent(it.volume)}`, values)),
+        })
+      }>
+      <Icon of="settings" />
+    </button>
+  );
+
 const ALLOWANCES: [Allowance, string][] = [["mac-spoofing", "other MAC addresses"], ["dhcp-server", "DHCP answers"], ["spanning-tree", "spanning tree frames"]];
 
-/** Button that changes an interface's network, link, rate limit and filter. */
+/** Button that changes an interface's network, model, link, rate limit and filter. */
 const ChangeInterface = ({ vm, it }: { vm: Vm; it: VmInterface }) =>
   may("admin") && (
     <button class="bare" disabled={!!readOnlyReason.value} aria-label={`Change interface ${it.mac}`}
       onClick={() =>
         openDialog({
-          title: `Change interface ${it.mac} of ${vm.name}`, about: "The change takes effect at once, without a restart.",
+          title: `Change interface ${it.mac} of ${vm.name}`, about: "The change takes effect at once. Only another network adapter waits for the next start.",
           fields: [
             { name: "network", label: "Network", kind: "choice", options: ["user", ...all("network").map((network) => network.name)], value: it.network },
+            modelField(it.pending_model ?? it.model),
             { name: "rate", label: "Rate limit", value: it.rate ? it.rate / 1e6 : undefined, hint: "Mbit/s in each direction; empty for no limit" },
             { name: "allow", label: "The guest may send", kind: "several", options: ALLOWANCES, value: it.allowed },
             { name: "down", label: "Take the link down, as if the cable were pulled", kind: "check", value: it.down },
           ],
           verb: "Change",
-          act: async ({ network, rate: text, allow, down }) => {
+          act: async ({ network, model, rate: text, allow, down }) => {
             const rate = Math.round(Number(text ?? 0) * 1e6);
             if (!Number.isSafeInteger(rate) || rate < 0) throw new Refused(0, "Rate limit: enter a number, like 100", "", "rate");
             const deny = ALLOWANCES.map(([name]) => name).filter((name) => !(allow as Allowance[]).includes(name));
-            await callApi("PATCH", `/vms/${encodeURIComponent(vm.name)}/interfaces/${it.mac}`, { network: network === it.network ? undefined : network, rate, allow, deny, down });
+            await callApi("PATCH", `/vms/${encodeURIComponent(vm.name)}/interfaces/${it.mac}`, { network: network === it.network ? undefined : network, model, rate, allow, deny, down });
           },
         })
       }>
@@ -78,14 +99,13 @@ const ChangeInterface = ({ vm, it }: { vm: Vm; it: VmInterface }) =>
   );
 
 const interfaceNotes = (it: VmInterface) =>
-  [it.attaching && "changing", it.down && "link down", it.rate && `${it.rate / 1e6} Mbit/s`, it.allowed.length > 0 && `allows ${it.allowed.join(", ")}`].filter(Boolean);
+  [it.attaching && "changing", it.model !== "virtio" && it.model, it.pending_model && `${it.pending_model} at next start`, it.down && "link down", it.rate && `${it.rate / 1e6} Mbit/s`, it.allowed.length > 0 && `allows ${it.allowed.join(", ")}`].filter(Boolean);
 
 export function Machine({ name }: { name: string }) {
   const vm = one("vm", name);
   if (!vm) return <NotFound what="VM" name={name} list="/vms" />;
   const { pending_config: next, ended } = vm;
   const origins = vm.disks.flatMap((disk) => one("volume", disk.volume)?.origin ?? []);
-  const changes = next && [next.cpus !== vm.cpus && `${next.cpus} CPUs`, next.memory !== vm.memory && bytes(next.memory)].filter(Boolean).join(", ");
   return (
     <>
       <header class="page one">
@@ -97,9 +117,7 @@ export function Machine({ name }: { name: string }) {
       <Facts of={[
         ["Host", vm.node && <a href={`/hosts/${vm.node}`}>{nodeName(vm.node)}</a>],
         ["Migrating to", vm.migration_target && nodeName(vm.migration_target)],
-        ["CPUs", vm.cpus], ["Memory", bytes(vm.memory)], ["At next start", changes || (next && "device changes")],
-        ["If its host fails", vm.high_availability ? "restarts on another host" : "waits for the host"],
-        ["Priority", vm.priority], ["Boots with", vm.uefi ? "UEFI" : "BIOS"], ["Guest", vm.windows ? "Windows" : undefined], ["Image", vm.image], ["CD-ROMs", vm.cdroms.join(", ")],
+        ...settingFacts(vm), ["CD-ROM change", vm.changing_cdroms ? "not in effect yet" : undefined], ["At next start", next && pendingText(vm, next)], ["Image", vm.image],
         ["Clone of", origins.length > 0 && origins.map((origin) => <div key={origin}><Origin of={origin} /></div>)],
         ["Created", <Age at={vm.created_ms} />],
         ["Last stopped", ended && `${time(ended.at_ms)} on ${nodeName(ended.node)}: ${ended.cause.replaceAll("-", " ")}${ended.reason && ended.reason !== ended.cause ? ` (${ended.reason})` : ""}`],
@@ -107,12 +125,12 @@ export function Machine({ name }: { name: string }) {
       <div class="beside">
         <Section title="Disks" tools={<Buttons of="vm" it={vm} part="disks" />}>
           <Table rows={vm.disks} id={(disk) => disk.volume} empty="No disks."
-            act={(disk) => <Remove vm={vm} what={`disk ${disk.volume}`} path={`disks/${encodeURIComponent(disk.volume)}`} />}
+            act={(disk) => <><ChangeDisk vm={vm} it={disk} /><Remove vm={vm} what={`disk ${disk.volume}`} path={`disks/${encodeURIComponent(disk.volume)}`} /></>}
             columns={[
               { title: "Volume", by: (disk) => disk.volume, show: (disk) => <a href={`/volumes/${disk.volume}`}>{disk.volume}</a> },
               { title: "State", by: (disk) => one("volume", disk.volume)?.health ?? "", show: (disk) => <State of={disk.detaching ? "stopping" : (one("volume", disk.volume)?.health ?? "unknown")}>{disk.detaching ? "detaching" : undefined}</State> },
               { title: "Size", by: (disk) => disk.size, show: (disk) => bytes(disk.size), right: true },
-              { title: "Bus", by: (disk) => disk.bus, wide: true },
+              { title: "Bus", by: (disk) => disk.bus, show: (disk) => <>{disk.bus}{disk.pending_bus && <div class="dim">{disk.pending_bus} at next start</div>}</>, wide: true },
             ]} />
         </Section>
         <Section title="Networks" tools={<Buttons of="vm" it={vm} part="networks" />}>

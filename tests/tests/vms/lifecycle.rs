@@ -136,7 +136,14 @@ fn invalid_vms_and_images_are_refused_in_one_line_and_leave_nothing() {
     let data = format!("data_file={}", file("data.raw", b""));
     holdfast_tests::succeed("qemu-img", &["create", "-q", "-f", "qcow2", "-o", &data, &part, "1M"]);
     let run = |words: &'static str| ["vm", "run"].into_iter().chain(words.split(' ')).collect::<Vec<_>>();
-    let cases: [(Vec<&str>, &str); 10] = [
+    let (ovf, ova, zip) =
+        (file("app.ovf", b"<Envelope/>"), file("app.ova", b""), file("disk.zip", b"PK\x03\x04"));
+    holdfast_tests::succeed("tar", &["cf", &ova, "-C", &cluster.folder().to_string_lossy(), "app.ovf"]);
+    let cases = [
+        (vec!["image", "add", "other", &zip], "is an archive (zip)"),
+        (vec!["image", "add", "other", &ova], "is a VMware archive"),
+        (vec!["vm", "import", &ova], "is a VMware archive"),
+        (vec!["vm", "import", &ovf], "is a VMware description"),
         (run("nothing web"), "image \"nothing\" does not exist; `holdfast image ls`"),
         (
             run("tiny web --memory 900T"),
@@ -337,4 +344,39 @@ fn a_libvirt_vm_is_imported_with_its_disks() {
     cluster.cli(1, &["vm", "start", "old-web"]);
     HeartbeatReader::connect(&cluster, 1, "old-web").wait_newer_than(0);
     assert!(cluster.type_into("old-web", 1, "head -c 5 /dev/vdb\n").contains("ddddd"));
+}
+
+#[test]
+fn an_import_obeys_the_stated_format_and_boot_order_and_its_dry_run_refuses_the_same() {
+    let cluster = Cluster::start(1);
+    cluster.add_image();
+    let at = |name: &str| cluster.folder().join(name).to_string_lossy().into_owned();
+    let (image, xml) = (at("raw.img"), at("old.xml"));
+    // The guest of this raw disk has written the start of a qcow2 header.
+    let content = b"QFI\xfb\0\0\0\x03".repeat(512);
+    std::fs::write(&image, &content).expect("the folder can be written");
+    let disk = |more: &str| {
+        format!("<disk><driver type='raw'/><source file='{image}'/><target bus='scsi'/>{more}</disk>")
+    };
+    let define = |disks: String| {
+        let domain = format!(
+            "<domain type='kvm'><name>old</name><memory>131072</memory><devices>{disks}</devices></domain>"
+        );
+        std::fs::write(&xml, domain).expect("the folder can be written");
+    };
+    for (disks, reason) in
+        [(disk("").repeat(17), "1 to 16 disks, not 17"), (disk("<readonly/>"), "is read-only")]
+    {
+        define(disks);
+        for command in [&["vm", "import", &xml, "--dry-run"][..], &["vm", "import", &xml]] {
+            let said = cluster.refused(1, command);
+            assert!(said.contains(reason), "{said}");
+        }
+    }
+    define(disk("").repeat(6) + &disk("<boot order='1'/>"));
+    cluster.cli(1, &["vm", "import", &xml, "--dry-run"]);
+    let vm = cluster.json(1, &["vm", "import", &xml]);
+    assert_eq!(vm["disks"][0]["volume"], "old-7");
+    assert_eq!(vm["interfaces"].as_array().map(Vec::len), Some(0));
+    assert_eq!(cluster.open(1, "old-7").read(0, content.len()).expect("a read"), content);
 }

@@ -7,8 +7,11 @@ use holdfast_tests::process::{ChildGuard, binary, target_dir};
 use holdfast_tests::until;
 use holdfast_tests::vms::HeartbeatReader;
 use holdfast_tests::wait::LIMIT;
-use std::io::{BufRead, BufReader, Read};
+use serde_json::{Value, json};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
+use std::os::fd::AsRawFd;
+use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
 
 #[test]
@@ -65,7 +68,7 @@ fn disks_and_interfaces_are_hot_plugged() {
     // Memory and CPU changes apply at the next start.
     cluster.cli(1, &["vm", "set", "web", "--memory", "192M", "--cpus", "2", "--priority", "7"]);
     let vm = cluster.vm("web");
-    let mib = |value: &serde_json::Value| value.as_u64().map(|bytes| bytes >> 20);
+    let mib = |value: &Value| value.as_u64().map(|bytes| bytes >> 20);
     assert_eq!(
         (mib(&vm["memory"]), mib(&vm["pending_config"]["memory"]), &vm["priority"]),
         (Some(128), Some(192), &7.into())
@@ -78,7 +81,7 @@ fn disks_and_interfaces_are_hot_plugged() {
     assert!(guest("nproc").contains("\n2\r"));
     assert_eq!(
         (mib(&cluster.vm("web")["memory"]), &cluster.vm("web")["pending_config"]),
-        (Some(192), &serde_json::Value::Null)
+        (Some(192), &Value::Null)
     );
 
     for (case, reason) in [
@@ -96,6 +99,28 @@ fn disks_and_interfaces_are_hot_plugged() {
         let said = cluster.refused(1, &case);
         assert!(said.contains(reason), "{case:?}: {said}");
     }
+}
+
+/// Sends a query to the only QEMU of a node, over the monitor that the daemon leaves free.
+fn ask_qemu(cluster: &Cluster, node: usize, query: &str) -> Value {
+    let processes = std::fs::read_dir(cluster.dir(node).join("vms")).expect("the node has run a VM");
+    let monitor = processes.flatten().find_map(|process| {
+        // The full path may be too long for a socket address.
+        let folder = std::fs::File::open(process.path()).ok()?;
+        UnixStream::connect(format!("/proc/self/fd/{}/host.sock", folder.as_raw_fd())).ok()
+    });
+    let mut monitor = monitor.expect("a QEMU runs");
+    monitor.set_read_timeout(Some(LIMIT)).expect("a socket");
+    writeln!(monitor, "{}{}", json!({ "execute": "qmp_capabilities" }), json!({ "execute": query, "id": 1 }))
+        .expect("QEMU reads");
+    let mut answers = serde_json::Deserializer::from_reader(BufReader::new(monitor))
+        .into_iter::<Value>()
+        .map_while(Result::ok);
+    answers.find(|answer| answer["id"] == 1).expect("QEMU answers")["return"].take()
+}
+
+fn has_cdrom(cluster: &Cluster, node: usize, image: &str) -> bool {
+    ask_qemu(cluster, node, "query-block").to_string().contains(&format!("image-{image}"))
 }
 
 /// Creates a bootable ISO of the `tiny` system, with `from=cdrom` on its kernel command line. Returns the
@@ -120,7 +145,7 @@ fn make_cdrom(cluster: &Cluster) -> String {
 
 #[test]
 fn a_vm_is_installed_from_a_cdrom_and_boots_from_its_disk_from_then_on() {
-    let cluster = Cluster::start(1);
+    let mut cluster = Cluster::start(1);
     cluster.add_image();
     cluster.cli(1, &["image", "add", "installer", &make_cdrom(&cluster)]);
     let install =
@@ -153,17 +178,29 @@ fn a_vm_is_installed_from_a_cdrom_and_boots_from_its_disk_from_then_on() {
         "the CD-ROM is still there, and its disk is first"
     );
     cluster.cli(1, &["vm", "set", "new", "--boot", "cdrom,disk"]);
+    let mac = cluster.vm("new")["interfaces"][0]["mac"].as_str().expect("an address").to_owned();
+    cluster.run(1, &format!("vm interface set new {mac} --model virtio"));
+    assert!(cluster.run(1, "vm disk set new new --bus virtio").contains("SATA, virtio at the next start"));
     restart(&|| {});
+    let devices = guest("cat /sys/bus/pci/devices/*/device; ls /sys/block");
+    assert!(!devices.contains("0x10d3") && devices.contains("vda"), "{devices}");
     assert!(guest("cat /proc/cmdline").contains("from=cdrom"));
 
     let remove = ["image", "rm", "installer", "--yes"];
     assert!(cluster.refused(1, &remove).contains("is a CD-ROM of virtual machine new"));
-    cluster.cli(1, &["vm", "set", "new", "--no-cdrom"]);
-    assert!(
-        cluster.refused(1, &remove).contains("is a CD-ROM of virtual machine new"),
-        "it is until the next start"
-    );
-    cluster.cli(1, &["vm", "stop", "new"]);
+    cluster.run(1, "vm set new --cdrom tiny");
+    assert!(has_cdrom(&cluster, 1, "tiny") && !has_cdrom(&cluster, 1, "installer"));
+
+    // A new daemon knows which medium the guest has, and can eject it.
+    cluster.kill(1);
+    cluster.start_node(1);
+    until("the daemon has adopted the VM", LIMIT, || {
+        cluster.try_json(1, &["vm", "show", "new"]).is_ok_and(|vm| vm["state"] == "running")
+    });
+    assert!(has_cdrom(&cluster, 1, "tiny"));
+    until("the CD-ROM is ejected", LIMIT, || {
+        cluster.try_cli(1, &["vm", "set", "new", "--no-cdrom"]).is_ok() && !has_cdrom(&cluster, 1, "tiny")
+    });
     until("it can be removed", LIMIT, || cluster.try_cli(1, &remove).is_ok());
 }
 
@@ -173,7 +210,9 @@ fn uefi_variables_follow_a_vm_and_its_screen_is_visible() {
     cluster.add_image();
     // Give the VM 256 MiB instead of the usual 128 MiB, because UEFI firmware needs additional memory to load
     // a kernel.
-    cluster.cli(1, &["vm", "run", "tiny", "web", "--memory", "256M", "--uefi"]);
+    cluster.cli(1, &["vm", "run", "tiny", "web", "--memory", "256M", "--stopped"]);
+    cluster.run(1, "vm set web --uefi");
+    cluster.run(1, "vm start web");
     let home = cluster.wait_vm_runs("web", None);
     let mut pulse = HeartbeatReader::connect(&cluster, home % 3 + 1, "web");
     let first = pulse.wait_newer_than(0);
@@ -187,6 +226,15 @@ fn uefi_variables_follow_a_vm_and_its_screen_is_visible() {
         let bytes = volume.read(0, volume.size() as usize).expect("a read");
         bytes.windows(4).any(|window| window == b"kept")
     });
+
+    // Every move must keep the generation ID, and a CD-ROM that the running guest got.
+    cluster.run(1, "vm set web --cdrom tiny");
+    let generation_id = cluster.vm("web")["generation_id"].clone();
+    let assert_kept = |cluster: &Cluster, node| {
+        assert_eq!(ask_qemu(cluster, node, "query-vm-generation-id")["guid"], generation_id);
+        assert!(has_cdrom(cluster, node, "tiny"));
+    };
+    assert_kept(&cluster, home);
 
     // The UEFI variable must survive two moves of the VM: a live migration, and then a restart after a power
     // cut. For the restart, the new host must load the variables from the volume `web-uefi`.
@@ -210,11 +258,13 @@ fn uefi_variables_follow_a_vm_and_its_screen_is_visible() {
     TcpStream::connect(address).and_then(|mut screen| screen.read_exact(&mut hello)).expect("a screen");
     assert_eq!(&hello, b"RFB 003.008\n");
 
+    assert_kept(&cluster, other);
     cluster.cut_power(other);
     let left = cluster.wait_vm_runs("web", Some(other));
     HeartbeatReader::connect(&cluster, left, "web").wait_newer_than(first.generation);
     let read = format!("{mount}; cat {variable}\n");
     assert!(cluster.type_into("web", left, &read).contains("kept"));
+    assert_kept(&cluster, left);
 
     cluster.cli(left, &["vm", "rm", "web", "--force", "--yes"]);
     let volumes = cluster.json(left, &["volume", "ls"]);

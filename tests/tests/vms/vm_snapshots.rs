@@ -27,6 +27,7 @@ fn assert_new_identity(cluster: &Cluster, original: &Value, copy: &str) {
         vm["uuid"] != original["uuid"] && vm["interfaces"][0]["mac"] != original["interfaces"][0]["mac"],
         "{vm}"
     );
+    assert_ne!(vm["generation_id"], original["generation_id"]);
     let mut seed = cluster.open(1, &format!("{copy}-seed"));
     let text = String::from_utf8_lossy(&seed.read(0, seed.size() as usize).expect("a read")).replace('-', "");
     assert!(text.contains(vm["uuid"].as_str().expect("a UUID")), "the seed has the new instance ID");
@@ -58,7 +59,9 @@ fn a_running_vm_is_snapshotted_migrated_rolled_back_cloned_and_restored() {
     assert!(
         cluster.refused(1, &["volume", "rollback", &disk, "before-update"]).contains("virtual machine web")
     );
+    let generation_id = cluster.vm("web")["generation_id"].clone();
     cluster.run(1, "vm rollback web before-update --restart");
+    assert_ne!(cluster.vm("web")["generation_id"], generation_id);
     assert_eq!([mark(&cluster, &disk), mark(&cluster, &format!("{disk}@after-update"))], ["good", "bad"]);
     let mut beats = HeartbeatReader::connect(&cluster, 1, "web");
     let beat = beats.wait_newer_than(beat.generation);
