@@ -238,7 +238,7 @@ pub(crate) fn assigned_processes(map: &ClusterMap, node: NodeId) -> BTreeMap<Pro
         if run.node == node {
             assigned.insert(run.process, (role, &**vm));
         }
-        if let Some(other) = vm.migration.filter(|m| m.node == node && m.process != ProcessId::NOBODY) {
+        if let Some(other) = vm.migration.filter(|m| m.node == node && !m.has_exited) {
             assigned.insert(other.process, (other_role, vm));
         }
     }

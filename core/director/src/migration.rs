@@ -15,7 +15,7 @@ use holdfast_cluster::{
     ClusterMap, CommandOf, DesiredState, HostCapabilities, NewTask, NodeState, SingleCommand, UnixSeconds,
     Vm, VmCommand, VmExit, VmExitKind, VmRun, VmStall,
 };
-use holdfast_types::{NodeId, ProcessId, Time, VmId};
+use holdfast_types::{NodeId, Time, VmId};
 
 /// Limit on concurrent migrations in the cluster when hosts are evacuated. More migrations at once would
 /// share the network and slow each other down.
@@ -233,7 +233,7 @@ impl VmScheduler {
             let target =
                 vm.run.filter(|_| self.can_roll_back(now, map, vm)).map(|run| (run.process, run.node));
             let other = (moving.process, moving.node);
-            let is_lost = moving.process != ProcessId::NOBODY && self.is_lost(now, map, moving.node);
+            let is_lost = !moving.has_exited && self.is_lost(now, map, moving.node);
             let (process, node) = target.or(is_lost.then_some(other))?;
             let why = format!("node {node} does not answer");
             let ended = VmExit { ending: VmExitKind::Stopped, reason: why, node, at: clock, crashes: 0 };
@@ -246,7 +246,7 @@ impl VmScheduler {
     /// resume.
     pub(crate) fn can_roll_back(&self, now: Time, map: &ClusterMap, vm: &Vm) -> bool {
         let is_lost = |run: VmRun| run.loading_memory && self.is_lost(now, map, run.node);
-        let source = vm.migration.filter(|source| source.process != ProcessId::NOBODY);
+        let source = vm.migration.filter(|source| !source.has_exited);
         vm.run.is_some_and(is_lost) && source.is_some_and(|source| !self.is_lost(now, map, source.node))
     }
 }

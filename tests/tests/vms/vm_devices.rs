@@ -195,7 +195,7 @@ fn a_vm_is_installed_from_a_cdrom_and_boots_from_its_disk_from_then_on() {
     cluster.kill(1);
     cluster.start_node(1);
     until("the daemon has adopted the VM", LIMIT, || {
-        cluster.try_json(1, &["vm", "show", "new"]).is_ok_and(|vm| vm["state"] == "running")
+        cluster.try_json(1, &["vm", "show", "new"]).is_some_and(|vm| vm["state"] == "running")
     });
     assert!(has_cdrom(&cluster, 1, "tiny"));
     until("the CD-ROM is ejected", LIMIT, || {

@@ -293,12 +293,21 @@ pub struct VmRun {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Migration {
     /// The process that does not own the VM's disks: the target until ownership passes to it, and the source
-    /// afterwards. [`ProcessId::NOBODY`] means that the source has exited.
+    /// afterwards.
     pub process: ProcessId,
     /// The node that runs `process`.
     pub node: NodeId,
     /// The task that transfers the memory. It runs on the source host.
     pub task: TaskId,
+    /// True if `process` is the source, and has exited. The migration can then no longer be rolled back.
+    pub has_exited: bool,
+}
+
+impl Migration {
+    /// Returns true if `process` is this side of the migration, and has not exited.
+    pub fn runs(&self, process: ProcessId) -> bool {
+        self.process == process && !self.has_exited
+    }
 }
 
 /// Details of the exit of a VM process.

@@ -93,8 +93,7 @@ impl ClusterMap {
     /// other process.
     pub fn exports_for(&self, process: ProcessId) -> Exports {
         let has_it = |vm: &&Growing<Vm>| {
-            vm.run.is_some_and(|run| run.process == process)
-                || vm.migration.is_some_and(|m| m.process == process)
+            vm.run.is_some_and(|run| run.process == process) || vm.migration.is_some_and(|m| m.runs(process))
         };
         let Some(vm) = self.vms.values().find(has_it) else { return Exports::default() };
         let cdroms = self.cdrom_volumes(&vm.spec.settings).chain(vm.ejecting.iter().copied());

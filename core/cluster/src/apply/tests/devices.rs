@@ -175,3 +175,27 @@ fn bus_and_firmware_change_at_the_next_start() {
     ok(&mut map, set(uefi(true)));
     assert_eq!(vm(&map).spec.uefi_variables, Some(VolumeId(3)), "the variables are kept");
 }
+
+#[test]
+fn an_ejected_cdrom_stays_exported_until_the_host_has_released_it() {
+    let mut map = cluster(2);
+    ok(&mut map, new_vm("web", &["a", "cd"], false));
+    ok(&mut map, remove(2));
+    map.images
+        .insert("cd".into(), Image { name: "cd".into(), volume: VolumeId(2), ..Image::default() }.into());
+    ok(&mut map, start(1, None, 1));
+    let process = run_of(&map).process;
+    for cdroms in [vec!["cd".into()], Vec::new()] {
+        ok(&mut map, set(VmSettingsPatch { cdroms: Some(cdroms), ..Default::default() }));
+        assert_eq!((map.exports_for(process).volumes.len(), &vm(&map).pending_config), (2, &None));
+    }
+    ok(
+        &mut map,
+        Command::Vm(VmCommand::DeviceGone {
+            vm: VmId(1),
+            device: VmDevice::EjectedCdrom(VolumeId(2)),
+            process,
+        }),
+    );
+    assert_eq!(map.exports_for(process).volumes.len(), 1);
+}

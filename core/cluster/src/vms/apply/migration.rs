@@ -42,7 +42,7 @@ pub(crate) fn begin(
     }
     let task = tasks::begin(map, task, TaskWork::Migrate, now)?;
     let process = ProcessId(map.version + 1);
-    change(map, id, |vm| vm.migration = Some(Migration { process, node, task }));
+    change(map, id, |vm| vm.migration = Some(Migration { process, node, task, has_exited: false }));
     allow_reads(map, id, Some(process));
     Ok((SingleResult::Task(task), Changed::Yes))
 }
@@ -52,7 +52,7 @@ pub(crate) fn switch(map: &mut ClusterMap, id: VmId, process: ProcessId) -> Outc
     if vm.run.is_some_and(|run| run.process == process) {
         return Ok((SingleResult::Done, Changed::No));
     }
-    let (Some(run), Some(moving)) = (vm.run, vm.migration.filter(|m| m.process == process)) else {
+    let (Some(run), Some(moving)) = (vm.run, vm.migration.filter(|m| m.runs(process))) else {
         return Err(CommandError::StaleVm { name: vm.name.clone() });
     };
     hand_over(map, id, run, moving, true);
@@ -88,7 +88,7 @@ pub(crate) fn try_roll_back(map: &mut ClusterMap, id: VmId, ended: &VmExit) -> b
     let Some(vm) = map.vms.get(&id).filter(|vm| vm.wanted_of_process() == DesiredState::Running) else {
         return false;
     };
-    let source = vm.migration.filter(|source| source.process != ProcessId::NOBODY);
+    let source = vm.migration.filter(|source| !source.has_exited);
     let (Some(run), Some(source)) = (vm.run.filter(|run| run.loading_memory), source) else { return false };
     hand_over(map, id, run, source, false);
     abort(
@@ -103,13 +103,13 @@ pub(crate) fn try_roll_back(map: &mut ClusterMap, id: VmId, ended: &VmExit) -> b
 /// Updates the VM's migration after the exit of the process that does not own the disks. Ignores a process
 /// that is not part of the migration.
 pub(crate) fn other_ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &VmExit) -> Changed {
-    let Some(vm) = map.vms.get(&id).filter(|vm| vm.migration.is_some_and(|m| m.process == process)) else {
+    let Some(vm) = map.vms.get(&id).filter(|vm| vm.migration.is_some_and(|m| m.runs(process))) else {
         return Changed::No;
     };
     match vm.run.is_some_and(|run| run.loading_memory) {
         // The source exited but may have sent all its memory. The migration continues and can no longer be
         // rolled back.
-        true => change(map, id, |vm| vm.migration.iter_mut().for_each(|m| m.process = ProcessId::NOBODY)),
+        true => change(map, id, |vm| vm.migration.iter_mut().for_each(|m| m.has_exited = true)),
         false => {
             abort(map, id, &format!("its process on node {} ended: {}", ended.node, ended.reason), ended.at)
         }
@@ -153,7 +153,8 @@ fn hand_over(map: &mut ClusterMap, id: VmId, run: VmRun, to: Migration, loads: b
             loading_memory: loads,
         });
         vm.stall = None;
-        vm.migration = Some(Migration { process: run.process, node: run.node, task: to.task });
+        vm.migration =
+            Some(Migration { process: run.process, node: run.node, task: to.task, has_exited: false });
     });
 }
 
