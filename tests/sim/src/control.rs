@@ -2,20 +2,20 @@
 //! after a delay if the caller can reach a majority. Replies can be lost, followers can lag, and the majority
 //! can be lost temporarily. Leader decisions use the real `holdfast-director` with simulated node liveness.
 
-use crate::disk::Openings;
 use crate::event::Event;
 use crate::failure::{Checker, Failure};
-use crate::faults::PermanentLoss;
+use crate::procedures::Caller;
 use crate::world::World;
 use holdfast_cluster::{
-    ClusterMap, Command, CommandOf, CommandResult, DiskCommand, ReplacementReason, SingleCommand,
-    UnixSeconds, apply,
+    ClusterMap, Command, CommandOf, CommandResult, DiskCommand, ProposeError, ReplacementReason,
+    SingleCommand, UnixSeconds, apply,
 };
 use holdfast_director::{Leader, NodeObservation};
-use holdfast_engine::{DiskOpen, Input, Registration};
+use holdfast_engine::Input;
 use holdfast_liveness::Liveness;
-use holdfast_store::{DiskIdentity, OpenReport};
-use holdfast_types::{ConnectionId, DiskId, Duration, NodeId, SegmentCommandResult, Time};
+use holdfast_procedures::Answer;
+use holdfast_store::DiskIdentity;
+use holdfast_types::{DiskId, Duration, NodeId, SegmentCommandResult, Time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -47,14 +47,10 @@ pub enum OnReply {
     Proposed(u64),
     /// Give the gateway its new incarnation.
     Renew,
-    /// Accept the opened disk, or reformat it if it has regressed to an older state.
-    Open(DiskIdentity),
     /// Format the disk with a new incarnation and this boot nonce.
     Wipe(DiskId, u64),
-    /// Fence earlier sessions, if any, before the new session may write.
-    Register(ConnectionId, Registration),
-    /// Let the session write, because the control plane has recorded the fences.
-    Fenced(ConnectionId, Registration),
+    /// Pass the result to a procedure, which decides about retries.
+    Procedure(Caller),
     /// Ignore the reply.
     Nothing,
 }
@@ -119,15 +115,19 @@ impl World {
             return;
         }
         let mut answer = CallReply::Unknown;
-        if self.reaches_control(call.node) {
+        let is_of_procedure = matches!(call.then, OnReply::Procedure(_));
+        if self.reaches_control(call.node) && !(is_of_procedure && self.loses_message()) {
             let grant = matches!(call.command, Command::Segment(_));
             let before = self.control.map.version;
             let result = self.control.apply(call.command.clone());
             if grant || self.control.map.version != before {
                 self.note(|| format!("control: node {} {:?} -> {result:?}", call.node, call.command));
             }
+            if let (Command::Snapshot(command), Ok(result)) = (&call.command, &result) {
+                self.watch_snapshot(command, result);
+            }
             answer = CallReply::Result(result);
-            if self.control.flaky && self.rng.one_in(4) {
+            if self.control.flaky && self.rng.one_in(4) || is_of_procedure && self.loses_message() {
                 answer = CallReply::Unknown;
             }
         }
@@ -146,6 +146,9 @@ impl World {
                 let input = Input::Proposed { number: *number, result: SegmentCommandResult::Unknown };
                 return self.input(node, input);
             }
+            (CallReply::Unknown, OnReply::Procedure(caller)) => {
+                return self.deliver(*caller, Answer::Proposed(Err(ProposeError::Unknown)));
+            }
             (CallReply::Unknown, _) => {
                 self.queue.after(RETRY_DELAY, Event::Call(Call { is_retry: true, ..call }));
                 return Ok(());
@@ -163,26 +166,12 @@ impl World {
             (OnReply::Renew, Ok(CommandResult::Incarnation(run))) => {
                 self.input(node, Input::GatewayRenewed(run))
             }
-            (OnReply::Open(identity), Ok(CommandResult::DiskIncarnation(incarnation))) => {
-                if incarnation == identity.incarnation {
-                    self.opened_as(identity.disk, identity.boot_nonce);
-                    return Ok(());
-                }
-                self.note(|| format!("node {node}: disk {} is an older copy", identity.disk));
-                self.format(node, DiskIdentity { incarnation, ..identity })
-            }
             (OnReply::Wipe(disk, nonce), Ok(CommandResult::DiskIncarnation(incarnation))) => {
                 let cluster = self.control.map.cluster;
-                self.format(node, DiskIdentity { cluster, node, disk, incarnation, boot_nonce: nonce })
+                self.format_for_operator(DiskIdentity { cluster, node, disk, incarnation, boot_nonce: nonce })
             }
-            (OnReply::Register(connection, registration), Ok(CommandResult::Fence(targets))) => {
-                self.registered(node, connection, registration, &targets)
-            }
-            (OnReply::Fenced(connection, registration), Ok(_)) => {
-                self.input(node, Input::SessionRegistered { connection, registration })
-            }
-            (OnReply::Register(connection, _) | OnReply::Fenced(connection, _), Err(_)) => {
-                self.input(node, Input::SessionMoved(connection))
+            (OnReply::Procedure(caller), result) => {
+                self.deliver(caller, Answer::Proposed(result.map_err(ProposeError::Rejected)))
             }
             (OnReply::Nothing, _) => Ok(()),
             (then, result) => Err(Failure::new(
@@ -190,10 +179,6 @@ impl World {
                 format!("control answered {result:?} to {then:?} of node {node}"),
             )),
         }
-    }
-
-    fn opened_as(&mut self, disk: DiskId, accepted: u64) {
-        self.disk(disk).openings = Openings { accepted, tried: Vec::new() };
     }
 
     /// Finishes a daemon's start once it has an incarnation. Uses the real daemon's order: map, incarnation,
@@ -206,52 +191,9 @@ impl World {
             process.incarnation = Some(run);
         }
         self.input(node, Input::Started(run))?;
+        self.end_abandoned_sessions(node);
         let disks: Vec<DiskId> = self.nodes[&node].disks.keys().copied().collect();
         disks.into_iter().try_for_each(|disk| self.attach(node, disk))
-    }
-
-    pub(crate) fn attach(&mut self, node: NodeId, disk: DiskId) -> Result<(), Failure> {
-        if self.faults.gone == Some(PermanentLoss::Disk(disk)) {
-            let incarnation = self.control.map.disks.get(&disk).map(|d| d.incarnation).unwrap_or_default();
-            self.call(node, Command::Disk(DiskCommand::Missing { disk, incarnation }), OnReply::Nothing);
-            return Ok(());
-        }
-        if let Some(identity) = self.disk(disk).format {
-            return self.format(node, identity);
-        }
-        let nonce = self.rng.draw().max(1);
-        let this = self.disk(disk);
-        this.openings.tried.push(nonce);
-        let size = this.size();
-        self.input(node, Input::DiskAttached { disk, size, open: DiskOpen::Existing { boot_nonce: nonce } })
-    }
-
-    /// Formats a node's disk.
-    fn format(&mut self, node: NodeId, identity: DiskIdentity) -> Result<(), Failure> {
-        let disk = identity.disk;
-        self.opened_as(disk, identity.boot_nonce);
-        let this = self.disk(disk);
-        this.format = Some(identity);
-        let size = this.size();
-        self.input(node, Input::DiskAttached { disk, size, open: DiskOpen::Format(identity) })
-    }
-
-    /// Reports to the control plane that a store has opened its disk.
-    pub(crate) fn disk_opened(&mut self, node: NodeId, report: &OpenReport) {
-        let identity = report.identity;
-        let known = self.control.map.disks.get(&identity.disk).map(|d| d.boot_nonce).unwrap_or_default();
-        let this = self.disk(identity.disk);
-        this.format = None;
-        if identity.boot_nonce == this.openings.accepted {
-            return;
-        }
-        let expect_nonce = this.openings.expected(report.previous_boot_nonce, known);
-        let command = Command::Disk(DiskCommand::Opened {
-            disk: identity.disk,
-            expect_nonce,
-            new_nonce: identity.boot_nonce,
-        });
-        self.call(node, command, OnReply::Open(identity));
     }
 
     /// Wipes a disk that its store rejected, as an operator would. The data is rebuilt from other copies.

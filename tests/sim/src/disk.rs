@@ -4,6 +4,7 @@
 
 use crate::event::Event;
 use bytes::Bytes;
+use holdfast_procedures::disk::OpenNonces;
 use holdfast_store::DiskIdentity;
 use holdfast_store::testing::{Cut, Rng, SimDisk};
 use holdfast_types::{BLOCK_BYTES, DiskDone, DiskId, DiskOrder, DiskOrderKind, NodeId};
@@ -23,25 +24,6 @@ pub fn node_of(disk: DiskId) -> NodeId {
     NodeId((disk.0 >> 96) as u16)
 }
 
-/// The boot nonces of a disk, which the real daemon stores in its data directory. Each opening writes a new
-/// nonce to the disk, so that a disk restored to an older state can be detected.
-#[derive(Clone, Debug, Default)]
-pub struct Openings {
-    /// The last nonce that the control plane is known to have accepted.
-    pub accepted: u64,
-    /// Nonces of the attempts to open the disk since `accepted`. Each may or may not have reached the disk.
-    pub tried: Vec<u64>,
-}
-
-impl Openings {
-    /// Returns the boot nonce to expect in the control plane's compare-and-swap. This is `on_disk`, unless
-    /// this node's own interrupted openings explain why the control plane has a different nonce.
-    pub fn expected(&self, on_disk: u64, at_control: u64) -> u64 {
-        let ours = |nonce| nonce == self.accepted || self.tried.contains(&nonce);
-        if self.tried.contains(&on_disk) && ours(at_control) { at_control } else { on_disk }
-    }
-}
-
 /// A simulated disk and its fault state.
 #[derive(Debug)]
 pub struct Disk {
@@ -50,8 +32,8 @@ pub struct Disk {
     /// Completions still to be delivered for flushes that the disk only pretended to execute (see
     /// `fake_flushes`).
     ignored: VecDeque<DiskDone>,
-    pub openings: Openings,
-    /// The identity with which the disk must be formatted. It stays set until formatting completes, so that
+    pub nonces: OpenNonces,
+    /// The identity with which the operator formats the disk. It stays set until formatting completes, so that
     /// formatting restarts after a crash.
     pub format: Option<DiskIdentity>,
     /// Events held back while the disk hangs. `None` if it is not hanging.
@@ -67,7 +49,7 @@ impl Disk {
             disk: SimDisk::new(size, seed),
             lies: false,
             ignored: VecDeque::new(),
-            openings: Openings::default(),
+            nonces: OpenNonces::default(),
             format: Some(format),
             hung: None,
             slow: false,

@@ -3,7 +3,7 @@
 
 use crate::control::{Call, CallReply};
 use crate::faults::Healing;
-use crate::stopping::Stop;
+use crate::procedures::ProcedureEvent;
 use bytes::Bytes;
 use holdfast_types::{ConnectionId, DiskId, Duration, NodeId, Time};
 use std::collections::BTreeMap;
@@ -63,15 +63,7 @@ pub enum Event {
     Call(Call),
     /// The control plane's reply reaches the caller.
     Answer(Call, CallReply),
-    /// A node asks an owner to fence a session, or retries after a timeout.
-    Fence(u64),
-    /// An owner's reply to a fence request arrives.
-    Fenced {
-        /// ID of the fence request.
-        number: u64,
-        /// True if the session was fenced.
-        done: bool,
-    },
+    Procedure(ProcedureEvent),
     /// The director evaluates the nodes and the cluster map.
     RunDirector,
     /// A client's bytes reach its gateway.
@@ -91,15 +83,15 @@ pub enum Event {
     /// The gateway notices that the client's connection is closed.
     ClientGone(ConnectionId),
     /// A client performs its next action.
-    ClientTurn { client: usize },
+    ClientTurn {
+        client: usize,
+    },
     /// The operator continues to take or read a snapshot, or begins something new.
     SnapshotTurn,
-    /// A planned stop checks its progress.
-    Stopping(Stop),
-    /// A node's stores write back their dirty data.
-    Checkpoint {
-        node: NodeId,
-        /// The daemon incarnation that requested the checkpoint.
+    /// A daemon tries again to open a disk.
+    Attach {
+        disk: DiskId,
+        /// The daemon incarnation that tries.
         process: u64,
     },
     /// A random fault is injected.

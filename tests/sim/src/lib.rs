@@ -1,5 +1,5 @@
-//! A deterministic, single-threaded cluster simulator. It runs the daemon's real engine on simulated disks,
-//! network, clock and control plane, and injects faults chosen by a seed.
+//! A deterministic, single-threaded cluster simulator. It runs the daemon's real engine and procedures on simulated
+//! disks, network, clock and control plane, and injects faults chosen by a seed.
 //!
 //! A run depends only on its options: the same seed produces the same events, and a failure reports its seed.
 //! The simulator checks the results that clients see and the content of the copies. [`failure::Checker`]
@@ -23,7 +23,6 @@ mod double_faults;
 pub mod event;
 pub mod failure;
 pub mod faults;
-mod fencing;
 pub mod finish;
 pub mod history;
 pub mod iscsi;
@@ -34,13 +33,13 @@ pub mod net;
 pub mod node;
 mod operator;
 pub mod options;
+pub mod procedures;
 mod rollbacks;
 pub mod run;
 mod session;
 mod snapshots;
 pub mod space;
 pub mod step;
-pub mod stopping;
 pub mod watch;
 pub mod world;
 

@@ -3,6 +3,7 @@
 
 use crate::disk::Disk;
 use crate::event::Event;
+use crate::procedures::ControlThread;
 use holdfast_engine::{Engine, EngineConfig};
 use holdfast_replication::CheckReport;
 use holdfast_types::{ConnectionId, DiskId, NodeId, ProcessIncarnation, Time};
@@ -47,6 +48,7 @@ impl Clock {
 /// The state of a running daemon, which is lost when the daemon exits.
 pub struct Process {
     pub engine: Engine,
+    pub(crate) control: ControlThread,
     pub clock: Clock,
     /// The incarnation assigned by the control plane. `None` until the daemon has registered.
     pub incarnation: Option<ProcessIncarnation>,

@@ -1,4 +1,6 @@
-//! Rolls volumes back while their clients keep running, with the steps of the daemon's task (docs/decisions/0058).
+//! Rolls volumes back while their clients keep running, with the daemon's procedure (docs/decisions/0058).
+//!
+//! This file stands in for the worker process.
 //!
 //! The task takes a snapshot of the current state, and asks the copies which extents differ from the wanted
 //! snapshot. It overwrites the cells that differ in these extents, and [`crate::history`] records those writes.
@@ -9,6 +11,7 @@ use crate::client::{NO_SPACE, content_of, value_of};
 use crate::failure::{Checker, Failure};
 use crate::history::{Action, OPERATOR, Ticket, Value};
 use crate::nbd::{ServerMessage, Verb};
+use crate::procedures::{Acted, Caller, ProcedureId};
 use crate::session::Session;
 use crate::world::{VOLUME_BYTES, World};
 use bytes::Bytes;
@@ -16,11 +19,14 @@ use holdfast_cluster::{
     Command, CommandResult, NewTask, SnapshotCommand, SpaceNeed, Subject, TaskCommand, TaskId, UnixSeconds,
 };
 use holdfast_engine::{Input, SnapshotQuery};
+use holdfast_procedures::Answer;
+use holdfast_procedures::rollback::{RollBack, RollbackAction};
 use holdfast_types::{
-    ConnectionId, Duration, EXTENT_BYTES, NodeId, SEGMENT_BYTES, SegmentId, SnapshotAnswer, SnapshotId,
-    SnapshotKind, Time, VolumeId,
+    ConnectionId, Duration, EXTENT_BYTES, NodeId, SEGMENT_BYTES, SegmentId, SnapshotAnswer, SnapshotId, Time,
+    VolumeId,
 };
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 /// Time after which a task is given up, which leaves its volume read-only if it has begun.
 const TASK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -50,25 +56,25 @@ enum Hold {
 #[derive(Debug)]
 struct Task {
     id: TaskId,
-    node: NodeId,
-    /// The daemon incarnation that executes the task.
-    process: u64,
+    procedure: ProcedureId,
     since: Time,
     /// The simulator's ID of the volume.
     number: u64,
     wanted: SnapshotId,
     values: Vec<Value>,
+    /// The values of the state before the rollback, once they are read.
+    current: Vec<Value>,
     stage: Stage,
 }
 
+/// The action that is being performed for the procedure.
 #[derive(Debug)]
 enum Stage {
-    Begun,
-    /// The snapshot of the current state is being taken and read.
-    Keeping(SnapshotId),
+    Idle,
+    /// The snapshot of the current state is being read, before its changes are listed.
+    Reading(Caller, SnapshotId),
     Listing {
-        /// The values of the current state.
-        current: Vec<Value>,
+        caller: Caller,
         /// The index of each segment that has not answered, by the number of the query.
         unanswered: BTreeMap<u64, u32>,
         /// The listed extents, counted from the start of the volume.
@@ -79,6 +85,7 @@ enum Stage {
 
 #[derive(Debug)]
 struct Copying {
+    caller: Caller,
     session: Session,
     /// The cells that differ.
     cells: Vec<usize>,
@@ -125,12 +132,15 @@ impl World {
         let command =
             SnapshotCommand::Rollback { subject, snapshots: vec![wanted], task, now: UnixSeconds(0) };
         let Some(CommandResult::Task(id)) = self.apply_snapshot_command(command) else { return };
-        let (process, since, stage) = (self.nodes[&node].run, self.queue.now(), Stage::Begun);
-        self.rollbacks.task = Some(Task { id, node, process, since, number, wanted, values, stage });
+        let procedure = self.spawn(node, RollBack::new(id), World::act_for_rollback, |world, outcome| {
+            world.end_rollback(&outcome.err().map(|error| format!("{error:?}")).unwrap_or_default())
+        });
+        let (since, current, stage) = (self.queue.now(), Vec::new(), Stage::Idle);
+        self.rollbacks.task = Some(Task { id, procedure, since, number, wanted, values, current, stage });
         self.rollbacks.held.insert(number, Hold::InMap(wanted.volume));
     }
 
-    /// Advances the running rollback, if any, by one stage.
+    /// Continues the action of the running rollback, or gives the rollback up.
     pub(crate) fn step_rollback(&mut self) -> Result<(), Failure> {
         self.watch_holds();
         let Some(task) = &self.rollbacks.task else {
@@ -140,14 +150,14 @@ impl World {
             return Ok(());
         };
         let is_late = self.queue.now().since(task.since) > TASK_TIMEOUT;
-        if is_late || !self.holds_volume(task) || self.nodes[&task.node].run != task.process {
+        if is_late || !self.holds_volume(task) || !self.is_in_progress(task.procedure) {
             return self.end_rollback("the task was given up");
         }
-        if self.reaches_control(task.node)
+        if self.nodes[&task.procedure.node].is_running()
             && let Some(mut task) = self.rollbacks.task.take()
         {
-            let queries = self.advance(&mut task)?;
-            let node = task.node;
+            let queries = self.list_changes(&mut task)?;
+            let node = task.procedure.node;
             // A copy on the same node may answer at once.
             self.rollbacks.task = Some(task);
             queries.into_iter().try_for_each(|query| self.input(node, query))?;
@@ -173,17 +183,50 @@ impl World {
         self.control.map.rollbacks.get(&task.wanted.volume).is_some_and(|r| r.task == Some(task.id))
     }
 
-    /// Moves the task to its next stage if the current one is complete. Returns the inputs for the task's node.
-    fn advance(&mut self, task: &mut Task) -> Result<Vec<Input>, Failure> {
-        let (map, volume) = (self.map(), task.wanted.volume);
-        match &task.stage {
-            Stage::Begun => {
-                let begun =
-                    self.begin_snapshot_of(task.number, Subject::Volume(volume), SnapshotKind::Rollback);
-                task.stage = begun.map_or(Stage::Begun, Stage::Keeping);
+    fn act_for_rollback(&mut self, caller: Caller, action: RollbackAction) -> Acted {
+        let Some(mut task) = self.rollbacks.task.take() else { return Ok(None) };
+        match action {
+            RollbackAction::KeepCurrentState => self.take_snapshot(
+                caller.id.node,
+                task.number,
+                Subject::Volume(task.wanted.volume),
+                Some(caller),
+            ),
+            RollbackAction::ListChanges { current, .. } => task.stage = Stage::Reading(caller, current),
+            // The count is too low, so that rollbacks also meet disks that fill up while they write.
+            RollbackAction::Measure(_) => self.answer(caller, Answer::Need(SpaceNeed::default())),
+            RollbackAction::Overwrite(volumes) => {
+                let changed = Vec::from_iter(volumes.into_iter().flat_map(|volume| volume.changed));
+                task.stage = self.begin_copying(caller, &task, &changed)?;
             }
-            &Stage::Keeping(id) => {
-                let Some(current) = self.ask_for_values(id, task.node)? else { return Ok(Vec::new()) };
+        }
+        self.rollbacks.task = Some(task);
+        Ok(None)
+    }
+
+    fn begin_copying(
+        &mut self,
+        caller: Caller,
+        task: &Task,
+        changed: &[Range<u64>],
+    ) -> Result<Stage, Failure> {
+        let (map, volume) = (self.local_map(caller.id.node), task.wanted.volume);
+        let is_listed = |cell: usize| changed.iter().any(|range| range.contains(&self.layout.cell(cell).0));
+        let differs = |cell: &usize| is_listed(*cell) && task.current[*cell] != task.values[*cell];
+        let cells = (0..self.layout.len()).filter(differs).collect();
+        let writer = map.writers.get(&volume).and_then(|writer| writer.process);
+        let Some((name, writer)) = map.export_name(volume).zip(writer) else { return Ok(Stage::Idle) };
+        let session = self.open_session(caller.id.node, format!("{name}={}@task.{}", volume.0, writer.0))?;
+        Ok(Stage::Copying(Copying { caller, session, cells, writes: BTreeMap::new(), verified: 0 }))
+    }
+
+    /// Continues to list the extents that differ. Returns the inputs for the task's node.
+    fn list_changes(&mut self, task: &mut Task) -> Result<Vec<Input>, Failure> {
+        let (map, volume) = (self.local_map(task.procedure.node), task.wanted.volume);
+        match &task.stage {
+            &Stage::Reading(caller, id) => {
+                let Some(current) = self.ask_for_values(id, caller.id.node)? else { return Ok(Vec::new()) };
+                task.current = current;
                 let query = SnapshotQuery::Changed { since: task.wanted.number, until: id.number };
                 let (mut inputs, mut unanswered) = (vec![Input::Map(map)], BTreeMap::new());
                 for index in 0..(VOLUME_BYTES / SEGMENT_BYTES) as u32 {
@@ -192,27 +235,18 @@ impl World {
                     unanswered.insert(number, index);
                     inputs.push(Input::QuerySnapshots { number, segment, query });
                 }
-                task.stage = Stage::Listing { current, unanswered, changed: BTreeSet::new() };
+                task.stage = Stage::Listing { caller, unanswered, changed: BTreeSet::new() };
                 return Ok(inputs);
             }
-            Stage::Listing { current, unanswered, changed } if unanswered.is_empty() => {
-                let is_listed =
-                    |cell: usize| changed.contains(&(self.layout.cell(cell).0 / EXTENT_BYTES as u64));
-                let differs = |cell: &usize| is_listed(*cell) && current[*cell] != task.values[*cell];
-                let cells = (0..self.layout.len()).filter(differs).collect();
-                let writer = map.writers.get(&volume).and_then(|writer| writer.process);
-                let Some((name, writer)) = map.export_name(volume).zip(writer) else { return Ok(Vec::new()) };
-                // The task claims nothing, so that rollbacks also meet disks that fill up while they write.
-                let claim =
-                    Command::Task(TaskCommand::ClaimSpace { task: task.id, need: SpaceNeed::default() });
-                if self.control.apply(claim).is_err() {
-                    return Ok(Vec::new());
-                }
-                let session =
-                    self.open_session(task.node, format!("{name}={}@task.{}", volume.0, writer.0))?;
-                task.stage = Stage::Copying(Copying { session, cells, writes: BTreeMap::new(), verified: 0 });
+            Stage::Listing { caller, unanswered, changed } if unanswered.is_empty() => {
+                let starts = changed.iter().map(|extent| extent * EXTENT_BYTES as u64);
+                self.answer(
+                    *caller,
+                    Answer::Ranges(starts.map(|start| start..start + EXTENT_BYTES as u64).collect()),
+                );
+                task.stage = Stage::Idle;
             }
-            Stage::Listing { .. } | Stage::Copying(_) => {}
+            Stage::Idle | Stage::Listing { .. } | Stage::Copying(_) => {}
         }
         Ok(Vec::new())
     }
@@ -226,8 +260,7 @@ impl World {
         end.map_or(Ok(()), |error| self.end_rollback(error))
     }
 
-    /// Writes the cells that differ, and then reads all cells back. Returns the task's error when it has ended,
-    /// which is empty after a success.
+    /// Writes the cells that differ, and then reads all cells back. Returns the task's error if it has failed.
     fn copy(&mut self, task: &mut Task, bytes: &[u8]) -> Result<Option<&'static str>, Failure> {
         let Stage::Copying(copying) = &mut task.stage else { return Ok(None) };
         if !self.is_connected(&copying.session) {
@@ -268,7 +301,10 @@ impl World {
             }
         }
         self.send_in_session(&copying.session, send)?;
-        Ok((copying.verified == self.layout.len()).then_some(""))
+        if copying.verified == self.layout.len() {
+            self.answer(copying.caller, Answer::Done);
+        }
+        Ok(None)
     }
 
     fn write_cells(&mut self, copying: &mut Copying, first_cell: usize, values: &[Value]) -> Vec<Bytes> {
@@ -296,6 +332,7 @@ impl World {
             now: UnixSeconds(0),
         }));
         self.note(|| format!("operator: the rollback to {:?} ends ({error:?}) -> {result:?}", task.wanted));
+        self.drop_procedure(task.procedure);
         self.watch.rollbacks += u64::from(error.is_empty());
         match task.stage {
             Stage::Copying(copying) => self.close_session(&copying.session),

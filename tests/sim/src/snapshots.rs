@@ -10,19 +10,22 @@ use crate::history::Value;
 use crate::machine::DISK_NUMBER;
 use crate::nbd::ServerMessage;
 use crate::options::FaultKind;
+use crate::procedures::{Acted, Caller, ProcedureId};
 use crate::session::Session;
 use crate::world::{VOLUME, World};
 use holdfast_cluster::{Command, CommandResult, NewSnapshot, SnapshotCommand, Subject, UnixSeconds};
+use holdfast_director::protection::PENDING_LIMIT;
 use holdfast_engine::Input;
+use holdfast_procedures::Answer;
+use holdfast_procedures::snapshot::{SnapshotAction, TakeSnapshot, responsible_node};
 use holdfast_types::{
-    ConnectionId, Duration, EXTENT_BYTES, NodeId, SEGMENT_BYTES, SegmentKey, SessionId, SnapshotId,
-    SnapshotKind, Time,
+    ConnectionId, Duration, EXTENT_BYTES, NodeId, SEGMENT_BYTES, SnapshotId, SnapshotKind, Time,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-/// The lowest number of a fence request for a snapshot. Sessions use lower ones.
-pub(crate) const FIRST_SNAPSHOT_FENCE: u64 = 1 << 48;
+/// Number of snapshots that the operator takes at the same time, perhaps of the same volume.
+const MAX_CONCURRENT: usize = 2;
 /// Number of snapshots from which the operator deletes one before taking another.
 const MAX_KEPT: usize = 6;
 /// Maximum pause between two turns of the operator, in milliseconds.
@@ -38,9 +41,13 @@ const FREED_WITHIN: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub(crate) struct Snapshots {
     kept: BTreeMap<SnapshotId, Taken>,
-    taking: Option<Taking>,
+    /// The snapshots that the map has begun, and has not finished.
+    begun: BTreeMap<SnapshotId, Taken>,
+    taking: Vec<ProcedureId>,
+    /// The history's number for the first cell of each subject.
+    first_cells: BTreeMap<Subject, usize>,
     reading: Option<Reading>,
-    /// Counter for the names of snapshots and the numbers of fences.
+    /// Counter for the names of snapshots.
     next: u64,
 }
 
@@ -55,15 +62,6 @@ struct Taken {
 }
 
 #[derive(Debug)]
-struct Taking {
-    subject: Subject,
-    id: SnapshotId,
-    taken: Taken,
-    /// The segments that have not confirmed their fence, by the number of the request.
-    unfenced: BTreeMap<u64, SegmentKey>,
-}
-
-#[derive(Debug)]
 struct Reading {
     id: SnapshotId,
     session: Session,
@@ -74,12 +72,6 @@ struct Reading {
 impl Snapshots {
     pub(crate) fn is_reading_from(&self, connection: ConnectionId) -> bool {
         self.reading.as_ref().is_some_and(|reading| reading.session.connection == connection)
-    }
-
-    pub(crate) fn fenced(&mut self, number: u64, done: bool) {
-        if let Some(taking) = self.taking.as_mut().filter(|_| done) {
-            taking.unfenced.remove(&number);
-        }
     }
 }
 
@@ -93,9 +85,8 @@ impl World {
             self.stop_reading()?;
         }
         self.step_rollback()?;
-        if self.snapshots.taking.is_some() {
-            return self.continue_snapshot();
-        }
+        self.snapshots.taking =
+            self.snapshots.taking.iter().copied().filter(|id| self.is_in_progress(*id)).collect();
         if !self.faults.active {
             return Ok(());
         }
@@ -105,7 +96,11 @@ impl World {
                 let node = NodeId(1 + self.rng.below(self.nodes.len() as u64) as u16);
                 self.begin_reading(id, node)?;
             }
-            (6 | 7, _) if self.snapshots.kept.len() < MAX_KEPT => self.begin_snapshot(),
+            (6 | 7, _)
+                if self.snapshots.kept.len() < MAX_KEPT && self.snapshots.taking.len() < MAX_CONCURRENT =>
+            {
+                self.begin_snapshot()
+            }
             (8, Some(id)) if self.snapshots.kept.len() >= MAX_KEPT || self.rng.one_in(2) => {
                 self.apply_snapshot_command(SnapshotCommand::Delete { snapshots: vec![id] });
             }
@@ -167,65 +162,70 @@ impl World {
         subjects.extend(self.operator.current.map(|(number, volume)| (number, Subject::Volume(volume))));
         subjects.extend(self.machine.vm.map(|(vm, _)| (DISK_NUMBER, Subject::Vm(vm))));
         let (number, subject) = subjects[self.rng.below(subjects.len() as u64) as usize];
-        self.begin_snapshot_of(number, subject, SnapshotKind::Manual);
+        let asked = NodeId(1 + self.rng.below(self.nodes.len() as u64) as u16);
+        let node = responsible_node(&self.local_map(asked), subject).unwrap_or(asked);
+        self.take_snapshot(node, number, subject, None);
     }
 
-    /// Begins a snapshot of the volume with the simulator's ID `number`. Returns `None` if the operator is taking
-    /// another one, or if the control plane does not accept it.
-    pub(crate) fn begin_snapshot_of(
+    /// Makes a node take a snapshot of the volume with the simulator's ID `number`, for the operator or for a rollback.
+    pub(crate) fn take_snapshot(
         &mut self,
+        node: NodeId,
         number: u64,
         subject: Subject,
-        kind: SnapshotKind,
-    ) -> Option<SnapshotId> {
-        if self.snapshots.taking.is_some() {
-            return None;
-        }
+        rollback: Option<Caller>,
+    ) {
         self.snapshots.next += 1;
-        let name = format!("s{}", self.snapshots.next);
-        let new = NewSnapshot { subject, name, description: None, kind, now: UnixSeconds(0) };
-        let CommandResult::Snapshots(ids) =
-            self.apply_snapshot_command(SnapshotCommand::Begin(new.into()))?
-        else {
-            return None;
+        self.snapshots.first_cells.insert(subject, number as usize * self.layout.len());
+        let kind = if rollback.is_some() { SnapshotKind::Rollback } else { SnapshotKind::Manual };
+        let new = NewSnapshot {
+            subject,
+            name: format!("s{}", self.snapshots.next),
+            description: None,
+            kind,
+            now: UnixSeconds(0),
         };
-        let mut unfenced = BTreeMap::new();
-        for segment in self.map().segments_of(ids[0].volume) {
-            self.snapshots.next += 1;
-            unfenced.insert(FIRST_SNAPSHOT_FENCE + self.snapshots.next, segment.key);
-        }
-        let (first_cell, begun) = (number as usize * self.layout.len(), self.history.moment());
-        let taken = Taken { first_cell, period: begun..begun, values: None };
-        self.snapshots.taking = Some(Taking { subject, id: ids[0], taken, unfenced });
-        Some(ids[0])
+        let procedure = TakeSnapshot::new(self.local_time(node), new);
+        let id = self.spawn(node, procedure, World::act_for_snapshot, move |world, taken| {
+            world.note(|| format!("node {node}: snapshot of {subject:?} -> {taken:?}"));
+            if let Some(caller) = rollback {
+                world.answer(
+                    caller,
+                    taken.map_or_else(|error| Answer::Failed(format!("{error:?}")), Answer::Snapshots),
+                );
+            }
+            Ok(())
+        });
+        self.snapshots.taking.push(id);
     }
 
-    /// Fences one more segment, or finishes the snapshot. Clients run between any two fences.
-    fn continue_snapshot(&mut self) -> Result<(), Failure> {
-        let (map, Some(taking)) = (self.map(), &self.snapshots.taking) else { return Ok(()) };
-        let (subject, id) = (taking.subject, taking.id);
-        let Some(snapshot) = map.snapshot(id) else {
-            self.snapshots.taking = None;
-            return Ok(());
-        };
-        let position = self.rng.below(taking.unfenced.len().max(1) as u64) as usize;
-        if let Some((&number, &segment)) = taking.unfenced.iter().nth(position) {
-            let (owner, gateway) = (self.owner_of(segment), snapshot.generation.fence());
-            return match self.nodes[&owner].is_running() {
-                true => {
-                    self.input(owner, Input::FenceSession { number, segment, gateway, session: SessionId(0) })
+    fn act_for_snapshot(&mut self, caller: Caller, action: SnapshotAction) -> Acted {
+        let node = caller.id.node;
+        match action {
+            // The guest has no agent, and keeps writing. That is the harder case.
+            SnapshotAction::Freeze(_) => Ok(Some(Answer::Done)),
+            SnapshotAction::Thaw => Ok(Some(Answer::Is(false))),
+            SnapshotAction::UpdateEngine => {
+                self.input(node, Input::Map(self.local_map(node))).map(|()| Some(Answer::Done))
+            }
+        }
+    }
+
+    /// Records when the map begins and finishes a snapshot, whether or not its node learns that.
+    pub(crate) fn watch_snapshot(&mut self, command: &SnapshotCommand, result: &CommandResult) {
+        match (command, result) {
+            (SnapshotCommand::Begin(new), CommandResult::Snapshots(ids)) => {
+                let (first_cell, begun) = (self.snapshots.first_cells[&new.subject], self.history.moment());
+                self.snapshots.begun.insert(ids[0], Taken { first_cell, period: begun..begun, values: None });
+            }
+            (SnapshotCommand::Finish { snapshots, .. }, _) => {
+                if let Some(mut taken) = self.snapshots.begun.remove(&snapshots[0]) {
+                    taken.period.end = self.history.moment();
+                    self.snapshots.kept.insert(snapshots[0], taken);
                 }
-                false => Ok(()),
-            };
+            }
+            _ => {}
         }
-        let finish = SnapshotCommand::Finish { subject, snapshots: vec![id], was_frozen: false };
-        if self.apply_snapshot_command(finish).is_some()
-            && let Some(Taking { mut taken, .. }) = self.snapshots.taking.take()
-        {
-            taken.period.end = self.history.moment();
-            self.snapshots.kept.insert(id, taken);
-        }
-        Ok(())
     }
 
     fn begin_reading(&mut self, id: SnapshotId, node: NodeId) -> Result<(), Failure> {
@@ -297,6 +297,10 @@ impl World {
 
     /// Reads every snapshot through every node.
     pub(crate) fn read_every_snapshot(&mut self) -> Result<(), Failure> {
+        self.run_until(PENDING_LIMIT + READ_TIMEOUT, "every snapshot is finished or aborted", |w| {
+            w.snapshots.taking.is_empty()
+                && w.control.map.lineages.values().all(|lineage| lineage.pending().is_none())
+        })?;
         self.stop_reading()?;
         self.forget_deleted_snapshots();
         let nodes: Vec<NodeId> = self.nodes.values().filter(|n| n.is_running()).map(|n| n.id).collect();

@@ -5,12 +5,10 @@ use crate::disk::node_of;
 use crate::event::Event;
 use crate::failure::Failure;
 use crate::finish::BACKGROUND_CHECK;
-use crate::snapshots::FIRST_SNAPSHOT_FENCE;
-use crate::stopping::Stop;
 use crate::world::World;
 use bytes::Bytes;
-use holdfast_cluster::{Command, CopyCommand, NodeCommand, SessionCommand};
-use holdfast_engine::{Input, Output, Registration};
+use holdfast_cluster::{Command, CopyCommand, NodeCommand};
+use holdfast_engine::{Input, Output};
 use holdfast_types::{CloseReason, DiskOrderKind, Duration, NodeId};
 
 /// Minimum added latency per operation on a slow disk. The actual value is up to twice as high. Some reads
@@ -58,13 +56,11 @@ impl World {
                 Ok(())
             }
             Event::Answer(call, answer) => self.handle_call_reply(call, answer),
-            Event::Stopping(stop) => self.advance_stop(stop),
-            Event::Checkpoint { node, process } if self.nodes[&node].run == process => {
-                self.input(node, Input::Checkpoint)
+            Event::Procedure(event) => self.handle_procedure_event(event),
+            Event::Attach { disk, process } if self.nodes[&node_of(disk)].run == process => {
+                self.attach(node_of(disk), disk)
             }
-            Event::Checkpoint { .. } => Ok(()),
-            Event::Fence(number) => self.fence(number),
-            Event::Fenced { number, done } => self.fenced(number, done),
+            Event::Attach { .. } => Ok(()),
             Event::RunDirector => {
                 self.run_director();
                 self.watch_engines()
@@ -107,9 +103,9 @@ impl World {
         let node = match &event {
             Event::Frame { to, .. } => *to,
             Event::LinkLost { from, .. } | Event::Dial { from, .. } => *from,
-            Event::Disk { disk, .. } => node_of(*disk),
+            Event::Disk { disk, .. } | Event::Attach { disk, .. } => node_of(*disk),
             Event::Timer { node, .. } | Event::PollMap { node, .. } | Event::FetchMap { node, .. } => *node,
-            Event::Stopping(Stop { node, .. }) | Event::Checkpoint { node, .. } => *node,
+            Event::Procedure(event) => event.node(),
             Event::Answer(call, _) => call.node,
             Event::ToServer { connection, .. } | Event::ClientGone(connection) => {
                 self.connections.get(connection)?.1
@@ -155,6 +151,9 @@ impl World {
 
     /// Passes an input to a node's engine and executes the resulting outputs.
     pub fn input(&mut self, node: NodeId, input: Input) -> Result<(), Failure> {
+        if let Input::Map(map) = &input {
+            self.update_local_map(node, map);
+        }
         let now = self.queue.now();
         let Some(process) = self.node(node).process.as_mut() else { return Ok(()) };
         let local = process.clock.local(now);
@@ -249,30 +248,9 @@ impl World {
             }
             Output::Event(event) => self.watch_event(node, &event)?,
             Output::RegisterSession { connection, registration } => {
-                let Registration { nexus, volume, gateway, session, seen, renews } = registration.clone();
-                let command = match renews {
-                    None => {
-                        Command::Session(SessionCommand::Register { nexus, gateway, session, volume, seen })
-                    }
-                    Some(was) => {
-                        Command::Session(SessionCommand::Renew { nexus, gateway, session, volume, was })
-                    }
-                };
-                self.call(node, command, OnReply::Register(connection, registration));
-                // A login that is answered before its registration is the harder case.
-                self.input(node, Input::RegistrationDelayed(connection))?;
+                self.register_session(node, connection, &registration)?
             }
-            Output::EndSession(registration) => {
-                let Registration { nexus, volume, gateway, session, .. } = registration;
-                self.call(
-                    node,
-                    Command::Session(SessionCommand::End { nexus, gateway, session, volume }),
-                    OnReply::Nothing,
-                );
-            }
-            Output::SessionFenced { number, done } if number >= FIRST_SNAPSHOT_FENCE => {
-                self.snapshots.fenced(number, done)
-            }
+            Output::EndSession(registration) => self.end_session(node, &registration),
             Output::SnapshotsQueried { number, answer } => self.rollbacks.listed(number, answer),
             Output::Rewritten { .. } => {}
             Output::SessionFenced { number, done } => self.fence_answered(node, number, done),

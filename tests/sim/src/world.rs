@@ -6,7 +6,6 @@ use crate::disk::{Disk, disk_id, node_of};
 use crate::event::{Event, Queue};
 use crate::failure::{Checker, Failure, Trace};
 use crate::faults::{Faults, PermanentLoss};
-use crate::fencing::Fencing;
 use crate::history::History;
 use crate::layout::Layout;
 use crate::machine::SimVm;
@@ -14,6 +13,7 @@ use crate::net::Net;
 use crate::node::{Clock, MAX_DRIFT_PPM, Node, Process};
 use crate::operator::Operator;
 use crate::options::{FaultKind, Options};
+use crate::procedures::ControlThread;
 use crate::rollbacks::Rollbacks;
 use crate::snapshots::Snapshots;
 use crate::watch::Watch;
@@ -65,8 +65,8 @@ pub struct World {
     pub(crate) seen: BTreeMap<NodeId, u64>,
     /// Arrival time of the latest bytes on each connection, per direction (true: towards the client).
     pub(crate) last_bytes: BTreeMap<(ConnectionId, bool), Time>,
-    /// Session registrations that are waiting for fences.
-    pub(crate) fencing: Fencing,
+    /// Counter for the numbers of procedures and fences.
+    pub(crate) last_number: u64,
     /// The simulated operator, who creates and deletes volumes.
     pub(crate) operator: Operator,
     pub(crate) machine: SimVm,
@@ -98,7 +98,7 @@ impl World {
             connections: BTreeMap::new(),
             seen: BTreeMap::new(),
             last_bytes: BTreeMap::new(),
-            fencing: Fencing::default(),
+            last_number: 0,
             operator: Operator::default(),
             machine: SimVm::default(),
             snapshots: Snapshots::default(),
@@ -320,6 +320,7 @@ impl World {
         this.process = Some(Process {
             engine: Engine::new(this.config.clone()),
             clock,
+            control: ControlThread::default(),
             incarnation: None,
             map: 0,
             timer: None,

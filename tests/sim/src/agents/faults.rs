@@ -1,9 +1,11 @@
 //! The faults, and the operator's commands.
 
 use super::host::Qemu;
+use super::procedures::Driven;
 use super::{Simulation, VMS};
 use holdfast_cluster::{Command, DesiredState, NodeCommand, NodeFault, VmCommand};
 use holdfast_director::{HostIndex, migration};
+use holdfast_procedures::stop::PlannedStop;
 use holdfast_types::{NodeId, Time, VmId};
 use holdfast_vm::ExitReason;
 
@@ -85,9 +87,9 @@ impl Simulation {
                 host.crashes_until = cluster.within(40);
                 "has a daemon in a crash loop"
             }
-            (17, _) if host.has_control && cluster.rng.one_in(3) => {
-                host.stop_daemon(cluster);
-                host.down_until = cluster.within(90);
+            (17, _) if cluster.rng.one_in(3) && self.stops.iter().all(|stop| stop.node != node) => {
+                let Some(daemon) = &host.daemon else { return };
+                self.stops.push(Driven::new(node, daemon.since, PlannedStop::new(now, &daemon.map, node)));
                 "stops its daemon"
             }
             (18, _) => {

@@ -203,13 +203,17 @@ impl Host {
         });
     }
 
-    /// Stops the daemon in good order.
-    pub fn stop_daemon(&mut self, cluster: &mut Cluster) {
-        let Some(Daemon { incarnation, mut leases, .. }) = self.daemon.take() else { return };
-        cluster.propose(Command::Node(NodeCommand::Stopping { node: self.node, incarnation }));
-        leases.extend_for_stop(cluster.now);
-        self.tell_watchdog(&leases);
-        cluster.propose(Command::Node(NodeCommand::Down { node: self.node, incarnation }));
+    pub fn extend_leases(&mut self, asked_at: Time) {
+        let Some(mut daemon) = self.daemon.take() else { return };
+        daemon.leases.extend_for_stop(asked_at);
+        self.tell_watchdog(&daemon.leases);
+        self.daemon = Some(daemon);
+    }
+
+    /// Returns true if the guest is paused or frozen, because another host may restart its VM.
+    pub fn holds_paused(&self, process: ProcessId) -> bool {
+        self.processes.get(&process).is_some_and(|qemu| qemu.is_frozen)
+            || self.daemon.as_ref().is_some_and(|daemon| daemon.agent.holds_paused(process))
     }
 
     fn tell_watchdog(&mut self, leases: &Leases) {

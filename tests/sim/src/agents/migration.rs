@@ -1,38 +1,31 @@
-//! The task on a migration's source host, and the connection that carries the memory.
+//! A model of QEMU's transfer of memory, under the daemon's procedure for a migration's source.
 
 use super::host::{Host, Qemu};
+use super::procedures::Driven;
 use super::{Cluster, Simulation};
-use holdfast_agent::{MigrationState, OutgoingMigration};
+use holdfast_agent::OutgoingMigration;
 use holdfast_cluster::{Command, NodeFault, TaskCommand};
-use holdfast_types::{NodeId, Time};
-use holdfast_vm::{Lifecycle, PauseReason};
+use holdfast_procedures::Answer;
+use holdfast_procedures::migration::{MigrationAction, MigrationError, SendVm};
+use holdfast_types::{NodeId, ProcessId, Time};
+use holdfast_vm::{Lifecycle, MemoryTransfer, PauseReason};
 use std::collections::BTreeMap;
 
+/// The state of the transfer in the source's QEMU.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
-    /// The guest runs while its memory is copied.
-    Copying,
-    /// The guest is paused, and the handover has not been proposed.
-    Paused,
-    /// The handover is proposed, and the segments are being fenced.
-    Fencing,
-    /// QEMU is sending the rest of the memory. The source no longer resumes by itself.
-    Sending,
-    Sent,
-    /// The source has given up, and reports that.
-    Failed,
+enum Stream {
+    Idle,
+    Copying { until: Time },
+    BeforeSwitchover,
+    SendingRest { until: Time },
 }
 
 pub(super) struct Transfer {
     migration: OutgoingMigration,
-    node: NodeId,
-    /// The start time of the daemon that executes the task.
-    daemon: Time,
-    phase: Phase,
-    /// The time of the next phase.
-    next_at: Time,
-    /// The time when the handover has taken too long.
-    deadline: Time,
+    procedure: Driven<SendVm>,
+    stream: Stream,
+    /// The procedure's error, until the daemon has ended the task with it.
+    failure: Option<MigrationError>,
 }
 
 impl Simulation {
@@ -47,14 +40,13 @@ impl Simulation {
                 .filter(|task| task.ended.is_none() && (task.node, task.run) == (node, run));
             for migration in tasks.filter_map(|task| OutgoingMigration::of_task(map, task.id)) {
                 if self.transfers.iter().all(|known| known.migration.target.task != migration.target.task) {
-                    let (phase, next_at) = (Phase::Copying, self.cluster.within(5));
+                    let procedure =
+                        Driven::new(node, daemon.since, SendVm::new(self.cluster.now, migration.clone()));
                     self.transfers.push(Transfer {
                         migration,
-                        node,
-                        daemon: daemon.since,
-                        phase,
-                        next_at,
-                        deadline: Time::NEVER,
+                        procedure,
+                        stream: Stream::Idle,
+                        failure: None,
                     });
                 }
             }
@@ -66,114 +58,118 @@ impl Simulation {
 impl Transfer {
     /// Returns false when the task has ended.
     fn advance(&mut self, cluster: &mut Cluster, hosts: &mut BTreeMap<NodeId, Host>) -> bool {
-        let (now, host) = (cluster.now, &hosts[&self.node]);
-        let Some(daemon) = host.daemon.as_ref().filter(|daemon| daemon.since == self.daemon) else {
+        let (is_connected, source) = (self.carry_memory(cluster.now, hosts), self.migration.source);
+        let Some(host) = hosts.get_mut(&self.procedure.node).filter(|host| self.procedure.has_daemon(host))
+        else {
             self.disconnect(hosts);
             return false;
         };
-        if daemon.has(NodeFault::ControlThreadStuck) {
-            return true;
+        if let Some(error) = &self.failure {
+            if host.has_control {
+                let (task, error) = (self.migration.target.task, Some(error.to_string()));
+                cluster.propose(Command::Task(TaskCommand::End { task, error, now: cluster.clock() }));
+                host.daemon.iter_mut().for_each(|daemon| daemon.map = cluster.map.clone());
+            }
+            return !host.has_control;
         }
-        let (state, limit, has_control) =
-            (self.migration.state(&daemon.map), self.migration.handover_limit(&daemon.map), host.has_control);
-        let source = host.processes.get(&self.migration.source).filter(|qemu| qemu.life.is_alive());
-        let target_host = &hosts[&self.migration.target.node];
-        let target = target_host.processes.get(&self.migration.target.process);
-        let works = |qemu: Option<&Qemu>| qemu.is_some_and(|qemu| qemu.life.is_alive() && qemu.answers());
-        let flows = works(source)
-            && works(target)
-            && host.side(now).is_some()
-            && host.side(now) == target_host.side(now);
-        let has_broken =
-            source.is_none_or(|qemu| qemu.is_unresponsive(now)) || state == MigrationState::Aborted;
-        // The agent's resumption cancels the migration in QEMU.
-        let is_cancelled = source.is_some_and(|qemu| qemu.life == Lifecycle::Running);
-        let (before, memory, is_due) = (self.phase, source.and_then(|qemu| qemu.memory), now >= self.next_at);
-        self.phase = match self.phase {
-            Phase::Failed if has_control => {
-                let (task, error) = (self.migration.target.task, "failed".into());
-                cluster.propose(Command::Task(TaskCommand::End {
-                    task,
-                    error: Some(error),
-                    now: cluster.clock(),
-                }));
-                hosts
-                    .entry(self.node)
-                    .and_modify(|host| host.daemon.iter_mut().for_each(|d| d.map = cluster.map.clone()));
-                return false;
+        let outcome = self.procedure.tick(cluster, host, |cluster, host, action| {
+            self.stream.act(cluster, host, source, is_connected, *action)
+        });
+        let Some(outcome) = outcome else { return true };
+        cluster.note(format!("migration of process {source}: {outcome:?}"));
+        cluster.counts.migrations += u64::from(outcome.is_ok());
+        cluster.counts.rollbacks += u64::from(matches!(outcome, Err(MigrationError::NotReceived(_))));
+        self.disconnect(hosts);
+        self.failure = outcome.err();
+        self.failure.is_some()
+    }
+
+    /// Lets the two QEMU processes work for one tick. Returns true if the source's daemon reaches the target.
+    fn carry_memory(&mut self, now: Time, hosts: &mut BTreeMap<NodeId, Host>) -> bool {
+        let (node, target) = (self.procedure.node, self.migration.target);
+        let is_connected = self.target(hosts).is_some_and(|qemu| qemu.life.is_alive() && qemu.answers())
+            && self.procedure.has_daemon(&hosts[&node])
+            && hosts[&node].daemon.as_ref().is_some_and(|daemon| !daemon.has(NodeFault::ControlThreadStuck))
+            && hosts[&node].side(now).is_some()
+            && hosts[&node].side(now) == hosts[&target.node].side(now);
+        let source = hosts.get_mut(&node).and_then(|host| host.processes.get_mut(&self.migration.source));
+        let Some(source) = source.filter(|qemu| qemu.life.is_alive()) else {
+            self.disconnect(hosts);
+            return false;
+        };
+        let (flows, memory) = (is_connected && source.answers(), source.memory);
+        self.stream = match self.stream {
+            Stream::Copying { until } if flows && now >= until => {
+                source.life = Lifecycle::Paused(PauseReason::Outgoing);
+                Stream::BeforeSwitchover
             }
-            Phase::Sending | Phase::Sent if state != MigrationState::UnderWay => {
-                cluster.counts.migrations += u64::from(state == MigrationState::Arrived);
-                cluster.counts.rollbacks += u64::from(state == MigrationState::Aborted);
-                self.disconnect(hosts);
-                return false;
-            }
-            Phase::Copying if has_broken => self.fail(hosts),
-            Phase::Paused | Phase::Fencing if is_cancelled || now >= self.deadline => self.fail(hosts),
-            Phase::Copying if flows && is_due => {
-                self.source(hosts)
-                    .into_iter()
-                    .for_each(|qemu| qemu.life = Lifecycle::Paused(PauseReason::Outgoing));
-                self.deadline = now + limit;
-                Phase::Paused
-            }
-            Phase::Paused if has_control && is_due => {
-                if cluster.propose(self.migration.handover()) {
-                    Phase::Fencing
-                } else {
-                    self.fail(hosts)
+            // The agent's resumption cancels the migration in QEMU.
+            Stream::BeforeSwitchover if source.life == Lifecycle::Running => Stream::Idle,
+            Stream::SendingRest { until } if flows && now >= until => {
+                if let Some(qemu) = self.target(hosts) {
+                    (qemu.life, qemu.memory) = (Lifecycle::Paused(PauseReason::ByUs), memory);
                 }
-            }
-            Phase::Fencing if has_control && is_due => match self.migration.fences(&cluster.map) {
-                Some(_) => {
-                    hosts
-                        .entry(self.node)
-                        .and_modify(|host| host.daemon.iter_mut().for_each(|d| d.map = cluster.map.clone()));
-                    Phase::Sending
-                }
-                None => self.fail(hosts),
-            },
-            Phase::Sending if source.is_none() => {
-                self.disconnect(hosts);
-                Phase::Sent
-            }
-            Phase::Sending if flows && is_due => {
-                self.target(hosts).into_iter().for_each(|qemu| {
-                    (qemu.life, qemu.memory) = (Lifecycle::Paused(PauseReason::ByUs), memory)
-                });
-                Phase::Sent
+                Stream::Idle
             }
             same => same,
         };
-        if self.phase != before {
-            let seconds = 1 + cluster.rng.below(5) / 4;
-            self.next_at = cluster.within(seconds);
-            cluster.note(format!("migration of process {}: {:?}", self.migration.source, self.phase));
-        }
-        true
-    }
-
-    fn source<'a>(&self, hosts: &'a mut BTreeMap<NodeId, Host>) -> Option<&'a mut Qemu> {
-        hosts.get_mut(&self.node)?.processes.get_mut(&self.migration.source)
+        is_connected
     }
 
     fn target<'a>(&self, hosts: &'a mut BTreeMap<NodeId, Host>) -> Option<&'a mut Qemu> {
         hosts.get_mut(&self.migration.target.node)?.processes.get_mut(&self.migration.target.process)
     }
 
-    /// Resumes the source, unless it hangs, and closes the connection.
-    fn fail(&self, hosts: &mut BTreeMap<NodeId, Host>) -> Phase {
-        let is_paused =
-            |qemu: &&mut Qemu| qemu.life == Lifecycle::Paused(PauseReason::Outgoing) && qemu.answers();
-        if let Some(qemu) = self.source(hosts).filter(is_paused) {
-            qemu.life = Lifecycle::Running;
-        }
-        self.disconnect(hosts);
-        Phase::Failed
-    }
-
     /// Closes the connection. A target exits unless it has all memory.
     fn disconnect(&self, hosts: &mut BTreeMap<NodeId, Host>) {
         self.target(hosts).filter(|qemu| qemu.memory.is_none()).into_iter().for_each(Qemu::crash);
+    }
+}
+
+impl Stream {
+    fn act(
+        &mut self,
+        cluster: &mut Cluster,
+        host: &mut Host,
+        source: ProcessId,
+        is_connected: bool,
+        action: MigrationAction,
+    ) -> Option<Answer> {
+        let (is_held, failed) = (host.holds_paused(source), |why: &str| Some(Answer::Failed(why.into())));
+        let fails = cluster.has_faults && cluster.rng.one_in(50);
+        match (action, host.processes.get_mut(&source).filter(|qemu| qemu.life.is_alive())) {
+            (MigrationAction::IsHeldPaused, _) => return Some(Answer::Is(is_held)),
+            (MigrationAction::AwaitUnresponsive, qemu) => {
+                return qemu?.is_unresponsive(cluster.now).then_some(Answer::Done);
+            }
+            (MigrationAction::AwaitEvent, _) => {
+                return (*self == Self::BeforeSwitchover).then_some(Answer::Done);
+            }
+            (_, None) => return failed("QEMU has exited"),
+            (MigrationAction::Connect, _) if !is_connected => return None,
+            (_, Some(qemu)) if !qemu.answers() => return None,
+            (MigrationAction::QueryProgress, _) => return Some(Answer::Transfer(self.progress())),
+            _ if fails => return failed("refused"),
+            (MigrationAction::Thaw | MigrationAction::Connect | MigrationAction::AllowDowntime { .. }, _) => {
+            }
+            (MigrationAction::SendMemory, _) => *self = Self::Copying { until: cluster.within(5) },
+            (MigrationAction::SwitchOver, _) if *self != Self::BeforeSwitchover => {
+                return failed("cancelled");
+            }
+            (MigrationAction::SwitchOver, _) => *self = Self::SendingRest { until: cluster.within(2) },
+            (MigrationAction::Cancel, Some(qemu)) => (*self, qemu.life) = (Self::Idle, Lifecycle::Running),
+        }
+        cluster.note(format!("migration of process {source}: {action:?}"));
+        Some(Answer::Done)
+    }
+
+    fn progress(self) -> MemoryTransfer {
+        match self {
+            Self::Idle => MemoryTransfer::Failed("cancelled".into()),
+            Self::BeforeSwitchover => MemoryTransfer::PreSwitchover,
+            Self::Copying { .. } | Self::SendingRest { .. } => {
+                MemoryTransfer::Copying { done: 0, total: 1, is_repeating: true }
+            }
+        }
     }
 }

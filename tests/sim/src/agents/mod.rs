@@ -16,14 +16,16 @@ mod checks;
 mod faults;
 mod host;
 mod migration;
+mod procedures;
 
 use crate::failure::{Failure, Report, Trace};
 use holdfast_cluster::{
-    ClusterMap, Command, DesiredState, DiskCommand, HostCapabilities, NewDisk, NewNode, NewVm, NodeCommand,
-    UnixSeconds, VmCommand, VmSpec, apply,
+    ClusterMap, Command, CommandError, CommandResult, DesiredState, DiskCommand, HostCapabilities, NewDisk,
+    NewNode, NewVm, NodeCommand, UnixSeconds, VmCommand, VmSpec, apply,
 };
 use holdfast_director::{Leader, LeaderTimeouts, NodeObservation};
 use holdfast_liveness::Liveness;
+use holdfast_procedures::stop::PlannedStop;
 use holdfast_store::testing::Rng;
 use holdfast_types::{ClusterId, DiskId, Duration, KeyHash, NodeId, Time};
 use host::Host;
@@ -63,6 +65,8 @@ struct Cluster {
     full_until: Time,
     /// True while steps may fail at random.
     has_faults: bool,
+    /// Cancelled proposals that are still on their way, with their arrival times and senders.
+    late_proposals: Vec<(Time, NodeId, Command)>,
     checks: checks::Checks,
     counts: Counts,
     trace: Trace,
@@ -73,6 +77,7 @@ struct Simulation {
     leader: Leader,
     hosts: BTreeMap<NodeId, Host>,
     transfers: Vec<migration::Transfer>,
+    stops: Vec<procedures::Driven<PlannedStop>>,
 }
 
 /// Runs one seed. `echo` prints the trace during the run.
@@ -95,12 +100,16 @@ impl Cluster {
 
     /// Returns true if the command is accepted.
     fn propose(&mut self, command: Command) -> bool {
+        self.apply(command).is_ok()
+    }
+
+    fn apply(&mut self, command: Command) -> Result<CommandResult, CommandError> {
         let (text, version) = (format!("{command:?}"), self.map.version);
-        let is_accepted = apply(&mut self.map, command).is_ok();
+        let result = apply(&mut self.map, command);
         if self.map.version != version {
             self.note(format!("map {}: {text}", self.map.version));
         }
-        is_accepted
+        result
     }
 
     /// Returns a random time between now and `seconds` from now.
@@ -117,6 +126,7 @@ impl Simulation {
             map: ClusterMap::default(),
             full_until: Time(0),
             has_faults: true,
+            late_proposals: Vec::new(),
             checks: checks::Checks::default(),
             counts: Counts::default(),
             trace: Trace::new(echo),
@@ -136,6 +146,7 @@ impl Simulation {
             leader,
             hosts: nodes.map(|node| (node, Host::new(node))).collect(),
             transfers: Vec::new(),
+            stops: Vec::new(),
         }
     }
 
@@ -179,7 +190,9 @@ impl Simulation {
             self.lead();
         }
         self.hosts.values_mut().try_for_each(|host| host.tick(&mut self.cluster))?;
+        self.apply_late_proposals();
         self.drive_transfers();
+        self.drive_stops();
         self.cluster.checks.check(now, &self.cluster.map, &self.hosts)
     }
 

@@ -1,0 +1,143 @@
+//! Drives the daemon's procedures tick by tick, and performs the actions of a planned stop.
+
+use super::host::Host;
+use super::{Cluster, Simulation};
+use holdfast_cluster::{NodeFault, ProposeError};
+use holdfast_procedures::stop::{PlannedStop, StopAction};
+use holdfast_procedures::{Answer, Order, Output, Procedure, Running, Ticket};
+use holdfast_types::{NodeId, Time};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// A procedure of one daemon, with its open orders.
+pub(super) struct Driven<P: Procedure> {
+    pub node: NodeId,
+    /// The start time of the daemon.
+    daemon: Time,
+    running: Running<P>,
+    /// The orders, each with the earliest time at which it takes effect.
+    open: BTreeMap<Ticket, (Time, Order<P::Action>)>,
+}
+
+impl<P: Procedure> Driven<P> {
+    pub fn new(node: NodeId, daemon: Time, procedure: P) -> Self {
+        Self { node, daemon, running: Running::new(procedure), open: BTreeMap::new() }
+    }
+
+    pub fn has_daemon(&self, host: &Host) -> bool {
+        host.daemon.as_ref().is_some_and(|daemon| daemon.since == self.daemon)
+    }
+
+    /// Executes every order that is due. `act` returns `None` for an action that has to wait.
+    pub fn tick(
+        &mut self,
+        cluster: &mut Cluster,
+        host: &mut Host,
+        mut act: impl FnMut(&mut Cluster, &mut Host, &P::Action) -> Option<Answer>,
+    ) -> Option<P::Outcome> {
+        let (now, mut answer) = (cluster.now, None);
+        loop {
+            let daemon = host.daemon.as_ref().filter(|daemon| !daemon.has(NodeFault::ControlThreadStuck))?;
+            let mut outputs = Vec::new();
+            if let Some(outcome) = self.running.handle(now, &daemon.map, answer, &mut outputs) {
+                return Some(outcome);
+            }
+            outputs.into_iter().for_each(|output| self.record(cluster, output));
+            let mut due = self.open.iter().filter(|(_, (at, _))| *at <= now);
+            let (ticket, result) = due
+                .find_map(|(ticket, (_, order))| Some((*ticket, execute(cluster, host, order, &mut act)?)))?;
+            self.open.remove(&ticket);
+            answer = Some((ticket, result));
+            if cluster.has_faults && cluster.rng.one_in(400) {
+                cluster.note(format!("node {} loses its daemon between two steps", self.node));
+                (host.daemon, host.down_until) = (None, cluster.within(15));
+            }
+        }
+    }
+
+    fn record(&mut self, cluster: &mut Cluster, output: Output<P::Action>) {
+        match output {
+            Output::Start(ticket, order) => {
+                let is_slow = !matches!(order, Order::Act(_)) && cluster.rng.one_in(2);
+                let seconds = 1 + cluster.rng.below(5) / 4;
+                self.open
+                    .insert(ticket, (if is_slow { cluster.within(seconds) } else { cluster.now }, order));
+            }
+            Output::Cancel(ticket) => {
+                if let Some((at, Order::Propose(command))) = self.open.remove(&ticket) {
+                    cluster.late_proposals.push((at, self.node, *command));
+                }
+            }
+        }
+    }
+}
+
+fn execute<A>(
+    cluster: &mut Cluster,
+    host: &mut Host,
+    order: &Order<A>,
+    act: impl FnOnce(&mut Cluster, &mut Host, &A) -> Option<Answer>,
+) -> Option<Answer> {
+    let is_lost = |cluster: &mut Cluster| cluster.has_faults && cluster.rng.one_in(10);
+    Some(match order {
+        Order::Act(action) => act(cluster, host, action)?,
+        _ if !host.has_control || is_lost(cluster) => Answer::Unknown,
+        Order::Propose(command) => {
+            let result = cluster.apply((**command).clone()).map_err(ProposeError::Rejected);
+            Answer::Proposed(if is_lost(cluster) { Err(ProposeError::Unknown) } else { result })
+        }
+        Order::ReadMap { .. } => {
+            host.daemon.as_mut()?.map = cluster.map.clone();
+            Answer::Map(Arc::new(cluster.map.clone()))
+        }
+        Order::Fence { .. } => Answer::Is(true),
+    })
+}
+
+impl Simulation {
+    /// Applies the proposals that arrive after their procedure has given them up.
+    pub(super) fn apply_late_proposals(&mut self) {
+        let now = self.cluster.now;
+        for (_, node, command) in
+            Vec::from_iter(self.cluster.late_proposals.extract_if(.., |(at, ..)| *at <= now))
+        {
+            if self.hosts[&node].has_control {
+                self.cluster.propose(command);
+            }
+        }
+    }
+
+    pub(super) fn drive_stops(&mut self) {
+        self.stops.retain_mut(|stop: &mut Driven<PlannedStop>| {
+            let Some(host) = self.hosts.get_mut(&stop.node).filter(|host| stop.has_daemon(host)) else {
+                return false;
+            };
+            if stop.tick(&mut self.cluster, host, |_, host, action| act_for_stop(host, *action)).is_some() {
+                (host.daemon, host.down_until) = (None, self.cluster.within(90));
+            }
+            host.daemon.is_some()
+        });
+    }
+}
+
+fn act_for_stop(host: &mut Host, action: StopAction) -> Option<Answer> {
+    let daemon = host.daemon.as_ref()?;
+    match action {
+        StopAction::CountOwnedSegments | StopAction::WriteBack if daemon.has(NodeFault::DataThreadStuck) => {
+            None
+        }
+        StopAction::CountOwnedSegments => Some(Answer::Count(0)),
+        StopAction::AwaitExitReports => {
+            let mut local = daemon.map.vms.values().filter_map(|vm| host.processes.get(&vm.run?.process));
+            local.all(|qemu| qemu.life.is_alive()).then_some(Answer::Done)
+        }
+        StopAction::ExtendLeases { asked_at } => {
+            host.extend_leases(asked_at);
+            Some(Answer::Done)
+        }
+        StopAction::HandOverSegments
+        | StopAction::HandOverLead
+        | StopAction::WriteBack
+        | StopAction::Close => Some(Answer::Done),
+    }
+}

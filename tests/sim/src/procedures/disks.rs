@@ -1,0 +1,75 @@
+//! Attaches disks to the engine, and performs the actions of the procedure that accepts them.
+
+use super::{Acted, Caller};
+use crate::control::OnReply;
+use crate::event::Event;
+use crate::failure::{Checker, Failure};
+use crate::faults::PermanentLoss;
+use crate::options::FaultKind;
+use crate::world::World;
+use holdfast_cluster::{Command, DiskCommand};
+use holdfast_engine::{DiskOpen, Input};
+use holdfast_procedures::Answer;
+use holdfast_procedures::disk::{AcceptDisk, DiskAction, OPEN_RETRY_DELAY, OpenNonces, OpenOutcome};
+use holdfast_store::{DiskIdentity, OpenReport};
+use holdfast_types::{DiskId, NodeId};
+
+impl World {
+    pub(crate) fn attach(&mut self, node: NodeId, disk: DiskId) -> Result<(), Failure> {
+        if self.faults.gone == Some(PermanentLoss::Disk(disk)) {
+            let incarnation = self.control.map.disks.get(&disk).map(|d| d.incarnation).unwrap_or_default();
+            self.call(node, Command::Disk(DiskCommand::Missing { disk, incarnation }), OnReply::Nothing);
+            return Ok(());
+        }
+        if let Some(identity) = self.disk(disk).format {
+            return self.format_for_operator(identity);
+        }
+        let (boot_nonce, map) = (self.rng.draw().max(1), self.local_map(node));
+        if self.disk(disk).nonces.begin_opening(&map, disk, boot_nonce).is_err() {
+            self.queue.after(OPEN_RETRY_DELAY, Event::Attach { disk, process: self.nodes[&node].run });
+            return Ok(());
+        }
+        let size = self.disk(disk).size();
+        self.input(node, Input::DiskAttached { disk, size, open: DiskOpen::Existing { boot_nonce } })
+    }
+
+    /// Formats a disk that the operator has added or wiped. The operator repeats that after a crash.
+    pub(crate) fn format_for_operator(&mut self, identity: DiskIdentity) -> Result<(), Failure> {
+        let disk = self.disk(identity.disk);
+        (disk.nonces, disk.format) = (OpenNonces::accepted(identity.boot_nonce), Some(identity));
+        self.format(identity)
+    }
+
+    fn format(&mut self, identity: DiskIdentity) -> Result<(), Failure> {
+        let (disk, size) = (identity.disk, self.disk(identity.disk).size());
+        self.input(identity.node, Input::DiskAttached { disk, size, open: DiskOpen::Format(identity) })
+    }
+
+    pub(crate) fn disk_opened(&mut self, node: NodeId, report: &OpenReport) {
+        let disk = report.identity.disk;
+        self.disk(disk).format = None;
+        let procedure = AcceptDisk::new(report, self.disk(disk).nonces.clone());
+        self.spawn(node, procedure, World::act_for_disk, move |world, outcome| {
+            let may_regress = world.faults.declared_lost.contains(&disk) || world.faults.victim == Some(node);
+            let detail = format!("node {node} has opened disk {disk}: {outcome:?}");
+            match outcome {
+                Ok(OpenOutcome::Accepted) => {}
+                Ok(OpenOutcome::Regressed) if may_regress || world.options.disks_lie => world.note(|| detail),
+                _ => return Err(Failure::new(Checker::NoError, detail)),
+            }
+            Ok(())
+        });
+    }
+
+    fn act_for_disk(&mut self, caller: Caller, action: DiskAction) -> Acted {
+        match action {
+            DiskAction::SaveNonces(..) if self.injects(FaultKind::Control) && self.rng.one_in(8) => {
+                return Ok(Some(Answer::Failed("the data directory is full".into())));
+            }
+            DiskAction::SaveNonces(disk, nonces) => self.disk(disk).nonces = nonces,
+            DiskAction::Format(identity) => self.format(identity)?,
+            DiskAction::Report(obstacle) => self.note(|| format!("node {}: {obstacle:?}", caller.id.node)),
+        }
+        Ok(Some(Answer::Done))
+    }
+}

@@ -1,0 +1,69 @@
+//! Carries requests for fences to the owners, and their replies back.
+
+use super::{Caller, ProcedureEvent};
+use crate::event::Event;
+use crate::failure::Failure;
+use crate::world::World;
+use holdfast_cluster::FenceTarget;
+use holdfast_engine::Input;
+use holdfast_procedures::Answer;
+use holdfast_types::{Duration, NodeId, SegmentKey};
+
+/// Time after which a request counts as unanswered.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
+/// Maximum delay of a slow request. Clients run between the fences of two segments.
+const MAX_DELAY_US: u64 = 100_000;
+
+/// A fence that an owner is logging, with the requests that wait for it.
+pub(super) struct PendingFence {
+    segment: SegmentKey,
+    target: FenceTarget,
+    callers: Vec<Caller>,
+}
+
+impl World {
+    pub(super) fn send_fence(
+        &mut self,
+        caller: Caller,
+        owner: NodeId,
+        segment: SegmentKey,
+        target: FenceTarget,
+    ) {
+        let most = if self.rng.one_in(2) { MAX_DELAY_US } else { 2000 };
+        let delay = Duration::from_micros(300 + self.rng.below(most));
+        self.queue.after(delay, Event::Procedure(ProcedureEvent::Fence { caller, owner, segment, target }));
+        self.queue.after(REQUEST_TIMEOUT, Event::Procedure(ProcedureEvent::Answer(caller, Answer::Unknown)));
+    }
+
+    pub(super) fn begin_fence(
+        &mut self,
+        caller: Caller,
+        owner: NodeId,
+        segment: SegmentKey,
+        target: FenceTarget,
+    ) -> Result<(), Failure> {
+        self.last_number += 1;
+        let (number, arrives) = (self.last_number, self.has_path(caller.id.node, owner));
+        let Some(thread) = self.control_thread(owner).filter(|_| arrives) else { return Ok(()) };
+        if let Some(same) =
+            thread.fences.values_mut().find(|open| (open.segment, open.target) == (segment, target))
+        {
+            same.callers.push(caller);
+            return Ok(());
+        }
+        thread.fences.insert(number, PendingFence { segment, target, callers: vec![caller] });
+        self.input(
+            owner,
+            Input::FenceSession { number, segment, gateway: target.gateway, session: target.session },
+        )
+    }
+
+    pub(crate) fn fence_answered(&mut self, owner: NodeId, number: u64, done: bool) {
+        let fence = self.control_thread(owner).and_then(|thread| thread.fences.remove(&number));
+        for caller in fence.into_iter().flat_map(|fence| fence.callers) {
+            if self.has_path(owner, caller.id.node) {
+                self.answer(caller, Answer::Is(done));
+            }
+        }
+    }
+}

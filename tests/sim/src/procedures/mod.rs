@@ -1,0 +1,246 @@
+//! Drives the daemon's procedures (`holdfast-procedures`) on simulated nodes. No step is decided here.
+//!
+//! Faults reach every step. Proposals and their replies get lost, fences arrive late or never, and a daemon may
+//! crash before it handles any answer.
+
+mod disks;
+mod fences;
+mod sessions;
+mod stop;
+
+use crate::control::OnReply;
+use crate::event::Event;
+use crate::failure::Failure;
+use crate::faults::Healing;
+use crate::options::FaultKind;
+use crate::world::World;
+use holdfast_cluster::{ClusterMap, FenceTarget};
+use holdfast_procedures::session::SessionProcedures;
+use holdfast_procedures::{Answer, Order, Output, Procedure, Running, Ticket};
+use holdfast_store::testing::Cut;
+use holdfast_types::{Duration, NodeId, SegmentKey, Time};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Odds that a daemon crashes between two steps, in runs with crashes: one in this many.
+const CRASH_ONE_IN: u64 = 100;
+
+/// A procedure of one daemon. The numbers are never reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProcedureId {
+    pub(crate) node: NodeId,
+    number: u64,
+}
+
+/// The recipient of an order's answer.
+#[derive(Clone, Copy, Debug)]
+pub struct Caller {
+    pub(crate) id: ProcedureId,
+    ticket: Ticket,
+}
+
+#[derive(Debug)]
+pub enum ProcedureEvent {
+    /// The procedure starts, its timer fires, or its node has a new map.
+    Wake(ProcedureId),
+    Answer(Caller, Answer),
+    /// A request for the newest map arrives at the control plane.
+    ReadMap(Caller),
+    /// A request for a fence arrives at the owner.
+    Fence {
+        caller: Caller,
+        owner: NodeId,
+        segment: SegmentKey,
+        target: FenceTarget,
+    },
+    /// A stopping daemon checks whether its data is written back.
+    PollWriteback(Caller),
+}
+
+impl ProcedureEvent {
+    /// Returns the node that handles the event.
+    pub(crate) fn node(&self) -> NodeId {
+        match self {
+            Self::Wake(id) => id.node,
+            Self::Answer(caller, _) | Self::ReadMap(caller) | Self::PollWriteback(caller) => caller.id.node,
+            Self::Fence { owner, .. } => *owner,
+        }
+    }
+}
+
+/// The result of an action. `None` means that the answer comes later, or never.
+pub(crate) type Acted = Result<Option<Answer>, Failure>;
+type Step = Box<dyn FnMut(&mut World, Option<(Ticket, Answer)>) -> Result<(), Failure>>;
+
+/// The state of a daemon's control thread.
+#[derive(Default)]
+pub(crate) struct ControlThread {
+    /// The node's own map. The engine's may be older.
+    map: Arc<ClusterMap>,
+    /// The procedures by their numbers. An entry is empty while its procedure makes a step.
+    running: BTreeMap<u64, Option<Step>>,
+    sessions: SessionProcedures<ProcedureId>,
+    fences: BTreeMap<u64, fences::PendingFence>,
+}
+
+impl World {
+    /// Starts a procedure on a node. `act` performs its actions, and `end` receives its outcome.
+    pub(crate) fn spawn<P: Procedure + 'static>(
+        &mut self,
+        node: NodeId,
+        procedure: P,
+        act: fn(&mut World, Caller, P::Action) -> Acted,
+        end: impl Fn(&mut World, P::Outcome) -> Result<(), Failure> + 'static,
+    ) -> ProcedureId {
+        self.last_number += 1;
+        let id = ProcedureId { node, number: self.last_number };
+        let (mut running, mut timer) = (Running::new(procedure), None);
+        let step = move |world: &mut World, answer| {
+            let mut outputs = Vec::new();
+            if let Some(outcome) =
+                running.handle(world.local_time(node), &world.local_map(node), answer, &mut outputs)
+            {
+                world.drop_procedure(id);
+                return end(world, outcome);
+            }
+            if std::mem::replace(&mut timer, running.next_timer()) != timer
+                && let Some((at, process)) = timer.zip(world.nodes[&node].process.as_ref())
+            {
+                world.queue.at(process.clock.global(at), Event::Procedure(ProcedureEvent::Wake(id)));
+            }
+            outputs.into_iter().try_for_each(|output| match output {
+                Output::Start(ticket, order) => world.execute_order(Caller { id, ticket }, order, act),
+                // A cancelled order that still takes effect is the harder case.
+                Output::Cancel(_) => Ok(()),
+            })
+        };
+        if let Some(thread) = self.control_thread(node) {
+            thread.running.insert(id.number, Some(Box::new(step)));
+            self.queue.after(Duration::ZERO, Event::Procedure(ProcedureEvent::Wake(id)));
+        }
+        id
+    }
+
+    pub(crate) fn drop_procedure(&mut self, id: ProcedureId) {
+        self.control_thread(id.node).and_then(|thread| thread.running.remove(&id.number));
+    }
+
+    pub(crate) fn is_in_progress(&self, id: ProcedureId) -> bool {
+        self.nodes[&id.node]
+            .process
+            .as_ref()
+            .is_some_and(|process| process.control.running.contains_key(&id.number))
+    }
+
+    pub(crate) fn answer(&mut self, caller: Caller, answer: Answer) {
+        self.soon(ProcedureEvent::Answer(caller, answer));
+    }
+
+    pub(crate) fn local_time(&self, node: NodeId) -> Time {
+        self.nodes[&node].process.as_ref().map_or(Time(0), |process| process.clock.local(self.queue.now()))
+    }
+
+    pub(crate) fn local_map(&self, node: NodeId) -> Arc<ClusterMap> {
+        self.nodes[&node].process.as_ref().map(|process| process.control.map.clone()).unwrap_or_default()
+    }
+
+    /// Gives a map to a node's procedures, unless they have a newer one.
+    pub(crate) fn update_local_map(&mut self, node: NodeId, map: &Arc<ClusterMap>) {
+        let Some(thread) = self.control_thread(node).filter(|thread| thread.map.version < map.version) else {
+            return;
+        };
+        thread.map = map.clone();
+        for number in Vec::from_iter(thread.running.keys().copied()) {
+            self.queue
+                .after(Duration::ZERO, Event::Procedure(ProcedureEvent::Wake(ProcedureId { node, number })));
+        }
+    }
+
+    pub(crate) fn handle_procedure_event(&mut self, event: ProcedureEvent) -> Result<(), Failure> {
+        match event {
+            ProcedureEvent::Wake(id) => self.advance_procedure(id, None)?,
+            ProcedureEvent::Answer(caller, answer) => self.deliver(caller, answer)?,
+            ProcedureEvent::ReadMap(caller) => {
+                let is_answered = self.reaches_control(caller.id.node) && !self.loses_message();
+                self.answer(caller, if is_answered { Answer::Map(self.map()) } else { Answer::Unknown });
+            }
+            ProcedureEvent::Fence { caller, owner, segment, target } => {
+                self.begin_fence(caller, owner, segment, target)?
+            }
+            ProcedureEvent::PollWriteback(caller) => self.poll_writeback(caller),
+        }
+        Ok(())
+    }
+
+    /// Passes an answer to its procedure, unless the daemon crashes first.
+    pub(crate) fn deliver(&mut self, Caller { id, ticket }: Caller, answer: Answer) -> Result<(), Failure> {
+        if !self.is_in_progress(id) {
+            return Ok(());
+        }
+        let may_crash =
+            self.injects(FaultKind::Crash) && self.faults.victim.is_none_or(|victim| victim == id.node);
+        if may_crash && self.rng.one_in(CRASH_ONE_IN) {
+            self.crash(id.node, Cut::Torn);
+            self.queue
+                .after(Duration::from_millis(self.rng.below(500)), Event::Heal(Healing::Start(id.node)));
+        } else if let Answer::Map(map) = &answer {
+            self.update_local_map(id.node, map);
+        }
+        self.advance_procedure(id, Some((ticket, answer)))
+    }
+
+    /// Decides whether a message between a procedure and the control plane gets lost.
+    pub(crate) fn loses_message(&mut self) -> bool {
+        self.injects(FaultKind::Control) && self.rng.one_in(8)
+    }
+
+    fn injects(&self, kind: FaultKind) -> bool {
+        self.faults.active && self.options.faults.contains(&kind)
+    }
+
+    fn advance_procedure(
+        &mut self,
+        id: ProcedureId,
+        answer: Option<(Ticket, Answer)>,
+    ) -> Result<(), Failure> {
+        let Some(mut step) = self.entry(id).and_then(Option::take) else { return Ok(()) };
+        step(self, answer)?;
+        if let Some(entry) = self.entry(id) {
+            *entry = Some(step);
+        }
+        Ok(())
+    }
+
+    fn execute_order<A>(
+        &mut self,
+        caller: Caller,
+        order: Order<A>,
+        act: fn(&mut World, Caller, A) -> Acted,
+    ) -> Result<(), Failure> {
+        match order {
+            Order::Propose(command) => self.call(caller.id.node, *command, OnReply::Procedure(caller)),
+            Order::ReadMap { .. } => self.soon(ProcedureEvent::ReadMap(caller)),
+            Order::Fence { owner, segment, target } => self.send_fence(caller, owner, segment, target),
+            Order::Act(action) => {
+                act(self, caller, action)?.into_iter().for_each(|answer| self.answer(caller, answer))
+            }
+        }
+        Ok(())
+    }
+
+    fn soon(&mut self, event: ProcedureEvent) {
+        self.queue.after(Duration::from_micros(300 + self.rng.below(2000)), Event::Procedure(event));
+    }
+
+    fn entry(&mut self, id: ProcedureId) -> Option<&mut Option<Step>> {
+        self.control_thread(id.node)?.running.get_mut(&id.number)
+    }
+
+    fn control_thread(&mut self, node: NodeId) -> Option<&mut ControlThread> {
+        Some(&mut self.node(node).process.as_mut()?.control)
+    }
+
+    fn has_path(&self, from: NodeId, to: NodeId) -> bool {
+        from == to || self.net.open(from, to)
+    }
+}

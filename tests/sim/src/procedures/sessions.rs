@@ -1,0 +1,97 @@
+//! Performs the actions of the procedures for initiator sessions.
+
+use super::{Acted, Caller, ControlThread, ProcedureId};
+use crate::failure::Failure;
+use crate::world::World;
+use holdfast_cluster::FenceTarget;
+use holdfast_engine::{Input, Registration};
+use holdfast_procedures::Answer;
+use holdfast_procedures::abandoned::{EndAbandonedSessions, ListSessions, SCAN_INTERVAL};
+use holdfast_procedures::session::{EndSession, RegisterSession, SessionAction, is_of_earlier_daemon};
+use holdfast_types::{ConnectionId, Duration, NodeId};
+
+/// Interval between the scans for abandoned sessions in half of the runs. Few runs last for two of the daemon's.
+const SHORT_SCAN_INTERVAL: Duration = Duration::from_secs(1);
+
+impl World {
+    pub(crate) fn register_session(
+        &mut self,
+        node: NodeId,
+        connection: ConnectionId,
+        registration: &Registration,
+    ) -> Result<(), Failure> {
+        let procedure = RegisterSession::new(self.local_time(node), connection, registration.clone());
+        let id =
+            self.spawn(node, procedure, World::act_for_session, move |world, input| world.input(node, input));
+        self.replace_session_procedure(registration, id);
+        // A login that is answered before its registration is the harder case, so most do not wait for the delay.
+        if self.rng.one_in(4) { Ok(()) } else { self.input(node, Input::RegistrationDelayed(connection)) }
+    }
+
+    pub(crate) fn end_session(&mut self, node: NodeId, registration: &Registration) {
+        if self.control_thread(node).is_some_and(|thread| !thread.sessions.is_superseded(registration)) {
+            let id =
+                self.spawn(node, EndSession::new(registration), |_, _, never| match never {}, |_, ()| Ok(()));
+            self.replace_session_procedure(registration, id);
+        }
+    }
+
+    pub(crate) fn end_abandoned_sessions(&mut self, node: NodeId) {
+        let interval = if self.options.seed.is_multiple_of(2) { SCAN_INTERVAL } else { SHORT_SCAN_INTERVAL };
+        self.spawn(node, EndAbandonedSessions::new(node, interval), World::list_sessions, |_, never| {
+            match never {}
+        });
+    }
+
+    fn list_sessions(&mut self, caller: Caller, _: ListSessions) -> Acted {
+        let open =
+            self.nodes[&caller.id.node].process.iter().flat_map(|process| process.engine.session_status());
+        Ok(Some(Answer::Sessions(open.map(|status| status.session).collect())))
+    }
+
+    fn replace_session_procedure(&mut self, registration: &Registration, id: ProcedureId) {
+        if let Some(ControlThread { sessions, running, .. }) = self.control_thread(id.node)
+            && let Some(earlier) = sessions.replace(registration, id, |id| running.contains_key(&id.number))
+        {
+            self.drop_procedure(earlier);
+        }
+    }
+
+    fn act_for_session(&mut self, caller: Caller, action: SessionAction) -> Acted {
+        let node = caller.id.node;
+        match action {
+            SessionAction::AnswerLogin(connection) => {
+                self.input(node, Input::RegistrationDelayed(connection)).map(|()| Some(Answer::Done))
+            }
+            SessionAction::IsLoggedIn(connection) => Ok(self.nodes[&node]
+                .process
+                .as_ref()
+                .map(|process| process.engine.is_logged_in(connection).into())),
+            SessionAction::IsInitiatorAlive(session) => self.ping_initiator(node, session),
+        }
+    }
+
+    /// Asks a session's gateway whether the initiator still uses it. An abandoned session randomly appears either
+    /// disconnected or unresponsive.
+    fn ping_initiator(&mut self, from: NodeId, session: FenceTarget) -> Acted {
+        let (node, connection) = (session.gateway.node, ConnectionId(session.session.0));
+        if !self.nodes[&node].is_running() || !self.has_path(from, node) {
+            return Ok(None);
+        }
+        let process = self.nodes[&node]
+            .process
+            .as_ref()
+            .filter(|process| !is_of_earlier_daemon(&process.control.map, session));
+        Ok(Some(match process.and_then(|process| process.engine.is_in_use(connection)) {
+            None => Answer::Is(false),
+            Some(false) => Answer::Is(true),
+            Some(true) if self.clients.iter().any(|client| client.uses(connection)) => Answer::Is(true),
+            Some(true) if self.rng.one_in(2) => Answer::Unknown,
+            Some(true) => {
+                self.connections.remove(&connection);
+                self.input(node, Input::SessionClosed(connection))?;
+                Answer::Is(false)
+            }
+        }))
+    }
+}
