@@ -17,7 +17,6 @@ extern crate std;
 mod causes;
 mod code;
 mod code_name;
-mod code_rules;
 mod debouncer;
 mod flapping;
 mod guard;
@@ -25,9 +24,10 @@ mod message;
 mod partition;
 mod problem;
 mod registry;
+mod table;
 
 pub use causes::Causes;
-pub use code::{Code, CodeInfo};
+pub use code::CodeInfo;
 pub use code_name::UnknownCode;
 pub use debouncer::Debouncer;
 pub use guard::{GuardFinding, GuardSummary, MAX_GUARD_FINDINGS, MAX_UNLISTED_FINDINGS, WitnessReport};
@@ -37,3 +37,4 @@ pub use problem::{ObjectType, Problem, Severity, Subject};
 pub use registry::{
     Alarm, AlarmChange, AlarmRegistry, DeliveryMethod, EntryNotFound, Mute, NotificationTarget,
 };
+pub use table::Code;
