@@ -45,7 +45,7 @@ export function Diagnosis() {
 
 function Report({ of: { summary, causes, lines, other_moments, missing_evidence, recommendations, silent_nodes = [] } }: { of: api.Diagnosis }) {
   const shown = lines.filter((line) => line.rank <= SHOWN);
-  const main = causes.find((cause) => cause.title === summary.headline);
+  const main = causes[(summary.main_cause ?? 0) - 1];
   return (
     <div class="diagnosis">
       {causes.filter((cause) => cause.is_break_in).map((cause) => <p key={cause.title}><State of="critical">Act first: {cause.title}</State></p>)}

@@ -3,6 +3,7 @@ import { useEffect, useState } from "preact/hooks";
 import { Refused, callApi } from "../api.js";
 import { time } from "../format.js";
 import { State, Text } from "../parts.js";
+import { param } from "../place.js";
 import { nodeName } from "../store.js";
 import { Table } from "../table.js";
 import type { Event, Events as Told } from "../types.js";
@@ -14,15 +15,17 @@ const RECONNECT_MS = 3000;
 export function Events() {
   const [events, setEvents] = useState<Event[]>();
   const [silent, setSilent] = useState<number[]>([]);
+  const about = param("about");
   useEffect(() => {
+    const filter = about && `&about=${encodeURIComponent(about)}`;
     let stream: EventSource | undefined;
     let timer = 0;
     const follow = async () => {
       try {
-        const told = await callApi<Told>("GET", `/events?last=${MAX_EVENTS}`);
+        const told = await callApi<Told>("GET", `/events?last=${MAX_EVENTS}${filter}`);
         setEvents(told.items.slice(-MAX_EVENTS));
         setSilent(told.unreachable_nodes);
-        stream = new EventSource(`/v1/events/follow?after=${told.next}`);
+        stream = new EventSource(`/v1/events/follow?after=${told.next}${filter}`);
         stream.onmessage = ({ data }) => setEvents((known = []) => [...known.slice(1 - MAX_EVENTS), JSON.parse(data)]);
         stream.onerror = again;
       } catch (error) {
@@ -38,9 +41,9 @@ export function Events() {
       stream?.close();
       clearTimeout(timer);
     };
-  }, []);
+  }, [about]);
   return (
-    <Table title="Events" rows={events ?? []} id={(event) => `${event.node}.${event.seq}`} sort="-time" texts
+    <Table title={about ? `Events of ${about}` : "Events"} rows={events ?? []} id={(event) => `${event.node}.${event.seq}`} sort="-time" texts
       empty={events ? "No events yet." : "Loading…"}
       tools={silent.length > 0 && <State of="warning">{silent.map((node) => nodeName(node)).join(", ")} did not answer</State>}
       columns={[

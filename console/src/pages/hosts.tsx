@@ -8,7 +8,7 @@ import { Age, Facts, NotFound, Section, SeverityMark, State, Text, UsageBar } fr
 import { type Objects, all, cluster, one } from "../store.js";
 import { Table } from "../table.js";
 import type { Disk, HostLoss, Node, NodeDetail } from "../types.js";
-import { machineColumns } from "./vms.js";
+import { hostColumn, machineColumns } from "./vms.js";
 
 export const hostState = (node: Node) => (
   <>
@@ -123,10 +123,10 @@ export function Host({ id }: { id: string }) {
       <Section title="Guard"><Guard of={node} /></Section>
       <Section title="VMs">
         <Table rows={all("vm").filter((vm) => vm.node === node.id)} id={(vm) => vm.name} empty="No VMs run on this host." sort="vm"
-          columns={machineColumns.filter((column) => column.title !== "Host")} act={(vm) => <ActionMenu of="vm" it={vm} name={vm.name} />} />
+          columns={machineColumns.filter((column) => column !== hostColumn)} act={(vm) => <ActionMenu of="vm" it={vm} name={vm.name} />} />
       </Section>
       <Charts of={`node:${node.id}`} />
-      <History type="node" id={String(node.id)} named={node.name} again={node.state} />
+      <History type="node" id={String(node.id)} again={node.state} />
     </>
   );
 }

@@ -17,10 +17,12 @@ const diskSize = (vm: Vm) => vm.disks.reduce((sum, disk) => sum + disk.size, 0);
 const addresses = (vm: Vm) => vm.interfaces.flatMap((one) => one.addresses).join(" ");
 const networks = (vm: Vm) => vm.interfaces.map((one) => one.network).join(" ");
 
+export const hostColumn: Column<Vm> = { title: "Host", by: (vm) => nodeName(vm.node), show: (vm) => vm.node && <a href={`/hosts/${vm.node}`}>{nodeName(vm.node)}</a> };
+
 export const machineColumns: Column<Vm>[] = [
   { title: "VM", by: (vm) => vm.name, show: (vm) => <a href={`/vms/${vm.name}`}>{vm.name}</a> },
   { title: "State", by: (vm) => vm.state, show: (vm) => <State of={vm.state}>{vm.migration_target ? `migrating to ${nodeName(vm.migration_target)}` : undefined}</State>, pick: true },
-  { title: "Host", by: (vm) => nodeName(vm.node), show: (vm) => vm.node && <a href={`/hosts/${vm.node}`}>{nodeName(vm.node)}</a> },
+  hostColumn,
   { title: "CPUs", by: (vm) => vm.cpus, right: true, wide: true },
   { title: "Memory", by: (vm) => vm.memory, show: (vm) => bytes(vm.memory), right: true, wide: true },
   { title: "Disks", by: diskSize, show: (vm) => bytes(diskSize(vm)), right: true, wide: true },

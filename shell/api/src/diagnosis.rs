@@ -51,6 +51,8 @@ pub struct DiagnosisSummary {
     pub verdict: String,
     /// The cause or verdict in one sentence.
     pub headline: String,
+    /// Position in `causes` of the cause that the headline names, starting at 1.
+    pub main_cause: Option<usize>,
     /// The worst effect of the cause; null if there is none.
     pub outcome: Option<String>,
     /// Number of lines that were read.

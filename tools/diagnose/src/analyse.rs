@@ -262,6 +262,9 @@ impl Builder<'_> {
                 is_moment_given: self.window.at.is_some(),
                 headline: headline.en,
                 headline_zh: headline.zh,
+                main_cause: main_cause(causes)
+                    .and_then(|main| causes.iter().position(|cause| std::ptr::eq(cause, main)))
+                    .map(|index| index + 1),
                 incident_start: incident_start.map(|m| self.format_cluster_time(m)),
                 incident_end: incident_end.map(|m| self.format_cluster_time(m)),
                 since: self.window.since.map(|m| self.format_cluster_time(m)),

@@ -62,6 +62,8 @@ pub struct Summary {
     pub headline: String,
     /// The headline in Chinese.
     pub headline_zh: String,
+    /// The rank of the cause that the headline names.
+    pub main_cause: Option<usize>,
     /// The worst damage that the cause explains, and how long after its first sign it came.
     pub outcome: Option<Localised>,
     /// The time of the moment that the report is about. `None` if all lines count as one moment, or have no clock.

@@ -32,7 +32,7 @@ pub fn sentences(report: &Report, lang: Lang) -> Vec<String> {
     let summary = &report.summary;
     let headline = lang.pick(&summary.headline, &summary.headline_zh);
     let (main, others): (Vec<&CauseOut>, Vec<&CauseOut>) =
-        report.causes.iter().partition(|it| it.title == summary.headline);
+        report.causes.iter().partition(|it| Some(it.rank) == summary.main_cause);
     let title = |cause: &CauseOut| lang.pick(&cause.title, &cause.title_zh).to_owned();
     let mut out = Vec::from_iter(summary.outcome.iter().map(ToString::to_string));
     out.push(match main.first() {
