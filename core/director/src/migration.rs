@@ -233,7 +233,12 @@ impl VmScheduler {
             let target =
                 vm.run.filter(|_| self.can_roll_back(now, map, vm)).map(|run| (run.process, run.node));
             let other = (moving.process, moving.node);
-            let is_lost = !moving.has_exited && self.is_lost(now, map, moving.node);
+            // A source whose handover has timed out resumes its guest, and may keep its lease beyond a partition.
+            let is_gone = match vm.run.is_some_and(|run| run.loading_memory) {
+                true => self.is_guest_lost(now, map, vm, moving.node),
+                false => self.is_lost(now, map, moving.node),
+            };
+            let is_lost = !moving.has_exited && is_gone;
             let (process, node) = target.or(is_lost.then_some(other))?;
             let why = format!("node {node} does not answer");
             let ended = VmExit { ending: VmExitKind::Stopped, reason: why, node, at: clock, crashes: 0 };
@@ -247,6 +252,7 @@ impl VmScheduler {
     pub(crate) fn can_roll_back(&self, now: Time, map: &ClusterMap, vm: &Vm) -> bool {
         let is_lost = |run: VmRun| run.loading_memory && self.is_lost(now, map, run.node);
         let source = vm.migration.filter(|source| !source.has_exited);
-        vm.run.is_some_and(is_lost) && source.is_some_and(|source| !self.is_lost(now, map, source.node))
+        vm.run.is_some_and(is_lost)
+            && source.is_some_and(|source| !self.is_guest_lost(now, map, vm, source.node))
     }
 }

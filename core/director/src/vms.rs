@@ -252,7 +252,7 @@ impl VmScheduler {
 
     /// Returns true if a VM's guest on `node` has certainly lost its lease. Beyond a partition, it keeps the lease
     /// while its disks work there. A successor could not use them anyway.
-    fn is_guest_lost(&self, now: Time, map: &ClusterMap, vm: &Vm, node: NodeId) -> bool {
+    pub(crate) fn is_guest_lost(&self, now: Time, map: &ClusterMap, vm: &Vm, node: NodeId) -> bool {
         let was_away = |id| {
             self.lost_at.contains_key(&id)
                 || self.returned_at.get(&id).is_some_and(|at| now.since(*at) < TAKEOVER_AFTER)

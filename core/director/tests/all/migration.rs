@@ -113,6 +113,28 @@ fn a_failed_migration_is_retried_after_a_delay() {
     assert!(moves(&map, 1062).is_some());
 }
 
+/// The source has not learnt that its handover was recorded, and has resumed the guest. It keeps its lease, because
+/// the disk has a write quorum on its side.
+#[test]
+fn a_migration_source_beyond_a_partition_is_not_taken_for_exited() {
+    let (mut map, vm) = (on_node_1(&["a"], 400), VmId(1));
+    let source = map.vms[&vm].run.unwrap().process;
+    let begin = holdfast_director::migration::command(&map, &map.vms[&vm], NodeId(2), CLOCK).unwrap();
+    must_apply(&mut map, begin);
+    let process = map.vms[&vm].migration.unwrap().process;
+    must_apply(&mut map, Command::Vm(VmCommand::Switch { vm, process }));
+    let (mut leader, mut seen) = (Leader::new(TERMS), all_alive(&map));
+    for node in [NodeId(1), NodeId(2)] {
+        let incarnation = map.nodes[&node].incarnation;
+        must_apply(&mut map, Command::Node(NodeCommand::Down { node, incarnation }));
+        seen.get_mut(&node).unwrap().liveness = Liveness::Dead;
+    }
+    leader.observe_map(at(0), &map);
+    let decision = leader.decide(at(10), CLOCK, &map, &seen);
+    crate::common::apply_decision(&mut map, &decision);
+    assert_eq!(map.vms[&vm].run.map(|run| run.process), Some(source));
+}
+
 /// The target host dies after it has taken ownership of the disks, but before it has loaded all memory. The
 /// VM must resume in its source process instead of being restarted.
 #[test]
