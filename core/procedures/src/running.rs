@@ -177,3 +177,38 @@ impl<A: Clone + PartialEq> Context<'_, A> {
         self.ask(Order::ReadMap { is_patient: false }).map(drop)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Waits for an action until time 10, and tries it again from time 20.
+    struct TryTwice;
+
+    impl Procedure for TryTwice {
+        type Action = ();
+        type Outcome = bool;
+
+        fn advance(&mut self, cx: &mut Context<'_, ()>) -> Poll<bool> {
+            if cx.has_passed(Time(10)) {
+                ready!(cx.wait_until(Time(20)));
+            }
+            cx.act(()).map(|answer| answer.is_yes())
+        }
+    }
+
+    #[test]
+    fn an_order_starts_once_and_its_answer_is_ignored_after_it_was_cancelled() {
+        let (mut running, map, mut out) = (Running::new(TryTwice), ClusterMap::default(), Vec::new());
+        for (now, timer) in [(0, Some(10)), (5, Some(10)), (10, Some(20)), (20, None)] {
+            assert_eq!(running.handle(Time(now), &map, None, &mut out), None);
+            assert_eq!(running.next_timer(), timer.map(Time));
+        }
+        let [Output::Start(first, _), Output::Cancel(cancelled), Output::Start(second, _)] = out[..] else {
+            panic!("{out:?}")
+        };
+        assert_eq!(first, cancelled);
+        assert_eq!(running.handle(Time(21), &map, Some((first, Answer::Is(false))), &mut out), None);
+        assert_eq!(running.handle(Time(22), &map, Some((second, Answer::Is(true))), &mut out), Some(true));
+    }
+}
