@@ -7,8 +7,10 @@
 use crate::{Answer, Context, Procedure};
 use alloc::{string::String, vec::Vec};
 use core::task::{Poll, ready};
-use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, DiskCommand, ProposeError};
-use holdfast_store::{DiskIdentity, OpenReport};
+use holdfast_cluster::{
+    ClusterMap, Command, CommandError, CommandResult, DiskCommand, ProposeError, segments_needing_disk,
+};
+use holdfast_store::{DiskIdentity, OpenError, OpenReport};
 use holdfast_types::{DiskId, DiskIncarnation, Duration, Time};
 use serde::{Deserialize, Serialize};
 
@@ -27,12 +29,15 @@ pub struct OpenNonces {
     /// plane may have accepted one of them. No copy was used during these attempts, so the disk's data is the
     /// same under all these nonces.
     tried: Vec<u64>,
+    /// True from the decision to reformat the disk until the disk has opened.
+    #[serde(default)]
+    reformatting: bool,
 }
 
 impl OpenNonces {
     /// Returns the nonces of a disk for which the control plane holds `nonce`.
     pub fn accepted(nonce: u64) -> Self {
-        Self { accepted: nonce, tried: Vec::new() }
+        Self { accepted: nonce, ..Self::default() }
     }
 
     /// Records an attempt to open the disk. The nonces must be saved before the attempt. Fails for a failed disk
@@ -128,6 +133,26 @@ impl AcceptDisk {
         let (identity, previous_nonce) = (report.identity, report.previous_boot_nonce);
         Self { identity, previous_nonce, nonces, has_reported: false, state: State::ReadingMap }
     }
+
+    /// Returns the procedure that reformats a refused disk again, if an interrupted reformatting explains the refusal.
+    ///
+    /// Formatting overwrites the journal before the superblocks. The store reports a damaged journal only after it has
+    /// checked the disk's identity, so another device at the same path is never formatted.
+    pub fn after_refusal(
+        map: &ClusterMap,
+        disk: DiskId,
+        error: &OpenError,
+        nonces: OpenNonces,
+    ) -> Option<Self> {
+        let is_half_formatted = nonces.reformatting && matches!(error, OpenError::JournalCorrupt { .. });
+        if !is_half_formatted || segments_needing_disk(map, disk) > 0 {
+            return None;
+        }
+        let (cluster, node, boot_nonce) = (map.cluster, map.disks.get(&disk)?.node, *nonces.tried.last()?);
+        // No disk has the nonce or the incarnation zero, so this one gets a new incarnation like any outdated disk.
+        let identity = DiskIdentity { cluster, node, disk, incarnation: DiskIncarnation(0), boot_nonce };
+        Some(Self { identity, previous_nonce: 0, nonces, has_reported: false, state: State::ReadingMap })
+    }
 }
 
 impl Procedure for AcceptDisk {
@@ -139,7 +164,10 @@ impl Procedure for AcceptDisk {
         Poll::Ready(loop {
             self.state = match self.state {
                 // The disk has just been formatted.
-                State::ReadingMap if new_nonce == self.nonces.accepted => break Ok(OpenOutcome::Accepted),
+                State::ReadingMap if new_nonce == self.nonces.accepted => match self.nonces.reformatting {
+                    true => State::Saving(self.identity.incarnation),
+                    false => break Ok(OpenOutcome::Accepted),
+                },
                 State::ReadingMap => {
                     // The nonce of a stale map would fail the comparison, and a healthy disk would be emptied.
                     let map = ready!(cx.newest_map());
@@ -161,9 +189,11 @@ impl Procedure for AcceptDisk {
                     }
                 }
                 State::Saving(incarnation) => {
-                    match ready!(cx.act(DiskAction::SaveNonces(disk, OpenNonces::accepted(new_nonce)))) {
+                    let reformatting = incarnation != self.identity.incarnation;
+                    let nonces = OpenNonces { reformatting, ..OpenNonces::accepted(new_nonce) };
+                    match ready!(cx.act(DiskAction::SaveNonces(disk, nonces))) {
                         Answer::Failed(why) => State::Reporting(Obstacle::NoncesNotSaved(why)),
-                        _ if incarnation == self.identity.incarnation => break Ok(OpenOutcome::Accepted),
+                        _ if !reformatting => break Ok(OpenOutcome::Accepted),
                         _ => State::RefreshingMap(incarnation),
                     }
                 }
@@ -200,7 +230,7 @@ mod tests {
 
     #[test]
     fn an_unfinished_opening_of_ours_is_not_an_old_copy() {
-        let openings = OpenNonces { accepted: 5, tried: vec![6, 7] };
+        let openings = OpenNonces { accepted: 5, tried: vec![6, 7], reformatting: false };
         assert_eq!(openings.expected(5, 5), 5);
         assert_eq!(openings.expected(6, 5), 5);
         assert_eq!(openings.expected(6, 6), 6);
@@ -209,7 +239,7 @@ mod tests {
 
     #[test]
     fn an_old_copy_is_presented_as_what_it_is() {
-        let openings = OpenNonces { accepted: 5, tried: vec![6] };
+        let openings = OpenNonces { accepted: 5, tried: vec![6], reformatting: false };
         assert_eq!(openings.expected(4, 5), 4);
         assert_eq!(openings.expected(6, 9), 6);
     }

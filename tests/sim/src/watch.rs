@@ -7,6 +7,7 @@ use crate::faults::Healing;
 use crate::world::World;
 use holdfast_cluster::{Command, DiskCommand};
 use holdfast_engine::EngineEvent;
+use holdfast_procedures::disk::AcceptDisk;
 use holdfast_replication::ReplicationEvent;
 use holdfast_store::testing::Cut;
 use holdfast_store::{OpenError, StoreEvent};
@@ -173,6 +174,11 @@ impl World {
         disk: DiskId,
         error: OpenError,
     ) -> Result<(), Failure> {
+        let nonces = self.disk(disk).nonces.clone();
+        if let Some(procedure) = AcceptDisk::after_refusal(&self.local_map(node), disk, &error, nonces) {
+            self.accept_disk(node, disk, procedure);
+            return Ok(());
+        }
         if self.faults.victim == Some(node) && self.faults.damaged > 0 {
             self.note(|| format!("node {node} refuses disk {disk}: {error}"));
             self.wipe(node, disk);

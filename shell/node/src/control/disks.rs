@@ -16,7 +16,7 @@ use holdfast_procedures::Answer;
 use holdfast_procedures::disk::{
     AcceptDisk, DiskAction, OPEN_RETRY_DELAY, Obstacle, OpenNonces, OpenOutcome,
 };
-use holdfast_store::{DiskIdentity, OpenReport, SILENT_AFTER, StoreEvent};
+use holdfast_store::{DiskIdentity, OpenError, OpenReport, SILENT_AFTER, StoreEvent};
 use holdfast_types::{DiskId, Time};
 use std::collections::BTreeMap;
 use std::io::Seek;
@@ -281,6 +281,18 @@ pub(super) async fn disk_opened(shared: Arc<Shared>, disk: DiskId, report: OpenR
     match drive(&shared, procedure, |action| Box::pin(act(&shared, disk, action))).await {
         Ok(outcome) => shared.events.disk_opened(disk, &report, outcome == OpenOutcome::Regressed),
         Err(error) => refuse_disk(&shared, disk, &error.to_string()).await,
+    }
+}
+
+/// Reports a disk that the store has refused, unless its reformatting only has to be repeated.
+pub(super) async fn disk_refused(shared: Arc<Shared>, disk: DiskId, error: OpenError) {
+    let nonces = shared.disks.lock().await.nonces(disk);
+    let Some(procedure) = AcceptDisk::after_refusal(&shared.map(), disk, &error, nonces) else {
+        return refuse_disk(&shared, disk, &error.to_string()).await;
+    };
+    tracing::warn!(%disk, "the reformatting of a disk was interrupted, and is repeated");
+    if let Err(error) = drive(&shared, procedure, |action| Box::pin(act(&shared, disk, action))).await {
+        refuse_disk(&shared, disk, &error.to_string()).await;
     }
 }
 

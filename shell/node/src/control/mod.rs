@@ -591,8 +591,7 @@ async fn handle_reports(
                 tokio::spawn(disks::disk_opened(shared.clone(), disk, report));
             }
             Report::DiskRefused { disk, error } => {
-                let shared = shared.clone();
-                tokio::spawn(async move { refuse_disk(&shared, disk, &error.to_string()).await });
+                tokio::spawn(disks::disk_refused(shared.clone(), disk, error));
             }
             Report::Checked { number, report } => shared.checks.complete(number, report),
             Report::SnapshotsQueried { number, answer } => shared.snapshot_queries.complete(number, answer),

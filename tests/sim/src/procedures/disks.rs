@@ -49,6 +49,10 @@ impl World {
         let disk = report.identity.disk;
         self.disk(disk).format = None;
         let procedure = AcceptDisk::new(report, self.disk(disk).nonces.clone());
+        self.accept_disk(node, disk, procedure);
+    }
+
+    pub(crate) fn accept_disk(&mut self, node: NodeId, disk: DiskId, procedure: AcceptDisk) {
         self.spawn(node, procedure, World::act_for_disk, move |world, outcome| {
             let may_regress = world.faults.declared_lost.contains(&disk) || world.faults.victim == Some(node);
             let detail = format!("node {node} has opened disk {disk}: {outcome:?}");

@@ -2,6 +2,7 @@
 
 use holdfast_cluster::{Command, DiskCommand, VolumeCommand};
 use holdfast_director::{ACTIVATION_TIMEOUT, Leader, LeaderTimeouts};
+use holdfast_engine::route::disks::DiskPhase;
 use holdfast_sim::disk::disk_id;
 use holdfast_sim::faults::PermanentLoss;
 use holdfast_sim::nbd::Verb;
@@ -207,4 +208,27 @@ fn a_segment_whose_copies_all_lost_a_page_waits_for_a_salvage_and_then_becomes_h
             each(world, Verb::Write, [0])
         });
     }
+}
+
+#[test]
+fn a_failed_disk_returns_after_a_power_cut_during_its_reformatting() {
+    play(0..12, Options::default(), |world| {
+        let (node, disk) = (NodeId(2), disk_id(NodeId(2), 0));
+        let incarnation = world.map().disks[&disk].incarnation;
+        world.crash(node, Cut::KeepAll);
+        world.faults.declared_lost.insert(disk);
+        world
+            .control
+            .apply(Command::Disk(DiskCommand::Failed { disk, incarnation }))
+            .expect("the disk is known");
+        world.start(node);
+        world.run_until(LIMIT, "the disk is being reformatted", |w| {
+            let mut disks = w.nodes[&node].process.iter().flat_map(|process| process.engine.status().disks);
+            w.map().disks[&disk].incarnation > incarnation
+                && disks.any(|(_, phase, _)| matches!(phase, DiskPhase::Opening))
+        })?;
+        world.run_for(Duration::from_micros(40 * world.options.seed))?;
+        world.crash(node, Cut::Torn);
+        Ok(())
+    });
 }
