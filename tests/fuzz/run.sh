@@ -16,7 +16,7 @@ case $target in
 iscsi) sources=(core/iscsi/src/{login,params,text}.rs) ;;
 nbd) sources=(core/nbd/src/wire.rs) ;;
 frames) sources=(shell/net/src/hello.rs) ;;
-http) sources=(docs/openapi.json shell/api/src/{session,web,pages,list}.rs) ;;
+http) sources=(docs/openapi.json shell/server/src/{session,web,pages}.rs shell/api/src/list.rs) ;;
 esac
 {
     grep -ohE '"[A-Za-z/][A-Za-z0-9_:/.=-]{1,40}"' "${sources[@]}" | sort -u

@@ -4,7 +4,10 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, value};
 use clap::Subcommand;
-use holdfast_api::alarms::{self, CreateMute, SetTarget, Via};
+use holdfast_api::alarms::{
+    self, ACKNOWLEDGE_ALARM, ALARM, ALARM_TARGETS, ALARMS, CreateMute, DELETE_ALARM_TARGET, MUTE, MUTES,
+    SET_ALARM_TARGET, SetTarget, TEST_ALARM_TARGET, UNMUTE, Via,
+};
 use holdfast_api::cluster::{Code, ObjectType, Severity, Subject};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -196,7 +199,7 @@ impl Alarm {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Alarm::Ls { all } => {
-                let mut alarms = context.call(|c| async move { c.alarms().await })?;
+                let mut alarms = context.all_pages(&ALARMS, ())?;
                 alarms.retain(|alarm| all || alarm.ended_ms.is_none());
                 if context.json() {
                     return output::json(&alarms);
@@ -214,8 +217,8 @@ impl Alarm {
                     output::line(&format!("{}\n{}", entry.title, output::fields(10, &rows)))
                 }
                 None => {
-                    let id = alarm.parse().map_err(|_| Failure::NoCode(alarm))?;
-                    let alarm = context.call(|c| async move { c.alarm(id).await })?;
+                    let id = alarm.parse::<u64>().map_err(|_| Failure::NoCode(alarm))?;
+                    let alarm = context.ask(&ALARM, id)?;
                     if context.json() {
                         return output::json(&alarm);
                     }
@@ -223,7 +226,7 @@ impl Alarm {
                 }
             },
             Alarm::Ack { alarm: id } => {
-                let alarm = context.call(|c| async move { c.acknowledge_alarm(id).await })?;
+                let alarm = context.ask(&ACKNOWLEDGE_ALARM, id)?;
                 output::done(
                     context.json(),
                     &alarm,
@@ -232,7 +235,7 @@ impl Alarm {
             }
             Alarm::Mute { code, about, time, reason } => {
                 let request = CreateMute { code, subject: about, seconds: time.as_secs(), reason };
-                let done = context.call(|c| async move { c.mute(&request).await })?;
+                let done = context.send(&MUTE, (), &request)?;
                 output::done(
                     context.json(),
                     &done,
@@ -240,7 +243,7 @@ impl Alarm {
                 )
             }
             Alarm::Mutes => {
-                let all = context.call(|c| async move { c.mutes().await })?;
+                let all = context.all_pages(&MUTES, ())?;
                 if context.json() {
                     return output::json(&all);
                 }
@@ -260,7 +263,7 @@ impl Alarm {
                 output::table(head, all.iter().map(row).collect(), "Nothing is muted.")
             }
             Alarm::Unmute { mute } => {
-                let done = context.call(|c| async move { c.unmute(mute).await })?;
+                let done = context.ask(&UNMUTE, mute)?;
                 output::done(context.json(), &done, &format!("Mute {mute} is removed."))
             }
             Alarm::Test { target } => test(context, target),
@@ -274,13 +277,15 @@ fn test(context: &Context, only: Option<String>) -> Result<(), Failure> {
     context.block_on(async {
         let targets = match only {
             Some(name) => vec![name],
-            None => client.alarm_targets().await?.into_iter().map(|target| target.name).collect(),
+            None => {
+                client.all_pages(&ALARM_TARGETS, ()).await?.into_iter().map(|target| target.name).collect()
+            }
         };
         if targets.is_empty() {
             return Err(Failure::NoTargets);
         }
         for name in targets {
-            let done = client.test_alarm_target(&name).await?;
+            let done = client.ask(&TEST_ALARM_TARGET, &name).await?;
             output::done(context.json(), &done, &format!("Target {name} accepted a test notification."))?;
         }
         Ok(())
@@ -302,7 +307,7 @@ impl TargetCommand {
                 (name, Via::Alertmanager { url }, min_severity)
             }
             TargetCommand::Ls => {
-                let all = context.call(|c| async move { c.alarm_targets().await })?;
+                let all = context.all_pages(&ALARM_TARGETS, ())?;
                 if context.json() {
                     return output::json(&all);
                 }
@@ -317,13 +322,12 @@ impl TargetCommand {
                 );
             }
             TargetCommand::Rm { name } => {
-                let asked = name.clone();
-                let done = context.call(|c| async move { c.delete_alarm_target(&asked).await })?;
+                let done = context.ask(&DELETE_ALARM_TARGET, &name)?;
                 return output::done(context.json(), &done, &format!("Target {name} is removed."));
             }
         };
         let (asked, request) = (name.clone(), SetTarget { via, min_severity });
-        let done = context.call(|c| async move { c.set_alarm_target(&asked, &request).await })?;
+        let done = context.send(&SET_ALARM_TARGET, &asked, &request)?;
         output::done(
             context.json(),
             &done,

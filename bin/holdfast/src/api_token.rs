@@ -4,7 +4,7 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, value};
 use clap::{Subcommand, ValueEnum};
-use holdfast_api::access::{self, CreateApiToken};
+use holdfast_api::access::{self, API_TOKENS, CREATE_API_TOKEN, CreateApiToken, DELETE_API_TOKEN};
 use holdfast_api::endpoint;
 
 /// The role that a token grants.
@@ -71,7 +71,7 @@ impl ApiToken {
         match self {
             ApiToken::Create { name, role, days } => {
                 let request = CreateApiToken { name, role: role.into(), days };
-                let made = context.call(|c| async move { c.create_api_token(&request).await })?;
+                let made = context.send(&CREATE_API_TOKEN, (), &request)?;
                 if context.json() {
                     return output::json(&made);
                 }
@@ -85,7 +85,7 @@ impl ApiToken {
                 ))
             }
             ApiToken::Ls => {
-                let all = context.call(|c| async move { c.api_tokens().await })?;
+                let all = context.all_pages(&API_TOKENS, ())?;
                 if context.json() {
                     return output::json(&all);
                 }
@@ -102,8 +102,7 @@ impl ApiToken {
                 output::table(["TOKEN", "ROLE", "EXPIRES", "LAST USED"], all.iter().map(row).collect(), empty)
             }
             ApiToken::Rm { name } => {
-                let asked = name.clone();
-                let done = context.call(|c| async move { c.delete_api_token(&asked).await })?;
+                let done = context.ask(&DELETE_API_TOKEN, &name)?;
                 output::done(context.json(), &done, &format!("Token {name} is revoked."))
             }
         }

@@ -9,8 +9,10 @@ use crate::volume::require_confirmation;
 use crate::{output, task, value};
 use clap::{Args, Subcommand};
 use holdfast_api::backups::{
-    self, BackupAttempt, BackupReport, BackupSchedule, BackupStatus, RestoreBackup, TargetReport,
-    VerifyReport,
+    self, ACCEPT_BACKUP_LOSS, BACKUP_STATUS, BACKUP_TARGETS, BACKUPS, BackupAttempt, BackupReport,
+    BackupSchedule, BackupStatus, CHECK_BACKUP_TARGET, CREATE_BACKUP, CreateBackup, DELETE_BACKUP,
+    RESTORE_BACKUP, RestoreBackup, SCHEDULE_BACKUPS, TargetReport, UNSCHEDULE_BACKUPS, VERIFY_BACKUP,
+    VerifyBackup, VerifyReport,
 };
 use holdfast_api::size::show;
 use holdfast_api::snapshots::SubjectType;
@@ -132,7 +134,9 @@ impl TargetOption {
     async fn all(&self, client: &Client) -> Result<Vec<String>, ApiError> {
         let all: Vec<String> = match &self.target {
             Some(name) => vec![name.clone()],
-            None => client.backup_targets().await?.into_iter().map(|target| target.name).collect(),
+            None => {
+                client.all_pages(&BACKUP_TARGETS, ()).await?.into_iter().map(|target| target.name).collect()
+            }
         };
         let none = || ApiError::new(ErrorKind::NotFound, "there is no backup target");
         Some(all)
@@ -155,7 +159,7 @@ impl TargetOption {
     async fn backups(&self, client: &Client) -> Result<Vec<backups::Backup>, ApiError> {
         let mut all = Vec::new();
         for target in self.all(client).await? {
-            all.extend(client.backups(&target).await?);
+            all.extend(client.all_pages(&BACKUPS, &target).await?);
         }
         all.sort_by_key(|backup| backup.sequence);
         Ok(all)
@@ -220,7 +224,10 @@ impl Backup {
                     Some(schedule) => Some(BackupSchedule { target: target.one(client).await?, schedule }),
                     None => None,
                 };
-                let done = client.schedule_backups(&name, request).await?;
+                let done = match request {
+                    Some(schedule) => client.send(&SCHEDULE_BACKUPS, &name, &schedule).await,
+                    None => client.ask(&UNSCHEDULE_BACKUPS, &name).await,
+                }?;
                 output::done(
                     json,
                     &done,
@@ -233,8 +240,15 @@ impl Backup {
                 let backup = target.find(client, &backup, true).await?;
                 let request =
                     RestoreBackup { name: name.unwrap_or(backup.name.clone()), pool, copies, network };
-                let done =
-                    task::follow(client, client.restore_backup(&backup, &request).await?.id, json).await?;
+                let done = task::follow(
+                    client,
+                    client
+                        .send(&RESTORE_BACKUP, (backup.target.clone(), backup.id.clone()), &request)
+                        .await?
+                        .id,
+                    json,
+                )
+                .await?;
                 let start = (backup.subject_type == SubjectType::Vm)
                     .then(|| format!(" `holdfast vm start {}` starts it.", request.name));
                 let text = format!(
@@ -254,7 +268,7 @@ impl Backup {
                 require_confirmation(yes, &backup.name, &format!("{} will be deleted.", describe(&backup)))?;
                 output::done(
                     json,
-                    &client.delete_backup(&backup).await?,
+                    &client.ask(&DELETE_BACKUP, (backup.target.clone(), backup.id.clone())).await?,
                     &format!("{} is deleted.", describe(&backup)),
                 )
             }),
@@ -263,7 +277,8 @@ impl Backup {
 }
 
 async fn now(client: &Client, name: &str, target: TargetOption, json: bool) -> Result<(), Failure> {
-    let task = client.create_backup(&target.one(client).await?, name).await?;
+    let task =
+        client.send(&CREATE_BACKUP, &target.one(client).await?, &CreateBackup { name: name.into() }).await?;
     let done: BackupReport =
         report(client, task.id, json, "the next attempt continues where this one stopped").await?;
     let (read, added) = (show(done.read_bytes), show(done.added_bytes));
@@ -284,7 +299,7 @@ async fn verify(
     };
     let mut all: Vec<VerifyReport> = Vec::new();
     for (target, backup) in chosen {
-        let task = client.verify_backup(&target, backup).await?;
+        let task = client.send(&VERIFY_BACKUP, &target, &VerifyBackup { backup }).await?;
         all.push(
             report(client, task.id, json, "do not rely on this target until a verification succeeds").await?,
         );
@@ -300,9 +315,9 @@ async fn verify(
 async fn check(client: &Client, target: TargetOption, accept_loss: bool, json: bool) -> Result<(), Failure> {
     let target = target.one(client).await?;
     if accept_loss {
-        client.accept_backup_loss(&target).await?;
+        client.ask(&ACCEPT_BACKUP_LOSS, &target).await?;
     }
-    let task = client.check_backup_target(&target).await?;
+    let task = client.ask(&CHECK_BACKUP_TARGET, &target).await?;
     let done: TargetReport =
         report(client, task.id, json, "do not rely on this target until this command succeeds").await?;
     let text = format!(
@@ -345,7 +360,7 @@ async fn list(
 }
 
 async fn status(client: &Client, json: bool) -> Result<(), Failure> {
-    let all = client.backup_status().await?;
+    let all = client.all_pages(&BACKUP_STATUS, ()).await?;
     if json {
         return output::json(&all);
     }

@@ -5,8 +5,11 @@ use crate::global::Context;
 use crate::volume::require_confirmation;
 use crate::{output, value};
 use clap::Subcommand;
-use holdfast_api::bin::{BinEntry, Deleted, HeldSpace, Holder};
+use holdfast_api::bin::{
+    BIN, BinEntry, DELETE_FROM_BIN, Deleted, HELD_SPACE, HeldSpace, Holder, RESTORE_FROM_BIN, RestoreFromBin,
+};
 use holdfast_api::size::show;
+use holdfast_api::snapshots::SnapshotQuery;
 
 /// List and restore deleted volumes and virtual machines
 #[derive(Subcommand)]
@@ -51,7 +54,7 @@ impl Bin {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Bin::Ls => {
-                let all = context.call(|c| async move { c.bin().await })?;
+                let all = context.all_pages(&BIN, ())?;
                 if context.json() {
                     return output::json(&all);
                 }
@@ -69,14 +72,14 @@ impl Bin {
                 };
                 let head = ["ID", "TYPE", "NAME", "SIZE", "DELETED", "EXPIRES", "HELD BY"];
                 output::table(head, all.iter().map(row).collect(), "The bin is empty.")?;
-                match context.call(|c| async move { c.held_space(false).await })?.items.is_empty() {
+                match context.query(&HELD_SPACE, (), &SnapshotQuery { sizes: false })?.items.is_empty() {
                     true => Ok(()),
                     false => output::line("\nClones hold further space; `holdfast bin held` lists it."),
                 }
             }
             Bin::Held => held(context),
             Bin::Restore { entry, name } => {
-                let done = context.call(|c| async move { c.restore_from_bin(&entry, name).await })?;
+                let done = context.send(&RESTORE_FROM_BIN, &entry, &RestoreFromBin { name })?;
                 output::done(
                     context.json(),
                     &done,
@@ -90,7 +93,7 @@ impl Bin {
                     entry,
                     &format!("This deletes {entry} from the bin, with all its data."),
                 )?;
-                let done = context.call(|c| async move { c.delete_from_bin(entry).await })?;
+                let done = context.ask(&DELETE_FROM_BIN, entry)?;
                 output::done(
                     context.json(),
                     &done,
@@ -102,7 +105,7 @@ impl Bin {
 }
 
 fn held(context: &Context) -> Result<(), Failure> {
-    let list = context.call(|c| async move { c.held_space(true).await })?;
+    let list = context.query(&HELD_SPACE, (), &SnapshotQuery { sizes: true })?;
     if context.json() {
         return output::json(&list);
     }

@@ -4,7 +4,9 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::output;
 use clap::Subcommand;
-use holdfast_api::certificate::{CertificateStatus, MAX_PEM_BYTES, SetCertificate};
+use holdfast_api::certificate::{
+    CERTIFICATE, CertificateStatus, MAX_PEM_BYTES, REMOVE_CERTIFICATE, SET_CERTIFICATE, SetCertificate,
+};
 use std::fs::File;
 use std::io::Read;
 use std::path::PathBuf;
@@ -46,8 +48,7 @@ impl Certificate {
         match self {
             Certificate::Set { name, cert, key, dry_run } => {
                 let request = SetCertificate { name, chain: read_pem(cert)?, key: read_pem(key)? };
-                let status =
-                    context.call_or_dry_run(dry_run, |c| async move { c.set_certificate(&request).await })?;
+                let status = context.dry_run(dry_run).send(&SET_CERTIFICATE, (), &request)?;
                 let outcome = match dry_run {
                     true => "The certificate can be installed. Nothing was changed.",
                     false => "The certificate is installed.",
@@ -55,11 +56,11 @@ impl Certificate {
                 output::done(context.json(), &status, &format!("{outcome}\n{}", describe(&status)))
             }
             Certificate::Show => {
-                let status = context.call(|c| async move { c.certificate().await })?;
+                let status = context.ask(&CERTIFICATE, ())?;
                 output::done(context.json(), &status, &describe(&status))
             }
             Certificate::Rm => {
-                let done = context.call(|c| async move { c.remove_certificate().await })?;
+                let done = context.ask(&REMOVE_CERTIFICATE, ())?;
                 output::done(context.json(), &done, "The console uses the cluster's own certificates.")
             }
         }

@@ -4,7 +4,7 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::output;
 use clap::Subcommand;
-use holdfast_api::chap::SetChap;
+use holdfast_api::chap::{CLEAR_CHAP, SET_CHAP, SetChap};
 use std::io::Read;
 use std::path::PathBuf;
 
@@ -43,11 +43,11 @@ impl Chap {
         let (done, text) = match self {
             Chap::Set { user, secret_file } => {
                 let chap = SetChap { user, secret: secret(secret_file)? };
-                let done = context.call(|c| async move { c.set_chap(&chap).await })?;
+                let done = context.send(&SET_CHAP, (), &chap)?;
                 (done, "New iSCSI logins require CHAP. Existing sessions stay connected.")
             }
             Chap::Clear => {
-                let done = context.call(|c| async move { c.clear_chap().await })?;
+                let done = context.ask(&CLEAR_CHAP, ())?;
                 (done, "iSCSI logins no longer require CHAP.")
             }
         };

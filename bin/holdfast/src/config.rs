@@ -4,7 +4,7 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::output;
 use clap::Subcommand;
-use holdfast_node::config::{EXPLANATION, render};
+use holdfast_control::config::{EXPLANATION, render};
 
 /// Explain and check the configuration of a node
 #[derive(Subcommand)]

@@ -5,7 +5,7 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::output;
 use clap::Args;
-use holdfast_api::login::{CreateLoginLink, LINK_SECONDS};
+use holdfast_api::login::{CREATE_LOGIN_LINK, CreateLoginLink, LINK_SECONDS};
 use qrcode::QrCode;
 use qrcode::render::unicode::Dense1x2;
 
@@ -35,7 +35,7 @@ const RESET_COLOURS: &str = "\x1b[0m";
 impl Console {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let request = CreateLoginLink { role: self.role.map(Into::into) };
-        let link = context.call(|c| async move { c.create_login_link(&request).await })?;
+        let link = context.send(&CREATE_LOGIN_LINK, (), &request)?;
         if context.json() {
             return output::json(&link);
         }

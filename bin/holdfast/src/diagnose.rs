@@ -6,8 +6,9 @@ use crate::remote::Remote;
 use crate::{forward, value};
 use clap::{ArgMatches, Command, value_parser};
 use futures::StreamExt;
-use holdfast_api::diagnosis::IncidentQuery;
-use holdfast_node::diagnose::ClusterLogs;
+use holdfast_api::diagnosis::{IncidentQuery, LOGS};
+use holdfast_api::nodes::NODES;
+use holdfast_control::diagnose::ClusterLogs;
 use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -29,9 +30,9 @@ pub fn run(context: &Context, arguments: &ArgMatches) -> Result<ExitCode, Failur
     let at_ms = arguments.get_one::<u64>("at").copied();
     let client = context.client()?;
     let logs = context.block_on(async {
-        let nodes = client.nodes().await?;
+        let nodes = client.all_pages(&NODES, ()).await?;
         let answers = futures::stream::iter(&nodes).map(|node| async {
-            (&node.name, client.logs(&node.id.to_string(), IncidentQuery { at_ms }).await)
+            (&node.name, client.query(&LOGS, &node.id.to_string(), &IncidentQuery { at_ms }).await)
         });
         let (mut answers, mut logs) =
             (answers.buffer_unordered(NODES_AT_ONCE).enumerate(), ClusterLogs::default());

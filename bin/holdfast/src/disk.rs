@@ -4,9 +4,12 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, value};
 use clap::Subcommand;
-use holdfast_api::disks::{self, AddDisk, DiskState};
+use holdfast_api::disks::{
+    self, ADD_DISK, AddDisk, DISK, DISKS, DiskState, EVACUATE_DISK, LOSE_DISK, REMOVE_DISK, SetEvacuation,
+};
+use holdfast_api::nodes::DeclareLost;
 use holdfast_api::size::show;
-use holdfast_node::setup::{DiskSpec, DiskSpecError};
+use holdfast_control::new_disk::{DiskSpec, DiskSpecError};
 
 /// Add, remove and inspect disks
 #[derive(Subcommand)]
@@ -104,7 +107,7 @@ impl Disk {
                     .map_err(|source| Failure::File { path: disk.path.clone(), source })?;
                 let path = path.display().to_string();
                 let request = AddDisk { path, size: disk.size, pool, wipe: wipe_disk };
-                let disk = context.call(|c| async move { c.add_disk(&request).await })?;
+                let disk = context.send(&ADD_DISK, (), &request)?;
                 if context.json() {
                     return output::json(&disk);
                 }
@@ -116,14 +119,12 @@ impl Disk {
                 ))
             }
             Disk::Evacuate { disk, cancel, dry_run } => {
-                let disk = context
-                    .call_or_dry_run(dry_run, |c| async move { c.evacuate_disk(&disk, !cancel).await })?;
+                let disk =
+                    context.dry_run(dry_run).send(&EVACUATE_DISK, &disk, &SetEvacuation { on: !cancel })?;
                 output::done(context.json(), &disk, &evacuation_text(&disk, dry_run))
             }
             Disk::Lost { disk, accept_loss, dry_run } => {
-                let asked = disk.clone();
-                let done = context
-                    .call_or_dry_run(dry_run, |c| async move { c.lose_disk(&asked, accept_loss).await })?;
+                let done = context.dry_run(dry_run).send(&LOSE_DISK, &disk, &DeclareLost { accept_loss })?;
                 let what = if dry_run {
                     "would be marked as lost. Nothing was changed"
                 } else {
@@ -132,19 +133,18 @@ impl Disk {
                 output::done(context.json(), &done, &format!("Disk {disk} {what}."))
             }
             Disk::Rm { disk } => {
-                let asked = disk.clone();
-                let done = context.call(|c| async move { c.remove_disk(&asked).await })?;
+                let done = context.ask(&REMOVE_DISK, &disk)?;
                 output::done(context.json(), &done, &format!("Disk {disk} is removed."))
             }
             Disk::Ls => {
-                let disks = context.call(|c| async move { c.disks().await })?;
+                let disks = context.all_pages(&DISKS, ())?;
                 if context.json() {
                     return output::json(&disks);
                 }
                 output::table(COLUMNS, rows(&disks), "No disks; `holdfast disk add PATH` adds one.")
             }
             Disk::Show { disk } => {
-                let disk = context.call(|c| async move { c.disk(&disk).await })?;
+                let disk = context.ask(&DISK, &disk)?;
                 if context.json() {
                     return output::json(&disk);
                 }

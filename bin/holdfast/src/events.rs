@@ -5,7 +5,7 @@ use crate::global::Context;
 use crate::{output, value};
 use clap::Args;
 use futures::StreamExt;
-use holdfast_api::events::{Event, EventQuery};
+use holdfast_api::events::{EVENTS, Event, EventQuery, FOLLOW_EVENTS};
 
 /// Show the cluster's event log
 #[derive(Args)]
@@ -50,7 +50,7 @@ impl Events {
             about,
         };
         if !self.follow {
-            let events = context.call(|c| async move { c.events(&query).await })?;
+            let events = context.query(&EVENTS, (), &query)?;
             if context.json() {
                 return output::json(&events.items);
             }
@@ -65,7 +65,7 @@ impl Events {
         }
         let client = context.client()?;
         context.block_on(async {
-            let mut stream = client.follow_events(&query).await?;
+            let mut stream = client.lines(&FOLLOW_EVENTS, (), &query).await?;
             while let Some(event) = stream.next().await {
                 let event = event?;
                 match context.json() {

@@ -2,7 +2,7 @@
 
 use clap::error::ErrorKind as ClapKind;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_node::config::ConfigError;
+use holdfast_control::config::ConfigError;
 use holdfast_node::recover::RecoverError;
 use holdfast_node::setup::SetupError;
 use std::io::{self, Write};

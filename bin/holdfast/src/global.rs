@@ -4,13 +4,19 @@ use crate::failure::Failure;
 use crate::remote::Remote;
 use clap::Args;
 use holdfast_api::Client;
+use holdfast_api::endpoint::{Empty, Endpoint, PathParams};
+use holdfast_api::list::{List, ListQuery};
+use holdfast_control::config::DataDir;
 use holdfast_grammar::{DEFAULT_DIR, DIR_VARIABLE};
-use holdfast_node::config::DataDir;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::future::Future;
 use std::io::ErrorKind::{ConnectionRefused, NotFound};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
+use std::pin::{Pin, pin};
 use std::process::{Command, Stdio};
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 /// Maximum time to wait for a daemon that systemd has started.
@@ -36,12 +42,18 @@ pub struct Global {
 
 /// The execution context of a command, built from the global options.
 pub struct Context {
-    global: Global,
+    global: Rc<Global>,
+    is_dry_run: bool,
 }
 
 impl Context {
     pub fn new(global: Global) -> Self {
-        Self { global }
+        Self { global: global.into(), is_dry_run: false }
+    }
+
+    /// Returns a context whose changes are only validated, if `is_dry_run` is true.
+    pub fn dry_run(&self, is_dry_run: bool) -> Self {
+        Self { global: self.global.clone(), is_dry_run }
     }
     /// Returns true if the output must be JSON.
     pub fn json(&self) -> bool {
@@ -53,6 +65,10 @@ impl Context {
     }
     /// Returns a client for the node that the options select.
     pub fn client(&self) -> Result<Client, Failure> {
+        self.select_node().map(|client| if self.is_dry_run { client.dry_run() } else { client })
+    }
+
+    fn select_node(&self) -> Result<Client, Failure> {
         let Some(remote) = &self.global.node else {
             let socket = self.dir().api_socket();
             if self.global.dir == Path::new(DEFAULT_DIR) {
@@ -72,27 +88,47 @@ impl Context {
     }
     /// Runs `work` to completion on a new single-threaded runtime.
     pub fn block_on<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.map_err(Failure::Runtime)?.block_on(work)
+        let mut result = None;
+        run(pin!(async { result = Some(work.await) }))?;
+        result.expect("the work has ended")
     }
-    /// Makes one API call, as a dry run if `dry_run` is set.
-    pub fn call_or_dry_run<T, F>(
+
+    /// Calls an endpoint that takes neither a query nor a body.
+    pub fn ask<P: PathParams, A: DeserializeOwned>(
         &self,
-        dry_run: bool,
-        question: impl FnOnce(Client) -> F,
-    ) -> Result<T, Failure>
-    where
-        F: Future<Output = Result<T, holdfast_api::ApiError>>,
-    {
-        self.call(|client| question(if dry_run { client.dry_run() } else { client }))
+        endpoint: &Endpoint<P, Empty, Empty, A>,
+        path: impl Into<P>,
+    ) -> Result<A, Failure> {
+        self.block_on(async { Ok(self.client()?.ask(endpoint, path).await?) })
     }
-    /// Makes one API call and blocks until it completes.
-    pub fn call<T, F>(&self, question: impl FnOnce(Client) -> F) -> Result<T, Failure>
-    where
-        F: Future<Output = Result<T, holdfast_api::ApiError>>,
-    {
-        let client = self.client()?;
-        self.block_on(async { Ok(question(client).await?) })
+
+    /// Calls an endpoint with a body.
+    pub fn send<P: PathParams, B: Serialize, A: DeserializeOwned>(
+        &self,
+        endpoint: &Endpoint<P, Empty, B, A>,
+        path: impl Into<P>,
+        body: &B,
+    ) -> Result<A, Failure> {
+        self.block_on(async { Ok(self.client()?.send(endpoint, path, body).await?) })
+    }
+
+    /// Calls an endpoint with a query.
+    pub fn query<P: PathParams, Q: Serialize, A: DeserializeOwned>(
+        &self,
+        endpoint: &Endpoint<P, Q, Empty, A>,
+        path: impl Into<P>,
+        query: &Q,
+    ) -> Result<A, Failure> {
+        self.block_on(async { Ok(self.client()?.query(endpoint, path, query).await?) })
+    }
+
+    /// Fetches every page of a list.
+    pub fn all_pages<P: PathParams + Clone, A: DeserializeOwned>(
+        &self,
+        endpoint: &Endpoint<P, ListQuery, Empty, List<A>>,
+        path: impl Into<P>,
+    ) -> Result<Vec<A>, Failure> {
+        self.block_on(async { Ok(self.client()?.all_pages(endpoint, path).await?) })
     }
 }
 
@@ -108,4 +144,11 @@ fn wait_for_starting_service(socket: &Path) {
     while UnixStream::connect(socket).is_err_and(is_closed) && Instant::now() < deadline && is_active() {
         std::thread::sleep(SERVICE_POLL_INTERVAL);
     }
+}
+
+/// Runs `work` to its end. It takes no type parameter, so that the runtime is compiled only once.
+fn run(work: Pin<&mut dyn Future<Output = ()>>) -> Result<(), Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(Failure::Runtime)?.block_on(work);
+    Ok(())
 }

@@ -4,7 +4,7 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, value};
 use clap::Subcommand;
-use holdfast_api::ha::{Disarm, HaStatus};
+use holdfast_api::ha::{DISARM, Disarm, HA, HaStatus, WHAT_IF};
 use holdfast_api::maintenance::VmRelocation;
 use std::time::Duration;
 
@@ -42,10 +42,10 @@ High availability is armed again when the time is over, or earlier with `holdfas
 
 impl Ha {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
-        let disarm = |seconds| context.call(|c| async move { c.disarm(&Disarm { seconds }).await });
+        let disarm = |seconds| context.send(&DISARM, (), &Disarm { seconds });
         let status = match self {
             Ha::WhatIf { name } => {
-                let loss = context.call(|c| async move { c.what_if(&name).await })?;
+                let loss = context.ask(&WHAT_IF, &name)?;
                 if context.json() {
                     return output::json(&loss);
                 }
@@ -56,7 +56,7 @@ impl Ha {
                     &format!("Node {} runs no virtual machines.", loss.node),
                 );
             }
-            Ha::Status => context.call(|c| async move { c.ha().await })?,
+            Ha::Status => context.ask(&HA, ())?,
             Ha::Disarm { time } => disarm(time.as_secs())?,
             Ha::Arm => disarm(0)?,
         };

@@ -4,7 +4,7 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, task, value};
 use clap::Subcommand;
-use holdfast_api::images::{self, AddImage};
+use holdfast_api::images::{self, ADD_IMAGE, AddImage, DELETE_IMAGE, IMAGES};
 use holdfast_api::size::show;
 use std::path::PathBuf;
 
@@ -63,7 +63,7 @@ impl Image {
                 let source = source.map(absolute_source).transpose()?;
                 let request = AddImage { name: name.clone(), source, checksum, checksums, pool };
                 let done = context.block_on(async {
-                    let making = client.add_image(&request).await?;
+                    let making = client.send(&ADD_IMAGE, (), &request).await?;
                     task::follow(&client, making.id, context.json()).await
                 })?;
                 if context.json() {
@@ -73,7 +73,7 @@ impl Image {
                 }
             }
             Image::Ls => {
-                let all = context.call(|c| async move { c.images().await })?;
+                let all = context.all_pages(&IMAGES, ())?;
                 if context.json() {
                     return output::json(&all);
                 }
@@ -87,8 +87,7 @@ impl Image {
             }
             Image::Rm { name, yes } => {
                 crate::volume::require_confirmation(yes, &name, &format!("This deletes image {name}."))?;
-                let asked = name.clone();
-                let done = context.call(|c| async move { c.delete_image(&asked).await })?;
+                let done = context.ask(&DELETE_IMAGE, &name)?;
                 output::done(
                     context.json(),
                     &done,

@@ -7,8 +7,9 @@ use crate::{output, value};
 use clap::Args;
 use holdfast_api::joining::{InitReport, Token};
 use holdfast_api::token::{JOIN_TOKEN_HOURS, JoinToken};
-use holdfast_node::config::Ports;
-use holdfast_node::setup::{self, DiskSpec, SetupOptions};
+use holdfast_control::config::Ports;
+use holdfast_control::new_disk::{DiskSpec, DiskSpecError};
+use holdfast_node::setup::{self, SetupOptions};
 use std::net::IpAddr;
 
 /// Options that init and join have in common.
@@ -47,7 +48,7 @@ impl SetupArguments {
 }
 
 fn disk(text: &str) -> Result<DiskSpec, String> {
-    text.parse().map_err(|e: setup::DiskSpecError| e.to_string())
+    text.parse().map_err(|e: DiskSpecError| e.to_string())
 }
 
 /// Returns the default node name: the host name, reduced to the allowed characters. For an IPv4 loopback

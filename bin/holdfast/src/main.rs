@@ -215,7 +215,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Recover(c) => c.run(&context),
         Command::Watchdog { folder } => {
             let _log = log::start(log::LogFormat::Text)?;
-            holdfast_node::watchdog::run(&folder).map_err(|error| Failure::Daemon(error.into()))
+            holdfast_control::watchdog::run(&folder).map_err(|error| Failure::Daemon(error.into()))
         }
         Command::Worker => holdfast_node::worker::run().map_err(|error| Failure::Daemon(error.into())),
         Command::Completions { shell } => {

@@ -4,7 +4,7 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::output;
 use clap::ValueEnum;
-use holdfast_api::maintenance::{Maintenance, SetMaintenance, VmRelocation};
+use holdfast_api::maintenance::{MAINTAIN, MAINTENANCE, Maintenance, SetMaintenance, VmRelocation};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -24,7 +24,7 @@ pub fn run(context: &Context, node: &str, switch: Switch, dry_run: bool) -> Resu
     let (client, on) = (context.client()?, switch == Switch::On);
     let client = if dry_run { client.dry_run() } else { client };
     context.block_on(async {
-        let mut now = client.maintain(node, &SetMaintenance { on }).await?;
+        let mut now = client.send(&MAINTAIN, node, &SetMaintenance { on }).await?;
         if !on || dry_run {
             return print_result(&now, on, dry_run, context.json());
         }
@@ -35,7 +35,7 @@ pub fn run(context: &Context, node: &str, switch: Switch, dry_run: bool) -> Resu
             let left = now.vms.iter().filter(|vm| vm.reason.is_none()).map(|vm| vm.vm.as_str());
             bar.set_message(format!("migrating {}", left.collect::<Vec<_>>().join(", ")));
             sleep(POLL_INTERVAL).await;
-            now = client.maintenance(node).await?;
+            now = client.ask(&MAINTENANCE, node).await?;
         }
         bar.finish_and_clear();
         print_result(&now, on, dry_run, context.json())

@@ -6,7 +6,7 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, value};
 use clap::{Args, Subcommand};
-use holdfast_api::networks::{self, AddNetwork};
+use holdfast_api::networks::{self, ADD_NETWORK, AddNetwork, DELETE_NETWORK, NETWORK, NETWORKS};
 use holdfast_network::VlanSet;
 
 /// Manage networks for virtual machines
@@ -80,7 +80,7 @@ impl Network {
         match self {
             Network::Add { name, way: BridgeOrUplink { bridge, uplink }, vlan, trunk } => {
                 let request = AddNetwork { name, bridge, uplink, vlan, trunk: trunk.map(String::from) };
-                let network = context.call(|c| async move { c.add_network(&request).await })?;
+                let network = context.send(&ADD_NETWORK, (), &request)?;
                 if context.json() {
                     return output::json(&network);
                 }
@@ -91,7 +91,7 @@ impl Network {
             }
             Network::Check(check) => check.run(context),
             Network::Ls => {
-                let all = context.call(|c| async move { c.networks().await })?;
+                let all = context.all_pages(&NETWORKS, ())?;
                 if context.json() {
                     return output::json(&all);
                 }
@@ -104,13 +104,12 @@ impl Network {
                 output::table(["NETWORK", "DEVICE", "NODES", "VMS"], all.iter().map(row).collect(), empty)
             }
             Network::Show { name } => {
-                let network = context.call(|c| async move { c.network(&name).await })?;
+                let network = context.ask(&NETWORK, &name)?;
                 if context.json() { output::json(&network) } else { output::line(&text(&network)) }
             }
             Network::Rm { name, yes } => {
                 crate::volume::require_confirmation(yes, &name, &format!("This deletes network {name}."))?;
-                let asked = name.clone();
-                let done = context.call(|c| async move { c.delete_network(&asked).await })?;
+                let done = context.ask(&DELETE_NETWORK, &name)?;
                 output::done(context.json(), &done, &format!("Network {name} is deleted."))
             }
         }

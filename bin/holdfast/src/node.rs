@@ -6,10 +6,11 @@ use crate::log::{self, LogFormat};
 use crate::maintenance::{self, Switch};
 use crate::{disk, output};
 use clap::Subcommand;
-use holdfast_api::nodes;
+use holdfast_api::cluster::STATUS;
+use holdfast_api::nodes::{self, CHANGE_NODE, DeclareLost, LOSE_NODE, NODE, NODES, REMOVE_NODE, STOP_NODE};
 use holdfast_api::volumes::Session;
+use holdfast_control::config::RunOptions;
 use holdfast_grammar::guard;
-use holdfast_node::RunOptions;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -160,8 +161,7 @@ impl Node {
             }
             Node::Stop { name } => {
                 let name = name_or_connected_node(context, name)?;
-                let asked = name.clone();
-                let done = context.call(|c| async move { c.stop_node(&asked).await })?;
+                let done = context.ask(&STOP_NODE, &name)?;
                 output::done(
                     context.json(),
                     &done,
@@ -169,9 +169,7 @@ impl Node {
                 )
             }
             Node::Lost { name, accept_loss, dry_run } => {
-                let asked = name.clone();
-                let done = context
-                    .call_or_dry_run(dry_run, |c| async move { c.lose_node(&asked, accept_loss).await })?;
+                let done = context.dry_run(dry_run).send(&LOSE_NODE, &name, &DeclareLost { accept_loss })?;
                 let what = if dry_run {
                     "and its disks would be marked as lost. Nothing was changed"
                 } else {
@@ -183,8 +181,7 @@ impl Node {
                 maintenance::run(context, &name_or_connected_node(context, name)?, switch, dry_run)
             }
             Node::Rm { name } => {
-                let asked = name.clone();
-                let done = context.call(|c| async move { c.remove_node(&asked).await })?;
+                let done = context.ask(&REMOVE_NODE, &name)?;
                 let said = format!(
                     "Node {name} is removed. Its host still has the admin token; `holdfast token rotate` replaces it."
                 );
@@ -193,11 +190,11 @@ impl Node {
             Node::Set { name, failure_domain } => {
                 let (said, request) =
                     (format!("Node {name} is changed."), nodes::ChangeNode { failure_domain });
-                let done = context.call(|c| async move { c.change_node(&name, &request).await })?;
+                let done = context.send(&CHANGE_NODE, &name, &request)?;
                 output::done(context.json(), &done, &said)
             }
             Node::Ls => {
-                let nodes = context.call(|c| async move { c.nodes().await })?;
+                let nodes = context.all_pages(&NODES, ())?;
                 if context.json() {
                     return output::json(&nodes);
                 }
@@ -205,7 +202,7 @@ impl Node {
             }
             Node::Show { name } => {
                 let name = name_or_connected_node(context, name)?;
-                let node = context.call(|c| async move { c.node(&name).await })?;
+                let node = context.ask(&NODE, &name)?;
                 if context.json() {
                     return output::json(&node);
                 }
@@ -220,7 +217,7 @@ fn name_or_connected_node(context: &Context, name: Option<String>) -> Result<Str
         return Ok(name);
     }
     context.require_specific_node()?;
-    Ok(context.call(|c| async move { c.status().await })?.whole.answered_by.to_string())
+    Ok(context.ask(&STATUS, ())?.whole.answered_by.to_string())
 }
 
 pub const COLUMNS: [&str; 7] = ["NODE", "NAME", "ADDRESS", "STATE", "DISKS", "OWNED", "COPIES"];

@@ -4,8 +4,10 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, value};
 use clap::{ArgGroup, Subcommand};
-use holdfast_api::pools;
-use holdfast_api::rebalancing::{CopyMove, DiskFill, Rebalancing};
+use holdfast_api::pools::{self, POOLS, SET_RECLAIM, SetReclaim};
+use holdfast_api::rebalancing::{
+    CopyMove, DiskFill, REBALANCING, Rebalancing, SET_REBALANCING, SetRebalancing,
+};
 use holdfast_api::size::show;
 
 /// Inspect and manage pools, the groups of disks on which volumes are placed
@@ -64,22 +66,22 @@ impl Pool {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Pool::Ls => {
-                let pools = context.call(|c| async move { c.pools().await })?;
+                let pools = context.all_pages(&POOLS, ())?;
                 if context.json() {
                     return output::json(&pools);
                 }
                 output::table(COLUMNS, rows(&pools), "No pools.")
             }
             Pool::Rebalance { pool, dry_run: true, .. } => {
-                let plan = context.call(|c| async move { c.rebalancing(&pool).await })?;
+                let plan = context.ask(&REBALANCING, &pool)?;
                 output::done(context.json(), &plan, &plan_text(&plan))
             }
             Pool::Rebalance { pool, pause, .. } => {
-                let plan = context.call(|c| async move { c.set_rebalancing(&pool, pause).await })?;
+                let plan = context.send(&SET_REBALANCING, &pool, &SetRebalancing { paused: pause })?;
                 output::done(context.json(), &plan, &state_text(&plan))
             }
             Pool::Reclaim { pool, after, .. } => {
-                let pool = context.call(|c| async move { c.set_reclaim(&pool, after).await })?;
+                let pool = context.send(&SET_RECLAIM, &pool, &SetReclaim { after_seconds: after })?;
                 let name = output::printable(&pool.name);
                 let text = match pool.reclaim_after_seconds {
                     None => format!("Pool {name} deletes nothing early."),

@@ -4,7 +4,7 @@
 //! never locks the operator out.
 
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_node::config::Ports;
+use holdfast_control::config::Ports;
 use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::sync::OnceLock;
 use std::time::Duration;

@@ -6,8 +6,11 @@ use crate::schedule::{self, ScheduleOptions};
 use crate::volume::require_confirmation;
 use crate::{output, task, value};
 use clap::Args;
+use holdfast_api::bin::HELD_SPACE;
 use holdfast_api::size::show;
-use holdfast_api::snapshots::{self, CreateClone, CreateSnapshot, Snapshot, SpaceUsage, SubjectType};
+use holdfast_api::snapshots::{
+    self, CreateClone, CreateSnapshot, FLATTEN_VOLUME, Snapshot, SnapshotQuery, SpaceUsage, SubjectType,
+};
 use holdfast_api::{ApiError, Client, ErrorKind};
 
 /// Arguments of `snapshot`.
@@ -42,7 +45,7 @@ impl Take {
                 snapshot,
                 &format!("This deletes snapshot {snapshot} of {noun} {name}."),
             )?;
-            let done = context.call(|c| async move { c.delete_snapshot(of, name, snapshot).await })?;
+            let done = context.ask(&of.endpoints().delete, (String::from(name), String::from(snapshot)))?;
             return output::done(
                 context.json(),
                 &done,
@@ -53,7 +56,7 @@ impl Take {
             );
         }
         let request = CreateSnapshot { name: self.snapshot, description: self.description };
-        let taken = context.call(|c| async move { c.create_snapshot(of, name, &request).await })?;
+        let taken = context.send(&of.endpoints().create, name, &request)?;
         let frozen = if taken.frozen { ", with its file systems frozen" } else { "" };
         output::done(
             context.json(),
@@ -76,7 +79,8 @@ pub struct List {
 
 impl List {
     pub fn run(self, context: &Context, of: SubjectType) -> Result<(), Failure> {
-        let list = context.call(|c| async move { c.snapshots(of, &self.name, !self.no_sizes).await })?;
+        let list =
+            context.query(&of.endpoints().list, &self.name, &SnapshotQuery { sizes: !self.no_sizes })?;
         let row = |name: &str, created: String, kind: String, usage: Option<SpaceUsage>, notes: String| {
             let size = |part: fn(SpaceUsage) -> u64| output::or_dash(usage.map(part).map(show));
             [name.into(), created, kind, size(|u| u.total), size(|u| u.exclusive), size(|u| u.shared), notes]
@@ -133,7 +137,11 @@ impl Rollback {
         let (Self { name, snapshot, force }, client) = (self, context.client()?);
         context.block_on(async {
             let begun = client
-                .roll_back(of, &name, &snapshot, snapshots::Rollback { restart, force, partial })
+                .send(
+                    &of.endpoints().rollback,
+                    (String::from(&name), String::from(&snapshot)),
+                    &snapshots::Rollback { restart, force, partial },
+                )
                 .await?;
             let done = task::follow(&client, begun.id, context.json())
                 .await
@@ -163,7 +171,7 @@ async fn snapshots_after_task(
     of: SubjectType,
     name: &str,
 ) -> Result<Vec<Snapshot>, ApiError> {
-    match client.snapshots(of, name, false).await {
+    match client.query(&of.endpoints().list, name, &SnapshotQuery { sizes: false }).await {
         Err(error) if error.kind == ErrorKind::NotFound => Ok(Vec::new()),
         list => Ok(list?.items),
     }
@@ -198,7 +206,7 @@ impl Clone {
 pub fn flatten(context: &Context, name: &str) -> Result<(), Failure> {
     let client = context.client()?;
     context.block_on(async {
-        let begun = client.flatten_volume(name).await?;
+        let begun = client.ask(&FLATTEN_VOLUME, name).await?;
         let done = task::follow(&client, begun.id, context.json()).await.map_err(|failure| {
             failure.hint("flattening changes no content; remove the cause, then run the command again")
         })?;
@@ -211,7 +219,7 @@ pub fn flatten(context: &Context, name: &str) -> Result<(), Failure> {
                 older.join(", ")
             );
         }
-        if !client.held_space(false).await?.items.is_empty() {
+        if !client.query(&HELD_SPACE, (), &SnapshotQuery { sizes: false }).await?.items.is_empty() {
             text += " `holdfast bin held` lists the space that clones still hold.";
         }
         output::done(context.json(), &done, &text)
@@ -231,7 +239,10 @@ pub struct Schedule {
 impl Schedule {
     pub fn run(self, context: &Context, of: SubjectType) -> Result<(), Failure> {
         let (name, schedule) = (&self.name, self.options.schedule());
-        let done = context.call(|c| async move { c.schedule_snapshots(of, name, schedule).await })?;
+        let done = match schedule {
+            Some(schedule) => context.send(&of.endpoints().schedule, name, &schedule),
+            None => context.ask(&of.endpoints().unschedule, name),
+        }?;
         output::done(
             context.json(),
             &done,

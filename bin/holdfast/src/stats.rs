@@ -5,7 +5,7 @@ use crate::global::Context;
 use crate::output;
 use clap::Args;
 use holdfast_api::size;
-use holdfast_api::stats::{Line, Stats as Answer, StatsQuery, Unit};
+use holdfast_api::stats::{CLUSTER_STATS, Line, OBJECT_STATS, Stats as Answer, StatsQuery, Unit};
 
 /// Maximum width of a sparkline, in characters.
 const WIDTH: usize = 30;
@@ -32,7 +32,10 @@ pub struct Stats {
 impl Stats {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let query = StatsQuery { hours: Some(self.hours) };
-        let answer = context.call(|c| async move { c.stats(self.object.as_deref(), query).await })?;
+        let answer = match self.object.as_deref() {
+            Some(object) => context.query(&OBJECT_STATS, object, &query),
+            None => context.query(&CLUSTER_STATS, (), &query),
+        }?;
         if context.json() { output::json(&answer) } else { output::line(&text(&answer)) }
     }
 }

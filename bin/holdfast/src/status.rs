@@ -4,7 +4,7 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::{node, output, pool, volume};
 use clap::Args;
-use holdfast_api::cluster::{self, Severity};
+use holdfast_api::cluster::{self, STATUS, Severity};
 
 /// Show the status and health of the cluster
 #[derive(Args)]
@@ -25,7 +25,7 @@ pub struct Status {}
 
 impl Status {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
-        let status = context.call(|c| async move { c.status().await })?;
+        let status = context.ask(&STATUS, ())?;
         if context.json() {
             return output::json(&status);
         }

@@ -4,7 +4,7 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::output;
 use clap::Subcommand;
-use holdfast_api::tasks::{self, TaskState, Wait};
+use holdfast_api::tasks::{self, CANCEL_TASK, TASK, TASKS, TaskState, Wait};
 use holdfast_api::{ApiError, Client, ErrorKind};
 
 /// Interval between progress polls.
@@ -38,7 +38,7 @@ impl Task {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Task::Ls => {
-                let all = context.call(|c| async move { c.tasks().await })?;
+                let all = context.all_pages(&TASKS, ())?;
                 if context.json() {
                     return output::json(&all);
                 }
@@ -73,7 +73,7 @@ impl Task {
                 }
             }
             Task::Cancel { id } => {
-                let task = context.call(|c| async move { c.cancel_task(id).await })?;
+                let task = context.ask(&CANCEL_TASK, id)?;
                 let said = match task.state {
                     TaskState::Done => format!("Task {id} has already finished."),
                     _ => format!("Task {id} is cancelled."),
@@ -88,7 +88,7 @@ impl Task {
 pub async fn follow(client: &Client, id: u64, quiet: bool) -> Result<tasks::Task, Failure> {
     let bar = output::progress(0, quiet);
     let task = loop {
-        let task = client.task(id, Wait { wait_ms: POLL_INTERVAL_MS }).await?;
+        let task = client.query(&TASK, id, &Wait { wait_ms: POLL_INTERVAL_MS }).await?;
         if task.state != TaskState::Running {
             break task;
         }

@@ -4,6 +4,8 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::output;
 use clap::Subcommand;
+use holdfast_api::access::ROTATE_ADMIN_TOKEN;
+use holdfast_api::joining::CREATE_TOKEN;
 
 /// Create join tokens and rotate the admin token
 #[derive(Subcommand)]
@@ -27,7 +29,7 @@ impl Token {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Token::Create => {
-                let token = context.call(|c| async move { c.create_token().await })?;
+                let token = context.ask(&CREATE_TOKEN, ())?;
                 if context.json() {
                     return output::json(&token);
                 }
@@ -38,7 +40,7 @@ impl Token {
                 ))
             }
             Token::Rotate => {
-                let done = context.call(|c| async move { c.rotate_admin_token().await })?;
+                let done = context.ask(&ROTATE_ADMIN_TOKEN, ())?;
                 let said =
                     "The admin token is rotated. Replace your copies of admin.token with the new file.";
                 output::done(context.json(), &done, said)

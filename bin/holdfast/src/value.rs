@@ -1,10 +1,11 @@
 //! Parsers that validate option values before any request is sent.
 
 use holdfast_api::size;
-pub use holdfast_grammar::{TIME_UNITS, duration};
-use holdfast_node::config::{MAX_NAME, is_valid_name};
+use holdfast_control::config::{MAX_NAME, is_valid_name};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+
+pub use holdfast_grammar::{TIME_UNITS, duration};
 
 /// Granularity of volume sizes, in bytes.
 const BLOCK: u64 = 4096;

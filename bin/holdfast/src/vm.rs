@@ -9,12 +9,13 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, snapshot, task, terminal, value};
 use clap::{Args, Subcommand};
-use holdfast_api::images::AddImage;
+use holdfast_api::images::{ADD_IMAGE, AddImage, IMAGES};
 use holdfast_api::size::show;
-use holdfast_api::snapshots::SubjectType;
+use holdfast_api::snapshots::{CLONE_VM, SubjectType};
 use holdfast_api::vms::{
-    self, CloudInit, CreateDisk, CreateInterface, CreateVm, DiskBus, FreezeVm, InterfaceModel, MigrateVm,
-    VmAction, VmState,
+    self, CREATE_VM, CloudInit, CreateDisk, CreateInterface, CreateVm, DELETE_VM, DiskBus, FREEZE_VM,
+    FreezeVm, InterfaceModel, MIGRATE_VM, MigrateVm, THAW_VM, VM, VM_CONSOLE, VMS, VmAction, VmState,
+    action_endpoint,
 };
 use holdfast_api::{ApiError, Client};
 use std::io::{self, IsTerminal, Write};
@@ -338,7 +339,7 @@ impl Vm {
             Vm::Interface(interface) => interface.run(context),
             Vm::Freeze { name, time } => {
                 let request = FreezeVm { seconds: time.as_secs() };
-                let frozen = context.call(|c| async move { c.freeze_vm(&name, &request).await })?;
+                let frozen = context.send(&FREEZE_VM, &name, &request)?;
                 let (count, time) = (frozen.file_systems, time.as_secs());
                 output::done(
                     context.json(),
@@ -347,7 +348,7 @@ impl Vm {
                 )
             }
             Vm::Thaw { name } => {
-                let thawed = context.call(|c| async move { c.thaw_vm(&name).await })?;
+                let thawed = context.ask(&THAW_VM, &name)?;
                 output::done(
                     context.json(),
                     &thawed,
@@ -356,7 +357,7 @@ impl Vm {
             }
             Vm::Screen { name, port } => context.block_on(screen::show(&client, &name, port)),
             Vm::Ls => {
-                let all = context.call(|c| async move { c.vms().await })?;
+                let all = context.all_pages(&VMS, ())?;
                 if context.json() {
                     return output::json(&all);
                 }
@@ -364,11 +365,11 @@ impl Vm {
                 output::table(COLUMNS, all.iter().map(row).collect(), empty)
             }
             Vm::Show { name } => {
-                let vm = context.call(|c| async move { c.vm(&name).await })?;
+                let vm = context.ask(&VM, &name)?;
                 if context.json() { output::json(&vm) } else { output::line(&text(&vm)) }
             }
             Vm::Start { name } => context.block_on(async {
-                client.act_on_vm(&name, VmAction::Start).await?;
+                client.ask(action_endpoint(VmAction::Start), &name).await?;
                 print_state(&until_running(&client, &name).await?, context.json())
             }),
             Vm::Shutdown { name } => act(context, &name, VmAction::Shutdown),
@@ -379,7 +380,7 @@ impl Vm {
             }),
             Vm::Reset { name } => act(context, &name, VmAction::Reset),
             Vm::Migrate { name, to } => context.block_on(async {
-                let task = client.migrate_vm(&name, &MigrateVm { node: to }).await?;
+                let task = client.send(&MIGRATE_VM, &name, &MigrateVm { node: to }).await?;
                 task::follow(&client, task.id, context.json()).await?;
                 print_state(&until_running(&client, &name).await?, context.json())
             }),
@@ -392,8 +393,9 @@ impl Vm {
             Vm::Schedule(schedule) => schedule.run(context, SubjectType::Vm),
             Vm::Clone { clone, partial } => context.block_on(async {
                 let (name, request) = clone.into_request(partial);
-                task::follow(&client, client.clone_vm(&name, &request).await?.id, context.json()).await?;
-                print_state(&client.vm(&request.name).await?, context.json())
+                task::follow(&client, client.send(&CLONE_VM, &name, &request).await?.id, context.json())
+                    .await?;
+                print_state(&client.ask(&VM, &request.name).await?, context.json())
             }),
             Vm::Rm { name, yes, force, now } => remove(context, &name, yes, vms::DeleteVm { force, now }),
         }
@@ -403,7 +405,7 @@ impl Vm {
 /// Deletes a VM. Names the volumes that are deleted with it, and those that are kept.
 fn remove(context: &Context, name: &str, yes: bool, request: vms::DeleteVm) -> Result<(), Failure> {
     let asked = name.to_owned();
-    let disks = context.call(|c| async move { c.vm(&asked).await })?.disks;
+    let disks = context.ask(&VM, &asked)?.disks;
     let volumes = |heading: &str, kept: bool| {
         let names: Vec<&str> =
             disks.iter().filter(|d| d.outlives_vm == kept).map(|d| d.volume.as_str()).collect();
@@ -414,7 +416,7 @@ fn remove(context: &Context, name: &str, yes: bool, request: vms::DeleteVm) -> R
     let what = format!("This deletes virtual machine {name}.{doomed}{kept}");
     crate::volume::require_confirmation(yes, name, &what)?;
     let asked = name.to_owned();
-    let done = context.call(|c| async move { c.delete_vm(&asked, request).await })?;
+    let done = context.query(&DELETE_VM, &asked, &request)?;
     let deleted = volumes("Volumes deleted", false);
     let undo = crate::bin::deleted_text(&done);
     output::done(context.json(), &done, &format!("Virtual machine {name} is deleted.{undo}{deleted}{kept}"))
@@ -440,10 +442,10 @@ impl Run {
     async fn run(self, client: Client, json: bool) -> Result<(), Failure> {
         let cloud_init = self.cloud_init()?;
         let Self { image, name, disk, full_copy, like, .. } = self;
-        if !client.images().await?.iter().any(|known| known.name == image) {
+        if !client.all_pages(&IMAGES, ()).await?.iter().any(|known| known.name == image) {
             // The cluster has no image of this name, so try to download a distribution image with that name.
             let image = AddImage { name: image.clone(), ..AddImage::default() };
-            task::follow(&client, client.add_image(&image).await?.id, json).await?;
+            task::follow(&client, client.send(&ADD_IMAGE, (), &image).await?.id, json).await?;
         }
         let request =
             CreateVm { name, image: Some(image), disk_size: disk, full_copy, cloud_init, ..like.request() };
@@ -489,10 +491,10 @@ impl NewVmOptions {
     /// Creates a VM and waits for it to run, unless `stopped` is set. Then prints its state or opens its
     /// console.
     async fn create(&self, client: &Client, request: &CreateVm, json: bool) -> Result<(), Failure> {
-        let making = client.create_vm(request).await?;
+        let making = client.send(&CREATE_VM, (), request).await?;
         task::follow(client, making.id, json).await?;
         if self.stopped {
-            return print_state(&client.vm(&request.name).await?, json);
+            return print_state(&client.ask(&VM, &request.name).await?, json);
         }
         let vm = until_running(client, &request.name).await?;
         if !self.console {
@@ -508,7 +510,7 @@ impl NewVmOptions {
 }
 
 fn act(context: &Context, name: &str, action: VmAction) -> Result<(), Failure> {
-    let vm = context.call(|c| async move { c.act_on_vm(name, action).await })?;
+    let vm = context.ask(action_endpoint(action), name)?;
     print_state(&vm, context.json())
 }
 
@@ -516,7 +518,7 @@ fn act(context: &Context, name: &str, action: VmAction) -> Result<(), Failure> {
 async fn until_running(client: &Client, name: &str) -> Result<vms::Vm, ApiError> {
     let started = Instant::now();
     loop {
-        let vm = client.vm(name).await?;
+        let vm = client.ask(&VM, name).await?;
         let timeout = if vm.is_blocked() { BLOCKED_TIMEOUT } else { START_TIMEOUT };
         if vm.state == VmState::Running || started.elapsed() >= timeout {
             return Ok(vm);
@@ -528,7 +530,7 @@ async fn until_running(client: &Client, name: &str) -> Result<vms::Vm, ApiError>
 async fn open_console(client: &Client, name: &str) -> Result<(), Failure> {
     let until = Instant::now() + START_TIMEOUT;
     let console = loop {
-        match client.vm_console(name).await {
+        match client.socket(&VM_CONSOLE, name).await {
             Ok(console) => break console,
             // Give up at the timeout or on any error other than `Unreachable`. An unreachable console is
             // retried, because the VM may be about to start.

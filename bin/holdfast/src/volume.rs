@@ -7,8 +7,11 @@ use crate::global::Context;
 use crate::{bin, node, output, snapshot, value};
 use clap::Subcommand;
 use holdfast_api::size::show;
-use holdfast_api::snapshots::SubjectType;
-use holdfast_api::volumes::{self, CreateVolume, DeleteVolume};
+use holdfast_api::snapshots::{CLONE_VOLUME, SubjectType};
+use holdfast_api::volumes::{
+    self, CREATE_VOLUME, CreateVolume, DELETE_VOLUME, DeleteVolume, RESIZE_VOLUME, ResizeVolume,
+    SALVAGE_VOLUME, VOLUME, VOLUMES,
+};
 use std::io::{self, BufRead, IsTerminal, Write};
 
 /// Create, resize, snapshot, check and delete volumes
@@ -157,11 +160,11 @@ impl Volume {
         match self {
             Volume::Create { name, size, copies, pool } => {
                 let request = CreateVolume { name, size, pool, copies };
-                let volume = context.call(|c| async move { c.create_volume(&request).await })?;
+                let volume = context.send(&CREATE_VOLUME, (), &request)?;
                 changed(context, &volume, "is created")
             }
             Volume::Ls => {
-                let volumes = context.call(|c| async move { c.volumes().await })?;
+                let volumes = context.all_pages(&VOLUMES, ())?;
                 if context.json() {
                     return output::json(&volumes);
                 }
@@ -169,14 +172,14 @@ impl Volume {
                 output::table(COLUMNS, rows(&volumes), empty)
             }
             Volume::Show { name } => {
-                let detail = context.call(|c| async move { c.volume(&name).await })?;
+                let detail = context.ask(&VOLUME, &name)?;
                 if context.json() {
                     return output::json(&detail);
                 }
                 output::line(&text(&detail))
             }
             Volume::Resize { name, size } => {
-                let volume = context.call(|c| async move { c.resize_volume(&name, size).await })?;
+                let volume = context.send(&RESIZE_VOLUME, &name, &ResizeVolume { size })?;
                 changed(context, &volume, "is resized")
             }
             Volume::Snapshot(take) => take.run(context, SubjectType::Volume),
@@ -185,7 +188,7 @@ impl Volume {
             Volume::Schedule(schedule) => schedule.run(context, SubjectType::Volume),
             Volume::Clone(clone) => {
                 let (name, request) = clone.into_request(false);
-                let volume = context.call(|c| async move { c.clone_volume(&name, &request).await })?;
+                let volume = context.send(&CLONE_VOLUME, &name, &request)?;
                 changed(context, &volume, "is created")
             }
             Volume::Flatten { name } => snapshot::flatten(context, &name),
@@ -196,17 +199,13 @@ impl Volume {
                     &name,
                     &format!("Salvaging volume {name} may lose acknowledged writes."),
                 )?;
-                let asked = name.clone();
-                let done = context.call(|c| async move { c.salvage_volume(&asked).await })?;
+                let done = context.ask(&SALVAGE_VOLUME, &name)?;
                 let text = format!("Volume {name} continues with its remaining copies.");
                 output::done(context.json(), &done, &text)
             }
             Volume::Rm { name, yes, disconnect, now } => {
                 require_confirmation(yes, &name, &format!("This deletes volume {name} and all its data."))?;
-                let asked = name.clone();
-                let done = context.call(|c| async move {
-                    c.delete_volume(&asked, DeleteVolume { disconnect, now }).await
-                })?;
+                let done = context.query(&DELETE_VOLUME, &name, &DeleteVolume { disconnect, now })?;
                 output::done(
                     context.json(),
                     &done,

@@ -4,7 +4,7 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, value};
 use clap::Args;
-use holdfast_api::why::{Claim, Evidence, Explanation, WhyQuery, format_utc};
+use holdfast_api::why::{Claim, Evidence, Explanation, WHY, WhyQuery, format_utc};
 
 /// Explain what happened to a virtual machine, a node or a volume, and why
 #[derive(Args)]
@@ -28,7 +28,7 @@ pub struct Why {
 impl Why {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let query = WhyQuery { at_ms: self.at };
-        let account = context.call(|c| async move { c.why(&self.object, query).await })?;
+        let account = context.query(&WHY, &self.object, &query)?;
         if context.json() { output::json(&account) } else { output::line(text(&account).trim_end()) }
     }
 }

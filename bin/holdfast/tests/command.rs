@@ -1,55 +1,14 @@
-//! Runs the `holdfast` binary against an API server with a fake cluster. The tests check its output and its
+//! Runs the `holdfast` binary against recorded responses or a real node. The tests check its output and its
 //! messages for invalid input.
 
-use holdfast_api::event_log::EventLog;
-use holdfast_api::fake::Fake;
-use holdfast_api::server::{Access, bind_unix, router, serve_tls, serve_unix};
-use holdfast_api::token::AcceptedTokens;
-use holdfast_events::Entry;
-use holdfast_net::Identity;
-use holdfast_types::NodeId;
+mod cluster;
+
+use cluster::Cluster;
+use serde_json::json;
 use std::io::{BufRead, BufReader, Write};
-use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Output, Stdio};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tempfile::TempDir;
-
-/// A fake cluster with a running API server and a data directory.
-struct Cluster {
-    folder: TempDir,
-    fake: Arc<Fake>,
-    events: EventLog,
-    address: SocketAddr,
-}
-
-fn cluster() -> Cluster {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::create_dir(folder.path().join("run")).unwrap();
-    let events = EventLog::open(&folder.path().join("events"), 1).unwrap();
-    let socket_path = folder.path().join("run/api.sock");
-    let (sender, receiver) = std::sync::mpsc::channel();
-    let (events_there, identity_there) = (events.clone(), folder.path().to_owned());
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let serve = async move {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        let fake = Arc::new(Fake::new(events_there, address));
-        let identity = Identity::create(&identity_there, &fake.authority, NodeId(1)).unwrap();
-        let socket = bind_unix(&socket_path).await.unwrap();
-        let guarded = router(fake.clone(), Access::Token(AcceptedTokens::new(fake.admin_token)));
-        let open = router(fake.clone(), Access::Socket);
-        sender.send((fake, address)).unwrap();
-        let tls = identity.api_acceptor().unwrap();
-        tokio::join!(serve_unix(socket, open), serve_tls(listener, tls, guarded));
-    };
-    // The server thread runs until the test process exits.
-    std::thread::spawn(move || runtime.block_on(serve));
-    let (fake, address) = receiver.recv().unwrap();
-    std::fs::write(folder.path().join("admin.token"), fake.admin_token.to_string()).unwrap();
-    Cluster { folder, fake, events, address }
-}
 
 fn command(dir: &Path, line: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast"));
@@ -62,9 +21,6 @@ fn run(dir: &Path, line: &str) -> Output {
 }
 
 impl Cluster {
-    fn dir(&self) -> PathBuf {
-        self.folder.path().to_owned()
-    }
     /// Runs a command that must succeed and returns its stdout.
     fn ok(&self, line: &str) -> String {
         let output = run(&self.dir(), line);
@@ -86,7 +42,7 @@ fn fails(dir: &Path, line: &str) -> (i32, String) {
 
 #[test]
 fn tables_match_their_snapshot() {
-    let cluster = cluster();
+    let cluster = Cluster::recorded("tables");
     let mut text = String::new();
     for line in [
         "volume ls",
@@ -160,12 +116,26 @@ fn tables_match_their_snapshot() {
     ] {
         text.push_str(&format!("$ holdfast {line}\n{}\n", cluster.ok(line)));
     }
-    insta::assert_snapshot!(text.replace(&cluster.address.to_string(), "API"));
+    insta::assert_snapshot!(text);
+    for (request, field, value) in [
+        ("POST /v1/volumes", "size", json!(4_u64 << 30)),
+        ("POST /v1/volumes/demo/resize", "size", json!(8_u64 << 30)),
+        ("POST /v1/disks", "size", json!(2_u64 << 30)),
+        ("POST /v1/volumes/demo/snapshots", "name", json!("before-update")),
+        ("POST /v1/bin/scratch/restore", "name", json!("found")),
+        ("POST /v1/backup-targets", "location", json!("/mnt/backup")),
+        ("POST /v1/networks", "bridge", json!("br0")),
+        ("PUT /v1/ha/disarmed", "seconds", json!(7200)),
+    ] {
+        assert_eq!(cluster.sent(request, field), [value], "{request}");
+    }
+    assert_eq!(cluster.sent("PUT /v1/nodes/beta/maintenance", "on"), [true, false]);
+    assert_eq!(cluster.sent("PUT /v1/pools/default/rebalancing", "paused"), [true, false]);
 }
 
 #[test]
 fn dry_runs_say_that_nothing_was_changed() {
-    let cluster = cluster();
+    let cluster = Cluster::recorded("dry runs");
     for line in [
         "node maintenance on beta",
         "node maintenance off beta",
@@ -182,7 +152,7 @@ fn dry_runs_say_that_nothing_was_changed() {
 
 #[test]
 fn vm_run_reports_a_blocked_vm_before_the_start_timeout() {
-    let cluster = cluster();
+    let cluster = Cluster::recorded("blocked VM");
     let started = Instant::now();
     let out = cluster.ok("vm run tiny mail");
     assert!(out.contains("mail is pending: ") && out.contains("256 MiB"), "{out}");
@@ -193,19 +163,15 @@ fn vm_run_reports_a_blocked_vm_before_the_start_timeout() {
 
 #[test]
 fn json_output_equals_the_api_response() {
-    let cluster = cluster();
-    cluster.ok("volume create demo --size 4G");
+    let cluster = Cluster::recorded("JSON");
     let value = |line: &str| serde_json::from_str::<serde_json::Value>(&cluster.ok(line)).unwrap();
     assert_eq!(value("--json status")["leader"], 1);
     assert_eq!(value("node ls --json")[1]["state"], "down");
     assert_eq!(value("volume show demo --json")["segments"][0]["copies"][1]["state"], "resyncing");
-    assert_eq!(value("volume check demo --json")["findings"], serde_json::json!([]));
-    assert_eq!(value("volume rm demo --yes --json"), serde_json::json!({ "bin_entry": 41, "held_by": [] }));
-    cluster.ok("volume create busy --size 4G");
-    assert_eq!(
-        value("volume rm busy --yes --disconnect --json"),
-        serde_json::json!({ "bin_entry": 41, "held_by": [] })
-    );
+    assert_eq!(value("volume check demo --json")["findings"], json!([]));
+    assert_eq!(value("volume rm demo --yes --json"), json!({ "bin_entry": 41, "held_by": [] }));
+
+    assert_eq!(value("volume rm busy --yes --disconnect --json"), json!({ "bin_entry": 41, "held_by": [] }));
     let output = run(&cluster.dir(), "volume show demo --json");
     let error: serde_json::Value = serde_json::from_slice(&output.stderr).unwrap();
     assert_eq!((output.status.code(), &error["kind"]), (Some(1), &"not-found".into()));
@@ -218,17 +184,15 @@ fn json_output_equals_the_api_response() {
 
 #[test]
 fn the_console_is_opened_by_a_link_of_this_node() {
-    let cluster = cluster();
+    let cluster = Cluster::real();
     let said = cluster.ok("console --role viewer");
-    assert!(said.starts_with(&format!("https://{}/login?code=", cluster.address)), "{said}");
+    assert!(said.starts_with(&format!("https://{}/login?code=", cluster.address())), "{said}");
     assert!(said.ends_with("once, within 5 minutes, with the role viewer.\n"), "{said}");
 }
 
 #[test]
 fn bad_input_is_answered_with_one_line_and_a_code() {
-    let cluster = cluster();
-    cluster.ok("volume create demo --size 4G");
-    cluster.ok("volume create busy --size 4G");
+    let cluster = Cluster::recorded("bad input");
     let long = "x".repeat(300);
     let mut text = String::new();
     for line in [
@@ -326,15 +290,15 @@ fn a_daemon_that_cannot_start_says_why_in_one_line() {
 
 #[test]
 fn another_node_is_asked_over_tls_with_the_token() {
-    let cluster = cluster();
-    let token = cluster.folder.path().join("admin.token");
+    let cluster = Cluster::real();
+    let token = cluster.dir().join("admin.token");
     let nowhere = tempfile::tempdir().unwrap();
-    let options = format!("--node {} --token-file {}", cluster.address, token.display());
+    let options = format!("--node {} --token-file {}", cluster.address(), token.display());
     let output = run(nowhere.path(), &format!("node ls {options}"));
     assert!(String::from_utf8_lossy(&output.stdout).contains("alpha"), "{output:?}");
     let other = holdfast_api::token::AdminToken {
         secret: holdfast_api::token::Secret::generate(),
-        ..cluster.fake.admin_token
+        ..std::fs::read_to_string(&token).unwrap().parse().unwrap()
     };
     std::fs::write(&token, other.to_string()).unwrap();
     let (code, err) = fails(nowhere.path(), &format!("node ls {options}"));
@@ -344,8 +308,7 @@ fn another_node_is_asked_over_tls_with_the_token() {
 
 #[test]
 fn a_check_with_findings_prints_them_and_fails() {
-    let cluster = cluster();
-    cluster.ok("volume create bad --size 4G");
+    let cluster = Cluster::recorded("check with findings");
     let output = run(&cluster.dir(), "volume check bad");
     assert_eq!(output.status.code(), Some(1));
     let (out, err) = (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap());
@@ -356,8 +319,7 @@ fn a_check_with_findings_prints_them_and_fails() {
 
 #[test]
 fn a_check_reports_blocks_that_were_written_too_often_to_be_compared() {
-    let cluster = cluster();
-    cluster.ok("volume create busy --size 4G");
+    let cluster = Cluster::recorded("check of a busy volume");
     let said = cluster.ok("volume check busy");
     let wanted = "No differences; 12 blocks were written too often to be compared: run it again when the volume is quieter.\n";
     assert!(said.ends_with(wanted), "{said}");
@@ -367,35 +329,37 @@ fn a_check_reports_blocks_that_were_written_too_often_to_be_compared() {
 
 #[test]
 fn node_stop_without_a_name_stops_the_node_that_is_asked() {
-    let cluster = cluster();
+    let cluster = Cluster::recorded("node stop");
     cluster.ok("node stop");
     cluster.ok("node stop beta");
-    assert_eq!(cluster.fake.stopped(), ["1", "beta"]);
+    assert_eq!(cluster.requests(), ["GET /v1/status", "POST /v1/nodes/1/stop", "POST /v1/nodes/beta/stop"]);
 }
 
 #[test]
 fn removal_commands_pass_their_arguments_to_the_api() {
-    let cluster = cluster();
+    let cluster = Cluster::recorded("removals");
     cluster.ok("node rm beta");
     cluster.ok("disk rm /dev/disk/by-id/a:1");
     cluster.ok("node lost beta");
     cluster.ok("node lost beta --accept-loss");
     cluster.ok("disk lost 3fa2 --accept-loss");
     cluster.ok("volume salvage demo --yes");
-    let removed = [
-        "beta",
-        "/dev/disk/by-id/a:1",
-        "beta, accepting false",
-        "beta, accepting true",
-        "3fa2, accepting true",
-        "demo",
+    let expected = [
+        "DELETE /v1/nodes/beta",
+        "DELETE /v1/disks/%2Fdev%2Fdisk%2Fby-id%2Fa%3A1",
+        "POST /v1/nodes/beta/lost",
+        "POST /v1/nodes/beta/lost",
+        "POST /v1/disks/3fa2/lost",
+        "POST /v1/volumes/demo/salvage",
     ];
-    assert_eq!(cluster.fake.removed(), removed);
+    assert_eq!(cluster.requests(), expected);
+    assert_eq!(cluster.sent("POST /v1/nodes/beta/lost", "accept_loss"), [false, true]);
+    assert_eq!(cluster.sent("POST /v1/disks/3fa2/lost", "accept_loss"), [true]);
 }
 
 #[test]
 fn a_chap_secret_comes_from_standard_input_and_is_never_printed() {
-    let cluster = cluster();
+    let cluster = Cluster::recorded("CHAP");
     let mut child = command(&cluster.dir(), "chap set --user vmhost --secret-file -")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -405,32 +369,30 @@ fn a_chap_secret_comes_from_standard_input_and_is_never_printed() {
     let output = child.wait_with_output().unwrap();
     assert!(output.status.success());
     assert!(!String::from_utf8_lossy(&output.stdout).contains("horse"));
-    assert_eq!(cluster.fake.chap().unwrap().secret, "correct-horse-battery");
+    assert_eq!(cluster.sent("PUT /v1/chap", "secret"), ["correct-horse-battery"]);
     cluster.ok("chap clear");
-    assert_eq!(cluster.fake.chap(), None);
+    assert_eq!(cluster.requests(), ["PUT /v1/chap", "DELETE /v1/chap"]);
 }
 
-fn log(cluster: &Cluster, what: &str) {
-    let event = Entry {
-        node_name: "node 1".into(),
-        actor: "operator".into(),
-        kind: "test",
-        message: what.into(),
-        ..Entry::default()
-    };
-    cluster.events.append(event);
+/// Makes the node log an event that ends with `text`.
+fn log(cluster: &Cluster, text: &str) {
+    let output = command(&cluster.dir(), "alarm mute --for 1h --reason").arg(text).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
 }
 
 #[test]
 fn events_are_followed_and_cannot_drive_the_terminal() {
-    let cluster = cluster();
+    let cluster = Cluster::real();
     log(&cluster, "one \u{1b}[2J");
     let mut child = command(&cluster.dir(), "events --follow").stdout(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-    let first = lines.next().unwrap().unwrap();
-    assert!(first.contains("operator: one \u{fffd}[2J"), "{first:?}");
+    let mut lines = BufReader::new(child.stdout.take().unwrap())
+        .lines()
+        .map(Result::unwrap)
+        .filter(|line| line.contains("muted"));
+    let first = lines.next().unwrap();
+    assert!(first.contains(": one \u{fffd}[2J"), "{first:?}");
     log(&cluster, "two");
-    assert!(lines.next().unwrap().unwrap().ends_with("operator: two"));
+    assert!(lines.next().unwrap().ends_with(": two"));
     // Close the pipe. The command must exit silently with code 0 on its next write.
     drop(lines);
     // Keep logging events until the command exits. Its first write to the closed pipe may still succeed,
@@ -449,14 +411,14 @@ fn events_are_followed_and_cannot_drive_the_terminal() {
 
 #[test]
 fn a_second_host_joins_with_the_printed_token() {
-    let cluster = cluster();
+    let cluster = Cluster::real();
     let token: serde_json::Value = serde_json::from_str(&cluster.ok("--json token create")).unwrap();
     let token = token["token"].as_str().unwrap();
-    let two = cluster.folder.path().join("two");
+    let two = cluster.dir().join("two");
     let output = run(&two, &format!("join {token} --addr 127.0.0.2"));
     let out = String::from_utf8(output.stdout).unwrap();
     assert!(out.starts_with("This host is node 2 of cluster lab, node-2."), "{out}");
-    let (code, err) = fails(&cluster.folder.path().join("three"), &format!("join {token} --addr 127.0.0.3"));
+    let (code, err) = fails(&cluster.dir().join("three"), &format!("join {token} --addr 127.0.0.3"));
     assert_eq!(code, 1);
     assert!(err.contains("already used by node 2; create a new token with `holdfast token create`"), "{err}");
     let (code, err) = fails(&two, &format!("join {token} --addr 127.0.0.2"));

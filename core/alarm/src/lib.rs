@@ -7,7 +7,7 @@
 //! - [`AlarmRegistry`] stores the alarms, identically on every node.
 //! - [`due_messages`] returns the notifications to send, with one message per incident.
 //!
-//! This crate does not detect problems (see holdfast-health) or send messages (see shell/node).
+//! This crate does not detect problems (see holdfast-health) or send messages (see shell/control).
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;

@@ -21,7 +21,6 @@ use serde::{Deserialize, Serialize};
 
 /// Overall storage health of a cluster or volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Health {
     /// All data is available with full redundancy.

@@ -1,12 +1,8 @@
 //! Alarms (persistent problems), with their acknowledgements, mutes and notification targets.
 
-use crate::backend::Answer;
-use crate::client::Client;
 use crate::cluster::{Code, Severity, Subject};
-use crate::endpoint::{Empty, Endpoint, Role, done};
-use crate::error::ApiError;
+use crate::endpoint::{Empty, Endpoint, Role};
 use crate::list::{List, ListQuery};
-use crate::routes::Routes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -154,106 +150,29 @@ pub struct SetTarget {
     pub min_severity: Option<Severity>,
 }
 
-const ALARMS: Endpoint<(), ListQuery, Empty, List<Alarm>> = Endpoint::get(
+pub const ALARMS: Endpoint<(), ListQuery, Empty, List<Alarm>> = Endpoint::get(
     "/v1/alarms",
     "List the alarms of the last 90 days, newest first; `ended_ms=null` selects active alarms",
 );
-const ALARM: Endpoint<u64, Empty, Empty, Alarm> = Endpoint::get("/v1/alarms/{alarm}", "Get an alarm");
-const ACKNOWLEDGE: Endpoint<u64, Empty, Empty, Alarm> = Endpoint::post(
+pub const ALARM: Endpoint<u64, Empty, Empty, Alarm> = Endpoint::get("/v1/alarms/{alarm}", "Get an alarm");
+pub const ACKNOWLEDGE_ALARM: Endpoint<u64, Empty, Empty, Alarm> = Endpoint::post(
     "/v1/alarms/{alarm}/acknowledge",
     Role::Operator,
     "Acknowledge an alarm, which stops its reminders",
 );
-const MUTES: Endpoint<(), ListQuery, Empty, List<Mute>> = Endpoint::get("/v1/mutes", "List mutes");
-const MUTE: Endpoint<(), Empty, CreateMute, Empty> =
+pub const MUTES: Endpoint<(), ListQuery, Empty, List<Mute>> = Endpoint::get("/v1/mutes", "List mutes");
+pub const MUTE: Endpoint<(), Empty, CreateMute, Empty> =
     Endpoint::post("/v1/mutes", Role::Operator, "Mute matching alarms for a while");
-const UNMUTE: Endpoint<u64, Empty, Empty, Empty> =
+pub const UNMUTE: Endpoint<u64, Empty, Empty, Empty> =
     Endpoint::delete("/v1/mutes/{mute}", Role::Operator, "Remove a mute");
-const TARGETS: Endpoint<(), ListQuery, Empty, List<AlarmTarget>> =
+pub const ALARM_TARGETS: Endpoint<(), ListQuery, Empty, List<AlarmTarget>> =
     Endpoint::get("/v1/alarm-targets", "List alarm targets");
-const SET_TARGET: Endpoint<String, Empty, SetTarget, Empty> =
+pub const SET_ALARM_TARGET: Endpoint<String, Empty, SetTarget, Empty> =
     Endpoint::put("/v1/alarm-targets/{target}", Role::Admin, "Add or replace an alarm target");
-const DELETE_TARGET: Endpoint<String, Empty, Empty, Empty> =
+pub const DELETE_ALARM_TARGET: Endpoint<String, Empty, Empty, Empty> =
     Endpoint::delete("/v1/alarm-targets/{target}", Role::Admin, "Remove an alarm target");
-const TEST_TARGET: Endpoint<String, Empty, Empty, Empty> = Endpoint::post(
+pub const TEST_ALARM_TARGET: Endpoint<String, Empty, Empty, Empty> = Endpoint::post(
     "/v1/alarm-targets/{target}/test",
     Role::Operator,
     "Send a test message; an error explains why delivery failed",
 );
-
-/// Operations on alarms, mutes and notification targets.
-pub trait Alarms {
-    /// Lists all retained alarms, newest first.
-    fn alarms(&self, query: ListQuery) -> Answer<'_, List<Alarm>>;
-    fn alarm(&self, id: u64) -> Answer<'_, Alarm>;
-    /// Acknowledges an alarm, which stops its reminders.
-    fn acknowledge_alarm(&self, id: u64) -> Answer<'_, Alarm>;
-    fn mutes(&self, query: ListQuery) -> Answer<'_, List<Mute>>;
-    /// Temporarily suppresses notifications for matching alarms.
-    fn mute(&self, request: CreateMute) -> Answer<'_, ()>;
-    /// Deletes the mute with this ID.
-    fn unmute(&self, id: u64) -> Answer<'_, ()>;
-    fn alarm_targets(&self, query: ListQuery) -> Answer<'_, List<AlarmTarget>>;
-    /// Creates or replaces a notification target.
-    fn set_alarm_target(&self, name: String, request: SetTarget) -> Answer<'_, ()>;
-    fn delete_alarm_target(&self, name: String) -> Answer<'_, ()>;
-    /// Sends a test notification to the target.
-    fn test_alarm_target(&self, name: String) -> Answer<'_, ()>;
-}
-
-pub(crate) fn routes(routes: Routes) -> Routes {
-    routes
-        .on(&ALARMS, |ask| async move { ask.node.alarms(ask.query).await })
-        .on(&ALARM, |ask| async move { ask.node.alarm(ask.path).await })
-        .on(&ACKNOWLEDGE, |ask| async move { ask.node.acknowledge_alarm(ask.path).await })
-        .on(&MUTES, |ask| async move { ask.node.mutes(ask.query).await })
-        .on(&MUTE, |ask| async move { ask.node.mute(ask.body).await.map(done) })
-        .on(&UNMUTE, |ask| async move { ask.node.unmute(ask.path).await.map(done) })
-        .on(&TARGETS, |ask| async move { ask.node.alarm_targets(ask.query).await })
-        .on(&SET_TARGET, |ask| async move { ask.node.set_alarm_target(ask.path, ask.body).await.map(done) })
-        .on(&DELETE_TARGET, |ask| async move { ask.node.delete_alarm_target(ask.path).await.map(done) })
-        .on(&TEST_TARGET, |ask| async move { ask.node.test_alarm_target(ask.path).await.map(done) })
-}
-
-impl Client {
-    /// Fetches all pages of [`Alarms::alarms`].
-    pub async fn alarms(&self) -> Result<Vec<Alarm>, ApiError> {
-        self.all_pages(&ALARMS).await
-    }
-    /// See [`Alarms::alarm`].
-    pub async fn alarm(&self, id: u64) -> Result<Alarm, ApiError> {
-        self.ask(&ALARM, id).await
-    }
-    /// See [`Alarms::acknowledge_alarm`].
-    pub async fn acknowledge_alarm(&self, id: u64) -> Result<Alarm, ApiError> {
-        self.ask(&ACKNOWLEDGE, id).await
-    }
-    /// Fetches all pages of [`Alarms::mutes`].
-    pub async fn mutes(&self) -> Result<Vec<Mute>, ApiError> {
-        self.all_pages(&MUTES).await
-    }
-    /// See [`Alarms::mute`].
-    pub async fn mute(&self, request: &CreateMute) -> Result<Empty, ApiError> {
-        self.send(&MUTE, (), request).await
-    }
-    /// See [`Alarms::unmute`].
-    pub async fn unmute(&self, id: u64) -> Result<Empty, ApiError> {
-        self.ask(&UNMUTE, id).await
-    }
-    /// Fetches all pages of [`Alarms::alarm_targets`].
-    pub async fn alarm_targets(&self) -> Result<Vec<AlarmTarget>, ApiError> {
-        self.all_pages(&TARGETS).await
-    }
-    /// See [`Alarms::set_alarm_target`].
-    pub async fn set_alarm_target(&self, name: &str, request: &SetTarget) -> Result<Empty, ApiError> {
-        self.send(&SET_TARGET, name.into(), request).await
-    }
-    /// See [`Alarms::delete_alarm_target`].
-    pub async fn delete_alarm_target(&self, name: &str) -> Result<Empty, ApiError> {
-        self.ask(&DELETE_TARGET, name.into()).await
-    }
-    /// See [`Alarms::test_alarm_target`].
-    pub async fn test_alarm_target(&self, name: &str) -> Result<Empty, ApiError> {
-        self.ask(&TEST_TARGET, name.into()).await
-    }
-}

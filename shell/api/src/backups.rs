@@ -1,11 +1,7 @@
 //! API types and endpoints for backups, their targets and their schedules.
 
-use crate::backend::Answer;
-use crate::client::Client;
-use crate::endpoint::{Empty, Endpoint, Role, done};
-use crate::error::ApiError;
-use crate::list::{self, List, ListQuery};
-use crate::routes::Routes;
+use crate::endpoint::{Empty, Endpoint, Role};
+use crate::list::{List, ListQuery};
 use crate::snapshots::{Schedule, SubjectType};
 use crate::tasks::Task;
 use schemars::JsonSchema;
@@ -188,154 +184,58 @@ pub struct VerifyBackup {
     pub backup: Option<String>,
 }
 
-const TARGETS: Endpoint<(), ListQuery, Empty, List<BackupTarget>> =
+pub const BACKUP_TARGETS: Endpoint<(), ListQuery, Empty, List<BackupTarget>> =
     Endpoint::get("/v1/backup-targets", "List backup targets, sorted by name");
-const ADD_TARGET: Endpoint<(), Empty, AddBackupTarget, NewBackupTarget> = Endpoint::post(
+pub const ADD_BACKUP_TARGET: Endpoint<(), Empty, AddBackupTarget, NewBackupTarget> = Endpoint::post(
     "/v1/backup-targets",
     Role::Admin,
     "Add a backup target, and create or open its repository",
 )
 .returns_secret();
-const REMOVE_TARGET: Endpoint<String, Empty, Empty, Empty> = Endpoint::delete(
+pub const REMOVE_BACKUP_TARGET: Endpoint<String, Empty, Empty, Empty> = Endpoint::delete(
     "/v1/backup-targets/{target}",
     Role::Admin,
     "Forget a backup target; its repository stays",
 );
-const BACKUPS: Endpoint<String, ListQuery, Empty, List<Backup>> =
+pub const BACKUPS: Endpoint<String, ListQuery, Empty, List<Backup>> =
     Endpoint::get("/v1/backup-targets/{target}/backups", "List the backups in a target, oldest first");
-const CREATE: Endpoint<String, Empty, CreateBackup, Task> = Endpoint::post(
+pub const CREATE_BACKUP: Endpoint<String, Empty, CreateBackup, Task> = Endpoint::post(
     "/v1/backup-targets/{target}/backups",
     Role::Operator,
     "Back up a virtual machine or a volume; the result of the task is a BackupReport",
 )
 .starts_task();
-const DELETE: Endpoint<(String, String), Empty, Empty, Empty> =
+pub const DELETE_BACKUP: Endpoint<(String, String), Empty, Empty, Empty> =
     Endpoint::delete("/v1/backup-targets/{target}/backups/{backup}", Role::Admin, "Delete a backup");
-const ACCEPT_LOSS: Endpoint<String, Empty, Empty, Empty> = Endpoint::delete(
+pub const ACCEPT_BACKUP_LOSS: Endpoint<String, Empty, Empty, Empty> = Endpoint::delete(
     "/v1/backup-targets/{target}/vanished",
     Role::Admin,
     "Give up the backups that have vanished from a target, so that a check can pass and their data is pruned",
 );
-const RESTORE: Endpoint<(String, String), Empty, RestoreBackup, Task> = Endpoint::post(
+pub const RESTORE_BACKUP: Endpoint<(String, String), Empty, RestoreBackup, Task> = Endpoint::post(
     "/v1/backup-targets/{target}/backups/{backup}/restore",
     Role::Admin,
     "Restore a backup as a new virtual machine or volume",
 )
 .starts_task();
-const VERIFY: Endpoint<String, Empty, VerifyBackup, Task> = Endpoint::post(
+pub const VERIFY_BACKUP: Endpoint<String, Empty, VerifyBackup, Task> = Endpoint::post(
     "/v1/backup-targets/{target}/verify",
     Role::Operator,
     "Read a backup back and compare it; the result of the task is a VerifyReport",
 )
 .starts_task();
-const CHECK: Endpoint<String, Empty, Empty, Task> = Endpoint::post(
+pub const CHECK_BACKUP_TARGET: Endpoint<String, Empty, Empty, Task> = Endpoint::post(
     "/v1/backup-targets/{target}/check",
     Role::Operator,
     "Read all data of a target, and resume retention and pruning if it is intact; the result is a TargetReport",
 )
 .starts_task();
-const STATUS: Endpoint<(), ListQuery, Empty, List<BackupStatus>> =
+pub const BACKUP_STATUS: Endpoint<(), ListQuery, Empty, List<BackupStatus>> =
     Endpoint::get("/v1/backups", "List the objects that have backups or a schedule, with the last outcome");
-const SCHEDULE: Endpoint<String, Empty, BackupSchedule, Empty> = Endpoint::put(
+pub const SCHEDULE_BACKUPS: Endpoint<String, Empty, BackupSchedule, Empty> = Endpoint::put(
     "/v1/backups/{name}/schedule",
     Role::Admin,
     "Back up a virtual machine or a volume regularly",
 );
-const UNSCHEDULE: Endpoint<String, Empty, Empty, Empty> =
+pub const UNSCHEDULE_BACKUPS: Endpoint<String, Empty, Empty, Empty> =
     Endpoint::delete("/v1/backups/{name}/schedule", Role::Admin, "End scheduled backups; existing ones stay");
-
-/// Operations on backups.
-pub trait Backups {
-    fn backup_targets(&self, query: ListQuery) -> Answer<'_, List<BackupTarget>>;
-    fn add_backup_target(&self, request: AddBackupTarget) -> Answer<'_, NewBackupTarget>;
-    fn remove_backup_target(&self, target: String) -> Answer<'_, ()>;
-    /// Reads the list from the repository. It includes the backups of other clusters.
-    fn backups(&self, target: String, query: ListQuery) -> Answer<'_, List<Backup>>;
-    fn create_backup(&self, target: String, request: CreateBackup) -> Answer<'_, Task>;
-    fn delete_backup(&self, target: String, backup: String) -> Answer<'_, ()>;
-    fn restore_backup(&self, target: String, backup: String, request: RestoreBackup) -> Answer<'_, Task>;
-    fn verify_backup(&self, target: String, request: VerifyBackup) -> Answer<'_, Task>;
-    fn check_backup_target(&self, target: String) -> Answer<'_, Task>;
-    fn accept_backup_loss(&self, target: String) -> Answer<'_, ()>;
-    fn backup_status(&self, query: ListQuery) -> Answer<'_, List<BackupStatus>>;
-    /// Sets or removes a schedule. `name` is as in [`CreateBackup`].
-    fn schedule_backups(&self, name: String, schedule: Option<BackupSchedule>) -> Answer<'_, ()>;
-}
-
-pub(crate) fn routes(routes: Routes) -> Routes {
-    routes
-        .on(&TARGETS, |ask| async move { ask.node.backup_targets(ask.query).await })
-        .on(&ADD_TARGET, |ask| async move { ask.node.add_backup_target(ask.body).await })
-        .on(&REMOVE_TARGET, |ask| async move { ask.node.remove_backup_target(ask.path).await.map(done) })
-        .on(&BACKUPS, |ask| async move { ask.node.backups(ask.path, ask.query).await })
-        .on(&CREATE, |ask| async move { ask.node.create_backup(ask.path, ask.body).await })
-        .on(&DELETE, |ask| async move { ask.node.delete_backup(ask.path.0, ask.path.1).await.map(done) })
-        .on(&RESTORE, |ask| async move { ask.node.restore_backup(ask.path.0, ask.path.1, ask.body).await })
-        .on(&VERIFY, |ask| async move { ask.node.verify_backup(ask.path, ask.body).await })
-        .on(&CHECK, |ask| async move { ask.node.check_backup_target(ask.path).await })
-        .on(&ACCEPT_LOSS, |ask| async move { ask.node.accept_backup_loss(ask.path).await.map(done) })
-        .on(&STATUS, |ask| async move { ask.node.backup_status(ask.query).await })
-        .on(
-            &SCHEDULE,
-            |ask| async move { ask.node.schedule_backups(ask.path, Some(ask.body)).await.map(done) },
-        )
-        .on(&UNSCHEDULE, |ask| async move { ask.node.schedule_backups(ask.path, None).await.map(done) })
-}
-
-impl Client {
-    /// Fetches all pages of [`Backups::backup_targets`].
-    pub async fn backup_targets(&self) -> Result<Vec<BackupTarget>, ApiError> {
-        self.all_pages(&TARGETS).await
-    }
-    /// See [`Backups::add_backup_target`].
-    pub async fn add_backup_target(&self, request: &AddBackupTarget) -> Result<NewBackupTarget, ApiError> {
-        self.send(&ADD_TARGET, (), request).await
-    }
-    /// See [`Backups::remove_backup_target`].
-    pub async fn remove_backup_target(&self, target: &str) -> Result<Empty, ApiError> {
-        self.ask(&REMOVE_TARGET, target.into()).await
-    }
-    /// See [`Backups::accept_backup_loss`].
-    pub async fn accept_backup_loss(&self, target: &str) -> Result<Empty, ApiError> {
-        self.ask(&ACCEPT_LOSS, target.into()).await
-    }
-    /// Fetches all pages of [`Backups::backups`].
-    pub async fn backups(&self, target: &str) -> Result<Vec<Backup>, ApiError> {
-        list::all(|query| async move { self.query(&BACKUPS, target.into(), &query).await }).await
-    }
-    /// See [`Backups::create_backup`].
-    pub async fn create_backup(&self, target: &str, name: &str) -> Result<Task, ApiError> {
-        self.send(&CREATE, target.into(), &CreateBackup { name: name.into() }).await
-    }
-    /// See [`Backups::delete_backup`].
-    pub async fn delete_backup(&self, backup: &Backup) -> Result<Empty, ApiError> {
-        self.ask(&DELETE, (backup.target.clone(), backup.id.clone())).await
-    }
-    /// See [`Backups::restore_backup`].
-    pub async fn restore_backup(&self, backup: &Backup, request: &RestoreBackup) -> Result<Task, ApiError> {
-        self.send(&RESTORE, (backup.target.clone(), backup.id.clone()), request).await
-    }
-    /// See [`Backups::verify_backup`].
-    pub async fn verify_backup(&self, target: &str, backup: Option<String>) -> Result<Task, ApiError> {
-        self.send(&VERIFY, target.into(), &VerifyBackup { backup }).await
-    }
-    /// See [`Backups::check_backup_target`].
-    pub async fn check_backup_target(&self, target: &str) -> Result<Task, ApiError> {
-        self.ask(&CHECK, target.into()).await
-    }
-    /// Fetches all pages of [`Backups::backup_status`].
-    pub async fn backup_status(&self) -> Result<Vec<BackupStatus>, ApiError> {
-        self.all_pages(&STATUS).await
-    }
-    /// See [`Backups::schedule_backups`].
-    pub async fn schedule_backups(
-        &self,
-        name: &str,
-        schedule: Option<BackupSchedule>,
-    ) -> Result<Empty, ApiError> {
-        match schedule {
-            Some(schedule) => self.send(&SCHEDULE, name.into(), &schedule).await,
-            None => self.ask(&UNSCHEDULE, name.into()).await,
-        }
-    }
-}

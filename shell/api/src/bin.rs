@@ -1,11 +1,7 @@
 //! API types and endpoints for the bin, which keeps deleted volumes and VMs for a while.
 
-use crate::backend::Answer;
-use crate::client::Client;
 use crate::endpoint::{Empty, Endpoint, Role};
-use crate::error::ApiError;
 use crate::list::{List, ListQuery};
-use crate::routes::Routes;
 use crate::snapshots::{SnapshotQuery, SubjectType};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -115,55 +111,19 @@ pub struct RestoreFromBin {
     pub name: Option<String>,
 }
 
-const BIN: Endpoint<(), ListQuery, Empty, List<BinEntry>> =
+pub const BIN: Endpoint<(), ListQuery, Empty, List<BinEntry>> =
     Endpoint::get("/v1/bin", "List deleted volumes and virtual machines, oldest first");
-const RESTORE: Endpoint<String, Empty, RestoreFromBin, BinEntry> = Endpoint::post(
+pub const RESTORE_FROM_BIN: Endpoint<String, Empty, RestoreFromBin, BinEntry> = Endpoint::post(
     "/v1/bin/{entry}/restore",
     Role::Admin,
     "Restore an entry of the bin, by ID or name; a virtual machine is stopped",
 );
-const HELD: Endpoint<(), SnapshotQuery, Empty, HeldSpaceList> = Endpoint::get(
+pub const HELD_SPACE: Endpoint<(), SnapshotQuery, Empty, HeldSpaceList> = Endpoint::get(
     "/v1/held-space",
     "List the space of deleted volumes, images and snapshots that clones keep in use",
 );
-const DELETE: Endpoint<String, Empty, Empty, Deleted> =
+pub const DELETE_FROM_BIN: Endpoint<String, Empty, Empty, Deleted> =
     Endpoint::delete("/v1/bin/{entry}", Role::Admin, "Delete an entry of the bin permanently, by ID or name");
-
-/// Operations on the bin. `entry` is an ID, or a name that only one entry has.
-pub trait Bin {
-    fn bin(&self, query: ListQuery) -> Answer<'_, List<BinEntry>>;
-    /// Returns the former entry, with the object's new name.
-    fn restore_from_bin(&self, entry: String, request: RestoreFromBin) -> Answer<'_, BinEntry>;
-    fn delete_from_bin(&self, entry: String) -> Answer<'_, Deleted>;
-    fn held_space(&self, query: SnapshotQuery) -> Answer<'_, HeldSpaceList>;
-}
-
-pub(crate) fn routes(routes: Routes) -> Routes {
-    routes
-        .on(&BIN, |ask| async move { ask.node.bin(ask.query).await })
-        .on(&RESTORE, |ask| async move { ask.node.restore_from_bin(ask.path, ask.body).await })
-        .on(&DELETE, |ask| async move { ask.node.delete_from_bin(ask.path).await })
-        .on(&HELD, |ask| async move { ask.node.held_space(ask.query).await })
-}
-
-impl Client {
-    /// Fetches all pages of [`Bin::bin`].
-    pub async fn bin(&self) -> Result<Vec<BinEntry>, ApiError> {
-        self.all_pages(&BIN).await
-    }
-    /// See [`Bin::restore_from_bin`].
-    pub async fn restore_from_bin(&self, entry: &str, name: Option<String>) -> Result<BinEntry, ApiError> {
-        self.send(&RESTORE, entry.into(), &RestoreFromBin { name }).await
-    }
-    /// See [`Bin::delete_from_bin`].
-    pub async fn delete_from_bin(&self, entry: &str) -> Result<Deleted, ApiError> {
-        self.ask(&DELETE, entry.into()).await
-    }
-    /// See [`Bin::held_space`].
-    pub async fn held_space(&self, sizes: bool) -> Result<HeldSpaceList, ApiError> {
-        self.query(&HELD, (), &SnapshotQuery { sizes }).await
-    }
-}
 
 impl Deleted {
     /// Lists the objects that hold the space, if there are any.

@@ -1,10 +1,6 @@
 //! The CHAP account that iSCSI initiators log in with.
 
-use crate::backend::Answer;
-use crate::client::Client;
-use crate::endpoint::{Empty, Endpoint, Role, done};
-use crate::error::ApiError;
-use crate::routes::Routes;
+use crate::endpoint::{Empty, Endpoint, Role};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -24,30 +20,7 @@ impl std::fmt::Debug for SetChap {
     }
 }
 
-const SET: Endpoint<(), Empty, SetChap, Empty> =
+pub const SET_CHAP: Endpoint<(), Empty, SetChap, Empty> =
     Endpoint::put("/v1/chap", Role::Admin, "Require CHAP for all iSCSI logins");
-const CLEAR: Endpoint<(), Empty, Empty, Empty> =
+pub const CLEAR_CHAP: Endpoint<(), Empty, Empty, Empty> =
     Endpoint::delete("/v1/chap", Role::Admin, "Stop requiring CHAP for iSCSI logins");
-
-/// Operations on iSCSI authentication.
-pub trait Logins {
-    /// Requires CHAP for every iSCSI login. `None` disables CHAP.
-    fn set_chap(&self, chap: Option<SetChap>) -> Answer<'_, ()>;
-}
-
-pub(crate) fn routes(routes: Routes) -> Routes {
-    routes
-        .on(&SET, |ask| async move { ask.node.set_chap(Some(ask.body)).await.map(done) })
-        .on(&CLEAR, |ask| async move { ask.node.set_chap(None).await.map(done) })
-}
-
-impl Client {
-    /// Requires CHAP for every iSCSI login.
-    pub async fn set_chap(&self, chap: &SetChap) -> Result<Empty, ApiError> {
-        self.send(&SET, (), chap).await
-    }
-    /// Disables CHAP for iSCSI logins.
-    pub async fn clear_chap(&self) -> Result<Empty, ApiError> {
-        self.ask(&CLEAR, ()).await
-    }
-}

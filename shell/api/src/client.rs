@@ -50,6 +50,34 @@ enum Target {
     Tls { address: SocketAddr, pin: CaPin, token: Option<AdminToken> },
 }
 
+/// A request without its types, so that the code that sends it is compiled only once.
+struct Encoded {
+    verb: Verb,
+    path: String,
+    query: String,
+    body: Vec<u8>,
+}
+
+impl Encoded {
+    fn new<P: PathParams, Q: Serialize, B: Serialize, A>(
+        endpoint: &Endpoint<P, Q, B, A>,
+        path: &P,
+        query: &Q,
+        body: &B,
+    ) -> Result<Self, ApiError> {
+        Ok(Self {
+            verb: endpoint.verb,
+            path: path_text(endpoint.path, path),
+            query: serde_urlencoded::to_string(query).map_err(internal)?,
+            body: serde_json::to_vec(body).map_err(internal)?,
+        })
+    }
+}
+
+fn internal(error: impl ToString) -> ApiError {
+    ApiError::new(ErrorKind::Internal, error.to_string())
+}
+
 impl Client {
     fn to(to: Target) -> Self {
         Self { to, is_dry_run: false }
@@ -75,50 +103,56 @@ impl Client {
     }
 
     /// Calls an endpoint that takes neither a query nor a body.
-    pub(crate) async fn ask<P: PathParams, A: DeserializeOwned>(
+    pub async fn ask<P: PathParams, A: DeserializeOwned>(
         &self,
         endpoint: &Endpoint<P, Empty, Empty, A>,
-        path: P,
+        path: impl Into<P>,
     ) -> Result<A, ApiError> {
         self.call(endpoint, path, &Empty {}, &Empty {}).await
     }
     /// Calls an endpoint that takes a body.
-    pub(crate) async fn send<P: PathParams, B: Serialize, A: DeserializeOwned>(
+    pub async fn send<P: PathParams, B: Serialize, A: DeserializeOwned>(
         &self,
         endpoint: &Endpoint<P, Empty, B, A>,
-        path: P,
+        path: impl Into<P>,
         body: &B,
     ) -> Result<A, ApiError> {
         self.call(endpoint, path, &Empty {}, body).await
     }
     /// Calls an endpoint that takes a query.
-    pub(crate) async fn query<P: PathParams, Q: Serialize, A: DeserializeOwned>(
+    pub async fn query<P: PathParams, Q: Serialize, A: DeserializeOwned>(
         &self,
         endpoint: &Endpoint<P, Q, Empty, A>,
-        path: P,
+        path: impl Into<P>,
         query: &Q,
     ) -> Result<A, ApiError> {
         self.call(endpoint, path, query, &Empty {}).await
     }
     /// Fetches all pages of a list.
-    pub(crate) async fn all_pages<A: DeserializeOwned>(
+    pub async fn all_pages<P: PathParams + Clone, A: DeserializeOwned>(
         &self,
-        endpoint: &Endpoint<(), ListQuery, Empty, List<A>>,
+        endpoint: &Endpoint<P, ListQuery, Empty, List<A>>,
+        path: impl Into<P>,
     ) -> Result<Vec<A>, ApiError> {
-        list::all(|query| async move { self.query(endpoint, (), &query).await }).await
+        let path: &P = &path.into();
+        list::all(|query| async move { self.query(endpoint, path.clone(), &query).await }).await
     }
 
     async fn call<P: PathParams, Q: Serialize, B: Serialize, A: DeserializeOwned>(
         &self,
         endpoint: &Endpoint<P, Q, B, A>,
-        path: P,
+        path: impl Into<P>,
         query: &Q,
         body: &B,
     ) -> Result<A, ApiError> {
+        let bytes = self.exchange(Encoded::new(endpoint, &path.into(), query, body)?).await?;
+        serde_json::from_slice(&bytes).map_err(|e| not_understood(&e))
+    }
+
+    async fn exchange(&self, request: Encoded) -> Result<Bytes, ApiError> {
         let answer = async {
-            let (response, _connection) = self.request(endpoint, path, query, body).await?;
-            let bytes = collect(response.into_body()).await?;
-            serde_json::from_slice(&bytes).map_err(|e| not_understood(&e))
+            let (response, _connection) = self.request(request).await?;
+            collect(response.into_body()).await
         };
         timeout(ANSWER_TIMEOUT, answer).await.map_err(|_| {
             ApiError::new(ErrorKind::Unknown, format!("no answer within {} s", ANSWER_TIMEOUT.as_secs()))
@@ -127,13 +161,14 @@ impl Client {
     }
 
     /// Calls a streaming endpoint and parses each line of the response as JSON.
-    pub(crate) async fn lines<P: PathParams, Q: Serialize, A: DeserializeOwned + Send + 'static>(
+    pub async fn lines<P: PathParams, Q: Serialize, A: DeserializeOwned + Send + 'static>(
         &self,
         endpoint: &Endpoint<P, Q, Empty, A>,
-        path: P,
+        path: impl Into<P>,
         query: &Q,
     ) -> Result<BoxStream<'static, Result<A, ApiError>>, ApiError> {
-        let (response, connection) = self.request(endpoint, path, query, &Empty {}).await?;
+        let (response, connection) =
+            self.request(Encoded::new(endpoint, &path.into(), query, &Empty {})?).await?;
         let state = (response.into_body(), Vec::new(), connection);
         let stream = stream::unfold(Some(state), |state| async move {
             let (mut body, mut buffer, connection) = state?;
@@ -151,39 +186,29 @@ impl Client {
 
     /// Sends a request and returns the response with its body unread. An error response becomes an
     /// `ApiError`.
-    async fn request<P: PathParams, Q: Serialize, B: Serialize, A>(
-        &self,
-        endpoint: &Endpoint<P, Q, B, A>,
-        path: P,
-        query: &Q,
-        body: &B,
-    ) -> Result<(Response<Incoming>, Connection), ApiError> {
-        let internal = |e: String| ApiError::new(ErrorKind::Internal, e);
-        let method = match endpoint.verb {
+    async fn request(&self, request: Encoded) -> Result<(Response<Incoming>, Connection), ApiError> {
+        let Encoded { verb, path, mut query, body } = request;
+        let method = match verb {
             Verb::Get => Method::GET,
             Verb::Post => Method::POST,
             Verb::Put => Method::PUT,
             Verb::Patch => Method::PATCH,
             Verb::Delete => Method::DELETE,
         };
-        let mut query = serde_urlencoded::to_string(query).map_err(|e| internal(e.to_string()))?;
-        // Request a dry run for every modifying call. An endpoint without dry-run support rejects the
-        // parameter, so nothing is executed by mistake.
-        if self.is_dry_run && endpoint.verb != Verb::Get {
+        if self.is_dry_run && verb != Verb::Get {
             query = format!("{query}{}dry_run=true", if query.is_empty() { "" } else { "&" });
         }
-        let path =
-            format!("{}{}{query}", path_text(endpoint.path, &path), if query.is_empty() { "" } else { "?" });
-        let bytes = match endpoint.verb {
+        let path = format!("{path}{}{query}", if query.is_empty() { "" } else { "?" });
+        let bytes = match verb {
             Verb::Get | Verb::Delete => Vec::new(),
-            _ => serde_json::to_vec(body).map_err(|e| internal(e.to_string()))?,
+            _ => body,
         };
         let request = Request::builder()
             .method(method)
             .uri(path)
             .header(header::HOST, "holdfast")
             .header(header::CONTENT_TYPE, "application/json");
-        let mut request = request.body(Full::new(Bytes::from(bytes))).map_err(|e| internal(e.to_string()))?;
+        let mut request = request.body(Full::new(Bytes::from(bytes))).map_err(internal)?;
         request.headers_mut().extend(self.authorization());
         let (mut sender, connection) = self.open().await?;
         let response = sender.send_request(request).await.map_err(|e| lost(&e))?;
@@ -211,7 +236,7 @@ impl Client {
     }
 
     /// Opens a raw connection without sending a request.
-    pub(crate) async fn connect(&self) -> Result<Console, ApiError> {
+    pub async fn connect(&self) -> Result<Console, ApiError> {
         let attempt = async {
             match &self.to {
                 Target::Socket(path) => {

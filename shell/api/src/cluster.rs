@@ -1,17 +1,13 @@
 //! Cluster-wide status.
 
-use crate::backend::Answer;
-use crate::client::Client;
 use crate::endpoint::{Empty, Endpoint};
-use crate::error::ApiError;
 use crate::nodes::Node;
 use crate::pools::Pool;
-use crate::routes::Routes;
 use crate::volumes::Volume;
-pub use holdfast_alarm::{Code, ObjectType, Problem, Severity, Subject};
-pub use holdfast_health::Health;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+pub use holdfast_alarm::{Code, ObjectType, Problem, Severity, Subject};
 
 /// The state of the cluster as seen by the responding node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -74,22 +70,18 @@ pub struct Status {
     pub volumes: Vec<Volume>,
 }
 
-const STATUS: Endpoint<(), Empty, Empty, Status> =
+pub const STATUS: Endpoint<(), Empty, Empty, Status> =
     Endpoint::get("/v1/status", "Get the state of the cluster");
 
-/// Operations on the cluster as a whole.
-pub trait Clusters {
-    /// Returns the state of the cluster.
-    fn status(&self) -> Answer<'_, Status>;
-}
-
-pub(crate) fn routes(routes: Routes) -> Routes {
-    routes.on(&STATUS, |ask| async move { ask.node.status().await })
-}
-
-impl Client {
-    /// See [`Clusters::status`].
-    pub async fn status(&self) -> Result<Status, ApiError> {
-        self.ask(&STATUS, ()).await
-    }
+/// Overall storage health of a cluster or volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Health {
+    /// All data is available with full redundancy.
+    #[default]
+    Healthy,
+    /// All data is available, but redundancy or performance is reduced.
+    Degraded,
+    /// Some I/O is blocked.
+    Stalled,
 }

@@ -4,15 +4,14 @@
 use crate::client::{Client, path_text};
 use crate::endpoint::{Empty, Endpoint, PathParams};
 use crate::error::{ApiError, ErrorKind};
-use axum::extract::ws::{Message, WebSocket};
 use bytes::Bytes;
 use futures::{SinkExt, StreamExt};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
-use tokio_tungstenite::tungstenite::{self, client::IntoClientRequest};
-use tokio_tungstenite::{WebSocketStream, client_async};
+use tokio_tungstenite::tungstenite::client::IntoClientRequest;
+use tokio_tungstenite::{WebSocketStream, client_async, tungstenite};
 
 /// Size of a single read, and of the buffer between the WebSocket and the caller.
-const CHUNK_BYTES: usize = 16 << 10;
+pub const CHUNK_BYTES: usize = 16 << 10;
 
 /// Either end of a console connection.
 pub type Console = Box<dyn Bytestream>;
@@ -21,46 +20,12 @@ pub type Console = Box<dyn Bytestream>;
 pub trait Bytestream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Bytestream for S {}
 
-/// Relays bytes between a console and the server end of a WebSocket until either closes.
-pub(crate) async fn relay_server_end(socket: WebSocket, console: Console) {
-    let (mut to_client, mut from_client) = socket.split();
-    let (mut output, mut input) = tokio::io::split(console);
-    let sending = async {
-        let mut piece = vec![0; CHUNK_BYTES];
-        while let Ok(count @ 1..) = output.read(&mut piece).await {
-            let message = Message::Binary(Bytes::copy_from_slice(&piece[..count]));
-            if to_client.send(message).await.is_err() {
-                return;
-            }
-        }
-        // The client may have disconnected; ignore the error.
-        let _ = to_client.send(Message::Close(None)).await;
-    };
-    let receiving = async {
-        while let Some(Ok(message)) = from_client.next().await {
-            let bytes = match message {
-                Message::Binary(bytes) => bytes,
-                Message::Text(text) => text.into(),
-                Message::Ping(_) | Message::Pong(_) => continue,
-                Message::Close(_) => return,
-            };
-            if input.write_all(&bytes).await.is_err() {
-                return;
-            }
-        }
-    };
-    tokio::select! {
-        () = sending => {}
-        () = receiving => {}
-    }
-}
-
 impl Client {
     /// Opens a WebSocket endpoint.
-    pub(crate) async fn socket<P: PathParams>(
+    pub async fn socket<P: PathParams>(
         &self,
         endpoint: &Endpoint<P, Empty, Empty, Empty>,
-        path: P,
+        path: impl Into<P>,
     ) -> Result<Console, ApiError> {
         let stream = self.connect().await?;
         let failed = |e: tungstenite::Error| match e {
@@ -76,7 +41,7 @@ impl Client {
             }
             error => ApiError::new(ErrorKind::Unreachable, format!("cannot open the console: {error}")),
         };
-        let mut request = format!("ws://holdfast{}", path_text(endpoint.path, &path))
+        let mut request = format!("ws://holdfast{}", path_text(endpoint.path, &path.into()))
             .into_client_request()
             .map_err(failed)?;
         request.headers_mut().extend(self.authorization());

@@ -2,11 +2,7 @@
 //!
 //! A [`Diagnosis`] has the fields of `holdfast diagnose --json` that the console shows, under the same names.
 
-use crate::backend::Answer;
-use crate::client::Client;
 use crate::endpoint::{Empty, Endpoint, Role};
-use crate::error::ApiError;
-use crate::routes::Routes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -146,32 +142,11 @@ pub struct Recommendation {
     pub text: String,
 }
 
-const LOGS: Endpoint<String, IncidentQuery, Empty, LogBundle> =
+pub const LOGS: Endpoint<String, IncidentQuery, Empty, LogBundle> =
     Endpoint::get("/v1/nodes/{node}/logs", "Collect the recent logs of a node's host")
         .require_role(Role::Admin);
-const DIAGNOSIS: Endpoint<(), IncidentQuery, Empty, Diagnosis> = Endpoint::get(
+pub const DIAGNOSIS: Endpoint<(), IncidentQuery, Empty, Diagnosis> = Endpoint::get(
     "/v1/diagnosis",
     "Collect the logs of all nodes that answer, and diagnose them; takes up to two minutes",
 )
 .require_role(Role::Admin);
-
-/// Operations on the logs of the hosts.
-pub trait Diagnoses {
-    /// Collects the logs of a node, which is given by its ID or name. Fails if it does not answer.
-    fn logs(&self, node: String, query: IncidentQuery) -> Answer<'_, LogBundle>;
-    /// Collects the logs of all nodes, and diagnoses them.
-    fn diagnosis(&self, query: IncidentQuery) -> Answer<'_, Diagnosis>;
-}
-
-pub(crate) fn routes(routes: Routes) -> Routes {
-    routes
-        .on(&LOGS, |ask| async move { ask.node.logs(ask.path, ask.query).await })
-        .on(&DIAGNOSIS, |ask| async move { ask.node.diagnosis(ask.query).await })
-}
-
-impl Client {
-    /// See [`Diagnoses::logs`].
-    pub async fn logs(&self, node: &str, query: IncidentQuery) -> Result<LogBundle, ApiError> {
-        self.query(&LOGS, node.into(), &query).await
-    }
-}

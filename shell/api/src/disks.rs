@@ -1,12 +1,8 @@
 //! API types and endpoints for disks.
 
-use crate::backend::Answer;
-use crate::client::Client;
-use crate::endpoint::{Empty, Endpoint, Role, done};
-use crate::error::ApiError;
+use crate::endpoint::{Empty, Endpoint, Role};
 use crate::list::{List, ListQuery};
 use crate::nodes::DeclareLost;
-use crate::routes::Routes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -101,79 +97,26 @@ pub struct AddDisk {
     pub wipe: bool,
 }
 
-const DISKS: Endpoint<(), ListQuery, Empty, List<Disk>> =
+pub const DISKS: Endpoint<(), ListQuery, Empty, List<Disk>> =
     Endpoint::get("/v1/disks", "List disks, sorted by node and path");
-const DISK: Endpoint<String, Empty, Empty, Disk> =
+pub const DISK: Endpoint<String, Empty, Empty, Disk> =
     Endpoint::get("/v1/disks/{disk}", "Get a disk by ID, ID prefix or path");
-const ADD: Endpoint<(), Empty, AddDisk, Disk> =
+pub const ADD_DISK: Endpoint<(), Empty, AddDisk, Disk> =
     Endpoint::post("/v1/disks", Role::Admin, "Add a disk to the node that receives the request");
-const LOSE: Endpoint<String, Empty, DeclareLost, Empty> = Endpoint::post(
+pub const LOSE_DISK: Endpoint<String, Empty, DeclareLost, Empty> = Endpoint::post(
     "/v1/disks/{disk}/lost",
     Role::Admin,
     "Declare a disk that is out of service permanently lost",
 )
 .dry_run();
-const EVACUATE: Endpoint<String, Empty, SetEvacuation, Disk> = Endpoint::put(
+pub const EVACUATE_DISK: Endpoint<String, Empty, SetEvacuation, Disk> = Endpoint::put(
     "/v1/disks/{disk}/evacuation",
     Role::Admin,
     "Start or cancel moving all copies off a working disk",
 )
 .dry_run();
-const REMOVE: Endpoint<String, Empty, Empty, Empty> = Endpoint::delete(
+pub const REMOVE_DISK: Endpoint<String, Empty, Empty, Empty> = Endpoint::delete(
     "/v1/disks/{disk}",
     Role::Admin,
     "Permanently remove a disk that is evacuated or out of service, and holds no copies",
 );
-
-/// Operations on disks.
-pub trait Disks {
-    fn disks(&self, query: ListQuery) -> Answer<'_, List<Disk>>;
-    /// Returns a disk by ID, unique ID prefix or path.
-    fn disk(&self, disk: String) -> Answer<'_, Disk>;
-    /// Adds a disk on the node that receives the request.
-    fn add_disk(&self, request: AddDisk) -> Answer<'_, Disk>;
-    /// Declares an out-of-service disk permanently lost. `disk` is resolved as in [`Disks::disk`].
-    fn lose_disk(&self, disk: String, request: DeclareLost) -> Answer<'_, ()>;
-    /// Starts or cancels an evacuation. `disk` is resolved as in [`Disks::disk`].
-    fn evacuate_disk(&self, disk: String, request: SetEvacuation) -> Answer<'_, Disk>;
-    /// Permanently removes an evacuated or out-of-service disk that holds no copies. `disk` is resolved as in
-    /// [`Disks::disk`].
-    fn remove_disk(&self, disk: String) -> Answer<'_, ()>;
-}
-
-pub(crate) fn routes(routes: Routes) -> Routes {
-    routes
-        .on(&DISKS, |ask| async move { ask.node.disks(ask.query).await })
-        .on(&DISK, |ask| async move { ask.node.disk(ask.path).await })
-        .on(&ADD, |ask| async move { ask.node.add_disk(ask.body).await })
-        .on(&LOSE, |ask| async move { ask.node.lose_disk(ask.path, ask.body).await.map(done) })
-        .on(&EVACUATE, |ask| async move { ask.node.evacuate_disk(ask.path, ask.body).await })
-        .on(&REMOVE, |ask| async move { ask.node.remove_disk(ask.path).await.map(done) })
-}
-
-impl Client {
-    /// Fetches all pages of [`Disks::disks`].
-    pub async fn disks(&self) -> Result<Vec<Disk>, ApiError> {
-        self.all_pages(&DISKS).await
-    }
-    /// See [`Disks::disk`].
-    pub async fn disk(&self, disk: &str) -> Result<Disk, ApiError> {
-        self.ask(&DISK, disk.into()).await
-    }
-    /// See [`Disks::add_disk`].
-    pub async fn add_disk(&self, request: &AddDisk) -> Result<Disk, ApiError> {
-        self.send(&ADD, (), request).await
-    }
-    /// See [`Disks::lose_disk`].
-    pub async fn lose_disk(&self, disk: &str, accept_loss: bool) -> Result<Empty, ApiError> {
-        self.send(&LOSE, disk.into(), &DeclareLost { accept_loss }).await
-    }
-    /// See [`Disks::evacuate_disk`].
-    pub async fn evacuate_disk(&self, disk: &str, on: bool) -> Result<Disk, ApiError> {
-        self.send(&EVACUATE, disk.into(), &SetEvacuation { on }).await
-    }
-    /// See [`Disks::remove_disk`].
-    pub async fn remove_disk(&self, disk: &str) -> Result<Empty, ApiError> {
-        self.ask(&REMOVE, disk.into()).await
-    }
-}

@@ -2,9 +2,7 @@
 //! the client and the OpenAPI document all derive from that declaration, so they cannot disagree.
 
 use crate::tasks::Task;
-pub use holdfast_cluster::Role;
 use schemars::JsonSchema;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::marker::PhantomData;
 
@@ -13,9 +11,15 @@ use std::marker::PhantomData;
 #[serde(deny_unknown_fields)]
 pub struct Empty {}
 
+impl From<()> for Empty {
+    fn from((): ()) -> Self {
+        Self {}
+    }
+}
+
 /// The HTTP method of an endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verb {
+pub enum Verb {
     Get,
     Post,
     Put,
@@ -24,30 +28,48 @@ pub(crate) enum Verb {
 }
 
 /// The path parameters of an endpoint: none, a name, a number or two names.
-pub(crate) trait PathParams: DeserializeOwned + Send + 'static {
+pub trait PathParams: Sized + Send + 'static {
     /// Returns the parameter values in path order.
     fn parts(&self) -> Vec<String>;
+    /// Reverses [`Self::parts`]. Returns `None` if a number is invalid.
+    fn from_parts(parts: &[String]) -> Option<Self>;
     /// True if the parameters are numeric.
     const IS_NUMBER: bool = false;
 }
 
 impl PathParams for () {
+    fn from_parts(parts: &[String]) -> Option<Self> {
+        parts.is_empty().then_some(())
+    }
+
     fn parts(&self) -> Vec<String> {
         Vec::new()
     }
 }
 impl PathParams for String {
+    fn from_parts(parts: &[String]) -> Option<Self> {
+        parts.first().cloned()
+    }
+
     fn parts(&self) -> Vec<String> {
         vec![self.clone()]
     }
 }
 impl PathParams for u64 {
+    fn from_parts(parts: &[String]) -> Option<Self> {
+        parts.first()?.parse().ok()
+    }
+
     fn parts(&self) -> Vec<String> {
         vec![self.to_string()]
     }
     const IS_NUMBER: bool = true;
 }
 impl PathParams for (String, String) {
+    fn from_parts(parts: &[String]) -> Option<Self> {
+        parts.first().cloned().zip(parts.get(1).cloned())
+    }
+
     fn parts(&self) -> Vec<String> {
         vec![self.0.clone(), self.1.clone()]
     }
@@ -55,23 +77,23 @@ impl PathParams for (String, String) {
 
 /// An endpoint with path parameters `P`, query `Q`, request body `B` and response `A`. For a stream, `A` is
 /// the type of one line.
-pub(crate) struct Endpoint<P, Q, B, A> {
-    pub(crate) verb: Verb,
-    pub(crate) path: &'static str,
+pub struct Endpoint<P, Q, B, A> {
+    pub verb: Verb,
+    pub path: &'static str,
     /// Human-readable description for the OpenAPI document.
-    pub(crate) summary: &'static str,
+    pub summary: &'static str,
     /// Minimum role that the caller must have. `None` means that no API token is needed, because the request
     /// body contains its own secret, as in a join request.
-    pub(crate) role: Option<Role>,
+    pub role: Option<Role>,
     /// True if `?dry_run=true` is supported, which reports the outcome without changing anything.
-    pub(crate) has_dry_run: bool,
+    pub has_dry_run: bool,
     /// True if `If-Match` is supported, which makes a change conditional on the object's revision.
-    pub(crate) has_if_match: bool,
+    pub has_if_match: bool,
     /// True if the response contains a secret, which must not be stored for retries.
-    pub(crate) returns_secret: bool,
+    pub returns_secret: bool,
     /// Function that builds the `Location` header, the path of the new task, from the response. `None` if the
     /// endpoint does not start a task.
-    pub(crate) location: Option<fn(&A) -> String>,
+    pub location: Option<fn(&A) -> String>,
     types: PhantomData<fn(P, Q, B) -> A>,
 }
 
@@ -91,7 +113,7 @@ impl<P, Q, B, A> Endpoint<P, Q, B, A> {
         }
     }
     /// Declares a read-only endpoint, open to viewers.
-    pub(crate) const fn get(path: &'static str, what: &'static str) -> Self {
+    pub const fn get(path: &'static str, what: &'static str) -> Self {
         Self::new(Verb::Get, path, Role::Viewer, what)
     }
     pub(crate) const fn post(path: &'static str, role: Role, what: &'static str) -> Self {
@@ -103,7 +125,7 @@ impl<P, Q, B, A> Endpoint<P, Q, B, A> {
     pub(crate) const fn patch(path: &'static str, role: Role, what: &'static str) -> Self {
         Self::new(Verb::Patch, path, role, what)
     }
-    pub(crate) const fn delete(path: &'static str, role: Role, what: &'static str) -> Self {
+    pub const fn delete(path: &'static str, role: Role, what: &'static str) -> Self {
         Self::new(Verb::Delete, path, role, what)
     }
     /// Sets the minimum required role.
@@ -118,17 +140,17 @@ impl<P, Q, B, A> Endpoint<P, Q, B, A> {
         self
     }
     /// Enables support for `?dry_run=true`.
-    pub(crate) const fn dry_run(mut self) -> Self {
+    pub const fn dry_run(mut self) -> Self {
         self.has_dry_run = true;
         self
     }
     /// Marks the response as containing a secret.
-    pub(crate) const fn returns_secret(mut self) -> Self {
+    pub const fn returns_secret(mut self) -> Self {
         self.returns_secret = true;
         self
     }
     /// Enables support for `If-Match`.
-    pub(crate) const fn if_match(mut self) -> Self {
+    pub const fn if_match(mut self) -> Self {
         self.has_if_match = true;
         self
     }
@@ -142,35 +164,27 @@ impl<P, Q, B> Endpoint<P, Q, B, Task> {
     }
 }
 
-/// The identity of an API caller and the options of its request.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Caller {
-    /// The caller's name in the event log. It is `operator` on the Unix socket, `admin` for the admin token,
-    /// the token's name for other tokens, and `console (NAME)` for a web console session.
-    pub who: String,
-    pub role: Role,
-    /// ID of the caller's API token; `None` for the admin token and on the Unix socket. Web console
-    /// sessions created with a named token end when it expires or is revoked.
-    pub token: Option<String>,
-    /// Expiry time of the caller's web console session, if any, in seconds since 1970.
-    pub session_until: Option<u64>,
-    /// Source address; `None` on the Unix socket.
-    pub from: Option<std::net::IpAddr>,
-    /// True if the request must only report its outcome and change nothing.
-    pub dry_run: bool,
-    /// Revision from the `If-Match` header, if any. The request is rejected unless the object that it
-    /// modifies still has this revision.
-    pub if_match: Option<String>,
+/// The permissions of a token. Each role includes the permissions of the roles listed before it.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "kebab-case")]
+pub enum Role {
+    /// Read-only access.
+    #[default]
+    Viewer,
+    /// May also start, stop and migrate virtual machines, and respond to alarms.
+    Operator,
+    /// Full access.
+    Admin,
 }
 
-impl Caller {
-    /// Returns the caller for the Unix socket. Anyone who can open the socket is an admin.
-    pub fn at_socket() -> Self {
-        Self { who: "operator".into(), role: Role::Admin, ..Self::default() }
+impl std::fmt::Display for Role {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Role::Viewer => "viewer",
+            Role::Operator => "operator",
+            Role::Admin => "admin",
+        })
     }
-}
-
-/// Converts `()` into the empty success response.
-pub(crate) fn done((): ()) -> Empty {
-    Empty {}
 }

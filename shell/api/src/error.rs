@@ -1,12 +1,58 @@
 //! API errors and their wire format (RFC 9457). An error has a machine-readable kind, a one-line message and
 //! a one-line hint. The kind determines the HTTP status and the command's exit code.
 
+use crate::volumes::Session;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+/// Maximum number of initiators listed in a "volume in use" error.
+const MAX_LISTED_INITIATORS: usize = 5;
+
 /// The content type of an error.
-pub(crate) const CONTENT_TYPE: &str = "application/problem+json";
+pub const CONTENT_TYPE: &str = "application/problem+json";
+
+impl ApiError {
+    /// Returns the error for taking a volume from its sessions. `flag` is the option that overrides it.
+    pub fn in_use(volume: &str, sessions: &[Session], flag: &str) -> Self {
+        let one = |s: &Session| match s.initiator.as_str() {
+            "" => format!("a client over {} through node {}", s.protocol, s.node),
+            name => format!("{name} through node {}", s.node),
+        };
+        let mut who: Vec<String> = sessions.iter().take(MAX_LISTED_INITIATORS).map(one).collect();
+        if let more @ 1.. = sessions.len().saturating_sub(MAX_LISTED_INITIATORS) {
+            who.push(format!("{more} more"));
+        }
+        Self::new(ErrorKind::Conflict, format!("volume {volume:?} is in use: {}", who.join(", ")))
+            .hint(format!("disconnect them first, or add {flag}"))
+    }
+}
+
+/// Returns a hint with the command that lists objects of this kind.
+pub fn list_hint(what: &str) -> String {
+    match what {
+        "mute" => "list them with `holdfast alarm mutes`".to_owned(),
+        "alarm target" => "list them with `holdfast alarm target ls`".to_owned(),
+        "backup target" => "list them with `holdfast backup target ls`".to_owned(),
+        "bin entry" => "list them with `holdfast bin ls`".to_owned(),
+        _ => format!("list them with `holdfast {} ls`", noun(what)),
+    }
+}
+
+/// Returns the API path that lists objects of this kind.
+pub(crate) fn list_path(what: &str) -> String {
+    if what == "bin entry" { "/v1/bin".into() } else { format!("/v1/{}s", noun(what)) }
+}
+
+fn noun(what: &str) -> &str {
+    match what {
+        "virtual machine" => "vm",
+        "API token" => "api-token",
+        "alarm target" => "alarm-target",
+        "backup target" => "backup-target",
+        other => other,
+    }
+}
 
 /// The category of an API error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
@@ -188,8 +234,8 @@ impl ApiError {
     /// Returns the error for a missing object, such as a volume, node, disk or pool.
     pub fn not_found(what: &str, name: &str) -> Self {
         Self::new(ErrorKind::NotFound, format!("{what} {name:?} does not exist"))
-            .hint(crate::refusal::list_hint(what))
-            .see(crate::refusal::list_path(what))
+            .hint(list_hint(what))
+            .see(list_path(what))
     }
 }
 

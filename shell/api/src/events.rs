@@ -1,11 +1,6 @@
 //! Cluster events: the event logs of all nodes, merged into one list.
 
-use crate::backend::{Answer, EventStream};
-use crate::client::Client;
 use crate::endpoint::{Empty, Endpoint};
-use crate::error::ApiError;
-use crate::routes::Routes;
-use futures::stream::BoxStream;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -113,38 +108,10 @@ impl fmt::Display for EventCursor {
     }
 }
 
-const EVENTS: Endpoint<(), EventQuery, Empty, Events> =
+pub const EVENTS: Endpoint<(), EventQuery, Empty, Events> =
     Endpoint::get("/v1/events", "List events from the logs of all nodes");
-const FOLLOW: Endpoint<(), EventQuery, Empty, Event> =
+pub const FOLLOW_EVENTS: Endpoint<(), EventQuery, Empty, Event> =
     Endpoint::get("/v1/events/follow", "Stream past events, then new ones");
-
-/// Operations for reading the events of all nodes.
-pub trait EventsOfNodes {
-    /// Returns events from all responding nodes, oldest first.
-    fn events(&self, query: EventQuery) -> Answer<'_, Events>;
-    /// Streams past events and then new events, until the stream is dropped.
-    fn follow_events(&self, query: EventQuery) -> Answer<'_, EventStream>;
-}
-
-pub(crate) fn routes(routes: Routes) -> Routes {
-    routes
-        .on(&EVENTS, |ask| async move { ask.node.events(ask.query).await })
-        .stream(&FOLLOW, |ask| async move { ask.node.follow_events(ask.query).await })
-}
-
-impl Client {
-    /// See [`EventsOfNodes::events`].
-    pub async fn events(&self, query: &EventQuery) -> Result<Events, ApiError> {
-        self.query(&EVENTS, (), query).await
-    }
-    /// See [`EventsOfNodes::follow_events`].
-    pub async fn follow_events(
-        &self,
-        query: &EventQuery,
-    ) -> Result<BoxStream<'static, Result<Event, ApiError>>, ApiError> {
-        self.lines(&FOLLOW, (), query).await
-    }
-}
 
 #[cfg(test)]
 mod tests {

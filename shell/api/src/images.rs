@@ -1,12 +1,8 @@
 //! Disk images from which VMs are created.
 
-use crate::backend::Answer;
 use crate::bin::Deleted;
-use crate::client::Client;
 use crate::endpoint::{Empty, Endpoint, Role};
-use crate::error::ApiError;
 use crate::list::{List, ListQuery};
-use crate::routes::Routes;
 use crate::tasks::Task;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -56,45 +52,13 @@ pub fn is_url(source: &str) -> bool {
     source.starts_with("http://") || source.starts_with("https://")
 }
 
-const IMAGES: Endpoint<(), ListQuery, Empty, List<Image>> =
+pub const IMAGES: Endpoint<(), ListQuery, Empty, List<Image>> =
     Endpoint::get("/v1/images", "List images, sorted by name");
-const ADD: Endpoint<(), Empty, AddImage, Task> =
+pub const ADD_IMAGE: Endpoint<(), Empty, AddImage, Task> =
     Endpoint::post("/v1/images", Role::Admin, "Create an image from a file or URL").starts_task();
-const DELETE: Endpoint<String, Empty, Empty, Deleted> = Endpoint::delete(
+pub const DELETE_IMAGE: Endpoint<String, Empty, Empty, Deleted> = Endpoint::delete(
     "/v1/images/{image}",
     Role::Admin,
     "Delete an image; virtual machines created from it are not affected",
 )
 .dry_run();
-
-/// Operations on images.
-pub trait Images {
-    /// Lists images, sorted by name.
-    fn images(&self, query: ListQuery) -> Answer<'_, List<Image>>;
-    /// Starts importing an image from a file or URL.
-    fn add_image(&self, request: AddImage) -> Answer<'_, Task>;
-    /// Deletes an image. VMs created from it are not affected.
-    fn delete_image(&self, name: String) -> Answer<'_, Deleted>;
-}
-
-pub(crate) fn routes(routes: Routes) -> Routes {
-    routes
-        .on(&IMAGES, |ask| async move { ask.node.images(ask.query).await })
-        .on(&ADD, |ask| async move { ask.node.add_image(ask.body).await })
-        .on(&DELETE, |ask| async move { ask.node.delete_image(ask.path).await })
-}
-
-impl Client {
-    /// Fetches all pages of [`Images::images`].
-    pub async fn images(&self) -> Result<Vec<Image>, ApiError> {
-        self.all_pages(&IMAGES).await
-    }
-    /// See [`Images::add_image`].
-    pub async fn add_image(&self, request: &AddImage) -> Result<Task, ApiError> {
-        self.send(&ADD, (), request).await
-    }
-    /// See [`Images::delete_image`].
-    pub async fn delete_image(&self, name: &str) -> Result<Deleted, ApiError> {
-        self.ask(&DELETE, name.into()).await
-    }
-}

@@ -1,10 +1,6 @@
 //! Adding hosts to the cluster with join tokens.
 
-use crate::backend::Answer;
-use crate::client::Client;
 use crate::endpoint::{Empty, Endpoint, Role};
-use crate::error::ApiError;
-use crate::routes::Routes;
 use holdfast_types::KeyHash;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -102,33 +98,8 @@ pub struct JoinReport {
     pub dir: String,
 }
 
-const CREATE: Endpoint<(), Empty, Empty, Token> =
+pub const CREATE_TOKEN: Endpoint<(), Empty, Empty, Token> =
     Endpoint::post("/v1/join-tokens", Role::Admin, "Create a single-use join token, valid for one day")
         .returns_secret();
-pub(crate) const JOIN: Endpoint<(), Empty, JoinRequest, JoinAnswer> =
+pub const JOIN: Endpoint<(), Empty, JoinRequest, JoinAnswer> =
     Endpoint::post("/v1/join", Role::Admin, "Join the cluster with a join token").without_token();
-
-/// Operations for adding hosts to the cluster.
-pub trait Joining {
-    /// Creates a join token.
-    fn create_token(&self) -> Answer<'_, Token>;
-    /// Admits a node. This is the only call that needs no API token; the secret in the request authorises it.
-    fn join(&self, request: JoinRequest) -> Answer<'_, JoinAnswer>;
-}
-
-pub(crate) fn routes(routes: Routes) -> Routes {
-    routes
-        .on(&CREATE, |ask| async move { ask.node.create_token().await })
-        .on(&JOIN, |ask| async move { ask.node.join(ask.body).await })
-}
-
-impl Client {
-    /// See [`Joining::create_token`].
-    pub async fn create_token(&self) -> Result<Token, ApiError> {
-        self.ask(&CREATE, ()).await
-    }
-    /// See [`Joining::join`].
-    pub async fn join(&self, request: &JoinRequest) -> Result<JoinAnswer, ApiError> {
-        self.send(&JOIN, (), request).await
-    }
-}

@@ -1,10 +1,6 @@
 //! Maintenance mode: the VMs of a host migrate to other hosts, and no VM is started on it.
 
-use crate::backend::Answer;
-use crate::client::Client;
 use crate::endpoint::{Empty, Endpoint, Role};
-use crate::error::ApiError;
-use crate::routes::Routes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -47,38 +43,13 @@ pub struct SetMaintenance {
     pub on: bool,
 }
 
-const SHOW: Endpoint<String, Empty, Empty, Maintenance> = Endpoint::get(
+pub const MAINTENANCE: Endpoint<String, Empty, Empty, Maintenance> = Endpoint::get(
     "/v1/nodes/{node}/maintenance",
     "Get a node's maintenance state and the destinations of its virtual machines",
 );
-const CHANGE: Endpoint<String, Empty, SetMaintenance, Maintenance> = Endpoint::put(
+pub const MAINTAIN: Endpoint<String, Empty, SetMaintenance, Maintenance> = Endpoint::put(
     "/v1/nodes/{node}/maintenance",
     Role::Operator,
     "Start or end maintenance, which evacuates the node's virtual machines",
 )
 .dry_run();
-
-/// Operations on maintenance mode.
-pub trait Maintenances {
-    /// Returns the maintenance state of a node, given by ID or name.
-    fn maintenance(&self, node: String) -> Answer<'_, Maintenance>;
-    /// Enters or leaves maintenance mode.
-    fn maintain(&self, node: String, request: SetMaintenance) -> Answer<'_, Maintenance>;
-}
-
-pub(crate) fn routes(routes: Routes) -> Routes {
-    routes
-        .on(&SHOW, |ask| async move { ask.node.maintenance(ask.path).await })
-        .on(&CHANGE, |ask| async move { ask.node.maintain(ask.path, ask.body).await })
-}
-
-impl Client {
-    /// See [`Maintenances::maintenance`].
-    pub async fn maintenance(&self, node: &str) -> Result<Maintenance, ApiError> {
-        self.ask(&SHOW, node.into()).await
-    }
-    /// See [`Maintenances::maintain`].
-    pub async fn maintain(&self, node: &str, request: &SetMaintenance) -> Result<Maintenance, ApiError> {
-        self.send(&CHANGE, node.into(), request).await
-    }
-}

@@ -1,11 +1,7 @@
 //! The state of every network on every host.
 
-use crate::backend::Answer;
-use crate::client::Client;
 use crate::cluster::{Code, Problem};
 use crate::endpoint::{Empty, Endpoint};
-use crate::error::ApiError;
-use crate::routes::Routes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -72,22 +68,5 @@ impl From<Code> for NetworkResult {
     }
 }
 
-const CHECK: Endpoint<(), Empty, Empty, NetworkCheck> =
+pub const NETWORK_CHECK: Endpoint<(), Empty, Empty, NetworkCheck> =
     Endpoint::get("/v1/network-check", "Get the state of every network on every host");
-
-/// Operations that check the networks.
-pub trait NetworkChecks {
-    /// Returns the results of the leader's last round.
-    fn network_check(&self) -> Answer<'_, NetworkCheck>;
-}
-
-pub(crate) fn routes(routes: Routes) -> Routes {
-    routes.on(&CHECK, |ask| async move { ask.node.network_check().await })
-}
-
-impl Client {
-    /// See [`NetworkChecks::network_check`].
-    pub async fn network_check(&self) -> Result<NetworkCheck, ApiError> {
-        self.ask(&CHECK, ()).await
-    }
-}

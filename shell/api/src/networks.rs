@@ -1,11 +1,7 @@
 //! Networks for VMs.
 
-use crate::backend::Answer;
-use crate::client::Client;
-use crate::endpoint::{Empty, Endpoint, Role, done};
-use crate::error::ApiError;
+use crate::endpoint::{Empty, Endpoint, Role};
 use crate::list::{List, ListQuery};
-use crate::routes::Routes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -73,52 +69,15 @@ pub struct AddNetwork {
     pub trunk: Option<String>,
 }
 
-const NETWORKS: Endpoint<(), ListQuery, Empty, List<Network>> =
+pub const NETWORKS: Endpoint<(), ListQuery, Empty, List<Network>> =
     Endpoint::get("/v1/networks", "List networks, sorted by name");
-const NETWORK: Endpoint<String, Empty, Empty, Network> =
+pub const NETWORK: Endpoint<String, Empty, Empty, Network> =
     Endpoint::get("/v1/networks/{network}", "Get a network");
-const ADD: Endpoint<(), Empty, AddNetwork, Network> =
+pub const ADD_NETWORK: Endpoint<(), Empty, AddNetwork, Network> =
     Endpoint::post("/v1/networks", Role::Admin, "Add a network").dry_run();
-const DELETE: Endpoint<String, Empty, Empty, Empty> = Endpoint::delete(
+pub const DELETE_NETWORK: Endpoint<String, Empty, Empty, Empty> = Endpoint::delete(
     "/v1/networks/{network}",
     Role::Admin,
     "Delete an unused network and the bridges created for it",
 )
 .dry_run();
-
-/// Operations on networks.
-pub trait Networks {
-    /// Lists networks, sorted by name.
-    fn networks(&self, query: ListQuery) -> Answer<'_, List<Network>>;
-    fn network(&self, name: String) -> Answer<'_, Network>;
-    fn add_network(&self, request: AddNetwork) -> Answer<'_, Network>;
-    /// Deletes a network that no VM uses, and the bridges created for it.
-    fn delete_network(&self, name: String) -> Answer<'_, ()>;
-}
-
-pub(crate) fn routes(routes: Routes) -> Routes {
-    routes
-        .on(&NETWORKS, |ask| async move { ask.node.networks(ask.query).await })
-        .on(&NETWORK, |ask| async move { ask.node.network(ask.path).await })
-        .on(&ADD, |ask| async move { ask.node.add_network(ask.body).await })
-        .on(&DELETE, |ask| async move { ask.node.delete_network(ask.path).await.map(done) })
-}
-
-impl Client {
-    /// Fetches all pages of [`Networks::networks`].
-    pub async fn networks(&self) -> Result<Vec<Network>, ApiError> {
-        self.all_pages(&NETWORKS).await
-    }
-    /// See [`Networks::network`].
-    pub async fn network(&self, name: &str) -> Result<Network, ApiError> {
-        self.ask(&NETWORK, name.into()).await
-    }
-    /// See [`Networks::add_network`].
-    pub async fn add_network(&self, request: &AddNetwork) -> Result<Network, ApiError> {
-        self.send(&ADD, (), request).await
-    }
-    /// See [`Networks::delete_network`].
-    pub async fn delete_network(&self, name: &str) -> Result<Empty, ApiError> {
-        self.ask(&DELETE, name.into()).await
-    }
-}

@@ -1,12 +1,8 @@
 //! API types and endpoints for nodes, the members of the cluster.
 
-use crate::backend::Answer;
-use crate::client::Client;
 use crate::disks::Disk;
-use crate::endpoint::{Empty, Endpoint, Role, done};
-use crate::error::ApiError;
+use crate::endpoint::{Empty, Endpoint, Role};
 use crate::list::{List, ListQuery};
-use crate::routes::Routes;
 use crate::volumes::Session;
 use holdfast_alarm::Severity;
 use schemars::JsonSchema;
@@ -132,75 +128,22 @@ pub struct ChangeNode {
     pub failure_domain: String,
 }
 
-const CHANGE: Endpoint<String, Empty, ChangeNode, Empty> =
+pub const CHANGE_NODE: Endpoint<String, Empty, ChangeNode, Empty> =
     Endpoint::patch("/v1/nodes/{node}", Role::Admin, "Set a node's failure domain");
-const NODES: Endpoint<(), ListQuery, Empty, List<Node>> =
+pub const NODES: Endpoint<(), ListQuery, Empty, List<Node>> =
     Endpoint::get("/v1/nodes", "List nodes, sorted by ID");
-const NODE: Endpoint<String, Empty, Empty, NodeDetail> =
+pub const NODE: Endpoint<String, Empty, Empty, NodeDetail> =
     Endpoint::get("/v1/nodes/{node}", "Get a node by ID or name, with its disks and sessions");
-const STOP: Endpoint<String, Empty, Empty, Empty> =
+pub const STOP_NODE: Endpoint<String, Empty, Empty, Empty> =
     Endpoint::post("/v1/nodes/{node}/stop", Role::Admin, "Hand over a node's segments, then stop its daemon");
-const LOSE: Endpoint<String, Empty, DeclareLost, Empty> = Endpoint::post(
+pub const LOSE_NODE: Endpoint<String, Empty, DeclareLost, Empty> = Endpoint::post(
     "/v1/nodes/{node}/lost",
     Role::Admin,
     "Declare a node that is down permanently lost, with its disks",
 )
 .dry_run();
-const REMOVE: Endpoint<String, Empty, Empty, Empty> = Endpoint::delete(
+pub const REMOVE_NODE: Endpoint<String, Empty, Empty, Empty> = Endpoint::delete(
     "/v1/nodes/{node}",
     Role::Admin,
     "Permanently remove a node that is down and holds no copies",
 );
-
-/// Operations on nodes.
-pub trait Nodes {
-    fn nodes(&self, query: ListQuery) -> Answer<'_, List<Node>>;
-    /// Returns a node by ID or name.
-    fn node(&self, node: String) -> Answer<'_, NodeDetail>;
-    /// Changes a node's settings. `node` is an ID or a name.
-    fn change_node(&self, node: String, request: ChangeNode) -> Answer<'_, ()>;
-    /// Hands over a node's segments, then stops its daemon. `node` is an ID or a name.
-    fn stop_node(&self, node: String) -> Answer<'_, ()>;
-    /// Declares an unreachable node and its disks permanently lost. `node` is an ID or a name.
-    fn lose_node(&self, node: String, request: DeclareLost) -> Answer<'_, ()>;
-    /// Permanently removes an unreachable node that holds no copies, including its disks and its control
-    /// plane vote. `node` is an ID or a name.
-    fn remove_node(&self, node: String) -> Answer<'_, ()>;
-}
-
-pub(crate) fn routes(routes: Routes) -> Routes {
-    routes
-        .on(&NODES, |ask| async move { ask.node.nodes(ask.query).await })
-        .on(&NODE, |ask| async move { ask.node.node(ask.path).await })
-        .on(&STOP, |ask| async move { ask.node.stop_node(ask.path).await.map(done) })
-        .on(&CHANGE, |ask| async move { ask.node.change_node(ask.path, ask.body).await.map(done) })
-        .on(&LOSE, |ask| async move { ask.node.lose_node(ask.path, ask.body).await.map(done) })
-        .on(&REMOVE, |ask| async move { ask.node.remove_node(ask.path).await.map(done) })
-}
-
-impl Client {
-    /// Fetches all pages of [`Nodes::nodes`].
-    pub async fn nodes(&self) -> Result<Vec<Node>, ApiError> {
-        self.all_pages(&NODES).await
-    }
-    /// See [`Nodes::node`].
-    pub async fn node(&self, node: &str) -> Result<NodeDetail, ApiError> {
-        self.ask(&NODE, node.into()).await
-    }
-    /// See [`Nodes::change_node`].
-    pub async fn change_node(&self, node: &str, request: &ChangeNode) -> Result<Empty, ApiError> {
-        self.send(&CHANGE, node.into(), request).await
-    }
-    /// See [`Nodes::stop_node`].
-    pub async fn stop_node(&self, node: &str) -> Result<Empty, ApiError> {
-        self.ask(&STOP, node.into()).await
-    }
-    /// See [`Nodes::lose_node`].
-    pub async fn lose_node(&self, node: &str, accept_loss: bool) -> Result<Empty, ApiError> {
-        self.send(&LOSE, node.into(), &DeclareLost { accept_loss }).await
-    }
-    /// See [`Nodes::remove_node`].
-    pub async fn remove_node(&self, node: &str) -> Result<Empty, ApiError> {
-        self.ask(&REMOVE, node.into()).await
-    }
-}

@@ -1,12 +1,8 @@
 //! Pools: groups of disks on which volumes are placed.
 
-use crate::backend::Answer;
-use crate::client::Client;
 use crate::endpoint::{Empty, Endpoint, Role};
-use crate::error::ApiError;
 use crate::list::{List, ListQuery};
 use crate::rebalancing::BalanceState;
-use crate::routes::Routes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -45,33 +41,10 @@ pub struct SetReclaim {
     pub after_seconds: Option<u32>,
 }
 
-const POOLS: Endpoint<(), ListQuery, Empty, List<Pool>> =
+pub const POOLS: Endpoint<(), ListQuery, Empty, List<Pool>> =
     Endpoint::get("/v1/pools", "List pools, sorted by name");
-const SET_RECLAIM: Endpoint<String, Empty, SetReclaim, Pool> = Endpoint::put(
+pub const SET_RECLAIM: Endpoint<String, Empty, SetReclaim, Pool> = Endpoint::put(
     "/v1/pools/{pool}/reclaim",
     Role::Admin,
     "Allow or forbid deleting the bin and older scheduled snapshots when a disk is short of space",
 );
-
-/// Operations on pools.
-pub trait Pools {
-    fn pools(&self, query: ListQuery) -> Answer<'_, List<Pool>>;
-    fn set_reclaim(&self, pool: String, request: SetReclaim) -> Answer<'_, Pool>;
-}
-
-pub(crate) fn routes(routes: Routes) -> Routes {
-    routes
-        .on(&POOLS, |ask| async move { ask.node.pools(ask.query).await })
-        .on(&SET_RECLAIM, |ask| async move { ask.node.set_reclaim(ask.path, ask.body).await })
-}
-
-impl Client {
-    /// Fetches all pages of [`Pools::pools`].
-    pub async fn pools(&self) -> Result<Vec<Pool>, ApiError> {
-        self.all_pages(&POOLS).await
-    }
-    /// See [`Pools::set_reclaim`].
-    pub async fn set_reclaim(&self, pool: &str, after_seconds: Option<u32>) -> Result<Pool, ApiError> {
-        self.send(&SET_RECLAIM, pool.into(), &SetReclaim { after_seconds }).await
-    }
-}

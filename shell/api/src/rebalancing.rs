@@ -1,10 +1,6 @@
 //! API types and endpoints for the rebalancing of a pool.
 
-use crate::backend::Answer;
-use crate::client::Client;
 use crate::endpoint::{Empty, Endpoint, Role};
-use crate::error::ApiError;
-use crate::routes::Routes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -83,36 +79,11 @@ pub struct SetRebalancing {
     pub paused: bool,
 }
 
-const SHOW: Endpoint<String, Empty, Empty, Rebalancing> =
+pub const REBALANCING: Endpoint<String, Empty, Empty, Rebalancing> =
     Endpoint::get("/v1/pools/{pool}/rebalancing", "Show a pool's balance, and which copies would move next");
-const SET: Endpoint<String, Empty, SetRebalancing, Rebalancing> = Endpoint::put(
+pub const SET_REBALANCING: Endpoint<String, Empty, SetRebalancing, Rebalancing> = Endpoint::put(
     "/v1/pools/{pool}/rebalancing",
     Role::Operator,
     "Pause or resume the rebalancing of a pool",
 )
 .dry_run();
-
-/// Operations on the rebalancing of pools.
-pub trait Rebalancings {
-    /// Returns the pool's balance and plan. A paused pool has a plan too.
-    fn rebalancing(&self, pool: String) -> Answer<'_, Rebalancing>;
-    /// Pauses or resumes the rebalancing.
-    fn set_rebalancing(&self, pool: String, request: SetRebalancing) -> Answer<'_, Rebalancing>;
-}
-
-pub(crate) fn routes(routes: Routes) -> Routes {
-    routes
-        .on(&SHOW, |ask| async move { ask.node.rebalancing(ask.path).await })
-        .on(&SET, |ask| async move { ask.node.set_rebalancing(ask.path, ask.body).await })
-}
-
-impl Client {
-    /// See [`Rebalancings::rebalancing`].
-    pub async fn rebalancing(&self, pool: &str) -> Result<Rebalancing, ApiError> {
-        self.ask(&SHOW, pool.into()).await
-    }
-    /// See [`Rebalancings::set_rebalancing`].
-    pub async fn set_rebalancing(&self, pool: &str, paused: bool) -> Result<Rebalancing, ApiError> {
-        self.send(&SET, pool.into(), &SetRebalancing { paused }).await
-    }
-}

@@ -1,11 +1,7 @@
 //! API types and endpoints for the snapshots, clones and rollbacks of volumes and VMs.
 
-use crate::backend::Answer;
 use crate::bin::Deleted;
-use crate::client::Client;
-use crate::endpoint::{Empty, Endpoint, Role, done};
-use crate::error::ApiError;
-use crate::routes::Routes;
+use crate::endpoint::{Empty, Endpoint, Role};
 use crate::tasks::Task;
 use crate::volumes::Volume;
 use holdfast_events::Object;
@@ -176,13 +172,13 @@ pub struct CreateClone {
 }
 
 /// The endpoints that volumes and VMs have in common.
-struct Endpoints {
-    list: Endpoint<String, SnapshotQuery, Empty, SnapshotList>,
-    create: Endpoint<String, Empty, CreateSnapshot, Snapshot>,
-    delete: Endpoint<(String, String), Empty, Empty, Deleted>,
-    rollback: Endpoint<(String, String), Empty, Rollback, Task>,
-    schedule: Endpoint<String, Empty, Schedule, Empty>,
-    unschedule: Endpoint<String, Empty, Empty, Empty>,
+pub struct Endpoints {
+    pub list: Endpoint<String, SnapshotQuery, Empty, SnapshotList>,
+    pub create: Endpoint<String, Empty, CreateSnapshot, Snapshot>,
+    pub delete: Endpoint<(String, String), Empty, Empty, Deleted>,
+    pub rollback: Endpoint<(String, String), Empty, Rollback, Task>,
+    pub schedule: Endpoint<String, Empty, Schedule, Empty>,
+    pub unschedule: Endpoint<String, Empty, Empty, Empty>,
 }
 
 macro_rules! endpoints {
@@ -221,15 +217,15 @@ macro_rules! endpoints {
 
 static OF_VOLUME: Endpoints = endpoints!("/v1/volumes/{volume}", "volume");
 static OF_VM: Endpoints = endpoints!("/v1/vms/{vm}", "virtual machine");
-const CLONE_VOLUME: Endpoint<String, Empty, CreateClone, Volume> =
+pub const CLONE_VOLUME: Endpoint<String, Empty, CreateClone, Volume> =
     Endpoint::post("/v1/volumes/{volume}/clone", Role::Admin, "Clone a volume or one of its snapshots");
-const FLATTEN: Endpoint<String, Empty, Empty, Task> = Endpoint::post(
+pub const FLATTEN_VOLUME: Endpoint<String, Empty, Empty, Task> = Endpoint::post(
     "/v1/volumes/{volume}/flatten",
     Role::Admin,
     "Copy the blocks that a clone inherits, so that it no longer needs its origin; the clone may be in use",
 )
 .starts_task();
-const CLONE_VM: Endpoint<String, Empty, CreateClone, Task> = Endpoint::post(
+pub const CLONE_VM: Endpoint<String, Empty, CreateClone, Task> = Endpoint::post(
     "/v1/vms/{vm}/clone",
     Role::Admin,
     "Clone a virtual machine; the clone is stopped, and has new MAC addresses and a new UUID",
@@ -245,7 +241,7 @@ impl SubjectType {
         }
     }
 
-    fn endpoints(self) -> &'static Endpoints {
+    pub fn endpoints(self) -> &'static Endpoints {
         match self {
             SubjectType::Volume => &OF_VOLUME,
             SubjectType::Vm => &OF_VM,
@@ -266,118 +262,6 @@ impl SubjectType {
             SubjectType::Volume => "volume",
             SubjectType::Vm => "vm",
         }
-    }
-}
-
-/// Operations on snapshots. `of` and `name` select the volume or VM.
-pub trait Snapshots {
-    fn snapshots(&self, of: SubjectType, name: String, query: SnapshotQuery) -> Answer<'_, SnapshotList>;
-    /// Returns when the snapshot is complete.
-    fn create_snapshot(&self, of: SubjectType, name: String, request: CreateSnapshot)
-    -> Answer<'_, Snapshot>;
-    fn delete_snapshot(&self, of: SubjectType, name: String, snapshot: String) -> Answer<'_, Deleted>;
-    fn roll_back(
-        &self,
-        of: SubjectType,
-        name: String,
-        snapshot: String,
-        request: Rollback,
-    ) -> Answer<'_, Task>;
-    /// Sets the schedule, or removes it.
-    fn schedule_snapshots(&self, of: SubjectType, name: String, schedule: Option<Schedule>)
-    -> Answer<'_, ()>;
-    fn clone_volume(&self, name: String, request: CreateClone) -> Answer<'_, Volume>;
-    fn clone_vm(&self, name: String, request: CreateClone) -> Answer<'_, Task>;
-    fn flatten_volume(&self, name: String) -> Answer<'_, Task>;
-}
-
-pub(crate) fn routes(routes: Routes) -> Routes {
-    let add = |routes: Routes, of: SubjectType| {
-        let Endpoints { list, create, delete, rollback, schedule, unschedule } = of.endpoints();
-        routes
-            .on(list, move |ask| async move { ask.node.snapshots(of, ask.path, ask.query).await })
-            .on(create, move |ask| async move { ask.node.create_snapshot(of, ask.path, ask.body).await })
-            .on(delete, move |ask| async move { ask.node.delete_snapshot(of, ask.path.0, ask.path.1).await })
-            .on(
-                rollback,
-                move |ask| async move { ask.node.roll_back(of, ask.path.0, ask.path.1, ask.body).await },
-            )
-            .on(schedule, move |ask| async move {
-                ask.node.schedule_snapshots(of, ask.path, Some(ask.body)).await.map(done)
-            })
-            .on(unschedule, move |ask| async move {
-                ask.node.schedule_snapshots(of, ask.path, None).await.map(done)
-            })
-    };
-    [SubjectType::Volume, SubjectType::Vm]
-        .into_iter()
-        .fold(routes, add)
-        .on(&CLONE_VOLUME, |ask| async move { ask.node.clone_volume(ask.path, ask.body).await })
-        .on(&FLATTEN, |ask| async move { ask.node.flatten_volume(ask.path).await })
-        .on(&CLONE_VM, |ask| async move { ask.node.clone_vm(ask.path, ask.body).await })
-}
-
-impl Client {
-    /// See [`Snapshots::snapshots`].
-    pub async fn snapshots(
-        &self,
-        of: SubjectType,
-        name: &str,
-        sizes: bool,
-    ) -> Result<SnapshotList, ApiError> {
-        self.query(&of.endpoints().list, name.into(), &SnapshotQuery { sizes }).await
-    }
-    /// See [`Snapshots::create_snapshot`].
-    pub async fn create_snapshot(
-        &self,
-        of: SubjectType,
-        name: &str,
-        request: &CreateSnapshot,
-    ) -> Result<Snapshot, ApiError> {
-        self.send(&of.endpoints().create, name.into(), request).await
-    }
-    /// See [`Snapshots::delete_snapshot`].
-    pub async fn delete_snapshot(
-        &self,
-        of: SubjectType,
-        name: &str,
-        snapshot: &str,
-    ) -> Result<Deleted, ApiError> {
-        self.ask(&of.endpoints().delete, (name.into(), snapshot.into())).await
-    }
-    /// See [`Snapshots::roll_back`].
-    pub async fn roll_back(
-        &self,
-        of: SubjectType,
-        name: &str,
-        snapshot: &str,
-        request: Rollback,
-    ) -> Result<Task, ApiError> {
-        self.send(&of.endpoints().rollback, (name.into(), snapshot.into()), &request).await
-    }
-    /// See [`Snapshots::schedule_snapshots`].
-    pub async fn schedule_snapshots(
-        &self,
-        of: SubjectType,
-        name: &str,
-        schedule: Option<Schedule>,
-    ) -> Result<Empty, ApiError> {
-        match schedule {
-            Some(schedule) => self.send(&of.endpoints().schedule, name.into(), &schedule).await,
-            None => self.ask(&of.endpoints().unschedule, name.into()).await,
-        }
-    }
-    /// See [`Snapshots::clone_volume`].
-    pub async fn clone_volume(&self, name: &str, request: &CreateClone) -> Result<Volume, ApiError> {
-        self.send(&CLONE_VOLUME, name.into(), request).await
-    }
-    /// See [`Snapshots::flatten_volume`].
-    pub async fn flatten_volume(&self, name: &str) -> Result<Task, ApiError> {
-        self.ask(&FLATTEN, name.into()).await
-    }
-    /// See [`Snapshots::clone_vm`].
-    pub async fn clone_vm(&self, name: &str, request: &CreateClone) -> Result<Task, ApiError> {
-        self.send(&CLONE_VM, name.into(), request).await
     }
 }
 

@@ -1,10 +1,6 @@
 //! Load statistics of the last few hours, for charts. The data comes from each node's flight recorder.
 
-use crate::backend::Answer;
-use crate::client::Client;
 use crate::endpoint::{Empty, Endpoint};
-use crate::error::ApiError;
-use crate::routes::Routes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -69,32 +65,9 @@ pub struct Line {
     pub points: Vec<Option<f64>>,
 }
 
-const CLUSTER_STATS: Endpoint<(), StatsQuery, Empty, Stats> =
+pub const CLUSTER_STATS: Endpoint<(), StatsQuery, Empty, Stats> =
     Endpoint::get("/v1/stats", "Get the cluster's I/O statistics for the last hours");
-const OBJECT_STATS: Endpoint<String, StatsQuery, Empty, Stats> = Endpoint::get(
+pub const OBJECT_STATS: Endpoint<String, StatsQuery, Empty, Stats> = Endpoint::get(
     "/v1/stats/{object}",
     "Get recent statistics of a virtual machine, node or volume; `volume:web` selects a volume",
 );
-
-/// Operations for reading load statistics.
-pub trait Statistics {
-    /// Returns charts for a VM, node or volume; the name is looked up in that order. A prefix selects the
-    /// type, as in `volume:web`. `None` selects the whole cluster.
-    fn stats(&self, object: Option<String>, query: StatsQuery) -> Answer<'_, Stats>;
-}
-
-pub(crate) fn routes(routes: Routes) -> Routes {
-    routes
-        .on(&CLUSTER_STATS, |ask| async move { ask.node.stats(None, ask.query).await })
-        .on(&OBJECT_STATS, |ask| async move { ask.node.stats(Some(ask.path), ask.query).await })
-}
-
-impl Client {
-    /// See [`Statistics::stats`].
-    pub async fn stats(&self, object: Option<&str>, query: StatsQuery) -> Result<Stats, ApiError> {
-        match object {
-            Some(object) => self.query(&OBJECT_STATS, object.into(), &query).await,
-            None => self.query(&CLUSTER_STATS, (), &query).await,
-        }
-    }
-}

@@ -1,12 +1,8 @@
 //! Tasks: long-running operations. Tasks are stored in the cluster map, so they outlive the client that
 //! started them.
 
-use crate::backend::Answer;
-use crate::client::Client;
 use crate::endpoint::{Empty, Endpoint, Role};
-use crate::error::ApiError;
 use crate::list::{List, ListQuery};
-use crate::routes::Routes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -67,41 +63,9 @@ pub struct Wait {
     pub wait_ms: u64,
 }
 
-const TASKS: Endpoint<(), ListQuery, Empty, List<Task>> =
+pub const TASKS: Endpoint<(), ListQuery, Empty, List<Task>> =
     Endpoint::get("/v1/tasks", "List running and recently finished tasks, sorted by ID");
-const TASK: Endpoint<u64, Wait, Empty, Task> =
+pub const TASK: Endpoint<u64, Wait, Empty, Task> =
     Endpoint::get("/v1/tasks/{task}", "Get a task, optionally waiting for it to finish");
-const CANCEL: Endpoint<u64, Empty, Empty, Task> =
+pub const CANCEL_TASK: Endpoint<u64, Empty, Empty, Task> =
     Endpoint::delete("/v1/tasks/{task}", Role::Operator, "Cancel a task and discard its unfinished result");
-
-/// Operations on tasks.
-pub trait Tasks {
-    /// Lists running and recently finished tasks, sorted by ID.
-    fn tasks(&self, query: ListQuery) -> Answer<'_, List<Task>>;
-    /// Returns a task as soon as it finishes or `wait` elapses.
-    fn task(&self, id: u64, wait: Wait) -> Answer<'_, Task>;
-    /// Cancels a task and discards the object that it was creating.
-    fn cancel_task(&self, id: u64) -> Answer<'_, Task>;
-}
-
-pub(crate) fn routes(routes: Routes) -> Routes {
-    routes
-        .on(&TASKS, |ask| async move { ask.node.tasks(ask.query).await })
-        .on(&TASK, |ask| async move { ask.node.task(ask.path, ask.query).await })
-        .on(&CANCEL, |ask| async move { ask.node.cancel_task(ask.path).await })
-}
-
-impl Client {
-    /// Fetches all pages of [`Tasks::tasks`].
-    pub async fn tasks(&self) -> Result<Vec<Task>, ApiError> {
-        self.all_pages(&TASKS).await
-    }
-    /// See [`Tasks::task`].
-    pub async fn task(&self, id: u64, wait: Wait) -> Result<Task, ApiError> {
-        self.query(&TASK, id, &wait).await
-    }
-    /// See [`Tasks::cancel_task`].
-    pub async fn cancel_task(&self, id: u64) -> Result<Task, ApiError> {
-        self.ask(&CANCEL, id).await
-    }
-}

@@ -1,12 +1,8 @@
 //! Reconfiguration of existing VMs. Disks and network interfaces change immediately; other hardware changes
 //! at the next start.
 
-use crate::backend::Answer;
 use crate::bin::Deleted;
-use crate::client::Client;
 use crate::endpoint::{Empty, Endpoint, Role};
-use crate::error::ApiError;
-use crate::routes::Routes;
 use crate::vms::{CreateInterface, DiskBus, InterfaceModel, Vm, VmSettingsPatch};
 use holdfast_network::Allowance;
 use schemars::JsonSchema;
@@ -96,129 +92,39 @@ pub struct VmAfterDetach {
     pub deleted: Option<Deleted>,
 }
 
-const CHANGE: Endpoint<String, Empty, ChangeVm, Vm> =
+pub const CHANGE_VM: Endpoint<String, Empty, ChangeVm, Vm> =
     Endpoint::patch("/v1/vms/{vm}", Role::Admin, "Change a virtual machine's settings").dry_run().if_match();
-const ADD_DISK: Endpoint<String, Empty, AddVmDisk, Vm> = Endpoint::post(
+pub const ADD_VM_DISK: Endpoint<String, Empty, AddVmDisk, Vm> = Endpoint::post(
     "/v1/vms/{vm}/disks",
     Role::Admin,
     "Attach a disk to a running or stopped virtual machine",
 )
 .dry_run();
-const CHANGE_DISK: Endpoint<(String, String), Empty, ChangeVmDisk, Vm> = Endpoint::patch(
+pub const CHANGE_VM_DISK: Endpoint<(String, String), Empty, ChangeVmDisk, Vm> = Endpoint::patch(
     "/v1/vms/{vm}/disks/{volume}",
     Role::Admin,
     "Change a disk's bus or boot order for the next start",
 )
 .dry_run();
-const REMOVE_DISK: Endpoint<(String, String), RemoveVmDisk, Empty, VmAfterDetach> = Endpoint::delete(
+pub const REMOVE_VM_DISK: Endpoint<(String, String), RemoveVmDisk, Empty, VmAfterDetach> = Endpoint::delete(
     "/v1/vms/{vm}/disks/{volume}",
     Role::Admin,
     "Detach a disk, identified by its volume, once the guest releases it",
 );
-const ADD_INTERFACE: Endpoint<String, Empty, CreateInterface, Vm> = Endpoint::post(
+pub const ADD_VM_INTERFACE: Endpoint<String, Empty, CreateInterface, Vm> = Endpoint::post(
     "/v1/vms/{vm}/interfaces",
     Role::Admin,
     "Attach a network interface to a running or stopped virtual machine",
 )
 .dry_run();
-const CHANGE_INTERFACE: Endpoint<(String, String), Empty, ChangeInterface, Vm> = Endpoint::patch(
+pub const CHANGE_VM_INTERFACE: Endpoint<(String, String), Empty, ChangeInterface, Vm> = Endpoint::patch(
     "/v1/vms/{vm}/interfaces/{mac}",
     Role::Admin,
     "Change an interface's network, link, rate limit, filter or model",
 )
 .dry_run();
-const REMOVE_INTERFACE: Endpoint<(String, String), Empty, Empty, Vm> = Endpoint::delete(
+pub const REMOVE_VM_INTERFACE: Endpoint<(String, String), Empty, Empty, Vm> = Endpoint::delete(
     "/v1/vms/{vm}/interfaces/{mac}",
     Role::Admin,
     "Detach an interface, identified by its MAC address, once the guest releases it",
 );
-
-/// Operations that reconfigure a VM.
-pub trait VmDevices {
-    /// Changes the settings of a VM.
-    fn change_vm(&self, name: String, request: ChangeVm) -> Answer<'_, Vm>;
-    /// Attaches a disk. The VM may be running.
-    fn add_vm_disk(&self, name: String, request: AddVmDisk) -> Answer<'_, Vm>;
-    fn change_vm_disk(&self, name: String, volume: String, request: ChangeVmDisk) -> Answer<'_, Vm>;
-    /// Detaches the disk backed by `volume` once the guest releases it.
-    fn remove_vm_disk(
-        &self,
-        name: String,
-        volume: String,
-        request: RemoveVmDisk,
-    ) -> Answer<'_, VmAfterDetach>;
-    /// Attaches a network interface. The VM may be running.
-    fn add_vm_interface(&self, name: String, request: CreateInterface) -> Answer<'_, Vm>;
-    /// Changes the interface with this MAC address, and waits until the change is in effect.
-    fn change_vm_interface(&self, name: String, mac: String, request: ChangeInterface) -> Answer<'_, Vm>;
-    /// Detaches the interface with this MAC address once the guest releases it.
-    fn remove_vm_interface(&self, name: String, mac: String) -> Answer<'_, Vm>;
-}
-
-pub(crate) fn routes(routes: Routes) -> Routes {
-    routes
-        .on(&CHANGE, |ask| async move { ask.node.change_vm(ask.path, ask.body).await })
-        .on(&ADD_DISK, |ask| async move { ask.node.add_vm_disk(ask.path, ask.body).await })
-        .on(
-            &REMOVE_DISK,
-            |ask| async move { ask.node.remove_vm_disk(ask.path.0, ask.path.1, ask.query).await },
-        )
-        .on(
-            &CHANGE_DISK,
-            |ask| async move { ask.node.change_vm_disk(ask.path.0, ask.path.1, ask.body).await },
-        )
-        .on(&ADD_INTERFACE, |ask| async move { ask.node.add_vm_interface(ask.path, ask.body).await })
-        .on(&CHANGE_INTERFACE, |ask| async move {
-            ask.node.change_vm_interface(ask.path.0, ask.path.1, ask.body).await
-        })
-        .on(
-            &REMOVE_INTERFACE,
-            |ask| async move { ask.node.remove_vm_interface(ask.path.0, ask.path.1).await },
-        )
-}
-
-impl Client {
-    /// See [`VmDevices::change_vm`].
-    pub async fn change_vm(&self, name: &str, request: &ChangeVm) -> Result<Vm, ApiError> {
-        self.send(&CHANGE, name.into(), request).await
-    }
-    /// See [`VmDevices::add_vm_disk`].
-    pub async fn add_vm_disk(&self, name: &str, request: &AddVmDisk) -> Result<Vm, ApiError> {
-        self.send(&ADD_DISK, name.into(), request).await
-    }
-    /// See [`VmDevices::change_vm_disk`].
-    pub async fn change_vm_disk(
-        &self,
-        name: &str,
-        volume: &str,
-        request: &ChangeVmDisk,
-    ) -> Result<Vm, ApiError> {
-        self.send(&CHANGE_DISK, (name.into(), volume.into()), request).await
-    }
-    /// See [`VmDevices::remove_vm_disk`].
-    pub async fn remove_vm_disk(
-        &self,
-        name: &str,
-        volume: &str,
-        delete: bool,
-    ) -> Result<VmAfterDetach, ApiError> {
-        self.query(&REMOVE_DISK, (name.into(), volume.into()), &RemoveVmDisk { delete }).await
-    }
-    /// See [`VmDevices::add_vm_interface`].
-    pub async fn add_vm_interface(&self, name: &str, request: &CreateInterface) -> Result<Vm, ApiError> {
-        self.send(&ADD_INTERFACE, name.into(), request).await
-    }
-    /// See [`VmDevices::change_vm_interface`].
-    pub async fn change_vm_interface(
-        &self,
-        name: &str,
-        mac: &str,
-        request: &ChangeInterface,
-    ) -> Result<Vm, ApiError> {
-        self.send(&CHANGE_INTERFACE, (name.into(), mac.into()), request).await
-    }
-    /// See [`VmDevices::remove_vm_interface`].
-    pub async fn remove_vm_interface(&self, name: &str, mac: &str) -> Result<Vm, ApiError> {
-        self.ask(&REMOVE_INTERFACE, (name.into(), mac.into())).await
-    }
-}

@@ -1,18 +1,14 @@
 //! API types and endpoints for VMs, including their consoles.
 
-use crate::backend::Answer;
 use crate::bin::Deleted;
-use crate::client::Client;
-use crate::console::Console;
 use crate::endpoint::{Empty, Endpoint, Role};
-use crate::error::ApiError;
 use crate::list::{List, ListQuery};
-use crate::routes::Routes;
 use crate::tasks::Task;
 use holdfast_network::{Allowance, Rate};
-pub use holdfast_settings::{BootDevice, DiskBus, InterfaceModel, VmSettings, VmSettingsPatch};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+pub use holdfast_settings::{BootDevice, DiskBus, InterfaceModel, VmSettings, VmSettingsPatch};
 
 /// The current state of a virtual machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
@@ -331,139 +327,54 @@ impl VmAction {
     }
 }
 
-const VMS: Endpoint<(), ListQuery, Empty, List<Vm>> =
+pub const VMS: Endpoint<(), ListQuery, Empty, List<Vm>> =
     Endpoint::get("/v1/vms", "List virtual machines, sorted by name");
-const VM: Endpoint<String, Empty, Empty, Vm> = Endpoint::get("/v1/vms/{vm}", "Get a virtual machine");
-const CREATE: Endpoint<(), Empty, CreateVm, Task> =
+pub const VM: Endpoint<String, Empty, Empty, Vm> = Endpoint::get("/v1/vms/{vm}", "Get a virtual machine");
+pub const CREATE_VM: Endpoint<(), Empty, CreateVm, Task> =
     Endpoint::post("/v1/vms", Role::Admin, "Create a virtual machine").dry_run().starts_task();
-const DELETE: Endpoint<String, DeleteVm, Empty, Deleted> = Endpoint::delete(
+pub const DELETE_VM: Endpoint<String, DeleteVm, Empty, Deleted> = Endpoint::delete(
     "/v1/vms/{vm}",
     Role::Admin,
     "Move a virtual machine and its disks to the bin, or delete them",
 )
 .if_match();
-const START: Endpoint<String, Empty, Empty, Vm> =
+pub const START: Endpoint<String, Empty, Empty, Vm> =
     Endpoint::post("/v1/vms/{vm}/start", Role::Operator, "Start a virtual machine").dry_run();
-const SHUTDOWN: Endpoint<String, Empty, Empty, Vm> =
+pub const SHUTDOWN: Endpoint<String, Empty, Empty, Vm> =
     Endpoint::post("/v1/vms/{vm}/shutdown", Role::Operator, "Ask the guest to shut down").dry_run();
-const STOP: Endpoint<String, Empty, Empty, Vm> = Endpoint::post(
+pub const STOP: Endpoint<String, Empty, Empty, Vm> = Endpoint::post(
     "/v1/vms/{vm}/stop",
     Role::Operator,
     "Stop a virtual machine immediately, like a power cut",
 )
 .dry_run();
-const RESET: Endpoint<String, Empty, Empty, Vm> = Endpoint::post(
+pub const RESET: Endpoint<String, Empty, Empty, Vm> = Endpoint::post(
     "/v1/vms/{vm}/reset",
     Role::Operator,
     "Reset a virtual machine immediately, like the reset button",
 );
-const MIGRATE: Endpoint<String, Empty, MigrateVm, Task> =
+pub const MIGRATE_VM: Endpoint<String, Empty, MigrateVm, Task> =
     Endpoint::post("/v1/vms/{vm}/migrate", Role::Operator, "Live-migrate a virtual machine to another node")
         .dry_run()
         .starts_task();
-const FREEZE: Endpoint<String, Empty, FreezeVm, Frozen> =
+pub const FREEZE_VM: Endpoint<String, Empty, FreezeVm, Frozen> =
     Endpoint::post("/v1/vms/{vm}/freeze", Role::Operator, "Flush and freeze the guest's file systems");
-const THAW: Endpoint<String, Empty, Empty, Frozen> =
+pub const THAW_VM: Endpoint<String, Empty, Empty, Frozen> =
     Endpoint::post("/v1/vms/{vm}/thaw", Role::Operator, "Thaw the guest's file systems");
-const CONSOLE: Endpoint<String, Empty, Empty, Empty> =
+pub const VM_CONSOLE: Endpoint<String, Empty, Empty, Empty> =
     Endpoint::get("/v1/vms/{vm}/console", "Connect to a virtual machine's serial console")
         .require_role(Role::Operator);
-const SCREEN: Endpoint<String, Empty, Empty, Empty> = Endpoint::get(
+pub const VM_SCREEN: Endpoint<String, Empty, Empty, Empty> = Endpoint::get(
     "/v1/vms/{vm}/screen",
     "Connect to a virtual machine's screen, keyboard and mouse over VNC (RFC 6143)",
 )
 .require_role(Role::Operator);
 
-/// Operations on VMs.
-pub trait Vms {
-    /// Lists VMs, sorted by name.
-    fn vms(&self, query: ListQuery) -> Answer<'_, List<Vm>>;
-    fn vm(&self, name: String) -> Answer<'_, Vm>;
-    /// Creates a VM and its disks.
-    fn create_vm(&self, request: CreateVm) -> Answer<'_, Task>;
-    /// Moves a VM and its disks to the bin, or deletes them permanently.
-    fn delete_vm(&self, name: String, request: DeleteVm) -> Answer<'_, Deleted>;
-    /// Starts, shuts down, stops or resets a VM.
-    fn act_on_vm(&self, name: String, action: VmAction) -> Answer<'_, Vm>;
-    /// Live-migrates a VM to another node.
-    fn migrate_vm(&self, name: String, request: MigrateVm) -> Answer<'_, Task>;
-    /// Flushes and freezes the guest's file systems, so that its disks can be copied consistently.
-    fn freeze_vm(&self, name: String, request: FreezeVm) -> Answer<'_, Frozen>;
-    /// Thaws the guest's file systems.
-    fn thaw_vm(&self, name: String) -> Answer<'_, Frozen>;
-    /// Opens the VM's serial console.
-    fn vm_console(&self, name: String) -> Answer<'_, Console>;
-    /// Opens the VM's screen, keyboard and mouse over VNC (RFC 6143).
-    fn vm_screen(&self, name: String) -> Answer<'_, Console>;
-}
-
-const fn action_endpoint(action: VmAction) -> &'static Endpoint<String, Empty, Empty, Vm> {
+pub const fn action_endpoint(action: VmAction) -> &'static Endpoint<String, Empty, Empty, Vm> {
     match action {
         VmAction::Start => &START,
         VmAction::Shutdown => &SHUTDOWN,
         VmAction::Stop => &STOP,
         VmAction::Reset => &RESET,
-    }
-}
-
-pub(crate) fn routes(routes: Routes) -> Routes {
-    let act = |routes: Routes, action| {
-        routes
-            .on(action_endpoint(action), move |ask| async move { ask.node.act_on_vm(ask.path, action).await })
-    };
-    VmAction::ALL
-        .into_iter()
-        .fold(routes, act)
-        .on(&VMS, |ask| async move { ask.node.vms(ask.query).await })
-        .on(&VM, |ask| async move { ask.node.vm(ask.path).await })
-        .on(&CREATE, |ask| async move { ask.node.create_vm(ask.body).await })
-        .on(&DELETE, |ask| async move { ask.node.delete_vm(ask.path, ask.query).await })
-        .on(&MIGRATE, |ask| async move { ask.node.migrate_vm(ask.path, ask.body).await })
-        .on(&FREEZE, |ask| async move { ask.node.freeze_vm(ask.path, ask.body).await })
-        .on(&THAW, |ask| async move { ask.node.thaw_vm(ask.path).await })
-        .socket(&CONSOLE, |ask| async move { ask.node.vm_console(ask.path).await })
-        .socket(&SCREEN, |ask| async move { ask.node.vm_screen(ask.path).await })
-}
-
-impl Client {
-    /// Fetches all pages of [`Vms::vms`].
-    pub async fn vms(&self) -> Result<Vec<Vm>, ApiError> {
-        self.all_pages(&VMS).await
-    }
-    /// See [`Vms::vm`].
-    pub async fn vm(&self, name: &str) -> Result<Vm, ApiError> {
-        self.ask(&VM, name.into()).await
-    }
-    /// See [`Vms::create_vm`].
-    pub async fn create_vm(&self, request: &CreateVm) -> Result<Task, ApiError> {
-        self.send(&CREATE, (), request).await
-    }
-    /// See [`Vms::delete_vm`].
-    pub async fn delete_vm(&self, name: &str, request: DeleteVm) -> Result<Deleted, ApiError> {
-        self.query(&DELETE, name.into(), &request).await
-    }
-    /// See [`Vms::act_on_vm`].
-    pub async fn act_on_vm(&self, name: &str, action: VmAction) -> Result<Vm, ApiError> {
-        self.ask(action_endpoint(action), name.into()).await
-    }
-    /// See [`Vms::migrate_vm`].
-    pub async fn migrate_vm(&self, name: &str, request: &MigrateVm) -> Result<Task, ApiError> {
-        self.send(&MIGRATE, name.into(), request).await
-    }
-    /// See [`Vms::freeze_vm`].
-    pub async fn freeze_vm(&self, name: &str, request: &FreezeVm) -> Result<Frozen, ApiError> {
-        self.send(&FREEZE, name.into(), request).await
-    }
-    /// See [`Vms::thaw_vm`].
-    pub async fn thaw_vm(&self, name: &str) -> Result<Frozen, ApiError> {
-        self.ask(&THAW, name.into()).await
-    }
-    /// See [`Vms::vm_console`].
-    pub async fn vm_console(&self, name: &str) -> Result<Console, ApiError> {
-        self.socket(&CONSOLE, name.into()).await
-    }
-    /// See [`Vms::vm_screen`].
-    pub async fn vm_screen(&self, name: &str) -> Result<Console, ApiError> {
-        self.socket(&SCREEN, name.into()).await
     }
 }

@@ -1,13 +1,9 @@
 //! API types and endpoints for volumes and their sessions.
 
-use crate::backend::Answer;
 use crate::bin::Deleted;
-use crate::client::Client;
 use crate::cluster::Health;
-use crate::endpoint::{Empty, Endpoint, Role, done};
-use crate::error::ApiError;
+use crate::endpoint::{Empty, Endpoint, Role};
 use crate::list::{List, ListQuery};
-use crate::routes::Routes;
 use crate::tasks::Task;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -174,90 +170,32 @@ pub struct DeleteVolume {
     pub now: bool,
 }
 
-const VOLUMES: Endpoint<(), ListQuery, Empty, List<Volume>> =
+pub const VOLUMES: Endpoint<(), ListQuery, Empty, List<Volume>> =
     Endpoint::get("/v1/volumes", "List volumes, sorted by name");
-const VOLUME: Endpoint<String, Empty, Empty, VolumeDetail> = Endpoint::get(
+pub const VOLUME: Endpoint<String, Empty, Empty, VolumeDetail> = Endpoint::get(
     "/v1/volumes/{volume}",
     "Get a volume with its segments, owners, epochs, copies, sessions and resync progress",
 );
-const CREATE: Endpoint<(), Empty, CreateVolume, Volume> =
+pub const CREATE_VOLUME: Endpoint<(), Empty, CreateVolume, Volume> =
     Endpoint::post("/v1/volumes", Role::Admin, "Create a volume").dry_run();
-const RESIZE: Endpoint<String, Empty, ResizeVolume, Volume> =
+pub const RESIZE_VOLUME: Endpoint<String, Empty, ResizeVolume, Volume> =
     Endpoint::post("/v1/volumes/{volume}/resize", Role::Admin, "Change a volume's size").dry_run().if_match();
-const DELETE: Endpoint<String, DeleteVolume, Empty, Deleted> = Endpoint::delete(
+pub const DELETE_VOLUME: Endpoint<String, DeleteVolume, Empty, Deleted> = Endpoint::delete(
     "/v1/volumes/{volume}",
     Role::Admin,
     "Move a volume to the bin, or delete it permanently",
 )
 .dry_run()
 .if_match();
-const SALVAGE: Endpoint<String, Empty, Empty, Empty> = Endpoint::post(
+pub const SALVAGE_VOLUME: Endpoint<String, Empty, Empty, Empty> = Endpoint::post(
     "/v1/volumes/{volume}/salvage",
     Role::Admin,
     "Resume segments that have too few in-sync copies; acknowledged writes may be lost",
 )
 .dry_run();
-const CHECK: Endpoint<String, Empty, Empty, Task> = Endpoint::post(
+pub const CHECK_VOLUME: Endpoint<String, Empty, Empty, Task> = Endpoint::post(
     "/v1/volumes/{volume}/check",
     Role::Operator,
     "Compare all copies of a volume; the result of the task is a CheckReport",
 )
 .starts_task();
-
-/// Operations on volumes.
-pub trait Volumes {
-    fn volumes(&self, query: ListQuery) -> Answer<'_, List<Volume>>;
-    /// Returns a volume with its segments, owners, epochs, copies and resync progress.
-    fn volume(&self, name: String) -> Answer<'_, VolumeDetail>;
-    fn create_volume(&self, request: CreateVolume) -> Answer<'_, Volume>;
-    fn resize_volume(&self, name: String, request: ResizeVolume) -> Answer<'_, Volume>;
-    /// Moves a volume to the bin, or deletes it permanently.
-    fn delete_volume(&self, name: String, request: DeleteVolume) -> Answer<'_, Deleted>;
-    /// Resumes segments that have too few in-sync copies, using the remaining copies. Acknowledged writes may
-    /// be lost.
-    fn salvage_volume(&self, name: String) -> Answer<'_, ()>;
-    /// Compares all copies of a volume. The task's result is a [`crate::checks::CheckReport`].
-    fn check_volume(&self, name: String) -> Answer<'_, Task>;
-}
-
-pub(crate) fn routes(routes: Routes) -> Routes {
-    routes
-        .on(&VOLUMES, |ask| async move { ask.node.volumes(ask.query).await })
-        .on(&VOLUME, |ask| async move { ask.node.volume(ask.path).await })
-        .on(&CREATE, |ask| async move { ask.node.create_volume(ask.body).await })
-        .on(&RESIZE, |ask| async move { ask.node.resize_volume(ask.path, ask.body).await })
-        .on(&DELETE, |ask| async move { ask.node.delete_volume(ask.path, ask.query).await })
-        .on(&SALVAGE, |ask| async move { ask.node.salvage_volume(ask.path).await.map(done) })
-        .on(&CHECK, |ask| async move { ask.node.check_volume(ask.path).await })
-}
-
-impl Client {
-    /// Fetches all pages of [`Volumes::volumes`].
-    pub async fn volumes(&self) -> Result<Vec<Volume>, ApiError> {
-        self.all_pages(&VOLUMES).await
-    }
-    /// See [`Volumes::volume`].
-    pub async fn volume(&self, name: &str) -> Result<VolumeDetail, ApiError> {
-        self.ask(&VOLUME, name.into()).await
-    }
-    /// See [`Volumes::create_volume`].
-    pub async fn create_volume(&self, request: &CreateVolume) -> Result<Volume, ApiError> {
-        self.send(&CREATE, (), request).await
-    }
-    /// See [`Volumes::resize_volume`].
-    pub async fn resize_volume(&self, name: &str, size: u64) -> Result<Volume, ApiError> {
-        self.send(&RESIZE, name.into(), &ResizeVolume { size }).await
-    }
-    /// See [`Volumes::delete_volume`].
-    pub async fn delete_volume(&self, name: &str, request: DeleteVolume) -> Result<Deleted, ApiError> {
-        self.query(&DELETE, name.into(), &request).await
-    }
-    /// See [`Volumes::salvage_volume`].
-    pub async fn salvage_volume(&self, name: &str) -> Result<Empty, ApiError> {
-        self.ask(&SALVAGE, name.into()).await
-    }
-    /// See [`Volumes::check_volume`].
-    pub async fn check_volume(&self, name: &str) -> Result<Task, ApiError> {
-        self.ask(&CHECK, name.into()).await
-    }
-}

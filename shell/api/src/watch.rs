@@ -1,18 +1,23 @@
 //! The state stream, `GET /v1/watch`: a full snapshot followed by every change, as JSON lines. A slow reader
 //! may miss intermediate states, but always receives the latest state of each object.
 
-use crate::backend::Answer;
-use crate::client::Client;
-pub use crate::cluster::ObjectType;
+use crate::alarms::Alarm;
+use crate::cluster::Cluster;
+use crate::disks::Disk;
 use crate::endpoint::{Empty, Endpoint};
-use crate::error::ApiError;
-use crate::routes::Routes;
-use crate::{alarms::Alarm, cluster::Cluster, disks::Disk, images::Image, networks::Network};
-use crate::{nodes::Node, pools::Pool, tasks::Task, vms::Vm, volumes::Volume};
+use crate::images::Image;
+use crate::networks::Network;
+use crate::nodes::Node;
+use crate::pools::Pool;
+use crate::tasks::Task;
+use crate::vms::Vm;
+use crate::volumes::Volume;
 use futures::stream::BoxStream;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::iter;
+
+pub use crate::cluster::ObjectType;
 
 /// A message in the watch stream.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -129,25 +134,8 @@ impl Objects {
     }
 }
 
-const WATCH: Endpoint<(), Empty, Empty, WatchEvent> =
+pub const WATCH: Endpoint<(), Empty, Empty, WatchEvent> =
     Endpoint::get("/v1/watch", "Stream all objects, then every change");
-
-/// Subscription to changes of the cluster state.
-pub trait Watch {
-    /// Streams a full snapshot and then every change, until the stream is dropped.
-    fn watch(&self) -> Answer<'_, WatchEventStream>;
-}
-
-pub(crate) fn routes(routes: Routes) -> Routes {
-    routes.stream(&WATCH, |ask| async move { ask.node.watch().await })
-}
-
-impl Client {
-    /// See [`Watch::watch`].
-    pub async fn watch(&self) -> Result<BoxStream<'static, Result<WatchEvent, ApiError>>, ApiError> {
-        self.lines(&WATCH, (), &Empty {}).await
-    }
-}
 
 #[cfg(test)]
 mod tests {

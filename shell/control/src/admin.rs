@@ -4,11 +4,13 @@
 //! immediately. Nodes fetch the token itself from each other to update the file that operators use. The token
 //! never appears in a log.
 
-use super::Shared;
-use super::api::NodeBackend;
-use super::node_requests::{NodeAnswer, NodeRequest};
+use crate::Shared;
+use crate::access::NamedToken;
+use crate::node_requests::{NodeAnswer, NodeRequest};
+use crate::services::Services;
+use crate::view::api_role;
 use anyhow::Context;
-use holdfast_api::token::{AdminToken, NamedToken};
+use holdfast_api::token::AdminToken;
 use holdfast_cluster::{AccessCommand, ApiToken, Command, TokenHash, UnixSeconds};
 use holdfast_types::Growing;
 use std::sync::Arc;
@@ -33,8 +35,8 @@ pub fn current(shared: &Shared) -> Option<AdminToken> {
 
 /// Makes the API accept the named tokens in the cluster map, and reports their use to the control plane. Runs
 /// until the node stops.
-pub async fn sync_named_tokens(shared: Arc<Shared>) -> anyhow::Result<()> {
-    let mut maps = shared.control.map();
+pub async fn sync_named_tokens(services: Arc<Services>) -> anyhow::Result<()> {
+    let mut maps = services.control.map();
     let mut known = None;
     loop {
         let map = maps.borrow_and_update().clone();
@@ -42,19 +44,19 @@ pub async fn sync_named_tokens(shared: Arc<Shared>) -> anyhow::Result<()> {
             let token = |token: &Growing<ApiToken>| NamedToken {
                 name: token.name.clone(),
                 hash: token.hash.0,
-                role: token.role,
+                role: api_role(token.role),
                 expires: token.expires.map(|at| at.0),
             };
-            shared.accepted.set_named_tokens(map.api_tokens.values().map(token).collect());
+            services.accepted.set_named_tokens(map.api_tokens.values().map(token).collect());
             known = Some(map.api_tokens.clone());
         }
-        for (name, at) in shared.accepted.take_used() {
+        for (name, at) in services.accepted.take_used() {
             let is_news = map
                 .api_tokens
                 .get(&name)
                 .is_some_and(|token| token.used.is_none_or(|used| at >= used.0 + USAGE_REPORT_SECONDS));
             let command = Command::Access(AccessCommand::ApiTokenUsed { name, at: UnixSeconds(at) });
-            if is_news && let Err(error) = shared.control.propose(command).await {
+            if is_news && let Err(error) = services.control.propose(command).await {
                 tracing::debug!(%error, "cannot record the use of a token in the control plane");
             }
         }
@@ -65,15 +67,15 @@ pub async fn sync_named_tokens(shared: Arc<Shared>) -> anyhow::Result<()> {
 }
 
 /// Keeps the accepted admin token and its file in sync with the cluster map. Runs until the node stops.
-pub async fn sync_admin_token(shared: Arc<Shared>) -> anyhow::Result<()> {
-    let mut maps = shared.control.map();
+pub async fn sync_admin_token(services: Arc<Services>) -> anyhow::Result<()> {
+    let mut maps = services.control.map();
     let mut settled = None;
     loop {
         let counts = maps.borrow_and_update().admin_token;
         if let Some(hash) = counts {
-            shared.accepted.set_admin_hash(hash.0);
+            services.accepted.set_admin_hash(hash.0);
         }
-        if settled != counts && (current(&shared).is_some() || fetch(&shared).await) {
+        if settled != counts && (current(&services).is_some() || fetch(&services).await) {
             settled = counts;
         }
         if settled == counts {
@@ -92,10 +94,9 @@ async fn fetch(shared: &Arc<Shared>) -> bool {
         _ => None,
     };
     let others = map.nodes.keys().copied().filter(|node| *node != shared.node).collect();
-    let backend = NodeBackend::new(shared);
     // The caller repeats the request until a node with the token answers.
     let tokens =
-        backend.ask_nodes(&map, others, FETCH_TIMEOUT, |_| NodeRequest::AdminToken, read).await.answered;
+        shared.peers.ask_nodes(&map, others, FETCH_TIMEOUT, |_| NodeRequest::AdminToken, read).await.answered;
     let is_current = |token: &AdminToken| Some(TokenHash(token.secret.hash())) == shared.map().admin_token;
     let Some(token) = tokens.into_values().find(is_current) else { return false };
     let saved = shared.with_dir(move |dir| dir.save_admin_token(&token)).await;

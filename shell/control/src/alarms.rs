@@ -6,20 +6,18 @@
 //!
 //! `core/alarm` decides when alarms begin and end, and how they are grouped into messages.
 
-mod answers;
-mod send;
+pub mod send;
 mod text;
 
-pub(super) use answers::alarm as show;
-
-use super::api::NodeBackend;
-use super::node_requests::{NodeAnswer, NodeRequest};
-use super::{Shared, health, unix_ms, unix_seconds, view};
+use crate::node_requests::{NodeAnswer, NodeRequest};
+use crate::services::Services;
+use crate::{Shared, health, unix_ms, unix_seconds, view};
 use futures::future::join_all;
 use holdfast_alarm::{
-    Alarm, AlarmChange, AlarmRegistry, Debouncer, Message, MessageKind, NotificationTarget, PartitionAlarms,
-    Problem, due_messages,
+    Alarm, AlarmChange, AlarmRegistry, Causes, Debouncer, Message, MessageKind, NotificationTarget,
+    PartitionAlarms, Problem, due_messages,
 };
+use holdfast_api::alarms::Acknowledged;
 use holdfast_cluster::{ClusterMap, Command, NodeFault};
 use holdfast_events::AlarmEvent;
 use holdfast_health::{HostFacts, SegmentHealth, SpaceHistory};
@@ -47,11 +45,25 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(3600);
 #[derive(Default)]
 pub struct LocalAlarmState {
     /// The clock offset and certificate expiry of each host. Only the leader polls the hosts for them.
-    pub hosts: Mutex<Vec<HostFacts>>,
+    hosts: Mutex<Vec<HostFacts>>,
     /// History of the free space on each disk.
-    pub space_history: Mutex<SpaceHistory>,
+    space_history: Mutex<SpaceHistory>,
     /// The last delivery error of each failing notification target, by target name.
-    pub delivery_errors: Mutex<BTreeMap<String, String>>,
+    delivery_errors: Mutex<BTreeMap<String, String>>,
+}
+
+impl LocalAlarmState {
+    pub(crate) fn hosts(&self) -> Vec<HostFacts> {
+        self.hosts.lock().unwrap_or_else(|e| e.into_inner()).clone()
+    }
+
+    pub(crate) fn space_history(&self) -> SpaceHistory {
+        self.space_history.lock().unwrap_or_else(|e| e.into_inner()).clone()
+    }
+
+    pub(crate) fn delivery_errors(&self) -> BTreeMap<String, String> {
+        self.delivery_errors.lock().unwrap_or_else(|e| e.into_inner()).clone()
+    }
 }
 
 /// An undelivered message that is queued for retry.
@@ -64,7 +76,7 @@ struct Undelivered {
 
 /// State of the task that raises alarms and sends notifications.
 struct Notifier {
-    shared: Arc<Shared>,
+    services: Arc<Services>,
     debouncer: Debouncer,
     undelivered: Vec<Undelivered>,
     own: PartitionAlarms,
@@ -74,9 +86,9 @@ struct Notifier {
 }
 
 /// Raises alarms and sends notifications until the node stops.
-pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
+pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
     let mut notifier = Notifier {
-        shared,
+        services,
         debouncer: Debouncer::default(),
         undelivered: Vec::new(),
         own: PartitionAlarms::default(),
@@ -91,28 +103,28 @@ pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
 
 impl Notifier {
     async fn tick(&mut self) {
-        let shared = self.shared.clone();
-        let (alone, now) = (view::Connectivity::now(&shared), unix_seconds());
-        let map = view::observed_map(&shared);
+        let services = self.services.clone();
+        let (alone, now) = (view::Connectivity::now(&services), unix_seconds());
+        let map = view::observed_map(&services);
         if alone.lost_majority() {
             self.debouncer = Debouncer::default();
-            let said = shared.heartbeats.statuses();
+            let said = services.peers.heartbeats().statuses();
             let is_stuck = |node| {
                 said.get(node).is_some_and(|it| it.service.fault == Some(NodeFault::ControlThreadStuck))
             };
             let heard = map.nodes.keys().find(|node| !alone.silent.contains(node) && !is_stuck(*node));
-            let speaks = heard == Some(&shared.node) && alone.age.is_some_and(|age| age >= NO_QUORUM_GRACE);
+            let speaks = heard == Some(&services.node) && alone.age.is_some_and(|age| age >= NO_QUORUM_GRACE);
             if speaks || self.own.registry().active().next().is_some() {
                 let problems =
-                    health::problems(&shared, &map, &SegmentHealth::new(&map), Some(&alone), Vec::new());
+                    health::problems(&services, &map, &SegmentHealth::new(&map), Some(&alone), Vec::new());
                 self.tick_own(problems, false, now).await;
             }
             return;
         }
         let problems = if self.own.is_busy() { self.problems(&map) } else { Vec::new() };
         self.tick_own(problems, true, now).await;
-        shared.alarms.space_history.lock().unwrap_or_else(|e| e.into_inner()).sample(now, &map);
-        if !shared.control.is_leader() {
+        services.alarms.space_history.lock().unwrap_or_else(|e| e.into_inner()).sample(now, &map);
+        if !services.control.is_leader() {
             self.debouncer = Debouncer::default();
             return;
         }
@@ -120,7 +132,7 @@ impl Notifier {
         let problems = self.problems(&map);
         let book = map.alarms.clone().unwrap_or_default();
         if let Some(change) = self.debouncer.evaluate(now, &problems, &book) {
-            log(&shared, &book, &change);
+            log(&services, &book, &change);
             self.propose(change).await;
         }
         for message in due_messages(&book, now) {
@@ -137,7 +149,7 @@ impl Notifier {
             }
             _ => {
                 let problems =
-                    health::problems(&self.shared, map, &SegmentHealth::new(map), None, Vec::new());
+                    health::problems(&self.services, map, &SegmentHealth::new(map), None, Vec::new());
                 self.cached_problems = Some((map.clone(), Instant::now(), problems.clone()));
                 problems
             }
@@ -145,12 +157,12 @@ impl Notifier {
     }
 
     async fn tick_own(&mut self, problems: Vec<Problem>, has_quorum: bool, now: UnixSeconds) {
-        let cluster = self.shared.map().alarms.clone().unwrap_or_default();
+        let cluster = self.services.map().alarms.clone().unwrap_or_default();
         if let Some(change) = self.own.evaluate(now, problems, &cluster, has_quorum) {
-            log(&self.shared, self.own.registry(), &change);
+            log(&self.services, self.own.registry(), &change);
         }
         // A former leader leaves its messages to the new one.
-        if self.own.is_busy() || self.shared.control.is_leader() {
+        if self.own.is_busy() || self.services.control.is_leader() {
             self.retry_undelivered().await;
         }
         for message in due_messages(self.own.registry(), now) {
@@ -162,7 +174,7 @@ impl Notifier {
 
     async fn propose(&self, change: AlarmChange) {
         // Do not retry a failed proposal here, because the next tick produces the same change.
-        if let Err(error) = self.shared.control.propose(Command::Alarm(change.into())).await {
+        if let Err(error) = self.services.control.propose(Command::Alarm(change.into())).await {
             tracing::debug!(%error, "cannot update the alarm registry; will retry");
         }
     }
@@ -194,7 +206,7 @@ impl Notifier {
     }
 
     async fn retry_undelivered(&mut self) {
-        let map = self.shared.map();
+        let map = self.services.map();
         let targets = map.alarms.as_ref().map(|book| book.targets.clone()).unwrap_or_default();
         // Drop messages for deleted targets.
         self.undelivered.retain(|late| targets.contains_key(&late.target));
@@ -210,15 +222,15 @@ impl Notifier {
                 self.undelivered.push(late);
             }
         }
-        let mut untold = self.shared.alarms.delivery_errors.lock().unwrap_or_else(|e| e.into_inner());
+        let mut untold = self.services.alarms.delivery_errors.lock().unwrap_or_else(|e| e.into_inner());
         untold.retain(|target, _| self.undelivered.iter().any(|late| late.target == *target));
     }
 
     async fn send(&self, target: &Growing<NotificationTarget>, message: &Message) -> bool {
-        let sent = send::send(&self.shared, &target.kind, message).await;
+        let sent = send::send(&self.services, &target.kind, message).await;
         if let Err(why) = &sent {
             tracing::warn!(target = target.name, why, "cannot deliver an alarm notification");
-            let mut untold = self.shared.alarms.delivery_errors.lock().unwrap_or_else(|e| e.into_inner());
+            let mut untold = self.services.alarms.delivery_errors.lock().unwrap_or_else(|e| e.into_inner());
             untold.insert(target.name.clone(), why.clone());
         }
         sent.is_ok()
@@ -230,13 +242,14 @@ impl Notifier {
             return;
         }
         self.hosts_polled_at = Some(Instant::now());
-        let (backend, map) = (NodeBackend::new(&self.shared), self.shared.map());
+        let map = self.services.map();
         let (nodes, begun) = (map.nodes.keys().copied().collect(), unix_ms());
         let read = |node, answer| host_facts(node, answer, begun);
-        let asked = backend.ask_nodes(&map, nodes, HOST_POLL_TIMEOUT, |_| NodeRequest::Host, read).await;
+        let asked =
+            self.services.peers.ask_nodes(&map, nodes, HOST_POLL_TIMEOUT, |_| NodeRequest::Host, read).await;
         // Keep the last facts about a host that is up but late. Its alarms would otherwise end and begin again.
         let is_up = |node| map.nodes.get(node).is_some_and(|node| node.state.is_responsive());
-        let mut hosts = self.shared.alarms.hosts.lock().unwrap_or_else(|e| e.into_inner());
+        let mut hosts = self.services.alarms.hosts.lock().unwrap_or_else(|e| e.into_inner());
         hosts.retain(|host| asked.silent.get(&host.node).is_some_and(is_up));
         hosts.extend(asked.answered.into_values());
     }
@@ -293,4 +306,28 @@ fn log(shared: &Shared, book: &AlarmRegistry, change: &AlarmChange) {
             summary: alarm.summary.clone(),
         })
     });
+}
+
+/// Converts an alarm to its API representation.
+pub fn alarm(
+    alarm: &holdfast_alarm::Alarm,
+    muted_until: Option<UnixSeconds>,
+    causes: &Causes,
+) -> holdfast_api::alarms::Alarm {
+    let who = Some(alarm.acknowledged_by.clone()).filter(|who| !who.is_empty());
+    holdfast_api::alarms::Alarm {
+        id: alarm.id,
+        code: alarm.code,
+        severity: alarm.severity,
+        subject: alarm.subject.clone(),
+        summary: alarm.summary.clone(),
+        impact: alarm.code.entry().impact.into(),
+        advice: alarm.advice.clone(),
+        since_ms: alarm.since.as_millis(),
+        ended_ms: alarm.ended.map(UnixSeconds::as_millis),
+        acknowledged: who.map(|who| Acknowledged { actor: who, at_ms: alarm.acknowledged.as_millis() }),
+        muted_until_ms: muted_until.map(UnixSeconds::as_millis),
+        notified_ms: Some(alarm.notified.as_millis()).filter(|at| *at > 0),
+        caused_by: causes.of(alarm),
+    }
 }

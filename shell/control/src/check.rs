@@ -3,9 +3,9 @@
 //! The check waits for copies whose node has only just restarted. The report lists any copy that was still
 //! skipped, with advice for the operator.
 
-use super::api::NodeBackend;
-use super::node_requests::{NodeAnswer, NodeRequest};
-use super::{Shared, disk_reports};
+use crate::node_requests::{NodeAnswer, NodeRequest};
+use crate::services::Services;
+use crate::{Shared, disk_reports};
 use holdfast_api::checks::{CheckFinding, CheckReport};
 use holdfast_api::tasks::Progress;
 use holdfast_api::{ApiError, ErrorKind};
@@ -34,13 +34,13 @@ const OWNER_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The result of checking one segment.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct SegmentCheckResult {
-    pub(super) bytes: u64,
+pub struct SegmentCheckResult {
+    pub bytes: u64,
     /// Nodes whose copies were not compared.
     skipped: BTreeSet<NodeId>,
     /// Number of blocks that could not be compared because writes kept changing them.
     unsettled: u64,
-    pub(super) findings: Vec<CheckFinding>,
+    pub findings: Vec<CheckFinding>,
     /// Number of further differing blocks that did not fit into `findings`.
     pub(super) unlisted: u64,
 }
@@ -52,7 +52,7 @@ pub(super) async fn check_local(
     segment: SegmentKey,
     pace: Pace,
 ) -> Option<SegmentCheckResult> {
-    let (number, wait) = shared.checks.expect();
+    let (number, wait) = shared.replies.checks.expect();
     shared.data.input(Input::Check { number, segment, pace });
     let report = wait.await.ok()??;
     if let Some(unreadable) = report.has_unreadable_block() {
@@ -86,23 +86,23 @@ pub(super) async fn check_local(
 }
 
 /// Checks all segments of a volume sequentially. Returns the report as JSON, or an error message.
-pub(super) async fn volume(shared: &Arc<Shared>, id: VolumeId, task: TaskId) -> Result<String, String> {
-    let (backend, map) = (NodeBackend::new(shared), shared.map());
+pub(super) async fn volume(services: &Arc<Services>, id: VolumeId, task: TaskId) -> Result<String, String> {
+    let map = services.map();
     let volume = map.volumes.get(&id).ok_or("the volume was deleted during the check")?;
     let mut segments: VecDeque<_> = map.segments_of(id).cloned().collect();
     let total = segments.len() as u32;
     let mut report = CheckReport { volume: volume.name.clone(), segments: total, ..Default::default() };
     let (mut skipped, mut until) = (BTreeSet::new(), None);
     while let Some(info) = segments.front() {
-        if shared.map().tasks.get(&task).is_none_or(|task| task.ended.is_some()) {
+        if services.map().tasks.get(&task).is_none_or(|task| task.ended.is_some()) {
             return Err("cancelled".into());
         }
-        let checked = check_segment(&backend, info).await.map_err(|e| e.to_string())?;
+        let checked = check_segment(services, info).await.map_err(|e| e.to_string())?;
         // Fetch the latest map the first time that a node's copy is skipped, to decide whether to wait for
         // it. The local map may still show the node as down, although the user has already seen it come back.
         let map = match checked.skipped.is_subset(&skipped) {
-            true => shared.map(),
-            false => shared.newest_map().await,
+            true => services.map(),
+            false => services.newest_map().await,
         };
         let deadline = || Instant::now() + WAIT_FOR_COPIES;
         let is_worth_waiting = !worth_waiting(&map, &checked.skipped).is_empty();
@@ -121,20 +121,20 @@ pub(super) async fn volume(shared: &Arc<Shared>, id: VolumeId, task: TaskId) -> 
         let done = u64::from(total) - segments.len() as u64;
         let progress =
             Progress { done_bytes: done * SEGMENT_BYTES, total_bytes: u64::from(total) * SEGMENT_BYTES };
-        shared.vms.set_progress(task, progress);
+        services.vms.set_progress(task, progress);
     }
-    let map = shared.map();
+    let map = services.map();
     report.skipped = skipped.iter().map(|node| why_skipped(&map, *node)).collect();
     Ok(json!(report).to_string())
 }
 
 /// Checks one segment on its owner, retrying a few times if the owner changes.
-async fn check_segment(backend: &NodeBackend, info: &SegmentInfo) -> Result<SegmentCheckResult, ApiError> {
+async fn check_segment(shared: &Shared, info: &SegmentInfo) -> Result<SegmentCheckResult, ApiError> {
     for _ in 0..MAX_OWNER_ATTEMPTS {
-        let owner = backend.0.map().segments.get(&info.key.segment).map(|s| s.granted.owner);
+        let owner = shared.map().segments.get(&info.key.segment).map(|s| s.granted.owner);
         let owner = owner
             .ok_or_else(|| ApiError::new(ErrorKind::NotFound, "the volume was deleted during the check"))?;
-        match backend.call_node(owner, &NodeRequest::Check(info.key)).await? {
+        match shared.peers.call_node(owner, &NodeRequest::Check(info.key)).await? {
             NodeAnswer::Checked(Some(checked)) => return Ok(checked),
             _ => sleep(OWNER_RETRY_DELAY).await,
         }

@@ -14,7 +14,8 @@ use holdfast_atomic::{self as atomic, CheckedError, Damage};
 use holdfast_net::Roster;
 use holdfast_replication::ReadCheck;
 use holdfast_types::{ClusterId, DiskId, Duration, NodeId};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
@@ -456,8 +457,26 @@ macro_rules! hex_serde {
         }
     };
 }
+
 hex_serde!(hex_disk, DiskId);
+
 hex_serde!(hex_cluster, ClusterId);
+
+/// Options for starting a node.
+#[derive(Clone, Debug)]
+pub struct RunOptions {
+    /// The data directory.
+    pub dir: PathBuf,
+    /// Time for which a node may be down before its copies are rebuilt on other nodes.
+    pub replace_after: std::time::Duration,
+    /// Time for which a disk must be slow before it is evacuated. Zero disables all automatic evacuations.
+    pub evacuate_after: std::time::Duration,
+    /// Period within which the scrub reads and compares the copies of every segment once. Zero disables
+    /// scrubbing.
+    pub scrub_every: std::time::Duration,
+    /// The socket on which this host's guard serves its summary. It need not exist.
+    pub guard_socket: PathBuf,
+}
 
 #[cfg(test)]
 mod tests;

@@ -39,7 +39,7 @@ impl Curl {
 
 /// Returns a URL without its user name, password and query, for messages and viewers. Returns a file's path
 /// unchanged.
-pub(super) fn without_secrets(url: &str) -> String {
+pub fn without_secrets(url: &str) -> String {
     let Some((scheme, rest)) = url.split_once("://") else { return url.to_owned() };
     let rest = rest.split(['?', '#']).next().unwrap_or_default();
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));

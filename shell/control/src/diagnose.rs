@@ -67,7 +67,7 @@ pub(crate) fn bundle(bytes: &[u8]) -> LogBundle {
 }
 
 /// Formats `--at`. Returns `None` also for a time beyond all dates.
-pub(crate) fn at_argument(at_ms: Option<u64>) -> Option<String> {
+pub fn at_argument(at_ms: Option<u64>) -> Option<String> {
     let at = time::OffsetDateTime::from_unix_timestamp((at_ms? / 1000) as i64).ok()?;
     Some(format!("--at={}T{:02}:{:02}:{:02}Z", at.date(), at.hour(), at.minute(), at.second()))
 }

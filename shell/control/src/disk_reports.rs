@@ -6,7 +6,8 @@
 //! changes by 1% of its size. The sizes of owned segments, damaged copies, damaged extents and unreadable
 //! blocks are reported too.
 
-use super::{Shared, unix_seconds};
+use crate::services::Services;
+use crate::{Shared, unix_seconds};
 use holdfast_cluster::{
     Command, CopyCommand, Disk, DiskCommand, DiskState, FAILING_EXTENTS, MAX_BATCH, SingleCommand,
 };
@@ -14,23 +15,47 @@ use holdfast_engine::EngineEvent;
 use holdfast_engine::route::disks::DiskPhase;
 use holdfast_replication::ReplicationEvent;
 use holdfast_store::{StoreEvent, Usage};
-use holdfast_types::{EXTENT_BYTES, SegmentId};
-use std::sync::Arc;
+use holdfast_types::{DiskId, EXTENT_BYTES, ExtentIndex, SegmentId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::sync::Notify;
 
 /// Interval between polls of the disks.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
+/// The findings about disks that are not reported yet.
+#[derive(Default)]
+pub struct DiskReports {
+    /// Notified when a local disk hangs, becomes slow or recovers.
+    disk_health_changed: Notify,
+    /// Segments in which no copy could read a block, until they are reported to the control plane.
+    unreadable: Mutex<BTreeSet<SegmentId>>,
+    /// Damaged extents of each disk, until they are reported to the control plane.
+    damage: Mutex<BTreeMap<DiskId, BTreeSet<(SegmentId, ExtentIndex)>>>,
+}
+
+impl DiskReports {
+    pub(crate) fn note_health_change(&self) {
+        self.disk_health_changed.notify_one();
+    }
+
+    pub(crate) fn note_unreadable(&self, segment: SegmentId) {
+        self.unreadable.lock().unwrap_or_else(|e| e.into_inner()).insert(segment);
+    }
+}
+
 /// Reports disk changes until the data thread exits.
-pub async fn report(shared: Arc<Shared>) -> anyhow::Result<()> {
+pub async fn report(services: Arc<Services>) -> anyhow::Result<()> {
     loop {
-        let _ = tokio::time::timeout(POLL_INTERVAL, shared.disk_health_changed.notified()).await;
-        let Some(status) = shared.data.disk_status().await else { std::future::pending().await };
+        let _ =
+            tokio::time::timeout(POLL_INTERVAL, services.disk_reports.disk_health_changed.notified()).await;
+        let Some(status) = services.data.disk_status().await else { std::future::pending().await };
         // Report sizes first, so that no plan explains the used space by copies that seem smaller than they are.
         if let Some(report) = status.size_report {
-            try_propose(&shared, Command::Batch(vec![report])).await;
+            try_propose(&services, Command::Batch(vec![report])).await;
         }
-        let map = shared.map();
+        let map = services.map();
         for (id, phase, usage) in &status.disks {
             let Some(disk) = map.disks.get(id).filter(|d| in_use(d, *phase)) else { continue };
             let incarnation = disk.incarnation;
@@ -39,29 +64,30 @@ pub async fn report(shared: Arc<Shared>) -> anyhow::Result<()> {
             if usage.is_silent != (disk.state == DiskState::Silent) && (is_open || usage.is_silent) {
                 let command =
                     Command::Disk(DiskCommand::Silent { disk: *id, incarnation, silent: usage.is_silent });
-                try_propose(&shared, command).await;
+                try_propose(&services, command).await;
                 continue;
             }
             if usage.is_slow != disk.slow && is_open {
                 try_propose(
-                    &shared,
+                    &services,
                     Command::Disk(DiskCommand::Slow { disk: *id, incarnation, slow: usage.is_slow }),
                 )
                 .await;
             }
             let Some(free) = free_space_to_report(disk, usage).filter(|_| is_open) else { continue };
-            shared.events.disk_space_changed(disk, free);
+            services.events.disk_space_changed(disk, free);
             let command =
                 Command::Disk(DiskCommand::Free { disk: *id, size: disk.size.max(usage.disk_bytes), free });
-            try_propose(&shared, command).await;
+            try_propose(&services, command).await;
         }
-        let found = std::mem::take(&mut *shared.unreadable.lock().unwrap_or_else(|e| e.into_inner()));
+        let found =
+            std::mem::take(&mut *services.disk_reports.unreadable.lock().unwrap_or_else(|e| e.into_inner()));
         for segment in found {
-            report_unreadable(&shared, segment, true).await;
+            report_unreadable(&services, segment, true).await;
         }
-        report_damage(&shared).await;
+        report_damage(&services).await;
         if !status.copy_reports.is_empty() {
-            try_propose(&shared, Command::Batch(status.copy_reports.into_iter().take(MAX_BATCH).collect()))
+            try_propose(&services, Command::Batch(status.copy_reports.into_iter().take(MAX_BATCH).collect()))
                 .await;
         }
     }
@@ -72,7 +98,7 @@ pub async fn wait_until_opened(shared: &Shared) {
     let is_opening =
         |(_, phase, usage): &(_, DiskPhase, Usage)| *phase == DiskPhase::Opening && !usage.is_silent;
     loop {
-        tokio::time::sleep(super::RETRY_DELAY).await;
+        tokio::time::sleep(crate::RETRY_DELAY).await;
         if shared.data.disk_status().await.is_some_and(|status| !status.disks.iter().any(is_opening)) {
             return;
         }
@@ -81,7 +107,7 @@ pub async fn wait_until_opened(shared: &Shared) {
 
 /// Remembers the damaged extent that an event reveals, if any. The disk may belong to another node, because
 /// owners repair the blocks of all copies.
-pub fn note_damage(shared: &Shared, event: &EngineEvent) {
+pub fn note_damage(services: &Services, event: &EngineEvent) {
     let (disk, segment, extent) = match event {
         EngineEvent::Replication { segment, event: ReplicationEvent::Healed { replica, block, .. } } => {
             (replica.disk, segment, block.extent())
@@ -94,7 +120,7 @@ pub fn note_damage(shared: &Shared, event: &EngineEvent) {
         }
         _ => return,
     };
-    let mut damage = shared.damage.lock().unwrap_or_else(|e| e.into_inner());
+    let mut damage = services.disk_reports.damage.lock().unwrap_or_else(|e| e.into_inner());
     let extents = damage.entry(disk).or_default();
     if extents.len() < FAILING_EXTENTS {
         extents.insert((segment.segment, extent));
@@ -102,15 +128,15 @@ pub fn note_damage(shared: &Shared, event: &EngineEvent) {
 }
 
 /// Reports the remembered damage. A report that fails is dropped, because a failing disk will have more.
-async fn report_damage(shared: &Shared) {
-    let found = std::mem::take(&mut *shared.damage.lock().unwrap_or_else(|e| e.into_inner()));
-    let (map, now) = (shared.map(), unix_seconds());
+async fn report_damage(services: &Services) {
+    let found = std::mem::take(&mut *services.disk_reports.damage.lock().unwrap_or_else(|e| e.into_inner()));
+    let (map, now) = (services.map(), unix_seconds());
     for (disk, extents) in found {
         if map.wants_damage_reports(disk) {
             let report = |(segment, extent)| {
                 SingleCommand::Disk(DiskCommand::ReportDamage { disk, segment, extent, now })
             };
-            try_propose(shared, Command::Batch(extents.into_iter().map(report).collect())).await;
+            try_propose(services, Command::Batch(extents.into_iter().map(report).collect())).await;
         }
     }
 }

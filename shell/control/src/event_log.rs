@@ -13,8 +13,7 @@
 mod files;
 mod writer;
 
-use crate::events::Event;
-use futures::stream::{self, BoxStream, StreamExt};
+use holdfast_api::events::Event;
 use holdfast_events::Entry;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -167,27 +166,6 @@ impl EventLog {
         let surplus = events.len().saturating_sub(last);
         events.drain(..surplus);
         Ok(events)
-    }
-
-    /// Streams the events that match `query`, followed by each new event.
-    pub fn follow(&self, query: LogQuery) -> Result<BoxStream<'static, Event>, EventLogError> {
-        let watch = self.0.last.subscribe();
-        let first = self.tail(query)?;
-        let seen = first.last().map(|e| e.seq).unwrap_or_else(|| self.lock().next_seq - 1);
-        let state = (self.clone(), watch, seen);
-        let later = stream::unfold(state, |(log, mut watch, seen)| async move {
-            loop {
-                if *watch.borrow_and_update() <= seen {
-                    watch.changed().await.ok()?;
-                }
-                let events =
-                    log.tail(LogQuery { since: Some(seen), last: None, about: None }).unwrap_or_default();
-                if let Some(last) = events.last().map(|e| e.seq) {
-                    return Some((stream::iter(events), (log, watch, last)));
-                }
-            }
-        });
-        Ok(stream::iter(first).chain(later.flatten()).boxed())
     }
 
     /// Returns a receiver that tracks the sequence number of the latest event.

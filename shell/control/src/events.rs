@@ -1,10 +1,9 @@
 //! Writes this node's event log, and turns the reports of the node's parts into the events of `core/events`.
 
-use super::repeats::{Repeats, Topic};
-use holdfast_api::EventLog;
+use crate::access::{Caller, SessionRejection};
+use crate::event_log::EventLog;
+use crate::repeats::{Repeats, Topic};
 use holdfast_api::checks::CheckFinding;
-use holdfast_api::endpoint::Caller;
-use holdfast_api::session::SessionRejection;
 use holdfast_cluster::{ClusterMap, ReplacementReason, Subject, TaskId, VmExitKind};
 use holdfast_consensus::{DatabaseDamage, DirectorEvent};
 use holdfast_director::vms::PlannedStart;

@@ -5,8 +5,8 @@
 //! stayed open so long could fill the connection that consensus also uses. The caller therefore promptly gets
 //! the reply "not yet", and must retry.
 
-use super::Shared;
-use super::api::NEXT_REQUEST_ID;
+use crate::Shared;
+use crate::replies::NEXT_REQUEST_ID;
 use holdfast_engine::Input;
 use holdfast_types::{GatewayId, SegmentKey, SessionId};
 use std::collections::BTreeMap;
@@ -46,7 +46,7 @@ impl Fences {
 /// retry.
 pub async fn fence(shared: &Shared, target: Target) -> bool {
     let mut wait = {
-        let mut under_way = shared.fences.lock();
+        let mut under_way = shared.replies.fences.lock();
         match under_way.values().find(|(of, _)| *of == target) {
             Some((_, told)) => told.subscribe(),
             None => {

@@ -4,7 +4,7 @@
 //! promotes a learner when a voter slot becomes free, or as [`VoterPlanner`] says. Each node reports if it was
 //! removed, if a recovery superseded its group, or if it cannot write its Raft state.
 
-use super::{Shared, node_requests};
+use crate::{Shared, node_requests};
 use anyhow::Context;
 use holdfast_cluster::ClusterMap;
 use holdfast_consensus::{ControlMetrics, MAX_VOTERS, MembershipError, MembershipStatus};
@@ -163,7 +163,7 @@ pub async fn notice_removal(shared: Arc<Shared>) -> anyhow::Result<()> {
     let asking = async {
         for turn in 0.. {
             sleep(REMOVAL_CHECK_INTERVAL).await;
-            let heard = shared.heartbeats.last_received();
+            let heard = shared.peers.heartbeats().last_received();
             if heard.values().all(|at| at.elapsed() >= REMOVAL_CHECK_INTERVAL) {
                 let roster = shared.identity.members().roster().unwrap_or_default();
                 let known = roster.members.iter().map(|(node, member)| (*node, member.address.clone()));

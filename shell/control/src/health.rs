@@ -1,6 +1,8 @@
 //! Collects the cluster's problems as seen from this node, and tracks when each began.
 
-use super::{Shared, group, unix_seconds, view::Connectivity};
+use crate::services::Services;
+use crate::view::Connectivity;
+use crate::{Shared, group, unix_seconds};
 use holdfast_alarm::{Alarm, Code, ObjectType, Problem, Subject};
 use holdfast_cluster::ClusterMap;
 use holdfast_health::{self as health, HealthFacts, SegmentHealth};
@@ -31,45 +33,45 @@ impl FirstSeen {
 /// Returns all current problems. `alone` is set if this node cannot confirm that `map` is current.
 /// `preparing` lists the disks being prepared on nodes that have no disk yet.
 pub fn problems(
-    shared: &Shared,
+    services: &Services,
     map: &ClusterMap,
     segments: &SegmentHealth,
     alone: Option<&Connectivity>,
     preparing: Vec<(NodeId, String)>,
 ) -> Vec<Problem> {
-    let (voters, said) = (shared.control.metrics().voters, shared.heartbeats.statuses());
-    let own = shared.control.write_stall_reason().map(|why| (shared.node, Some(why)));
-    let others = said.iter().filter(|(node, said)| said.write_stalled && **node != shared.node);
-    let hosts = shared.alarms.hosts.lock().unwrap_or_else(|e| e.into_inner()).clone();
-    let room = shared.alarms.space_history.lock().unwrap_or_else(|e| e.into_inner()).clone();
+    let (voters, said) = (services.control.metrics().voters, services.peers.heartbeats().statuses());
+    let own = services.control.write_stall_reason().map(|why| (services.node, Some(why)));
+    let others = said.iter().filter(|(node, said)| said.write_stalled && **node != services.node);
+    let hosts = services.alarms.hosts();
+    let room = services.alarms.space_history();
     let mut problems = health::problems(&HealthFacts {
-        me: shared.node,
+        me: services.node,
         now: unix_seconds(),
         map,
         segments: Cow::Borrowed(segments),
         voters: &voters,
-        isolation: alone.map(|alone| isolation_reason(shared, alone)),
+        isolation: alone.map(|alone| isolation_reason(services, alone)),
         write_failures: own.into_iter().chain(others.map(|(node, _)| (*node, None))).collect(),
         slow_to_write: said
             .iter()
             .filter(|(_, s)| s.slow && !s.write_stalled)
             .map(|(node, _)| *node)
             .collect(),
-        broken: shared.heartbeats.broken_paths(),
-        lossy: shared.heartbeats.lossy_paths(),
-        devices: shared.network_check.storage_devices(),
+        broken: services.peers.heartbeats().broken_paths(),
+        lossy: services.peers.heartbeats().lossy_paths(),
+        devices: services.network_check.storage_devices(),
         preparing,
         hosts: &hosts,
         space_history: &room,
     });
-    problems.extend(shared.network_check.problems(map));
+    problems.extend(services.network_check.problems(map));
     problems.sort_by_key(|problem| std::cmp::Reverse(problem.severity));
-    let untold = shared.alarms.delivery_errors.lock().unwrap_or_else(|e| e.into_inner()).clone();
+    let untold = services.alarms.delivery_errors();
     problems.extend(untold.into_iter().map(|(target, why)| {
         let what = format!("cannot notify alarm target {target}: {why}");
         Problem::new(Code::NotificationsFailing, Subject::new(ObjectType::Alarm, target), what)
     }));
-    shared.problems_since.update(&mut problems);
+    services.problems_since.update(&mut problems);
     let alarms = || map.alarms.iter().flat_map(|book| book.active());
     let by_key: BTreeMap<_, _> = alarms().map(|alarm| (alarm.key(), alarm)).collect();
     for problem in &mut problems {
@@ -77,7 +79,7 @@ pub fn problems(
         let since = by_key.get(&problem.key()).map(|alarm| alarm.since.as_millis());
         problem.since_ms = since.or(problem.since_ms);
     }
-    if !shared.control.is_leader() {
+    if !services.control.is_leader() {
         let found: BTreeSet<Code> = problems.iter().map(|problem| problem.code).collect();
         let missing = alarms().filter(|alarm| is_leader_only(alarm.code) && !found.contains(&alarm.code));
         problems.extend(missing.map(Alarm::last_problem));

@@ -6,12 +6,13 @@
 //! `members.json` stores the last roster, because a node sometimes starts without a map: after a join, or
 //! after `holdfast recover --follow` has discarded its Raft state.
 
-use super::Shared;
-use super::node_requests::{NodeAnswer, NodeRequest};
+use crate::Shared;
 use crate::liveness::rpc::RpcKind;
+use crate::node_requests::{NodeAnswer, NodeRequest};
 use anyhow::Context;
 use futures::future::join_all;
 use holdfast_cluster::{ClusterMap, Command, NodeCommand};
+use holdfast_consensus::blocking;
 use holdfast_net::{Member, MovedNodes, Roster};
 use holdfast_types::NodeId;
 use serde::{Deserialize, Serialize};
@@ -26,17 +27,20 @@ const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 const QUERY_INTERVAL: Duration = Duration::from_millis(200);
 /// Time for which a node with a new address looks for the leader itself, before it asks the next member for help.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(3);
+/// Interval between checks whether the certificate needs renewal. It is short, because a corrected clock can make
+/// the certificate expire at any moment.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The registration of a daemon that has just started.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Announcement {
-    pub(super) node: NodeId,
-    pub(super) boot_nonce: u64,
-    pub(super) address: String,
+pub struct Announcement {
+    pub node: NodeId,
+    pub boot_nonce: u64,
+    pub address: String,
 }
 
 impl Announcement {
-    pub(super) fn command(&self) -> Command {
+    pub fn command(&self) -> Command {
         Command::Node(NodeCommand::Started {
             node: self.node,
             boot_nonce: self.boot_nonce,
@@ -57,7 +61,11 @@ pub fn init_roster(shared: &Shared) -> anyhow::Result<()> {
     let map = shared.map();
     let known = if map.nodes.is_empty() { shared.dir.load_members()? } else { Some(roster(&map)) };
     let known = known.unwrap_or_default();
-    shared.rpc.look_for(MovedNodes::new(&known, (shared.node, shared.config.address), &shared.config.moved));
+    shared.peers.rpc().look_for(MovedNodes::new(
+        &known,
+        (shared.node, shared.config.address),
+        &shared.config.moved,
+    ));
     shared.identity.members().set(known);
     Ok(())
 }
@@ -108,7 +116,7 @@ pub async fn refresh_on_unknown_peer(shared: Arc<Shared>) -> anyhow::Result<()> 
 ///
 /// The leader cannot reach such a node. The node in turn may not know the leader, which may have joined since,
 /// or any voter, if it has lost its Raft state.
-pub(super) async fn announce_through_members(shared: &Shared, announcement: &Announcement) -> Infallible {
+pub async fn announce_through_members(shared: &Shared, announcement: &Announcement) -> Infallible {
     let known = shared.identity.members().roster().unwrap_or_default();
     let has_moved = known.members.get(&shared.node).is_some_and(|me| me.address != announcement.address);
     for (node, member) in known.members.iter().filter(|(node, _)| has_moved && **node != shared.node).cycle()
@@ -143,8 +151,26 @@ async fn fetch_roster(shared: &Shared, node: NodeId, address: &str) -> Option<Ro
 async fn ask(shared: &Shared, node: NodeId, address: &str, request: &NodeRequest) -> Option<NodeAnswer> {
     let request = serde_json::to_vec(request).ok()?;
     let answer =
-        timeout(QUERY_TIMEOUT, shared.rpc.request(node, address, RpcKind::Node, request.into())).await;
+        timeout(QUERY_TIMEOUT, shared.peers.rpc().request(node, address, RpcKind::Node, request.into()))
+            .await;
     serde_json::from_slice(&answer.ok()?.ok()?).ok()
+}
+
+/// Renews this node's certificate before it expires.
+pub async fn renew_certificate(shared: Arc<Shared>) -> anyhow::Result<()> {
+    let mut said = String::new();
+    loop {
+        let identity = shared.identity.clone();
+        let renewed = blocking(move || identity.renew_if_due(std::time::SystemTime::now())).await;
+        let error = renewed.as_ref().err().map(ToString::to_string).unwrap_or_default();
+        match renewed {
+            Ok(true) => tracing::info!("this node's certificate was renewed"),
+            Err(_) if error != said => tracing::error!(error, "this node's certificate cannot be renewed"),
+            _ => {}
+        }
+        tokio::time::sleep(RENEWAL_INTERVAL).await;
+        said = error;
+    }
 }
 
 #[cfg(test)]

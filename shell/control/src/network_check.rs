@@ -1,13 +1,11 @@
 //! Runs this host's network probes and, on the leader, the rounds that judge them (docs/decisions/0076).
 
-use super::api::NodeBackend;
-use super::ask::REPORT_TIMEOUT;
-use super::node_requests::{NodeAnswer, NodeRequest};
-use super::{Shared, guard, health, unix_ms, unix_seconds, view};
+use crate::node_requests::{NodeAnswer, NodeRequest};
+use crate::peers::REPORT_TIMEOUT;
+use crate::services::Services;
+use crate::{Shared, guard, health, unix_ms, unix_seconds, view};
 use holdfast_alarm::{Alarm, Code, ObjectType, Problem};
-use holdfast_api::backend::Answer;
-use holdfast_api::network_check::{HostNetworks, NetworkCheck, NetworkChecks, NetworkState};
-use holdfast_api::{ApiError, ErrorKind};
+use holdfast_api::network_check::{HostNetworks, NetworkCheck, NetworkState};
 use holdfast_cluster::{ClusterMap, Network, Node, NodeState, Vm};
 use holdfast_health::SegmentHealth;
 use holdfast_net::{Authority, pin};
@@ -32,7 +30,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The three steps of a round, each with the round's key, and the question for the leader's results.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum CheckRequest {
+pub enum CheckRequest {
     Listen(Key),
     Send(Key, BTreeMap<u64, Order>),
     Report(Key),
@@ -40,7 +38,7 @@ pub(super) enum CheckRequest {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum CheckReply {
+pub enum CheckReply {
     Listening(BTreeSet<u64>),
     Sent,
     Report(HostReport),
@@ -56,7 +54,7 @@ pub struct NetworkChecker {
 
 impl NetworkChecker {
     /// Returns the faults that this node has found as the leader, or else those of the active alarms.
-    pub(super) fn problems(&self, map: &ClusterMap) -> Vec<Problem> {
+    pub fn problems(&self, map: &ClusterMap) -> Vec<Problem> {
         let judge = self.judge();
         if judge.rounds() == 0 { alarmed(map) } else { judge.problems().cloned().collect() }
     }
@@ -65,7 +63,7 @@ impl NetworkChecker {
         self.probes.get().map(HostProbes::storage_devices).unwrap_or_default()
     }
 
-    pub(super) async fn stop(&self) {
+    pub async fn stop(&self) {
         if let Some(probes) = self.probes.get() {
             let _ = timeout(STOP_TIMEOUT, probes.stop()).await;
         }
@@ -77,35 +75,35 @@ impl NetworkChecker {
 }
 
 /// Checks the networks until the node stops.
-pub(super) async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
+pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
     let lead = async {
         loop {
             sleep(ROUND_PAUSE).await;
-            match shared.control.is_leader() {
-                true => round(&shared).await,
-                false => *shared.network_check.judge() = Judge::default(),
+            match services.control.is_leader() {
+                true => round(&services).await,
+                false => *services.network_check.judge() = Judge::default(),
             }
         }
     };
-    tokio::join!(probe(&shared), lead);
+    tokio::join!(probe(&services), lead);
     Ok(())
 }
 
-async fn probe(shared: &Shared) {
-    let key = match shared.with_dir(|dir| Authority::load(&dir.identity())).await {
+async fn probe(services: &Services) {
+    let key = match services.with_dir(|dir| Authority::load(&dir.identity())).await {
         Ok(authority) => Key::new(pin::sha256(authority.secret_for("network probes").as_bytes())),
         Err(error) => return tracing::warn!(%error, "cannot check this host's networks"),
     };
-    let new = || HostProbes::new(key, shared.node, shared.config.node_address(), shared.vms.bridges.clone());
-    let probes = shared.network_check.probes.get_or_init(new);
+    let new = || HostProbes::new(key, services.node, services.config.node_address(), services.vms.bridges());
+    let probes = services.network_check.probes.get_or_init(new);
     let peers = || {
-        let map = shared.map();
-        let others = map.nodes.values().filter(|node| node.id != shared.node);
+        let map = services.map();
+        let others = map.nodes.values().filter(|node| node.id != services.node);
         others.filter_map(|node| Some((node.id, node.address.parse().ok()?))).collect()
     };
     let look = async {
         loop {
-            probes.look(situation(&shared.map(), shared.node), guard::raised_links(shared)).await;
+            probes.look(situation(&services.map(), services.node), guard::raised_links(services)).await;
             sleep(LOOK_INTERVAL).await;
         }
     };
@@ -155,26 +153,26 @@ fn alarmed(map: &ClusterMap) -> Vec<Problem> {
     active.filter(|alarm| alarm.code.is_from_network_check()).map(Alarm::last_problem).collect()
 }
 
-async fn round(shared: &Arc<Shared>) {
-    let (map, mut secret) = (shared.map(), [0; 32]);
+async fn round(services: &Arc<Services>) {
+    let (map, mut secret) = (services.map(), [0; 32]);
     pin::random(&mut secret);
     let (key, topology) = (Key::new(secret), topology(&map));
     let all = BTreeSet::from_iter(map.nodes.keys().copied());
     let probing = if map.networks.is_empty() { BTreeSet::new() } else { all.clone() };
     let read = |reply| if let CheckReply::Listening(networks) = reply { Some(networks) } else { None };
-    let listening = ask(shared, probing, REPORT_TIMEOUT, |_| CheckRequest::Listen(key), read).await;
-    let orders = shared.network_check.judge().plan(&topology, &listening);
+    let listening = ask(services, probing, REPORT_TIMEOUT, |_| CheckRequest::Listen(key), read).await;
+    let orders = services.network_check.judge().plan(&topology, &listening);
     let send = |node| CheckRequest::Send(key, orders[&node].clone());
-    let sent = ask(shared, orders.keys().copied().collect(), REPORT_TIMEOUT, send, Some).await;
+    let sent = ask(services, orders.keys().copied().collect(), REPORT_TIMEOUT, send, Some).await;
     sleep(TRAVEL_TIME).await;
     let read = |reply| if let CheckReply::Report(report) = reply { Some(report) } else { None };
-    let mut reports = ask(shared, all, REPORT_TIMEOUT, |_| CheckRequest::Report(key), read).await;
+    let mut reports = ask(services, all, REPORT_TIMEOUT, |_| CheckRequest::Report(key), read).await;
     // The frames of a late host may still be under way.
     reports
         .iter_mut()
         .filter(|(node, _)| !sent.contains_key(node))
         .for_each(|(_, report)| report.taps.clear());
-    shared.network_check.judge().conclude(&topology, reports, &alarmed(&shared.map()));
+    services.network_check.judge().conclude(&topology, reports, &alarmed(&services.map()));
 }
 
 async fn ask<T>(
@@ -186,12 +184,12 @@ async fn ask<T>(
 ) -> BTreeMap<NodeId, T> {
     let read = |_, answer| if let NodeAnswer::Network(reply) = answer { read(reply?) } else { None };
     let request = |node| NodeRequest::Network(request(node));
-    NodeBackend::new(shared).ask_nodes(&shared.map(), nodes, within, request, read).await.answered
+    shared.peers.ask_nodes(&shared.map(), nodes, within, request, read).await.answered
 }
 
 /// Serves another node's request. Returns `None` if this node does not probe, or is not the leader.
-pub(super) async fn serve(shared: &Shared, request: CheckRequest) -> Option<CheckReply> {
-    let probes = shared.network_check.probes.get();
+pub(super) async fn serve(services: &Services, request: CheckRequest) -> Option<CheckReply> {
+    let probes = services.network_check.probes.get();
     match request {
         CheckRequest::Listen(key) => Some(CheckReply::Listening(probes?.listen(key))),
         CheckRequest::Send(key, orders) => {
@@ -199,20 +197,21 @@ pub(super) async fn serve(shared: &Shared, request: CheckRequest) -> Option<Chec
             Some(CheckReply::Sent)
         }
         CheckRequest::Report(key) => {
-            let (map, broken, me) = (shared.map(), shared.heartbeats.broken_paths(), shared.node);
+            let (map, broken, me) =
+                (services.map(), services.peers.heartbeats().broken_paths(), services.node);
             let is_up = |node| map.nodes.get(&node).is_some_and(|it| it.state != NodeState::Down);
             let has_direct_path = |node| is_up(node) && !broken.contains(&(me.min(node), me.max(node)));
             Some(CheckReply::Report(probes?.report(key, has_direct_path)))
         }
-        CheckRequest::Table => shared.control.is_leader().then(|| CheckReply::Table(table(shared))),
+        CheckRequest::Table => services.control.is_leader().then(|| CheckReply::Table(table(services))),
     }
 }
 
-fn table(shared: &Shared) -> NetworkCheck {
-    let map = view::observed_map(shared);
-    let mut faults = health::problems(shared, &map, &SegmentHealth::new(&map), None, Vec::new());
+fn table(services: &Services) -> NetworkCheck {
+    let map = view::observed_map(services);
+    let mut faults = health::problems(services, &map, &SegmentHealth::new(&map), None, Vec::new());
     faults.retain(|problem| problem.code.is_network_fault());
-    let judge = shared.network_check.judge();
+    let judge = services.network_check.judge();
     let result = |node, scope, is_missing| match judge.cell(node, scope) {
         CellState::Faulty(code) => code.into(),
         _ if is_missing => NetworkState::Missing.into(),
@@ -241,7 +240,7 @@ fn table(shared: &Shared) -> NetworkCheck {
 }
 
 /// Returns the alarms about the networks of these hosts. With a VM, the guest networks of other VMs are left out.
-pub(super) fn alarms_of(map: &ClusterMap, hosts: &[NodeId], vm: Option<&Vm>) -> Vec<NetworkAlarm> {
+pub fn alarms_of(map: &ClusterMap, hosts: &[NodeId], vm: Option<&Vm>) -> Vec<NetworkAlarm> {
     let is_foreign = |name: &str| {
         map.networks.contains_key(name)
             && vm.is_some_and(|vm| vm.spec.interfaces.iter().all(|it| it.network != name))
@@ -264,19 +263,10 @@ pub(super) fn alarms_of(map: &ClusterMap, hosts: &[NodeId], vm: Option<&Vm>) -> 
     found.collect()
 }
 
-impl NetworkChecks for NodeBackend {
-    fn network_check(&self) -> Answer<'_, NetworkCheck> {
-        Box::pin(async move {
-            let leader = self.0.control.leader().into_iter().collect();
-            let read = |reply| if let CheckReply::Table(table) = reply { Some(table) } else { None };
-            let tables = ask(&self.0, leader, TABLE_TIMEOUT, |_| CheckRequest::Table, read).await;
-            tables.into_values().next().ok_or_else(|| {
-                ApiError::new(
-                    ErrorKind::Unreachable,
-                    "the leader, which checks the networks, does not answer",
-                )
-                .hint("ask another node; `holdfast status` shows which nodes this one reaches")
-            })
-        })
-    }
+/// Asks the leader for the state of every network. Returns `None` if it does not answer.
+pub async fn fetch_table(shared: &Arc<Shared>) -> Option<NetworkCheck> {
+    let leader = shared.control.leader().into_iter().collect();
+    let read = |reply| if let CheckReply::Table(table) = reply { Some(table) } else { None };
+    let tables = ask(shared, leader, TABLE_TIMEOUT, |_| CheckRequest::Table, read).await;
+    tables.into_values().next()
 }

@@ -6,6 +6,7 @@
 use crate::config::LocalDisk;
 use holdfast_api::size::{self, SizeError};
 use holdfast_disk::{DiskError, DiskErrorKind, OpenDisk};
+use holdfast_net::pin;
 use holdfast_store::DiskIdentity;
 use holdfast_store::format::superblock::{Superblock, SuperblockError};
 use holdfast_types::{BLOCK_BYTES, DiskId};
@@ -19,6 +20,18 @@ use thiserror::Error;
 const HEAD_BYTES: usize = 1 << 20;
 /// Minimum disk size, enough for the journal, metadata and some data.
 pub const MIN_DISK_BYTES: u64 = 1 << 30;
+
+/// Returns a new random disk ID.
+pub fn new_disk_id() -> DiskId {
+    DiskId(random_u128())
+}
+
+pub fn random_u128() -> u128 {
+    let mut bytes = [0; 16];
+    pin::random(&mut bytes);
+    // Zero is reserved for an unset ID.
+    u128::from_be_bytes(bytes).max(1)
+}
 
 /// A disk as specified by the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]

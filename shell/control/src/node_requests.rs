@@ -1,33 +1,60 @@
 //! Requests and replies that nodes exchange outside consensus, mostly to serve the API.
 
-use super::api::{NodeBackend, stats};
-use super::ask::REPORT_TIMEOUT;
-use super::check::{self, SegmentCheckResult};
-use super::preparing::{self, PreparingDisk};
-use super::vms::{ProcessReport, guest_agent};
-use super::{
-    Shared, admin, diagnosis, fences, guard, members, network_check, sessions, snapshots, unix_ms, why,
+use crate::check::{self, SegmentCheckResult};
+use crate::event_log::LogQuery;
+use crate::liveness::PeerWork;
+use crate::peers::{OwnRequest, REPORT_TIMEOUT};
+use crate::preparing::{self, PreparingDisk};
+use crate::services::Services;
+use crate::vms::{self, ProcessReport, guest_agent};
+use crate::{
+    Shared, admin, diagnosis, fences, guard, members, network_check, recorder, sessions, snapshots, unix_ms,
+    why,
 };
-use crate::liveness::rpc::RpcKind;
 use bytes::Bytes;
-use holdfast_api::event_log::LogQuery;
+use holdfast_api::ApiError;
 use holdfast_api::events::Event;
 use holdfast_api::tasks::Progress;
 use holdfast_api::volumes::{ResyncProgress, Session};
-use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::FenceTarget;
 use holdfast_engine::FrontEndKind;
 use holdfast_guard_core::{Entry, Fingerprint};
-use holdfast_net::Roster;
+use holdfast_net::{Purpose, Roster};
 use holdfast_types::{Duration as Pace, GatewayId, Lsn, NodeId, ProcessId, SegmentKey, SessionId};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
+use tokio::sync::mpsc;
+
+/// Handles the requests and connections that the liveness thread receives from other nodes.
+pub async fn work_for_peers(
+    services: Arc<Services>,
+    mut work: mpsc::Receiver<PeerWork>,
+) -> anyhow::Result<()> {
+    while let Some(work) = work.recv().await {
+        let services = services.clone();
+        tokio::spawn(async move {
+            match work {
+                PeerWork::Request { from, reply, .. } if services.map().was_removed(from) => {
+                    drop(reply.send(refusal_reply()));
+                }
+                PeerWork::Request { request, reply, .. } => {
+                    drop(reply.send(handle_request(&services, request).await));
+                }
+                PeerWork::Stream(accepted) => match accepted.purpose {
+                    Purpose::Memory => vms::migration::receive(services, accepted.stream).await,
+                    which => vms::console::serve(services, accepted.stream, which).await,
+                },
+            }
+        });
+    }
+    anyhow::bail!("the liveness thread has ended")
+}
 
 /// A request from one node to another. Encoded as JSON, because the nodes may run different versions during
 /// an upgrade.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum NodeRequest {
+pub enum NodeRequest {
     /// Requests the node's `NodeReport`.
     Report,
     /// Checks a segment that the node owns.
@@ -73,7 +100,7 @@ pub(super) enum NodeRequest {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum NodeAnswer {
+pub enum NodeAnswer {
     Report(NodeReport),
     /// The result of a segment check. `None` if the node does not own the segment.
     Checked(Option<SegmentCheckResult>),
@@ -107,86 +134,92 @@ pub(super) enum NodeAnswer {
     Journal(Option<Vec<Entry>>),
     HasDelivered(bool),
     Network(Option<network_check::CheckReply>),
-    LoginLink(Result<holdfast_api::login::ConsoleUser, ApiError>),
+    LoginLink(Result<crate::login_links::ConsoleUser, ApiError>),
     /// The bundle, or an error message.
     Logs(Result<holdfast_api::diagnosis::LogBundle, String>),
     NotUnderstood,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct NodeReport {
+pub struct NodeReport {
     /// Listen address of the console and the API.
-    pub(super) api: Option<std::net::SocketAddr>,
-    pub(super) sessions: Vec<Session>,
-    pub(super) resyncs: Vec<Resync>,
-    pub(super) preparing: Vec<PreparingDisk>,
-    pub(super) vms: Vec<ProcessReport>,
+    pub api: Option<std::net::SocketAddr>,
+    pub sessions: Vec<Session>,
+    pub resyncs: Vec<Resync>,
+    pub preparing: Vec<PreparingDisk>,
+    pub vms: Vec<ProcessReport>,
     /// Progress of the node's tasks, by task ID.
-    pub(super) tasks: Vec<(u64, Progress)>,
+    pub tasks: Vec<(u64, Progress)>,
 }
 
 /// A resync of a segment that the reporting node owns.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Resync {
-    pub(super) segment: SegmentKey,
-    pub(super) disk: String,
-    pub(super) progress: ResyncProgress,
+pub struct Resync {
+    pub segment: SegmentKey,
+    pub disk: String,
+    pub progress: ResyncProgress,
 }
 
 /// Handles an encoded `NodeRequest` and returns the encoded `NodeAnswer`.
-pub async fn handle_request(shared: &Arc<Shared>, request: Bytes) -> Bytes {
+pub async fn handle_request(services: &Arc<Services>, request: Bytes) -> Bytes {
     let answer = match serde_json::from_slice(&request) {
-        Ok(NodeRequest::Report) => NodeAnswer::Report(report(shared).await),
+        Ok(NodeRequest::Report) => NodeAnswer::Report(report(services).await),
         Ok(NodeRequest::Check(segment)) => {
-            NodeAnswer::Checked(check::check_local(shared, segment, Pace::ZERO).await)
+            NodeAnswer::Checked(check::check_local(services, segment, Pace::ZERO).await)
         }
         Ok(NodeRequest::Fence { segment, gateway, session }) => {
-            NodeAnswer::Fenced(fences::fence(shared, (segment, gateway, session)).await)
+            NodeAnswer::Fenced(fences::fence(services, (segment, gateway, session)).await)
         }
-        Ok(NodeRequest::AskInitiator { gateway, session }) => {
-            NodeAnswer::IsThere(sessions::is_initiator_alive(shared, FenceTarget { gateway, session }).await)
-        }
+        Ok(NodeRequest::AskInitiator { gateway, session }) => NodeAnswer::IsThere(
+            sessions::is_initiator_alive(services, FenceTarget { gateway, session }).await,
+        ),
         Ok(NodeRequest::Stop) => {
-            shared.stop.notify_one();
+            services.request_stop();
             NodeAnswer::Stopping
         }
-        Ok(NodeRequest::AdminToken) => NodeAnswer::AdminToken(admin::current(shared).map(|t| t.to_string())),
-        Ok(NodeRequest::ResetVm { process }) => NodeAnswer::VmReset(shared.vms.reset(process).await.err()),
-        Ok(NodeRequest::FreezeVm { process, seconds }) => {
-            NodeAnswer::VmFrozen(guest_agent::freeze(shared, process, Pace::from_secs(seconds)).await)
+        Ok(NodeRequest::AdminToken) => {
+            NodeAnswer::AdminToken(admin::current(services).map(|t| t.to_string()))
         }
-        Ok(NodeRequest::ThawVm { process }) => NodeAnswer::VmFrozen(guest_agent::thaw(shared, process).await),
-        Ok(NodeRequest::Past(asked)) => NodeAnswer::Past(why::read_history(shared, asked).await),
-        Ok(NodeRequest::Stats(asked)) => NodeAnswer::Stats(stats::read_local(shared, asked).await),
+        Ok(NodeRequest::ResetVm { process }) => NodeAnswer::VmReset(services.vms.reset(process).await.err()),
+        Ok(NodeRequest::FreezeVm { process, seconds }) => {
+            NodeAnswer::VmFrozen(guest_agent::freeze(services, process, Pace::from_secs(seconds)).await)
+        }
+        Ok(NodeRequest::ThawVm { process }) => {
+            NodeAnswer::VmFrozen(guest_agent::thaw(services, process).await)
+        }
+        Ok(NodeRequest::Past(asked)) => NodeAnswer::Past(why::read_history(services, asked).await),
+        Ok(NodeRequest::Stats(asked)) => NodeAnswer::Stats(recorder::read_stats(services, asked).await),
         Ok(NodeRequest::Events(query)) => {
-            let log = shared.events.log().clone();
+            let log = services.events.log().clone();
             let read = tokio::task::spawn_blocking(move || log.tail(query)).await;
             NodeAnswer::Events(read.ok().and_then(Result::ok))
         }
         Ok(NodeRequest::Host) => {
-            let ends = shared.identity.expires_at().and_then(|ends| ends.duration_since(UNIX_EPOCH).ok());
+            let ends = services.identity.expires_at().and_then(|ends| ends.duration_since(UNIX_EPOCH).ok());
             let certificate_ends = ends.map_or(u64::MAX, |ends| ends.as_secs());
             NodeAnswer::Host {
-                management_error: shared.management.error(),
+                management_error: services.management.error(),
                 clock_ms: unix_ms(),
                 certificate_ends,
             }
         }
-        Ok(NodeRequest::Members) => NodeAnswer::Members(members::roster(&shared.map())),
+        Ok(NodeRequest::Members) => NodeAnswer::Members(members::roster(&services.map())),
         Ok(NodeRequest::Announce(announcement)) => {
-            let _ = shared.control.propose(announcement.command()).await;
+            let _ = services.control.propose(announcement.command()).await;
             NodeAnswer::Announced
         }
         Ok(NodeRequest::Snapshot(new)) => {
-            NodeAnswer::Snapshot(snapshots::take_here(shared.clone(), new).await)
+            NodeAnswer::Snapshot(snapshots::take_here(services.clone(), new).await)
         }
-        Ok(NodeRequest::Journal { from }) => NodeAnswer::Journal(guard::journal(shared, from).await),
+        Ok(NodeRequest::Journal { from }) => NodeAnswer::Journal(guard::journal(services, from).await),
         Ok(NodeRequest::HasDelivered { host, keys }) => {
-            NodeAnswer::HasDelivered(shared.witnesses.has_delivered(host, &keys))
+            NodeAnswer::HasDelivered(services.witnesses.has_delivered(host, &keys))
         }
-        Ok(NodeRequest::Logs(request)) => NodeAnswer::Logs(diagnosis::collect(shared, request).await),
-        Ok(NodeRequest::OpenLoginLink { code }) => NodeAnswer::LoginLink(shared.links.open(&code)),
-        Ok(NodeRequest::Network(request)) => NodeAnswer::Network(network_check::serve(shared, request).await),
+        Ok(NodeRequest::Logs(request)) => NodeAnswer::Logs(diagnosis::collect(services, request).await),
+        Ok(NodeRequest::OpenLoginLink { code }) => NodeAnswer::LoginLink(services.links.open(&code)),
+        Ok(NodeRequest::Network(request)) => {
+            NodeAnswer::Network(network_check::serve(services, request).await)
+        }
         Err(_) => NodeAnswer::NotUnderstood,
     };
     serde_json::to_vec(&answer).unwrap_or_default().into()
@@ -197,15 +230,14 @@ pub fn refusal_reply() -> Bytes {
     serde_json::to_vec(&NodeAnswer::NotUnderstood).unwrap_or_default().into()
 }
 
-async fn report(shared: &Shared) -> NodeReport {
-    let (preparing, vms) = (preparing::local_disks(shared), shared.vms.report().await);
-    let tasks = shared.vms.progress.lock().unwrap_or_else(|e| e.into_inner()).clone();
-    let tasks = tasks.into_iter().filter_map(|(task, progress)| Some((task, progress?))).collect();
-    let api = Some(shared.config.api_address());
-    let Some(status) = shared.data.status().await else {
+async fn report(services: &Services) -> NodeReport {
+    let (preparing, vms) = (preparing::local_disks(services), services.vms.report().await);
+    let tasks = services.vms.task_progress();
+    let api = Some(services.config.api_address());
+    let Some(status) = services.data.status().await else {
         return NodeReport { api, preparing, vms, tasks, ..NodeReport::default() };
     };
-    let map = shared.map();
+    let map = services.map();
     let session = |s: &holdfast_engine::route::sessions::SessionStatus| Session {
         protocol: match s.kind {
             FrontEndKind::Iscsi => "iscsi".into(),
@@ -213,7 +245,7 @@ async fn report(shared: &Shared) -> NodeReport {
         },
         initiator: s.initiator.clone(),
         volume: s.volume.and_then(|volume| map.export_name(volume)),
-        node: shared.node.0,
+        node: services.node.0,
     };
     let resyncs = status.owned.iter().flat_map(|(segment, owner)| {
         owner.copies.iter().filter_map(move |copy| {
@@ -245,8 +277,7 @@ async fn report(shared: &Shared) -> NodeReport {
 /// the caller must retry.
 pub async fn fence(shared: &Arc<Shared>, owner: NodeId, segment: SegmentKey, target: FenceTarget) -> bool {
     let FenceTarget { gateway, session } = target;
-    let answer =
-        NodeBackend::new(shared).call_node(owner, &NodeRequest::Fence { segment, gateway, session }).await;
+    let answer = shared.peers.call_node(owner, &NodeRequest::Fence { segment, gateway, session }).await;
     matches!(answer, Ok(NodeAnswer::Fenced(true)))
 }
 
@@ -254,8 +285,7 @@ pub async fn fence(shared: &Arc<Shared>, owner: NodeId, segment: SegmentKey, tar
 /// not know yet or does not reply.
 pub async fn is_initiator_alive(shared: &Arc<Shared>, target: FenceTarget) -> Option<bool> {
     let FenceTarget { gateway, session } = target;
-    let backend = NodeBackend::new(shared);
-    match backend.call_node(gateway.node, &NodeRequest::AskInitiator { gateway, session }).await {
+    match shared.peers.call_node(gateway.node, &NodeRequest::AskInitiator { gateway, session }).await {
         Ok(NodeAnswer::IsThere(is_there)) => is_there,
         _ => None,
     }
@@ -263,28 +293,24 @@ pub async fn is_initiator_alive(shared: &Arc<Shared>, target: FenceTarget) -> Op
 
 /// Returns true if the node's daemon replies to a request, even if the map shows the node as down.
 pub async fn is_responsive(shared: &Arc<Shared>, node: NodeId) -> bool {
-    let backend = NodeBackend::new(shared);
-    let answer = tokio::time::timeout(REPORT_TIMEOUT, backend.call_node(node, &NodeRequest::Report)).await;
+    let answer =
+        tokio::time::timeout(REPORT_TIMEOUT, shared.peers.call_node(node, &NodeRequest::Report)).await;
     matches!(answer, Ok(Ok(NodeAnswer::Report(_))))
 }
 
-impl NodeBackend {
-    pub(super) async fn call_node(
-        &self,
-        node: NodeId,
-        request: &NodeRequest,
-    ) -> Result<NodeAnswer, ApiError> {
-        let body: Bytes = serde_json::to_vec(request).unwrap_or_default().into();
-        let answer = if node == self.0.node {
-            handle_request(&self.0, body).await
-        } else {
-            let address = self.0.map().nodes.get(&node).map(|n| n.address.clone());
-            let address = address.ok_or_else(|| ApiError::not_found("node", &node.to_string()))?;
-            let answer = self.0.rpc.request(node, &address, RpcKind::Node, body).await;
-            answer.map_err(|e| ApiError::new(ErrorKind::Unreachable, e.to_string()))?
-        };
-        serde_json::from_slice(&answer).map_err(|e| {
-            ApiError::new(ErrorKind::Internal, format!("invalid response from node {node}: {e}"))
-        })
+/// Answers this node's requests to itself. A request is cancelled when its caller stops waiting.
+pub async fn answer_own(
+    services: Arc<Services>,
+    mut requests: mpsc::Receiver<OwnRequest>,
+) -> anyhow::Result<()> {
+    while let Some((request, mut reply)) = requests.recv().await {
+        let services = services.clone();
+        tokio::spawn(async move {
+            tokio::select! {
+                answer = handle_request(&services, request) => drop(reply.send(answer)),
+                () = reply.closed() => {}
+            }
+        });
     }
+    Ok(())
 }

@@ -4,31 +4,11 @@
 //! Volume creation waits for these disks if it needs them, so operators can ignore this step. Only the node
 //! itself knows which disks it is preparing, so all running nodes are queried.
 
-use super::api::{NodeBackend, api_error};
-use super::{Shared, view};
-use holdfast_api::ApiError;
-use holdfast_api::client::ANSWER_TIMEOUT;
-use holdfast_api::disks::{Disk, DiskState};
-use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, Node};
-use holdfast_consensus::ProposeError;
+use crate::services::Services;
 use holdfast_types::NodeId;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::{Instant, sleep};
-
-/// Maximum time that volume creation waits for disks being prepared.
-const WAIT_FOR_DISKS: Duration = Duration::from_secs(40);
-/// Maximum time that volume creation waits for unreachable nodes that may be preparing disks.
-const WAIT_FOR_NODES: Duration = Duration::from_secs(10);
-/// Interval between polls of the disks being prepared.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-// Volume creation must stop waiting for disks early enough to reply before the API client times out. The
-// extra 15 seconds allow for a final proposal on a slow control plane.
-const _: () = assert!(WAIT_FOR_DISKS.as_secs() + 15 <= ANSWER_TIMEOUT.as_secs());
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, Weak};
 
 /// A disk that a node is preparing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,164 +20,25 @@ pub struct PreparingDisk {
     pub pool: String,
 }
 
-/// The disks and nodes that volume creation may wait for.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct ExpectedDisks {
-    disks: Vec<PreparingDisk>,
-    /// Nodes that have run, have no disk yet and do not answer. They may only be busy preparing their first.
-    silent: Vec<NodeId>,
-}
+/// The disk that is being added through the API, if any.
+#[derive(Default)]
+pub struct AddedDisk(Mutex<Weak<PreparingDisk>>);
 
-impl ExpectedDisks {
-    /// Returns the time until which a volume creation that began at `asked` waits for these disks and nodes.
-    fn deadline(&self, asked: Instant) -> Instant {
-        match (self.disks.is_empty(), self.silent.is_empty()) {
-            (true, true) => asked,
-            (true, false) => asked + WAIT_FOR_NODES,
-            (false, _) => asked + WAIT_FOR_DISKS,
-        }
+impl AddedDisk {
+    /// Lists `disk` as being prepared until it is dropped.
+    pub fn announce(&self, disk: &Arc<PreparingDisk>) {
+        *self.0.lock().unwrap_or_else(|e| e.into_inner()) = Arc::downgrade(disk);
     }
 }
 
 /// Returns the disks that this node is preparing, for `disk add` or for its first start.
-pub(super) fn local_disks(shared: &Shared) -> Vec<PreparingDisk> {
-    let added = shared.adding.lock().unwrap_or_else(|e| e.into_inner()).upgrade();
-    let map = shared.map();
-    let first = shared.dir.load_bootstrap().ok().flatten();
+pub(super) fn local_disks(services: &Services) -> Vec<PreparingDisk> {
+    let added = services.adding.0.lock().unwrap_or_else(|e| e.into_inner()).upgrade();
+    let map = services.map();
+    let first = services.dir.load_bootstrap().ok().flatten();
     let of_first = first.iter().flat_map(|first| {
         let disks = first.disks.iter().filter(|d| !map.disks.contains_key(&d.id));
-        disks.map(|d| PreparingDisk { node: shared.node, path: d.path.clone(), pool: first.pool.clone() })
+        disks.map(|d| PreparingDisk { node: services.node, path: d.path.clone(), pool: first.pool.clone() })
     });
     added.as_deref().cloned().into_iter().chain(of_first).collect()
-}
-
-impl NodeBackend {
-    /// Proposes a command that creates volumes. If disks are lacking, retries as the disks being prepared
-    /// become ready.
-    pub(super) async fn propose_volume(
-        &self,
-        command: Command,
-        pool: &str,
-    ) -> Result<CommandResult, ApiError> {
-        self.check_membership()?;
-        if self.caller().dry_run {
-            return self.simulate(command).await;
-        }
-        let asked = Instant::now();
-        let mut before = None;
-        loop {
-            let last = Instant::now() >= asked + WAIT_FOR_DISKS;
-            let answer = self.0.control.propose(command.clone()).await;
-            if !answer.as_ref().is_err_and(lacks_disks) {
-                return answer.map_err(api_error);
-            }
-            // Propose again whenever the list of disks being prepared changes. An empty list alone is no
-            // reason to give up, because a disk may have become ready just after the proposal. Only equal
-            // lists before and after a proposal prove that nothing changed.
-            let mut listed = self.being_prepared(pool).await;
-            while before.as_ref() == Some(&listed) && Instant::now() < listed.deadline(asked) {
-                sleep(POLL_INTERVAL).await;
-                listed = self.being_prepared(pool).await;
-            }
-            if last || before.as_ref() == Some(&listed) {
-                let refused = answer.map_err(api_error);
-                return match listed.disks.is_empty() {
-                    true => refused,
-                    false => refused.map_err(|e| e.hint(still_preparing_hint(&listed.disks))),
-                };
-            }
-            before = Some(listed);
-        }
-    }
-
-    /// Returns the disks being prepared for `pool`, and the unreachable nodes that may be preparing more.
-    async fn being_prepared(&self, pool: &str) -> ExpectedDisks {
-        let map = self.0.newest_map().await;
-        let (all, silent) = self.prepared_by(&map, |_| true).await;
-        let has_run = |node: &NodeId| map.nodes.get(node).is_some_and(|n| n.incarnation.0 > 0);
-        ExpectedDisks {
-            disks: all.into_iter().filter(|d| d.pool == pool).collect(),
-            silent: silent
-                .into_iter()
-                .filter(|node| has_run(node) && map.disks_of(*node).next().is_none())
-                .collect(),
-        }
-    }
-
-    /// Returns the disks being prepared on the nodes that `is_asked` selects, and the nodes that did not answer.
-    async fn prepared_by(
-        &self,
-        map: &ClusterMap,
-        is_asked: impl Fn(&Node) -> bool,
-    ) -> (Vec<PreparingDisk>, BTreeSet<NodeId>) {
-        let nodes = map.nodes.values().filter(|n| is_asked(n)).map(|n| n.id).collect();
-        let reports = self.ask_for_reports(map, nodes).await;
-        (reports.answered.into_values().flat_map(|r| r.preparing).collect(), reports.silent)
-    }
-
-    /// Returns the map for display, and the API representation of the disks that it lacks because they are still
-    /// being prepared.
-    pub(super) async fn map_and_preparing_disks(&self) -> (Arc<ClusterMap>, Vec<Disk>) {
-        let (prepared, _) = self.prepared_by(&view::observed_map(&self.0), |_| true).await;
-        // A node stops listing a disk as soon as its own map has it, so this map must be read afterwards.
-        let map = match view::Connectivity::now(&self.0).lost_majority() {
-            true => view::observed_map(&self.0),
-            false => self.0.newest_map().await,
-        };
-        let to_come = prepared.iter().filter(|d| !is_known(&map, d)).map(to_api_disk).collect();
-        (map, to_come)
-    }
-
-    /// Returns the disks being prepared on nodes that have no disk yet. Other nodes are not queried.
-    pub(super) async fn preparing_first_disks(&self, map: &ClusterMap) -> Vec<(NodeId, String)> {
-        let (prepared, _) = self.prepared_by(map, |n| map.disks_of(n.id).next().is_none()).await;
-        let to_come = prepared.iter().filter(|d| !is_known(map, d));
-        to_come.map(|d| (d.node, d.path.display().to_string())).collect()
-    }
-}
-
-/// Returns true if the cluster map already has this disk. A node may finish preparing a disk just after
-/// reporting it as being prepared.
-fn is_known(map: &ClusterMap, disk: &PreparingDisk) -> bool {
-    map.disks_of(disk.node).any(|d| d.serves() && disk.path == Path::new(&d.path))
-}
-
-fn to_api_disk(disk: &PreparingDisk) -> Disk {
-    Disk {
-        node: disk.node.0,
-        path: disk.path.display().to_string(),
-        state: DiskState::Preparing,
-        pool: disk.pool.clone(),
-        ..Disk::default()
-    }
-}
-
-/// Returns true if an additional disk could make the rejected command succeed.
-fn lacks_disks(error: &ProposeError) -> bool {
-    use CommandError::{NotEnoughDisks, PoolTooSmall};
-    matches!(error, ProposeError::Rejected(NotEnoughDisks { .. } | PoolTooSmall { .. }))
-}
-
-fn still_preparing_hint(listed: &[PreparingDisk]) -> String {
-    let each = listed.iter().map(|d| format!("{} on node {}", d.path.display(), d.node));
-    let each = each.collect::<Vec<_>>().join(", ");
-    format!(
-        "still being prepared: {each}; try again when `holdfast disk ls` shows that preparation has finished"
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_timeout_hint_names_the_disks_being_prepared() {
-        let disk =
-            |n, path: &str| PreparingDisk { node: NodeId(n), path: path.into(), pool: "default".into() };
-        assert_eq!(
-            still_preparing_hint(&[disk(1, "/dev/sdb"), disk(3, "/srv/disk")]),
-            "still being prepared: /dev/sdb on node 1, /srv/disk on node 3; try again when \
-             `holdfast disk ls` shows that preparation has finished"
-        );
-    }
 }

@@ -1,6 +1,6 @@
 //! Drives the state machines of `holdfast-procedures` with the real clock, consensus and peers.
 
-use super::{Shared, node_requests};
+use crate::{Shared, node_requests};
 use futures::future::{BoxFuture, OptionFuture, abortable};
 use futures::stream::{FuturesUnordered, StreamExt};
 use holdfast_data::boot_time;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Runs a procedure to its end. `act` performs its actions, and a cancelled action is dropped.
-pub(super) async fn drive<'a, P: Procedure>(
+pub async fn drive<'a, P: Procedure>(
     shared: &'a Arc<Shared>,
     procedure: P,
     act: impl Fn(P::Action) -> BoxFuture<'a, Answer>,

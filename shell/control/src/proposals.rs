@@ -3,7 +3,7 @@
 //! A node shutdown, a takeover or a volume deletion affects many segments at once. Queued commands are
 //! combined into one proposal, so hundreds of segments need only a few consensus rounds.
 
-use super::Shared;
+use crate::Shared;
 use futures::future::BoxFuture;
 use holdfast_cluster::{Command, CommandError, CommandResult, CopyCommand, SingleCommand, SingleResult};
 use holdfast_consensus::ProposeError;

@@ -1,9 +1,9 @@
 //! Connects the flight recorder to this node's heartbeat data and disk list.
 
-use super::Shared;
+use crate::Shared;
 use crate::liveness::heartbeat::Heartbeats;
 use holdfast_cluster::ClusterMap;
-use holdfast_recorder::{Peer, RecordData, Recorder, SampleSource};
+use holdfast_recorder::{Peer, RecordData, Recorder, SampleSource, StatsRequest, Sums, records, stats};
 use holdfast_types::NodeId;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,6 +14,11 @@ use tokio::task::spawn_blocking;
 /// Semaphore that allows one reader of the flight recorder at a time, because each reader loads the whole 64
 /// MiB file.
 static READERS: Semaphore = Semaphore::const_new(1);
+
+/// Aggregates this node's flight recorder data. Returns `None` if the recorder cannot be read.
+pub async fn read_stats(shared: &Shared, asked: StatsRequest) -> Option<Vec<Sums>> {
+    read(shared, move |ring| stats(records(ring), &asked)).await
+}
 
 struct Node {
     node: NodeId,
@@ -26,7 +31,7 @@ struct Node {
 /// stores the records that arrive on `notes`. Returns `None` on failure; the node then runs without a
 /// recorder.
 pub fn start(shared: &Shared, notes: Receiver<Vec<RecordData>>) -> Option<Recorder> {
-    let (heartbeats, map) = (shared.heartbeats.clone(), shared.control.map());
+    let (heartbeats, map) = (shared.peers.heartbeats().clone(), shared.control.map());
     let node = Node { node: shared.node, heartbeats, map, notes };
     let started = Recorder::start(shared.dir.recorder(), node);
     started.inspect_err(|error| tracing::warn!(%error, "cannot start the flight recorder")).ok()

@@ -4,8 +4,9 @@
 //! The first refusal is logged immediately. Later ones are rate-limited, because peers reconnect many times
 //! per second. Port scans and probes that hang up are only counted in the metrics.
 
-use super::Shared;
-use super::events::Events;
+use crate::Shared;
+use crate::events::Events;
+use crate::services::Services;
 use holdfast_events::PathChange;
 use holdfast_net::{ConnectError, RefusalReason, RefusalStats};
 use holdfast_types::NodeId;
@@ -23,9 +24,9 @@ const BROWSER_POLL_INTERVAL: Duration = Duration::from_secs(5);
 pub async fn report(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut told = LoggedRefusals::default();
     loop {
-        shared.refusals.changed().await;
+        shared.peers.refusals().changed().await;
         let now = Instant::now();
-        for (refusal, refused) in shared.refusals.snapshot() {
+        for (refusal, refused) in shared.peers.refusals().snapshot() {
             if let Some(count) = told.take_unlogged(now, refusal, refused) {
                 shared.events.refused(refusal, count, refused.last.ip());
             }
@@ -34,11 +35,11 @@ pub async fn report(shared: Arc<Shared>) -> anyhow::Result<()> {
 }
 
 /// Logs refused browser requests: forged session cookies and cross-site requests. Never returns.
-pub async fn report_browsers(shared: Arc<Shared>) -> anyhow::Result<()> {
+pub async fn report_browsers(services: Arc<Services>) -> anyhow::Result<()> {
     let (mut when, mut untold) = (RateLimiter::default(), BTreeMap::new());
     loop {
         tokio::time::sleep(BROWSER_POLL_INTERVAL).await;
-        for (stranger, (count, from)) in shared.accepted.take_rejections() {
+        for (stranger, (count, from)) in services.accepted.take_rejections() {
             let (before, last) = untold.entry(stranger).or_insert((0, None));
             (*before, *last) = (*before + count, from);
         }
@@ -46,7 +47,7 @@ pub async fn report_browsers(shared: Arc<Shared>) -> anyhow::Result<()> {
         untold.retain(|stranger, (count, from)| {
             let is_told = when.try_acquire(now, *stranger);
             if is_told {
-                shared.events.browser_refused(*stranger, *count, *from);
+                services.events.browser_refused(*stranger, *count, *from);
             }
             !is_told
         });

@@ -1,19 +1,18 @@
-//! Converts rejected control plane commands into API errors. The message comes from the control plane; this
-//! module adds a kind and a hint for every rejection. The real node and the fake cluster both use this
-//! mapping.
+//! Converts rejected commands into API errors. The message comes from the control plane; this module adds a kind
+//! and a hint.
 
-use crate::error::{ApiError, ErrorKind};
-use crate::volumes::Session;
+use holdfast_api::error::list_hint;
+use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::CommandError;
+use holdfast_consensus::ProposeError;
 
-impl From<CommandError> for ApiError {
-    fn from(error: CommandError) -> Self {
-        let (kind, next) = kind_and_hint(&error);
-        let said = ApiError::new(kind, error.to_string()).hint(next);
-        match field(&error) {
-            Some(field) => said.field(field),
-            None => said,
-        }
+/// Returns the API error for a command that the control plane has rejected.
+pub fn rejected(error: CommandError) -> ApiError {
+    let (kind, next) = kind_and_hint(&error);
+    let said = ApiError::new(kind, error.to_string()).hint(next);
+    match field(&error) {
+        Some(field) => said.field(field),
+        None => said,
     }
 }
 
@@ -34,25 +33,6 @@ fn field(error: &CommandError) -> Option<&'static str> {
         E::BadVm { what, .. } if what.contains("memory") => "memory",
         _ => return None,
     })
-}
-
-/// Maximum number of initiators listed in a "volume in use" error.
-const MAX_LISTED_INITIATORS: usize = 5;
-
-impl ApiError {
-    /// Returns the error for taking a volume from its sessions. `flag` is the option that overrides it.
-    pub fn in_use(volume: &str, sessions: &[Session], flag: &str) -> Self {
-        let one = |s: &Session| match s.initiator.as_str() {
-            "" => format!("a client over {} through node {}", s.protocol, s.node),
-            name => format!("{name} through node {}", s.node),
-        };
-        let mut who: Vec<String> = sessions.iter().take(MAX_LISTED_INITIATORS).map(one).collect();
-        if let more @ 1.. = sessions.len().saturating_sub(MAX_LISTED_INITIATORS) {
-            who.push(format!("{more} more"));
-        }
-        Self::new(ErrorKind::Conflict, format!("volume {volume:?} is in use: {}", who.join(", ")))
-            .hint(format!("disconnect them first, or add {flag}"))
-    }
 }
 
 fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
@@ -207,28 +187,20 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
     (kind, next.to_owned())
 }
 
-/// Returns a hint with the command that lists objects of this kind.
-pub(crate) fn list_hint(what: &str) -> String {
-    match what {
-        "mute" => "list them with `holdfast alarm mutes`".to_owned(),
-        "alarm target" => "list them with `holdfast alarm target ls`".to_owned(),
-        "backup target" => "list them with `holdfast backup target ls`".to_owned(),
-        "bin entry" => "list them with `holdfast bin ls`".to_owned(),
-        _ => format!("list them with `holdfast {} ls`", noun(what)),
-    }
+pub fn unexpected_result() -> ApiError {
+    ApiError::new(ErrorKind::Internal, "unexpected response from the control plane")
 }
 
-/// Returns the API path that lists objects of this kind.
-pub(crate) fn list_path(what: &str) -> String {
-    if what == "bin entry" { "/v1/bin".into() } else { format!("/v1/{}s", noun(what)) }
-}
-
-fn noun(what: &str) -> &str {
-    match what {
-        "virtual machine" => "vm",
-        "API token" => "api-token",
-        "alarm target" => "alarm-target",
-        "backup target" => "backup-target",
-        other => other,
-    }
+pub fn api_error(error: ProposeError) -> ApiError {
+    let (kind, next) = match &error {
+        ProposeError::Rejected(refused) => return rejected(refused.clone()),
+        ProposeError::Unavailable => {
+            (ErrorKind::Unavailable, "`holdfast status` shows which nodes are unreachable")
+        }
+        ProposeError::Unknown => {
+            (ErrorKind::Unknown, "check whether the change was applied before you retry")
+        }
+        ProposeError::TooLong { .. } => (ErrorKind::Invalid, "reduce the size of the request"),
+    };
+    ApiError::new(kind, error.to_string()).hint(next)
 }

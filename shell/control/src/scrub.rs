@@ -7,8 +7,10 @@
 //! The node persists the time up to which all due scrubs are complete. After downtime, it catches up on at
 //! most one period.
 
-use super::{Shared, check::check_local, unix_seconds};
+use crate::check::check_local;
 use crate::config::ScrubState;
+use crate::services::Services;
+use crate::{Shared, unix_seconds};
 use holdfast_cluster::{UnixSeconds, due_for_scrub};
 use holdfast_events::CopyEvent;
 use holdfast_types::Duration as Pace;
@@ -28,21 +30,35 @@ const MIN_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Scrub totals of this node since the daemon started.
 #[derive(Debug, Default)]
 pub struct ScrubCounters {
-    pub segments: AtomicU64,
+    segments: AtomicU64,
     /// Bytes compared, counting one copy of each segment.
-    pub bytes: AtomicU64,
+    bytes: AtomicU64,
     /// Number of bad blocks found, counted per copy.
-    pub findings: AtomicU64,
+    findings: AtomicU64,
+}
+
+impl ScrubCounters {
+    pub fn segments(&self) -> u64 {
+        self.segments.load(Ordering::Relaxed)
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    pub fn findings(&self) -> u64 {
+        self.findings.load(Ordering::Relaxed)
+    }
 }
 
 /// Scrubs segments as they become due. Runs until the node stops.
-pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
-    let every = shared.scrub_every.as_secs();
+pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
+    let every = services.options.scrub_every.as_secs();
     if every == 0 {
         std::future::pending::<()>().await;
     }
-    let look_every = (shared.scrub_every / 10).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
-    let mut through = match shared.dir.load_scrub() {
+    let look_every = (services.options.scrub_every / 10).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
+    let mut through = match services.dir.load_scrub() {
         Ok(kept) => kept.map_or_else(unix_seconds, |kept| UnixSeconds(kept.through_unix_seconds)),
         Err(error) => {
             tracing::warn!(%error, "cannot load the scrub progress; tracking restarts now");
@@ -54,30 +70,30 @@ pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
         let now = unix_seconds();
         let earliest = UnixSeconds(now.0.saturating_sub(every));
         if through < earliest {
-            shared.events.record(CopyEvent::ScrubBehind { seconds: earliest.0 - through.0 });
+            services.events.record(CopyEvent::ScrubBehind { seconds: earliest.0 - through.0 });
         }
         // Catch up on at most one scrub period. The upper bound `now` matters if the clock was set back.
         through = through.clamp(earliest, now);
-        let due = due_for_scrub(&shared.map(), shared.node, through, now, every);
+        let due = due_for_scrub(&services.map(), services.node, through, now, every);
         let any = !due.is_empty();
         for (at, segment) in due {
             // Scrub faster if the segment is long overdue. If `check_local` returns `None`, another node has
             // become the owner and will scrub the segment when it is next due.
             let behind = unix_seconds().0.saturating_sub(at.0) > every / 10;
             let pace = if behind { PACE_BEHIND } else { PACE };
-            if let Some(checked) = check_local(&shared, segment, pace).await {
-                let volume = shared.map().volumes.get(&segment.segment.volume).map(|v| v.name.clone());
-                shared.events.scrubbed(&volume.unwrap_or_default(), &checked.findings, checked.unlisted);
-                shared.scrubbed.segments.fetch_add(1, Ordering::Relaxed);
-                shared.scrubbed.bytes.fetch_add(checked.bytes, Ordering::Relaxed);
+            if let Some(checked) = check_local(&services, segment, pace).await {
+                let volume = services.map().volumes.get(&segment.segment.volume).map(|v| v.name.clone());
+                services.events.scrubbed(&volume.unwrap_or_default(), &checked.findings, checked.unlisted);
+                services.scrubbed.segments.fetch_add(1, Ordering::Relaxed);
+                services.scrubbed.bytes.fetch_add(checked.bytes, Ordering::Relaxed);
                 let findings = checked.findings.len() as u64 + checked.unlisted;
-                shared.scrubbed.findings.fetch_add(findings, Ordering::Relaxed);
+                services.scrubbed.findings.fetch_add(findings, Ordering::Relaxed);
             }
-            save_progress(&shared, at).await;
+            save_progress(&services, at).await;
         }
         through = now;
         if any {
-            save_progress(&shared, now).await;
+            save_progress(&services, now).await;
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Drives the procedures that register, fence and end initiator sessions.
 
-use super::procedures::drive;
-use super::{Shared, node_requests};
+use crate::procedures::drive;
+use crate::{Shared, node_requests};
 use holdfast_cluster::FenceTarget;
 use holdfast_data::boot_time;
 use holdfast_engine::{Input, Registration};
@@ -78,7 +78,7 @@ pub(super) async fn is_initiator_alive(shared: &Shared, target: FenceTarget) -> 
 }
 
 /// Periodically ends abandoned sessions. Never returns.
-pub(super) async fn end_abandoned_sessions(shared: Arc<Shared>) {
+pub async fn end_abandoned_sessions(shared: Arc<Shared>) {
     let procedure = EndAbandonedSessions::new(shared.node, SCAN_INTERVAL);
     drive(&shared, procedure, |ListSessions| Box::pin(list_sessions(&shared))).await;
 }

@@ -2,7 +2,8 @@
 //!
 //! A task calls [`claim`] before its first write, and stops if [`exhausted`] returns.
 
-use super::Shared;
+use crate::Shared;
+use crate::rejection::rejected;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{Command, CommandError, SpaceNeed, TaskCommand, TaskId};
 
@@ -10,7 +11,7 @@ use holdfast_cluster::{Command, CommandError, SpaceNeed, TaskCommand, TaskId};
 pub(super) async fn claim(shared: &Shared, task: TaskId, need: SpaceNeed) -> Result<(), ApiError> {
     let claimed = shared.propose_until_done(Command::Task(TaskCommand::ClaimSpace { task, need })).await;
     claimed.map(drop).map_err(|error| match error.downcast() {
-        Ok(refusal) => super::api::api_error(refusal),
+        Ok(refusal) => crate::rejection::api_error(refusal),
         Err(other) => ApiError::new(ErrorKind::Internal, other.to_string()),
     })
 }
@@ -23,7 +24,7 @@ pub(super) async fn exhausted(shared: &Shared, task: TaskId) -> ApiError {
         if let Err(shortage) = checked {
             let message =
                 format!("stopped, because other writes have taken its space: the job still {shortage}");
-            return ApiError { message, ..CommandError::NoSpace(shortage.into()).into() };
+            return ApiError { message, ..rejected(CommandError::NoSpace(shortage.into())) };
         }
         if maps.changed().await.is_err() {
             return std::future::pending().await;

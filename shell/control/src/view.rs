@@ -1,14 +1,19 @@
 //! Builds the API representation of the cluster from the cluster map, the consensus state and heartbeats.
 
-use super::Shared;
-use super::api::rebalancing;
+use crate::Shared;
 use crate::config::Ports;
+use crate::services::Services;
 use holdfast_alarm::Problem;
 use holdfast_api::cluster::{Cluster, SegmentCounts, Status};
-use holdfast_api::volumes::{CopyState, VolumeUrls};
-use holdfast_api::{disks, nodes as api_nodes, pools as api_pools, volumes};
+use holdfast_api::endpoint::Role;
+use holdfast_api::rebalancing::BalanceState;
+use holdfast_api::volumes::{self, CopyState, VolumeUrls};
+use holdfast_api::{disks, nodes as api_nodes, pools as api_pools};
 use holdfast_checksum::crc32c;
-use holdfast_cluster::{ClusterMap, DiskState, NodeState, Waiting, unmovable_copies};
+use holdfast_cluster::{
+    ClusterMap, ConsoleCertificate, DiskState, MoveObstacle, NodeState, Waiting, plan_balance,
+    unmovable_copies,
+};
 use holdfast_health::{Health, SegmentHealth, UnhealthySegments, health};
 use holdfast_types::{DiskId, NodeId, ReplicaRef, SegmentInfo};
 use serde::Serialize;
@@ -22,6 +27,32 @@ use tokio::time::Instant;
 /// Time without a heartbeat after which a node counts as silent. Equals ten heartbeats, as in the failure
 /// detector.
 const SILENT_AFTER: Duration = Duration::from_secs(1);
+
+/// Returns the state of a pool's rebalancing, and its explanation.
+pub fn balance_state(map: &ClusterMap, pool: &str) -> (BalanceState, String) {
+    let moving = (BalanceState::Rebalancing, "copies move from fuller disks to emptier ones".into());
+    if map.is_balancing_paused(pool) {
+        let reason = format!("no further moves start until `holdfast pool rebalance {pool} --resume`");
+        return (BalanceState::Paused, reason);
+    }
+    if map.running_moves(pool).next().is_some() {
+        return moving;
+    }
+    if !map.is_uneven(pool) {
+        return (BalanceState::Balanced, "the disks are about equally full".into());
+    }
+    if plan_balance(map, pool, 0, 1).is_empty() {
+        let reason = "no move would help: the emptier disks are too small for the copies, slow or failing, or \
+                      their nodes already have a copy of each segment; add a disk to the node with the fullest disk";
+        return (BalanceState::Uneven, reason.into());
+    }
+    let reason = match map.move_obstacle(pool) {
+        None => return moving,
+        Some(MoveObstacle::NodeAway(node)) => format!("node {node} is not up, or is in maintenance"),
+        Some(MoveObstacle::Repair) => "copies must first be rebuilt or evacuated".into(),
+    };
+    (BalanceState::Waiting, reason)
+}
 
 fn node_state(state: NodeState) -> api_nodes::NodeState {
     match state {
@@ -66,7 +97,7 @@ pub fn node(
 
 fn guard(map: &ClusterMap, host: NodeId, summary: &holdfast_alarm::GuardSummary) -> api_nodes::Guard {
     let witnessed = holdfast_health::witness_findings(map, host);
-    let witnesses = super::guard::running_witnesses(map, host);
+    let witnesses = crate::guard::witness::running_witnesses(map, host);
     let findings =
         witnessed.iter().copied().chain(&summary.findings).cloned().map(|finding| api_nodes::HostFinding {
             id: finding.id,
@@ -149,7 +180,7 @@ pub fn pools(map: &ClusterMap) -> Vec<api_pools::Pool> {
             full_ms: None,
             provisioned: volumes().map(|v| v.size * u64::from(v.copies)).sum(),
             volumes: volumes().count() as u32,
-            balance: rebalancing::state(map, name).0,
+            balance: balance_state(map, name).0,
             reclaim_after_seconds: map.pools[name].reclaim_after_seconds,
         }
     };
@@ -157,10 +188,10 @@ pub fn pools(map: &ClusterMap) -> Vec<api_pools::Pool> {
 }
 
 /// Sets the time when each pool will be full, from this node's history of free space.
-pub fn add_forecasts(shared: &Shared, map: &ClusterMap, pools: &mut [api_pools::Pool]) {
-    let history = shared.alarms.space_history.lock().unwrap_or_else(|e| e.into_inner());
+pub fn add_forecasts(services: &Services, map: &ClusterMap, pools: &mut [api_pools::Pool]) {
+    let history = services.alarms.space_history();
     for pool in pools {
-        pool.full_ms = history.pool_full_at(super::unix_seconds(), map, &pool.name).map(|at| at.as_millis());
+        pool.full_ms = history.pool_full_at(crate::unix_seconds(), map, &pool.name).map(|at| at.as_millis());
     }
 }
 
@@ -216,7 +247,7 @@ fn volume_with_health(
         size: volume.size,
         pool: volume.pool.clone(),
         copies: volume.copies,
-        health,
+        health: api_health(health),
         created_ms: volume.created.as_millis(),
         iqn: [holdfast_iscsi::IQN_PREFIX, &volume.name].concat(),
         revision: volume_revision(volume),
@@ -267,7 +298,7 @@ impl Connectivity {
     /// Takes a snapshot of the current connectivity.
     pub fn now(shared: &Shared) -> Self {
         let (map, control) = (shared.map(), shared.control.metrics());
-        let heard = shared.heartbeats.last_received();
+        let heard = shared.peers.heartbeats().last_received();
         let now = Instant::now();
         let hears = |n: &NodeId| {
             *n == shared.node || heard.get(n).is_some_and(|at| now.duration_since(*at) < SILENT_AFTER)
@@ -332,7 +363,7 @@ pub fn cluster_summary(
         map_version: map.version,
         map_age_ms: alone.and_then(|a| a.age).map(|age| age.as_millis() as u64),
         unreachable_nodes: alone.map_or_else(Vec::new, |a| a.silent.iter().map(|n| n.0).collect()),
-        health: health(&problems),
+        health: api_health(health(&problems)),
         problems,
         segments: segment_counts(map, segments),
     }
@@ -371,6 +402,30 @@ pub fn volume_revision(volume: &holdfast_cluster::Volume) -> String {
 pub fn revision(of: &impl Serialize) -> String {
     // Serialising plain fields cannot fail.
     format!("{:08x}", crc32c(&postcard::to_extend(of, Vec::with_capacity(128)).unwrap_or_default()))
+}
+
+const fn api_health(value: Health) -> holdfast_api::cluster::Health {
+    match value {
+        Health::Healthy => holdfast_api::cluster::Health::Healthy,
+        Health::Degraded => holdfast_api::cluster::Health::Degraded,
+        Health::Stalled => holdfast_api::cluster::Health::Stalled,
+    }
+}
+
+pub const fn api_role(value: holdfast_cluster::Role) -> Role {
+    match value {
+        holdfast_cluster::Role::Viewer => Role::Viewer,
+        holdfast_cluster::Role::Operator => Role::Operator,
+        holdfast_cluster::Role::Admin => Role::Admin,
+    }
+}
+
+/// Returns the start of all links to the console, without a final slash.
+pub fn console_url(installed: Option<&ConsoleCertificate>, api: SocketAddr) -> String {
+    match installed {
+        Some(certificate) => format!("https://{}:{}", certificate.name, api.port()),
+        None => format!("https://{api}"),
+    }
 }
 
 #[cfg(test)]

@@ -1,33 +1,15 @@
-//! Collects the data for `holdfast why`: every node's events, and its flight recorder data around the time of
-//! the incident. `core/why` determines the cause from this data.
+//! Reads this node's events and flight recorder data for `holdfast why`.
 
-use super::api::NodeBackend;
-use super::api::named::Named;
-use super::node_requests::{NodeAnswer, NodeRequest};
-use super::{Shared, network_check, recorder, unix_seconds, view};
-use holdfast_api::ApiError;
-use holdfast_api::backend::Answer;
-use holdfast_api::cluster::Health;
-use holdfast_api::event_log::LogQuery;
+use crate::event_log::LogQuery;
+use crate::{Shared, recorder};
 use holdfast_api::events::Event;
-use holdfast_api::vms::VmState;
-use holdfast_api::volumes::Volumes;
-use holdfast_api::why::{Explanation, Why, WhyQuery};
-use holdfast_types::NodeId;
-use holdfast_why::{
-    AccountFacts, HostRecords, NodeNow, Object, Record, RecorderHistory, VmNow, VolumeNow, account,
-    incident_time,
-};
+use holdfast_why::RecorderHistory;
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
 use tokio::task::spawn_blocking;
-
-/// Timeout for a node's reply. A loaded host needs several seconds to read its flight recorder.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A request for a node's recorded history.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) enum HistoryRequest {
+pub enum HistoryRequest {
     /// Requests all events that have a clue.
     Events,
     /// Requests the flight recorder data around the given time.
@@ -36,7 +18,7 @@ pub(super) enum HistoryRequest {
 
 /// The reply to a `HistoryRequest`. `None` means that the data cannot be read.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum HistoryReply {
+pub enum HistoryReply {
     Events(Option<Vec<Event>>),
     Recorded(Option<RecorderHistory>),
 }
@@ -55,107 +37,9 @@ async fn events(shared: &Shared) -> Option<Vec<Event>> {
     Some(events.into_iter().filter(|event| event.clue.is_some()).collect())
 }
 
-/// Returns `None` for a clue that only another version knows.
-fn decode(event: Event) -> Option<Record> {
-    let clue = serde_json::from_value(event.clue?).ok()?;
-    Some(Record {
-        at_ms: event.time_ms,
-        node: event.node,
-        clue,
-        message: event.message,
-        reason: event.reason,
-    })
-}
-
 async fn recorded(shared: &Shared, around_ms: u64) -> Option<RecorderHistory> {
     recorder::read(shared, move |ring| {
         holdfast_recorder::history(holdfast_recorder::records(ring), around_ms)
     })
     .await
-}
-
-impl NodeBackend {
-    async fn account(&self, text: &str, at_ms: Option<u64>) -> Result<Explanation, ApiError> {
-        let object = self.find_object(text).await?;
-        let map = view::observed_map(&self.0);
-        let read = |_, answer| match answer {
-            NodeAnswer::Past(HistoryReply::Events(events)) => events,
-            _ => None,
-        };
-        let (nodes, request) =
-            (map.nodes.keys().copied().collect(), |_| NodeRequest::Past(HistoryRequest::Events));
-        let mut events = self.ask_nodes(&map, nodes, REPLY_TIMEOUT, request, read).await.answered;
-        let answering = events.keys().copied().collect();
-        // The account names the hosts whose events are missing.
-        let host = |node: &NodeId| HostRecords {
-            node: node.0,
-            name: map.nodes[node].name.clone(),
-            events: events.remove(node).map(|events| events.into_iter().filter_map(decode).collect()),
-            recorded: None,
-        };
-        let asked = (self.0.node.0, unix_seconds().as_millis());
-        let network_alarms = match self.find_named(&map, text)? {
-            Named::Node(node) => network_check::alarms_of(&map, &[node], None),
-            Named::Vm(vm) => {
-                let hosts =
-                    vm.run.map(|run| run.node).into_iter().chain(vm.ended.as_ref().map(|ended| ended.node));
-                network_check::alarms_of(&map, &Vec::from_iter(hosts), Some(vm))
-            }
-            Named::Volume(_) => Vec::new(),
-        };
-        let mut facts = AccountFacts {
-            object,
-            network_alarms,
-            at_ms,
-            asked,
-            hosts: map.nodes.keys().map(host).collect(),
-        };
-        let Some(around_ms) = incident_time(&facts) else { return Ok(account(&facts)) };
-        let read = |_, answer| match answer {
-            NodeAnswer::Past(HistoryReply::Recorded(recorded)) => recorded,
-            _ => None,
-        };
-        let request = |_| NodeRequest::Past(HistoryRequest::Recorded { around_ms });
-        let mut recorded = self.ask_nodes(&map, answering, REPLY_TIMEOUT, request, read).await.answered;
-        facts.hosts.iter_mut().for_each(|host| host.recorded = recorded.remove(&NodeId(host.node)));
-        Ok(account(&facts))
-    }
-
-    async fn find_object(&self, text: &str) -> Result<Object, ApiError> {
-        let map = view::observed_map(&self.0);
-        match self.find_named(&map, text)? {
-            Named::Vm(vm) => {
-                let vm = self.show_vm(&map, &vm.name).await?;
-                let state = serde_json::to_value(vm.state).ok();
-                let state = state.and_then(|word| Some(word.as_str()?.replace('-', " ")));
-                let state = state.unwrap_or_default();
-                let is_settled = matches!(vm.state, VmState::Running | VmState::Stopped);
-                Ok(Object::Vm(VmNow { name: vm.name, state, is_settled, reason: vm.reason }))
-            }
-            Named::Node(node) => {
-                let is_up = map.nodes.get(&node).is_some_and(|n| n.state.is_responsive());
-                let findings = map.guard(node).into_iter().flat_map(|guard| &guard.findings);
-                let findings = findings
-                    .chain(holdfast_health::witness_findings(&map, node))
-                    .map(|f| (f.since.unwrap_or(unix_seconds()).as_millis(), f.text.clone()));
-                Ok(Object::Node(NodeNow { node: node.0, is_up, findings: findings.collect() }))
-            }
-            Named::Volume(volume) => {
-                let found = self.volume(volume.name.clone()).await?;
-                let copies = found.segments.iter().flat_map(|segment| &segment.copies);
-                let mut copies: Vec<_> = copies.map(|copy| (copy.node, copy.disk.clone())).collect();
-                copies.sort_unstable();
-                copies.dedup();
-                let waits = found.volume.health == Health::Stalled;
-                let (name, id) = (found.volume.name, found.volume.id);
-                Ok(Object::Volume(VolumeNow { name, id, copies, is_stalled: waits }))
-            }
-        }
-    }
-}
-
-impl Why for NodeBackend {
-    fn why(&self, object: String, query: WhyQuery) -> Answer<'_, Explanation> {
-        Box::pin(async move { self.account(&object, query.at_ms).await })
-    }
 }

@@ -1,14 +1,17 @@
 //! Runs a [`crate::worker`] process, and names the exports that it uses.
 
-use super::Shared;
-use crate::worker::{Job, Operation, Report};
+use crate::services::Services;
+use holdfast_api::tasks::Progress;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_backup::ErrorKind as BackupError;
+use holdfast_backup::{Error, ErrorKind as BackupError, Target};
 use holdfast_cluster::{ClusterMap, TaskId};
 use holdfast_engine::Input;
-use holdfast_types::{SnapshotId, VolumeId};
+use holdfast_types::{ExtentIndex, SnapshotId, VolumeId};
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use std::io;
+use std::ops::Range;
 use std::process::Stdio;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -23,23 +26,23 @@ const PRUNE_TIMEOUT: Duration = Duration::from_secs(12 * 3600);
 
 /// Runs a job and returns its result. Its progress becomes that of `task`. Dropping the future kills the process.
 pub(super) async fn run<T: DeserializeOwned>(
-    shared: &Shared,
+    services: &Services,
     job: &Job,
     task: Option<TaskId>,
 ) -> Result<T, ApiError> {
-    outcome(shared, job, task).await?.map_err(api_error)
+    outcome(services, job, task).await?.map_err(api_error)
 }
 
 /// Works like [`run`], but keeps the job's own error apart from a failure of the process.
 pub(super) async fn outcome<T: DeserializeOwned>(
-    shared: &Shared,
+    services: &Services,
     job: &Job,
     task: Option<TaskId>,
 ) -> Result<Result<T, holdfast_backup::Error>, ApiError> {
     // The engine must know the exports before the worker asks for them.
-    shared.data.input(Input::Map(shared.map()));
+    services.data.input(Input::Map(services.map()));
     let failed = |e| ApiError::new(ErrorKind::Internal, format!("the worker process failed: {e}"));
-    match converse(shared, job, task).await.map_err(failed)? {
+    match converse(services, job, task).await.map_err(failed)? {
         Ok(result) => serde_json::from_value(result).map(Ok).map_err(|e| failed(e.into())),
         Err(error) => Ok(Err(error)),
     }
@@ -60,12 +63,12 @@ pub(super) fn api_error(holdfast_backup::Error { kind, message }: holdfast_backu
 }
 
 async fn converse(
-    shared: &Shared,
+    services: &Services,
     job: &Job,
     task: Option<TaskId>,
 ) -> io::Result<Result<serde_json::Value, holdfast_backup::Error>> {
     let mut command = tokio::process::Command::new(PROGRAM);
-    command.arg0("holdfast").arg("worker").current_dir(shared.dir.vms()).kill_on_drop(true);
+    command.arg0("holdfast").arg("worker").current_dir(services.dir.vms()).kill_on_drop(true);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     let (mut input, output) = child.stdin.take().zip(child.stdout.take()).ok_or(io::ErrorKind::BrokenPipe)?;
     input.write_all(format!("{}\n", serde_json::to_string(job)?).as_bytes()).await?;
@@ -76,7 +79,7 @@ async fn converse(
     while let Some(line) = timeout(limit, lines.next_line()).await.map_err(stalled)?? {
         match serde_json::from_str(&line)? {
             Report::Progress(progress) => {
-                task.into_iter().for_each(|task| shared.vms.set_progress(task, progress))
+                task.into_iter().for_each(|task| services.vms.set_progress(task, progress))
             }
             Report::Done(result) => return Ok(result),
         }
@@ -101,6 +104,86 @@ pub(super) fn task_export(map: &ClusterMap, volume: VolumeId) -> Result<String, 
     Ok(format!("{name}={}@task.{}", volume.0, process.0))
 }
 
-pub(super) fn deleted() -> ApiError {
+pub fn deleted() -> ApiError {
     ApiError::new(ErrorKind::NotFound, "the volume or the snapshot was deleted meanwhile")
+}
+
+/// The work of one process. Exports are NBD export names on the daemon's trusted socket.
+#[derive(Serialize, Deserialize)]
+pub enum Job {
+    /// Result: `()`.
+    Rollback(Vec<VolumeRollback>),
+    /// Compares like a rollback, but writes nothing. Result: for each volume, the bytes that the rollback would add
+    /// to a copy, by segment index, as `Vec<BTreeMap<u32, u64>>`.
+    MeasureRollback(Vec<VolumeRollback>),
+    /// Reads extents of one segment. Result: those that hold only zeros, in the same order, as `Vec<ExtentIndex>`.
+    FindZeros { export: String, segment: u32, extents: Vec<ExtentIndex> },
+    /// Result: that of the operation, and the damage that it has bypassed, as `(_, Option<String>)`.
+    Repository(Target, Operation),
+}
+
+/// The return of one volume to a snapshot.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct VolumeRollback {
+    /// The export to write.
+    pub volume: String,
+    /// The export with the volume's current content.
+    pub current: String,
+    /// The export with the wanted content. It reads as zeros after its end.
+    pub wanted: String,
+    /// The byte ranges in which the two may differ.
+    pub changed: Vec<Range<u64>>,
+}
+
+/// An operation on a backup repository. The docs name the result.
+#[derive(Serialize, Deserialize)]
+pub enum Operation {
+    /// Opens the repository, or creates it if `is_new`. Returns its ID and its backups: `(String, Vec<Backup>)`.
+    Connect { is_new: bool },
+    /// `Vec<Backup>`.
+    List,
+    /// `Manifest`.
+    Manifest { backup: String },
+    /// The byte ranges of each disk that a restore may write: `Vec<Vec<Range<u64>>>`.
+    DataRanges { backup: String },
+    /// `(Backup, Statistics)`.
+    Store(Box<Source>),
+    /// Writes each disk, given by its position, to an export: `()`.
+    Restore { backup: String, disks: Vec<(usize, String)> },
+    /// Reads a backup back, and compares its disks with exports if there are any: `()`.
+    Verify { backup: String, expected: Option<Vec<String>> },
+    /// `()`.
+    Forget { backups: Vec<String> },
+    /// `()`.
+    Prune,
+    /// `Findings`.
+    Check,
+}
+
+/// The content of a new backup. See [`holdfast_backup::NewBackup`].
+#[derive(Serialize, Deserialize)]
+pub struct Source {
+    pub name: String,
+    pub owner: String,
+    pub source: String,
+    pub created: u64,
+    pub sequence: u64,
+    pub description: String,
+    pub parent: Option<String>,
+    pub disks: Vec<SourceDisk>,
+}
+
+/// A disk of a new backup. See [`holdfast_backup::NewDisk`].
+#[derive(Serialize, Deserialize)]
+pub struct SourceDisk {
+    pub name: String,
+    pub export: String,
+    pub changed: Option<Vec<Range<u64>>>,
+}
+
+/// A line of the worker's output.
+#[derive(Serialize, Deserialize)]
+pub enum Report {
+    Progress(Progress),
+    Done(Result<Value, Error>),
 }

@@ -1,19 +1,18 @@
-//! The node daemon: startup, shutdown and configuration. This is the only crate that knows all components.
+//! The node daemon: setup, recovery, startup and shutdown. This is the only crate that knows all components.
 //!
 //! The daemon has three main threads. The data thread (`holdfast_data`) owns the engine, the disks and every
 //! connection that carries I/O. The `liveness` thread runs heartbeats, failure detection and consensus. The
 //! `control` thread runs the API, alarms, VMs and everything else.
 
-pub mod config;
-pub mod control;
-pub mod diagnose;
+mod control;
 mod files;
-pub mod liveness;
 pub mod recover;
 pub mod run;
 pub mod setup;
-
-pub use diagnose::sibling_program;
-pub use run::{RunOptions, run};
-pub mod watchdog;
+mod stop;
 pub mod worker;
+
+pub use run::run;
+
+#[cfg(test)]
+mod testing;

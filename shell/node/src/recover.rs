@@ -8,12 +8,11 @@
 //! - No survivor has a longer log.
 //! - Volumes that may lose writes are listed, and the operator accepts the loss.
 
-use crate::config::{ConfigError, DataDir};
-use crate::control::events::Events;
-use holdfast_api::EventLog;
-use holdfast_api::event_log::EventLogError;
 use holdfast_cluster::{ClusterMap, losses_without};
 use holdfast_consensus::{StoppedControl, StoreError};
+use holdfast_control::config::{ConfigError, DataDir};
+use holdfast_control::event_log::{EventLog, EventLogError};
+use holdfast_control::events::Events;
 use holdfast_events::MemberEvent;
 use holdfast_net::{Identity, IdentityError, pin};
 use holdfast_types::NodeId;
@@ -167,7 +166,7 @@ pub struct StoppedNode {
     node: NodeId,
     control: StoppedControl,
     // Prevents a daemon from starting until the recovery is complete.
-    _lock: crate::config::DirLock,
+    _lock: holdfast_control::config::DirLock,
 }
 
 /// The result of [`StoppedNode::recover`].
@@ -254,7 +253,9 @@ impl StoppedNode {
         let by_number = text.parse().ok().map(NodeId).filter(|n| self.others().any(|o| o == *n));
         let by_name = || self.map().node_named(text).map(|n| n.id);
         let found = by_number.or_else(by_name).or((text == self.node.to_string()).then_some(self.node));
-        found.ok_or_else(|| RecoverError::NoSuchNode(text.chars().take(crate::config::MAX_NAME).collect()))
+        found.ok_or_else(|| {
+            RecoverError::NoSuchNode(text.chars().take(holdfast_control::config::MAX_NAME).collect())
+        })
     }
 
     /// Makes this node the only voter of a new control plane that excludes the lost nodes.

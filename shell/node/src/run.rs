@@ -4,19 +4,20 @@
 //! The configuration is checked, and the ports for initiators and other nodes are bound, before any disk is
 //! opened. The API and metrics ports are bound later, by a task of the control thread.
 
-use crate::config::DataDir;
-use crate::control::{
-    self, Shared,
-    disks::{LocalDisks, fresh_nonce},
-    events::Events,
-    scrub::ScrubCounters,
-};
-use crate::files;
-use crate::liveness::{Liveness, LivenessThread, heartbeat::Heartbeats, rpc::RpcClient};
+use crate::{control, files};
 use anyhow::Context;
-use holdfast_api::EventLog;
-use holdfast_api::token::AcceptedTokens;
 use holdfast_consensus::{Control, ControlConfig, Timings};
+use holdfast_control::access::AcceptedTokens;
+use holdfast_control::config::{DataDir, RunOptions};
+use holdfast_control::disks::{LocalDisks, fresh_nonce};
+use holdfast_control::event_log::EventLog;
+use holdfast_control::events::Events;
+use holdfast_control::liveness::heartbeat::Heartbeats;
+use holdfast_control::liveness::rpc::RpcClient;
+use holdfast_control::liveness::{Liveness, LivenessThread};
+use holdfast_control::peers::PeerClient;
+use holdfast_control::services::Services;
+use holdfast_control::{Shared, members};
 use holdfast_data::{DataHandle, DataOptions, Order, Portal, PortalSocket};
 use holdfast_disk::Backend;
 use holdfast_engine::{EngineConfig, FrontEndKind};
@@ -31,26 +32,8 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::net::UnixListener;
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
-use tokio::sync::Notify;
-
-/// Options for starting a node.
-#[derive(Clone, Debug)]
-pub struct RunOptions {
-    /// The data directory.
-    pub dir: PathBuf,
-    /// Time for which a node may be down before its copies are rebuilt on other nodes.
-    pub replace_after: Duration,
-    /// Time for which a disk must be slow before it is evacuated. Zero disables all automatic evacuations.
-    pub evacuate_after: Duration,
-    /// Period within which the scrub reads and compares the copies of every segment once. Zero disables
-    /// scrubbing.
-    pub scrub_every: Duration,
-    /// The socket on which this host's guard serves its summary. It need not exist.
-    pub guard_socket: PathBuf,
-}
+use std::path::Path;
+use std::sync::Arc;
 
 /// Runs a node until it receives a stop request or a termination signal.
 pub fn run(options: &RunOptions) -> anyhow::Result<()> {
@@ -125,54 +108,19 @@ async fn run_node(
     let control = start_control(&liveness, &dir, node, &caller).await?;
     let events = events.with_names_from(control.map());
     let heartbeats = Heartbeats::new(identity.clone(), events.clone());
-    let shared = Arc::new(Shared {
-        node,
-        config,
-        engine,
-        identity,
-        control,
-        rpc: caller,
-        heartbeats,
-        refusals,
-        data,
-        events,
-        checks: Default::default(),
-        fences: Default::default(),
-        snapshot_queries: Default::default(),
-        rewrites: Default::default(),
-        disks: tokio::sync::Mutex::new(LocalDisks::default()),
-        adding: Mutex::default(),
-        disk_health_changed: Notify::new(),
-        unreadable: Mutex::default(),
-        damage: Mutex::default(),
-        stop: Notify::new(),
-        replace_after: options.replace_after,
-        evacuate_after: options.evacuate_after,
-        scrub_every: options.scrub_every,
-        guard_socket: options.guard_socket.clone(),
-        guard: Default::default(),
-        witnesses: Default::default(),
-        management: Default::default(),
-        scrubbed: ScrubCounters::default(),
-        accepted,
-        links: Default::default(),
-        vms: Default::default(),
-        disk_sockets,
-        join_lookup: Default::default(),
-        problems_since: Default::default(),
-        alarms: Default::default(),
-        network_check: Default::default(),
-        watched: Default::default(),
-        dir,
-    });
-    if shared.control.has_lost_state() {
-        shared.events.raft_state_lost(shared.control.damage());
-    } else if let Some(damage) = shared.control.damage() {
-        shared.events.raft_state_repaired(damage);
+    let (peers, own_requests) = PeerClient::new(node, control.map(), caller, heartbeats, refusals);
+    let (options, replies) = (options.clone(), Default::default());
+    let shared =
+        Shared { node, dir, config, options, engine, identity, control, peers, data, replies, events };
+    let services = Services::new(shared, accepted, disk_sockets);
+    if services.control.has_lost_state() {
+        services.events.raft_state_lost(services.control.damage());
+    } else if let Some(damage) = services.control.damage() {
+        services.events.raft_state_repaired(damage);
     }
-    control::members::init_roster(&shared)?;
-    *shared.disks.lock().await = LocalDisks::load(&shared)?;
-    control::run(shared, reports, listener, liveness).await
+    members::init_roster(&services)?;
+    *services.disks.lock().await = LocalDisks::load(&services)?;
+    control::run(services, reports, own_requests, listener, liveness).await
 }
 
 /// Starts this node's member of the Raft group.
@@ -258,3 +206,6 @@ fn disk_sockets(dir: &DataDir, data: DataHandle) -> DiskSockets {
 fn data_address(node: SocketAddr) -> anyhow::Result<SocketAddr> {
     Purpose::Data.address(node).context("the node port is too high: the next one is used too")
 }
+
+#[cfg(test)]
+mod tests;

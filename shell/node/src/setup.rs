@@ -7,20 +7,19 @@
 //! Setup refuses a directory that is in use, an existing file of a different size, and a disk that holds
 //! data. Only the `wipe` option allows a disk to be overwritten.
 
-mod disk;
-
-use crate::config::{
-    Bootstrap, BootstrapMode, Config, ConfigError, DEFAULT_POOL, DataDir, LocalDisk, MAX_NAME, Ports,
-    is_valid_name, render,
-};
-use holdfast_api::joining::{JoinAnswer, JoinRequest};
+use holdfast_api::joining::{JOIN, JoinAnswer, JoinRequest};
 use holdfast_api::token::{AdminToken, JOIN_TOKEN_HOURS, JoinToken, Secret, to_hex};
 use holdfast_api::{ApiError, Client};
 use holdfast_atomic as atomic;
 use holdfast_cluster::Format;
+use holdfast_control::config::{
+    Bootstrap, BootstrapMode, Config, ConfigError, DEFAULT_POOL, DataDir, LocalDisk, MAX_NAME, Ports,
+    is_valid_name, render,
+};
+use holdfast_control::new_disk::{ClaimedDisk, DiskRefused, DiskSpec, new_disk_id, random_u128};
 use holdfast_net::ca::AuthorityPemError;
-use holdfast_net::{Authority, CaPin, Identity, IdentityError, Member, NodeKey, PkiError, Roster, pin};
-use holdfast_types::{ClusterId, DiskId, NodeId};
+use holdfast_net::{Authority, CaPin, Identity, IdentityError, Member, NodeKey, PkiError, Roster};
+use holdfast_types::{ClusterId, NodeId};
 use std::collections::BTreeMap;
 use std::fs::DirBuilder;
 use std::io;
@@ -29,10 +28,6 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use thiserror::Error;
-
-use disk::ClaimedDisk;
-pub(crate) use disk::check_still_unused;
-pub use disk::{DiskRefused, DiskSpec, DiskSpecError};
 
 /// Options for `init` and `join`.
 #[derive(Clone, Debug)]
@@ -164,7 +159,7 @@ pub fn init(
     let config = config(options);
     let token = JoinToken { address: config.join_address(), pin, secret: Secret::generate() };
     let token_expires_ms =
-        crate::control::unix_ms() + Duration::from_secs(JOIN_TOKEN_HOURS * 3600).as_millis() as u64;
+        holdfast_control::unix_ms() + Duration::from_secs(JOIN_TOKEN_HOURS * 3600).as_millis() as u64;
     let start = BootstrapMode::Init { token_hash: to_hex(&token.secret.hash()), token_expires_ms };
     let bootstrap = Bootstrap {
         cluster,
@@ -198,7 +193,7 @@ pub async fn join(
         disks_to_wipe: claimed.iter().filter_map(|disk| Some(disk.formatted_as()?.to_string())).collect(),
     };
     let client = Client::for_join(token.address, token.pin);
-    let answer = client.join(&request).await.map_err(SetupError::Refused)?;
+    let answer = client.send(&JOIN, (), &request).await.map_err(SetupError::Refused)?;
     let admitted = Admitted::read(&answer, token)?;
     let identity = dir.identity();
     admitted.authority.save(&identity)?;
@@ -310,11 +305,6 @@ fn prepare(
     Ok(disks)
 }
 
-/// Returns a new random disk ID.
-pub fn new_disk_id() -> DiskId {
-    DiskId(random_u128())
-}
-
 fn make_private(folder: &Path) -> Result<(), SetupError> {
     let made = DirBuilder::new().recursive(true).mode(0o700).create(folder);
     made.map_err(|source| SetupError::Io { path: folder.into(), source })
@@ -343,13 +333,6 @@ fn finish(
     dir.save_bootstrap(bootstrap)?;
     claimed.into_iter().try_for_each(ClaimedDisk::wipe)?;
     write(dir.config_file(), render(config), atomic::PUBLIC)
-}
-
-fn random_u128() -> u128 {
-    let mut bytes = [0; 16];
-    pin::random(&mut bytes);
-    // Zero is reserved for an unset ID.
-    u128::from_be_bytes(bytes).max(1)
 }
 
 #[cfg(test)]

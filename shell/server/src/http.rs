@@ -7,18 +7,11 @@
 //! The server limits the number of connections, concurrent requests per connection, request size, and the
 //! time to send headers and bodies. Dropping a server closes its connections.
 
-use crate::backend::Backend;
-use crate::endpoint::Caller;
-use crate::error::{ApiError, CONTENT_TYPE as PROBLEM, ErrorKind};
+use crate::context::Context;
+use crate::handlers::routes;
 use crate::lifetime::Lifetime;
 use crate::metrics::{CONTENT_TYPE, Metrics};
-use crate::routes::Routes;
-use crate::token::AcceptedTokens;
-use crate::{
-    access, alarms, backups, bin, certificate, chap, cluster, disks, events, ha, images, joining, login,
-    maintenance, network_check, networks, nodes, openapi, pages, pools, rebalancing, session, snapshots,
-    stats, tasks, vm_devices, vms, volumes, watch, web, why,
-};
+use crate::{openapi, pages, session, web};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
@@ -27,6 +20,9 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use futures::stream::{self, StreamExt};
+use holdfast_api::error::CONTENT_TYPE as PROBLEM;
+use holdfast_api::{ApiError, ErrorKind, joining};
+use holdfast_control::access::{AcceptedTokens, Caller};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use rustls::ServerConfig;
@@ -67,43 +63,8 @@ pub enum Access {
     Token(AcceptedTokens),
 }
 
-/// Returns the routes of all endpoints.
-pub(crate) fn routes() -> Routes {
-    let nouns = [
-        cluster::routes,
-        nodes::routes,
-        disks::routes,
-        pools::routes,
-        rebalancing::routes,
-        volumes::routes,
-        vms::routes,
-        vm_devices::routes,
-        snapshots::routes,
-        bin::routes,
-        backups::routes,
-        images::routes,
-        networks::routes,
-        network_check::routes,
-        tasks::routes,
-        events::routes,
-        maintenance::routes,
-        ha::routes,
-        watch::routes,
-        why::routes,
-        crate::diagnosis::routes,
-        stats::routes,
-        alarms::routes,
-        access::routes,
-        joining::routes,
-        login::routes,
-        chap::routes,
-        certificate::routes,
-    ];
-    nouns.into_iter().fold(Routes::default(), |routes, add| add(routes))
-}
-
-/// Builds the API router on top of `backend`.
-pub fn router(backend: Arc<dyn Backend>, access: Access) -> Router {
+/// Builds the API router for `node`.
+pub(crate) fn router(node: Context, access: Access) -> Router {
     // Build the document only once, because anyone may request it.
     static DOCUMENT: LazyLock<String> =
         LazyLock::new(|| openapi::document(env!("CARGO_PKG_VERSION")).to_string());
@@ -118,11 +79,11 @@ pub fn router(backend: Arc<dyn Backend>, access: Access) -> Router {
         .merge(pages::routes())
         .merge(web::routes())
         .merge(sessions)
-        .fallback(|| async { no_such_path() })
-        .method_not_allowed_fallback(|| async { no_such_method() })
+        .fallback(|| async { error_response(no_such_path()) })
+        .method_not_allowed_fallback(|| async { error_response(no_such_method()) })
         .layer(middleware::from_fn_with_state(access, identify))
         .layer(middleware::from_fn(discard_unread_body))
-        .with_state(backend)
+        .with_state(node)
 }
 
 /// Restricts `router` to join requests, for the storage address of a node that has a management address.
@@ -131,9 +92,10 @@ pub fn only_joins(router: Router) -> Router {
         if request.uri().path() == joining::JOIN.path {
             return next.run(request).await;
         }
-        ApiError::new(ErrorKind::Forbidden, "this address serves only joining hosts")
-            .hint("use the node's management address")
-            .into_response()
+        error_response(
+            ApiError::new(ErrorKind::Forbidden, "this address serves only joining hosts")
+                .hint("use the node's management address"),
+        )
     };
     router.layer(middleware::from_fn(filter)).layer(middleware::from_fn(discard_unread_body))
 }
@@ -146,7 +108,10 @@ pub fn metrics_router(metrics: Metrics) -> Router {
             Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
         }
     };
-    Router::new().route("/metrics", get(page)).fallback(|| async { no_such_path() }).with_state(metrics)
+    Router::new()
+        .route("/metrics", get(page))
+        .fallback(|| async { error_response(no_such_path()) })
+        .with_state(metrics)
 }
 
 fn no_such_path() -> ApiError {
@@ -223,12 +188,10 @@ async fn discard_unread_body(request: Request, next: Next) -> Response {
     response
 }
 
-impl IntoResponse for ApiError {
-    fn into_response(self) -> Response {
-        let status = StatusCode::from_u16(self.kind.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        let body = serde_json::to_vec(&self).unwrap_or_default();
-        (status, [(header::CONTENT_TYPE, PROBLEM)], body).into_response()
-    }
+pub(crate) fn error_response(error: ApiError) -> Response {
+    let status = StatusCode::from_u16(error.kind.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    let body = serde_json::to_vec(&error).unwrap_or_default();
+    (status, [(header::CONTENT_TYPE, PROBLEM)], body).into_response()
 }
 
 /// Creates the Unix socket at `path`, accessible only to its owner. Replaces a stale socket, but fails if a

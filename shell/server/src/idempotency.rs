@@ -1,11 +1,10 @@
 //! Idempotent requests. A client that gets no response to a POST with `Idempotency-Key: …` can retry with the
 //! same key. The request is executed once, and for one day every node returns the same response to retries.
 
-use crate::backend::Answer;
-use crate::error::{ApiError, ErrorKind};
 use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use holdfast_api::{ApiError, ErrorKind};
 use holdfast_net::pin::sha256;
 
 /// Name of the request header with the idempotency key.
@@ -25,16 +24,6 @@ pub enum IdempotencyLookup {
     },
     /// An earlier attempt completed with this HTTP response.
     Answered { status: u16, body: Vec<u8> },
-}
-
-/// Storage for idempotency keys and their responses.
-pub trait IdempotencyStore {
-    /// Registers an attempt to execute a request, or returns the stored response of an earlier attempt. `key`
-    /// is the hash of the idempotency key, and `asked` is the hash of the path, query and body.
-    fn begin_request(&self, key: [u8; 32], asked: u64) -> Answer<'_, IdempotencyLookup>;
-    /// Stores the HTTP status and body of a finished attempt, for replay to retries. If `answer` is `None`,
-    /// the request was not executed, and a retry may execute it.
-    fn end_request(&self, key: [u8; 32], attempt: u64, answer: Option<(u16, Vec<u8>)>) -> Answer<'_, ()>;
 }
 
 /// Returns the hash of the request's idempotency key, if it has one.
@@ -57,7 +46,7 @@ pub(crate) fn request_hash(path_and_query: &str, body: &[u8]) -> u64 {
 /// Rebuilds a stored response and marks it as replayed.
 pub(crate) fn replay_response(status: u16, body: Vec<u8>) -> Response {
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::OK);
-    let kind = if status.is_success() { "application/json" } else { crate::error::CONTENT_TYPE };
+    let kind = if status.is_success() { "application/json" } else { holdfast_api::error::CONTENT_TYPE };
     (status, [(header::CONTENT_TYPE.as_str(), kind), (REPLAYED, "true")], Body::from(body)).into_response()
 }
 

@@ -1,7 +1,6 @@
 //! Ends a stream or WebSocket when the token or console session that opened it is no longer valid.
 
-use crate::endpoint::Caller;
-use crate::token::{AcceptedTokens, now_seconds};
+use holdfast_control::access::{AcceptedTokens, Caller, now_seconds};
 use std::time::Duration;
 use tokio::time::timeout;
 

@@ -2,12 +2,16 @@
 //!
 //! The engine is queried only when the page is requested, so metrics cost nothing on an idle cluster.
 
-use super::{Shared, scrub::ScrubCounters};
-use crate::liveness::heartbeat::PacketTotals;
+use crate::metrics::{Metrics, Refresh};
 use holdfast_alarm::Severity;
-use holdfast_api::{Metrics, metrics::Refresh};
 use holdfast_cluster::{ClusterMap, DiskState};
-use holdfast_engine::{route::copies::CopyTimes, route::disks::DiskPhase, status::EngineStatus};
+use holdfast_control::Shared;
+use holdfast_control::liveness::heartbeat::PacketTotals;
+use holdfast_control::scrub::ScrubCounters;
+use holdfast_control::services::Services;
+use holdfast_engine::route::copies::CopyTimes;
+use holdfast_engine::route::disks::DiskPhase;
+use holdfast_engine::status::EngineStatus;
 use holdfast_net::{Paths, RefusalReason, Refusals};
 use holdfast_replication::{CopyRole, OwnerStatus};
 use prometheus_client::collector::Collector;
@@ -18,7 +22,6 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Unit;
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -28,9 +31,9 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 type LastStatus = Arc<Mutex<Option<EngineStatus>>>;
 
 /// Creates the metrics registry of this node.
-pub fn make(shared: &Arc<Shared>) -> Metrics {
+pub fn make(services: &Arc<Services>) -> Metrics {
     let last = LastStatus::default();
-    let (data, fresh) = (shared.data.clone(), last.clone());
+    let (data, fresh) = (services.data.clone(), last.clone());
     let refresh: Refresh = Arc::new(move || {
         let (data, fresh) = (data.clone(), fresh.clone());
         Box::pin(async move {
@@ -40,14 +43,14 @@ pub fn make(shared: &Arc<Shared>) -> Metrics {
         })
     });
     let metrics = Metrics::new(env!("CARGO_PKG_VERSION"), refresh);
-    let collector = NodeMetrics { last, shared: shared.clone() };
+    let collector = NodeMetrics { last, services: services.clone() };
     metrics.register(|registry| registry.register_collector(Box::new(collector)));
     metrics
 }
 
 struct NodeMetrics {
     last: LastStatus,
-    shared: Arc<Shared>,
+    services: Arc<Services>,
 }
 
 impl fmt::Debug for NodeMetrics {
@@ -123,8 +126,8 @@ fn encode_alarms(e: &mut DescriptorEncoder<'_>, map: &ClusterMap) -> fmt::Result
 }
 
 /// Encodes the state of this host's guard.
-fn encode_guard(e: &mut DescriptorEncoder<'_>, shared: &Shared) -> fmt::Result {
-    let guard = shared.guard.borrow().clone().unwrap_or_default();
+fn encode_guard(e: &mut DescriptorEncoder<'_>, services: &Services) -> fmt::Result {
+    let guard = services.guard.summary().unwrap_or_default();
     gauge(e, "guard_running", "1 if the guard of this host answers", None, guard.is_running.into())?;
     gauge(
         e,
@@ -171,41 +174,40 @@ fn encode_packets(e: &mut DescriptorEncoder<'_>, packets: &PacketTotals) -> fmt:
 }
 
 fn encode_scrubbed(e: &mut DescriptorEncoder<'_>, scrubbed: &ScrubCounters) -> fmt::Result {
-    let read = |count: &AtomicU64| count.load(Ordering::Relaxed);
     counter(
         e,
         "scrubbed_segments",
         "Segments whose copies were read and compared by the scrub",
-        read(&scrubbed.segments),
+        scrubbed.segments(),
     )?;
     let help = "Data compared by the scrub, counting one copy per segment";
     let metric = e.encode_descriptor("scrubbed", help, Some(&Unit::Bytes), MetricType::Counter)?;
-    ConstCounter::new(read(&scrubbed.bytes)).encode(metric)?;
+    ConstCounter::new(scrubbed.bytes()).encode(metric)?;
     let help = "Bad blocks found by the scrub";
-    counter(e, "scrub_findings", help, read(&scrubbed.findings))
+    counter(e, "scrub_findings", help, scrubbed.findings())
 }
 
 impl Collector for NodeMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        encode_refusals(&mut encoder, &self.shared.refusals)?;
-        encode_scrubbed(&mut encoder, &self.shared.scrubbed)?;
-        encode_paths(&mut encoder, self.shared.identity.paths())?;
-        encode_packets(&mut encoder, &self.shared.heartbeats.packets())?;
-        encode_alarms(&mut encoder, &self.shared.map())?;
-        encode_guard(&mut encoder, &self.shared)?;
+        encode_refusals(&mut encoder, self.services.peers.refusals())?;
+        encode_scrubbed(&mut encoder, &self.services.scrubbed)?;
+        encode_paths(&mut encoder, self.services.identity.paths())?;
+        encode_packets(&mut encoder, &self.services.peers.heartbeats().packets())?;
+        encode_alarms(&mut encoder, &self.services.map())?;
+        encode_guard(&mut encoder, &self.services)?;
         let help = "Consensus requests from other nodes that wait for this node's control plane database";
         gauge(
             &mut encoder,
             "control_requests_queued",
             help,
             None,
-            self.shared.control.queued_requests() as u64,
+            self.services.control.queued_requests() as u64,
         )?;
         let last = self.last.lock().unwrap_or_else(|e| e.into_inner());
         let Some(status) = last.as_ref() else { return Ok(()) };
         let e = &mut encoder;
         gauge(e, "sessions", "Connected initiators", None, status.sessions.len() as u64)?;
-        let kept = self.shared.map().sessions.values().filter(|s| !s.ended).count() as u64;
+        let kept = self.services.map().sessions.values().filter(|s| !s.ended).count() as u64;
         let help = "Sessions retained so that their outstanding writes are fenced before their initiators \
             write again";
         gauge(e, "sessions_kept", help, None, kept)?;
@@ -220,7 +222,7 @@ impl Collector for NodeMetrics {
         let extent = holdfast_types::EXTENT_BYTES as u64;
         gauge(e, "extents_total", "Extents of 1 MiB on this node's disks", None, sum(|u| u.extents_total))?;
         gauge(e, "extents_free", "Unallocated extents", None, sum(|u| u.extents_free))?;
-        encode_disks(e, status, &self.shared)?;
+        encode_disks(e, status, &self.services)?;
         let free: u64 = sum(|u| u.extents_free);
         gauge(e, "disk_free", "Free space on this node's disks", Some(&Unit::Bytes), free * extent)?;
         gauge(e, "journal_used", "Journal space in use", Some(&Unit::Bytes), sum(|u| u.journal_used))?;

@@ -1,20 +1,22 @@
 //! The OpenAPI 3.1 document, generated from the endpoint declarations and their types.
 
-use crate::endpoint::{Endpoint, PathParams, Role, Verb};
-use crate::error::ApiError;
 use crate::routes::Routes;
+use holdfast_api::ApiError;
+use holdfast_api::endpoint::{Endpoint, PathParams, Role, Verb};
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
 /// The description of one endpoint in the OpenAPI document.
+#[derive(Clone, Copy)]
 pub(crate) struct Operation {
-    verb: Verb,
-    path: &'static str,
+    pub(crate) verb: Verb,
+    pub(crate) path: &'static str,
     summary: &'static str,
-    role: Option<Role>,
-    has_dry_run: bool,
-    has_if_match: bool,
+    pub(crate) role: Option<Role>,
+    pub(crate) has_dry_run: bool,
+    pub(crate) has_if_match: bool,
+    pub(crate) returns_secret: bool,
     begins_task: bool,
     has_numeric_params: bool,
     kind: ResponseKind,
@@ -22,7 +24,7 @@ pub(crate) struct Operation {
     schemas: fn(&mut SchemaGenerator) -> [Value; 3],
 }
 
-#[derive(PartialEq)]
+#[derive(Clone, Copy, PartialEq)]
 enum ResponseKind {
     Answer,
     Stream,
@@ -40,6 +42,7 @@ impl Operation {
             role: endpoint.role,
             has_dry_run: endpoint.has_dry_run,
             has_if_match: endpoint.has_if_match,
+            returns_secret: endpoint.returns_secret,
             begins_task: endpoint.location.is_some(),
             has_numeric_params: P::IS_NUMBER,
             kind: ResponseKind::Answer,
@@ -153,7 +156,7 @@ impl Operation {
                 "default": {"$ref": "#/components/responses/Error"},
             },
         });
-        if body != generator.subschema_for::<crate::endpoint::Empty>().to_value() {
+        if body != generator.subschema_for::<holdfast_api::endpoint::Empty>().to_value() {
             operation["requestBody"] =
                 json!({"required": true, "content": {"application/json": {"schema": body}}});
         }
@@ -171,7 +174,7 @@ pub fn document(version: &str) -> Value {
         settings.meta_schema = None;
     });
     let mut generator = settings.into_generator();
-    let Routes { operations, .. } = crate::server::routes();
+    let Routes { operations, .. } = crate::handlers::routes();
     let mut paths = Map::new();
     for operation in &operations {
         let path = paths.entry(operation.path).or_insert_with(|| json!({}));
@@ -194,7 +197,7 @@ pub fn document(version: &str) -> Value {
             "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
             "responses": {"Error": {
                 "description": "An error, with advice on how to fix it (RFC 9457)",
-                "content": {crate::error::CONTENT_TYPE: {"schema": error}},
+                "content": {holdfast_api::error::CONTENT_TYPE: {"schema": error}},
             }},
             "schemas": generator.take_definitions(true),
         },
@@ -225,7 +228,7 @@ mod tests {
 
     #[test]
     fn operation_names_are_unique() {
-        let operations = crate::server::routes().operations;
+        let operations = crate::handlers::routes().operations;
         let mut ids: Vec<String> = operations.iter().map(Operation::id).collect();
         ids.sort_unstable();
         let all = ids.len();

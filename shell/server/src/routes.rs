@@ -1,21 +1,24 @@
 //! Builds the API routes from the endpoint declarations. Every request is parsed and authorised here before
 //! it reaches the node.
 
-use crate::backend::Backend;
-use crate::console::{self, Console};
-use crate::endpoint::{Caller, Empty, Endpoint, PathParams, Verb};
-use crate::error::{ApiError, ErrorKind};
+use crate::context::Context;
+use crate::http::{BODY_TIMEOUT, MAX_BODY_BYTES, error_response};
 use crate::idempotency::{self, IdempotencyLookup};
-use crate::lifetime;
 use crate::openapi::Operation;
-use crate::server::{BODY_TIMEOUT, MAX_BODY_BYTES};
+use crate::{console, lifetime};
 use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::{Path, Request, State, WebSocketUpgrade};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, on};
-use axum::{Json, RequestExt, Router};
+use axum::{RequestPartsExt, Router};
+use futures::future::BoxFuture;
 use futures::stream::{BoxStream, StreamExt};
+use holdfast_api::console::Console;
+use holdfast_api::endpoint::{Empty, Endpoint, PathParams, Verb};
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_control::access::Caller;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -31,8 +34,8 @@ const MAX_ANONYMOUS_BODY_BYTES: usize = 16 << 10;
 /// A parsed request, as passed to an endpoint handler.
 pub(crate) struct ApiRequest<P, Q, B> {
     pub(crate) caller: Caller,
-    /// The backend that handles the request on behalf of the caller.
-    pub(crate) node: Arc<dyn Backend>,
+    /// The node, which handles the request on behalf of the caller.
+    pub(crate) node: Context,
     /// Path parameters.
     pub(crate) path: P,
     pub(crate) query: Q,
@@ -42,103 +45,264 @@ pub(crate) struct ApiRequest<P, Q, B> {
 /// The routes registered so far, with their OpenAPI descriptions.
 #[derive(Default)]
 pub(crate) struct Routes {
-    pub(crate) router: Router<Arc<dyn Backend>>,
+    pub(crate) router: Router<Context>,
     pub(crate) operations: Vec<Operation>,
 }
 
+/// A handler's work. It does nothing until it is awaited.
+type Work<T> = BoxFuture<'static, Result<T, ApiError>>;
+/// Parses a request for its handler. Only this part is compiled for each endpoint.
+type Prepare<T> = Box<dyn Fn(Context, &RawRequest) -> Result<Work<T>, ApiError> + Send + Sync>;
+
+enum Handler {
+    Reply(Prepare<Reply>),
+    Stream(Prepare<BoxStream<'static, String>>),
+    Socket(Prepare<Console>),
+}
+
+/// A successful response.
+struct Reply {
+    json: Vec<u8>,
+    /// The path of the task that the request has started.
+    location: Option<String>,
+}
+
 impl Routes {
-    /// Adds an endpoint that returns a single response.
-    pub(crate) fn on<P, Q, B, A, F>(
-        mut self,
-        endpoint: &'static Endpoint<P, Q, B, A>,
-        handle: impl Fn(ApiRequest<P, Q, B>) -> F + Clone + Send + Sync + 'static,
+    /// Binds an endpoint to its handler.
+    pub(crate) fn on<P, Q, B, A, R, F>(
+        self,
+        endpoint: &Endpoint<P, Q, B, A>,
+        handle: impl Fn(ApiRequest<P, Q, B>) -> F + Send + Sync + 'static,
     ) -> Self
     where
         P: PathParams,
-        Q: DeserializeOwned + JsonSchema + Send + 'static,
-        B: DeserializeOwned + JsonSchema + Send + 'static,
-        A: Serialize + JsonSchema + Send + 'static,
-        F: Future<Output = Result<A, ApiError>> + Send,
+        Q: DeserializeOwned + JsonSchema,
+        B: DeserializeOwned + JsonSchema,
+        A: Serialize + JsonSchema + 'static,
+        R: Into<A>,
+        F: Future<Output = Result<R, ApiError>> + Send + 'static,
     {
-        let serve = move |State(node): State<Arc<dyn Backend>>, request: Request| {
-            let handle = handle.clone();
-            async move {
-                let asked = ParsedRequest::read(endpoint, node, request).await?;
-                let Some(key) = asked.idempotency_key(endpoint)? else {
-                    return reply(endpoint, handle(asked.ask).await, asked.caller.dry_run);
-                };
-                execute_once(endpoint, asked, key, handle).await
-            }
-        };
-        self.router = self.router.route(endpoint.path, on(filter(endpoint.verb), serve));
-        self.operations.push(Operation::from_endpoint(endpoint));
-        self
+        let location = endpoint.location;
+        let prepare: Prepare<Reply> = Box::new(move |node, request| {
+            let work = handle(request.parse(node)?);
+            Ok(Box::pin(async move {
+                let answer: A = work.await?.into();
+                let json = serde_json::to_vec(&answer).map_err(not_encoded)?;
+                Ok(Reply { json, location: location.map(|location| location(&answer)) })
+            }))
+        });
+        self.add(Operation::from_endpoint(endpoint), Handler::Reply(prepare))
     }
 
-    /// Adds a streaming endpoint. The response is JSON lines, or server-sent events if the client accepts
-    /// them.
+    /// Binds an endpoint that responds with a stream of lines.
     pub(crate) fn stream<P, Q, A, F>(
-        mut self,
-        endpoint: &'static Endpoint<P, Q, Empty, A>,
-        handle: impl Fn(ApiRequest<P, Q, Empty>) -> F + Clone + Send + Sync + 'static,
+        self,
+        endpoint: &Endpoint<P, Q, Empty, A>,
+        handle: impl Fn(ApiRequest<P, Q, Empty>) -> F + Send + Sync + 'static,
     ) -> Self
     where
         P: PathParams,
-        Q: DeserializeOwned + JsonSchema + Send + 'static,
-        A: Serialize + JsonSchema + Send + 'static,
-        F: Future<Output = Result<BoxStream<'static, A>, ApiError>> + Send,
+        Q: DeserializeOwned + JsonSchema,
+        A: Serialize + JsonSchema + 'static,
+        F: Future<Output = Result<BoxStream<'static, A>, ApiError>> + Send + 'static,
     {
-        let serve = move |State(node): State<Arc<dyn Backend>>, mut request: Request| {
-            let handle = handle.clone();
-            async move {
-                let ended = lifetime::ended(request.extensions_mut().remove().flatten());
-                let accepts = request.headers().get(header::ACCEPT).and_then(|v| v.to_str().ok());
-                let for_browser = accepts.is_some_and(|accepts| accepts.contains(EVENT_STREAM));
-                let asked = ParsedRequest::read(endpoint, node, request).await?;
-                Ok::<_, ApiError>(lines(
-                    handle(asked.ask).await?.take_until(Box::pin(ended)).boxed(),
-                    for_browser,
-                ))
-            }
-        };
-        self.router = self.router.route(endpoint.path, on(filter(endpoint.verb), serve));
-        self.operations.push(Operation::from_endpoint(endpoint).streams());
-        self
+        let prepare: Prepare<BoxStream<'static, String>> = Box::new(move |node, request| {
+            let work = handle(request.parse(node)?);
+            let line = |item: A| serde_json::to_string(&item).unwrap_or_default();
+            Ok(Box::pin(async move { Ok(work.await?.map(line).boxed()) }))
+        });
+        self.add(Operation::from_endpoint(endpoint).streams(), Handler::Stream(prepare))
     }
 
-    /// Adds a WebSocket endpoint.
+    /// Binds an endpoint that becomes a WebSocket.
     pub(crate) fn socket<P, F>(
-        mut self,
-        endpoint: &'static Endpoint<P, Empty, Empty, Empty>,
-        handle: impl Fn(ApiRequest<P, Empty, Empty>) -> F + Clone + Send + Sync + 'static,
+        self,
+        endpoint: &Endpoint<P, Empty, Empty, Empty>,
+        handle: impl Fn(ApiRequest<P, Empty, Empty>) -> F + Send + Sync + 'static,
     ) -> Self
     where
         P: PathParams,
-        F: Future<Output = Result<Console, ApiError>> + Send,
+        F: Future<Output = Result<Console, ApiError>> + Send + 'static,
     {
-        let serve = move |State(node): State<Arc<dyn Backend>>, mut request: Request| {
-            let handle = handle.clone();
-            async move {
-                let ended = lifetime::ended(request.extensions_mut().remove().flatten());
-                let upgrade = request.extract_parts::<WebSocketUpgrade>().await;
-                let asked = ParsedRequest::read(endpoint, node, request).await?;
-                let upgrade = upgrade.map_err(|_| {
-                    ApiError::new(ErrorKind::Invalid, "this endpoint requires a WebSocket")
-                        .hint("send an upgrade request (RFC 6455)")
-                })?;
-                let console = handle(asked.ask).await?;
-                Ok::<_, ApiError>(upgrade.on_upgrade(|socket| async {
-                    tokio::select! {
-                        () = console::relay_server_end(socket, console) => {}
-                        () = ended => {}
-                    }
-                }))
-            }
+        let prepare: Prepare<Console> =
+            Box::new(move |node, request| Ok(Box::pin(handle(request.parse(node)?))));
+        self.add(Operation::from_endpoint(endpoint).upgrades(), Handler::Socket(prepare))
+    }
+
+    fn add(mut self, operation: Operation, handler: Handler) -> Self {
+        let handler = Arc::new(handler);
+        let respond = move |State(node): State<Context>, request: Request| async move {
+            serve(&operation, &handler, node, request).await.unwrap_or_else(error_response)
         };
-        self.router = self.router.route(endpoint.path, on(filter(endpoint.verb), serve));
-        self.operations.push(Operation::from_endpoint(endpoint).upgrades());
+        self.router = self.router.route(operation.path, on(filter(operation.verb), respond));
+        self.operations.push(operation);
         self
     }
+}
+
+async fn serve(
+    operation: &Operation,
+    handler: &Handler,
+    node: Context,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let request = RawRequest::read(operation, request).await?;
+    let node = node.with_caller(request.caller.clone());
+    match handler {
+        Handler::Reply(prepare) => {
+            let work = request.admit(operation, prepare(node.clone(), &request))?;
+            let reply = match request.idempotency_key(operation)? {
+                Some(key) => return execute_once(operation, &node, key, request.hash(), work).await,
+                None => work.await?,
+            };
+            Ok(Reply { location: reply.location.filter(|_| !request.caller.dry_run), ..reply }
+                .into_response())
+        }
+        Handler::Stream(prepare) => {
+            let items = request.admit(operation, prepare(node, &request))?.await?;
+            let accepts = request.head.headers.get(header::ACCEPT).and_then(|v| v.to_str().ok());
+            let for_browser = accepts.is_some_and(|accepts| accepts.contains(EVENT_STREAM));
+            Ok(lines(items.take_until(request.ended()).boxed(), for_browser))
+        }
+        Handler::Socket(prepare) => {
+            let open = request.admit(operation, prepare(node, &request))?;
+            request.upgrade(open).await
+        }
+    }
+}
+
+/// An authorised request whose parameters have no types yet.
+pub(crate) struct RawRequest {
+    caller: Caller,
+    head: Parts,
+    path: Vec<String>,
+    query: String,
+    body: Bytes,
+}
+
+impl RawRequest {
+    /// Checks the caller's role, and only then reads the body.
+    pub(crate) async fn read(operation: &Operation, request: Request) -> Result<Self, ApiError> {
+        let (mut head, body) = request.into_parts();
+        let mut caller = match (operation.role, head.extensions.remove::<Result<Caller, ApiError>>()) {
+            (None, identified) => identified.and_then(Result::ok).unwrap_or_default(),
+            (Some(_), None) => {
+                return Err(ApiError::new(ErrorKind::Unauthorized, "the request is not authenticated"));
+            }
+            (Some(role), Some(identified)) => check_role(identified?, role)?,
+        };
+        let Path(path) =
+            head.extract::<Path<Vec<String>>>().await.map_err(|e| invalid(format!("invalid path: {e}")))?;
+        let (query, dry_run) = take_dry_run(head.uri.query().unwrap_or_default())?;
+        (caller.dry_run, caller.if_match) = (dry_run, if_match(&head.headers)?);
+        let limit = if operation.role.is_some() { MAX_BODY_BYTES } else { MAX_ANONYMOUS_BODY_BYTES };
+        let body = timeout(BODY_TIMEOUT, to_bytes(body, limit)).await;
+        let body =
+            body.map_err(|_| invalid(format!("the request body did not arrive within {BODY_TIMEOUT:?}")))?;
+        let body = body.map_err(|_| invalid("the request body is too long or truncated"))?;
+        Ok(Self { caller, head, path, query, body })
+    }
+
+    fn parse<P: PathParams, Q: DeserializeOwned, B: DeserializeOwned>(
+        &self,
+        node: Context,
+    ) -> Result<ApiRequest<P, Q, B>, ApiError> {
+        let path = P::from_parts(&self.path)
+            .ok_or_else(|| invalid(format!("invalid path: {:?} is not an ID", self.path.join("/"))))?;
+        let query =
+            serde_urlencoded::from_str(&self.query).map_err(|e| invalid(format!("invalid query: {e}")))?;
+        Ok(ApiRequest { caller: self.caller.clone(), node, path, query, body: parse(&self.body)? })
+    }
+
+    /// Drops the work if the request has an option that the endpoint would ignore.
+    fn admit<T>(&self, operation: &Operation, work: Result<Work<T>, ApiError>) -> Result<Work<T>, ApiError> {
+        if self.caller.dry_run && !operation.has_dry_run {
+            return Err(invalid("this endpoint does not support dry_run: nothing was done").field(DRY_RUN));
+        }
+        if self.caller.if_match.is_some() && !operation.has_if_match {
+            return Err(invalid("this endpoint does not support If-Match: nothing was done"));
+        }
+        work
+    }
+
+    /// Returns the key of a POST that changes something. An anonymous caller cannot make the cluster store a response.
+    fn idempotency_key(&self, operation: &Operation) -> Result<Option<[u8; 32]>, ApiError> {
+        match operation.verb == Verb::Post && operation.role.is_some() && !self.caller.dry_run {
+            true => idempotency::key(&self.head.headers, &self.caller.who),
+            false => Ok(None),
+        }
+    }
+
+    fn hash(&self) -> u64 {
+        idempotency::request_hash(self.head.uri.path_and_query().map_or("", |text| text.as_str()), &self.body)
+    }
+
+    /// Completes when the caller's token or session is no longer valid.
+    fn ended(mut self) -> BoxFuture<'static, ()> {
+        Box::pin(lifetime::ended(self.head.extensions.remove().flatten()))
+    }
+
+    /// Turns the connection into a WebSocket that carries the console.
+    pub(crate) async fn upgrade(mut self, open: Work<Console>) -> Result<Response, ApiError> {
+        let upgrade = self.head.extract::<WebSocketUpgrade>().await.map_err(|_| {
+            invalid("this endpoint requires a WebSocket").hint("send an upgrade request (RFC 6455)")
+        })?;
+        let (console, ended) = (open.await?, self.ended());
+        Ok(upgrade.on_upgrade(|socket| async {
+            tokio::select! {
+                () = console::relay_server_end(socket, console) => {}
+                () = ended => {}
+            }
+        }))
+    }
+}
+
+impl Reply {
+    fn status(&self) -> StatusCode {
+        if self.location.is_some() { StatusCode::ACCEPTED } else { StatusCode::OK }
+    }
+
+    fn into_response(self) -> Response {
+        let (status, location) = (self.status(), self.location.map(|path| [(header::LOCATION, path)]));
+        (status, location, [(header::CONTENT_TYPE, "application/json")], self.json).into_response()
+    }
+}
+
+/// Executes a request with an idempotency key, or returns the stored response to an earlier attempt.
+async fn execute_once(
+    operation: &Operation,
+    node: &Context,
+    key: [u8; 32],
+    hash: u64,
+    work: Work<Reply>,
+) -> Result<Response, ApiError> {
+    let attempt = match node.begin_request(key, hash).await? {
+        IdempotencyLookup::Answered { status, body } => {
+            return Ok(idempotency::replay_response(status, body));
+        }
+        IdempotencyLookup::New { attempt } => attempt,
+    };
+    let reply = work.await;
+    let stored_error =
+        |error: &ApiError| Some((error.kind.status(), serde_json::to_vec(error).unwrap_or_default()));
+    let stored = match &reply {
+        Ok(_) if operation.returns_secret => stored_error(&idempotency::secret_not_stored()),
+        Ok(reply) => Some((reply.status().as_u16(), reply.json.clone())),
+        Err(error) if idempotency::is_retryable(error.kind) => None,
+        Err(error) => stored_error(error),
+    };
+    if let Err(error) = node.end_request(key, attempt, stored).await {
+        tracing::warn!(%error, "cannot store the response to an idempotent request");
+    }
+    reply.map(Reply::into_response)
+}
+
+fn invalid(what: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorKind::Invalid, what)
+}
+
+fn not_encoded(error: serde_json::Error) -> ApiError {
+    ApiError::new(ErrorKind::Internal, format!("cannot encode the response: {error}"))
 }
 
 const fn filter(verb: Verb) -> MethodFilter {
@@ -151,66 +315,7 @@ const fn filter(verb: Verb) -> MethodFilter {
     }
 }
 
-/// A parsed request, with the data needed to recognise retries.
-struct ParsedRequest<P, Q, B> {
-    ask: ApiRequest<P, Q, B>,
-    caller: Caller,
-    headers: HeaderMap,
-    hash: u64,
-}
-
-impl<P: PathParams, Q: DeserializeOwned, B: DeserializeOwned> ParsedRequest<P, Q, B> {
-    async fn read<A>(
-        endpoint: &Endpoint<P, Q, B, A>,
-        node: Arc<dyn Backend>,
-        mut request: Request,
-    ) -> Result<Self, ApiError> {
-        let identified = request.extensions_mut().remove::<Result<Caller, ApiError>>();
-        let mut caller = match (endpoint.role, identified) {
-            (None, identified) => identified.and_then(Result::ok).unwrap_or_default(),
-            (Some(_), None) => {
-                return Err(ApiError::new(ErrorKind::Unauthorized, "the request is not authenticated"));
-            }
-            (Some(role), Some(identified)) => check_role(identified?, role)?,
-        };
-        let headers = request.headers().clone();
-        let invalid = |what: String| ApiError::new(ErrorKind::Invalid, what);
-        let Path(path) =
-            request.extract_parts::<Path<P>>().await.map_err(|e| invalid(format!("invalid path: {e}")))?;
-        let (query, dry_run) = read_query(request.uri().query().unwrap_or_default())?;
-        caller.dry_run = dry_run;
-        if dry_run && !endpoint.has_dry_run {
-            return Err(
-                invalid("this endpoint does not support dry_run: nothing was done".into()).field(DRY_RUN)
-            );
-        }
-        caller.if_match = if_match(&headers)?;
-        if caller.if_match.is_some() && !endpoint.has_if_match {
-            return Err(invalid("this endpoint does not support If-Match: nothing was done".into()));
-        }
-        let path_and_query = request.uri().path_and_query().map(ToString::to_string).unwrap_or_default();
-        let limit = if endpoint.role.is_some() { MAX_BODY_BYTES } else { MAX_ANONYMOUS_BODY_BYTES };
-        let body = timeout(BODY_TIMEOUT, to_bytes(request.into_body(), limit)).await;
-        let body =
-            body.map_err(|_| invalid(format!("the request body did not arrive within {BODY_TIMEOUT:?}")))?;
-        let body = body.map_err(|_| invalid("the request body is too long or truncated".into()))?;
-        let hash = idempotency::request_hash(&path_and_query, &body);
-        let node = node.with_caller(caller.clone());
-        let ask = ApiRequest { caller: caller.clone(), node, path, query, body: parse(&body)? };
-        Ok(Self { ask, caller, headers, hash })
-    }
-
-    /// Ignores the key if the endpoint needs no token. Otherwise anyone could fill the cluster's table of
-    /// responses, and so evict those that other clients rely on.
-    fn idempotency_key<A>(&self, endpoint: &Endpoint<P, Q, B, A>) -> Result<Option<[u8; 32]>, ApiError> {
-        match endpoint.verb == Verb::Post && endpoint.role.is_some() && !self.caller.dry_run {
-            true => idempotency::key(&self.headers, &self.caller.who),
-            false => Ok(None),
-        }
-    }
-}
-
-fn check_role(caller: Caller, needed: crate::endpoint::Role) -> Result<Caller, ApiError> {
+fn check_role(caller: Caller, needed: holdfast_api::endpoint::Role) -> Result<Caller, ApiError> {
     if caller.role >= needed {
         return Ok(caller);
     }
@@ -232,8 +337,8 @@ fn if_match(headers: &HeaderMap) -> Result<Option<String>, ApiError> {
     }
 }
 
-/// Parses the query, and also returns whether it requests a dry run.
-fn read_query<Q: DeserializeOwned>(text: &str) -> Result<(Q, bool), ApiError> {
+/// Returns the query without `dry_run`, and the value of that parameter.
+fn take_dry_run(text: &str) -> Result<(String, bool), ApiError> {
     let wrong = |e: &dyn std::fmt::Display| ApiError::new(ErrorKind::Invalid, format!("invalid query: {e}"));
     let mut pairs: Vec<(String, String)> = serde_urlencoded::from_str(text).map_err(|e| wrong(&e))?;
     let dry_run = match pairs.iter().position(|(name, _)| name == DRY_RUN).map(|at| pairs.remove(at).1) {
@@ -241,7 +346,7 @@ fn read_query<Q: DeserializeOwned>(text: &str) -> Result<(Q, bool), ApiError> {
         Some(value) => value.parse().map_err(|_| wrong(&"dry_run must be true or false").field(DRY_RUN))?,
     };
     let rest = serde_urlencoded::to_string(&pairs).map_err(|e| wrong(&e))?;
-    Ok((serde_urlencoded::from_str(&rest).map_err(|e| wrong(&e))?, dry_run))
+    Ok((rest, dry_run))
 }
 
 /// Parses a body as JSON, regardless of its content type. An empty body counts as `{}`.
@@ -257,70 +362,15 @@ fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     })
 }
 
-fn reply<P, Q, B, A: Serialize>(
-    endpoint: &Endpoint<P, Q, B, A>,
-    answer: Result<A, ApiError>,
-    is_tried: bool,
-) -> Result<Response, ApiError> {
-    let answer = answer?;
-    Ok(match endpoint.location {
-        Some(location) if !is_tried => {
-            (StatusCode::ACCEPTED, [(header::LOCATION, location(&answer))], Json(answer)).into_response()
-        }
-        _ => Json(answer).into_response(),
-    })
-}
-
-/// Executes a request that has an idempotency key, or replays the response of an earlier attempt.
-async fn execute_once<P, Q, B, A, F>(
-    endpoint: &Endpoint<P, Q, B, A>,
-    asked: ParsedRequest<P, Q, B>,
-    key: [u8; 32],
-    handle: impl Fn(ApiRequest<P, Q, B>) -> F,
-) -> Result<Response, ApiError>
-where
-    A: Serialize,
-    F: Future<Output = Result<A, ApiError>>,
-{
-    let node = asked.ask.node.clone();
-    let attempt = match node.begin_request(key, asked.hash).await? {
-        IdempotencyLookup::Answered { status, body } => {
-            return Ok(idempotency::replay_response(status, body));
-        }
-        IdempotencyLookup::New { attempt } => attempt,
-    };
-    let answer = handle(asked.ask).await;
-    let stored_error =
-        |error: &ApiError| Some((error.kind.status(), serde_json::to_vec(error).unwrap_or_default()));
-    let told = match &answer {
-        Ok(_) if endpoint.returns_secret => stored_error(&idempotency::secret_not_stored()),
-        Ok(answer) => {
-            let status = if endpoint.location.is_some() { StatusCode::ACCEPTED } else { StatusCode::OK };
-            Some((status.as_u16(), serde_json::to_vec(answer).unwrap_or_default()))
-        }
-        Err(error) if idempotency::is_retryable(error.kind) => None,
-        Err(error) => stored_error(error),
-    };
-    // Only log a failure to store the response, because the request has already been executed. A retry with
-    // the same key then gets a conflict error instead of a replay.
-    if let Err(error) = node.end_request(key, attempt, told).await {
-        tracing::warn!(%error, "cannot store the response to an idempotent request");
-    }
-    reply(endpoint, answer, false)
-}
-
 const EVENT_STREAM: &str = "text/event-stream";
 
 /// Encodes a stream as JSON lines, or as server-sent events for a browser's `EventSource`.
-fn lines<T: Serialize + Send + 'static>(stream: BoxStream<'static, T>, for_browser: bool) -> Response {
+fn lines(stream: BoxStream<'static, String>, for_browser: bool) -> Response {
     let (before, after, kind) = match for_browser {
         true => ("data: ", "\n\n", EVENT_STREAM),
         false => ("", "\n", "application/x-ndjson"),
     };
-    let lines = stream.map(move |item| {
-        let line = serde_json::to_string(&item).unwrap_or_default();
-        Ok::<_, Infallible>(Bytes::from(format!("{before}{line}{after}")))
-    });
+    let lines = stream.map(move |line| Ok::<_, Infallible>(Bytes::from(format!("{before}{line}{after}"))));
     let headers = [(header::CONTENT_TYPE, kind), (header::CACHE_CONTROL, "no-store")];
     (headers, Body::from_stream(lines)).into_response()
 }

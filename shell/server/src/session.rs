@@ -6,38 +6,27 @@
 //! Browsers also attach cookies to requests made by other sites. Modifying requests and WebSockets must
 //! therefore originate from a page of this server.
 
-use crate::backend::Backend;
-use crate::endpoint::{Caller, Role};
-use crate::error::{ApiError, ErrorKind};
-use crate::login::ConsoleUser;
-use crate::server::ClientAddress;
-use crate::token::{AcceptedTokens, now_seconds};
+use crate::context::Context;
+use crate::http::{ClientAddress, error_response};
 use crate::web;
 use axum::Router;
 use axum::extract::{Query, Request, State};
 use axum::http::{HeaderMap, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
+use holdfast_api::endpoint::Role;
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_control::access::{AcceptedTokens, Caller, SessionRejection, now_seconds};
+use holdfast_control::login_links::ConsoleUser;
 use holdfast_net::pin::{hmac_sha256, same_secret};
 use serde::Deserialize;
 use std::net::IpAddr;
-use std::sync::Arc;
 
 /// Lifetime of a session.
 pub const SESSION_HOURS: u64 = 8;
 /// Cookie name. With the `__Host-` prefix, browsers accept the cookie only over TLS, for this exact host and
 /// all its paths.
 const COOKIE: &str = "__Host-holdfast";
-
-/// The reason why a web console request was rejected as suspicious. These rejections are reported to
-/// operators.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum SessionRejection {
-    /// The cookie was forged, or signed before the admin token was rotated.
-    ForgedSession,
-    /// A page of another site sent a request through a logged-in browser.
-    CrossOrigin,
-}
 
 /// The contents of a session cookie.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -146,9 +135,9 @@ struct LoginQuery {
 }
 
 /// Returns the login and logout routes.
-pub(crate) fn routes(accepted: &AcceptedTokens) -> Router<Arc<dyn Backend>> {
+pub(crate) fn routes(accepted: &AcceptedTokens) -> Router<Context> {
     let accepted = accepted.clone();
-    let login = move |State(node): State<Arc<dyn Backend>>,
+    let login = move |State(node): State<Context>,
                       Query(LoginQuery { code }): Query<LoginQuery>,
                       request: Request| {
         let accepted = accepted.clone();
@@ -166,7 +155,7 @@ pub(crate) fn routes(accepted: &AcceptedTokens) -> Router<Arc<dyn Backend>> {
     let logout = |request: Request| async move {
         match is_same_origin(request.headers(), request.uri(), false) {
             true => redirect_to_console("", 0),
-            false => ApiError::new(ErrorKind::Forbidden, "cross-origin request refused").into_response(),
+            false => error_response(ApiError::new(ErrorKind::Forbidden, "cross-origin request refused")),
         }
     };
     Router::new().route("/login", get(login)).route("/logout", post(logout))
@@ -186,8 +175,9 @@ fn redirect_to_console(cookie: &str, seconds: u64) -> Response {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::token::{AdminToken, NamedToken, Secret};
     use axum::body::Body;
+    use holdfast_api::token::{AdminToken, Secret};
+    use holdfast_control::access::NamedToken;
     use holdfast_net::CaPin;
 
     fn accepted(sessions: u8) -> AcceptedTokens {

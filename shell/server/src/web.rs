@@ -4,15 +4,14 @@
 //! The HTML page is generated for each request and never cached. All other files have the build hash in their
 //! path and are cached indefinitely. The files reveal nothing about the cluster and need no token.
 
-use crate::backend::Backend;
-use crate::error::ApiError;
-use crate::token::Secret;
+use crate::context::Context;
 use axum::Router;
 use axum::extract::Path;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use std::sync::Arc;
+use holdfast_api::ApiError;
+use holdfast_api::token::Secret;
 
 /// An embedded file of the web console.
 struct File {
@@ -30,7 +29,7 @@ include!(concat!(env!("OUT_DIR"), "/console.rs"));
 const PAGE_PREFIXES: [&str; 10] =
     ["hosts", "vms", "volumes", "backups", "bin", "alarms", "diagnosis", "tasks", "events", "settings"];
 
-pub(crate) fn routes() -> Router<Arc<dyn Backend>> {
+pub(crate) fn routes() -> Router<Context> {
     let router = Router::new().route("/", get(page)).route("/ui/{build}/{*path}", get(file));
     PAGE_PREFIXES.into_iter().fold(router, |router, place| {
         router.route(&format!("/{place}"), get(page)).route(&format!("/{place}/{{*rest}}"), get(page))

@@ -399,10 +399,10 @@ fn the_snapshot_messages_are_numbered_as_documented() {
 #[test]
 fn the_files_of_a_data_folder_are_as_documented() {
     let source = |name: &str| {
-        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../shell/node/src/");
+        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../shell/control/src/");
         std::fs::read_to_string(format!("{folder}{name}")).expect("the code is there")
     };
-    let (folder, disks) = (source("config.rs"), source("control/disks.rs"));
+    let (folder, disks) = (source("config.rs"), source("disks.rs"));
     let folder = folder.split("self.0.join(\"").skip(1);
     let disks = disks.split("dir.path().join(\"").skip(1);
     let copies = source("../../journal/src/copy.rs");
@@ -417,5 +417,5 @@ fn the_files_of_a_data_folder_are_as_documented() {
         .collect();
     coded.sort_unstable();
     drawn.sort_unstable();
-    assert_eq!(drawn, coded, "left: docs/formats.md, right: shell/node/src");
+    assert_eq!(drawn, coded, "left: docs/formats.md, right: shell/control/src");
 }

@@ -3,7 +3,7 @@
 //!
 //! The checks work on text, not on syntax trees. A rule that needs more belongs in the clippy configuration.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// Maximum number of lines in a source file, excluding tests.
@@ -48,11 +48,20 @@ const LAYERS: &[&[&str]] = &[
         "holdfast-guard",
         "holdfast-recorder",
     ],
+    &["holdfast-control"],
+    &["holdfast-server"],
     &["holdfast-node"],
     &["holdfast", "holdfast-scale", "holdfast-sim", "holdfast-powercut", "holdfast-fuzz"],
     &["holdfast-tests"],
     &["holdfast-bench", "holdfast-incident"],
 ];
+
+/// Packages, each with the packages that it must not link, not even through others.
+const NEVER_LINKED: &[(&str, &[&str])] =
+    &[("holdfast-api", &["axum", "holdfast-cluster"]), ("holdfast-control", &["axum"])];
+
+/// Maximum number of fields of a struct in the shell that other modules change.
+const CHANGED_FIELDS_MAX: usize = 8;
 
 /// Names that are banned in the core, each with its replacement.
 const BANNED_IN_CORE: &[(&str, &str)] = &[
@@ -72,7 +81,7 @@ const BANNED_IN_CORE: &[(&str, &str)] = &[
 
 /// Sources whose code runs on the liveness thread.
 const LIVENESS_THREAD: &[&str] = &[
-    "shell/node/src/liveness/",
+    "shell/control/src/liveness/",
     "shell/consensus/src/director.rs",
     "shell/consensus/src/heartbeat.rs",
     "shell/consensus/src/lead.rs",
@@ -84,6 +93,7 @@ const LIVENESS_THREAD: &[&str] = &[
 
 /// Constructs that are banned on the liveness thread, each with its replacement.
 const BANNED_ON_LIVENESS_THREAD: &[(&str, &str)] = &[
+    ("Services", "a message to the control thread (PeerWork)"),
     ("Shared", "a message to the control thread (PeerWork)"),
     ("fs::", "the control thread, or a blocking task"),
     ("File::", "the control thread, or a blocking task"),
@@ -228,6 +238,68 @@ fn packages_depend_only_on_lower_layers() {
         }
     }
     assert_no_violations("an arrow points up (docs/architecture.md)", broken);
+}
+
+/// `Cargo.lock` lists the dependencies of all features and tests, so this errs on the strict side.
+#[test]
+fn a_client_of_the_api_links_neither_the_server_nor_the_cluster_map() {
+    let lock = std::fs::read_to_string(root().join("Cargo.lock")).expect("Cargo.lock is there");
+    let mut uses: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for package in lock.split("[[package]]").skip(1) {
+        let used = package.lines().filter_map(|line| line.strip_prefix(" \"")?.split([' ', '"']).next());
+        uses.entry(package.split('"').nth(1).expect("a package has a name")).or_default().extend(used);
+    }
+    let mut broken = Vec::new();
+    for (package, banned) in NEVER_LINKED {
+        assert!(banned.iter().all(|name| uses.contains_key(name)), "a package of {banned:?} is gone");
+        let (mut seen, mut open) = (BTreeSet::new(), vec![*package]);
+        while let Some(user) = open.pop() {
+            for used in uses[user].iter().filter(|used| seen.insert(**used)) {
+                broken
+                    .extend(banned.contains(used).then(|| format!("{package} links {used} through {user}")));
+                open.push(used);
+            }
+        }
+    }
+    assert_no_violations("a package links too much (docs/architecture.md)", broken);
+}
+
+/// A visible field counts as changed if it is a lock, an atomic or a channel, or if another file of its crate assigns
+/// to a field of that name. A field whose own type guards its state with methods does not count.
+#[test]
+fn no_struct_in_the_shell_has_many_fields_that_other_modules_change() {
+    let mut sources = files(&[".rs"]);
+    sources.retain(|source| source.path.starts_with("shell/") && !is_test(&source.path));
+    let mut broken = Vec::new();
+    for source in &sources {
+        let is_sibling = |other: &&Source| {
+            other.path != source.path && other.path.split('/').nth(1) == source.path.split('/').nth(1)
+        };
+        let is_changed = |(name, kind): &(&str, &str)| {
+            let changes = [" = ", " += ", " -= ", ".insert(", ".remove(", ".push(", ".take("]
+                .map(|how| format!(".{name}{how}"));
+            ["Mutex<", "RwLock<", "Cell<", "Atomic", "Notify", "Sender<"]
+                .iter()
+                .any(|open| kind.contains(open))
+                || sources
+                    .iter()
+                    .filter(is_sibling)
+                    .any(|other| changes.iter().any(|it| other.text.contains(it)))
+        };
+        for item in code(source).split(|(_, line)| *line == "}") {
+            let fields = item
+                .iter()
+                .filter_map(|(_, line)| line.strip_prefix("    pub")?.split_once(' ')?.1.split_once(": "));
+            let fields: Vec<_> = fields.filter(|(name, _)| !name.contains(' ')).collect();
+            if fields.len() > CHANGED_FIELDS_MAX {
+                let changed: Vec<_> = fields.into_iter().filter(is_changed).map(|(name, _)| name).collect();
+                broken.extend(
+                    (changed.len() > CHANGED_FIELDS_MAX).then(|| format!("{}: {changed:?}", source.path)),
+                );
+            }
+        }
+    }
+    assert_no_violations("give this state to the modules that change it", broken);
 }
 
 #[test]

@@ -6,7 +6,9 @@ use crate::global::Context;
 use crate::volume::require_confirmation;
 use crate::{output, value};
 use clap::{Args, Subcommand};
-use holdfast_api::backups::{AddBackupTarget, BackupTarget};
+use holdfast_api::backups::{
+    ADD_BACKUP_TARGET, AddBackupTarget, BACKUP_TARGETS, BackupTarget, REMOVE_BACKUP_TARGET,
+};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -97,7 +99,7 @@ impl Add {
             create: self.create,
             credentials,
         };
-        let new = context.call(|c| async move { c.add_backup_target(&request).await })?;
+        let new = context.send(&ADD_BACKUP_TARGET, (), &request)?;
         let how =
             if new.created { "created".into() } else { format!("found, with {}", count_text(new.backups)) };
         let mut text = format!("Backup target {} is added. Its repository was {how}.", new.target.name);
@@ -116,7 +118,7 @@ impl Target {
         match self {
             Target::Add(add) => add.run(context),
             Target::Ls => {
-                let all = context.call(|c| async move { c.backup_targets().await })?;
+                let all = context.all_pages(&BACKUP_TARGETS, ())?;
                 if context.json() {
                     return output::json(&all);
                 }
@@ -144,7 +146,7 @@ impl Target {
                     "The cluster forgets the password of target {name}, without which nothing can be restored."
                 );
                 require_confirmation(yes, name, &what)?;
-                let done = context.call(|c| async move { c.remove_backup_target(name).await })?;
+                let done = context.ask(&REMOVE_BACKUP_TARGET, name)?;
                 output::done(
                     context.json(),
                     &done,

@@ -4,7 +4,7 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::output;
 use clap::Args;
-use holdfast_api::network_check::{HostNetworks, NetworkCheck, NetworkResult, NetworkState};
+use holdfast_api::network_check::{HostNetworks, NETWORK_CHECK, NetworkCheck, NetworkResult, NetworkState};
 use std::time::{Duration, Instant};
 
 /// Number of rounds after which every result is newer than the command. The hosts' own checks lag behind the rounds.
@@ -29,7 +29,7 @@ pub struct Check {
 
 impl Check {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
-        let fetch = || context.call(|c| async move { c.network_check().await });
+        let fetch = || context.ask(&NETWORK_CHECK, ());
         let (mut check, began) = (fetch()?, Instant::now());
         let mut first = check.round;
         while !self.no_wait

@@ -5,7 +5,10 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, value};
 use clap::{Args, Subcommand};
-use holdfast_api::vm_devices::{AddVmDisk, ChangeInterface, ChangeVm, ChangeVmDisk};
+use holdfast_api::vm_devices::{
+    ADD_VM_DISK, ADD_VM_INTERFACE, AddVmDisk, CHANGE_VM, CHANGE_VM_DISK, CHANGE_VM_INTERFACE,
+    ChangeInterface, ChangeVm, ChangeVmDisk, REMOVE_VM_DISK, REMOVE_VM_INTERFACE, RemoveVmDisk,
+};
 use holdfast_api::vms::{CreateInterface, DiskBus, InterfaceModel, Vm};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_network::{Allowance, Rate};
@@ -32,7 +35,7 @@ impl Set {
                 .into());
         }
         let name = self.name;
-        show(context, &context.call(|c| async move { c.change_vm(&name, &request).await })?)
+        show(context, &context.send(&CHANGE_VM, &name, &request)?)
     }
 }
 
@@ -112,13 +115,13 @@ impl Disk {
         match self {
             Disk::Add { name, volume, size, copies, pool, force } => {
                 let request = AddVmDisk { volume, size, copies, pool, force };
-                show(context, &context.call(|c| async move { c.add_vm_disk(&name, &request).await })?)
+                show(context, &context.send(&ADD_VM_DISK, &name, &request)?)
             }
             Disk::Set { name, volume, bus, boot_first } => {
                 let request = ChangeVmDisk { bus, boot_first };
                 show(
                     context,
-                    &context.call(|c| async move { c.change_vm_disk(&name, &volume, &request).await })?,
+                    &context.send(&CHANGE_VM_DISK, (String::from(&name), String::from(&volume)), &request)?,
                 )
             }
             Disk::Rm { name, volume, delete, yes } => {
@@ -127,7 +130,11 @@ impl Disk {
                     crate::volume::require_confirmation(yes, &volume, &what)?;
                 }
                 let volume = &volume;
-                let done = context.call(|c| async move { c.remove_vm_disk(&name, volume, delete).await })?;
+                let done = context.query(
+                    &REMOVE_VM_DISK,
+                    (String::from(&name), String::from(volume)),
+                    &RemoveVmDisk { delete },
+                )?;
                 let mut text = super::text(&done.vm);
                 if let Some(deleted) = &done.deleted {
                     text += &format!("\n\nVolume {volume} is deleted.{}", crate::bin::deleted_text(deleted));
@@ -233,17 +240,17 @@ impl Interface {
         let vm = match self {
             Interface::Add { name, network, mac, model } => {
                 let request = CreateInterface { network, mac, model, down: false };
-                context.call(|c| async move { c.add_vm_interface(&name, &request).await })?
+                context.send(&ADD_VM_INTERFACE, &name, &request)?
             }
             Interface::Set { name, mac, changes } => {
                 let InterfaceChanges { network, model, down, up, rate, no_rate, allow, deny } = changes;
                 let rate = rate.map(Rate::bits_per_second).or(no_rate.then_some(0));
                 let request =
                     ChangeInterface { network, model, down: (down || up).then_some(down), rate, allow, deny };
-                context.call(|c| async move { c.change_vm_interface(&name, &mac, &request).await })?
+                context.send(&CHANGE_VM_INTERFACE, (String::from(&name), String::from(&mac)), &request)?
             }
             Interface::Rm { name, mac } => {
-                context.call(|c| async move { c.remove_vm_interface(&name, &mac).await })?
+                context.ask(&REMOVE_VM_INTERFACE, (String::from(&name), String::from(&mac)))?
             }
         };
         show(context, &vm)

@@ -11,9 +11,10 @@ use super::print_state;
 use crate::failure::Failure;
 use crate::{output, task, value};
 use clap::Args;
-use holdfast_api::networks::Network;
+use holdfast_api::networks::{NETWORKS, Network};
 use holdfast_api::vms::{
-    BootDevice, CreateDisk, CreateInterface, CreateVm, DiskBus, InterfaceModel, Vm, VmSettingsPatch,
+    BootDevice, CREATE_VM, CreateDisk, CreateInterface, CreateVm, DiskBus, InterfaceModel, VM, Vm,
+    VmSettingsPatch,
 };
 use holdfast_api::{ApiError, Client, ErrorKind};
 use holdfast_vm::ForeignFile;
@@ -90,7 +91,7 @@ impl Import {
             return Err(ApiError::new(ErrorKind::Invalid, what).hint(foreign.hint()).into());
         }
         let text = String::from_utf8_lossy(&bytes);
-        let networks = client.networks().await?;
+        let networks = client.all_pages(&NETWORKS, ()).await?;
         let found = read(&text, &networks, &self.network);
         let (found, differences) =
             found.map_err(|why| failed(io::Error::new(io::ErrorKind::InvalidData, why)))?;
@@ -104,16 +105,16 @@ impl Import {
             ..found
         };
         if self.dry_run {
-            client.dry_run().create_vm(&request).await?;
+            client.dry_run().send(&CREATE_VM, (), &request).await?;
             if json {
                 return output::json(&differences);
             }
             differences.print("Before you shut the guest down:")?;
             return output::line("Nothing was imported.");
         }
-        let making = client.create_vm(&request).await?;
+        let making = client.send(&CREATE_VM, (), &request).await?;
         task::follow(&client, making.id, json).await?;
-        let vm = client.vm(&request.name).await?;
+        let vm = client.ask(&VM, &request.name).await?;
         if json {
             return output::json(&Imported { vm, differences });
         }

@@ -3,6 +3,7 @@
 use crate::failure::Failure;
 use crate::output;
 use holdfast_api::Client;
+use holdfast_api::vms::VM_SCREEN;
 use std::io;
 use std::net::Ipv4Addr;
 use tokio::io::copy_bidirectional;
@@ -15,13 +16,13 @@ const PORTS: u16 = 100;
 /// Forwards VNC connections to the VM until the command is interrupted. Listens only on the loopback address.
 pub(super) async fn show(client: &Client, name: &str, port: Option<u16>) -> Result<(), Failure> {
     // Fail early if the screen is unavailable, before the user starts a viewer.
-    drop(client.vm_screen(name).await?);
+    drop(client.socket(&VM_SCREEN, name).await?);
     let listener = listen(port).await.map_err(Failure::Port)?;
     let address = listener.local_addr().map_err(Failure::Port)?;
     output::line(&format!("The screen of {name} is at {address} for a VNC viewer, until Ctrl-C."))?;
     loop {
         let (mut viewer, _) = listener.accept().await.map_err(Failure::Port)?;
-        let mut screen = client.vm_screen(name).await?;
+        let mut screen = client.socket(&VM_SCREEN, name).await?;
         tokio::spawn(async move {
             // Ignore the result, because the viewer or the VM may disconnect at any time.
             let _ = copy_bidirectional(&mut viewer, &mut screen).await;

@@ -5,6 +5,7 @@ use crate::global::Context;
 use crate::{output, task};
 use holdfast_api::checks::{CheckFinding, CheckReport};
 use holdfast_api::size::show;
+use holdfast_api::volumes::CHECK_VOLUME;
 
 /// Message for blocks that changed during every attempt to compare their copies.
 const TOO_BUSY: &str = "written too often to be compared: run it again when the volume is quieter.";
@@ -12,7 +13,7 @@ const TOO_BUSY: &str = "written too often to be compared: run it again when the 
 pub fn run(context: &Context, name: &str) -> Result<(), Failure> {
     let client = context.client()?;
     let task = context.block_on(async {
-        let task = client.check_volume(name).await?;
+        let task = client.ask(&CHECK_VOLUME, name).await?;
         task::follow(&client, task.id, context.json()).await
     })?;
     let report = task.result.and_then(|result| serde_json::from_value::<CheckReport>(result).ok());

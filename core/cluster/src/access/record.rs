@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 /// The permissions of a token. Each role includes the permissions of the roles listed before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
     /// Read-only access.

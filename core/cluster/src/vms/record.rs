@@ -1,5 +1,5 @@
 //! The control plane's records of VMs: hardware, desired state and placement.
-//! The agent in shell/node acts on these records, and core/director decides the placement.
+//! The agent in shell/control acts on these records, and core/director decides the placement.
 
 use crate::mix::mix;
 use crate::{

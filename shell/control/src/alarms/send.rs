@@ -1,10 +1,10 @@
 //! Delivers alarm messages over SMTP and HTTP.
 
 use super::text;
-use crate::control::Shared;
-use crate::control::curl::Curl;
+use crate::Shared;
+use crate::curl::Curl;
+use crate::view::console_url;
 use holdfast_alarm::{DeliveryMethod, Message};
-use holdfast_api::certificate::console_url;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_net::pin::hmac_sha256;
 use std::fs::File;
@@ -17,7 +17,7 @@ use tokio::process::Command;
 const SEND_TIMEOUT_SECONDS: &str = "20";
 
 /// Fails if this host cannot run `program`, which notifications depend on.
-pub(super) async fn check_installed(program: &str) -> Result<(), ApiError> {
+pub async fn check_installed(program: &str) -> Result<(), ApiError> {
     let output = Command::new(program).arg("--version").kill_on_drop(true).output().await;
     output.map(drop).map_err(|e| {
         let message = format!("alarm notifications need {program}, which this node cannot run: {e}");
@@ -27,7 +27,7 @@ pub(super) async fn check_installed(program: &str) -> Result<(), ApiError> {
 }
 
 /// Sends a message to one target. Returns the reason if delivery fails.
-pub(super) async fn send(shared: &Shared, to: &DeliveryMethod, message: &Message) -> Result<(), String> {
+pub async fn send(shared: &Shared, to: &DeliveryMethod, message: &Message) -> Result<(), String> {
     let map = shared.map();
     let registry = map.alarms.clone().unwrap_or_default();
     let console = &console_url(map.console_certificate.as_deref(), shared.config.api_address());

@@ -1,6 +1,6 @@
 //! Formats alarm messages as e-mail, chat text, JSON and Alertmanager alerts.
 
-use super::answers::alarm;
+use super::alarm;
 use holdfast_alarm::{Alarm, AlarmRegistry, Message, MessageKind, Severity};
 use holdfast_api::why::format_utc;
 use serde_json::json;

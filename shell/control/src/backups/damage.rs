@@ -1,8 +1,8 @@
 //! Records damage in a backup target, and runs the check that clears it (docs/decisions/0063).
 
 use super::Repository;
-use crate::control::{unix_seconds, worker};
-use crate::worker::Operation;
+use crate::unix_seconds;
+use crate::worker::{self, Operation};
 use holdfast_api::ApiError;
 use holdfast_api::backups::TargetReport;
 use holdfast_backup::{Backup, Error, ErrorKind, Findings};
@@ -37,16 +37,16 @@ impl Repository<'_> {
         let (target, now) = (self.name.into(), unix_seconds());
         let command = BackupCommand::Damaged { target, reason, differing, vanished, now };
         // This command is never refused.
-        let _ = self.shared.propose_until_done(Command::Backup(command)).await;
+        let _ = self.services.propose_until_done(Command::Backup(command)).await;
     }
 
     /// Returns the backups, oldest first, and a description of those that have vanished. Records these as damage.
     pub(super) async fn list_with_vanished(&self) -> Result<(Vec<Backup>, Option<String>), ApiError> {
         // A backup is recorded after it is stored, and its record is dropped before it is deleted. The repository
         // must therefore have those that are recorded both before and after the listing.
-        let before = self.shared.wait_for_newest_map().await;
+        let before = self.services.wait_for_newest_map().await;
         let all: Vec<Backup> = self.run(Operation::List).await?;
-        let after = self.shared.wait_for_newest_map().await;
+        let after = self.services.wait_for_newest_map().await;
         let recorded = before.last_backups(self.name).filter(|(subject, last)| {
             after
                 .backups
@@ -75,7 +75,7 @@ impl Repository<'_> {
     }
 
     /// Reads the whole repository. If it is intact, clears the damage that `map` knows.
-    pub(super) async fn check(&self, map: &ClusterMap) -> Result<TargetReport, ApiError> {
+    pub async fn check(&self, map: &ClusterMap) -> Result<TargetReport, ApiError> {
         let Findings { files, backups } = self.run(Operation::Check).await?;
         let (all, vanished) = self.list_with_vanished().await?;
         let differs = |id: &String| map.backup_damage(self.name).is_some_and(|d| d.differing.contains(id));
@@ -88,8 +88,8 @@ impl Repository<'_> {
         }
         let command = BackupCommand::Checked { target: self.name.into(), begun: map.version };
         // This command is never refused.
-        let _ = self.shared.propose_until_done(Command::Backup(command)).await;
-        match self.shared.wait_for_newest_map().await.backup_damage(self.name) {
+        let _ = self.services.propose_until_done(Command::Backup(command)).await;
+        match self.services.wait_for_newest_map().await.backup_damage(self.name) {
             None => Ok(TargetReport { target: self.name.into(), backups: all.len() as u64 }),
             Some(damage) => {
                 let message = format!("another job has found damage during the check: {}", damage.reason);

@@ -1,19 +1,19 @@
 //! Executes the tasks that use a backup target (docs/decisions/0059). A worker process moves the data.
 
-mod api;
 mod damage;
 mod store;
 
-use super::vms::blueprint::Blueprint;
-use super::vms::images;
-use super::worker::{self, deleted, snapshot_export, task_export};
-use super::{Shared, space, unix_seconds};
-use crate::worker::{Job, Operation};
+use crate::services::Services;
+use crate::vms::blueprint::Blueprint;
+use crate::vms::images;
+use crate::vms::tasks::local_task;
+use crate::worker::{self, Job, Operation, deleted, snapshot_export, task_export};
+use crate::{Shared, space, unix_seconds};
 use holdfast_api::backups::{Backup, VerifyReport};
 use holdfast_api::snapshots::SubjectType;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup::{Error, ErrorKind as BackupError};
-use holdfast_cluster::{BackupWork, ClusterMap, SpaceNeed, StoredBackup, TaskId};
+use holdfast_cluster::{BackupCommand, BackupJob, BackupWork, ClusterMap, SpaceNeed, StoredBackup, TaskId};
 use holdfast_director::schedules::VERIFY_SECONDS;
 use holdfast_types::{SnapshotId, VolumeId};
 use serde::de::DeserializeOwned;
@@ -21,23 +21,76 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+/// Time for an operation on a repository that a request waits for. It is below the timeout of API clients.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(50);
+
+/// The limit on worker processes for requests. Any viewer can cause one, and each derives a key.
+static REQUEST_WORKERS: Semaphore = Semaphore::const_new(2);
 
 /// The start of a backup's `owner` if it is of a VM. The rest is the cluster's ID and the VM's.
 const VM_OWNER: &str = "vm.";
 /// The start of a backup's `source` if a schedule made it.
 const SCHEDULED_SOURCE: &str = "scheduled.";
 
+impl Repository<'_> {
+    /// Runs an operation for which an API client waits.
+    pub async fn ask<T: DeserializeOwned>(&self, operation: Operation) -> Result<T, ApiError> {
+        self.in_time(self.run(operation)).await
+    }
+
+    async fn in_time<T>(&self, work: impl Future<Output = Result<T, ApiError>>) -> Result<T, ApiError> {
+        let work = async {
+            let _turn = REQUEST_WORKERS.acquire().await;
+            work.await
+        };
+        timeout(REQUEST_TIMEOUT, work).await.map_err(|_| {
+            let what =
+                format!("backup target {} did not answer within {} s", self.name, REQUEST_TIMEOUT.as_secs());
+            ApiError::new(ErrorKind::Unknown, what).hint("check that this node's host reaches it")
+        })?
+    }
+
+    /// Creates or opens the repository of a new target. Returns its ID and its backups.
+    pub async fn connect(&self, is_new: bool) -> Result<(String, Vec<holdfast_backup::Backup>), ApiError> {
+        self.in_time(self.outcome(Operation::Connect { is_new })).await?.map_err(|error| match error.kind {
+            holdfast_backup::ErrorKind::NoRepository => {
+                worker::api_error(error).hint("only if you want a new, empty repository there, add --create")
+            }
+            _ => worker::api_error(error),
+        })
+    }
+}
+
+/// Returns the command that starts `job` as a task of this node.
+pub fn begin_command(shared: &Shared, actor: String, job: BackupJob) -> BackupCommand {
+    let map = shared.map();
+    let what = match job.work {
+        BackupWork::Store { subject, .. } => {
+            format!("back up {} to target {}", map.describe(subject), job.target)
+        }
+        BackupWork::Prune => format!("free unused data in backup target {}", job.target),
+        BackupWork::Check => format!("verify all data in backup target {}", job.target),
+        _ => format!("verify a backup in target {}", job.target),
+    };
+    let task = local_task(shared.node, actor, &map, what).into();
+    BackupCommand::Begin { job, task, now: unix_seconds() }
+}
+
 /// The description in a backup's manifest (docs/formats.md, "Backups").
 #[derive(Default, Serialize, Deserialize)]
-struct Description {
+pub struct Description {
     /// `None` for a single volume.
     #[serde(default)]
-    vm: Option<Blueprint>,
+    pub vm: Option<Blueprint>,
 }
 
 /// A backup target, as seen from one task or request.
-struct Repository<'a> {
-    shared: &'a Arc<Shared>,
+pub struct Repository<'a> {
+    services: &'a Arc<Services>,
     name: &'a str,
     target: holdfast_backup::Target,
     /// The task that shows the worker's progress.
@@ -45,19 +98,19 @@ struct Repository<'a> {
 }
 
 impl<'a> Repository<'a> {
-    fn find(shared: &'a Arc<Shared>, map: &ClusterMap, name: &'a str) -> Result<Self, ApiError> {
+    pub fn find(services: &'a Arc<Services>, map: &ClusterMap, name: &'a str) -> Result<Self, ApiError> {
         let target =
             map.backup_targets.get(name).ok_or_else(|| ApiError::not_found("backup target", name))?;
-        Ok(Self::new(shared, name, target))
+        Ok(Self::new(services, name, target))
     }
 
-    fn new(shared: &'a Arc<Shared>, name: &'a str, target: &holdfast_cluster::BackupTarget) -> Self {
+    pub fn new(services: &'a Arc<Services>, name: &'a str, target: &holdfast_cluster::BackupTarget) -> Self {
         let holdfast_cluster::BackupTarget { location, password, credentials, repository, .. } =
             target.clone();
         // Only a target that is being added has no ID yet.
         let repository = Some(repository).filter(|id| !id.is_empty());
         let target = holdfast_backup::Target { location, password, credentials, repository };
-        Self { shared, name, target, task: None }
+        Self { services, name, target, task: None }
     }
 
     async fn run<T: DeserializeOwned>(&self, operation: Operation) -> Result<T, ApiError> {
@@ -68,7 +121,7 @@ impl<'a> Repository<'a> {
     async fn outcome<T: DeserializeOwned>(&self, operation: Operation) -> Result<Result<T, Error>, ApiError> {
         let job = Job::Repository(self.target.clone(), operation);
         let result: Result<(T, Option<String>), Error> =
-            worker::outcome(self.shared, &job, self.task).await?;
+            worker::outcome(self.services, &job, self.task).await?;
         let (result, damage) = match result {
             Ok((result, bypassed)) => (Ok(result), bypassed),
             Err(error) => (Err(error.clone()), (error.kind == BackupError::Damaged).then_some(error.message)),
@@ -84,7 +137,7 @@ impl<'a> Repository<'a> {
         Ok(self.list_with_vanished().await?.0)
     }
 
-    fn show(&self, backup: holdfast_backup::Backup) -> Backup {
+    pub fn show(&self, backup: holdfast_backup::Backup) -> Backup {
         Backup {
             id: backup.id,
             target: self.name.into(),
@@ -104,12 +157,12 @@ impl<'a> Repository<'a> {
 
 /// Executes the job of a task. Returns its result as JSON, or an empty string.
 pub(super) async fn execute(
-    shared: &Arc<Shared>,
+    services: &Arc<Services>,
     map: &ClusterMap,
     task: TaskId,
 ) -> Result<String, ApiError> {
     let job = map.backup_job(task).ok_or_else(deleted)?;
-    let repository = Repository { task: Some(task), ..Repository::find(shared, map, &job.target)? };
+    let repository = Repository { task: Some(task), ..Repository::find(services, map, &job.target)? };
     match &job.work {
         &BackupWork::Store { subject, is_scheduled } => {
             Ok(json!(repository.store(subject, is_scheduled).await?).to_string())
@@ -138,10 +191,10 @@ impl Repository<'_> {
         for &(volume, position) in volumes {
             need.add_ranges(volume, ranges.get(usize::from(position)).into_iter().flatten().cloned());
         }
-        space::claim(self.shared, task, need).await?;
+        space::claim(self.services, task, need).await?;
         if map.vms.values().any(|vm| vm.creation_task == Some(task)) {
             // Write the VM's new cloud-init seed.
-            images::fill(self.shared, map, task).await.map_err(|e| ApiError::new(ErrorKind::Refused, e))?;
+            images::fill(self.services, map, task).await.map_err(|e| ApiError::new(ErrorKind::Refused, e))?;
         }
         let disk = |&(volume, position): &(VolumeId, u16)| Ok((position.into(), task_export(map, volume)?));
         let disks = volumes.iter().map(disk).collect::<Result<_, ApiError>>()?;
@@ -190,7 +243,7 @@ impl Repository<'_> {
         let Err(error) = self.outcome::<()>(verify(exports(map))).await? else {
             return Ok(exports(map).is_some());
         };
-        if exports(map) != exports(&*self.shared.newest_map().await) {
+        if exports(map) != exports(&*self.services.newest_map().await) {
             // The next backup has replaced the snapshots meanwhile. That says nothing against this one.
             return self.run(verify(None)).await.map(|()| false);
         }

@@ -3,10 +3,9 @@
 //! The snapshots of the last backup stay. The storage tells what has changed since, whatever happened to the VM.
 
 use super::{Description, Repository, SCHEDULED_SOURCE, VM_OWNER};
-use crate::control::snapshots::{self, queries, timed_name};
-use crate::control::vms::blueprint::Blueprint;
-use crate::control::worker::{deleted, snapshot_export};
-use crate::worker::{Operation, Source, SourceDisk};
+use crate::snapshots::{self, queries, timed_name};
+use crate::vms::blueprint::Blueprint;
+use crate::worker::{Operation, Source, SourceDisk, deleted, snapshot_export};
 use holdfast_api::backups::BackupReport;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup::{Backup, Statistics};
@@ -46,17 +45,17 @@ fn interrupted(map: &ClusterMap, subject: Subject) -> Option<Vec<SnapshotId>> {
 
 impl Repository<'_> {
     /// Backs up the subject's current state. An interrupted backup is finished first, from its last checkpoint.
-    pub(super) async fn store(&self, subject: Subject, is_scheduled: bool) -> Result<BackupReport, ApiError> {
+    pub async fn store(&self, subject: Subject, is_scheduled: bool) -> Result<BackupReport, ApiError> {
         // Take no snapshot while the target is unreachable.
         let existing = self.list().await?;
-        let map = self.shared.wait_for_newest_map().await;
+        let map = self.services.wait_for_newest_map().await;
         let resumed = match interrupted(&map, subject) {
             // Go on after a failure, because the old snapshot may be the cause.
             Some(ids) => self.store_snapshots(subject, ids, &existing).await.unwrap_or_default(),
             None => BackupReport::default(),
         };
         let name = timed_name(&map, subject, if is_scheduled { SCHEDULED_SNAPSHOT } else { MANUAL_SNAPSHOT });
-        let ids = snapshots::take(self.shared, subject, name, SnapshotKind::Backup).await?;
+        let ids = snapshots::take(self.services, subject, name, SnapshotKind::Backup).await?;
         let mut report = self.store_snapshots(subject, ids, &existing).await?;
         report.read_bytes += resumed.read_bytes;
         report.added_bytes += resumed.added_bytes;
@@ -72,7 +71,8 @@ impl Repository<'_> {
         ids: Vec<SnapshotId>,
         existing: &[Backup],
     ) -> Result<BackupReport, ApiError> {
-        let source = self.source(&*self.shared.wait_for_newest_map().await, subject, &ids, existing).await?;
+        let source =
+            self.source(&*self.services.wait_for_newest_map().await, subject, &ids, existing).await?;
         let (backup, Statistics { read_bytes, added_bytes }) =
             match existing.iter().find(|b| b.source == source.source) {
                 // The interruption came after the repository had the backup.
@@ -94,7 +94,7 @@ impl Repository<'_> {
             backup: stored,
             is_scheduled: backup.scheduled,
         });
-        let recorded = self.shared.propose_until_done(command).await;
+        let recorded = self.services.propose_until_done(command).await;
         recorded.map_err(|e| ApiError::new(ErrorKind::Refused, format!("the backup is stored, but {e}")))?;
         Ok(BackupReport { backup, read_bytes, added_bytes })
     }
@@ -121,7 +121,7 @@ impl Repository<'_> {
             });
             // Read everything if the changes are unknown.
             let changed = match base {
-                Some(base) => queries::changed(self.shared, map, *base, id).await.ok(),
+                Some(base) => queries::changed(self.services, map, *base, id).await.ok(),
                 None => None,
             };
             let name = map.export_name(id.volume).ok_or_else(deleted)?;
@@ -158,7 +158,7 @@ impl Repository<'_> {
     async fn apply_retention(&self, subject: Subject) -> Result<(), ApiError> {
         let mut all = self.list().await?;
         // Read the map last, so that it has the damage that the listing has found.
-        let map = self.shared.wait_for_newest_map().await;
+        let map = self.services.wait_for_newest_map().await;
         let owner = owner(&map, subject);
         all.retain(|backup| backup.owner == owner && backup.source.starts_with(SCHEDULED_SOURCE));
         let all = all.iter().map(|backup| (backup.id.clone(), moment(backup))).collect();

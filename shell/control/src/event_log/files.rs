@@ -1,7 +1,7 @@
 //! The files of the event log: appending, rotation, retention and reading.
 
 use super::EventLogError;
-use crate::events::{Event, EventLevel};
+use holdfast_api::events::{Event, EventLevel};
 use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};

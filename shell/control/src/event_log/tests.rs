@@ -96,24 +96,6 @@ fn the_log_is_bounded_and_numbers_continue() {
     assert!(all.windows(2).all(|w| w[0].seq + 1 == w[1].seq));
 }
 
-#[tokio::test]
-async fn a_follower_sees_old_and_new_events_once_each() {
-    let folder = tempfile::tempdir().unwrap();
-    let log = EventLog::open(folder.path(), 1).unwrap();
-    log.append(event("old"));
-    let mut stream = log.follow(LogQuery::default()).unwrap();
-    assert_eq!(stream.next().await.unwrap().message, "old");
-    let writer = log.clone();
-    tokio::spawn(async move {
-        for i in 0..3000 {
-            writer.append(event(&i.to_string()));
-        }
-    });
-    for i in 0..3000 {
-        assert_eq!(stream.next().await.unwrap().message, i.to_string());
-    }
-}
-
 #[test]
 fn an_unreadable_file_is_skipped_and_its_numbers_are_not_reused() {
     let folder = tempfile::tempdir().unwrap();

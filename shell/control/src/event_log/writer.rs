@@ -2,7 +2,7 @@
 
 use super::EventLogError;
 use super::files::Files;
-use crate::events::Event;
+use holdfast_api::events::Event;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};

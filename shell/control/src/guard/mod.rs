@@ -3,11 +3,10 @@
 //! and works without it.
 
 mod notices;
-mod witness;
+pub(crate) mod witness;
 
-pub(super) use witness::{Witnesses, running_witnesses};
-
-use super::Shared;
+use crate::Shared;
+use crate::services::Services;
 use holdfast_alarm::{GuardFinding, GuardSummary};
 use holdfast_cluster::{Command, NodeCommand};
 use holdfast_events::AlarmEvent;
@@ -25,17 +24,27 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const STOPPED_AFTER: Duration = Duration::from_secs(10);
 const MAX_ANSWER_BYTES: u64 = 1 << 20;
 
+/// The last summary of this host's guard. Unlike the map's copy, it is current without a quorum.
+#[derive(Default)]
+pub struct LocalGuard(watch::Sender<Option<GuardSummary>>);
+
+impl LocalGuard {
+    pub fn summary(&self) -> Option<GuardSummary> {
+        self.0.borrow().clone()
+    }
+}
+
 /// Follows the guard until the node stops.
-pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
+pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
     // Separate loops, because each may wait: for a quorum, for a disk, or for a notification target.
     tokio::join!(
-        follow(&shared, &shared.guard),
-        publish(&shared, shared.guard.subscribe()),
-        witness::fetch(&shared),
-        witness::store(&shared),
-        witness::publish(&shared),
-        notices::deliver(&shared),
-        notices::announce_overrulings(&shared),
+        follow(&services, &services.guard.0),
+        publish(&services, services.guard.0.subscribe()),
+        witness::fetch(&services),
+        witness::store(&services),
+        witness::publish(&services),
+        notices::deliver(&services),
+        notices::announce_overrulings(&services),
     );
     Ok(())
 }
@@ -83,7 +92,8 @@ pub(super) async fn raised_links(shared: &Shared) -> Vec<RaisedLink> {
 
 async fn ask<T: DeserializeOwned>(shared: &Shared, request: GuardRequest) -> Option<T> {
     let exchange = async {
-        let (mut stream, mut bytes) = (UnixStream::connect(&shared.guard_socket).await.ok()?, Vec::new());
+        let (mut stream, mut bytes) =
+            (UnixStream::connect(&shared.options.guard_socket).await.ok()?, Vec::new());
         stream.write_all(format!("{}\n", serde_json::to_string(&request).ok()?).as_bytes()).await.ok()?;
         stream.take(MAX_ANSWER_BYTES).read_to_end(&mut bytes).await.ok()?;
         serde_json::from_slice(&bytes).ok()

@@ -2,9 +2,9 @@
 //! intruder may be on the leader.
 
 use super::witness::{TICK_INTERVAL, running_witnesses};
-use crate::control::api::NodeBackend;
-use crate::control::node_requests::{NodeAnswer, NodeRequest};
-use crate::control::{Shared, alarms};
+use crate::node_requests::{NodeAnswer, NodeRequest};
+use crate::services::Services;
+use crate::{Shared, alarms};
 use holdfast_alarm::NotificationTarget;
 use holdfast_events::AlarmEvent;
 use holdfast_guard_core::{Fingerprint, Notice, WITNESSES, overrulings};
@@ -29,19 +29,22 @@ struct Delivery {
     told: BTreeSet<String>,
 }
 
-pub(super) async fn deliver(shared: &Arc<Shared>) {
+pub(super) async fn deliver(services: &Arc<Services>) {
     let mut deliveries: BTreeMap<Vec<Fingerprint>, Delivery> = BTreeMap::new();
     loop {
         sleep(TICK_INTERVAL).await;
-        let notices = shared.witnesses.undelivered();
+        let notices = services.witnesses.undelivered();
         deliveries.retain(|keys, _| notices.iter().any(|(_, notice)| notice.keys == *keys));
         for (host, notice) in notices {
-            let map = shared.map();
+            let map = services.map();
             let witnesses = running_witnesses(&map, host);
             let delivery = deliveries.entry(notice.keys.clone()).or_insert_with(|| {
-                shared.events.record(AlarmEvent::Witnessed { host, problem: notice.problem.clone() });
-                let delay =
-                    if witnesses.first() == Some(&shared.node) { Duration::ZERO } else { FIRST_WITNESS_TIME };
+                services.events.record(AlarmEvent::Witnessed { host, problem: notice.problem.clone() });
+                let delay = if witnesses.first() == Some(&services.node) {
+                    Duration::ZERO
+                } else {
+                    FIRST_WITNESS_TIME
+                };
                 Delivery { next_try: Instant::now() + delay, tries: 0, told: BTreeSet::new() }
             });
             if Instant::now() < delivery.next_try {
@@ -49,11 +52,11 @@ pub(super) async fn deliver(shared: &Arc<Shared>) {
             }
             let targets = map.alarms.iter().flat_map(|registry| registry.targets.values());
             let targets = Vec::from_iter(targets.map(|target| NotificationTarget::clone(target)));
-            let is_done = has_delivered(shared, witnesses, host, &notice).await
-                || alarms::send_notice(shared, &targets, &notice.problem, &mut delivery.told).await;
+            let is_done = has_delivered(services, witnesses, host, &notice).await
+                || alarms::send_notice(services, &targets, &notice.problem, &mut delivery.told).await;
             (delivery.next_try, delivery.tries) = (Instant::now() + RETRY_DELAY, delivery.tries + 1);
             if is_done || delivery.tries >= MAX_TRIES && !delivery.told.is_empty() {
-                shared.witnesses.delivered(host, &notice);
+                services.witnesses.delivered(host, &notice);
             }
         }
     }
@@ -64,11 +67,7 @@ async fn has_delivered(shared: &Arc<Shared>, witnesses: Vec<NodeId>, host: NodeI
     let others = witnesses.into_iter().filter(|node| *node != shared.node).collect();
     let request = |_| NodeRequest::HasDelivered { host, keys: notice.keys.clone() };
     let read = |_, answer| matches!(answer, NodeAnswer::HasDelivered(true)).then_some(());
-    !NodeBackend::new(shared)
-        .ask_nodes(&shared.map(), others, ASK_TIMEOUT, request, read)
-        .await
-        .answered
-        .is_empty()
+    !shared.peers.ask_nodes(&shared.map(), others, ASK_TIMEOUT, request, read).await.answered.is_empty()
 }
 
 /// Tells the targets when somebody removes or mutes them. Two nodes do so, because one of them may be the intruder's.

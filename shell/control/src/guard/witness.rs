@@ -1,9 +1,9 @@
 //! Fetches the journals of the hosts that this node witnesses, keeps them, and reports what is wrong with them.
 //! `core/guard` decides (docs/decisions/0070).
 
-use crate::control::api::NodeBackend;
-use crate::control::node_requests::{NodeAnswer, NodeRequest};
-use crate::control::{Shared, unix_seconds, view};
+use crate::node_requests::{NodeAnswer, NodeRequest};
+use crate::services::Services;
+use crate::{unix_seconds, view};
 use holdfast_alarm::WitnessReport;
 use holdfast_cluster::{ClusterMap, Command, NodeCommand};
 use holdfast_consensus::blocking;
@@ -58,7 +58,7 @@ impl Witnesses {
         self.lock().entry(host).and_modify(|it| it.witness.delivered(notice));
     }
 
-    pub(in crate::control) fn has_delivered(&self, host: NodeId, keys: &[Fingerprint]) -> bool {
+    pub(crate) fn has_delivered(&self, host: NodeId, keys: &[Fingerprint]) -> bool {
         self.lock().get(&host).is_some_and(|it| it.witness.has_delivered(keys))
     }
 }
@@ -68,25 +68,24 @@ fn members(map: &ClusterMap) -> Vec<(NodeId, bool)> {
 }
 
 /// Returns the nodes that witness a host and are up.
-pub(in crate::control) fn running_witnesses(map: &ClusterMap, host: NodeId) -> Vec<NodeId> {
+pub(crate) fn running_witnesses(map: &ClusterMap, host: NodeId) -> Vec<NodeId> {
     let nodes = members(map);
     witnesses_of(host, &nodes).into_iter().filter(|node| nodes.contains(&(*node, true))).collect()
 }
 
-pub(super) async fn fetch(shared: &Arc<Shared>) {
+pub(super) async fn fetch(services: &Arc<Services>) {
     let mut ticks = interval(FETCH_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let map = view::observed_map(shared);
-        let wanted = choose_hosts(shared, &map).await;
+        let map = view::observed_map(services);
+        let wanted = choose_hosts(services, &map).await;
         let request = |host| NodeRequest::Journal { from: wanted.get(&host).copied().unwrap_or(0) };
         let read = |_, answer| if let NodeAnswer::Journal(page) = answer { Some(page) } else { None };
         let hosts = wanted.keys().copied().collect();
-        let mut pages =
-            NodeBackend::new(shared).ask_nodes(&map, hosts, FETCH_TIMEOUT, request, read).await.answered;
-        let has_majority = !view::Connectivity::now(shared).lost_majority();
-        for (host, it) in shared.witnesses.lock().iter_mut() {
+        let mut pages = services.peers.ask_nodes(&map, hosts, FETCH_TIMEOUT, request, read).await.answered;
+        let has_majority = !view::Connectivity::now(services).lost_majority();
+        for (host, it) in services.witnesses.lock().iter_mut() {
             let is_up = has_majority && map.nodes.get(host).is_some_and(|node| node.state.is_responsive());
             let reply = match pages.remove(host) {
                 Some(Some(page)) => JournalReply::Page(page),
@@ -105,74 +104,74 @@ pub(super) async fn fetch(shared: &Arc<Shared>) {
 }
 
 /// Follows the changes of the cluster's members. Returns each host with the first entry to ask for.
-async fn choose_hosts(shared: &Shared, map: &ClusterMap) -> BTreeMap<NodeId, u64> {
+async fn choose_hosts(services: &Services, map: &ClusterMap) -> BTreeMap<NodeId, u64> {
     let nodes = members(map);
-    let rank = |host| witnesses_of(host, &nodes).iter().position(|node| *node == shared.node);
+    let rank = |host| witnesses_of(host, &nodes).iter().position(|node| *node == services.node);
     let hosts = BTreeMap::from_iter(nodes.iter().filter_map(|(host, _)| Some((*host, rank(*host)?))));
-    shared.witnesses.lock().retain(|host, it| {
+    services.witnesses.lock().retain(|host, it| {
         hosts.contains_key(host)
             || !it.unsaved.is_empty()
             || it.witness.is_busy() && map.nodes.contains_key(host)
     });
     for (host, rank) in hosts {
-        if !shared.witnesses.lock().contains_key(&host) {
-            let loaded = shared.with_dir(move |dir| JournalCopy::new(dir.path(), host).load()).await;
+        if !services.witnesses.lock().contains_key(&host) {
+            let loaded = services.with_dir(move |dir| JournalCopy::new(dir.path(), host).load()).await;
             let loaded = loaded.inspect_err(
                 |error| tracing::warn!(%host, %error, "cannot read the state of a witness; it starts anew"),
             );
             let (_, saved) = loaded.unwrap_or_default();
             let witness =
                 if rank < WITNESSES { Witness::new } else { Witness::substitute }(host, saved.clone());
-            shared
+            services
                 .witnesses
                 .lock()
                 .insert(host, Witnessed { witness, unsaved: Vec::new(), saved, write_error: None });
         }
     }
-    shared.witnesses.is_loaded.store(true, Ordering::Relaxed);
-    shared.witnesses.lock().iter().map(|(host, it)| (*host, it.witness.wanted())).collect()
+    services.witnesses.is_loaded.store(true, Ordering::Relaxed);
+    services.witnesses.lock().iter().map(|(host, it)| (*host, it.witness.wanted())).collect()
 }
 
-pub(super) async fn store(shared: &Shared) {
+pub(super) async fn store(services: &Services) {
     loop {
         sleep(TICK_INTERVAL).await;
-        let work = Vec::from_iter(shared.witnesses.lock().iter().filter_map(|(host, it)| {
+        let work = Vec::from_iter(services.witnesses.lock().iter().filter_map(|(host, it)| {
             let is_due = !it.unsaved.is_empty() || *it.witness.memory() != it.saved;
             is_due.then(|| (*host, it.unsaved.clone(), it.witness.memory().clone()))
         }));
         for (host, entries, memory) in work {
-            let name = shared.map().nodes.get(&host).map(|node| node.name.clone()).unwrap_or_default();
-            let (copy, count) = (JournalCopy::new(shared.dir.path(), host), entries.len());
+            let name = services.map().nodes.get(&host).map(|node| node.name.clone()).unwrap_or_default();
+            let (copy, count) = (JournalCopy::new(services.dir.path(), host), entries.len());
             let stored = blocking(move || copy.store(&name, &entries, &memory).map(|()| memory)).await;
-            shared.witnesses.lock().entry(host).and_modify(|it| match stored {
+            services.witnesses.lock().entry(host).and_modify(|it| match stored {
                 Ok(memory) => {
                     it.unsaved.drain(..count.min(it.unsaved.len()));
                     (it.saved, it.write_error) = (memory, None);
                 }
                 Err(error) => {
                     it.write_error =
-                        Some(format!("node {} cannot store this host's journal: {error}", shared.node))
+                        Some(format!("node {} cannot store this host's journal: {error}", services.node))
                 }
             });
         }
     }
 }
 
-pub(super) async fn publish(shared: &Shared) {
+pub(super) async fn publish(services: &Services) {
     loop {
         sleep(TICK_INTERVAL).await;
         let (mut report, is_loaded) =
-            (WitnessReport::default(), shared.witnesses.is_loaded.load(Ordering::Relaxed));
-        shared
+            (WitnessReport::default(), services.witnesses.is_loaded.load(Ordering::Relaxed));
+        services
             .witnesses
             .lock()
             .values()
             .for_each(|it| it.witness.report(&mut report, it.write_error.as_deref()));
-        if is_loaded && shared.map().nodes.get(&shared.node).is_some_and(|node| *node.witness != report) {
+        if is_loaded && services.map().nodes.get(&services.node).is_some_and(|node| *node.witness != report) {
             // The next tick repeats a proposal that fails.
             let command =
-                Command::Node(NodeCommand::ReportWitness { node: shared.node, report: report.into() });
-            if let Err(error) = shared.control.propose(command).await {
+                Command::Node(NodeCommand::ReportWitness { node: services.node, report: report.into() });
+            if let Err(error) = services.control.propose(command).await {
                 tracing::debug!(%error, "cannot store the report of a witness; will retry");
             }
         }

@@ -3,8 +3,8 @@
 //! Each node connects to every other node and sends its own heartbeats on that connection. At the director's
 //! request, it also sends them through a relay node.
 
-use crate::control::events::Events;
-use crate::control::refusals::ConnectFailureLog;
+use crate::events::Events;
+use crate::refusals::ConnectFailureLog;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_consensus::{HeartbeatEvent, HeartbeatNetwork, HeartbeatStatus};

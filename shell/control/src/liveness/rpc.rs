@@ -79,7 +79,7 @@ struct Request {
 
 impl RpcClient {
     /// Creates a client. Connections are opened on first use.
-    pub(super) fn new(identity: Identity, runtime: Handle) -> Self {
+    pub fn new(identity: Identity, runtime: Handle) -> Self {
         Self(Arc::new(Inner { identity, runtime, peers: Mutex::default(), moved: OnceLock::new() }))
     }
 

@@ -2,21 +2,16 @@
 //!
 //! The task keeps no state. It asks which blocks are still inherited, so another run continues where one has ended.
 
-use super::api::find_subject;
 use super::queries::blocks;
-use crate::control::api::{NodeBackend, unexpected_result};
-use crate::control::worker::{self, deleted, volume_export};
-use crate::control::{Shared, space, unix_seconds};
-use crate::worker::Job;
+use crate::rejection::{rejected, unexpected_result};
+use crate::services::Services;
+use crate::worker::{self, Job, deleted, volume_export};
+use crate::{Shared, space};
 use futures::{StreamExt, TryStreamExt, stream};
-use holdfast_api::snapshots::SubjectType;
-use holdfast_api::tasks::{Progress, Task};
+use holdfast_api::tasks::Progress;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{
-    Command, CommandResult, FlattenPlan, SnapshotCommand, SpaceNeed, Subject, TaskCommand, TaskId, TaskWork,
-};
+use holdfast_cluster::{Command, FlattenPlan, SnapshotCommand, SpaceNeed, Subject, TaskId};
 use holdfast_engine::{Input, SnapshotQuery};
-use holdfast_events::VolumeAction;
 use holdfast_types::{BlockRange, EXTENT_BYTES, ExtentIndex, SEGMENT_BYTES, SegmentId, VolumeId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,44 +20,30 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Number of segments that are flattened at once. Each has one request in flight, because clients queue behind it.
 const CONCURRENT_SEGMENTS: usize = 4;
 
-impl NodeBackend {
-    pub(super) async fn begin_flatten(&self, name: String) -> Result<Task, ApiError> {
-        let map = self.newest_map().await;
-        let volume =
-            *map.volumes_of(find_subject(&map, SubjectType::Volume, &name)?).first().ok_or_else(deleted)?;
-        map.segments_to_flatten(volume)?;
-        let (task, work) = (self.new_task(&map, format!("flatten volume {name}")), TaskWork::Flatten(volume));
-        let command = Command::Task(TaskCommand::Begin { task: task.into(), work, now: unix_seconds() });
-        let CommandResult::Task(id) = self.propose(command).await? else { return Err(unexpected_result()) };
-        self.audit(VolumeAction::Flattening { name });
-        self.show_new_task(id).await
-    }
-}
-
 /// Flattens the volume. Stops if it is deleted, because copies into the bin would only take space.
-pub(in crate::control) async fn execute(
-    shared: &Arc<Shared>,
+pub(crate) async fn execute(
+    services: &Arc<Services>,
     volume: VolumeId,
     task: TaskId,
 ) -> Result<(), ApiError> {
-    let mut maps = shared.control.map();
+    let mut maps = services.control.map();
     tokio::select! {
         biased;
         _ = maps.wait_for(|map| map.volumes_of(Subject::Volume(volume)).is_empty()) => {
             Err(ApiError::new(ErrorKind::NotFound, "the volume was deleted meanwhile"))
         }
-        done = flatten(shared, volume, task) => done,
+        done = flatten(services, volume, task) => done,
     }
 }
 
-async fn flatten(shared: &Arc<Shared>, volume: VolumeId, task: TaskId) -> Result<(), ApiError> {
-    let map = shared.wait_for_newest_map().await;
-    shared.data.input(Input::Map(map.clone()));
-    let segments = map.segments_to_flatten(volume)?;
+async fn flatten(services: &Arc<Services>, volume: VolumeId, task: TaskId) -> Result<(), ApiError> {
+    let map = services.wait_for_newest_map().await;
+    services.data.input(Input::Map(map.clone()));
+    let segments = map.segments_to_flatten(volume).map_err(rejected)?;
     let salvages = map.lineages.get(&volume).ok_or_else(deleted)?.salvages;
     let measure = |segment| async move {
-        let plan = plan(shared, segment).await?;
-        let own = blocks(shared, segment, SnapshotQuery::Own).await?;
+        let plan = plan(services, segment).await?;
+        let own = blocks(services, segment, SnapshotQuery::Own).await?;
         Ok::<_, ApiError>((plan.bytes_to_copy(), (segment, plan.new_extents(&own))))
     };
     let measured = stream::iter(segments.clone()).map(measure).buffered(CONCURRENT_SEGMENTS);
@@ -72,35 +53,35 @@ async fn flatten(shared: &Arc<Shared>, volume: VolumeId, task: TaskId) -> Result
     new_extents
         .iter()
         .for_each(|(segment, extents)| need.add(*segment, (extents.len() * EXTENT_BYTES) as u64));
-    if shared.map().check_space(&need).is_err() {
+    if services.map().check_space(&need).is_err() {
         // The origin may hold written zeros, which are not copied. Only reading tells.
         need = SpaceNeed::default();
         for (segment, extents) in new_extents.into_iter().filter(|(_, extents)| !extents.is_empty()) {
             let (export, count) = (volume_export(&map, volume)?, extents.len());
             let job = Job::FindZeros { export, segment: segment.index, extents };
-            let zeros: Vec<ExtentIndex> = worker::run(shared, &job, None).await?;
+            let zeros: Vec<ExtentIndex> = worker::run(services, &job, None).await?;
             need.add(segment, ((count - zeros.len()) * EXTENT_BYTES) as u64);
             zeroed.insert(segment, zeros);
         }
     }
-    space::claim(shared, task, need).await?;
+    space::claim(services, task, need).await?;
     let (done, total_bytes, zeroed) = (&AtomicU64::new(0), to_copy.iter().sum(), &zeroed);
     // Plan each segment again, because the plans of a large volume would take much memory.
     let copy = |segment| async move {
-        for range in plan(shared, segment).await?.ranges {
+        for range in plan(services, segment).await?.ranges {
             // Even a rewrite of zeros reserves its extent for some seconds, and the claim does not cover these.
             if zeroed.get(&segment).is_none_or(|zeros| zeros.binary_search(&range.start.extent()).is_err()) {
-                rewrite(shared, segment, range).await?;
+                rewrite(services, segment, range).await?;
             }
             let bytes = range.bytes() as u64;
             let done_bytes = (done.fetch_add(bytes, Ordering::Relaxed) + bytes).min(total_bytes);
-            shared.vms.set_progress(task, Progress { done_bytes, total_bytes });
+            services.vms.set_progress(task, Progress { done_bytes, total_bytes });
         }
         Ok::<_, ApiError>(())
     };
     stream::iter(segments).map(copy).buffer_unordered(CONCURRENT_SEGMENTS).try_collect::<()>().await?;
     let command = Command::Snapshot(SnapshotCommand::Flattened { volume, salvages });
-    let recorded = shared.propose_until_done(command).await;
+    let recorded = services.propose_until_done(command).await;
     recorded.map(drop).map_err(|error| ApiError::new(ErrorKind::Refused, error.to_string()))
 }
 
@@ -109,7 +90,7 @@ async fn plan(shared: &Shared, segment: SegmentId) -> Result<FlattenPlan, ApiErr
 }
 
 async fn rewrite(shared: &Shared, segment: SegmentId, range: BlockRange) -> Result<(), ApiError> {
-    let (number, reply) = shared.rewrites.expect();
+    let (number, reply) = shared.replies.rewrites.expect();
     shared.data.input(Input::Rewrite { number, segment, range });
     reply.await.map_err(|_| unexpected_result())?.map_err(|error| {
         let offset = u64::from(segment.index) * SEGMENT_BYTES + range.start.byte_offset();

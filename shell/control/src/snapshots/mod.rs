@@ -1,20 +1,17 @@
 //! Takes snapshots (docs/replication.md §5). The submodules use them.
 
-mod api;
-mod bin;
-mod clones;
 pub(super) mod flatten;
-mod held;
-pub(super) mod queries;
-pub(super) mod rollback;
-pub(super) mod schedules;
-pub(super) mod shortage;
+pub mod queries;
+pub mod rollback;
+pub mod schedules;
+pub mod shortage;
 
-use super::api::{NodeBackend, api_error, unexpected_result};
-use super::node_requests::{NodeAnswer, NodeRequest};
-use super::procedures::drive;
-use super::vms::guest_agent::SnapshotFreeze;
-use super::{Shared, unix_seconds};
+use crate::node_requests::{NodeAnswer, NodeRequest};
+use crate::procedures::drive;
+use crate::rejection::{api_error, unexpected_result};
+use crate::services::Services;
+use crate::vms::guest_agent::SnapshotFreeze;
+use crate::{Shared, unix_seconds};
 use futures::future::BoxFuture;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, NewSnapshot, Subject};
@@ -22,16 +19,14 @@ use holdfast_data::boot_time;
 use holdfast_engine::Input;
 use holdfast_procedures::Answer;
 use holdfast_procedures::snapshot::{
-    RestoreBoundary, SnapshotAction, SnapshotError, TakeSnapshot, responsible_node, run_of,
+    RestoreBoundary, SnapshotAction, SnapshotError, TakeSnapshot, responsible_node,
 };
 use holdfast_types::{SnapshotId, SnapshotKind, VolumeId};
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
-pub(super) use api::{api_schedule, cluster_schedule, subject_type};
-
 /// Returns a name from the current time that none of the subject's snapshots has, such as `auto-20261226-020000`.
-pub(super) fn timed_name(map: &ClusterMap, subject: Subject, prefix: &str) -> String {
+pub fn timed_name(map: &ClusterMap, subject: Subject, prefix: &str) -> String {
     let now = time::OffsetDateTime::from_unix_timestamp(unix_seconds().0 as i64)
         .unwrap_or(time::OffsetDateTime::UNIX_EPOCH);
     let ((year, month, day), (hour, minute, second)) = (now.to_calendar_date(), now.to_hms());
@@ -43,7 +38,7 @@ pub(super) fn timed_name(map: &ClusterMap, subject: Subject, prefix: &str) -> St
 }
 
 /// Takes a snapshot of each of the subject's volumes, at one instant. The local map has them on return.
-pub(super) async fn take(
+pub async fn take(
     shared: &Arc<Shared>,
     subject: Subject,
     name: String,
@@ -53,11 +48,11 @@ pub(super) async fn take(
 }
 
 /// Works like [`take`], for a snapshot that may have a description.
-pub(super) async fn take_new(shared: &Arc<Shared>, new: NewSnapshot) -> Result<Vec<SnapshotId>, ApiError> {
-    let (backend, map) = (NodeBackend::new(shared), shared.map());
-    backend.check_membership()?;
+pub async fn take_new(shared: &Arc<Shared>, new: NewSnapshot) -> Result<Vec<SnapshotId>, ApiError> {
+    let map = shared.map();
+    shared.check_membership()?;
     let host = responsible_node(&map, new.subject);
-    let answer = backend.call_node(host.unwrap_or(shared.node), &NodeRequest::Snapshot(new)).await?;
+    let answer = shared.peers.call_node(host.unwrap_or(shared.node), &NodeRequest::Snapshot(new)).await?;
     let NodeAnswer::Snapshot(taken) = answer else { return Err(unexpected_result()) };
     shared.newest_map().await;
     taken
@@ -65,15 +60,15 @@ pub(super) async fn take_new(shared: &Arc<Shared>, new: NewSnapshot) -> Result<V
 
 /// Takes a snapshot from this node. It continues even if the caller goes away, because clients may wait for it.
 pub(super) fn take_here(
-    shared: Arc<Shared>,
+    services: Arc<Services>,
     new: NewSnapshot,
 ) -> BoxFuture<'static, Result<Vec<SnapshotId>, ApiError>> {
     let work = async move {
         let (subject, freeze) = (new.subject, Mutex::new(None));
         let procedure = TakeSnapshot::new(boot_time(), NewSnapshot { now: unix_seconds(), ..new });
-        let taken = drive(&shared, procedure, |action| Box::pin(act(&shared, &freeze, action))).await;
+        let taken = drive(&services, procedure, |action| Box::pin(act(&services, &freeze, action))).await;
         taken.map_err(|error| match error {
-            SnapshotError::Stalled => unavailable(&shared.map(), subject),
+            SnapshotError::Stalled => unavailable(&services.map(), subject),
             SnapshotError::Proposal(error) => api_error(error),
             SnapshotError::UnexpectedResult => unexpected_result(),
         })
@@ -81,15 +76,15 @@ pub(super) fn take_here(
     Box::pin(async { tokio::spawn(work).await.map_err(|_| unexpected_result())? })
 }
 
-async fn act(shared: &Shared, freeze: &Mutex<Option<SnapshotFreeze>>, action: SnapshotAction) -> Answer {
+async fn act(services: &Services, freeze: &Mutex<Option<SnapshotFreeze>>, action: SnapshotAction) -> Answer {
     match action {
         SnapshotAction::Freeze(process) => {
-            *freeze.lock().await = Some(SnapshotFreeze::begin(shared, Some(process)).await)
+            *freeze.lock().await = Some(SnapshotFreeze::begin(services, Some(process)).await)
         }
         SnapshotAction::UpdateEngine => {
-            shared.data.input(Input::Map(shared.map()));
+            services.data.input(Input::Map(services.map()));
             // The engine answers only after it has handled the map.
-            shared.data.status().await;
+            services.data.status().await;
         }
         SnapshotAction::Thaw => {
             return Answer::Is(freeze.lock().await.take().is_some_and(SnapshotFreeze::end));
@@ -106,6 +101,6 @@ fn unavailable(map: &ClusterMap, subject: Subject) -> ApiError {
 }
 
 /// Logs the last boundary of a salvaged volume again.
-pub(super) async fn restore_boundary(shared: Arc<Shared>, volume: VolumeId) {
+pub async fn restore_boundary(shared: Arc<Shared>, volume: VolumeId) {
     drive(&shared, RestoreBoundary::new(volume), |never| match never {}).await;
 }

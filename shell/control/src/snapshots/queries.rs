@@ -1,7 +1,7 @@
 //! Asks the copies of segments what snapshots contain.
 
-use crate::control::Shared;
-use crate::control::worker::deleted;
+use crate::Shared;
+use crate::worker::deleted;
 use futures::{StreamExt, stream};
 use holdfast_api::snapshots::SpaceUsage;
 use holdfast_api::{ApiError, ErrorKind};
@@ -21,7 +21,7 @@ fn ask_segment(
     segment: SegmentId,
     query: SnapshotQuery,
 ) -> oneshot::Receiver<Option<SnapshotAnswer>> {
-    let (number, answer) = shared.snapshot_queries.expect();
+    let (number, answer) = shared.replies.snapshot_queries.expect();
     shared.data.input(Input::QuerySnapshots { number, segment, query });
     answer
 }
@@ -62,7 +62,7 @@ async fn ask(
 }
 
 /// Returns byte ranges that include every difference between two snapshots of a volume. They start at extents.
-pub(in crate::control) async fn changed(
+pub(crate) async fn changed(
     shared: &Shared,
     map: &ClusterMap,
     since: SnapshotId,
@@ -90,11 +90,7 @@ pub(in crate::control) async fn changed(
 }
 
 /// Returns the usage of each snapshot in each segment of a volume.
-pub(super) async fn volume_usage(
-    shared: &Shared,
-    map: &ClusterMap,
-    volume: VolumeId,
-) -> Option<Vec<SnapshotUsage>> {
+pub async fn volume_usage(shared: &Shared, map: &ClusterMap, volume: VolumeId) -> Option<Vec<SnapshotUsage>> {
     let mut all = Vec::new();
     for answer in ask(shared, volume, map.volumes.get(&volume)?.size, SnapshotQuery::Usage).await? {
         let SnapshotAnswer::Usage(parts) = answer else { return None };
@@ -104,7 +100,7 @@ pub(super) async fn volume_usage(
 }
 
 /// Returns the space of each snapshot of the volumes. The number `LIVE` stands for a volume's current state.
-pub(super) async fn usage(
+pub async fn usage(
     shared: &Shared,
     map: &ClusterMap,
     volumes: &[VolumeId],

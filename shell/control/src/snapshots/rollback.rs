@@ -1,82 +1,22 @@
 //! Starts and executes rollbacks (docs/decisions/0058).
 
-use super::api::{Purpose, find_whole_snapshot};
-use super::{queries, run_of, take, timed_name};
-use crate::control::api::{NodeBackend, api_error, unexpected_result};
-use crate::control::events::object_of;
-use crate::control::procedures::drive;
-use crate::control::worker::{self, deleted, snapshot_export, task_export};
-use crate::control::{Shared, unix_seconds};
-use crate::worker::{Job, VolumeRollback};
-use holdfast_api::snapshots::Rollback;
-use holdfast_api::tasks::Task;
-use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{
-    ClusterMap, Command, CommandError, DesiredState, ResultOf, SingleCommand, SnapshotCommand, SpaceNeed,
-    Subject, TaskId, VmCommand,
-};
+use super::{queries, take, timed_name};
+use crate::Shared;
+use crate::procedures::drive;
+use crate::rejection::{api_error, rejected, unexpected_result};
+use crate::services::Services;
+use crate::worker::{self, Job, VolumeRollback, deleted, snapshot_export, task_export};
+use holdfast_api::ApiError;
+use holdfast_cluster::{ClusterMap, Command, CommandError, SnapshotCommand, SpaceNeed, Subject, TaskId};
 use holdfast_engine::SnapshotQuery;
-use holdfast_events::SnapshotAction;
 use holdfast_procedures::Answer;
 use holdfast_procedures::rollback::{Difference, RollBack, RollbackAction, RollbackError};
 use holdfast_types::{BLOCK_BYTES, SEGMENT_BYTES, SegmentId, SnapshotId, SnapshotKind};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-impl NodeBackend {
-    pub(super) async fn begin_rollback(
-        &self,
-        subject: Subject,
-        name: &str,
-        request: Rollback,
-    ) -> Result<Task, ApiError> {
-        let map = self.newest_map().await;
-        let snapshots = find_whole_snapshot(&map, subject, name, (Purpose::Rollback, request.partial))?;
-        let what = format!("roll {} back to snapshot {name}", map.describe(subject));
-        let task = self.new_task(&map, what).into();
-        let volumes: Vec<_> = snapshots.iter().map(|id| id.volume).collect();
-        let begin =
-            SnapshotCommand::Rollback { subject, snapshots: snapshots.clone(), task, now: unix_seconds() };
-        let mut commands = vec![SingleCommand::Snapshot(begin)];
-        let wanted =
-            |vm, wanted| SingleCommand::Vm(VmCommand::SetDesiredState { vm, wanted, now: unix_seconds() });
-        match (subject, run_of(&map, subject)) {
-            (Subject::Vm(_), Some(_)) if !request.restart => {
-                let what = format!("{} is running", map.describe(subject));
-                return Err(
-                    ApiError::new(ErrorKind::Conflict, what).hint("shut it down first, or add --restart")
-                );
-            }
-            (Subject::Vm(vm), Some(_)) => {
-                if !self.caller().dry_run {
-                    // The check must delete its snapshot even if the client goes away.
-                    let check = tokio::spawn(check_before_stop(self.0.clone(), subject, snapshots));
-                    check.await.map_err(|_| unexpected_result())??;
-                }
-                self.propose_one(wanted(vm, DesiredState::Stopped)).await?;
-                self.wait_for_exit(vm, "stopped for a rollback").await?;
-                // The VM starts when the rollback has ended, or at once if the rollback is refused.
-                commands.push(wanted(vm, DesiredState::Running));
-            }
-            _ if request.force => {}
-            (Subject::Volume(volume), _) if map.writers.get(&volume).is_some_and(|w| w.process.is_some()) => {
-                // Leave the refusal to the control plane, which names the VM that uses the volume.
-            }
-            _ => self.check_no_clients(&map, &volumes, "--force").await?,
-        }
-        let ResultOf::Batch(results) = self.propose(Command::Batch(commands)).await? else {
-            return Err(unexpected_result());
-        };
-        let ResultOf::Task(task) = results.into_iter().next().ok_or_else(unexpected_result)?? else {
-            return Err(unexpected_result());
-        };
-        self.audit(SnapshotAction::RollingBack { of: object_of(&map, subject), name: name.to_owned() });
-        self.show_new_task(task).await
-    }
-}
-
 /// Fails if the rollback of a running VM may lack space, so that the VM is not stopped in vain.
-async fn check_before_stop(
+pub async fn check_before_stop(
     shared: Arc<Shared>,
     subject: Subject,
     wanted: Vec<SnapshotId>,
@@ -98,11 +38,13 @@ async fn check_before_stop(
         Ok::<_, ApiError>(need)
     };
     let need = estimate.await;
-    NodeBackend::new(&shared)
+    shared
+        .control
         .propose(Command::Snapshot(SnapshotCommand::Delete { snapshots: taken }))
-        .await?;
+        .await
+        .map_err(api_error)?;
     shared.map().check_space(&need?).map_err(|shortage| {
-        ApiError::from(CommandError::NoSpace(shortage.into())).hint(
+        rejected(CommandError::NoSpace(shortage.into())).hint(
             "this is an estimate; free space, or shut the VM down and roll back again for an exact count",
         )
     })
@@ -133,15 +75,15 @@ fn part_of(parts: &[SnapshotId], other: SnapshotId) -> Result<SnapshotId, ApiErr
 }
 
 /// Drives the task of a rollback.
-pub(in crate::control) async fn execute(
-    shared: &Arc<Shared>,
+pub(crate) async fn execute(
+    services: &Arc<Services>,
     subject: Subject,
     task: TaskId,
 ) -> Result<(), ApiError> {
     let failure = &OnceLock::new();
     let fail = move |error: ApiError| Answer::Failed(failure.get_or_init(|| error).to_string());
-    let ended = drive(shared, RollBack::new(task), |action| {
-        Box::pin(async move { act(shared, subject, task, action).await.unwrap_or_else(fail) })
+    let ended = drive(services, RollBack::new(task), |action| {
+        Box::pin(async move { act(services, subject, task, action).await.unwrap_or_else(fail) })
     });
     ended.await.map_err(|error| match error {
         RollbackError::Action => failure.get().cloned().unwrap_or_else(unexpected_result),
@@ -151,23 +93,23 @@ pub(in crate::control) async fn execute(
 }
 
 async fn act(
-    shared: &Arc<Shared>,
+    services: &Arc<Services>,
     subject: Subject,
     task: TaskId,
     action: RollbackAction,
 ) -> Result<Answer, ApiError> {
-    let map = shared.map();
+    let map = services.map();
     match action {
         RollbackAction::KeepCurrentState => {
             let name = timed_name(&map, subject, "before-rollback-");
-            take(shared, subject, name, SnapshotKind::Rollback).await.map(Answer::Snapshots)
+            take(services, subject, name, SnapshotKind::Rollback).await.map(Answer::Snapshots)
         }
         RollbackAction::ListChanges { wanted, current } => {
-            queries::changed(shared, &map, wanted, current).await.map(Answer::Ranges)
+            queries::changed(services, &map, wanted, current).await.map(Answer::Ranges)
         }
         RollbackAction::Measure(volumes) => {
             let job = Job::MeasureRollback(exports(&map, task, &volumes)?);
-            let measured: Vec<BTreeMap<u32, u64>> = worker::run(shared, &job, Some(task)).await?;
+            let measured: Vec<BTreeMap<u32, u64>> = worker::run(services, &job, Some(task)).await?;
             let mut need = SpaceNeed::default();
             for (volume, segments) in volumes.iter().map(|it| it.wanted.volume).zip(measured) {
                 segments.into_iter().for_each(|(index, bytes)| need.add(SegmentId { volume, index }, bytes));
@@ -176,7 +118,7 @@ async fn act(
         }
         RollbackAction::Overwrite(volumes) => {
             let job = Job::Rollback(exports(&map, task, &volumes)?);
-            worker::run(shared, &job, Some(task)).await.map(|()| Answer::Done)
+            worker::run(services, &job, Some(task)).await.map(|()| Answer::Done)
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Starts the scheduled snapshots and backup jobs that fall to this node (holdfast-director).
 
 use super::{take, timed_name};
-use crate::control::api::NodeBackend;
-use crate::control::events::object_of;
-use crate::control::{Shared, unix_seconds};
+use crate::backups::begin_command;
+use crate::events::object_of;
+use crate::{Shared, unix_seconds};
 use futures::{StreamExt, stream};
-use holdfast_cluster::Subject;
+use holdfast_cluster::{Command, Subject};
 use holdfast_director::schedules::{due_backup_job, due_snapshots};
 use holdfast_events::AlarmEvent;
 use holdfast_types::SnapshotKind;
@@ -20,7 +20,7 @@ const MAX_CONCURRENT_SNAPSHOTS: usize = 4;
 const RETRY_SECONDS: u64 = 60;
 
 /// Takes scheduled snapshots until the node stops.
-pub(in crate::control) async fn take_snapshots(shared: Arc<Shared>) -> anyhow::Result<()> {
+pub async fn take_snapshots(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut paused: BTreeMap<Subject, Instant> = BTreeMap::new();
     loop {
         sleep(TICK_INTERVAL).await;
@@ -51,14 +51,15 @@ pub(in crate::control) async fn take_snapshots(shared: Arc<Shared>) -> anyhow::R
 }
 
 /// Starts scheduled backups, verifications and prunings until the node stops.
-pub(in crate::control) async fn start_backup_jobs(shared: Arc<Shared>) -> anyhow::Result<()> {
+pub async fn start_backup_jobs(shared: Arc<Shared>) -> anyhow::Result<()> {
     loop {
         sleep(TICK_INTERVAL).await;
         if due_backup_job(&shared.map(), shared.node, unix_seconds()).is_none() {
             continue;
         }
         if let Some(job) = due_backup_job(&*shared.wait_for_newest_map().await, shared.node, unix_seconds())
-            && let Err(error) = NodeBackend::new(&shared).begin_backup_job(job).await
+            && let Err(error) =
+                shared.control.propose(Command::Backup(begin_command(&shared, String::new(), job))).await
         {
             tracing::debug!(%error, "cannot start a scheduled backup job yet");
         }

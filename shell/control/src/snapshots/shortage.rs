@@ -1,7 +1,7 @@
 //! Measures which recovery points hold space on this node's disks that are short of it, and reports them.
 
 use super::queries;
-use crate::control::Shared;
+use crate::Shared;
 use holdfast_cluster::{ClusterMap, Command, Disk, DiskCommand, Reclaimable};
 use holdfast_store::Usage;
 use holdfast_types::EXTENT_BYTES;

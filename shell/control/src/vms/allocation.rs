@@ -1,7 +1,8 @@
 //! Measures the space that disk images need, and claims it for the task that copies them.
 
 use super::images::{PROGRAM, last_line, not_installed};
-use crate::control::{Shared, space};
+use crate::rejection::rejected;
+use crate::{Shared, space};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, CommandError, DiskContent, SpaceNeed, TaskId, Vm};
 use holdfast_types::{EXTENT_BYTES, VolumeId};
@@ -44,7 +45,7 @@ pub(super) async fn claim(shared: &Shared, task: TaskId, imports: &[Import<'_>])
 }
 
 /// Fails if the task of a new VM would find no space for its files. `map` is the result of a dry run.
-pub(super) async fn check_files_fit(shared: &Shared, map: &ClusterMap, vm: &Vm) -> Result<(), ApiError> {
+pub async fn check_files_fit(shared: &Shared, map: &ClusterMap, vm: &Vm) -> Result<(), ApiError> {
     let files = vm.spec.disks.iter().filter_map(|disk| match &disk.content {
         Some(DiskContent::File { path, format }) => {
             Some(Import { source: path, format, volume: disk.volume })
@@ -53,7 +54,7 @@ pub(super) async fn check_files_fit(shared: &Shared, map: &ClusterMap, vm: &Vm) 
     });
     let files: Vec<Import> = files.collect();
     let need = measure(shared, map, &files).await.map_err(|why| ApiError::new(ErrorKind::Invalid, why))?;
-    map.check_space(&need).map(drop).map_err(|shortage| CommandError::NoSpace(shortage.into()).into())
+    map.check_space(&need).map(drop).map_err(|shortage| rejected(CommandError::NoSpace(shortage.into())))
 }
 
 async fn measure(shared: &Shared, map: &ClusterMap, imports: &[Import<'_>]) -> Result<SpaceNeed, String> {

@@ -2,26 +2,67 @@
 //!
 //! Backups store it as JSON, and any later version must read it. Fields may be added, but never renamed.
 
-use super::backend::{new_mac, new_uuid, seed};
-use crate::control::unix_seconds;
-use holdfast_api::ApiError;
+use crate::unix_seconds;
 use holdfast_api::vms::CloudInit;
+use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     ClusterMap, DiskBus, DiskContent, Interface, InterfaceModel, NewDisk, NewVm, USER_NETWORK, Vm,
     VmSettings, VmSpec,
 };
 use holdfast_network::PortSettings;
-use holdfast_types::{Attachment, DiskRole, SnapshotId};
-use holdfast_vm::{mac_text, uuid_text};
+use holdfast_types::{Attachment, DiskRole, Growing, SnapshotId};
+use holdfast_vm::{Seed, SeedAddress, SeedInterface, SeedUser, mac_text, uuid_text};
 use serde::{Deserialize, Serialize};
 
 /// The user-data of a copy's first boot. Its users exist already, and the original's scripts must not run again.
 const USER_DATA: &str = "#cloud-config\nusers: []\n";
 
+/// Returns the content and the size of a cloud-init seed disk.
+pub fn seed(
+    name: &str,
+    uuid: u128,
+    given: &CloudInit,
+    interfaces: &[Growing<Interface>],
+) -> Result<(DiskContent, u64), ApiError> {
+    let CloudInit { user, ssh_keys, password_hash, user_data } = given.clone();
+    let dhcp = |interface: &Growing<Interface>| SeedInterface {
+        mac: interface.mac,
+        address: SeedAddress::Dhcp,
+        nameservers: Vec::new(),
+    };
+    let seed = Seed {
+        instance_id: uuid_text(uuid),
+        hostname: name.to_owned(),
+        user: user.map(|name| SeedUser { name, password_hash, ssh_keys }),
+        user_data,
+        // Without a configuration, cloud-init sets up only the first interface.
+        network: if interfaces.len() > 1 { interfaces.iter().map(dhcp).collect() } else { Vec::new() },
+    };
+    let image = seed.image().map_err(|e| ApiError::new(ErrorKind::Invalid, e.to_string()))?;
+    // Serialising strings and lists cannot fail.
+    Ok((DiskContent::Seed(serde_json::to_string(&seed).unwrap_or_default()), image.len() as u64))
+}
+
+/// Returns a random UUID (RFC 9562, version 4).
+pub fn new_uuid() -> u128 {
+    let mut random = [0; 16];
+    holdfast_net::pin::random(&mut random);
+    u128::from_be_bytes(random) & !(0xf << 76) & !(0x3 << 62) | 4 << 76 | 2 << 62
+}
+
+/// Returns a locally administered MAC address with the prefix `52`. All other five bytes are random, to make
+/// collisions unlikely on a network with many guests.
+pub fn new_mac() -> [u8; 6] {
+    let mut mac = [0; 6];
+    holdfast_net::pin::random(&mut mac);
+    mac[0] = 0x52;
+    mac
+}
+
 /// The hardware and settings of a VM.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(in crate::control) struct Blueprint {
+pub struct Blueprint {
     /// The original's UUID, for information.
     uuid: String,
     settings: VmSettings,
@@ -42,7 +83,7 @@ struct Disk {
 /// A network interface.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(in crate::control) struct Adapter {
+pub struct Adapter {
     pub network: String,
     /// The original's address, for information.
     mac: String,
@@ -52,7 +93,7 @@ pub(in crate::control) struct Adapter {
 }
 
 /// The volume to create for one disk of a [`Blueprint`].
-pub(in crate::control) struct DiskSource {
+pub struct DiskSource {
     pub size: u64,
     pub pool: String,
     pub copies: u8,

@@ -3,9 +3,8 @@
 //! The host still serves storage, but receives no VMs for a while. If a guest triggers the reboots, the host
 //! then stays up long enough for diagnosis.
 
-use super::Shared;
 use crate::config::Boot;
-use crate::control::unix_seconds;
+use crate::{Shared, unix_seconds};
 use holdfast_cluster::HostCapabilities;
 
 /// Number of unexpected reboots within `RESET_WINDOW_SECONDS` at which a host stops receiving VMs.
@@ -23,7 +22,7 @@ pub(super) fn record_start(shared: &Shared) -> Vec<u64> {
 }
 
 /// Records a clean daemon shutdown, so that a following reboot does not count as unexpected.
-pub(crate) fn record_clean_stop(shared: &Shared) {
+pub fn record_clean_stop(shared: &Shared) {
     let mut boots = load(shared);
     boots.last_mut().into_iter().for_each(|boot| boot.ended_well = true);
     save(shared, &boots);

@@ -2,7 +2,7 @@
 //! distributions publish.
 
 /// An image file and its checksum list under a common base URL.
-pub(super) struct Published {
+pub struct Published {
     name: &'static str,
     base_url: &'static str,
     file: &'static str,
@@ -38,20 +38,20 @@ const ALL: [Published; 4] = [
 
 impl Published {
     /// Returns the URL of the image.
-    pub(super) fn source(&self) -> String {
+    pub fn source(&self) -> String {
         format!("{}/{}", self.base_url, self.file)
     }
     /// Returns the URL of the checksum list.
-    pub(super) fn checksums(&self) -> String {
+    pub fn checksums(&self) -> String {
         format!("{}/{}", self.base_url, self.checksums)
     }
 }
 
-pub(super) fn find(name: &str) -> Option<&'static Published> {
+pub fn find(name: &str) -> Option<&'static Published> {
     ALL.iter().find(|image| image.name == name)
 }
 
 /// Returns all image names, separated by commas.
-pub(super) fn names() -> String {
+pub fn names() -> String {
     ALL.map(|image| image.name).join(", ")
 }

@@ -2,7 +2,7 @@
 //! runs the VM.
 
 use super::remote;
-use crate::control::Shared;
+use crate::services::Services;
 use holdfast_api::console::Console;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, VmRun};
@@ -14,8 +14,8 @@ use std::sync::Arc;
 use tokio::io::AsyncReadExt;
 
 /// Opens the serial console or screen of a local or remote VM process.
-pub(super) async fn open(
-    shared: &Shared,
+pub async fn open(
+    services: &Services,
     map: &ClusterMap,
     run: VmRun,
     which: Purpose,
@@ -24,15 +24,15 @@ pub(super) async fn open(
         ApiError::new(ErrorKind::Unreachable, what)
             .hint("try again in a moment: the VM may still be starting")
     };
-    if run.node == shared.node {
-        let process = shared.vms.process(run.process);
+    if run.node == services.node {
+        let process = services.vms.process(run.process);
         let process = process.ok_or_else(|| unreachable("the VM has no process yet".into()))?;
         let console = open_local(&process, which).await;
         return console.map_err(|e| unreachable(format!("the {which} does not answer: {e}")));
     }
     let address = map.nodes.get(&run.node).and_then(|n| n.address.parse().ok());
     let address = address.ok_or_else(|| ApiError::not_found("node", &run.node.to_string()))?;
-    let reached = remote::connect(shared, (run.node, address), which, run.process).await;
+    let reached = remote::connect(services, (run.node, address), which, run.process).await;
     let stream = reached.map_err(|e| unreachable(e.to_string()))?;
     Ok(Box::new(
         stream
@@ -48,9 +48,9 @@ async fn open_local(process: &Process, which: Purpose) -> io::Result<Console> {
 }
 
 /// Serves a console or a screen to another node.
-pub(crate) async fn serve(shared: Arc<Shared>, mut stream: NodeStream, which: Purpose) {
+pub(crate) async fn serve(services: Arc<Services>, mut stream: NodeStream, which: Purpose) {
     let Ok(process) = stream.read_u64().await else { return };
-    let Some(process) = shared.vms.process(ProcessId(process)) else { return };
+    let Some(process) = services.vms.process(ProcessId(process)) else { return };
     let Ok(console) = open_local(&process, which).await else { return };
     remote::proxy(stream, console).await;
 }

@@ -3,7 +3,7 @@
 //! Downloads use curl(1). Verification uses sha256sum(1) and sha512sum(1).
 
 use super::images::{check_not_foreign, last_stderr_line};
-use crate::control::curl::{Curl, without_secrets};
+use crate::curl::{Curl, without_secrets};
 use holdfast_api::size::show;
 use holdfast_api::tasks::Progress;
 use holdfast_api::{ApiError, ErrorKind};
@@ -67,7 +67,7 @@ async fn fetch_prefix(url: &str, most: u64) -> Result<(Vec<u8>, Option<u64>), Ap
 }
 
 /// Returns the virtual size and the format of the disk image at `url`.
-pub(super) async fn probe_url(url: &str) -> Result<(u64, String), ApiError> {
+pub async fn probe_url(url: &str) -> Result<(u64, String), ApiError> {
     let (head, length) = fetch_prefix(url, HEAD_BYTES).await?;
     check_not_foreign(&without_secrets(url), &head)?;
     detect_format(&head, length).ok_or_else(|| {
@@ -104,7 +104,7 @@ fn detect_format(head: &[u8], length: Option<u64>) -> Option<(u64, String)> {
 }
 
 /// Looks up the checksum of `source` in the checksum list at the URL `list`.
-pub(super) async fn published_checksum(list: &str, source: &str) -> Result<String, ApiError> {
+pub async fn published_checksum(list: &str, source: &str) -> Result<String, ApiError> {
     let (text, _) = fetch_prefix(list, LIST_BYTES).await?;
     let (list, source) = (without_secrets(list), without_secrets(source));
     let file = source.rsplit('/').next().unwrap_or_default();
@@ -124,7 +124,7 @@ fn find_checksum(list: &str, file: &str) -> Option<String> {
 }
 
 /// Validates a `sha256:` or `sha512:` checksum and converts it to lower case.
-pub(super) fn normalise_checksum(text: String) -> Option<String> {
+pub fn normalise_checksum(text: String) -> Option<String> {
     let (kind, digits) = text.split_once(':')?;
     let len = match kind {
         "sha256" => 64,

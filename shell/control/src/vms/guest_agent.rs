@@ -3,12 +3,7 @@
 //! The file systems are always thawed again: after the requested time, after a daemon restart, and before a
 //! migration.
 
-use super::backend::does_not_run;
-use crate::control::Shared;
-use crate::control::api::{NodeBackend, unexpected_result};
-use crate::control::node_requests::{NodeAnswer, NodeRequest};
-use holdfast_api::vms::{FreezeVm, Frozen};
-use holdfast_api::{ApiError, ErrorKind};
+use crate::services::Services;
 use holdfast_qemu::Process;
 use holdfast_types::{Duration as Pace, ProcessId};
 use std::sync::Arc;
@@ -18,7 +13,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
 /// Maximum duration of a freeze, because programs in the guest block until the thaw.
-const MAX_FREEZE: Duration = Duration::from_secs(60);
+pub const MAX_FREEZE: Duration = Duration::from_secs(60);
 const MAX_SNAPSHOT_FREEZE: Duration = Duration::from_secs(2);
 /// Time for a guest to flush its file systems, after which a snapshot is taken without a freeze.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,8 +23,8 @@ const THAW_RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_THAW_ATTEMPTS: usize = 60;
 
 /// Freezes a local guest's file systems for at most `time`. Returns the number of frozen file systems.
-pub(crate) async fn freeze(shared: &Shared, process: ProcessId, time: Pace) -> Result<u64, String> {
-    let process = shared.vms.process(process).ok_or("the VM has no process yet")?;
+pub(crate) async fn freeze(services: &Services, process: ProcessId, time: Pace) -> Result<u64, String> {
+    let process = services.vms.process(process).ok_or("the VM has no process yet")?;
     let frozen = process.freeze().await.map_err(|e| e.to_string())?;
     let time = Duration::from_nanos(time.0).min(MAX_FREEZE);
     let number = process.launch().process;
@@ -38,7 +33,7 @@ pub(crate) async fn freeze(shared: &Shared, process: ProcessId, time: Pace) -> R
         thaw_with_retries(process).await;
     });
     // Cancel the timer of any earlier freeze, so that it cannot end this freeze early.
-    let mut timers = shared.vms.thaws.lock().unwrap_or_else(|e| e.into_inner());
+    let mut timers = services.vms.thaws.lock().unwrap_or_else(|e| e.into_inner());
     timers.retain(|_, timer| !timer.is_finished());
     if let Some(earlier) = timers.insert(number, timer.abort_handle()) {
         earlier.abort();
@@ -47,25 +42,26 @@ pub(crate) async fn freeze(shared: &Shared, process: ProcessId, time: Pace) -> R
 }
 
 /// Thaws a local guest's file systems. Returns the number of thawed file systems.
-pub(crate) async fn thaw(shared: &Shared, process: ProcessId) -> Result<u64, String> {
-    let process = shared.vms.process(process).ok_or("the VM has no process yet")?;
+pub(crate) async fn thaw(services: &Services, process: ProcessId) -> Result<u64, String> {
+    let process = services.vms.process(process).ok_or("the VM has no process yet")?;
     let thawed = process.thaw().await.map_err(|e| e.to_string())?;
-    let timer = shared.vms.thaws.lock().unwrap_or_else(|e| e.into_inner()).remove(&process.launch().process);
+    let timer =
+        services.vms.thaws.lock().unwrap_or_else(|e| e.into_inner()).remove(&process.launch().process);
     timer.inspect(AbortHandle::abort);
     Ok(thawed)
 }
 
 /// A freeze for a snapshot. The guest is thawed when this is dropped, and after [`MAX_SNAPSHOT_FREEZE`] at the latest.
-pub(in crate::control) struct SnapshotFreeze {
+pub(crate) struct SnapshotFreeze {
     /// The sender whose drop thaws the guest. `None` if the guest was not frozen in time.
     hold: Option<oneshot::Sender<()>>,
 }
 
 impl SnapshotFreeze {
     /// Tries to freeze a guest. Does nothing if it runs elsewhere, has no agent, or was frozen by `vm freeze`.
-    pub async fn begin(shared: &Shared, process: Option<ProcessId>) -> Self {
+    pub async fn begin(services: &Services, process: Option<ProcessId>) -> Self {
         let is_frozen = |id: &ProcessId| {
-            shared
+            services
                 .vms
                 .thaws
                 .lock()
@@ -73,7 +69,8 @@ impl SnapshotFreeze {
                 .get(&id.0)
                 .is_some_and(|t| !t.is_finished())
         };
-        let Some(process) = process.filter(|id| !is_frozen(id)).and_then(|id| shared.vms.process(id)) else {
+        let Some(process) = process.filter(|id| !is_frozen(id)).and_then(|id| services.vms.process(id))
+        else {
             return Self { hold: None };
         };
         let ((hold, released), (tell, frozen)) = (oneshot::channel(), oneshot::channel());
@@ -109,31 +106,6 @@ pub(super) async fn thaw_with_retries(process: Arc<Process>) {
                 tracing::warn!(vm, %error, "cannot thaw a guest's file systems; they may still be frozen");
                 sleep(THAW_RETRY_DELAY).await;
             }
-        }
-    }
-}
-
-impl NodeBackend {
-    pub(super) async fn freeze_or_thaw(
-        &self,
-        name: &str,
-        request: Option<FreezeVm>,
-    ) -> Result<Frozen, ApiError> {
-        let map = self.newest_map().await;
-        let process = self.find_vm(&map, name)?.run.ok_or_else(|| does_not_run(name))?;
-        let asked = match request {
-            Some(FreezeVm { seconds }) if !(1..=MAX_FREEZE.as_secs()).contains(&seconds) => {
-                let what =
-                    format!("file systems can be frozen for 1 to {} s, not {seconds}", MAX_FREEZE.as_secs());
-                return Err(ApiError::new(ErrorKind::Invalid, what).hint("specify a duration in that range"));
-            }
-            Some(FreezeVm { seconds }) => NodeRequest::FreezeVm { process: process.process, seconds },
-            None => NodeRequest::ThawVm { process: process.process },
-        };
-        match self.call_node(process.node, &asked).await? {
-            NodeAnswer::VmFrozen(Ok(file_systems)) => Ok(Frozen { file_systems }),
-            NodeAnswer::VmFrozen(Err(why)) => Err(ApiError::new(ErrorKind::Refused, why)),
-            _ => Err(unexpected_result()),
         }
     }
 }

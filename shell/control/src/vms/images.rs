@@ -6,23 +6,15 @@
 //! runs even if the API client has disconnected or never received a response.
 
 use super::allocation::{self, Import};
-use super::{catalogue, fetch, view};
-use crate::config::DEFAULT_POOL;
-use crate::control::api::{NodeBackend, default_copies, unexpected_result};
-use crate::control::curl::without_secrets;
-use crate::control::{Shared, space, unix_seconds, view as cluster_view};
-use holdfast_api::backend::Answer;
-use holdfast_api::bin::Deleted;
-use holdfast_api::images::{AddImage, Image, Images, is_url};
-use holdfast_api::list::{List, ListQuery};
-use holdfast_api::tasks::{Progress, Task};
+use super::fetch;
+use crate::services::Services;
+use crate::{Shared, space};
+use holdfast_api::images::is_url;
+use holdfast_api::tasks::Progress;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{
-    ClusterMap, Command, CommandResult, DiskContent, ImageCommand, NewDisk, NewImage, TaskId, Volume,
-};
-use holdfast_events::VolumeAction;
+use holdfast_cluster::{ClusterMap, DiskContent, TaskId, Volume};
 use holdfast_qemu::TRUSTED_SOCKET;
-use holdfast_types::{BLOCK_BYTES, ProcessId, VolumeId};
+use holdfast_types::{ProcessId, VolumeId};
 use holdfast_vm::{ForeignFile, Seed};
 use serde::Deserialize;
 use std::io;
@@ -78,71 +70,11 @@ impl Info {
     }
 }
 
-impl NodeBackend {
-    async fn make_image(&self, request: AddImage) -> Result<Task, ApiError> {
-        let (source, checksum) = resolve_source(&request).await?;
-        let (virtual_size, format) = match is_url(&source) {
-            true => fetch::probe_url(&source).await?,
-            false => probe_file(&source, None, false).await?,
-        };
-        let pool = request.pool.clone().unwrap_or_else(|| DEFAULT_POOL.into());
-        let map = self.newest_map().await;
-        let volume = format!("image-{}", request.name);
-        let size = virtual_size.next_multiple_of(BLOCK_BYTES as u64);
-        let copies = default_copies(&map);
-        let shown = without_secrets(&source);
-        let what = format!("create image {} from {shown}", request.name);
-        let new = NewImage {
-            name: request.name.clone(),
-            disk: NewDisk { name: volume, size, copies, pool: pool.clone(), ..NewDisk::default() }.into(),
-            source: source.clone(),
-            format,
-            checksum,
-            task: self.new_task(&map, what).into(),
-            created: unix_seconds(),
-        };
-        let command = Command::Image(ImageCommand::Create(new.into()));
-        let CommandResult::Task(id) = self.propose_volume(command, &pool).await? else {
-            return Err(unexpected_result());
-        };
-        self.audit(VolumeAction::ImageAdded { name: request.name.clone(), source: shown });
-        self.show_new_task(id).await
-    }
-}
-
-/// Returns the source of an image and its expected checksum, which is empty if none is known.
-async fn resolve_source(request: &AddImage) -> Result<(String, String), ApiError> {
-    let published = || {
-        catalogue::find(&request.name).ok_or_else(|| {
-            let hint = format!(
-                "`holdfast image ls` lists the cluster's images; these can be downloaded by name: {}",
-                catalogue::names()
-            );
-            ApiError::not_found("image", &request.name).hint(hint)
-        })
-    };
-    let (source, list) = match &request.source {
-        Some(source) => (source.clone(), request.checksums.clone()),
-        None => published().map(|image| (image.source(), Some(image.checksums())))?,
-    };
-    let checksum = match (&request.checksum, list) {
-        (Some(checksum), _) => fetch::normalise_checksum(checksum.clone()).ok_or_else(|| {
-            let what = format!(
-                "invalid checksum {checksum:?}: expected sha256: with 64 hex digits, or sha512: with 128"
-            );
-            ApiError::new(ErrorKind::Invalid, what)
-        })?,
-        (None, Some(list)) => fetch::published_checksum(&list, &source).await?,
-        (None, None) => String::new(),
-    };
-    Ok((source, checksum))
-}
-
 /// Returns the virtual size and format of a local disk image. Fails if the file cannot be used as a source.
 ///
 /// A stated `format` is never questioned, because a raw disk may hold anything. `may_be_in_use` permits a file
 /// that a running guest has locked.
-pub(super) async fn probe_file(
+pub async fn probe_file(
     path: &str,
     format: Option<&str>,
     may_be_in_use: bool,
@@ -295,7 +227,7 @@ pub(super) async fn remove_temporary_files(shared: &Shared) {
 
 /// Writes the initial content to the volumes of the image or VM that `task` creates. Stops as soon as the
 /// task is cancelled, one of the volumes is deleted, or the space runs out.
-pub(in crate::control) async fn fill(shared: &Shared, map: &ClusterMap, task: TaskId) -> Result<(), String> {
+pub(crate) async fn fill(services: &Services, map: &ClusterMap, task: TaskId) -> Result<(), String> {
     let all = volumes_to_fill(map, task).ok_or("the volume or image to copy no longer exists")?;
     // The size of a download's content is known only afterwards.
     let local = all.iter().filter_map(|(volume, content)| match content {
@@ -306,12 +238,12 @@ pub(in crate::control) async fn fill(shared: &Shared, map: &ClusterMap, task: Ta
     });
     let local: Vec<Import> = local.collect();
     let copy = async {
-        allocation::claim(shared, task, &local).await?;
+        allocation::claim(services, task, &local).await?;
         for (volume, content) in &all {
             match content {
-                Content::Seed(seed) => write_seed(shared, task, seed, volume).await?,
+                Content::Seed(seed) => write_seed(services, task, seed, volume).await?,
                 Content::Source { source, format, checksum } => {
-                    import(shared, task, (source, format, checksum), volume).await?;
+                    import(services, task, (source, format, checksum), volume).await?;
                 }
             }
         }
@@ -319,53 +251,53 @@ pub(in crate::control) async fn fill(shared: &Shared, map: &ClusterMap, task: Ta
     };
     // Watch for the deletion of any of the volumes. This also detects cancellation, because cancelling a task
     // deletes its volumes.
-    let mut maps = shared.control.map();
+    let mut maps = services.control.map();
     let deleted = maps.wait_for(|map| all.iter().any(|(volume, _)| !map.volumes.contains_key(&volume.id)));
     // If a volume is deleted first, `select!` drops `copy`, which kills its child processes.
     let done = tokio::select! {
         done = copy => done,
         _ = deleted => Err("cancelled".to_owned()),
-        error = space::exhausted(shared, task) => Err(error.to_string()),
+        error = space::exhausted(services, task) => Err(error.to_string()),
     };
     // Ignore the error, because the temporary file may never have been created.
-    let _ = tokio::fs::remove_file(temporary_file(shared, task)).await;
+    let _ = tokio::fs::remove_file(temporary_file(services, task)).await;
     done
 }
 
 /// Verifies `source` and copies it to `volume`. A remote source is first downloaded to a temporary file.
 async fn import(
-    shared: &Shared,
+    services: &Services,
     task: TaskId,
     (source, format, checksum): (&str, &str, &str),
     volume: &Target,
 ) -> Result<(), String> {
     if !is_url(source) {
         fetch::verify(Path::new(source), checksum).await?;
-        return convert(shared, task, source, format, volume).await;
+        return convert(services, task, source, format, volume).await;
     }
-    let file = temporary_file(shared, task);
+    let file = temporary_file(services, task);
     let path = file.to_string_lossy();
-    fetch::fetch(source, &file, |progress| shared.vms.set_progress(task, progress)).await?;
+    fetch::fetch(source, &file, |progress| services.vms.set_progress(task, progress)).await?;
     fetch::verify(&file, checksum).await?;
     // Only the first bytes were probed so far. Validate the complete file.
     probe_file(&path, None, false).await.map_err(|e| e.to_string())?;
-    allocation::claim(shared, task, &[Import { source: &path, format, volume: volume.id }]).await?;
-    convert(shared, task, &path, format, volume).await
+    allocation::claim(services, task, &[Import { source: &path, format, volume: volume.id }]).await?;
+    convert(services, task, &path, format, volume).await
 }
 
 /// Writes the cloud-init seed disk.
-async fn write_seed(shared: &Shared, task: TaskId, seed: &str, volume: &Target) -> Result<(), String> {
+async fn write_seed(services: &Services, task: TaskId, seed: &str, volume: &Target) -> Result<(), String> {
     let seed: Seed = serde_json::from_str(seed).map_err(|e| e.to_string())?;
     let image = seed.image().map_err(|e| e.to_string())?;
-    let file = temporary_file(shared, task);
+    let file = temporary_file(services, task);
     let source = file.to_string_lossy();
     tokio::fs::write(&file, image).await.map_err(|e| format!("{source}: {e}"))?;
-    convert(shared, task, &source, "raw", volume).await
+    convert(services, task, &source, "raw", volume).await
 }
 
 /// Copies a file or an NBD export to a new volume.
 async fn convert(
-    shared: &Shared,
+    services: &Services,
     task: TaskId,
     source: &str,
     format: &str,
@@ -374,7 +306,7 @@ async fn convert(
     // Pass `--target-is-zero` to skip zero blocks, because a new volume already reads as zeros.
     let mut command = tokio::process::Command::new(PROGRAM);
     command.args(["convert", "-p", "-n", "--target-is-zero", "-W", "-O", "raw", "-f", format, source]);
-    command.arg(&volume.url).current_dir(shared.dir.vms()).kill_on_drop(true);
+    command.arg(&volume.url).current_dir(services.dir.vms()).kill_on_drop(true);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(|e| not_installed(&e).to_string())?;
     let total_bytes = volume.size;
@@ -383,7 +315,7 @@ async fn convert(
         while let Ok(Some(part)) = parts.next_segment().await {
             let Some(per_cent) = per_cent(&part) else { continue };
             let done_bytes = (total_bytes as f64 * per_cent / 100.0) as u64;
-            shared.vms.set_progress(task, Progress { done_bytes, total_bytes });
+            services.vms.set_progress(task, Progress { done_bytes, total_bytes });
         }
     }
     // Drain stderr before waiting, because a full pipe would keep the child from exiting.
@@ -399,28 +331,6 @@ async fn convert(
 fn per_cent(part: &[u8]) -> Option<f64> {
     let text = std::str::from_utf8(part).ok()?;
     text.trim().strip_prefix('(')?.split('/').next()?.parse().ok()
-}
-
-impl Images for NodeBackend {
-    fn images(&self, query: ListQuery) -> Answer<'_, List<Image>> {
-        Box::pin(async move {
-            let map = cluster_view::observed_map(&self.0);
-            let all = map.images.values().map(|image| view::image(&map, image)).collect();
-            query.page(all, map.version, |image: &Image| image.name.clone())
-        })
-    }
-    fn add_image(&self, request: AddImage) -> Answer<'_, Task> {
-        Box::pin(self.make_image(request))
-    }
-    fn delete_image(&self, name: String) -> Answer<'_, Deleted> {
-        Box::pin(async move {
-            let volume = self.newest_map().await.images.get(&name).map(|image| image.volume);
-            self.propose(Command::Image(ImageCommand::Delete { name: name.clone() })).await?;
-            let deleted = self.show_deleted(volume.as_slice()).await;
-            self.audit(VolumeAction::ImageDeleted { name, held_by: deleted.holders() });
-            Ok(deleted)
-        })
-    }
 }
 
 #[cfg(test)]

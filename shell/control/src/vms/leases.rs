@@ -2,7 +2,8 @@
 //!
 //! This has a thread of its own. A stall of the control thread must not freeze guests while their node counts as up.
 
-use crate::control::Shared;
+use crate::Shared;
+use crate::services::Services;
 use crate::watchdog::{Guest, Watchdog};
 use holdfast_agent::{LEASE, Leases, RENEW_INTERVAL};
 use holdfast_data::boot_time;
@@ -36,13 +37,13 @@ impl LeaseThread {
 
 /// Starts the thread. The future fails if it ends.
 pub fn start(
-    shared: Arc<Shared>,
+    services: Arc<Services>,
 ) -> std::io::Result<(LeaseThread, impl Future<Output = anyhow::Result<()>>)> {
     let (sender, stops) = mpsc::channel(1);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     std::thread::Builder::new()
         .name("leases".into())
-        .spawn(move || runtime.block_on(renew(shared, stops)))?;
+        .spawn(move || runtime.block_on(renew(services, stops)))?;
     Ok((LeaseThread(sender.clone()), async move {
         sender.closed().await;
         anyhow::bail!("the thread that renews the leases of the guests has ended")
@@ -50,27 +51,28 @@ pub fn start(
 }
 
 pub(super) fn contact(shared: &Shared) -> Contact {
-    let others = shared.heartbeats.statuses().into_iter().filter(|(node, _)| *node != shared.node);
+    let others = shared.peers.heartbeats().statuses().into_iter().filter(|(node, _)| *node != shared.node);
     let heard = others.map(|(node, said)| (node, !said.down.contains(&shared.node))).collect();
     Contact { voter_sets: shared.control.voter_sets(), heard }
 }
 
-async fn renew(shared: Arc<Shared>, mut stops: mpsc::Receiver<Stop>) {
-    let (mut leases, mut watchdog) = (Leases::new(shared.node), Watchdog::new(shared.dir.vms(), shared.node));
-    let (mut grants, mut stopping, mut maps) = (JoinSet::new(), None, shared.control.map());
+async fn renew(services: Arc<Services>, mut stops: mpsc::Receiver<Stop>) {
+    let (mut leases, mut watchdog) =
+        (Leases::new(services.node), Watchdog::new(services.dir.vms(), services.node));
+    let (mut grants, mut stopping, mut maps) = (JoinSet::new(), None, services.control.map());
     watchdog.connect().await;
     loop {
         let before = Vec::from_iter(leases.processes());
-        if leases.renew(boot_time(), &shared.map(), &contact(&shared)) && grants.is_empty() {
-            let control = shared.control.clone();
+        if leases.renew(boot_time(), &services.map(), &contact(&services)) && grants.is_empty() {
+            let control = services.control.clone();
             grants.spawn(async move {
                 (boot_time(), control.linearizable_map_within(Duration::from_nanos(LEASE.0)).await)
             });
         }
-        let as_unit = shared.vms.driver.get().is_some_and(|driver| driver.processes.host().systemd);
-        let is_told = watchdog.tell(&guests(&shared, &leases), as_unit).await;
-        shared.vms.renewals.send_replace(is_told);
-        note_frozen(&shared, &leases, &before);
+        let as_unit = services.vms.driver.get().is_some_and(|driver| driver.processes.host().systemd);
+        let is_told = watchdog.tell(&guests(&services, &leases), as_unit).await;
+        services.vms.renewals.send_replace(is_told);
+        note_frozen(&services, &leases, &before);
         drop(stopping.take());
         tokio::select! {
             Some(Ok((asked_at, Some(map)))) = grants.join_next() => leases.grant(asked_at, &map),
@@ -91,10 +93,10 @@ async fn renew(shared: Arc<Shared>, mut stops: mpsc::Receiver<Stop>) {
 }
 
 /// Lists the running processes, and the others that have a lease. A frozen process must be thawed before it can be adopted.
-fn guests(shared: &Shared, leases: &Leases) -> Vec<Guest> {
+fn guests(services: &Services, leases: &Leases) -> Vec<Guest> {
     let mut pids = BTreeMap::from_iter(leases.processes().map(|process| (process, None)));
     let running =
-        shared.vms.all().into_iter().flatten().filter(|it| it.state().borrow().exit_reason().is_none());
+        services.vms.all().into_iter().flatten().filter(|it| it.state().borrow().exit_reason().is_none());
     pids.extend(running.map(|it| (ProcessId(it.launch().process), it.pid())));
     pids.into_iter()
         .map(|(process, pid)| Guest { process, pid, lease_ends: leases.end(process).map(|end| end.0) })
@@ -102,16 +104,16 @@ fn guests(shared: &Shared, leases: &Leases) -> Vec<Guest> {
 }
 
 /// Records the guests whose leases have ended since they were among `before`.
-fn note_frozen(shared: &Shared, leases: &Leases, before: &[ProcessId]) {
+fn note_frozen(services: &Services, leases: &Leases, before: &[ProcessId]) {
     let frozen = |id: &ProcessId| {
-        shared.vms.process(*id).filter(|it| leases.end(*id).is_none() && it.state().borrow().is_alive())
+        services.vms.process(*id).filter(|it| leases.end(*id).is_none() && it.state().borrow().is_alive())
     };
     before
         .iter()
         .filter_map(frozen)
-        .for_each(|process| shared.events.record(VmEvent::Frozen.of(&process.launch().name)));
-    let known = shared.vms.frozen.borrow().clone();
-    shared
+        .for_each(|process| services.events.record(VmEvent::Frozen.of(&process.launch().name)));
+    let known = services.vms.frozen.borrow().clone();
+    services
         .vms
         .frozen
         .send_replace(known.iter().chain(before).copied().filter(|id| frozen(id).is_some()).collect());

@@ -4,8 +4,9 @@
 //! process over a connection between the nodes, in the steps that [`SendVm`] describes.
 
 use super::remote;
-use crate::control::procedures::drive;
-use crate::control::{RETRY_DELAY, Shared};
+use crate::procedures::drive;
+use crate::services::Services;
+use crate::{RETRY_DELAY, Shared};
 use holdfast_agent::OutgoingMigration;
 use holdfast_api::tasks::Progress;
 use holdfast_cluster::Migration;
@@ -29,23 +30,25 @@ use tokio::time::{sleep, timeout};
 const TARGET_START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Migrates a VM away from this host. On failure, the VM continues to run here.
-pub(super) async fn send(shared: &Arc<Shared>, migration: &OutgoingMigration) -> Result<(), String> {
-    let process = shared.vms.process(migration.source).ok_or("the VM has no process on this node yet")?;
+pub(super) async fn send(services: &Arc<Services>, migration: &OutgoingMigration) -> Result<(), String> {
+    let process = services.vms.process(migration.source).ok_or("the VM has no process on this node yet")?;
     let events = Mutex::new(process.events());
     let source =
-        Source { shared, migration, process, events, stream: Mutex::default(), carrier: Mutex::default() };
+        Source { services, migration, process, events, stream: Mutex::default(), carrier: Mutex::default() };
     let sent =
-        drive(shared, SendVm::new(boot_time(), migration.clone()), |action| Box::pin(source.act(action)))
+        drive(services, SendVm::new(boot_time(), migration.clone()), |action| Box::pin(source.act(action)))
             .await;
     let Migrated { total, paused } = sent.map_err(|error| error.to_string())?;
     let (took, downtime) = (Duration::from_nanos(total.0), Duration::from_nanos(paused.0));
-    shared.events.record(VmEvent::Migrated { to: migration.target.node, took, downtime }.of(&migration.name));
+    services
+        .events
+        .record(VmEvent::Migrated { to: migration.target.node, took, downtime }.of(&migration.name));
     Ok(())
 }
 
 /// The process that a guest leaves, and its connection to the target.
 struct Source<'a> {
-    shared: &'a Shared,
+    services: &'a Services,
     migration: &'a OutgoingMigration,
     process: Arc<Process>,
     events: Mutex<broadcast::Receiver<Event>>,
@@ -62,7 +65,7 @@ impl Source<'_> {
             MigrationAction::Thaw => process.thaw().await.map(drop).into(),
             MigrationAction::Connect => {
                 let mut stream = self.stream.lock().await;
-                connect_to_target(self.shared, self.migration.target)
+                connect_to_target(self.services, self.migration.target)
                     .await
                     .map(|new| *stream = Some(new))
                     .into()
@@ -78,7 +81,9 @@ impl Source<'_> {
                 Answer::Done
             }
             MigrationAction::SwitchOver => process.switch_over().await.into(),
-            MigrationAction::IsHeldPaused => Answer::Is(self.shared.vms.holds_paused(self.migration.source)),
+            MigrationAction::IsHeldPaused => {
+                Answer::Is(self.services.vms.holds_paused(self.migration.source))
+            }
             MigrationAction::Cancel => process.cancel_migration().await.into(),
         }
     }
@@ -96,7 +101,7 @@ impl Source<'_> {
     async fn query_progress(&self) -> Answer {
         let transfer = self.process.migration_progress().await;
         if let Ok(MemoryTransfer::Copying { done, total, .. }) = transfer {
-            self.shared
+            self.services
                 .vms
                 .set_progress(self.migration.target.task, Progress { done_bytes: done, total_bytes: total });
         }
@@ -115,10 +120,10 @@ async fn connect_to_target(shared: &Shared, target: Migration) -> Result<NodeStr
 }
 
 /// Receives the memory of a guest that migrates to this host.
-pub(crate) async fn receive(shared: Arc<Shared>, mut stream: NodeStream) {
+pub(crate) async fn receive(services: Arc<Services>, mut stream: NodeStream) {
     let Ok(number) = stream.read_u64().await else { return };
     let Ok(process) =
-        timeout(TARGET_START_TIMEOUT, wait_for_incoming_process(&shared, ProcessId(number))).await
+        timeout(TARGET_START_TIMEOUT, wait_for_incoming_process(&services, ProcessId(number))).await
     else {
         return;
     };
@@ -130,9 +135,9 @@ pub(crate) async fn receive(shared: Arc<Shared>, mut stream: NodeStream) {
 
 /// Waits until the migration's target process is ready to receive the guest. The VM agent starts that process
 /// once it appears in this node's cluster map.
-async fn wait_for_incoming_process(shared: &Shared, process: ProcessId) -> Arc<Process> {
+async fn wait_for_incoming_process(services: &Services, process: ProcessId) -> Arc<Process> {
     loop {
-        let process = shared.vms.process(process);
+        let process = services.vms.process(process);
         let waits = |p: &Arc<Process>| *p.state().borrow() == Lifecycle::Paused(PauseReason::Incoming);
         if let Some(process) = process.filter(waits) {
             return process;

@@ -3,19 +3,15 @@
 //!
 //! QEMU processes outlive the daemon. A restarted daemon adopts them before it plans anything.
 
-mod allocation;
-pub mod backend;
-pub(super) mod blueprint;
+pub mod allocation;
+pub mod blueprint;
 pub mod boots;
-mod catalogue;
+pub mod catalogue;
 pub mod console;
-mod devices;
-mod fetch;
-pub(super) mod guest_agent;
-mod ha;
+pub mod fetch;
+pub mod guest_agent;
 pub mod images;
 pub mod leases;
-mod maintenance;
 pub mod migration;
 pub mod networks;
 mod remote;
@@ -23,7 +19,8 @@ mod steps;
 pub mod tasks;
 pub mod view;
 
-use super::{RETRY_DELAY, Shared, unix_seconds};
+use crate::services::Services;
+use crate::{RETRY_DELAY, unix_seconds};
 use holdfast_agent::{Agent, HostFeatures, LocalProcess, PLAN_INTERVAL};
 use holdfast_api::tasks::Progress;
 use holdfast_bridges::{BridgeStatus, Bridges};
@@ -53,14 +50,12 @@ pub struct LocalVms {
     /// Unset until the daemon has scanned the host for running VMs at startup.
     driver: OnceLock<Arc<Driver>>,
     /// Progress of this node's running tasks, by task ID.
-    pub(super) progress: Mutex<BTreeMap<u64, Option<Progress>>>,
+    progress: Mutex<BTreeMap<u64, Option<Progress>>>,
     /// Signal that wakes the VM agent after local changes that do not appear in the cluster map.
     changed: Notify,
-    /// Lock that serialises this node's proposals of new VMs.
-    creation: tokio::sync::Mutex<()>,
     /// Timers that thaw frozen guest file systems, by process ID.
     thaws: Mutex<BTreeMap<u64, AbortHandle>>,
-    pub(super) bridges: Arc<Bridges>,
+    bridges: Arc<Bridges>,
     renewals: watch::Sender<bool>,
     /// The processes whose leases have ended under this daemon.
     frozen: watch::Sender<BTreeSet<ProcessId>>,
@@ -84,28 +79,38 @@ impl Driver {
     }
 
     /// Plans the next steps, and executes each in a task of its own.
-    fn plan(self: &Arc<Self>, shared: &Arc<Shared>) {
-        let contact = leases::contact(shared);
+    fn plan(self: &Arc<Self>, services: &Arc<Services>) {
+        let contact = leases::contact(services);
         let observe = |process: &Arc<Process>| LocalProcess {
             launch: process.launch(),
             life: process.state().borrow().clone(),
             is_unresponsive: process.is_unresponsive(),
         };
         // Lock the agent first. The map and the processes then show the effects of all finished steps.
-        let (mut agent, map) = (self.agent(), shared.map());
+        let (mut agent, map) = (self.agent(), services.map());
         let processes: Vec<LocalProcess> = self.processes.all().iter().map(observe).collect();
         for step in agent.plan(self.now(), &map, &processes, &contact) {
-            let (driver, shared, map) = (self.clone(), shared.clone(), map.clone());
+            let (driver, services, map) = (self.clone(), services.clone(), map.clone());
             tokio::spawn(async move {
-                let outcome = steps::execute(&shared, &driver, &map, &step).await;
+                let outcome = steps::execute(&services, &driver, &map, &step).await;
                 driver.agent().finish(driver.now(), &step, outcome);
-                shared.vms.changed.notify_one();
+                services.vms.changed.notify_one();
             });
         }
     }
 }
 
 impl LocalVms {
+    pub(crate) fn bridges(&self) -> Arc<Bridges> {
+        self.bridges.clone()
+    }
+
+    /// Returns the progress of the tasks that have reported any.
+    pub(crate) fn task_progress(&self) -> Vec<(u64, Progress)> {
+        let tasks = self.progress.lock().unwrap_or_else(|e| e.into_inner());
+        tasks.iter().filter_map(|(task, progress)| Some((*task, (*progress)?))).collect()
+    }
+
     pub fn process(&self, process: ProcessId) -> Option<Arc<Process>> {
         self.driver.get()?.processes.get(process.0)
     }
@@ -152,7 +157,7 @@ impl LocalVms {
     }
 
     /// Returns the state and guest addresses of every process.
-    pub(super) async fn report(&self) -> Vec<ProcessReport> {
+    pub async fn report(&self) -> Vec<ProcessReport> {
         // An async closure here crashes incremental builds with Rust 1.95.
         let report = |process: Arc<Process>| async move {
             let launch = process.launch();
@@ -234,11 +239,11 @@ impl ProcessState {
 }
 
 /// Reconciles this host's VM processes with the cluster map until the node stops.
-pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
+pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
     let host = tokio::task::spawn_blocking(Hypervisor::detect).await?;
-    let resets = boots::record_start(&shared);
+    let resets = boots::record_start(&services);
     let processes = loop {
-        match find_processes(&shared, &host).await {
+        match find_processes(&services, &host).await {
             Ok(processes) => break processes,
             // Retry instead of stopping the daemon, because the node can serve storage without running VMs.
             Err(error) => {
@@ -253,48 +258,48 @@ pub async fn run(shared: Arc<Shared>) -> anyhow::Result<()> {
         guards_loopback: host.guards_loopback,
         uefi_code: UEFI_CODE,
     };
-    let agent = Mutex::new(Agent::new(shared.node, features));
-    let driver = shared
+    let agent = Mutex::new(Agent::new(services.node, features));
+    let driver = services
         .vms
         .driver
         .get_or_init(|| Arc::new(Driver { agent, processes, features, began: Instant::now() }));
-    images::remove_temporary_files(&shared).await;
+    images::remove_temporary_files(&services).await;
     // Wait for the latest map before starting any VM. A stale map may assign this node a VM that already runs
     // elsewhere.
-    shared.wait_for_newest_map().await;
-    let mut maps = shared.control.map();
+    services.wait_for_newest_map().await;
+    let mut maps = services.control.map();
     loop {
         let map = maps.borrow_and_update().clone();
-        let known = map.host(shared.node);
-        let facts = host_capabilities(&shared, &host, &resets, &map);
+        let known = map.host(services.node);
+        let facts = host_capabilities(&services, &host, &resets, &map);
         if known.is_none_or(|known| **known != facts) {
             let command =
-                Command::Node(NodeCommand::SetCapabilities { node: shared.node, facts: facts.into() });
-            if let Err(error) = shared.control.propose(command).await {
+                Command::Node(NodeCommand::SetCapabilities { node: services.node, facts: facts.into() });
+            if let Err(error) = services.control.propose(command).await {
                 tracing::debug!(%error, "cannot report this host's VM resources to the control plane yet");
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         }
-        driver.plan(&shared);
-        tasks::start_assigned(&shared, &map);
+        driver.plan(&services);
+        tasks::start_assigned(&services, &map);
         tokio::select! {
             changed = maps.changed() => changed?,
-            () = shared.vms.changed.notified() => {}
+            () = services.vms.changed.notified() => {}
             () = tokio::time::sleep(Duration::from_nanos(PLAN_INTERVAL.0)) => {}
         }
     }
 }
 
 /// Opens the VM directory and adopts the processes that an earlier daemon started.
-async fn find_processes(shared: &Arc<Shared>, host: &Hypervisor) -> std::io::Result<Processes> {
+async fn find_processes(services: &Arc<Services>, host: &Hypervisor) -> std::io::Result<Processes> {
     let processes = Processes::open(
-        shared.dir.vms(),
+        services.dir.vms(),
         host.clone(),
-        shared.disk_sockets.clone(),
-        shared.vms.bridges.clone(),
+        services.disk_sockets.clone(),
+        services.vms.bridges.clone(),
     )?;
     for process in processes.adopt().await? {
-        watch_process(shared, &process);
+        watch_process(services, &process);
         tokio::spawn(guest_agent::thaw_with_retries(process));
     }
     Ok(processes)
@@ -302,9 +307,9 @@ async fn find_processes(shared: &Arc<Shared>, host: &Hypervisor) -> std::io::Res
 
 /// Returns this host's capabilities for running VMs. Before the first bridge scan, the bridges are taken from
 /// the map.
-fn host_capabilities(shared: &Shared, host: &Hypervisor, resets: &[u64], map: &ClusterMap) -> Facts {
-    let BridgeStatus { networks, missing, .. } = shared.vms.bridges.status().unwrap_or_else(|| {
-        let known = map.host(shared.node).map(|known| Facts::clone(known)).unwrap_or_default();
+fn host_capabilities(services: &Services, host: &Hypervisor, resets: &[u64], map: &ClusterMap) -> Facts {
+    let BridgeStatus { networks, missing, .. } = services.vms.bridges.status().unwrap_or_else(|| {
+        let known = map.host(services.node).map(|known| Facts::clone(known)).unwrap_or_default();
         BridgeStatus { networks: known.networks, missing: known.network_errors, switch_fault: None }
     });
     Facts {
@@ -324,12 +329,12 @@ fn host_capabilities(shared: &Shared, host: &Hypervisor, resets: &[u64], map: &C
 }
 
 /// Wakes the agent whenever the process changes its state.
-fn watch_process(shared: &Arc<Shared>, process: &Arc<Process>) {
-    let (shared, mut state) = (Arc::downgrade(shared), process.state());
+fn watch_process(services: &Arc<Services>, process: &Arc<Process>) {
+    let (services, mut state) = (Arc::downgrade(services), process.state());
     tokio::spawn(async move {
         while state.changed().await.is_ok() {
-            let Some(shared) = shared.upgrade() else { return };
-            shared.vms.changed.notify_one();
+            let Some(services) = services.upgrade() else { return };
+            services.vms.changed.notify_one();
         }
     });
 }

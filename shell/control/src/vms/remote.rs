@@ -3,7 +3,7 @@
 //! The client sends the process ID, and the server replies with one byte if the process exists. All further
 //! bytes are passed through unchanged.
 
-use crate::control::Shared;
+use crate::Shared;
 use holdfast_net::{ConnectError, NodeStream, Purpose, dial};
 use holdfast_types::{NodeId, ProcessId};
 use std::net::SocketAddr;

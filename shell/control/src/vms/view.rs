@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 /// Process reports by node. A node that did not answer is missing, and the state of its VMs is unknown.
 pub type Reports = BTreeMap<NodeId, Vec<ProcessReport>>;
 
-pub(crate) fn vm(
+pub fn vm(
     map: &ClusterMap,
     hosts: &HostIndex,
     vm: &holdfast_cluster::Vm,
@@ -96,8 +96,8 @@ pub(crate) fn vm(
 }
 
 /// Returns a revision string that changes whenever the VM's settings change.
-pub(crate) fn revision(vm: &holdfast_cluster::Vm) -> String {
-    crate::control::view::revision(&(&*vm.spec, &vm.pending_config))
+pub fn revision(vm: &holdfast_cluster::Vm) -> String {
+    crate::view::revision(&(&*vm.spec, &vm.pending_config))
 }
 
 /// Returns the report about the VM's current process.
@@ -188,13 +188,13 @@ fn state(
     }
 }
 
-pub(crate) fn image(map: &ClusterMap, image: &holdfast_cluster::Image) -> Image {
+pub fn image(map: &ClusterMap, image: &holdfast_cluster::Image) -> Image {
     let volume = map.volumes.get(&image.volume);
     Image {
         name: image.name.clone(),
         size: volume.map_or(0, |v| v.size),
         volume: volume.map(|v| v.name.clone()).unwrap_or_default(),
-        source: crate::control::curl::without_secrets(&image.source),
+        source: crate::curl::without_secrets(&image.source),
         checksum: Some(image.checksum.clone()).filter(|sum| !sum.is_empty()),
         task: image.creation_task.map(|task| task.0),
         created_ms: image.created.as_millis(),
@@ -202,7 +202,7 @@ pub(crate) fn image(map: &ClusterMap, image: &holdfast_cluster::Image) -> Image 
 }
 
 /// Returns the API representation of all networks.
-pub(crate) fn networks(map: &ClusterMap) -> impl Iterator<Item = Network> {
+pub fn networks(map: &ClusterMap) -> impl Iterator<Item = Network> {
     let mut vms: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for vm in map.vms.values() {
         for interface in &vm.spec.interfaces {
@@ -234,7 +234,7 @@ fn network(map: &ClusterMap, network: &holdfast_cluster::Network, vms: Vec<Strin
     }
 }
 
-pub(crate) fn task(task: &holdfast_cluster::Task, progress: Option<Progress>) -> Task {
+pub fn task(task: &holdfast_cluster::Task, progress: Option<Progress>) -> Task {
     let state = match (task.ended, task.error.is_none()) {
         (None, _) => TaskState::Running,
         (Some(_), true) => TaskState::Done,

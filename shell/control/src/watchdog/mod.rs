@@ -6,8 +6,6 @@
 
 mod program;
 
-pub use program::run;
-
 use holdfast_types::{NodeId, ProcessId};
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -18,6 +16,8 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout};
+
+pub use program::run;
 
 /// Name of the watchdog's socket in the private directory of the VMs.
 const SOCKET: &str = "dog.sock";
@@ -108,7 +108,7 @@ impl Watchdog {
         };
         // An upgrade may have replaced this program's file.
         let program = std::env::current_exe().ok().filter(|own| own.exists());
-        command.arg(program.unwrap_or_else(|| crate::sibling_program("holdfast")));
+        command.arg(program.unwrap_or_else(|| crate::diagnose::sibling_program("holdfast")));
         command.arg("watchdog").arg(std::path::absolute(&self.folder)?).current_dir("/");
         let status = command
             .stdin(Stdio::null())

@@ -1,14 +1,10 @@
-//! Tests of `init` and `join`. The `join` tests use a real API server with a fake cluster behind it.
+//! Tests of `init` and `join`. The `join` tests use a real node.
 
 use super::*;
-use holdfast_api::event_log::EventLog;
-use holdfast_api::fake::Fake;
-use holdfast_api::server::{Access, router, serve_tls};
-use holdfast_api::token::AcceptedTokens;
+use crate::testing::TestNode;
+use holdfast_control::new_disk::{DiskSpecError, MIN_DISK_BYTES};
 use std::fs;
 use std::os::unix::fs::{FileExt, PermissionsExt};
-use std::sync::Arc;
-use tempfile::TempDir;
 
 fn options(dir: &Path, disks: &[&str]) -> SetupOptions {
     SetupOptions {
@@ -30,24 +26,6 @@ fn init_in(options: &SetupOptions) -> Result<Initialized, SetupError> {
     init(options, "lab", &mut |_, _| {})
 }
 
-/// Serves the API of a fake cluster, and returns it with a temporary directory for joining nodes.
-async fn cluster() -> (TempDir, Arc<Fake>, SocketAddr, tokio::task::JoinHandle<()>) {
-    let folder = tempfile::tempdir().unwrap();
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap();
-    let events = EventLog::open(&folder.path().join("events"), 1).unwrap();
-    let fake = Arc::new(Fake::new(events, address));
-    let identity = Identity::create(folder.path(), &fake.authority, NodeId(1)).unwrap();
-    let router = router(fake.clone(), Access::Token(AcceptedTokens::new(fake.admin_token)));
-    let task = tokio::spawn(serve_tls(listener, identity.api_acceptor().unwrap(), router));
-    (folder, fake, address, task)
-}
-
-async fn token_of(fake: &Fake) -> JoinToken {
-    use holdfast_api::joining::Joining;
-    fake.create_token().await.unwrap().token.parse().unwrap()
-}
-
 async fn join_with(options: &SetupOptions, token: &JoinToken) -> Result<Joined, SetupError> {
     join(options, token, &mut |_, _| {}).await
 }
@@ -57,7 +35,7 @@ fn init_leaves_everything_that_the_first_run_needs() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("one");
     let disk = folder.path().join("disk");
-    sparse(&disk, disk::MIN_DISK_BYTES);
+    sparse(&disk, MIN_DISK_BYTES);
     let done = init_in(&options(&path, &[disk.to_str().unwrap()])).unwrap();
     let dir = DataDir::new(&path);
     let config = dir.load_config().unwrap();
@@ -92,7 +70,7 @@ fn a_folder_of_a_node_is_not_set_up_twice() {
 fn a_disk_with_data_is_refused_and_untouched_until_it_may_be_wiped() {
     let folder = tempfile::tempdir().unwrap();
     let disk = folder.path().join("disk");
-    sparse(&disk, disk::MIN_DISK_BYTES);
+    sparse(&disk, MIN_DISK_BYTES);
     fs::File::options().write(true).open(&disk).unwrap().write_all_at(b"EFI PART", 512).unwrap();
     let mut options = options(&folder.path().join("one"), &[disk.to_str().unwrap()]);
     let error = init_in(&options).unwrap_err();
@@ -155,36 +133,49 @@ fn bad_names_and_addresses_are_refused_before_anything_is_made() {
 
 #[tokio::test]
 async fn a_host_joins_with_a_token_once() {
-    let (folder, fake, _, task) = cluster().await;
-    let token = token_of(&fake).await;
+    let first = TestNode::start().await;
+    let folder = &first.folder;
+    let token = first.join_token().await;
     let two = options(&folder.path().join("two"), &[]);
     let joined = join_with(&two, &token).await.unwrap();
     assert_eq!((joined.node, joined.cluster_name.as_str()), (NodeId(2), "lab"));
     let dir = DataDir::new(&two.dir);
     let identity = Identity::load(&dir.identity()).unwrap();
-    assert_eq!((identity.node(), identity.cluster()), (NodeId(2), fake.authority.cluster()));
+    assert_eq!(
+        (identity.node(), identity.cluster()),
+        (NodeId(2), Identity::load(&first.dir.identity()).unwrap().cluster())
+    );
     // The new node holds the certificate authority's key, so it can admit other nodes.
     Authority::load(&dir.identity()).unwrap();
-    assert_eq!(dir.load_admin_token().unwrap(), fake.admin_token);
+    assert_eq!(dir.load_admin_token().unwrap(), first.admin_token);
     let start = dir.load_bootstrap().unwrap().unwrap().start;
     assert_eq!(start, BootstrapMode::Join);
     // The roster lists all members, including the new node.
     let members = dir.load_members().unwrap().unwrap();
     assert_eq!((members.next_node, members.members.len()), (3, 2));
-    assert_eq!(members.members[&NodeId(1)].address, "127.0.0.1:7400");
+    assert_eq!(
+        members.members[&NodeId(1)].address,
+        first.dir.load_config().unwrap().node_address().to_string()
+    );
     assert_eq!(members.members[&NodeId(2)].key, identity.key());
-    let error = join_with(&options(&folder.path().join("three"), &[]), &token).await.unwrap_err();
+    let three = SetupOptions {
+        name: "gamma".into(),
+        address: [127, 0, 0, 3].into(),
+        dir: folder.path().join("three"),
+        ..two
+    };
+    let error = join_with(&three, &token).await.unwrap_err();
     assert!(
         error.to_string().contains("already used by node 2; create a new token with `holdfast token create`"),
         "{error}"
     );
-    task.abort();
 }
 
 #[tokio::test]
 async fn a_failed_join_gives_the_reason_and_leaves_no_node() {
-    let (folder, fake, address, task) = cluster().await;
-    let good = token_of(&fake).await;
+    let first = TestNode::start().await;
+    let folder = &first.folder;
+    let good = first.join_token().await;
     let free = { std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap() };
     let cases = [
         (JoinToken { secret: Secret::generate(), ..good }, "not known to the cluster; create a new token"),
@@ -201,25 +192,24 @@ async fn a_failed_join_gives_the_reason_and_leaves_no_node() {
     // A local validation error does not consume the token.
     let error = join_with(&options(&two.dir, &["/none/at/all"]), &good).await.unwrap_err();
     assert!(matches!(error, SetupError::Disk(_)), "{error}");
-    assert_eq!(good.address, address);
+    assert_eq!(good.address, first.address);
     join_with(&two, &good).await.unwrap();
-    task.abort();
 }
 
 #[tokio::test]
 async fn a_setup_that_fails_has_wiped_no_disk() {
-    let (folder, fake, _, task) = cluster().await;
+    let first = TestNode::start().await;
+    let folder = &first.folder;
     let disk = folder.path().join("disk");
-    sparse(&disk, disk::MIN_DISK_BYTES);
+    sparse(&disk, MIN_DISK_BYTES);
     let file = fs::File::options().read(true).write(true).open(&disk).unwrap();
     file.write_all_at(b"EFI PART", 512).unwrap();
     let wiping = |disks: &[&str]| SetupOptions { wipe: true, ..options(&folder.path().join("two"), disks) };
     let (disk, huge) = (disk.to_str().unwrap(), format!("{}/huge:4096T", folder.path().display()));
     assert!(matches!(init_in(&wiping(&[disk, &huge])), Err(SetupError::Disk(_))));
-    let unknown = JoinToken { secret: Secret::generate(), ..token_of(&fake).await };
+    let unknown = JoinToken { secret: Secret::generate(), ..first.join_token().await };
     assert!(matches!(join_with(&wiping(&[disk]), &unknown).await, Err(SetupError::Refused(_))));
     let mut head = [0; 8];
     file.read_exact_at(&mut head, 512).unwrap();
     assert_eq!(&head, b"EFI PART");
-    task.abort();
 }

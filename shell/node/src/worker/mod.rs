@@ -9,95 +9,14 @@ mod repository;
 mod rollback;
 
 use holdfast_api::tasks::Progress;
-use holdfast_backup::{Error, ErrorKind, Target};
+use holdfast_backup::{Error, ErrorKind};
+use holdfast_control::worker::{Job, Report};
 use holdfast_types::{EXTENT_BYTES, ExtentIndex, SEGMENT_BYTES};
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::io::{self, Read, Write};
-use std::ops::Range;
 
 /// The worker's scheduling priority, below that of the daemon and the guests.
 const NICENESS: i32 = 10;
-
-/// The work of one process. Exports are NBD export names on the daemon's trusted socket.
-#[derive(Serialize, Deserialize)]
-pub(crate) enum Job {
-    /// Result: `()`.
-    Rollback(Vec<VolumeRollback>),
-    /// Compares like a rollback, but writes nothing. Result: for each volume, the bytes that the rollback would add
-    /// to a copy, by segment index, as `Vec<BTreeMap<u32, u64>>`.
-    MeasureRollback(Vec<VolumeRollback>),
-    /// Reads extents of one segment. Result: those that hold only zeros, in the same order, as `Vec<ExtentIndex>`.
-    FindZeros { export: String, segment: u32, extents: Vec<ExtentIndex> },
-    /// Result: that of the operation, and the damage that it has bypassed, as `(_, Option<String>)`.
-    Repository(Target, Operation),
-}
-
-/// The return of one volume to a snapshot.
-#[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct VolumeRollback {
-    /// The export to write.
-    pub volume: String,
-    /// The export with the volume's current content.
-    pub current: String,
-    /// The export with the wanted content. It reads as zeros after its end.
-    pub wanted: String,
-    /// The byte ranges in which the two may differ.
-    pub changed: Vec<Range<u64>>,
-}
-
-/// An operation on a backup repository. The docs name the result.
-#[derive(Serialize, Deserialize)]
-pub(crate) enum Operation {
-    /// Opens the repository, or creates it if `is_new`. Returns its ID and its backups: `(String, Vec<Backup>)`.
-    Connect { is_new: bool },
-    /// `Vec<Backup>`.
-    List,
-    /// `Manifest`.
-    Manifest { backup: String },
-    /// The byte ranges of each disk that a restore may write: `Vec<Vec<Range<u64>>>`.
-    DataRanges { backup: String },
-    /// `(Backup, Statistics)`.
-    Store(Box<Source>),
-    /// Writes each disk, given by its position, to an export: `()`.
-    Restore { backup: String, disks: Vec<(usize, String)> },
-    /// Reads a backup back, and compares its disks with exports if there are any: `()`.
-    Verify { backup: String, expected: Option<Vec<String>> },
-    /// `()`.
-    Forget { backups: Vec<String> },
-    /// `()`.
-    Prune,
-    /// `Findings`.
-    Check,
-}
-
-/// The content of a new backup. See [`holdfast_backup::NewBackup`].
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Source {
-    pub name: String,
-    pub owner: String,
-    pub source: String,
-    pub created: u64,
-    pub sequence: u64,
-    pub description: String,
-    pub parent: Option<String>,
-    pub disks: Vec<SourceDisk>,
-}
-
-/// A disk of a new backup. See [`holdfast_backup::NewDisk`].
-#[derive(Serialize, Deserialize)]
-pub(crate) struct SourceDisk {
-    pub name: String,
-    pub export: String,
-    pub changed: Option<Vec<Range<u64>>>,
-}
-
-/// A line of the worker's output.
-#[derive(Serialize, Deserialize)]
-pub(crate) enum Report {
-    Progress(Progress),
-    Done(Result<Value, Error>),
-}
 
 /// Runs the job on the standard input. The working directory must be that of the VMs.
 pub fn run() -> io::Result<()> {

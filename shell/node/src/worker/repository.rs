@@ -1,8 +1,9 @@
 //! Connects a backup repository to the volumes of the cluster.
 
 use super::nbd::Nbd;
-use super::{Operation, Source, SourceDisk, report_progress, volume_error};
+use super::{report_progress, volume_error};
 use holdfast_backup::{DiskReader, DiskWriter, Error, NewBackup, NewDisk, Repository, Target};
+use holdfast_control::worker::{Operation, Source, SourceDisk};
 use serde_json::{Value, json};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};

@@ -1,7 +1,8 @@
 //! Overwrites the blocks of a volume that differ from a snapshot, or measures the space that this takes.
 
 use super::nbd::Nbd;
-use super::{VolumeRollback, report_progress};
+use super::report_progress;
+use holdfast_control::worker::VolumeRollback;
 use holdfast_types::{BLOCK_BYTES, EXTENT_BYTES, SEGMENT_BYTES};
 use std::collections::BTreeMap;
 use std::io;

@@ -1,146 +1,168 @@
 //! API handlers for tokens and idempotency keys.
 
-use super::{NodeBackend, unexpected_result};
-use crate::control::{unix_seconds, view};
-use holdfast_api::access::{Access, ApiToken, CreateApiToken, NewApiToken};
-use holdfast_api::backend::Answer;
-use holdfast_api::idempotency::{IdempotencyLookup, IdempotencyStore};
+use crate::context::Context;
+use crate::idempotency::IdempotencyLookup;
+use crate::routes::Routes;
+use holdfast_api::access::{
+    API_TOKENS, ApiToken, CREATE_API_TOKEN, CreateApiToken, DELETE_API_TOKEN, NewApiToken, ROTATE_ADMIN_TOKEN,
+};
+use holdfast_api::endpoint::Role;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::token::{AdminToken, Secret};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     AccessCommand, Command, CommandError, IdempotentRequest, RequestKey, TokenHash, UnixSeconds,
 };
+use holdfast_control::rejection::{rejected, unexpected_result};
+use holdfast_control::unix_seconds;
+use holdfast_control::view::{self, api_role};
 use holdfast_events::AccessAction;
 use holdfast_net::CaPin;
 use holdfast_net::pin::random;
 
 const DAY_SECONDS: u64 = 86_400;
 
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&API_TOKENS, |ask| ask.node.api_tokens(ask.query))
+        .on(&CREATE_API_TOKEN, |ask| ask.node.create_api_token(ask.body))
+        .on(&DELETE_API_TOKEN, |ask| ask.node.delete_api_token(ask.path))
+        .on(&ROTATE_ADMIN_TOKEN, |ask| ask.node.rotate_admin_token())
+}
+
 fn token(token: &holdfast_cluster::ApiToken) -> ApiToken {
     ApiToken {
         name: token.name.clone(),
-        role: token.role,
+        role: api_role(token.role),
         created_ms: token.created.as_millis(),
         expires_ms: token.expires.map(UnixSeconds::as_millis),
         last_used_ms: token.used.map(UnixSeconds::as_millis),
     }
 }
 
-impl Access for NodeBackend {
-    fn api_tokens(&self, query: ListQuery) -> Answer<'_, List<ApiToken>> {
-        Box::pin(async move {
-            let map = view::observed_map(&self.0);
-            let all = map.api_tokens.values().map(|one| token(one)).collect();
-            query.page(all, map.version, |token: &ApiToken| token.name.clone())
+impl Context {
+    /// Lists the API tokens, except the cluster's built-in admin token.
+    async fn api_tokens(self, query: ListQuery) -> Result<List<ApiToken>, ApiError> {
+        let map = view::observed_map(&self.services);
+        let all = map.api_tokens.values().map(|one| token(one)).collect();
+        query.page(all, map.version, |token: &ApiToken| token.name.clone())
+    }
+
+    async fn create_api_token(self, request: CreateApiToken) -> Result<NewApiToken, ApiError> {
+        let CreateApiToken { name, role, days } = request;
+        let pin = CaPin::from_certificate(self.services.identity.authority());
+        let (secret, now) = (Secret::generate(), unix_seconds());
+        let new = holdfast_cluster::ApiToken {
+            name: name.clone(),
+            hash: TokenHash(secret.hash()),
+            role: stored_role(role),
+            created: now,
+            expires: days.map(|days| UnixSeconds(now.0 + u64::from(days) * DAY_SECONDS)),
+            used: None,
+        };
+        self.propose(Command::Access(AccessCommand::CreateApiToken(new.into()))).await?;
+        self.audit(AccessAction::ApiTokenCreated { name: name.clone(), role: role.to_string() });
+        let map = self.newest_map().await;
+        let about = map.api_tokens.get(&name).map(|one| token(one)).ok_or_else(unexpected_result)?;
+        Ok(NewApiToken { token: AdminToken { pin, secret }.to_string(), about })
+    }
+
+    async fn delete_api_token(self, name: String) -> Result<(), ApiError> {
+        self.propose(Command::Access(AccessCommand::DeleteApiToken { name: name.clone() })).await?;
+        self.audit(AccessAction::ApiTokenDeleted { name });
+        self.newest_map().await;
+        Ok(())
+    }
+
+    /// Replaces the admin token on every node.
+    async fn rotate_admin_token(self) -> Result<(), ApiError> {
+        let services = &self.services;
+        let pin = CaPin::from_certificate(services.identity.authority());
+        let token = AdminToken { pin, secret: Secret::generate() };
+        self.propose(Command::Access(AccessCommand::RotateAdminToken {
+            hash: TokenHash(token.secret.hash()),
+        }))
+        .await?;
+        self.audit(AccessAction::AdminTokenRotated);
+        let map = self.newest_map().await;
+        // Do not save the token if a concurrent rotation has already replaced it. This node then fetches
+        // the newer token from its peers.
+        if map.admin_token != Some(TokenHash(token.secret.hash())) {
+            return Ok(());
+        }
+        let saved = services.dir.save_admin_token(&token);
+        saved.map_err(|e| {
+            ApiError::new(ErrorKind::Internal, e.to_string())
+                .hint("no node has saved the new token: repeat the command on another node")
         })
     }
-    fn create_api_token(&self, request: CreateApiToken) -> Answer<'_, NewApiToken> {
-        Box::pin(async move {
-            let CreateApiToken { name, role, days } = request;
-            let pin = CaPin::from_certificate(self.0.identity.authority());
-            let (secret, now) = (Secret::generate(), unix_seconds());
-            let new = holdfast_cluster::ApiToken {
-                name: name.clone(),
-                hash: TokenHash(secret.hash()),
-                role,
-                created: now,
-                expires: days.map(|days| UnixSeconds(now.0 + u64::from(days) * DAY_SECONDS)),
-                used: None,
-            };
-            self.propose(Command::Access(AccessCommand::CreateApiToken(new.into()))).await?;
-            self.audit(AccessAction::ApiTokenCreated { name: name.clone(), role: role.to_string() });
-            let map = self.newest_map().await;
-            let about = map.api_tokens.get(&name).map(|one| token(one)).ok_or_else(unexpected_result)?;
-            Ok(NewApiToken { token: AdminToken { pin, secret }.to_string(), about })
-        })
+
+    /// Registers an attempt to execute a request, or returns the stored response of an earlier attempt. `key`
+    /// is the hash of the idempotency key, and `asked` is the hash of the path, query and body.
+    pub(crate) async fn begin_request(
+        &self,
+        key: [u8; 32],
+        asked: u64,
+    ) -> Result<IdempotencyLookup, ApiError> {
+        let mut bytes = [0; 8];
+        random(&mut bytes);
+        let (key, attempt) = (RequestKey(key), u64::from_le_bytes(bytes));
+        let (map, node) = (self.services.map(), self.services.node);
+        let run = map.nodes.get(&node).map(|n| n.incarnation);
+        let request = IdempotentRequest {
+            daemon: run.map(|run| (node, run)),
+            request_hash: asked,
+            attempt,
+            began: unix_seconds(),
+            ..IdempotentRequest::default()
+        };
+        let known = match self
+            .propose(Command::Access(AccessCommand::BeginRequest { key, request: request.into() }))
+            .await
+        {
+            Ok(_) => return Ok(IdempotencyLookup::New { attempt }),
+            Err(error) => error,
+        };
+        let map = self.newest_map().await;
+        let Some(request) = map.requests.get(&key) else { return Err(known) };
+        if request.request_hash != asked {
+            let what = "this Idempotency-Key was used for another request";
+            return Err(ApiError::new(ErrorKind::Conflict, what).hint("each request needs a key of its own"));
+        }
+        if let Some(node) = request.abandoned_by(&map) {
+            let what = format!(
+                "node {node} stopped while it executed the first attempt, which may have taken effect"
+            );
+            return Err(ApiError::new(ErrorKind::Unknown, what)
+                .hint("check the outcome; if necessary, repeat the request with a new Idempotency-Key"));
+        }
+        match request.response.clone() {
+            None => Err(rejected(CommandError::RequestKnown)),
+            Some((status, body)) => Ok(IdempotencyLookup::Answered { status, body }),
+        }
     }
-    fn delete_api_token(&self, name: String) -> Answer<'_, ()> {
-        Box::pin(async move {
-            self.propose(Command::Access(AccessCommand::DeleteApiToken { name: name.clone() })).await?;
-            self.audit(AccessAction::ApiTokenDeleted { name });
-            self.newest_map().await;
-            Ok(())
-        })
-    }
-    fn rotate_admin_token(&self) -> Answer<'_, ()> {
-        Box::pin(async move {
-            let shared = &self.0;
-            let pin = CaPin::from_certificate(shared.identity.authority());
-            let token = AdminToken { pin, secret: Secret::generate() };
-            self.propose(Command::Access(AccessCommand::RotateAdminToken {
-                hash: TokenHash(token.secret.hash()),
-            }))
-            .await?;
-            self.audit(AccessAction::AdminTokenRotated);
-            let map = self.newest_map().await;
-            // Do not save the token if a concurrent rotation has already replaced it. This node then fetches
-            // the newer token from its peers.
-            if map.admin_token != Some(TokenHash(token.secret.hash())) {
-                return Ok(());
-            }
-            let saved = shared.dir.save_admin_token(&token);
-            saved.map_err(|e| {
-                ApiError::new(ErrorKind::Internal, e.to_string())
-                    .hint("no node has saved the new token: repeat the command on another node")
-            })
-        })
+
+    /// Stores the HTTP status and body of a finished attempt, for replay to retries. If `answer` is `None`,
+    /// the request was not executed, and a retry may execute it.
+    pub(crate) async fn end_request(
+        &self,
+        key: [u8; 32],
+        attempt: u64,
+        answer: Option<(u16, Vec<u8>)>,
+    ) -> Result<(), ApiError> {
+        let key = RequestKey(key);
+        let command = match answer {
+            None => Command::Access(AccessCommand::ForgetRequest { key, attempt }),
+            Some((status, body)) => Command::Access(AccessCommand::EndRequest { key, attempt, status, body }),
+        };
+        self.propose(command).await.map(drop)
     }
 }
 
-impl IdempotencyStore for NodeBackend {
-    fn begin_request(&self, key: [u8; 32], asked: u64) -> Answer<'_, IdempotencyLookup> {
-        Box::pin(async move {
-            let mut bytes = [0; 8];
-            random(&mut bytes);
-            let (key, attempt) = (RequestKey(key), u64::from_le_bytes(bytes));
-            let (map, node) = (self.0.map(), self.0.node);
-            let run = map.nodes.get(&node).map(|n| n.incarnation);
-            let request = IdempotentRequest {
-                daemon: run.map(|run| (node, run)),
-                request_hash: asked,
-                attempt,
-                began: unix_seconds(),
-                ..IdempotentRequest::default()
-            };
-            let known = match self
-                .propose(Command::Access(AccessCommand::BeginRequest { key, request: request.into() }))
-                .await
-            {
-                Ok(_) => return Ok(IdempotencyLookup::New { attempt }),
-                Err(error) => error,
-            };
-            let map = self.newest_map().await;
-            let Some(request) = map.requests.get(&key) else { return Err(known) };
-            if request.request_hash != asked {
-                let what = "this Idempotency-Key was used for another request";
-                return Err(
-                    ApiError::new(ErrorKind::Conflict, what).hint("each request needs a key of its own")
-                );
-            }
-            if let Some(node) = request.abandoned_by(&map) {
-                let what = format!(
-                    "node {node} stopped while it executed the first attempt, which may have taken effect"
-                );
-                return Err(ApiError::new(ErrorKind::Unknown, what)
-                    .hint("check the outcome; if necessary, repeat the request with a new Idempotency-Key"));
-            }
-            match request.response.clone() {
-                None => Err(CommandError::RequestKnown.into()),
-                Some((status, body)) => Ok(IdempotencyLookup::Answered { status, body }),
-            }
-        })
-    }
-    fn end_request(&self, key: [u8; 32], attempt: u64, answer: Option<(u16, Vec<u8>)>) -> Answer<'_, ()> {
-        Box::pin(async move {
-            let key = RequestKey(key);
-            let command = match answer {
-                None => Command::Access(AccessCommand::ForgetRequest { key, attempt }),
-                Some((status, body)) => {
-                    Command::Access(AccessCommand::EndRequest { key, attempt, status, body })
-                }
-            };
-            self.propose(command).await.map(drop)
-        })
+const fn stored_role(value: Role) -> holdfast_cluster::Role {
+    match value {
+        Role::Viewer => holdfast_cluster::Role::Viewer,
+        Role::Operator => holdfast_cluster::Role::Operator,
+        Role::Admin => holdfast_cluster::Role::Admin,
     }
 }

@@ -1,44 +1,37 @@
 //! API handlers for alarms, mutes and notification targets.
 
-use super::send;
-use crate::control::api::NodeBackend;
-use crate::control::curl::without_secrets;
-use crate::control::{unix_seconds, view};
+use crate::context::Context;
+use crate::routes::Routes;
 use holdfast_alarm::{AlarmChange, AlarmRegistry, Causes, DeliveryMethod, Message, MessageKind};
-use holdfast_api::alarms::{Acknowledged, Alarm, AlarmTarget, Alarms, CreateMute, Mute, SetTarget, Via};
-use holdfast_api::backend::Answer;
+use holdfast_api::alarms::{
+    ACKNOWLEDGE_ALARM, ALARM, ALARM_TARGETS, ALARMS, Alarm, AlarmTarget, CreateMute, DELETE_ALARM_TARGET,
+    MUTE, MUTES, Mute, SET_ALARM_TARGET, SetTarget, TEST_ALARM_TARGET, UNMUTE, Via,
+};
 use holdfast_api::cluster::Severity;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::Command;
+use holdfast_control::alarms::{alarm, send};
+use holdfast_control::curl::without_secrets;
+use holdfast_control::{unix_seconds, view};
 use holdfast_events::AlarmEvent;
 use holdfast_types::{Growing, UnixSeconds};
 
 /// Maximum duration of a mute, in seconds.
 const MAX_MUTE_SECONDS: u64 = 30 * 86_400;
 
-/// Converts an alarm to its API representation.
-pub(in crate::control) fn alarm(
-    alarm: &holdfast_alarm::Alarm,
-    muted_until: Option<UnixSeconds>,
-    causes: &Causes,
-) -> Alarm {
-    let who = Some(alarm.acknowledged_by.clone()).filter(|who| !who.is_empty());
-    Alarm {
-        id: alarm.id,
-        code: alarm.code,
-        severity: alarm.severity,
-        subject: alarm.subject.clone(),
-        summary: alarm.summary.clone(),
-        impact: alarm.code.entry().impact.into(),
-        advice: alarm.advice.clone(),
-        since_ms: alarm.since.as_millis(),
-        ended_ms: alarm.ended.map(UnixSeconds::as_millis),
-        acknowledged: who.map(|who| Acknowledged { actor: who, at_ms: alarm.acknowledged.as_millis() }),
-        muted_until_ms: muted_until.map(UnixSeconds::as_millis),
-        notified_ms: Some(alarm.notified.as_millis()).filter(|at| *at > 0),
-        caused_by: causes.of(alarm),
-    }
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&ALARMS, |ask| ask.node.alarms(ask.query))
+        .on(&ALARM, |ask| ask.node.alarm(ask.path))
+        .on(&ACKNOWLEDGE_ALARM, |ask| ask.node.acknowledge_alarm(ask.path))
+        .on(&MUTES, |ask| ask.node.mutes(ask.query))
+        .on(&MUTE, |ask| ask.node.mute(ask.body))
+        .on(&UNMUTE, |ask| ask.node.unmute(ask.path))
+        .on(&ALARM_TARGETS, |ask| ask.node.alarm_targets(ask.query))
+        .on(&SET_ALARM_TARGET, |ask| ask.node.set_alarm_target(ask.path, ask.body))
+        .on(&DELETE_ALARM_TARGET, |ask| ask.node.delete_alarm_target(ask.path))
+        .on(&TEST_ALARM_TARGET, |ask| ask.node.test_alarm_target(ask.path))
 }
 
 fn target(target: &holdfast_alarm::NotificationTarget) -> AlarmTarget {
@@ -95,9 +88,9 @@ fn parse_via(via: Via) -> Result<DeliveryMethod, ApiError> {
     }
 }
 
-impl NodeBackend {
+impl Context {
     fn alarm_registry(&self) -> (Growing<AlarmRegistry>, u64) {
-        let map = view::observed_map(&self.0);
+        let map = view::observed_map(&self.services);
         (map.alarms.clone().unwrap_or_default(), map.version)
     }
 
@@ -115,120 +108,112 @@ impl NodeBackend {
             .map(|one| alarm(one, book.muted_until(one, unix_seconds()), &Causes::new(&book)));
         found.ok_or_else(|| ApiError::not_found("alarm", &id.to_string()))
     }
-}
 
-impl Alarms for NodeBackend {
-    fn alarms(&self, query: ListQuery) -> Answer<'_, List<Alarm>> {
-        Box::pin(async move {
-            let ((book, revision), now) = (self.alarm_registry(), unix_seconds());
-            let causes = Causes::new(&book);
-            let all =
-                book.alarms.values().map(|one| alarm(one, book.muted_until(one, now), &causes)).collect();
-            // Sort the newest alarm first.
-            query.page(all, revision, |alarm: &Alarm| format!("{:020}", u64::MAX - alarm.id))
-        })
+    /// Lists all retained alarms, newest first.
+    async fn alarms(self, query: ListQuery) -> Result<List<Alarm>, ApiError> {
+        let ((book, revision), now) = (self.alarm_registry(), unix_seconds());
+        let causes = Causes::new(&book);
+        let all = book.alarms.values().map(|one| alarm(one, book.muted_until(one, now), &causes)).collect();
+        // Sort the newest alarm first.
+        query.page(all, revision, |alarm: &Alarm| format!("{:020}", u64::MAX - alarm.id))
     }
-    fn alarm(&self, id: u64) -> Answer<'_, Alarm> {
-        Box::pin(async move { self.one_alarm(id) })
+
+    async fn alarm(self, id: u64) -> Result<Alarm, ApiError> {
+        self.one_alarm(id)
     }
-    fn acknowledge_alarm(&self, id: u64) -> Answer<'_, Alarm> {
-        Box::pin(async move {
-            let (who, now) = (self.caller().who.clone(), unix_seconds());
-            self.propose_alarm_change(AlarmChange::Acknowledge { alarm: id, who, now }).await?;
-            self.audit(AlarmEvent::Acknowledged { alarm: id });
-            self.one_alarm(id)
-        })
+
+    /// Acknowledges an alarm, which stops its reminders.
+    async fn acknowledge_alarm(self, id: u64) -> Result<Alarm, ApiError> {
+        let (who, now) = (self.caller().who.clone(), unix_seconds());
+        self.propose_alarm_change(AlarmChange::Acknowledge { alarm: id, who, now }).await?;
+        self.audit(AlarmEvent::Acknowledged { alarm: id });
+        self.one_alarm(id)
     }
-    fn mutes(&self, query: ListQuery) -> Answer<'_, List<Mute>> {
-        Box::pin(async move {
-            let (book, revision) = self.alarm_registry();
-            let mute = |mute: &holdfast_alarm::Mute| Mute {
-                id: mute.id,
-                code: mute.code,
-                subject: mute.subject.clone(),
-                until_ms: mute.until.as_millis(),
-                reason: mute.reason.clone(),
-                actor: mute.actor.clone(),
-            };
-            let now = unix_seconds();
-            let all = book.mutes.values().filter(|one| one.until > now).map(|one| mute(one)).collect();
-            query.page(all, revision, |mute: &Mute| format!("{:020}", mute.id))
-        })
+
+    async fn mutes(self, query: ListQuery) -> Result<List<Mute>, ApiError> {
+        let (book, revision) = self.alarm_registry();
+        let mute = |mute: &holdfast_alarm::Mute| Mute {
+            id: mute.id,
+            code: mute.code,
+            subject: mute.subject.clone(),
+            until_ms: mute.until.as_millis(),
+            reason: mute.reason.clone(),
+            actor: mute.actor.clone(),
+        };
+        let now = unix_seconds();
+        let all = book.mutes.values().filter(|one| one.until > now).map(|one| mute(one)).collect();
+        query.page(all, revision, |mute: &Mute| format!("{:020}", mute.id))
     }
-    fn mute(&self, request: CreateMute) -> Answer<'_, ()> {
-        Box::pin(async move {
-            let CreateMute { code, subject, seconds, reason } = request;
-            let invalid = |field: &str, what: &str| Err(ApiError::new(ErrorKind::Invalid, what).field(field));
-            if !(1..=MAX_MUTE_SECONDS).contains(&seconds) {
-                return invalid("seconds", "a mute must last between 1 second and 30 days");
-            }
-            if let Some(holdfast_alarm::Code::Unknown(unknown)) = code {
-                let what =
-                    format!("this node knows no problem code {:?}; check the spelling", unknown.name());
-                return invalid("code", &what);
-            }
-            if reason.trim().is_empty() || reason.len() > 500 {
-                return invalid("reason", "a mute needs a reason of 1 to 500 characters");
-            }
-            let (until, who) = (UnixSeconds(unix_seconds().0 + seconds), self.caller().who.clone());
-            let mute =
-                holdfast_alarm::Mute { id: 0, code, subject, until, reason: reason.clone(), actor: who };
-            self.propose_alarm_change(AlarmChange::Mute(mute)).await?;
-            self.audit(AlarmEvent::Muted { code, seconds, reason });
-            Ok(())
-        })
+
+    /// Temporarily suppresses notifications for matching alarms.
+    async fn mute(self, request: CreateMute) -> Result<(), ApiError> {
+        let CreateMute { code, subject, seconds, reason } = request;
+        let invalid = |field: &str, what: &str| Err(ApiError::new(ErrorKind::Invalid, what).field(field));
+        if !(1..=MAX_MUTE_SECONDS).contains(&seconds) {
+            return invalid("seconds", "a mute must last between 1 second and 30 days");
+        }
+        if let Some(holdfast_alarm::Code::Unknown(unknown)) = code {
+            let what = format!("this node knows no problem code {:?}; check the spelling", unknown.name());
+            return invalid("code", &what);
+        }
+        if reason.trim().is_empty() || reason.len() > 500 {
+            return invalid("reason", "a mute needs a reason of 1 to 500 characters");
+        }
+        let (until, who) = (UnixSeconds(unix_seconds().0 + seconds), self.caller().who.clone());
+        let mute = holdfast_alarm::Mute { id: 0, code, subject, until, reason: reason.clone(), actor: who };
+        self.propose_alarm_change(AlarmChange::Mute(mute)).await?;
+        self.audit(AlarmEvent::Muted { code, seconds, reason });
+        Ok(())
     }
-    fn unmute(&self, id: u64) -> Answer<'_, ()> {
-        Box::pin(async move {
-            self.propose_alarm_change(AlarmChange::Unmute { mute: id }).await?;
-            self.audit(AlarmEvent::Unmuted { mute: id });
-            Ok(())
-        })
+
+    /// Deletes the mute with this ID.
+    async fn unmute(self, id: u64) -> Result<(), ApiError> {
+        self.propose_alarm_change(AlarmChange::Unmute { mute: id }).await?;
+        self.audit(AlarmEvent::Unmuted { mute: id });
+        Ok(())
     }
-    fn alarm_targets(&self, query: ListQuery) -> Answer<'_, List<AlarmTarget>> {
-        Box::pin(async move {
-            let (book, revision) = self.alarm_registry();
-            let all = book.targets.values().map(|one| target(one)).collect();
-            query.page(all, revision, |target: &AlarmTarget| target.name.clone())
-        })
+
+    async fn alarm_targets(self, query: ListQuery) -> Result<List<AlarmTarget>, ApiError> {
+        let (book, revision) = self.alarm_registry();
+        let all = book.targets.values().map(|one| target(one)).collect();
+        query.page(all, revision, |target: &AlarmTarget| target.name.clone())
     }
-    fn set_alarm_target(&self, name: String, request: SetTarget) -> Answer<'_, ()> {
-        Box::pin(async move {
-            if !crate::config::is_valid_name(&name) {
-                let what =
-                    format!("invalid name {name:?}: use 1 to 63 characters from a-z, 0-9 and inner hyphens");
-                return Err(ApiError::new(ErrorKind::Invalid, what).field("name"));
-            }
-            let min_severity = request.min_severity.unwrap_or(Severity::Warning);
-            let target = holdfast_alarm::NotificationTarget {
-                name: name.clone(),
-                kind: parse_via(request.via)?,
-                min_severity,
-            };
-            send::check_installed("curl").await?;
-            self.propose_alarm_change(AlarmChange::SetTarget(target)).await?;
-            self.audit(AlarmEvent::TargetSet { name });
-            Ok(())
-        })
+
+    /// Creates or replaces a notification target.
+    async fn set_alarm_target(self, name: String, request: SetTarget) -> Result<(), ApiError> {
+        if !holdfast_control::config::is_valid_name(&name) {
+            let what =
+                format!("invalid name {name:?}: use 1 to 63 characters from a-z, 0-9 and inner hyphens");
+            return Err(ApiError::new(ErrorKind::Invalid, what).field("name"));
+        }
+        let min_severity = request.min_severity.unwrap_or(Severity::Warning);
+        let target = holdfast_alarm::NotificationTarget {
+            name: name.clone(),
+            kind: parse_via(request.via)?,
+            min_severity,
+        };
+        send::check_installed("curl").await?;
+        self.propose_alarm_change(AlarmChange::SetTarget(target)).await?;
+        self.audit(AlarmEvent::TargetSet { name });
+        Ok(())
     }
-    fn delete_alarm_target(&self, name: String) -> Answer<'_, ()> {
-        Box::pin(async move {
-            self.propose_alarm_change(AlarmChange::DeleteTarget { name: name.clone() }).await?;
-            self.audit(AlarmEvent::TargetDeleted { name });
-            Ok(())
-        })
+
+    async fn delete_alarm_target(self, name: String) -> Result<(), ApiError> {
+        self.propose_alarm_change(AlarmChange::DeleteTarget { name: name.clone() }).await?;
+        self.audit(AlarmEvent::TargetDeleted { name });
+        Ok(())
     }
-    fn test_alarm_target(&self, name: String) -> Answer<'_, ()> {
-        Box::pin(async move {
-            let map = self.newest_map().await;
-            let book = map.alarms.as_ref().ok_or_else(|| ApiError::not_found("alarm target", &name))?;
-            let target = book.targets.get(&name).ok_or_else(|| ApiError::not_found("alarm target", &name))?;
-            let message = Message { kind: MessageKind::Test, alarms: Vec::new(), effects: Vec::new() };
-            let sent = send::send(&self.0, &target.kind, &message).await;
-            sent.map_err(|why| {
-                ApiError::new(ErrorKind::Refused, format!("cannot notify alarm target {name}: {why}"))
-                    .hint("check the target's address, and that every node has curl and can reach the target")
-            })
+
+    /// Sends a test notification to the target.
+    async fn test_alarm_target(self, name: String) -> Result<(), ApiError> {
+        let map = self.newest_map().await;
+        let book = map.alarms.as_ref().ok_or_else(|| ApiError::not_found("alarm target", &name))?;
+        let target = book.targets.get(&name).ok_or_else(|| ApiError::not_found("alarm target", &name))?;
+        let message = Message { kind: MessageKind::Test, alarms: Vec::new(), effects: Vec::new() };
+        let sent = send::send(&self.services, &target.kind, &message).await;
+        sent.map_err(|why| {
+            ApiError::new(ErrorKind::Refused, format!("cannot notify alarm target {name}: {why}"))
+                .hint("check the target's address, and that every node has curl and can reach the target")
         })
     }
 }

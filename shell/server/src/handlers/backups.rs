@@ -1,17 +1,13 @@
 //! API handlers for backups.
 
-use super::{Description, Repository};
-use crate::config::DEFAULT_POOL;
-use crate::control::api::{NodeBackend, default_copies, unexpected_result};
-use crate::control::events::object_of;
-use crate::control::snapshots::{api_schedule, cluster_schedule, subject_type};
-use crate::control::vms::blueprint::DiskSource;
-use crate::control::{unix_seconds, worker};
-use crate::worker::Operation;
-use holdfast_api::backend::Answer;
+use super::snapshots::{api_schedule, cluster_schedule, subject_type};
+use crate::context::{Context, default_copies};
+use crate::routes::Routes;
 use holdfast_api::backups::{
-    AddBackupTarget, Backup, BackupAttempt, BackupSchedule, BackupStatus, BackupTarget, Backups,
-    CreateBackup, NewBackupTarget, RestoreBackup, VerifyBackup,
+    ACCEPT_BACKUP_LOSS, ADD_BACKUP_TARGET, AddBackupTarget, BACKUP_STATUS, BACKUP_TARGETS, BACKUPS, Backup,
+    BackupAttempt, BackupSchedule, BackupStatus, BackupTarget, CHECK_BACKUP_TARGET, CREATE_BACKUP,
+    CreateBackup, DELETE_BACKUP, NewBackupTarget, REMOVE_BACKUP_TARGET, RESTORE_BACKUP, RestoreBackup,
+    SCHEDULE_BACKUPS, UNSCHEDULE_BACKUPS, VERIFY_BACKUP, VerifyBackup,
 };
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::tasks::Task;
@@ -21,44 +17,30 @@ use holdfast_cluster::{
     self as cluster, Attempt, BackupCommand, BackupJob, BackupState, BackupWork, ClusterMap, Command,
     CommandResult, NewDisk, Restored, Subject, USER_NETWORK,
 };
+use holdfast_control::backups::{Description, Repository, begin_command};
+use holdfast_control::config::DEFAULT_POOL;
+use holdfast_control::events::object_of;
+use holdfast_control::rejection::{rejected, unexpected_result};
+use holdfast_control::unix_seconds;
+use holdfast_control::vms::blueprint::DiskSource;
+use holdfast_control::worker::Operation;
 use holdfast_events::{BackupAction, Object};
-use serde::de::DeserializeOwned;
-use std::time::Duration;
-use tokio::sync::Semaphore;
-use tokio::time::timeout;
 
-/// Time for an operation on a repository that a request waits for. It is below the timeout of API clients.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(50);
-/// The limit on worker processes for requests. Any viewer can cause one, and each derives a key.
-static REQUEST_WORKERS: Semaphore = Semaphore::const_new(2);
-
-impl Repository<'_> {
-    /// Runs an operation for which an API client waits.
-    async fn ask<T: DeserializeOwned>(&self, operation: Operation) -> Result<T, ApiError> {
-        self.in_time(self.run(operation)).await
-    }
-
-    async fn in_time<T>(&self, work: impl Future<Output = Result<T, ApiError>>) -> Result<T, ApiError> {
-        let work = async {
-            let _turn = REQUEST_WORKERS.acquire().await;
-            work.await
-        };
-        timeout(REQUEST_TIMEOUT, work).await.map_err(|_| {
-            let what =
-                format!("backup target {} did not answer within {} s", self.name, REQUEST_TIMEOUT.as_secs());
-            ApiError::new(ErrorKind::Unknown, what).hint("check that this node's host reaches it")
-        })?
-    }
-
-    /// Creates or opens the repository of a new target. Returns its ID and its backups.
-    async fn connect(&self, is_new: bool) -> Result<(String, Vec<holdfast_backup::Backup>), ApiError> {
-        self.in_time(self.outcome(Operation::Connect { is_new })).await?.map_err(|error| match error.kind {
-            holdfast_backup::ErrorKind::NoRepository => {
-                worker::api_error(error).hint("only if you want a new, empty repository there, add --create")
-            }
-            _ => worker::api_error(error),
-        })
-    }
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&BACKUP_TARGETS, |ask| ask.node.backup_targets(ask.query))
+        .on(&ADD_BACKUP_TARGET, |ask| ask.node.add_backup_target(ask.body))
+        .on(&REMOVE_BACKUP_TARGET, |ask| ask.node.remove_backup_target(ask.path))
+        .on(&BACKUPS, |ask| ask.node.backups(ask.path, ask.query))
+        .on(&CREATE_BACKUP, |ask| ask.node.create_backup(ask.path, ask.body))
+        .on(&DELETE_BACKUP, |ask| ask.node.delete_backup(ask.path.0, ask.path.1))
+        .on(&RESTORE_BACKUP, |ask| ask.node.restore_backup(ask.path.0, ask.path.1, ask.body))
+        .on(&VERIFY_BACKUP, |ask| ask.node.verify_backup(ask.path, ask.body))
+        .on(&CHECK_BACKUP_TARGET, |ask| ask.node.check_backup_target(ask.path))
+        .on(&ACCEPT_BACKUP_LOSS, |ask| ask.node.accept_backup_loss(ask.path))
+        .on(&BACKUP_STATUS, |ask| ask.node.backup_status(ask.query))
+        .on(&SCHEDULE_BACKUPS, |ask| ask.node.schedule_backups(ask.path, Some(ask.body)))
+        .on(&UNSCHEDULE_BACKUPS, |ask| ask.node.schedule_backups(ask.path, None))
 }
 
 /// Resolves the name of a VM, or else of a volume. `vm:` or `volume:` selects the type.
@@ -140,20 +122,10 @@ fn restored(map: &ClusterMap, manifest: &Manifest, request: RestoreBackup) -> Re
     Ok(Restored::Vm(new.into(), positions))
 }
 
-impl NodeBackend {
+impl Context {
     /// Starts a job as a task on this node.
-    pub(in crate::control) async fn begin_backup_job(&self, job: BackupJob) -> Result<Task, ApiError> {
-        let map = self.0.map();
-        let what = match job.work {
-            BackupWork::Store { subject, .. } => {
-                format!("back up {} to target {}", map.describe(subject), job.target)
-            }
-            BackupWork::Prune => format!("free unused data in backup target {}", job.target),
-            BackupWork::Check => format!("verify all data in backup target {}", job.target),
-            _ => format!("verify a backup in target {}", job.target),
-        };
-        let task = self.new_task(&map, what).into();
-        self.begin_backup_task(BackupCommand::Begin { job, task, now: unix_seconds() }).await
+    pub(super) async fn begin_backup_job(&self, job: BackupJob) -> Result<Task, ApiError> {
+        self.begin_backup_task(begin_command(&self.services, self.caller().who.clone(), job)).await
     }
 
     async fn begin_backup_task(&self, command: BackupCommand) -> Result<Task, ApiError> {
@@ -163,7 +135,7 @@ impl NodeBackend {
         self.show_new_task(id).await
     }
 
-    async fn add_target(&self, request: AddBackupTarget) -> Result<NewBackupTarget, ApiError> {
+    async fn add_backup_target(self, request: AddBackupTarget) -> Result<NewBackupTarget, ApiError> {
         let AddBackupTarget { name, location, password, create, credentials } = request;
         if location.starts_with("sftp:") && !credentials.contains_key("known-hosts-file") {
             let what = "SFTP needs a file with the server's public key, to recognise the server";
@@ -182,10 +154,11 @@ impl NodeBackend {
             })
         };
         // Check the request first. Nobody could open a repository that was created for a refused one.
-        self.check_membership()?;
-        holdfast_cluster::apply(&mut ClusterMap::clone(&*self.confirmed_map().await?), add(&new, 0))?;
+        self.services.check_membership()?;
+        holdfast_cluster::apply(&mut ClusterMap::clone(&*self.confirmed_map().await?), add(&new, 0))
+            .map_err(rejected)?;
         let is_new = create || generated.is_some();
-        let (id, backups) = Repository::new(&self.0, &name, &new).connect(is_new).await?;
+        let (id, backups) = Repository::new(&self.services, &name, &new).connect(is_new).await?;
         new.repository = id;
         self.propose(add(&new, backups.last().map_or(0, |backup| backup.sequence))).await?;
         self.audit(BackupAction::TargetAdded { name: name.clone(), location: new.location.clone() });
@@ -201,7 +174,7 @@ impl NodeBackend {
         request: RestoreBackup,
     ) -> Result<Task, ApiError> {
         let map = self.newest_map().await;
-        let manifest = Repository::find(&self.0, &map, &target)?
+        let manifest = Repository::find(&self.services, &map, &target)?
             .ask(Operation::Manifest { backup: backup.clone() })
             .await?;
         let what = format!("restore backup {backup:.8} as {}", request.name);
@@ -215,121 +188,114 @@ impl NodeBackend {
         self.audit(BackupAction::Restoring { to, task: task.id, work: what });
         Ok(task)
     }
-}
 
-impl Backups for NodeBackend {
-    fn backup_targets(&self, query: ListQuery) -> Answer<'_, List<BackupTarget>> {
-        Box::pin(async move {
-            let map = self.newest_map().await;
-            let all = map.backup_targets.iter().map(|(name, its)| target(name, its)).collect();
-            query.page(all, map.version, |target: &BackupTarget| target.name.clone())
-        })
+    async fn backup_targets(self, query: ListQuery) -> Result<List<BackupTarget>, ApiError> {
+        let map = self.newest_map().await;
+        let all = map.backup_targets.iter().map(|(name, its)| target(name, its)).collect();
+        query.page(all, map.version, |target: &BackupTarget| target.name.clone())
     }
-    fn add_backup_target(&self, request: AddBackupTarget) -> Answer<'_, NewBackupTarget> {
-        Box::pin(self.add_target(request))
+
+    async fn remove_backup_target(self, name: String) -> Result<(), ApiError> {
+        self.propose(Command::Backup(BackupCommand::RemoveTarget { name: name.clone() })).await?;
+        self.audit(BackupAction::TargetRemoved { name });
+        Ok(())
     }
-    fn remove_backup_target(&self, name: String) -> Answer<'_, ()> {
-        Box::pin(async move {
-            self.propose(Command::Backup(BackupCommand::RemoveTarget { name: name.clone() })).await?;
-            self.audit(BackupAction::TargetRemoved { name });
-            Ok(())
-        })
+
+    /// Reads the list from the repository. It includes the backups of other clusters.
+    async fn backups(self, target: String, query: ListQuery) -> Result<List<Backup>, ApiError> {
+        let map = self.newest_map().await;
+        let repository = Repository::find(&self.services, &map, &target)?;
+        let all: Vec<holdfast_backup::Backup> = repository.ask(Operation::List).await?;
+        let all = all.into_iter().map(|backup| repository.show(backup)).collect();
+        query.page(all, map.version, |backup: &Backup| format!("{:020}{}", backup.sequence, backup.id))
     }
-    fn backups(&self, target: String, query: ListQuery) -> Answer<'_, List<Backup>> {
-        Box::pin(async move {
-            let map = self.newest_map().await;
-            let repository = Repository::find(&self.0, &map, &target)?;
-            let all: Vec<holdfast_backup::Backup> = repository.ask(Operation::List).await?;
-            let all = all.into_iter().map(|backup| repository.show(backup)).collect();
-            query.page(all, map.version, |backup: &Backup| format!("{:020}{}", backup.sequence, backup.id))
-        })
+
+    async fn create_backup(self, target: String, request: CreateBackup) -> Result<Task, ApiError> {
+        let subject = find_subject(&*self.newest_map().await, &request.name)?;
+        let work = BackupWork::Store { subject, is_scheduled: false };
+        let task = self.begin_backup_job(BackupJob { target, work }).await?;
+        self.audit(BackupAction::Requested {
+            of: object_of(&self.services.map(), subject),
+            task: task.id,
+            work: task.description.clone(),
+        });
+        Ok(task)
     }
-    fn create_backup(&self, target: String, request: CreateBackup) -> Answer<'_, Task> {
-        Box::pin(async move {
-            let subject = find_subject(&*self.newest_map().await, &request.name)?;
-            let work = BackupWork::Store { subject, is_scheduled: false };
-            let task = self.begin_backup_job(BackupJob { target, work }).await?;
-            self.audit(BackupAction::Requested {
-                of: object_of(&self.0.map(), subject),
-                task: task.id,
-                work: task.description.clone(),
-            });
-            Ok(task)
-        })
+
+    async fn delete_backup(self, target: String, backup: String) -> Result<(), ApiError> {
+        let map = self.newest_map().await;
+        let repository = Repository::find(&self.services, &map, &target)?;
+        let all: Vec<holdfast_backup::Backup> = repository.ask(Operation::List).await?;
+        if all.iter().all(|other| other.id != backup) {
+            return Err(
+                ApiError::not_found("backup", &backup).see(format!("/v1/backup-targets/{target}/backups"))
+            );
+        }
+        // The weekly verification must not miss a backup that was deleted on purpose.
+        self.propose(Command::Backup(BackupCommand::Forget { backup: backup.clone() })).await?;
+        repository.ask::<()>(Operation::Forget { backups: vec![backup.clone()] }).await?;
+        self.audit(BackupAction::Deleted { backup, target });
+        Ok(())
     }
-    fn delete_backup(&self, target: String, backup: String) -> Answer<'_, ()> {
-        Box::pin(async move {
-            let map = self.newest_map().await;
-            let repository = Repository::find(&self.0, &map, &target)?;
-            let all: Vec<holdfast_backup::Backup> = repository.ask(Operation::List).await?;
-            if all.iter().all(|other| other.id != backup) {
-                return Err(ApiError::not_found("backup", &backup)
-                    .see(format!("/v1/backup-targets/{target}/backups")));
+
+    async fn restore_backup(
+        self,
+        target: String,
+        backup: String,
+        request: RestoreBackup,
+    ) -> Result<Task, ApiError> {
+        self.restore(target, backup, request).await
+    }
+
+    async fn verify_backup(self, target: String, request: VerifyBackup) -> Result<Task, ApiError> {
+        // Refuse a wrong request here. As a failed task, it would raise an alarm.
+        let map = self.newest_map().await;
+        let listed = Repository::find(&self.services, &map, &target)?
+            .ask::<Vec<holdfast_backup::Backup>>(Operation::List)
+            .await;
+        let is_recorded = map.last_backups(&target).next().is_some();
+        match (listed, &request.backup) {
+            (Ok(all), Some(id)) if all.iter().all(|backup| backup.id != *id) => {
+                Err(ApiError::not_found("backup", id))
             }
-            // The weekly verification must not miss a backup that was deleted on purpose.
-            self.propose(Command::Backup(BackupCommand::Forget { backup: backup.clone() })).await?;
-            repository.ask::<()>(Operation::Forget { backups: vec![backup.clone()] }).await?;
-            self.audit(BackupAction::Deleted { backup, target });
-            Ok(())
-        })
-    }
-    fn restore_backup(&self, target: String, backup: String, request: RestoreBackup) -> Answer<'_, Task> {
-        Box::pin(self.restore(target, backup, request))
-    }
-    fn verify_backup(&self, target: String, request: VerifyBackup) -> Answer<'_, Task> {
-        Box::pin(async move {
-            // Refuse a wrong request here. As a failed task, it would raise an alarm.
-            let map = self.newest_map().await;
-            let listed = Repository::find(&self.0, &map, &target)?
-                .ask::<Vec<holdfast_backup::Backup>>(Operation::List)
-                .await;
-            let is_recorded = map.last_backups(&target).next().is_some();
-            match (listed, &request.backup) {
-                (Ok(all), Some(id)) if all.iter().all(|backup| backup.id != *id) => {
-                    Err(ApiError::not_found("backup", id))
-                }
-                (Ok(all), None) if all.is_empty() && !is_recorded => {
-                    let what = format!("backup target {target} has no backup yet");
-                    Err(ApiError::new(ErrorKind::NotFound, what)
-                        .hint("`holdfast backup now NAME` stores one"))
-                }
-                _ => {
-                    self.begin_backup_job(BackupJob {
-                        target,
-                        work: BackupWork::Verify { backup: request.backup },
-                    })
-                    .await
-                }
+            (Ok(all), None) if all.is_empty() && !is_recorded => {
+                let what = format!("backup target {target} has no backup yet");
+                Err(ApiError::new(ErrorKind::NotFound, what).hint("`holdfast backup now NAME` stores one"))
             }
-        })
+            _ => {
+                self.begin_backup_job(BackupJob {
+                    target,
+                    work: BackupWork::Verify { backup: request.backup },
+                })
+                .await
+            }
+        }
     }
-    fn accept_backup_loss(&self, target: String) -> Answer<'_, ()> {
-        Box::pin(async move {
-            self.propose(Command::Backup(BackupCommand::AcceptLoss { target: target.clone() })).await?;
-            self.audit(BackupAction::LossAccepted { target });
-            Ok(())
-        })
+
+    async fn accept_backup_loss(self, target: String) -> Result<(), ApiError> {
+        self.propose(Command::Backup(BackupCommand::AcceptLoss { target: target.clone() })).await?;
+        self.audit(BackupAction::LossAccepted { target });
+        Ok(())
     }
-    fn check_backup_target(&self, target: String) -> Answer<'_, Task> {
-        Box::pin(self.begin_backup_job(BackupJob { target, work: BackupWork::Check }))
+
+    async fn check_backup_target(self, target: String) -> Result<Task, ApiError> {
+        self.begin_backup_job(BackupJob { target, work: BackupWork::Check }).await
     }
-    fn backup_status(&self, query: ListQuery) -> Answer<'_, List<BackupStatus>> {
-        Box::pin(async move {
-            let map = self.newest_map().await;
-            let all = map.backups.iter().map(|(subject, state)| status(&map, *subject, state)).collect();
-            query
-                .page(all, map.version, |s: &BackupStatus| format!("{} {}", s.name, s.subject_type.command()))
-        })
+
+    async fn backup_status(self, query: ListQuery) -> Result<List<BackupStatus>, ApiError> {
+        let map = self.newest_map().await;
+        let all = map.backups.iter().map(|(subject, state)| status(&map, *subject, state)).collect();
+        query.page(all, map.version, |s: &BackupStatus| format!("{} {}", s.name, s.subject_type.command()))
     }
-    fn schedule_backups(&self, name: String, schedule: Option<BackupSchedule>) -> Answer<'_, ()> {
-        Box::pin(async move {
-            let map = self.newest_map().await;
-            let (subject, is_set) = (find_subject(&map, &name)?, schedule.is_some());
-            let schedule =
-                schedule.map(|BackupSchedule { target, schedule }| (target, cluster_schedule(schedule)));
-            self.propose(Command::Backup(BackupCommand::SetSchedule { subject, schedule })).await?;
-            self.audit(BackupAction::Scheduled { of: object_of(&map, subject), is_set });
-            Ok(())
-        })
+
+    /// Sets or removes a schedule. `name` is as in [`CreateBackup`].
+    async fn schedule_backups(self, name: String, schedule: Option<BackupSchedule>) -> Result<(), ApiError> {
+        let map = self.newest_map().await;
+        let (subject, is_set) = (find_subject(&map, &name)?, schedule.is_some());
+        let schedule =
+            schedule.map(|BackupSchedule { target, schedule }| (target, cluster_schedule(schedule)));
+        self.propose(Command::Backup(BackupCommand::SetSchedule { subject, schedule })).await?;
+        self.audit(BackupAction::Scheduled { of: object_of(&map, subject), is_set });
+        Ok(())
     }
 }

@@ -1,18 +1,32 @@
 //! API handlers for the bin.
 
-use super::held::{self, api_holders};
-use crate::control::api::NodeBackend;
-use crate::control::{unix_seconds, view};
-use holdfast_api::backend::Answer;
-use holdfast_api::bin::{Bin, BinEntry, Deleted, HeldSpaceList, RestoreFromBin};
+use super::snapshots::USAGE_TIMEOUT;
+use crate::context::Context;
+use crate::routes::Routes;
+use holdfast_api::bin::{
+    self as api, BIN, BinEntry, DELETE_FROM_BIN, Deleted, HELD_SPACE, HeldSpace, HeldSpaceList, HolderType,
+    RESTORE_FROM_BIN, RestoreFromBin,
+};
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::snapshots::{SnapshotQuery, SubjectType};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    BinCommand, ClusterMap, Command, Holders, SingleCommand, Subject, VmCommand, VolumeCommand,
+    BinCommand, ClusterMap, Command, Holder, Holders, SingleCommand, Subject, VmCommand, VolumeCommand,
 };
+use holdfast_control::snapshots::queries;
+use holdfast_control::{Shared, unix_seconds, view};
 use holdfast_events::SnapshotAction;
 use holdfast_types::VolumeId;
+use std::collections::BTreeSet;
+use tokio::time::{Instant, timeout_at};
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&BIN, |ask| ask.node.bin(ask.query))
+        .on(&RESTORE_FROM_BIN, |ask| ask.node.restore_from_bin(ask.path, ask.body))
+        .on(&DELETE_FROM_BIN, |ask| ask.node.delete_from_bin(ask.path))
+        .on(&HELD_SPACE, |ask| ask.node.held_space(ask.query))
+}
 
 fn entries(map: &ClusterMap) -> impl Iterator<Item = BinEntry> {
     let holders = Holders::new(map);
@@ -43,9 +57,9 @@ fn find(map: &ClusterMap, text: &str) -> Result<BinEntry, ApiError> {
     found.pop().ok_or_else(|| ApiError::not_found("bin entry", text))
 }
 
-impl NodeBackend {
+impl Context {
     /// Returns the command that deletes a subject, or moves it to the bin.
-    pub(in crate::control) fn delete_command(subject: Subject, is_permanent: bool) -> SingleCommand {
+    pub(super) fn delete_command(subject: Subject, is_permanent: bool) -> SingleCommand {
         match subject {
             Subject::Volume(volume) if is_permanent => {
                 SingleCommand::Volume(VolumeCommand::Delete { volume })
@@ -57,48 +71,76 @@ impl NodeBackend {
 
     /// Reports where deleted volumes are, and what holds their space. Also updates the local map, so that the next
     /// request to this node no longer finds them.
-    pub(in crate::control) async fn show_deleted(&self, volumes: &[VolumeId]) -> Deleted {
+    pub(super) async fn show_deleted(&self, volumes: &[VolumeId]) -> Deleted {
         let map = self.newest_map().await;
         let found =
             map.bin.iter().find(|(_, entry)| volumes.iter().any(|volume| entry.volumes.contains(volume)));
         let held_by = api_holders(&map, &Holders::new(&map).of_volumes(volumes));
         Deleted { bin_entry: found.map(|(id, _)| *id), held_by }
     }
+
+    async fn bin(self, query: ListQuery) -> Result<List<BinEntry>, ApiError> {
+        let map = view::observed_map(&self.services);
+        query.page(entries(&map).collect(), map.version, |entry: &BinEntry| format!("{:020}", entry.id))
+    }
+
+    /// Returns the former entry, with the object's new name.
+    async fn restore_from_bin(self, entry: String, request: RestoreFromBin) -> Result<BinEntry, ApiError> {
+        let entry = find(&*self.newest_map().await, &entry)?;
+        let name = request.name.unwrap_or(entry.name.clone());
+        let command = BinCommand::Restore { entry: entry.id, name: name.clone() };
+        self.propose(Command::Bin(command)).await?;
+        self.audit(SnapshotAction::RestoredFromBin { object: entry.subject_type.named(&name) });
+        self.newest_map().await;
+        Ok(BinEntry { name, ..entry })
+    }
+
+    async fn delete_from_bin(self, entry: String) -> Result<Deleted, ApiError> {
+        let map = self.newest_map().await;
+        let BinEntry { id, subject_type, name, .. } = find(&map, &entry)?;
+        let volumes = map.bin.get(&id).map_or(&[][..], |entry| &entry.volumes);
+        self.propose(Command::Bin(BinCommand::Delete { entry: id })).await?;
+        let deleted = self.show_deleted(volumes).await;
+        self.audit(SnapshotAction::DeletedFromBin {
+            object: subject_type.named(&name),
+            held_by: deleted.holders(),
+        });
+        Ok(deleted)
+    }
+
+    async fn held_space(self, query: SnapshotQuery) -> Result<HeldSpaceList, ApiError> {
+        Ok(list_held(&self.services, &view::observed_map(&self.services), query.sizes).await)
+    }
 }
 
-impl Bin for NodeBackend {
-    fn bin(&self, query: ListQuery) -> Answer<'_, List<BinEntry>> {
-        Box::pin(async move {
-            let map = view::observed_map(&self.0);
-            query.page(entries(&map).collect(), map.version, |entry: &BinEntry| format!("{:020}", entry.id))
-        })
+pub(super) fn api_holders(map: &ClusterMap, holders: &BTreeSet<Holder>) -> Vec<api::Holder> {
+    let show = |holder: &Holder| {
+        let (holder_type, name) = match *holder {
+            Holder::Clone(volume) => (HolderType::Clone, map.export_name(volume)?),
+            Holder::Snapshot(id) => (HolderType::Snapshot, map.export_name(id.export_id())?),
+            Holder::BinEntry(id) => (HolderType::BinEntry, map.bin.get(&id)?.name.clone()),
+        };
+        Some(api::Holder { holder_type, name })
+    };
+    holders.iter().filter_map(show).collect()
+}
+
+async fn list_held(shared: &Shared, map: &ClusterMap, sizes: bool) -> HeldSpaceList {
+    let (holders, until, mut items) = (Holders::new(map), Instant::now() + USAGE_TIMEOUT, Vec::new());
+    for held in holders.all() {
+        let Some(volume) = map.volumes.get(&held.volume) else { continue };
+        let usage = match sizes && Instant::now() < until {
+            true => timeout_at(until, queries::volume_usage(shared, map, held.volume)).await.ok().flatten(),
+            false => None,
+        };
+        items.push(HeldSpace {
+            volume: volume.name.clone(),
+            deleted: held.is_deleted,
+            pool: volume.pool.clone(),
+            copies: volume.copies,
+            bytes: usage.map(|usage| holders.bytes(&held, &usage)),
+            held_by: api_holders(map, &held.holders),
+        });
     }
-    fn restore_from_bin(&self, entry: String, request: RestoreFromBin) -> Answer<'_, BinEntry> {
-        Box::pin(async move {
-            let entry = find(&*self.newest_map().await, &entry)?;
-            let name = request.name.unwrap_or(entry.name.clone());
-            let command = BinCommand::Restore { entry: entry.id, name: name.clone() };
-            self.propose(Command::Bin(command)).await?;
-            self.audit(SnapshotAction::RestoredFromBin { object: entry.subject_type.named(&name) });
-            self.newest_map().await;
-            Ok(BinEntry { name, ..entry })
-        })
-    }
-    fn delete_from_bin(&self, entry: String) -> Answer<'_, Deleted> {
-        Box::pin(async move {
-            let map = self.newest_map().await;
-            let BinEntry { id, subject_type, name, .. } = find(&map, &entry)?;
-            let volumes = map.bin.get(&id).map_or(&[][..], |entry| &entry.volumes);
-            self.propose(Command::Bin(BinCommand::Delete { entry: id })).await?;
-            let deleted = self.show_deleted(volumes).await;
-            self.audit(SnapshotAction::DeletedFromBin {
-                object: subject_type.named(&name),
-                held_by: deleted.holders(),
-            });
-            Ok(deleted)
-        })
-    }
-    fn held_space(&self, query: SnapshotQuery) -> Answer<'_, HeldSpaceList> {
-        Box::pin(async move { Ok(held::list(&self.0, &view::observed_map(&self.0), query.sizes).await) })
-    }
+    HeldSpaceList { items }
 }

@@ -1,25 +1,27 @@
 //! Creates clones of volumes, VMs and images (docs/decisions/0056).
 
-use super::api::{Purpose, find_snapshot, find_subject, find_whole_snapshot};
-use super::take;
-use crate::control::api::{NodeBackend, unexpected_result};
-use crate::control::vms::blueprint::{Blueprint, DiskSource};
-use crate::control::worker::deleted;
-use crate::control::{unix_seconds, view};
+use super::snapshots::{Purpose, find_snapshot, find_subject, find_whole_snapshot};
+use crate::context::Context;
 use holdfast_api::ApiError;
 use holdfast_api::snapshots::{CreateClone, SubjectType};
 use holdfast_api::tasks::Task;
 use holdfast_api::volumes::Volume;
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, NewDisk, NewVm, SnapshotCommand, Subject, Vm, VmCommand,
+    ClusterMap, Command, CommandError, CommandResult, NewDisk, NewVm, SnapshotCommand, Subject, TaskCommand,
+    TaskWork, Vm, VmCommand,
 };
+use holdfast_control::rejection::{rejected, unexpected_result};
+use holdfast_control::snapshots::take;
+use holdfast_control::vms::blueprint::{Blueprint, DiskSource};
+use holdfast_control::worker::deleted;
+use holdfast_control::{unix_seconds, view};
 use holdfast_events::{VmEvent, VolumeAction};
 use holdfast_types::{SnapshotId, SnapshotKind};
 
 /// Name of the snapshot from which the disks of an image's VMs are cloned.
 const IMAGE_SNAPSHOT: &str = "image";
 
-impl NodeBackend {
+impl Context {
     /// Returns the named snapshot, or takes one of the current state. The latter disappears with its last clone.
     async fn origin(
         &self,
@@ -32,11 +34,11 @@ impl NodeBackend {
             Subject::Vm(_) => ("virtual machine", map.vm_named(&request.name).is_some()),
         };
         if is_taken {
-            return Err(CommandError::NameTaken { what: what.into(), name: request.name.clone() }.into());
+            return Err(rejected(CommandError::NameTaken { what: what.into(), name: request.name.clone() }));
         }
         match &request.snapshot {
             Some(name) => find_whole_snapshot(map, subject, name, (Purpose::Clone, request.partial)),
-            None => take(&self.0, subject, String::new(), SnapshotKind::Origin).await,
+            None => take(&self.services, subject, String::new(), SnapshotKind::Origin).await,
         }
     }
 
@@ -48,11 +50,7 @@ impl NodeBackend {
         }
     }
 
-    pub(super) async fn make_volume_clone(
-        &self,
-        name: String,
-        request: CreateClone,
-    ) -> Result<Volume, ApiError> {
+    pub(super) async fn clone_volume(self, name: String, request: CreateClone) -> Result<Volume, ApiError> {
         let map = self.newest_map().await;
         let origin = self.origin(&map, find_subject(&map, SubjectType::Volume, &name)?, &request).await?;
         let (origin, now) = (*origin.first().ok_or_else(deleted)?, unix_seconds());
@@ -67,7 +65,7 @@ impl NodeBackend {
         map.volumes.get(&id).map(|volume| view::volume(&map, volume)).ok_or_else(deleted)
     }
 
-    pub(super) async fn make_vm_clone(&self, name: String, request: CreateClone) -> Result<Task, ApiError> {
+    pub(super) async fn clone_vm(self, name: String, request: CreateClone) -> Result<Task, ApiError> {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, &name)?;
         let origins = self.origin(&map, Subject::Vm(vm.id), &request).await?;
@@ -102,7 +100,7 @@ impl NodeBackend {
 
     /// Returns the snapshot from which `disk` is cloned, and takes it at the image's first use. Returns `None` if
     /// the image must be copied, because a clone would be less safe than requested, or is not supported yet.
-    pub(in crate::control) async fn image_origin(
+    pub(super) async fn image_origin(
         &self,
         image: &str,
         disk: &NewDisk,
@@ -116,14 +114,27 @@ impl NodeBackend {
         let found = match find_snapshot(&map, subject, IMAGE_SNAPSHOT) {
             Ok(found) => found,
             Err(_) if self.caller().dry_run => return Ok(None),
-            Err(_) => match take(&self.0, subject, IMAGE_SNAPSHOT.into(), SnapshotKind::Manual).await {
-                Ok(taken) => taken,
-                // Another request may have taken the snapshot meanwhile.
-                Err(error) => {
-                    find_snapshot(&*self.newest_map().await, subject, IMAGE_SNAPSHOT).map_err(|_| error)?
+            Err(_) => {
+                match take(&self.services, subject, IMAGE_SNAPSHOT.into(), SnapshotKind::Manual).await {
+                    Ok(taken) => taken,
+                    // Another request may have taken the snapshot meanwhile.
+                    Err(error) => find_snapshot(&*self.newest_map().await, subject, IMAGE_SNAPSHOT)
+                        .map_err(|_| error)?,
                 }
-            },
+            }
         };
         Ok(found.first().copied())
+    }
+
+    pub(super) async fn flatten_volume(self, name: String) -> Result<Task, ApiError> {
+        let map = self.newest_map().await;
+        let volume =
+            *map.volumes_of(find_subject(&map, SubjectType::Volume, &name)?).first().ok_or_else(deleted)?;
+        map.segments_to_flatten(volume).map_err(rejected)?;
+        let (task, work) = (self.new_task(&map, format!("flatten volume {name}")), TaskWork::Flatten(volume));
+        let command = Command::Task(TaskCommand::Begin { task: task.into(), work, now: unix_seconds() });
+        let CommandResult::Task(id) = self.propose(command).await? else { return Err(unexpected_result()) };
+        self.audit(VolumeAction::Flattening { name });
+        self.show_new_task(id).await
     }
 }

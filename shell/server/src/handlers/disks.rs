@@ -1,33 +1,46 @@
 //! API handlers for disks.
 
-use super::{NodeBackend, unexpected_result};
-use crate::config::{DEFAULT_POOL, LocalDisk};
-use crate::control::preparing::PreparingDisk;
-use crate::control::view;
-use crate::setup::{DiskRefused, DiskSpec, new_disk_id};
-use holdfast_api::backend::Answer;
-use holdfast_api::disks::{AddDisk, Disk, Disks, SetEvacuation};
+use crate::context::Context;
+use crate::routes::Routes;
+use holdfast_api::disks::{
+    ADD_DISK, AddDisk, DISK, DISKS, Disk, EVACUATE_DISK, LOSE_DISK, REMOVE_DISK, SetEvacuation,
+};
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::nodes::DeclareLost;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, Command, DiskCommand, DiskState, segments_needing_disk};
+use holdfast_control::config::{DEFAULT_POOL, LocalDisk};
+use holdfast_control::new_disk::{DiskRefused, DiskSpec, new_disk_id};
+use holdfast_control::preparing::PreparingDisk;
+use holdfast_control::rejection::unexpected_result;
+use holdfast_control::view;
 use holdfast_events::ClusterAction;
 use holdfast_types::DiskId;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-impl NodeBackend {
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&DISKS, |ask| ask.node.disks(ask.query))
+        .on(&DISK, |ask| ask.node.disk(ask.path))
+        .on(&ADD_DISK, |ask| ask.node.add_disk(ask.body))
+        .on(&LOSE_DISK, |ask| ask.node.lose_disk(ask.path, ask.body))
+        .on(&EVACUATE_DISK, |ask| ask.node.evacuate_disk(ask.path, ask.body))
+        .on(&REMOVE_DISK, |ask| ask.node.remove_disk(ask.path))
+}
+
+impl Context {
     /// Finds a disk by ID, ID prefix or path. If several disks have the same path, this node's disks take
     /// precedence.
     fn find_disk(&self, text: &str) -> Result<holdfast_cluster::Disk, ApiError> {
-        let map = self.0.map();
+        let map = self.services.map();
         let start = text.to_ascii_lowercase();
         let all = |is_meant: &dyn Fn(&holdfast_cluster::Disk) -> bool| {
             map.disks.values().filter(|d| is_meant(d)).collect::<Vec<_>>()
         };
         let mut found = all(&|d| d.id.to_string().starts_with(&start));
         if found.is_empty() {
-            found = all(&|d| d.path == text && d.node == self.0.node);
+            found = all(&|d| d.path == text && d.node == self.services.node);
         }
         if found.is_empty() {
             found = all(&|d| d.path == text);
@@ -50,21 +63,21 @@ impl NodeBackend {
         Ok(())
     }
 
-    async fn add_local_disk(&self, request: AddDisk) -> Result<Disk, ApiError> {
-        self.check_membership()?;
-        let shared = &self.0;
+    async fn add_disk(self, request: AddDisk) -> Result<Disk, ApiError> {
+        self.services.check_membership()?;
+        let services = &self.services;
         let pool = request.pool.unwrap_or_else(|| DEFAULT_POOL.into());
-        if !shared.map().pools.contains_key(&pool) {
+        if !services.map().pools.contains_key(&pool) {
             return Err(ApiError::not_found("pool", &pool));
         }
         let spec = DiskSpec { path: PathBuf::from(&request.path), size: request.size };
         let wipe = request.wipe;
         // Lock the disks before creating a file at this path. If a missing disk had the same path, the task
         // that keeps trying to open it could otherwise open the new file.
-        let mut disks = shared.disks.lock().await;
+        let mut disks = services.disks.lock().await;
         let adding =
-            Arc::new(PreparingDisk { node: shared.node, path: spec.path.clone(), pool: pool.clone() });
-        *shared.adding.lock().unwrap_or_else(|e| e.into_inner()) = Arc::downgrade(&adding);
+            Arc::new(PreparingDisk { node: services.node, path: spec.path.clone(), pool: pool.clone() });
+        services.adding.announce(&adding);
         let claimed = on_disk_thread(move || spec.claim(wipe)).await?;
         let map = self.confirmed_map().await?;
         if let Some(id) = claimed.formatted_as() {
@@ -76,24 +89,58 @@ impl NodeBackend {
         });
         let path = path.await?;
         let disk = LocalDisk { path, id: new_disk_id() };
-        disks.prewrite(shared, &disk).await.map_err(|e| refused(format!("{e:#}")))?;
+        disks.prewrite(services, &disk).await.map_err(|e| refused(format!("{e:#}")))?;
         let added = async {
-            disks.add(shared, &shared.data, &disk, &pool).await?;
-            let mut listed = shared.dir.load_disks()?;
+            disks.add(services, &services.data, &disk, &pool).await?;
+            let mut listed = services.dir.load_disks()?;
             // The new disk replaces any earlier disk at this path.
             listed.retain(|d| d.path != disk.path);
             listed.push(disk.clone());
-            anyhow::Ok(shared.dir.save_disks(&listed)?)
+            anyhow::Ok(services.dir.save_disks(&listed)?)
         };
         if let Err(error) = added.await {
             let why = format!("{error:#}");
-            disks.abort_add(shared, &disk, &why).await;
+            disks.abort_add(services, &disk, &why).await;
             return Err(refused(why));
         }
-        disks.supersede(shared, &disk).await;
+        disks.supersede(services, &disk).await;
         self.audit(ClusterAction::DiskAdded { disk: disk.id, path: disk.path.display().to_string() });
         let map = self.newest_map().await;
         map.disks.get(&disk.id).map(|d| view::disk(&map, d)).ok_or_else(unexpected_result)
+    }
+
+    async fn disks(self, query: ListQuery) -> Result<List<Disk>, ApiError> {
+        let (map, to_come) = self.map_and_preparing_disks().await;
+        let all = view::disks(&map, map.disks.values()).chain(to_come).collect();
+        query.page(all, map.version, |disk: &Disk| format!("{:05} {} {}", disk.node, disk.path, disk.id))
+    }
+
+    /// Returns a disk by ID, unique ID prefix or path.
+    async fn disk(self, disk: String) -> Result<Disk, ApiError> {
+        self.find_disk(&disk).map(|d| view::disk(&view::observed_map(&self.services), &d))
+    }
+
+    /// Declares an out-of-service disk permanently lost. `disk` is resolved as in [`Disks::disk`].
+    async fn lose_disk(self, disk: String, request: DeclareLost) -> Result<(), ApiError> {
+        let holdfast_cluster::Disk { id: disk, node, path, .. } = self.find_disk(&disk)?;
+        self.propose(Command::Disk(DiskCommand::Lost { disk, accept_loss: request.accept_loss })).await?;
+        self.audit(ClusterAction::DiskLost { disk, path, node, accept_loss: request.accept_loss });
+        Ok(())
+    }
+
+    /// Starts or cancels an evacuation. `disk` is resolved as in [`Disks::disk`].
+    async fn evacuate_disk(self, disk: String, request: SetEvacuation) -> Result<Disk, ApiError> {
+        let holdfast_cluster::Disk { id: disk, node, path, .. } = self.find_disk(&disk)?;
+        self.propose(Command::Disk(DiskCommand::Evacuate { disk, on: request.on })).await?;
+        self.audit(ClusterAction::DiskEvacuation { disk, path, node, on: request.on });
+        let map = self.newest_map().await;
+        map.disks.get(&disk).map(|d| view::disk(&map, d)).ok_or_else(unexpected_result)
+    }
+
+    /// Permanently removes an evacuated or out-of-service disk that holds no copies. `disk` is resolved as in
+    /// [`Disks::disk`].
+    async fn remove_disk(self, disk: String) -> Result<(), ApiError> {
+        self.take_disk_out(&disk).await
     }
 }
 
@@ -125,40 +172,4 @@ pub(super) fn check_may_wipe(map: &ClusterMap, id: DiskId) -> Result<(), ApiErro
     };
     Err(refused(format!("disk {id} ({} on node {}) {why} and was not wiped", disk.path, disk.node))
         .hint(next))
-}
-
-impl Disks for NodeBackend {
-    fn disks(&self, query: ListQuery) -> Answer<'_, List<Disk>> {
-        Box::pin(async move {
-            let (map, to_come) = self.map_and_preparing_disks().await;
-            let all = view::disks(&map, map.disks.values()).chain(to_come).collect();
-            query.page(all, map.version, |disk: &Disk| format!("{:05} {} {}", disk.node, disk.path, disk.id))
-        })
-    }
-    fn disk(&self, disk: String) -> Answer<'_, Disk> {
-        Box::pin(async move { self.find_disk(&disk).map(|d| view::disk(&view::observed_map(&self.0), &d)) })
-    }
-    fn add_disk(&self, request: AddDisk) -> Answer<'_, Disk> {
-        Box::pin(self.add_local_disk(request))
-    }
-    fn lose_disk(&self, disk: String, request: DeclareLost) -> Answer<'_, ()> {
-        Box::pin(async move {
-            let holdfast_cluster::Disk { id: disk, node, path, .. } = self.find_disk(&disk)?;
-            self.propose(Command::Disk(DiskCommand::Lost { disk, accept_loss: request.accept_loss })).await?;
-            self.audit(ClusterAction::DiskLost { disk, path, node, accept_loss: request.accept_loss });
-            Ok(())
-        })
-    }
-    fn evacuate_disk(&self, disk: String, request: SetEvacuation) -> Answer<'_, Disk> {
-        Box::pin(async move {
-            let holdfast_cluster::Disk { id: disk, node, path, .. } = self.find_disk(&disk)?;
-            self.propose(Command::Disk(DiskCommand::Evacuate { disk, on: request.on })).await?;
-            self.audit(ClusterAction::DiskEvacuation { disk, path, node, on: request.on });
-            let map = self.newest_map().await;
-            map.disks.get(&disk).map(|d| view::disk(&map, d)).ok_or_else(unexpected_result)
-        })
-    }
-    fn remove_disk(&self, disk: String) -> Answer<'_, ()> {
-        Box::pin(async move { self.take_disk_out(&disk).await })
-    }
 }

@@ -1,14 +1,14 @@
 //! API handlers that merge the events of all nodes into one list.
 
-use super::NodeBackend;
-use crate::control::ask::Answers;
-use crate::control::node_requests::{NodeAnswer, NodeRequest};
-use crate::control::{unix_seconds, view};
-use futures::stream::{self, StreamExt};
-use holdfast_api::backend::{Answer, EventStream};
-use holdfast_api::event_log::LogQuery;
-use holdfast_api::events::{Event, EventCursor, EventQuery, Events, EventsOfNodes};
+use crate::context::Context;
+use crate::routes::Routes;
+use futures::stream::{self, BoxStream, StreamExt};
+use holdfast_api::events::{EVENTS, Event, EventCursor, EventQuery, Events, FOLLOW_EVENTS};
 use holdfast_api::{ApiError, ErrorKind};
+use holdfast_control::event_log::LogQuery;
+use holdfast_control::node_requests::{NodeAnswer, NodeRequest};
+use holdfast_control::peers::Answers;
+use holdfast_control::{unix_seconds, view};
 use holdfast_types::NodeId;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -20,11 +20,17 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval at which other nodes are polled for new events.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-impl NodeBackend {
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&EVENTS, |ask| ask.node.events(ask.query))
+        .stream(&FOLLOW_EVENTS, |ask| ask.node.follow_events(ask.query))
+}
+
+impl Context {
     /// Returns the events after the cursor `read_to`. For nodes that are not in the cursor, skips events
     /// before `since_ms`.
     async fn events_after(&self, read_to: &EventCursor, query: &EventQuery, since_ms: u64) -> Events {
-        let map = view::observed_map(&self.0);
+        let map = view::observed_map(&self.services);
         let nodes = map.nodes.keys().copied().filter(|node| query.node.is_none_or(|only| node.0 == only));
         let last = Some(query.last.unwrap_or(DEFAULT_EVENTS_PER_NODE));
         // A follower reads all later events, so that its cursor advances and no node searches its files again.
@@ -38,7 +44,7 @@ impl NodeBackend {
         };
         let read = |_, answer| if let NodeAnswer::Events(events) = answer { events } else { None };
         let Answers { answered, silent } =
-            self.ask_nodes(&map, nodes.collect(), REPLY_TIMEOUT, request, read).await;
+            self.services.peers.ask_nodes(&map, nodes.collect(), REPLY_TIMEOUT, request, read).await;
         let silent = silent.iter().map(|node| node.0).collect();
         let mut items: Vec<Event> = answered.into_values().flatten().collect();
         let mut next = read_to.clone();
@@ -52,6 +58,17 @@ impl NodeBackend {
         let surplus = items.len().saturating_sub(query.last.unwrap_or(usize::MAX));
         items.drain(..surplus);
         Events { items, next: next.to_string(), unreachable_nodes: silent }
+    }
+
+    /// Returns events from all responding nodes, oldest first.
+    async fn events(self, query: EventQuery) -> Result<Events, ApiError> {
+        Ok(self.events_after(&read_to(&query)?, &query, 0).await)
+    }
+
+    /// Streams past events and then new events, until the stream is dropped.
+    async fn follow_events(self, query: EventQuery) -> Result<BoxStream<'static, Event>, ApiError> {
+        let follower = Follower { node: self.clone(), read_to: read_to(&query)?, query, since_ms: 0 };
+        Ok(stream::unfold(follower, Follower::next).flatten().boxed())
     }
 }
 
@@ -72,7 +89,7 @@ fn read_to(query: &EventQuery) -> Result<EventCursor, ApiError> {
 
 /// The cursor and query of a client that follows the event stream.
 struct Follower {
-    node: NodeBackend,
+    node: Context,
     read_to: EventCursor,
     query: EventQuery,
     /// Time of the last poll, in Unix milliseconds. Zero before the first poll.
@@ -81,7 +98,7 @@ struct Follower {
 
 impl Follower {
     async fn next(mut self) -> Option<(stream::Iter<std::vec::IntoIter<Event>>, Self)> {
-        let mut news = self.node.0.events.log().subscribe();
+        let mut news = self.node.services.events.log().subscribe();
         loop {
             if self.since_ms > 0 {
                 // Wait for the next poll, or until this node logs an event. The result can be ignored,
@@ -98,17 +115,5 @@ impl Follower {
                 return Some((stream::iter(events.items), self));
             }
         }
-    }
-}
-
-impl EventsOfNodes for NodeBackend {
-    fn events(&self, query: EventQuery) -> Answer<'_, Events> {
-        Box::pin(async move { Ok(self.events_after(&read_to(&query)?, &query, 0).await) })
-    }
-    fn follow_events(&self, query: EventQuery) -> Answer<'_, EventStream> {
-        Box::pin(async move {
-            let follower = Follower { node: self.clone(), read_to: read_to(&query)?, query, since_ms: 0 };
-            Ok(stream::unfold(follower, Follower::next).flatten().boxed())
-        })
     }
 }

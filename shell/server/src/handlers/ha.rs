@@ -1,15 +1,23 @@
 //! API handlers for high availability. The leader plans the actual failovers (holdfast-director).
 
 use super::maintenance::leaving;
-use crate::control::api::NodeBackend;
-use crate::control::{unix_seconds, view};
-use holdfast_api::backend::Answer;
-use holdfast_api::ha::{Disarm, HaStatus, HighAvailability, HostLoss};
+use crate::context::Context;
+use crate::routes::Routes;
+use holdfast_api::ApiError;
+use holdfast_api::ha::{DISARM, Disarm, HA, HaStatus, HostLoss, WHAT_IF};
 use holdfast_cluster::{ClusterMap, Command, UnixSeconds, VmCommand};
+use holdfast_control::{unix_seconds, view};
 use holdfast_director::ha;
 use holdfast_director::outage::has_majority_without;
 use holdfast_events::ClusterAction;
 use holdfast_types::NodeId;
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&HA, |ask| ask.node.ha())
+        .on(&WHAT_IF, |ask| ask.node.what_if(ask.path))
+        .on(&DISARM, |ask| ask.node.disarm(ask.body))
+}
 
 fn status(map: &ClusterMap, voters: &[NodeId]) -> HaStatus {
     let now = unix_seconds();
@@ -27,27 +35,28 @@ fn status(map: &ClusterMap, voters: &[NodeId]) -> HaStatus {
     }
 }
 
-impl HighAvailability for NodeBackend {
-    fn ha(&self) -> Answer<'_, HaStatus> {
-        Box::pin(async move { Ok(status(&view::observed_map(&self.0), &self.0.control.metrics().voters)) })
+impl Context {
+    /// Reports whether all VMs could be restarted after the failure of any one host.
+    async fn ha(self) -> Result<HaStatus, ApiError> {
+        Ok(status(&view::observed_map(&self.services), &self.services.control.metrics().voters))
     }
-    fn what_if(&self, node: String) -> Answer<'_, HostLoss> {
-        Box::pin(async move {
-            let (map, node) = (view::observed_map(&self.0), self.find_node(&node)?);
-            let vms = ha::predict_failover(&map, &self.0.control.metrics().voters, node, unix_seconds());
-            Ok(HostLoss { node: node.0, vms: vms.into_iter().map(leaving).collect() })
-        })
+
+    /// Predicts what would happen to the VMs of a node if it failed. `node` is an ID or a name.
+    async fn what_if(self, node: String) -> Result<HostLoss, ApiError> {
+        let (map, node) = (view::observed_map(&self.services), self.find_node(&node)?);
+        let vms = ha::predict_failover(&map, &self.services.control.metrics().voters, node, unix_seconds());
+        Ok(HostLoss { node: node.0, vms: vms.into_iter().map(leaving).collect() })
     }
-    fn disarm(&self, request: Disarm) -> Answer<'_, HaStatus> {
-        Box::pin(async move {
-            let until = match request.seconds {
-                0 => UnixSeconds(0),
-                seconds => UnixSeconds(unix_seconds().0.saturating_add(seconds)),
-            };
-            self.propose(Command::Vm(VmCommand::DisarmHa { until })).await?;
-            self.audit(ClusterAction::HaDisarmed { seconds: request.seconds });
-            let voters = self.0.control.metrics().voters;
-            Ok(status(&*self.newest_map().await, &voters))
-        })
+
+    /// Disarms high availability temporarily, or arms it again.
+    async fn disarm(self, request: Disarm) -> Result<HaStatus, ApiError> {
+        let until = match request.seconds {
+            0 => UnixSeconds(0),
+            seconds => UnixSeconds(unix_seconds().0.saturating_add(seconds)),
+        };
+        self.propose(Command::Vm(VmCommand::DisarmHa { until })).await?;
+        self.audit(ClusterAction::HaDisarmed { seconds: request.seconds });
+        let voters = self.services.control.metrics().voters;
+        Ok(status(&*self.newest_map().await, &voters))
     }
 }

@@ -1,17 +1,17 @@
-//! API handlers for joining the cluster and for the CHAP credentials of initiators.
+//! API handlers for joining the cluster.
 
 use super::disks::check_may_wipe;
-use super::{NodeBackend, unexpected_result};
-use crate::control::{RETRY_DELAY, admin, unix_seconds};
-use holdfast_api::backend::Answer;
-use holdfast_api::chap::{Logins, SetChap};
-use holdfast_api::joining::{JoinAnswer, JoinRequest, Joining, Peer, Token};
+use crate::context::Context;
+use crate::routes::Routes;
+use holdfast_api::joining::{CREATE_TOKEN, JOIN, JoinAnswer, JoinRequest, Peer, Token};
 use holdfast_api::token::{self, JOIN_TOKEN_HOURS, JoinToken, Secret};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    AccessCommand, Chap, ClusterMap, Command, CommandError, CommandResult, NewNode, Node, NodeCommand,
-    SessionCommand, TokenHash, UnixSeconds,
+    AccessCommand, ClusterMap, Command, CommandError, CommandResult, NewNode, Node, NodeCommand, TokenHash,
+    UnixSeconds,
 };
+use holdfast_control::rejection::{rejected, unexpected_result};
+use holdfast_control::{RETRY_DELAY, admin, unix_seconds};
 use holdfast_events::{AccessAction, ClusterAction};
 use holdfast_net::roster::key_hash;
 use holdfast_net::{Authority, CaPin};
@@ -23,34 +23,42 @@ use std::time::{Duration, Instant};
 /// Time for which a join request waits for the cluster's first start.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl NodeBackend {
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes.on(&CREATE_TOKEN, |ask| ask.node.create_token()).on(&JOIN, |ask| ask.node.join(ask.body))
+}
+
+/// Start time of the last successful query for the newest map on behalf of an unknown join token.
+#[derive(Default)]
+pub struct JoinLookup(tokio::sync::Mutex<Option<std::time::Instant>>);
+
+impl Context {
     /// Fails unless the join token can admit a node, and returns the map that shows this. Anyone can send a
     /// join request, so a wrong token must not cause a write to the control plane.
     async fn check_token(&self, hash: TokenHash) -> Result<Arc<ClusterMap>, ApiError> {
         let arrived = Instant::now();
-        if !self.0.map().tokens.contains_key(&hash) {
+        if !self.services.map().tokens.contains_key(&hash) {
             // The token may be so new that this node does not know it. All requests that are waiting share one
             // query to the leader.
-            let mut last_lookup = self.0.join_lookup.lock().await;
+            let mut last_lookup = self.server.joins.0.lock().await;
             let began = Instant::now();
             if last_lookup.is_none_or(|last| last < arrived) {
                 self.confirmed_map().await?;
                 *last_lookup = Some(began);
             }
         }
-        let map = self.0.map();
-        let token = map.tokens.get(&hash).ok_or(CommandError::NoSuchToken)?;
+        let map = self.services.map();
+        let token = map.tokens.get(&hash).ok_or_else(|| rejected(CommandError::NoSuchToken))?;
         // A node may repeat its join until it first starts, or until the token expires.
         let has_not_started = |node: &NodeId| map.nodes.get(node).is_some_and(|n| n.incarnation.0 == 0);
         match token.used.filter(|node| !has_not_started(node)) {
-            _ if token.expires <= unix_seconds() => Err(CommandError::TokenExpired.into()),
-            Some(by) => Err(CommandError::TokenUsed { by }.into()),
+            _ if token.expires <= unix_seconds() => Err(rejected(CommandError::TokenExpired)),
+            Some(by) => Err(rejected(CommandError::TokenUsed { by })),
             None => Ok(map),
         }
     }
 
-    async fn join_node(&self, request: JoinRequest) -> Result<JoinAnswer, ApiError> {
-        let shared = &self.0;
+    async fn join(self, request: JoinRequest) -> Result<JoinAnswer, ApiError> {
+        let services = &self.services;
         let bad =
             |what: &str| ApiError::new(ErrorKind::Invalid, format!("the join request's {what} is invalid"));
         let secret = Secret::from_hex(&request.secret).ok_or_else(|| bad("secret"))?;
@@ -60,7 +68,7 @@ impl NodeBackend {
         // The API opens before the first node has recorded the token that `holdfast init` printed. That has
         // happened once any node has started.
         let has_started = async {
-            while shared.map().nodes.values().all(|node| node.incarnation.0 == 0) {
+            while services.map().nodes.values().all(|node| node.incarnation.0 == 0) {
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         };
@@ -70,7 +78,7 @@ impl NodeBackend {
         })?;
         let hash = TokenHash(secret.hash());
         let before = self.check_token(hash).await?;
-        let admin = admin::current(shared).ok_or_else(|| {
+        let admin = admin::current(services).ok_or_else(|| {
             let what = "this node does not have the cluster's admin token yet, which was just replaced";
             ApiError::new(ErrorKind::Unavailable, what).hint("try again in a moment")
         })?;
@@ -84,7 +92,7 @@ impl NodeBackend {
         let command = Command::Node(NodeCommand::Join { hash, now: unix_seconds(), node: new });
         let CommandResult::Node(node) = self.propose(command).await? else { return Err(unexpected_result()) };
         let internal = |e: &dyn std::fmt::Display| ApiError::new(ErrorKind::Internal, e.to_string());
-        let authority = Authority::load(&shared.dir.identity()).map_err(|e| internal(&e))?;
+        let authority = Authority::load(&services.dir.identity()).map_err(|e| internal(&e))?;
         let certificate = authority.issue(node, &key).map_err(|e| internal(&e))?;
         self.audit(ClusterAction::NodeJoined { node, name: request.name.clone() });
         Ok(JoinAnswer {
@@ -99,43 +107,25 @@ impl NodeBackend {
             format: before.format.0,
         })
     }
+
+    /// Creates a join token.
+    async fn create_token(self) -> Result<Token, ApiError> {
+        let secret = Secret::generate();
+        let expires = UnixSeconds(unix_seconds().0 + JOIN_TOKEN_HOURS * 3600);
+        self.propose(Command::Access(AccessCommand::CreateJoinToken {
+            hash: TokenHash(secret.hash()),
+            expires,
+        }))
+        .await?;
+        let pin = CaPin::from_certificate(self.services.identity.authority());
+        let token = JoinToken { address: self.services.config.join_address(), pin, secret }.to_string();
+        self.audit(AccessAction::JoinTokenCreated);
+        let command = format!("holdfast join {token} --addr ADDRESS --disk PATH");
+        Ok(Token { token, expires_ms: expires.as_millis(), command })
+    }
 }
 
 /// Returns the details that a joining node needs about an existing node.
 fn peer(node: &Node) -> Peer {
     Peer { address: node.address.clone(), key: node.key }
-}
-
-impl Joining for NodeBackend {
-    fn create_token(&self) -> Answer<'_, Token> {
-        Box::pin(async move {
-            let secret = Secret::generate();
-            let expires = UnixSeconds(unix_seconds().0 + JOIN_TOKEN_HOURS * 3600);
-            self.propose(Command::Access(AccessCommand::CreateJoinToken {
-                hash: TokenHash(secret.hash()),
-                expires,
-            }))
-            .await?;
-            let pin = CaPin::from_certificate(self.0.identity.authority());
-            let token = JoinToken { address: self.0.config.join_address(), pin, secret }.to_string();
-            self.audit(AccessAction::JoinTokenCreated);
-            let command = format!("holdfast join {token} --addr ADDRESS --disk PATH");
-            Ok(Token { token, expires_ms: expires.as_millis(), command })
-        })
-    }
-    fn join(&self, request: JoinRequest) -> Answer<'_, JoinAnswer> {
-        Box::pin(self.join_node(request))
-    }
-}
-
-impl Logins for NodeBackend {
-    fn set_chap(&self, chap: Option<SetChap>) -> Answer<'_, ()> {
-        Box::pin(async move {
-            let action = if chap.is_some() { AccessAction::ChapSet } else { AccessAction::ChapRemoved };
-            let chap = chap.map(|c| Chap { user: c.user, secret: c.secret });
-            self.propose(Command::Session(SessionCommand::SetChap { chap })).await?;
-            self.audit(action);
-            Ok(())
-        })
-    }
 }

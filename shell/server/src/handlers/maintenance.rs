@@ -1,15 +1,22 @@
 //! API handlers for host maintenance. The leader plans which VMs are evacuated to which nodes
 //! (holdfast-director).
 
-use crate::control::api::NodeBackend;
-use crate::control::{unix_seconds, view};
-use holdfast_api::backend::Answer;
-use holdfast_api::maintenance::{Maintenance, Maintenances, SetMaintenance, VmRelocation};
+use crate::context::Context;
+use crate::routes::Routes;
+use holdfast_api::ApiError;
+use holdfast_api::maintenance::{MAINTAIN, MAINTENANCE, Maintenance, SetMaintenance, VmRelocation};
 use holdfast_cluster::{ClusterMap, Command, NodeCommand, Vm};
+use holdfast_control::{unix_seconds, view};
 use holdfast_director::migration::{PlannedMigration, evacuation, has_just_failed};
 use holdfast_director::outage::{has_majority_without, volumes_blocked_without};
 use holdfast_events::NodeEvent;
 use holdfast_types::NodeId;
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&MAINTENANCE, |ask| ask.node.maintenance(ask.path))
+        .on(&MAINTAIN, |ask| ask.node.maintain(ask.path, ask.body))
+}
 
 /// Converts a planned migration to its API representation: the target node, or the reason why the VM stays.
 pub(super) fn leaving(leaves: PlannedMigration) -> VmRelocation {
@@ -52,25 +59,24 @@ fn maintenance(map: &ClusterMap, voters: &[NodeId], node: NodeId) -> Maintenance
     }
 }
 
-impl Maintenances for NodeBackend {
-    fn maintenance(&self, node: String) -> Answer<'_, Maintenance> {
-        Box::pin(async move {
-            let voters = self.0.control.metrics().voters;
-            Ok(maintenance(&view::observed_map(&self.0), &voters, self.find_node(&node)?))
-        })
+impl Context {
+    /// Returns the maintenance state of a node, given by ID or name.
+    async fn maintenance(self, node: String) -> Result<Maintenance, ApiError> {
+        let voters = self.services.control.metrics().voters;
+        Ok(maintenance(&view::observed_map(&self.services), &voters, self.find_node(&node)?))
     }
-    fn maintain(&self, node: String, request: SetMaintenance) -> Answer<'_, Maintenance> {
-        Box::pin(async move {
-            let node = self.find_node(&node)?;
-            self.propose(Command::Node(NodeCommand::SetMaintenance {
-                node,
-                on: request.on,
-                now: unix_seconds(),
-            }))
-            .await?;
-            self.audit(NodeEvent::Maintenance { node, on: request.on });
-            let voters = self.0.control.metrics().voters;
-            Ok(maintenance(&*self.newest_map().await, &voters, node))
-        })
+
+    /// Enters or leaves maintenance mode.
+    async fn maintain(self, node: String, request: SetMaintenance) -> Result<Maintenance, ApiError> {
+        let node = self.find_node(&node)?;
+        self.propose(Command::Node(NodeCommand::SetMaintenance {
+            node,
+            on: request.on,
+            now: unix_seconds(),
+        }))
+        .await?;
+        self.audit(NodeEvent::Maintenance { node, on: request.on });
+        let voters = self.services.control.metrics().voters;
+        Ok(maintenance(&*self.newest_map().await, &voters, node))
     }
 }

@@ -1,24 +1,20 @@
 //! Resolves a name to a VM, a node or a volume, in this order of precedence. A prefix selects the type, as in
 //! `volume:web`.
 
-use super::NodeBackend;
+use crate::context::Context;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, Vm, Volume};
 use holdfast_types::{Growing, NodeId};
 
 /// The object to which a name resolves.
-pub(in crate::control) enum Named<'a> {
+pub(super) enum Named<'a> {
     Vm(&'a Growing<Vm>),
     Node(NodeId),
     Volume(&'a Volume),
 }
 
-impl NodeBackend {
-    pub(in crate::control) fn find_named<'a>(
-        &self,
-        map: &'a ClusterMap,
-        text: &str,
-    ) -> Result<Named<'a>, ApiError> {
+impl Context {
+    pub(super) fn find_named<'a>(&self, map: &'a ClusterMap, text: &str) -> Result<Named<'a>, ApiError> {
         let (noun, name) = text.split_once(':').unwrap_or(("", text));
         let may_be = |what: &str| noun.is_empty() || noun == what;
         let vm = || map.vm_named(name).filter(|_| may_be("vm")).map(Named::Vm);

@@ -1,23 +1,26 @@
 //! API handlers for snapshots and their schedules.
 
-use super::held::api_holders;
-use super::{queries, take_new, timed_name};
-use crate::control::api::{NodeBackend, unexpected_result};
-use crate::control::events::object_of;
-use crate::control::unix_seconds;
-use holdfast_api::backend::Answer;
+use super::bin::api_holders;
+use crate::context::Context;
+use crate::routes::Routes;
 use holdfast_api::bin::Deleted;
 use holdfast_api::snapshots::{
-    self as api, CreateClone, CreateSnapshot, Rollback, SnapshotList, SnapshotQuery, Snapshots, SpaceUsage,
-    SubjectType,
+    self as api, CLONE_VM, CLONE_VOLUME, CreateSnapshot, Endpoints, FLATTEN_VOLUME, Rollback, SnapshotList,
+    SnapshotQuery, SpaceUsage, SubjectType,
 };
 use holdfast_api::tasks::Task;
-use holdfast_api::volumes::Volume;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, Holders, LeftOut, Moment, NewSnapshot, Retention, Schedule, SnapshotCommand, Subject,
+    ClusterMap, Command, DesiredState, Holders, LeftOut, Moment, NewSnapshot, ResultOf, Retention, Schedule,
+    SingleCommand, SnapshotCommand, Subject, VmCommand,
 };
+use holdfast_control::events::object_of;
+use holdfast_control::rejection::{rejected, unexpected_result};
+use holdfast_control::snapshots::rollback::check_before_stop;
+use holdfast_control::snapshots::{queries, take_new, timed_name};
+use holdfast_control::unix_seconds;
 use holdfast_events::SnapshotAction;
+use holdfast_procedures::snapshot::run_of;
 use holdfast_types::{Growing, SnapshotId, SnapshotKind, VolumeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,6 +29,25 @@ use tokio::time::timeout;
 /// Time after which snapshots are listed without their sizes.
 pub(super) const USAGE_TIMEOUT: Duration = Duration::from_secs(20);
 
+pub(super) fn routes(routes: Routes) -> Routes {
+    let add = |routes: Routes, of: SubjectType| {
+        let Endpoints { list, create, delete, rollback, schedule, unschedule } = of.endpoints();
+        routes
+            .on(list, move |ask| ask.node.snapshots(of, ask.path, ask.query))
+            .on(create, move |ask| ask.node.create_snapshot(of, ask.path, ask.body))
+            .on(delete, move |ask| ask.node.delete_snapshot(of, ask.path.0, ask.path.1))
+            .on(rollback, move |ask| ask.node.roll_back(of, ask.path.0, ask.path.1, ask.body))
+            .on(schedule, move |ask| ask.node.schedule_snapshots(of, ask.path, Some(ask.body)))
+            .on(unschedule, move |ask| ask.node.schedule_snapshots(of, ask.path, None))
+    };
+    [SubjectType::Volume, SubjectType::Vm]
+        .into_iter()
+        .fold(routes, add)
+        .on(&CLONE_VOLUME, |ask| ask.node.clone_volume(ask.path, ask.body))
+        .on(&FLATTEN_VOLUME, |ask| ask.node.flatten_volume(ask.path))
+        .on(&CLONE_VM, |ask| ask.node.clone_vm(ask.path, ask.body))
+}
+
 /// The operation for which a snapshot is looked up.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
@@ -33,11 +55,11 @@ pub(super) enum Purpose {
     Rollback,
 }
 
-pub(in crate::control) fn subject_type(subject: Subject) -> SubjectType {
+pub(super) fn subject_type(subject: Subject) -> SubjectType {
     if matches!(subject, Subject::Vm(_)) { SubjectType::Vm } else { SubjectType::Volume }
 }
 
-pub(in crate::control) fn api_schedule(schedule: &Schedule) -> api::Schedule {
+pub(super) fn api_schedule(schedule: &Schedule) -> api::Schedule {
     let Schedule { every_seconds, offset_seconds, retention, .. } = *schedule;
     api::Schedule {
         every_seconds,
@@ -48,7 +70,7 @@ pub(in crate::control) fn api_schedule(schedule: &Schedule) -> api::Schedule {
     }
 }
 
-pub(in crate::control) fn cluster_schedule(schedule: api::Schedule) -> Growing<Schedule> {
+pub(super) fn cluster_schedule(schedule: api::Schedule) -> Growing<Schedule> {
     let api::Schedule { every_seconds, offset_seconds, keep, keep_daily, keep_weekly } = schedule;
     let retention = Retention { last: keep, daily: keep_daily, weekly: keep_weekly };
     // The control plane adds its uptime.
@@ -167,95 +189,145 @@ fn list(
     SnapshotList { items: items.collect(), current: sum(&live), schedule }
 }
 
-impl Snapshots for NodeBackend {
-    fn snapshots(&self, of: SubjectType, name: String, query: SnapshotQuery) -> Answer<'_, SnapshotList> {
-        Box::pin(async move {
-            let map = self.newest_map().await;
-            let subject = find_subject(&map, of, &name)?;
-            let usage = match query.sizes {
-                true => timeout(
-                    USAGE_TIMEOUT,
-                    queries::usage(&self.0, &map, &map.volumes_with_snapshots_of(subject)),
-                )
-                .await
-                .ok(),
-                false => None,
-            };
-            Ok(list(&map, subject, usage.flatten().as_ref()))
-        })
+impl Context {
+    async fn snapshots(
+        self,
+        of: SubjectType,
+        name: String,
+        query: SnapshotQuery,
+    ) -> Result<SnapshotList, ApiError> {
+        let map = self.newest_map().await;
+        let subject = find_subject(&map, of, &name)?;
+        let usage = match query.sizes {
+            true => timeout(
+                USAGE_TIMEOUT,
+                queries::usage(&self.services, &map, &map.volumes_with_snapshots_of(subject)),
+            )
+            .await
+            .ok(),
+            false => None,
+        };
+        Ok(list(&map, subject, usage.flatten().as_ref()))
     }
-    fn create_snapshot(
-        &self,
+
+    /// Returns when the snapshot is complete.
+    async fn create_snapshot(
+        self,
         of: SubjectType,
         name: String,
         request: CreateSnapshot,
-    ) -> Answer<'_, api::Snapshot> {
-        Box::pin(async move {
-            let map = self.newest_map().await;
-            let subject = find_subject(&map, of, &name)?;
-            let CreateSnapshot { name, description } = request.normalized();
-            let name = name.unwrap_or_else(|| timed_name(&map, subject, ""));
-            let (kind, now) = (SnapshotKind::Manual, unix_seconds());
-            take_new(&self.0, NewSnapshot { subject, name: name.clone(), description, kind, now }).await?;
-            self.audit(SnapshotAction::Taken { of: object_of(&map, subject), name: name.clone() });
-            let all = list(&self.0.map(), subject, None).items;
-            all.into_iter().find(|snapshot| snapshot.name == name).ok_or_else(unexpected_result)
-        })
+    ) -> Result<api::Snapshot, ApiError> {
+        let map = self.newest_map().await;
+        let subject = find_subject(&map, of, &name)?;
+        let CreateSnapshot { name, description } = request.normalized();
+        let name = name.unwrap_or_else(|| timed_name(&map, subject, ""));
+        let (kind, now) = (SnapshotKind::Manual, unix_seconds());
+        take_new(&self.services, NewSnapshot { subject, name: name.clone(), description, kind, now }).await?;
+        self.audit(SnapshotAction::Taken { of: object_of(&map, subject), name: name.clone() });
+        let all = list(&self.services.map(), subject, None).items;
+        all.into_iter().find(|snapshot| snapshot.name == name).ok_or_else(unexpected_result)
     }
-    fn delete_snapshot(&self, of: SubjectType, name: String, snapshot: String) -> Answer<'_, Deleted> {
-        Box::pin(async move {
-            let map = self.newest_map().await;
-            let subject = find_subject(&map, of, &name)?;
-            let snapshots = find_snapshot(&map, subject, &snapshot)?;
-            self.propose(Command::Snapshot(SnapshotCommand::Delete { snapshots: snapshots.clone() })).await?;
-            let after = self.newest_map().await;
-            let held_by = api_holders(&after, &Holders::new(&after).of_snapshots(snapshots));
-            let deleted = Deleted { bin_entry: None, held_by };
-            self.audit(SnapshotAction::Deleted {
-                of: object_of(&map, subject),
-                name: snapshot,
-                held_by: deleted.holders(),
-            });
-            Ok(deleted)
-        })
+
+    async fn delete_snapshot(
+        self,
+        of: SubjectType,
+        name: String,
+        snapshot: String,
+    ) -> Result<Deleted, ApiError> {
+        let map = self.newest_map().await;
+        let subject = find_subject(&map, of, &name)?;
+        let snapshots = find_snapshot(&map, subject, &snapshot)?;
+        self.propose(Command::Snapshot(SnapshotCommand::Delete { snapshots: snapshots.clone() })).await?;
+        let after = self.newest_map().await;
+        let held_by = api_holders(&after, &Holders::new(&after).of_snapshots(snapshots));
+        let deleted = Deleted { bin_entry: None, held_by };
+        self.audit(SnapshotAction::Deleted {
+            of: object_of(&map, subject),
+            name: snapshot,
+            held_by: deleted.holders(),
+        });
+        Ok(deleted)
     }
-    fn roll_back(
-        &self,
+
+    async fn roll_back(
+        self,
         of: SubjectType,
         name: String,
         snapshot: String,
         request: Rollback,
-    ) -> Answer<'_, Task> {
-        let backend = self.clone();
+    ) -> Result<Task, ApiError> {
         // Continue even if the client goes away, so that a VM which was stopped for this is started again.
         let begun = tokio::spawn(async move {
-            let subject = find_subject(&*backend.newest_map().await, of, &name)?;
-            backend.begin_rollback(subject, &snapshot, request).await
+            let subject = find_subject(&*self.newest_map().await, of, &name)?;
+            self.begin_rollback(subject, &snapshot, request).await
         });
-        Box::pin(async { begun.await.map_err(|_| unexpected_result())? })
+        begun.await.map_err(|_| unexpected_result())?
     }
-    fn schedule_snapshots(
-        &self,
+
+    /// Sets the schedule, or removes it.
+    async fn schedule_snapshots(
+        self,
         of: SubjectType,
         name: String,
         schedule: Option<api::Schedule>,
-    ) -> Answer<'_, ()> {
-        Box::pin(async move {
-            let subject = find_subject(&*self.newest_map().await, of, &name)?;
-            let is_set = schedule.is_some();
-            let schedule = schedule.map(cluster_schedule);
-            self.propose(Command::Snapshot(SnapshotCommand::SetSchedule { subject, schedule })).await?;
-            self.audit(SnapshotAction::Scheduled { of: of.named(&name), is_set });
-            Ok(())
-        })
+    ) -> Result<(), ApiError> {
+        let subject = find_subject(&*self.newest_map().await, of, &name)?;
+        let is_set = schedule.is_some();
+        let schedule = schedule.map(cluster_schedule);
+        self.propose(Command::Snapshot(SnapshotCommand::SetSchedule { subject, schedule })).await?;
+        self.audit(SnapshotAction::Scheduled { of: of.named(&name), is_set });
+        Ok(())
     }
-    fn clone_volume(&self, name: String, request: CreateClone) -> Answer<'_, Volume> {
-        Box::pin(self.make_volume_clone(name, request))
-    }
-    fn flatten_volume(&self, name: String) -> Answer<'_, Task> {
-        Box::pin(self.begin_flatten(name))
-    }
-    fn clone_vm(&self, name: String, request: CreateClone) -> Answer<'_, Task> {
-        Box::pin(self.make_vm_clone(name, request))
+
+    pub(super) async fn begin_rollback(
+        &self,
+        subject: Subject,
+        name: &str,
+        request: Rollback,
+    ) -> Result<Task, ApiError> {
+        let map = self.newest_map().await;
+        let snapshots = find_whole_snapshot(&map, subject, name, (Purpose::Rollback, request.partial))?;
+        let what = format!("roll {} back to snapshot {name}", map.describe(subject));
+        let task = self.new_task(&map, what).into();
+        let volumes: Vec<_> = snapshots.iter().map(|id| id.volume).collect();
+        let begin =
+            SnapshotCommand::Rollback { subject, snapshots: snapshots.clone(), task, now: unix_seconds() };
+        let mut commands = vec![SingleCommand::Snapshot(begin)];
+        let wanted =
+            |vm, wanted| SingleCommand::Vm(VmCommand::SetDesiredState { vm, wanted, now: unix_seconds() });
+        match (subject, run_of(&map, subject)) {
+            (Subject::Vm(_), Some(_)) if !request.restart => {
+                let what = format!("{} is running", map.describe(subject));
+                return Err(
+                    ApiError::new(ErrorKind::Conflict, what).hint("shut it down first, or add --restart")
+                );
+            }
+            (Subject::Vm(vm), Some(_)) => {
+                if !self.caller().dry_run {
+                    // The check must delete its snapshot even if the client goes away.
+                    let check = tokio::spawn(check_before_stop(self.services.shared(), subject, snapshots));
+                    check.await.map_err(|_| unexpected_result())??;
+                }
+                self.propose_one(wanted(vm, DesiredState::Stopped)).await?;
+                self.wait_for_exit(vm, "stopped for a rollback").await?;
+                // The VM starts when the rollback has ended, or at once if the rollback is refused.
+                commands.push(wanted(vm, DesiredState::Running));
+            }
+            _ if request.force => {}
+            (Subject::Volume(volume), _) if map.writers.get(&volume).is_some_and(|w| w.process.is_some()) => {
+                // Leave the refusal to the control plane, which names the VM that uses the volume.
+            }
+            _ => self.check_no_clients(&map, &volumes, "--force").await?,
+        }
+        let ResultOf::Batch(results) = self.propose(Command::Batch(commands)).await? else {
+            return Err(unexpected_result());
+        };
+        let ResultOf::Task(task) =
+            results.into_iter().next().ok_or_else(unexpected_result)?.map_err(rejected)?
+        else {
+            return Err(unexpected_result());
+        };
+        self.audit(SnapshotAction::RollingBack { of: object_of(&map, subject), name: name.to_owned() });
+        self.show_new_task(task).await
     }
 }

@@ -1,15 +1,15 @@
 //! API handler for load charts, which cover up to 24 hours. Every node aggregates the data from its own
 //! flight recorder.
 
-use super::NodeBackend;
 use super::named::Named;
-use crate::control::ask::Answers;
-use crate::control::node_requests::{NodeAnswer, NodeRequest};
-use crate::control::{Shared, recorder, unix_ms, view};
-use holdfast_api::backend::Answer;
-use holdfast_api::stats::{Chart, Line, Statistics, Stats, StatsQuery, Unit};
+use crate::context::Context;
+use crate::routes::Routes;
+use holdfast_api::stats::{CLUSTER_STATS, Chart, Line, OBJECT_STATS, Stats, StatsQuery, Unit};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_recorder::{MINUTE_MS, StatsRequest, Sums, records, stats};
+use holdfast_control::node_requests::{NodeAnswer, NodeRequest};
+use holdfast_control::peers::Answers;
+use holdfast_control::{unix_ms, view};
+use holdfast_recorder::{MINUTE_MS, StatsRequest, Sums};
 use std::time::Duration;
 
 /// Timeout for a node's reply. A loaded host needs several seconds to read its flight recorder.
@@ -22,9 +22,10 @@ const MAX_FINE_STEP_HOURS: u8 = 4;
 /// Time between the points of a chart that covers more than `MAX_FINE_STEP_HOURS`.
 const COARSE_STEP_MINUTES: u64 = 5;
 
-/// Aggregates this node's flight recorder data. Returns `None` if the recorder cannot be read.
-pub async fn read_local(shared: &Shared, asked: StatsRequest) -> Option<Vec<Sums>> {
-    recorder::read(shared, move |ring| stats(records(ring), &asked)).await
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&CLUSTER_STATS, |ask| ask.node.stats(None, ask.query))
+        .on(&OBJECT_STATS, |ask| ask.node.stats(Some(ask.path), ask.query))
 }
 
 /// Builds the flight recorder query that divides the last `hours` into equal time steps, one per chart point.
@@ -38,14 +39,14 @@ fn steps(hours: u8, now_ms: u64) -> StatsRequest {
     StatsRequest { from_ms, step_ms, steps: steps as usize, noted_ms, volumes: None, vm: None }
 }
 
-impl NodeBackend {
+impl Context {
     async fn charts(&self, object: Option<&str>, query: StatsQuery) -> Result<Stats, ApiError> {
         let hours = query.hours.unwrap_or(1);
         if !(1..=MAX_HOURS).contains(&hours) {
             let what = format!("charts cover 1 to {MAX_HOURS} hours, not {hours}");
             return Err(ApiError::new(ErrorKind::Invalid, what).field("hours"));
         }
-        let map = view::observed_map(&self.0);
+        let map = view::observed_map(&self.services);
         let named = object.map(|text| self.find_named(&map, text)).transpose()?;
         let mut asked = steps(hours, unix_ms());
         let (mut only, mut cpus) = (None, 0);
@@ -64,7 +65,8 @@ impl NodeBackend {
             _ => None,
         };
         let request = |_| NodeRequest::Stats(asked.clone());
-        let Answers { answered, silent } = self.ask_nodes(&map, nodes, REPLY_TIMEOUT, request, read).await;
+        let Answers { answered, silent } =
+            self.services.peers.ask_nodes(&map, nodes, REPLY_TIMEOUT, request, read).await;
         let silent: Vec<u16> = silent.iter().map(|node| node.0).collect();
         let mut told = answered.into_values();
         let mut sums = told.next().unwrap_or_else(|| vec![Sums::default(); asked.steps]);
@@ -84,11 +86,11 @@ impl NodeBackend {
         charts.extend(io_charts(&sums));
         Ok(Stats { from_ms: asked.from_ms, step_ms: asked.step_ms, charts, unreachable_nodes: silent })
     }
-}
 
-impl Statistics for NodeBackend {
-    fn stats(&self, object: Option<String>, query: StatsQuery) -> Answer<'_, Stats> {
-        Box::pin(async move { self.charts(object.as_deref(), query).await })
+    /// Returns charts for a VM, node or volume; the name is looked up in that order. A prefix selects the
+    /// type, as in `volume:web`. `None` selects the whole cluster.
+    async fn stats(self, object: Option<String>, query: StatsQuery) -> Result<Stats, ApiError> {
+        self.charts(object.as_deref(), query).await
     }
 }
 

@@ -1,13 +1,12 @@
 //! API handlers that change a VM's hardware.
 
-use super::backend::{fits_a_host, new_mac, uefi_variables};
-use super::view;
-use crate::config::DEFAULT_POOL;
-use crate::control::api::{NodeBackend, default_copies, unexpected_result};
-use crate::control::unix_seconds;
-use holdfast_api::backend::Answer;
+use super::vms::{fits_a_host, uefi_variables};
+use crate::context::{Context, default_copies};
+use crate::routes::Routes;
 use holdfast_api::vm_devices::{
-    AddVmDisk, ChangeInterface, ChangeVm, ChangeVmDisk, RemoveVmDisk, VmAfterDetach, VmDevices,
+    ADD_VM_DISK, ADD_VM_INTERFACE, AddVmDisk, CHANGE_VM, CHANGE_VM_DISK, CHANGE_VM_INTERFACE,
+    ChangeInterface, ChangeVm, ChangeVmDisk, REMOVE_VM_DISK, REMOVE_VM_INTERFACE, RemoveVmDisk,
+    VmAfterDetach,
 };
 use holdfast_api::vms::{CreateInterface, Vm, VmState};
 use holdfast_api::{ApiError, ErrorKind};
@@ -15,6 +14,11 @@ use holdfast_cluster::{
     AddedDisk, ClusterMap, Command, Interface, InterfaceChange, NewDisk, SingleCommand, VmChange, VmCommand,
     VmDevice, VmDiskChange,
 };
+use holdfast_control::config::DEFAULT_POOL;
+use holdfast_control::rejection::unexpected_result;
+use holdfast_control::unix_seconds;
+use holdfast_control::vms::blueprint::new_mac;
+use holdfast_control::vms::view;
 use holdfast_events::{VmEvent, VolumeAction};
 use holdfast_network::{PortSettings, Rate, mac_text};
 use holdfast_types::VmId;
@@ -27,6 +31,17 @@ const DETACH_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time that an attach request waits for the VM's host to have the network, and then for QEMU to have the device.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&CHANGE_VM, |ask| ask.node.change_vm(ask.path, ask.body))
+        .on(&ADD_VM_DISK, |ask| ask.node.add_vm_disk(ask.path, ask.body))
+        .on(&REMOVE_VM_DISK, |ask| ask.node.remove_vm_disk(ask.path.0, ask.path.1, ask.query))
+        .on(&CHANGE_VM_DISK, |ask| ask.node.change_vm_disk(ask.path.0, ask.path.1, ask.body))
+        .on(&ADD_VM_INTERFACE, |ask| ask.node.add_vm_interface(ask.path, ask.body))
+        .on(&CHANGE_VM_INTERFACE, |ask| ask.node.change_vm_interface(ask.path.0, ask.path.1, ask.body))
+        .on(&REMOVE_VM_INTERFACE, |ask| ask.node.remove_vm_interface(ask.path.0, ask.path.1))
+}
 
 /// Converts an interface request to the cluster map's representation, generating a MAC address if needed.
 pub(super) fn interface(request: &CreateInterface) -> Result<Interface, ApiError> {
@@ -72,7 +87,7 @@ fn parse_mac(text: &str) -> Result<[u8; 6], ApiError> {
     })
 }
 
-impl NodeBackend {
+impl Context {
     async fn change(&self, name: &str, request: ChangeVm) -> Result<Vm, ApiError> {
         let map = self.newest_map().await;
         let (current, ChangeVm { settings, upgrade_hardware }) = (self.find_vm(&map, name)?, request);
@@ -156,7 +171,7 @@ impl NodeBackend {
         let until = Instant::now() + limit;
         while is_pending(&vm) && Instant::now() < until && !self.caller().dry_run {
             sleep(POLL_INTERVAL).await;
-            vm = self.show_vm(&self.0.map(), &vm.name).await?;
+            vm = self.show_vm(&self.services.map(), &vm.name).await?;
         }
         Ok(vm)
     }
@@ -198,8 +213,9 @@ impl NodeBackend {
             let node = map.vms.get(&vm)?.run?.node;
             Some((node, map.host(node)?.lacks_network(map.networks.get(network)?)?))
         };
-        let _ = timeout(ATTACH_TIMEOUT, self.0.control.map().wait_for(|map| missing(map).is_none())).await;
-        let Some((node, why)) = missing(&self.0.map()) else { return Ok(()) };
+        let _ =
+            timeout(ATTACH_TIMEOUT, self.services.control.map().wait_for(|map| missing(map).is_none())).await;
+        let Some((node, why)) = missing(&self.services.map()) else { return Ok(()) };
         Err(ApiError::new(
             ErrorKind::Refused,
             format!("the VM runs on node {node}, which lacks network {network}: {why}"),
@@ -213,7 +229,7 @@ impl NodeBackend {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, name)?.id;
         self.propose(Command::Vm(VmCommand::RemoveDevice { vm, device })).await?;
-        let mut maps = self.0.control.map();
+        let mut maps = self.services.control.map();
         let has = |map: &ClusterMap| map.vms.get(&vm).is_some_and(|vm| vm.has_device(device));
         Ok(timeout(DETACH_TIMEOUT, maps.wait_for(|map| !has(map))).await.is_ok())
     }
@@ -247,46 +263,64 @@ impl NodeBackend {
         let vm = self.audit_and_show(name, VmEvent::InterfaceDetaching { mac: mac.to_string() }).await?;
         if is_gone { Ok(vm) } else { Err(not_released(name, &format!("interface {mac}"))) }
     }
+
+    /// Changes the settings of a VM.
+    async fn change_vm(self, name: String, request: ChangeVm) -> Result<Vm, ApiError> {
+        self.change(&name, request).await
+    }
+
+    /// Attaches a disk. The VM may be running.
+    async fn add_vm_disk(self, name: String, request: AddVmDisk) -> Result<Vm, ApiError> {
+        self.add_disk_to_vm(&name, request).await
+    }
+
+    async fn change_vm_disk(
+        self,
+        name: String,
+        volume: String,
+        request: ChangeVmDisk,
+    ) -> Result<Vm, ApiError> {
+        self.change_disk(&name, &volume, request).await
+    }
+
+    /// Detaches the disk backed by `volume` once the guest releases it.
+    async fn remove_vm_disk(
+        self,
+        name: String,
+        volume: String,
+        request: RemoveVmDisk,
+    ) -> Result<VmAfterDetach, ApiError> {
+        self.remove_disk_of_vm(&name, &volume, request.delete).await
+    }
+
+    /// Attaches a network interface. The VM may be running.
+    async fn add_vm_interface(self, name: String, request: CreateInterface) -> Result<Vm, ApiError> {
+        let map = self.newest_map().await;
+        let (vm, interface) = (self.find_vm(&map, &name)?.id, interface(&request)?);
+        self.check_host_has_network(vm, &interface.network).await?;
+        self.propose(Command::Vm(VmCommand::AddInterface { vm, interface: interface.into() })).await?;
+        let added = VmEvent::InterfaceAdded { network: request.network };
+        self.wait_until_attached(self.audit_and_show(&name, added).await?).await
+    }
+
+    /// Changes the interface with this MAC address, and waits until the change is in effect.
+    async fn change_vm_interface(
+        self,
+        name: String,
+        mac: String,
+        request: ChangeInterface,
+    ) -> Result<Vm, ApiError> {
+        self.change_interface(&name, interface_change(&mac, request)?).await
+    }
+
+    /// Detaches the interface with this MAC address once the guest releases it.
+    async fn remove_vm_interface(self, name: String, mac: String) -> Result<Vm, ApiError> {
+        self.remove_interface_of_vm(&name, &mac).await
+    }
 }
 
 /// Returns the error for a device that the guest has not released. Detaching needs the guest's cooperation.
 fn not_released(name: &str, what: &str) -> ApiError {
     ApiError::new(ErrorKind::Conflict, format!("the guest of {name} has not released {what} yet"))
         .hint("the device is detached when the guest releases it or the VM stops")
-}
-
-impl VmDevices for NodeBackend {
-    fn change_vm(&self, name: String, request: ChangeVm) -> Answer<'_, Vm> {
-        Box::pin(async move { self.change(&name, request).await })
-    }
-    fn add_vm_disk(&self, name: String, request: AddVmDisk) -> Answer<'_, Vm> {
-        Box::pin(async move { self.add_disk_to_vm(&name, request).await })
-    }
-    fn change_vm_disk(&self, name: String, volume: String, request: ChangeVmDisk) -> Answer<'_, Vm> {
-        Box::pin(async move { self.change_disk(&name, &volume, request).await })
-    }
-    fn remove_vm_disk(
-        &self,
-        name: String,
-        volume: String,
-        request: RemoveVmDisk,
-    ) -> Answer<'_, VmAfterDetach> {
-        Box::pin(async move { self.remove_disk_of_vm(&name, &volume, request.delete).await })
-    }
-    fn add_vm_interface(&self, name: String, request: CreateInterface) -> Answer<'_, Vm> {
-        Box::pin(async move {
-            let map = self.newest_map().await;
-            let (vm, interface) = (self.find_vm(&map, &name)?.id, interface(&request)?);
-            self.check_host_has_network(vm, &interface.network).await?;
-            self.propose(Command::Vm(VmCommand::AddInterface { vm, interface: interface.into() })).await?;
-            let added = VmEvent::InterfaceAdded { network: request.network };
-            self.wait_until_attached(self.audit_and_show(&name, added).await?).await
-        })
-    }
-    fn change_vm_interface(&self, name: String, mac: String, request: ChangeInterface) -> Answer<'_, Vm> {
-        Box::pin(async move { self.change_interface(&name, interface_change(&mac, request)?).await })
-    }
-    fn remove_vm_interface(&self, name: String, mac: String) -> Answer<'_, Vm> {
-        Box::pin(async move { self.remove_interface_of_vm(&name, &mac).await })
-    }
 }

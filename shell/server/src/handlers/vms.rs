@@ -1,33 +1,37 @@
 //! API handlers for VMs.
 
-use super::view::{self, Reports};
-use super::{allocation, devices, images};
-use crate::config::DEFAULT_POOL;
-use crate::control::api::{NodeBackend, default_copies, unexpected_result};
-use crate::control::node_requests::{NodeAnswer, NodeRequest};
-use crate::control::{unix_seconds, view as cluster_view};
-use holdfast_api::backend::Answer;
+use super::vm_devices;
+use crate::context::{Context, default_copies};
+use crate::routes::Routes;
 use holdfast_api::bin::Deleted;
 use holdfast_api::console::Console;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::size::show;
 use holdfast_api::tasks::{Progress, Task};
 use holdfast_api::vms::{
-    CloudInit, CreateDisk, CreateInterface, CreateVm, DeleteVm, FreezeVm, Frozen, MigrateVm, Vm, VmAction,
-    Vms,
+    CREATE_VM, CloudInit, CreateDisk, CreateInterface, CreateVm, DELETE_VM, DeleteVm, FREEZE_VM, FreezeVm,
+    Frozen, MIGRATE_VM, MigrateVm, THAW_VM, VM, VM_CONSOLE, VM_SCREEN, VMS, Vm, VmAction, action_endpoint,
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     ClusterMap, Command, CommandError, CommandResult, DesiredState, DiskContent, Interface, NewDisk, NewVm,
     SingleCommand, Subject, USER_NETWORK, VmCommand, VmExit, VmExitKind, VmSettings, VmSpec, VmStall,
 };
+use holdfast_control::config::DEFAULT_POOL;
+use holdfast_control::node_requests::{NodeAnswer, NodeRequest};
+use holdfast_control::rejection::{rejected, unexpected_result};
+use holdfast_control::vms::blueprint::{new_uuid, seed};
+use holdfast_control::vms::guest_agent::MAX_FREEZE;
+use holdfast_control::vms::view::{self, Reports};
+use holdfast_control::vms::{allocation, images};
+use holdfast_control::{unix_seconds, view as cluster_view};
 use holdfast_director::ha::has_failover_capacity_for;
 use holdfast_director::{HostIndex, migration, needed_mib, usable_mib};
 use holdfast_events::{PowerRequest, VmEvent};
 use holdfast_net::Purpose;
 use holdfast_qemu::{UEFI_VARIABLES, volume_bytes};
 use holdfast_types::{BLOCK_BYTES, DiskRole, Growing, NodeId, ProcessId, VmId, VolumeId};
-use holdfast_vm::{Seed, SeedAddress, SeedInterface, SeedUser, check_user_data, uuid_text};
+use holdfast_vm::check_user_data;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,9 +43,31 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Number of times that a creation is checked again, because other nodes have created VMs in the meantime.
 const CREATE_ATTEMPTS: usize = 100;
 
-impl NodeBackend {
+pub(super) fn routes(routes: Routes) -> Routes {
+    let act = |routes: Routes, action| {
+        routes.on(action_endpoint(action), move |ask| ask.node.act_on_vm(ask.path, action))
+    };
+    VmAction::ALL
+        .into_iter()
+        .fold(routes, act)
+        .on(&VMS, |ask| ask.node.vms(ask.query))
+        .on(&VM, |ask| ask.node.vm(ask.path))
+        .on(&CREATE_VM, |ask| ask.node.create_vm(ask.body))
+        .on(&DELETE_VM, |ask| ask.node.delete_vm(ask.path, ask.query))
+        .on(&MIGRATE_VM, |ask| ask.node.migrate_vm(ask.path, ask.body))
+        .on(&FREEZE_VM, |ask| ask.node.freeze_vm(ask.path, ask.body))
+        .on(&THAW_VM, |ask| ask.node.thaw_vm(ask.path))
+        .socket(&VM_CONSOLE, |ask| ask.node.vm_console(ask.path))
+        .socket(&VM_SCREEN, |ask| ask.node.vm_screen(ask.path))
+}
+
+/// Lock that serialises this node's proposals of new VMs.
+#[derive(Default)]
+pub struct Creations(tokio::sync::Mutex<()>);
+
+impl Context {
     /// Asks the nodes that run VMs or tasks for their processes, and for the progress of each task.
-    pub(crate) async fn fetch_vm_reports(&self, map: &ClusterMap) -> (Reports, BTreeMap<u64, Progress>) {
+    pub(super) async fn fetch_vm_reports(&self, map: &ClusterMap) -> (Reports, BTreeMap<u64, Progress>) {
         let with_vms = map.vms.values().filter_map(|vm| vm.run).map(|run| run.node);
         let with_tasks = map.tasks.values().filter(|task| task.ended.is_none()).map(|task| task.node);
         self.fetch_reports_of(map, with_vms.chain(with_tasks).collect()).await
@@ -52,12 +78,12 @@ impl NodeBackend {
         map: &ClusterMap,
         nodes: BTreeSet<NodeId>,
     ) -> (Reports, BTreeMap<u64, Progress>) {
-        let reports = self.ask_for_reports(map, nodes).await.answered;
+        let reports = self.services.peers.ask_for_reports(map, nodes).await.answered;
         let progress = reports.values().flat_map(|report| report.tasks.iter().copied()).collect();
         (reports.into_iter().map(|(node, report)| (node, report.vms)).collect(), progress)
     }
 
-    pub(in crate::control) fn find_vm<'a>(
+    pub(super) fn find_vm<'a>(
         &self,
         map: &'a ClusterMap,
         name: &str,
@@ -65,14 +91,14 @@ impl NodeBackend {
         map.vm_named(name).ok_or_else(|| ApiError::not_found("virtual machine", name))
     }
 
-    pub(in crate::control) async fn show_vm(&self, map: &ClusterMap, name: &str) -> Result<Vm, ApiError> {
+    pub(super) async fn show_vm(&self, map: &ClusterMap, name: &str) -> Result<Vm, ApiError> {
         let vm = self.find_vm(map, name)?;
         let (reports, _) = self.fetch_reports_of(map, vm.run.iter().map(|run| run.node).collect()).await;
-        let has_majority = cluster_view::Connectivity::now(&self.0).hears_majority();
+        let has_majority = cluster_view::Connectivity::now(&self.services).hears_majority();
         Ok(view::vm(map, &HostIndex::new(map), vm, &reports, unix_seconds(), has_majority))
     }
 
-    async fn make_vm(&self, request: CreateVm) -> Result<Task, ApiError> {
+    async fn create_vm(self, request: CreateVm) -> Result<Task, ApiError> {
         let map = self.newest_map().await;
         let settings = VmSettings::default().patched(&request.settings);
         fits_a_host(&map, settings.memory)?;
@@ -121,7 +147,7 @@ impl NodeBackend {
         }
         if self.caller().dry_run {
             let map = self.newest_map().await;
-            allocation::check_files_fit(&self.0, &map, self.find_vm(&map, &request.name)?).await?;
+            allocation::check_files_fit(&self.services, &map, self.find_vm(&map, &request.name)?).await?;
         }
         self.audit(VmEvent::Created { image: request.image }.of(&request.name));
         self.show_task_described(&what).await
@@ -161,7 +187,7 @@ impl NodeBackend {
     /// Creates the VM, unless the cluster could then no longer restart all VMs after a host failure.
     async fn create_within_capacity(&self, mut new: NewVm, pool: &str) -> Result<(), ApiError> {
         // Only one of several concurrent proposals could succeed, so take turns.
-        let _turn = self.0.vms.creation.lock().await;
+        let _turn = self.server.creations.0.lock().await;
         for _ in 0..CREATE_ATTEMPTS {
             let map = self.newest_map().await;
             if !has_failover_capacity_for(&map, &new, unix_seconds()) {
@@ -185,7 +211,7 @@ impl NodeBackend {
         let vm = self.find_vm(&map, name)?;
         let (id, delete) = (vm.id, Self::delete_command(Subject::Vm(vm.id), now));
         if vm.run.is_some() && !force {
-            return Err(CommandError::VmRuns { name: name.into() }.into());
+            return Err(rejected(CommandError::VmRuns { name: name.into() }));
         }
         // The only client of unfinished disks is the task that fills them.
         if !force && vm.creation_task.is_none() {
@@ -205,7 +231,7 @@ impl NodeBackend {
     }
 
     /// Waits until a VM that was told to stop has no process. `why` is recorded if its host does not answer.
-    pub(in crate::control) async fn wait_for_exit(&self, id: VmId, why: &str) -> Result<(), ApiError> {
+    pub(super) async fn wait_for_exit(&self, id: VmId, why: &str) -> Result<(), ApiError> {
         let until = Instant::now() + EXIT_TIMEOUT;
         while let Some(process) = self.process_of(id).await {
             if Instant::now() >= until {
@@ -225,9 +251,9 @@ impl NodeBackend {
     }
 
     async fn open(&self, name: String, which: Purpose) -> Result<Console, ApiError> {
-        let map = cluster_view::observed_map(&self.0);
+        let map = cluster_view::observed_map(&self.services);
         let run = self.find_vm(&map, &name)?.run.ok_or_else(|| does_not_run(&name))?;
-        super::console::open(&self.0, &map, run, which).await
+        holdfast_control::vms::console::open(&self.services, &map, run, which).await
     }
 
     async fn process_of(&self, vm: VmId) -> Option<ProcessId> {
@@ -243,7 +269,11 @@ impl NodeBackend {
             VmAction::Stop => DesiredState::Stopped,
             VmAction::Reset => {
                 let run = vm.run.ok_or_else(|| does_not_run(&name))?;
-                let answer = self.call_node(run.node, &NodeRequest::ResetVm { process: run.process }).await?;
+                let answer = self
+                    .services
+                    .peers
+                    .call_node(run.node, &NodeRequest::ResetVm { process: run.process })
+                    .await?;
                 return match answer {
                     NodeAnswer::VmReset(None) => {
                         self.audit(VmEvent::Reset.of(&name));
@@ -251,8 +281,8 @@ impl NodeBackend {
                         let is_over = |map: &Arc<ClusterMap>| {
                             map.vms.get(&vm.id).is_none_or(|vm| vm.stall != Some(VmStall::Unresponsive))
                         };
-                        let _ = timeout(EXIT_TIMEOUT, self.0.control.map().wait_for(is_over)).await;
-                        self.show_vm(&self.0.map(), &name).await
+                        let _ = timeout(EXIT_TIMEOUT, self.services.control.map().wait_for(is_over)).await;
+                        self.show_vm(&self.services.map(), &name).await
                     }
                     NodeAnswer::VmReset(Some(why)) => Err(ApiError::new(ErrorKind::Refused, why)),
                     _ => Err(unexpected_result()),
@@ -295,6 +325,80 @@ impl NodeBackend {
         self.audit(VmEvent::MigrationRequested { to }.of(name));
         self.show_new_task(id).await
     }
+
+    /// Lists VMs, sorted by name.
+    async fn vms(self, query: ListQuery) -> Result<List<Vm>, ApiError> {
+        let map = cluster_view::observed_map(&self.services);
+        let ((reports, _), clock) = (self.fetch_vm_reports(&map).await, unix_seconds());
+        let has_majority = cluster_view::Connectivity::now(&self.services).hears_majority();
+        let hosts = HostIndex::new(&map);
+        let mut all: Vec<Vm> =
+            map.vms.values().map(|vm| view::vm(&map, &hosts, vm, &reports, clock, has_majority)).collect();
+        all.sort_by(|a, b| a.name.cmp(&b.name));
+        query.page(all, map.version, |vm| vm.name.clone())
+    }
+
+    async fn vm(self, name: String) -> Result<Vm, ApiError> {
+        self.show_vm(&cluster_view::observed_map(&self.services), &name).await
+    }
+
+    /// Moves a VM and its disks to the bin, or deletes them permanently.
+    async fn delete_vm(self, name: String, request: DeleteVm) -> Result<Deleted, ApiError> {
+        self.remove_vm(&name, request).await
+    }
+
+    /// Starts, shuts down, stops or resets a VM.
+    async fn act_on_vm(self, name: String, action: VmAction) -> Result<Vm, ApiError> {
+        self.act(name, action).await
+    }
+
+    /// Live-migrates a VM to another node.
+    async fn migrate_vm(self, name: String, request: MigrateVm) -> Result<Task, ApiError> {
+        self.migrate(&name, request).await
+    }
+
+    /// Flushes and freezes the guest's file systems, so that its disks can be copied consistently.
+    async fn freeze_vm(self, name: String, request: FreezeVm) -> Result<Frozen, ApiError> {
+        self.freeze_or_thaw(&name, Some(request)).await
+    }
+
+    /// Thaws the guest's file systems.
+    async fn thaw_vm(self, name: String) -> Result<Frozen, ApiError> {
+        self.freeze_or_thaw(&name, None).await
+    }
+
+    /// Opens the VM's serial console.
+    async fn vm_console(self, name: String) -> Result<Console, ApiError> {
+        self.open(name, Purpose::Console).await
+    }
+
+    /// Opens the VM's screen, keyboard and mouse over VNC (RFC 6143).
+    async fn vm_screen(self, name: String) -> Result<Console, ApiError> {
+        self.open(name, Purpose::Screen).await
+    }
+
+    pub(super) async fn freeze_or_thaw(
+        &self,
+        name: &str,
+        request: Option<FreezeVm>,
+    ) -> Result<Frozen, ApiError> {
+        let map = self.newest_map().await;
+        let process = self.find_vm(&map, name)?.run.ok_or_else(|| does_not_run(name))?;
+        let asked = match request {
+            Some(FreezeVm { seconds }) if !(1..=MAX_FREEZE.as_secs()).contains(&seconds) => {
+                let what =
+                    format!("file systems can be frozen for 1 to {} s, not {seconds}", MAX_FREEZE.as_secs());
+                return Err(ApiError::new(ErrorKind::Invalid, what).hint("specify a duration in that range"));
+            }
+            Some(FreezeVm { seconds }) => NodeRequest::FreezeVm { process: process.process, seconds },
+            None => NodeRequest::ThawVm { process: process.process },
+        };
+        match self.services.peers.call_node(process.node, &asked).await? {
+            NodeAnswer::VmFrozen(Ok(file_systems)) => Ok(Frozen { file_systems }),
+            NodeAnswer::VmFrozen(Err(why)) => Err(ApiError::new(ErrorKind::Refused, why)),
+            _ => Err(unexpected_result()),
+        }
+    }
 }
 
 const fn power_request(wanted: DesiredState) -> PowerRequest {
@@ -305,7 +409,7 @@ const fn power_request(wanted: DesiredState) -> PowerRequest {
     }
 }
 
-pub(super) fn does_not_run(name: &str) -> ApiError {
+fn does_not_run(name: &str) -> ApiError {
     ApiError::new(ErrorKind::Conflict, format!("virtual machine {name} is not running"))
         .hint(format!("`holdfast vm start {name}` starts it"))
 }
@@ -333,32 +437,6 @@ fn check_cloud_init(given: &CloudInit) -> Result<(), ApiError> {
     }
 }
 
-/// Returns the content and the size of a cloud-init seed disk.
-pub(super) fn seed(
-    name: &str,
-    uuid: u128,
-    given: &CloudInit,
-    interfaces: &[Growing<Interface>],
-) -> Result<(DiskContent, u64), ApiError> {
-    let CloudInit { user, ssh_keys, password_hash, user_data } = given.clone();
-    let dhcp = |interface: &Growing<Interface>| SeedInterface {
-        mac: interface.mac,
-        address: SeedAddress::Dhcp,
-        nameservers: Vec::new(),
-    };
-    let seed = Seed {
-        instance_id: uuid_text(uuid),
-        hostname: name.to_owned(),
-        user: user.map(|name| SeedUser { name, password_hash, ssh_keys }),
-        user_data,
-        // Without a configuration, cloud-init sets up only the first interface.
-        network: if interfaces.len() > 1 { interfaces.iter().map(dhcp).collect() } else { Vec::new() },
-    };
-    let image = seed.image().map_err(|e| ApiError::new(ErrorKind::Invalid, e.to_string()))?;
-    // Serialising strings and lists cannot fail.
-    Ok((DiskContent::Seed(serde_json::to_string(&seed).unwrap_or_default()), image.len() as u64))
-}
-
 /// Rejects a VM that no host could run, because it would stay pending forever.
 pub(super) fn fits_a_host(map: &ClusterMap, memory: u64) -> Result<(), ApiError> {
     let Some(largest) = map.hosts().map(|(_, host)| usable_mib(host) << 20).max() else {
@@ -383,19 +461,12 @@ pub(super) fn fits_a_host(map: &ClusterMap, memory: u64) -> Result<(), ApiError>
     Ok(())
 }
 
-/// Returns a random UUID (RFC 9562, version 4).
-pub(super) fn new_uuid() -> u128 {
-    let mut random = [0; 16];
-    holdfast_net::pin::random(&mut random);
-    u128::from_be_bytes(random) & !(0xf << 76) & !(0x3 << 62) | 4 << 76 | 2 << 62
-}
-
 /// Returns the size of a disk that starts as an image, and the image's volume. Fails if the image is missing,
 /// unfinished or larger than the requested size.
 fn size_by_image(map: &ClusterMap, name: &str, size: Option<u64>) -> Result<(u64, VolumeId), ApiError> {
     let image = map.images.get(name).ok_or_else(|| ApiError::not_found("image", name))?;
     if image.creation_task.is_some() {
-        return Err(CommandError::ImageUnfinished { name: image.name.clone() }.into());
+        return Err(rejected(CommandError::ImageUnfinished { name: image.name.clone() }));
     }
     let source = map.volumes.get(&image.volume).ok_or_else(unexpected_result)?;
     let size = size.unwrap_or(source.size);
@@ -460,59 +531,5 @@ fn interfaces(request: &CreateVm) -> Result<Vec<Growing<Interface>>, ApiError> {
     if all.is_empty() && request.interfaces.is_none() {
         all.push(on(USER_NETWORK));
     }
-    all.iter().map(|interface| Ok(devices::interface(interface)?.into())).collect()
-}
-
-/// Returns a locally administered MAC address with the prefix `52`. All other five bytes are random, to make
-/// collisions unlikely on a network with many guests.
-pub(super) fn new_mac() -> [u8; 6] {
-    let mut mac = [0; 6];
-    holdfast_net::pin::random(&mut mac);
-    mac[0] = 0x52;
-    mac
-}
-
-impl Vms for NodeBackend {
-    fn vms(&self, query: ListQuery) -> Answer<'_, List<Vm>> {
-        Box::pin(async move {
-            let map = cluster_view::observed_map(&self.0);
-            let ((reports, _), clock) = (self.fetch_vm_reports(&map).await, unix_seconds());
-            let has_majority = cluster_view::Connectivity::now(&self.0).hears_majority();
-            let hosts = HostIndex::new(&map);
-            let mut all: Vec<Vm> = map
-                .vms
-                .values()
-                .map(|vm| view::vm(&map, &hosts, vm, &reports, clock, has_majority))
-                .collect();
-            all.sort_by(|a, b| a.name.cmp(&b.name));
-            query.page(all, map.version, |vm| vm.name.clone())
-        })
-    }
-    fn vm(&self, name: String) -> Answer<'_, Vm> {
-        Box::pin(async move { self.show_vm(&cluster_view::observed_map(&self.0), &name).await })
-    }
-    fn create_vm(&self, request: CreateVm) -> Answer<'_, Task> {
-        Box::pin(self.make_vm(request))
-    }
-    fn delete_vm(&self, name: String, request: DeleteVm) -> Answer<'_, Deleted> {
-        Box::pin(async move { self.remove_vm(&name, request).await })
-    }
-    fn act_on_vm(&self, name: String, action: VmAction) -> Answer<'_, Vm> {
-        Box::pin(self.act(name, action))
-    }
-    fn migrate_vm(&self, name: String, request: MigrateVm) -> Answer<'_, Task> {
-        Box::pin(async move { self.migrate(&name, request).await })
-    }
-    fn freeze_vm(&self, name: String, request: FreezeVm) -> Answer<'_, Frozen> {
-        Box::pin(async move { self.freeze_or_thaw(&name, Some(request)).await })
-    }
-    fn thaw_vm(&self, name: String) -> Answer<'_, Frozen> {
-        Box::pin(async move { self.freeze_or_thaw(&name, None).await })
-    }
-    fn vm_console(&self, name: String) -> Answer<'_, Console> {
-        Box::pin(self.open(name, Purpose::Console))
-    }
-    fn vm_screen(&self, name: String) -> Answer<'_, Console> {
-        Box::pin(self.open(name, Purpose::Screen))
-    }
+    all.iter().map(|interface| Ok(vm_devices::interface(interface)?.into())).collect()
 }

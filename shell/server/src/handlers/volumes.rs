@@ -1,29 +1,41 @@
-//! API handlers for volumes and pools.
+//! API handlers for volumes.
 
-use super::{NodeBackend, default_copies, unexpected_result};
-use crate::config::DEFAULT_POOL;
-use crate::control::ask::Answers;
-use crate::control::node_requests::NodeReport;
-use crate::control::{snapshots, unix_seconds, view};
-use holdfast_api::backend::Answer;
+use crate::context::{Context, default_copies};
+use crate::routes::Routes;
 use holdfast_api::bin::Deleted;
 use holdfast_api::list::{List, ListQuery};
-use holdfast_api::pools::{Pool, Pools, SetReclaim};
 use holdfast_api::tasks::Task;
 use holdfast_api::volumes::{
-    CreateVolume, DeleteVolume, ResizeVolume, Session, Volume, VolumeDetail, Volumes,
+    CHECK_VOLUME, CREATE_VOLUME, CreateVolume, DELETE_VOLUME, DeleteVolume, RESIZE_VOLUME, ResizeVolume,
+    SALVAGE_VOLUME, Session, VOLUME, VOLUMES, Volume, VolumeDetail,
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, PoolCommand, SingleCommand, Subject, TaskCommand,
-    TaskWork, VolumeCommand,
+    ClusterMap, Command, CommandError, CommandResult, SingleCommand, Subject, TaskCommand, TaskWork,
+    VolumeCommand,
 };
-use holdfast_events::{ClusterAction, VolumeAction};
+use holdfast_control::config::DEFAULT_POOL;
+use holdfast_control::node_requests::NodeReport;
+use holdfast_control::peers::Answers;
+use holdfast_control::rejection::{rejected, unexpected_result};
+use holdfast_control::{snapshots, unix_seconds, view};
+use holdfast_events::VolumeAction;
 use holdfast_health::SegmentHealth;
 use holdfast_types::{NodeId, VolumeId};
 use std::collections::BTreeMap;
 
-impl NodeBackend {
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&VOLUMES, |ask| ask.node.volumes(ask.query))
+        .on(&VOLUME, |ask| ask.node.volume(ask.path))
+        .on(&CREATE_VOLUME, |ask| ask.node.create_volume(ask.body))
+        .on(&RESIZE_VOLUME, |ask| ask.node.resize_volume(ask.path, ask.body))
+        .on(&DELETE_VOLUME, |ask| ask.node.delete_volume(ask.path, ask.query))
+        .on(&SALVAGE_VOLUME, |ask| ask.node.salvage_volume(ask.path))
+        .on(&CHECK_VOLUME, |ask| ask.node.check_volume(ask.path))
+}
+
+impl Context {
     fn find_volume(&self, name: &str) -> Result<holdfast_cluster::Volume, ApiError> {
         let volume = self.find_stored_volume(name)?;
         let deleted = || {
@@ -35,33 +47,29 @@ impl NodeBackend {
 
     /// Also finds a deleted volume whose data is still stored, by its name `NAME~ID`. Its clones may need it repaired.
     fn find_stored_volume(&self, name: &str) -> Result<holdfast_cluster::Volume, ApiError> {
-        let found = self.0.map().volumes.values().find(|volume| volume.name == name).cloned();
+        let found = self.services.map().volumes.values().find(|volume| volume.name == name).cloned();
         found.ok_or_else(|| ApiError::not_found("volume", name))
     }
 
     /// Asks all nodes that have ever run for their reports.
     async fn reports(&self, map: &ClusterMap) -> Answers<NodeReport> {
         let nodes = map.nodes.values().filter(|node| node.incarnation.0 > 0).map(|node| node.id);
-        self.ask_for_reports(map, nodes.collect()).await
+        self.services.peers.ask_for_reports(map, nodes.collect()).await
     }
 
     /// Fails unless the volume belongs to no VM or image, and is known to have no clients. `flag` is the option
     /// that skips the check.
-    pub(in crate::control) async fn check_unused(
-        &self,
-        volume: VolumeId,
-        flag: &str,
-    ) -> Result<(), ApiError> {
+    pub(super) async fn check_unused(&self, volume: VolumeId, flag: &str) -> Result<(), ApiError> {
         let map = self.confirmed_map().await?;
         if let Some((used_by, volume)) = map.used_by(volume).zip(map.volumes.get(&volume)) {
-            return Err(CommandError::VolumeUsed { name: volume.name.clone(), used_by }.into());
+            return Err(rejected(CommandError::VolumeUsed { name: volume.name.clone(), used_by }));
         }
         self.check_no_clients(&map, &[volume], flag).await
     }
 
     /// Fails unless the volumes are known to have no clients. Also fails if a node does not reply, because
     /// clients may be waiting for that node to return. `flag` is the option that skips the check.
-    pub(in crate::control) async fn check_no_clients(
+    pub(super) async fn check_no_clients(
         &self,
         map: &ClusterMap,
         volumes: &[VolumeId],
@@ -92,6 +100,103 @@ impl NodeBackend {
         )
         .hint(format!("try again when every node answers, or add {flag} if no client needs the volume")))
     }
+
+    async fn volumes(self, query: ListQuery) -> Result<List<Volume>, ApiError> {
+        let map = view::observed_map(&self.services);
+        let all = view::volumes(&map, &SegmentHealth::new(&map)).collect();
+        query.page(all, map.version, |volume: &Volume| volume.name.clone())
+    }
+
+    /// Returns a volume with its segments, owners, epochs, copies and resync progress.
+    pub(super) async fn volume(self, name: String) -> Result<VolumeDetail, ApiError> {
+        let volume = self.find_stored_volume(&name)?;
+        let map = view::observed_map(&self.services);
+        // Show what is known. The status of the cluster names the nodes that are down.
+        let reports = self.reports(&map).await.answered;
+        let mut segments: Vec<_> = map.segments_of(volume.id).map(|s| view::segment(&map, s)).collect();
+        for resync in reports.values().flat_map(|r| &r.resyncs) {
+            let index = resync.segment.segment.index as usize;
+            if resync.segment.segment.volume == volume.id
+                && let Some(segment) = segments.get_mut(index)
+                && let Some(copy) = segment.copies.iter_mut().find(|c| c.disk == resync.disk)
+            {
+                copy.resync = Some(resync.progress.clone());
+            }
+        }
+        let sessions = sessions_to(&name, &reports);
+        Ok(VolumeDetail {
+            volume: view::volume(&map, &volume),
+            urls: view::urls(&map, &name, self.services.config.ports),
+            segments,
+            sessions,
+        })
+    }
+
+    async fn create_volume(self, request: CreateVolume) -> Result<Volume, ApiError> {
+        let pool = request.pool.unwrap_or_else(|| DEFAULT_POOL.into());
+        let command = Command::Volume(VolumeCommand::Create {
+            name: request.name.clone(),
+            size: request.size,
+            copies: request.copies.unwrap_or_else(|| default_copies(&self.services.map())),
+            pool: pool.clone(),
+            created: unix_seconds(),
+        });
+        let CommandResult::Volume(id) = self.propose_volume(command, &pool).await? else {
+            return Err(unexpected_result());
+        };
+        self.audit(VolumeAction::Created { name: request.name.clone(), size: request.size });
+        let map = self.newest_map().await;
+        map.volumes.get(&id).map(|v| view::volume(&map, v)).ok_or_else(unexpected_result)
+    }
+
+    async fn resize_volume(self, name: String, request: ResizeVolume) -> Result<Volume, ApiError> {
+        let volume = self.find_volume(&name)?.id;
+        let revision = |map: &ClusterMap| map.volumes.get(&volume).map(view::volume_revision);
+        self.propose_if_match(
+            revision,
+            SingleCommand::Volume(VolumeCommand::Resize { volume, size: request.size }),
+        )
+        .await?;
+        self.audit(VolumeAction::Resized { name, size: request.size });
+        let map = self.newest_map().await;
+        map.volumes.get(&volume).map(|v| view::volume(&map, v)).ok_or_else(unexpected_result)
+    }
+
+    /// Moves a volume to the bin, or deletes it permanently.
+    async fn delete_volume(self, name: String, request: DeleteVolume) -> Result<Deleted, ApiError> {
+        let volume = self.find_volume(&name)?.id;
+        if !request.disconnect {
+            self.check_unused(volume, "--disconnect").await?;
+        }
+        let revision = |map: &ClusterMap| map.volumes.get(&volume).map(view::volume_revision);
+        self.propose_if_match(revision, Self::delete_command(Subject::Volume(volume), request.now)).await?;
+        let deleted = self.show_deleted(&[volume]).await;
+        self.audit(VolumeAction::Deleted { name, held_by: deleted.holders() });
+        Ok(deleted)
+    }
+
+    /// Resumes segments that have too few in-sync copies, using the remaining copies. Acknowledged writes may
+    /// be lost.
+    async fn salvage_volume(self, name: String) -> Result<(), ApiError> {
+        let volume = self.find_stored_volume(&name)?.id;
+        self.propose(Command::Volume(VolumeCommand::Salvage { volume })).await?;
+        if !self.caller().dry_run {
+            tokio::spawn(snapshots::restore_boundary(self.services.shared(), volume));
+        }
+        self.audit(VolumeAction::Salvaged { name });
+        Ok(())
+    }
+
+    /// Compares all copies of a volume. The task's result is a [`crate::checks::CheckReport`].
+    async fn check_volume(self, name: String) -> Result<Task, ApiError> {
+        let (map, volume) = (self.newest_map().await, self.find_stored_volume(&name)?.id);
+        let (task, work) = (self.new_task(&map, format!("check volume {name}")), TaskWork::Check(volume));
+        let command = Command::Task(TaskCommand::Begin { task: task.into(), work, now: unix_seconds() });
+        let CommandResult::Task(id) = self.propose(command).await? else {
+            return Err(unexpected_result());
+        };
+        self.show_new_task(id).await
+    }
 }
 
 /// Returns the iSCSI sessions that are open according to the map. Their initiators may be about to reconnect.
@@ -109,128 +214,4 @@ fn recorded_sessions(map: &ClusterMap, volume: VolumeId, name: &str) -> Vec<Sess
 fn sessions_to(volume: &str, reports: &BTreeMap<NodeId, NodeReport>) -> Vec<Session> {
     let to_it = |s: &&Session| s.volume.as_deref() == Some(volume);
     reports.values().flat_map(|r| &r.sessions).filter(to_it).cloned().collect()
-}
-
-impl Volumes for NodeBackend {
-    fn volumes(&self, query: ListQuery) -> Answer<'_, List<Volume>> {
-        Box::pin(async move {
-            let map = view::observed_map(&self.0);
-            let all = view::volumes(&map, &SegmentHealth::new(&map)).collect();
-            query.page(all, map.version, |volume: &Volume| volume.name.clone())
-        })
-    }
-    fn volume(&self, name: String) -> Answer<'_, VolumeDetail> {
-        Box::pin(async move {
-            let volume = self.find_stored_volume(&name)?;
-            let map = view::observed_map(&self.0);
-            // Show what is known. The status of the cluster names the nodes that are down.
-            let reports = self.reports(&map).await.answered;
-            let mut segments: Vec<_> = map.segments_of(volume.id).map(|s| view::segment(&map, s)).collect();
-            for resync in reports.values().flat_map(|r| &r.resyncs) {
-                let index = resync.segment.segment.index as usize;
-                if resync.segment.segment.volume == volume.id
-                    && let Some(segment) = segments.get_mut(index)
-                    && let Some(copy) = segment.copies.iter_mut().find(|c| c.disk == resync.disk)
-                {
-                    copy.resync = Some(resync.progress.clone());
-                }
-            }
-            let sessions = sessions_to(&name, &reports);
-            Ok(VolumeDetail {
-                volume: view::volume(&map, &volume),
-                urls: view::urls(&map, &name, self.0.config.ports),
-                segments,
-                sessions,
-            })
-        })
-    }
-    fn create_volume(&self, request: CreateVolume) -> Answer<'_, Volume> {
-        Box::pin(async move {
-            let pool = request.pool.unwrap_or_else(|| DEFAULT_POOL.into());
-            let command = Command::Volume(VolumeCommand::Create {
-                name: request.name.clone(),
-                size: request.size,
-                copies: request.copies.unwrap_or_else(|| default_copies(&self.0.map())),
-                pool: pool.clone(),
-                created: unix_seconds(),
-            });
-            let CommandResult::Volume(id) = self.propose_volume(command, &pool).await? else {
-                return Err(unexpected_result());
-            };
-            self.audit(VolumeAction::Created { name: request.name.clone(), size: request.size });
-            let map = self.newest_map().await;
-            map.volumes.get(&id).map(|v| view::volume(&map, v)).ok_or_else(unexpected_result)
-        })
-    }
-    fn resize_volume(&self, name: String, request: ResizeVolume) -> Answer<'_, Volume> {
-        Box::pin(async move {
-            let volume = self.find_volume(&name)?.id;
-            let revision = |map: &ClusterMap| map.volumes.get(&volume).map(view::volume_revision);
-            self.propose_if_match(
-                revision,
-                SingleCommand::Volume(VolumeCommand::Resize { volume, size: request.size }),
-            )
-            .await?;
-            self.audit(VolumeAction::Resized { name, size: request.size });
-            let map = self.newest_map().await;
-            map.volumes.get(&volume).map(|v| view::volume(&map, v)).ok_or_else(unexpected_result)
-        })
-    }
-    fn delete_volume(&self, name: String, request: DeleteVolume) -> Answer<'_, Deleted> {
-        Box::pin(async move {
-            let volume = self.find_volume(&name)?.id;
-            if !request.disconnect {
-                self.check_unused(volume, "--disconnect").await?;
-            }
-            let revision = |map: &ClusterMap| map.volumes.get(&volume).map(view::volume_revision);
-            self.propose_if_match(revision, Self::delete_command(Subject::Volume(volume), request.now))
-                .await?;
-            let deleted = self.show_deleted(&[volume]).await;
-            self.audit(VolumeAction::Deleted { name, held_by: deleted.holders() });
-            Ok(deleted)
-        })
-    }
-    fn salvage_volume(&self, name: String) -> Answer<'_, ()> {
-        Box::pin(async move {
-            let volume = self.find_stored_volume(&name)?.id;
-            self.propose(Command::Volume(VolumeCommand::Salvage { volume })).await?;
-            if !self.caller().dry_run {
-                tokio::spawn(snapshots::restore_boundary(self.0.clone(), volume));
-            }
-            self.audit(VolumeAction::Salvaged { name });
-            Ok(())
-        })
-    }
-    fn check_volume(&self, name: String) -> Answer<'_, Task> {
-        Box::pin(async move {
-            let (map, volume) = (self.newest_map().await, self.find_stored_volume(&name)?.id);
-            let (task, work) = (self.new_task(&map, format!("check volume {name}")), TaskWork::Check(volume));
-            let command = Command::Task(TaskCommand::Begin { task: task.into(), work, now: unix_seconds() });
-            let CommandResult::Task(id) = self.propose(command).await? else {
-                return Err(unexpected_result());
-            };
-            self.show_new_task(id).await
-        })
-    }
-}
-
-impl Pools for NodeBackend {
-    fn pools(&self, query: ListQuery) -> Answer<'_, List<Pool>> {
-        Box::pin(async move {
-            let map = view::observed_map(&self.0);
-            let mut pools = view::pools(&map);
-            view::add_forecasts(&self.0, &map, &mut pools);
-            query.page(pools, map.version, |pool| pool.name.clone())
-        })
-    }
-    fn set_reclaim(&self, pool: String, request: SetReclaim) -> Answer<'_, Pool> {
-        Box::pin(async move {
-            let SetReclaim { after_seconds } = request;
-            let command = PoolCommand::SetReclaim { pool: pool.clone(), after_seconds };
-            self.propose(Command::Pool(command)).await?;
-            self.audit(ClusterAction::ReclaimSet { pool: pool.clone(), after_seconds });
-            let found = view::pools(&*self.newest_map().await).into_iter().find(|other| other.name == pool);
-            found.ok_or_else(|| ApiError::not_found("pool", &pool))
-        })
-    }
 }

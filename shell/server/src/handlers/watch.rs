@@ -3,16 +3,17 @@
 //! A single task builds a snapshot for all subscribers, at most once per second. The task runs only while
 //! there are subscribers.
 
-use super::api::NodeBackend;
-use super::vms::view::Reports;
-use super::{alarms, health, unix_seconds, view, vms::view as vm_view};
+use crate::context::Context;
+use crate::routes::Routes;
 use futures::stream::{self, StreamExt};
 use holdfast_alarm::{Alarm, AlarmRegistry};
-use holdfast_api::backend::Answer;
+use holdfast_api::ApiError;
 use holdfast_api::cluster::Cluster;
 use holdfast_api::tasks::Progress;
-use holdfast_api::watch::{Object, Objects, Watch, WatchEvent, WatchEventStream};
+use holdfast_api::watch::{Object, Objects, WATCH, WatchEvent, WatchEventStream};
 use holdfast_cluster::{ClusterMap, Task, UnixSeconds};
+use holdfast_control::vms::view::{self as vm_view, Reports};
+use holdfast_control::{alarms, health, unix_seconds, view};
 use holdfast_director::HostIndex;
 use holdfast_health::SegmentHealth;
 use holdfast_types::NodeId;
@@ -30,6 +31,10 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Time for which the API's watch stream still includes an alarm after it has ended.
 const RECENT_SECONDS: u64 = 86_400;
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes.stream(&WATCH, |ask| ask.node.watch())
+}
 
 /// All watched objects, and the version of the map that they were built from.
 type Snapshot = Arc<(Objects, u64)>;
@@ -83,7 +88,7 @@ impl WatchedState<'_> {
         let alarms = map.alarms.iter().flat_map(|book| {
             let causes = holdfast_alarm::Causes::new(book);
             recent_alarms(book, clock)
-                .map(move |alarm| alarms::show(alarm, book.muted_until(alarm, clock), &causes))
+                .map(move |alarm| alarms::alarm(alarm, book.muted_until(alarm, clock), &causes))
         });
         iter::once(Object::Cluster(summary.into()))
             .chain(view::nodes(map, leader, &voters).into_iter().map(Object::Node))
@@ -99,26 +104,26 @@ impl WatchedState<'_> {
     }
 }
 
-impl NodeBackend {
+impl Context {
     async fn build_snapshot(&self) -> Snapshot {
-        let shared = &self.0;
-        let alone = Some(view::Connectivity::now(shared)).filter(view::Connectivity::lost_majority);
-        let map = view::observed_map(shared);
-        let (segments, leader) = (&SegmentHealth::new(&map), shared.control.leader());
-        let problems = health::problems(shared, &map, segments, alone.as_ref(), Vec::new());
-        let summary = view::cluster_summary(&map, segments, leader, alone.as_ref(), shared.node, problems);
+        let services = &self.services;
+        let alone = Some(view::Connectivity::now(services)).filter(view::Connectivity::lost_majority);
+        let map = view::observed_map(services);
+        let (segments, leader) = (&SegmentHealth::new(&map), services.control.leader());
+        let problems = health::problems(services, &map, segments, alone.as_ref(), Vec::new());
+        let summary = view::cluster_summary(&map, segments, leader, alone.as_ref(), services.node, problems);
         let (reports, progress) = self.fetch_vm_reports(&map).await;
         let (reports, clock) = (&reports, unix_seconds());
-        let voters = self.0.control.metrics().voters;
+        let voters = self.services.control.metrics().voters;
         let state = WatchedState { map: &map, segments, summary, leader, voters, reports, progress, clock };
         Arc::new((state.objects(), map.version))
     }
 
     /// Publishes changed snapshots for as long as there are subscribers.
     async fn publish_snapshots(self) {
-        while self.0.watched.continue_polling() {
+        while self.server.watched.continue_polling() {
             let seen = self.build_snapshot().await;
-            self.0.watched.snapshot.send_if_modified(|known| {
+            self.server.watched.snapshot.send_if_modified(|known| {
                 let is_news = known.as_ref().is_none_or(|known| known.0 != seen.0);
                 if is_news {
                     *known = Some(seen);
@@ -127,6 +132,22 @@ impl NodeBackend {
             });
             sleep(SNAPSHOT_INTERVAL).await;
         }
+    }
+
+    /// Streams a full snapshot and then every change, until the stream is dropped.
+    async fn watch(self) -> Result<WatchEventStream, ApiError> {
+        let watched = &self.server.watched;
+        let mut is_looked = watched.is_polling.lock().unwrap_or_else(|e| e.into_inner());
+        let mut seen = watched.snapshot.subscribe();
+        // Mark the existing snapshot as unseen, so that the new subscriber receives it without waiting
+        // for a change.
+        seen.mark_changed();
+        if !std::mem::replace(&mut *is_looked, true) {
+            tokio::spawn(self.clone().publish_snapshots());
+        }
+        drop(is_looked);
+        let reader = Reader { snapshots: seen, last_sent: Arc::default() };
+        Ok(stream::unfold(reader, Reader::next).flatten().boxed())
     }
 }
 
@@ -160,24 +181,5 @@ impl Reader {
         // Build each event only when the connection takes it. The first batch has every object.
         let events = changed.into_iter().map(move |key| now.0.event(key)).chain([current]);
         Some((stream::iter(events).boxed(), self))
-    }
-}
-
-impl Watch for NodeBackend {
-    fn watch(&self) -> Answer<'_, WatchEventStream> {
-        Box::pin(async move {
-            let watched = &self.0.watched;
-            let mut is_looked = watched.is_polling.lock().unwrap_or_else(|e| e.into_inner());
-            let mut seen = watched.snapshot.subscribe();
-            // Mark the existing snapshot as unseen, so that the new subscriber receives it without waiting
-            // for a change.
-            seen.mark_changed();
-            if !std::mem::replace(&mut *is_looked, true) {
-                tokio::spawn(NodeBackend::new(&self.0).publish_snapshots());
-            }
-            drop(is_looked);
-            let reader = Reader { snapshots: seen, last_sent: Arc::default() };
-            Ok(stream::unfold(reader, Reader::next).flatten().boxed())
-        })
     }
 }

@@ -1,24 +1,28 @@
 //! A real single-node cluster in this process, with a volume and a stopped VM.
 //!
 //! Requests must not affect the host, so most changes are made as dry runs. An endpoint without dry runs then
-//! refuses the request, and only the fake cluster sees its body.
+//! parses the request, and refuses it.
 
+use super::{ADMIN, SESSION, VIEWER};
 use axum::http::{Method, Request, header};
 use bytes::Bytes;
-use holdfast_api::vms::{CreateDisk, CreateVm, VmSettingsPatch};
-use holdfast_api::volumes::CreateVolume;
+use holdfast_api::access::{CREATE_API_TOKEN, CreateApiToken};
+use holdfast_api::endpoint::Role;
+use holdfast_api::login::{CREATE_LOGIN_LINK, CreateLoginLink};
+use holdfast_api::vms::{CREATE_VM, CreateDisk, CreateVm, VmSettingsPatch};
+use holdfast_api::volumes::{CREATE_VOLUME, CreateVolume};
 use holdfast_api::{ApiError, Client};
-use holdfast_node::RunOptions;
-use holdfast_node::config::{DataDir, Ports};
-use holdfast_node::setup::{self, DiskSpec, SetupOptions};
+use holdfast_control::config::{DataDir, Ports, RunOptions};
+use holdfast_control::new_disk::DiskSpec;
+use holdfast_node::setup::{self, SetupOptions};
 use http_body_util::Full;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
-use tokio::net::UnixStream;
 
-/// Names of the node's objects. The fake cluster has objects with the same names.
+/// Names of the node's objects.
 pub(super) const NODE: &str = "alpha";
 pub(super) const VOLUME: &str = "data";
 pub(super) const VM: &str = "web";
@@ -28,7 +32,9 @@ const HARMLESS: [&str; 5] = ["/v1/join", "/v1/login-links", "/v1/api-tokens", "/
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) struct Node {
-    socket: PathBuf,
+    tls: Client,
+    /// The header that identifies each caller.
+    credentials: BTreeMap<u8, (header::HeaderName, header::HeaderValue)>,
     connection: Option<SendRequest<Full<Bytes>>>,
 }
 
@@ -58,7 +64,8 @@ impl Node {
             wipe: false,
         };
         setup::init(&options, "fuzz", &mut |_, _| {}).expect("a cluster can be created");
-        let socket = DataDir::new(&dir).api_socket();
+        let admin = DataDir::new(&dir).load_admin_token().expect("the node has a token");
+        let address = (options.address, options.ports.api).into();
         let options = RunOptions {
             guard_socket: dir.join("guard.sock"),
             dir,
@@ -68,12 +75,12 @@ impl Node {
         };
         std::thread::spawn(move || holdfast_node::run(&options).expect("the node runs"));
 
-        let client = Client::unix(&socket);
+        let client = Client::tls(address, admin);
         let volume = CreateVolume { name: VOLUME.into(), size: 1 << 20, ..CreateVolume::default() };
-        retry(async || match client.create_volume(&volume).await {
+        retry(async || match client.send(&CREATE_VOLUME, (), &volume).await {
             Ok(_) => Ok(()),
             // An earlier attempt may have succeeded after its timeout.
-            Err(error) => client.volume(VOLUME).await.map(drop).or(Err(error)),
+            Err(error) => client.ask(&holdfast_api::volumes::VOLUME, VOLUME).await.map(drop).or(Err(error)),
         })
         .await;
         let disks = vec![CreateDisk { size: Some(1 << 20), ..CreateDisk::default() }];
@@ -84,22 +91,39 @@ impl Node {
             stopped: true,
             ..CreateVm::default()
         };
-        retry(async || match client.create_vm(&CreateVm { overcommit: true, ..vm.clone() }).await {
-            Ok(_) => Ok(()),
-            Err(error) => client.vm(VM).await.map(drop).or(Err(error)),
+        retry(async || {
+            match client.send(&CREATE_VM, (), &CreateVm { overcommit: true, ..vm.clone() }).await {
+                Ok(_) => Ok(()),
+                Err(error) => client.ask(&holdfast_api::vms::VM, VM).await.map(drop).or(Err(error)),
+            }
         })
         .await;
-        Self { socket, connection: None }
+        let request = CreateApiToken { name: "fuzz-viewer".into(), role: Role::Viewer, days: None };
+        let viewer = client.send(&CREATE_API_TOKEN, (), &request).await.expect("a token").token;
+        let request = CreateLoginLink { role: Some(Role::Viewer) };
+        let link = client.send(&CREATE_LOGIN_LINK, (), &request).await.expect("a login link");
+        let mut node = Self { tls: client, credentials: Default::default(), connection: None };
+        let login = Request::get(link.url).body(Full::default()).expect("a request");
+        let login = node.connect().await.send_request(login).await.expect("the node responds");
+        let bearer =
+            |token: String| (header::AUTHORIZATION, format!("Bearer {token}").parse().expect("text"));
+        let cookie = (header::COOKIE, login.headers()[header::SET_COOKIE].clone());
+        node.credentials =
+            [(ADMIN, bearer(admin.to_string())), (VIEWER, bearer(viewer)), (SESSION, cookie)].into();
+        node
     }
 
     /// Sends a request and checks the response. Returns true if the request succeeded.
-    pub(super) async fn serve(&mut self, request: Request<Bytes>) -> bool {
-        let Some(request) = make_harmless(request) else { return false };
+    pub(super) async fn serve(&mut self, caller: u8, request: Request<Bytes>) -> bool {
+        let Some(mut request) = make_harmless(caller, request) else { return false };
+        if let Some((name, value)) = self.credentials.get(&caller) {
+            request.headers_mut().append(name, value.clone());
+        }
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => self.connect().await,
         };
-        let method = request.method().clone();
+        let (method, path) = (request.method().clone(), request.uri().path().to_owned());
         let ready = connection.ready().await;
         let response = match ready {
             Ok(()) => connection.try_send_request(request.clone().map(Full::new)).await.ok(),
@@ -113,6 +137,7 @@ impl Node {
                 connection.send_request(request.map(Full::new)).await.expect("the node responds")
             }
         };
+        super::check_authorisation(caller, &method, &path, &response);
         let succeeded = response.status().is_success();
         if super::check(&method, response).await {
             self.connection = Some(connection);
@@ -121,7 +146,7 @@ impl Node {
     }
 
     async fn connect(&self) -> SendRequest<Full<Bytes>> {
-        let stream = UnixStream::connect(&self.socket).await.expect("the node listens");
+        let stream = self.tls.connect().await.expect("the node listens");
         let (connection, driver) = handshake(TokioIo::new(stream)).await.expect("a connection");
         tokio::spawn(driver);
         connection
@@ -129,18 +154,22 @@ impl Node {
 }
 
 /// Turns a change into a dry run. Returns `None` if the request must not be sent at all.
-fn make_harmless(mut request: Request<Bytes>) -> Option<Request<Bytes>> {
+fn make_harmless(caller: u8, mut request: Request<Bytes>) -> Option<Request<Bytes>> {
     let (path, query) = (request.uri().path(), request.uri().query().unwrap_or_default());
     // Even a dry run makes the node open the source of a disk, which may be any file. Like the server, this
     // ignores bytes after the JSON value.
     let first = serde_json::Deserializer::from_slice(request.body()).into_iter::<CreateVm>().next();
     let names_a_file = matches!(first, Some(Ok(vm)) if vm.disks.iter().any(|disk| disk.source.is_some()));
     // Statistics read the whole flight recorder, which takes as long as a hundred other requests.
-    if names_a_file || path.starts_with("/v1/stats") || !path.starts_with("/v1/") {
+    if names_a_file || path.starts_with("/v1/stats") || !path.starts_with('/') {
         return None;
     }
     let uri = match *request.method() {
-        Method::GET => format!("{path}?{query}"),
+        // The HTTP client would treat the connection as a tunnel.
+        Method::CONNECT => return None,
+        // The node itself must refuse the changes of other callers.
+        _ if caller != ADMIN => format!("{path}?{query}"),
+        Method::GET | Method::HEAD => format!("{path}?{query}"),
         Method::POST | Method::PUT if HARMLESS.contains(&path) => format!("{path}?{query}"),
         // The server obeys the first `dry_run` in a query.
         Method::POST | Method::PUT | Method::PATCH | Method::DELETE => format!("{path}?dry_run=true&{query}"),

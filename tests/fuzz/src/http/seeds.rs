@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 /// Returns valid requests for every endpoint, once with only the required fields and once with all.
 pub fn seeds() -> Vec<Vec<u8>> {
-    let document = holdfast_api::openapi::document("0");
+    let document = holdfast_server::openapi::document("0");
     let mut requests = Vec::new();
     for (path, operations) in fields(&document["paths"]) {
         let fill = |part: &str| match part.strip_prefix('{') {

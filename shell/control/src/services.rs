@@ -1,0 +1,88 @@
+//! Lists the services that have state. Each keeps its fields private, and offers methods.
+
+use crate::access::AcceptedTokens;
+use crate::disks::LocalDisks;
+use crate::guard::witness::Witnesses;
+use crate::login_links::Links;
+use crate::management::ManagementListener;
+use crate::{Shared, alarms, disk_reports, guard, health, network_check, preparing, scrub, vms};
+use std::sync::Arc;
+use tokio::sync::Notify;
+
+/// The services of a node. Code that needs none of their state takes only [`Shared`].
+pub struct Services {
+    shared: Arc<Shared>,
+    /// This node's disks and the nonces with which they were opened.
+    pub disks: tokio::sync::Mutex<LocalDisks>,
+    /// Notified when this node receives a stop request.
+    stop: Notify,
+    /// The guards of other hosts that this node witnesses.
+    pub(crate) witnesses: Witnesses,
+    pub management: ManagementListener,
+    /// Scrub counters for the metrics page.
+    pub scrubbed: scrub::ScrubCounters,
+    /// The tokens that the API accepts.
+    pub accepted: AcceptedTokens,
+    /// Login links to the web console that are still unused.
+    pub links: Links,
+    /// The VMs on this host.
+    pub vms: vms::LocalVms,
+    /// The sockets on which the VMs reach their disks.
+    pub(crate) disk_sockets: Arc<holdfast_qemu::DiskSockets>,
+    /// The time when each current problem was first seen.
+    pub(crate) problems_since: health::FirstSeen,
+    /// Alarm state that is not in the cluster map.
+    pub alarms: alarms::LocalAlarmState,
+    pub network_check: network_check::NetworkChecker,
+    pub adding: preparing::AddedDisk,
+    pub guard: guard::LocalGuard,
+    pub(crate) disk_reports: disk_reports::DiskReports,
+}
+
+impl Services {
+    pub fn new(
+        shared: Shared,
+        accepted: AcceptedTokens,
+        disk_sockets: Arc<holdfast_qemu::DiskSockets>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            shared: Arc::new(shared),
+            disks: Default::default(),
+            stop: Default::default(),
+            witnesses: Default::default(),
+            management: Default::default(),
+            scrubbed: Default::default(),
+            accepted,
+            links: Default::default(),
+            vms: Default::default(),
+            disk_sockets,
+            problems_since: Default::default(),
+            alarms: Default::default(),
+            network_check: Default::default(),
+            adding: Default::default(),
+            guard: Default::default(),
+            disk_reports: Default::default(),
+        })
+    }
+
+    pub fn shared(&self) -> Arc<Shared> {
+        self.shared.clone()
+    }
+
+    pub(crate) fn request_stop(&self) {
+        self.stop.notify_one();
+    }
+
+    /// Waits until this node is asked to stop.
+    pub async fn stop_requested(&self) {
+        self.stop.notified().await;
+    }
+}
+
+impl std::ops::Deref for Services {
+    type Target = Arc<Shared>;
+
+    fn deref(&self) -> &Arc<Shared> {
+        &self.shared
+    }
+}

@@ -1,0 +1,25 @@
+//! API handlers for the CHAP credentials of initiators.
+
+use crate::context::Context;
+use crate::routes::Routes;
+use holdfast_api::ApiError;
+use holdfast_api::chap::{CLEAR_CHAP, SET_CHAP, SetChap};
+use holdfast_cluster::{Chap, Command, SessionCommand};
+use holdfast_events::AccessAction;
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&SET_CHAP, |ask| ask.node.set_chap(Some(ask.body)))
+        .on(&CLEAR_CHAP, |ask| ask.node.set_chap(None))
+}
+
+impl Context {
+    /// Requires CHAP for every iSCSI login. `None` disables CHAP.
+    async fn set_chap(self, chap: Option<SetChap>) -> Result<(), ApiError> {
+        let action = if chap.is_some() { AccessAction::ChapSet } else { AccessAction::ChapRemoved };
+        let chap = chap.map(|c| Chap { user: c.user, secret: c.secret });
+        self.propose(Command::Session(SessionCommand::SetChap { chap })).await?;
+        self.audit(action);
+        Ok(())
+    }
+}

@@ -1,0 +1,70 @@
+//! The API handlers, with one file for each kind of object.
+
+mod access;
+mod alarms;
+mod backups;
+mod bin;
+pub(crate) mod certificate;
+mod chap;
+mod clones;
+mod cluster;
+mod diagnosis;
+mod disks;
+mod events;
+mod ha;
+mod images;
+pub(crate) mod joining;
+mod login;
+mod maintenance;
+mod named;
+mod network_check;
+mod networks;
+mod nodes;
+mod pools;
+mod preparing;
+mod rebalancing;
+mod snapshots;
+mod stats;
+mod tasks;
+mod vm_devices;
+pub(crate) mod vms;
+mod volumes;
+pub mod watch;
+mod why;
+
+use crate::routes::Routes;
+
+/// Returns the routes of all endpoints.
+pub(crate) fn routes() -> Routes {
+    let nouns = [
+        cluster::routes,
+        nodes::routes,
+        disks::routes,
+        pools::routes,
+        rebalancing::routes,
+        volumes::routes,
+        vms::routes,
+        vm_devices::routes,
+        snapshots::routes,
+        bin::routes,
+        backups::routes,
+        images::routes,
+        networks::routes,
+        network_check::routes,
+        tasks::routes,
+        events::routes,
+        maintenance::routes,
+        ha::routes,
+        watch::routes,
+        why::routes,
+        diagnosis::routes,
+        stats::routes,
+        alarms::routes,
+        access::routes,
+        joining::routes,
+        login::routes,
+        chap::routes,
+        certificate::routes,
+    ];
+    nouns.into_iter().fold(Routes::default(), |routes, add| add(routes))
+}

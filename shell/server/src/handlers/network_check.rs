@@ -1,0 +1,21 @@
+//! API handlers for the network check.
+
+use crate::context::Context;
+use crate::routes::Routes;
+use holdfast_api::network_check::{NETWORK_CHECK, NetworkCheck};
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_control::network_check::fetch_table;
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes.on(&NETWORK_CHECK, |ask| ask.node.network_check())
+}
+
+impl Context {
+    /// Returns the results of the leader's last round.
+    async fn network_check(self) -> Result<NetworkCheck, ApiError> {
+        fetch_table(&self.services).await.ok_or_else(|| {
+            ApiError::new(ErrorKind::Unreachable, "the leader, which checks the networks, does not answer")
+                .hint("ask another node; `holdfast status` shows which nodes this one reaches")
+        })
+    }
+}

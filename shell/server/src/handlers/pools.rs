@@ -1,0 +1,34 @@
+//! API handlers for pools.
+
+use crate::context::Context;
+use crate::routes::Routes;
+use holdfast_api::ApiError;
+use holdfast_api::list::{List, ListQuery};
+use holdfast_api::pools::{POOLS, Pool, SET_RECLAIM, SetReclaim};
+use holdfast_cluster::{Command, PoolCommand};
+use holdfast_control::view;
+use holdfast_events::ClusterAction;
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&POOLS, |ask| ask.node.pools(ask.query))
+        .on(&SET_RECLAIM, |ask| ask.node.set_reclaim(ask.path, ask.body))
+}
+
+impl Context {
+    async fn pools(self, query: ListQuery) -> Result<List<Pool>, ApiError> {
+        let map = view::observed_map(&self.services);
+        let mut pools = view::pools(&map);
+        view::add_forecasts(&self.services, &map, &mut pools);
+        query.page(pools, map.version, |pool| pool.name.clone())
+    }
+
+    async fn set_reclaim(self, pool: String, request: SetReclaim) -> Result<Pool, ApiError> {
+        let SetReclaim { after_seconds } = request;
+        let command = PoolCommand::SetReclaim { pool: pool.clone(), after_seconds };
+        self.propose(Command::Pool(command)).await?;
+        self.audit(ClusterAction::ReclaimSet { pool: pool.clone(), after_seconds });
+        let found = view::pools(&*self.newest_map().await).into_iter().find(|other| other.name == pool);
+        found.ok_or_else(|| ApiError::not_found("pool", &pool))
+    }
+}

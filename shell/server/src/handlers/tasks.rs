@@ -1,0 +1,94 @@
+//! API handlers for tasks.
+
+use crate::context::Context;
+use crate::routes::Routes;
+use holdfast_api::ApiError;
+use holdfast_api::list::{List, ListQuery};
+use holdfast_api::tasks::{CANCEL_TASK, TASK, TASKS, Task, Wait};
+use holdfast_cluster::{ClusterMap, Command, NewTask, TaskCommand, TaskId};
+use holdfast_control::rejection::unexpected_result;
+use holdfast_control::vms::tasks::local_task;
+use holdfast_control::vms::view;
+use holdfast_control::{unix_seconds, view as cluster_view};
+use holdfast_events::ClusterAction;
+use holdfast_types::Growing;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Maximum time that one request may wait for a task to finish.
+const MAX_WAIT: Duration = Duration::from_secs(30);
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&TASKS, |ask| ask.node.tasks(ask.query))
+        .on(&TASK, |ask| ask.node.task(ask.path, ask.query))
+        .on(&CANCEL_TASK, |ask| ask.node.cancel_task(ask.path))
+}
+
+/// Pads an ID with zeros, so that text order matches numeric order.
+fn key(id: u64) -> String {
+    format!("{id:020}")
+}
+
+impl Context {
+    /// Builds a task that is assigned to this node's current daemon incarnation.
+    pub(super) fn new_task(&self, map: &ClusterMap, what: String) -> NewTask {
+        local_task(self.services.node, self.caller().who.clone(), map, what)
+    }
+
+    /// Returns the API representation of a task that was just created.
+    pub(super) async fn show_new_task(&self, id: TaskId) -> Result<Task, ApiError> {
+        let map = self.newest_map().await;
+        map.tasks.get(&id).map(|task| view::task(task, None)).ok_or_else(unexpected_result)
+    }
+
+    /// Returns the latest task with this description. It may have ended already, because an empty disk is created
+    /// almost instantly.
+    pub(super) async fn show_task_described(&self, what: &str) -> Result<Task, ApiError> {
+        let map = self.newest_map().await;
+        let task = map.tasks.values().rfind(|task| task.description == what);
+        task.map(|task| view::task(task, None)).ok_or_else(unexpected_result)
+    }
+
+    async fn wait_for_task(&self, id: u64, wait: Wait) -> Result<Task, ApiError> {
+        let limit = Duration::from_millis(wait.wait_ms).min(MAX_WAIT);
+        let mut maps = self.services.control.map();
+        let ended = maps.wait_for(|map| map.tasks.get(&TaskId(id)).is_none_or(|task| task.ended.is_some()));
+        // On timeout, including a zero wait, return the task's current state.
+        let _ = timeout(limit, ended).await;
+        let map = self.newest_map().await;
+        let task = map.tasks.get(&TaskId(id)).ok_or_else(|| ApiError::not_found("task", &id.to_string()))?;
+        let progress = match task.ended {
+            Some(_) => None,
+            None => self.fetch_vm_reports(&map).await.1.get(&id).copied(),
+        };
+        Ok(view::task(task, progress))
+    }
+
+    /// Lists running and recently finished tasks, sorted by ID.
+    async fn tasks(self, query: ListQuery) -> Result<List<Task>, ApiError> {
+        let map = cluster_view::observed_map(&self.services);
+        let (_, progress) = self.fetch_vm_reports(&map).await;
+        let task =
+            |task: &Growing<holdfast_cluster::Task>| view::task(task, progress.get(&task.id.0).copied());
+        query.page(map.tasks.values().map(task).collect(), map.version, |task| key(task.id))
+    }
+
+    /// Returns a task as soon as it finishes or `wait` elapses.
+    async fn task(self, id: u64, wait: Wait) -> Result<Task, ApiError> {
+        self.wait_for_task(id, wait).await
+    }
+
+    /// Cancels a task and discards the object that it was creating.
+    async fn cancel_task(self, id: u64) -> Result<Task, ApiError> {
+        let error = "cancelled".to_owned();
+        self.propose(Command::Task(TaskCommand::End {
+            task: TaskId(id),
+            error: Some(error),
+            now: unix_seconds(),
+        }))
+        .await?;
+        self.audit(ClusterAction::TaskCancelled { task: id });
+        self.wait_for_task(id, Wait::default()).await
+    }
+}

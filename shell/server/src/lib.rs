@@ -1,0 +1,20 @@
+//! The HTTP server of a node: the API, the login, the web console and the metrics page.
+//!
+//! shell/api declares the endpoints, and `handlers` binds each of them to a function. Every request gets a response
+//! within its limits, or is rejected with a typed error.
+#![forbid(unsafe_code)]
+
+mod console;
+mod context;
+pub mod handlers;
+pub mod http;
+mod idempotency;
+mod lifetime;
+pub mod listen;
+mod metrics;
+mod node_metrics;
+pub mod openapi;
+mod pages;
+mod routes;
+mod session;
+mod web;
