@@ -94,7 +94,7 @@ fn damage_ends_a_running_pruning_and_a_check_waits_for_running_backups() {
     let storing =
         begin(&mut map, BackupWork::Store { subject: DEMO, is_scheduled: false }).expect("a backup");
     damage(&mut map, None);
-    assert_eq!(map.tasks[&pruning].error, "stopped, because a bit has flipped");
+    assert_eq!(map.tasks[&pruning].error.as_deref(), Some("stopped, because a bit has flipped"));
     assert_eq!(begin(&mut map, BackupWork::Check), Err(CommandError::BackupRuns(storing)));
 }
 
