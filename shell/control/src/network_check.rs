@@ -37,6 +37,7 @@ pub enum CheckRequest {
     Table,
 }
 
+/// The reply to a [`CheckRequest`].
 #[derive(Debug, Serialize, Deserialize)]
 pub enum CheckReply {
     Listening(BTreeSet<u64>),

@@ -99,6 +99,7 @@ pub enum NodeRequest {
     OpenLoginLink { code: String },
 }
 
+/// The reply to a [`NodeRequest`].
 #[derive(Debug, Serialize, Deserialize)]
 pub enum NodeAnswer {
     Report(NodeReport),
@@ -140,6 +141,7 @@ pub enum NodeAnswer {
     NotUnderstood,
 }
 
+/// The state of a node that is not in the cluster map.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct NodeReport {
     /// Listen address of the console and the API.
