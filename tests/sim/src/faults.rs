@@ -214,6 +214,13 @@ impl World {
         Ok(())
     }
 
+    /// Sometimes moves a client that has just sent a request. A move at a random time rarely meets one in flight.
+    pub(crate) fn may_move_during_request(&mut self, client: usize) {
+        if self.injects(FaultKind::Move) && self.clients[client].outstanding() > 0 && self.rng.one_in(50) {
+            self.client_moves(client);
+        }
+    }
+
     /// Isolates a random node from all other nodes or from just one.
     fn partition(&mut self, lasts: Duration) {
         let node = self.any_node();

@@ -87,7 +87,9 @@ impl World {
                 Some((_, node)) => self.input(node, Input::SessionClosed(connection)),
                 None => Ok(()),
             },
-            Event::ClientTurn { client } => self.step_client(client),
+            Event::ClientTurn { client } => {
+                self.step_client(client).map(|()| self.may_move_during_request(client))
+            }
             Event::SnapshotTurn => self.step_snapshots(),
             Event::Fault => self.inject(),
             Event::Heal(healing) => {

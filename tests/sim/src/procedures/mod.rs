@@ -194,7 +194,7 @@ impl World {
         self.injects(FaultKind::Control) && self.rng.one_in(8)
     }
 
-    fn injects(&self, kind: FaultKind) -> bool {
+    pub(crate) fn injects(&self, kind: FaultKind) -> bool {
         self.faults.active && self.options.faults.contains(&kind)
     }
 
