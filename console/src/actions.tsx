@@ -62,7 +62,7 @@ const upNodes = () => all("node").filter((node) => node.state === "up");
 const nodeChoices = (but?: number | null): [string, string][] =>
   upNodes().filter((node) => node.id !== but).map((node) => [String(node.id), node.name]);
 const pools = () => all("pool").map((pool) => pool.name);
-export const poolField = (): Field[] => (pools().length > 1 ? [{ name: "pool", label: "Pool", kind: "choice", options: pools() }] : []);
+export const poolField = (): Field[] => (pools().length > 1 ? [{ name: "pool", label: "Pool", kind: "choice", value: "default", options: pools() }] : []);
 export const copies = (): Field => ({
   name: "copies", label: "Copies", kind: "choice", value: String(Math.min(3, upNodes().length)),
   options: [1, 2, 3, 5].filter((n) => n <= Math.max(1, all("node").length)).map((n) => [String(n), n === 1 ? "1 – lost with its disk" : String(n)]),
@@ -377,6 +377,15 @@ export const actions: { [N in ObjectType]?: Action<Objects[N]>[] } = {
           act: async ({ after }) => void (await callApi("PUT", `/pools/${encodeURIComponent(pool.name)}/reclaim`, { after_seconds: after === "never" ? null : Number(after) })),
         }),
     },
+    {
+      label: "Delete…", role: "admin", isDangerous: true, fits: (pool) => pool.name !== "default",
+      run: (pool) =>
+        openDialog({
+          title: `Delete the pool ${pool.name}?`, about: "The pool must have no disks and no volumes.",
+          plan: async () => void (await dryRun("DELETE", `/pools/${pathSegment(pool.name)}`)),
+          verb: "Delete", isDangerous: true, act: async () => void (await callApi("DELETE", `/pools/${pathSegment(pool.name)}`)),
+        }),
+    },
   ],
   task: [
     { label: "Cancel", role: "operator", fits: (task) => task.state === "running", order: (task) => ["DELETE", `/tasks/${task.id}`, "Task cancelled"] },
@@ -489,6 +498,15 @@ export const creations: (Action<void> & { type: string })[] = [
           await callApi("POST", "/volumes", withNumbers(values, "copies"));
           go(`/volumes/${values.name}`);
         },
+      }),
+  },
+  {
+    type: "pool", label: "New pool…", role: "admin",
+    run: () =>
+      openDialog({
+        title: "New pool", about: "A pool keeps one kind of disks apart. Add its disks on the pages of the hosts.",
+        fields: [{ name: "name", label: "Name", required: true }],
+        verb: "Create", act: async (values) => void (await callApi("POST", "/pools", values)),
       }),
   },
   {

@@ -4,7 +4,7 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, value};
 use clap::{ArgGroup, Subcommand};
-use holdfast_api::pools::{self, POOLS, SET_RECLAIM, SetReclaim};
+use holdfast_api::pools::{self, CREATE_POOL, CreatePool, DELETE_POOL, POOLS, SET_RECLAIM, SetReclaim};
 use holdfast_api::rebalancing::{
     CopyMove, DiskFill, REBALANCING, Rebalancing, SET_REBALANCING, SetRebalancing,
 };
@@ -18,6 +18,28 @@ pub enum Pool {
   holdfast pool ls
   holdfast --json pool ls | jq '.[].free'")]
     Ls,
+    /// Create a pool, to keep one kind of disks apart
+    #[command(after_help = "Examples:
+  holdfast pool create fast
+  holdfast disk add /dev/nvme1n1 --pool fast
+  holdfast volume create db --size 100G --pool fast
+
+A volume with three copies needs a disk of its pool on three nodes.")]
+    Create {
+        /// Pool name
+        #[arg(value_parser = value::name)]
+        name: String,
+    },
+    /// Delete a pool that has no disks and no volumes
+    #[command(after_help = "Examples:
+  holdfast pool rm fast
+
+Delete its volumes first, also from the bin. Then evacuate and remove its disks.")]
+    Rm {
+        /// Pool name
+        #[arg(value_parser = value::name)]
+        name: String,
+    },
     /// Preview, pause or resume the automatic moves from fuller disks to emptier ones
     #[command(group = ArgGroup::new("action").required(true), after_help = "Examples:
   holdfast pool rebalance --dry-run
@@ -71,6 +93,16 @@ impl Pool {
                     return output::json(&pools);
                 }
                 output::table(COLUMNS, rows(&pools), "No pools.")
+            }
+            Pool::Create { name } => {
+                let said =
+                    format!("Pool {name} is created. Add disks with `holdfast disk add PATH --pool {name}`.");
+                let pool = context.send(&CREATE_POOL, (), &CreatePool { name })?;
+                output::done(context.json(), &pool, &said)
+            }
+            Pool::Rm { name } => {
+                let done = context.ask(&DELETE_POOL, &name)?;
+                output::done(context.json(), &done, &format!("Pool {name} is deleted."))
             }
             Pool::Rebalance { pool, dry_run: true, .. } => {
                 let plan = context.ask(&REBALANCING, &pool)?;

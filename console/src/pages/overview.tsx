@@ -1,5 +1,5 @@
 // The start page: overall health, then alarms, then the inventory.
-import { ActionMenu } from "../actions.js";
+import { ActionMenu, Creations } from "../actions.js";
 import { AlarmList } from "../alarm.js";
 import { alarms, isMuted, urgentAlarms } from "../alarms.js";
 import { useList } from "../answer.js";
@@ -59,7 +59,7 @@ export function Overview() {
           ]} />
       </Section>
       <Charts />
-      <Section title="Space">
+      <Section title="Space" tools={<Creations of="pool" />}>
         <Table rows={all("pool")} id={(pool) => pool.name} empty="No pools." sort="pool" texts
           act={(pool) => <ActionMenu of="pool" it={pool} name={pool.name} />}
           columns={[

@@ -173,6 +173,12 @@ pub enum CommandError {
     MacTaken { mac: String, network: String, vm: String },
     #[error("too little space: the job {0}")]
     NoSpace(Box<Shortage>),
+    #[error("the pool 'default' cannot be deleted, because the first disks of new nodes join it")]
+    DefaultPool,
+    #[error("pool '{name}' still holds volume '{volume}'")]
+    PoolHasVolume { name: String, volume: String },
+    #[error("pool '{name}' still has disk {disk} of node {node}")]
+    PoolHasDisk { name: String, disk: DiskId, node: NodeId },
 }
 
 fn copies_text(copies: u8) -> String {

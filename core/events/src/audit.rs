@@ -16,6 +16,8 @@ pub enum ClusterAction {
     DiskRemoved { disk: DiskId, path: String, node: NodeId },
     DiskLost { disk: DiskId, path: String, node: NodeId, accept_loss: bool },
     DiskEvacuation { disk: DiskId, path: String, node: NodeId, on: bool },
+    PoolCreated { pool: String },
+    PoolDeleted { pool: String },
     Rebalancing { pool: String, paused: bool },
     ReclaimSet { pool: String, after_seconds: Option<u32> },
     NetworkAdded { name: String, device: String },
@@ -62,6 +64,12 @@ impl ClusterAction {
                 let outcome = if paused { "paused" } else { "resumed" };
                 info("pool-rebalancing", format!("the rebalancing of pool {pool} was {outcome}"))
                     .about("pool", pool)
+            }
+            Self::PoolCreated { pool } => {
+                info("pool-created", format!("pool {pool} was created")).about("pool", pool)
+            }
+            Self::PoolDeleted { pool } => {
+                info("pool-deleted", format!("pool {pool} was deleted")).about("pool", pool)
             }
             Self::ReclaimSet { pool, after_seconds } => {
                 let rule = after_seconds.map_or("off".into(), |seconds| format!("on, after {seconds} s"));

@@ -33,6 +33,14 @@ pub struct Pool {
     pub reclaim_after_seconds: Option<u32>,
 }
 
+/// A request to create a pool.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreatePool {
+    /// Pool name.
+    pub name: String,
+}
+
 /// A request to allow or forbid early deletion in a pool.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -43,6 +51,11 @@ pub struct SetReclaim {
 
 pub const POOLS: Endpoint<(), ListQuery, Empty, List<Pool>> =
     Endpoint::get("/v1/pools", "List pools, sorted by name");
+pub const CREATE_POOL: Endpoint<(), Empty, CreatePool, Pool> =
+    Endpoint::post("/v1/pools", Role::Admin, "Create a pool without disks").dry_run();
+pub const DELETE_POOL: Endpoint<String, Empty, Empty, Empty> =
+    Endpoint::delete("/v1/pools/{pool}", Role::Admin, "Delete a pool that has no disks and no volumes")
+        .dry_run();
 pub const SET_RECLAIM: Endpoint<String, Empty, SetReclaim, Pool> = Endpoint::put(
     "/v1/pools/{pool}/reclaim",
     Role::Admin,

@@ -25,8 +25,6 @@ use thiserror::Error;
 
 pub use file::{EXPLANATION, render};
 
-/// Name of the pool that `init` creates.
-pub const DEFAULT_POOL: &str = "default";
 /// Default time for which the data thread polls before it sleeps.
 pub const BUSY_POLL: Duration = Duration::from_micros(100);
 /// Maximum length of a node, cluster, pool or volume name.

@@ -3,7 +3,7 @@
 
 use holdfast_api::error::list_hint;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::CommandError;
+use holdfast_cluster::{CommandError, DEFAULT_POOL};
 use holdfast_consensus::ProposeError;
 
 /// Returns the API error for a command that the control plane has rejected.
@@ -54,10 +54,24 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         E::NoSuchNode(_) => return (NotFound, list_hint("node")),
         E::NoSuchDisk(_) => return (NotFound, list_hint("disk")),
         E::NoSuchVolume(_) => return (NotFound, list_hint("volume")),
+        E::NotEnoughDisks { pool, have, need, .. } if have < need && pool != DEFAULT_POOL => {
+            return (
+                Refused,
+                format!("ask for fewer copies, or run `holdfast disk add --pool {pool}` on another node"),
+            );
+        }
         E::NotEnoughDisks { have, need, .. } if have < need => {
             (Refused, "ask for fewer copies, or add a disk on another node (`holdfast disk add` there)")
         }
         E::NotEnoughDisks { .. } => (Refused, "start the nodes that are down; `holdfast node ls` lists them"),
+        E::DefaultPool => (Refused, "leave it empty if you do not need it"),
+        E::PoolHasVolume { .. } => (
+            Conflict,
+            "delete the pool's volumes, VMs and images first, also from the bin (`holdfast bin ls`)",
+        ),
+        E::PoolHasDisk { .. } => {
+            (Conflict, "remove its disks first, with `holdfast disk evacuate` and `holdfast disk rm`")
+        }
         E::PoolTooSmall { .. } => (Refused, "choose a smaller size, or add disks with `holdfast disk add`"),
         E::NoSpace(shortage) if shortage.needed + shortage.reserve <= shortage.free => (
             Refused,

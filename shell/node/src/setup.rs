@@ -11,10 +11,9 @@ use holdfast_api::joining::{JOIN, JoinAnswer, JoinRequest};
 use holdfast_api::token::{AdminToken, JOIN_TOKEN_HOURS, JoinToken, Secret, to_hex};
 use holdfast_api::{ApiError, Client};
 use holdfast_atomic as atomic;
-use holdfast_cluster::Format;
+use holdfast_cluster::{DEFAULT_POOL, Format};
 use holdfast_control::config::{
-    Bootstrap, BootstrapMode, Config, ConfigError, DEFAULT_POOL, DataDir, LocalDisk, MAX_NAME, Ports,
-    is_valid_name, render,
+    Bootstrap, BootstrapMode, Config, ConfigError, DataDir, LocalDisk, MAX_NAME, Ports, is_valid_name, render,
 };
 use holdfast_control::new_disk::{ClaimedDisk, DiskRefused, DiskSpec, new_disk_id, random_u128};
 use holdfast_net::ca::AuthorityPemError;

@@ -14,6 +14,7 @@ mod initiators;
 mod lagging_copy;
 mod late_writes;
 mod new_sessions;
+mod pools;
 mod power;
 mod quorum_reads;
 mod random_histories;

@@ -2,15 +2,12 @@
 
 use crate::apply::{Changed, Outcome, check_limit, check_name, check_path, set};
 use crate::{
-    ClusterMap, CommandError, Format, MAX_NODES, NewNode, Node, NodeService, NodeState, Pool, SingleResult,
-    UnixSeconds,
+    ClusterMap, CommandError, DEFAULT_POOL, Format, MAX_NODES, NewNode, Node, NodeService, NodeState, Pool,
+    SingleResult, UnixSeconds,
 };
 use alloc::string::String;
 use alloc::sync::Arc;
 use holdfast_types::{ClusterId, NodeId, ProcessIncarnation, ReplicaRef, SegmentInfo};
-
-/// Name of the pool that `holdfast init` creates.
-const DEFAULT_POOL: &str = "default";
 
 pub(crate) fn bootstrap(map: &mut ClusterMap, cluster: ClusterId, name: String, first: NewNode) -> Outcome {
     let id = NodeId(1);

@@ -1,7 +1,7 @@
 //! Command handlers for pools.
 
 use crate::apply::{Changed, Outcome, check_limit, check_name, set};
-use crate::{ClusterMap, CommandError, MAX_POOLS, Pool, SingleResult};
+use crate::{ClusterMap, CommandError, DEFAULT_POOL, MAX_POOLS, Pool, SingleResult};
 use alloc::string::String;
 
 pub(crate) fn create_pool(map: &mut ClusterMap, name: String) -> Outcome {
@@ -11,6 +11,22 @@ pub(crate) fn create_pool(map: &mut ClusterMap, name: String) -> Outcome {
     }
     check_limit("pools", map.pools.len(), MAX_POOLS)?;
     map.pools.insert(name.clone(), Pool::new(name));
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+pub(crate) fn delete_pool(map: &mut ClusterMap, name: String) -> Outcome {
+    find(map, name.clone())?;
+    if name == DEFAULT_POOL {
+        return Err(CommandError::DefaultPool);
+    }
+    // Hidden volumes count too, because the bin or a clone still needs their data.
+    if let Some(volume) = map.volumes.values().find(|volume| volume.pool == name) {
+        return Err(CommandError::PoolHasVolume { name, volume: volume.name.clone() });
+    }
+    if let Some(disk) = map.disks.values().find(|disk| disk.pool == name) {
+        return Err(CommandError::PoolHasDisk { name, disk: disk.id, node: disk.node });
+    }
+    map.pools.remove(&name);
     Ok((SingleResult::Done, Changed::Yes))
 }
 

@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 pub enum PoolCommand {
     /// Creates a pool without disks.
     Create { name: String },
+    /// Deletes a pool that has no disks and no volumes.
+    Delete { name: String },
     /// Pauses or resumes the balancing of a pool. Moves in progress continue.
     PauseBalancing { pool: String, paused: bool },
     /// Sets [`crate::Pool::reclaim_after_seconds`].
@@ -18,12 +20,13 @@ pub enum PoolCommand {
 
 impl PoolCommand {
     pub(crate) fn is_idempotent(&self) -> bool {
-        !matches!(self, Self::Create { .. })
+        !matches!(self, Self::Create { .. } | Self::Delete { .. })
     }
 
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
         match self {
             Self::Create { name } => pools::create_pool(map, name),
+            Self::Delete { name } => pools::delete_pool(map, name),
             Self::PauseBalancing { pool, paused } => pools::pause_balancing(map, pool, paused),
             Self::SetReclaim { pool, after_seconds } => pools::set_reclaim(map, pool, after_seconds),
         }

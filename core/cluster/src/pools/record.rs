@@ -1,8 +1,12 @@
 //! The record of a pool.
 
-use crate::ClusterMap;
+use crate::{ClusterMap, DiskState};
+use alloc::collections::BTreeSet;
 use alloc::string::String;
 use serde::{Deserialize, Serialize};
+
+/// Name of the pool that a cluster begins with. The first disks of each node join it.
+pub const DEFAULT_POOL: &str = "default";
 
 /// A group of disks on which volumes are placed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +25,15 @@ impl Pool {
 }
 
 impl ClusterMap {
+    /// Returns the number of nodes that have a disk in the pool, apart from failed and evacuating disks.
+    pub fn nodes_in_pool(&self, pool: &str) -> usize {
+        let disks = self
+            .disks
+            .values()
+            .filter(|d| d.pool == pool && d.state != DiskState::Failed && !d.is_evacuating);
+        BTreeSet::from_iter(disks.map(|disk| disk.node)).len()
+    }
+
     pub fn is_balancing_paused(&self, pool: &str) -> bool {
         self.pools.get(pool).is_some_and(|pool| pool.is_balancing_paused)
     }

@@ -1,6 +1,7 @@
 //! Tests of the data directory and the configuration.
 
 use super::*;
+use holdfast_cluster::DEFAULT_POOL;
 use holdfast_net::Member;
 use holdfast_types::KeyHash;
 

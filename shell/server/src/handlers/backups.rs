@@ -15,10 +15,9 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup::Manifest;
 use holdfast_cluster::{
     self as cluster, Attempt, BackupCommand, BackupJob, BackupState, BackupWork, ClusterMap, Command,
-    CommandResult, NewDisk, Restored, Subject, USER_NETWORK,
+    CommandResult, DEFAULT_POOL, NewDisk, Restored, Subject, USER_NETWORK,
 };
 use holdfast_control::backups::{Description, Repository, begin_command};
-use holdfast_control::config::DEFAULT_POOL;
 use holdfast_control::events::object_of;
 use holdfast_control::rejection::{rejected, unexpected_result};
 use holdfast_control::unix_seconds;

@@ -8,8 +8,8 @@ use holdfast_api::disks::{
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::nodes::DeclareLost;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Command, DiskCommand, DiskState, segments_needing_disk};
-use holdfast_control::config::{DEFAULT_POOL, LocalDisk};
+use holdfast_cluster::{ClusterMap, Command, DEFAULT_POOL, DiskCommand, DiskState, segments_needing_disk};
+use holdfast_control::config::LocalDisk;
 use holdfast_control::new_disk::{DiskRefused, DiskSpec, new_disk_id};
 use holdfast_control::preparing::PreparingDisk;
 use holdfast_control::rejection::unexpected_result;
@@ -67,7 +67,8 @@ impl Context {
         self.services.check_membership()?;
         let services = &self.services;
         let pool = request.pool.unwrap_or_else(|| DEFAULT_POOL.into());
-        if !services.map().pools.contains_key(&pool) {
+        // Another node may have created the pool a moment ago.
+        if !self.confirmed_map().await?.pools.contains_key(&pool) {
             return Err(ApiError::not_found("pool", &pool));
         }
         let spec = DiskSpec { path: PathBuf::from(&request.path), size: request.size };

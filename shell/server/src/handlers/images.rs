@@ -7,8 +7,7 @@ use holdfast_api::images::{ADD_IMAGE, AddImage, DELETE_IMAGE, IMAGES, Image, is_
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{Command, CommandResult, ImageCommand, NewDisk, NewImage};
-use holdfast_control::config::DEFAULT_POOL;
+use holdfast_cluster::{Command, CommandResult, DEFAULT_POOL, ImageCommand, NewDisk, NewImage};
 use holdfast_control::curl::without_secrets;
 use holdfast_control::rejection::unexpected_result;
 use holdfast_control::vms::images::probe_file;
@@ -35,7 +34,11 @@ impl Context {
         let map = self.newest_map().await;
         let volume = format!("image-{}", request.name);
         let size = virtual_size.next_multiple_of(BLOCK_BYTES as u64);
-        let copies = default_copies(&map);
+        // Another pool may span fewer nodes than the cluster has, and a request cannot choose an image's copies.
+        let copies = match u8::try_from(map.nodes_in_pool(&pool)) {
+            Ok(nodes) if pool != DEFAULT_POOL => nodes.clamp(1, default_copies(&map)),
+            _ => default_copies(&map),
+        };
         let shown = without_secrets(&source);
         let what = format!("create image {} from {shown}", request.name);
         let new = NewImage {

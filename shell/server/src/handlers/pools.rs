@@ -4,7 +4,7 @@ use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::ApiError;
 use holdfast_api::list::{List, ListQuery};
-use holdfast_api::pools::{POOLS, Pool, SET_RECLAIM, SetReclaim};
+use holdfast_api::pools::{CREATE_POOL, CreatePool, DELETE_POOL, POOLS, Pool, SET_RECLAIM, SetReclaim};
 use holdfast_cluster::{Command, PoolCommand};
 use holdfast_control::view;
 use holdfast_events::ClusterAction;
@@ -12,6 +12,8 @@ use holdfast_events::ClusterAction;
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
         .on(&POOLS, |ask| ask.node.pools(ask.query))
+        .on(&CREATE_POOL, |ask| ask.node.create_pool(ask.body.name))
+        .on(&DELETE_POOL, |ask| ask.node.delete_pool(ask.path))
         .on(&SET_RECLAIM, |ask| ask.node.set_reclaim(ask.path, ask.body))
 }
 
@@ -23,11 +25,28 @@ impl Context {
         query.page(pools, map.version, |pool| pool.name.clone())
     }
 
+    async fn create_pool(self, pool: String) -> Result<Pool, ApiError> {
+        self.propose(Command::Pool(PoolCommand::Create { name: pool.clone() })).await?;
+        self.audit(ClusterAction::PoolCreated { pool: pool.clone() });
+        self.show_pool(pool).await
+    }
+
+    async fn delete_pool(self, pool: String) -> Result<(), ApiError> {
+        self.propose(Command::Pool(PoolCommand::Delete { name: pool.clone() })).await?;
+        self.audit(ClusterAction::PoolDeleted { pool });
+        self.newest_map().await;
+        Ok(())
+    }
+
     async fn set_reclaim(self, pool: String, request: SetReclaim) -> Result<Pool, ApiError> {
         let SetReclaim { after_seconds } = request;
         let command = PoolCommand::SetReclaim { pool: pool.clone(), after_seconds };
         self.propose(Command::Pool(command)).await?;
         self.audit(ClusterAction::ReclaimSet { pool: pool.clone(), after_seconds });
+        self.show_pool(pool).await
+    }
+
+    async fn show_pool(&self, pool: String) -> Result<Pool, ApiError> {
         let found = view::pools(&*self.newest_map().await).into_iter().find(|other| other.name == pool);
         found.ok_or_else(|| ApiError::not_found("pool", &pool))
     }

@@ -11,10 +11,9 @@ use holdfast_api::vm_devices::{
 use holdfast_api::vms::{CreateInterface, Vm, VmState};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    AddedDisk, ClusterMap, Command, Interface, InterfaceChange, NewDisk, SingleCommand, VmChange, VmCommand,
-    VmDevice, VmDiskChange,
+    AddedDisk, ClusterMap, Command, DEFAULT_POOL, Interface, InterfaceChange, NewDisk, SingleCommand,
+    VmChange, VmCommand, VmDevice, VmDiskChange,
 };
-use holdfast_control::config::DEFAULT_POOL;
 use holdfast_control::rejection::unexpected_result;
 use holdfast_control::unix_seconds;
 use holdfast_control::vms::blueprint::new_mac;

@@ -14,10 +14,10 @@ use holdfast_api::vms::{
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, DesiredState, DiskContent, Interface, NewDisk, NewVm,
-    SingleCommand, Subject, USER_NETWORK, VmCommand, VmExit, VmExitKind, VmSettings, VmSpec, VmStall,
+    ClusterMap, Command, CommandError, CommandResult, DEFAULT_POOL, DesiredState, DiskContent, Interface,
+    NewDisk, NewVm, SingleCommand, Subject, USER_NETWORK, VmCommand, VmExit, VmExitKind, VmSettings, VmSpec,
+    VmStall,
 };
-use holdfast_control::config::DEFAULT_POOL;
 use holdfast_control::node_requests::{NodeAnswer, NodeRequest};
 use holdfast_control::rejection::{rejected, unexpected_result};
 use holdfast_control::vms::blueprint::{new_uuid, seed};

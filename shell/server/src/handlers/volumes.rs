@@ -11,10 +11,9 @@ use holdfast_api::volumes::{
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, SingleCommand, Subject, TaskCommand, TaskWork,
-    VolumeCommand,
+    ClusterMap, Command, CommandError, CommandResult, DEFAULT_POOL, SingleCommand, Subject, TaskCommand,
+    TaskWork, VolumeCommand,
 };
-use holdfast_control::config::DEFAULT_POOL;
 use holdfast_control::node_requests::NodeReport;
 use holdfast_control::peers::Answers;
 use holdfast_control::rejection::{rejected, unexpected_result};
