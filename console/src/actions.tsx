@@ -306,6 +306,15 @@ export const actions: { [N in ObjectType]?: Action<Objects[N]>[] } = {
       order: (node) => ["PUT", `/nodes/${node.id}/maintenance`, `${node.name} can run VMs again`, { on: false }],
     },
     {
+      label: "Rename…", role: "admin",
+      run: (node) =>
+        openDialog({
+          title: `Rename ${node.name}`, about: "Nothing restarts. The node keeps its ID.",
+          fields: [{ name: "name", label: "Name", value: node.name, required: true }],
+          verb: "Rename", act: async (values) => void (await callApi("PUT", `/nodes/${node.id}/name`, values)),
+        }),
+    },
+    {
       label: "Set failure domain…", role: "admin",
       run: (node) =>
         openDialog({

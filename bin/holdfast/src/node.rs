@@ -7,7 +7,9 @@ use crate::maintenance::{self, Switch};
 use crate::{disk, output};
 use clap::Subcommand;
 use holdfast_api::cluster::STATUS;
-use holdfast_api::nodes::{self, CHANGE_NODE, DeclareLost, LOSE_NODE, NODE, NODES, REMOVE_NODE, STOP_NODE};
+use holdfast_api::nodes::{
+    self, CHANGE_NODE, DeclareLost, LOSE_NODE, NODE, NODES, REMOVE_NODE, RENAME_NODE, STOP_NODE,
+};
 use holdfast_api::volumes::Session;
 use holdfast_control::config::RunOptions;
 use holdfast_grammar::guard;
@@ -116,6 +118,19 @@ The host still has the API's admin token. Replace it with `holdfast token rotate
         /// Node ID or name
         name: String,
     },
+    /// Give a node another name
+    #[command(after_help = "Examples:
+  holdfast node rename beta rack2-a
+  holdfast node rename 3 gamma
+
+Nothing restarts, and the node may be down. Its ID and the host's own name stay as they are.")]
+    Rename {
+        /// Node ID or name
+        name: String,
+        /// The new name
+        #[arg(value_parser = crate::value::name)]
+        new_name: String,
+    },
     /// Set the rack or room with which a host may fail
     #[command(after_help = "Examples:
   holdfast node set beta --failure-domain rack2
@@ -185,6 +200,11 @@ impl Node {
                 let said = format!(
                     "Node {name} is removed. Its host still has the admin token; `holdfast token rotate` replaces it."
                 );
+                output::done(context.json(), &done, &said)
+            }
+            Node::Rename { name, new_name } => {
+                let said = format!("Node {name} is now named {new_name}.");
+                let done = context.send(&RENAME_NODE, &name, &nodes::RenameNode { name: new_name })?;
                 output::done(context.json(), &done, &said)
             }
             Node::Set { name, failure_domain } => {

@@ -277,7 +277,7 @@ fn a_daemon_that_cannot_start_says_why_in_one_line() {
         code == 1 && err.contains("set up this host with `holdfast init` or `holdfast join`"),
         "{code} {err}"
     );
-    std::fs::write(folder.path().join("holdfast.toml"), "name = 'a'\naddress = 'b'\n").unwrap();
+    std::fs::write(folder.path().join("holdfast.toml"), "# A comment.\naddress = 'b'\n").unwrap();
     let (code, err) = fails(folder.path(), "node run --log-format json");
     assert!(
         code == 2 && err.contains("holdfast.toml, line 2: address \"b\" is not an IP address"),
@@ -426,7 +426,7 @@ fn a_second_host_joins_with_the_printed_token() {
     let checked = run(&two, "config check");
     assert_eq!(
         String::from_utf8(checked.stdout).unwrap().lines().skip(1).collect::<Vec<_>>(),
-        ["name = \"node-2\"", "address = \"127.0.0.2\""]
+        ["address = \"127.0.0.2\""]
     );
 }
 

@@ -208,6 +208,8 @@ pub enum NameFault {
         /// The first invalid character.
         bad: char,
     },
+    #[error("it would be taken for an ID")]
+    Number,
 }
 
 const _: () = assert!(crate::MAX_NAME_CHARS == 63, "the messages above name this number");

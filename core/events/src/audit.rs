@@ -10,6 +10,7 @@ use holdfast_types::{DiskId, NodeId};
 pub enum ClusterAction {
     NodeJoined { node: NodeId, name: String },
     NodeRemoved { node: NodeId, name: String },
+    NodeRenamed { node: NodeId, from: String, to: String },
     NodeLost { node: NodeId, accept_loss: bool },
     FailureDomainSet { node: NodeId, name: String },
     DiskAdded { disk: DiskId, path: String },
@@ -41,6 +42,10 @@ impl ClusterAction {
                 format!("node {node} and its disks were declared lost{}", loss(accept_loss)),
             )
             .about("node", node),
+            Self::NodeRenamed { node, from, to } => {
+                info("node-renamed", format!("node {node} was renamed from {from} to {to}"))
+                    .about("node", node)
+            }
             Self::FailureDomainSet { node, name } => {
                 info("node-changed", format!("the failure domain of node {node} is now '{name}'"))
                     .about("node", node)

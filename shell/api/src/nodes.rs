@@ -128,6 +128,16 @@ pub struct ChangeNode {
     pub failure_domain: String,
 }
 
+/// A request to rename a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RenameNode {
+    /// The new name.
+    pub name: String,
+}
+
+pub const RENAME_NODE: Endpoint<String, Empty, RenameNode, Empty> =
+    Endpoint::put("/v1/nodes/{node}/name", Role::Admin, "Rename a node, which may be down");
 pub const CHANGE_NODE: Endpoint<String, Empty, ChangeNode, Empty> =
     Endpoint::patch("/v1/nodes/{node}", Role::Admin, "Set a node's failure domain");
 pub const NODES: Endpoint<(), ListQuery, Empty, List<Node>> =

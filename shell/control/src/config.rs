@@ -291,7 +291,6 @@ impl Default for Ports {
 /// The validated configuration of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    pub name: String,
     /// The address at which other nodes reach this node.
     pub address: IpAddr,
     /// The method by which a segment owner on this node confirms that it is still the owner before it serves
@@ -312,10 +311,9 @@ pub struct Config {
 
 impl Config {
     /// Creates a configuration with default values for all optional settings.
-    pub fn new(name: String, address: IpAddr) -> Self {
+    pub fn new(address: IpAddr) -> Self {
         let local = local_address(address);
         Self {
-            name,
             address,
             reads: ReadCheck::Lease,
             ports: Ports::default(),
@@ -429,6 +427,8 @@ pub struct Bootstrap {
 pub enum BootstrapMode {
     /// The node creates a new cluster.
     Init {
+        /// The node's first name. Afterwards, only the cluster map has the name.
+        node_name: String,
         /// SHA-256 hash of the first join token's secret, in hexadecimal.
         token_hash: String,
         /// Expiry time of the join token, in Unix milliseconds.

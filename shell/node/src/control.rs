@@ -236,12 +236,14 @@ async fn direct(
 /// Creates the cluster that `init` prepared. Does nothing on a joining node, which waits to be admitted to
 /// the Raft group.
 async fn first_run(shared: &Shared, bootstrap: &Bootstrap) -> anyhow::Result<()> {
-    let BootstrapMode::Init { token_hash, token_expires_ms } = &bootstrap.start else { return Ok(()) };
+    let BootstrapMode::Init { node_name, token_hash, token_expires_ms } = &bootstrap.start else {
+        return Ok(());
+    };
     let command = Command::Bootstrap {
         cluster: bootstrap.cluster,
         name: bootstrap.cluster_name.clone(),
         first: NewNode {
-            name: shared.config.name.clone(),
+            name: node_name.clone(),
             address: shared.config.node_address().to_string(),
             key: shared.identity.key(),
         },

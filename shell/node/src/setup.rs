@@ -159,7 +159,11 @@ pub fn init(
     let token = JoinToken { address: config.join_address(), pin, secret: Secret::generate() };
     let token_expires_ms =
         holdfast_control::unix_ms() + Duration::from_secs(JOIN_TOKEN_HOURS * 3600).as_millis() as u64;
-    let start = BootstrapMode::Init { token_hash: to_hex(&token.secret.hash()), token_expires_ms };
+    let start = BootstrapMode::Init {
+        node_name: options.name.clone(),
+        token_hash: to_hex(&token.secret.hash()),
+        token_expires_ms,
+    };
     let bootstrap = Bootstrap {
         cluster,
         cluster_name: cluster_name.to_owned(),
@@ -311,7 +315,7 @@ fn make_private(folder: &Path) -> Result<(), SetupError> {
 
 fn config(options: &SetupOptions) -> Config {
     let api = options.management_address.unwrap_or(options.address);
-    Config { ports: options.ports, api, ..Config::new(options.name.clone(), options.address) }
+    Config { ports: options.ports, api, ..Config::new(options.address) }
 }
 
 /// Writes the node's files and wipes its disks. Writes `holdfast.toml` last, because its presence marks the

@@ -13,6 +13,7 @@ mod partition;
 mod quorum;
 mod raft_state_lost;
 mod recover;
+mod rename;
 mod service;
 mod unwritable;
 mod voters;

@@ -2,8 +2,8 @@
 
 use crate::apply::{Changed, Outcome, check_limit, check_name, check_path, set};
 use crate::{
-    ClusterMap, CommandError, DEFAULT_POOL, Format, MAX_NODES, NewNode, Node, NodeService, NodeState, Pool,
-    SingleResult, UnixSeconds,
+    ClusterMap, CommandError, DEFAULT_POOL, Format, MAX_NODES, NameFault, NewNode, Node, NodeService,
+    NodeState, Pool, SingleResult, UnixSeconds,
 };
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -12,7 +12,7 @@ use holdfast_types::{ClusterId, NodeId, ProcessIncarnation, ReplicaRef, SegmentI
 pub(crate) fn bootstrap(map: &mut ClusterMap, cluster: ClusterId, name: String, first: NewNode) -> Outcome {
     let id = NodeId(1);
     if map.cluster != ClusterId::default() {
-        let same = map.cluster == cluster && map.nodes.get(&id).is_some_and(|n| n.name == first.name);
+        let same = map.cluster == cluster && map.nodes.get(&id).is_some_and(|n| n.key == first.key);
         return match same {
             true => Ok((SingleResult::Node(id), Changed::No)),
             false => Err(CommandError::AlreadyBootstrapped { have: map.cluster }),
@@ -151,6 +151,17 @@ pub(crate) fn set_service(
     service: NodeService,
 ) -> Outcome {
     set(&mut current(map, node, incarnation)?.service, service)
+}
+
+pub(crate) fn rename(map: &mut ClusterMap, node: NodeId, name: String) -> Outcome {
+    check_name("node", &name)?;
+    if name.parse::<u16>().is_ok() {
+        return Err(CommandError::BadName { what: "node".into(), name, fault: NameFault::Number });
+    }
+    if map.node_named(&name).is_some_and(|other| other.id != node) {
+        return Err(CommandError::NameTaken { what: "node".into(), name });
+    }
+    set(&mut find(map, node)?.name, name)
 }
 
 pub(crate) fn set_failure_domain(map: &mut ClusterMap, node: NodeId, name: Option<String>) -> Outcome {

@@ -42,6 +42,8 @@ pub enum NodeCommand {
     SetService { node: NodeId, incarnation: ProcessIncarnation, service: NodeService },
     /// Reports a host's capabilities for running VMs.
     SetCapabilities { node: NodeId, facts: Growing<HostCapabilities> },
+    /// Changes a node's name. Everything else refers to a node by its ID.
+    Rename { node: NodeId, name: String },
     /// Puts a node into a failure domain. `None` takes it out.
     SetFailureDomain { node: NodeId, name: Option<String> },
     /// Turns maintenance mode on or off. A node in maintenance should run no VMs.
@@ -73,6 +75,7 @@ impl NodeCommand {
             Self::SetCapabilities { node, facts } => {
                 set(&mut nodes::find(map, node)?.capabilities, Some(facts))
             }
+            Self::Rename { node, name } => nodes::rename(map, node, name),
             Self::SetFailureDomain { node, name } => nodes::set_failure_domain(map, node, name),
             Self::SetMaintenance { node, on, now } => nodes::maintain(map, node, on, now),
             Self::ReportGuard { node, summary } => set(&mut nodes::find(map, node)?.guard, Some(summary)),

@@ -1,6 +1,6 @@
 //! Parses, validates and renders `holdfast.toml`.
 
-use super::{BUSY_POLL, Config, MAX_NAME, Ports, is_valid_name, local_address};
+use super::{BUSY_POLL, Config, Ports, local_address};
 use holdfast_data::MAX_BUSY_POLL;
 use holdfast_net::hello::DATA_PORT_OFFSET;
 use holdfast_replication::ReadCheck;
@@ -13,9 +13,7 @@ use toml::Spanned;
 /// Description of every configuration key, printed by `holdfast config explain`.
 pub const EXPLANATION: &str = "\
 # holdfast.toml is in each node's data directory. Restart the daemon after you change it.
-
-# Node name: 1 to 63 characters (a-z, 0-9 and inner hyphens). Required.
-name = \"alpha\"
+# The node's name is not set here; `holdfast node rename` changes it.
 
 # IP address at which the other nodes reach this node. Required. To change it, stop the node, edit
 # this line and start the node. It notifies the other nodes.
@@ -53,10 +51,15 @@ nbd = \"127.0.0.1\"     # NBD has no authentication: anyone who reaches this add
 # 2 = \"198.51.100.2\"
 ";
 
+/// A file that tries to set the node's name.
+#[derive(Deserialize)]
+struct Named {
+    name: Spanned<String>,
+}
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct FileConfig {
-    name: Spanned<String>,
     address: Spanned<String>,
     reads: Option<Spanned<String>>,
     busy_poll_us: Option<Spanned<i64>>,
@@ -91,16 +94,15 @@ type LineError = (usize, String);
 
 /// Parses and validates the text of `holdfast.toml`.
 pub(super) fn parse(text: &str) -> Result<Config, LineError> {
+    if let Ok(Named { name }) = toml::from_str(text) {
+        let reason = "the node's name cannot be set here; delete this line, and use `holdfast node rename`";
+        return Err((line_of(text, name.span().start), reason.into()));
+    }
     let file: FileConfig = toml::from_str(text).map_err(|e| {
         let line = e.span().map_or(1, |span| line_of(text, span.start));
         (line, e.message().replace('\n', " "))
     })?;
     let at = |span: std::ops::Range<usize>, reason: String| (line_of(text, span.start), reason);
-    let name = file.name.as_ref();
-    if !is_valid_name(name) {
-        let reason = format!("name {name:?} must be 1 to {MAX_NAME} characters: a-z, 0-9 and inner hyphens");
-        return Err(at(file.name.span(), reason));
-    }
     let ip = |key: &str, value: &Spanned<String>| {
         let text = value.as_ref();
         let wrong =
@@ -143,7 +145,6 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
         Ok((NodeId(node.parse().map_err(wrong)?), ip(&format!("moved.{node}"), address)?))
     };
     Ok(Config {
-        name: name.clone(),
         address,
         reads,
         ports: ports(text, &file.ports)?,
@@ -196,7 +197,7 @@ fn line_of(text: &str, at: usize) -> usize {
 /// Renders the configuration as TOML for `init` and `join`, omitting default values.
 pub fn render(config: &Config) -> String {
     let mut text = String::from("# `holdfast config explain` says what can be set here.\n");
-    text.push_str(&format!("name = \"{}\"\naddress = \"{}\"\n", config.name, config.address));
+    text.push_str(&format!("address = \"{}\"\n", config.address));
     if config.reads == ReadCheck::Quorum {
         text.push_str("reads = \"quorum\"\n");
     }

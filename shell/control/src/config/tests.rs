@@ -23,7 +23,7 @@ fn rendered_config_round_trips() {
     for (address, ports) in
         [("127.0.0.2", Ports::default()), ("192.0.2.9", Ports { api: 9, ..Ports::default() })]
     {
-        let mut config = Config::new("alpha".into(), address.parse().unwrap());
+        let mut config = Config::new(address.parse().unwrap());
         config.ports = ports;
         config.reads = ReadCheck::Quorum;
         config.busy_poll = Duration::ZERO;
@@ -36,28 +36,28 @@ fn rendered_config_round_trips() {
 #[test]
 fn the_explanation_is_itself_a_valid_configuration_of_defaults() {
     let config = file::parse(EXPLANATION).unwrap();
-    assert_eq!(config, Config::new("alpha".into(), "192.0.2.1".parse().unwrap()));
+    assert_eq!(config, Config::new("192.0.2.1".parse().unwrap()));
 }
 
 #[test]
 fn initiators_are_served_on_this_host_unless_told_otherwise() {
-    let remote = Config::new("a".into(), "192.0.2.1".parse().unwrap());
+    let remote = Config::new("192.0.2.1".parse().unwrap());
     assert_eq!(remote.iscsi_address().to_string(), "127.0.0.1:3260");
     assert!(!remote.iscsi_needs_chap());
-    let local = Config::new("a".into(), "127.0.0.3".parse().unwrap());
+    let local = Config::new("127.0.0.3".parse().unwrap());
     assert_eq!(local.nbd_address().to_string(), "127.0.0.3:10809");
-    let open = file::parse("name='a'\naddress='192.0.2.1'\n[listen]\niscsi='0.0.0.0'").unwrap();
+    let open = file::parse("address='192.0.2.1'\n[listen]\niscsi='0.0.0.0'").unwrap();
     assert!(open.iscsi_needs_chap());
 }
 
 #[test]
 fn every_mistake_is_named_with_its_line_and_what_is_allowed() {
-    let head = "name = \"a\"\naddress = \"127.0.0.1\"\n";
+    let head = "# A comment.\naddress = \"127.0.0.1\"\n";
     let mistakes: Vec<String> = [
-        "address = \"127.0.0.1\"\n".to_owned(),
-        "name = \"A b\"\naddress = \"127.0.0.1\"\n".to_owned(),
-        "name = \"a\"\naddress = \"localhost\"\n".to_owned(),
-        "name = \"a\"\naddress = \"0.0.0.0\"\n".to_owned(),
+        "reads = \"lease\"\n".to_owned(),
+        "name = \"beta\"\naddress = \"127.0.0.1\"\n".to_owned(),
+        "# A comment.\naddress = \"localhost\"\n".to_owned(),
+        "# A comment.\naddress = \"0.0.0.0\"\n".to_owned(),
         format!("{head}reads = \"any\"\n"),
         format!("{head}[moved]\nbeta = \"192.0.2.2\"\n"),
         format!("{head}[moved]\n2 = \"beta\"\n"),

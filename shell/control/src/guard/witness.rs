@@ -30,6 +30,8 @@ struct Witnessed {
     witness: Witness,
     unsaved: Vec<Entry>,
     saved: WitnessMemory,
+    /// The name under which `holdfast guard` finds the copy. `None` until there is a copy.
+    saved_name: Option<String>,
     write_error: Option<String>,
 }
 
@@ -119,13 +121,14 @@ async fn choose_hosts(services: &Services, map: &ClusterMap) -> BTreeMap<NodeId,
             let loaded = loaded.inspect_err(
                 |error| tracing::warn!(%host, %error, "cannot read the state of a witness; it starts anew"),
             );
-            let (_, saved) = loaded.unwrap_or_default();
+            let (name, saved) = loaded.unwrap_or_default();
+            let saved_name = Some(name).filter(|name| !name.is_empty());
             let witness =
                 if rank < WITNESSES { Witness::new } else { Witness::substitute }(host, saved.clone());
-            services
-                .witnesses
-                .lock()
-                .insert(host, Witnessed { witness, unsaved: Vec::new(), saved, write_error: None });
+            services.witnesses.lock().insert(
+                host,
+                Witnessed { witness, unsaved: Vec::new(), saved, saved_name, write_error: None },
+            );
         }
     }
     services.witnesses.is_loaded.store(true, Ordering::Relaxed);
@@ -135,18 +138,23 @@ async fn choose_hosts(services: &Services, map: &ClusterMap) -> BTreeMap<NodeId,
 pub(super) async fn store(services: &Services) {
     loop {
         sleep(TICK_INTERVAL).await;
+        let map = services.map();
         let work = Vec::from_iter(services.witnesses.lock().iter().filter_map(|(host, it)| {
-            let is_due = !it.unsaved.is_empty() || *it.witness.memory() != it.saved;
-            is_due.then(|| (*host, it.unsaved.clone(), it.witness.memory().clone()))
+            let name = map.nodes.get(host).map(|node| &node.name).or(it.saved_name.as_ref());
+            let is_renamed = it.saved_name.is_some() && it.saved_name.as_ref() != name;
+            let is_due = is_renamed || !it.unsaved.is_empty() || *it.witness.memory() != it.saved;
+            is_due.then(|| {
+                (*host, name.cloned().unwrap_or_default(), it.unsaved.clone(), it.witness.memory().clone())
+            })
         }));
-        for (host, entries, memory) in work {
-            let name = services.map().nodes.get(&host).map(|node| node.name.clone()).unwrap_or_default();
+        for (host, name, entries, memory) in work {
             let (copy, count) = (JournalCopy::new(services.dir.path(), host), entries.len());
-            let stored = blocking(move || copy.store(&name, &entries, &memory).map(|()| memory)).await;
+            let stored =
+                blocking(move || copy.store(&name, &entries, &memory).map(|()| (name, memory))).await;
             services.witnesses.lock().entry(host).and_modify(|it| match stored {
-                Ok(memory) => {
+                Ok((name, memory)) => {
                     it.unsaved.drain(..count.min(it.unsaved.len()));
-                    (it.saved, it.write_error) = (memory, None);
+                    (it.saved, it.saved_name, it.write_error) = (memory, Some(name), None);
                 }
                 Err(error) => {
                     it.write_error =

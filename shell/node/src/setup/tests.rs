@@ -39,7 +39,7 @@ fn init_leaves_everything_that_the_first_run_needs() {
     let done = init_in(&options(&path, &[disk.to_str().unwrap()])).unwrap();
     let dir = DataDir::new(&path);
     let config = dir.load_config().unwrap();
-    assert_eq!(config, Config::new("alpha".into(), "127.0.0.1".parse().unwrap()));
+    assert_eq!(config, Config::new("127.0.0.1".parse().unwrap()));
     let identity = Identity::load(&dir.identity()).unwrap();
     assert_eq!((identity.node(), identity.cluster()), (NodeId(1), done.cluster));
     let pin = CaPin::from_certificate(identity.authority());
@@ -50,7 +50,14 @@ fn init_leaves_everything_that_the_first_run_needs() {
     assert_eq!(bootstrap.disks.len(), 1);
     assert_eq!(bootstrap.disks[0].path, disk);
     let token_hash = to_hex(&done.token.secret.hash());
-    assert_eq!(bootstrap.start, BootstrapMode::Init { token_hash, token_expires_ms: done.token_expires_ms });
+    assert_eq!(
+        bootstrap.start,
+        BootstrapMode::Init {
+            node_name: "alpha".into(),
+            token_hash,
+            token_expires_ms: done.token_expires_ms
+        }
+    );
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o700);
     assert_eq!(fs::metadata(dir.admin_token_file()).unwrap().permissions().mode() & 0o777, 0o600);
 }

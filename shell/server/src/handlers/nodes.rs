@@ -4,7 +4,8 @@ use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::nodes::{
-    CHANGE_NODE, ChangeNode, DeclareLost, LOSE_NODE, NODE, NODES, Node, NodeDetail, REMOVE_NODE, STOP_NODE,
+    CHANGE_NODE, ChangeNode, DeclareLost, LOSE_NODE, NODE, NODES, Node, NodeDetail, REMOVE_NODE, RENAME_NODE,
+    STOP_NODE,
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{Command, NodeCommand};
@@ -23,6 +24,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&NODE, |ask| ask.node.node(ask.path))
         .on(&STOP_NODE, |ask| ask.node.stop_node(ask.path))
         .on(&CHANGE_NODE, |ask| ask.node.change_node(ask.path, ask.body))
+        .on(&RENAME_NODE, |ask| ask.node.rename_node(ask.path, ask.body.name))
         .on(&LOSE_NODE, |ask| ask.node.lose_node(ask.path, ask.body))
         .on(&REMOVE_NODE, |ask| ask.node.remove_node(ask.path))
 }
@@ -100,6 +102,17 @@ impl Context {
         }))
         .await?;
         self.audit(ClusterAction::FailureDomainSet { node, name });
+        Ok(())
+    }
+
+    async fn rename_node(self, node: String, to: String) -> Result<(), ApiError> {
+        // Wait for the latest map, because the given name may have passed to another node.
+        let map = self.confirmed_map().await?;
+        let id = self.find_node(&node)?;
+        let from = map.nodes.get(&id).ok_or_else(|| ApiError::not_found("node", &node))?.name.clone();
+        self.propose(Command::Node(NodeCommand::Rename { node: id, name: to.clone() })).await?;
+        self.audit(ClusterAction::NodeRenamed { node: id, from, to });
+        self.newest_map().await;
         Ok(())
     }
 
