@@ -18,9 +18,9 @@ pub struct Image {
     pub source: String,
     /// The `qemu-img` format name of `source`.
     pub format: String,
-    /// Expected checksum of `source`: `sha256:` or `sha512:` followed by hexadecimal digits. Empty if none
+    /// Expected checksum of `source`: `sha256:` or `sha512:` followed by hexadecimal digits. `None` if none
     /// was given.
-    pub checksum: String,
+    pub checksum: Option<String>,
     pub created: UnixSeconds,
 }
 
@@ -35,7 +35,7 @@ pub struct NewImage {
     /// See [`Image::format`].
     pub format: String,
     /// See [`Image::checksum`].
-    pub checksum: String,
+    pub checksum: Option<String>,
     /// The task that fills the volume.
     pub task: Growing<NewTask>,
     pub created: UnixSeconds,

@@ -175,9 +175,9 @@ async fn check_space(file: &Path, bytes: u64) -> Result<(), String> {
     tokio::task::spawn_blocking(check).await.map_err(|e| e.to_string())?
 }
 
-/// Verifies a file against `checksum`. An empty checksum skips the verification.
-pub(super) async fn verify(file: &Path, checksum: &str) -> Result<(), String> {
-    let Some((kind, wanted)) = checksum.split_once(':') else { return Ok(()) };
+/// Verifies a file against `checksum`, if there is one.
+pub(super) async fn verify(file: &Path, checksum: Option<&str>) -> Result<(), String> {
+    let Some((kind, wanted)) = checksum.and_then(|sum| sum.split_once(':')) else { return Ok(()) };
     let mut command = Command::new(format!("{kind}sum"));
     let output = command.arg("--").arg(file).kill_on_drop(true).output().await.map_err(|e| e.to_string())?;
     let said = String::from_utf8_lossy(&output.stdout).into_owned();

@@ -157,7 +157,7 @@ pub(super) async fn last_stderr_line(child: &mut Child) -> String {
 /// The initial content of a new volume.
 enum Content {
     /// Data from a file, a URL or another volume.
-    Source { source: String, format: String, checksum: String },
+    Source { source: String, format: String, checksum: Option<String> },
     /// A cloud-init seed, as JSON.
     Seed(String),
 }
@@ -182,7 +182,7 @@ fn volumes_to_fill(map: &ClusterMap, task: TaskId) -> Option<Vec<(Target, Conten
         return Some(vec![(volume(image.volume)?, Content::Source { source, format, checksum })]);
     }
     let vm = map.vms.values().find(|vm| vm.creation_task == Some(task))?;
-    let copy = |source, format| Content::Source { source, format, checksum: Default::default() };
+    let copy = |source, format| Content::Source { source, format, checksum: None };
     let mut all = Vec::new();
     for disk in &vm.spec.disks {
         let content = match disk.content.clone() {
@@ -243,7 +243,7 @@ pub(crate) async fn fill(services: &Services, map: &ClusterMap, task: TaskId) ->
             match content {
                 Content::Seed(seed) => write_seed(services, task, seed, volume).await?,
                 Content::Source { source, format, checksum } => {
-                    import(services, task, (source, format, checksum), volume).await?;
+                    import(services, task, (source, format, checksum.as_deref()), volume).await?;
                 }
             }
         }
@@ -268,7 +268,7 @@ pub(crate) async fn fill(services: &Services, map: &ClusterMap, task: TaskId) ->
 async fn import(
     services: &Services,
     task: TaskId,
-    (source, format, checksum): (&str, &str, &str),
+    (source, format, checksum): (&str, &str, Option<&str>),
     volume: &Target,
 ) -> Result<(), String> {
     if !is_url(source) {

@@ -195,7 +195,7 @@ pub fn image(map: &ClusterMap, image: &holdfast_cluster::Image) -> Image {
         size: volume.map_or(0, |v| v.size),
         volume: volume.map(|v| v.name.clone()).unwrap_or_default(),
         source: crate::curl::without_secrets(&image.source),
-        checksum: Some(image.checksum.clone()).filter(|sum| !sum.is_empty()),
+        checksum: image.checksum.clone(),
         task: image.creation_task.map(|task| task.0),
         created_ms: image.created.as_millis(),
     }

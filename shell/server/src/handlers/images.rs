@@ -75,8 +75,8 @@ impl Context {
     }
 }
 
-/// Returns the source of an image and its expected checksum, which is empty if none is known.
-async fn resolve_source(request: &AddImage) -> Result<(String, String), ApiError> {
+/// Returns the source of an image and its expected checksum, if one is known.
+async fn resolve_source(request: &AddImage) -> Result<(String, Option<String>), ApiError> {
     let published = || {
         catalogue::find(&request.name).ok_or_else(|| {
             let hint = format!(
@@ -98,7 +98,7 @@ async fn resolve_source(request: &AddImage) -> Result<(String, String), ApiError
             ApiError::new(ErrorKind::Invalid, what)
         })?,
         (None, Some(list)) => fetch::published_checksum(&list, &source).await?,
-        (None, None) => String::new(),
+        (None, None) => return Ok((source, None)),
     };
-    Ok((source, checksum))
+    Ok((source, Some(checksum)))
 }
