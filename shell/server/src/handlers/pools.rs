@@ -4,7 +4,7 @@ use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::ApiError;
 use holdfast_api::list::{List, ListQuery};
-use holdfast_api::pools::{CREATE_POOL, CreatePool, DELETE_POOL, POOLS, Pool, SET_RECLAIM, SetReclaim};
+use holdfast_api::pools::{CREATE_POOL, DELETE_POOL, POOLS, Pool, SET_RECLAIM, SetReclaim};
 use holdfast_cluster::{Command, PoolCommand};
 use holdfast_control::view;
 use holdfast_events::ClusterAction;
