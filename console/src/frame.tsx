@@ -81,12 +81,12 @@ function Count({ of }: { of: string }) {
 }
 
 function CurrentUser() {
-  const { actor = "", role = "", until_ms } = me.value ?? {};
+  const { actor = "", role = "", session_user, until_ms } = me.value ?? {};
   const leave = () => void fetch("/logout", { method: "POST" }).finally(() => location.assign("/"));
   const left = until_ms ? until_ms - now.value : Infinity;
   return (
     <p class="visitor">
-      <span title={actor}>{actor.replace(/^console \((.*)\)$/, "$1")}</span> <small>{role}</small>
+      <span title={actor}>{session_user ?? actor}</span> <small>{role}</small>
       <button class="bare" onClick={leave}>Log out</button>
       {left < 600_000 && <small class="soon">session expires in {span(left)}</small>}
     </p>

@@ -14,6 +14,7 @@ use holdfast_api::backups::{
     RESTORE_BACKUP, RestoreBackup, SCHEDULE_BACKUPS, TargetReport, UNSCHEDULE_BACKUPS, VERIFY_BACKUP,
     VerifyBackup, VerifyReport,
 };
+use holdfast_api::cluster::ObjectType;
 use holdfast_api::size::show;
 use holdfast_api::snapshots::SubjectType;
 use holdfast_api::{ApiError, Client, ErrorKind};
@@ -171,7 +172,7 @@ impl TargetOption {
         let named = all.iter().filter(|backup| by_name && has_name(backup, text));
         let named = named.max_by_key(|backup| (backup.subject_type == SubjectType::Vm, backup.sequence));
         let by_id = || all.iter().find(|backup| text.len() >= SHORT_ID && backup.id.starts_with(text));
-        named.or_else(by_id).cloned().ok_or_else(|| ApiError::not_found("backup", text))
+        named.or_else(by_id).cloned().ok_or_else(|| ApiError::not_found(ObjectType::Backup, text))
     }
 }
 
@@ -180,7 +181,7 @@ fn has_name(backup: &backups::Backup, text: &str) -> bool {
 }
 
 fn describe(backup: &backups::Backup) -> String {
-    let (id, noun, time) = (&backup.id, backup.subject_type.noun(), output::time(backup.created_ms));
+    let (id, noun, time) = (&backup.id, backup.subject_type.object_type(), output::time(backup.created_ms));
     output::printable(&format!("Backup {id:.SHORT_ID$} of {noun} {} from {time}", backup.name))
 }
 

@@ -83,7 +83,7 @@ impl Bin {
                 output::done(
                     context.json(),
                     &done,
-                    &format!("The {} {} is restored.", done.subject_type.noun(), done.name),
+                    &format!("The {} {} is restored.", done.subject_type.object_type(), done.name),
                 )
             }
             Bin::Rm { entry, yes } => {

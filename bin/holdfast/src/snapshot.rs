@@ -34,7 +34,7 @@ pub struct Take {
 
 impl Take {
     pub fn run(self, context: &Context, of: SubjectType) -> Result<(), Failure> {
-        let (name, noun) = (&self.name, of.noun());
+        let (name, noun) = (&self.name, of.object_type());
         if let Some(snapshot) = self.snapshot.as_ref().filter(|_| self.rm) {
             value::name(snapshot).map_err(|_| {
                 ApiError::new(ErrorKind::Invalid, format!("{snapshot:?} is not a snapshot name"))
@@ -156,7 +156,7 @@ impl Rollback {
                 (!left_out.is_empty()).then(|| format!(" Disks left out: {}.", left_out.join(", ")));
             let text = format!(
                 "The {} {name} is back at snapshot {snapshot}.{}{}",
-                of.noun(),
+                of.object_type(),
                 kept.unwrap_or_default(),
                 left_out.unwrap_or_default()
             );
@@ -246,7 +246,7 @@ impl Schedule {
         output::done(
             context.json(),
             &done,
-            &schedule::outcome(&format!("Snapshots of {} {name}", of.noun()), schedule),
+            &schedule::outcome(&format!("Snapshots of {} {name}", of.object_type()), schedule),
         )
     }
 }

@@ -62,6 +62,73 @@ pub enum ObjectType {
     Finding,
     /// A host's network device, or its connection to a guest network, such as `2/eth1` or `2/lan`.
     Link,
+    /// A snapshot. Only errors name this type.
+    Snapshot,
+    /// An interface. Only errors name this type.
+    Interface,
+    /// An API token. Only errors name this type.
+    ApiToken,
+    /// An alarm target. Only errors name this type.
+    AlarmTarget,
+    /// A mute. Only errors name this type.
+    Mute,
+    /// A backup. Only errors name this type.
+    Backup,
+    /// A backup target. Only errors name this type.
+    BackupTarget,
+    /// A bin entry. Only errors name this type.
+    BinEntry,
+}
+
+impl ObjectType {
+    /// Returns the word for this type in the API.
+    pub const fn word(self) -> &'static str {
+        match self {
+            ObjectType::Cluster => "cluster",
+            ObjectType::Node => "node",
+            ObjectType::Disk => "disk",
+            ObjectType::Pool => "pool",
+            ObjectType::Volume => "volume",
+            ObjectType::Vm => "vm",
+            ObjectType::Image => "image",
+            ObjectType::Network => "network",
+            ObjectType::Task => "task",
+            ObjectType::Path => "path",
+            ObjectType::Alarm => "alarm",
+            ObjectType::Finding => "finding",
+            ObjectType::Link => "link",
+            ObjectType::Snapshot => "snapshot",
+            ObjectType::Interface => "interface",
+            ObjectType::ApiToken => "api-token",
+            ObjectType::AlarmTarget => "alarm-target",
+            ObjectType::Mute => "mute",
+            ObjectType::Backup => "backup",
+            ObjectType::BackupTarget => "backup-target",
+            ObjectType::BinEntry => "bin-entry",
+        }
+    }
+
+    /// Returns the indefinite article for the type's noun.
+    pub const fn article(self) -> &'static str {
+        match self {
+            Self::Image | Self::Interface | Self::Alarm | Self::AlarmTarget | Self::ApiToken => "an",
+            _ => "a",
+        }
+    }
+}
+
+/// Writes the noun for messages.
+impl fmt::Display for ObjectType {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Vm => "virtual machine",
+            Self::ApiToken => "API token",
+            Self::AlarmTarget => "alarm target",
+            Self::BackupTarget => "backup target",
+            Self::BinEntry => "bin entry",
+            other => other.word(),
+        })
+    }
 }
 
 /// The object that a problem affects.
@@ -106,21 +173,7 @@ impl Subject {
 
 impl fmt::Display for Subject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let object_type = match self.object_type {
-            ObjectType::Cluster => "cluster",
-            ObjectType::Node => "node",
-            ObjectType::Disk => "disk",
-            ObjectType::Pool => "pool",
-            ObjectType::Volume => "volume",
-            ObjectType::Vm => "vm",
-            ObjectType::Image => "image",
-            ObjectType::Network => "network",
-            ObjectType::Task => "task",
-            ObjectType::Path => "path",
-            ObjectType::Alarm => "alarm",
-            ObjectType::Finding => "finding",
-            ObjectType::Link => "link",
-        };
+        let object_type = self.object_type.word();
         match self.id.as_str() {
             "" => f.write_str(object_type),
             id => write!(f, "{object_type} {id}"),

@@ -1,7 +1,7 @@
 //! The alarm registry: active and ended alarms, mutes and notification targets. The registry is a plain value
 //! that is identical on every node.
 
-use crate::{Code, Problem, Severity, Subject};
+use crate::{Code, ObjectType, Problem, Severity, Subject};
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -195,8 +195,7 @@ pub enum AlarmChange {
 /// Error for a change that refers to a nonexistent alarm, mute or target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EntryNotFound {
-    /// The kind of entry, such as "alarm".
-    pub what: &'static str,
+    pub what: ObjectType,
     /// Name or ID of the entry.
     pub name: String,
 }
@@ -255,7 +254,7 @@ impl AlarmRegistry {
                 Ok(is_news)
             }
             AlarmChange::Acknowledge { alarm: id, who, now } => match self.alarms.get_mut(&id) {
-                None => missing("alarm", id.to_string()),
+                None => missing(ObjectType::Alarm, id.to_string()),
                 Some(alarm) if !alarm.acknowledged_by.is_empty() => Ok(false),
                 Some(alarm) => {
                     let alarm = alarm.make_mut();
@@ -277,7 +276,7 @@ impl AlarmRegistry {
             }
             AlarmChange::Unmute { mute } => match self.mutes.remove(&mute) {
                 Some(_) => Ok(true),
-                None => missing("mute", mute.to_string()),
+                None => missing(ObjectType::Mute, mute.to_string()),
             },
             AlarmChange::SetTarget(target) => {
                 let is_news = self.targets.get(&target.name).is_none_or(|known| **known != target);
@@ -288,7 +287,7 @@ impl AlarmRegistry {
             }
             AlarmChange::DeleteTarget { name } => match self.targets.remove(&name) {
                 Some(_) => Ok(true),
-                None => missing("alarm target", name),
+                None => missing(ObjectType::AlarmTarget, name),
             },
         }
     }

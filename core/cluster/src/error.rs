@@ -1,7 +1,7 @@
 //! Errors for rejected commands. Each points to a problem that the command's proposer must correct. The
 //! messages are written for users and state the problem and the allowed values.
 
-use crate::{Shortage, TaskId};
+use crate::{ObjectType, Shortage, TaskId};
 use alloc::{boxed::Box, format, string::String};
 use holdfast_types::{ClusterId, DiskId, NodeId, SegmentKey, Size, VmId, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -38,10 +38,10 @@ pub enum CommandError {
     NotBootstrapped,
     #[error("the {what} name '{name}' is not allowed: {fault}")]
     BadName { what: String, name: String, fault: NameFault },
-    #[error("there is {} {what} named '{name}' already", if .what == "image" { "an" } else { "a" })]
-    NameTaken { what: String, name: String },
+    #[error("there is {} {what} named '{name}' already", .what.article())]
+    NameTaken { what: ObjectType, name: String },
     #[error("there is no {what} named '{name}'")]
-    NoSuchName { what: String, name: String },
+    NoSuchName { what: ObjectType, name: String },
     #[error("there is no node {0}")]
     NoSuchNode(NodeId),
     #[error("there is no disk {0}")]
@@ -116,7 +116,7 @@ pub enum CommandError {
     #[error("volume '{name}' is {used_by}")]
     VolumeUsed { name: String, used_by: String },
     #[error("a virtual machine has {min} to {max} {what}, not {given}")]
-    BadVm { what: String, given: u64, min: u64, max: u64 },
+    BadVm { what: VmResource, given: u64, min: u64, max: u64 },
     #[error("there is no task {}", .0.0)]
     NoSuchTask(TaskId),
     #[error("image {name} is still being created")]
@@ -179,6 +179,30 @@ pub enum CommandError {
     PoolHasVolume { name: String, volume: String },
     #[error("pool '{name}' still has disk {disk} of node {node}")]
     PoolHasDisk { name: String, disk: DiskId, node: NodeId },
+    #[error("there is a virtual machine with the same UUID named '{name}' already")]
+    UuidTaken { name: String },
+}
+
+/// A part of a VM whose amount is limited.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum VmResource {
+    Processors,
+    Memory,
+    Cdroms,
+    Disks,
+    Interfaces,
+}
+
+impl core::fmt::Display for VmResource {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.write_str(match self {
+            Self::Processors => "processors",
+            Self::Memory => "MiB of memory",
+            Self::Cdroms => "CD-ROMs",
+            Self::Disks => "disks",
+            Self::Interfaces => "network interfaces",
+        })
+    }
 }
 
 fn copies_text(copies: u8) -> String {

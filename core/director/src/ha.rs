@@ -86,7 +86,7 @@ fn restart<'a>(
             return (*vm, Err("the control plane would have no majority without this node".to_string()));
         }
         let to = hosts.place(vm, clock).inspect(|node| hosts.start(vm, *node));
-        (*vm, to.map_err(|reason| reason.to_string()))
+        (*vm, to.map_err(|reason| reason.describe(hosts.map)))
     })
 }
 

@@ -179,7 +179,12 @@ fn processor(host: &HostCapabilities) -> String {
 pub fn command<B>(map: &ClusterMap, vm: &Vm, to: NodeId, now: UnixSeconds) -> Option<CommandOf<B>> {
     let from = vm.run?;
     let run = map.nodes.get(&from.node)?.incarnation;
-    let what = format!("move virtual machine {} from node {} to node {to}", vm.name, from.node);
+    let what = format!(
+        "move virtual machine {} from {} to {}",
+        vm.name,
+        map.host_name(from.node),
+        map.host_name(to)
+    );
     let task = NewTask { description: what, node: from.node, run, ..NewTask::default() }.into();
     Some(CommandOf::Vm(VmCommand::Migrate { vm: vm.id, expect: from.process, node: to, task, now }))
 }
@@ -240,7 +245,7 @@ impl VmScheduler {
             };
             let is_lost = !moving.has_exited && is_gone;
             let (process, node) = target.or(is_lost.then_some(other))?;
-            let why = format!("node {node} does not answer");
+            let why = format!("{} does not answer", map.host_name(node));
             let ended = VmExit { ending: VmExitKind::Stopped, reason: why, node, at: clock, crashes: 0 };
             Some(SingleCommand::Vm(VmCommand::Ended { vm: vm.id, process, ended: ended.into() }))
         });

@@ -10,7 +10,6 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
-use core::fmt;
 use holdfast_cluster::{
     CRASH_RESET_SECONDS, ClusterMap, DesiredState, NodeState, SingleCommand, Task, TaskCommand, TaskId,
     UnixSeconds, Vm, VmCommand, VmExit, VmExitKind, VmRun,
@@ -86,50 +85,51 @@ pub enum PendingReason {
 /// Message for a host without UEFI firmware for guests.
 pub(crate) const NO_UEFI: &str = "it has no UEFI for guests: apt-get install ovmf, then restart its daemon";
 
-impl fmt::Display for PendingReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl PendingReason {
+    /// Words the reason, with the hosts' names from `map`.
+    pub fn describe(&self, map: &ClusterMap) -> String {
+        let name_of = |node: &NodeId| map.host_name(*node);
         match self {
-            PendingReason::Task(task) => write!(f, "its disks are being created by task {}", task.0),
+            PendingReason::Task(task) => format!("its disks are being created by task {}", task.0),
             PendingReason::Rollback(Some(task)) => {
-                write!(f, "its disks are being rolled back by task {}", task.0)
+                format!("its disks are being rolled back by task {}", task.0)
             }
-            PendingReason::Rollback(None) => {
-                f.write_str("the rollback of its disks was interrupted; run it again")
-            }
+            PendingReason::Rollback(None) => "the rollback of its disks was interrupted; run it again".into(),
             PendingReason::Backoff { crashes, .. } => {
-                write!(
-                    f,
+                format!(
                     "it exited {crashes} times in quick succession: the restart delay increases each time"
                 )
             }
-            PendingReason::HostDown(node) => write!(f, "it stays on node {node}, which does not answer"),
-            PendingReason::Maintenance(node) => write!(f, "it stays on node {node}, which is in maintenance"),
+            PendingReason::HostDown(node) => format!("it stays on {}, which does not answer", name_of(node)),
+            PendingReason::Maintenance(node) => {
+                format!("it stays on {}, which is in maintenance", name_of(node))
+            }
             PendingReason::NoHost { lacks: Some(lacks), .. } => {
-                write!(f, "no host can run virtual machines: {lacks}")
+                format!("no host can run virtual machines: {lacks}")
             }
             PendingReason::NoHost { memory_mib, requirement, .. } => {
                 let with = requirement.map(|what| format!(" with {what}")).unwrap_or_default();
-                write!(f, "no host{with} has {memory_mib} MiB of memory free for it and its QEMU")
+                format!("no host{with} has {memory_mib} MiB of memory free for it and its QEMU")
             }
             PendingReason::NoKvm { node } => {
-                write!(f, "no host with KVM can take it, and node {node} would have to emulate it")
+                format!("no host with KVM can take it, and {} would have to emulate it", name_of(node))
             }
-            PendingReason::OldQemu { node, needs } => write!(
-                f,
-                "it keeps the virtual hardware of QEMU {needs}, but node {node} has an older QEMU: upgrade it, \
-                 or run `holdfast vm set VM --upgrade-hardware`"
+            PendingReason::OldQemu { node, needs } => format!(
+                "it keeps the virtual hardware of QEMU {needs}, but {} has an older QEMU: upgrade it, \
+                 or run `holdfast vm set VM --upgrade-hardware`",
+                name_of(node)
             ),
             PendingReason::Network { name, high_availability: false, node, why } => {
-                write!(f, "it stays on node {node}, which lacks network {name}: {why}")
+                format!("it stays on {}, which lacks network {name}: {why}", name_of(node))
             }
             PendingReason::Network { name, node, why, .. } => {
-                write!(f, "no host has network {name}: on node {node} {why}")
+                format!("no host has network {name}: on {} {why}", name_of(node))
             }
             PendingReason::Uefi { high_availability: false, node } => {
-                write!(f, "it stays on node {node}: {NO_UEFI}")
+                format!("it stays on {}: {NO_UEFI}", name_of(node))
             }
             PendingReason::Uefi { node, .. } => {
-                write!(f, "no host can boot it; for example node {node}: {NO_UEFI}")
+                format!("no host can boot it; for example {}: {NO_UEFI}", name_of(node))
             }
         }
     }
@@ -229,7 +229,7 @@ impl VmScheduler {
         let lost = not_wanted
             .filter_map(|vm| Some((vm.id, vm.run.filter(|run| self.is_guest_lost(now, map, vm, run.node))?)));
         let end = |(vm, run): (VmId, VmRun)| {
-            let why = format!("node {}, where it ran, does not answer", run.node);
+            let why = format!("{}, where it ran, does not answer", map.host_name(run.node));
             let ended =
                 VmExit { ending: VmExitKind::Stopped, reason: why, node: run.node, at: clock, crashes: 0 };
             SingleCommand::Vm(VmCommand::Ended { vm, process: run.process, ended: ended.into() })

@@ -420,7 +420,11 @@ mod tests {
     fn a_quarantined_node_is_reported_and_a_node_without_qemu_is_not() {
         let mut map = map(&[NodeState::Up, NodeState::Up]);
         for (node, reason) in [(1, "QEMU is not installed"), (2, "it was reset 3 times")] {
-            let host = HostCapabilities { lacks: reason.into(), ..HostCapabilities::default() };
+            let host = HostCapabilities {
+                lacks: reason.into(),
+                is_quarantined: node == 2,
+                ..HostCapabilities::default()
+            };
             map.nodes.get_mut(&NodeId(node)).unwrap().capabilities = Some(host.into());
         }
         let found = problems(&HealthFacts::from_map(&map, NodeId(1)));

@@ -10,7 +10,7 @@ use holdfast_director::{HostIndex, ha, has_kvm};
 
 pub(crate) fn check_vms(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> {
     let hosts = HostIndex::new(map);
-    let mut found: Vec<Problem> = map.vms.values().filter_map(|vm| check_vm(&hosts, vm, now)).collect();
+    let mut found: Vec<Problem> = map.vms.values().filter_map(|vm| check_vm(map, &hosts, vm, now)).collect();
     found.extend(map.vms.values().filter_map(|vm| stall(map, vm)));
     found.extend(hosts_without_kvm(map));
     if map.disarmed_until > now {
@@ -58,7 +58,7 @@ fn stall(map: &ClusterMap, vm: &Vm) -> Option<Problem> {
         .then(|| Problem::new(code, Subject::new(ObjectType::Vm, name), what))
 }
 
-fn check_vm(hosts: &HostIndex<'_>, vm: &Vm, now: UnixSeconds) -> Option<Problem> {
+fn check_vm(map: &ClusterMap, hosts: &HostIndex<'_>, vm: &Vm, now: UnixSeconds) -> Option<Problem> {
     if vm.wanted != DesiredState::Running {
         return None;
     }
@@ -78,7 +78,10 @@ fn check_vm(hosts: &HostIndex<'_>, vm: &Vm, now: UnixSeconds) -> Option<Problem>
         Ok(_) | Err(PendingReason::Task(_) | PendingReason::Rollback(_) | PendingReason::Backoff { .. }) => {
             None
         }
-        Err(waits) => problem(Code::VmPending, format!("virtual machine {} is pending: {waits}", vm.name)),
+        Err(waits) => problem(
+            Code::VmPending,
+            format!("virtual machine {} is pending: {}", vm.name, waits.describe(map)),
+        ),
     }
 }
 

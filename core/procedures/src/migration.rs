@@ -9,7 +9,7 @@ use alloc::{string::String, vec::Vec};
 use core::task::{Poll, ready};
 use holdfast_agent::{MigrationState, OutgoingMigration};
 use holdfast_cluster::ProposeError;
-use holdfast_types::{Duration, NodeId, Time};
+use holdfast_types::{Duration, Time};
 use holdfast_vm::{CONVERGE_MINUTES, MemoryTransfer, downtime_limit_ms};
 
 /// Timeout for thawing the guest's file systems before a migration.
@@ -65,8 +65,8 @@ pub enum MigrationError {
     HandoverRefused(ProposeError),
     #[error("the disk handover timed out")]
     HandoverTimedOut,
-    #[error("node {0} did not receive all memory: the VM stays on the source node")]
-    NotReceived(NodeId),
+    #[error("the target did not receive all memory: the VM stays on its host")]
+    NotReceived,
 }
 
 /// The times of a completed migration.
@@ -156,7 +156,7 @@ impl Procedure for SendVm {
                     MigrationState::Arrived => {
                         break Ok(Migrated { total: now.since(self.began), paused: now.since(*paused_at) });
                     }
-                    MigrationState::Aborted => break Err(MigrationError::NotReceived(migration.target.node)),
+                    MigrationState::Aborted => break Err(MigrationError::NotReceived),
                 },
                 // If this host is cut off or its QEMU hangs, the agent resumes the guest later.
                 State::Failed(error) => match ready!(cx.act(MigrationAction::IsHeldPaused)).is_yes() {

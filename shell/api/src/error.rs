@@ -1,6 +1,7 @@
 //! API errors and their wire format (RFC 9457). An error has a machine-readable kind, a one-line message and
 //! a one-line hint. The kind determines the HTTP status and the command's exit code.
 
+use crate::cluster::ObjectType;
 use crate::volumes::Session;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -29,29 +30,19 @@ impl ApiError {
 }
 
 /// Returns a hint with the command that lists objects of this kind.
-pub fn list_hint(what: &str) -> String {
+pub fn list_hint(what: ObjectType) -> String {
     match what {
-        "mute" => "list them with `holdfast alarm mutes`".to_owned(),
-        "alarm target" => "list them with `holdfast alarm target ls`".to_owned(),
-        "backup target" => "list them with `holdfast backup target ls`".to_owned(),
-        "bin entry" => "list them with `holdfast bin ls`".to_owned(),
-        _ => format!("list them with `holdfast {} ls`", noun(what)),
+        ObjectType::Mute => "list them with `holdfast alarm mutes`".to_owned(),
+        ObjectType::AlarmTarget => "list them with `holdfast alarm target ls`".to_owned(),
+        ObjectType::BackupTarget => "list them with `holdfast backup target ls`".to_owned(),
+        ObjectType::BinEntry => "list them with `holdfast bin ls`".to_owned(),
+        _ => format!("list them with `holdfast {} ls`", what.word()),
     }
 }
 
 /// Returns the API path that lists objects of this kind.
-pub(crate) fn list_path(what: &str) -> String {
-    if what == "bin entry" { "/v1/bin".into() } else { format!("/v1/{}s", noun(what)) }
-}
-
-fn noun(what: &str) -> &str {
-    match what {
-        "virtual machine" => "vm",
-        "API token" => "api-token",
-        "alarm target" => "alarm-target",
-        "backup target" => "backup-target",
-        other => other,
-    }
+pub(crate) fn list_path(what: ObjectType) -> String {
+    if what == ObjectType::BinEntry { "/v1/bin".into() } else { format!("/v1/{}s", what.word()) }
 }
 
 /// The category of an API error.
@@ -232,7 +223,7 @@ impl ApiError {
         self
     }
     /// Returns the error for a missing object, such as a volume, node, disk or pool.
-    pub fn not_found(what: &str, name: &str) -> Self {
+    pub fn not_found(what: ObjectType, name: &str) -> Self {
         Self::new(ErrorKind::NotFound, format!("{what} {name:?} does not exist"))
             .hint(list_hint(what))
             .see(list_path(what))
@@ -265,14 +256,14 @@ mod tests {
 
     #[test]
     fn an_error_prints_as_one_line_with_what_to_do() {
-        let error = ApiError::not_found("volume", "demo\nx");
+        let error = ApiError::not_found(ObjectType::Volume, "demo\nx");
         let text = error.to_string();
         assert_eq!(text, "volume \"demo\\nx\" does not exist; list them with `holdfast volume ls`");
     }
 
     #[test]
     fn an_error_round_trips_in_the_standard_format() {
-        let error = ApiError::not_found("virtual machine", "web").field("name");
+        let error = ApiError::not_found(ObjectType::Vm, "web").field("name");
         let written = serde_json::to_value(&error).unwrap();
         assert_eq!(written["type"], "/docs/errors/not-found");
         assert_eq!((&written["status"], &written["see"]), (&404.into(), &"/v1/vms".into()));

@@ -40,6 +40,8 @@ pub struct Me {
     pub role: Role,
     /// Expiry time of the web console session, if there is one.
     pub until_ms: Option<u64>,
+    /// The user who opened the web console session, if there is one.
+    pub session_user: Option<String>,
 }
 
 pub const CREATE_LOGIN_LINK: Endpoint<(), Empty, CreateLoginLink, LoginLink> = Endpoint::post(

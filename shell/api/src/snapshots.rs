@@ -1,6 +1,7 @@
 //! API types and endpoints for the snapshots, clones and rollbacks of volumes and VMs.
 
 use crate::bin::Deleted;
+use crate::cluster::ObjectType;
 use crate::endpoint::{Empty, Endpoint, Role};
 use crate::tasks::Task;
 use crate::volumes::Volume;
@@ -248,11 +249,10 @@ impl SubjectType {
         }
     }
 
-    /// Returns the word for messages: `volume` or `virtual machine`.
-    pub const fn noun(self) -> &'static str {
+    pub const fn object_type(self) -> ObjectType {
         match self {
-            SubjectType::Volume => "volume",
-            SubjectType::Vm => "virtual machine",
+            SubjectType::Volume => ObjectType::Volume,
+            SubjectType::Vm => ObjectType::Vm,
         }
     }
 

@@ -68,6 +68,8 @@ pub struct Vm {
     pub pending_config: Option<VmSettings>,
     /// ID of the task that creates the disks, while it is running.
     pub task: Option<u64>,
+    /// The node on which a pending virtual machine is about to start; null if it cannot start yet.
+    pub starts_on: Option<u16>,
     /// Destination node of a migration in progress.
     pub migration_target: Option<u16>,
     /// Details of the most recent stop.
@@ -79,13 +81,9 @@ pub struct Vm {
 }
 
 impl Vm {
-    /// Prefix of the `reason` of a pending VM that only waits for its turn to start.
-    pub const ABOUT_TO_START: &str = "it is about to start";
-
     /// Returns true if the VM is pending because of an obstacle, such as a lack of memory.
     pub fn is_blocked(&self) -> bool {
-        let is_next = self.reason.as_deref().is_some_and(|reason| reason.starts_with(Self::ABOUT_TO_START));
-        self.state == VmState::Pending && !is_next
+        self.state == VmState::Pending && self.starts_on.is_none()
     }
 }
 

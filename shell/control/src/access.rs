@@ -32,6 +32,8 @@ pub struct Caller {
     pub token: Option<String>,
     /// Expiry time of the caller's web console session, if any, in seconds since 1970.
     pub session_until: Option<u64>,
+    /// The user who opened the web console session, if any.
+    pub session_user: Option<String>,
     /// Source address; `None` on the Unix socket.
     pub from: Option<std::net::IpAddr>,
     /// True if the request must only report its outcome and change nothing.

@@ -115,7 +115,8 @@ impl Events {
     /// Logs the failure of a task that is still running in `map`.
     pub fn task_failed(&self, map: &ClusterMap, task: TaskId, reason: &str) {
         let work = map.tasks.get(&task).map_or("finish", |task| &task.description).into();
-        self.record(AlarmEvent::TaskFailed { task: task.0, work, of: None, reason: reason.into() });
+        let of = map.tasks.get(&task).and_then(|task| task.work.subject()).map(|it| object_of(map, it));
+        self.record(AlarmEvent::TaskFailed { task: task.0, work, of, reason: reason.into() });
     }
 
     /// Logs a clean shutdown of the daemon and flushes the log.

@@ -9,7 +9,7 @@ use crate::node_requests::{NodeAnswer, NodeReport, NodeRequest};
 use bytes::Bytes;
 use futures::future::join_all;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::ClusterMap;
+use holdfast_cluster::{ClusterMap, ObjectType};
 use holdfast_net::Refusals;
 use holdfast_types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -80,7 +80,7 @@ impl PeerClient {
             answer.await.map_err(|_| ApiError::new(ErrorKind::Unreachable, "this node is stopping"))?
         } else {
             let address = self.maps.borrow().nodes.get(&node).map(|n| n.address.clone());
-            let address = address.ok_or_else(|| ApiError::not_found("node", &node.to_string()))?;
+            let address = address.ok_or_else(|| ApiError::not_found(ObjectType::Node, &node.to_string()))?;
             let answer = self.rpc.request(node, &address, RpcKind::Node, body).await;
             answer.map_err(|e| ApiError::new(ErrorKind::Unreachable, e.to_string()))?
         };

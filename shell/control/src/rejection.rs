@@ -3,7 +3,7 @@
 
 use holdfast_api::error::list_hint;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{CommandError, DEFAULT_POOL};
+use holdfast_cluster::{CommandError, DEFAULT_POOL, ObjectType, VmResource};
 use holdfast_consensus::ProposeError;
 
 /// Returns the API error for a command that the control plane has rejected.
@@ -29,8 +29,8 @@ fn field(error: &CommandError) -> Option<&'static str> {
         E::ReservedBridge { .. } => "bridge",
         E::RateOnUserNetwork => "rate",
         E::MacTaken { .. } => "mac",
-        E::BadVm { what, .. } if what == "processors" => "cpus",
-        E::BadVm { what, .. } if what.contains("memory") => "memory",
+        E::BadVm { what: VmResource::Processors, .. } => "cpus",
+        E::BadVm { what: VmResource::Memory, .. } => "memory",
         _ => return None,
     })
 }
@@ -44,16 +44,17 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
             (Invalid, "choose another value")
         }
         E::TooLong { .. } => (Invalid, "use a shorter value"),
-        E::NameTaken { what, .. } if what == "node" => (
+        E::NameTaken { what: ObjectType::Node, .. } => (
             Conflict,
             "choose another name with --node-name; hosts cloned from one image often share a host name",
         ),
         E::NameTaken { .. } => (Conflict, "choose another name"),
+        E::UuidTaken { .. } => (Conflict, "delete that virtual machine first"),
         E::DiskTaken { .. } => (Conflict, "use another disk"),
-        E::NoSuchName { what, .. } => return (NotFound, list_hint(what)),
-        E::NoSuchNode(_) => return (NotFound, list_hint("node")),
-        E::NoSuchDisk(_) => return (NotFound, list_hint("disk")),
-        E::NoSuchVolume(_) => return (NotFound, list_hint("volume")),
+        E::NoSuchName { what, .. } => return (NotFound, list_hint(*what)),
+        E::NoSuchNode(_) => return (NotFound, list_hint(ObjectType::Node)),
+        E::NoSuchDisk(_) => return (NotFound, list_hint(ObjectType::Disk)),
+        E::NoSuchVolume(_) => return (NotFound, list_hint(ObjectType::Volume)),
         E::NotEnoughDisks { pool, have, need, .. } if have < need && pool != DEFAULT_POOL => {
             return (
                 Refused,
@@ -117,8 +118,8 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
             (Refused, "the first node is still initialising the cluster: retry in a moment")
         }
         E::BadVm { .. } => (Invalid, "choose another number"),
-        E::NoSuchVm(_) => return (NotFound, list_hint("virtual machine")),
-        E::NoSuchTask(_) => return (NotFound, list_hint("task")),
+        E::NoSuchVm(_) => return (NotFound, list_hint(ObjectType::Vm)),
+        E::NoSuchTask(_) => return (NotFound, list_hint(ObjectType::Task)),
         E::ReadOnlySata { .. } => (Invalid, "use the bus virtio for this disk"),
         E::VmRuns { name } => {
             return (Conflict, format!("stop it first, with `holdfast vm stop {name}`, or add --force"));

@@ -39,7 +39,15 @@ async fn problem(Path(word): Path<String>) -> Response {
     ))
 }
 
+/// Serves only the impact. The console shows it for a problem that is no alarm yet.
+async fn impact(Path(word): Path<String>) -> Response {
+    Code::named(&word).map_or_else(|| no_page(&word), |code| text(code.entry().impact.into()))
+}
+
 /// Returns the documentation routes. They need no token, because they reveal nothing about the cluster.
 pub(crate) fn routes() -> Router<Context> {
-    Router::new().route("/docs/errors/{kind}", get(error)).route("/docs/problems/{code}", get(problem))
+    Router::new()
+        .route("/docs/errors/{kind}", get(error))
+        .route("/docs/problems/{code}", get(problem))
+        .route("/docs/problems/{code}/impact", get(impact))
 }

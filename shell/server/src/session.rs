@@ -106,6 +106,7 @@ pub(crate) fn authenticate_cookie(
     }
     Ok(Caller {
         who: format!("console ({who})"),
+        session_user: Some(who.clone()),
         role,
         token,
         session_until: Some(until),

@@ -3,8 +3,8 @@
 use crate::apply::{Changed, Outcome, check_limit, check_name, check_text};
 use crate::{
     Attempt, BackupCommand, BackupDamage, BackupJob, BackupTarget, BackupWork, ClusterMap, CommandError,
-    MAX_VANISHED_BACKUPS, NewTask, NewVm, NodeState, Restored, Schedule, SingleResult, StoredBackup, Subject,
-    TaskId, TaskWork, UnixSeconds, snapshots, tasks, vms, volumes,
+    MAX_VANISHED_BACKUPS, NewTask, NewVm, NodeState, ObjectType, Restored, Schedule, SingleResult,
+    StoredBackup, Subject, TaskId, TaskWork, UnixSeconds, snapshots, tasks, vms, volumes,
 };
 use alloc::{collections::BTreeMap, format, string::String, vec, vec::Vec};
 use core::mem::take;
@@ -47,7 +47,7 @@ pub(crate) fn apply(map: &mut ClusterMap, command: BackupCommand) -> Outcome {
 fn check_target(map: &ClusterMap, name: &str) -> Result<(), CommandError> {
     match map.backup_targets.contains_key(name) {
         true => Ok(()),
-        false => Err(CommandError::NoSuchName { what: "backup target".into(), name: name.into() }),
+        false => Err(CommandError::NoSuchName { what: ObjectType::BackupTarget, name: name.into() }),
     }
 }
 
@@ -59,7 +59,7 @@ fn add_target(
 ) -> Outcome {
     check_name("backup target", &name)?;
     if map.backup_targets.contains_key(&name) {
-        return Err(CommandError::NameTaken { what: "backup target".into(), name });
+        return Err(CommandError::NameTaken { what: ObjectType::BackupTarget, name });
     }
     // Damage and running jobs are recorded by target, so a repository must have only one.
     let is_same = |other: &BackupTarget| {
@@ -163,7 +163,7 @@ fn create(
             return tasks::begin(map, &task, work(vec![(volume, 0)]), now);
         }
     };
-    let taken = || CommandError::NameTaken { what: "virtual machine".into(), name: new.name.clone() };
+    let taken = || CommandError::NameTaken { what: ObjectType::Vm, name: new.name.clone() };
     let (SingleResult::Vm(vm), Changed::Yes) = vms::create(map, &new)? else { return Err(taken()) };
     let volumes = map.volumes_of(Subject::Vm(vm)).into_iter().zip(positions);
     let work = work(volumes.filter_map(|(volume, position)| Some((volume, position?))).collect());

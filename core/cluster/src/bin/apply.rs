@@ -2,8 +2,8 @@
 
 use crate::apply::{Changed, Outcome, check_limit, check_name};
 use crate::{
-    BinEntry, ClusterMap, CommandError, DesiredState, MAX_VMS, SingleResult, Subject, UnixSeconds, Vm,
-    networks, snapshots, vms, volumes,
+    BinEntry, ClusterMap, CommandError, DesiredState, MAX_VMS, ObjectType, SingleResult, Subject,
+    UnixSeconds, Vm, networks, snapshots, vms, volumes,
 };
 use alloc::{format, string::ToString, vec, vec::Vec};
 use holdfast_types::Growing;
@@ -45,11 +45,11 @@ fn without_attached_volumes(map: &ClusterMap, mut vm: Growing<Vm>) -> Growing<Vm
 pub(crate) fn restore(map: &mut ClusterMap, id: u64, name: &str) -> Outcome {
     let entry = map.bin.get(&id).cloned();
     let entry =
-        entry.ok_or_else(|| CommandError::NoSuchName { what: "bin entry".into(), name: id.to_string() })?;
+        entry.ok_or_else(|| CommandError::NoSuchName { what: ObjectType::BinEntry, name: id.to_string() })?;
     match &entry.vm {
         Some(vm) => check_vm(map, vm, name)?,
         None if map.volume_named(name).is_some() => {
-            return Err(CommandError::NameTaken { what: "volume".into(), name: name.into() });
+            return Err(CommandError::NameTaken { what: ObjectType::Volume, name: name.into() });
         }
         None => check_name("volume", name)?,
     }
@@ -72,9 +72,10 @@ pub(crate) fn restore(map: &mut ClusterMap, id: u64, name: &str) -> Outcome {
 fn check_vm(map: &ClusterMap, vm: &Vm, name: &str) -> Result<(), CommandError> {
     check_name("virtual machine", name)?;
     if let Some(other) = map.vms.values().find(|other| other.name == name || other.uuid == vm.uuid) {
-        let (what, name) =
-            if other.name == name { ("", name) } else { (" with the same UUID", other.name.as_str()) };
-        return Err(CommandError::NameTaken { what: format!("virtual machine{what}"), name: name.into() });
+        return Err(match other.name == name {
+            true => CommandError::NameTaken { what: ObjectType::Vm, name: name.into() },
+            false => CommandError::UuidTaken { name: other.name.clone() },
+        });
     }
     check_limit("virtual machines", map.vms.len(), MAX_VMS)?;
     crate::vms::apply::devices::check_macs_are_free(map, &vm.spec.interfaces)?;

@@ -2,14 +2,15 @@
 
 use crate::apply::{Changed, Outcome, check_limit, check_name};
 use crate::{
-    ClusterMap, CommandError, Image, MAX_IMAGES, NewImage, SingleResult, TaskWork, Vm, tasks, vms, volumes,
+    ClusterMap, CommandError, Image, MAX_IMAGES, NewImage, ObjectType, SingleResult, TaskWork, Vm, tasks,
+    vms, volumes,
 };
 use alloc::string::ToString;
 
 pub(crate) fn create_image(map: &mut ClusterMap, new: &NewImage) -> Outcome {
     check_name("image", &new.name)?;
     if map.images.contains_key(&new.name) {
-        return Err(CommandError::NameTaken { what: "image".into(), name: new.name.clone() });
+        return Err(CommandError::NameTaken { what: ObjectType::Image, name: new.name.clone() });
     }
     check_limit("images", map.images.len(), MAX_IMAGES)?;
     tasks::check_task_limit(map)?;
@@ -26,7 +27,7 @@ pub(crate) fn create_image(map: &mut ClusterMap, new: &NewImage) -> Outcome {
 pub(crate) fn delete_image(map: &mut ClusterMap, name: &str) -> Outcome {
     let image = map.images.get(name);
     let image =
-        image.ok_or_else(|| CommandError::NoSuchName { what: "image".into(), name: name.to_string() })?;
+        image.ok_or_else(|| CommandError::NoSuchName { what: ObjectType::Image, name: name.to_string() })?;
     if image.creation_task.is_some() {
         return Err(CommandError::ImageUnfinished { name: name.to_string() });
     }

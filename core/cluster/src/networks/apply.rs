@@ -2,7 +2,7 @@
 
 use crate::apply::{Changed, Outcome, check_limit, check_name};
 use crate::networks::record::{bridge_name, is_device_name};
-use crate::{ClusterMap, CommandError, MAX_NETWORKS, Network, SingleResult, USER_NETWORK};
+use crate::{ClusterMap, CommandError, MAX_NETWORKS, Network, ObjectType, SingleResult, USER_NETWORK};
 use alloc::{format, string::String, string::ToString};
 use holdfast_network::{CREATED_BRIDGE_PREFIX, VLAN_IDS, Vlans};
 use holdfast_types::Growing;
@@ -10,7 +10,7 @@ use holdfast_types::Growing;
 pub(crate) fn create(map: &mut ClusterMap, mut new: Growing<Network>) -> Outcome {
     check_name("network", &new.name)?;
     if new.name == USER_NETWORK || map.networks.contains_key(&new.name) {
-        return Err(CommandError::NameTaken { what: "network".into(), name: new.name.clone() });
+        return Err(CommandError::NameTaken { what: ObjectType::Network, name: new.name.clone() });
     }
     check_limit("networks", map.networks.len(), MAX_NETWORKS)?;
     if let Vlans::Access(id) = new.vlans
@@ -74,6 +74,6 @@ pub(crate) fn delete(map: &mut ClusterMap, name: &str) -> Outcome {
 pub(crate) fn check_exists(map: &ClusterMap, name: &str) -> Result<(), CommandError> {
     match map.networks.contains_key(name) {
         true => Ok(()),
-        false => Err(CommandError::NoSuchName { what: "network".into(), name: name.to_string() }),
+        false => Err(CommandError::NoSuchName { what: ObjectType::Network, name: name.to_string() }),
     }
 }

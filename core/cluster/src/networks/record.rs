@@ -28,9 +28,6 @@ pub struct Network {
 }
 
 impl HostCapabilities {
-    /// Start of `lacks` for a host that is quarantined after repeated resets. Stored maps contain this text.
-    pub const QUARANTINE_PREFIX: &str = "it was reset";
-
     /// Returns a message that explains why the host lacks this network, or `None` if guests can connect to it.
     pub fn lacks_network(&self, network: &Network) -> Option<String> {
         if self.networks.contains(&network.id) {

@@ -3,7 +3,7 @@
 use crate::apply::{Changed, Outcome, check_limit, check_name, check_path, set};
 use crate::{
     ClusterMap, CommandError, DEFAULT_POOL, Format, MAX_NODES, NameFault, NewNode, Node, NodeService,
-    NodeState, Pool, SingleResult, UnixSeconds,
+    NodeState, ObjectType, Pool, SingleResult, UnixSeconds,
 };
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -57,7 +57,7 @@ pub(crate) fn check_new(map: &ClusterMap, new: &NewNode) -> Result<(), CommandEr
     // Node IDs are never reused, so the limit also counts removed nodes.
     check_limit("nodes", usize::from(map.next_node) - 1, MAX_NODES)?;
     match map.node_named(&new.name) {
-        Some(_) => Err(CommandError::NameTaken { what: "node".into(), name: new.name.clone() }),
+        Some(_) => Err(CommandError::NameTaken { what: ObjectType::Node, name: new.name.clone() }),
         None => Ok(()),
     }
 }
@@ -159,7 +159,7 @@ pub(crate) fn rename(map: &mut ClusterMap, node: NodeId, name: String) -> Outcom
         return Err(CommandError::BadName { what: "node".into(), name, fault: NameFault::Number });
     }
     if map.node_named(&name).is_some_and(|other| other.id != node) {
-        return Err(CommandError::NameTaken { what: "node".into(), name });
+        return Err(CommandError::NameTaken { what: ObjectType::Node, name });
     }
     set(&mut find(map, node)?.name, name)
 }

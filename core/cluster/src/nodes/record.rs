@@ -96,6 +96,8 @@ pub struct HostCapabilities {
     pub kvm: bool,
     /// The reason why the host cannot run VMs. Empty if it can.
     pub lacks: String,
+    /// True if `lacks` describes a quarantine after repeated resets.
+    pub is_quarantined: bool,
     /// The CPU model. A KVM guest cannot migrate to a different model.
     pub processor: String,
     /// The IDs of the networks that guests can connect to on this host.
@@ -163,11 +165,15 @@ impl ClusterMap {
         })
     }
 
+    /// Returns a host's name for messages, or its ID if it has left the cluster.
+    pub fn host_name(&self, node: NodeId) -> String {
+        self.nodes.get(&node).map_or_else(|| alloc::format!("node {node}"), |node| node.name.clone())
+    }
+
     /// Returns the reason why a running node receives no VMs after repeated resets of its host.
     pub fn quarantine_reason(&self, node: NodeId) -> Option<&str> {
         self.nodes.get(&node).filter(|n| n.state.is_responsive())?;
-        let reason = self.host(node)?.lacks.as_str();
-        reason.starts_with(HostCapabilities::QUARANTINE_PREFIX).then_some(reason)
+        self.host(node).filter(|host| host.is_quarantined).map(|host| host.lacks.as_str())
     }
 
     /// Returns true if this ID belonged to a removed node. The ID never becomes valid again.

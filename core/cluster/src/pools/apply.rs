@@ -1,13 +1,13 @@
 //! Command handlers for pools.
 
 use crate::apply::{Changed, Outcome, check_limit, check_name, set};
-use crate::{ClusterMap, CommandError, DEFAULT_POOL, MAX_POOLS, Pool, SingleResult};
+use crate::{ClusterMap, CommandError, DEFAULT_POOL, MAX_POOLS, ObjectType, Pool, SingleResult};
 use alloc::string::String;
 
 pub(crate) fn create_pool(map: &mut ClusterMap, name: String) -> Outcome {
     check_name("pool", &name)?;
     if map.pools.contains_key(&name) {
-        return Err(CommandError::NameTaken { what: "pool".into(), name });
+        return Err(CommandError::NameTaken { what: ObjectType::Pool, name });
     }
     check_limit("pools", map.pools.len(), MAX_POOLS)?;
     map.pools.insert(name.clone(), Pool::new(name));
@@ -39,5 +39,5 @@ pub(crate) fn set_reclaim(map: &mut ClusterMap, pool: String, after_seconds: Opt
 }
 
 fn find(map: &mut ClusterMap, name: String) -> Result<&mut Pool, CommandError> {
-    map.pools.get_mut(&name).ok_or_else(|| CommandError::NoSuchName { what: "pool".into(), name })
+    map.pools.get_mut(&name).ok_or(CommandError::NoSuchName { what: ObjectType::Pool, name })
 }

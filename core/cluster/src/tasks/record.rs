@@ -1,8 +1,9 @@
 //! The record of a task.
 
 use crate::{BackupJob, SpaceNeed};
+use crate::{BackupWork, Subject};
 use alloc::string::String;
-use holdfast_types::{Growing, NodeId, ProcessIncarnation, UnixSeconds, VolumeId};
+use holdfast_types::{Growing, NodeId, ProcessIncarnation, UnixSeconds, VmId, VolumeId};
 use serde::{Deserialize, Serialize};
 
 /// The ID of a task. The control plane assigns IDs from 1 and never reuses them.
@@ -37,20 +38,33 @@ pub struct Task {
 /// The operation that a task performs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TaskWork {
-    /// The task fills the disks of the VM whose `creation_task` it is.
-    CreateVm,
+    /// The task fills the disks of a new VM.
+    CreateVm(VmId),
     /// The task fills the image whose `creation_task` it is.
     CreateImage,
-    /// The task sends the memory of the VM whose `migration` names it.
-    Migrate,
+    /// The task sends the memory of a VM.
+    Migrate(VmId),
     /// The task compares the copies of a volume.
     Check(VolumeId),
     /// The task returns volumes to a snapshot. The details are in [`crate::ClusterMap::rollbacks`].
-    Rollback(crate::Subject),
+    Rollback(Subject),
     /// The task uses a backup target.
     Backup(BackupJob),
     /// The task copies the blocks that a clone inherits.
     Flatten(VolumeId),
+}
+
+impl TaskWork {
+    /// Returns the VM or volume that the task works on, if there is a single one.
+    pub fn subject(&self) -> Option<Subject> {
+        match *self {
+            Self::CreateVm(vm) | Self::Migrate(vm) => Some(Subject::Vm(vm)),
+            Self::Check(volume) | Self::Flatten(volume) => Some(Subject::Volume(volume)),
+            Self::Rollback(subject)
+            | Self::Backup(BackupJob { work: BackupWork::Store { subject, .. }, .. }) => Some(subject),
+            Self::CreateImage | Self::Backup(_) => None,
+        }
+    }
 }
 
 /// A task to be started. The command that starts it determines its work.

@@ -104,8 +104,10 @@ fn a_vm_that_crashes_at_once_waits_longer_each_time_and_says_so() {
         must_apply(&mut map, Command::Vm(VmCommand::Ended { vm: VmId(1), process, ended: ended.into() }));
     }
     assert_eq!(pauses, [0, 0, 5, 10, 20, 40, 80, 160, 300]);
-    let said =
-        HostIndex::new(&map).place(&map.vms[&VmId(1)], UnixSeconds(clock)).expect_err("it waits").to_string();
+    let said = HostIndex::new(&map)
+        .place(&map.vms[&VmId(1)], UnixSeconds(clock))
+        .expect_err("it waits")
+        .describe(&map);
     assert!(said.starts_with("it exited 9 times"), "{said}");
 }
 
@@ -133,7 +135,7 @@ fn a_vm_that_fits_no_host_is_pending_with_a_reason() {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, &["a"], 1200);
     let said = |map: &ClusterMap| {
-        HostIndex::new(map).place(&map.vms[&VmId(1)], CLOCK).expect_err("it waits").to_string()
+        HostIndex::new(map).place(&map.vms[&VmId(1)], CLOCK).expect_err("it waits").describe(map)
     };
     assert_eq!(said(&map), "no host has 1340 MiB of memory free for it and its QEMU");
     for node in 1..=3 {
@@ -173,11 +175,11 @@ fn a_vm_starts_only_where_its_network_is_and_says_why_it_waits() {
             &mut map,
             Command::Node(NodeCommand::SetCapabilities { node: NodeId(node), facts: facts.into() }),
         );
-        HostIndex::new(&map).place(&vm, CLOCK).map_err(|waits| waits.to_string())
+        HostIndex::new(&map).place(&vm, CLOCK).map_err(|waits| waits.describe(&map))
     };
     assert_eq!(
         tell(1, facts(&[], "eth0 has an address", 9000)),
-        Err("no host has network lan: on node 1 eth0 has an address".into())
+        Err("no host has network lan: on n1 eth0 has an address".into())
     );
     assert_eq!(tell(2, facts(&[lan], "", 2600)), Ok(NodeId(2)), "although others have more room");
     assert_eq!(
@@ -236,7 +238,7 @@ fn change_host(map: &mut ClusterMap, node: u16, change: impl FnOnce(&mut HostCap
 }
 
 fn place(map: &ClusterMap) -> Result<u16, String> {
-    HostIndex::new(map).place(&map.vms[&VmId(1)], CLOCK).map(|node| node.0).map_err(|why| why.to_string())
+    HostIndex::new(map).place(&map.vms[&VmId(1)], CLOCK).map(|node| node.0).map_err(|why| why.describe(map))
 }
 
 #[test]
@@ -260,7 +262,7 @@ fn a_host_without_kvm_starts_no_vm_if_another_has_it() {
         &mut map,
         Command::Node(NodeCommand::SetMaintenance { node: NodeId(2), on: true, now: CLOCK }),
     );
-    assert_eq!(place(&map), Err("no host with KVM can take it, and node 1 would have to emulate it".into()));
+    assert_eq!(place(&map), Err("no host with KVM can take it, and n1 would have to emulate it".into()));
     change_host(&mut map, 2, |host| host.kvm = false);
     assert_eq!(place(&map), Ok(1), "a cluster without any KVM emulates");
 }

@@ -2,7 +2,7 @@
 //! nodes.
 
 use crate::common::{Cluster, new_node, timings};
-use holdfast_cluster::{Command, CommandError, CommandResult, NodeCommand, PoolCommand};
+use holdfast_cluster::{Command, CommandError, CommandResult, NodeCommand, ObjectType, PoolCommand};
 use holdfast_consensus::{MembershipStatus, ProposeError, Timings};
 use holdfast_types::*;
 use std::collections::BTreeSet;
@@ -30,7 +30,7 @@ fn three_nodes_agree_on_what_a_follower_proposed() {
     let leader = cluster.leader();
     let follower = if leader == 1 { 2 } else { 1 };
     assert_eq!(cluster.propose(follower, pool("fast")), Ok(CommandResult::Done));
-    let refused = CommandError::NameTaken { what: "pool".into(), name: "fast".into() };
+    let refused = CommandError::NameTaken { what: ObjectType::Pool, name: "fast".into() };
     assert_eq!(cluster.propose(follower, pool("fast")), Err(ProposeError::Rejected(refused)));
     let version = cluster.map(leader).version;
     for n in 1..=3 {

@@ -13,7 +13,9 @@ use holdfast_api::backups::{Backup, VerifyReport};
 use holdfast_api::snapshots::SubjectType;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup::{Error, ErrorKind as BackupError};
-use holdfast_cluster::{BackupCommand, BackupJob, BackupWork, ClusterMap, SpaceNeed, StoredBackup, TaskId};
+use holdfast_cluster::{
+    BackupCommand, BackupJob, BackupWork, ClusterMap, ObjectType, SpaceNeed, StoredBackup, TaskId,
+};
 use holdfast_director::schedules::VERIFY_SECONDS;
 use holdfast_types::{SnapshotId, VolumeId};
 use serde::de::DeserializeOwned;
@@ -99,8 +101,10 @@ pub struct Repository<'a> {
 
 impl<'a> Repository<'a> {
     pub fn find(services: &'a Arc<Services>, map: &ClusterMap, name: &'a str) -> Result<Self, ApiError> {
-        let target =
-            map.backup_targets.get(name).ok_or_else(|| ApiError::not_found("backup target", name))?;
+        let target = map
+            .backup_targets
+            .get(name)
+            .ok_or_else(|| ApiError::not_found(ObjectType::BackupTarget, name))?;
         Ok(Self::new(services, name, target))
     }
 

@@ -113,3 +113,32 @@ fn an_unreadable_file_is_skipped_and_its_numbers_are_not_reused() {
     assert_eq!((log.append(event("four")), log.damaged_lines()), (next + 1, 1));
     assert_eq!(messages(&log, LogQuery::default()), ["three", "four"]);
 }
+
+#[test]
+fn the_history_of_a_vm_names_its_hosts_and_outlasts_a_flood_of_sessions() {
+    use holdfast_events::{Clue, ConnectionEvent, Hosts, VmEvent};
+    use holdfast_types::NodeId;
+    let folder = tempfile::tempdir().unwrap();
+    let log = EventLog::open(folder.path(), 3).unwrap();
+    let name_of = |node| Some(format!("kvm{node}"));
+    let record = |event: holdfast_events::Event| log.append(event.describe(&Hosts::new(NodeId(3), &name_of)));
+    record(VmEvent::Paused.of("web"));
+    record(VmEvent::Paused.of("db"));
+    flush(&log);
+    for session in 0..RECENT as u64 {
+        let volume = Some("web".into());
+        record(ConnectionEvent::Login { protocol: "NBD", session, initiator: None, volume }.into());
+    }
+    record(VmEvent::Started { node: NodeId(1), failed_host: Some(NodeId(3)) }.of("web"));
+
+    let query = LogQuery { since: None, last: Some(12), about: Some("vm:web".into()) };
+    assert_eq!(
+        messages(&log, query.clone()),
+        ["virtual machine web is paused on kvm3", "virtual machine web starts on kvm1"]
+    );
+    let stored = log.tail(query).unwrap().remove(0).clue.unwrap();
+    assert_eq!(
+        serde_json::from_value(stored).ok(),
+        Some(Clue::Vm { name: "web".into(), event: VmEvent::Paused })
+    );
+}

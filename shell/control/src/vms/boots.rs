@@ -5,7 +5,6 @@
 
 use crate::config::Boot;
 use crate::{Shared, unix_seconds};
-use holdfast_cluster::HostCapabilities;
 
 /// Number of unexpected reboots within `RESET_WINDOW_SECONDS` at which a host stops receiving VMs.
 const RESET_LIMIT: usize = 3;
@@ -63,9 +62,8 @@ pub(super) fn quarantine_reason(resets: &[u64], now: u64) -> Option<String> {
     let recent = resets.iter().filter(|at| now < **at + RESET_WINDOW_SECONDS).count();
     (recent >= RESET_LIMIT).then(|| {
         let minutes = RESET_WINDOW_SECONDS / 60;
-        let prefix = HostCapabilities::QUARANTINE_PREFIX;
         format!(
-            "{prefix} {recent} times within {minutes} minutes; it accepts VMs again {minutes} minutes after \
+            "it was reset {recent} times within {minutes} minutes; it accepts VMs again {minutes} minutes after \
              the first reset"
         )
     })

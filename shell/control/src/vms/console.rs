@@ -5,7 +5,7 @@ use super::remote;
 use crate::services::Services;
 use holdfast_api::console::Console;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, VmRun};
+use holdfast_cluster::{ClusterMap, ObjectType, VmRun};
 use holdfast_net::{NodeStream, Purpose};
 use holdfast_qemu::Process;
 use holdfast_types::ProcessId;
@@ -31,7 +31,7 @@ pub async fn open(
         return console.map_err(|e| unreachable(format!("the {which} does not answer: {e}")));
     }
     let address = map.nodes.get(&run.node).and_then(|n| n.address.parse().ok());
-    let address = address.ok_or_else(|| ApiError::not_found("node", &run.node.to_string()))?;
+    let address = address.ok_or_else(|| ApiError::not_found(ObjectType::Node, &run.node.to_string()))?;
     let reached = remote::connect(services, (run.node, address), which, run.process).await;
     let stream = reached.map_err(|e| unreachable(e.to_string()))?;
     Ok(Box::new(

@@ -116,7 +116,7 @@ async fn connect_to_target(shared: &Shared, target: Migration) -> Result<NodeStr
     let reached = remote::connect(shared, (target.node, address), Purpose::Memory, target.process).await;
     reached
         .map_err(|e| e.to_string())?
-        .ok_or_else(|| format!("node {} did not accept the migration", target.node))
+        .ok_or_else(|| format!("{} did not accept the migration", shared.map().host_name(target.node)))
 }
 
 /// Receives the memory of a guest that migrates to this host.

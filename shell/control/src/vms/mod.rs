@@ -312,15 +312,14 @@ fn host_capabilities(services: &Services, host: &Hypervisor, resets: &[u64], map
         let known = map.host(services.node).map(|known| Facts::clone(known)).unwrap_or_default();
         BridgeStatus { networks: known.networks, missing: known.network_errors, switch_fault: None }
     });
+    let quarantine = boots::quarantine_reason(resets, unix_seconds().0);
     Facts {
         cpus: host.cpus,
         memory_mib: u32::try_from(host.memory_mib).unwrap_or(u32::MAX),
         qemu: host.qemu.map(|version| version.to_string()).unwrap_or_default(),
         kvm: host.kvm,
-        lacks: host
-            .unavailable_reason()
-            .or_else(|| boots::quarantine_reason(resets, unix_seconds().0))
-            .unwrap_or_default(),
+        is_quarantined: quarantine.is_some() && host.unavailable_reason().is_none(),
+        lacks: host.unavailable_reason().or(quarantine).unwrap_or_default(),
         processor: host.processor.clone(),
         networks,
         network_errors: missing,

@@ -34,11 +34,11 @@ async fn execute(services: Arc<Services>, map: Arc<ClusterMap>, task: TaskId, wo
             .await
             .map(|()| String::new()),
         TaskWork::Backup(_) => until_ended(&services, task, backups::execute(&services, &map, task)).await,
-        TaskWork::Migrate => match holdfast_agent::OutgoingMigration::of_task(&map, task) {
+        TaskWork::Migrate(_) => match holdfast_agent::OutgoingMigration::of_task(&map, task) {
             Some(outgoing) => migration::send(&services, &outgoing).await.map(|()| String::new()),
             None => Err("the virtual machine is no longer migrating".into()),
         },
-        TaskWork::CreateVm | TaskWork::CreateImage => {
+        TaskWork::CreateVm(_) | TaskWork::CreateImage => {
             images::fill(&services, &map, task).await.map(|()| String::new())
         }
     };

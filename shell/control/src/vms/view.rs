@@ -74,6 +74,10 @@ pub fn vm(
             .collect(),
         pending_config: vm.pending_config.clone(),
         task: vm.creation_task.map(|task| task.0),
+        starts_on: (state == VmState::Pending && has_majority)
+            .then(|| hosts.place(vm, clock).ok())
+            .flatten()
+            .map(|node| node.0),
         migration_target: vm
             .migration
             .filter(|_| vm.run.is_some_and(|run| !run.loading_memory))
@@ -140,8 +144,8 @@ fn state(
         }
         let reason = match has_majority.then(|| hosts.place(vm, clock)) {
             None => "no VM starts until the control plane has a majority".into(),
-            Some(Ok(node)) => format!("{} on node {node}", Vm::ABOUT_TO_START),
-            Some(Err(reason)) => reason.to_string(),
+            Some(Ok(node)) => format!("it is about to start on {}", map.host_name(node)),
+            Some(Err(reason)) => reason.describe(map),
         };
         return (VmState::Pending, Some(reason));
     };
@@ -163,10 +167,13 @@ fn state(
             _ if clock < map.disarmed_until => "the VM waits, because high availability is disarmed",
             _ => "the VM will restart on another node that has capacity",
         };
-        return (VmState::Unknown, Some(format!("node {node} does not answer: {next}")));
+        return (VmState::Unknown, Some(format!("{} does not answer: {next}", map.host_name(node))));
     }
     if !reports.contains_key(&node) {
-        return (VmState::Unknown, Some(format!("node {node} does not report the state of its VMs")));
+        return (
+            VmState::Unknown,
+            Some(format!("{} does not report the state of its VMs", map.host_name(node))),
+        );
     }
     match report_of(vm, reports).map(|report| &report.state) {
         Some(_) if vm.stall == Some(VmStall::Unresponsive) && !vm.is_stopping => {
@@ -180,9 +187,10 @@ fn state(
         }
         Some(_) if vm.wanted_of_process() != DesiredState::Running => (VmState::ShuttingDown, None),
         None | Some(ProcessState::Starting) => (VmState::Starting, None),
-        Some(ProcessState::Running) => {
-            (VmState::Running, vm.migration.map(|target| format!("migrating to node {}", target.node)))
-        }
+        Some(ProcessState::Running) => (
+            VmState::Running,
+            vm.migration.map(|target| format!("migrating to {}", map.host_name(target.node))),
+        ),
         Some(ProcessState::Paused(why)) => (VmState::Paused, Some(why.clone())),
         Some(ProcessState::Ending) => (VmState::ShuttingDown, None),
     }

@@ -10,7 +10,7 @@ use holdfast_api::alarms::{
 use holdfast_api::cluster::Severity;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::Command;
+use holdfast_cluster::{Command, ObjectType};
 use holdfast_control::alarms::{alarm, send};
 use holdfast_control::curl::without_secrets;
 use holdfast_control::{unix_seconds, view};
@@ -106,7 +106,7 @@ impl Context {
             .alarms
             .get(&id)
             .map(|one| alarm(one, book.muted_until(one, unix_seconds()), &Causes::new(&book)));
-        found.ok_or_else(|| ApiError::not_found("alarm", &id.to_string()))
+        found.ok_or_else(|| ApiError::not_found(ObjectType::Alarm, &id.to_string()))
     }
 
     /// Lists all retained alarms, newest first.
@@ -207,8 +207,9 @@ impl Context {
     /// Sends a test notification to the target.
     async fn test_alarm_target(self, name: String) -> Result<(), ApiError> {
         let map = self.newest_map().await;
-        let book = map.alarms.as_ref().ok_or_else(|| ApiError::not_found("alarm target", &name))?;
-        let target = book.targets.get(&name).ok_or_else(|| ApiError::not_found("alarm target", &name))?;
+        let book = map.alarms.as_ref().ok_or_else(|| ApiError::not_found(ObjectType::AlarmTarget, &name))?;
+        let target =
+            book.targets.get(&name).ok_or_else(|| ApiError::not_found(ObjectType::AlarmTarget, &name))?;
         let message = Message { kind: MessageKind::Test, alarms: Vec::new(), effects: Vec::new() };
         let sent = send::send(&self.services, &target.kind, &message).await;
         sent.map_err(|why| {

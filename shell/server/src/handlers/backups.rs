@@ -15,7 +15,7 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup::Manifest;
 use holdfast_cluster::{
     self as cluster, Attempt, BackupCommand, BackupJob, BackupState, BackupWork, ClusterMap, Command,
-    CommandResult, DEFAULT_POOL, NewDisk, Restored, Subject, USER_NETWORK,
+    CommandResult, DEFAULT_POOL, NewDisk, ObjectType, Restored, Subject, USER_NETWORK,
 };
 use holdfast_control::backups::{Description, Repository, begin_command};
 use holdfast_control::events::object_of;
@@ -105,9 +105,8 @@ fn restored(map: &ClusterMap, manifest: &Manifest, request: RestoreBackup) -> Re
         if let Some(network) = &request.network {
             interface.network.clone_from(network);
         } else if interface.network != USER_NETWORK && !map.networks.contains_key(&interface.network) {
-            return Err(
-                ApiError::not_found("network", &interface.network).hint("create it, or add --network")
-            );
+            return Err(ApiError::not_found(ObjectType::Network, &interface.network)
+                .hint("create it, or add --network"));
         }
     }
     let source = |disk: &holdfast_backup::Disk| DiskSource {
@@ -226,9 +225,8 @@ impl Context {
         let repository = Repository::find(&self.services, &map, &target)?;
         let all: Vec<holdfast_backup::Backup> = repository.ask(Operation::List).await?;
         if all.iter().all(|other| other.id != backup) {
-            return Err(
-                ApiError::not_found("backup", &backup).see(format!("/v1/backup-targets/{target}/backups"))
-            );
+            return Err(ApiError::not_found(ObjectType::Backup, &backup)
+                .see(format!("/v1/backup-targets/{target}/backups")));
         }
         // The weekly verification must not miss a backup that was deleted on purpose.
         self.propose(Command::Backup(BackupCommand::Forget { backup: backup.clone() })).await?;
@@ -255,7 +253,7 @@ impl Context {
         let is_recorded = map.last_backups(&target).next().is_some();
         match (listed, &request.backup) {
             (Ok(all), Some(id)) if all.iter().all(|backup| backup.id != *id) => {
-                Err(ApiError::not_found("backup", id))
+                Err(ApiError::not_found(ObjectType::Backup, id))
             }
             (Ok(all), None) if all.is_empty() && !is_recorded => {
                 let what = format!("backup target {target} has no backup yet");

@@ -11,7 +11,8 @@ use holdfast_api::list::{List, ListQuery};
 use holdfast_api::snapshots::{SnapshotQuery, SubjectType};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    BinCommand, ClusterMap, Command, Holder, Holders, SingleCommand, Subject, VmCommand, VolumeCommand,
+    BinCommand, ClusterMap, Command, Holder, Holders, ObjectType, SingleCommand, Subject, VmCommand,
+    VolumeCommand,
 };
 use holdfast_control::snapshots::queries;
 use holdfast_control::{Shared, unix_seconds, view};
@@ -54,7 +55,7 @@ fn find(map: &ClusterMap, text: &str) -> Result<BinEntry, ApiError> {
         let what = format!("{} entries of the bin are called {text:?}", found.len());
         return Err(ApiError::new(ErrorKind::Conflict, what).hint("use an ID from `holdfast bin ls`"));
     }
-    found.pop().ok_or_else(|| ApiError::not_found("bin entry", text))
+    found.pop().ok_or_else(|| ApiError::not_found(ObjectType::BinEntry, text))
 }
 
 impl Context {

@@ -7,8 +7,8 @@ use holdfast_api::snapshots::{CreateClone, SubjectType};
 use holdfast_api::tasks::Task;
 use holdfast_api::volumes::Volume;
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, NewDisk, NewVm, SnapshotCommand, Subject, TaskCommand,
-    TaskWork, Vm, VmCommand,
+    ClusterMap, Command, CommandError, CommandResult, NewDisk, NewVm, ObjectType, SnapshotCommand, Subject,
+    TaskCommand, TaskWork, Vm, VmCommand,
 };
 use holdfast_control::rejection::{rejected, unexpected_result};
 use holdfast_control::snapshots::take;
@@ -30,11 +30,11 @@ impl Context {
         request: &CreateClone,
     ) -> Result<Vec<SnapshotId>, ApiError> {
         let (what, is_taken) = match subject {
-            Subject::Volume(_) => ("volume", map.volume_named(&request.name).is_some()),
-            Subject::Vm(_) => ("virtual machine", map.vm_named(&request.name).is_some()),
+            Subject::Volume(_) => (ObjectType::Volume, map.volume_named(&request.name).is_some()),
+            Subject::Vm(_) => (ObjectType::Vm, map.vm_named(&request.name).is_some()),
         };
         if is_taken {
-            return Err(rejected(CommandError::NameTaken { what: what.into(), name: request.name.clone() }));
+            return Err(rejected(CommandError::NameTaken { what, name: request.name.clone() }));
         }
         match &request.snapshot {
             Some(name) => find_whole_snapshot(map, subject, name, (Purpose::Clone, request.partial)),
@@ -92,10 +92,10 @@ impl Context {
         let (new, _) =
             Blueprint::of(&map, vm, origins).ok_or_else(deleted)?.new_vm(&map, &request.name, &sources)?;
         let what = format!("clone virtual machine {name} as {}", request.name);
-        let new = NewVm { task: Some(self.new_task(&map, what.clone()).into()), ..new };
-        self.propose(Command::Vm(VmCommand::Create(new.into()))).await?;
+        let new = NewVm { task: Some(self.new_task(&map, what).into()), ..new };
+        let created = self.propose(Command::Vm(VmCommand::Create(new.into()))).await?;
         self.audit(VmEvent::Cloned { origin: name.to_owned() }.of(&request.name));
-        self.show_task_described(&what).await
+        self.show_creation_task(created).await
     }
 
     /// Returns the snapshot from which `disk` is cloned, and takes it at the image's first use. Returns `None` if

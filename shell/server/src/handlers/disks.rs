@@ -8,7 +8,9 @@ use holdfast_api::disks::{
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::nodes::DeclareLost;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Command, DEFAULT_POOL, DiskCommand, DiskState, segments_needing_disk};
+use holdfast_cluster::{
+    ClusterMap, Command, DEFAULT_POOL, DiskCommand, DiskState, ObjectType, segments_needing_disk,
+};
 use holdfast_control::config::LocalDisk;
 use holdfast_control::new_disk::{DiskRefused, DiskSpec, new_disk_id};
 use holdfast_control::preparing::PreparingDisk;
@@ -46,7 +48,7 @@ impl Context {
             found = all(&|d| d.path == text);
         }
         match found[..] {
-            [] => Err(ApiError::not_found("disk", text)),
+            [] => Err(ApiError::not_found(ObjectType::Disk, text)),
             [disk] => Ok(disk.clone()),
             _ => {
                 let each = found.iter().map(|d| format!("{} on node {}", d.id, d.node)).collect::<Vec<_>>();
@@ -69,7 +71,7 @@ impl Context {
         let pool = request.pool.unwrap_or_else(|| DEFAULT_POOL.into());
         // Another node may have created the pool a moment ago.
         if !self.confirmed_map().await?.pools.contains_key(&pool) {
-            return Err(ApiError::not_found("pool", &pool));
+            return Err(ApiError::not_found(ObjectType::Pool, &pool));
         }
         let spec = DiskSpec { path: PathBuf::from(&request.path), size: request.size };
         let wipe = request.wipe;

@@ -7,7 +7,7 @@ use holdfast_api::images::{ADD_IMAGE, AddImage, DELETE_IMAGE, IMAGES, Image, is_
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{Command, CommandResult, DEFAULT_POOL, ImageCommand, NewDisk, NewImage};
+use holdfast_cluster::{Command, CommandResult, DEFAULT_POOL, ImageCommand, NewDisk, NewImage, ObjectType};
 use holdfast_control::curl::without_secrets;
 use holdfast_control::rejection::unexpected_result;
 use holdfast_control::vms::images::probe_file;
@@ -83,7 +83,7 @@ async fn resolve_source(request: &AddImage) -> Result<(String, Option<String>), 
                 "`holdfast image ls` lists the cluster's images; these can be downloaded by name: {}",
                 catalogue::names()
             );
-            ApiError::not_found("image", &request.name).hint(hint)
+            ApiError::not_found(ObjectType::Image, &request.name).hint(hint)
         })
     };
     let (source, list) = match &request.source {

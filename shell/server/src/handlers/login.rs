@@ -16,9 +16,9 @@ use tokio::sync::Semaphore;
 static FORWARDED_LINKS: Semaphore = Semaphore::const_new(2);
 
 pub(super) fn routes(routes: Routes) -> Routes {
-    let me = |Caller { who, role, session_until, .. }| {
+    let me = |Caller { who, role, session_until, session_user, .. }| {
         let until_ms = session_until.map(|until: u64| until * 1000);
-        Me { actor: who, role, until_ms }
+        Me { actor: who, session_user, role, until_ms }
     };
     routes
         .on(&CREATE_LOGIN_LINK, |ask| ask.node.create_login_link(ask.body))

@@ -5,7 +5,7 @@ use crate::routes::Routes;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::networks::{ADD_NETWORK, AddNetwork, DELETE_NETWORK, NETWORK, NETWORKS, Network};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Command, NetworkCommand};
+use holdfast_cluster::{ClusterMap, Command, NetworkCommand, ObjectType};
 use holdfast_control::vms::view;
 use holdfast_control::{unix_seconds, view as cluster_view};
 use holdfast_events::ClusterAction;
@@ -83,5 +83,5 @@ impl Context {
 fn find(map: &ClusterMap, name: &str) -> Result<Network, ApiError> {
     view::networks(map)
         .find(|network| network.name == name)
-        .ok_or_else(|| ApiError::not_found("network", name))
+        .ok_or_else(|| ApiError::not_found(ObjectType::Network, name))
 }

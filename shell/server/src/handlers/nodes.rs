@@ -8,7 +8,7 @@ use holdfast_api::nodes::{
     STOP_NODE,
 };
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{Command, NodeCommand};
+use holdfast_cluster::{Command, NodeCommand, ObjectType};
 use holdfast_control::node_requests::NodeRequest;
 use holdfast_control::view;
 use holdfast_events::ClusterAction;
@@ -33,7 +33,9 @@ impl Context {
     pub(super) fn find_node(&self, text: &str) -> Result<NodeId, ApiError> {
         let map = self.services.map();
         let by_id = text.parse().ok().map(NodeId).filter(|n| map.nodes.contains_key(n));
-        by_id.or_else(|| map.node_named(text).map(|n| n.id)).ok_or_else(|| ApiError::not_found("node", text))
+        by_id
+            .or_else(|| map.node_named(text).map(|n| n.id))
+            .ok_or_else(|| ApiError::not_found(ObjectType::Node, text))
     }
 
     async fn take_node_out(&self, text: &str) -> Result<(), ApiError> {
@@ -73,7 +75,7 @@ impl Context {
     async fn node(self, node: String) -> Result<NodeDetail, ApiError> {
         let id = self.find_node(&node)?;
         let map = view::observed_map(&self.services);
-        let entry = map.nodes.get(&id).ok_or_else(|| ApiError::not_found("node", &node))?;
+        let entry = map.nodes.get(&id).ok_or_else(|| ApiError::not_found(ObjectType::Node, &node))?;
         let report = self.services.peers.ask_for_reports(&map, [id].into()).await.answered.remove(&id);
         let (api, sessions) = report.map(|r| (r.api, r.sessions)).unwrap_or_default();
         let here = (id == self.services.node).then_some(&self.services.config);
@@ -109,7 +111,8 @@ impl Context {
         // Wait for the latest map, because the given name may have passed to another node.
         let map = self.confirmed_map().await?;
         let id = self.find_node(&node)?;
-        let from = map.nodes.get(&id).ok_or_else(|| ApiError::not_found("node", &node))?.name.clone();
+        let from =
+            map.nodes.get(&id).ok_or_else(|| ApiError::not_found(ObjectType::Node, &node))?.name.clone();
         self.propose(Command::Node(NodeCommand::Rename { node: id, name: to.clone() })).await?;
         self.audit(ClusterAction::NodeRenamed { node: id, from, to });
         self.newest_map().await;

@@ -5,7 +5,7 @@ use crate::routes::Routes;
 use holdfast_api::ApiError;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::pools::{CREATE_POOL, DELETE_POOL, POOLS, Pool, SET_RECLAIM, SetReclaim};
-use holdfast_cluster::{Command, PoolCommand};
+use holdfast_cluster::{Command, ObjectType, PoolCommand};
 use holdfast_control::view;
 use holdfast_events::ClusterAction;
 
@@ -48,6 +48,6 @@ impl Context {
 
     async fn show_pool(&self, pool: String) -> Result<Pool, ApiError> {
         let found = view::pools(&*self.newest_map().await).into_iter().find(|other| other.name == pool);
-        found.ok_or_else(|| ApiError::not_found("pool", &pool))
+        found.ok_or_else(|| ApiError::not_found(ObjectType::Pool, &pool))
     }
 }

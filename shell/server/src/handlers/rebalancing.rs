@@ -6,7 +6,7 @@ use holdfast_api::ApiError;
 use holdfast_api::rebalancing::{
     CopyMove, DiskFill, REBALANCING, Rebalancing, SET_REBALANCING, SetRebalancing,
 };
-use holdfast_cluster::{BalanceMove, ClusterMap, Command, Disk, PoolCommand, plan_balance};
+use holdfast_cluster::{BalanceMove, ClusterMap, Command, Disk, ObjectType, PoolCommand, plan_balance};
 use holdfast_control::view::{self, balance_state};
 use holdfast_events::ClusterAction;
 use holdfast_types::SegmentId;
@@ -23,7 +23,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
 
 fn rebalancing(map: &ClusterMap, pool: String) -> Result<Rebalancing, ApiError> {
     if !map.pools.contains_key(&pool) {
-        return Err(ApiError::not_found("pool", &pool));
+        return Err(ApiError::not_found(ObjectType::Pool, &pool));
     }
     let (state, reason) = balance_state(map, &pool);
     let mut disks: Vec<DiskFill> = map.disks_to_balance(&pool).map(disk_fill).collect();

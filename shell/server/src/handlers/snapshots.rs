@@ -83,7 +83,7 @@ pub(super) fn find_subject(map: &ClusterMap, of: SubjectType, name: &str) -> Res
         SubjectType::Volume => map.volume_named(name).map(|volume| Subject::Volume(volume.id)),
         SubjectType::Vm => map.vm_named(name).map(|vm| Subject::Vm(vm.id)),
     };
-    found.ok_or_else(|| ApiError::not_found(of.noun(), name))
+    found.ok_or_else(|| ApiError::not_found(of.object_type(), name))
 }
 
 /// Returns the IDs of a named snapshot, one for each volume that it includes.

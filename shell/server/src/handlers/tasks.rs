@@ -5,7 +5,9 @@ use crate::routes::Routes;
 use holdfast_api::ApiError;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::tasks::{CANCEL_TASK, TASK, TASKS, Task, Wait};
-use holdfast_cluster::{ClusterMap, Command, NewTask, TaskCommand, TaskId};
+use holdfast_cluster::{
+    ClusterMap, Command, CommandResult, NewTask, ObjectType, TaskCommand, TaskId, TaskWork,
+};
 use holdfast_control::rejection::unexpected_result;
 use holdfast_control::vms::tasks::local_task;
 use holdfast_control::vms::view;
@@ -42,11 +44,12 @@ impl Context {
         map.tasks.get(&id).map(|task| view::task(task, None)).ok_or_else(unexpected_result)
     }
 
-    /// Returns the latest task with this description. It may have ended already, because an empty disk is created
+    /// Returns the task of a VM that was just created. It may have ended already, because an empty disk is created
     /// almost instantly.
-    pub(super) async fn show_task_described(&self, what: &str) -> Result<Task, ApiError> {
+    pub(super) async fn show_creation_task(&self, created: CommandResult) -> Result<Task, ApiError> {
+        let CommandResult::Vm(vm) = created else { return Err(unexpected_result()) };
         let map = self.newest_map().await;
-        let task = map.tasks.values().rfind(|task| task.description == what);
+        let task = map.tasks.values().rfind(|task| task.work == TaskWork::CreateVm(vm));
         task.map(|task| view::task(task, None)).ok_or_else(unexpected_result)
     }
 
@@ -57,7 +60,10 @@ impl Context {
         // On timeout, including a zero wait, return the task's current state.
         let _ = timeout(limit, ended).await;
         let map = self.newest_map().await;
-        let task = map.tasks.get(&TaskId(id)).ok_or_else(|| ApiError::not_found("task", &id.to_string()))?;
+        let task = map
+            .tasks
+            .get(&TaskId(id))
+            .ok_or_else(|| ApiError::not_found(ObjectType::Task, &id.to_string()))?;
         let progress = match task.ended {
             Some(_) => None,
             None => self.fetch_vm_reports(&map).await.1.get(&id).copied(),

@@ -11,8 +11,8 @@ use holdfast_api::vm_devices::{
 use holdfast_api::vms::{CreateInterface, Vm, VmState};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    AddedDisk, ClusterMap, Command, DEFAULT_POOL, Interface, InterfaceChange, NewDisk, SingleCommand,
-    VmChange, VmCommand, VmDevice, VmDiskChange,
+    AddedDisk, ClusterMap, Command, DEFAULT_POOL, Interface, InterfaceChange, NewDisk, ObjectType,
+    SingleCommand, VmChange, VmCommand, VmDevice, VmDiskChange,
 };
 use holdfast_control::rejection::unexpected_result;
 use holdfast_control::unix_seconds;
@@ -110,7 +110,8 @@ impl Context {
     async fn change_disk(&self, name: &str, volume: &str, request: ChangeVmDisk) -> Result<Vm, ApiError> {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, name)?.id;
-        let volume = map.volume_named(volume).ok_or_else(|| ApiError::not_found("volume", volume))?.id;
+        let volume =
+            map.volume_named(volume).ok_or_else(|| ApiError::not_found(ObjectType::Volume, volume))?.id;
         let disk = VmDiskChange { volume, bus: request.bus, boot_first: request.boot_first };
         let change = VmChange { disk: Some(disk.into()), ..VmChange::default() };
         self.propose(Command::Vm(VmCommand::Change { vm, change: change.into() })).await?;
@@ -241,7 +242,7 @@ impl Context {
     ) -> Result<VmAfterDetach, ApiError> {
         let map = self.newest_map().await;
         let id = map.volume_named(volume).map(|volume| volume.id);
-        let id = id.ok_or_else(|| ApiError::not_found("volume", volume))?;
+        let id = id.ok_or_else(|| ApiError::not_found(ObjectType::Volume, volume))?;
         let is_gone = self.detach_device(name, VmDevice::Disk(id)).await?;
         let vm = self.audit_and_show(name, VmEvent::DiskDetaching { volume: volume.into() }).await?;
         if !is_gone {

@@ -15,8 +15,8 @@ use holdfast_api::vms::{
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     ClusterMap, Command, CommandError, CommandResult, DEFAULT_POOL, DesiredState, DiskContent, Interface,
-    NewDisk, NewVm, SingleCommand, Subject, USER_NETWORK, VmCommand, VmExit, VmExitKind, VmSettings, VmSpec,
-    VmStall,
+    NewDisk, NewVm, ObjectType, SingleCommand, Subject, USER_NETWORK, VmCommand, VmExit, VmExitKind,
+    VmSettings, VmSpec, VmStall,
 };
 use holdfast_control::node_requests::{NodeAnswer, NodeRequest};
 use holdfast_control::rejection::{rejected, unexpected_result};
@@ -88,7 +88,7 @@ impl Context {
         map: &'a ClusterMap,
         name: &str,
     ) -> Result<&'a Growing<holdfast_cluster::Vm>, ApiError> {
-        map.vm_named(name).ok_or_else(|| ApiError::not_found("virtual machine", name))
+        map.vm_named(name).ok_or_else(|| ApiError::not_found(ObjectType::Vm, name))
     }
 
     pub(super) async fn show_vm(&self, map: &ClusterMap, name: &str) -> Result<Vm, ApiError> {
@@ -137,20 +137,20 @@ impl Context {
             spec: VmSpec { settings: settings.into(), interfaces, ..VmSpec::default() }.into(),
             disks: disks.into_iter().map(Growing::from).collect(),
             wanted: if request.stopped { DesiredState::Stopped } else { DesiredState::Running },
-            task: Some(self.new_task(&map, what.clone()).into()),
+            task: Some(self.new_task(&map, what).into()),
             created: unix_seconds(),
             checked_after: None,
         };
-        match request.overcommit {
-            true => drop(self.propose_volume(Command::Vm(VmCommand::Create(new.into())), &pool).await?),
+        let created = match request.overcommit {
+            true => self.propose_volume(Command::Vm(VmCommand::Create(new.into())), &pool).await?,
             false => self.create_within_capacity(new, &pool).await?,
-        }
+        };
         if self.caller().dry_run {
             let map = self.newest_map().await;
             allocation::check_files_fit(&self.services, &map, self.find_vm(&map, &request.name)?).await?;
         }
         self.audit(VmEvent::Created { image: request.image }.of(&request.name));
-        self.show_task_described(&what).await
+        self.show_creation_task(created).await
     }
 
     /// Returns the disks that a request asks for, in boot order. `template` has their pool and copies.
@@ -185,7 +185,7 @@ impl Context {
     }
 
     /// Creates the VM, unless the cluster could then no longer restart all VMs after a host failure.
-    async fn create_within_capacity(&self, mut new: NewVm, pool: &str) -> Result<(), ApiError> {
+    async fn create_within_capacity(&self, mut new: NewVm, pool: &str) -> Result<CommandResult, ApiError> {
         // Only one of several concurrent proposals could succeed, so take turns.
         let _turn = self.server.creations.0.lock().await;
         for _ in 0..CREATE_ATTEMPTS {
@@ -199,7 +199,7 @@ impl Context {
             new.checked_after = Some(map.last_vm);
             match self.propose_volume(Command::Vm(VmCommand::Create(new.clone().into())), pool).await {
                 Err(error) if error.kind == ErrorKind::Changed => {}
-                result => return result.map(drop),
+                result => return result,
             }
         }
         Err(ApiError::new(ErrorKind::Unavailable, "too many VMs are being created at once")
@@ -464,7 +464,7 @@ pub(super) fn fits_a_host(map: &ClusterMap, memory: u64) -> Result<(), ApiError>
 /// Returns the size of a disk that starts as an image, and the image's volume. Fails if the image is missing,
 /// unfinished or larger than the requested size.
 fn size_by_image(map: &ClusterMap, name: &str, size: Option<u64>) -> Result<(u64, VolumeId), ApiError> {
-    let image = map.images.get(name).ok_or_else(|| ApiError::not_found("image", name))?;
+    let image = map.images.get(name).ok_or_else(|| ApiError::not_found(ObjectType::Image, name))?;
     if image.creation_task.is_some() {
         return Err(rejected(CommandError::ImageUnfinished { name: image.name.clone() }));
     }

@@ -11,8 +11,8 @@ use holdfast_api::volumes::{
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, DEFAULT_POOL, SingleCommand, Subject, TaskCommand,
-    TaskWork, VolumeCommand,
+    ClusterMap, Command, CommandError, CommandResult, DEFAULT_POOL, ObjectType, SingleCommand, Subject,
+    TaskCommand, TaskWork, VolumeCommand,
 };
 use holdfast_control::node_requests::NodeReport;
 use holdfast_control::peers::Answers;
@@ -47,7 +47,7 @@ impl Context {
     /// Also finds a deleted volume whose data is still stored, by its name `NAME~ID`. Its clones may need it repaired.
     fn find_stored_volume(&self, name: &str) -> Result<holdfast_cluster::Volume, ApiError> {
         let found = self.services.map().volumes.values().find(|volume| volume.name == name).cloned();
-        found.ok_or_else(|| ApiError::not_found("volume", name))
+        found.ok_or_else(|| ApiError::not_found(ObjectType::Volume, name))
     }
 
     /// Asks all nodes that have ever run for their reports.

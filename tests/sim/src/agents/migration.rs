@@ -78,7 +78,7 @@ impl Transfer {
         let Some(outcome) = outcome else { return true };
         cluster.note(format!("migration of process {source}: {outcome:?}"));
         cluster.counts.migrations += u64::from(outcome.is_ok());
-        cluster.counts.rollbacks += u64::from(matches!(outcome, Err(MigrationError::NotReceived(_))));
+        cluster.counts.rollbacks += u64::from(matches!(outcome, Err(MigrationError::NotReceived)));
         self.disconnect(hosts);
         self.failure = outcome.err();
         self.failure.is_some()

@@ -5,7 +5,8 @@ pub(crate) mod tokens;
 use crate::apply::{Changed, Outcome, check_limit, check_name, check_text};
 use crate::{
     ApiToken, ClusterMap, CommandError, ConsoleCertificate, IdempotentRequest, MAX_ANSWER_BYTES,
-    MAX_API_TOKENS, MAX_REQUESTS, REQUEST_RETENTION_SECONDS, RequestKey, SingleResult, UnixSeconds,
+    MAX_API_TOKENS, MAX_REQUESTS, ObjectType, REQUEST_RETENTION_SECONDS, RequestKey, SingleResult,
+    UnixSeconds,
 };
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -26,7 +27,7 @@ pub(crate) fn create_token(map: &mut ClusterMap, token: Growing<ApiToken>) -> Ou
     match map.api_tokens.get(&token.name) {
         Some(have) if have.hash == token.hash => return Ok((SingleResult::Done, Changed::No)),
         Some(_) => {
-            return Err(CommandError::NameTaken { what: "API token".into(), name: token.name.clone() });
+            return Err(CommandError::NameTaken { what: ObjectType::ApiToken, name: token.name.clone() });
         }
         None => check_limit("API tokens", map.api_tokens.len(), MAX_API_TOKENS)?,
     }
@@ -37,7 +38,7 @@ pub(crate) fn create_token(map: &mut ClusterMap, token: Growing<ApiToken>) -> Ou
 pub(crate) fn delete_token(map: &mut ClusterMap, name: &str) -> Outcome {
     match map.api_tokens.remove(name) {
         Some(_) => Ok((SingleResult::Done, Changed::Yes)),
-        None => Err(CommandError::NoSuchName { what: "API token".into(), name: name.to_string() }),
+        None => Err(CommandError::NoSuchName { what: ObjectType::ApiToken, name: name.to_string() }),
     }
 }
 
@@ -115,7 +116,7 @@ pub(crate) fn alarm(map: &mut ClusterMap, change: &AlarmChange) -> Outcome {
         Ok(true) => map.alarms = Some(book),
         Ok(false) => return Ok((SingleResult::Done, Changed::No)),
         Err(EntryNotFound { what, name }) => {
-            return Err(CommandError::NoSuchName { what: what.into(), name });
+            return Err(CommandError::NoSuchName { what, name });
         }
     }
     Ok((SingleResult::Done, Changed::Yes))

@@ -9,7 +9,8 @@ use crate::apply::{Changed, Outcome, check_limit, check_path, set};
 use crate::nodes::{count_segments_with_copy, forget_tombstones};
 use crate::volumes::apply::space;
 use crate::{
-    ClusterMap, CommandError, Disk, DiskState, MAX_DISKS, MAX_RECLAIMABLE, Reclaimable, SingleResult,
+    ClusterMap, CommandError, Disk, DiskState, MAX_DISKS, MAX_RECLAIMABLE, ObjectType, Reclaimable,
+    SingleResult,
 };
 use alloc::{string::String, vec::Vec};
 use holdfast_types::{DiskId, DiskIncarnation, NodeId};
@@ -37,7 +38,7 @@ pub(crate) fn add(map: &mut ClusterMap, new: NewDisk) -> Outcome {
         return Err(CommandError::NoSuchNode(new.node));
     }
     if !map.pools.contains_key(&new.pool) {
-        return Err(CommandError::NoSuchName { what: "pool".into(), name: new.pool });
+        return Err(CommandError::NoSuchName { what: ObjectType::Pool, name: new.pool });
     }
     let incarnation = DiskIncarnation(1);
     let disk = Disk {

@@ -9,7 +9,7 @@ use crate::apply::{Changed, Outcome, check_limit, check_name, check_text};
 use crate::volumes::{self, NewVolume};
 use crate::{
     ClusterMap, CommandError, MAX_CLONE_DEPTH, MAX_SNAPSHOTS, MIN_SCHEDULE_SECONDS, Moment, NewSnapshot,
-    Schedule, SingleResult, SnapshotCommand, Subject, UnixSeconds, Volume, vms,
+    ObjectType, Schedule, SingleResult, SnapshotCommand, Subject, UnixSeconds, Volume, vms,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, vec::Vec};
@@ -65,7 +65,7 @@ fn begin(map: &mut ClusterMap, new: &NewSnapshot) -> Outcome {
         && map.snapshots_of(new.subject).iter().any(|(snapshot, _)| snapshot.name == new.name)
     {
         return Err(CommandError::NameTaken {
-            what: "snapshot".into(),
+            what: ObjectType::Snapshot,
             name: format!("{}@{}", vm.name, new.name),
         });
     }
@@ -132,7 +132,7 @@ fn check_can_snapshot(map: &ClusterMap, volume: &Volume, new: &NewSnapshot) -> R
     }
     if new.kind != SnapshotKind::Origin && lineage.named(&new.name).is_some() {
         return Err(CommandError::NameTaken {
-            what: "snapshot".into(),
+            what: ObjectType::Snapshot,
             name: format!("{name}@{}", new.name),
         });
     }

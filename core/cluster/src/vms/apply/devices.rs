@@ -12,6 +12,7 @@ use crate::{
     MAX_VM_INTERFACES, MAX_VM_MEMORY_MIB, SingleResult, Subject, Vm, VmChange, VmDevice, VmDisk,
     VmDiskChange, VmSettings, VmSpec, networks, snapshots, volumes,
 };
+use crate::{ObjectType, VmResource};
 use alloc::format;
 use alloc::vec::Vec;
 use holdfast_network::mac_text;
@@ -80,11 +81,11 @@ pub(crate) fn check_bus(name: &str, bus: DiskBus, read_only: bool) -> Result<(),
 }
 
 pub(crate) fn check_settings(map: &ClusterMap, settings: &VmSettings) -> Result<(), CommandError> {
-    check("processors", settings.cpus.into(), 1, MAX_VM_CPUS.into())?;
-    check("MiB of memory", settings.memory_mib().into(), 1, MAX_VM_MEMORY_MIB.into())?;
-    check("CD-ROMs", settings.cdroms.len() as u64, 0, CDROM_DRIVES as u64)?;
+    check(VmResource::Processors, settings.cpus.into(), 1, MAX_VM_CPUS.into())?;
+    check(VmResource::Memory, settings.memory_mib().into(), 1, MAX_VM_MEMORY_MIB.into())?;
+    check(VmResource::Cdroms, settings.cdroms.len() as u64, 0, CDROM_DRIVES as u64)?;
     settings.cdroms.iter().try_for_each(|name| match map.images.get(name) {
-        None => Err(CommandError::NoSuchName { what: "image".into(), name: name.clone() }),
+        None => Err(CommandError::NoSuchName { what: ObjectType::Image, name: name.clone() }),
         Some(image) if image.creation_task.is_some() => {
             Err(CommandError::ImageUnfinished { name: name.clone() })
         }
@@ -106,7 +107,7 @@ fn find_reconfigurable(map: &ClusterMap, id: VmId) -> Result<&Growing<Vm>, Comma
 pub(crate) fn add_disk(map: &mut ClusterMap, id: VmId, disk: &AddedDisk) -> Outcome {
     let vm = find_reconfigurable(map, id)?;
     let disks = &vm.spec.disks;
-    check("disks", disks.len() as u64 + 1, 1, MAX_VM_DISKS as u64)?;
+    check(VmResource::Disks, disks.len() as u64 + 1, 1, MAX_VM_DISKS as u64)?;
     let slot = free_slot(disks.iter().map(|disk| disk.slot));
     let process = vm.run.map(|run| run.process);
     let volume = match disk.volume {
@@ -131,9 +132,9 @@ fn unused(map: &ClusterMap, volume: VolumeId) -> Result<VolumeId, CommandError> 
 pub(crate) fn add_interface(map: &mut ClusterMap, id: VmId, interface: Growing<Interface>) -> Outcome {
     let vm = find_reconfigurable(map, id)?;
     let interfaces = &vm.spec.interfaces;
-    check("network interfaces", interfaces.len() as u64 + 1, 0, MAX_VM_INTERFACES as u64)?;
+    check(VmResource::Interfaces, interfaces.len() as u64 + 1, 0, MAX_VM_INTERFACES as u64)?;
     if interfaces.iter().any(|its| its.mac == interface.mac) {
-        return Err(CommandError::NameTaken { what: "interface".into(), name: mac_text(interface.mac) });
+        return Err(CommandError::NameTaken { what: ObjectType::Interface, name: mac_text(interface.mac) });
     }
     if interface.is_bridged() {
         networks::check_exists(map, &interface.network)?;
@@ -187,7 +188,7 @@ pub(crate) fn check_macs_are_free(map: &ClusterMap, new: &[Growing<Interface>]) 
             |other: &Growing<Interface>| other.mac == interface.mac && other.network == interface.network;
         let (mac, network) = (mac_text(interface.mac), interface.network.clone());
         if new[..position].iter().any(is_same) {
-            return Err(CommandError::NameTaken { what: "interface".into(), name: mac });
+            return Err(CommandError::NameTaken { what: ObjectType::Interface, name: mac });
         }
         if let Some(vm) = map.vms.values().find(|vm| vm.spec.interfaces.iter().any(is_same)) {
             return Err(CommandError::MacTaken { mac, network, vm: vm.name.clone() });
@@ -215,7 +216,7 @@ pub(crate) fn remove(map: &mut ClusterMap, id: VmId, device: VmDevice) -> Outcom
     }
     if let VmDevice::Disk(volume) = device {
         let stay = vm.spec.disks.iter().filter(|disk| disk.volume != volume && !disk.detaching).count();
-        check("disks", stay as u64, 1, MAX_VM_DISKS as u64)?;
+        check(VmResource::Disks, stay as u64, 1, MAX_VM_DISKS as u64)?;
     }
     let runs = vm.run.is_some();
     change_vm(map, id, |vm| mark_for_removal(vm, device));

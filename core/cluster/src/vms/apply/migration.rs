@@ -40,7 +40,7 @@ pub(crate) fn begin(
     if !map.nodes.contains_key(&node) {
         return Err(CommandError::NoSuchNode(node));
     }
-    let task = tasks::begin(map, task, TaskWork::Migrate, now)?;
+    let task = tasks::begin(map, task, TaskWork::Migrate(id), now)?;
     let process = ProcessId(map.version + 1);
     change(map, id, |vm| vm.migration = Some(Migration { process, node, task, has_exited: false }));
     allow_reads(map, id, Some(process));
@@ -94,7 +94,11 @@ pub(crate) fn try_roll_back(map: &mut ClusterMap, id: VmId, ended: &VmExit) -> b
     abort(
         map,
         id,
-        &format!("its process on node {} ended before it had the memory: {}", run.node, ended.reason),
+        &format!(
+            "its process on {} ended before it had the memory: {}",
+            map.host_name(run.node),
+            ended.reason
+        ),
         ended.at,
     );
     true
@@ -110,9 +114,12 @@ pub(crate) fn other_ended(map: &mut ClusterMap, id: VmId, process: ProcessId, en
         // The source exited but may have sent all its memory. The migration continues and can no longer be
         // rolled back.
         true => change(map, id, |vm| vm.migration.iter_mut().for_each(|m| m.has_exited = true)),
-        false => {
-            abort(map, id, &format!("its process on node {} ended: {}", ended.node, ended.reason), ended.at)
-        }
+        false => abort(
+            map,
+            id,
+            &format!("its process on {} ended: {}", map.host_name(ended.node), ended.reason),
+            ended.at,
+        ),
     }
     Changed::Yes
 }

@@ -13,7 +13,8 @@ use crate::{
     MAX_VM_INTERFACES, MAX_VMS, NewDisk, NewVm, RESTART_WINDOW_SECONDS, SingleResult, Subject, TaskWork,
     UnixSeconds, Vm, VmDisk, VmExit, VmExitKind, VmRun, VmSpec, VmStall, VolumeWriter, networks, tasks,
 };
-use alloc::string::{String, ToString};
+use crate::{ObjectType, VmResource};
+use alloc::string::String;
 use alloc::vec::Vec;
 use holdfast_types::{DiskRole, Generation, Growing, NodeId, ProcessId, SnapshotId, VmId, VolumeId};
 
@@ -26,7 +27,7 @@ pub(crate) fn create(map: &mut ClusterMap, new: &NewVm) -> Outcome {
     }
     check_name("virtual machine", &new.name)?;
     if map.vm_named(&new.name).is_some() {
-        return Err(CommandError::NameTaken { what: "virtual machine".into(), name: new.name.clone() });
+        return Err(CommandError::NameTaken { what: ObjectType::Vm, name: new.name.clone() });
     }
     check_limit("virtual machines", map.vms.len(), MAX_VMS)?;
     check_spec(map, new)?;
@@ -55,13 +56,16 @@ fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
     }
     // A snapshot without UEFI variables dates from before the change to UEFI, so its clone needs the BIOS.
     settings.make_mut().uefi &= uefi_variables.is_some();
-    let made_by =
-        new.task.as_ref().map(|task| tasks::begin(map, task, TaskWork::CreateVm, new.created)).transpose()?;
+    let id = VmId(map.last_vm + 1);
+    let made_by = new
+        .task
+        .as_ref()
+        .map(|task| tasks::begin(map, task, TaskWork::CreateVm(id), new.created))
+        .transpose()?;
     if made_by.is_some() {
         spec.volumes().for_each(|volume| reserve_for_task(map, volume));
     }
-    map.last_vm += 1;
-    let id = VmId(map.last_vm);
+    map.last_vm = id.0;
     let mut vm = Vm {
         id,
         name: new.name.clone(),
@@ -82,20 +86,20 @@ fn check_spec(map: &ClusterMap, new: &NewVm) -> Result<(), CommandError> {
     let VmSpec { disks, interfaces, .. } = &*new.spec;
     devices::check_settings(map, &new.spec.settings)?;
     let new_disks = new.disks.iter().filter(|disk| disk.role != DiskRole::Uefi).count();
-    check("disks", (new_disks + disks.len()) as u64, 1, MAX_VM_DISKS as u64)?;
+    check(VmResource::Disks, (new_disks + disks.len()) as u64, 1, MAX_VM_DISKS as u64)?;
     for disk in &new.disks {
         devices::check_bus(&disk.name, disk.bus, disk.read_only)?;
         if let Some(DiskContent::Seed(seed)) = &disk.content {
             check_text("text for the guest's first boot", seed, MAX_SEED_BYTES)?;
         }
     }
-    check("network interfaces", interfaces.len() as u64, 0, MAX_VM_INTERFACES as u64)
+    check(VmResource::Interfaces, interfaces.len() as u64, 0, MAX_VM_INTERFACES as u64)
 }
 
-pub(crate) fn check(what: &str, given: u64, min: u64, max: u64) -> Result<(), CommandError> {
+pub(crate) fn check(what: VmResource, given: u64, min: u64, max: u64) -> Result<(), CommandError> {
     match (min..=max).contains(&given) {
         true => Ok(()),
-        false => Err(CommandError::BadVm { what: what.to_string(), given, min, max }),
+        false => Err(CommandError::BadVm { what, given, min, max }),
     }
 }
 
@@ -121,7 +125,7 @@ pub(crate) fn create_volume(
     let NewDisk { name, size, copies, pool, .. } = disk.clone();
     match volumes::create(map, NewVolume { name, size, copies, pool, created, origin })? {
         (SingleResult::Volume(volume), _) => Ok(volume),
-        _ => Err(CommandError::NoSuchName { what: "volume".into(), name: disk.name.clone() }),
+        _ => Err(CommandError::NoSuchName { what: ObjectType::Volume, name: disk.name.clone() }),
     }
 }
 

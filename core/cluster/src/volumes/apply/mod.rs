@@ -7,8 +7,8 @@ use crate::apply::{Changed, Outcome, check_name};
 use crate::mix::mix;
 use crate::volumes::space::Room;
 use crate::{
-    ClusterMap, CommandError, MAX_COPIES, MAX_VOLUME_BYTES, OVERCOMMIT, SingleResult, Subject, Tombstone,
-    UnixSeconds, Volume, pools::candidates::candidates, snapshots,
+    ClusterMap, CommandError, MAX_COPIES, MAX_VOLUME_BYTES, OVERCOMMIT, ObjectType, SingleResult, Subject,
+    Tombstone, UnixSeconds, Volume, pools::candidates::candidates, snapshots,
 };
 use alloc::{format, string::String, sync::Arc, vec::Vec};
 use holdfast_placement::{Placement, place_segments};
@@ -35,10 +35,10 @@ pub(crate) fn create(map: &mut ClusterMap, new: NewVolume) -> Outcome {
         return Err(CommandError::BadCopies { copies: new.copies, max: MAX_COPIES });
     }
     if map.volume_named(&new.name).is_some() {
-        return Err(CommandError::NameTaken { what: "volume".into(), name: new.name });
+        return Err(CommandError::NameTaken { what: ObjectType::Volume, name: new.name });
     }
     if !map.pools.contains_key(&new.pool) {
-        return Err(CommandError::NoSuchName { what: "pool".into(), name: new.pool });
+        return Err(CommandError::NoSuchName { what: ObjectType::Pool, name: new.pool });
     }
     let id = VolumeId(map.next_volume);
     let inherited = new.origin.map(|origin| snapshots::check_origin(map, origin)).transpose()?.unwrap_or(0);
