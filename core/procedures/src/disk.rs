@@ -57,14 +57,11 @@ impl OpenNonces {
         self.tried.pop();
     }
 
-    /// Returns the nonce that the control plane must hold for an opening of the disk to be accepted. A
-    /// mismatch means that the disk was rolled back.
-    ///
-    /// The result is normally `on_disk`. If this node's own interrupted openings explain a mismatch, the
-    /// result is `at_control`, so that the comparison succeeds.
-    fn expected(&self, on_disk: u64, at_control: u64) -> u64 {
+    /// Returns true if the disk was rolled back: its nonce differs from the control plane's, and this node's own
+    /// interrupted openings do not explain that.
+    fn is_outdated(&self, on_disk: u64, at_control: u64) -> bool {
         let ours = |nonce| nonce == self.accepted || self.tried.contains(&nonce);
-        if self.tried.contains(&on_disk) && ours(at_control) { at_control } else { on_disk }
+        on_disk != at_control && !(self.tried.contains(&on_disk) && ours(at_control))
     }
 }
 
@@ -169,22 +166,23 @@ impl Procedure for AcceptDisk {
                     false => break Ok(OpenOutcome::Accepted),
                 },
                 State::ReadingMap => {
-                    // The nonce of a stale map would fail the comparison, and a healthy disk would be emptied.
                     let map = ready!(cx.newest_map());
                     let known = map.disks.get(&disk).map(|known| known.boot_nonce).unwrap_or_default();
-                    State::Proposing { expect_nonce: self.nonces.expected(self.previous_nonce, known) }
+                    State::Proposing { expect_nonce: known }
                 }
                 State::Proposing { expect_nonce } => {
                     match ready!(cx.propose(Command::Disk(DiskCommand::Opened {
                         disk,
                         expect_nonce,
-                        new_nonce
+                        new_nonce,
+                        is_outdated: self.nonces.is_outdated(self.previous_nonce, expect_nonce)
                     }))) {
                         Ok(CommandResult::DiskIncarnation(incarnation)) => State::Saving(incarnation),
                         Ok(_) => break Err(AcceptError::UnexpectedResult),
                         Err(ProposeError::Rejected(error @ CommandError::WouldLose { .. })) => {
                             State::Reporting(Obstacle::StillNeeded(error))
                         }
+                        Err(ProposeError::Rejected(CommandError::MapChanged)) => State::ReadingMap,
                         Err(error) => break Err(AcceptError::Proposal(error)),
                     }
                 }
@@ -229,18 +227,18 @@ mod tests {
     use alloc::vec;
 
     #[test]
-    fn an_unfinished_opening_of_ours_is_not_an_old_copy() {
+    fn an_interrupted_opening_does_not_make_a_disk_outdated() {
         let openings = OpenNonces { accepted: 5, tried: vec![6, 7], reformatting: false };
-        assert_eq!(openings.expected(5, 5), 5);
-        assert_eq!(openings.expected(6, 5), 5);
-        assert_eq!(openings.expected(6, 6), 6);
-        assert_eq!(openings.expected(7, 6), 6);
+        assert!(!openings.is_outdated(5, 5));
+        assert!(!openings.is_outdated(6, 5));
+        assert!(!openings.is_outdated(6, 6));
+        assert!(!openings.is_outdated(7, 6));
     }
 
     #[test]
-    fn an_old_copy_is_presented_as_what_it_is() {
+    fn an_old_image_of_a_disk_is_outdated() {
         let openings = OpenNonces { accepted: 5, tried: vec![6], reformatting: false };
-        assert_eq!(openings.expected(4, 5), 4);
-        assert_eq!(openings.expected(6, 9), 6);
+        assert!(openings.is_outdated(4, 5));
+        assert!(openings.is_outdated(6, 9));
     }
 }

@@ -176,13 +176,19 @@ fn a_disk_with_an_outdated_nonce_gets_a_new_incarnation_and_leaves_every_set() {
     let mut map = cluster(3);
     ok(&mut map, create("demo", 1 << 30, 3));
     let disk = DiskId(2);
-    let opened =
-        |expect_nonce, new_nonce| Command::Disk(DiskCommand::Opened { disk, expect_nonce, new_nonce });
+    let opened = |expect_nonce, new_nonce, is_outdated| {
+        Command::Disk(DiskCommand::Opened { disk, expect_nonce, new_nonce, is_outdated })
+    };
     let incarnation = |n| CommandResult::DiskIncarnation(DiskIncarnation(n));
-    assert_eq!(ok(&mut map, opened(1, 50)), incarnation(1));
+    assert_eq!(ok(&mut map, opened(1, 50, false)), incarnation(1));
+    assert_eq!(
+        run(&mut map, opened(1, 49, false)),
+        Err(CommandError::MapChanged),
+        "a late command empties no disk"
+    );
     // Open an outdated image of the disk, which still has the previous nonce. The disk must get a new
     // incarnation.
-    assert_eq!(ok(&mut map, opened(1, 60)), incarnation(2));
+    assert_eq!(ok(&mut map, opened(50, 60, true)), incarnation(2));
     let info = info(&map, 0);
     let now = ReplicaRef { node: NodeId(2), disk, incarnation: DiskIncarnation(2) };
     assert!(info.members.contains(&now), "it is a member, to be resynced");
@@ -198,7 +204,8 @@ fn a_failed_disk_comes_back_only_in_a_new_incarnation() {
     ok(&mut map, Command::Disk(DiskCommand::Missing { disk, incarnation }));
     ok(&mut map, Command::Disk(DiskCommand::Free { disk, size: 10 << 30, free: 1 << 30 }));
     assert_eq!(map.disks[&disk].state, DiskState::Failed);
-    let opened = Command::Disk(DiskCommand::Opened { disk, expect_nonce: 1, new_nonce: 2 });
+    let opened =
+        Command::Disk(DiskCommand::Opened { disk, expect_nonce: 1, new_nonce: 2, is_outdated: false });
     assert_eq!(ok(&mut map, opened), CommandResult::DiskIncarnation(DiskIncarnation(2)));
     assert_eq!(map.disks[&disk].state, DiskState::Ok);
     let again =
@@ -544,7 +551,8 @@ fn only_a_down_node_without_copies_can_be_removed() {
     // The removed node's daemon and disk cannot rejoin, and its ID is not reused.
     assert_eq!(run(&mut map, started(idle.0, 9)), Err(CommandError::NoSuchNode(idle)));
     let disk = DiskId(u128::from(idle.0));
-    let opened = Command::Disk(DiskCommand::Opened { disk, expect_nonce: 1, new_nonce: 2 });
+    let opened =
+        Command::Disk(DiskCommand::Opened { disk, expect_nonce: 1, new_nonce: 2, is_outdated: false });
     assert_eq!(run(&mut map, opened), Err(CommandError::NoSuchDisk(disk)));
     assert_eq!(
         ok(&mut map, Command::Node(NodeCommand::Add(new_node("new", 9)))),

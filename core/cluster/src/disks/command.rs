@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 pub enum DiskCommand {
     /// Adds a formatted disk to a pool. Returns `DiskIncarnation`.
     Add { disk: DiskId, node: NodeId, size: u64, path: String, pool: String, boot_nonce: u64 },
-    /// Reports that a disk was opened and contained `expect_nonce`. If the map has a different nonce, the
-    /// disk's content is outdated and the disk gets a new incarnation. Returns `DiskIncarnation`.
-    Opened { disk: DiskId, expect_nonce: u64, new_nonce: u64 },
+    /// Reports that a disk was opened. A disk with outdated content gets a new incarnation. Returns `DiskIncarnation`,
+    /// or `MapChanged` unless the map has `expect_nonce`: the late command of a dead daemon must not empty a disk.
+    Opened { disk: DiskId, expect_nonce: u64, new_nonce: u64, is_outdated: bool },
     /// Reports that a disk was wiped or has regressed to an older state, and starts empty. Returns
     /// `DiskIncarnation`.
     NewIncarnation { disk: DiskId, expect: DiskIncarnation, boot_nonce: u64 },
@@ -56,8 +56,8 @@ impl DiskCommand {
             Self::Add { disk, node, size, path, pool, boot_nonce } => {
                 disks::add(map, disks::NewDisk { disk, node, size, path, pool, boot_nonce })
             }
-            Self::Opened { disk, expect_nonce, new_nonce } => {
-                disks::opened(map, disk, expect_nonce, new_nonce)
+            Self::Opened { disk, expect_nonce, new_nonce, is_outdated } => {
+                disks::opened(map, disk, expect_nonce, new_nonce, is_outdated)
             }
             Self::NewIncarnation { disk, expect, boot_nonce } => {
                 disks::new_incarnation(map, disk, expect, boot_nonce)

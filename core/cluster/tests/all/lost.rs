@@ -79,7 +79,12 @@ fn a_missing_disk_is_awaited_until_it_is_declared_lost() {
     lose(&mut map, 2, true).expect("it is accepted");
     assert_eq!(losses_now(&map), Some((1, 0)));
     // A disk that reappears after it was declared lost starts empty, once no volume needs it.
-    let opened = Command::Disk(DiskCommand::Opened { disk: disk_of(2, 0), expect_nonce: 1, new_nonce: 2 });
+    let opened = Command::Disk(DiskCommand::Opened {
+        disk: disk_of(2, 0),
+        expect_nonce: 1,
+        new_nonce: 2,
+        is_outdated: false,
+    });
     assert_eq!(apply(&mut map, opened.clone()), Err(CommandError::WouldLose { segments: 1 }));
     salvage(&mut map).expect("one copy is left");
     let answer = apply(&mut map, opened).expect("it is opened");
@@ -127,7 +132,12 @@ fn salvage_works_with_one_surviving_copy_of_three_but_not_with_none() {
     };
     fail(&mut map, 1);
     // The copies on an emptied disk still count as lost.
-    let opened = Command::Disk(DiskCommand::Opened { disk: disk_of(1, 0), expect_nonce: 1, new_nonce: 2 });
+    let opened = Command::Disk(DiskCommand::Opened {
+        disk: disk_of(1, 0),
+        expect_nonce: 1,
+        new_nonce: 2,
+        is_outdated: false,
+    });
     apply(&mut map, opened).expect("it is opened");
     fail(&mut map, 2);
     assert_eq!(losses_now(&map), Some((2, 0)));

@@ -149,8 +149,13 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
         }),
         Step::Open(n, knows) => {
             let nonce = map.disks.get(&disk(n)).map_or(0, |d| d.boot_nonce);
-            let expect_nonce = if knows { nonce } else { nonce.wrapping_sub(1) };
-            SingleCommand::Disk(DiskCommand::Opened { disk: disk(n), expect_nonce, new_nonce: nonce + 1 })
+
+            SingleCommand::Disk(DiskCommand::Opened {
+                disk: disk(n),
+                expect_nonce: nonce,
+                new_nonce: nonce + 1,
+                is_outdated: !knows,
+            })
         }
         Step::Fail(n) => {
             SingleCommand::Disk(DiskCommand::Failed { disk: disk(n), incarnation: generation(n) })

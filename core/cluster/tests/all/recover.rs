@@ -175,8 +175,12 @@ fn a_lost_node_that_reappears_comes_back_empty() {
     start(&mut map, 3, 78);
     // The disk of the node that was declared lost must get a new, empty incarnation, even though its nonce
     // matches the map.
-    let opened =
-        Command::Disk(DiskCommand::Opened { disk: disk_of(3, 0), expect_nonce: nonce, new_nonce: 9 });
+    let opened = Command::Disk(DiskCommand::Opened {
+        disk: disk_of(3, 0),
+        expect_nonce: nonce,
+        new_nonce: 9,
+        is_outdated: false,
+    });
     let answer = apply(&mut map, opened).expect("it is opened");
     assert_eq!(answer, CommandResult::DiskIncarnation(DiskIncarnation(2)));
     let member = info(&map, 0).members.into_iter().find(|m| m.node == NodeId(3)).expect("a member still");
@@ -198,8 +202,12 @@ fn survivors_keep_their_disks_and_tokens_are_forgotten() {
     for survivor in [1, 2] {
         start(&mut map, survivor, 77);
     }
-    let opened =
-        Command::Disk(DiskCommand::Opened { disk: disk_of(2, 0), expect_nonce: nonce, new_nonce: 9 });
+    let opened = Command::Disk(DiskCommand::Opened {
+        disk: disk_of(2, 0),
+        expect_nonce: nonce,
+        new_nonce: 9,
+        is_outdated: false,
+    });
     let answer = apply(&mut map, opened).expect("it is opened");
     assert_eq!(answer, CommandResult::DiskIncarnation(DiskIncarnation(1)), "its content counts");
     take_over(&mut map);

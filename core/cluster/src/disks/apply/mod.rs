@@ -60,7 +60,13 @@ pub(crate) fn add(map: &mut ClusterMap, new: NewDisk) -> Outcome {
     Ok((SingleResult::DiskIncarnation(incarnation), Changed::Yes))
 }
 
-pub(crate) fn opened(map: &mut ClusterMap, disk: DiskId, expect_nonce: u64, new_nonce: u64) -> Outcome {
+pub(crate) fn opened(
+    map: &mut ClusterMap,
+    disk: DiskId,
+    expect_nonce: u64,
+    new_nonce: u64,
+    is_outdated: bool,
+) -> Outcome {
     let may_open = map.check_may_open(disk);
     let d = find(map, disk)?;
     if d.boot_nonce == new_nonce {
@@ -68,10 +74,12 @@ pub(crate) fn opened(map: &mut ClusterMap, disk: DiskId, expect_nonce: u64, new_
         // first attempt produced.
         return Ok((SingleResult::DiskIncarnation(d.incarnation), Changed::No));
     }
+    if d.boot_nonce != expect_nonce {
+        return Err(CommandError::MapChanged);
+    }
     may_open?;
-    // Keep the disk's incarnation only if its nonce matches the map and it has not failed. A different nonce
-    // means that the disk's content is outdated (replication.md H20, H21).
-    let as_it_was = d.boot_nonce == expect_nonce && d.state != DiskState::Failed;
+    // See replication.md H20 and H21.
+    let as_it_was = !is_outdated && d.state != DiskState::Failed;
     d.boot_nonce = new_nonce;
     if as_it_was {
         d.state = state_by_free_space(d);
