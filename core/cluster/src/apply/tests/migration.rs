@@ -141,6 +141,8 @@ fn stopping_or_restarting_a_vm_aborts_its_migration() {
         Command::Vm(VmCommand::SetDesiredState { vm: VmId(1), wanted: DesiredState::Stopped, now: NOW }),
     );
     ok(&mut map, end(target.process, VmExitKind::Stopped, 1010));
+    assert_eq!(run_of(&map).process, source.process, "the VM runs until its source has exited too");
+    ok(&mut map, end(source.process, VmExitKind::Stopped, 1010));
     assert_eq!(
         (map.vms[&VmId(1)].run, map.vms[&VmId(1)].migration),
         (None, None),

@@ -83,9 +83,9 @@ pub(crate) fn loaded(map: &mut ClusterMap, id: VmId, process: ProcessId, now: Un
 /// got the disks back.
 ///
 /// A rollback requires that the exited process was a target still loading memory, and that the source still
-/// exists.
+/// exists. A VM that should stop is rolled back too, because its source may have resumed the guest.
 pub(crate) fn try_roll_back(map: &mut ClusterMap, id: VmId, ended: &VmExit) -> bool {
-    let Some(vm) = map.vms.get(&id).filter(|vm| vm.wanted_of_process() == DesiredState::Running) else {
+    let Some(vm) = map.vms.get(&id) else {
         return false;
     };
     let source = vm.migration.filter(|source| !source.has_exited);
