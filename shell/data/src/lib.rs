@@ -141,8 +141,8 @@ pub enum Order {
     Status(oneshot::Sender<EngineStatus>),
     /// Queries the state of the disks.
     DiskStatus(oneshot::Sender<DiskStatus>),
-    /// Replies when the engine has written back all data committed before [`Input::Checkpoint`].
-    WhenCheckpointed(oneshot::Sender<()>),
+    /// Makes the engine write back all committed data, and replies when it has.
+    Checkpoint(oneshot::Sender<()>),
 }
 
 /// A handle for sending commands to the data thread. The queue is unbounded, because commands are rare and
@@ -203,8 +203,7 @@ impl DataHandle {
     /// Writes all currently committed data back to the extents.
     pub async fn checkpoint(&self) {
         let (answer, wait) = oneshot::channel();
-        self.input(Input::Checkpoint);
-        self.order(Order::WhenCheckpointed(answer));
+        self.order(Order::Checkpoint(answer));
         let _ = wait.await;
     }
 }
@@ -474,7 +473,11 @@ impl DataThread {
             Order::Peers(peers) => self.links.set_peers(peers),
             Order::Status(answer) => drop(answer.send(self.engine.status())),
             Order::DiskStatus(answer) => drop(answer.send(self.engine.disk_status())),
-            Order::WhenCheckpointed(answer) => self.checkpoints.push(answer),
+            // The loop looks at the waiters only after an input.
+            Order::Checkpoint(answer) => {
+                inputs.push(Input::Checkpoint);
+                self.checkpoints.push(answer);
+            }
             Order::Attach { disk, file, open } => {
                 self.close_disk(disk);
                 let (slot, size) = self.disks.add(file);
