@@ -628,3 +628,9 @@ fn a_node_that_was_stopped_on_purpose_is_not_reported_as_missing() {
     ok(&mut map, started(2, 77));
     assert_eq!(map.nodes[&node].state, NodeState::Up);
 }
+
+#[test]
+fn a_new_node_cannot_have_a_number_as_its_name() {
+    let result = run(&mut cluster(2), Command::Node(NodeCommand::Add(new_node("2", 9))));
+    assert!(matches!(result, Err(CommandError::BadName { .. })), "{result:?}");
+}

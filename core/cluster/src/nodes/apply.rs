@@ -52,7 +52,7 @@ pub(crate) fn add(map: &mut ClusterMap, new: NewNode) -> Outcome {
 
 /// Checks that the node may be admitted.
 pub(crate) fn check_new(map: &ClusterMap, new: &NewNode) -> Result<(), CommandError> {
-    check_name("node", &new.name)?;
+    check_node_name(&new.name)?;
     check_path("address", &new.address)?;
     // Node IDs are never reused, so the limit also counts removed nodes.
     check_limit("nodes", usize::from(map.next_node) - 1, MAX_NODES)?;
@@ -153,11 +153,20 @@ pub(crate) fn set_service(
     set(&mut current(map, node, incarnation)?.service, service)
 }
 
-pub(crate) fn rename(map: &mut ClusterMap, node: NodeId, name: String) -> Outcome {
-    check_name("node", &name)?;
+/// Refuses a number, because commands take a node by its name or its ID.
+fn check_node_name(name: &str) -> Result<(), CommandError> {
     if name.parse::<u16>().is_ok() {
-        return Err(CommandError::BadName { what: "node".into(), name, fault: NameFault::Number });
+        return Err(CommandError::BadName {
+            what: "node".into(),
+            name: name.into(),
+            fault: NameFault::Number,
+        });
     }
+    check_name("node", name)
+}
+
+pub(crate) fn rename(map: &mut ClusterMap, node: NodeId, name: String) -> Outcome {
+    check_node_name(&name)?;
     if map.node_named(&name).is_some_and(|other| other.id != node) {
         return Err(CommandError::NameTaken { what: ObjectType::Node, name });
     }
