@@ -89,7 +89,7 @@ pub struct AddDisk {
     /// Size in bytes of the file to create at `path`, if no file exists there yet.
     #[serde(default)]
     pub size: Option<u64>,
-    /// The pool to add the disk to. Defaults to `default`.
+    /// The pool to add the disk to. Required if the cluster has several pools.
     #[serde(default)]
     pub pool: Option<String>,
     /// Overwrite any existing data on the disk.

@@ -21,6 +21,7 @@ fn a_second_pool_holds_every_kind_of_volume_and_is_deleted_only_when_empty() {
         assert!(said.contains(reason), "{line}: {said}");
     };
     assert_eq!(cluster.json(2, &["pool", "create", "fast"])["disks"], 0);
+    assert_refused(&format!("disk add {folder}/fast.img:1G"), "several pools");
     cluster.run(1, &format!("disk add {folder}/fast.img:1G --pool fast"));
     assert_refused("pool create fast", "already");
     assert_refused("pool rm default", "cannot be deleted");

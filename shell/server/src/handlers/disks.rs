@@ -68,9 +68,14 @@ impl Context {
     async fn add_disk(self, request: AddDisk) -> Result<Disk, ApiError> {
         self.services.check_membership()?;
         let services = &self.services;
-        let pool = request.pool.unwrap_or_else(|| DEFAULT_POOL.into());
         // Another node may have created the pool a moment ago.
-        if !self.confirmed_map().await?.pools.contains_key(&pool) {
+        let map = self.confirmed_map().await?;
+        if request.pool.is_none() && map.pools.len() > 1 {
+            let pools = Vec::from_iter(map.pools.keys().map(String::as_str)).join(", ");
+            return Err(ApiError::new(ErrorKind::Invalid, format!("the cluster has several pools: {pools}")).hint("choose one with --pool; `holdfast disk ls` shows the pool of a disk that this one replaces").field("pool"));
+        }
+        let pool = request.pool.unwrap_or_else(|| DEFAULT_POOL.into());
+        if !map.pools.contains_key(&pool) {
             return Err(ApiError::not_found(ObjectType::Pool, &pool));
         }
         let spec = DiskSpec { path: PathBuf::from(&request.path), size: request.size };
