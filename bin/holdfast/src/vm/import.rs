@@ -58,6 +58,8 @@ struct Differences {
     /// Changes to make in the guest, so that it boots and has a network on its new hardware.
     preparations: Vec<String>,
     left_out: Vec<String>,
+    /// The disk that boots, by its name in libvirt, if that is not the first disk.
+    boot_disk: Option<String>,
 }
 
 /// The output of `--json`.
@@ -71,6 +73,7 @@ struct Imported {
 
 impl Differences {
     fn print(&self, heading: &str) -> Result<(), Failure> {
+        self.boot_disk.iter().try_for_each(|disk| output::line(&format!("Its boot disk is {disk}.")))?;
         self.left_out.iter().try_for_each(|what| output::line(&format!("Not imported: {what}.")))?;
         if !self.preparations.is_empty() {
             output::line(heading)?;
@@ -186,7 +189,7 @@ fn read(text: &str, networks: &[Network], given: &[String]) -> Result<(CreateVm,
         ..CreateVm::default()
     };
     let preparations = preparations(devices, &request);
-    Ok((request, Differences { preparations, left_out }))
+    Ok((request, Differences { preparations, left_out, boot_disk: later_boot_disk(devices) }))
 }
 
 /// Returns true for Windows. Hyper-V settings or a clock in local time count only if the system is not named.
@@ -246,6 +249,19 @@ fn preparations(devices: Node<'_, '_>, vm: &CreateVm) -> Vec<String> {
         ),
     ];
     all.into_iter().filter(|(applies, _)| *applies).map(|(_, advice)| advice.to_owned()).collect()
+}
+
+fn later_boot_disk(devices: Node<'_, '_>) -> Option<String> {
+    let disks = children(devices, "disk")
+        .filter(|disk| matches!(disk.attribute("device"), None | Some("disk" | "lun")));
+    let ranked = disks.enumerate().filter_map(|(place, disk)| {
+        Some((
+            attribute(disk, "boot", "order")?.parse::<u32>().ok()?,
+            place,
+            attribute(disk, "target", "dev")?,
+        ))
+    });
+    ranked.min().filter(|(_, place, _)| *place > 0).map(|(.., name)| name.to_owned())
 }
 
 /// Returns the boot order that is noted at the devices, as virt-manager does it.
@@ -497,6 +513,7 @@ mod tests {
             .replace("<boot dev='cdrom'/><boot dev='hd'/>", "")
             .replace("bus='virtio'/>", "bus='virtio'/><boot order='2'/>")
             .replace("<model type='e1000e'/>", "<boot order='1'/>");
+        assert_eq!(read(&by_device, &lan(), &[]).unwrap().1.boot_disk.as_deref(), Some("vdb"));
         assert_eq!(advice(&by_device).0.settings.boot.unwrap(), [BootDevice::Network, BootDevice::Disk]);
     }
 
