@@ -1,4 +1,4 @@
-//! Web console sessions. Opening a login link (`login.rs`) sets a cookie with the user's name, role and
+//! Web console sessions. Opening a login link (`handlers/login.rs`) sets a cookie with the user's name, role and
 //! expiry time. The signing key is derived from the certificate authority's key and the admin token. Every
 //! node can therefore verify the cookie without a session table. Rotating the admin token, or deleting the
 //! token that created the link, invalidates the session.

@@ -18,7 +18,7 @@ pub struct Node {
     /// The current daemon incarnation. Zero before the first start.
     pub incarnation: ProcessIncarnation,
     pub state: NodeState,
-    /// Random value that the daemon chose at startup. It identifies a retried `NodeStarted` command.
+    /// Random value that the daemon chose at startup. It identifies a retried `NodeCommand::Started` command.
     pub boot_nonce: u64,
     /// The highest incarnation assigned so far to the daemon or its gateway.
     pub highest_incarnation: u64,

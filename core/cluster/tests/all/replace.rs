@@ -295,7 +295,7 @@ fn the_old_copy_is_freed_when_it_is_back_and_no_copy_is_placed_over_it_before() 
     let again = plan_replacements(&map, &none()).replacements[0].clone();
     assert_eq!(again.to.disk, disk_of(lost, 0));
     assert_eq!(propose(&mut map, again.command), DONE);
-    // A late `SegmentFreed` for the previous copy must not affect the new copy on the same disk.
+    // A late `CopyCommand::Freed` for the previous copy must not affect the new copy on the same disk.
     let before = map.clone();
     let _ = apply(&mut map, freed);
     assert_eq!(map, before);

@@ -15,7 +15,7 @@ fn pool(name: impl Into<String>) -> Command {
 }
 
 fn address(node: u16, n: u64) -> Command {
-    // Use `NodeStarted` as a test command because it is safe to retry, and each new nonce `n` changes the
+    // Use `NodeCommand::Started` as a test command because it is safe to retry, and each new nonce `n` changes the
     // map.
     Command::Node(NodeCommand::Started {
         node: NodeId(node),
