@@ -1,4 +1,4 @@
-//! Runs a shell/node process, and names the exports that it uses.
+//! Runs a worker process (see shell/node), and names the exports that it uses.
 
 use crate::services::Services;
 use holdfast_api::tasks::Progress;

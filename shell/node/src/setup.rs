@@ -67,6 +67,8 @@ pub struct Joined {
 /// The reason why a node could not be set up.
 #[derive(Debug, Error)]
 pub enum SetupError {
+    #[error("node name {0} would be taken for a node ID; choose another with --node-name")]
+    NumberAsName(u16),
     /// A name is invalid.
     #[error("{what} name {name:?} must be 1 to {MAX_NAME} characters: a-z, 0-9 and inner hyphens")]
     Name {
@@ -134,7 +136,10 @@ impl SetupError {
     /// Returns the process exit code for this error: 2 for invalid input, otherwise 1.
     pub fn exit_code(&self) -> u8 {
         match self {
-            SetupError::Name { .. } | SetupError::Address { .. } | SetupError::ManagementAddress { .. } => 2,
+            SetupError::Name { .. }
+            | SetupError::NumberAsName(_)
+            | SetupError::Address { .. }
+            | SetupError::ManagementAddress { .. } => 2,
             SetupError::Refused(e) => e.kind.exit_code(),
             _ => 1,
         }
@@ -271,6 +276,9 @@ fn check_name(what: &'static str, name: &str) -> Result<(), SetupError> {
 /// Validates the options and locks the disks, without changing anything.
 fn check(options: &SetupOptions) -> Result<(DataDir, Vec<ClaimedDisk>), SetupError> {
     check_name("node", &options.name)?;
+    if let Ok(number) = options.name.parse() {
+        return Err(SetupError::NumberAsName(number));
+    }
     if options.address.is_unspecified() || options.address.is_multicast() {
         return Err(SetupError::Address { address: options.address });
     }
