@@ -1,6 +1,6 @@
 //! The alarms that a node raises by itself, because it has no quorum to update the cluster's registry.
 //!
-//! Such a node sees too little to end an alarm of the leader, so it tells only of its own.
+//! The node sees too little to end an alarm of the leader, so it tells only of its own.
 
 use crate::{Alarm, AlarmChange, AlarmRegistry, Causes, Debouncer, Problem};
 use alloc::collections::BTreeSet;

@@ -65,6 +65,7 @@ impl OpenNonces {
     }
 }
 
+/// The work that the acceptance of a disk leaves to its driver.
 #[derive(Clone, Debug, PartialEq)]
 pub enum DiskAction {
     /// Stores the disk's nonces durably in the data directory.

@@ -19,6 +19,7 @@ const TARGET_ERROR_WAIT: Duration = Duration::from_secs(3);
 /// Interval between polls of the migration progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
+/// The work that a migration leaves to its driver.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum MigrationAction {
     /// Thaws the guest's file systems, because the timer that ends a freeze exists only on this host.

@@ -10,6 +10,7 @@ use holdfast_vm::MemoryTransfer;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket(pub(crate) u64);
 
+/// The start or the cancellation of an order.
 #[derive(Debug)]
 pub enum Output<A> {
     Start(Ticket, Order<A>),

@@ -17,6 +17,7 @@ pub struct Difference {
     pub changed: Vec<Range<u64>>,
 }
 
+/// The work that a rollback leaves to its driver.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RollbackAction {
     /// Takes a snapshot of the task's subject. The answer is `Snapshots`.
@@ -29,6 +30,7 @@ pub enum RollbackAction {
     Overwrite(Vec<Difference>),
 }
 
+/// The reason why a rollback did not finish.
 #[derive(Debug)]
 pub enum RollbackError {
     /// An action has failed. The driver knows why.

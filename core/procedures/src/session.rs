@@ -27,6 +27,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum time for which a login waits for its registration. Without a quorum, an initiator must still log in.
 const LOGIN_DELAY: Duration = Duration::from_secs(1);
 
+/// The work that a registration leaves to its driver.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum SessionAction {
     /// Lets the engine answer the login, although the session may not write yet.

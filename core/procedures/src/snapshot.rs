@@ -22,6 +22,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest time for the fences. With the other steps, it stays below the timeout of API clients.
 const MAX_FENCE_TIME: Duration = Duration::from_secs(30);
 
+/// The work that a snapshot leaves to its driver.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum SnapshotAction {
     /// Tries to freeze a guest's file systems, for a limited time.

@@ -25,6 +25,7 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval between polls of the number of segments still owned.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+/// The work that a planned stop leaves to its driver.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum StopAction {
     /// Asks the engine how many segments it owns. The answer is `Count`.
@@ -45,6 +46,7 @@ pub enum StopAction {
     Close,
 }
 
+/// The way in which a planned stop has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StopOutcome {
     Clean,

@@ -39,6 +39,7 @@ pub struct Caller {
     ticket: Ticket,
 }
 
+/// A scheduled step of a simulated procedure.
 #[derive(Debug)]
 pub enum ProcedureEvent {
     /// The procedure starts, its timer fires, or its node has a new map.
