@@ -1,6 +1,7 @@
 //! The description of a VM from which a clone or a restored VM is built.
 //!
-//! Backups store it as JSON, and any later version must read it. Fields may be added, but never renamed.
+//! Backups store it as JSON, and any later version must read it. Fields are never renamed. Only a field that
+//! is added later gets a default, so that a description in another form is refused and not misread.
 
 use crate::unix_seconds;
 use holdfast_api::vms::CloudInit;
@@ -61,7 +62,6 @@ pub fn new_mac() -> [u8; 6] {
 
 /// The hardware and settings of a VM.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Blueprint {
     /// The original's UUID, for information.
     uuid: String,
@@ -72,7 +72,6 @@ pub struct Blueprint {
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 struct Disk {
     role: DiskRole,
     slot: u8,
@@ -82,7 +81,6 @@ struct Disk {
 
 /// A network interface.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Adapter {
     pub network: String,
     /// The original's address, for information.
@@ -181,5 +179,27 @@ impl Blueprint {
             new.disks.push(disk.into());
         }
         Ok((new, positions))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Backups hold this text. Never adapt it to the code.
+    const STORED: &str = r#"{"uuid":"","settings":{"cpus":2,"memory":314572800,"uefi":true,"windows":true,
+        "boot":["disk"],"cdroms":[],"high_availability":false,"priority":7},
+        "disks":[{"role":"disk","slot":1,"bus":"sata","read_only":false}],
+        "interfaces":[{"network":"lan","mac":"52:00:00:00:00:01","slot":0,"model":"e1000e",
+        "settings":{"is_down":true,"rate":null,"allowed":[]}}]}"#;
+
+    #[test]
+    fn a_stored_description_is_read_and_another_form_is_refused() {
+        let read: Blueprint = serde_json::from_str(STORED).unwrap();
+        assert_eq!((read.settings.cpus, read.disks[0].bus), (2, DiskBus::Sata));
+        assert!(read.interfaces[0].settings.is_down);
+        for field in ["settings", "bus", "network", "model"] {
+            assert!(serde_json::from_str::<Blueprint>(&STORED.replace(field, "other")).is_err(), "{field}");
+        }
     }
 }

@@ -90,7 +90,7 @@ fn new_password() -> String {
 fn restored(map: &ClusterMap, manifest: &Manifest, request: RestoreBackup) -> Result<Restored, ApiError> {
     let unknown = || {
         ApiError::new(ErrorKind::Refused, "this version cannot read the backup's description")
-            .hint("upgrade Holdfast, or restore the disks with restic")
+            .hint("use the version that stored the backup, or restore the disks with restic")
     };
     let description: Description = serde_json::from_str(&manifest.description).map_err(|_| unknown())?;
     let (pool, copies) =
