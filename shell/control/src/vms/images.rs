@@ -20,7 +20,7 @@ use serde::Deserialize;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncSeekExt, BufReader};
 use tokio::process::Child;
 
 pub(super) const PROGRAM: &str = "qemu-img";
@@ -116,8 +116,46 @@ pub async fn probe_file(
             "convert it to a single file first: {PROGRAM} convert -O qcow2 {path} whole.qcow2"
         ))),
         None if virtual_size == 0 => Err(invalid(format!("{path} is empty"))),
-        None => Ok((virtual_size, format)),
+        None if format == "raw" => Ok((virtual_size, format)),
+        None => {
+            check_complete(path, &format).await?;
+            Ok((virtual_size, format))
+        }
     }
+}
+
+/// An entry in the output of `qemu-img map`.
+#[derive(Deserialize)]
+struct Mapping {
+    length: u64,
+    data: bool,
+    /// The position in the file. Compressed data has none.
+    offset: Option<u64>,
+}
+
+/// Fails if an image refers to data beyond the end of its file. `qemu-img` would copy zeros in its place.
+async fn check_complete(path: &str, format: &str) -> Result<(), ApiError> {
+    let damaged = |why: String| {
+        ApiError::new(ErrorKind::Invalid, format!("{path} cannot be read completely: {why}"))
+            .hint("copy or download the file again")
+    };
+    let mut command = tokio::process::Command::new(PROGRAM);
+    command.args(["map", "--output=json", "--force-share", "-f", format, "--", path]);
+    let output = command.kill_on_drop(true).output().await.map_err(|e| not_installed(&e))?;
+    if !output.status.success() {
+        return Err(damaged(last_line(&output.stderr)));
+    }
+    let mappings: Vec<Mapping> =
+        serde_json::from_slice(&output.stdout).map_err(|e| damaged(e.to_string()))?;
+    let ends = mappings.iter().filter(|m| m.data).filter_map(|m| Some(m.offset?.saturating_add(m.length)));
+    let needed = ends.max().unwrap_or(0);
+    // The metadata of a block device has no length.
+    let mut file = tokio::fs::File::open(path).await.map_err(|e| damaged(e.to_string()))?;
+    let length = file.seek(io::SeekFrom::End(0)).await.map_err(|e| damaged(e.to_string()))?;
+    if length < needed {
+        return Err(damaged(format!("it is truncated to {length} of at least {needed} bytes")));
+    }
+    Ok(())
 }
 
 fn check_format(path: &str, format: &str) -> Result<(), ApiError> {
