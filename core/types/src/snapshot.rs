@@ -89,6 +89,8 @@ pub struct Attachment {
     pub slot: u8,
     pub sata: bool,
     pub read_only: bool,
+    /// True if the VM had UEFI firmware.
+    pub uefi: bool,
 }
 
 /// A read-only state of a volume.

@@ -98,13 +98,13 @@ impl Vm {
     }
     /// Returns each of the VM's volumes with the way in which it is attached.
     pub fn attachments(&self) -> impl Iterator<Item = (VolumeId, Attachment)> {
-        let (vm, spec) = (self.id, &self.spec);
+        let (vm, spec, uefi) = (self.id, &self.spec, self.spec.settings.uefi);
         let disks = spec.disks.iter().map(move |disk| {
             let VmDisk { volume, role, slot, bus, read_only, .. } = **disk;
-            (volume, Attachment { vm, role, slot, sata: bus == DiskBus::Sata, read_only })
+            (volume, Attachment { vm, role, slot, sata: bus == DiskBus::Sata, read_only, uefi })
         });
-        let uefi = Attachment { vm, role: DiskRole::Uefi, ..Attachment::default() };
-        disks.chain(spec.uefi_variables.map(|volume| (volume, uefi)))
+        let variables = Attachment { vm, role: DiskRole::Uefi, uefi, ..Attachment::default() };
+        disks.chain(spec.uefi_variables.map(|volume| (volume, variables)))
     }
     /// Returns true if the device is attached, even if it is marked for removal.
     pub fn has_device(&self, device: VmDevice) -> bool {

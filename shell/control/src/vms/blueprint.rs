@@ -116,8 +116,11 @@ impl Blueprint {
         });
         Some(Blueprint {
             uuid: uuid_text(vm.uuid),
-            // The disks were written under the current firmware.
-            settings: VmSettings { uefi: spec.settings.uefi, ..vm.settings_at_start().clone() },
+            // The disks need the firmware under which they were written.
+            settings: VmSettings {
+                uefi: map.snapshot(*parts.first()?)?.attachment?.uefi,
+                ..vm.settings_at_start().clone()
+            },
             disks: parts.iter().map(disk).collect::<Option<_>>()?,
             interfaces: interfaces.collect(),
         })

@@ -7,8 +7,8 @@
 use crate::apply::{Changed, Outcome};
 use crate::vms::{self, set_writer};
 use crate::{
-    ClusterMap, CommandError, NewTask, Rollback, SingleResult, Subject, TaskId, TaskWork, UnixSeconds,
-    snapshots, tasks,
+    ClusterMap, CommandError, DiskBus, NewTask, Rollback, SingleResult, Subject, TaskId, TaskWork,
+    UnixSeconds, snapshots, tasks,
 };
 use alloc::{format, vec::Vec};
 use holdfast_types::{ProcessId, SnapshotId, VmId, VolumeId};
@@ -99,12 +99,29 @@ pub(crate) fn task_has_space(map: &mut ClusterMap, task: TaskId) {
     }
 }
 
+/// Gives a VM the firmware and the disk's bus that a part of its snapshot records, if all parts were rolled back.
+fn restore_hardware(map: &mut ClusterMap, part: SnapshotId, rolled_back: &[VolumeId]) {
+    let whole =
+        map.snapshot(part).filter(|snapshot| snapshot.group.iter().all(|id| rolled_back.contains(id)));
+    let Some(then) = whole.and_then(|snapshot| snapshot.attachment) else { return };
+    let Some(vm) = map.vms.get_mut(&then.vm) else { return };
+    let Some(position) = vm.spec.disks.iter().position(|disk| disk.volume == part.volume) else { return };
+    let vm = vm.make_mut();
+    vm.settings_mut().uefi = then.uefi;
+    vm.spec.make_mut().disks[position].make_mut().bus =
+        if then.sata { DiskBus::Sata } else { DiskBus::Virtio };
+}
+
 /// Takes the volumes from a task that has ended.
 pub(crate) fn task_ended(map: &mut ClusterMap, task: TaskId, has_failed: bool) {
     let of_task = map.rollbacks.iter().filter(|(_, rollback)| rollback.task == Some(task));
     let of_task: Vec<(VolumeId, Rollback)> =
         of_task.map(|(volume, rollback)| (*volume, Rollback::clone(rollback))).collect();
+    let volumes: Vec<VolumeId> = of_task.iter().map(|(volume, _)| *volume).collect();
     for (volume, mut rollback) in of_task {
+        if !has_failed {
+            restore_hardware(map, SnapshotId { volume, number: rollback.snapshot }, &volumes);
+        }
         let unused = core::mem::take(&mut rollback.unused_snapshot);
         if has_failed && rollback.has_begun {
             map.rollbacks.insert(volume, Rollback { task: None, ..rollback }.into());
