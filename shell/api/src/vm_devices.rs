@@ -32,7 +32,7 @@ pub struct AddVmDisk {
     /// Number of copies of a new volume. Defaults to 3, or the number of nodes if that is smaller.
     #[serde(default)]
     pub copies: Option<u8>,
-    /// Pool of a new volume. Defaults to `default`.
+    /// Pool of a new volume. Defaults to that of the first disk, whose copies it also gets outside `default`.
     #[serde(default)]
     pub pool: Option<String>,
     /// Attach an existing volume even if it has clients, or a node does not answer. Their writes fail while the

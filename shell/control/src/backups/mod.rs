@@ -88,6 +88,9 @@ pub struct Description {
     /// `None` for a single volume.
     #[serde(default)]
     pub vm: Option<Blueprint>,
+    /// The pool and the number of copies of each disk.
+    #[serde(default)]
+    pub pools: Vec<(String, u8)>,
 }
 
 /// A backup target, as seen from one task or request.

@@ -127,6 +127,8 @@ impl Repository<'_> {
             let name = map.export_name(id.volume).ok_or_else(deleted)?;
             disks.push(SourceDisk { name, export: snapshot_export(map, id)?, changed });
         }
+        let pools = ids.iter().map(|id| map.volumes.get(&id.volume).map(|v| (v.pool.clone(), v.copies)));
+        let pools = pools.collect::<Option<Vec<_>>>().ok_or_else(deleted)?;
         let vm = match subject {
             Subject::Vm(id) => {
                 Some(map.vms.get(&id).and_then(|vm| Blueprint::of(map, vm, ids)).ok_or_else(deleted)?)
@@ -148,7 +150,7 @@ impl Repository<'_> {
             created: snapshot.created.0,
             sequence: map
                 .next_backup_sequence(snapshot.created, existing.iter().map(|backup| backup.sequence)),
-            description: json!(Description { vm }).to_string(),
+            description: json!(Description { vm, pools }).to_string(),
             parent: last.map(|last| last.id.clone()),
             disks,
         })

@@ -1,7 +1,8 @@
 //! API handlers for backups.
 
 use super::snapshots::{api_schedule, cluster_schedule, subject_type};
-use crate::context::{Context, default_copies};
+use super::vm_devices::pool_and_copies;
+use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::backups::{
     ACCEPT_BACKUP_LOSS, ADD_BACKUP_TARGET, AddBackupTarget, BACKUP_STATUS, BACKUP_TARGETS, BACKUPS, Backup,
@@ -93,10 +94,19 @@ fn restored(map: &ClusterMap, manifest: &Manifest, request: RestoreBackup) -> Re
             .hint("use the version that stored the backup, or restore the disks with restic")
     };
     let description: Description = serde_json::from_str(&manifest.description).map_err(|_| unknown())?;
-    let (pool, copies) =
-        (request.pool.unwrap_or(DEFAULT_POOL.into()), request.copies.unwrap_or(default_copies(map)));
+    let mut sources = Vec::new();
+    for (position, disk) in manifest.disks.iter().enumerate() {
+        let original = description.pools.get(position).cloned();
+        let (pool, copies) = pool_and_copies(map, request.pool.clone(), request.copies, original);
+        if pool != DEFAULT_POOL && !map.pools.contains_key(&pool) {
+            return Err(
+                ApiError::not_found(ObjectType::Pool, &pool).hint("create it, or choose another with --pool")
+            );
+        }
+        sources.push(DiskSource { size: disk.size, pool, copies, origin: None });
+    }
     let Some(mut blueprint) = description.vm else {
-        let size = manifest.disks.first().ok_or_else(unknown)?.size;
+        let DiskSource { size, pool, copies, .. } = sources.into_iter().next().ok_or_else(unknown)?;
         return Ok(Restored::Volume(
             NewDisk { name: request.name, size, copies, pool, ..NewDisk::default() }.into(),
         ));
@@ -109,14 +119,7 @@ fn restored(map: &ClusterMap, manifest: &Manifest, request: RestoreBackup) -> Re
                 .hint("create it, or add --network"));
         }
     }
-    let source = |disk: &holdfast_backup::Disk| DiskSource {
-        size: disk.size,
-        pool: pool.clone(),
-        copies,
-        origin: None,
-    };
-    let (new, positions) =
-        blueprint.new_vm(map, &request.name, &manifest.disks.iter().map(source).collect::<Vec<_>>())?;
+    let (new, positions) = blueprint.new_vm(map, &request.name, &sources)?;
     Ok(Restored::Vm(new.into(), positions))
 }
 

@@ -55,6 +55,25 @@ pub(super) fn interface(request: &CreateInterface) -> Result<Interface, ApiError
     })
 }
 
+/// Returns the pool and the copies of a new disk. What the request leaves open follows a `related` disk.
+///
+/// In the default pool the copies follow the size of the cluster, which may have changed.
+pub(super) fn pool_and_copies(
+    map: &ClusterMap,
+    pool: Option<String>,
+    copies: Option<u8>,
+    related: Option<(String, u8)>,
+) -> (String, u8) {
+    match related {
+        Some((its_pool, its_copies))
+            if its_pool != DEFAULT_POOL && pool.as_ref().is_none_or(|pool| *pool == its_pool) =>
+        {
+            (its_pool, copies.unwrap_or(its_copies))
+        }
+        _ => (pool.unwrap_or_else(|| DEFAULT_POOL.into()), copies.unwrap_or_else(|| default_copies(map))),
+    }
+}
+
 fn interface_change(mac: &str, request: ChangeInterface) -> Result<InterfaceChange, ApiError> {
     let ChangeInterface { network, model, down, rate, allow, deny } = request;
     let invalid = |what: String| ApiError::new(ErrorKind::Invalid, what);
@@ -146,8 +165,10 @@ impl Context {
         if let Some(volume) = known.filter(|_| !request.force) {
             self.check_unused(volume, "--force").await?;
         }
-        let pool = request.pool.unwrap_or_else(|| DEFAULT_POOL.into());
-        let copies = request.copies.unwrap_or_else(|| default_copies(&map));
+        let first =
+            self.find_vm(&map, name)?.spec.disks.first().and_then(|disk| map.volumes.get(&disk.volume));
+        let related = first.map(|first| (first.pool.clone(), first.copies));
+        let (pool, copies) = pool_and_copies(&map, request.pool, request.copies, related);
         let new = NewDisk { name: volume.clone(), size, copies, pool: pool.clone(), ..NewDisk::default() };
         let disk = AddedDisk { volume: known, new, created: unix_seconds() };
         self.propose_volume(Command::Vm(VmCommand::AddDisk { vm, disk: disk.into() }), &pool).await?;
