@@ -35,6 +35,9 @@ can point to a raw or qcow2 image.")]
         /// Pool to store the image in [default: default]
         #[arg(long, value_parser = value::name)]
         pool: Option<String>,
+        /// Number of copies [default: 3, or the number of nodes if that is smaller]
+        #[arg(long)]
+        copies: Option<u8>,
     },
     /// List the images
     #[command(after_help = "Examples:
@@ -58,10 +61,10 @@ can point to a raw or qcow2 image.")]
 impl Image {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
-            Image::Add { name, source, checksum, checksums, pool } => {
+            Image::Add { name, source, checksum, checksums, pool, copies } => {
                 let client = context.client()?;
                 let source = source.map(absolute_source).transpose()?;
-                let request = AddImage { name: name.clone(), source, checksum, checksums, pool };
+                let request = AddImage { name: name.clone(), source, checksum, checksums, pool, copies };
                 let done = context.block_on(async {
                     let making = client.send(&ADD_IMAGE, (), &request).await?;
                     task::follow(&client, making.id, context.json()).await

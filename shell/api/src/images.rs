@@ -45,6 +45,9 @@ pub struct AddImage {
     /// The pool to store the image in. Defaults to `default`.
     #[serde(default)]
     pub pool: Option<String>,
+    /// Number of copies. Defaults to 3, or the number of nodes if that is smaller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copies: Option<u8>,
 }
 
 /// Returns true if `source` is a URL rather than a file path.

@@ -25,15 +25,6 @@ impl Pool {
 }
 
 impl ClusterMap {
-    /// Returns the number of nodes that have a disk in the pool, apart from failed and evacuating disks.
-    pub fn nodes_in_pool(&self, pool: &str) -> usize {
-        let disks = self
-            .disks
-            .values()
-            .filter(|d| d.pool == pool && d.state != DiskState::Failed && !d.is_evacuating);
-        BTreeSet::from_iter(disks.map(|disk| disk.node)).len()
-    }
-
     pub fn is_balancing_paused(&self, pool: &str) -> bool {
         self.pools.get(pool).is_some_and(|pool| pool.is_balancing_paused)
     }

@@ -34,11 +34,7 @@ impl Context {
         let map = self.newest_map().await;
         let volume = format!("image-{}", request.name);
         let size = virtual_size.next_multiple_of(BLOCK_BYTES as u64);
-        // Another pool may span fewer nodes than the cluster has, and a request cannot choose an image's copies.
-        let copies = match u8::try_from(map.nodes_in_pool(&pool)) {
-            Ok(nodes) if pool != DEFAULT_POOL => nodes.clamp(1, default_copies(&map)),
-            _ => default_copies(&map),
-        };
+        let copies = request.copies.unwrap_or_else(|| default_copies(&map));
         let shown = without_secrets(&source);
         let what = format!("create image {} from {shown}", request.name);
         let new = NewImage {
