@@ -162,7 +162,8 @@ fn read(text: &str, networks: &[Network], given: &[String]) -> Result<(CreateVm,
     left_out.extend(left_out::list(domain));
     let loader = os.and_then(|os| child(os, "loader"));
     let uefi = os.and_then(|os| os.attribute("firmware")) == Some("efi")
-        || loader.and_then(|loader| loader.attribute("type")) == Some("pflash");
+        || loader.and_then(|loader| loader.attribute("type")) == Some("pflash")
+        || loader.is_some_and(left_out::is_ovmf);
     if uefi {
         left_out.push("its UEFI variables, which include its boot entries".into());
     }
@@ -195,7 +196,11 @@ fn read(text: &str, networks: &[Network], given: &[String]) -> Result<(CreateVm,
 /// Returns true for Windows. Hyper-V settings or a clock in local time count only if the system is not named.
 fn is_windows(domain: Node<'_, '_>) -> bool {
     let mut metadata = children(domain, "metadata").flat_map(|metadata| metadata.descendants());
-    match metadata.find(|node| node.has_tag_name("os")).and_then(|os| os.attribute("id")) {
+    match metadata
+        .find(|node| node.has_tag_name("os"))
+        .and_then(|os| os.attribute("id"))
+        .filter(|id| !id.ends_with("/unknown"))
+    {
         Some(system) => system.contains("microsoft.com/win"),
         None => {
             child(domain, "features").is_some_and(|features| child(features, "hyperv").is_some())

@@ -50,6 +50,22 @@ fn visit(parent: Node<'_, '_>, found: &mut Vec<String>) {
     }
 }
 
+/// Returns true if a `<loader>` names a build of the UEFI firmware.
+pub(super) fn is_ovmf(loader: Node<'_, '_>) -> bool {
+    let path = loader.text().unwrap_or_default().to_ascii_lowercase();
+    path.contains("ovmf") || path.contains("edk2")
+}
+
+/// Returns true if the boot order has a device of another type between this disk and an earlier one.
+fn boots_apart(devices: Node<'_, '_>, disk: Node<'_, '_>) -> bool {
+    let order = |node: Node<'_, '_>| attribute(node, "boot", "order")?.parse::<u32>().ok();
+    let is_alike = |node: Node<'_, '_>| {
+        node.has_tag_name("disk") && node.attribute("device") == disk.attribute("device")
+    };
+    let first = devices.children().filter(|node| is_alike(*node)).filter_map(order).min();
+    devices.children().any(|node| !is_alike(node) && first < order(node) && order(node) < order(disk))
+}
+
 /// Names an element as the operator finds it in the file.
 fn label(node: Node<'_, '_>) -> String {
     let device = attribute(node, "mac", "address").or(attribute(node, "target", "dev"));
@@ -64,6 +80,45 @@ fn lost_detail(parent: Node<'_, '_>, node: Node<'_, '_>) -> Option<String> {
     match node.tag_name().name() {
         "loader" if node.attribute("secure") == Some("yes") => Some("Secure Boot".into()),
         "firmware" if children(node, "feature").any(is_secure_boot) => Some("Secure Boot".into()),
+        "loader" if node.attribute("type") != Some("pflash") && !is_ovmf(node) => {
+            node.text().map(|path| format!("the firmware {path}"))
+        }
+        name @ ("on_poweroff" | "on_reboot" | "on_crash") => {
+            let action = node.text()?.trim();
+            let is_usual = matches!(
+                (name, action),
+                ("on_poweroff" | "on_crash", "destroy") | ("on_reboot" | "on_crash", "restart")
+            );
+            (!is_usual).then(|| format!("the action {action} of <{name}>"))
+        }
+        "watchdog" => node
+            .attribute("action")
+            .filter(|action| *action != "reset")
+            .map(|action| format!("the watchdog's action {action}")),
+        name @ ("serial" | "video") if child(parent, name) != Some(node) => {
+            Some(format!("every <{name}> but the first"))
+        }
+        "console" => attribute(node, "target", "type")
+            .filter(|kind| *kind != "serial")
+            .map(|kind| format!("the console of type {kind}")),
+        "input" => node
+            .attribute("type")
+            .filter(|kind| !matches!(*kind, "tablet" | "mouse" | "keyboard"))
+            .map(|kind| format!("the input device of type {kind}")),
+        "graphics" if node.has_attribute("passwd") => Some("the display's password".into()),
+        "graphics" => node
+            .attribute("type")
+            .filter(|kind| *kind != "vnc")
+            .map(|kind| format!("the display of type {kind}; it becomes VNC")),
+        "video" => attribute(node, "model", "heads")
+            .filter(|heads| *heads != "1")
+            .map(|heads| format!("{heads} screens; it gets one")),
+        "vlan" if parent.attribute("type") != Some("bridge") => {
+            Some(format!("<vlan> of {}; its network decides", label(parent)))
+        }
+        "boot" if parent.has_tag_name("disk") && boots_apart(parent.parent()?, parent) => {
+            Some(format!("the boot order of {}; devices of one type are tried in turn", label(parent)))
+        }
         "genid" => Some("its generation ID; it gets a new one, as after a restore".into()),
         "type" => node
             .attribute("machine")
@@ -90,5 +145,24 @@ fn lost_detail(parent: Node<'_, '_>, node: Node<'_, '_>) -> Option<String> {
             .filter(|name| *name != "org.qemu.guest_agent.0")
             .map(|name| format!("the channel {name}")),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_known_element_is_listed_if_its_value_is_lost() {
+        for (devices, lost) in [
+            ("<watchdog action='reset'/><serial/><input type='tablet'/><graphics type='vnc'/>", 0),
+            ("<watchdog action='none'/><serial/><serial/><input type='evdev'/><graphics type='spice'/>", 4),
+            (
+                "<disk><boot order='1'/></disk><disk><boot order='3'/></disk><interface><boot order='2'/></interface>",
+                1,
+            ),
+        ] {
+            let text = format!("<domain><devices>{devices}</devices></domain>");
+            let document = roxmltree::Document::parse(&text).unwrap();
+            assert_eq!(super::list(document.root_element()).len(), lost, "{devices}");
+        }
     }
 }
