@@ -1,9 +1,11 @@
 //! Recognises files that are mistaken for disk images. `qemu-img` would call most of them raw disks.
 
-use alloc::string::String;
+use alloc::{string::String, vec::Vec};
 
 /// The first bytes of archives and compressed files, by the name of the format.
-const ARCHIVES: [(&str, &[u8]); 10] = [
+const ARCHIVES: [(&str, &[u8]); 12] = [
+    ("lzma", b"\x5d\0\0"),
+    ("zstd", b"\x50\x2a\x4d\x18"),
     ("gzip", b"\x1f\x8b\x08"),
     ("xz", b"\xfd7zXZ\0"),
     ("zstd", b"\x28\xb5\x2f\xfd"),
@@ -18,6 +20,12 @@ const ARCHIVES: [(&str, &[u8]); 10] = [
 /// Position of the magic in a tar header, which begins with the name of the first member.
 const TAR_MAGIC_AT: usize = 257;
 
+/// Returns true if the fields of a tar header from mode to checksum are octal. The oldest format has no magic.
+fn has_tar_numbers(head: &[u8]) -> bool {
+    let Some(fields) = head.get(100..156) else { return false };
+    fields.iter().all(|byte| matches!(*byte, 0 | b' ' | b'0'..=b'7')) && fields.ends_with(b"\0 ")
+}
+
 /// A file that is neither a disk image nor a libvirt definition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ForeignFile {
@@ -31,6 +39,10 @@ pub enum ForeignFile {
     Vmx,
     #[error("a VMware disk descriptor, which depends on another file for its data")]
     VmdkDescriptor,
+    #[error("a VMware snapshot (seSparse), which depends on another file for its data")]
+    SeSparse,
+    #[error("a web page, not a disk image")]
+    Html,
 }
 
 impl ForeignFile {
@@ -43,10 +55,19 @@ impl ForeignFile {
             return Some(Self::Archive(name));
         }
         let head = head.get(..Self::HEAD_BYTES).unwrap_or(head);
-        let text = String::from_utf8_lossy(head.split(|byte| *byte == 0).next()?).to_ascii_lowercase();
+        // Of UTF-16, the low bytes are enough.
+        let narrow: Vec<u8> = match head {
+            [0xff, 0xfe, rest @ ..] | [0xfe, 0xff, _, rest @ ..] => rest.iter().step_by(2).copied().collect(),
+            _ => head.to_vec(),
+        };
+        let text = String::from_utf8_lossy(narrow.split(|byte| *byte == 0).next()?).to_ascii_lowercase();
         let begins_a_line = |start: &str| text.lines().any(|line| line.trim_start().starts_with(start));
-        if head.get(TAR_MAGIC_AT..).is_some_and(|rest| rest.starts_with(b"ustar")) {
+        if head.get(TAR_MAGIC_AT..).is_some_and(|rest| rest.starts_with(b"ustar")) || has_tar_numbers(head) {
             Some(if text.ends_with(".ovf") { Self::Ova } else { Self::Archive("tar") })
+        } else if head.starts_with(b"\xbe\xba\xfe\xca\0\0\0\0") {
+            Some(Self::SeSparse)
+        } else if begins_a_line("<!doctype html") || begins_a_line("<html") {
+            Some(Self::Html)
         } else if begins_a_line("# disk descriptorfile") {
             Some(Self::VmdkDescriptor)
         } else if text.contains("<envelope") || text.contains("<ovf:envelope") {
@@ -60,6 +81,8 @@ impl ForeignFile {
     pub fn hint(self) -> &'static str {
         match self {
             Self::Archive(_) => "unpack it, and use the file that it contains",
+            Self::Html => "check the address from which it was downloaded",
+            Self::SeSparse => "consolidate the snapshots in VMware, and add the resulting disk",
             Self::Ova => {
                 "unpack it with `tar xf`, add its .vmdk disk with `holdfast image add`, \
                  and create the VM with `holdfast vm run --compatible`"
@@ -92,6 +115,9 @@ mod tests {
             ("# Disk DescriptorFile\n", Some(ForeignFile::VmdkDescriptor)),
             ("KDMV\x01\0\n# Disk DescriptorFile\n", None),
             ("<domain type='kvm'/>", None),
+            ("<html>404</html>", Some(ForeignFile::Html)),
+            ("]\0\0", Some(ForeignFile::Archive("lzma"))),
+            ("P*M\x18", Some(ForeignFile::Archive("zstd"))),
             ("", None),
         ] {
             assert_eq!(ForeignFile::detect(head.as_bytes()), expected, "{head:?}");
