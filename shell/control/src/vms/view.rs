@@ -62,7 +62,8 @@ pub fn vm(
         settings: VmSettings::clone(&vm.spec.settings),
         image: vm.image.clone(),
         disks: vm.spec.disks.iter().map(|d| disk(d)).collect(),
-        changing_cdroms: process.is_some_and(|process| !has_cdroms(map, vm, &process.plugged.cdroms)),
+        changing_cdroms: !vm.ejecting.is_empty()
+            || process.is_some_and(|process| !has_cdroms(map, vm, &process.plugged.cdroms)),
         interfaces: vm
             .spec
             .interfaces

@@ -123,7 +123,15 @@ impl Context {
         self.propose_if_match(revision, SingleCommand::Vm(VmCommand::Change { vm, change: change.into() }))
             .await?;
         let vm = self.audit_and_show(name, VmEvent::Changed).await?;
-        self.wait_while(vm, DETACH_TIMEOUT, |vm| has_cdroms && vm.changing_cdroms).await
+        let is_pending = |vm: &Vm| has_cdroms && (vm.changing_cdroms || vm.state == VmState::Unknown);
+        let vm = self.wait_while(vm, DETACH_TIMEOUT, is_pending).await?;
+        if !is_pending(&vm) || self.caller().dry_run {
+            return Ok(vm);
+        }
+        let why = vm.reason.map(|reason| format!(": {reason}")).unwrap_or_default();
+        let what = format!("the change of the CD-ROMs is stored, but not in effect yet{why}");
+        Err(ApiError::new(ErrorKind::Conflict, what)
+            .hint(format!("its host keeps trying; see `holdfast vm show {name}`")))
     }
 
     async fn change_disk(&self, name: &str, volume: &str, request: ChangeVmDisk) -> Result<Vm, ApiError> {
