@@ -11,7 +11,7 @@ use holdfast_api::vm_devices::{
 use holdfast_api::vms::{CreateInterface, Vm, VmState};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    AddedDisk, ClusterMap, Command, DEFAULT_POOL, Interface, InterfaceChange, NewDisk, ObjectType,
+    AddedDisk, ClusterMap, Command, DEFAULT_POOL, DiskBus, Interface, InterfaceChange, NewDisk, ObjectType,
     SingleCommand, VmChange, VmCommand, VmDevice, VmDiskChange,
 };
 use holdfast_control::rejection::unexpected_result;
@@ -254,13 +254,13 @@ impl Context {
 
     /// Detaches a device and waits for the guest. Returns false if the guest does not release the device in
     /// time.
-    async fn detach_device(&self, name: &str, device: VmDevice) -> Result<bool, ApiError> {
+    async fn detach_device(&self, name: &str, device: VmDevice, limit: Duration) -> Result<bool, ApiError> {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, name)?.id;
         self.propose(Command::Vm(VmCommand::RemoveDevice { vm, device })).await?;
         let mut maps = self.services.control.map();
         let has = |map: &ClusterMap| map.vms.get(&vm).is_some_and(|vm| vm.has_device(device));
-        Ok(timeout(DETACH_TIMEOUT, maps.wait_for(|map| !has(map))).await.is_ok())
+        Ok(timeout(limit, maps.wait_for(|map| !has(map))).await.is_ok())
     }
 
     async fn remove_disk_of_vm(
@@ -272,8 +272,17 @@ impl Context {
         let map = self.newest_map().await;
         let id = map.volume_named(volume).map(|volume| volume.id);
         let id = id.ok_or_else(|| ApiError::not_found(ObjectType::Volume, volume))?;
-        let is_gone = self.detach_device(name, VmDevice::Disk(id)).await?;
+        let current = self.find_vm(&map, name)?;
+        let is_fixed = current.run.is_some()
+            && current.spec.disks.iter().any(|disk| disk.volume == id && disk.bus == DiskBus::Sata);
+        let limit = if is_fixed { Duration::ZERO } else { DETACH_TIMEOUT };
+        let is_gone = self.detach_device(name, VmDevice::Disk(id), limit).await?;
         let vm = self.audit_and_show(name, VmEvent::DiskDetaching { volume: volume.into() }).await?;
+        if is_fixed && !is_gone {
+            let what = format!("{volume} is a SATA disk, which stays attached while {name} runs");
+            return Err(ApiError::new(ErrorKind::Conflict, what)
+                .hint("it is detached when the VM stops, and its volume is kept"));
+        }
         if !is_gone {
             return Err(not_released(name, &format!("disk {volume}")));
         }
@@ -288,7 +297,7 @@ impl Context {
     }
 
     async fn remove_interface_of_vm(&self, name: &str, mac: &str) -> Result<Vm, ApiError> {
-        let is_gone = self.detach_device(name, VmDevice::Interface(parse_mac(mac)?)).await?;
+        let is_gone = self.detach_device(name, VmDevice::Interface(parse_mac(mac)?), DETACH_TIMEOUT).await?;
         let vm = self.audit_and_show(name, VmEvent::InterfaceDetaching { mac: mac.to_string() }).await?;
         if is_gone { Ok(vm) } else { Err(not_released(name, &format!("interface {mac}"))) }
     }
