@@ -44,7 +44,9 @@ pub enum VmEvent {
     Deleted {
         held_by: Option<String>,
     },
-    Changed,
+    Changed {
+        settings: String,
+    },
     DiskAdded {
         volume: String,
     },
@@ -106,7 +108,9 @@ impl VmEvent {
             Self::Deleted { held_by } => {
                 info("vm-deleted", format!("virtual machine {vm} and its own disks deleted")).held_by(held_by)
             }
-            Self::Changed => info("vm-changed", format!("virtual machine {vm} was changed")),
+            Self::Changed { settings } => {
+                info("vm-changed", format!("virtual machine {vm} was set to {settings}"))
+            }
             Self::DiskAdded { volume } => {
                 info("vm-changed", format!("virtual machine {vm} now has disk {volume}"))
                     .about("volume", volume)

@@ -95,6 +95,13 @@ fn interface_change(mac: &str, request: ChangeInterface) -> Result<InterfaceChan
     })
 }
 
+/// Lists the values that a request states, for the VM's history.
+fn stated(request: &impl serde::Serialize) -> String {
+    let fields = serde_json::to_value(request).unwrap_or_default();
+    let given = fields.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
+    given.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(", ")
+}
+
 fn parse_mac(text: &str) -> Result<[u8; 6], ApiError> {
     let bytes =
         text.split([':', '-']).map(|byte| u8::from_str_radix(byte, 16).ok()).collect::<Option<Vec<_>>>();
@@ -112,6 +119,10 @@ impl Context {
         if let Some(memory) = settings.memory {
             fits_a_host(&map, memory)?;
         }
+        let mut given = stated(&settings);
+        if upgrade_hardware {
+            given += if given.is_empty() { "the newest hardware" } else { ", the newest hardware" };
+        }
         let (vm, has_cdroms) = (current.id, settings.cdroms.is_some());
         let mut change = VmChange { upgrade_hardware, now: unix_seconds(), ..settings.into() };
         if change.settings.uefi == Some(true) && current.spec.uefi_variables.is_none() {
@@ -122,7 +133,13 @@ impl Context {
         let revision = |map: &ClusterMap| map.vms.get(&vm).map(|vm| view::revision(vm));
         self.propose_if_match(revision, SingleCommand::Vm(VmCommand::Change { vm, change: change.into() }))
             .await?;
-        let vm = self.audit_and_show(name, VmEvent::Changed).await?;
+        let after = self.newest_map().await;
+        if upgrade_hardware
+            || after.vms.get(&vm).is_some_and(|now| view::revision(now) != view::revision(current))
+        {
+            self.audit(VmEvent::Changed { settings: given }.of(name));
+        }
+        let vm = self.show_vm(&after, name).await?;
         let is_pending = |vm: &Vm| has_cdroms && (vm.changing_cdroms || vm.state == VmState::Unknown);
         let vm = self.wait_while(vm, DETACH_TIMEOUT, is_pending).await?;
         if !is_pending(&vm) || self.caller().dry_run {
@@ -137,12 +154,13 @@ impl Context {
     async fn change_disk(&self, name: &str, volume: &str, request: ChangeVmDisk) -> Result<Vm, ApiError> {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, name)?.id;
+        let settings = format!("{} for disk {volume}", stated(&request));
         let volume =
             map.volume_named(volume).ok_or_else(|| ApiError::not_found(ObjectType::Volume, volume))?.id;
         let disk = VmDiskChange { volume, bus: request.bus, boot_first: request.boot_first };
         let change = VmChange { disk: Some(disk.into()), ..VmChange::default() };
         self.propose(Command::Vm(VmCommand::Change { vm, change: change.into() })).await?;
-        self.audit_and_show(name, VmEvent::Changed).await
+        self.audit_and_show(name, VmEvent::Changed { settings }).await
     }
 
     /// Logs a change and returns the updated VM.
@@ -211,10 +229,12 @@ impl Context {
         if let Some(network) = &change.network {
             self.check_host_has_network(vm, network).await?;
         }
+        let model =
+            change.model.map(|model| format!(", model={}", serde_json::json!(model))).unwrap_or_default();
         self.propose(Command::Vm(VmCommand::ChangeInterface { vm, change: change.into() })).await?;
         let vm = self.show_vm(&*self.newest_map().await, name).await?;
         if let Some(interface) = vm.interfaces.iter().find(|i| i.mac == mac) {
-            let (network, settings) = (&interface.network, interface.settings_text());
+            let (network, settings) = (&interface.network, interface.settings_text() + model.as_str());
             self.audit(
                 VmEvent::InterfaceChanged { mac: interface.mac.clone(), network: network.clone(), settings }
                     .of(name),
