@@ -79,7 +79,7 @@ A restored virtual machine gets new MAC addresses, a new UUID and a new cloud-in
         /// Name of the new object [default: the name in the backup]
         #[arg(long = "as", value_name = "NAME", value_parser = value::name)]
         name: Option<String>,
-        /// Pool for the volumes [default: default]
+        /// Pool for the volumes [default: each original's pool; outside `default` also its copies]
         #[arg(long, value_parser = value::name)]
         pool: Option<String>,
         /// Number of copies of each volume [default: 3, or the number of nodes if smaller]

@@ -164,7 +164,7 @@ pub struct RestoreBackup {
     /// Name of the new volume or virtual machine. A virtual machine is stopped, and has new MAC addresses and a new
     /// UUID.
     pub name: String,
-    /// Pool for the volumes. Defaults to `default`.
+    /// Pool for the volumes. Each defaults to that of its original, whose copies it also gets outside `default`.
     #[serde(default)]
     pub pool: Option<String>,
     /// Number of copies. Defaults to 3, or the number of nodes if that is smaller.

@@ -34,12 +34,13 @@ fn a_second_pool_holds_every_kind_of_volume_and_is_deleted_only_when_empty() {
     open("db").write(0, &data).expect("a write");
     cluster.run(1, &format!("backup target add {folder}/repository"));
     cluster.run(1, "backup now db");
-    create("backup restore db --as restored");
+    cluster.run(1, "backup restore db --as restored");
     assert!(open("restored").read(0, data.len()).expect("a read") == data);
     std::fs::write(format!("{folder}/raw.img"), &data).expect("the folder can be written");
-    cluster.run(1, &format!("image add base {folder}/raw.img --pool fast"));
+    assert_refused(&format!("image add base {folder}/raw.img --pool fast"), "disk add --pool fast");
+    create(&format!("image add base {folder}/raw.img"));
     create("vm run base web --memory 128M --stopped");
-    create("vm disk add web --size 8M");
+    cluster.run(1, "vm disk add web --size 8M");
     let domain = format!(
         "<domain type='kvm'><name>old</name><memory unit='MiB'>128</memory><vcpu>1</vcpu><devices>
         <disk type='file' device='disk'><driver type='raw'/><source file='{folder}/raw.img'/>

@@ -131,6 +131,9 @@ fn invalid_vms_and_images_are_refused_in_one_line_and_leave_nothing() {
     };
     let broken = file("broken.qcow2", b"QFI\xfb\0\0\0\x03 and nothing more");
     let empty = file("empty.img", b"");
+    let (full, cut) = (file("full.raw", &vec![1; 1 << 20]), file("cut.qcow2", b""));
+    holdfast_tests::succeed("qemu-img", &["convert", "-O", "qcow2", &full, &cut]);
+    holdfast_tests::succeed("truncate", &["-s", "-4096", &cut]);
     // Create a qcow2 image that refers to an external data file on the host. `image add` must refuse it.
     let part = cluster.folder().join("part.qcow2").to_string_lossy().into_owned();
     let data = format!("data_file={}", file("data.raw", b""));
@@ -156,6 +159,7 @@ fn invalid_vms_and_images_are_refused_in_one_line_and_leave_nothing() {
         (vec!["image", "add", "other", &broken], "qcow2"),
         (vec!["image", "add", "other", &part], "depends on another file"),
         (vec!["image", "add", "other", &empty], "is empty"),
+        (vec!["image", "add", "other", &cut], "is truncated"),
         (vec!["image", "add", "other", "/nothing/there"], "No such file"),
     ];
     for (case, reason) in cases {

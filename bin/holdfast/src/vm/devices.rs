@@ -62,7 +62,7 @@ If the volume does not exist, it is created with the given --size.")]
         /// smaller]
         #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
         copies: Option<u8>,
-        /// Pool for a new volume [default: default]
+        /// Pool for a new volume [default: the first disk's pool; outside `default` also its copies]
         #[arg(long, value_parser = value::name)]
         pool: Option<String>,
         /// Attach the volume even if it has clients or a node does not answer; their writes fail while the

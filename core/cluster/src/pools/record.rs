@@ -1,7 +1,6 @@
 //! The record of a pool.
 
-use crate::{ClusterMap, DiskState};
-use alloc::collections::BTreeSet;
+use crate::ClusterMap;
 use alloc::string::String;
 use serde::{Deserialize, Serialize};
 
