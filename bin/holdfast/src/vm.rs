@@ -10,6 +10,7 @@ use crate::global::Context;
 use crate::{output, snapshot, task, terminal, value};
 use clap::{Args, Subcommand};
 use holdfast_api::images::{ADD_IMAGE, AddImage, IMAGES};
+use holdfast_api::nodes::NODES;
 use holdfast_api::size::show;
 use holdfast_api::snapshots::{CLONE_VM, SubjectType};
 use holdfast_api::vms::{
@@ -366,7 +367,7 @@ impl Vm {
             }
             Vm::Show { name } => {
                 let vm = context.ask(&VM, &name)?;
-                if context.json() { output::json(&vm) } else { output::line(&text(&vm)) }
+                if context.json() { output::json(&vm) } else { output::line(&text(context, &vm)) }
             }
             Vm::Start { name } => context.block_on(async {
                 client.ask(action_endpoint(VmAction::Start), &name).await?;
@@ -580,10 +581,19 @@ fn pending_text(next: Option<impl serde::Serialize>) -> String {
     next.map(|next| format!(", {} at the next start", output::api_name(&next))).unwrap_or_default()
 }
 
-fn text(vm: &vms::Vm) -> String {
+/// Names a node, or gives only its ID if the cluster does not answer.
+fn host_text(context: &Context, id: u16) -> String {
+    let nodes = context.all_pages(&NODES, ()).unwrap_or_default();
+    nodes
+        .iter()
+        .find(|node| node.id == id)
+        .map_or_else(|| id.to_string(), |node| format!("{} (ID {id})", node.name))
+}
+
+fn text(context: &Context, vm: &vms::Vm) -> String {
     let mut rows = vec![("name", format!("{} (ID {})", vm.name, vm.id)), ("state", state_text(vm.state))];
     rows.extend(vm.reason.clone().map(|reason| ("reason", reason)));
-    rows.extend(vm.node.map(|node| ("node", node.to_string())));
+    rows.extend(vm.node.map(|node| ("node", host_text(context, node))));
     rows.extend(vm.image.clone().map(|image| ("image", image)));
     rows.extend(settings::rows(&vm.settings));
     rows.extend(
