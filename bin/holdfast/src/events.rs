@@ -6,6 +6,7 @@ use crate::{output, value};
 use clap::Args;
 use futures::StreamExt;
 use holdfast_api::events::{EVENTS, Event, EventQuery, FOLLOW_EVENTS};
+use holdfast_api::vms::VM;
 
 /// Show the cluster's event log
 #[derive(Args)]
@@ -41,7 +42,11 @@ pub struct Events {
 
 impl Events {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
-        let about = self.vm.map(|vm| format!("vm:{vm}")).or(self.volume.map(|name| format!("volume:{name}")));
+        let about = self
+            .vm
+            .as_ref()
+            .map(|vm| format!("vm:{vm}"))
+            .or(self.volume.map(|name| format!("volume:{name}")));
         let query = EventQuery {
             after: None,
             since_ms: self.since,
@@ -51,6 +56,11 @@ impl Events {
         };
         if !self.follow {
             let events = context.query(&EVENTS, (), &query)?;
+            let has_no_history = events.items.is_empty() && events.unreachable_nodes.is_empty();
+            if let Some(name) = self.vm.as_ref().filter(|_| has_no_history) {
+                // Fail for an unknown name.
+                context.ask(&VM, name)?;
+            }
             if context.json() {
                 return output::json(&events.items);
             }
@@ -80,6 +90,19 @@ impl Events {
 
 fn text(e: &Event) -> String {
     let why = if e.reason.is_empty() { String::new() } else { format!(" ({})", e.reason) };
-    let (time, level) = (output::time(e.time_ms), output::api_name(&e.level));
+    let (time, level) = (fixed_width_time(e.time_ms), output::api_name(&e.level));
     output::printable(&format!("{time}  {}  {level:7}  {}: {}{why}", e.node_name, e.actor, e.message))
+}
+
+fn fixed_width_time(ms: u64) -> String {
+    output::time(ms - ms % 1000).replace('Z', &format!(".{:03}Z", ms % 1000))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn times_keep_their_trailing_zeros() {
+        assert_eq!(super::fixed_width_time(9_000), "1970-01-01T00:00:09.000Z");
+        assert_eq!(super::fixed_width_time(9_180), "1970-01-01T00:00:09.180Z");
+    }
 }

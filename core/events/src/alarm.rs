@@ -1,8 +1,8 @@
-//! Alarms, the guard's findings, and failed background work.
+//! Alarms, the guard's findings, and the results of background work.
 
 use crate::Object;
 use crate::entry::{Entry, Hosts, error, info, warning};
-use alloc::{format, string::String};
+use alloc::{format, string::String, vec::Vec};
 use holdfast_alarm::{Code, GuardFinding, ObjectType, Problem, Severity, Subject};
 use holdfast_types::NodeId;
 
@@ -19,7 +19,8 @@ pub enum AlarmEvent {
     FindingOpened { finding: GuardFinding },
     FindingClosed { finding: GuardFinding },
     Witnessed { host: NodeId, problem: Problem },
-    TaskFailed { task: u64, work: String, of: Option<Object>, reason: String },
+    TaskSucceeded { task: u64, work: String, of: Vec<Object> },
+    TaskFailed { task: u64, work: String, of: Vec<Object>, reason: String },
     SnapshotFailed { of: Object, reason: String },
 }
 
@@ -60,8 +61,13 @@ impl AlarmEvent {
                 .by("witness")
                 .because(problem.advice)
                 .about("node", host),
+            Self::TaskSucceeded { task, work, of } => {
+                let entry = info("task-succeeded", format!("task {task} succeeded: {work}"));
+                of.into_iter().fold(entry, Entry::of)
+            }
             Self::TaskFailed { task, work, of, reason } => {
-                error("task-failed", format!("task {task} failed to {work}")).because(reason).of(of)
+                let entry = error("task-failed", format!("task {task} failed to {work}")).because(reason);
+                of.into_iter().fold(entry, Entry::of)
             }
             Self::SnapshotFailed { of, reason } => {
                 error("snapshot-failed", format!("the scheduled snapshot of {of} failed"))

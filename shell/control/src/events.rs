@@ -115,8 +115,16 @@ impl Events {
     /// Logs the failure of a task that is still running in `map`.
     pub fn task_failed(&self, map: &ClusterMap, task: TaskId, reason: &str) {
         let work = map.tasks.get(&task).map_or("finish", |task| &task.description).into();
-        let of = map.tasks.get(&task).and_then(|task| task.work.subject()).map(|it| object_of(map, it));
+        let of = objects_of_task(map, task);
         self.record(AlarmEvent::TaskFailed { task: task.0, work, of, reason: reason.into() });
+    }
+
+    /// Logs the success of a task that is still running in `map`, if it worked on a VM or a volume.
+    pub fn task_succeeded(&self, map: &ClusterMap, task: TaskId) {
+        let of = objects_of_task(map, task);
+        if let Some(record) = map.tasks.get(&task).filter(|_| !of.is_empty()) {
+            self.record(AlarmEvent::TaskSucceeded { task: task.0, work: record.description.clone(), of });
+        }
     }
 
     /// Logs a clean shutdown of the daemon and flushes the log.
@@ -322,6 +330,18 @@ pub fn object_of(map: &ClusterMap, subject: Subject) -> Object {
         Subject::Vm(_) => Object::Vm(name),
         Subject::Volume(_) => Object::Volume(name),
     }
+}
+
+/// Returns the objects in whose histories a task appears. Work on a disk also concerns its VM.
+fn objects_of_task(map: &ClusterMap, task: TaskId) -> Vec<Object> {
+    let subject = map.tasks.get(&task).and_then(|task| task.work.subject());
+    let vm = match subject {
+        Some(Subject::Volume(volume)) => {
+            map.vms.values().find(|vm| vm.spec.volumes().any(|its| its == volume))
+        }
+        _ => None,
+    };
+    subject.into_iter().chain(vm.map(|vm| Subject::Vm(vm.id))).map(|it| object_of(map, it)).collect()
 }
 
 fn path_change(event: &PathEvent) -> PathChange {

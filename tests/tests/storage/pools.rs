@@ -35,6 +35,11 @@ fn a_second_pool_holds_every_kind_of_volume_and_is_deleted_only_when_empty() {
     cluster.run(1, &format!("backup target add {folder}/repository"));
     cluster.run(1, "backup now db");
     cluster.run(1, "backup restore db --as restored");
+    until("the histories show the backup and the restore", LIMIT, || {
+        ["db", "restored"]
+            .iter()
+            .all(|name| cluster.run(1, &format!("events --volume {name}")).contains("succeeded"))
+    });
     assert!(open("restored").read(0, data.len()).expect("a read") == data);
     std::fs::write(format!("{folder}/raw.img"), &data).expect("the folder can be written");
     assert_refused(&format!("image add base {folder}/raw.img --pool fast"), "disk add --pool fast");

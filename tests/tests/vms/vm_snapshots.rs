@@ -62,6 +62,9 @@ fn a_running_vm_is_snapshotted_migrated_rolled_back_cloned_and_restored() {
     let generation_id = cluster.vm("web")["generation_id"].clone();
     cluster.run(1, "vm rollback web before-update --restart");
     assert_ne!(cluster.vm("web")["generation_id"], generation_id);
+    until("the history shows the rollback", LIMIT, || {
+        cluster.run(1, "events --vm web").contains("succeeded: roll")
+    });
     assert_eq!([mark(&cluster, &disk), mark(&cluster, &format!("{disk}@after-update"))], ["good", "bad"]);
     let mut beats = HeartbeatReader::connect(&cluster, 1, "web");
     let beat = beats.wait_newer_than(beat.generation);

@@ -55,13 +55,16 @@ pub enum TaskWork {
 }
 
 impl TaskWork {
-    /// Returns the VM or volume that the task works on, if there is a single one.
+    /// Returns the VM or volume that the task works on. For a restore, this is the first volume.
     pub fn subject(&self) -> Option<Subject> {
         match *self {
             Self::CreateVm(vm) | Self::Migrate(vm) => Some(Subject::Vm(vm)),
             Self::Check(volume) | Self::Flatten(volume) => Some(Subject::Volume(volume)),
             Self::Rollback(subject)
             | Self::Backup(BackupJob { work: BackupWork::Store { subject, .. }, .. }) => Some(subject),
+            Self::Backup(BackupJob { work: BackupWork::Restore { ref volumes, .. }, .. }) => {
+                volumes.first().map(|(volume, _)| Subject::Volume(*volume))
+            }
             Self::CreateImage | Self::Backup(_) => None,
         }
     }

@@ -23,6 +23,7 @@ pub(super) fn start_assigned(services: &Arc<Services>, map: &Arc<ClusterMap>) {
 }
 
 async fn execute(services: Arc<Services>, map: Arc<ClusterMap>, task: TaskId, work: TaskWork) {
+    let logs_success = matches!(work, TaskWork::Rollback(_) | TaskWork::Backup(_));
     let done = match work {
         TaskWork::Check(volume) => check::volume(&services, volume, task).await,
         TaskWork::Rollback(subject) => {
@@ -47,7 +48,9 @@ async fn execute(services: Arc<Services>, map: Arc<ClusterMap>, task: TaskId, wo
         Ok(result) if result.is_empty() => Command::Task(TaskCommand::End { task, error: None, now }),
         Ok(result) => Command::Task(TaskCommand::Done { task, result, now }),
         Err(error) => {
-            services.events.task_failed(&map, task, &error);
+            // If the cluster has ended the task, the map has the cause and `error` is only its effect.
+            let cause = services.map().tasks.get(&task).and_then(|task| task.error.clone());
+            services.events.task_failed(&map, task, cause.as_ref().unwrap_or(&error));
             Command::Task(TaskCommand::End { task, error: Some(error), now })
         }
     };
@@ -57,6 +60,11 @@ async fn execute(services: Arc<Services>, map: Arc<ClusterMap>, task: TaskId, wo
     // Wait until the local map shows that the task has ended. With a stale map, `start_assigned` would start
     // it again.
     services.wait_for_newest_map().await;
+    if logs_success
+        && services.map().tasks.get(&task).is_some_and(|task| task.ended.is_some() && task.error.is_none())
+    {
+        services.events.task_succeeded(&map, task);
+    }
     services.vms.progress.lock().unwrap_or_else(|e| e.into_inner()).remove(&task.0);
 }
 
