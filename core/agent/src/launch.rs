@@ -31,7 +31,10 @@ fn boot_order(order: &[BootDevice], launch: &Launch) -> Vec<Boot> {
 /// `@vm.process` suffix of a disk.
 pub(crate) fn medium(map: &ClusterMap, vm: &Vm, drive: usize) -> Medium {
     let volume = map.cdrom_volumes(&vm.spec.settings).nth(drive).and_then(|id| map.volumes.get(&id));
-    volume.map_or(Medium::Empty, |volume| Medium::Image(volume.name.clone()))
+    volume.map_or(Medium::Empty, |volume| Medium::Image {
+        export: volume.name.clone(),
+        insertion: vm.insertions,
+    })
 }
 
 /// Builds the launch parameters for one of the VM's processes.

@@ -367,7 +367,7 @@ impl Arguments {
     fn cdrom(&mut self, drive: usize, medium: &Medium, boot_index: Option<usize>) {
         let (bus, node) = (format!("ide.{}", usize::from(BOARD_SATA_DISKS) + drive), cdrom_node_name(drive));
         let mut device = json!({ "driver": "ide-cd", "id": cdrom_id(drive), "bus": bus, "serial": node });
-        if let Medium::Image(export) = medium {
+        if let Medium::Image { export, .. } = medium {
             self.add("-blockdev", cdrom_node(drive, export).to_string());
             device["drive"] = node.into();
         }

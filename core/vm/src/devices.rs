@@ -17,6 +17,8 @@ pub enum DeviceChange {
     SetInterface(LaunchInterface),
     /// Changes the medium of the CD-ROM drive at this position, even if the guest has locked it.
     SetMedium(usize, Medium),
+    /// Inserts a drive's medium again. A guest that has not ejected it notices nothing.
+    CloseTray(usize, Medium),
 }
 
 impl DeviceChange {
@@ -59,13 +61,18 @@ impl DeviceChange {
     pub fn for_cdroms(has: &Launch, wanted: &Launch) -> impl Iterator<Item = Self> {
         let changed =
             wanted.cdroms.iter().enumerate().filter(|(drive, medium)| has.cdroms[*drive] != **medium);
-        changed.map(|(drive, medium)| Self::SetMedium(drive, medium.clone()))
+        changed.map(|(drive, medium)| match (&has.cdroms[drive], medium) {
+            (Medium::Image { export: old, .. }, Medium::Image { export: new, .. }) if old == new => {
+                Self::CloseTray(drive, medium.clone())
+            }
+            _ => Self::SetMedium(drive, medium.clone()),
+        })
     }
 
     /// Records this change in the device lists of `launch`.
     pub fn apply(&self, launch: &mut Launch) {
         match self.clone() {
-            Self::SetMedium(drive, medium) => launch.cdroms[drive] = medium,
+            Self::SetMedium(drive, medium) | Self::CloseTray(drive, medium) => launch.cdroms[drive] = medium,
             Self::AddDisk(disk) => launch.disks.push(disk),
             Self::RemoveDisk(disk) => launch.disks.retain(|d| !is_same_disk(d, &disk)),
             Self::AddInterface(interface) => launch.interfaces.push(interface),

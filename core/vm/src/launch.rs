@@ -78,8 +78,8 @@ pub struct LaunchDisk {
 pub enum Medium {
     #[default]
     Empty,
-    /// The NBD export with this name.
-    Image(String),
+    /// An NBD export, and the number of the request that last inserted it.
+    Image { export: String, insertion: u64 },
     /// A change has begun, so the drive may have the old medium, the new one, or none.
     Changing,
 }

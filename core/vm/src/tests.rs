@@ -35,7 +35,7 @@ fn large() -> Launch {
         memory_mib: 4096,
         firmware: uefi,
         machine: Some("pc-q35-7.2".into()),
-        cdroms: [Medium::Image("image-tools".into()), Medium::Empty],
+        cdroms: [Medium::Image { export: "image-tools".into(), insertion: 0 }, Medium::Empty],
         disks: vec![
             disk(0, "root@web.7"),
             LaunchDisk { read_only: true, ..disk(9, "data,old@web.7") },
@@ -123,7 +123,7 @@ fn device_changes_converge_one_step_at_a_time() {
             DeviceChange::AddInterface(_) => "interface comes".into(),
             DeviceChange::RemoveInterface(_) => "interface goes".into(),
             DeviceChange::SetInterface(_) => "interface changes".into(),
-            DeviceChange::SetMedium(..) => "medium changes".into(),
+            DeviceChange::SetMedium(..) | DeviceChange::CloseTray(..) => "medium changes".into(),
         });
     }
     assert_eq!(steps, ["disk serial-9 goes", "interface goes", "disk another comes", "interface comes"]);

@@ -28,6 +28,7 @@ impl Processes {
     ) -> Result<bool, CommandError> {
         match change {
             DeviceChange::SetMedium(drive, medium) => process.set_medium(*drive, medium).await?,
+            DeviceChange::CloseTray(drive, _) => process.close_tray(*drive).await?,
             DeviceChange::AddDisk(disk) => process.add_disk(disk).await?,
             DeviceChange::AddInterface(interface) => {
                 let added = async {
@@ -82,11 +83,15 @@ impl Process {
         if self.block_nodes().await?.contains_key(&node) {
             self.execute("blockdev-del", json!({ "node-name": node })).await?;
         }
-        if let Medium::Image(export) = medium {
+        if let Medium::Image { export, .. } = medium {
             self.execute("blockdev-add", cdrom_node(drive, export)).await?;
             self.execute("blockdev-insert-medium", json!({ "id": id, "node-name": node })).await?;
         }
-        self.execute("blockdev-close-tray", json!({ "id": id })).await.map(drop)
+        self.close_tray(drive).await
+    }
+
+    async fn close_tray(&self, drive: usize) -> Result<(), CommandError> {
+        self.execute("blockdev-close-tray", json!({ "id": cdrom_id(drive) })).await.map(drop)
     }
 
     async fn add_disk(&self, disk: &LaunchDisk) -> Result<(), CommandError> {

@@ -101,8 +101,13 @@ fn disks_and_interfaces_are_hot_plugged() {
     }
 }
 
-/// Sends a query to the only QEMU of a node, over the monitor that the daemon leaves free.
 fn ask_qemu(cluster: &Cluster, node: usize, query: &str) -> Value {
+    tell_qemu(cluster, node, query, json!({}))
+}
+
+/// Sends a command to the only QEMU of a node, over the monitor that the daemon leaves free.
+fn tell_qemu(cluster: &Cluster, node: usize, command: &str, arguments: Value) -> Value {
+    let request = json!({ "execute": command, "arguments": arguments, "id": 1 });
     let processes = std::fs::read_dir(cluster.dir(node).join("vms")).expect("the node has run a VM");
     let monitor = processes.flatten().find_map(|process| {
         // The full path may be too long for a socket address.
@@ -111,8 +116,7 @@ fn ask_qemu(cluster: &Cluster, node: usize, query: &str) -> Value {
     });
     let mut monitor = monitor.expect("a QEMU runs");
     monitor.set_read_timeout(Some(LIMIT)).expect("a socket");
-    writeln!(monitor, "{}{}", json!({ "execute": "qmp_capabilities" }), json!({ "execute": query, "id": 1 }))
-        .expect("QEMU reads");
+    writeln!(monitor, "{}{request}", json!({ "execute": "qmp_capabilities" })).expect("QEMU reads");
     let mut answers = serde_json::Deserializer::from_reader(BufReader::new(monitor))
         .into_iter::<Value>()
         .map_while(Result::ok);
@@ -168,6 +172,8 @@ fn a_vm_is_installed_from_a_cdrom_and_boots_from_its_disk_from_then_on() {
     let tiny = target_dir().join("images/tiny.img").to_string_lossy().into_owned();
     let volume = cluster.nbd(1).replace("demo", "new");
     restart(&|| {
+        cluster.run(1, "vm disk add new --size 8M");
+        cluster.run(1, "vm disk set new new-2 --bus sata");
         drop(holdfast_tests::succeed(
             "qemu-img",
             &["convert", "-n", "-f", "raw", "-O", "raw", &tiny, &volume],
@@ -177,6 +183,7 @@ fn a_vm_is_installed_from_a_cdrom_and_boots_from_its_disk_from_then_on() {
         !guest("cat /proc/cmdline").contains("from=cdrom"),
         "the CD-ROM is still there, and its disk is first"
     );
+    assert!(cluster.refused(1, &["vm", "disk", "rm", "new", "new-2"]).contains("is a SATA disk"));
     cluster.cli(1, &["vm", "set", "new", "--boot", "cdrom,disk"]);
     let mac = cluster.vm("new")["interfaces"][0]["mac"].as_str().expect("an address").to_owned();
     cluster.run(1, &format!("vm interface set new {mac} --model virtio"));
@@ -190,6 +197,19 @@ fn a_vm_is_installed_from_a_cdrom_and_boots_from_its_disk_from_then_on() {
     assert!(cluster.refused(1, &remove).contains("is a CD-ROM of virtual machine new"));
     cluster.run(1, "vm set new --cdrom tiny");
     assert!(has_cdrom(&cluster, 1, "tiny") && !has_cdrom(&cluster, 1, "installer"));
+
+    // A guest ejects a medium by opening the tray.
+    let is_open = || ask_qemu(&cluster, 1, "query-block").to_string().contains(r#""tray_open":true"#);
+    tell_qemu(&cluster, 1, "blockdev-open-tray", json!({ "id": "drive-cdrom0", "force": true }));
+    assert!(is_open());
+    cluster.run(1, "vm set new --cdrom tiny");
+    assert!(!is_open() && has_cdrom(&cluster, 1, "tiny"));
+
+    let history = cluster.run(1, "events --vm new");
+    for value in [r#"boot=["cdrom","disk"]"#, r#"model="virtio""#, r#"bus="virtio""#] {
+        assert!(history.contains(value), "{history}");
+    }
+    assert!(cluster.refused(1, &["events", "--vm", "typo"]).contains("does not exist"));
 
     // A new daemon knows which medium the guest has, and can eject it.
     cluster.kill(1);

@@ -30,6 +30,8 @@ fn a_qemu_that_hangs_is_reported_does_not_block_maintenance_and_can_be_reset() {
     let vm = cluster.vm("web");
     assert!(vm["state"] == "unknown" && vm["reason"].to_string().contains("holdfast vm reset web"), "{vm}");
     assert!(cluster.refused(1, &["vm", "migrate", "web"]).contains("its QEMU does not answer"));
+    let said = cluster.refused(1, &["vm", "set", "web", "--cdrom", "tiny"]);
+    assert!(said.contains("not in effect yet"), "{said}");
 
     let said = cluster.cli(1, &["vm", "reset", "web"]);
     assert!(!said.contains("does not answer"), "{said}");

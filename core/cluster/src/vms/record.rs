@@ -61,6 +61,8 @@ pub struct Vm {
     /// The volumes of former CD-ROMs that the process may still have open. They stay exported until its host reports
     /// otherwise, because QEMU would wait forever for an export that is gone.
     pub ejecting: BTreeSet<VolumeId>,
+    /// The number of requests to insert CD-ROMs while the VM ran. Each closes the trays that the guest has opened.
+    pub insertions: u64,
 }
 
 /// The reason why a guest makes no progress although its process exists.

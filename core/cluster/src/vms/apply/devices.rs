@@ -24,9 +24,10 @@ pub(crate) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outco
     let wanted = vm.settings_at_start().patched(&change.settings);
     check_settings(map, &wanted)?;
     let needs_variables = wanted.uefi && vm.spec.uefi_variables.is_none();
+    let inserts = change.settings.cdroms.as_ref().is_some_and(|images| !images.is_empty());
     if needs_variables
         || change.disk.is_some()
-        || vm.run.is_some() && wanted.cdroms != vm.spec.settings.cdroms
+        || vm.run.is_some() && (inserts || wanted.cdroms != vm.spec.settings.cdroms)
     {
         find_reconfigurable(map, id)?;
     }
@@ -40,6 +41,7 @@ pub(crate) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outco
         vm.spec.make_mut().uefi_variables = Some(volume);
     }
     if vm.run.is_some() {
+        vm.insertions += u64::from(inserts);
         vm.ejecting.extend(map.cdrom_volumes(&vm.spec.settings));
         vm.ejecting.retain(|old| map.cdrom_volumes(&wanted).all(|volume| volume != *old));
         *vm.settings_mut() = vm.spec.settings.with_live_changes(&wanted);
