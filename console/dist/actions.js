@@ -9,11 +9,16 @@ import { Text, outcome } from "./parts.js";
 import { go, place } from "./place.js";
 import { freedNote, protections, targetCreations } from "./protection.js";
 import { all, cluster, readOnlyReason, may, nodeName } from "./store.js";
-export function startAction({ run, order }, it) {
+import { NEW_SETTINGS, busField, modelField, settingFields, withSettings } from "./vm-settings.js";
+export function startAction({ label, run, order, confirm }, it) {
     if (!order)
         return run?.(it);
     const [method, path, said, body] = order(it);
-    void callApi(method, path, body).then(() => note(said), showError);
+    const act = () => callApi(method, path, body).then(() => said);
+    if (confirm)
+        openDialog({ ...confirm(it), verb: label, act });
+    else
+        void act().then(note, showError);
 }
 /** Navigates to `to` if the page of the deleted object is still open. */
 const leavePage = (page, to) => place.value.path === page && go(to);
@@ -31,7 +36,7 @@ const openWindow = (vm, which) => void window.open(`/vms/${pathSegment(vm.name)}
 const upNodes = () => all("node").filter((node) => node.state === "up");
 const nodeChoices = (but) => upNodes().filter((node) => node.id !== but).map((node) => [String(node.id), node.name]);
 const pools = () => all("pool").map((pool) => pool.name);
-export const poolField = () => (pools().length > 1 ? [{ name: "pool", label: "Pool", kind: "choice", options: pools() }] : []);
+export const poolField = () => (pools().length > 1 ? [{ name: "pool", label: "Pool", kind: "choice", value: "default", options: pools() }] : []);
 export const copies = () => ({
     name: "copies", label: "Copies", kind: "choice", value: String(Math.min(3, upNodes().length)),
     options: [1, 2, 3, 5].filter((n) => n <= Math.max(1, all("node").length)).map((n) => [String(n), n === 1 ? "1 – lost with its disk" : String(n)]),
@@ -52,6 +57,7 @@ const vmActions = [
     {
         label: "Shut down", role: "operator", fits: (vm) => vm.state === "running",
         order: (vm) => ["POST", `${vmPath(vm)}/shutdown`, `${vm.name} was asked to shut down`],
+        confirm: (vm) => ({ title: `Shut down ${vm.name}?`, about: "The guest is asked to shut down. The VM stays off until you start it." }),
     },
     {
         label: "Migrate…", role: "operator", fits: (vm) => vm.state === "running" && !vm.migration_target,
@@ -68,15 +74,10 @@ const vmActions = [
         label: "Change…", role: "admin", fits: (vm) => vm.state !== "creating",
         run: (vm) => openDialog({
             title: `Change ${vm.name}`,
-            about: isOff(vm) ? undefined : "CPU and memory changes take effect at the next start.",
-            fields: [
-                { name: "cpus", label: "CPUs", kind: "number", value: vm.pending_config?.cpus ?? vm.cpus },
-                { name: "memory", label: "Memory", kind: "size", value: exactBytes(vm.pending_config?.memory ?? vm.memory) },
-                { name: "priority", label: "Priority", kind: "number", value: vm.priority, hint: "higher values start first if not all VMs fit" },
-                { name: "high_availability", label: "Restart on another host if its host fails", kind: "check", value: vm.high_availability },
-            ],
+            about: isOff(vm) ? undefined : "CD-ROMs, priority and the restart on another host change at once. The rest takes effect at the next start.",
+            fields: settingFields(vm.pending_config ?? vm),
             verb: "Change",
-            act: async (values) => void (await callApi("PATCH", vmPath(vm), values)),
+            act: async (values) => void (await callApi("PATCH", vmPath(vm), withSettings(values))),
         }),
     },
     {
@@ -98,7 +99,7 @@ const vmActions = [
         label: "Add interface…", role: "admin", part: "networks", fits: (vm) => vm.state !== "creating",
         run: (vm) => openDialog({
             title: `Add a network interface to ${vm.name}`,
-            fields: [{ name: "network", label: "Network", kind: "choice", options: ["user", ...all("network").map((network) => network.name)] }],
+            fields: [{ name: "network", label: "Network", kind: "choice", options: ["user", ...all("network").map((network) => network.name)] }, modelField()],
             verb: "Add",
             act: async (values) => void (await callApi("POST", `${vmPath(vm)}/interfaces`, values)),
         }),
@@ -231,6 +232,14 @@ export const actions = {
             order: (node) => ["PUT", `/nodes/${node.id}/maintenance`, `${node.name} can run VMs again`, { on: false }],
         },
         {
+            label: "Rename…", role: "admin",
+            run: (node) => openDialog({
+                title: `Rename ${node.name}`, about: "Nothing restarts. The node keeps its ID.",
+                fields: [{ name: "name", label: "Name", value: node.name, required: true }],
+                verb: "Rename", act: async (values) => void (await callApi("PUT", `/nodes/${node.id}/name`, values)),
+            }),
+        },
+        {
             label: "Set failure domain…", role: "admin",
             run: (node) => openDialog({
                 title: `Failure domain of ${node.name}`, about: "The rack or room with which this host may fail. The control plane spreads its voters over them.",
@@ -297,6 +306,14 @@ export const actions = {
                 act: async ({ after }) => void (await callApi("PUT", `/pools/${encodeURIComponent(pool.name)}/reclaim`, { after_seconds: after === "never" ? null : Number(after) })),
             }),
         },
+        {
+            label: "Delete…", role: "admin", isDangerous: true, fits: (pool) => pool.name !== "default",
+            run: (pool) => openDialog({
+                title: `Delete the pool ${pool.name}?`, about: "The pool must have no disks and no volumes.",
+                plan: async () => void (await dryRun("DELETE", `/pools/${pathSegment(pool.name)}`)),
+                verb: "Delete", isDangerous: true, act: async () => void (await callApi("DELETE", `/pools/${pathSegment(pool.name)}`)),
+            }),
+        },
     ],
     task: [
         { label: "Cancel", role: "operator", fits: (task) => task.state === "running", order: (task) => ["DELETE", `/tasks/${task.id}`, "Task cancelled"] },
@@ -339,13 +356,13 @@ export const actions = {
         },
     ],
 };
-async function createVm({ image, cdrom, disk_size, user, ssh_keys, high_availability, ...rest }) {
+async function createVm({ image, disk_size, bus, networks = [], model, user, ssh_keys, ...rest }) {
+    const chosen = networks;
     const keys = ssh_keys;
     await callApi("POST", "/vms", {
-        ...withNumbers(rest, "copies"),
-        no_ha: !high_availability,
-        cdroms: cdrom ? [cdrom] : [],
-        ...(image ? { image, disk_size } : { disks: [{ size: disk_size }] }),
+        ...withNumbers(withSettings(rest), "copies"),
+        interfaces: (chosen.length ? chosen : ["user"]).map((network) => ({ network, model })),
+        ...(image ? { image, disk_size, disk_bus: bus } : { disks: [{ size: disk_size, bus }] }),
         ...((user || keys.length) && { cloud_init: { user, ssh_keys: keys } }),
     });
     go(`/vms/${rest.name}`);
@@ -375,18 +392,15 @@ export const creations = [
                 fields: [
                     { name: "name", label: "Name", required: true },
                     { name: "image", label: "Image", kind: "choice", options: [...images, ["", "none (empty disk)"]], value: images[0]?.[0] },
-                    { name: "cpus", label: "CPUs", kind: "number", value: 2 },
-                    { name: "memory", label: "Memory", kind: "size", value: "2G" },
+                    ...settingFields(NEW_SETTINGS, true),
                     { name: "disk_size", label: "Disk", kind: "size", hint: "like 40G; defaults to the size of the image" },
                     copies(),
                     ...poolField(),
                     ...(networks.length ? [{ name: "networks", label: "Networks", kind: "several", options: networks, hint: "defaults to NAT, with outgoing connections only" }] : []),
                     { name: "user", label: "Login user", hint: "for images with cloud-init" },
                     { name: "ssh_keys", label: "Public SSH keys", kind: "lines" },
-                    { name: "cdrom", label: "CD-ROM", kind: "choice", options: [["", "none"], ...images], isRare: true },
-                    { name: "uefi", label: "Boot with UEFI", kind: "check", isRare: true },
-                    { name: "windows", label: "The guest is Windows", kind: "check", isRare: true },
-                    { name: "high_availability", label: "Restart on another host if its host fails", kind: "check", value: true, isRare: true },
+                    { ...busField(), isRare: true },
+                    { ...modelField(), isRare: true },
                     { name: "overcommit", label: "Overcommit: create it even if some VMs could not restart after a host failure", kind: "check", isRare: true },
                     { name: "stopped", label: "Do not start it", kind: "check", isRare: true },
                 ],
@@ -404,6 +418,14 @@ export const creations = [
                 await callApi("POST", "/volumes", withNumbers(values, "copies"));
                 go(`/volumes/${values.name}`);
             },
+        }),
+    },
+    {
+        type: "pool", label: "New pool…", role: "admin",
+        run: () => openDialog({
+            title: "New pool", about: "A pool keeps one kind of disks apart. Add its disks on the pages of the hosts.",
+            fields: [{ name: "name", label: "Name", required: true }],
+            verb: "Create", act: async (values) => void (await callApi("POST", "/pools", values)),
         }),
     },
     {
@@ -525,7 +547,7 @@ const bulkDialog = (action, them, name) => ({
             return `${action.label}: all ${them.length}`;
     },
 });
-/** Buttons that apply an action to all search results. */
+/** Buttons that apply an action to all listed objects. */
 export const BulkActions = ({ of, them, name }) => (_jsx(_Fragment, { children: (actions[of] ?? []).map((action) => {
         const fitting = action.order && !action.isHeavy && may(action.role) ? them.filter((it) => action.fits?.(it) ?? true) : [];
         const label = `${action.label}: all ${fitting.length}`;

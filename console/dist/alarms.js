@@ -23,10 +23,9 @@ export function impact(alarm) {
     const { code } = alarm;
     if (!(code in impacts.value)) {
         impacts.peek()[code] = "";
-        void fetch(`/docs/problems/${code}`)
+        void fetch(`/docs/problems/${code}/impact`)
             .then((answer) => (answer.ok ? answer.text() : ""))
-            .then((page) => {
-            const text = /What it means\n([^]*?)\n\n/.exec(page)?.[1] ?? "";
+            .then((text) => {
             impacts.value = { ...impacts.peek(), [code]: text };
         });
     }

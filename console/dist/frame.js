@@ -51,10 +51,10 @@ function Count({ of }) {
     return number ? _jsx("small", { class: `count ${gravest}`, children: number }) : null;
 }
 function CurrentUser() {
-    const { actor = "", role = "", until_ms } = me.value ?? {};
+    const { actor = "", role = "", session_user, until_ms } = me.value ?? {};
     const leave = () => void fetch("/logout", { method: "POST" }).finally(() => location.assign("/"));
     const left = until_ms ? until_ms - now.value : Infinity;
-    return (_jsxs("p", { class: "visitor", children: [_jsx("span", { title: actor, children: actor.replace(/^console \((.*)\)$/, "$1") }), " ", _jsx("small", { children: role }), _jsx("button", { class: "bare", onClick: leave, children: "Log out" }), left < 600_000 && _jsxs("small", { class: "soon", children: ["session expires in ", span(left)] })] }));
+    return (_jsxs("p", { class: "visitor", children: [_jsx("span", { title: actor, children: session_user ?? actor }), " ", _jsx("small", { children: role }), _jsx("button", { class: "bare", onClick: leave, children: "Log out" }), left < 600_000 && _jsxs("small", { class: "soon", children: ["session expires in ", span(left)] })] }));
 }
 /** Warns that the data on the page may be out of date. */
 function Banner() {

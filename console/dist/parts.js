@@ -19,8 +19,8 @@ export function State({ of, tone = TONES[of] ?? "unknown", children }) {
     return (_jsxs("span", { class: `state ${tone}`, children: [_jsx(Icon, { of: tone }), children ?? of.replaceAll("-", " ")] }));
 }
 export const SeverityMark = ({ of }) => _jsx(State, { of: of });
-/** Shows an age, with the exact time as a tooltip. */
-export const Age = ({ at }) => at ? _jsx("time", { title: time(at), children: span(now.value - at) }) : _jsx("span", { class: "dim", children: "\u2013" });
+/** Shows an age, with the exact time as a tooltip. For an ongoing state, it is a duration. */
+export const Age = ({ at, isOngoing }) => at ? _jsxs("time", { title: time(at), children: [span(now.value - at), !isOngoing && " ago"] }) : _jsx("span", { class: "dim", children: "\u2013" });
 /** Renders a text from the API, with the parts in backticks as code. */
 export const Text = ({ of }) => (_jsx(_Fragment, { children: of.split("`").map((part, at) => (at % 2 ? _jsx("code", { children: part }, at) : part)) }));
 /** Shows the outcome of a backup, a verification or a pruning. */

@@ -16,7 +16,7 @@ const backupSchedulePath = (of) => `/backups/${pathSegment(fullName(of))}/schedu
 const takeSnapshot = (of) => openDialog({
     title: `Take a snapshot of ${of.name}`,
     about: of.type === "vm" ? "The snapshot holds all disks at one instant, but not the memory." : undefined,
-    fields: [{ name: "name", label: "Name", hint: "defaults to the current time" }],
+    fields: [{ name: "name", label: "Name", hint: "defaults to the current time" }, { name: "description", label: "Description" }],
     verb: "Take snapshot",
     act: async (values) => {
         const { name, frozen } = await callApi("POST", `${pathOf(of)}/snapshots`, values);

@@ -1,16 +1,19 @@
-import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
+import { Fragment as _Fragment, jsxs as _jsxs, jsx as _jsx } from "preact/jsx-runtime";
 import { ActionButtons } from "./actions.js";
 import { useAnswer, useList } from "./answer.js";
 import { bytes, count, minute, time } from "./format.js";
 import { Attempt, Facts, Paused, Section, State, Text } from "./parts.js";
 import { backupStatusOf, pathOf, snapshotActions, unscheduleBackups, unscheduleSnapshots } from "./protection.js";
 import { scheduleText } from "./schedule.js";
-import { lastTaskEnd, one } from "./store.js";
+import { all, lastTaskEnd, one } from "./store.js";
 import { Table } from "./table.js";
-/** Shows a clone's origin, which is `VOLUME` or `VOLUME@SNAPSHOT`. Links to the volume if it still exists. */
+/** Shows a clone's origin, which is `VOLUME` or `VOLUME@SNAPSHOT`. Names an image, or links to the volume if it still exists. */
 export function Origin({ of }) {
-    const [volume = ""] = of.split("@");
-    return one("volume", volume) ? _jsx("a", { href: `/volumes/${volume}`, children: of }) : _jsx(_Fragment, { children: of });
+    const [volume = "", snapshot] = of.split("@");
+    const image = all("image").find((image) => image.volume === volume);
+    if (image)
+        return _jsxs(_Fragment, { children: ["image ", image.name] });
+    return _jsxs(_Fragment, { children: [snapshot && `snapshot ${snapshot} of `, one("volume", volume) ? _jsx("a", { href: `/volumes/${volume}`, children: volume }) : volume] });
 }
 const notes = ({ frozen, clones, detached, missing }) => [frozen && "file systems frozen", clones.length && `origin of ${clones.length === 1 ? clones[0] : count(clones.length, "clone")}`,
     detached.length && `includes detached ${detached.join(" and ")}`, missing.length && `lacks ${missing.join(" and ")}`].filter(Boolean).join(", ");
@@ -28,6 +31,7 @@ export function Snapshots({ of, volumes, tools }) {
     });
     return (_jsxs(Section, { title: "Snapshots", tools: _jsxs(_Fragment, { children: [tools, schedule && _jsx(ActionButtons, { of: [unscheduleSnapshots], it: of })] }), children: [schedule && _jsxs("p", { children: ["Scheduled ", scheduleText(schedule), "."] }), _jsx(Table, { rows: [...items].reverse(), id: (snapshot) => snapshot.name, empty: list.is ? "No snapshots." : _jsx(Text, { of: list.wrong?.message ?? "Loading…" }), act: (snapshot) => _jsx(ActionButtons, { of: snapshotActions(of), it: snapshot, name: snapshot.name }), columns: [
                     { title: "Snapshot", by: (snapshot) => snapshot.name, show: ({ name, doubtful }) => _jsxs(_Fragment, { children: [name, " ", doubtful && _jsx(State, { of: "warning", children: "may be inconsistent" })] }) },
+                    { title: "Description", by: (snapshot) => snapshot.description ?? "", wide: true, rare: true },
                     { title: "Kind", by: (snapshot) => snapshot.kind, wide: true },
                     { title: "Created", by: (snapshot) => snapshot.created_ms, show: (snapshot) => time(snapshot.created_ms), right: true },
                     size("Exclusive", "exclusive"), size("Total", "total"),

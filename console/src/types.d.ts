@@ -85,13 +85,16 @@ export type Certificate = { chain_length: number; expires_ms: number; fingerprin
 export type CertificateStatus = { certificate?: Certificate | null; url: string; };
 
 /** A request to change a network interface. Omitted fields stay unchanged. */
-export type ChangeInterface = { allow?: (Allowance)[]; deny?: (Allowance)[]; down?: boolean | null; network?: string | null; rate?: number | null; };
+export type ChangeInterface = { allow?: (Allowance)[]; deny?: (Allowance)[]; down?: boolean | null; model?: InterfaceModel | null; network?: string | null; rate?: number | null; };
 
 /** A change of a node's settings. */
 export type ChangeNode = { failure_domain: string; };
 
 /** A request to reconfigure a virtual machine. Omitted fields stay unchanged. */
-export type ChangeVm = { boot?: (BootDevice)[] | null; cdroms?: (string)[] | null; cpus?: number | null; high_availability?: boolean | null; memory?: number | null; priority?: number | null; upgrade_hardware?: boolean; windows?: boolean | null; };
+export type ChangeVm = { boot?: (BootDevice)[] | null; cdroms?: (string)[] | null; cpus?: number | null; high_availability?: boolean | null; memory?: number | null; priority?: number | null; uefi?: boolean | null; upgrade_hardware?: boolean; windows?: boolean | null; };
+
+/** A request to change a disk of a virtual machine. Omitted fields stay unchanged. */
+export type ChangeVmDisk = { boot_first?: boolean; bus?: DiskBus | null; };
 
 /** A chart. */
 export type Chart = { lines: (Line)[]; title: string; unit: Unit; };
@@ -121,10 +124,10 @@ export type CreateBackup = { name: string; };
 export type CreateClone = { name: string; partial?: boolean; snapshot?: string | null; };
 
 /** A disk of a new virtual machine. */
-export type CreateDisk = { bus?: DiskBus; size?: number | null; source?: string | null; };
+export type CreateDisk = { boot_order?: number | null; bus?: DiskBus; format?: string | null; read_only?: boolean; size?: number | null; source?: string | null; };
 
 /** A new network interface for a virtual machine. */
-export type CreateInterface = { mac?: string | null; model?: InterfaceModel; network: string; };
+export type CreateInterface = { down?: boolean; mac?: string | null; model?: InterfaceModel; network: string; };
 
 /** A request for a login link to the web console. */
 export type CreateLoginLink = { role?: Role | null; };
@@ -132,11 +135,14 @@ export type CreateLoginLink = { role?: Role | null; };
 /** A request to suppress notifications for matching alarms temporarily. */
 export type CreateMute = { code?: Code | null; reason: string; seconds: number; subject?: Subject | null; };
 
+/** A request to create a pool. */
+export type CreatePool = { name: string; };
+
 /** A request to take a snapshot. */
-export type CreateSnapshot = { name?: string | null; };
+export type CreateSnapshot = { description?: string | null; name?: string | null; };
 
 /** A request to create a virtual machine. */
-export type CreateVm = { boot?: (BootDevice)[]; cdroms?: (string)[]; cloud_init?: CloudInit | null; copies?: number | null; cpus?: number | null; disk_size?: number | null; disks?: (CreateDisk)[]; full_copy?: boolean; image?: string; interfaces?: (CreateInterface)[]; memory?: number | null; name: string; networks?: (string)[]; no_ha?: boolean; overcommit?: boolean; pool?: string | null; priority?: number; stopped?: boolean; uefi?: boolean; uuid?: string | null; windows?: boolean; };
+export type CreateVm = { boot?: (BootDevice)[] | null; cdroms?: (string)[] | null; cloud_init?: CloudInit | null; copies?: number | null; cpus?: number | null; disk_bus?: DiskBus; disk_size?: number | null; disks?: (CreateDisk)[]; full_copy?: boolean; high_availability?: boolean | null; image?: string | null; interfaces?: (CreateInterface)[] | null; memory?: number | null; name: string; networks?: (string)[]; overcommit?: boolean; pool?: string | null; priority?: number | null; stopped?: boolean; uefi?: boolean | null; uuid?: string | null; windows?: boolean | null; };
 
 /** A request to create a volume. */
 export type CreateVolume = { copies?: number | null; name: string; pool?: string | null; size: number; };
@@ -154,7 +160,7 @@ export type DiagnosedCause = { confidence: string; is_break_in: boolean; title: 
 export type Diagnosis = { causes: (DiagnosedCause)[]; lines: (QuotedLine)[]; missing_evidence: (MissingFile)[]; other_moments: (OtherMoment)[]; recommendations: (Recommendation)[]; silent_nodes?: (string)[]; summary: DiagnosisSummary; };
 
 /** The verdict of a diagnosis. */
-export type DiagnosisSummary = { headline: string; lines: number; outcome?: string | null; verdict: string; };
+export type DiagnosisSummary = { headline: string; lines: number; main_cause?: number | null; outcome?: string | null; verdict: string; };
 
 /** A request to disarm high availability, or to arm it again. */
 export type Disarm = { seconds: number; };
@@ -184,7 +190,7 @@ export type ErrorKind = "invalid" | "not-found" | "conflict" | "changed" | "refu
 export type Evacuation = { available_bytes: number; unmovable_bytes: number; unmovable_copies: number; };
 
 /** An entry in a node's event log. */
-export type Event = { actor: string; kind: string; level: EventLevel; message: string; node: number; reason?: string; seq: number; subjects?: Record<string, string>; time_ms: number; };
+export type Event = { actor: string; clue?: unknown; kind: string; level: EventLevel; message: string; node: number; node_name?: string; reason?: string; seq: number; subjects?: Record<string, string>; time_ms: number; };
 
 /** The severity level of an event. */
 export type EventLevel = "info" | "warning" | "error";
@@ -193,7 +199,7 @@ export type EventLevel = "info" | "warning" | "error";
 export type Events = { items: (Event)[]; next: string; unreachable_nodes: (number)[]; };
 
 /** A record from one host. */
-export type Evidence = { at_ms: number; node: number; source: Source; text: string; };
+export type Evidence = { at_ms: number; node: number; node_name: string; source: Source; text: string; };
 
 /** An explanation of what happened to a virtual machine, volume or node, and why. The field names match the report of `holdfast diagnose`. */
 export type Explanation = { at_ms?: number | null; causes: (Claim)[]; contradictions: (Claim)[]; headline: string; missing_evidence: (MissingEvidence)[]; timeline: (Claim)[]; verdict: Verdict; };
@@ -265,7 +271,7 @@ export type LoginLink = { direct_url?: string | null; expires_ms: number; role: 
 export type Maintenance = { degraded_volumes: (string)[]; node: number; since_ms?: number | null; single_copy_volumes: (string)[]; stop_blocks_writes: boolean; stop_loses_majority: boolean; vms: (VmRelocation)[]; };
 
 /** The identity of the caller. */
-export type Me = { actor: string; role: Role; until_ms?: number | null; };
+export type Me = { actor: string; role: Role; session_user?: string | null; until_ms?: number | null; };
 
 /** A request to live-migrate a virtual machine. */
 export type MigrateVm = { node?: string | null; };
@@ -319,7 +325,7 @@ export type NodeList = { items: (Node)[]; next?: string | null; revision: number
 export type NodeState = "up" | "down" | "stopping" | "stopped";
 
 /** The type of an object in the cluster. */
-export type ObjectType = "cluster" | "node" | "disk" | "pool" | "volume" | "vm" | "image" | "network" | "task" | "path" | "alarm" | "finding" | "link";
+export type ObjectType = "cluster" | "node" | "disk" | "pool" | "volume" | "vm" | "image" | "network" | "task" | "path" | "alarm" | "finding" | "link" | "snapshot" | "interface" | "api-token" | "alarm-target" | "mute" | "backup" | "backup-target" | "bin-entry";
 
 /** A moment that a diagnosis is not about. */
 export type OtherMoment = { lines: (QuotedLine)[]; };
@@ -347,6 +353,9 @@ export type Rebalancing = { disks: (DiskFill)[]; excess: number; moves: (CopyMov
 
 /** A recommended action. */
 export type Recommendation = { text: string; urgency: string; };
+
+/** A request to rename a node. */
+export type RenameNode = { name: string; };
 
 /** A request to resize a volume. */
 export type ResizeVolume = { size: number; };
@@ -406,7 +415,7 @@ export type SetTarget = { min_severity?: Severity | null; via: Via; };
 export type Severity = "info" | "warning" | "critical";
 
 /** A read-only state of a volume, or of all disks of a virtual machine at one instant. */
-export type Snapshot = { clones: (string)[]; created_ms: number; detached: (string)[]; doubtful: boolean; frozen: boolean; kind: SnapshotKind; missing: (string)[]; name: string; reads_origin: boolean; usage?: SpaceUsage | null; volumes: (string)[]; };
+export type Snapshot = { clones: (string)[]; created_ms: number; description?: string | null; detached: (string)[]; doubtful: boolean; frozen: boolean; kind: SnapshotKind; missing: (string)[]; name: string; reads_origin: boolean; usage?: SpaceUsage | null; volumes: (string)[]; };
 
 /** The reason why a snapshot was taken. */
 export type SnapshotKind = "manual" | "scheduled" | "rollback" | "backup";
@@ -460,28 +469,28 @@ export type VerifyBackup = { backup?: string | null; };
 export type Via = { mail: { from: string; password?: string; server: string; to: (string)[]; user?: string; }; } | { webhook: { secret?: string; url: string; }; } | { chat: { url: string; }; } | { alertmanager: { url: string; }; };
 
 /** A virtual machine. */
-export type Vm = { boot: (BootDevice)[]; cdroms: (string)[]; cpus: number; created_ms: number; disks: (VmDisk)[]; ended?: VmEnded | null; generation: number; high_availability: boolean; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; node?: number | null; pending_config?: VmPendingConfig | null; priority: number; reason?: string | null; revision: string; state: VmState; task?: number | null; uefi: boolean; uuid: string; windows: boolean; };
+export type Vm = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cpus: number; created_ms: number; disks: (VmDisk)[]; ended?: VmEnded | null; generation: number; generation_id: string; high_availability: boolean; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; node?: number | null; pending_config?: VmSettings | null; priority: number; reason?: string | null; revision: string; starts_on?: number | null; state: VmState; task?: number | null; uefi: boolean; uuid: string; windows: boolean; };
 
 /** A virtual machine after one of its disks was detached. */
-export type VmAfterDetach = { boot: (BootDevice)[]; cdroms: (string)[]; cpus: number; created_ms: number; deleted?: Deleted | null; disks: (VmDisk)[]; ended?: VmEnded | null; generation: number; high_availability: boolean; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; node?: number | null; pending_config?: VmPendingConfig | null; priority: number; reason?: string | null; revision: string; state: VmState; task?: number | null; uefi: boolean; uuid: string; windows: boolean; };
+export type VmAfterDetach = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cpus: number; created_ms: number; deleted?: Deleted | null; disks: (VmDisk)[]; ended?: VmEnded | null; generation: number; generation_id: string; high_availability: boolean; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; node?: number | null; pending_config?: VmSettings | null; priority: number; reason?: string | null; revision: string; starts_on?: number | null; state: VmState; task?: number | null; uefi: boolean; uuid: string; windows: boolean; };
 
 /** A disk of a virtual machine. */
-export type VmDisk = { attaching: boolean; bus: DiskBus; detaching: boolean; outlives_vm: boolean; size: number; volume: string; };
+export type VmDisk = { attaching: boolean; bus: DiskBus; detaching: boolean; outlives_vm: boolean; pending_bus?: DiskBus | null; read_only: boolean; size: number; volume: string; };
 
 /** Details of how a virtual machine stopped. */
 export type VmEnded = { at_ms: number; cause: string; node: number; reason: string; };
 
 /** A network interface of a virtual machine. */
-export type VmInterface = { addresses: (string)[]; allowed: (Allowance)[]; attaching: boolean; detaching: boolean; down: boolean; mac: string; model: InterfaceModel; network: string; rate?: number | null; };
+export type VmInterface = { addresses: (string)[]; allowed: (Allowance)[]; attaching: boolean; detaching: boolean; down: boolean; mac: string; model: InterfaceModel; network: string; pending_model?: InterfaceModel | null; rate?: number | null; };
 
 /** A page of a list. */
 export type VmList = { items: (Vm)[]; next?: string | null; revision: number; total: number; };
 
-/** Settings that take effect at the next start of a virtual machine. */
-export type VmPendingConfig = { boot: (BootDevice)[]; cdroms: (string)[]; cpus: number; memory: number; windows: boolean; };
-
 /** The planned destination of a virtual machine that has to leave its node. */
 export type VmRelocation = { reason?: string | null; task?: number | null; to?: number | null; vm: string; };
+
+/** The settings of a virtual machine. */
+export type VmSettings = { boot: (BootDevice)[]; cdroms: (string)[]; cpus: number; high_availability: boolean; memory: number; priority: number; uefi: boolean; windows: boolean; };
 
 /** The current state of a virtual machine. */
 export type VmState = "creating" | "stopped" | "pending" | "starting" | "running" | "paused" | "shutting-down" | "unknown";

@@ -30,7 +30,7 @@ export function Diagnosis() {
 }
 function Report({ of: { summary, causes, lines, other_moments, missing_evidence, recommendations, silent_nodes = [] } }) {
     const shown = lines.filter((line) => line.rank <= SHOWN);
-    const main = causes.find((cause) => cause.title === summary.headline);
+    const main = causes[(summary.main_cause ?? 0) - 1];
     return (_jsxs("div", { class: "diagnosis", children: [causes.filter((cause) => cause.is_break_in).map((cause) => _jsx("p", { children: _jsxs(State, { of: "critical", children: ["Act first: ", cause.title] }) }, cause.title)), summary.outcome && _jsx("h2", { children: summary.outcome }), !main?.is_break_in && _jsx("h2", { children: main ? `Cause (${main.confidence}): ${main.title}` : capitalised(summary.headline) }), silent_nodes.length > 0 && _jsx("p", { children: _jsxs(State, { of: "warning", children: ["No logs came from ", silent_nodes.join(", ")] }) }), _jsxs("p", { class: "dim", children: [count(summary.lines, "line"), " read"] }), shown.length > 0 && (_jsxs(Section, { title: "Timeline", children: [_jsx(Lanes, { of: shown }), _jsx(Table, { rows: shown, id: (line) => line.rank, empty: "", texts: true, columns: [
                             { title: "Time", by: (line) => line.micros ?? 0, show: (line) => _jsx("time", { children: line.micros == null ? "" : time(line.micros / 1000) }) },
                             { title: "Host", by: (line) => [line.host, ...line.also_on].join(", ") },

@@ -4,6 +4,7 @@ import { useEffect, useState } from "preact/hooks";
 import { Refused, callApi } from "../api.js";
 import { time } from "../format.js";
 import { State, Text } from "../parts.js";
+import { param } from "../place.js";
 import { nodeName } from "../store.js";
 import { Table } from "../table.js";
 /** Maximum number of events shown. The newest are kept. */
@@ -12,15 +13,17 @@ const RECONNECT_MS = 3000;
 export function Events() {
     const [events, setEvents] = useState();
     const [silent, setSilent] = useState([]);
+    const about = param("about");
     useEffect(() => {
+        const filter = about && `&about=${encodeURIComponent(about)}`;
         let stream;
         let timer = 0;
         const follow = async () => {
             try {
-                const told = await callApi("GET", `/events?last=${MAX_EVENTS}`);
+                const told = await callApi("GET", `/events?last=${MAX_EVENTS}${filter}`);
                 setEvents(told.items.slice(-MAX_EVENTS));
                 setSilent(told.unreachable_nodes);
-                stream = new EventSource(`/v1/events/follow?after=${told.next}`);
+                stream = new EventSource(`/v1/events/follow?after=${told.next}${filter}`);
                 stream.onmessage = ({ data }) => setEvents((known = []) => [...known.slice(1 - MAX_EVENTS), JSON.parse(data)]);
                 stream.onerror = again;
             }
@@ -38,8 +41,8 @@ export function Events() {
             stream?.close();
             clearTimeout(timer);
         };
-    }, []);
-    return (_jsx(Table, { title: "Events", rows: events ?? [], id: (event) => `${event.node}.${event.seq}`, sort: "-time", texts: true, empty: events ? "No events yet." : "Loading…", tools: silent.length > 0 && _jsxs(State, { of: "warning", children: [silent.map((node) => nodeName(node)).join(", "), " did not answer"] }), columns: [
+    }, [about]);
+    return (_jsx(Table, { title: about ? `Events of ${about}` : "Events", rows: events ?? [], id: (event) => `${event.node}.${event.seq}`, sort: "-time", texts: true, empty: events ? "No events yet." : "Loading…", tools: silent.length > 0 && _jsxs(State, { of: "warning", children: [silent.map((node) => nodeName(node)).join(", "), " did not answer"] }), columns: [
             { title: "Time", by: (event) => event.time_ms, show: (event) => _jsx("time", { children: time(event.time_ms) }) },
             { title: "Level", by: (event) => event.level, show: (event) => _jsx(State, { of: event.level }), pick: true },
             { title: "Message", by: (event) => `${event.message} ${event.reason ?? ""} ${event.kind}`, show: (event) => _jsxs(_Fragment, { children: [_jsx(Text, { of: event.message }), event.reason && _jsxs("small", { children: [" \u2013 ", _jsx(Text, { of: event.reason })] })] }) },

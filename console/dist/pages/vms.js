@@ -11,13 +11,15 @@ import { Age, Facts, NotFound, Section, State, Text } from "../parts.js";
 import { BackupSummary, Origin, Snapshots } from "../snapshots.js";
 import { all, readOnlyReason, may, nodeName, one } from "../store.js";
 import { Table } from "../table.js";
+import { busField, modelField, pendingText, settingFacts } from "../vm-settings.js";
 const diskSize = (vm) => vm.disks.reduce((sum, disk) => sum + disk.size, 0);
 const addresses = (vm) => vm.interfaces.flatMap((one) => one.addresses).join(" ");
 const networks = (vm) => vm.interfaces.map((one) => one.network).join(" ");
+export const hostColumn = { title: "Host", by: (vm) => nodeName(vm.node), show: (vm) => vm.node && _jsx("a", { href: `/hosts/${vm.node}`, children: nodeName(vm.node) }) };
 export const machineColumns = [
     { title: "VM", by: (vm) => vm.name, show: (vm) => _jsx("a", { href: `/vms/${vm.name}`, children: vm.name }) },
     { title: "State", by: (vm) => vm.state, show: (vm) => _jsx(State, { of: vm.state, children: vm.migration_target ? `migrating to ${nodeName(vm.migration_target)}` : undefined }), pick: true },
-    { title: "Host", by: (vm) => nodeName(vm.node), show: (vm) => vm.node && _jsx("a", { href: `/hosts/${vm.node}`, children: nodeName(vm.node) }) },
+    hostColumn,
     { title: "CPUs", by: (vm) => vm.cpus, right: true, wide: true },
     { title: "Memory", by: (vm) => vm.memory, show: (vm) => bytes(vm.memory), right: true, wide: true },
     { title: "Disks", by: diskSize, show: (vm) => bytes(diskSize(vm)), right: true, wide: true },
@@ -31,47 +33,55 @@ const Remove = ({ vm, what, path }) => may("admin") && (_jsx("button", { class: 
         title: `Detach ${what} from ${vm.name}?`, about: "The device is detached when the guest releases it. Volumes and their data are kept.",
         verb: "Detach", isDangerous: true, act: async () => void (await callApi("DELETE", `/vms/${encodeURIComponent(vm.name)}/${path}`)),
     }), children: _jsx(Icon, { of: "close" }) }));
+/** Button that changes a disk's bus, or makes it the boot disk. */
+const ChangeDisk = ({ vm, it }) => may("admin") && (_jsx("button", { class: "bare", disabled: !!readOnlyReason.value, "aria-label": `Change disk ${it.volume}`, onClick: () => openDialog({
+        title: `Change disk ${it.volume} of ${vm.name}`, about: "The change takes effect at the next start. The guest needs a driver for the bus.",
+        fields: [
+            busField(it.pending_bus ?? it.bus),
+            ...(vm.disks[0]?.volume === it.volume ? [] : [{ name: "boot_first", label: "Boot from this disk before the other disks", kind: "check" }]),
+        ],
+        verb: "Change",
+        act: async (values) => void (await callApi("PATCH", `/vms/${encodeURIComponent(vm.name)}/disks/${encodeURIComponent(it.volume)}`, values)),
+    }), children: _jsx(Icon, { of: "settings" }) }));
 const ALLOWANCES = [["mac-spoofing", "other MAC addresses"], ["dhcp-server", "DHCP answers"], ["spanning-tree", "spanning tree frames"]];
-/** Button that changes an interface's network, link, rate limit and filter. */
+/** Button that changes an interface's network, model, link, rate limit and filter. */
 const ChangeInterface = ({ vm, it }) => may("admin") && (_jsx("button", { class: "bare", disabled: !!readOnlyReason.value, "aria-label": `Change interface ${it.mac}`, onClick: () => openDialog({
-        title: `Change interface ${it.mac} of ${vm.name}`, about: "The change takes effect at once, without a restart.",
+        title: `Change interface ${it.mac} of ${vm.name}`, about: "The change takes effect at once. Only another network adapter waits for the next start.",
         fields: [
             { name: "network", label: "Network", kind: "choice", options: ["user", ...all("network").map((network) => network.name)], value: it.network },
+            modelField(it.pending_model ?? it.model),
             { name: "rate", label: "Rate limit", value: it.rate ? it.rate / 1e6 : undefined, hint: "Mbit/s in each direction; empty for no limit" },
             { name: "allow", label: "The guest may send", kind: "several", options: ALLOWANCES, value: it.allowed },
             { name: "down", label: "Take the link down, as if the cable were pulled", kind: "check", value: it.down },
         ],
         verb: "Change",
-        act: async ({ network, rate: text, allow, down }) => {
+        act: async ({ network, model, rate: text, allow, down }) => {
             const rate = Math.round(Number(text ?? 0) * 1e6);
             if (!Number.isSafeInteger(rate) || rate < 0)
                 throw new Refused(0, "Rate limit: enter a number, like 100", "", "rate");
             const deny = ALLOWANCES.map(([name]) => name).filter((name) => !allow.includes(name));
-            await callApi("PATCH", `/vms/${encodeURIComponent(vm.name)}/interfaces/${it.mac}`, { network: network === it.network ? undefined : network, rate, allow, deny, down });
+            await callApi("PATCH", `/vms/${encodeURIComponent(vm.name)}/interfaces/${it.mac}`, { network: network === it.network ? undefined : network, model, rate, allow, deny, down });
         },
     }), children: _jsx(Icon, { of: "settings" }) }));
-const interfaceNotes = (it) => [it.attaching && "changing", it.down && "link down", it.rate && `${it.rate / 1e6} Mbit/s`, it.allowed.length > 0 && `allows ${it.allowed.join(", ")}`].filter(Boolean);
+const interfaceNotes = (it) => [it.attaching && "changing", it.model !== "virtio" && it.model, it.pending_model && `${it.pending_model} at next start`, it.down && "link down", it.rate && `${it.rate / 1e6} Mbit/s`, it.allowed.length > 0 && `allows ${it.allowed.join(", ")}`].filter(Boolean);
 export function Machine({ name }) {
     const vm = one("vm", name);
     if (!vm)
         return _jsx(NotFound, { what: "VM", name: name, list: "/vms" });
     const { pending_config: next, ended } = vm;
     const origins = vm.disks.flatMap((disk) => one("volume", disk.volume)?.origin ?? []);
-    const changes = next && [next.cpus !== vm.cpus && `${next.cpus} CPUs`, next.memory !== vm.memory && bytes(next.memory)].filter(Boolean).join(", ");
     return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page one", children: [_jsx("h1", { children: vm.name }), _jsx(State, { of: vm.state }), _jsx(Buttons, { of: "vm", it: vm })] }), vm.reason && _jsx("p", { class: "reason", children: _jsx(Text, { of: vm.reason }) }), _jsx(Facts, { of: [
                     ["Host", vm.node && _jsx("a", { href: `/hosts/${vm.node}`, children: nodeName(vm.node) })],
                     ["Migrating to", vm.migration_target && nodeName(vm.migration_target)],
-                    ["CPUs", vm.cpus], ["Memory", bytes(vm.memory)], ["At next start", changes || (next && "device changes")],
-                    ["If its host fails", vm.high_availability ? "restarts on another host" : "waits for the host"],
-                    ["Priority", vm.priority], ["Boots with", vm.uefi ? "UEFI" : "BIOS"], ["Guest", vm.windows ? "Windows" : undefined], ["Image", vm.image], ["CD-ROMs", vm.cdroms.join(", ")],
+                    ...settingFacts(vm), ["CD-ROM change", vm.changing_cdroms ? "not in effect yet" : undefined], ["At next start", next && pendingText(vm, next)], ["Image", vm.image],
                     ["Clone of", origins.length > 0 && origins.map((origin) => _jsx("div", { children: _jsx(Origin, { of: origin }) }, origin))],
                     ["Created", _jsx(Age, { at: vm.created_ms })],
                     ["Last stopped", ended && `${time(ended.at_ms)} on ${nodeName(ended.node)}: ${ended.cause.replaceAll("-", " ")}${ended.reason && ended.reason !== ended.cause ? ` (${ended.reason})` : ""}`],
-                ] }), _jsxs("div", { class: "beside", children: [_jsx(Section, { title: "Disks", tools: _jsx(Buttons, { of: "vm", it: vm, part: "disks" }), children: _jsx(Table, { rows: vm.disks, id: (disk) => disk.volume, empty: "No disks.", act: (disk) => _jsx(Remove, { vm: vm, what: `disk ${disk.volume}`, path: `disks/${encodeURIComponent(disk.volume)}` }), columns: [
+                ] }), _jsxs("div", { class: "beside", children: [_jsx(Section, { title: "Disks", tools: _jsx(Buttons, { of: "vm", it: vm, part: "disks" }), children: _jsx(Table, { rows: vm.disks, id: (disk) => disk.volume, empty: "No disks.", act: (disk) => _jsxs(_Fragment, { children: [_jsx(ChangeDisk, { vm: vm, it: disk }), _jsx(Remove, { vm: vm, what: `disk ${disk.volume}`, path: `disks/${encodeURIComponent(disk.volume)}` })] }), columns: [
                                 { title: "Volume", by: (disk) => disk.volume, show: (disk) => _jsx("a", { href: `/volumes/${disk.volume}`, children: disk.volume }) },
                                 { title: "State", by: (disk) => one("volume", disk.volume)?.health ?? "", show: (disk) => _jsx(State, { of: disk.detaching ? "stopping" : (one("volume", disk.volume)?.health ?? "unknown"), children: disk.detaching ? "detaching" : undefined }) },
                                 { title: "Size", by: (disk) => disk.size, show: (disk) => bytes(disk.size), right: true },
-                                { title: "Bus", by: (disk) => disk.bus, wide: true },
+                                { title: "Bus", by: (disk) => disk.bus, show: (disk) => _jsxs(_Fragment, { children: [disk.bus, disk.pending_bus && _jsxs("div", { class: "dim", children: [disk.pending_bus, " at next start"] })] }), wide: true },
                             ] }) }), _jsx(Section, { title: "Networks", tools: _jsx(Buttons, { of: "vm", it: vm, part: "networks" }), children: _jsx(Table, { rows: vm.interfaces, id: (one) => one.mac, empty: "No network interfaces.", act: (one) => _jsxs(_Fragment, { children: [_jsx(ChangeInterface, { vm: vm, it: one }), _jsx(Remove, { vm: vm, what: `interface ${one.mac}`, path: `interfaces/${one.mac}` })] }), columns: [
                                 { title: "Network", by: (one) => one.network, show: (one) => _jsxs(_Fragment, { children: [one.network, interfaceNotes(one).map((note) => _jsx("div", { class: "dim", children: note }))] }) },
                                 { title: "Addresses", by: (one) => one.addresses.join(" "), show: (one) => one.addresses.join(", ") || _jsx("span", { class: "dim", children: "not reported by a guest agent" }) },

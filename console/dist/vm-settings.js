@@ -1,0 +1,35 @@
+import { bytes, exactBytes } from "./format.js";
+import { all } from "./store.js";
+export const NEW_SETTINGS = { cpus: 2, memory: 2 * 2 ** 30, uefi: false, windows: false, boot: ["disk", "cdrom"], cdroms: [], high_availability: true, priority: 0 };
+const BOOT_ORDERS = ["disk,cdrom", "cdrom,disk", "network,disk", "disk,network", "disk"];
+const bootText = (order) => order.replace("cdrom", "CD-ROM").replaceAll(",", ", then ");
+export const busField = (value = "virtio") => ({ name: "bus", label: "Disk bus", kind: "choice", options: ["virtio", "sata"], value, hint: "virtio is fast; sata needs no extra driver" });
+export const modelField = (value = "virtio") => ({ name: "model", label: "Network adapter", kind: "choice", options: ["virtio", "e1000e"], value, hint: "virtio is fast; e1000e needs no extra driver" });
+/** Returns the fields for all settings. `isRare` hides all but the size at first. */
+export function settingFields(now, isRare = false) {
+    const media = [["", "none"], ...all("image").filter((image) => !image.task).map((image) => image.name)];
+    const orders = [...new Set([...BOOT_ORDERS, now.boot.join()])].map((order) => [order, bootText(order)]);
+    return [
+        { name: "cpus", label: "CPUs", kind: "number", value: now.cpus },
+        { name: "memory", label: "Memory", kind: "size", value: exactBytes(now.memory) },
+        { name: "cdrom", label: "CD-ROM", kind: "choice", options: media, value: now.cdroms[0], isRare },
+        { name: "second_cdrom", label: "Second CD-ROM", kind: "choice", options: media, value: now.cdroms[1], isRare },
+        { name: "boot", label: "Boot order", kind: "choice", options: orders, value: now.boot.join(), isRare },
+        { name: "priority", label: "Priority", kind: "number", value: now.priority, hint: "higher values start first if not all VMs fit", isRare },
+        { name: "uefi", label: "Boot with UEFI", kind: "check", value: now.uefi, isRare },
+        { name: "windows", label: "The guest is Windows", kind: "check", value: now.windows, isRare },
+        { name: "high_availability", label: "Restart on another host if its host fails", kind: "check", value: now.high_availability, isRare },
+    ];
+}
+/** Converts the values of `settingFields` to the API's format, and keeps all others. */
+export const withSettings = ({ cdrom, second_cdrom, boot, ...rest }) => ({ ...rest, cdroms: [cdrom, second_cdrom].filter(Boolean), boot: String(boot).split(",") });
+export const settingFacts = (it) => [
+    ["CPUs", it.cpus], ["Memory", bytes(it.memory)],
+    ["If its host fails", it.high_availability ? "restarts on another host" : "waits for the host"], ["Priority", it.priority],
+    ["Boots with", it.uefi ? "UEFI" : "BIOS"], ["Boot order", bootText(it.boot.join())], ["Guest", it.windows ? "Windows" : undefined], ["CD-ROMs", it.cdroms.join(", ")],
+];
+/** Describes the settings of `next` that differ from `now`. */
+export function pendingText(now, next) {
+    const current = new Map(settingFacts(now));
+    return settingFacts(next).filter(([name, value]) => value !== current.get(name)).map(([name, value]) => `${name}: ${value ?? "default"}`).join("; ");
+}
