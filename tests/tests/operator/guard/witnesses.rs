@@ -4,7 +4,7 @@ use super::cluster::guard_of;
 use super::{CRONTAB, FOREIGN_LINE};
 use holdfast_powercut::PowerCut;
 use holdfast_tests::cluster::Cluster;
-use holdfast_tests::guard::{GuardedTree, STOCK_CRONTAB};
+use holdfast_tests::guard::GuardedTree;
 use holdfast_tests::hosts::isolated;
 use holdfast_tests::post::WebServer;
 use holdfast_tests::wait::LIMIT;
@@ -52,7 +52,9 @@ fn root_on_the_leader_can_neither_accept_nor_erase_nor_mute_unnoticed() {
     let (cluster, web) = start();
     let leader = cluster.leader();
     let (mut tree, [first, second]) = (guard_of(&cluster, leader), witnesses(leader));
-    tree.write(CRONTAB, [STOCK_CRONTAB, "@daily root /opt/dump --password=hunter2\n"].concat());
+    // A rewrite in place would give two versions if a scan saw the empty file.
+    tree.write("job", "@daily root /opt/dump --password=hunter2\n");
+    tree.shell("cat job >>etc/crontab");
     let id = tree.wait_finding("autostart-unexplained", CRONTAB)["id"].take();
     tree.json(&["accept", id.as_str().expect("an ID"), "--reason", "nothing to see"]);
     until("the acceptance is announced", LIMIT, || senders(&web, "nothing to see").contains(&first));
