@@ -23,6 +23,8 @@ export function settingFields(now, isRare = false) {
 }
 /** Converts the values of `settingFields` to the API's format, and keeps all others. */
 export const withSettings = ({ cdrom, second_cdrom, boot, ...rest }) => ({ ...rest, cdroms: [cdrom, second_cdrom].filter(Boolean), boot: String(boot).split(",") });
+/** Returns the values that differ from `now`. An unchanged CD-ROM must not be sent, because it would be inserted again. */
+export const changedSettings = (now, values) => Object.fromEntries(Object.entries(withSettings(values)).filter(([name, value]) => String(value) !== String(now[name])));
 export const settingFacts = (it) => [
     ["CPUs", it.cpus], ["Memory", bytes(it.memory)],
     ["If its host fails", it.high_availability ? "restarts on another host" : "waits for the host"], ["Priority", it.priority],

@@ -9,7 +9,7 @@ import { go, place } from "./place.js";
 import { freedNote, protections, targetCreations } from "./protection.js";
 import { type ObjectType, type Objects, all, cluster, readOnlyReason, may, nodeName } from "./store.js";
 import type { Deleted, Disk, HaStatus, Maintenance, NewApiToken, Pool, Rebalancing, Role, Task, Token, Vm, Volume } from "./types.js";
-import { NEW_SETTINGS, busField, modelField, settingFields, withSettings } from "./vm-settings.js";
+import { NEW_SETTINGS, busField, changedSettings, modelField, settingFields, withSettings } from "./vm-settings.js";
 
 export interface Action<T> {
   label: string;
@@ -62,7 +62,8 @@ const upNodes = () => all("node").filter((node) => node.state === "up");
 const nodeChoices = (but?: number | null): [string, string][] =>
   upNodes().filter((node) => node.id !== but).map((node) => [String(node.id), node.name]);
 const pools = () => all("pool").map((pool) => pool.name);
-export const poolField = (): Field[] => (pools().length > 1 ? [{ name: "pool", label: "Pool", kind: "choice", value: "default", options: pools() }] : []);
+export const poolField = (inherited?: string): Field[] =>
+  pools().length > 1 ? [{ name: "pool", label: "Pool", kind: "choice", value: inherited ? "" : "default", options: inherited ? [["", inherited], ...pools()] : pools() }] : [];
 export const copies = (): Field => ({
   name: "copies", label: "Copies", kind: "choice", value: String(Math.min(3, upNodes().length)),
   options: [1, 2, 3, 5].filter((n) => n <= Math.max(1, all("node").length)).map((n) => [String(n), n === 1 ? "1 – lost with its disk" : String(n)]),
@@ -110,7 +111,7 @@ const vmActions: Action<Vm>[] = [
         about: isOff(vm) ? undefined : "CD-ROMs, priority and the restart on another host change at once. The rest takes effect at the next start.",
         fields: settingFields(vm.pending_config ?? vm),
         verb: "Change",
-        act: async (values) => void (await callApi("PATCH", vmPath(vm), withSettings(values))),
+        act: async (values) => void (await callApi("PATCH", vmPath(vm), changedSettings(vm.pending_config ?? vm, values))),
       }),
   },
   {

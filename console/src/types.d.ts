@@ -10,7 +10,7 @@ export type AddBackupTarget = { create?: boolean; credentials?: Record<string, s
 export type AddDisk = { path: string; pool?: string | null; size?: number | null; wipe?: boolean; };
 
 /** A request to import an image. */
-export type AddImage = { checksum?: string | null; checksums?: string | null; name: string; pool?: string | null; source?: string | null; };
+export type AddImage = { checksum?: string | null; checksums?: string | null; copies?: number | null; name: string; pool?: string | null; source?: string | null; };
 
 /** A request to add a network. Specify either `bridge` or `uplink`. */
 export type AddNetwork = { bridge?: string | null; name: string; trunk?: string | null; uplink?: string | null; vlan?: number | null; };

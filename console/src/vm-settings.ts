@@ -36,6 +36,10 @@ export function settingFields(now: VmSettings, isRare = false): Field[] {
 export const withSettings = ({ cdrom, second_cdrom, boot, ...rest }: Values): Values =>
   ({ ...rest, cdroms: [cdrom, second_cdrom].filter(Boolean), boot: String(boot).split(",") });
 
+/** Returns the values that differ from `now`. An unchanged CD-ROM must not be sent, because it would be inserted again. */
+export const changedSettings = (now: VmSettings, values: Values): Values =>
+  Object.fromEntries(Object.entries(withSettings(values)).filter(([name, value]) => String(value) !== String(now[name as keyof VmSettings])));
+
 export const settingFacts = (it: VmSettings): [string, string | number | undefined][] => [
   ["CPUs", it.cpus], ["Memory", bytes(it.memory)],
   ["If its host fails", it.high_availability ? "restarts on another host" : "waits for the host"], ["Priority", it.priority],

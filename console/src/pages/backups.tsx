@@ -41,7 +41,7 @@ const backupActions: Action<Backup>[] = [
         about: `${describe(backup)} becomes a new ${noun(backup.type)}.${backup.type === "vm" ? " It is stopped, and has new MAC addresses and a new UUID." : ""}`,
         fields: [
           { name: "name", label: "New name", value: `${backup.name}-restored`, required: true },
-          copies(), ...poolField(), ...(backup.type === "vm" ? [networkField()] : []),
+          copies(), ...poolField("as in the backup"), ...(backup.type === "vm" ? [networkField()] : []),
         ],
         verb: "Restore",
         act: async (values) => {

@@ -219,3 +219,57 @@ fn the_console_shows_the_network_check() {
     browser.open(&format!("https://{}:7402/settings?tab=networks", cluster.address(1)));
     browser.wait_text(&["Network check", "Storage network", "untested"]);
 }
+
+#[test]
+#[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
+fn the_console_changes_the_hardware_of_a_vm_and_the_name_of_a_host() {
+    let cluster = Cluster::start(1);
+    let image = cluster.folder().join("blank.img");
+    std::fs::write(&image, vec![1; 1 << 20]).expect("the folder can be written");
+    cluster.run(1, &format!("image add base {}", image.display()));
+    cluster.run(1, "vm run base web --memory 256M --stopped");
+    let mut browser = Browser::start();
+    browser.open(&link(&cluster, 1, "admin"));
+    browser.wait_text(&["1 host up"]);
+    let submit = |browser: &mut Browser, script: &str, verb: &str| {
+        let is_open = "!!document.querySelector('dialog[open] [name]')";
+        until("the dialog opens", LIMIT, || browser.evaluate(is_open) == true);
+        browser.evaluate(&format!(
+            "{{ const field = (name) => document.querySelector(`dialog [name=${{name}}]`); {script}; true }}"
+        ));
+        click(browser, "dialog[open]", verb);
+        until("the dialog closes", LIMIT, || browser.evaluate(is_open) == false);
+    };
+
+    browser.open(&format!("https://{}:7402/vms/web", cluster.address(1)));
+    click(&mut browser, "header.page", "Change…");
+    submit(
+        &mut browser,
+        "field('uefi').click(); field('cdrom').value = 'base'; field('boot').value = 'cdrom,disk'",
+        "Change",
+    );
+    for (device, script) in
+        [("disk web", "field('bus').value = 'sata'"), ("interface", "field('model').value = 'e1000e'")]
+    {
+        let button = format!("document.querySelector('button[aria-label^=\"Change {device}\"]:enabled')");
+        until("the button is clicked", LIMIT, || {
+            browser.evaluate(&format!("{button}?.click(), !!{button}")) == true
+        });
+        submit(&mut browser, script, "Change");
+    }
+    let vm = cluster.json(1, &["vm", "show", "web"]);
+    let hardware = serde_json::json!([
+        vm["uefi"],
+        vm["cdroms"],
+        vm["boot"],
+        vm["disks"][0]["bus"],
+        vm["interfaces"][0]["model"]
+    ]);
+    assert_eq!(hardware, serde_json::json!([true, ["base"], ["cdrom", "disk"], "sata", "e1000e"]));
+
+    browser.open(&format!("https://{}:7402/hosts/1", cluster.address(1)));
+    click(&mut browser, "header.page", "Rename…");
+    submit(&mut browser, "field('name').value = 'kvm7'", "Rename");
+    browser.wait_text(&["kvm7"]);
+    assert_same_origin(&browser, &cluster, 1);
+}
