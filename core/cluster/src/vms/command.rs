@@ -53,6 +53,10 @@ pub enum VmCommand {
 
 impl VmCommand {
     pub(crate) fn is_idempotent(&self) -> bool {
+        if let Self::Change { change, .. } = self {
+            // Each repeat inserts the CD-ROMs again.
+            return change.settings.cdroms.is_none();
+        }
         !matches!(
             self,
             Self::Start { .. }
