@@ -77,7 +77,10 @@ fn a_failing_action_is_retried_with_backoff_and_delays_no_other() {
     let mut host = Host::new();
     must_apply(
         &mut host.map,
-        Command::Vm(VmCommand::AddInterface { vm: VM, interface: Interface::default().into() }),
+        Command::Vm(VmCommand::AddInterface {
+            vm: VM,
+            interface: Interface { network: "user".into(), ..Interface::default() }.into(),
+        }),
     );
     let times: Vec<u64> =
         host.run(10..110, Outcome::Failed("no bridge".into())).into_iter().map(|(at, _)| at).collect();

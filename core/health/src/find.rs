@@ -390,6 +390,12 @@ mod tests {
             reclaimable: Default::default(),
         };
         map.cluster = holdfast_types::ClusterId(1);
+        let pool = holdfast_cluster::Pool {
+            name: disk.pool.clone(),
+            reclaim_after_seconds: None,
+            is_balancing_paused: false,
+        };
+        map.pools.insert(disk.pool.clone(), pool);
         map.disks.insert(disk.id, disk);
         let advised = |map: &ClusterMap| {
             let found = problems(&HealthFacts::from_map(map, NodeId(1)));
