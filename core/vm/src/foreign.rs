@@ -55,7 +55,7 @@ impl ForeignFile {
             return Some(Self::Archive(name));
         }
         let head = head.get(..Self::HEAD_BYTES).unwrap_or(head);
-        // Of UTF-16, the low bytes are enough.
+        // The low bytes of UTF-16 text are enough.
         let narrow: Vec<u8> = match head {
             [0xff, 0xfe, rest @ ..] | [0xfe, 0xff, _, rest @ ..] => rest.iter().step_by(2).copied().collect(),
             _ => head.to_vec(),

@@ -93,7 +93,12 @@ impl Import {
             let what = format!("{} is {foreign}", self.file.display());
             return Err(ApiError::new(ErrorKind::Invalid, what).hint(foreign.hint()).into());
         }
-        let text = String::from_utf8_lossy(&bytes);
+        let text = String::from_utf8(bytes).map_err(|e| {
+            failed(io::Error::new(
+                io::ErrorKind::InvalidData,
+                format!("not the XML that `virsh dumpxml NAME` prints: {e}"),
+            ))
+        })?;
         let networks = client.all_pages(&NETWORKS, ()).await?;
         let found = read(&text, &networks, &self.network);
         let (found, differences) =
@@ -145,7 +150,7 @@ fn read(text: &str, networks: &[Network], given: &[String]) -> Result<(CreateVm,
         return Err(format!("a guest for {other} cannot run here, only x86"));
     }
     let devices = child(domain, "devices").ok_or("it has no devices")?;
-    let (disks, mut left_out) = disks(devices)?;
+    let (disks, Differences { mut left_out, boot_disk, .. }) = disks(devices)?;
     let mut interfaces = Vec::new();
     for (position, interface) in children(devices, "interface").enumerate() {
         let network = given.get(position).cloned().map_or_else(|| network(interface, networks), Ok)?;
@@ -190,7 +195,7 @@ fn read(text: &str, networks: &[Network], given: &[String]) -> Result<(CreateVm,
         ..CreateVm::default()
     };
     let preparations = preparations(devices, &request);
-    Ok((request, Differences { preparations, left_out, boot_disk: later_boot_disk(devices) }))
+    Ok((request, Differences { preparations, left_out, boot_disk }))
 }
 
 /// Returns true for Windows. Hyper-V settings or a clock in local time count only if the system is not named.
@@ -218,14 +223,10 @@ fn cpus(domain: Node<'_, '_>) -> Result<u16, String> {
 
 /// Returns the changes that the guest needs while it still runs on its old hardware.
 fn preparations(devices: Node<'_, '_>, vm: &CreateVm) -> Vec<String> {
-    let disks = || {
-        children(devices, "disk")
-            .filter(|disk| matches!(disk.attribute("device"), None | Some("disk" | "lun")))
-    };
-    let changes_bus = disks().any(|disk| {
+    let changes_bus = hard_disks(devices).any(|disk| {
         !matches!(child(disk, "target").and_then(|t| t.attribute("bus")), Some("virtio" | "sata"))
     });
-    let has_serial = disks().any(|disk| child(disk, "serial").or(child(disk, "wwn")).is_some());
+    let has_serial = hard_disks(devices).any(|disk| child(disk, "serial").or(child(disk, "wwn")).is_some());
     let (has_network, linux) = (child(devices, "interface").is_some(), vm.settings.windows != Some(true));
     let all = [
         (
@@ -256,17 +257,12 @@ fn preparations(devices: Node<'_, '_>, vm: &CreateVm) -> Vec<String> {
     all.into_iter().filter(|(applies, _)| *applies).map(|(_, advice)| advice.to_owned()).collect()
 }
 
-fn later_boot_disk(devices: Node<'_, '_>) -> Option<String> {
-    let disks = children(devices, "disk")
-        .filter(|disk| matches!(disk.attribute("device"), None | Some("disk" | "lun")));
-    let ranked = disks.enumerate().filter_map(|(place, disk)| {
-        Some((
-            attribute(disk, "boot", "order")?.parse::<u32>().ok()?,
-            place,
-            attribute(disk, "target", "dev")?,
-        ))
-    });
-    ranked.min().filter(|(_, place, _)| *place > 0).map(|(.., name)| name.to_owned())
+fn is_hard_disk(drive: &Node<'_, '_>) -> bool {
+    !matches!(drive.attribute("device"), Some("cdrom" | "floppy"))
+}
+
+fn hard_disks<'a, 'd>(devices: Node<'a, 'd>) -> impl Iterator<Item = Node<'a, 'd>> {
+    children(devices, "disk").filter(is_hard_disk)
 }
 
 /// Returns the boot order that is noted at the devices, as virt-manager does it.
@@ -275,7 +271,7 @@ fn boot_by_device(devices: Node<'_, '_>) -> Vec<BootDevice> {
         let kind = match (device.tag_name().name(), device.attribute("device")) {
             ("interface", _) => BootDevice::Network,
             ("disk", Some("cdrom")) => BootDevice::Cdrom,
-            ("disk", None | Some("disk" | "lun")) => BootDevice::Disk,
+            ("disk", _) if is_hard_disk(&device) => BootDevice::Disk,
             _ => return None,
         };
         Some((child(device, "boot")?.attribute("order")?.parse::<u32>().ok()?, kind))
@@ -338,14 +334,14 @@ fn boot(os: Node<'_, '_>) -> Vec<BootDevice> {
     children(os, "boot").filter_map(device).collect()
 }
 
-/// Returns the disks to import, and descriptions of skipped drives such as CD-ROMs.
-fn disks(devices: Node<'_, '_>) -> Result<(Vec<CreateDisk>, Vec<String>), String> {
-    let (mut disks, mut left_out) = (Vec::new(), Vec::new());
+/// Returns the disks to import, the boot disk, and descriptions of skipped drives such as CD-ROMs.
+fn disks(devices: Node<'_, '_>) -> Result<(Vec<CreateDisk>, Differences), String> {
+    let (mut disks, mut left_out, mut ranked) = (Vec::new(), Vec::new(), Vec::new());
     for disk in children(devices, "disk") {
         let target = child(disk, "target");
         let name = target.and_then(|target| target.attribute("dev")).unwrap_or("a disk");
         let source = child(disk, "source");
-        if matches!(disk.attribute("device"), Some("cdrom" | "floppy")) {
+        if !is_hard_disk(&disk) {
             left_out.extend(
                 source
                     .map(|_| format!("{name}, which is a {}", disk.attribute("device").unwrap_or_default())),
@@ -374,16 +370,20 @@ fn disks(devices: Node<'_, '_>) -> Result<(Vec<CreateDisk>, Vec<String>), String
         }
         let rank =
             |text: &str| text.parse().map_err(|_| format!("{name} has the invalid boot order {text:?}"));
+        let boot_order = attribute(disk, "boot", "order").map(rank).transpose()?;
+        ranked.extend(boot_order.map(|order| (order, disks.len(), name)));
         disks.push(CreateDisk {
             size: None,
             source: Some(path.to_owned()),
             format: attribute(disk, "driver", "type").map(str::to_owned),
             read_only: child(disk, "readonly").is_some(),
-            boot_order: attribute(disk, "boot", "order").map(rank).transpose()?,
+            boot_order,
             bus,
         });
     }
-    Ok((disks, left_out))
+    let boot_disk =
+        ranked.into_iter().min().filter(|(_, place, _)| *place > 0).map(|(.., name)| name.to_owned());
+    Ok((disks, Differences { left_out, boot_disk, ..Differences::default() }))
 }
 
 /// Returns the network that uses the same bridge as `interface`.
