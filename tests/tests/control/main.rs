@@ -15,5 +15,6 @@ mod raft_state_lost;
 mod recover;
 mod rename;
 mod service;
+mod stop;
 mod unwritable;
 mod voters;

@@ -1,0 +1,147 @@
+//! Checks that the documents agree with the code.
+
+use super::*;
+
+#[test]
+fn documents_name_only_paths_that_exist() {
+    let tops =
+        ["core/", "shell/", "tools/", "bin/", "tests/", "docs/", "packaging/", ".ci/", "bench/", "fuzz/"];
+    let mut broken = Vec::new();
+    for document in files(&[".md"]) {
+        let folder = root().join(&document.path);
+        let folder = folder.parent().expect("a file lies in a folder");
+        for (number, line) in document.text.lines().enumerate() {
+            let quoted = line.split('`').skip(1).step_by(2).map(|path| (path, root()));
+            let linked = line.split("](").skip(1).filter_map(|l| l.split([')', '#']).next());
+            let linked =
+                linked.filter(|l| !l.is_empty() && !l.contains(':')).map(|path| (path, folder.to_owned()));
+            for (path, base) in quoted.filter(|(p, _)| tops.iter().any(|t| p.starts_with(t))).chain(linked) {
+                let plain = !path.contains(['*', '<', '{', ' ', '…', 'N']);
+                if plain && !base.join(path).exists() {
+                    broken.push(format!("{}:{}: {path} does not exist", document.path, number + 1));
+                }
+            }
+        }
+    }
+    assert_no_violations("dead paths in documents", broken);
+}
+
+#[test]
+fn every_folder_of_the_workspace_has_its_sentence_in_the_architecture() {
+    let text =
+        std::fs::read_to_string(root().join("docs/architecture.md")).expect("docs/architecture.md is there");
+    let manifests = files(&["Cargo.toml"]);
+    let folders = manifests.iter().filter_map(|m| m.path.strip_suffix("/Cargo.toml"));
+    let broken = folders.filter(|f| !text.contains(&format!("`{f}`"))).map(str::to_owned).collect();
+    assert_no_violations("a folder without a sentence in docs/architecture.md", broken);
+}
+
+/// Returns the rule citations in a text, such as `H12`, `I4` or `R9`.
+fn rules_in(text: &str) -> impl Iterator<Item = &str> {
+    let words = text.split(|c: char| !c.is_alphanumeric() && c != '_');
+    words.filter(|word| {
+        let number = word.strip_prefix(['H', 'I', 'R', 'W']).unwrap_or_default();
+        (1..=2).contains(&number.len()) && number.bytes().all(|b| b.is_ascii_digit())
+    })
+}
+
+#[test]
+fn the_rules_of_replication_that_are_cited_exist() {
+    let rules =
+        std::fs::read_to_string(root().join("docs/replication.md")).expect("docs/replication.md is there");
+    // Collect what replication.md defines. A numbered rule starts a list item: "- **H12 …". A section name
+    // starts a heading or a bold phrase.
+    let begin = rules.lines().filter_map(|line| line.strip_prefix("- **"));
+    let numbers: Vec<&str> = begin.filter_map(|line| rules_in(line).next()).collect();
+    let text = rules.to_lowercase().replace('\n', " ");
+    let has_part = |name: &str| {
+        let name = name.to_lowercase();
+        text.contains(&format!("### {name}")) || text.contains(&format!("**{name}"))
+    };
+    let folders = ["core/", "shell/", "bin/", "docs/", "tests/"];
+    let (mut cited, mut named, mut broken) = (0, 0, Vec::new());
+    let is_judged =
+        |s: &&Source| folders.iter().any(|f| s.path.starts_with(f)) && !s.path.ends_with("tidy/documents.rs");
+    for source in files(&[".rs", ".md"]).iter().filter(is_judged) {
+        for rule in rules_in(&source.text) {
+            cited += 1;
+            if !numbers.contains(&rule) {
+                broken.push(format!("{}: {rule}", source.path));
+            }
+        }
+        // Check the citations that name a section, such as: replication.md §1, "read".
+        for place in source.text.split("replication.md").skip(1) {
+            let name = place.trim_start_matches([' ', ',', '§', '1', '2', '3']).strip_prefix('"');
+            let Some(name) = name.and_then(|name| name.split('"').next()) else { continue };
+            named += 1;
+            if !has_part(name) {
+                broken.push(format!("{}: {name:?}", source.path));
+            }
+        }
+    }
+    assert!(cited > 200 && named > 5, "only {cited} rules and {named} parts are cited");
+    assert_no_violations("cited, and not in docs/replication.md", broken);
+}
+
+/// Returns the value of the constant `name` from any source file. Supports `N`, `N << M` and `Duration`,
+/// which is returned in milliseconds.
+fn constant(sources: &[Source], name: &str) -> Option<u64> {
+    let definition = format!("const {name}: ");
+    let line = sources.iter().flat_map(|s| s.text.lines()).find(|l| l.contains(&definition))?;
+    // Remove all underscores to drop the digit separators. This also turns `from_secs` into `fromsecs`, hence
+    // the odd spellings below.
+    let value = line.split_once(" = ")?.1.trim_end_matches(';').replace('_', "");
+    let seconds = value.strip_prefix("Duration::fromsecs(").map(|v| (v, 1000));
+    let duration = seconds.or(value.strip_prefix("Duration::frommillis(").map(|v| (v, 1)));
+    let (value, unit) = duration.unwrap_or((&value, 1));
+    let (number, shift) = value.trim_end_matches(')').split_once(" << ").unwrap_or((value, "0"));
+    Some((number.trim_end_matches(')').parse::<u64>().ok()? << shift.parse::<u32>().ok()?) * unit)
+}
+
+#[test]
+fn the_limits_in_the_documents_are_those_of_the_code() {
+    let sources = files(&[".rs"]);
+    let text =
+        std::fs::read_to_string(root().join("docs/manual/reference.md")).expect("the reference is there");
+    let limits = text.split("\n## Limits").nth(1).and_then(|rest| rest.split("\n## ").next());
+    let limits = limits.expect("it has limits");
+    let mut broken = Vec::new();
+    let mut judged = 0;
+    for row in limits.lines().filter(|l| l.starts_with("| ") && l.contains('`')) {
+        let cells: Vec<&str> = row.split('|').map(str::trim).collect();
+        let names = cells[3].split(", ").map(|n| n.trim_matches('`'));
+        for (name, said) in names.zip(cells[2].split(", ")) {
+            let words: Vec<String> = said.split([' ', ',']).map(|w| w.replace(',', "")).collect();
+            let number = said.split(' ').next().and_then(|n| n.replace(',', "").parse::<f64>().ok());
+            let unit = match words.get(1).map(String::as_str) {
+                Some("MiB") => 1_u64 << 20,
+                Some("TiB") => 1 << 40,
+                Some("s") => 1000,
+                _ => 1,
+            };
+            judged += 1;
+            let number = number.map(|n| (n * unit as f64) as u64);
+            if number.is_none() || number != constant(&sources, name) {
+                broken.push(format!(
+                    "{name}: the document says {said} ({number:?}), the code {:?}",
+                    constant(&sources, name)
+                ));
+            }
+        }
+    }
+    assert!(judged > 8, "only {judged} limits were found");
+    assert_no_violations("docs/manual/reference.md, limits", broken);
+}
+
+#[test]
+fn the_formats_document_names_every_magic_of_the_store() {
+    let text = std::fs::read_to_string(root().join("docs/formats.md")).expect("docs/formats.md is there");
+    let sources = files(&[".rs"]);
+    let formats = sources.iter().filter(|s| s.path.starts_with("core/store/src/format/"));
+    let magics = formats.flat_map(|s| s.text.lines().filter(|l| l.starts_with("const MAGIC")));
+    let names: Vec<&str> = magics.filter_map(|l| l.split('"').nth(1)).collect();
+    assert!(names.len() >= 3, "the store's magics were not found");
+    let broken =
+        names.iter().filter(|n| !text.contains(&format!("`{n}`"))).map(|n| (*n).to_owned()).collect();
+    assert_no_violations("a structure that docs/formats.md does not draw", broken);
+}
