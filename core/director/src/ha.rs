@@ -167,22 +167,18 @@ pub fn may_run_elsewhere(map: &ClusterMap, me: NodeId, contact: &Contact, vm: &V
         || !segments.all(|segment| has_write_quorum(map, segment, is_near))
 }
 
-/// Returns true if a VM may still run on `node`, with its disks, among the nodes that are away.
+/// Returns true for a node that is down and not heard. A node with a fault is heard.
+pub fn is_silent(map: &ClusterMap, node: NodeId) -> bool {
+    map.nodes.get(&node).is_some_and(|node| !node.state.is_responsive() && node.service.fault.is_none())
+}
+
+/// Returns true if a VM may still run on its silent host, with its disks, among the nodes that are away.
 ///
 /// Only the first segment of the oldest disk counts, because those nodes may not know of later ones.
-pub fn may_run_beyond_partition(
-    map: &ClusterMap,
-    vm: &Vm,
-    node: NodeId,
-    is_away: impl Fn(NodeId) -> bool,
-) -> bool {
-    // A node with a fault is heard, so it is not beyond a partition.
-    let is_silent = map.nodes.get(&node).is_some_and(|node| node.service.fault.is_none());
+pub fn may_run_beyond_partition(map: &ClusterMap, vm: &Vm, is_away: impl Fn(NodeId) -> bool) -> bool {
     let first =
         vm.spec.disks.iter().map(|disk| disk.volume).min().and_then(|volume| map.segments_of(volume).next());
-    is_silent
-        && can_fail_over(map, vm)
-        && first.is_some_and(|segment| has_write_quorum(map, segment, is_away))
+    can_fail_over(map, vm) && first.is_some_and(|segment| has_write_quorum(map, segment, is_away))
 }
 
 fn has_write_quorum(map: &ClusterMap, segment: &SegmentInfo, is_on_side: impl Fn(NodeId) -> bool) -> bool {

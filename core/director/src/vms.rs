@@ -3,7 +3,7 @@
 //!
 //! [`HostIndex::place`] also explains to users why a VM is pending.
 
-use crate::ha::may_run_beyond_partition;
+use crate::ha::{is_silent, may_run_beyond_partition};
 use crate::hosts::{HostIndex, HostLoad};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -155,6 +155,8 @@ pub struct VmScheduler {
     lost_at: BTreeMap<NodeId, (u64, Time)>,
     /// The time at which each host last became responsive again.
     returned_at: BTreeMap<NodeId, Time>,
+    /// The time until which each node may hold a lease from beyond a partition. It may return with a fault, and stay down.
+    silent_until: BTreeMap<NodeId, Time>,
 }
 
 impl VmScheduler {
@@ -162,6 +164,12 @@ impl VmScheduler {
     pub fn observe_map(&mut self, now: Time, map: &ClusterMap) {
         let has_returned = |id: &&NodeId| map.nodes.get(id).is_some_and(|node| node.state.is_responsive());
         self.returned_at.extend(self.lost_at.keys().filter(has_returned).map(|id| (*id, now)));
+        self.silent_until.retain(|_, until| {
+            *until = (*until).min(now + TAKEOVER_AFTER);
+            now < *until
+        });
+        self.silent_until
+            .extend(map.nodes.keys().filter(|id| is_silent(map, **id)).map(|id| (*id, Time::NEVER)));
         // A removed node keeps its time, because its guests may still run.
         self.lost_at.retain(|id, (outage, at)| {
             map.nodes.get(id).map_or(now < *at, |node| !node.state.is_responsive() && node.outages == *outage)
@@ -257,7 +265,9 @@ impl VmScheduler {
             self.lost_at.contains_key(&id)
                 || self.returned_at.get(&id).is_some_and(|at| now.since(*at) < TAKEOVER_AFTER)
         };
-        self.is_lost(now, map, node) && !may_run_beyond_partition(map, vm, node, was_away)
+        let was_silent =
+            is_silent(map, node) || self.silent_until.get(&node).is_some_and(|until| now < *until);
+        self.is_lost(now, map, node) && !(was_silent && may_run_beyond_partition(map, vm, was_away))
     }
 
     pub(crate) fn is_lost(&self, now: Time, map: &ClusterMap, node: NodeId) -> bool {

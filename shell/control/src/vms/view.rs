@@ -11,6 +11,7 @@ use holdfast_cluster::{
     ClusterMap, DesiredState, Interface, NodeState, UnixSeconds, VmExitKind, VmSettings, VmStall,
 };
 use holdfast_director::HostIndex;
+use holdfast_director::ha::{is_silent, may_run_beyond_partition};
 use holdfast_director::vms::TAKEOVER_AFTER;
 use holdfast_network::{Rate, Vlans};
 use holdfast_qemu::GuestInterface;
@@ -154,7 +155,7 @@ fn state(
     let is_away = |node| map.nodes.get(&node).is_none_or(|n| !n.state.is_responsive());
     if is_away(node) {
         let next = match (map.nodes.get(&node).map(|n| n.state), vm.spec.settings.high_availability) {
-            _ if has_majority && holdfast_director::ha::may_run_beyond_partition(map, vm, node, is_away) => {
+            _ if has_majority && is_silent(map, node) && may_run_beyond_partition(map, vm, is_away) => {
                 "the VM may still run there; it waits until the hosts with its disk return or are declared lost"
             }
             _ if vm.wanted != DesiredState::Running => {
