@@ -1,0 +1,1 @@
+//! Tests of the threat model in docs/manual/security.md, with real daemons.
