@@ -24,7 +24,11 @@ impl ConfigCommand {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             ConfigCommand::Explain => output::raw(EXPLANATION.as_bytes()),
-            ConfigCommand::Check => output::raw(render(&context.dir().load_config()?).as_bytes()),
+            ConfigCommand::Check => {
+                let config = context.dir().load_config()?;
+                config.check_accounts()?;
+                output::raw(render(&config).as_bytes())
+            }
         }
     }
 }

@@ -106,7 +106,7 @@ impl Failure {
             Failure::Setup(e) => e.exit_code(),
             Failure::Recover(e) => e.exit_code(),
             Failure::Daemon(e) if matches!(e.downcast_ref(), Some(ConfigError::Invalid { .. })) => 2,
-            Failure::Config(ConfigError::Invalid { .. })
+            Failure::Config(ConfigError::Invalid { .. } | ConfigError::UnknownAccount { .. })
             | Failure::LogFilter(_)
             | Failure::TokenFile { .. }
             | Failure::NoTokenFile

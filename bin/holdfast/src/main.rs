@@ -187,8 +187,14 @@ fn grammar() -> clap::Command {
 fn run(arguments: Arguments) -> Result<(), Failure> {
     let context = Context::new(arguments.global);
     match arguments.command {
-        Command::Init(c) => c.run(&context),
-        Command::Join(c) => c.run(&context),
+        Command::Init(c) => {
+            holdfast_node::keep_files_private();
+            c.run(&context)
+        }
+        Command::Join(c) => {
+            holdfast_node::keep_files_private();
+            c.run(&context)
+        }
         Command::Token(c) => c.run(&context),
         Command::ApiToken(c) => c.run(&context),
         Command::Console(c) => c.run(&context),
@@ -212,7 +218,10 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Recording(c) => c.run(&context),
         Command::Chap(c) => c.run(&context),
         Command::Config(c) => c.run(&context),
-        Command::Recover(c) => c.run(&context),
+        Command::Recover(c) => {
+            holdfast_node::keep_files_private();
+            c.run(&context)
+        }
         Command::Watchdog { folder } => {
             let _log = log::start(log::LogFormat::Text)?;
             holdfast_control::watchdog::run(&folder).map_err(|error| Failure::Daemon(error.into()))

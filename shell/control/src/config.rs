@@ -255,6 +255,10 @@ pub enum ConfigError {
         /// Description of the error and the allowed values.
         reason: String,
     },
+    #[error(
+        "[listen] in holdfast.toml names the account {account:?}, which this host lacks; correct or remove it"
+    )]
+    UnknownAccount { account: String },
     /// `admin.token` does not contain a valid token.
     #[error("{path}: not an admin token; copy the file from another node")]
     AdminToken { path: PathBuf },
@@ -303,6 +307,10 @@ pub struct Config {
     pub iscsi: IpAddr,
     /// Listen address for NBD.
     pub nbd: IpAddr,
+    /// Accounts of this host that may use iSCSI and NBD, besides root and the daemon's user.
+    pub local_users: Vec<String>,
+    /// Accounts of this host that may read the metrics page, besides root and the daemon's user.
+    pub metrics_users: Vec<String>,
     /// Maximum time for which the data thread polls before it sleeps. Zero disables polling.
     pub busy_poll: Duration,
     /// New addresses of nodes that could not announce them yet.
@@ -320,6 +328,8 @@ impl Config {
             api: address,
             iscsi: local,
             nbd: local,
+            local_users: Vec::new(),
+            metrics_users: Vec::new(),
             busy_poll: BUSY_POLL,
             moved: BTreeMap::new(),
         }
@@ -351,6 +361,12 @@ impl Config {
             true => vec![listen],
             false => vec![listen, SocketAddr::new(local_address(self.address), listen.port())],
         }
+    }
+    /// Fails if `[listen]` names an account that this host does not know.
+    pub fn check_accounts(&self) -> Result<(), ConfigError> {
+        let mut accounts = self.local_users.iter().chain(&self.metrics_users);
+        let unknown = accounts.find(|account| holdfast_net::local_users::user_id(account).is_none());
+        unknown.map_or(Ok(()), |account| Err(ConfigError::UnknownAccount { account: account.clone() }))
     }
     /// Returns true if other hosts can reach iSCSI, in which case CHAP is required.
     pub fn iscsi_needs_chap(&self) -> bool {

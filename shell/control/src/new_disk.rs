@@ -217,6 +217,10 @@ impl ClaimedDisk {
         let unusable = |error: DiskError| spec.refused(RefusedReason::Unusable(error.kind));
         if let Some((disk, _)) = &self.existing {
             holdfast_disk::fill_holes(disk, &path).map_err(unusable)?;
+            // Some file systems have no modes. Their mount options decide instead.
+            if let Err(error) = make_private(&path) {
+                tracing::warn!(path = %path.display(), %error, "other accounts may be able to read this disk file");
+            }
         } else if let Some(size) = spec.size {
             if let Some(parent) = path.parent() {
                 fs::create_dir_all(parent).map_err(|e| spec.refused(e))?;
@@ -234,6 +238,15 @@ impl ClaimedDisk {
             Some((disk, _)) => disk.clear_head(HEAD_BYTES).map_err(|e| self.spec.refused(e)),
         }
     }
+}
+
+/// Closes a file that the operator created to all but its owner. The mode of a device is left to udev.
+fn make_private(path: &std::path::Path) -> std::io::Result<()> {
+    use std::os::unix::fs::PermissionsExt;
+    if fs::metadata(path)?.is_file() {
+        fs::set_permissions(path, fs::Permissions::from_mode(holdfast_atomic::PRIVATE))?;
+    }
+    Ok(())
 }
 
 /// Refuses a disk that was written to after `init` or `join` checked it. Another node may have taken it, or a

@@ -11,6 +11,7 @@ mod clock;
 mod inbox;
 mod links;
 mod polling;
+mod refuse;
 mod sessions;
 mod stream;
 
@@ -27,7 +28,7 @@ use holdfast_engine::status::{DiskStatus, EngineStatus};
 use holdfast_engine::{
     DiskOpen, Engine, EngineConfig, EngineEvent, FrontEndKind, Input, Output, Registration,
 };
-use holdfast_net::{Identity, Listener, Refusals};
+use holdfast_net::{Identity, Listener, LocalUsers, Refusals};
 use holdfast_store::{OpenError, OpenReport};
 use holdfast_types::{
     ConnectionId, DiskId, Duration, NodeId, ProcessId, SegmentCommand, SegmentKey, SessionId, Time,
@@ -220,6 +221,8 @@ pub struct DataOptions {
     pub refusals: Refusals,
     /// The listeners for initiators.
     pub front_ends: Vec<Portal>,
+    /// The accounts of this host that may connect over TCP.
+    pub local_users: LocalUsers,
     /// Maximum number of concurrent initiator connections across all listeners.
     pub max_initiators: usize,
     /// The disk I/O backend.
@@ -301,7 +304,8 @@ impl DataThread {
         let links = Links::new(options.identity, inbox.clone());
         links.serve(listener);
         let (front_ends, most) = (options.front_ends, options.max_initiators);
-        let listening = InitiatorSockets::start(front_ends, most, inbox.clone(), options.refusals)?;
+        let listening =
+            InitiatorSockets::start(front_ends, most, options.local_users, inbox.clone(), options.refusals)?;
         Ok(Self {
             engine: Engine::new(options.engine),
             disks: Disks::new(options.backend)?,

@@ -3,11 +3,12 @@
 //! and the responses that it has not read.
 
 use crate::inbox::Inbox;
+use crate::refuse::Refused;
 use crate::stream::{Acceptor, Stream};
 use crate::{Portal, PortalSocket};
 use bytes::{Buf, Bytes, BytesMut};
 use holdfast_engine::{ClientKind, ConnectionInfo, FrontEndKind, Input};
-use holdfast_net::{RefusalReason, Refusals};
+use holdfast_net::{LocalUsers, RefusalReason, Refusals};
 use holdfast_types::{CloseReason, ConnectionId, ProcessId};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -47,6 +48,7 @@ struct Shared {
     /// Maximum number of connections; further connections are closed immediately. An idle connection costs a
     /// file descriptor and a few KiB.
     max_connections: usize,
+    local_users: LocalUsers,
     connections: RefCell<BTreeMap<ConnectionId, Rc<Connection>>>,
     next: Cell<u64>,
     /// Connections with something to write since the last burst.
@@ -77,6 +79,7 @@ impl InitiatorSockets {
     pub fn start(
         portals: Vec<Portal>,
         most: usize,
+        local_users: LocalUsers,
         inbox: Rc<Inbox>,
         refusals: Refusals,
     ) -> io::Result<Self> {
@@ -84,6 +87,7 @@ impl InitiatorSockets {
             inbox,
             refusals,
             max_connections: most,
+            local_users,
             connections: RefCell::default(),
             next: Cell::new(1),
             dirty: RefCell::default(),
@@ -224,8 +228,13 @@ impl Shared {
     fn has_room_for(&self, client: ClientKind) -> bool {
         let connections = self.connections.borrow();
         let own = || connections.values().filter(|open| open.client == client).count();
-        connections.len() < self.max_connections
-            && (!matches!(client, ClientKind::Vm(_)) || own() < MAX_VM_CONNECTIONS)
+        let share = match client {
+            ClientKind::Vm(_) => MAX_VM_CONNECTIONS,
+            // The other half is reserved for VMs and the daemon's helpers.
+            ClientKind::Initiator => self.max_connections / 2,
+            ClientKind::Trusted => self.max_connections,
+        };
+        connections.len() < self.max_connections && own() < share
     }
 
     fn forget(&self, id: ConnectionId) {
@@ -323,7 +332,10 @@ async fn accept(
     this_host_only: bool,
     shared: Rc<Shared>,
 ) {
+    let mut refused = Refused::default();
     loop {
+        // A flood of connections must not delay the I/O of the open ones.
+        tokio::task::yield_now().await;
         let stream = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
@@ -334,6 +346,17 @@ async fn accept(
             }
         };
         let Ok((from, portal)) = stream.addresses() else { continue };
+        let stream = match stream {
+            Stream::Tcp(stream) => match shared.local_users.check(&stream) {
+                Ok(()) => Stream::Tcp(stream),
+                Err(refusal) => {
+                    shared.refusals.count(refusal.reason(), from);
+                    refused.answer(kind, stream, refusal.explain("local_users"));
+                    continue;
+                }
+            },
+            unix @ Stream::Unix(_) => unix,
+        };
         if !shared.has_room_for(client) {
             shared.refusals.count(RefusalReason::TooMany, from);
             continue;

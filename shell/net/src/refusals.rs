@@ -48,6 +48,11 @@ pub enum RefusalReason {
     /// This node has reached its limit of initiator connections.
     #[error("too many initiators are connected for this node's open file limit")]
     TooMany,
+    /// An initiator on this host, whose account the operator has not listed.
+    #[error("the initiator runs under a local account that is not admitted")]
+    LocalUser,
+    #[error("the kernel does not tell under which local account the initiator runs")]
+    OwnerUnknown,
 }
 
 impl RefusalReason {
@@ -80,11 +85,15 @@ impl RefusalReason {
                 "`holdfast node show` lists the sessions: close idle ones, or raise the daemon's open file \
                  limit (LimitNOFILE in its unit, `ulimit -Hn` in a shell)"
             }
+            RefusalReason::LocalUser => {
+                "if the account may read and write all volumes, add it to `[listen] local_users` in holdfast.toml"
+            }
+            RefusalReason::OwnerUnknown => "load the kernel's module with `modprobe tcp_diag`",
             RefusalReason::NotHoldfast | RefusalReason::TooSlow | RefusalReason::Closed => "",
         }
     }
 
-    pub const ALL: [RefusalReason; 13] = [
+    pub const ALL: [RefusalReason; 15] = [
         RefusalReason::NotHoldfast,
         RefusalReason::NoCertificate,
         RefusalReason::OtherCluster,
@@ -98,6 +107,8 @@ impl RefusalReason {
         RefusalReason::ChapFailed,
         RefusalReason::ChapNotSet,
         RefusalReason::TooMany,
+        RefusalReason::LocalUser,
+        RefusalReason::OwnerUnknown,
     ];
 
     /// Returns the label value for metrics.
@@ -116,6 +127,8 @@ impl RefusalReason {
             RefusalReason::ChapFailed => "chap-failed",
             RefusalReason::ChapNotSet => "chap-not-set",
             RefusalReason::TooMany => "too-many",
+            RefusalReason::LocalUser => "local-user",
+            RefusalReason::OwnerUnknown => "owner-unknown",
         }
     }
 }

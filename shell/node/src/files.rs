@@ -1,4 +1,4 @@
-//! Manages this process's limit on open files.
+//! Manages this process's limit on open files, and the mode of its new files.
 //!
 //! Initiator connections share the limit with disks, connections to other nodes and the API. Idle clients
 //! must not use up the file descriptors that the node needs to reach its peers.
@@ -10,6 +10,11 @@ const MAX_INITIATORS: u64 = 4096;
 /// Number of file descriptors that initiators may not use, enough for several per node of the largest
 /// possible cluster. At most half of the open file limit is reserved.
 const RESERVED_FILES: u64 = 8192;
+
+/// Closes to other accounts every file, folder and socket that this process and its children create from now on.
+pub fn keep_files_private() {
+    rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
+}
 
 /// Raises the soft limit on open files to the hard limit. Returns the maximum number of concurrent
 /// initiators.

@@ -12,6 +12,7 @@ pub mod setup;
 mod stop;
 pub mod worker;
 
+pub use files::keep_files_private;
 pub use run::run;
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ use holdfast_data::{DataHandle, DataOptions, Order, Portal, PortalSocket};
 use holdfast_disk::Backend;
 use holdfast_engine::{EngineConfig, FrontEndKind};
 use holdfast_net::activation::ActivatedSockets;
-use holdfast_net::{Authority, Identity, Purpose, Refusals};
+use holdfast_net::{Authority, Identity, LocalUsers, Purpose, Refusals};
 use holdfast_qemu::{DiskSockets, TRUSTED_SOCKET};
 use holdfast_replication::{OwnerConfig, ReplicaConfig};
 use holdfast_store::StoreConfig;
@@ -37,6 +37,7 @@ use std::sync::Arc;
 
 /// Runs a node until it receives a stop request or a termination signal.
 pub fn run(options: &RunOptions) -> anyhow::Result<()> {
+    files::keep_files_private();
     // Read the socket activation environment once, before any thread starts.
     let mut activated = ActivatedSockets::take();
     let liveness = LivenessThread::start()?;
@@ -98,6 +99,7 @@ async fn run_node(
         peer_address,
         refusals: refusals.clone(),
         front_ends,
+        local_users: LocalUsers::resolve(&config.local_users),
         max_initiators: initiators_most,
         backend,
         busy_poll: config.busy_poll,

@@ -251,12 +251,26 @@ pub async fn serve_tls(listener: TcpListener, tls: Arc<ServerConfig>, router: Ro
     }
 }
 
-/// Serves `router` without TLS until dropped. Intended for the metrics page on a local address.
-pub async fn serve_plain(listener: TcpListener, router: Router) {
-    let mut connections = Connections::default();
+/// Serves the metrics page to `users`, without TLS, until dropped.
+pub async fn serve_metrics(listener: TcpListener, router: Router, users: holdfast_net::LocalUsers) {
+    // Refused clients have their own list, so that they cannot displace an admitted one.
+    let (mut admitted, mut refused) = (Connections::default(), Connections::default());
     loop {
         match listener.accept().await {
-            Ok((stream, _)) => connections.start(&router, None, |router| serve_http1(stream, router)),
+            Ok((stream, _)) => {
+                let (connections, router) = match users.check(&stream) {
+                    Ok(()) => (&mut admitted, router.clone()),
+                    Err(refusal) => {
+                        let answer = (
+                            StatusCode::FORBIDDEN,
+                            [(header::CONNECTION, "close")],
+                            refusal.explain("metrics_users"),
+                        );
+                        (&mut refused, Router::new().fallback(|| async { answer }))
+                    }
+                };
+                connections.start(&router, None, |router| serve_http1(stream, router));
+            }
             Err(error) => pause(error).await,
         }
     }

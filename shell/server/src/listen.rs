@@ -7,6 +7,7 @@ use crate::handlers::certificate;
 use crate::http::{self, Access};
 use crate::node_metrics;
 use holdfast_control::services::Services;
+use holdfast_net::LocalUsers;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 
@@ -14,6 +15,8 @@ use tokio::net::TcpListener;
 pub async fn serve(services: Arc<Services>) -> anyhow::Result<()> {
     let config = &services.config;
     let node = Context::new(&services);
+    let readers = config.metrics_users.clone();
+    let readers = tokio::task::spawn_blocking(move || LocalUsers::resolve(&readers)).await?;
     let unix = http::bind_unix(&services.dir.api_socket()).await?;
     let storage = TcpListener::bind(config.join_address()).await?;
     let page = TcpListener::bind(config.metrics_address()).await?;
@@ -33,7 +36,7 @@ pub async fn serve(services: Arc<Services>) -> anyhow::Result<()> {
         certificate::follow_map(&services),
         remote,
         http::serve_unix(unix, http::router(node, Access::Socket)),
-        http::serve_plain(page, http::metrics_router(node_metrics::make(&services))),
+        http::serve_metrics(page, http::metrics_router(node_metrics::make(&services)), readers),
     );
     Ok(())
 }

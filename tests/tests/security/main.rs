@@ -1,1 +1,3 @@
 //! Tests of the threat model in docs/manual/security.md, with real daemons.
+
+mod local_accounts;

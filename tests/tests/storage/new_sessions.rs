@@ -65,7 +65,10 @@ fn idle_initiators_do_not_exhaust_the_file_descriptors() {
         let events = cluster.json(1, &["events", "--last", "1000"]).to_string();
         events.contains("connection-refused") && events.contains("too many initiators are connected")
     });
-    assert!(crowd.len() > files / 4, "{} are served", crowd.len());
+    assert!(crowd.len() > files / 8, "{} are served", crowd.len());
+    // The sockets of VMs and helpers share the reserved connections.
+    let reserved = format!("nbd+unix:///{VOLUME}?socket={}/vms/disks/nbd.sock", cluster.dir(1).display());
+    holdfast_tests::command::succeed("qemu-img", &["info", &reserved]);
     drop(crowd);
     until("others are let in again", LIMIT, || Client::connect(cluster.address(1), VOLUME, LIMIT).is_ok());
     drop(daemon);

@@ -41,7 +41,10 @@ nbd = 10809       # NBD
 # to serve other hosts as well. Then restart the daemon; holdfast.socket needs no change.
 [listen]
 iscsi = \"127.0.0.1\"   # On a non-loopback address, logins are refused until you run `holdfast chap set`.
-nbd = \"127.0.0.1\"     # NBD has no authentication: anyone who reaches this address can read and write.
+nbd = \"127.0.0.1\"     # NBD has no authentication: any other host that reaches it can read and write.
+# Accounts of this host that are admitted besides root and the daemon's user: names, or user IDs in quotes.
+local_users = []      # iSCSI and NBD, for example [\"libvirt-qemu\"]. They can read and write all volumes.
+metrics_users = []    # the metrics page, for example [\"prometheus\"]
 # Management address: one address of this host for the console and the API. The default is `address`.
 # If the two differ, the API port on `address` serves only joining hosts.
 # api = \"203.0.113.1\"
@@ -87,6 +90,10 @@ struct FileListen {
     api: Option<Spanned<String>>,
     iscsi: Option<Spanned<String>>,
     nbd: Option<Spanned<String>>,
+    #[serde(default)]
+    local_users: Vec<String>,
+    #[serde(default)]
+    metrics_users: Vec<String>,
 }
 
 /// A line number and an error message.
@@ -151,6 +158,8 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
         api,
         iscsi: listen("listen.iscsi", &file.listen.iscsi)?,
         nbd: listen("listen.nbd", &file.listen.nbd)?,
+        local_users: file.listen.local_users,
+        metrics_users: file.listen.metrics_users,
         busy_poll,
         moved: file.moved.iter().map(moved).collect::<Result<_, LineError>>()?,
     })
@@ -220,10 +229,16 @@ pub fn render(config: &Config) -> String {
     let local = local_address(config.address);
     let listen =
         [("api", config.api, config.address), ("iscsi", config.iscsi, local), ("nbd", config.nbd, local)];
-    let mut changed = listen.into_iter().filter(|(_, ours, default)| ours != default).peekable();
+    let addresses = listen.into_iter().filter(|(_, ours, default)| ours != default);
+    let accounts = [("local_users", &config.local_users), ("metrics_users", &config.metrics_users)];
+    let accounts = accounts.into_iter().filter(|(_, names)| !names.is_empty());
+    let mut changed = addresses
+        .map(|(key, ip, _)| format!("{key} = \"{ip}\"\n"))
+        .chain(accounts.map(|(key, names)| format!("{key} = {names:?}\n")))
+        .peekable();
     if changed.peek().is_some() {
         text.push_str("\n[listen]\n");
-        changed.for_each(|(key, ip, _)| text.push_str(&format!("{key} = \"{ip}\"\n")));
+        text.extend(changed);
     }
     text
 }

@@ -29,6 +29,8 @@ fn rendered_config_round_trips() {
         config.busy_poll = Duration::ZERO;
         assert_eq!(file::parse(&render(&config)), Ok(config.clone()));
         config.iscsi = "192.0.2.9".parse().unwrap();
+        config.local_users = vec!["libvirt-qemu".into(), "1000".into()];
+        config.metrics_users = vec!["prometheus".into()];
         assert_eq!(file::parse(&render(&config)), Ok(config));
     }
 }

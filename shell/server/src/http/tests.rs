@@ -79,9 +79,10 @@ async fn a_console_needs_a_token_and_closes_only_when_that_token_ends() {
 async fn the_metrics_page_is_served_in_plain_text() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let task = tokio::spawn(serve_plain(
+    let task = tokio::spawn(serve_metrics(
         listener,
         metrics_router(Metrics::new("0.1.0", Arc::new(|| Box::pin(async {})))),
+        holdfast_net::LocalUsers::resolve(&[]),
     ));
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(b"GET /metrics HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await.unwrap();
