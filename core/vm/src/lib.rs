@@ -16,6 +16,7 @@ extern crate alloc;
 #[cfg(test)]
 extern crate std;
 
+mod address_filter;
 mod command_line;
 mod devices;
 mod event;
@@ -28,6 +29,7 @@ mod qmp;
 mod seed;
 mod user_data;
 
+pub use address_filter::{AddressFilter, Cidr};
 pub use command_line::{
     AGENT, CONSOLE, CONSOLE_LOG, DISKS, HOST_MONITOR, INTERFACE_PORTS, MONITOR, SCREEN, VARIABLES, cdrom_id,
     cdrom_node, cdrom_node_name, command_line, connection_name, connection_node, disk_device, disk_id,

@@ -41,5 +41,5 @@ pub use monitor::CommandError;
 pub use power_button::shut_down_guest;
 pub use process::Process;
 pub use processes::{Processes, StartError};
-pub use unit::is_host_shutting_down;
+pub use unit::{guest_resolv_conf, is_host_shutting_down};
 pub use variables::volume_bytes;

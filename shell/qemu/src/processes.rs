@@ -8,7 +8,7 @@ use crate::process::Process;
 use crate::process_dir::{ProcessDir, blocking, process_ids, read_last_error};
 use crate::{DiskSockets, Hypervisor, spawn, system::SystemProcess, taps, unit, variables};
 use holdfast_bridges::Bridges;
-use holdfast_vm::{ExitReason, Launch, LaunchInterface, Lifecycle, uuid_text};
+use holdfast_vm::{AddressFilter, ExitReason, Launch, LaunchInterface, Lifecycle, uuid_text};
 use std::collections::BTreeMap;
 use std::fs::DirBuilder;
 use std::io;
@@ -53,6 +53,14 @@ pub struct Processes {
     sockets: Arc<DiskSockets>,
     bridges: Arc<Bridges>,
     known: Mutex<BTreeMap<u64, Arc<Process>>>,
+    filters: Mutex<Filters>,
+}
+
+#[derive(Debug)]
+struct Filters {
+    wanted: Arc<AddressFilter>,
+    /// The filter of each process's unit. It is unknown for an adopted process.
+    applied: BTreeMap<u64, Arc<AddressFilter>>,
 }
 
 impl Processes {
@@ -66,7 +74,34 @@ impl Processes {
     ) -> io::Result<Self> {
         // The process directories may be world-writable, so their parent must be private.
         DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
-        Ok(Self { dir, host, sockets, bridges, known: Mutex::default() })
+        let filters =
+            Mutex::new(Filters { wanted: Arc::new(AddressFilter::closed()), applied: BTreeMap::new() });
+        Ok(Self { dir, host, sockets, bridges, known: Mutex::default(), filters })
+    }
+
+    /// Sets the address filter for new processes. Before the first call, they can reach no address.
+    pub fn set_filter(&self, filter: AddressFilter) {
+        self.filters().wanted = Arc::new(filter);
+    }
+
+    /// Gives the current address filter to the running processes that lack it. The next call retries any failure.
+    pub async fn update_filters(&self) {
+        if !self.host.guards_loopback {
+            return;
+        }
+        let wanted = Arc::clone(&self.filters().wanted);
+        for process in self.all() {
+            let launch = process.launch();
+            let has_ended = process.state().borrow().exit_reason().is_some();
+            if has_ended || self.filters().applied.get(&launch.process) == Some(&wanted) {
+                continue;
+            }
+            match unit::set_filter(&launch, &wanted).await {
+                Ok(()) => _ = self.filters().applied.insert(launch.process, Arc::clone(&wanted)),
+                Err(error) => tracing::warn!(vm = launch.name, %error, "cannot update a VM's address filter"),
+            }
+        }
+        self.filters().applied.retain(|process, _| self.get(*process).is_some());
     }
 
     pub fn host(&self) -> &Hypervisor {
@@ -103,7 +138,8 @@ impl Processes {
             io::ErrorKind::AlreadyExists => StartError::DuplicateId(number),
             _ => StartError::Io(e),
         })?;
-        let system = match self.begin(&launch, &folder).await {
+        let filter = Arc::clone(&self.filters().wanted);
+        let system = match self.begin(&launch, &folder, &filter).await {
             Ok(system) => system,
             Err(e) => {
                 if self.host.systemd {
@@ -117,6 +153,9 @@ impl Processes {
         };
         let process = Process::supervised(launch, Arc::clone(&folder), system);
         self.lock().insert(number, Arc::clone(&process));
+        if self.host.guards_loopback {
+            self.filters().applied.entry(number).or_insert(filter);
+        }
         if let Ok(Lifecycle::Ended(ending)) = timeout(STARTUP_WAIT, process.settled()).await {
             let how = read_last_error(&folder).await.unwrap_or_else(|| ending.to_string());
             self.forget(number).await?;
@@ -125,12 +164,17 @@ impl Processes {
         Ok(process)
     }
 
-    async fn begin(&self, launch: &Launch, folder: &Arc<ProcessDir>) -> Result<SystemProcess, StartError> {
+    async fn begin(
+        &self,
+        launch: &Launch,
+        folder: &Arc<ProcessDir>,
+        filter: &AddressFilter,
+    ) -> Result<SystemProcess, StartError> {
         self.open_disk_socket(launch.process, folder).await?;
         variables::fetch(launch, folder).await?;
         self.connect_taps(&launch.interfaces).await.map_err(StartError::Network)?;
         match self.host.systemd {
-            true => unit::start(launch, folder).await,
+            true => unit::start(launch, folder, filter).await,
             false => {
                 let (launch, folder) = (launch.clone(), Arc::clone(folder));
                 blocking(move || spawn::in_a_session(&launch, &folder)).await
@@ -218,6 +262,10 @@ impl Processes {
 
     fn path(&self, process: u64) -> PathBuf {
         self.dir.join(process.to_string())
+    }
+
+    fn filters(&self) -> MutexGuard<'_, Filters> {
+        self.filters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Process>>> {

@@ -12,7 +12,7 @@ use crate::processes::StartError;
 use crate::system::SystemProcess;
 
 use holdfast_bridges::program;
-use holdfast_vm::{CONSOLE_LOG, Launch, command_line, uuid_text};
+use holdfast_vm::{AddressFilter, CONSOLE_LOG, Launch, command_line, uuid_text};
 use std::sync::Arc;
 use tokio::process::Command;
 
@@ -33,12 +33,18 @@ pub(crate) const GROUP: &str = "kvm";
 /// Time that a guest gets to shut down at host shutdown.
 const SHUTDOWN_SECONDS: u32 = 60;
 const JOB_QUERY_ATTEMPTS: usize = 5;
+/// Number of subnets that safely fit into the kernel's limit for one argument of a program.
+const SUBNETS_PER_ARGUMENT: usize = 1000;
 
 /// Starts a process in a transient unit.
-pub(crate) async fn start(launch: &Launch, folder: &Arc<ProcessDir>) -> Result<SystemProcess, StartError> {
+pub(crate) async fn start(
+    launch: &Launch,
+    folder: &Arc<ProcessDir>,
+    filter: &AddressFilter,
+) -> Result<SystemProcess, StartError> {
     let to_share = Arc::clone(folder);
     blocking(move || to_share.share()).await?;
-    let output = program::output(Command::new("systemd-run").args(arguments(launch, folder))).await?;
+    let output = program::output(Command::new("systemd-run").args(arguments(launch, folder, filter))).await?;
     let (folder, uuid) = (Arc::clone(folder), uuid_text(launch.uuid));
     blocking(move || {
         // Look for the new process. If it has already exited, report the reason from QEMU's log.
@@ -47,6 +53,30 @@ pub(crate) async fn start(launch: &Launch, folder: &Arc<ProcessDir>) -> Result<S
             .ok_or_else(|| StartError::Ended(folder.last_error().unwrap_or_else(said)))
     })
     .await
+}
+
+/// Replaces the address filter of a running unit in one step. It applies to open connections too.
+pub(crate) async fn set_filter(launch: &Launch, filter: &AddressFilter) -> std::io::Result<()> {
+    let (unit, properties) = (name(launch), filter_properties(filter));
+    // An empty value clears its list.
+    let mut arguments = vec!["set-property", "--runtime", &unit, "IPAddressDeny=", "IPAddressAllow="];
+    arguments.extend(properties.iter().map(String::as_str));
+    program::run("systemctl", &arguments).await.map(drop)
+}
+
+fn filter_properties(filter: &AddressFilter) -> Vec<String> {
+    let denied: Vec<String> = filter.denied().map(ToString::to_string).collect();
+    let exceptions: Vec<String> = filter.exceptions().map(ToString::to_string).collect();
+    let denied = denied.chunks(SUBNETS_PER_ARGUMENT).map(|some| format!("IPAddressDeny={}", some.join(" ")));
+    denied.chain([format!("IPAddressAllow={}", exceptions.join(" "))]).collect()
+}
+
+/// Returns the text of `/etc/resolv.conf` as a unit sees it. Without the file, there are no name servers.
+pub fn guest_resolv_conf() -> String {
+    [NAME_SERVERS, "/etc/resolv.conf"]
+        .iter()
+        .find_map(|path| std::fs::read_to_string(path).ok())
+        .unwrap_or_default()
 }
 
 /// Stops the unit of a process that cannot be found. systemd may still hold a request to start it, from the
@@ -100,7 +130,7 @@ fn sanitise_name(name: &str) -> String {
 }
 
 /// Returns the arguments for `systemd-run`.
-fn arguments(launch: &Launch, folder: &ProcessDir) -> Vec<String> {
+fn arguments(launch: &Launch, folder: &ProcessDir, filter: &AddressFilter) -> Vec<String> {
     let path = folder.path().display();
     let mut arguments = vec![
         format!("--unit={}", name(launch)),
@@ -108,7 +138,6 @@ fn arguments(launch: &Launch, folder: &ProcessDir) -> Vec<String> {
         "--service-type=exec".into(),
         "--collect".into(),
         "--quiet".into(),
-        NO_LOOPBACK.into(),
     ];
     let mut properties = vec![
         // The unit gets its own user, which cannot gain privileges. Everything except a private `/tmp` is
@@ -139,6 +168,7 @@ fn arguments(launch: &Launch, folder: &ProcessDir) -> Vec<String> {
         "KillSignal=SIGKILL".into(),
         "SuccessExitStatus=SIGKILL".into(),
     ];
+    properties.extend(filter_properties(filter));
     // Any guest may get a tap while it runs. A unit with an unknown group would not start.
     let has_group = |groups: String| groups.lines().any(|line| line.split(':').next() == Some(GROUP));
     if launch.kvm || std::fs::read_to_string("/etc/group").is_ok_and(has_group) {

@@ -14,6 +14,9 @@ const GATEWAY: &str = "10.0.2.2";
 const GATEWAY_V6: &str = "fec0::2";
 /// The host's IPv6 address on the cluster's network.
 const HOST_V6: &str = "fd77::3";
+/// Addresses in subnets where no host has an address at first.
+const OUTSIDE: [&str; 2] = ["203.0.113.1", "2001:db8::1"];
+const API_PORT: u16 = 7402;
 const NBD_PORT: u16 = 10809;
 /// The port of a service that listens on all addresses of the host.
 const SERVICE_PORT: u16 = 7000;
@@ -24,7 +27,7 @@ const AT_ONCE: Duration = Duration::from_secs(30);
 
 /// The promises share one guest, because booting it is the most expensive step.
 #[test]
-fn a_guest_cannot_reach_the_loopback_and_leaves_in_order_when_its_host_shuts_down() {
+fn a_guest_cannot_reach_the_hosts_and_leaves_in_order_when_its_host_shuts_down() {
     isolated(|| {
         let mut cluster = Cluster::with(Options { hosts: true, ..Options::new(2) });
         let mut host = SystemdHost::join(&mut cluster);
@@ -34,7 +37,7 @@ fn a_guest_cannot_reach_the_loopback_and_leaves_in_order_when_its_host_shuts_dow
             let migrate = ["vm", "migrate", "web", "--to", &host.node.to_string()];
             cluster.wait_vm_runs("web", None) == host.node || cluster.try_cli(1, &migrate).is_ok()
         });
-        check_loopback_is_closed(&cluster, &host);
+        check_hosts_are_closed(&cluster, &host);
         check_only_own_disk_socket_is_visible(&host);
         check_shutdown(&cluster, &mut host);
     });
@@ -46,7 +49,7 @@ fn guest_reaches(cluster: &Cluster, (address, port): (&str, u16)) -> bool {
     cluster.type_into("web", 1, &line).contains("has connected")
 }
 
-fn check_loopback_is_closed(cluster: &Cluster, host: &SystemdHost) {
+fn check_hosts_are_closed(cluster: &Cluster, host: &SystemdHost) {
     let unit = host.unit_of("web");
     let command_line = host.succeed(&["systemctl", "show", "--property=ExecStart", &unit]);
     assert!(
@@ -62,13 +65,34 @@ fn check_loopback_is_closed(cluster: &Cluster, host: &SystemdHost) {
     });
     let _service = listen.join().expect("the host exists").expect("the port is free");
 
-    for address in [&hosts::address(host.node), HOST_V6] {
+    // A local route lets the service stand in for another machine, without giving the host an address.
+    let [own, other, neighbour, name_server] = [host.node, 1, 52, 53].map(hosts::address);
+    for address in [OUTSIDE[0], OUTSIDE[1], &neighbour, &name_server] {
+        cluster.hosts().ip(host.node, &["route", "add", "local", address, "dev", "lo"]);
+    }
+    host.succeed(&[
+        "sh",
+        "-c",
+        &format!("printf 'nameserver %s\\n' {name_server} {other} >/etc/resolv.conf"),
+    ]);
+    for address in [OUTSIDE[0], OUTSIDE[1], &name_server] {
         let target = (address, SERVICE_PORT);
         until(&format!("the guest reaches {target:?}"), LIMIT, || guest_reaches(cluster, target));
     }
-    let forbidden = [(GATEWAY, NBD_PORT), (GATEWAY, SERVICE_PORT), (GATEWAY_V6, SERVICE_PORT)];
+    cluster.hosts().ip(1, &["address", "add", "203.0.113.2/24", "dev", "net"]);
+    until("another host's new subnet is closed", LIMIT, || {
+        !guest_reaches(cluster, (OUTSIDE[0], SERVICE_PORT))
+    });
+    let forbidden = [
+        (GATEWAY, NBD_PORT),
+        (GATEWAY_V6, SERVICE_PORT),
+        (HOST_V6, SERVICE_PORT),
+        (&own, API_PORT),
+        (&other, API_PORT),
+        (&neighbour, SERVICE_PORT),
+    ];
     if let Some(target) = forbidden.iter().find(|target| guest_reaches(cluster, **target)) {
-        fail_run(format!("a guest reached its host's loopback through {target:?}"));
+        fail_run(format!("a guest reached the hosts' network at {target:?}"));
     }
 
     // Without the filter, the same attempts must succeed. Otherwise their failure would prove nothing.

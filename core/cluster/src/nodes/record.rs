@@ -106,6 +106,8 @@ pub struct HostCapabilities {
     pub network_errors: BTreeMap<u64, String>,
     /// True if UEFI firmware for guests is installed.
     pub uefi: bool,
+    /// The host's addresses, such as `192.0.2.1/24`. Guests on the built-in network cannot reach their subnets.
+    pub addresses: Vec<String>,
 }
 
 impl ClusterMap {

@@ -11,6 +11,7 @@ pub mod console;
 pub mod fetch;
 pub mod guest_agent;
 pub mod images;
+mod isolation;
 pub mod leases;
 pub mod migration;
 pub mod networks;
@@ -267,11 +268,12 @@ pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
     // Wait for the latest map before starting any VM. A stale map may assign this node a VM that already runs
     // elsewhere.
     services.wait_for_newest_map().await;
+    let addresses = isolation::start(services.clone(), driver.clone()).await;
     let mut maps = services.control.map();
     loop {
         let map = maps.borrow_and_update().clone();
         let known = map.host(services.node);
-        let facts = host_capabilities(&services, &host, &resets, &map);
+        let facts = host_capabilities(&services, &host, &resets, addresses.borrow().clone(), &map);
         if known.is_none_or(|known| **known != facts) {
             let command =
                 Command::Node(NodeCommand::SetCapabilities { node: services.node, facts: facts.into() });
@@ -307,7 +309,13 @@ async fn find_processes(services: &Arc<Services>, host: &Hypervisor) -> std::io:
 
 /// Returns this host's capabilities for running VMs. Before the first bridge scan, the bridges are taken from
 /// the map.
-fn host_capabilities(services: &Services, host: &Hypervisor, resets: &[u64], map: &ClusterMap) -> Facts {
+fn host_capabilities(
+    services: &Services,
+    host: &Hypervisor,
+    resets: &[u64],
+    addresses: Vec<String>,
+    map: &ClusterMap,
+) -> Facts {
     let BridgeStatus { networks, missing, .. } = services.vms.bridges.status().unwrap_or_else(|| {
         let known = map.host(services.node).map(|known| Facts::clone(known)).unwrap_or_default();
         BridgeStatus { networks: known.networks, missing: known.network_errors, switch_fault: None }
@@ -324,6 +332,7 @@ fn host_capabilities(services: &Services, host: &Hypervisor, resets: &[u64], map
         networks,
         network_errors: missing,
         uefi: host.uefi,
+        addresses,
     }
 }
 
