@@ -524,12 +524,11 @@ export const creations: (Action<void> & { type: string })[] = [
     run: () =>
       openDialog({
         title: `Add a disk to ${nodeName(cluster.value?.answered_by)}`,
-        about: "To add a disk to another host, open that host's console.",
+        about: "The disk must be blank; only the command line on its host can erase one. To add a disk to another host, open that host's console.",
         fields: [
-          { name: "path", label: "Device or file", required: true, hint: "like /dev/disk/by-id/…" },
+          { name: "path", label: "Device or file", required: true, hint: "like /dev/disk/by-id/…, or a file below paths.allowed of holdfast.toml" },
           { name: "size", label: "Size", kind: "size", hint: "only for a file that does not exist yet" },
           ...poolField(),
-          { name: "wipe", label: "Erase existing data", kind: "check" },
         ],
         verb: "Add", act: async (values) => void (await callApi("POST", "/disks", values)),
       }),
@@ -554,7 +553,7 @@ export const creations: (Action<void> & { type: string })[] = [
         title: "New image",
         fields: [
           { name: "name", label: "Name", required: true, hint: "debian-12, debian-13, ubuntu-2204 and ubuntu-2404 need no URL" },
-          { name: "source", label: "URL or file", hint: `a file on ${nodeName(cluster.value?.answered_by)}` },
+          { name: "source", label: "URL or file", hint: `a file on ${nodeName(cluster.value?.answered_by)}, below paths.allowed of its holdfast.toml` },
           { name: "checksum", label: "Checksum", hint: "sha256:…" }, ...poolField(),
         ],
         verb: "Create", act: async (values) => void (await callApi("POST", "/images", values)),

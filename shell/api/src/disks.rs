@@ -92,7 +92,7 @@ pub struct AddDisk {
     /// The pool to add the disk to. Required if the cluster has several pools.
     #[serde(default)]
     pub pool: Option<String>,
-    /// Overwrite any existing data on the disk.
+    /// Overwrite any existing data on the disk. Allowed only on the Unix socket.
     #[serde(default)]
     pub wipe: bool,
 }

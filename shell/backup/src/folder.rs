@@ -2,14 +2,18 @@
 //!
 //! A file appears complete or not at all, and is durable when its write returns. Only `create` makes the
 //! repository's folder, so a backup never fills the empty mount point of a share.
+//!
+//! Links in a repository are never followed, because another host may have put them on the share.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use rustic_core::{ALL_FILE_TYPES, FileType, Id};
+use rustix::fs::{Mode, OFlags, ResolveFlags};
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::storage::{Files, file_name};
@@ -25,6 +29,24 @@ impl Folder {
             FileType::Pack => self.0.join(kind.dirname()).join(&hex[..2]).join(hex),
             _ => self.0.join(file_name(kind, id)),
         }
+    }
+
+    /// Resolves `path` without following links in the repository. `work` gets a name that nobody can redirect.
+    fn pinned<T>(&self, path: &Path, work: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
+        let (flags, mode) = (OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
+        let root = rustix::fs::open(&self.0, flags | OFlags::DIRECTORY, mode)?;
+        let rest = Path::new(".").join(path.strip_prefix(&self.0).map_err(io::Error::other)?);
+        let found = rustix::fs::openat2(root, rest, flags, mode, ResolveFlags::NO_SYMLINKS)?;
+        work(format!("/proc/self/fd/{}", found.as_raw_fd()).as_ref())
+    }
+
+    /// Works like [`Self::pinned`], for an entry that `work` creates or removes.
+    fn in_parent(&self, path: &Path, work: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
+        let (parent, name) = path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
+        self.pinned(parent, |parent| {
+            let path = parent.join(name);
+            work(&path).and_then(|()| sync_parent(&path))
+        })
     }
 }
 
@@ -56,42 +78,42 @@ impl Files for Folder {
 
     fn read(&self, kind: FileType, id: &Id, range: Option<(u32, u32)>) -> Result<Bytes> {
         let path = self.path(kind, id);
-        let read = || {
-            let Some((offset, length)) = range else { return fs::read(&path) };
-            let (mut file, mut data) = (File::open(&path)?, Vec::new());
+        let read = |path: &Path| {
+            let Some((offset, length)) = range else { return fs::read(path) };
+            let (mut file, mut data) = (File::open(path)?, Vec::new());
             file.seek(SeekFrom::Start(offset.into()))?;
             file.take(length.into()).read_to_end(&mut data)?;
             Ok(data)
         };
-        read().map(Bytes::from).map_err(|cause| failure("read", &path, &cause))
+        self.pinned(&path, read).map(Bytes::from).map_err(|cause| failure("read", &path, &cause))
     }
 
     fn write(&self, kind: FileType, id: &Id, content: &[Bytes]) -> Result<()> {
         let path = self.path(kind, id);
-        let temporary = path.with_extension(format!("tmp-{}", Id::random()));
+        let replace = |path: &Path| {
+            let temporary = path.with_extension(format!("tmp-{}", Id::random()));
+            let mut file = File::create_new(&temporary)?;
+            let written =
+                content.iter().try_for_each(|piece| file.write_all(piece)).and_then(|()| file.sync_all());
+            written
+                .and_then(|()| fs::rename(&temporary, path))
+                .inspect_err(|_| _ = fs::remove_file(&temporary))
+        };
         let write = || {
             if let Some(folder) = path.parent().filter(|_| kind == FileType::Pack) {
-                match DirBuilder::new().mode(FOLDER_MODE).create(folder) {
+                match self.in_parent(folder, |folder| DirBuilder::new().mode(FOLDER_MODE).create(folder)) {
                     Err(cause) if cause.kind() == io::ErrorKind::AlreadyExists => {}
-                    created => created.and_then(|()| sync_parent(folder))?,
+                    created => created?,
                 }
             }
-            let mut file = File::create_new(&temporary)?;
-            content.iter().try_for_each(|piece| file.write_all(piece))?;
-            file.sync_all()?;
-            fs::rename(&temporary, &path)?;
-            sync_parent(&path)
+            self.in_parent(&path, replace)
         };
-        write().map_err(|cause| {
-            // The temporary file may not exist.
-            _ = fs::remove_file(&temporary);
-            failure("write", &path, &cause)
-        })
+        write().map_err(|cause| failure("write", &path, &cause))
     }
 
     fn remove(&self, kind: FileType, id: &Id) -> Result<()> {
         let path = self.path(kind, id);
-        ignore_missing(fs::remove_file(&path).and_then(|()| sync_parent(&path)))
+        ignore_missing(self.in_parent(&path, |path| fs::remove_file(path)))
             .map_err(|cause| failure("remove", &path, &cause))
     }
 }

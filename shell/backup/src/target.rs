@@ -24,6 +24,13 @@ pub struct Target {
     pub repository: Option<String>,
 }
 
+impl Target {
+    /// Returns the files of this host that the credentials name.
+    pub fn host_files(&self) -> impl Iterator<Item = &String> {
+        ["key-file", "known-hosts-file"].into_iter().filter_map(|name| self.credentials.get(name))
+    }
+}
+
 impl fmt::Debug for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // An invalid location may contain a password.

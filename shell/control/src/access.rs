@@ -36,6 +36,8 @@ pub struct Caller {
     pub session_user: Option<String>,
     /// Source address; `None` on the Unix socket.
     pub from: Option<std::net::IpAddr>,
+    /// True on the Unix socket, whose callers may name any path of this host.
+    pub is_at_socket: bool,
     /// True if the request must only report its outcome and change nothing.
     pub dry_run: bool,
     /// Revision from the `If-Match` header, if any. The request is rejected unless the object that it
@@ -46,7 +48,7 @@ pub struct Caller {
 impl Caller {
     /// Returns the caller for the Unix socket. Anyone who can open the socket is an admin.
     pub fn at_socket() -> Self {
-        Self { who: "operator".into(), role: Role::Admin, ..Self::default() }
+        Self { who: "operator".into(), role: Role::Admin, is_at_socket: true, ..Self::default() }
     }
 }
 

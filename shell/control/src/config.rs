@@ -9,6 +9,7 @@
 
 mod file;
 
+use crate::host_paths::HostPaths;
 use holdfast_api::token::{AdminToken, from_hex, to_hex};
 use holdfast_atomic::{self as atomic, CheckedError, Damage};
 use holdfast_net::Roster;
@@ -315,6 +316,7 @@ pub struct Config {
     pub busy_poll: Duration,
     /// New addresses of nodes that could not announce them yet.
     pub moved: BTreeMap<NodeId, IpAddr>,
+    pub paths: HostPaths,
 }
 
 impl Config {
@@ -332,6 +334,7 @@ impl Config {
             metrics_users: Vec::new(),
             busy_poll: BUSY_POLL,
             moved: BTreeMap::new(),
+            paths: HostPaths::new(Vec::new(), None),
         }
     }
     /// Returns the address at which other nodes reach this node.

@@ -27,7 +27,11 @@ impl Curl {
     /// Starts curl, with its error messages in a pipe. Dropping the child kills it.
     pub(super) async fn spawn(&self, stdout: Stdio) -> io::Result<Child> {
         let mut curl = Command::new("curl");
-        curl.args(["-fsS", "-K", "-"]).stdin(Stdio::piped()).stdout(stdout).stderr(Stdio::piped());
+        // `-q` ignores `.curlrc`, and must come first. `-g` keeps `[1-9]` in a URL from becoming many requests.
+        curl.args(["-q", "-g", "-fsS", "-K", "-"])
+            .stdin(Stdio::piped())
+            .stdout(stdout)
+            .stderr(Stdio::piped());
         let mut child = curl.kill_on_drop(true).spawn()?;
         if let Some(mut stdin) = child.stdin.take() {
             // Ignore write errors. If curl has already exited, its stderr gives the reason.
@@ -41,8 +45,12 @@ impl Curl {
 /// unchanged.
 pub fn without_secrets(url: &str) -> String {
     let Some((scheme, rest)) = url.split_once("://") else { return url.to_owned() };
-    let rest = rest.split(['?', '#']).next().unwrap_or_default();
-    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let (authority, rest) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+    // A password that contains one of these characters looks like a port and a path.
+    if authority.contains(':') && rest.contains('@') {
+        return format!("{scheme}://(hidden)");
+    }
+    let path = rest.split(['?', '#']).next().unwrap_or_default();
     format!("{scheme}://{}{path}", authority.rsplit('@').next().unwrap_or_default())
 }
 
@@ -54,10 +62,13 @@ mod tests {
     fn credentials_and_signatures_are_removed_from_a_url() {
         for (url, shown) in [
             (
-                "https://me:p@ss@example.org:8443/a@b/disk.raw?signature=1#x",
-                "https://example.org:8443/a@b/disk.raw",
+                "https://me:p@ss@example.org:8443/a/disk.raw?signature=1#x",
+                "https://example.org:8443/a/disk.raw",
             ),
             ("http://me:secret@example.org?token=1", "http://example.org"),
+            ("https://example.org/a@b/disk.raw", "https://example.org/a@b/disk.raw"),
+            ("https://me:12/34@example.org/disk.raw", "https://(hidden)"),
+            ("https://me:p@s?s@example.org/disk.raw", "https://(hidden)"),
             ("/srv/what?.raw", "/srv/what?.raw"),
         ] {
             assert_eq!(without_secrets(url), shown);

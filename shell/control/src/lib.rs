@@ -22,6 +22,7 @@ pub mod fences;
 pub mod group;
 pub mod guard;
 pub mod health;
+pub mod host_paths;
 pub mod liveness;
 pub mod login_links;
 mod management;

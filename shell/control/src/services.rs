@@ -27,6 +27,7 @@ pub struct Services {
     pub links: Links,
     /// The VMs on this host.
     pub vms: vms::LocalVms,
+    pub(crate) offers: vms::sources::Offers,
     /// The sockets on which the VMs reach their disks.
     pub(crate) disk_sockets: Arc<holdfast_qemu::DiskSockets>,
     /// The time when each current problem was first seen.
@@ -55,6 +56,7 @@ impl Services {
             accepted,
             links: Default::default(),
             vms: Default::default(),
+            offers: Default::default(),
             disk_sockets,
             problems_since: Default::default(),
             alarms: Default::default(),

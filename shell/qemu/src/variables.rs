@@ -209,7 +209,7 @@ fn private_temp_path(folder: &ProcessDir, what: &str) -> std::path::PathBuf {
 fn image(export: &str) -> String {
     let socket = Path::new("..").join(TRUSTED_SOCKET);
     let server = format!("file.server.type=unix,file.server.path={}", socket.display());
-    format!("driver=raw,file.driver=nbd,{server},file.export={export}")
+    format!("driver=raw,file.driver=nbd,{server},file.export={}", export.replace(',', ",,"))
 }
 
 async fn run(folder: &ProcessDir, program: &str, arguments: &[&str]) -> io::Result<()> {

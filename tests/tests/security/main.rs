@@ -1,3 +1,4 @@
 //! Tests of the threat model in docs/manual/security.md, with real daemons.
 
 mod local_accounts;
+mod paths;

@@ -126,6 +126,8 @@ impl<'a> Repository<'a> {
 
     /// Runs an operation, and records the damage that it meets.
     async fn outcome<T: DeserializeOwned>(&self, operation: Operation) -> Result<Result<T, Error>, ApiError> {
+        // The target comes from the map, which any member can change.
+        self.target.host_files().try_for_each(|path| self.services.config.paths.check_ssh_file(path))?;
         let job = Job::Repository(self.target.clone(), operation);
         let result: Result<(T, Option<String>), Error> =
             worker::outcome(self.services, &job, self.task).await?;

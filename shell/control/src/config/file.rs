@@ -1,6 +1,7 @@
 //! Parses, validates and renders `holdfast.toml`.
 
 use super::{BUSY_POLL, Config, Ports, local_address};
+use crate::host_paths::HostPaths;
 use holdfast_data::MAX_BUSY_POLL;
 use holdfast_net::hello::DATA_PORT_OFFSET;
 use holdfast_replication::ReadCheck;
@@ -8,6 +9,7 @@ use holdfast_types::{Duration, NodeId};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::path::PathBuf;
 use toml::Spanned;
 
 /// Description of every configuration key, printed by `holdfast config explain`.
@@ -49,6 +51,13 @@ metrics_users = []    # the metrics page, for example [\"prometheus\"]
 # If the two differ, the API port on `address` serves only joining hosts.
 # api = \"203.0.113.1\"
 
+# Folders of this host that the cluster may use. A command on this host itself may name any path.
+[paths]
+# Folders in which the console and --node may name images, disk files and backup folders, like
+# [\"/srv/images\"]. Every admin, and root on every other host, can read all files below them.
+allowed = []
+ssh = \"/etc/holdfast\"   # the only folder from which SFTP backup targets take keys and known hosts
+
 # New addresses of other nodes, by node ID. Needed only if most nodes change their addresses at once.
 [moved]
 # 2 = \"198.51.100.2\"
@@ -72,6 +81,16 @@ struct FileConfig {
     listen: FileListen,
     #[serde(default)]
     moved: BTreeMap<String, Spanned<String>>,
+    #[serde(default)]
+    paths: FilePaths,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct FilePaths {
+    #[serde(default)]
+    allowed: Vec<Spanned<PathBuf>>,
+    ssh: Option<Spanned<PathBuf>>,
 }
 
 #[derive(Default, Deserialize)]
@@ -155,6 +174,7 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
         address,
         reads,
         ports: ports(text, &file.ports)?,
+        paths: paths(text, &file.paths)?,
         api,
         iscsi: listen("listen.iscsi", &file.listen.iscsi)?,
         nbd: listen("listen.nbd", &file.listen.nbd)?,
@@ -197,6 +217,18 @@ fn ports(text: &str, file: &FilePorts) -> Result<Ports, LineError> {
         }
     }
     Ok(ports)
+}
+
+fn paths(text: &str, file: &FilePaths) -> Result<HostPaths, LineError> {
+    let folder = |given: &Spanned<PathBuf>| match given.get_ref() {
+        path if path.is_absolute() => Ok(path.clone()),
+        path => Err((
+            line_of(text, given.span().start),
+            format!("paths: \"{}\" must begin with /", path.display()),
+        )),
+    };
+    let allowed = file.allowed.iter().map(folder).collect::<Result<_, _>>()?;
+    Ok(HostPaths::new(allowed, file.ssh.as_ref().map(folder).transpose()?))
 }
 
 fn line_of(text: &str, at: usize) -> usize {

@@ -1,22 +1,33 @@
 //! Measures the space that disk images need, and claims it for the task that copies them.
 
-use super::images::{PROGRAM, last_line, not_installed};
+use super::image_file::ImageFile;
+use super::qemu_img::{self, Medium, PROGRAM, RAW};
+use super::sources::RequestSources;
 use crate::rejection::rejected;
 use crate::{Shared, space};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, CommandError, DiskContent, SpaceNeed, TaskId, Vm};
+use holdfast_cluster::{ClusterMap, CommandError, SpaceNeed, TaskId};
 use holdfast_types::{EXTENT_BYTES, VolumeId};
 use serde::Deserialize;
 use std::io::{self, SeekFrom};
 use std::ops::Range;
-use std::path::Path;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 
 /// A file or an NBD export that is copied to a new volume.
 pub(super) struct Import<'a> {
-    pub source: &'a str,
-    pub format: &'a str,
-    pub volume: VolumeId,
+    source: &'a Medium,
+    file: Option<&'a ImageFile>,
+    volume: VolumeId,
+}
+
+impl<'a> Import<'a> {
+    pub(super) fn of_file(file: &'a ImageFile, volume: VolumeId) -> Self {
+        Self { source: file.medium(), file: Some(file), volume }
+    }
+
+    pub(super) fn of_volume(source: &'a Medium, volume: VolumeId) -> Self {
+        Self { source, file: None, volume }
+    }
 }
 
 /// An entry in the output of `qemu-img map`.
@@ -45,13 +56,15 @@ pub(super) async fn claim(shared: &Shared, task: TaskId, imports: &[Import<'_>])
 }
 
 /// Fails if the task of a new VM would find no space for its files. `map` is the result of a dry run.
-pub async fn check_files_fit(shared: &Shared, map: &ClusterMap, vm: &Vm) -> Result<(), ApiError> {
-    let files = vm.spec.disks.iter().filter_map(|disk| match &disk.content {
-        Some(DiskContent::File { path, format }) => {
-            Some(Import { source: path, format, volume: disk.volume })
-        }
-        _ => None,
-    });
+pub async fn check_files_fit(
+    shared: &Shared,
+    map: &ClusterMap,
+    sources: &RequestSources<'_>,
+) -> Result<(), ApiError> {
+    let files = sources
+        .files()
+        .iter()
+        .filter_map(|(volume, file)| Some(Import::of_file(file, map.volume_named(volume)?.id)));
     let files: Vec<Import> = files.collect();
     let need = measure(shared, map, &files).await.map_err(|why| ApiError::new(ErrorKind::Invalid, why))?;
     map.check_space(&need).map(drop).map_err(|shortage| rejected(CommandError::NoSpace(shortage.into())))
@@ -73,10 +86,10 @@ async fn measure(shared: &Shared, map: &ClusterMap, imports: &[Import<'_>]) -> R
     if map.check_space(&need(&allocated)).is_err() {
         // A block device or a preallocated file may hold mostly zeros, which are not copied. Only reading tells.
         for (import, runs) in imports.iter().zip(&mut allocated) {
-            if Path::new(import.source).is_absolute() {
-                *runs = without_zeros(import.source, std::mem::take(runs))
+            if let Some(file) = import.file {
+                *runs = without_zeros(file, std::mem::take(runs))
                     .await
-                    .map_err(|e| format!("{}: {e}", import.source))?;
+                    .map_err(|e| format!("cannot read the image: {e}"))?;
             }
         }
     }
@@ -85,16 +98,11 @@ async fn measure(shared: &Shared, map: &ClusterMap, imports: &[Import<'_>]) -> R
 
 /// Returns the runs that are not known to read as zeros.
 async fn allocated_runs(shared: &Shared, import: &Import<'_>) -> Result<Vec<Run>, String> {
-    let mut command = tokio::process::Command::new(PROGRAM);
-    command.args(["map", "--force-share", "--output=json", "-f", import.format, import.source]);
-    let output = command.current_dir(shared.dir.vms()).kill_on_drop(true).output().await;
-    let output = output.map_err(|e| not_installed(&e).to_string())?;
-    if !output.status.success() {
-        return Err(last_line(&output.stderr));
-    }
+    let format = import.file.map_or(RAW, ImageFile::format);
+    let output = qemu_img::query(shared, "map", import.source, Some(format)).await?;
     // A fragmented image has millions of entries, which must not hold up the control thread.
     let parse = move || {
-        let runs: Vec<Run> = serde_json::from_slice(&output.stdout)
+        let runs: Vec<Run> = serde_json::from_slice(&output)
             .map_err(|e| format!("cannot parse the output of {PROGRAM}: {e}"))?;
         Ok(runs.into_iter().filter(|run| !run.zero).collect())
     };
@@ -102,8 +110,8 @@ async fn allocated_runs(shared: &Shared, import: &Import<'_>) -> Result<Vec<Run>
 }
 
 /// Returns the parts of the runs that may hold anything but zeros. Compressed runs are not read, and count in full.
-async fn without_zeros(path: &str, runs: Vec<Run>) -> io::Result<Vec<Run>> {
-    let (mut file, zeros) = (tokio::fs::File::open(path).await?, vec![0; EXTENT_BYTES]);
+async fn without_zeros(image: &ImageFile, runs: Vec<Run>) -> io::Result<Vec<Run>> {
+    let (mut file, zeros) = (image.reader().await?, vec![0; EXTENT_BYTES]);
     let (mut found, mut data) = (Vec::new(), Vec::with_capacity(EXTENT_BYTES));
     for run in runs {
         let Some(offset) = run.offset else {

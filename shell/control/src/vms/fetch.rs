@@ -2,11 +2,14 @@
 //!
 //! Downloads use curl(1). Verification uses sha256sum(1) and sha512sum(1).
 
-use super::images::{check_not_foreign, last_stderr_line};
+use super::image_file::check_not_foreign;
+use super::images::last_stderr_line;
 use crate::curl::{Curl, without_secrets};
+use crate::host_paths::only_at_socket;
 use holdfast_api::size::show;
 use holdfast_api::tasks::Progress;
 use holdfast_api::{ApiError, ErrorKind};
+use std::net::IpAddr;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
@@ -67,7 +70,7 @@ async fn fetch_prefix(url: &str, most: u64) -> Result<(Vec<u8>, Option<u64>), Ap
 }
 
 /// Returns the virtual size and the format of the disk image at `url`.
-pub async fn probe_url(url: &str) -> Result<(u64, String), ApiError> {
+pub(super) async fn probe_url(url: &str) -> Result<(u64, String), ApiError> {
     let (head, length) = fetch_prefix(url, HEAD_BYTES).await?;
     check_not_foreign(&without_secrets(url), &head)?;
     detect_format(&head, length).ok_or_else(|| {
@@ -106,8 +109,10 @@ fn detect_format(head: &[u8], length: Option<u64>) -> Option<(u64, String)> {
 /// Looks up the checksum of `source` in the checksum list at the URL `list`.
 pub async fn published_checksum(list: &str, source: &str) -> Result<String, ApiError> {
     let (text, _) = fetch_prefix(list, LIST_BYTES).await?;
-    let (list, source) = (without_secrets(list), without_secrets(source));
-    let file = source.rsplit('/').next().unwrap_or_default();
+    let list = without_secrets(list);
+    let path =
+        if holdfast_api::images::is_url(source) { source.split(['?', '#']).next() } else { Some(source) };
+    let file = path.and_then(|path| path.rsplit('/').next()).unwrap_or_default();
     find_checksum(&String::from_utf8_lossy(&text), file)
         .ok_or_else(|| ApiError::new(ErrorKind::Refused, format!("{list} has no checksum for {file}")))
 }
@@ -135,18 +140,29 @@ pub fn normalise_checksum(text: String) -> Option<String> {
     is_one.then(|| text.to_ascii_lowercase())
 }
 
-/// Downloads `url` to `file`, reporting progress through `tell`.
-pub(super) async fn fetch(url: &str, file: &Path, mut tell: impl FnMut(Progress)) -> Result<(), String> {
+/// Downloads `url` to `file`, reporting progress through `tell`. Unless `may_be_local` is set, fails if the data
+/// came from a server that only this host reaches.
+pub(super) async fn fetch(
+    url: &str,
+    may_be_local: bool,
+    file: &Path,
+    mut tell: impl FnMut(Progress),
+) -> Result<(), String> {
     let (_, length) = fetch_prefix(url, 1).await.map_err(|e| e.to_string())?;
     check_space(file, length.unwrap_or(0)).await?;
-    let child = curl(url).set("retry", "5").set("output", &file.to_string_lossy()).spawn(Stdio::null()).await;
+    let child = curl(url)
+        .set("retry", "5")
+        .set("output", &file.to_string_lossy())
+        .set("write-out", "%{remote_ip} %{remote_port}")
+        .spawn(Stdio::piped())
+        .await;
     let (mut child, url) = (child.map_err(|e| e.to_string())?, without_secrets(url));
     let total_bytes = length.unwrap_or(0);
     loop {
         tokio::select! {
             ended = child.wait() => {
                 if ended.map_err(|e| e.to_string())?.success() {
-                    return Ok(());
+                    break;
                 }
                 return Err(format!("{url}: {}", last_stderr_line(&mut child).await));
             }
@@ -158,6 +174,30 @@ pub(super) async fn fetch(url: &str, file: &Path, mut tell: impl FnMut(Progress)
             }
         }
     }
+    // Only the last connection tells where the data came from, because of redirects and changing DNS answers.
+    let server = child.wait_with_output().await.map_err(|e| e.to_string())?.stdout;
+    let server = String::from_utf8_lossy(&server);
+    let (address, port) = server.split_once(' ').unwrap_or_default();
+    if may_be_local || address.parse().is_ok_and(|address| !is_local(address)) || is_proxy_port(port) {
+        return Ok(());
+    }
+    Err(only_at_socket(format!("download {url}, which comes from the local address {address}")).to_string())
+}
+
+fn is_local(address: IpAddr) -> bool {
+    match address.to_canonical() {
+        IpAddr::V4(ip) => ip.is_loopback() || ip.is_unspecified() || ip.is_link_local(),
+        IpAddr::V6(ip) => ip.is_loopback() || ip.is_unspecified() || ip.is_unicast_link_local(),
+    }
+}
+
+/// Returns true if the daemon's proxy has this port. A proxy may run on this host, and has its own rules.
+fn is_proxy_port(port: &str) -> bool {
+    let names = ["http_proxy", "https_proxy", "HTTPS_PROXY", "all_proxy", "ALL_PROXY"];
+    names
+        .into_iter()
+        .flat_map(std::env::var)
+        .any(|proxy| proxy.trim_end_matches('/').ends_with(&format!(":{port}")))
 }
 
 async fn check_space(file: &Path, bytes: u64) -> Result<(), String> {
@@ -176,13 +216,17 @@ async fn check_space(file: &Path, bytes: u64) -> Result<(), String> {
 }
 
 /// Verifies a file against `checksum`, if there is one.
-pub(super) async fn verify(file: &Path, checksum: Option<&str>) -> Result<(), String> {
+pub(super) async fn verify(file: std::fs::File, checksum: Option<&str>) -> Result<(), String> {
     let Some((kind, wanted)) = checksum.and_then(|sum| sum.split_once(':')) else { return Ok(()) };
-    let mut command = Command::new(format!("{kind}sum"));
-    let output = command.arg("--").arg(file).kill_on_drop(true).output().await.map_err(|e| e.to_string())?;
+    let program = match kind {
+        "sha256" => "sha256sum",
+        "sha512" => "sha512sum",
+        _ => return Err(format!("unknown kind of checksum {kind:?}; use sha256 or sha512")),
+    };
+    let output =
+        Command::new(program).stdin(file).kill_on_drop(true).output().await.map_err(|e| e.to_string())?;
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    // The output line starts with a backslash if the file name contains special characters.
-    let found = said.trim_start_matches('\\').split_whitespace().next().unwrap_or_default();
+    let found = said.split_whitespace().next().unwrap_or_default();
     match found == wanted {
         true => Ok(()),
         false => Err(format!("checksum mismatch: the image's {kind} is {found}, expected {wanted}")),
@@ -204,6 +248,12 @@ mod tests {
         assert_eq!(detect_format(&[0; 600], None), None, "nobody knows how large it is");
         assert_eq!(detect_format(b"<html>not found</html>", Some(22)), None);
         assert_eq!(detect_format(b"\xfd7zXZ\0\0", Some(4096)), None);
+    }
+
+    #[tokio::test]
+    async fn a_checksum_in_the_map_cannot_name_a_program() {
+        let error = verify(tempfile::tempfile().unwrap(), Some("/usr/bin/md5:0")).await.unwrap_err();
+        assert!(error.contains("unknown kind"), "{error}");
     }
 
     #[test]

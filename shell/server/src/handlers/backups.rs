@@ -138,6 +138,10 @@ impl Context {
 
     async fn add_backup_target(self, request: AddBackupTarget) -> Result<NewBackupTarget, ApiError> {
         let AddBackupTarget { name, location, password, create, credentials } = request;
+        // Only this request creates a repository. Afterwards, nodes use a folder only if the password opens one there.
+        if location.starts_with('/') {
+            self.services.config.paths.check_writable(self.caller(), &location).await?;
+        }
         if location.starts_with("sftp:") && !credentials.contains_key("known-hosts-file") {
             let what = "SFTP needs a file with the server's public key, to recognise the server";
             return Err(ApiError::new(ErrorKind::Invalid, what)

@@ -68,6 +68,7 @@ impl Context {
     async fn add_disk(self, request: AddDisk) -> Result<Disk, ApiError> {
         self.services.check_membership()?;
         let services = &self.services;
+        services.config.paths.check_disk(self.caller(), &request.path, request.wipe).await?;
         // Another node may have created the pool a moment ago.
         let map = self.confirmed_map().await?;
         if request.pool.is_none() && map.pools.len() > 1 {

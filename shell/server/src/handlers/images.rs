@@ -10,7 +10,7 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{Command, CommandResult, DEFAULT_POOL, ImageCommand, NewDisk, NewImage, ObjectType};
 use holdfast_control::curl::without_secrets;
 use holdfast_control::rejection::unexpected_result;
-use holdfast_control::vms::images::probe_file;
+use holdfast_control::vms::sources::RequestSources;
 use holdfast_control::vms::{catalogue, fetch, view};
 use holdfast_control::{unix_seconds, view as cluster_view};
 use holdfast_events::VolumeAction;
@@ -26,13 +26,14 @@ pub(super) fn routes(routes: Routes) -> Routes {
 impl Context {
     async fn add_image(self, request: AddImage) -> Result<Task, ApiError> {
         let (source, checksum) = resolve_source(&request).await?;
+        let volume = format!("image-{}", request.name);
+        let mut sources = RequestSources::new(&self.services, self.caller());
         let (virtual_size, format) = match is_url(&source) {
-            true => fetch::probe_url(&source).await?,
-            false => probe_file(&source, None, false).await?,
+            true => sources.add_url(&volume, &source).await?,
+            false => sources.add_file(&volume, &source, None).await?,
         };
         let pool = request.pool.clone().unwrap_or_else(|| DEFAULT_POOL.into());
         let map = self.newest_map().await;
-        let volume = format!("image-{}", request.name);
         let size = virtual_size.next_multiple_of(BLOCK_BYTES as u64);
         let copies = request.copies.unwrap_or_else(|| default_copies(&map));
         let shown = without_secrets(&source);

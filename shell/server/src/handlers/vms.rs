@@ -20,10 +20,11 @@ use holdfast_cluster::{
 };
 use holdfast_control::node_requests::{NodeAnswer, NodeRequest};
 use holdfast_control::rejection::{rejected, unexpected_result};
+use holdfast_control::vms::allocation;
 use holdfast_control::vms::blueprint::{new_uuid, seed};
 use holdfast_control::vms::guest_agent::MAX_FREEZE;
+use holdfast_control::vms::sources::RequestSources;
 use holdfast_control::vms::view::{self, Reports};
-use holdfast_control::vms::{allocation, images};
 use holdfast_control::{unix_seconds, view as cluster_view};
 use holdfast_director::ha::has_failover_capacity_for;
 use holdfast_director::{HostIndex, migration, needed_mib, usable_mib};
@@ -113,7 +114,8 @@ impl Context {
             |name: String, size| NewDisk { name, size, copies, pool: pool.clone(), ..NewDisk::default() };
         let interfaces = interfaces(&request)?;
         request.cloud_init.iter().try_for_each(check_cloud_init)?;
-        let mut disks = self.new_disks(&map, &request, disk(request.name.clone(), 0)).await?;
+        let mut sources = RequestSources::new(&self.services, self.caller());
+        let mut disks = self.new_disks(&map, &request, &mut sources, disk(request.name.clone(), 0)).await?;
         if let Some(cloud_init) = &request.cloud_init {
             let (content, size) = seed(&request.name, uuid, cloud_init, &interfaces)?;
             let volume = disk(format!("{}-seed", request.name), size);
@@ -147,7 +149,7 @@ impl Context {
         };
         if self.caller().dry_run {
             let map = self.newest_map().await;
-            allocation::check_files_fit(&self.services, &map, self.find_vm(&map, &request.name)?).await?;
+            allocation::check_files_fit(&self.services, &map, &sources).await?;
         }
         self.audit(VmEvent::Created { image: request.image }.of(&request.name));
         self.show_creation_task(created).await
@@ -158,6 +160,7 @@ impl Context {
         &self,
         map: &ClusterMap,
         request: &CreateVm,
+        sources: &mut RequestSources<'_>,
         template: NewDisk,
     ) -> Result<Vec<NewDisk>, ApiError> {
         let mut disks = Vec::new();
@@ -173,7 +176,7 @@ impl Context {
                 0 => request.name.clone(),
                 number => format!("{}-{}", request.name, number + 1),
             };
-            let (size, content) = size_by_source(disk, self.caller().dry_run).await?;
+            let (size, content) = size_by_source(disk, &name, sources).await?;
             let (slot, bus, read_only) = (u8::try_from(disks.len()).ok(), disk.bus, disk.read_only);
             disks.push((
                 disk.boot_order,
@@ -478,10 +481,11 @@ fn size_by_image(map: &ClusterMap, name: &str, size: Option<u64>) -> Result<(u64
     Ok((size, image.volume))
 }
 
-/// Returns the size and the content of a new disk. See [`images::probe_file`] for `may_be_in_use`.
+/// Returns the size and the content of a new disk.
 async fn size_by_source(
     disk: &CreateDisk,
-    may_be_in_use: bool,
+    volume: &str,
+    sources: &mut RequestSources<'_>,
 ) -> Result<(u64, Option<DiskContent>), ApiError> {
     let invalid = |what: String, next: &str| Err(ApiError::new(ErrorKind::Invalid, what).hint(next));
     let Some(source) = &disk.source else {
@@ -490,7 +494,7 @@ async fn size_by_source(
             None => invalid("a disk has neither a size nor a source".into(), "specify a size or a source"),
         };
     };
-    let (needs, format) = images::probe_file(source, disk.format.as_deref(), may_be_in_use).await?;
+    let (needs, format) = sources.add_file(volume, source, disk.format.as_deref()).await?;
     let needs = needs.next_multiple_of(BLOCK_BYTES as u64);
     let size = disk.size.unwrap_or(needs);
     if size < needs {

@@ -1,0 +1,130 @@
+//! Passes the sources of an import from its API request to its task (docs/decisions/0082).
+//!
+//! Any member can put a task with any path or URL into the map. A task therefore opens nothing that the map names. It
+//! only takes a source that a request to this daemon has checked and offered.
+
+use super::fetch;
+use super::image_file::ImageFile;
+use crate::access::Caller;
+use crate::curl::without_secrets;
+use crate::services::Services;
+use holdfast_api::ApiError;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// Time for which an offer outlives its request. The proposal may succeed after the client has left.
+const OFFER_GRACE: Duration = Duration::from_secs(120);
+
+/// A checked source.
+pub(super) enum Source {
+    File(Arc<ImageFile>),
+    Url {
+        url: String,
+        /// True if the server may be one that only this host reaches.
+        may_be_local: bool,
+    },
+}
+
+struct Offer {
+    request: u128,
+    /// The name of the volume to fill.
+    volume: String,
+    /// The path or URL, as the map has it.
+    name: String,
+    source: Source,
+}
+
+/// The sources that wait for their tasks.
+#[derive(Clone, Default)]
+pub(crate) struct Offers(Arc<Mutex<Vec<Offer>>>);
+
+impl Offers {
+    /// Removes and returns the newest offer of the path or URL `name` for a volume.
+    pub(super) fn take(&self, volume: &str, name: &str) -> Result<Source, String> {
+        let newest = self.lock().extract_if(.., |offer| offer.volume == volume && offer.name == name).last();
+        newest.map(|offer| offer.source).ok_or_else(|| {
+            format!("no recent request to this node has named {}; repeat the command", without_secrets(name))
+        })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<Offer>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The sources of one API request. Keep this value until the task is proposed.
+pub struct RequestSources<'a> {
+    services: &'a Services,
+    caller: &'a Caller,
+    id: u128,
+    /// The files, each with the name of its volume.
+    files: Vec<(String, Arc<ImageFile>)>,
+}
+
+impl<'a> RequestSources<'a> {
+    pub fn new(services: &'a Services, caller: &'a Caller) -> Self {
+        Self { services, caller, id: crate::new_disk::random_u128(), files: Vec::new() }
+    }
+
+    /// Opens and checks the file for a volume, and returns its virtual size and format. A dry run permits a file that
+    /// a guest still uses.
+    pub async fn add_file(
+        &mut self,
+        volume: &str,
+        path: &str,
+        format: Option<&str>,
+    ) -> Result<(u64, String), ApiError> {
+        let file = self.services.config.paths.open(self.caller, path).await?;
+        let image = Arc::new(ImageFile::probe(self.services, path, file, format, self.caller.dry_run).await?);
+        self.offer(volume, path, Source::File(image.clone()));
+        self.files.push((volume.into(), image.clone()));
+        Ok((image.virtual_size(), image.format().into()))
+    }
+
+    /// Checks the URL for a volume, and returns the image's virtual size and format.
+    pub async fn add_url(&self, volume: &str, url: &str) -> Result<(u64, String), ApiError> {
+        let found = fetch::probe_url(url).await?;
+        self.offer(volume, url, Source::Url { url: url.into(), may_be_local: self.caller.is_at_socket });
+        Ok(found)
+    }
+
+    pub(super) fn files(&self) -> &[(String, Arc<ImageFile>)] {
+        &self.files
+    }
+
+    fn offer(&self, volume: &str, name: &str, source: Source) {
+        if !self.caller.dry_run {
+            let offer = Offer { request: self.id, volume: volume.into(), name: name.into(), source };
+            self.services.offers.lock().push(offer);
+        }
+    }
+}
+
+impl Drop for RequestSources<'_> {
+    fn drop(&mut self) {
+        let (offers, id) = (self.services.offers.clone(), self.id);
+        // The runtime is gone while the daemon exits.
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            runtime.spawn(async move {
+                tokio::time::sleep(OFFER_GRACE).await;
+                offers.lock().retain(|offer| offer.request != id);
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_task_gets_only_the_source_that_a_request_has_offered_for_its_volume() {
+        let (offers, url) = (Offers::default(), "http://localhost/disk");
+        let source = Source::Url { url: url.into(), may_be_local: true };
+        offers.lock().push(Offer { request: 1, volume: "web".into(), name: url.into(), source });
+        assert!(offers.take("web", "/etc/shadow").is_err());
+        assert!(offers.take("other", url).is_err());
+        assert!(offers.take("web", url).is_ok());
+        assert!(offers.take("web", url).is_err());
+    }
+}

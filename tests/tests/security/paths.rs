@@ -1,0 +1,134 @@
+//! A token gives no right to a host's files, and neither does an image or a backup repository.
+
+use holdfast_tests::cluster::VOLUME;
+use holdfast_tests::process::binary;
+use holdfast_tests::{Cluster, succeed};
+use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt;
+
+const REFUSAL: &str = "a request over the network cannot";
+
+/// Runs a script in the cluster's folder.
+fn shell(cluster: &Cluster, script: &str) -> String {
+    succeed("sh", &["-ec", &format!("cd {}; umask 077; {script}", cluster.folder().display())])
+}
+
+/// Runs a command through the socket. `~` stands for the cluster's folder.
+fn at_socket(cluster: &Cluster, line: &str) -> Result<String, String> {
+    let line = line.replace('~', &cluster.folder().to_string_lossy());
+    cluster.try_cli(1, &Vec::from_iter(line.split(' ')))
+}
+
+fn with_token(cluster: &Cluster, line: &str) -> Result<String, String> {
+    let (node, dir) = (cluster.address(1), cluster.dir(1).display());
+    at_socket(cluster, &format!("{line} --node {node} --token-file {dir}/admin.token"))
+}
+
+#[track_caller]
+fn assert_refused(result: Result<String, String>, words: &str) {
+    assert!(result.as_ref().is_err_and(|said| said.contains(words)), "{result:?}");
+}
+
+#[test]
+fn a_token_names_only_paths_below_the_allowed_folders() {
+    let mut cluster = Cluster::start(1);
+    shell(&cluster, "mkdir open; mkdir -m 777 open/all; echo x | tee open.key open/image; ln -s .. open/up");
+    let domain = format!(
+        "<domain type='kvm'><name>web</name><memory>131072</memory><vcpu>1</vcpu><os><type>hvm</type></os><devices>\
+         <disk type='file' device='disk'><source file='{}/open.key'/><target dev='vda' bus='virtio'/></disk>\
+         </devices></domain>",
+        cluster.folder().display()
+    );
+    fs::write(cluster.folder().join("web.xml"), domain).unwrap();
+    assert_refused(with_token(&cluster, "image add a ~/open/image"), "paths.allowed");
+    cluster.kill(1);
+    let allowed = format!("[paths]\nallowed = ['{}/open']\n", cluster.folder().display());
+    cluster.readdress(1, cluster.address(1).into(), &allowed);
+    cluster.start_node(1);
+    cluster.wait_healthy();
+    for line in [
+        "image add a ~/open.key",
+        "image add a ~/missing",
+        "image add a ~/open/../open.key",
+        "image add a ~/open/up/open.key",
+        "vm import ~/web.xml",
+        "disk add ~/new:1G",
+        "disk add /dev/shm/new:1G",
+        "disk add ~/open/up/new:1G",
+        "disk add ~/open/all/new:1G",
+        "disk add ~/open/image --wipe-disk",
+        "backup target add ~/new",
+        "backup target add ~/open/up/new",
+    ] {
+        assert_refused(with_token(&cluster, line), REFUSAL);
+    }
+    assert!(!cluster.folder().join("new").exists());
+    let sftp = "backup target add sftp:me@localhost:/x --ssh-key ~/open.key --known-hosts ~/open.key";
+    assert_refused(with_token(&cluster, sftp), "paths.ssh");
+    with_token(&cluster, "image add a ~/open/image").unwrap();
+    with_token(&cluster, "backup target add ~/open/backups").unwrap();
+    at_socket(&cluster, "image add b ~/open.key").unwrap();
+}
+
+#[test]
+fn a_token_imports_nothing_from_a_hosts_loopback() {
+    let cluster = Cluster::start(1);
+    let listener = TcpListener::bind((cluster.address(1), 0)).unwrap();
+    // curl would refuse these brackets if it expanded ranges.
+    let add = format!("image add a http://{}/[disk]", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+            _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n\x01\x02");
+        }
+    });
+    assert_refused(with_token(&cluster, &add), REFUSAL);
+    at_socket(&cluster, &add).unwrap();
+}
+
+#[test]
+fn a_link_in_a_backup_repository_is_not_followed() {
+    let cluster = Cluster::start(1);
+    at_socket(&cluster, "backup target add ~/share").unwrap();
+    shell(&cluster, "mkdir private; rmdir share/data; ln -s ../private share/data");
+    assert_refused(at_socket(&cluster, &format!("backup now {}", VOLUME)), "symbolic links");
+    assert_eq!(shell(&cluster, "ls private"), "");
+}
+
+#[test]
+fn an_image_that_changes_after_its_check_reads_no_other_file_and_is_not_parsed_as_root() {
+    let mut cluster = Cluster::start(1);
+    // The parser must reach the wrapper, which swaps the image just before the copy.
+    let public = tempfile::tempdir_in("/tmp").unwrap();
+    let at = public.path().display();
+    let real = shell(&cluster, "command -v qemu-img");
+    let swap = format!("id -u >>{at}/users; [ $1 != convert ] || cat {at}/swapped >{at}/upload");
+    for (name, script) in [
+        ("qemu-img", format!("{swap}; exec {}", real.trim())),
+        ("holdfast", format!("PATH={at}:$PATH exec {}", binary().display())),
+    ] {
+        fs::write(public.path().join(name), format!("#!/bin/sh\n{script} \"$@\"\n")).unwrap();
+        fs::set_permissions(public.path().join(name), fs::Permissions::from_mode(0o755)).unwrap();
+    }
+    let create = "qemu-img create -f qcow2";
+    shell(
+        &cluster,
+        &format!("cd {at}; echo marker >other; {create} upload 1M; {create} -b {at}/other -F raw swapped 1M"),
+    );
+    shell(&cluster, &format!("cd {at}; touch users; chmod 666 users upload swapped other; chmod 711 ."));
+    cluster.kill(1);
+    cluster.install(1, &public.path().join("holdfast"));
+    cluster.start_node(1);
+    cluster.wait_healthy();
+
+    assert_refused(at_socket(&cluster, &format!("image add a {at}/swapped")), "depends on another file");
+    at_socket(&cluster, &format!("image add a {at}/upload")).unwrap();
+    shell(
+        &cluster,
+        &format!("cmp {at}/upload {at}/swapped; qemu-img convert nbd://{}/image-a out", cluster.address(1)),
+    );
+    assert!(fs::read(cluster.folder().join("out")).unwrap().iter().all(|byte| *byte == 0));
+    assert!(fs::read_to_string(public.path().join("users")).unwrap().lines().all(|user| user != "0"));
+}
