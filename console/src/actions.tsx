@@ -8,7 +8,7 @@ import { Text, outcome } from "./parts.js";
 import { go, place } from "./place.js";
 import { freedNote, protections, targetCreations } from "./protection.js";
 import { type ObjectType, type Objects, all, cluster, readOnlyReason, may, nodeName } from "./store.js";
-import type { Deleted, Disk, HaStatus, Maintenance, NewApiToken, Pool, Rebalancing, Role, Task, Token, Vm, Volume } from "./types.js";
+import type { Deleted, Disk, Expulsion, HaStatus, Maintenance, NewApiToken, Pool, Rebalancing, Role, Task, Token, Vm, Volume } from "./types.js";
 import { NEW_SETTINGS, busField, changedSettings, modelField, settingFields, withSettings } from "./vm-settings.js";
 
 export interface Action<T> {
@@ -289,6 +289,19 @@ const giveUp = (what: string, path: string, typed: string): Question => ({
   act: async (values) => void (await callApi("POST", `${path}/lost`, values)),
 });
 
+function expulsionPlan(plan: Expulsion) {
+  const list = (heading: string, names: string[]) => (names.length ? `${heading}: ${names.join(", ")}. ` : "");
+  return (
+    <>
+      {list("VMs that restart elsewhere", plan.vms) || "No VM runs on it. "}
+      {list("Volumes that may lose acknowledged writes", plan.lost_volumes)}
+      {list("Volumes whose I/O waits for another copy", plan.waiting_volumes)}
+      {list("Named tokens that end", plan.revoked_tokens)}
+      {plan.needs_host && "Some copies cannot be rebuilt until you add a host."}
+    </>
+  );
+}
+
 export const actions: { [N in ObjectType]?: Action<Objects[N]>[] } = {
   vm: vmActions,
   volume: volumeActions,
@@ -338,7 +351,19 @@ export const actions: { [N in ObjectType]?: Action<Objects[N]>[] } = {
       run: (node) => openDialog(giveUp(`${node.name} and its disks`, `/nodes/${node.id}`, node.name)),
     },
     {
-      label: "Remove…", role: "admin", isDangerous: true, fits: (node) => node.state === "down" && node.copies === 0,
+      label: "Expel…", role: "admin", isDangerous: true, fits: (node) => node.state !== "expelled",
+      run: (node) =>
+        openDialog({
+          title: `Expel ${node.name} after a break-in?`,
+          about: "The other nodes shut it out permanently. The admin token is replaced, and your session ends. Then disconnect the host, and run “holdfast trust reset” on another one.",
+          fields: [{ name: "accept_loss", label: "Even if acknowledged writes may be lost", kind: "check" }],
+          plan: async (values) => expulsionPlan(await dryRun<Expulsion>("POST", `/nodes/${node.id}/expel`, values)),
+          typed: node.name, verb: "Expel", isDangerous: true,
+          act: async (values) => void (await callApi("POST", `/nodes/${node.id}/expel`, values)),
+        }),
+    },
+    {
+      label: "Remove…", role: "admin", isDangerous: true, fits: (node) => (node.state === "down" || node.state === "expelled") && node.copies === 0,
       run: (node) =>
         openDialog({
           title: `Remove ${node.name}?`, about: "The node leaves the cluster permanently. Its host can join again as a new node.", typed: node.name, verb: "Remove", isDangerous: true,

@@ -1,5 +1,7 @@
 //! `holdfast node`.
 
+mod expel;
+
 use crate::failure::Failure;
 use crate::global::Context;
 use crate::log::{self, LogFormat};
@@ -86,6 +88,18 @@ majority of the nodes is lost, see `holdfast recover`.")]
         #[arg(long)]
         dry_run: bool,
     },
+    /// Expel a compromised node at once, whether it answers or not; its virtual machines restart elsewhere
+    #[command(after_help = "Examples:
+  holdfast node expel beta --dry-run
+  holdfast node expel beta --yes
+
+Run this on a host that you trust. The other nodes close all connections with the node, remove its
+vote and rebuild its copies. The admin token is replaced. Join tokens, console sessions and all
+named tokens but those of viewers end. This cannot be undone. Run `holdfast trust reset` next.
+
+The command refuses if the other nodes would have no majority, or if acknowledged writes may exist
+only on this node. See \"After a break-in\" in the manual.")]
+    Expel(expel::Expel),
     /// Evacuate a node for maintenance by live-migrating its virtual machines, or end maintenance
     #[command(after_help = "Examples:
   holdfast node maintenance on beta --dry-run
@@ -113,7 +127,7 @@ its segments.")]
 The node must be down and its copies must already be on other nodes, so no data is lost. If its
 daemon starts again, it learns that it was removed. The host can join again as a new node.
 
-The host still has the API's admin token. Replace it with `holdfast token rotate`.")]
+Unless it was expelled, the host still has the admin token. Replace it with `holdfast token rotate`.")]
     Rm {
         /// Node ID or name
         name: String,
@@ -192,13 +206,15 @@ impl Node {
                 };
                 output::done(context.json(), &done, &format!("Node {name} {what}."))
             }
+            Node::Expel(expel) => expel.run(context),
             Node::Maintenance { switch, name, dry_run } => {
                 maintenance::run(context, &name_or_connected_node(context, name)?, switch, dry_run)
             }
             Node::Rm { name } => {
                 let done = context.ask(&REMOVE_NODE, &name)?;
                 let said = format!(
-                    "Node {name} is removed. Its host still has the admin token; `holdfast token rotate` replaces it."
+                    "Node {name} is removed. Unless it was expelled, its host still has the admin token; \
+                     `holdfast token rotate` replaces it."
                 );
                 output::done(context.json(), &done, &said)
             }

@@ -235,7 +235,7 @@ pub fn require_confirmation(yes: bool, name: &str, what: &str) -> Result<(), Fai
     }
 }
 
-fn confirm(name: &str, what: &str) -> Result<bool, Failure> {
+pub fn confirm(name: &str, what: &str) -> Result<bool, Failure> {
     let mut err = io::stderr();
     let asked = write!(err, "{what} Type its name to confirm: ").and_then(|()| err.flush());
     asked.map_err(Failure::Output)?;

@@ -305,8 +305,8 @@ codes! {
     HostSuspicious = "host-suspicious", Critical after 0 s {
         title: "A host shows signs of a break-in",
         impact: "An intruder with root's rights on one host can read and change every volume.",
-        advice: "run `holdfast guard check` on that host; if you cannot explain it, evacuate and reinstall \
-            the host",
+        advice: "run `holdfast guard check` on that host; if you cannot explain it, run `holdfast node expel \
+            NODE` on another host, and follow \"After a break-in\" in the manual",
         family: Guard,
     }
     HostExposed = "host-exposed", Warning after 0 s {
@@ -408,5 +408,12 @@ codes! {
         title: "A node cannot listen on its management address",
         impact: "The node's console and remote API are unavailable. Storage and VMs are not affected.",
         advice: "give the host this address, or correct `api` under `[listen]` in holdfast.toml",
+    }
+    NodeExpelled = "node-expelled", Warning after 0 s {
+        title: "A node was expelled",
+        impact: "Its copies are rebuilt on other nodes, and its VMs restart there. Its host knows every \
+            secret that the cluster had at that time.",
+        advice: "follow \"After a break-in\" in the manual",
+        explains: [&[CopiesMissing, PathBroken, PacketsLost]],
     }
 }

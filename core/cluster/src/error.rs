@@ -181,6 +181,8 @@ pub enum CommandError {
     PoolHasDisk { name: String, disk: DiskId, node: NodeId },
     #[error("there is a virtual machine with the same UUID named '{name}' already")]
     UuidTaken { name: String },
+    #[error("node {0} was expelled")]
+    NodeExpelled(NodeId),
 }
 
 /// A part of a VM whose amount is limited.

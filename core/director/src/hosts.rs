@@ -82,9 +82,9 @@ impl<'a> HostIndex<'a> {
             return Err(delay);
         }
         let home = vm.run.map(|run| run.node).or(vm.ended.as_ref().map(|ended| ended.node));
-        // Without high availability, a VM starts only on its previous host, unless that host has been removed.
+        // Without high availability, a VM starts only on its previous host, unless that host has left the cluster.
         if let Some(home) =
-            home.filter(|home| !vm.spec.settings.high_availability && self.map.nodes.contains_key(home))
+            home.filter(|home| !vm.spec.settings.high_availability && !self.map.is_former_member(*home))
         {
             let missing = || self.host(home).and_then(|host| self.obstacle_to_start(vm, host));
             return match self.map.is_in_maintenance(home) {

@@ -55,7 +55,7 @@ impl NodeJudge {
         map: &ClusterMap,
         seen: &BTreeMap<NodeId, NodeObservation>,
     ) -> Decision {
-        let started = map.nodes.values().filter(|node| node.incarnation.0 > 0);
+        let started = map.members().filter(|node| node.incarnation.0 > 0);
         let nodes = Vec::from_iter(started.map(|node| (node, self.service(now, map, node, seen))));
         let liveness = |node: &Node| seen.get(&node.id).map(|it| it.liveness);
         let serves = |(node, service): &&(&Node, NodeService)| {
@@ -137,6 +137,6 @@ fn current<'a>(node: &Node, seen: &'a BTreeMap<NodeId, NodeObservation>) -> Opti
 /// Returns the latest format that every node supports. A node without a heartbeat is assumed to run the
 /// oldest build.
 pub(crate) fn known_to_all(map: &ClusterMap, seen: &BTreeMap<NodeId, NodeObservation>) -> Format {
-    let known = map.nodes.values().map(|node| current(node, seen).map_or(Format::FIRST, |s| s.max_format));
+    let known = map.members().map(|node| current(node, seen).map_or(Format::FIRST, |s| s.max_format));
     known.min().unwrap_or_default()
 }

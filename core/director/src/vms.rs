@@ -185,7 +185,7 @@ impl VmScheduler {
         let is_due = |vm: &Vm| {
             let has_host = vm.run.is_some_and(|run| {
                 !self.is_guest_lost(now, map, vm, run.node)
-                    || clock < map.disarmed_until && map.nodes.contains_key(&run.node)
+                    || clock < map.disarmed_until && !map.is_former_member(run.node)
             });
             vm.wanted_of_process() == DesiredState::Running && !has_host && !self.can_roll_back(now, map, vm)
         };

@@ -12,6 +12,7 @@ pub enum ClusterAction {
     NodeRemoved { node: NodeId, name: String },
     NodeRenamed { node: NodeId, from: String, to: String },
     NodeLost { node: NodeId, accept_loss: bool },
+    NodeExpelled { node: NodeId, name: String, accept_loss: bool },
     FailureDomainSet { node: NodeId, name: String },
     DiskAdded { disk: DiskId, path: String },
     DiskRemoved { disk: DiskId, path: String, node: NodeId },
@@ -35,6 +36,10 @@ impl ClusterAction {
             }
             Self::NodeRemoved { node, name } => {
                 info("node-removed", format!("node {node} ({name}) and its disks were removed"))
+                    .about("node", node)
+            }
+            Self::NodeExpelled { node, name, accept_loss } => {
+                info("node-expelled", format!("node {node} ({name}) was expelled{}", loss(accept_loss)))
                     .about("node", node)
             }
             Self::NodeLost { node, accept_loss } => info(

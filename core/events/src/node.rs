@@ -28,10 +28,22 @@ impl Liveness {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum NodeEvent {
-    Started { run: u64 },
+    /// This node has learnt that `node` was expelled.
+    ShutOut {
+        node: NodeId,
+    },
+    Started {
+        run: u64,
+    },
     Stopped,
-    Judged { node: NodeId, liveness: Liveness },
-    Maintenance { node: NodeId, on: bool },
+    Judged {
+        node: NodeId,
+        liveness: Liveness,
+    },
+    Maintenance {
+        node: NodeId,
+        on: bool,
+    },
 }
 
 impl NodeEvent {
@@ -39,6 +51,11 @@ impl NodeEvent {
         match self {
             Self::Started { run } => {
                 info("node-started", format!("daemon started, run {run}")).about("node", hosts.own())
+            }
+            Self::ShutOut { node } => {
+                warning("node-shut-out", format!("all connections with {} are closed", hosts.name(node)))
+                    .because("it was expelled")
+                    .about("node", node)
             }
             Self::Stopped => {
                 info("node-stopped", "daemon stops").because("on request").about("node", hosts.own())

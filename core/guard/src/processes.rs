@@ -101,7 +101,7 @@ impl ObservedProcess {
         // The same program may run again beside the frozen one.
         let fingerprint = Fingerprint::of(&[fingerprint.as_bytes(), id.as_bytes()]);
         let remedy =
-            Some(format!("evacuate and reinstall the host, or run `holdfast guard quarantine {id} --undo`"));
+            Some(format!("expel and reinstall the host, or run `holdfast guard quarantine {id} --undo`"));
         Some(Fact {
             remedy,
             ..Fact::new(code, fingerprint, Level::Note, "a program is frozen in quarantine".into())

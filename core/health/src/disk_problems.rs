@@ -18,6 +18,7 @@ pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
     let state = map.disks.values().filter_map(|disk| {
         let (code, what) = match disk.state {
             DiskState::Ok => return None,
+            _ if map.is_expelled(disk.node) => return None,
             DiskState::Full if disk.free == 0 => (Code::DiskFull, "is full".into()),
             DiskState::Full => (Code::DiskNearlyFull, format!("is nearly full ({} left)", Size(disk.free))),
             DiskState::Failed => (Code::DiskFailed, "has failed".into()),

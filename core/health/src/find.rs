@@ -207,6 +207,9 @@ fn control(me: NodeId, alone: &Isolation) -> Problem {
 }
 
 fn node(map: &ClusterMap, node: &holdfast_cluster::Node) -> Option<Problem> {
+    if node.is_expelled {
+        return Some(expelled(map, node));
+    }
     let NodeService { fault, crashes, .. } = node.service;
     let (code, what) = match (node.state, fault.filter(|fault| *fault != NodeFault::CannotWrite)) {
         (NodeState::Stopping, _) => (Code::NodeStopping, "is stopping".into()),
@@ -236,6 +239,16 @@ fn node(map: &ClusterMap, node: &holdfast_cluster::Node) -> Option<Problem> {
         },
         false => problem,
     })
+}
+
+fn expelled(map: &ClusterMap, holdfast_cluster::Node { id, name, .. }: &holdfast_cluster::Node) -> Problem {
+    let first = if map.volume_needing_node(*id).is_some() { "add a replacement host, then " } else { "" };
+    let advice = format!(
+        "run `holdfast trust reset` if you have not yet; {first}run `holdfast node rm {id}` once its copies \
+         are rebuilt"
+    );
+    let what = format!("node {id} ({name}) was expelled");
+    Problem::new(Code::NodeExpelled, Subject::new(ObjectType::Node, id), what).advice(advice)
 }
 
 /// Returns the advice for a lost node. It covers a host that returns too, because the map does not record
@@ -314,6 +327,7 @@ mod tests {
                 failure_domain: Default::default(),
                 key,
                 maintenance_since: None,
+                is_expelled: false,
                 capabilities: None,
                 guard: None,
                 witness: Default::default(),

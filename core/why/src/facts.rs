@@ -214,6 +214,10 @@ impl Record {
         self.liveness_of(node) == Some(Liveness::Dead)
     }
 
+    pub(crate) fn is_expulsion_of(&self, expelled: u16) -> bool {
+        matches!(self.clue, Clue::Node(NodeEvent::ShutOut { node }) if node.0 == expelled)
+    }
+
     pub(crate) fn is_start_of(&self, node: u16) -> bool {
         self.node == node && matches!(self.clue, Clue::Node(NodeEvent::Started { .. }))
     }

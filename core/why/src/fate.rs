@@ -30,6 +30,12 @@ pub(crate) struct Fate {
 
 /// Determines what happened to `node` at or shortly before `around_ms`.
 pub(crate) fn fate(facts: &AccountFacts, node: u16, around_ms: u64) -> Fate {
+    // The first record has the time, because a node that was down learns of an expulsion later.
+    let expulsion = facts.after(0, around_ms + SKEW_TOLERANCE_MS, |event| event.is_expulsion_of(node));
+    if let Some(event) = expulsion {
+        let text = format!("was expelled at {}", format_utc(event.at_ms));
+        return Fate { text, is_known: true, claims: vec![facts.claim(event)], ..Fate::default() };
+    }
     let silences = silences(facts, node, around_ms);
     let heard = silences.iter().map(|(_, silence)| silence.since_ms).max();
     let claims = silence_claim(&facts.name(node), &silences).into_iter().collect();

@@ -9,10 +9,15 @@ use alloc::format;
 /// node.
 const LIVENESS_LOOKBACK_MS: u64 = 60_000;
 
-/// Returns the latest event in which the node was declared dead, or its daemon started or stopped.
+/// Returns the latest event in which the node was declared dead or expelled, or its daemon started or stopped.
 fn last<'a>(facts: &'a AccountFacts, node: &NodeNow) -> Option<&'a Record> {
     let node = node.node;
-    facts.latest(|event| event.is_death_of(node) || event.is_start_of(node) || event.is_stop_of(node))
+    facts.latest(|event| {
+        event.is_death_of(node)
+            || event.is_expulsion_of(node)
+            || event.is_start_of(node)
+            || event.is_stop_of(node)
+    })
 }
 
 pub(crate) fn incident_time(facts: &AccountFacts, node: &NodeNow) -> Option<u64> {
@@ -66,6 +71,9 @@ fn outage(facts: &AccountFacts, node: &NodeNow) -> Explanation {
     let now = match start {
         Some(start) => format!("its daemon has been running since {}", format_utc(start.at_ms)),
         None if node.is_up => "it is up now".into(),
+        None if facts.latest(|event| event.is_expulsion_of(number)).is_some() => {
+            "it can return only as a new node".into()
+        }
         None => "it is still down".into(),
     };
     let is_told = |other: &Record| other.liveness_of(number).is_some();

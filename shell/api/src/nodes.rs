@@ -22,6 +22,8 @@ pub enum NodeState {
     Stopping,
     /// The node was stopped on request.
     Stopped,
+    /// The node was expelled. It stays listed until it is removed.
+    Expelled,
 }
 
 /// A member of the cluster.
@@ -136,6 +138,33 @@ pub struct RenameNode {
     pub name: String,
 }
 
+/// The effects of expelling a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Expulsion {
+    /// Node ID.
+    pub id: u16,
+    /// Node name.
+    pub name: String,
+    /// The virtual machines that lose their host, and restart where there is capacity.
+    pub vms: Vec<String>,
+    /// The volumes whose latest writes may exist only on this node.
+    pub lost_volumes: Vec<String>,
+    /// The other volumes whose I/O waits until another copy is available.
+    pub waiting_volumes: Vec<String>,
+    /// True if some copies cannot be rebuilt until a host is added.
+    pub needs_host: bool,
+    /// The named tokens that are revoked, in addition to the admin token and the join tokens.
+    pub revoked_tokens: Vec<String>,
+    /// The nodes that have not confirmed the expulsion, and may accept the host until they catch up. Empty in a dry run.
+    pub unconfirmed_nodes: Vec<String>,
+}
+
+pub const EXPEL_NODE: Endpoint<String, Empty, DeclareLost, Expulsion> = Endpoint::post(
+    "/v1/nodes/{node}/expel",
+    Role::Admin,
+    "Expel a compromised node, and revoke all tokens but those of viewers",
+)
+.dry_run();
 pub const RENAME_NODE: Endpoint<String, Empty, RenameNode, Empty> =
     Endpoint::put("/v1/nodes/{node}/name", Role::Admin, "Rename a node, which may be down");
 pub const CHANGE_NODE: Endpoint<String, Empty, ChangeNode, Empty> =

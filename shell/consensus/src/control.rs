@@ -433,7 +433,7 @@ impl Control {
     }
 
     pub(crate) async fn answer(&self, from: NodeId, group: GroupGeneration, request: Request) -> Response {
-        if self.peers.map.borrow().was_removed(from) {
+        if self.peers.map.borrow().is_former_member(from) {
             return Response::Fault(Fault::Removed);
         }
         if let Some(nonce) = self.peers.group.lost_state_nonce().filter(|_| self.peers.group.may_enter(group))

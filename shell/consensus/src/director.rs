@@ -433,7 +433,7 @@ impl Director {
             // Encoding plain numbers and bytes cannot fail.
             Bytes::from(codec::encode(&beat).unwrap_or_default())
         });
-        for node in map.nodes.values().filter(|n| n.id != me && n.incarnation.0 > 0) {
+        for node in map.members().filter(|n| n.id != me && n.incarnation.0 > 0) {
             let beat = if self.paths.deaf_to(now, node.id) { &deaf } else { &hearing };
             self.network.send(node.id, &node.address, PeerPath::Direct, beat.clone());
             if self.paths.should_relay_heartbeat(now, node.id) {

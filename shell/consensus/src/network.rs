@@ -3,7 +3,7 @@
 use crate::codec;
 use crate::group::Group;
 use crate::raft_types::{LogId, TypeConfig, node_id};
-use crate::wire::{MAX_MESSAGE_BYTES, Request, Response};
+use crate::wire::{Fault, MAX_MESSAGE_BYTES, Request, Response};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_cluster::ClusterMap;
@@ -50,6 +50,9 @@ pub enum TransportFault {
     /// The request may have been sent, but no response arrived.
     #[error("did not answer: {why}")]
     NoAnswer { why: String },
+    /// The request was not sent, because the destination knows this node as a former member.
+    #[error("says that this node was expelled or removed")]
+    Removed,
 }
 
 /// The reason why a call to a peer failed.
@@ -71,7 +74,9 @@ impl CallError {
     /// Returns true if the request certainly did not arrive.
     pub(crate) fn not_sent(&self) -> bool {
         match self {
-            CallError::Transport(e) => matches!(e.fault, TransportFault::NotSent { .. }),
+            CallError::Transport(e) => {
+                matches!(e.fault, TransportFault::NotSent { .. } | TransportFault::Removed)
+            }
             CallError::TooLong(_) => true,
             _ => false,
         }
@@ -102,13 +107,21 @@ impl Peers {
         request: &Request,
         timeout: Duration,
     ) -> Result<Response, CallError> {
+        // The transport learns of an expulsion a moment later. No log entry may reach the node in between.
+        if self.map.borrow().is_expelled(to) {
+            let fault = TransportFault::NotSent { why: "it was expelled".into() };
+            return Err(TransportError { node: to, fault }.into());
+        }
         let bytes = codec::encode_message(self.group.generation(), request)?;
         if bytes.len() > MAX_MESSAGE_BYTES {
             return Err(CallError::TooLong(bytes.len()));
         }
         let answer = self.transport.call(to, address, bytes.into());
-        let answer =
-            tokio::time::timeout(timeout, answer).await.map_err(|_| CallError::TimedOut(timeout))??;
+        let answer = tokio::time::timeout(timeout, answer).await.map_err(|_| CallError::TimedOut(timeout))?;
+        if matches!(answer, Err(TransportError { fault: TransportFault::Removed, .. })) {
+            self.group.record_fault(to, Fault::Removed);
+        }
+        let answer = answer?;
         if answer.len() > MAX_MESSAGE_BYTES {
             return Err(CallError::TooLong(answer.len()));
         }

@@ -10,8 +10,9 @@ use crate::node_requests::{NodeAnswer, NodeRequest};
 use crate::services::Services;
 use crate::view::api_role;
 use anyhow::Context;
-use holdfast_api::token::AdminToken;
+use holdfast_api::token::{AdminToken, Secret};
 use holdfast_cluster::{AccessCommand, ApiToken, Command, TokenHash, UnixSeconds};
+use holdfast_net::CaPin;
 use holdfast_types::Growing;
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,7 +73,13 @@ pub async fn sync_admin_token(services: Arc<Services>) -> anyhow::Result<()> {
     let mut settled = None;
     loop {
         let counts = maps.borrow_and_update().admin_token;
-        if let Some(hash) = counts {
+        if counts == Some(TokenHash::REVOKED) {
+            // The hash also signs console sessions, so the expelled node must not know it.
+            services.accepted.set_admin_hash(Secret::generate().hash());
+            if let Err(error) = replace_revoked(&services).await {
+                tracing::warn!(%error, "cannot replace the revoked admin token yet");
+            }
+        } else if let Some(hash) = counts {
             services.accepted.set_admin_hash(hash.0);
         }
         if settled != counts && (current(&services).is_some() || fetch(&services).await) {
@@ -84,6 +91,24 @@ pub async fn sync_admin_token(services: Arc<Services>) -> anyhow::Result<()> {
             ended.context("consensus has ended")?;
         }
     }
+}
+
+/// Creates the admin token that follows an expulsion, if this node leads.
+async fn replace_revoked(shared: &Arc<Shared>) -> anyhow::Result<()> {
+    if !shared.control.is_leader() {
+        return Ok(());
+    }
+    let map = shared.control.linearizable_map().await.context("the control plane has no majority")?;
+    if map.admin_token != Some(TokenHash::REVOKED) || map.is_expelled(shared.node) {
+        return Ok(());
+    }
+    let token =
+        AdminToken { pin: CaPin::from_certificate(shared.identity.authority()), secret: Secret::generate() };
+    let hash = TokenHash(token.secret.hash());
+    // Save it first, so that a power cut cannot leave a valid token that nobody has.
+    shared.with_dir(move |dir| dir.save_admin_token(&token)).await?;
+    shared.control.propose(Command::Access(AccessCommand::RotateAdminToken { hash })).await?;
+    Ok(())
 }
 
 /// Fetches the current admin token from other nodes. Returns true if the token was saved.

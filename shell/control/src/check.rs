@@ -190,6 +190,7 @@ mod tests {
                 failure_domain: Default::default(),
                 key: KeyHash::default(),
                 maintenance_since: None,
+                is_expelled: false,
                 capabilities: None,
                 guard: None,
                 witness: Default::default(),

@@ -5,7 +5,7 @@ use crate::services::Services;
 use crate::{RETRY_DELAY, Shared, disk_reports, proposals, sessions};
 use anyhow::Context;
 use holdfast_cluster::{ClusterMap, Command, CommandResult, NodeCommand};
-use holdfast_data::{Order, Peers, Report};
+use holdfast_data::{Order, Report};
 use holdfast_engine::{EngineEvent, Input};
 use holdfast_net::Purpose;
 use holdfast_replication::ReplicationEvent;
@@ -19,10 +19,10 @@ use tokio::sync::mpsc;
 /// Sends every new cluster map and every change of peer addresses to the data thread.
 pub async fn forward_maps(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut maps = shared.control.map();
-    let mut known = Peers::default();
+    let mut known = BTreeMap::new();
     loop {
         let map = maps.borrow_and_update().clone();
-        let peers = Peers { addresses: data_addresses(&map), removed: map.removed_nodes().collect() };
+        let peers = data_addresses(&map);
         if peers != known {
             known = peers.clone();
             shared.data.order(Order::Peers(peers));
@@ -34,7 +34,7 @@ pub async fn forward_maps(shared: Arc<Shared>) -> anyhow::Result<()> {
 
 fn data_addresses(map: &ClusterMap) -> BTreeMap<NodeId, SocketAddr> {
     let data = |address: &str| Purpose::Data.address(address.parse().ok()?);
-    map.nodes.values().filter_map(|n| Some((n.id, data(&n.address)?))).collect()
+    map.members().filter_map(|n| Some((n.id, data(&n.address)?))).collect()
 }
 
 /// Handles reports from the engine on the data thread.

@@ -42,8 +42,8 @@ fn changes(map: &ClusterMap, group: &ControlMetrics, forgetful: &BTreeSet<NodeId
     let again = forgetful.iter().filter(|n| map.nodes.contains_key(n) && !joined(n));
     let members = group.voters.iter().chain(&group.learners);
     Changes {
-        admit: outside.chain(to_vote).chain(again).copied().collect(),
-        remove: members.filter(|n| map.was_removed(**n)).copied().collect(),
+        admit: outside.chain(to_vote).chain(again).copied().filter(|n| !map.is_expelled(*n)).collect(),
+        remove: members.filter(|n| map.is_former_member(**n)).copied().collect(),
     }
 }
 
@@ -60,7 +60,7 @@ pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
         let map = maps.borrow_and_update().clone();
         let group = shared.control.metrics();
         let changes = changes(&map, &group, &forgetful.borrow_and_update());
-        if group.is_leader {
+        if group.is_leader && !map.is_expelled(shared.node) {
             // Remove voters before adding any, because a dead voter makes a majority harder to reach.
             for node in &changes.remove {
                 match shared.control.remove_voter(*node).await {

@@ -13,6 +13,7 @@ use anyhow::Context;
 use futures::future::join_all;
 use holdfast_cluster::{ClusterMap, Command, NodeCommand};
 use holdfast_consensus::blocking;
+use holdfast_events::NodeEvent;
 use holdfast_net::{Member, MovedNodes, Roster};
 use holdfast_types::NodeId;
 use serde::{Deserialize, Serialize};
@@ -52,15 +53,24 @@ impl Announcement {
 /// Builds the roster from a cluster map.
 pub fn roster(map: &ClusterMap) -> Roster {
     let member = |n: &holdfast_cluster::Node| Member { address: n.address.clone(), key: n.key };
-    let members = map.nodes.values().map(|n| (n.id, member(n))).collect();
+    let members = map.members().map(|n| (n.id, member(n))).collect();
     Roster { version: map.version, next_node: map.next_node, members }
 }
 
-/// Sets the initial roster from the cluster map, or from `members.json` if the map is empty.
+/// Returns true if `map` is older than the saved roster, or than this node's admission. A node passes through such maps
+/// while it replays the log, and they may list keys that have since been revoked.
+fn is_outdated(map: &ClusterMap, saved: &Roster, me: NodeId) -> bool {
+    map.version < saved.version || map.next_node <= me.0
+}
+
+/// Sets the initial roster from the cluster map, or from `members.json` if that is newer.
 pub fn init_roster(shared: &Shared) -> anyhow::Result<()> {
     let map = shared.map();
-    let known = if map.nodes.is_empty() { shared.dir.load_members()? } else { Some(roster(&map)) };
-    let known = known.unwrap_or_default();
+    let known = match shared.dir.load_members() {
+        Ok(Some(saved)) if is_outdated(&map, &saved, shared.node) => saved,
+        Err(error) if map.nodes.is_empty() => return Err(error.into()),
+        _ => roster(&map),
+    };
     shared.peers.rpc().look_for(MovedNodes::new(
         &known,
         (shared.node, shared.config.address),
@@ -78,8 +88,14 @@ pub async fn follow_map(shared: Arc<Shared>) -> anyhow::Result<()> {
     loop {
         let map = maps.borrow_and_update().clone();
         let known = roster(&map);
-        let changed = (known.next_node, &known.members) != (saved.next_node, &saved.members);
-        if changed && !map.nodes.is_empty() {
+        let changed =
+            saved.version == 0 || (known.next_node, &known.members) != (saved.next_node, &saved.members);
+        if changed && !is_outdated(&map, &saved, shared.node) {
+            let before = shared.identity.members().roster().unwrap_or_default();
+            for &node in before.members.keys().filter(|node| **node != shared.node && map.is_expelled(**node))
+            {
+                shared.events.record(NodeEvent::ShutOut { node });
+            }
             // Use the new roster even if saving it fails. A node that later starts from an outdated
             // `members.json` requests a newer roster as soon as an unknown peer connects.
             shared.identity.members().set(known.clone());
@@ -129,8 +145,10 @@ pub async fn announce_through_members(shared: &Shared, announcement: &Announceme
 
 /// Returns a roster from another node, in which every node that has run keeps its entry from `map`.
 ///
-/// The sender may have been removed while this node was away. It must not lock out the remaining members.
+/// The sender may have been removed while this node was away. It must not lock out the remaining members,
+/// or bring back former ones.
 fn keeping_known_members(mut newer: Roster, map: &ClusterMap) -> Roster {
+    newer.members.retain(|node, _| !map.is_former_member(*node));
     for (node, known) in roster(map).members {
         let has_run = map.nodes.get(&node).is_some_and(|node| node.incarnation.0 > 0);
         if has_run && newer.members.get(&node).is_none_or(|member| member.key != known.key) {

@@ -99,7 +99,7 @@ async fn probe(services: &Services) {
     let probes = services.network_check.probes.get_or_init(new);
     let peers = || {
         let map = services.map();
-        let others = map.nodes.values().filter(|node| node.id != services.node);
+        let others = map.members().filter(|node| node.id != services.node);
         others.filter_map(|node| Some((node.id, node.address.parse().ok()?))).collect()
     };
     let look = async {
@@ -158,7 +158,7 @@ async fn round(services: &Arc<Services>) {
     let (map, mut secret) = (services.map(), [0; 32]);
     pin::random(&mut secret);
     let (key, topology) = (Key::new(secret), topology(&map));
-    let all = BTreeSet::from_iter(map.nodes.keys().copied());
+    let all = BTreeSet::from_iter(map.members().map(|node| node.id));
     let probing = if map.networks.is_empty() { BTreeSet::new() } else { all.clone() };
     let read = |reply| if let CheckReply::Listening(networks) = reply { Some(networks) } else { None };
     let listening = ask(services, probing, REPORT_TIMEOUT, |_| CheckRequest::Listen(key), read).await;
@@ -236,7 +236,7 @@ fn table(services: &Services) -> NetworkCheck {
                 .collect(),
         }
     };
-    let hosts = map.nodes.values().map(host).collect();
+    let hosts = map.members().map(host).collect();
     NetworkCheck { round: judge.rounds(), networks: map.networks.keys().cloned().collect(), hosts, faults }
 }
 

@@ -35,7 +35,7 @@ pub async fn work_for_peers(
         let services = services.clone();
         tokio::spawn(async move {
             match work {
-                PeerWork::Request { from, reply, .. } if services.map().was_removed(from) => {
+                PeerWork::Request { from, reply, .. } if services.map().is_former_member(from) => {
                     drop(reply.send(refusal_reply()));
                 }
                 PeerWork::Request { request, reply, .. } => {

@@ -89,6 +89,7 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         E::NodeAnswers { node } => {
             return (Refused, format!("stop it first: `holdfast node stop {node}`"));
         }
+        E::NodeExpelled(_) => (Refused, "reinstall its host, and join it as a new node"),
         E::NodeInUse { .. } => (
             Refused,
             "its copies are rebuilt once it has been down for a while, if nodes without a copy have space; \

@@ -80,7 +80,7 @@ pub fn node(
         id: node.id.0,
         name: node.name.clone(),
         address: node.address.clone(),
-        state: node_state(node.state),
+        state: if node.is_expelled { api_nodes::NodeState::Expelled } else { node_state(node.state) },
         leader: leader == Some(node.id) && node.state.is_responsive(),
         voter: voters.contains(&node.id),
         failure_domain: node.failure_domain.clone(),
@@ -268,7 +268,7 @@ pub fn urls(map: &ClusterMap, name: &str, ports: Ports) -> Vec<VolumeUrls> {
         iscsi: format!("iscsi://{}:{}/{}{name}/0", host(&n.address), ports.iscsi, holdfast_iscsi::IQN_PREFIX),
         nbd: format!("nbd://{}:{}/{name}", host(&n.address), ports.nbd),
     };
-    map.nodes.values().map(url).collect()
+    map.members().map(url).collect()
 }
 
 /// This node's connectivity to the other nodes, based on received heartbeats.

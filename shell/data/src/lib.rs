@@ -33,7 +33,7 @@ use holdfast_store::{OpenError, OpenReport};
 use holdfast_types::{
     ConnectionId, DiskId, Duration, NodeId, ProcessId, SegmentCommand, SegmentKey, SessionId, Time,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -92,15 +92,6 @@ pub enum Report {
     Event(EngineEvent),
 }
 
-/// The other nodes, according to the cluster map.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Peers {
-    /// The address of each node's data listener.
-    pub addresses: BTreeMap<NodeId, SocketAddr>,
-    /// Nodes that were removed from the cluster. Their frames are rejected.
-    pub removed: BTreeSet<NodeId>,
-}
-
 /// A command from the control thread to the data thread.
 pub enum Order {
     /// An input for the engine.
@@ -127,7 +118,7 @@ pub enum Order {
         closed: oneshot::Receiver<()>,
     },
     /// Replaces the set of peers.
-    Peers(Peers),
+    Peers(BTreeMap<NodeId, SocketAddr>),
     /// Answers at once, which shows that the thread works.
     Probe(oneshot::Sender<()>),
     /// Asks for [`Engine::is_logged_in`].

@@ -5,7 +5,7 @@
 //! link is up while both of its connections are up. The link is re-established when the heartbeats select a
 //! different route to the peer.
 
-use crate::{Peers, inbox::Inbox};
+use crate::inbox::Inbox;
 use bytes::Bytes;
 use holdfast_engine::{Input, Lane};
 use holdfast_net::{
@@ -15,7 +15,7 @@ use holdfast_net::{
 use holdfast_replication::wire::Frame;
 use holdfast_types::NodeId;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -35,8 +35,6 @@ pub struct Links {
     identity: Identity,
     inbox: Rc<Inbox>,
     peers: BTreeMap<NodeId, Peer>,
-    /// Nodes that were removed from the cluster. Their incoming connections are closed at the next frame.
-    removed: Rc<RefCell<BTreeSet<NodeId>>>,
 }
 
 struct Peer {
@@ -65,19 +63,19 @@ fn lane_index(lane: Lane) -> usize {
 
 impl Links {
     pub fn new(identity: Identity, inbox: Rc<Inbox>) -> Self {
-        Self { identity, inbox, peers: BTreeMap::new(), removed: Rc::default() }
+        Self { identity, inbox, peers: BTreeMap::new() }
     }
 
     /// Accepts peer connections on `listener` and receives their frames until the thread exits.
     pub fn serve(&self, listener: Listener) {
-        let (inbox, removed) = (self.inbox.clone(), self.removed.clone());
+        let inbox = self.inbox.clone();
         tokio::task::spawn_local(async move {
             let newest = Rc::<LatestConnections>::default();
             for number in 0.. {
                 let accepted = listener.accept().await;
                 if PURPOSES.contains(&accepted.purpose) {
-                    let (inbox, removed, newest) = (inbox.clone(), removed.clone(), newest.clone());
-                    tokio::task::spawn_local(receive(accepted, number, newest, removed, inbox));
+                    let (inbox, newest) = (inbox.clone(), newest.clone());
+                    tokio::task::spawn_local(receive(accepted, number, newest, inbox));
                 }
             }
         });
@@ -85,9 +83,7 @@ impl Links {
 
     /// Dials new peers and peers with a changed address, and disconnects from peers that are no longer
     /// listed.
-    pub fn set_peers(&mut self, peers: Peers) {
-        self.removed.replace(peers.removed);
-        let mut peers = peers.addresses;
+    pub fn set_peers(&mut self, mut peers: BTreeMap<NodeId, SocketAddr>) {
         peers.remove(&self.identity.node());
         self.peers.retain(|node, peer| {
             let keep = peers.get(node) == Some(&peer.address);
@@ -149,18 +145,11 @@ type LatestConnections = RefCell<BTreeMap<(NodeId, bool), u64>>;
 /// Receives a peer's frames until the connection closes or the peer replaces it. Late frames on a replaced
 /// connection are dropped. They would be out of order, because the peer resends all unacknowledged messages
 /// on the new connection.
-async fn receive(
-    accepted: Accepted,
-    number: u64,
-    newest: Rc<LatestConnections>,
-    removed: Rc<RefCell<BTreeSet<NodeId>>>,
-    inbox: Rc<Inbox>,
-) {
+async fn receive(accepted: Accepted, number: u64, newest: Rc<LatestConnections>, inbox: Rc<Inbox>) {
     let (node, is_io) = (accepted.node, accepted.purpose == Purpose::Data);
     let mut reader = FrameReader::new(accepted.stream);
     loop {
         match reader.read().await {
-            Ok(Some(_)) if removed.borrow().contains(&node) => break,
             // Every connection starts with an empty frame. Record this connection as the peer's latest of its
             // kind, unless a later connection has overtaken that frame.
             Ok(Some(_)) if newest.borrow().get(&(node, is_io)).is_some_and(|latest| *latest > number) => {

@@ -95,6 +95,8 @@ pub enum Rejection {
     /// The peer's member list has no entry with this node's ID and key.
     #[error("it does not know this node as a member, or has a different key for it")]
     NotAMember,
+    #[error("this node was expelled or removed from the cluster")]
+    Removed,
     /// The peer uses another protocol version.
     #[error("it speaks version {0} of the protocol; run the same version of Holdfast on every node")]
     Version(u16),
@@ -114,6 +116,7 @@ pub async fn connect(
     purpose: Purpose,
     incarnation: ProcessIncarnation,
 ) -> Result<NodeStream, ConnectError> {
+    check_not_removed(identity, to, address)?;
     let attempt = Attempt { node: to, address };
     let socket = timeout(CONNECT_TIMEOUT, TcpStream::connect(address))
         .await
@@ -122,6 +125,18 @@ pub async fn connect(
     let socket = between_nodes(socket).map_err(|e| attempt.network(e))?;
     let hello = Hello { purpose, node: identity.node(), incarnation, path: PeerPath::Direct };
     connect_over(identity, to, address, socket, hello).await
+}
+
+/// Refuses to contact a former member. Its address may belong to an intruder, or to a new node.
+pub(crate) fn check_not_removed(
+    identity: &Identity,
+    node: NodeId,
+    address: SocketAddr,
+) -> Result<(), ConnectError> {
+    match identity.members().roster().is_some_and(|roster| roster.has_removed(node)) {
+        true => Err(Attempt { node, address }.mismatch(PeerMismatch::NotAMember)),
+        false => Ok(()),
+    }
 }
 
 /// Performs the handshake with node `to` over an already connected `socket`.
@@ -167,9 +182,13 @@ impl Attempt {
         let mut answer = [0; ANSWER_BYTES];
         stream.read_exact(&mut answer).await.map_err(|e| self.tls(e))?;
         match HelloResponse::decode(&answer) {
-            Some(HelloResponse::Welcome) => Ok(NodeStream::new(tokio_rustls::TlsStream::Client(stream))),
+            Some(HelloResponse::Welcome) => Ok(NodeStream::new(
+                tokio_rustls::TlsStream::Client(stream),
+                identity.members().admit(self.node, key),
+            )),
             Some(HelloResponse::OtherVersion(v)) => Err(self.refused(Rejection::Version(v))),
             Some(HelloResponse::OtherNode) => Err(self.refused(Rejection::OtherNode)),
+            Some(HelloResponse::Removed) => Err(self.refused(Rejection::Removed)),
             Some(HelloResponse::NotAMember) => Err(self.refused(Rejection::NotAMember)),
             Some(HelloResponse::Garbage | HelloResponse::Unreachable) | None => {
                 Err(self.refused(Rejection::Garbled))

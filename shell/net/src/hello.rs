@@ -166,6 +166,8 @@ pub enum HelloResponse {
     NotAMember,
     /// The relay cannot forward the connection to the requested node.
     Unreachable,
+    /// The connecting node was expelled or removed.
+    Removed,
 }
 
 impl HelloResponse {
@@ -177,6 +179,7 @@ impl HelloResponse {
             HelloResponse::Garbage => (3, WIRE_VERSION),
             HelloResponse::NotAMember => (4, WIRE_VERSION),
             HelloResponse::Unreachable => (5, WIRE_VERSION),
+            HelloResponse::Removed => (6, WIRE_VERSION),
         };
         let v = version.to_le_bytes();
         [ANSWER_MAGIC[0], ANSWER_MAGIC[1], ANSWER_MAGIC[2], ANSWER_MAGIC[3], v[0], v[1], code, 0]
@@ -194,6 +197,7 @@ impl HelloResponse {
             3 => Some(HelloResponse::Garbage),
             4 => Some(HelloResponse::NotAMember),
             5 => Some(HelloResponse::Unreachable),
+            6 => Some(HelloResponse::Removed),
             _ => None,
         }
     }
@@ -243,6 +247,7 @@ mod tests {
             HelloResponse::Garbage,
             HelloResponse::NotAMember,
             HelloResponse::Unreachable,
+            HelloResponse::Removed,
         ];
         for answer in all {
             assert_eq!(HelloResponse::decode(&answer.encode()), Some(answer));

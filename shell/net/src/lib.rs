@@ -6,12 +6,13 @@
 //! - Frames arrive complete and in order, or not at all.
 //! - An unauthenticated, malformed or silent connection uses bounded resources for a bounded time.
 //!
-//! As an exception, a removed node may connect for [`Purpose::Control`], so that it can learn of its removal.
+//! A stream fails as soon as the roster no longer accepts its peer. A removed node learns only of its removal.
 //!
 //! This crate does not retry, adds no keepalive beyond TCP's, and does not interpret frames.
 #![deny(unsafe_code)]
 
 pub mod activation;
+mod admission;
 pub mod ca;
 pub mod connect;
 pub mod console_certificate;

@@ -13,7 +13,6 @@ use crate::roster::{Membership, key_of};
 use crate::stream::between_nodes;
 use crate::{Identity, NodeStream, name, relay};
 use holdfast_types::{NodeId, PeerPath, ProcessIncarnation};
-use rustls_pki_types::CertificateDer;
 use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
@@ -169,10 +168,13 @@ async fn handshake(socket: TcpStream, identity: &Identity) -> Result<Accepted, R
     }
     let mut bytes = [0; HELLO_BYTES];
     stream.read_exact(&mut bytes).await.map_err(|e| refusal(&e))?;
+    let key = key_of(&certificate);
     let (answer, result) = match Hello::decode(&bytes) {
-        Ok(hello) if hello.node == node => match membership_refusal(identity, &certificate, &hello).await {
-            None => (HelloResponse::Welcome, Ok(hello)),
-            Some(refusal) => (HelloResponse::NotAMember, Err(refusal)),
+        Ok(hello) if hello.node == node => match identity.members().membership(node, key).await {
+            Membership::Member => (HelloResponse::Welcome, Ok(hello)),
+            Membership::Removed => (HelloResponse::Removed, Err(RefusalReason::NotAMember)),
+            Membership::Unknown => (HelloResponse::NotAMember, Err(RefusalReason::NotAMember)),
+            Membership::OtherKey => (HelloResponse::NotAMember, Err(RefusalReason::OtherKey)),
         },
         Ok(_) => (HelloResponse::OtherNode, Err(RefusalReason::OtherNode)),
         Err(BadHello::Version(_)) => {
@@ -185,25 +187,10 @@ async fn handshake(socket: TcpStream, identity: &Identity) -> Result<Accepted, R
     stream.write_all(&answer.encode()).await.map_err(|e| refusal(&e))?;
     stream.flush().await.map_err(|e| refusal(&e))?;
     let hello = result?;
-    let stream = NodeStream::new(tokio_rustls::TlsStream::Server(stream));
+    let stream =
+        NodeStream::new(tokio_rustls::TlsStream::Server(stream), identity.members().admit(node, key));
     let Hello { purpose, incarnation, path, .. } = hello;
     Ok(Accepted { node, purpose, incarnation, path, stream })
-}
-
-/// Checks the peer against the roster. Returns the reason to reject it, if any.
-async fn membership_refusal(
-    identity: &Identity,
-    certificate: &CertificateDer<'_>,
-    hello: &Hello,
-) -> Option<RefusalReason> {
-    match identity.members().membership(hello.node, key_of(certificate)).await {
-        Membership::Member => None,
-        // Accept control connections from a removed node, so that it learns of its removal. The control plane
-        // tells the node when it rejects its requests.
-        Membership::Removed if hello.purpose == Purpose::Control => None,
-        Membership::Removed | Membership::Unknown => Some(RefusalReason::NotAMember),
-        Membership::OtherKey => Some(RefusalReason::OtherKey),
-    }
 }
 
 fn refusal(error: &io::Error) -> RefusalReason {

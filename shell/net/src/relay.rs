@@ -8,7 +8,7 @@
 //! no problem, for example just after a daemon starts or if a port is blocked. The connection then uses a
 //! relay on its own initiative, which is called a detour.
 
-use crate::connect::{CONNECT_TIMEOUT, ConnectError, ConnectStage, connect, connect_over};
+use crate::connect::{CONNECT_TIMEOUT, ConnectError, ConnectStage, check_not_removed, connect, connect_over};
 use crate::hello::{ANSWER_BYTES, Hello, HelloResponse, Purpose};
 use crate::paths::Route;
 use crate::stream::{configure, relayed};
@@ -114,6 +114,7 @@ pub async fn dial_relayed(
     address: SocketAddr,
     purpose: Purpose,
 ) -> Result<Dialled, ConnectError> {
+    check_not_removed(identity, to, address)?;
     let mut attempts = JoinSet::new();
     let mut candidates = relays(identity, to, purpose).into_iter();
     loop {

@@ -6,11 +6,12 @@
 //! A roster can be stale: a node that was down does not know the hosts that joined in the meantime. An
 //! unknown peer therefore waits briefly, so that the node can refresh its roster from known members.
 
+use crate::admission::Admission;
 use holdfast_types::{KeyHash, NodeId};
 use rustls_pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
@@ -30,7 +31,7 @@ pub struct Roster {
     /// The next node ID to be assigned. A node with this or a higher ID counts as unknown rather than
     /// removed.
     pub next_node: u16,
-    /// Every node that was admitted and not removed.
+    /// Every node that was admitted, and neither expelled nor removed.
     pub members: BTreeMap<NodeId, Member>,
 }
 
@@ -56,12 +57,18 @@ pub enum Membership {
 }
 
 impl Roster {
+    /// Returns true for a former member. The roster from a join has version zero and cannot tell, because it may lack
+    /// a node that joined at the same time.
+    pub fn has_removed(&self, node: NodeId) -> bool {
+        self.version > 0 && (1..self.next_node).contains(&node.0) && !self.members.contains_key(&node)
+    }
+
     /// Returns the membership status of `node` with `key`.
     pub fn membership(&self, node: NodeId, key: KeyHash) -> Membership {
         match self.members.get(&node) {
             Some(member) if member.key == key => Membership::Member,
             Some(_) => Membership::OtherKey,
-            None if (1..self.next_node).contains(&node.0) => Membership::Removed,
+            None if self.has_removed(node) => Membership::Removed,
             None => Membership::Unknown,
         }
     }
@@ -91,18 +98,37 @@ pub struct Members(Arc<Inner>);
 struct Inner {
     roster: watch::Sender<Option<Arc<Roster>>>,
     unknown_peer: Notify,
+    /// The admissions of the open connections. The lock also orders a new connection and a new roster.
+    admitted: Mutex<Vec<Weak<Admission>>>,
 }
 
 impl Default for Members {
     fn default() -> Self {
-        Self(Arc::new(Inner { roster: watch::channel(None).0, unknown_peer: Notify::new() }))
+        Self(Arc::new(Inner {
+            roster: watch::channel(None).0,
+            unknown_peer: Notify::new(),
+            admitted: Mutex::default(),
+        }))
     }
 }
 
 impl Members {
-    /// Replaces the current roster.
+    /// Replaces the current roster, and ends the connections to the peers that it rejects.
     pub fn set(&self, roster: Roster) {
+        let admitted = self.0.admitted.lock().unwrap_or_else(PoisonError::into_inner);
+        admitted.iter().filter_map(Weak::upgrade).for_each(|admission| admission.review(&roster));
         self.0.roster.send_replace(Some(Arc::new(roster)));
+    }
+
+    /// Registers a connection to a verified peer.
+    pub(crate) fn admit(&self, node: NodeId, key: KeyHash) -> Arc<Admission> {
+        let admission = Arc::new(Admission::new(node, key));
+        let mut admitted = self.0.admitted.lock().unwrap_or_else(PoisonError::into_inner);
+        admitted.retain(|other| other.strong_count() > 0);
+        admitted.push(Arc::downgrade(&admission));
+        // The roster may have changed during the handshake.
+        self.roster().iter().for_each(|roster| admission.review(roster));
+        admission
     }
 
     /// Returns the current roster, if one has been set.

@@ -4,10 +4,12 @@
 //! The TLS library reads only 4 KiB at a time, so the socket is buffered. A single system call then fetches
 //! all available data.
 
+use crate::admission::{Admission, Half};
 use crate::tcp_info::{self, Delivery};
 use rustix::net::sockopt;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf, ReadHalf, WriteHalf};
@@ -47,16 +49,19 @@ pub(crate) enum Wire {
 pub(crate) type Socket = BufReader<Wire>;
 
 /// A verified stream to a node of this cluster.
-pub struct NodeStream(TlsStream<Socket>);
+pub struct NodeStream {
+    tls: TlsStream<Socket>,
+    admission: Arc<Admission>,
+}
 
 impl NodeStream {
-    pub(crate) fn new(stream: impl Into<TlsStream<Socket>>) -> Self {
-        Self(stream.into())
+    pub(crate) fn new(stream: impl Into<TlsStream<Socket>>, admission: Arc<Admission>) -> Self {
+        Self { tls: stream.into(), admission }
     }
 
     /// Returns what the kernel has sent and the peer has acknowledged, or `None` for a relayed connection.
     pub fn delivery(&self) -> Option<Delivery> {
-        match self.0.get_ref().0.get_ref() {
+        match self.tls.get_ref().0.get_ref() {
             Wire::Tcp(socket) => tcp_info::delivery(socket).ok(),
             Wire::Relayed(_) => None,
         }
@@ -148,33 +153,34 @@ impl AsyncWrite for Wire {
 }
 
 impl AsyncRead for NodeStream {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buf)
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let Self { tls, admission } = self.get_mut();
+        admission.poll(Half::Read, cx, |cx| Pin::new(tls).poll_read(cx, buf))
     }
 }
 
 impl AsyncWrite for NodeStream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, buf)
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        let Self { tls, admission } = self.get_mut();
+        admission.poll(Half::Write, cx, |cx| Pin::new(tls).poll_write(cx, buf))
     }
     fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write_vectored(cx, bufs)
+        let Self { tls, admission } = self.get_mut();
+        admission.poll(Half::Write, cx, |cx| Pin::new(tls).poll_write_vectored(cx, bufs))
     }
     fn is_write_vectored(&self) -> bool {
-        self.0.is_write_vectored()
+        self.tls.is_write_vectored()
     }
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Self { tls, admission } = self.get_mut();
+        admission.poll(Half::Write, cx, |cx| Pin::new(tls).poll_flush(cx))
     }
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Self { tls, admission } = self.get_mut();
+        admission.poll(Half::Write, cx, |cx| Pin::new(tls).poll_shutdown(cx))
     }
 }

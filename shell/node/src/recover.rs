@@ -243,7 +243,7 @@ impl StoppedNode {
     /// Returns the other nodes that must be declared lost or surviving: all voters, and all nodes that have
     /// ever run.
     pub fn others(&self) -> impl Iterator<Item = NodeId> {
-        let ran = self.map().nodes.values().filter(|n| n.incarnation.0 > 0).map(|n| n.id);
+        let ran = self.map().members().filter(|n| n.incarnation.0 > 0).map(|n| n.id);
         let mut all: BTreeSet<NodeId> = ran.chain(self.voters()).collect();
         all.remove(&self.node);
         all.into_iter()

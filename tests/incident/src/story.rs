@@ -5,7 +5,7 @@ use crate::narrator::Narrator;
 use crate::site::{SCRIPTS, Site, list, text};
 use crate::table::Table;
 use holdfast_tests::guard::{authors, lineage};
-use holdfast_tests::hosts::Cut;
+use holdfast_tests::hosts::{Cut, address};
 use holdfast_tests::wait::{LIMIT, holds_within};
 use holdfast_tests::{until, wait_for};
 use std::fs;
@@ -20,6 +20,8 @@ const STEPS: &[fn(&mut Story)] = &[
     Story::boot_again,
     Story::quarantine_the_job,
     Story::diagnose,
+    Story::expel_the_hosts,
+    Story::reset_the_trust,
     Story::count_lost_writes,
 ];
 
@@ -272,8 +274,45 @@ impl Story {
         self.table.add("Causes found in the logs", "by hand, weeks later", now, found.len() == parts.len());
     }
 
+    /// Returns the infected hosts that the cluster can spare. Two hosts must remain.
+    fn expelled(&self) -> &'static [usize] {
+        &INFECTED[..INFECTED.len().min(self.site.cluster().size() - 2)]
+    }
+
+    fn expel_the_hosts(&mut self) {
+        self.narrator.announce("The intruder had root's rights, so the operator expels the infected hosts.");
+        for &host in self.expelled() {
+            self.wait_in_sync();
+            self.guests.iter_mut().for_each(Guest::look);
+            self.show(DESK, &format!("holdfast node expel node-{host} --yes"));
+            let places = VMS
+                .map(|vm| format!("{vm} runs on node-{}", self.site.cluster().wait_vm_runs(vm, Some(host))));
+            guests::wait_writing(&mut self.guests);
+            self.narrator.say(format!("{}.", places.join(", and ")));
+        }
+        for host in &INFECTED[self.expelled().len()..] {
+            self.narrator
+                .say(format!("node-{host} must wait for a new host, because the majority needs it."));
+        }
+    }
+
+    fn reset_the_trust(&mut self) {
+        self.narrator.announce("The operator replaces all keys and tokens, while the VMs run.");
+        self.show(DESK, "holdfast trust reset --yes");
+        let cluster = self.site.cluster();
+        let has_access = |host: usize| {
+            let token = cluster.dir(host).join("admin.token");
+            let remote =
+                ["token", "create", "--node", &address(DESK), "--token-file", &token.to_string_lossy()];
+            cluster.try_cli(host, &remote).is_ok() || cluster.try_cli(host, &["token", "create"]).is_ok()
+        };
+        assert!(has_access(DESK), "the operator is locked out");
+        let kept = self.expelled().iter().filter(|host| has_access(**host)).count();
+        let now = format!("{kept} of {}", self.expelled().len());
+        self.table.add("Expelled hosts that kept access", "unknown", now, kept == 0);
+    }
+
     fn count_lost_writes(&mut self) {
-        self.wait_in_sync();
         guests::wait_verified(&mut self.guests);
         let [lost, writes] =
             [Guest::lost, Guest::writes].map(|count| self.guests.iter().map(count).sum::<u64>());

@@ -1,4 +1,5 @@
 //! Tests of the threat model in docs/manual/security.md, with real daemons.
 
+mod expel;
 mod local_accounts;
 mod paths;

@@ -60,6 +60,7 @@ pub(crate) fn check(map: &ClusterMap) {
     }
     for node in map.nodes.values() {
         assert!(node.incarnation.0 <= node.highest_incarnation, "no run that was not given out");
+        assert!(!(node.is_expelled && node.state.is_responsive()), "an expelled node never returns");
         assert!(node.id.0 < map.next_node, "numbers are never reused");
     }
 }

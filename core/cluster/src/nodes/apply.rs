@@ -1,5 +1,6 @@
 //! Command handlers for the life cycle of nodes, from admission to removal.
 
+use super::expel::{check_not_expelled, yielding_name};
 use crate::apply::{Changed, Outcome, check_limit, check_name, check_path, set};
 use crate::{
     ClusterMap, CommandError, DEFAULT_POOL, Format, MAX_NODES, NameFault, NewNode, Node, NodeService,
@@ -56,7 +57,7 @@ pub(crate) fn check_new(map: &ClusterMap, new: &NewNode) -> Result<(), CommandEr
     check_path("address", &new.address)?;
     // Node IDs are never reused, so the limit also counts removed nodes.
     check_limit("nodes", usize::from(map.next_node) - 1, MAX_NODES)?;
-    match map.node_named(&new.name) {
+    match map.node_named(&new.name).filter(|_| yielding_name(map, &new.name).is_none()) {
         Some(_) => Err(CommandError::NameTaken { what: ObjectType::Node, name: new.name.clone() }),
         None => Ok(()),
     }
@@ -64,6 +65,11 @@ pub(crate) fn check_new(map: &ClusterMap, new: &NewNode) -> Result<(), CommandEr
 
 /// Admits a node that the caller has already validated.
 pub(crate) fn admit(map: &mut ClusterMap, new: NewNode) -> NodeId {
+    if let Some((expelled, name)) = yielding_name(map, &new.name)
+        && let Some(node) = map.nodes.get_mut(&expelled)
+    {
+        node.name = name;
+    }
     let id = NodeId(map.next_node);
     map.next_node += 1;
     map.nodes.insert(id, Node::new(id, new));
@@ -72,6 +78,7 @@ pub(crate) fn admit(map: &mut ClusterMap, new: NewNode) -> NodeId {
 
 pub(crate) fn started(map: &mut ClusterMap, node: NodeId, boot_nonce: u64, address: String) -> Outcome {
     check_path("address", &address)?;
+    check_not_expelled(map, node)?;
     let n = find(map, node)?;
     if n.incarnation != ProcessIncarnation(0) && n.boot_nonce == boot_nonce {
         return Ok((SingleResult::Incarnation(n.incarnation), Changed::No));
@@ -220,6 +227,7 @@ fn set_state(
     incarnation: ProcessIncarnation,
     state: NodeState,
 ) -> Outcome {
+    check_not_expelled(map, node)?;
     let n = current(map, node, incarnation)?;
     let changed = if n.state == state { Changed::No } else { Changed::Yes };
     enter(n, state);

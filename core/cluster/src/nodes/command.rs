@@ -57,6 +57,9 @@ pub enum NodeCommand {
     Lost { node: NodeId, accept_loss: bool },
     /// Removes a node permanently. Fails while the node responds or its disks hold copies. A retry succeeds.
     Remove { node: NodeId },
+    /// Revokes a node's key, whether it responds or not, and fails its disks as `Lost` does. Also revokes every token
+    /// that can change the cluster. A retry succeeds.
+    Expel { node: NodeId, accept_loss: bool, now: UnixSeconds },
 }
 
 impl NodeCommand {
@@ -81,6 +84,7 @@ impl NodeCommand {
             Self::ReportGuard { node, summary } => set(&mut nodes::find(map, node)?.guard, Some(summary)),
             Self::ReportWitness { node, report } => set(&mut nodes::find(map, node)?.witness, report),
             Self::Lost { node, accept_loss } => lost::node(map, node, accept_loss),
+            Self::Expel { node, accept_loss, now } => nodes::expel::expel(map, node, accept_loss, now),
             Self::Remove { node } => nodes::remove(map, node),
         }
     }

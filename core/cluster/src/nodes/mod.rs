@@ -2,6 +2,7 @@
 
 pub(crate) mod apply;
 pub(crate) mod command;
+pub(crate) mod expel;
 pub(crate) mod record;
 pub(crate) mod service;
 

@@ -37,6 +37,8 @@ pub struct Node {
     pub guard: Option<Growing<GuardSummary>>,
     /// The node's last report as a witness of other hosts.
     pub witness: Growing<WitnessReport>,
+    /// True if the node was expelled. It never becomes responsive again, and only its copies keep it in the map.
+    pub is_expelled: bool,
 }
 
 impl Node {
@@ -55,6 +57,7 @@ impl Node {
             outages: 0,
             failure_domain: None,
             maintenance_since: None,
+            is_expelled: false,
             capabilities: None,
             guard: None,
             witness: Growing::default(),
@@ -183,9 +186,18 @@ impl ClusterMap {
         (1..self.next_node).contains(&node.0) && !self.nodes.contains_key(&node)
     }
 
-    /// Returns the IDs of all removed nodes.
-    pub fn removed_nodes(&self) -> impl Iterator<Item = NodeId> {
-        (1..self.next_node).map(NodeId).filter(|node| self.was_removed(*node))
+    pub fn is_expelled(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|node| node.is_expelled)
+    }
+
+    /// Returns true if the node was expelled or removed. Other nodes neither tell it nor believe it anything.
+    pub fn is_former_member(&self, node: NodeId) -> bool {
+        self.is_expelled(node) || self.was_removed(node)
+    }
+
+    /// Returns the nodes that are not expelled.
+    pub fn members(&self) -> impl Iterator<Item = &Node> + Clone {
+        self.nodes.values().filter(|node| !node.is_expelled)
     }
 
     /// Returns the number of segments that each node owns.

@@ -269,7 +269,7 @@ fn is_freeing_space(map: &ClusterMap, plan: &ReplacementPlan, disk: DiskId) -> b
 
 /// Returns true if more than a third of the nodes that ever started are unresponsive.
 fn too_many_nodes_down(map: &ClusterMap) -> bool {
-    let ran = || map.nodes.values().filter(|n| n.incarnation.0 > 0);
+    let ran = || map.members().filter(|n| n.incarnation.0 > 0);
     ran().filter(|n| !n.state.is_responsive()).count() * 3 > ran().count()
 }
 

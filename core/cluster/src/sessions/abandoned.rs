@@ -12,18 +12,18 @@ use holdfast_types::{NodeId, SessionId};
 /// Returns the abandoned sessions that `node` must fence and end.
 ///
 /// Each node handles the sessions of its own gateway. The node with the lowest ID also handles the sessions
-/// of removed nodes. `open` lists the daemon's open sessions and must be read after `map`.
+/// of former members. `open` lists the daemon's open sessions and must be read after `map`.
 pub fn abandoned_sessions(
     map: &ClusterMap,
     node: NodeId,
     open: &BTreeSet<SessionId>,
 ) -> BTreeMap<SessionKey, FenceTarget> {
     let Some(run) = map.nodes.get(&node).map(|n| n.incarnation) else { return BTreeMap::new() };
-    let is_first = map.nodes.keys().next() == Some(&node);
+    let is_first = map.members().next().is_some_and(|first| first.id == node);
     let is_abandoned = |of: &FenceTarget| match of.gateway.node == node {
         // Session IDs are reused across daemon incarnations, so check the incarnation too.
         true => of.gateway.incarnation < run || !open.contains(&of.session),
-        false => is_first && !map.nodes.contains_key(&of.gateway.node),
+        false => is_first && map.nodes.get(&of.gateway.node).is_none_or(|node| node.is_expelled),
     };
     let kept = map.sessions.iter().filter(|(_, s)| !s.ended);
     let named = kept.map(|(key, s)| (key, FenceTarget { gateway: s.gateway, session: s.session }));

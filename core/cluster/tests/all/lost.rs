@@ -185,3 +185,40 @@ fn a_node_is_needed_until_another_node_can_take_its_copies() {
         assert!(map.nodes.keys().all(|node| map.volume_needing_node(*node).is_none()));
     }
 }
+
+#[test]
+fn the_late_commands_of_an_expelled_owner_change_nothing() {
+    let mut map = cluster(3, 2, 1);
+    let (segment, granted) = (info(&map, 0).key, info(&map, 0).granted.clone());
+    let (node, incarnation, epoch) = (granted.owner, granted.owner_incarnation, Epoch(granted.epoch.0 + 1));
+    let own = *granted.set.iter().find(|copy| copy.node == node).expect("an owner has a copy");
+    let shrink = |expect| {
+        Command::Segment(SegmentCommand::Grant {
+            segment,
+            expect,
+            owner: node,
+            owner_incarnation: incarnation,
+            set: vec![own],
+            reason: GrantReason::Drop,
+        })
+    };
+    let expel = Command::Node(NodeCommand::Expel { node, accept_loss: false, now: UnixSeconds(1) });
+    apply(&mut map, shrink(granted.epoch)).expect("it is granted");
+    apply(&mut map, expel.clone()).expect("the other copy has every write");
+    let before = map.clone();
+    for late in [
+        expel,
+        shrink(epoch),
+        Command::Segment(SegmentCommand::Activated {
+            segment,
+            epoch,
+            tail: LogPosition { epoch, lsn: Lsn(999) },
+        }),
+        Command::Node(NodeCommand::Up { node, incarnation }),
+        Command::Node(NodeCommand::Started { node, boot_nonce: 99, address: "a".into() }),
+    ] {
+        let _ = apply(&mut map, late.clone());
+        assert_eq!(map, before, "{late:?}");
+    }
+    assert_eq!(plan_grants(&map, &BTreeSet::new()).grants.len(), 1, "the other copy takes over");
+}

@@ -188,6 +188,7 @@ mod tests {
             failure_domain: Default::default(),
             key: KeyHash([0; 32]),
             maintenance_since: None,
+            is_expelled: false,
             capabilities: None,
             guard: None,
             witness: Default::default(),

@@ -42,6 +42,7 @@ fn engine() -> Engine {
         failure_domain: Default::default(),
         key: KeyHash([0; 32]),
         maintenance_since: None,
+        is_expelled: false,
         capabilities: None,
         guard: None,
         witness: Default::default(),

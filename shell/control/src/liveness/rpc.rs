@@ -8,6 +8,7 @@ use super::PeerWork;
 use bytes::Bytes;
 use futures::future::{BoxFuture, Either, TryFutureExt, select};
 use holdfast_consensus::{Control, Transport, TransportError, TransportFault};
+use holdfast_net::connect::Rejection;
 use holdfast_net::{
     ConnectError, Dialled, FrameReader, FrameWriter, Identity, MovedNodes, NodeStream, Purpose, Route,
     connect, dial, outdated,
@@ -223,9 +224,13 @@ async fn dial_either(
 
 fn fail_queued(first: Request, mut requests: mpsc::Receiver<Request>, error: &ConnectError) {
     requests.close();
+    let fault = match error {
+        ConnectError::PeerRefuses { reason: Rejection::Removed, .. } => TransportFault::Removed,
+        _ => TransportFault::NotSent { why: error.to_string() },
+    };
     let mut next = Some(first);
     while let Some(request) = next {
-        let _ = request.answer.send(Err(TransportFault::NotSent { why: error.to_string() }));
+        let _ = request.answer.send(Err(fault.clone()));
         next = requests.try_recv().ok();
     }
 }

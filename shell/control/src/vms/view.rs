@@ -161,6 +161,9 @@ fn state(
             _ if vm.wanted != DesiredState::Running => {
                 "the VM was requested to stop, and will be marked as stopped"
             }
+            _ if has_majority && map.is_expelled(node) => {
+                "it was expelled; the VM will restart on another node that has capacity"
+            }
             (_, false) => "the VM has no high availability and waits for that node",
             (Some(NodeState::Stopped), _) => {
                 "its daemon was stopped; the VM continues when the daemon is back"

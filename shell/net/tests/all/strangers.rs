@@ -219,7 +219,25 @@ async fn the_ca_key_alone_does_not_grant_membership() {
 }
 
 #[tokio::test]
-async fn a_removed_node_may_open_only_control_connections() {
+async fn open_connections_end_when_the_roster_drops_the_peer_or_its_key() {
+    let authority = Authority::create(ClusterId(5)).unwrap();
+    let [one, rekeyed, two] = [1, 1, 2].map(|node| member(&authority, node));
+    let ((at_one, _), (at_two, _)) = (listen(&one.identity).await, listen(&two.identity).await);
+    for later in [roster(3, &[&two]), roster(3, &[&rekeyed, &two])] {
+        share_roster(&[&one, &two]);
+        let _theirs = dial(&one, 2, at_two.address()).await.unwrap();
+        let mut incoming = at_two.accept().await.stream;
+        let mut outgoing = dial(&two, 1, at_one.address()).await.unwrap();
+        let reading = tokio::spawn(async move { incoming.read_u8().await });
+        tokio::task::yield_now().await;
+        two.identity.members().set(later);
+        let errors = [reading.await.unwrap().unwrap_err(), outgoing.write_u8(1).await.unwrap_err()];
+        assert_eq!(errors.map(|error| error.kind()), [std::io::ErrorKind::ConnectionAborted; 2]);
+    }
+}
+
+#[tokio::test]
+async fn a_removed_node_learns_only_of_its_removal() {
     let authority = Authority::create(ClusterId(5)).unwrap();
     let (removed, two) = (member(&authority, 1), member(&authority, 2));
     removed.identity.members().set(roster(3, &[&removed, &two]));
@@ -227,7 +245,10 @@ async fn a_removed_node_may_open_only_control_connections() {
     let (listener, refusals) = listen(&two.identity).await;
     for purpose in Purpose::ALL {
         let dialled = connect(&removed.identity, NodeId(2), listener.address(), purpose, RUN).await;
-        assert_eq!(dialled.is_ok(), purpose == Purpose::Control, "{purpose}");
+        assert!(
+            matches!(dialled, Err(ConnectError::PeerRefuses { reason: Rejection::Removed, .. })),
+            "{purpose}"
+        );
     }
     refused(&refusals, RefusalReason::NotAMember).await;
 }

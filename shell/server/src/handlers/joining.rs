@@ -103,7 +103,7 @@ impl Context {
             authority: authority.certificate_pem().into(),
             authority_key: authority.key_pem(),
             admin_token: admin.to_string(),
-            peers: before.nodes.values().map(|n| (n.id.0, peer(n))).collect(),
+            peers: before.members().map(|n| (n.id.0, peer(n))).collect(),
             format: before.format.0,
         })
     }

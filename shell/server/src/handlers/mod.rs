@@ -11,6 +11,7 @@ mod cluster;
 mod diagnosis;
 mod disks;
 mod events;
+mod expel;
 mod ha;
 mod images;
 pub(crate) mod joining;
@@ -39,6 +40,7 @@ pub(crate) fn routes() -> Routes {
     let nouns = [
         cluster::routes,
         nodes::routes,
+        expel::routes,
         disks::routes,
         pools::routes,
         rebalancing::routes,

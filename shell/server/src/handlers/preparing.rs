@@ -105,7 +105,7 @@ impl Context {
         map: &ClusterMap,
         is_asked: impl Fn(&Node) -> bool,
     ) -> (Vec<PreparingDisk>, BTreeSet<NodeId>) {
-        let nodes = map.nodes.values().filter(|n| is_asked(n)).map(|n| n.id).collect();
+        let nodes = map.members().filter(|n| is_asked(n)).map(|n| n.id).collect();
         let reports = self.services.peers.ask_for_reports(map, nodes).await;
         (reports.answered.into_values().flat_map(|r| r.preparing).collect(), reports.silent)
     }

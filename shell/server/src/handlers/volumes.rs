@@ -52,7 +52,7 @@ impl Context {
 
     /// Asks all nodes that have ever run for their reports.
     async fn reports(&self, map: &ClusterMap) -> Answers<NodeReport> {
-        let nodes = map.nodes.values().filter(|node| node.incarnation.0 > 0).map(|node| node.id);
+        let nodes = map.members().filter(|node| node.incarnation.0 > 0).map(|node| node.id);
         self.services.peers.ask_for_reports(map, nodes.collect()).await
     }
 

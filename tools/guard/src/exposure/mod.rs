@@ -134,8 +134,7 @@ impl Exposure {
                 "{} logged in from {address} after a burst of wrong passwords",
                 user.unwrap_or_default()
             );
-            let remedy =
-                "see `holdfast guard changes`; if the login is not yours, evacuate and reinstall the host";
+            let remedy = "see `holdfast guard changes`; if the login is not yours, follow \"After a break-in\" in the manual";
             let login = self.add(
                 FindingCode::LoginAfterFailures,
                 Level::Critical,

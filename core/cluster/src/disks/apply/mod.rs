@@ -6,6 +6,7 @@
 pub(crate) mod wear;
 
 use crate::apply::{Changed, Outcome, check_limit, check_path, set};
+use crate::nodes::expel::check_not_expelled;
 use crate::nodes::{count_segments_with_copy, forget_tombstones};
 use crate::volumes::apply::space;
 use crate::{
@@ -32,6 +33,7 @@ pub(crate) fn add(map: &mut ClusterMap, new: NewDisk) -> Outcome {
             false => Err(CommandError::DiskTaken { disk: new.disk, node: have.node }),
         };
     }
+    check_not_expelled(map, new.node)?;
     check_path("path", &new.path)?;
     check_limit("disks", map.disks.len(), MAX_DISKS)?;
     if !map.nodes.contains_key(&new.node) {
@@ -68,7 +70,7 @@ pub(crate) fn opened(
     is_outdated: bool,
 ) -> Outcome {
     let may_open = map.check_may_open(disk);
-    let d = find(map, disk)?;
+    let d = find_of_member(map, disk)?;
     if d.boot_nonce == new_nonce {
         // The map already has the new nonce, so this command is a retry. Return the incarnation that the
         // first attempt produced.
@@ -95,7 +97,7 @@ pub(crate) fn new_incarnation(
     expect: DiskIncarnation,
     boot_nonce: u64,
 ) -> Outcome {
-    let d = find(map, disk)?;
+    let d = find_of_member(map, disk)?;
     if d.incarnation != expect {
         let repeat = d.boot_nonce == boot_nonce && d.incarnation.0 == expect.0.wrapping_add(1);
         return match repeat {
@@ -188,6 +190,13 @@ pub(crate) fn report_reclaimable(map: &mut ClusterMap, disk: DiskId, mut items: 
 
 fn find(map: &mut ClusterMap, disk: DiskId) -> Result<&mut Disk, CommandError> {
     map.disks.get_mut(&disk).ok_or(CommandError::NoSuchDisk(disk))
+}
+
+/// Like `find`, but refuses the disk of an expelled node, which must stay failed.
+fn find_of_member(map: &mut ClusterMap, disk: DiskId) -> Result<&mut Disk, CommandError> {
+    let node = find(map, disk)?.node;
+    check_not_expelled(map, node)?;
+    find(map, disk)
 }
 
 fn state_by_free_space(disk: &Disk) -> DiskState {

@@ -28,7 +28,7 @@ pub(crate) fn disk(map: &mut ClusterMap, disk: DiskId, accept_loss: bool) -> Out
 }
 
 /// Marks the disks as failed. Requires `accept_loss` if this may lose acknowledged writes in any segment.
-fn declare_lost(map: &mut ClusterMap, lost: &BTreeSet<DiskId>, accept_loss: bool) -> Outcome {
+pub(crate) fn declare_lost(map: &mut ClusterMap, lost: &BTreeSet<DiskId>, accept_loss: bool) -> Outcome {
     let left = |info: &SegmentInfo, lost| {
         (survivors(&map.disks, &info.active.set, lost), copy_to_salvage(map, info, lost).is_some())
     };

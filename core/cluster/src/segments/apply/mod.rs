@@ -59,7 +59,8 @@ fn decide(map: &ClusterMap, command: &SegmentCommand) -> Decision {
             if info.granted.epoch != *expect {
                 return Decision::Stale(info.granted.epoch);
             }
-            let owner_runs = map.nodes.get(owner).is_some_and(|n| n.incarnation == *owner_incarnation);
+            let owner_runs =
+                map.nodes.get(owner).is_some_and(|n| n.incarnation == *owner_incarnation && !n.is_expelled);
             match owner_runs && set_allowed(map, info, *owner, set, *reason) {
                 true => Decision::Accept,
                 false => Decision::Refuse,
@@ -75,7 +76,8 @@ fn decide(map: &ClusterMap, command: &SegmentCommand) -> Decision {
             // Accept the activation only if `tail`, the position of the START record that opens the epoch, is
             // in the new epoch. Its LSN must also exceed that of the previous START record.
             let follows = tail.epoch == *epoch && tail.lsn > info.active.tail.lsn;
-            if follows { Decision::Accept } else { Decision::Refuse }
+            // A late activation by an expelled owner could shrink the in-sync set to its failed disk.
+            if follows && !map.is_expelled(info.granted.owner) { Decision::Accept } else { Decision::Refuse }
         }
     }
 }

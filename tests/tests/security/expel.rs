@@ -1,0 +1,113 @@
+//! Tests that an expelled host loses all access at once, and that the cluster loses no write.
+
+use holdfast_tests::vms::HeartbeatReader;
+use holdfast_tests::wait::LIMIT;
+use holdfast_tests::writer::{WritePlan, Writer};
+use holdfast_tests::{Cluster, until};
+use std::fs;
+
+fn admin_token(cluster: &Cluster, node: usize) -> String {
+    fs::read_to_string(cluster.dir(node).join("admin.token")).expect("the node has a token")
+}
+
+fn accepts(cluster: &Cluster, node: usize, token: &str) -> bool {
+    let file = cluster.folder().join("token");
+    fs::write(&file, token).expect("it can be written");
+    cluster
+        .try_cli(
+            node,
+            &["node", "ls", "--node", cluster.address(node), "--token-file", &file.to_string_lossy()],
+        )
+        .is_ok()
+}
+
+fn others(node: usize) -> [usize; 2] {
+    [node % 3 + 1, (node + 1) % 3 + 1]
+}
+
+#[test]
+fn an_expelled_leader_loses_all_access_and_no_write_fails() {
+    let mut cluster = Cluster::start(3);
+    let bad = cluster.leader();
+    let ([desk, third], name) = (others(bad), format!("node-{bad}"));
+    let planted = cluster.json(bad, &["api-token", "create", "planted", "--role", "admin"]);
+    let stolen = [&admin_token(&cluster, bad), planted["token"].as_str().expect("a token")];
+    until("the tokens work", LIMIT, || stolen.iter().all(|token| accepts(&cluster, desk, token)));
+    cluster.make_owner(bad);
+    let writer = Writer::start(WritePlan::through(&cluster, desk));
+    writer.wait_more(50, LIMIT);
+
+    let done = cluster.json(desk, &["node", "expel", &name, "--yes"]);
+    assert_eq!(done["revoked_tokens"][0], "planted");
+    let entry = cluster.json(desk, &["node", "show", &name]);
+    assert!(entry["state"] == "expelled" && entry["voter"] == false, "{entry}");
+    for node in [desk, third] {
+        until("the new token works", LIMIT, || accepts(&cluster, node, &admin_token(&cluster, desk)));
+        assert!(!stolen.iter().any(|token| accepts(&cluster, node, token)));
+    }
+    writer.wait_more(200, LIMIT);
+    cluster.wait_alarm(desk, "node-expelled", &name);
+    assert!(cluster.cli(desk, &["why", &format!("node:{bad}")]).contains("was expelled at"));
+    until("the node knows it", LIMIT, || cluster.refused(bad, &["token", "create"]).contains("was removed"));
+    assert_eq!(admin_token(&cluster, bad), stolen[0]);
+    assert!(cluster.refused(desk, &["node", "expel", &third.to_string(), "--yes"]).contains("no majority"));
+    let report = writer.stop();
+    println!("longest wait of a write: {:.3?}", report.longest_wait());
+    report.assert_intact(&cluster, &[desk, third]);
+
+    // The reinstalled host joins with its old name and address.
+    cluster.kill(bad);
+    fs::remove_dir_all(cluster.dir(bad)).expect("it can be removed");
+    let (token, disk) =
+        (cluster.json(desk, &["token", "create"]), format!("{}:2G", cluster.disk(bad).display()));
+    let token = token["token"].as_str().expect("a token");
+    cluster.cli(bad, &["join", token, "--addr", cluster.address(bad), "--node-name", &name, "--disk", &disk]);
+    cluster.start_node(bad);
+    until("the old entry can be removed", LIMIT, || {
+        cluster.try_cli(desk, &["node", "rm", &format!("expelled-{bad}")]).is_ok()
+    });
+    cluster.wait_healthy();
+    report.assert_intact(&cluster, &[bad]);
+}
+
+#[test]
+fn a_node_that_expels_itself_gets_no_new_token_and_its_vm_restarts_elsewhere() {
+    let cluster = Cluster::start(3);
+    cluster.add_image();
+    cluster.run_vm("web", &[]);
+    let bad = cluster.wait_vm_runs("web", None);
+    let ([desk, _], old) = (others(bad), admin_token(&cluster, bad));
+    let mut disk = HeartbeatReader::connect(&cluster, desk, "web");
+    let before = disk.wait_newer_than(0);
+
+    assert_eq!(cluster.json(bad, &["node", "expel", &bad.to_string(), "--yes"])["vms"][0], "web");
+    cluster.wait_vm_runs("web", Some(bad));
+    let after = disk.wait_newer_than(before.generation);
+    assert!(after.count >= before.count && after.corrupt_blocks == 0);
+    assert!(cluster.cli(desk, &["why", "vm:web"]).contains("was expelled at"));
+    assert!(accepts(&cluster, desk, &admin_token(&cluster, desk)) && !accepts(&cluster, desk, &old));
+    assert_eq!(admin_token(&cluster, bad), old);
+}
+
+#[test]
+fn an_expulsion_risks_neither_the_majority_nor_a_last_copy_unasked() {
+    let mut cluster = Cluster::start(3);
+    cluster.cli(1, &["volume", "create", "single", "--size", "64M", "--copies", "1"]);
+    let holder =
+        cluster.json(1, &["volume", "show", "single"])["segments"][0]["copies"][0]["node"].to_string();
+    let bad = holder.parse().expect("a node ID");
+    let [desk, third] = others(bad);
+    cluster.kill(bad);
+    cluster.wait_down(desk, bad);
+    assert!(cluster.refused(desk, &["node", "expel", &third.to_string(), "--yes"]).contains("no majority"));
+    assert!(cluster.refused(desk, &["node", "expel", &holder, "--yes"]).contains("volume 'single'"));
+    for (option, state) in [("--dry-run", "down"), ("--yes", "expelled")] {
+        assert_eq!(
+            cluster.json(desk, &["node", "expel", &holder, "--accept-loss", option])["lost_volumes"][0],
+            "single"
+        );
+        assert_eq!(cluster.json(desk, &["node", "show", &holder])["state"], state);
+    }
+    cluster.start_node(bad);
+    until("the node knows it", LIMIT, || cluster.refused(bad, &["token", "create"]).contains("was removed"));
+}
