@@ -93,6 +93,8 @@ pub struct Cluster {
     clocks: bool,
     management: bool,
     init_token: Option<String>,
+    /// The node that `query_any` tries first.
+    asked_first: usize,
     folder: Option<TempDir>,
 }
 
@@ -118,6 +120,7 @@ impl Cluster {
             clocks: options.clocks,
             management: options.management,
             init_token: None,
+            asked_first: 1,
             folder: Some(folder),
         };
         for i in 0..options.nodes {
@@ -390,10 +393,16 @@ impl Cluster {
     /// Returns the JSON response of the first node that answers the query.
     pub fn query_any(&self, arguments: &[&str]) -> Value {
         wait_for(&format!("an answer to {arguments:?}"), LIMIT, || {
-            (1..=self.size())
+            (self.asked_first..=self.size())
+                .chain(1..self.asked_first)
                 .filter(|n| self.node(*n).daemon.is_some())
                 .find_map(|n| self.try_json(n, arguments))
         })
+    }
+
+    /// Sends general queries to this node first. An expelled node still answers, but from an old map.
+    pub fn ask_first(&mut self, n: usize) {
+        self.asked_first = n;
     }
 
     /// Waits until a node lists an alarm with this code, whose text has `words`.

@@ -64,6 +64,11 @@ impl Site {
         &self.cluster
     }
 
+    /// See [`Cluster::ask_first`].
+    pub fn ask_first(&mut self, host: usize) {
+        self.cluster.ask_first(host);
+    }
+
     pub fn hosts(&self) -> RangeInclusive<usize> {
         1..=self.cluster.size()
     }

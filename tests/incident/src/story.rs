@@ -281,6 +281,7 @@ impl Story {
 
     fn expel_the_hosts(&mut self) {
         self.narrator.announce("The intruder had root's rights, so the operator expels the infected hosts.");
+        self.site.ask_first(DESK);
         for &host in self.expelled() {
             self.wait_in_sync();
             self.guests.iter_mut().for_each(Guest::look);

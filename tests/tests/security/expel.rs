@@ -30,6 +30,7 @@ fn an_expelled_leader_loses_all_access_and_no_write_fails() {
     let mut cluster = Cluster::start(3);
     let bad = cluster.leader();
     let ([desk, third], name) = (others(bad), format!("node-{bad}"));
+    cluster.ask_first(desk);
     let planted = cluster.json(bad, &["api-token", "create", "planted", "--role", "admin"]);
     let stolen = [&admin_token(&cluster, bad), planted["token"].as_str().expect("a token")];
     until("the tokens work", LIMIT, || stolen.iter().all(|token| accepts(&cluster, desk, token)));
@@ -72,11 +73,12 @@ fn an_expelled_leader_loses_all_access_and_no_write_fails() {
 
 #[test]
 fn a_node_that_expels_itself_gets_no_new_token_and_its_vm_restarts_elsewhere() {
-    let cluster = Cluster::start(3);
+    let mut cluster = Cluster::start(3);
     cluster.add_image();
     cluster.run_vm("web", &[]);
     let bad = cluster.wait_vm_runs("web", None);
     let ([desk, _], old) = (others(bad), admin_token(&cluster, bad));
+    cluster.ask_first(desk);
     let mut disk = HeartbeatReader::connect(&cluster, desk, "web");
     let before = disk.wait_newer_than(0);
 
