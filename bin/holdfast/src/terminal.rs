@@ -1,4 +1,6 @@
-//! Attaches this terminal to a VM console. Input and output pass through unchanged, and Ctrl-] detaches.
+//! Attaches this terminal to a VM console. Input passes through unchanged, output is filtered, and Ctrl-] detaches.
+
+mod filter;
 
 use crate::failure::Failure;
 use holdfast_api::console::Console;
@@ -43,8 +45,9 @@ pub async fn attach(console: Console) -> Result<(), Failure> {
     let (mut shown, mut typed) = tokio::io::split(console);
     let showing = async {
         let (mut out, mut piece) = (tokio::io::stdout(), vec![0; 16 << 10]);
+        let mut filter = filter::Filter::default();
         while let Ok(count @ 1..) = shown.read(&mut piece).await {
-            out.write_all(&piece[..count]).await?;
+            out.write_all(&filter.pass(&piece[..count])).await?;
             out.flush().await?;
         }
         io::Result::Ok(())

@@ -35,6 +35,6 @@ pub use message::{COLLECT_SECONDS, Message, MessageKind, due_messages};
 pub use partition::PartitionAlarms;
 pub use problem::{ObjectType, Problem, Severity, Subject};
 pub use registry::{
-    Alarm, AlarmChange, AlarmRegistry, DeliveryMethod, EntryNotFound, Mute, NotificationTarget,
+    Alarm, AlarmChange, AlarmRegistry, DeliveryMethod, EntryNotFound, MAX_ENTRIES, Mute, NotificationTarget,
 };
 pub use table::Code;

@@ -13,7 +13,7 @@ const MAX_ENDED_ALARMS: usize = 500;
 /// Maximum time for which an ended alarm is retained.
 const RETENTION_SECONDS: u64 = 90 * 86_400;
 /// Maximum number of mutes, and separately of targets.
-const MAX_ENTRIES: usize = 256;
+pub const MAX_ENTRIES: usize = 256;
 
 /// A problem that lasted long enough to be reported. The alarm is either active or ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -236,6 +236,8 @@ pub enum NameFault {
     },
     #[error("it would be taken for an ID")]
     Number,
+    #[error("events use it for the cluster itself or a built-in user")]
+    Reserved,
 }
 
 const _: () = assert!(crate::MAX_NAME_CHARS == 63, "the messages above name this number");

@@ -39,6 +39,7 @@ mod vms;
 mod volumes;
 
 pub use access::command::*;
+pub use access::logouts::{ConsoleSession, Logouts};
 pub use access::record::{
     ApiToken, ConsoleCertificate, IdempotentRequest, RequestKey, Role, Token, TokenHash,
 };

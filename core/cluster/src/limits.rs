@@ -19,6 +19,12 @@ pub const MAX_POOLS: usize = 256;
 pub const MAX_TOKENS: usize = 256;
 /// Maximum number of named API tokens.
 pub const MAX_API_TOKENS: usize = 256;
+/// Maximum number of logouts from the web console that the map lists for one token.
+pub const MAX_LOGOUTS: usize = 32;
+/// Maximum length of the name of the object whose alarms are muted.
+pub const MAX_MUTED_NAME_BYTES: usize = 256;
+/// Maximum number of volumes, including the disks of VMs, images and the bin.
+pub const MAX_VOLUME_COUNT: usize = 65_536;
 /// Maximum number of idempotent API requests that the map stores.
 pub const MAX_REQUESTS: usize = 1024;
 /// Retention time of an idempotent API request.

@@ -103,6 +103,7 @@ pub struct ClusterMap {
     pub last_backup_sequence: u64,
     pub uptime: Uptime,
     pub console_certificate: Option<Growing<crate::ConsoleCertificate>>,
+    pub logouts: crate::Logouts,
 }
 
 /// Encodes each record of a table as a [`Growing`] one, so that it can gain fields.

@@ -44,11 +44,29 @@ pub struct NewApiToken {
     pub about: ApiToken,
 }
 
+/// A request to replace the admin token.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RotateTokens {
+    /// Also revoke all named tokens.
+    #[serde(default)]
+    pub all: bool,
+}
+
+/// The named tokens after the admin token was replaced.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Rotation {
+    /// Names of the tokens that were revoked.
+    pub revoked: Vec<String>,
+    /// Tokens that stay valid. A holder of the old admin token may have created them.
+    pub remaining: Vec<ApiToken>,
+}
+
 pub const API_TOKENS: Endpoint<(), ListQuery, Empty, List<ApiToken>> =
     Endpoint::get("/v1/api-tokens", "List API tokens, without their secrets").require_role(Role::Admin);
 pub const CREATE_API_TOKEN: Endpoint<(), Empty, CreateApiToken, NewApiToken> =
     Endpoint::post("/v1/api-tokens", Role::Admin, "Create an API token").returns_secret();
 pub const DELETE_API_TOKEN: Endpoint<String, Empty, Empty, Empty> =
     Endpoint::delete("/v1/api-tokens/{token}", Role::Admin, "Revoke an API token");
-pub const ROTATE_ADMIN_TOKEN: Endpoint<(), Empty, Empty, Empty> =
+pub const ROTATE_ADMIN_TOKEN: Endpoint<(), Empty, RotateTokens, Rotation> =
     Endpoint::post("/v1/admin-token", Role::Admin, "Replace the admin token on every node");

@@ -73,12 +73,14 @@ pub enum ErrorKind {
     Unknown,
     /// No daemon responds at the socket or address.
     Unreachable,
+    /// The token has too many open requests. The request was not executed.
+    TooManyRequests,
     /// An internal error in Holdfast.
     Internal,
 }
 
 impl ErrorKind {
-    pub const ALL: [ErrorKind; 13] = [
+    pub const ALL: [ErrorKind; 14] = [
         ErrorKind::Invalid,
         ErrorKind::NotFound,
         ErrorKind::Conflict,
@@ -91,6 +93,7 @@ impl ErrorKind {
         ErrorKind::Unavailable,
         ErrorKind::Unknown,
         ErrorKind::Unreachable,
+        ErrorKind::TooManyRequests,
         ErrorKind::Internal,
     ];
 
@@ -105,6 +108,7 @@ impl ErrorKind {
             ErrorKind::TokenUsed | ErrorKind::TokenExpired => 410,
             ErrorKind::Changed => 412,
             ErrorKind::Refused => 422,
+            ErrorKind::TooManyRequests => 429,
             ErrorKind::Internal => 500,
             ErrorKind::Unreachable => 502,
             ErrorKind::Unavailable => 503,
@@ -122,6 +126,7 @@ impl ErrorKind {
             ErrorKind::Refused => "Not possible in the cluster's current state",
             ErrorKind::Unauthorized => "Valid token required",
             ErrorKind::Forbidden => "Permission denied",
+            ErrorKind::TooManyRequests => "Too many open requests",
             ErrorKind::TokenUsed => "Join token already used",
             ErrorKind::TokenExpired => "Join token expired",
             ErrorKind::Unavailable => "Control plane unavailable; nothing was changed",

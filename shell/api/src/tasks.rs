@@ -67,5 +67,8 @@ pub const TASKS: Endpoint<(), ListQuery, Empty, List<Task>> =
     Endpoint::get("/v1/tasks", "List running and recently finished tasks, sorted by ID");
 pub const TASK: Endpoint<u64, Wait, Empty, Task> =
     Endpoint::get("/v1/tasks/{task}", "Get a task, optionally waiting for it to finish");
-pub const CANCEL_TASK: Endpoint<u64, Empty, Empty, Task> =
-    Endpoint::delete("/v1/tasks/{task}", Role::Operator, "Cancel a task and discard its unfinished result");
+pub const CANCEL_TASK: Endpoint<u64, Empty, Empty, Task> = Endpoint::delete(
+    "/v1/tasks/{task}",
+    Role::Operator,
+    "Cancel a task and discard its unfinished result; only an admin may cancel an admin's task",
+);

@@ -1,14 +1,18 @@
 //! The tokens that this node accepts, and the callers that they identify.
 
 use holdfast_api::endpoint::Role;
-use holdfast_api::token::{AdminToken, Secret, to_hex};
+use holdfast_api::token::{AdminToken, Secret, from_hex, to_hex};
 use holdfast_api::{ApiError, ErrorKind};
+use holdfast_cluster::{ConsoleSession, Logouts, UnixSeconds};
 use holdfast_net::pin::{hmac_sha256, same_secret};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, RwLock, RwLockWriteGuard};
 use std::time::SystemTime;
 use tokio::sync::watch;
+
+/// Number of bytes of a named token's hash that form its ID.
+const ID_BYTES: usize = 8;
 
 /// The reason why a web console request was rejected as suspicious. These rejections are reported to
 /// operators.
@@ -34,6 +38,8 @@ pub struct Caller {
     pub session_until: Option<u64>,
     /// The user who opened the web console session, if any.
     pub session_user: Option<String>,
+    /// The random ID of the web console session, if any.
+    pub session_id: Option<u64>,
     /// Source address; `None` on the Unix socket.
     pub from: Option<std::net::IpAddr>,
     /// True on the Unix socket, whose callers may name any path of this host.
@@ -50,6 +56,21 @@ impl Caller {
     pub fn at_socket() -> Self {
         Self { who: "operator".into(), role: Role::Admin, is_at_socket: true, ..Self::default() }
     }
+
+    /// Returns the name under which the caller's use of resources is counted. A named token shares it with its
+    /// sessions. All other callers share it by role.
+    pub fn account(&self) -> String {
+        self.token.clone().unwrap_or_else(|| self.role.to_string())
+    }
+
+    /// Returns the caller's web console session, if any.
+    pub fn session(&self) -> Option<ConsoleSession> {
+        Some(ConsoleSession {
+            id: self.session_id?,
+            expires: UnixSeconds(self.session_until?),
+            issuer: self.account(),
+        })
+    }
 }
 
 /// The tokens that a server accepts, stored as hashes of their secrets. The set can change at run time.
@@ -62,6 +83,7 @@ pub struct AcceptedTokens(Arc<RwLock<TokenState>>);
 struct TokenState {
     admin: [u8; 32],
     named: Vec<NamedToken>,
+    logouts: Logouts,
     /// Time of last use by token name, in seconds since 1970. `take_used` returns and clears these entries.
     used: BTreeMap<String, u64>,
     /// The secret from which the signing key for console sessions is derived.
@@ -86,7 +108,7 @@ pub struct NamedToken {
 impl NamedToken {
     /// Returns a text that identifies this token, and not a later one with the same name.
     pub fn id(&self) -> String {
-        to_hex(&self.hash[..8])
+        to_hex(&self.hash[..ID_BYTES])
     }
 }
 
@@ -102,6 +124,7 @@ impl AcceptedTokens {
             used,
             session_secret: sessions,
             rejections: strangers,
+            logouts: Logouts::default(),
             changes,
         })))
     }
@@ -123,7 +146,8 @@ impl AcceptedTokens {
     pub fn role_of(&self, id: &str) -> Option<Role> {
         let now = now_seconds();
         let holders = self.write();
-        let token = holders.named.iter().find(|token| token.id() == id);
+        let prefix = from_hex(id)?;
+        let token = holders.named.iter().find(|token| token.hash[..ID_BYTES] == prefix);
         token.filter(|token| token.expires.is_none_or(|expires| expires > now)).map(|token| token.role)
     }
     /// Records a rejected console request.
@@ -150,6 +174,18 @@ impl AcceptedTokens {
             holders.named = tokens;
             holders.changes.send_replace(());
         }
+    }
+    /// Replaces the list of sessions that were ended by a logout.
+    pub fn set_logouts(&self, logouts: &Logouts) {
+        let mut holders = self.write();
+        if holders.logouts != *logouts {
+            holders.logouts = logouts.clone();
+            holders.changes.send_replace(());
+        }
+    }
+    /// Returns true if a logout has ended this session.
+    pub fn is_logged_out(&self, session: &ConsoleSession) -> bool {
+        self.write().logouts.has_ended(session)
     }
     /// Returns the tokens used since the last call, with their time of last use in seconds since 1970.
     pub fn take_used(&self) -> BTreeMap<String, u64> {

@@ -41,6 +41,7 @@ pub async fn sync_named_tokens(services: Arc<Services>) -> anyhow::Result<()> {
     let mut known = None;
     loop {
         let map = maps.borrow_and_update().clone();
+        services.accepted.set_logouts(&map.logouts);
         if known.as_ref() != Some(&map.api_tokens) {
             let token = |token: &Growing<ApiToken>| NamedToken {
                 name: token.name.clone(),

@@ -4,6 +4,7 @@ use crate::access::{Caller, SessionRejection};
 use crate::event_log::EventLog;
 use crate::repeats::{Repeats, Topic};
 use holdfast_api::checks::CheckFinding;
+use holdfast_api::endpoint::Role;
 use holdfast_cluster::{ClusterMap, ReplacementReason, Subject, TaskId, VmExitKind};
 use holdfast_consensus::{DatabaseDamage, DirectorEvent};
 use holdfast_director::vms::PlannedStart;
@@ -60,11 +61,35 @@ impl Events {
 
     /// Logs an action that a caller performed through the API.
     pub fn audit(&self, caller: &Caller, event: impl Into<Event>) {
-        let entry = self.describe(event.into()).by(&caller.who);
-        self.log.append(match caller.from {
+        self.append_action(self.describe_action(caller, event.into()));
+    }
+
+    /// Logs a login link or a login. A viewer can cause any number of these, so those of a token below the role admin
+    /// are counted once they repeat.
+    pub fn audit_login(&self, caller: &Caller, event: impl Into<Event>) {
+        let entry = self.describe_action(caller, event.into());
+        let admitted = match caller.token.clone().filter(|_| caller.role < Role::Admin) {
+            Some(token) => {
+                self.repeats().admit(Instant::now(), None, Topic::Login { token, kind: entry.kind }, entry)
+            }
+            None => Some(entry),
+        };
+        admitted.into_iter().for_each(|entry| self.append_action(entry));
+    }
+
+    fn describe_action(&self, caller: &Caller, event: Event) -> Entry {
+        let entry = self.describe(event).by(&caller.who);
+        match caller.from {
             Some(from) => entry.about("from", from),
             None => entry,
-        });
+        }
+    }
+
+    /// Logs an action, and copies it to the daemon's output, which the host can keep longer or send elsewhere.
+    fn append_action(&self, entry: Entry) {
+        let (Entry { actor, kind, message, .. }, from) = (&entry, entry.subjects.get("from"));
+        tracing::info!(actor, from, kind, action = message, "audit");
+        self.log.append(entry);
     }
 
     fn describe(&self, event: Event) -> Entry {

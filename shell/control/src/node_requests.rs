@@ -96,7 +96,7 @@ pub enum NodeRequest {
     /// Takes a step of the network checks.
     Network(network_check::CheckRequest),
     /// Redeems a login link that the node has created.
-    OpenLoginLink { code: String },
+    OpenLoginLink { proof: String },
 }
 
 /// The reply to a [`NodeRequest`].
@@ -218,7 +218,7 @@ pub async fn handle_request(services: &Arc<Services>, request: Bytes) -> Bytes {
             NodeAnswer::HasDelivered(services.witnesses.has_delivered(host, &keys))
         }
         Ok(NodeRequest::Logs(request)) => NodeAnswer::Logs(diagnosis::collect(services, request).await),
-        Ok(NodeRequest::OpenLoginLink { code }) => NodeAnswer::LoginLink(services.links.open(&code)),
+        Ok(NodeRequest::OpenLoginLink { proof }) => NodeAnswer::LoginLink(services.links.open(&proof)),
         Ok(NodeRequest::Network(request)) => {
             NodeAnswer::Network(network_check::serve(services, request).await)
         }

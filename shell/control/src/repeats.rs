@@ -17,12 +17,21 @@ const MAX_TOPICS: usize = 32;
 /// Number of the leader's decisions about grants that are logged before the counting starts. They look alike,
 /// but may concern different segments.
 const LOGGED_GRANTS: u64 = 20;
+/// Number of a token's login links, and of its logins, that are logged before the counting starts.
+const LOGGED_LOGINS: u64 = 5;
+/// Time for which a token's login links and logins are counted. It is long, because an attacker can go on for weeks.
+const COUNT_LOGINS_FOR: Duration = Duration::from_secs(3600);
 
 /// A name that is equal for events of a segment that repeat each other.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Topic {
     /// The leader's grants while no node has come or gone.
     Grants,
+    /// A token's login links or logins.
+    Login {
+        token: String,
+        kind: &'static str,
+    },
     Resync(DiskId),
     ResyncDiffers(DiskId),
     Superseded,
@@ -85,10 +94,15 @@ impl Repeats {
         event: Entry,
     ) -> Option<Entry> {
         let topics = self.0.entry(segment).or_default();
-        let has_room = topics.len() < MAX_TOPICS || topics.contains_key(&topic);
+        // The topics of the whole cluster are bounded by the number of tokens.
+        let has_room = segment.is_none() || topics.len() < MAX_TOPICS || topics.contains_key(&topic);
         let topic = if has_room { topic } else { Topic::Other };
         let Some(counted) = topics.get_mut(&topic) else {
-            let allowance = if topic == Topic::Grants { LOGGED_GRANTS - 1 } else { 0 };
+            let allowance = match topic {
+                Topic::Grants => LOGGED_GRANTS - 1,
+                Topic::Login { .. } => LOGGED_LOGINS - 1,
+                _ => 0,
+            };
             topics.insert(topic, Counted { since: now, allowance, count: 0, last: None });
             return Some(event);
         };
@@ -110,8 +124,9 @@ impl Repeats {
     pub(super) fn take_due(&mut self, now: Instant) -> Vec<Entry> {
         let mut due = Vec::new();
         self.0.retain(|_, topics| {
-            topics.retain(|_, counted| {
-                now - counted.since < COUNT_FOR || counted.take_summary(now).map(|e| due.push(e)).is_some()
+            topics.retain(|topic, counted| {
+                let period = if matches!(topic, Topic::Login { .. }) { COUNT_LOGINS_FOR } else { COUNT_FOR };
+                now - counted.since < period || counted.take_summary(now).map(|e| due.push(e)).is_some()
             });
             !topics.is_empty()
         });

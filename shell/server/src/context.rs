@@ -5,6 +5,7 @@
 use crate::handlers::joining::JoinLookup;
 use crate::handlers::vms::Creations;
 use crate::handlers::watch::WatchState;
+use crate::quotas::Quotas;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     ClusterMap, Command, CommandError, CommandResult, ResultOf, SingleCommand, SingleResult, apply,
@@ -40,6 +41,7 @@ pub(crate) struct ServerState {
     pub(crate) joins: JoinLookup,
     pub(crate) creations: Creations,
     pub(crate) watched: WatchState,
+    pub(crate) quotas: Quotas,
 }
 
 impl Context {

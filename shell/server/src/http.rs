@@ -7,6 +7,7 @@
 //! The server limits the number of connections, concurrent requests per connection, request size, and the
 //! time to send headers and bodies. Dropping a server closes its connections.
 
+use crate::connections::{ConnectionService, Connections, LastCaller};
 use crate::context::Context;
 use crate::handlers::routes;
 use crate::lifetime::Lifetime;
@@ -24,20 +25,15 @@ use holdfast_api::error::CONTENT_TYPE as PROBLEM;
 use holdfast_api::{ApiError, ErrorKind, joining};
 use holdfast_control::access::{AcceptedTokens, Caller};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
 use rustls::ServerConfig;
-use std::collections::VecDeque;
-use std::future::Future;
 use std::io;
 use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener};
-use tokio::task::AbortHandle;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
@@ -126,10 +122,6 @@ fn no_such_method() -> ApiError {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClientAddress(pub(crate) IpAddr);
 
-/// A flag that is set once a request on the connection has been authenticated.
-#[derive(Clone, Default)]
-struct Authenticated(Arc<AtomicBool>);
-
 /// Authenticates the caller by token or session cookie. Each endpoint checks the caller's role itself.
 async fn identify(State(access): State<Access>, mut request: Request, next: Next) -> Response {
     let from = request.extensions().get::<ClientAddress>().map(|from| from.0);
@@ -147,8 +139,8 @@ async fn identify(State(access): State<Access>, mut request: Request, next: Next
             caller.map(|caller| Caller { from, ..caller })
         }
     };
-    if let (Ok(_), Some(Authenticated(flag))) = (&caller, request.extensions().get()) {
-        flag.store(true, Ordering::Relaxed);
+    if let (Ok(caller), Some(last)) = (&caller, request.extensions().get::<LastCaller>()) {
+        last.set(caller, opened.clone());
     }
     request.extensions_mut().insert(caller);
     request.extensions_mut().insert(opened);
@@ -276,56 +268,12 @@ pub async fn serve_metrics(listener: TcpListener, router: Router, users: holdfas
     }
 }
 
-/// The connections of one listener, oldest first. Dropping this value closes them.
-#[derive(Default)]
-struct Connections(VecDeque<Connection>);
-
-struct Connection {
-    task: AbortHandle,
-    authenticated: Authenticated,
-}
-
-impl Connections {
-    /// Starts serving a connection. At `MAX_CONNECTIONS`, evicts the oldest connection that has not
-    /// authenticated, so that strangers cannot block others. If all have, drops the new connection instead.
-    fn start<F>(&mut self, router: &Router, from: Option<ClientAddress>, serve: impl FnOnce(Router) -> F)
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        self.0.retain(|c| !c.task.is_finished());
-        if self.0.len() >= MAX_CONNECTIONS {
-            let stranger = self.0.iter().position(|c| !c.authenticated.0.load(Ordering::Relaxed));
-            match stranger.and_then(|index| self.0.remove(index)) {
-                Some(oldest) => oldest.task.abort(),
-                None => return,
-            }
-        }
-        let authenticated = Authenticated::default();
-        let flag = authenticated.clone();
-        let router = router.clone().layer(middleware::from_fn(move |mut request: Request, next: Next| {
-            request.extensions_mut().insert(flag.clone());
-            if let Some(from) = from {
-                request.extensions_mut().insert(from);
-            }
-            next.run(request)
-        }));
-        let task = tokio::spawn(serve(router)).abort_handle();
-        self.0.push_back(Connection { task, authenticated });
-    }
-}
-
-impl Drop for Connections {
-    fn drop(&mut self) {
-        self.0.iter().for_each(|c| c.task.abort());
-    }
-}
-
 async fn pause(error: io::Error) {
     tracing::warn!(%error, "cannot accept connections to the API");
     tokio::time::sleep(ACCEPT_PAUSE).await;
 }
 
-async fn serve_http1<S>(stream: S, router: Router)
+async fn serve_http1<S>(stream: S, router: ConnectionService)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -333,7 +281,7 @@ where
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT)
         .max_buf_size(64 * 1024)
-        .serve_connection(TokioIo::new(stream), TowerToHyperService::new(router))
+        .serve_connection(TokioIo::new(stream), router)
         .with_upgrades()
         .await;
     if let Err(error) = result {
@@ -341,7 +289,7 @@ where
     }
 }
 
-async fn serve_http2<S>(stream: S, router: Router)
+async fn serve_http2<S>(stream: S, router: ConnectionService)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -351,7 +299,7 @@ where
         .max_header_list_size(64 * 1024)
         // Send HTTP/2 pings to detect browsers that disappear without closing the connection.
         .keep_alive_interval(Duration::from_secs(30))
-        .serve_connection(TokioIo::new(stream), TowerToHyperService::new(router))
+        .serve_connection(TokioIo::new(stream), router)
         .await;
     if let Err(error) = result {
         tracing::debug!(%error, "a connection to the API ended");

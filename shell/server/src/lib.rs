@@ -4,6 +4,7 @@
 //! within its limits, or is rejected with a typed error.
 #![forbid(unsafe_code)]
 
+mod connections;
 mod console;
 mod context;
 pub mod handlers;
@@ -15,6 +16,8 @@ mod metrics;
 mod node_metrics;
 pub mod openapi;
 mod pages;
+mod quotas;
 mod routes;
 mod session;
+mod sizes;
 mod web;

@@ -1,5 +1,6 @@
 //! Ends a stream or WebSocket when the token or console session that opened it is no longer valid.
 
+use holdfast_cluster::ConsoleSession;
 use holdfast_control::access::{AcceptedTokens, Caller, now_seconds};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -13,8 +14,7 @@ pub(crate) struct Lifetime {
     accepted: AcceptedTokens,
     /// The ID of the caller's named token.
     token: Option<String>,
-    /// The expiry time of the caller's session, in seconds since 1970.
-    until: Option<u64>,
+    session: Option<ConsoleSession>,
     /// The session key, for a caller whose access ends when the admin token is rotated.
     key: Option<String>,
 }
@@ -22,13 +22,15 @@ pub(crate) struct Lifetime {
 impl Lifetime {
     /// `key` is the session key from before the caller was authenticated.
     pub(crate) fn new(accepted: &AcceptedTokens, caller: &Caller, key: String) -> Self {
-        let (token, until) = (caller.token.clone(), caller.session_until);
-        let key = (token.is_none() || until.is_some()).then_some(key);
-        Self { accepted: accepted.clone(), token, until, key }
+        let (token, session) = (caller.token.clone(), caller.session());
+        let key = (token.is_none() || session.is_some()).then_some(key);
+        Self { accepted: accepted.clone(), token, session, key }
     }
 
-    fn is_valid(&self) -> bool {
-        self.until.is_none_or(|until| now_seconds() < until)
+    pub(crate) fn is_valid(&self) -> bool {
+        self.session
+            .as_ref()
+            .is_none_or(|it| now_seconds() < it.expires.0 && !self.accepted.is_logged_out(it))
             && self.token.as_ref().is_none_or(|id| self.accepted.role_of(id).is_some())
             && self.key.as_ref().is_none_or(|key| *key == self.accepted.session_key())
     }

@@ -226,6 +226,33 @@ mod tests {
         );
     }
 
+    /// Lists what an operator may do, and each exception from "viewers read, admins change".
+    fn role_table() -> String {
+        let mut operations = crate::handlers::routes().operations;
+        operations
+            .retain(|it| it.role != Some(if it.verb == Verb::Get { Role::Viewer } else { Role::Admin }));
+        operations.sort_by_key(|it| (it.role, it.path, it.method_name()));
+        let row = |it: &Operation| {
+            let role = it.role.map_or("none".into(), |role| role.to_string());
+            format!("| {role} | `{} {}` | {} |\n", it.method_name().to_uppercase(), it.path, it.summary)
+        };
+        operations.iter().map(row).collect()
+    }
+
+    /// Run with `HOLDFAST_UPDATE=1` to regenerate the table.
+    #[test]
+    fn the_manuals_table_of_roles_matches_the_routes() {
+        const HEAD: &str = "| Lowest role | Request | Purpose |\n| --- | --- | --- |\n";
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/manual/security.md");
+        let page = std::fs::read_to_string(&path).unwrap();
+        let (before, rest) = page.split_once(HEAD).expect("the page has the table");
+        let (committed, after) = rest.split_at(rest.find("\n\n").map_or(rest.len(), |end| end + 1));
+        match std::env::var_os("HOLDFAST_UPDATE") {
+            Some(_) => std::fs::write(&path, [before, HEAD, &role_table(), after].concat()).unwrap(),
+            None => assert_eq!(committed, role_table(), "run this test with HOLDFAST_UPDATE=1"),
+        }
+    }
+
     #[test]
     fn operation_names_are_unique() {
         let operations = crate::handlers::routes().operations;

@@ -4,8 +4,10 @@
 use crate::context::Context;
 use crate::http::{BODY_TIMEOUT, MAX_BODY_BYTES, error_response};
 use crate::idempotency::{self, IdempotencyLookup};
+use crate::lifetime::{self, Lifetime};
 use crate::openapi::Operation;
-use crate::{console, lifetime};
+use crate::quotas::Ticket;
+use crate::{console, sizes};
 use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::{Path, Request, State, WebSocketUpgrade};
 use axum::http::request::Parts;
@@ -16,7 +18,8 @@ use axum::{RequestPartsExt, Router};
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, StreamExt};
 use holdfast_api::console::Console;
-use holdfast_api::endpoint::{Empty, Endpoint, PathParams, Verb};
+use holdfast_api::endpoint::{Empty, Endpoint, PathParams, Role, Verb};
+use holdfast_api::tasks::TASK;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_control::access::Caller;
 use schemars::JsonSchema;
@@ -24,12 +27,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::timeout;
 
 /// Name of the query parameter that requests a dry run.
 const DRY_RUN: &str = "dry_run";
-/// Maximum body size for an endpoint that needs no token. Strangers can send thousands of such requests at once.
-const MAX_ANONYMOUS_BODY_BYTES: usize = 16 << 10;
+/// Maximum body size for an endpoint that is not reserved for admins. Others can send many such requests at once.
+const MAX_SMALL_BODY_BYTES: usize = 16 << 10;
 
 /// A parsed request, as passed to an endpoint handler.
 pub(crate) struct ApiRequest<P, Q, B> {
@@ -50,7 +54,7 @@ pub(crate) struct Routes {
 }
 
 /// A handler's work. It does nothing until it is awaited.
-type Work<T> = BoxFuture<'static, Result<T, ApiError>>;
+pub(crate) type Work<T> = BoxFuture<'static, Result<T, ApiError>>;
 /// Parses a request for its handler. Only this part is compiled for each endpoint.
 type Prepare<T> = Box<dyn Fn(Context, &RawRequest) -> Result<Work<T>, ApiError> + Send + Sync>;
 
@@ -146,27 +150,35 @@ async fn serve(
     node: Context,
     request: Request,
 ) -> Result<Response, ApiError> {
+    let ticket = match request.extensions().get::<Result<Caller, ApiError>>() {
+        Some(Ok(caller)) => node.server.quotas.admit(caller)?,
+        _ => Ticket::default(),
+    };
+    // A request that waits for a task would only keep the token's other queries waiting.
+    let needs_turn = operation.role == Some(Role::Viewer) && operation.path != TASK.path;
     let request = RawRequest::read(operation, request).await?;
     let node = node.with_caller(request.caller.clone());
     match handler {
         Handler::Reply(prepare) => {
             let work = request.admit(operation, prepare(node.clone(), &request))?;
             let reply = match request.idempotency_key(operation)? {
-                Some(key) => return execute_once(operation, &node, key, request.hash(), work).await,
+                Some(key) => return execute_once(operation, &node, key, request.hash(), work, ticket).await,
+                None if needs_turn => ticket.run(work, Duration::ZERO).await?,
                 None => work.await?,
             };
             Ok(Reply { location: reply.location.filter(|_| !request.caller.dry_run), ..reply }
-                .into_response())
+                .into_response(ticket))
         }
         Handler::Stream(prepare) => {
-            let items = request.admit(operation, prepare(node, &request))?.await?;
+            let items =
+                ticket.run(request.admit(operation, prepare(node, &request))?, Duration::ZERO).await?;
             let accepts = request.head.headers.get(header::ACCEPT).and_then(|v| v.to_str().ok());
             let for_browser = accepts.is_some_and(|accepts| accepts.contains(EVENT_STREAM));
-            Ok(lines(items.take_until(request.ended()).boxed(), for_browser))
+            Ok(lines(items.take_until(request.ended(ticket)).boxed(), for_browser))
         }
         Handler::Socket(prepare) => {
             let open = request.admit(operation, prepare(node, &request))?;
-            request.upgrade(open).await
+            request.upgrade(open, ticket).await
         }
     }
 }
@@ -195,11 +207,19 @@ impl RawRequest {
             head.extract::<Path<Vec<String>>>().await.map_err(|e| invalid(format!("invalid path: {e}")))?;
         let (query, dry_run) = take_dry_run(head.uri.query().unwrap_or_default())?;
         (caller.dry_run, caller.if_match) = (dry_run, if_match(&head.headers)?);
-        let limit = if operation.role.is_some() { MAX_BODY_BYTES } else { MAX_ANONYMOUS_BODY_BYTES };
+        let limit = if operation.role == Some(Role::Admin) { MAX_BODY_BYTES } else { MAX_SMALL_BODY_BYTES };
         let body = timeout(BODY_TIMEOUT, to_bytes(body, limit)).await;
         let body =
             body.map_err(|_| invalid(format!("the request body did not arrive within {BODY_TIMEOUT:?}")))?;
-        let body = body.map_err(|_| invalid("the request body is too long or truncated"))?;
+        let body = body.map_err(|_| {
+            invalid(format!("the request body is too long or truncated; the limit is {limit} bytes"))
+        })?;
+        // A client could otherwise hold back the body until its token is revoked, and then create a new token.
+        if let Some(Some(lifetime)) = head.extensions.get::<Option<Lifetime>>()
+            && !lifetime.is_valid()
+        {
+            return Err(ApiError::new(ErrorKind::Unauthorized, "the token or session is no longer valid"));
+        }
         Ok(Self { caller, head, path, query, body })
     }
 
@@ -214,7 +234,7 @@ impl RawRequest {
         Ok(ApiRequest { caller: self.caller.clone(), node, path, query, body: parse(&self.body)? })
     }
 
-    /// Drops the work if the request has an option that the endpoint would ignore.
+    /// Drops the work if the request is too large, or has an option that the endpoint would ignore.
     fn admit<T>(&self, operation: &Operation, work: Result<Work<T>, ApiError>) -> Result<Work<T>, ApiError> {
         if self.caller.dry_run && !operation.has_dry_run {
             return Err(invalid("this endpoint does not support dry_run: nothing was done").field(DRY_RUN));
@@ -222,12 +242,15 @@ impl RawRequest {
         if self.caller.if_match.is_some() && !operation.has_if_match {
             return Err(invalid("this endpoint does not support If-Match: nothing was done"));
         }
-        work
+        let work = work?;
+        sizes::check(self.head.uri.path(), parse(&self.body)?)?;
+        Ok(work)
     }
 
-    /// Returns the key of a POST that changes something. An anonymous caller cannot make the cluster store a response.
+    /// Returns the key of a POST that changes something. Strangers and viewers cannot make the cluster store a response.
     fn idempotency_key(&self, operation: &Operation) -> Result<Option<[u8; 32]>, ApiError> {
-        match operation.verb == Verb::Post && operation.role.is_some() && !self.caller.dry_run {
+        let may_store = operation.role.is_some() && self.caller.role > Role::Viewer;
+        match operation.verb == Verb::Post && may_store && !self.caller.dry_run {
             true => idempotency::key(&self.head.headers, &self.caller.who),
             false => Ok(None),
         }
@@ -237,23 +260,29 @@ impl RawRequest {
         idempotency::request_hash(self.head.uri.path_and_query().map_or("", |text| text.as_str()), &self.body)
     }
 
-    /// Completes when the caller's token or session is no longer valid.
-    fn ended(mut self) -> BoxFuture<'static, ()> {
-        Box::pin(lifetime::ended(self.head.extensions.remove().flatten()))
+    /// Completes when the caller's token or session is no longer valid. Keeps the ticket until then.
+    fn ended(mut self, ticket: Ticket) -> BoxFuture<'static, ()> {
+        let lifetime = self.head.extensions.remove().flatten();
+        Box::pin(async move {
+            lifetime::ended(lifetime).await;
+            drop(ticket);
+        })
     }
 
     /// Turns the connection into a WebSocket that carries the console.
-    pub(crate) async fn upgrade(mut self, open: Work<Console>) -> Result<Response, ApiError> {
+    pub(crate) async fn upgrade(mut self, open: Work<Console>, ticket: Ticket) -> Result<Response, ApiError> {
         let upgrade = self.head.extract::<WebSocketUpgrade>().await.map_err(|_| {
             invalid("this endpoint requires a WebSocket").hint("send an upgrade request (RFC 6455)")
         })?;
-        let (console, ended) = (open.await?, self.ended());
-        Ok(upgrade.on_upgrade(|socket| async {
-            tokio::select! {
-                () = console::relay_server_end(socket, console) => {}
-                () = ended => {}
-            }
-        }))
+        let (console, ended) = (open.await?, self.ended(ticket));
+        Ok(upgrade.max_frame_size(MAX_BODY_BYTES).max_message_size(MAX_BODY_BYTES).on_upgrade(
+            |socket| async {
+                tokio::select! {
+                    () = console::relay_server_end(socket, console) => {}
+                    () = ended => {}
+                }
+            },
+        ))
     }
 }
 
@@ -262,9 +291,10 @@ impl Reply {
         if self.location.is_some() { StatusCode::ACCEPTED } else { StatusCode::OK }
     }
 
-    fn into_response(self) -> Response {
+    fn into_response(self, ticket: Ticket) -> Response {
         let (status, location) = (self.status(), self.location.map(|path| [(header::LOCATION, path)]));
-        (status, location, [(header::CONTENT_TYPE, "application/json")], self.json).into_response()
+        (status, location, [(header::CONTENT_TYPE, "application/json")], ticket.attach_to(self.json))
+            .into_response()
     }
 }
 
@@ -275,6 +305,7 @@ async fn execute_once(
     key: [u8; 32],
     hash: u64,
     work: Work<Reply>,
+    ticket: Ticket,
 ) -> Result<Response, ApiError> {
     let attempt = match node.begin_request(key, hash).await? {
         IdempotencyLookup::Answered { status, body } => {
@@ -294,7 +325,7 @@ async fn execute_once(
     if let Err(error) = node.end_request(key, attempt, stored).await {
         tracing::warn!(%error, "cannot store the response to an idempotent request");
     }
-    reply.map(Reply::into_response)
+    reply.map(|reply| reply.into_response(ticket))
 }
 
 fn invalid(what: impl Into<String>) -> ApiError {
@@ -315,7 +346,7 @@ const fn filter(verb: Verb) -> MethodFilter {
     }
 }
 
-fn check_role(caller: Caller, needed: holdfast_api::endpoint::Role) -> Result<Caller, ApiError> {
+fn check_role(caller: Caller, needed: Role) -> Result<Caller, ApiError> {
     if caller.role >= needed {
         return Ok(caller);
     }

@@ -1,7 +1,7 @@
 //! Web console sessions. Opening a login link (`handlers/login.rs`) sets a cookie with the user's name, role and
 //! expiry time. The signing key is derived from the certificate authority's key and the admin token. Every
 //! node can therefore verify the cookie without a session table. Rotating the admin token, or deleting the
-//! token that created the link, invalidates the session.
+//! token that created the link, invalidates the session. A logout is recorded in the cluster map.
 //!
 //! Browsers also attach cookies to requests made by other sites. Modifying requests and WebSockets must
 //! therefore originate from a page of this server.
@@ -18,7 +18,7 @@ use holdfast_api::endpoint::Role;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_control::access::{AcceptedTokens, Caller, SessionRejection, now_seconds};
 use holdfast_control::login_links::ConsoleUser;
-use holdfast_net::pin::{hmac_sha256, same_secret};
+use holdfast_net::pin::{hmac_sha256, random, same_secret};
 use serde::Deserialize;
 use std::net::IpAddr;
 
@@ -34,23 +34,25 @@ struct Session {
     guest: ConsoleUser,
     /// Expiry time, in seconds since 1970.
     until: u64,
+    id: u64,
 }
 
 impl Session {
     fn to_text(&self) -> String {
         let ConsoleUser { who, token, role } = &self.guest;
         let kind = token.as_ref().map_or("host".into(), |id| format!("token.{id}"));
-        format!("{role}.{}.{kind}.{who}", self.until)
+        format!("{role}.{}.{}.{kind}.{who}", self.until, self.id)
     }
 
     fn from_text(text: &str) -> Option<Self> {
-        let mut parts = text.splitn(4, '.');
+        let mut parts = text.splitn(5, '.');
         let role = parts.next()?;
         let role = [Role::Viewer, Role::Operator, Role::Admin].into_iter().find(|r| r.to_string() == role)?;
-        let (until, kind, rest) = (parts.next()?.parse().ok()?, parts.next()?, parts.next()?);
-        let (id, who) = rest.split_once('.').filter(|_| kind == "token").unwrap_or(("", rest));
-        let (token, who) = ((kind == "token").then(|| id.to_owned()), who.to_owned());
-        Some(Self { guest: ConsoleUser { who, token, role }, until })
+        let (until, id) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+        let (kind, rest) = (parts.next()?, parts.next()?);
+        let (token, who) = rest.split_once('.').filter(|_| kind == "token").unwrap_or(("", rest));
+        let (token, who) = ((kind == "token").then(|| token.to_owned()), who.to_owned());
+        Some(Self { guest: ConsoleUser { who, token, role }, until, id })
     }
 
     fn signed(&self, key: &str) -> String {
@@ -84,7 +86,7 @@ pub(crate) fn authenticate_cookie(
         Err(ApiError::new(ErrorKind::Unauthorized, what)
             .hint("run `holdfast console` on a host to get a new login link"))
     };
-    let Some(Session { guest, until }) = Session::verified(cookie, &accepted.session_key()) else {
+    let Some(Session { guest, until, id }) = Session::verified(cookie, &accepted.session_key()) else {
         accepted.record_rejection(SessionRejection::ForgedSession, from);
         return over("this session belongs to another cluster, or the admin token has been rotated");
     };
@@ -104,14 +106,19 @@ pub(crate) fn authenticate_cookie(
             ApiError::new(ErrorKind::Forbidden, what).hint("scripts must send a token instead of a cookie")
         );
     }
-    Ok(Caller {
+    let caller = Caller {
         who: format!("console ({who})"),
         session_user: Some(who.clone()),
         role,
         token,
         session_until: Some(until),
+        session_id: Some(id),
         ..Caller::default()
-    })
+    };
+    if caller.session().is_some_and(|session| accepted.is_logged_out(&session)) {
+        return over("this session was ended by a logout");
+    }
+    Ok(caller)
 }
 
 /// Returns true if the request came from a page of this server. Uses `Sec-Fetch-Site` if present, and
@@ -145,21 +152,33 @@ pub(crate) fn routes(accepted: &AcceptedTokens) -> Router<Context> {
         async move {
             let from = request.extensions().get::<ClientAddress>().map(|from| from.0);
             let node = node.with_caller(Caller { from, ..Caller::default() });
-            let guest = match node.open_login_link(code).await {
+            // The link and the cookie use the same key, even if it is replaced meanwhile.
+            let key = accepted.session_key();
+            let guest = match node.open_login_link(code, &key).await {
                 Ok(guest) => guest,
                 Err(error) => return web::error_page(StatusCode::UNAUTHORIZED, "Not logged in", &error),
             };
-            let session = Session { guest, until: now_seconds() + SESSION_HOURS * 3600 };
-            redirect_to_console(&session.signed(&accepted.session_key()), SESSION_HOURS * 3600)
-        }
-    };
-    let logout = |request: Request| async move {
-        match is_same_origin(request.headers(), request.uri(), false) {
-            true => redirect_to_console("", 0),
-            false => error_response(ApiError::new(ErrorKind::Forbidden, "cross-origin request refused")),
+            let mut id = [0; 8];
+            random(&mut id);
+            let session =
+                Session { guest, until: now_seconds() + SESSION_HOURS * 3600, id: u64::from_le_bytes(id) };
+            redirect_to_console(&session.signed(&key), SESSION_HOURS * 3600)
         }
     };
     Router::new().route("/login", get(login)).route("/logout", post(logout))
+}
+
+async fn logout(State(node): State<Context>, mut request: Request) -> Response {
+    if !is_same_origin(request.headers(), request.uri(), false) {
+        return error_response(ApiError::new(ErrorKind::Forbidden, "cross-origin request refused"));
+    }
+    if let Some(Ok(caller)) = request.extensions_mut().remove::<Result<Caller, ApiError>>()
+        && let Err(error) = node.with_caller(caller).log_out().await
+    {
+        // The browser must forget its cookie all the same.
+        tracing::warn!(%error, "cannot record a logout: a copy of its cookie stays valid");
+    }
+    redirect_to_console("", 0)
 }
 
 /// Sets the session cookie and redirects the browser to the console.
@@ -196,7 +215,7 @@ mod tests {
             token: has_token.then(|| named(1, Role::Operator).id()),
             role: Role::Operator,
         };
-        Session { guest, until }
+        Session { guest, until, id: 7 }
     }
 
     fn request(method: Method, headers: &[(&str, &str)]) -> Request {

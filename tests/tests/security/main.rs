@@ -1,5 +1,6 @@
 //! Tests of the threat model in docs/manual/security.md, with real daemons.
 
+mod api;
 mod expel;
 mod local_accounts;
 mod paths;

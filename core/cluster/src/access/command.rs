@@ -30,6 +30,10 @@ pub enum AccessCommand {
     EndRequest { key: RequestKey, attempt: u64, status: u16, body: Vec<u8> },
     /// Releases the idempotency key of a request that was not executed, so that it can be retried.
     ForgetRequest { key: RequestKey, attempt: u64 },
+    /// Revokes all named API tokens.
+    DeleteAllApiTokens,
+    /// Ends a session of the web console.
+    LogOut { session: crate::ConsoleSession, now: UnixSeconds },
 }
 
 impl AccessCommand {
@@ -44,6 +48,8 @@ impl AccessCommand {
             Self::CreateApiToken(token) => access::create_token(map, token),
             Self::ApiTokenUsed { name, at } => access::token_used(map, &name, at),
             Self::DeleteApiToken { name } => access::delete_token(map, &name),
+            Self::DeleteAllApiTokens => crate::apply::set(&mut map.api_tokens, Default::default()),
+            Self::LogOut { session, now } => map.logouts.add(session, now),
             Self::SetConsoleCertificate { certificate } => access::set_certificate(map, certificate),
             Self::BeginRequest { key, request } => access::begin_request(map, key, request),
             Self::EndRequest { key, attempt, status, body } => {

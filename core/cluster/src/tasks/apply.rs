@@ -25,7 +25,7 @@ pub(crate) fn begin(
     new.actor.iter().try_for_each(|actor| access::check_requester(actor))?;
     map.last_task += 1;
     let id = TaskId(map.last_task);
-    let NewTask { description, node, run, actor } = new.clone();
+    let NewTask { description, node, run, actor, is_by_admin } = new.clone();
     let task = Task {
         id,
         description,
@@ -38,6 +38,7 @@ pub(crate) fn begin(
         error: None,
         result: None,
         claim: None,
+        is_by_admin,
     };
     map.tasks.insert(id, task.into());
     Ok(id)
@@ -60,6 +61,8 @@ pub(crate) fn end(map: &mut ClusterMap, id: TaskId, error: Option<String>, now: 
         return Ok((SingleResult::Done, Changed::No));
     }
     let has_failed = error.is_some();
+    // The error may quote a foreign server or program.
+    let error = error.map(|text| text.chars().take(crate::MAX_TEXT_BYTES).collect());
     let task = task.make_mut();
     (task.ended, task.error, task.claim) = (Some(now), error, None);
     let made: Vec<VmId> =

@@ -33,6 +33,8 @@ pub struct Task {
     pub result: Option<String>,
     /// The sizes to which the task will make the copies of segments grow. The claim ends with the task.
     pub claim: Option<Growing<SpaceNeed>>,
+    /// True if an admin started the task. Only an admin may then cancel it.
+    pub is_by_admin: bool,
 }
 
 /// The operation that a task performs.
@@ -81,4 +83,6 @@ pub struct NewTask {
     pub run: ProcessIncarnation,
     /// See [`Task::actor`].
     pub actor: Option<String>,
+    /// See [`Task::is_by_admin`].
+    pub is_by_admin: bool,
 }

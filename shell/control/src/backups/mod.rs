@@ -68,7 +68,11 @@ impl Repository<'_> {
 }
 
 /// Returns the command that starts `job` as a task of this node.
-pub fn begin_command(shared: &Shared, actor: String, job: BackupJob) -> BackupCommand {
+pub fn begin_command(
+    shared: &Shared,
+    caller: Option<&crate::access::Caller>,
+    job: BackupJob,
+) -> BackupCommand {
     let map = shared.map();
     let what = match job.work {
         BackupWork::Store { subject, .. } => {
@@ -78,7 +82,7 @@ pub fn begin_command(shared: &Shared, actor: String, job: BackupJob) -> BackupCo
         BackupWork::Check => format!("verify all data in backup target {}", job.target),
         _ => format!("verify a backup in target {}", job.target),
     };
-    let task = local_task(shared.node, actor, &map, what).into();
+    let task = local_task(shared.node, caller, &map, what).into();
     BackupCommand::Begin { job, task, now: unix_seconds() }
 }
 

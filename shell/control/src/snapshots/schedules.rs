@@ -59,7 +59,7 @@ pub async fn start_backup_jobs(shared: Arc<Shared>) -> anyhow::Result<()> {
         }
         if let Some(job) = due_backup_job(&*shared.wait_for_newest_map().await, shared.node, unix_seconds())
             && let Err(error) =
-                shared.control.propose(Command::Backup(begin_command(&shared, String::new(), job))).await
+                shared.control.propose(Command::Backup(begin_command(&shared, None, job))).await
         {
             tracing::debug!(%error, "cannot start a scheduled backup job yet");
         }

@@ -1,10 +1,12 @@
 //! Executes long-running tasks.
 
 use super::{images, migration};
+use crate::access::Caller;
 use crate::services::Services;
 use crate::snapshots::{flatten, rollback};
 use crate::{Shared, backups, check, space, unix_seconds};
 use holdfast_api::ApiError;
+use holdfast_api::endpoint::Role;
 use holdfast_cluster::{ClusterMap, Command, NewTask, TaskCommand, TaskId, TaskWork};
 use holdfast_types::{Growing, NodeId};
 use std::sync::Arc;
@@ -82,9 +84,10 @@ async fn until_ended<T>(
     }
 }
 
-/// Returns a task for the current daemon of `node`.
-pub fn local_task(node: NodeId, actor: String, map: &ClusterMap, what: String) -> NewTask {
+/// Returns a task for the current daemon of `node`. Without a caller, the cluster itself starts the task.
+pub fn local_task(node: NodeId, caller: Option<&Caller>, map: &ClusterMap, what: String) -> NewTask {
     let run = map.nodes.get(&node).map(|n| n.incarnation).unwrap_or_default();
-    let actor = Some(actor).filter(|who| !who.is_empty());
-    NewTask { description: what, node, run, actor }
+    let actor = caller.map(|caller| caller.who.clone());
+    let is_by_admin = caller.is_some_and(|caller| caller.role == Role::Admin);
+    NewTask { description: what, node, run, actor, is_by_admin }
 }

@@ -4,14 +4,16 @@ use crate::context::Context;
 use crate::idempotency::IdempotencyLookup;
 use crate::routes::Routes;
 use holdfast_api::access::{
-    API_TOKENS, ApiToken, CREATE_API_TOKEN, CreateApiToken, DELETE_API_TOKEN, NewApiToken, ROTATE_ADMIN_TOKEN,
+    API_TOKENS, ApiToken, CREATE_API_TOKEN, CreateApiToken, DELETE_API_TOKEN, NewApiToken,
+    ROTATE_ADMIN_TOKEN, RotateTokens, Rotation,
 };
 use holdfast_api::endpoint::Role;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::token::{AdminToken, Secret};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    AccessCommand, Command, CommandError, IdempotentRequest, RequestKey, TokenHash, UnixSeconds,
+    AccessCommand, Command, CommandError, CommandResult, IdempotentRequest, RequestKey, SingleCommand,
+    TokenHash, UnixSeconds,
 };
 use holdfast_control::rejection::{rejected, unexpected_result};
 use holdfast_control::unix_seconds;
@@ -27,7 +29,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&API_TOKENS, |ask| ask.node.api_tokens(ask.query))
         .on(&CREATE_API_TOKEN, |ask| ask.node.create_api_token(ask.body))
         .on(&DELETE_API_TOKEN, |ask| ask.node.delete_api_token(ask.path))
-        .on(&ROTATE_ADMIN_TOKEN, |ask| ask.node.rotate_admin_token())
+        .on(&ROTATE_ADMIN_TOKEN, |ask| ask.node.rotate_admin_token(ask.body))
 }
 
 fn token(token: &holdfast_cluster::ApiToken) -> ApiToken {
@@ -75,23 +77,32 @@ impl Context {
     }
 
     /// Replaces the admin token on every node.
-    async fn rotate_admin_token(self) -> Result<(), ApiError> {
+    async fn rotate_admin_token(self, request: RotateTokens) -> Result<Rotation, ApiError> {
         let services = &self.services;
         let pin = CaPin::from_certificate(services.identity.authority());
         let token = AdminToken { pin, secret: Secret::generate() };
-        self.propose(Command::Access(AccessCommand::RotateAdminToken {
-            hash: TokenHash(token.secret.hash()),
-        }))
-        .await?;
+        let before = self.newest_map().await;
+        // Both changes share a log entry, so that neither kind of token can renew the other in between.
+        let mut commands = vec![AccessCommand::RotateAdminToken { hash: TokenHash(token.secret.hash()) }];
+        commands.extend(request.all.then_some(AccessCommand::DeleteAllApiTokens));
+        let batch = Command::Batch(commands.into_iter().map(SingleCommand::Access).collect());
+        let CommandResult::Batch(results) = self.propose(batch).await? else {
+            return Err(unexpected_result());
+        };
+        results.into_iter().try_for_each(|result| result.map(drop)).map_err(rejected)?;
         self.audit(AccessAction::AdminTokenRotated);
+        let revoked = Vec::from_iter(before.api_tokens.keys().filter(|_| request.all).cloned());
+        revoked.iter().for_each(|name| self.audit(AccessAction::ApiTokenDeleted { name: name.clone() }));
         let map = self.newest_map().await;
+        let valid = map.api_tokens.values().filter(|one| one.expires.is_none_or(|at| at > unix_seconds()));
+        let rotation = Rotation { revoked, remaining: valid.map(|one| self::token(one)).collect() };
         // Do not save the token if a concurrent rotation has already replaced it. This node then fetches
         // the newer token from its peers.
         if map.admin_token != Some(TokenHash(token.secret.hash())) {
-            return Ok(());
+            return Ok(rotation);
         }
         let saved = services.dir.save_admin_token(&token);
-        saved.map_err(|e| {
+        saved.map(|()| rotation).map_err(|e| {
             ApiError::new(ErrorKind::Internal, e.to_string())
                 .hint("no node has saved the new token: repeat the command on another node")
         })

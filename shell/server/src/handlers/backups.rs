@@ -126,7 +126,7 @@ fn restored(map: &ClusterMap, manifest: &Manifest, request: RestoreBackup) -> Re
 impl Context {
     /// Starts a job as a task on this node.
     pub(super) async fn begin_backup_job(&self, job: BackupJob) -> Result<Task, ApiError> {
-        self.begin_backup_task(begin_command(&self.services, self.caller().who.clone(), job)).await
+        self.begin_backup_task(begin_command(&self.services, Some(self.caller()), job)).await
     }
 
     async fn begin_backup_task(&self, command: BackupCommand) -> Result<Task, ApiError> {

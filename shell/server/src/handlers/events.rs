@@ -67,8 +67,12 @@ impl Context {
 
     /// Streams past events and then new events, until the stream is dropped.
     async fn follow_events(self, query: EventQuery) -> Result<BoxStream<'static, Event>, ApiError> {
-        let follower = Follower { node: self.clone(), read_to: read_to(&query)?, query, since_ms: 0 };
-        Ok(stream::unfold(follower, Follower::next).flatten().boxed())
+        let mut follower = Follower { node: self.clone(), read_to: read_to(&query)?, query, since_ms: 0 };
+        // Until the cursor has caught up, a poll may search the files of all nodes. That takes up to two polls, which
+        // must happen within the caller's turn.
+        let mut past = follower.poll().await;
+        past.extend(follower.poll().await);
+        Ok(stream::iter(past).chain(stream::unfold(follower, Follower::next).flatten()).boxed())
     }
 }
 
@@ -97,22 +101,25 @@ struct Follower {
 }
 
 impl Follower {
+    async fn poll(&mut self) -> Vec<Event> {
+        let events = self.node.events_after(&self.read_to, &self.query, self.since_ms).await;
+        self.since_ms = self.since_ms.max(unix_seconds().as_millis());
+        // The limits of the query apply only to the first response.
+        (self.query.last, self.query.since_ms) = (None, None);
+        self.read_to = EventCursor::parse(&events.next).unwrap_or_default();
+        events.items
+    }
+
     async fn next(mut self) -> Option<(stream::Iter<std::vec::IntoIter<Event>>, Self)> {
         let mut news = self.node.services.events.log().subscribe();
         loop {
-            if self.since_ms > 0 {
-                // Wait for the next poll, or until this node logs an event. The result can be ignored,
-                // because the event log's channel stays open as long as the node runs.
-                let _ = timeout(POLL_INTERVAL, news.changed()).await;
-            }
+            // Wait for the next poll, or until this node logs an event. The result can be ignored,
+            // because the event log's channel stays open as long as the node runs.
+            let _ = timeout(POLL_INTERVAL, news.changed()).await;
             news.borrow_and_update();
-            let events = self.node.events_after(&self.read_to, &self.query, self.since_ms).await;
-            self.since_ms = self.since_ms.max(unix_seconds().as_millis());
-            // The limits of the query apply only to the first response.
-            (self.query.last, self.query.since_ms) = (None, None);
-            self.read_to = EventCursor::parse(&events.next).unwrap_or_default();
-            if !events.items.is_empty() {
-                return Some((stream::iter(events.items), self));
+            let events = self.poll().await;
+            if !events.is_empty() {
+                return Some((stream::iter(events), self));
             }
         }
     }

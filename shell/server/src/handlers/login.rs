@@ -4,13 +4,19 @@ use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::login::{CREATE_LOGIN_LINK, CreateLoginLink, LoginLink, ME, Me};
 use holdfast_api::{ApiError, ErrorKind};
+use holdfast_cluster::{AccessCommand, Command};
 use holdfast_control::access::Caller;
 use holdfast_control::login_links::{ConsoleUser, Links};
 use holdfast_control::node_requests::{NodeAnswer, NodeRequest};
 use holdfast_control::peers::REPORT_TIMEOUT;
+use holdfast_control::unix_seconds;
 use holdfast_events::AccessAction;
 use holdfast_types::NodeId;
+use std::time::Duration;
 use tokio::sync::Semaphore;
+
+/// Time for which a logout occupies a turn of its token. It limits a viewer's writes to the control plane.
+const LOGOUT_REST: Duration = Duration::from_secs(10);
 
 /// Limits the requests between nodes that strangers can cause with invented links.
 static FORWARDED_LINKS: Semaphore = Semaphore::const_new(2);
@@ -27,9 +33,9 @@ pub(super) fn routes(routes: Routes) -> Routes {
 
 impl Context {
     /// Redeems another node's link, because the certificate's name may lead a browser to any node.
-    async fn open_link_of(&self, creator: NodeId, code: &str) -> Result<ConsoleUser, ApiError> {
+    async fn open_link_of(&self, creator: NodeId, proof: &str) -> Result<ConsoleUser, ApiError> {
         let _permit = FORWARDED_LINKS.acquire().await;
-        let request = |_| NodeRequest::OpenLoginLink { code: code.to_owned() };
+        let request = |_| NodeRequest::OpenLoginLink { proof: proof.to_owned() };
         let read = |_, answer| if let NodeAnswer::LoginLink(user) = answer { Some(user) } else { None };
         let mut answers = self
             .services
@@ -49,20 +55,48 @@ impl Context {
     async fn create_login_link(self, request: CreateLoginLink) -> Result<LoginLink, ApiError> {
         let (map, api) = (self.services.map(), self.services.config.api_address());
         let certificate = map.console_certificate.as_deref();
+        let key = self.services.accepted.session_key();
         let link =
-            self.services.links.create(self.caller(), request, self.services.node, api, certificate)?;
-        self.audit(AccessAction::LoginLinkCreated { role: link.role.to_string() });
+            self.services.links.create(self.caller(), request, self.services.node, api, certificate, &key)?;
+        self.services
+            .events
+            .audit_login(self.caller(), AccessAction::LoginLinkCreated { role: link.role.to_string() });
         Ok(link)
     }
 
     /// Redeems a login link by its code. Each link works only once.
-    pub(crate) async fn open_login_link(self, code: String) -> Result<ConsoleUser, ApiError> {
+    pub(crate) async fn open_login_link(
+        self,
+        code: String,
+        session_key: &str,
+    ) -> Result<ConsoleUser, ApiError> {
+        let proof = Links::proof(&code, session_key);
         let guest = match Links::creator(&code).filter(|node| *node != self.services.node) {
-            Some(creator) => self.open_link_of(creator, &code).await?,
-            None => self.services.links.open(&code)?,
+            Some(creator) => self.open_link_of(creator, &proof).await?,
+            None => self.services.links.open(&proof)?,
         };
-        let caller = Caller { who: guest.who.clone(), ..self.caller().clone() };
-        self.services.events.audit(&caller, AccessAction::ConsoleOpened { role: guest.role.to_string() });
+        let ConsoleUser { who, token, role } = guest.clone();
+        if token.as_ref().is_some_and(|id| self.services.accepted.role_of(id).is_none()) {
+            let what = "the token that created this link is no longer valid";
+            return Err(ApiError::new(ErrorKind::Unauthorized, what).hint("ask an admin for a new link"));
+        }
+        let caller = Caller { who, token, role, ..self.caller().clone() };
+        self.services
+            .events
+            .audit_login(&caller, AccessAction::ConsoleOpened { role: guest.role.to_string() });
         Ok(guest)
+    }
+
+    /// Ends the caller's session on all nodes.
+    pub(crate) async fn log_out(self) -> Result<(), ApiError> {
+        let Some(session) = self.caller().session() else { return Ok(()) };
+        let ticket = self.server.quotas.admit_always(self.caller());
+        let work = Box::pin(async move {
+            self.propose(Command::Access(AccessCommand::LogOut { session, now: unix_seconds() })).await?;
+            self.newest_map().await;
+            self.services.accepted.set_logouts(&self.services.map().logouts);
+            Ok(())
+        });
+        ticket.run(work, LOGOUT_REST).await
     }
 }

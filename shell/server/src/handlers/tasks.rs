@@ -2,9 +2,10 @@
 
 use crate::context::Context;
 use crate::routes::Routes;
-use holdfast_api::ApiError;
+use holdfast_api::endpoint::Role;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::tasks::{CANCEL_TASK, TASK, TASKS, Task, Wait};
+use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     ClusterMap, Command, CommandResult, NewTask, ObjectType, TaskCommand, TaskId, TaskWork,
 };
@@ -35,7 +36,7 @@ fn key(id: u64) -> String {
 impl Context {
     /// Builds a task that is assigned to this node's current daemon incarnation.
     pub(super) fn new_task(&self, map: &ClusterMap, what: String) -> NewTask {
-        local_task(self.services.node, self.caller().who.clone(), map, what)
+        local_task(self.services.node, Some(self.caller()), map, what)
     }
 
     /// Returns the API representation of a task that was just created.
@@ -87,6 +88,14 @@ impl Context {
 
     /// Cancels a task and discards the object that it was creating.
     async fn cancel_task(self, id: u64) -> Result<Task, ApiError> {
+        if self.caller().role < Role::Admin {
+            let map = self.newest_map().await;
+            let task = map.tasks.get(&TaskId(id));
+            if task.ok_or_else(|| ApiError::not_found(ObjectType::Task, &id.to_string()))?.is_by_admin {
+                let what = format!("an admin started task {id}, so only an admin may cancel it");
+                return Err(ApiError::new(ErrorKind::Forbidden, what).hint("ask an admin"));
+            }
+        }
         let error = "cancelled".to_owned();
         self.propose(Command::Task(TaskCommand::End {
             task: TaskId(id),

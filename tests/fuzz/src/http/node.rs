@@ -116,7 +116,10 @@ impl Node {
     /// Sends a request and checks the response. Returns true if the request succeeded.
     pub(super) async fn serve(&mut self, caller: u8, request: Request<Bytes>) -> bool {
         let Some(mut request) = make_harmless(caller, request) else { return false };
-        if let Some((name, value)) = self.credentials.get(&caller) {
+        // A logout with the cookie would end the session for all later inputs.
+        if let Some((name, value)) =
+            self.credentials.get(&caller).filter(|_| request.uri().path() != "/logout")
+        {
             request.headers_mut().append(name, value.clone());
         }
         let mut connection = match self.connection.take() {

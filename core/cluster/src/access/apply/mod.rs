@@ -5,13 +5,19 @@ pub(crate) mod tokens;
 use crate::apply::{Changed, Outcome, check_limit, check_name, check_text};
 use crate::{
     ApiToken, ClusterMap, CommandError, ConsoleCertificate, IdempotentRequest, MAX_ANSWER_BYTES,
-    MAX_API_TOKENS, MAX_REQUESTS, ObjectType, REQUEST_RETENTION_SECONDS, RequestKey, SingleResult,
-    UnixSeconds,
+    MAX_API_TOKENS, MAX_MUTED_NAME_BYTES, MAX_REQUESTS, NameFault, ObjectType, REQUEST_RETENTION_SECONDS,
+    RequestKey, SingleResult, UnixSeconds,
 };
 use alloc::string::ToString;
 use alloc::vec::Vec;
-use holdfast_alarm::{AlarmChange, EntryNotFound};
+use holdfast_alarm::{AlarmChange, EntryNotFound, MAX_ENTRIES, Mute};
 use holdfast_types::Growing;
+
+/// The actors that events name besides the named tokens. A token must not pass for any of them.
+const RESERVED_NAMES: &[&str] = &[
+    "admin", "operator", "agent", "alarms", "disk", "scrub", "witness", "console", "node", "control",
+    "network", "guard",
+];
 
 pub(crate) fn set_certificate(
     map: &mut ClusterMap,
@@ -24,6 +30,10 @@ pub(crate) fn set_certificate(
 
 pub(crate) fn create_token(map: &mut ClusterMap, token: Growing<ApiToken>) -> Outcome {
     check_name("API token", &token.name)?;
+    if RESERVED_NAMES.contains(&token.name.as_str()) {
+        let (what, name) = ("API token".into(), token.name.clone());
+        return Err(CommandError::BadName { what, name, fault: NameFault::Reserved });
+    }
     match map.api_tokens.get(&token.name) {
         Some(have) if have.hash == token.hash => return Ok((SingleResult::Done, Changed::No)),
         Some(_) => {
@@ -109,9 +119,18 @@ pub(crate) fn check_requester(who: &str) -> Result<(), CommandError> {
     check_text("actor name", who, crate::MAX_NAME_CHARS * 4)
 }
 
-/// Applies a change to the alarm registry, which does all the validation.
+/// Applies a change to the alarm registry.
 pub(crate) fn alarm(map: &mut ClusterMap, change: &AlarmChange) -> Outcome {
     let mut book = map.alarms.clone().unwrap_or_default();
+    match change {
+        AlarmChange::Mute(Mute { subject: Some(subject), .. }) => {
+            check_text("name of the muted object", &subject.id, MAX_MUTED_NAME_BYTES)?
+        }
+        AlarmChange::SetTarget(target) if !book.targets.contains_key(&target.name) => {
+            check_limit("alarm targets", book.targets.len(), MAX_ENTRIES)?
+        }
+        _ => {}
+    }
     match book.make_mut().apply(change.clone()) {
         Ok(true) => map.alarms = Some(book),
         Ok(false) => return Ok((SingleResult::Done, Changed::No)),

@@ -31,6 +31,7 @@ pub(crate) struct NewVolume {
 pub(crate) fn create(map: &mut ClusterMap, new: NewVolume) -> Outcome {
     check_name("volume", &new.name)?;
     check_blocks(new.size)?;
+    crate::apply::check_limit("volumes", map.volumes.len(), crate::MAX_VOLUME_COUNT)?;
     if new.copies == 0 || new.copies > MAX_COPIES {
         return Err(CommandError::BadCopies { copies: new.copies, max: MAX_COPIES });
     }
