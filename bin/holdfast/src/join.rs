@@ -26,7 +26,8 @@ pub struct Join {
     setup: SetupArguments,
 }
 
-fn token(text: &str) -> Result<JoinToken, String> {
+/// Parses a join token, or reads it from standard input.
+pub fn token(text: &str) -> Result<JoinToken, String> {
     if text == "-" {
         let text = std::io::read_to_string(std::io::stdin()).map_err(|e| e.to_string())?;
         return text.trim().parse().map_err(|e: TokenError| e.to_string());

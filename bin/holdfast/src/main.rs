@@ -40,6 +40,7 @@ mod status;
 mod task;
 mod terminal;
 mod token;
+mod trust;
 mod value;
 mod vm;
 mod volume;
@@ -87,6 +88,8 @@ enum Command {
     Token(token::Token),
     #[command(subcommand)]
     ApiToken(api_token::ApiToken),
+    #[command(subcommand)]
+    Trust(trust::Trust),
     Console(console::Console),
     #[command(subcommand)]
     Certificate(certificate::Certificate),
@@ -197,6 +200,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         }
         Command::Token(c) => c.run(&context),
         Command::ApiToken(c) => c.run(&context),
+        Command::Trust(c) => c.run(&context),
         Command::Console(c) => c.run(&context),
         Command::Certificate(c) => c.run(&context),
         Command::Status(c) => c.run(&context),

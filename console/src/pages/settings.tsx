@@ -1,4 +1,4 @@
-// The settings page: images, networks, notification targets, the certificate and tokens.
+// The settings page: images, networks, notification targets, the certificate, trust and tokens.
 import { Creations, ActionMenu } from "../actions.js";
 import { useAnswer } from "../answer.js";
 import { callApi } from "../api.js";
@@ -11,14 +11,15 @@ import { all, may, nodeName } from "../store.js";
 import { Table } from "../table.js";
 import type { ApiToken, AlarmTarget } from "../types.js";
 import { Certificate } from "./certificate.js";
+import { Trust } from "./trust.js";
 
 export function Settings() {
-  const tabs = ["images", "networks", "alarms", "certificate", ...(may("admin") ? ["tokens"] : [])];
+  const tabs = ["images", "networks", "alarms", "certificate", "trust", ...(may("admin") ? ["tokens"] : [])];
   const tab = tabs.includes(param("tab")) ? param("tab") : "images";
   return (
     <>
       <Tabs page="/settings" label="Settings" tabs={tabs} current={tab} titles={{ tokens: "API tokens", alarms: "Notification targets" }} />
-      {tab === "images" ? <Images /> : tab === "networks" ? <><Networks /><NetworkChecks /></> : tab === "alarms" ? <Targets /> : tab === "certificate" ? <Certificate /> : <Tokens />}
+      {tab === "images" ? <Images /> : tab === "networks" ? <><Networks /><NetworkChecks /></> : tab === "alarms" ? <Targets /> : tab === "certificate" ? <Certificate /> : tab === "trust" ? <Trust /> : <Tokens />}
     </>
   );
 }

@@ -183,6 +183,12 @@ pub enum CommandError {
     UuidTaken { name: String },
     #[error("node {0} was expelled")]
     NodeExpelled(NodeId),
+    #[error("a trust reset is in progress")]
+    TrustResetRuns,
+    #[error("a trust reset locks out the nodes that are down, and the others are no majority of the voters")]
+    TrustNeedsMajority,
+    #[error("node {node} was expelled or removed, and cannot rejoin")]
+    CannotRejoin { node: NodeId },
 }
 
 /// A part of a VM whose amount is limited.

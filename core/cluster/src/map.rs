@@ -104,6 +104,7 @@ pub struct ClusterMap {
     pub uptime: Uptime,
     pub console_certificate: Option<Growing<crate::ConsoleCertificate>>,
     pub logouts: crate::Logouts,
+    pub trust: Growing<crate::Trust>,
 }
 
 /// Encodes each record of a table as a [`Growing`] one, so that it can gain fields.

@@ -234,6 +234,8 @@ pub enum AccessAction {
     ApiTokenDeleted { name: String },
     AdminTokenRotated,
     JoinTokenCreated,
+    TrustResetStarted,
+    NodeRejoined { name: String },
     CertificateInstalled { name: String, until: String },
     CertificateRemoved { name: String },
     ChapSet,
@@ -252,6 +254,12 @@ impl AccessAction {
                 info("api-token-deleted", format!("API token {name} was revoked"))
             }
             Self::AdminTokenRotated => info("admin-token-rotated", "the admin token was replaced"),
+            Self::TrustResetStarted => {
+                info("trust-reset", "a trust reset was started, and all tokens were revoked")
+            }
+            Self::NodeRejoined { name } => {
+                info("node-rejoined", format!("node {name} rejoined with a new key"))
+            }
             Self::JoinTokenCreated => info("token-created", "a join token was created"),
             Self::CertificateInstalled { name, until } => info(
                 "certificate-installed",

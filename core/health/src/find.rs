@@ -230,6 +230,11 @@ fn node(map: &ClusterMap, node: &holdfast_cluster::Node) -> Option<Problem> {
     if map.is_lost(node.id) {
         problem.advice = lost_node_advice(map, node.id);
     }
+    if map.is_locked_out(node.id) && !map.is_lost(node.id) {
+        problem.advice = "it has missed a trust reset: run `holdfast token create` here, and \
+            `holdfast trust rejoin TOKEN` on its host while its daemon is stopped"
+            .into();
+    }
     // A node in maintenance is expected to be down, so lower the severity.
     Some(match map.is_in_maintenance(node.id) {
         true => Problem {

@@ -158,4 +158,9 @@ impl Pinger {
         }
         datagram
     }
+
+    /// Replaces the key that authenticates pings.
+    pub fn set_key(&mut self, key: Key) {
+        self.key = key;
+    }
 }

@@ -333,9 +333,10 @@ fn no_daemon(socket: &Path, error: &io::Error) -> ApiError {
 fn unreachable(address: SocketAddr, error: &io::Error) -> ApiError {
     let tls = error.get_ref().and_then(|e| e.downcast_ref::<rustls::Error>());
     let (what, hint) = match (tls, error.kind()) {
-        (Some(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)), _) => {
-            ("the node and the token belong to different clusters".to_owned(), "use a token of that cluster")
-        }
+        (Some(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)), _) => (
+            "the node and the token belong to different clusters".to_owned(),
+            "use a token of that cluster; a trust reset ends all earlier tokens",
+        ),
         (Some(tls), _) => (format!("it is not a Holdfast API ({tls})"), "the API listens on port 7402"),
         (None, io::ErrorKind::ConnectionRefused) => {
             ("connection refused".to_owned(), "check the address, and that the daemon runs there")

@@ -35,6 +35,19 @@ pub struct JoinRequest {
     /// if the cluster still depends on any of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub disks_to_wipe: Vec<String>,
+    /// The existing node that asks for a new key. Its name and address then stay as they are.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rejoin: Option<Rejoin>,
+}
+
+/// A node that has missed a trust reset.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Rejoin {
+    /// Cluster ID.
+    pub cluster: String,
+    /// Node ID.
+    pub node: u16,
 }
 
 /// The identity and credentials issued to a newly admitted node.
@@ -57,6 +70,9 @@ pub struct JoinAnswer {
     pub admin_token: String,
     /// The other nodes, by ID.
     pub peers: BTreeMap<u16, Peer>,
+    /// Version of the cluster map from which `peers` was taken.
+    #[serde(default)]
+    pub map_version: u64,
     /// Version of the data format that the control plane uses. The joining node must support this version to
     /// take part.
     pub format: u8,

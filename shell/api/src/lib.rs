@@ -39,6 +39,7 @@ pub mod snapshots;
 pub mod stats;
 pub mod tasks;
 pub mod token;
+pub mod trust;
 pub mod vm_devices;
 pub mod vms;
 pub mod volumes;

@@ -130,8 +130,13 @@ impl AcceptedTokens {
     }
     /// Sets the session secret. Servers with the same secret accept each other's console sessions.
     pub fn with_sessions(self, secret: String) -> Self {
-        self.write().session_secret = secret;
+        self.set_session_secret(secret);
         self
+    }
+    pub(crate) fn set_session_secret(&self, secret: String) {
+        let mut holders = self.write();
+        holders.session_secret = secret;
+        holders.changes.send_replace(());
     }
     /// Returns the signing key for sessions. The key changes when the admin token is rotated.
     pub fn session_key(&self) -> String {

@@ -12,7 +12,6 @@ use crate::view::api_role;
 use anyhow::Context;
 use holdfast_api::token::{AdminToken, Secret};
 use holdfast_cluster::{AccessCommand, ApiToken, Command, TokenHash, UnixSeconds};
-use holdfast_net::CaPin;
 use holdfast_types::Growing;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +36,7 @@ pub fn current(shared: &Shared) -> Option<AdminToken> {
 /// Makes the API accept the named tokens in the cluster map, and reports their use to the control plane. Runs
 /// until the node stops.
 pub async fn sync_named_tokens(services: Arc<Services>) -> anyhow::Result<()> {
-    let mut maps = services.control.map();
+    let mut maps = crate::members::recent_maps(&services).await?;
     let mut known = None;
     loop {
         let map = maps.borrow_and_update().clone();
@@ -70,7 +69,7 @@ pub async fn sync_named_tokens(services: Arc<Services>) -> anyhow::Result<()> {
 
 /// Keeps the accepted admin token and its file in sync with the cluster map. Runs until the node stops.
 pub async fn sync_admin_token(services: Arc<Services>) -> anyhow::Result<()> {
-    let mut maps = services.control.map();
+    let mut maps = crate::members::recent_maps(&services).await?;
     let mut settled = None;
     loop {
         let counts = maps.borrow_and_update().admin_token;
@@ -100,11 +99,14 @@ async fn replace_revoked(shared: &Arc<Shared>) -> anyhow::Result<()> {
         return Ok(());
     }
     let map = shared.control.linearizable_map().await.context("the control plane has no majority")?;
-    if map.admin_token != Some(TokenHash::REVOKED) || map.is_expelled(shared.node) {
+    // A trust reset creates its own token.
+    if map.admin_token != Some(TokenHash::REVOKED)
+        || map.trust.reset.is_some()
+        || map.is_expelled(shared.node)
+    {
         return Ok(());
     }
-    let token =
-        AdminToken { pin: CaPin::from_certificate(shared.identity.authority()), secret: Secret::generate() };
+    let token = AdminToken { pin: crate::trust::pin(shared).await, secret: Secret::generate() };
     let hash = TokenHash(token.secret.hash());
     // Save it first, so that a power cut cannot leave a valid token that nobody has.
     shared.with_dir(move |dir| dir.save_admin_token(&token)).await?;
@@ -115,6 +117,9 @@ async fn replace_revoked(shared: &Arc<Shared>) -> anyhow::Result<()> {
 /// Fetches the current admin token from other nodes. Returns true if the token was saved.
 async fn fetch(shared: &Arc<Shared>) -> bool {
     let map = shared.map();
+    if map.lacks_authority() {
+        return false;
+    }
     let read = |_, answer| match answer {
         NodeAnswer::AdminToken(text) => text?.parse::<AdminToken>().ok(),
         _ => None,

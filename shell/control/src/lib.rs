@@ -44,6 +44,7 @@ pub mod services;
 pub mod sessions;
 pub mod snapshots;
 mod space;
+pub mod trust;
 pub mod usage;
 pub mod view;
 pub mod vms;

@@ -15,15 +15,17 @@ use holdfast_cluster::{ClusterMap, Command, NodeCommand};
 use holdfast_consensus::blocking;
 use holdfast_events::NodeEvent;
 use holdfast_net::{Member, MovedNodes, Roster};
-use holdfast_types::NodeId;
+use holdfast_types::{KeyHash, NodeId};
 use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 /// Timeout for a request to another member.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
+const SAVE_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Minimum delay between rounds of roster requests.
 const QUERY_INTERVAL: Duration = Duration::from_millis(200);
 /// Time for which a node with a new address looks for the leader itself, before it asks the next member for help.
@@ -52,7 +54,11 @@ impl Announcement {
 
 /// Builds the roster from a cluster map.
 pub fn roster(map: &ClusterMap) -> Roster {
-    let member = |n: &holdfast_cluster::Node| Member { address: n.address.clone(), key: n.key };
+    let member = |n: &holdfast_cluster::Node| Member {
+        address: n.address.clone(),
+        key: n.key,
+        next_key: map.next_key(n.id),
+    };
     let members = map.members().map(|n| (n.id, member(n))).collect();
     Roster { version: map.version, next_node: map.next_node, members }
 }
@@ -80,6 +86,20 @@ pub fn init_roster(shared: &Shared) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Waits until this node's map is no longer outdated, and returns the maps from then on. Older maps may list tokens
+/// that have since been revoked.
+pub(crate) async fn recent_maps(shared: &Shared) -> anyhow::Result<watch::Receiver<Arc<ClusterMap>>> {
+    let saved = shared.dir.load_members().ok().flatten().unwrap_or_default();
+    let mut maps = shared.control.map();
+    drop(maps.wait_for(|map| !is_outdated(map, &saved, shared.node)).await.context("consensus has ended")?);
+    Ok(maps)
+}
+
+/// Returns true if this node accepts exactly the keys in its map. It gives secrets to peers only then.
+pub(crate) fn has_current_keys(shared: &Shared) -> bool {
+    shared.identity.members().roster().is_some_and(|known| known.members == roster(&shared.map()).members)
+}
+
 /// Updates and saves the roster whenever the members in the map change. Runs until the node stops.
 pub async fn follow_map(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut maps = shared.control.map();
@@ -102,7 +122,12 @@ pub async fn follow_map(shared: Arc<Shared>) -> anyhow::Result<()> {
             let to_save = known.clone();
             match shared.with_dir(move |dir| dir.save_members(&to_save)).await {
                 Ok(()) => saved = known,
-                Err(error) => tracing::warn!(%error, "cannot save the member list"),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot save the member list");
+                    // A trust reset waits for the file, so the map may not change again.
+                    let _ = timeout(SAVE_RETRY_DELAY, maps.changed()).await;
+                    continue;
+                }
             }
         }
         maps.changed().await.context("consensus has ended")?;
@@ -120,9 +145,9 @@ pub async fn refresh_on_unknown_peer(shared: Arc<Shared>) -> anyhow::Result<()> 
         let newest = join_all(asked).await.into_iter().flatten().max_by_key(|r| r.version);
         // Read the local roster's version again, because a map update may have installed a newer roster
         // during the requests.
-        let version = members.roster().map_or(0, |r| r.version);
-        if let Some(newer) = newest.filter(|r| r.version > version) {
-            members.set(keeping_known_members(newer, &shared.map()));
+        let own = members.roster().unwrap_or_default();
+        if let Some(newer) = newest.filter(|r| r.version > own.version) {
+            members.set(keeping_known_members(newer, &own, &shared.map()));
         }
         sleep(QUERY_INTERVAL).await;
     }
@@ -143,18 +168,20 @@ pub async fn announce_through_members(shared: &Shared, announcement: &Announceme
     std::future::pending().await
 }
 
-/// Returns a roster from another node, in which every node that has run keeps its entry from `map`.
+/// Returns a roster from another node, in which every node that has run keeps its keys from `own`.
 ///
 /// The sender may have been removed while this node was away. It must not lock out the remaining members,
 /// or bring back former ones.
-fn keeping_known_members(mut newer: Roster, map: &ClusterMap) -> Roster {
-    newer.members.retain(|node, _| !map.is_former_member(*node));
-    for (node, known) in roster(map).members {
-        let has_run = map.nodes.get(&node).is_some_and(|node| node.incarnation.0 > 0);
-        if has_run && newer.members.get(&node).is_none_or(|member| member.key != known.key) {
-            newer.members.insert(node, known);
+fn keeping_known_members(mut newer: Roster, own: &Roster, map: &ClusterMap) -> Roster {
+    let keys = |member: &Member| (member.key, member.next_key);
+    // A node that is locked out has no key to keep, and may have rejoined.
+    for (node, known) in own.members.iter().filter(|(_, known)| known.key != KeyHash::default()) {
+        let has_run = map.nodes.get(node).is_some_and(|node| node.incarnation.0 > 0);
+        if has_run && newer.members.get(node).map(keys) != Some(keys(known)) {
+            newer.members.insert(*node, known.clone());
         }
     }
+    newer.members.retain(|node, _| !map.is_former_member(*node));
     newer
 }
 
@@ -195,7 +222,7 @@ pub async fn renew_certificate(shared: Arc<Shared>) -> anyhow::Result<()> {
 mod tests {
     use super::*;
     use holdfast_cluster::{NewNode, apply};
-    use holdfast_types::{ClusterId, KeyHash};
+    use holdfast_types::ClusterId;
 
     #[test]
     fn another_nodes_roster_adds_members_but_cannot_lock_out_those_that_have_run() {
@@ -219,9 +246,11 @@ mod tests {
         ] {
             apply(&mut map, command).unwrap();
         }
-        let forged = |n| (NodeId(n), Member { address: String::new(), key: KeyHash([9; 32]) });
+        let forged =
+            |n| (NodeId(n), Member { address: String::new(), key: KeyHash([9; 32]), next_key: None });
         let newer = Roster { version: 99, next_node: 5, members: [2, 3, 4].map(forged).into() };
-        let keys: Vec<u8> = keeping_known_members(newer, &map).members.values().map(|m| m.key.0[0]).collect();
+        let keys: Vec<u8> =
+            keeping_known_members(newer, &roster(&map), &map).members.values().map(|m| m.key.0[0]).collect();
         // Node 3 has not run yet, so it may have repeated its join with a new key.
         assert_eq!(keys, [1, 2, 9, 9]);
     }

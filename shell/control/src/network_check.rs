@@ -90,9 +90,14 @@ pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn probe_key(authority: &Authority) -> Key {
+    Key::new(pin::sha256(authority.secret_for("network probes").as_bytes()))
+}
+
 async fn probe(services: &Services) {
+    let mut keyed_for = services.identity.pin();
     let key = match services.with_dir(|dir| Authority::load(&dir.identity())).await {
-        Ok(authority) => Key::new(pin::sha256(authority.secret_for("network probes").as_bytes())),
+        Ok(authority) => probe_key(&authority),
         Err(error) => return tracing::warn!(%error, "cannot check this host's networks"),
     };
     let new = || HostProbes::new(key, services.node, services.config.node_address(), services.vms.bridges());
@@ -104,6 +109,13 @@ async fn probe(services: &Services) {
     };
     let look = async {
         loop {
+            let current = services.identity.pin();
+            if current != keyed_for
+                && let Ok(authority) = services.with_dir(|dir| Authority::load(&dir.identity())).await
+            {
+                probes.set_ping_key(probe_key(&authority));
+                keyed_for = current;
+            }
             probes.look(situation(&services.map(), services.node), guard::raised_links(services)).await;
             sleep(LOOK_INTERVAL).await;
         }

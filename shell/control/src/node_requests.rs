@@ -69,6 +69,8 @@ pub enum NodeRequest {
     Members,
     /// Requests the current admin token.
     AdminToken,
+    /// Requests the authority that a trust reset has created.
+    Authority,
     /// Resets a VM, like a hardware reset button.
     ResetVm { process: ProcessId },
     /// Freezes a guest's file systems for `seconds`.
@@ -113,6 +115,8 @@ pub enum NodeAnswer {
     Members(Roster),
     /// The current admin token. `None` if the node does not have it.
     AdminToken(Option<String>),
+    /// `None` if the node does not have the current authority.
+    Authority(Option<crate::trust::AuthorityPem>),
     /// `None` on success, otherwise the error message.
     VmReset(Option<String>),
     /// The number of frozen or thawed file systems, or an error message.
@@ -179,9 +183,10 @@ pub async fn handle_request(services: &Arc<Services>, request: Bytes) -> Bytes {
             services.request_stop();
             NodeAnswer::Stopping
         }
-        Ok(NodeRequest::AdminToken) => {
-            NodeAnswer::AdminToken(admin::current(services).map(|t| t.to_string()))
-        }
+        Ok(NodeRequest::AdminToken) => NodeAnswer::AdminToken(
+            admin::current(services).filter(|_| members::has_current_keys(services)).map(|t| t.to_string()),
+        ),
+        Ok(NodeRequest::Authority) => NodeAnswer::Authority(crate::trust::share_authority(services).await),
         Ok(NodeRequest::ResetVm { process }) => NodeAnswer::VmReset(services.vms.reset(process).await.err()),
         Ok(NodeRequest::FreezeVm { process, seconds }) => {
             NodeAnswer::VmFrozen(guest_agent::freeze(services, process, Pace::from_secs(seconds)).await)

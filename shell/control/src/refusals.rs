@@ -116,7 +116,14 @@ impl ConnectFailureLog {
         let refused = matches!(error, ConnectError::NotThePeer { .. } | ConnectError::PeerRefuses { .. });
         let mut told = self.limiter.lock().unwrap_or_else(|e| e.into_inner());
         if refused && told.try_acquire(Instant::now(), to) {
-            self.events.record(PathChange::NoConnection { node: to, reason: error.to_string() });
+            let advice = match error {
+                ConnectError::NotThePeer {
+                    reason: holdfast_net::connect::PeerMismatch::OtherCluster,
+                    ..
+                } => "; a host that was down during a trust reset needs `holdfast trust rejoin`",
+                _ => "",
+            };
+            self.events.record(PathChange::NoConnection { node: to, reason: format!("{error}{advice}") });
         }
     }
 }

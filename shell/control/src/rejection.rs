@@ -65,6 +65,9 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
             (Refused, "ask for fewer copies, or add a disk on another node (`holdfast disk add` there)")
         }
         E::NotEnoughDisks { .. } => (Refused, "start the nodes that are down; `holdfast node ls` lists them"),
+        E::TrustResetRuns => (Refused, "try again when `holdfast trust status` shows that it has finished"),
+        E::TrustNeedsMajority => (Refused, "start the nodes that are down; `holdfast node ls` lists them"),
+        E::CannotRejoin { .. } => (Refused, "reinstall the host, and add it with `holdfast join`"),
         E::DefaultPool => (Refused, "leave it empty if you do not need it"),
         E::PoolHasVolume { .. } => (
             Conflict,

@@ -8,7 +8,7 @@
 use crate::name;
 use crate::roster::PUBLIC_KEY_BYTES;
 use holdfast_atomic as atomic;
-use holdfast_types::{ClusterId, NodeId};
+use holdfast_types::{ClusterId, KeyHash, NodeId};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
     KeyPair, KeyUsagePurpose, PublicKeyData, SignatureAlgorithm,
@@ -80,6 +80,10 @@ impl NodeKey {
     pub fn public(&self) -> &[u8] {
         self.0.public_key_raw()
     }
+    /// Returns the hash by which the roster knows this key.
+    pub fn hash(&self) -> KeyHash {
+        crate::roster::key_hash(self.public())
+    }
     /// Returns the private key as PEM.
     pub fn to_pem(&self) -> String {
         self.0.serialize_pem()
@@ -113,7 +117,7 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Creates the CA for a new cluster.
+    /// Creates the CA for a new cluster, or for a trust reset.
     pub fn create(cluster: ClusterId) -> Result<Self, PkiError> {
         let key = KeyPair::generate()?;
         let params = authority_params(cluster);
@@ -168,6 +172,9 @@ impl Authority {
     }
     pub fn certificate(&self) -> &CertificateDer<'static> {
         &self.certificate
+    }
+    pub fn pin(&self) -> crate::CaPin {
+        crate::CaPin::from_certificate(&self.certificate)
     }
     /// Returns the CA's private key as PEM. The result is secret.
     pub fn key_pem(&self) -> String {

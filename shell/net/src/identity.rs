@@ -7,20 +7,21 @@
 use crate::ca::{Authority, NodeKey, PkiError, dns_names, read_text, write};
 use crate::console_certificate::ApiCertificates;
 use crate::paths::Paths;
+use crate::peer_verifier::PeerVerifier;
 use crate::roster::{Members, key_of};
-use crate::{name, x509};
+use crate::{CaPin, name, replacement, x509};
 use holdfast_atomic as atomic;
 use holdfast_types::{ClusterId, KeyHash, NodeId};
 use rustls::client::ResolvesClientCert;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore, ServerConfig, SignatureScheme};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, SystemTime};
 use thiserror::Error;
 
@@ -66,12 +67,12 @@ struct Inner {
     folder: PathBuf,
     cluster: ClusterId,
     node: NodeId,
-    authority: CertificateDer<'static>,
+    /// Held while the files change.
+    writing: Mutex<()>,
     current: Arc<CurrentKey>,
     connector: Arc<ClientConfig>,
     acceptor: Arc<ServerConfig>,
     api_certificates: Arc<ApiCertificates>,
-    key: KeyHash,
     members: Members,
     paths: Paths,
 }
@@ -93,8 +94,15 @@ impl Identity {
         Ok(())
     }
 
-    /// Reads the identity in `folder`.
+    /// Reads the fingerprints of the authority and of the node's key. A daemon may be running.
+    pub fn fingerprints(folder: &Path) -> Result<(CaPin, KeyHash), IdentityError> {
+        let authority = read_certificate(&folder.join("ca.pem"))?;
+        Ok((CaPin::from_certificate(&authority), NodeKey::load(&folder.join("node.key"))?.hash()))
+    }
+
+    /// Reads the identity in `folder`, after it has finished an interrupted replacement.
     pub fn load(folder: &Path) -> Result<Self, IdentityError> {
+        replacement::finish(folder)?;
         let authority = read_certificate(&folder.join("ca.pem"))?;
         let (certificate, key) = read_pair(folder)?;
         let path = folder.join("node.pem");
@@ -109,22 +117,22 @@ impl Identity {
         }
         let tls = |source| IdentityError::Tls { folder: folder.into(), source };
         let provider = Arc::new(peer_provider());
-        let key_hash = key_of(&certificate);
         let certified = certified_key(&provider, certificate, &authority, &key).map_err(tls)?;
         let current = Arc::new(CurrentKey(RwLock::new(Arc::new(certified))));
-        let connector = client_config(&provider, &authority, current.clone()).map_err(tls)?;
-        let acceptor = peer_server_config(&provider, &authority, current.clone()).map_err(tls)?;
+        let members = Members::default();
+        let verifier = Arc::new(PeerVerifier::new(provider.clone(), current.clone(), members.clone()));
+        let connector = client_config(&provider, verifier.clone(), current.clone()).map_err(tls)?;
+        let acceptor = peer_server_config(&provider, verifier, current.clone()).map_err(tls)?;
         Ok(Self(Arc::new(Inner {
             folder: folder.into(),
             cluster,
             node,
-            authority,
+            writing: Mutex::default(),
             api_certificates: Arc::new(ApiCertificates::new(current.clone())),
             current,
             connector: Arc::new(connector),
             acceptor: Arc::new(acceptor),
-            key: key_hash,
-            members: Members::default(),
+            members,
             paths: Paths::default(),
         })))
     }
@@ -136,17 +144,36 @@ impl Identity {
         if !self.0.current.due(now) {
             return Ok(false);
         }
+        self.change_files(|folder| {
+            let key = NodeKey::load(&folder.join("node.key"))?;
+            let pem = Authority::load(folder)?.issue(self.0.node, key.public())?;
+            write(&folder.join("node.pem"), &pem, atomic::PUBLIC)
+        })?;
+        Ok(true)
+    }
+
+    /// Stores another key, and presents it on new connections.
+    pub fn replace_key(&self, key: &NodeKey) -> Result<(), IdentityError> {
+        self.change_files(|folder| replacement::replace(folder, &Authority::load(folder)?, self.0.node, key))
+    }
+
+    /// Stores another authority, and presents a certificate from it on new connections.
+    pub fn replace_authority(&self, authority: &Authority) -> Result<(), IdentityError> {
+        self.change_files(|folder| {
+            replacement::replace(folder, authority, self.0.node, &NodeKey::load(&folder.join("node.key"))?)
+        })
+    }
+
+    fn change_files(&self, change: impl FnOnce(&Path) -> Result<(), PkiError>) -> Result<(), IdentityError> {
+        let _writing = self.0.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let folder = &self.0.folder;
-        let authority = Authority::load(folder)?;
-        let key = NodeKey::load(&folder.join("node.key"))?;
-        let pem = authority.issue(self.0.node, key.public())?;
-        write(&folder.join("node.pem"), &pem, atomic::PUBLIC)?;
-        let (certificate, key) = read_pair(folder)?;
-        let provider = Arc::new(ring::default_provider());
-        let certified = certified_key(&provider, certificate, &self.0.authority, &key)
+        replacement::finish(folder)?;
+        change(folder)?;
+        let (authority, (certificate, key)) = (read_certificate(&folder.join("ca.pem"))?, read_pair(folder)?);
+        let certified = certified_key(&ring::default_provider(), certificate, &authority, &key)
             .map_err(|source| IdentityError::Tls { folder: folder.clone(), source })?;
         self.0.current.replace(certified);
-        Ok(true)
+        Ok(())
     }
 
     /// Returns the expiry time of the current certificate.
@@ -162,7 +189,7 @@ impl Identity {
     }
     /// Returns the hash of this node's public key.
     pub fn key(&self) -> KeyHash {
-        self.0.key
+        key_of(&self.0.current.get().cert[0])
     }
     /// Returns this node's view of the cluster membership.
     pub fn members(&self) -> &Members {
@@ -172,9 +199,9 @@ impl Identity {
     pub fn paths(&self) -> &Paths {
         &self.0.paths
     }
-    /// Returns the CA certificate.
-    pub fn authority(&self) -> &CertificateDer<'static> {
-        &self.0.authority
+    /// Returns the hash of the CA certificate.
+    pub fn pin(&self) -> CaPin {
+        CaPin::from_certificate(&self.0.current.authority())
     }
     /// Returns the TLS configuration for connecting to peers.
     pub fn connector(&self) -> Arc<ClientConfig> {
@@ -202,11 +229,14 @@ impl Identity {
     }
 }
 
-/// The current certificate and key. A renewal replaces them.
+/// The current key, with the node's certificate and then the CA's. A renewal or a trust reset replaces them.
 #[derive(Debug)]
-struct CurrentKey(RwLock<Arc<CertifiedKey>>);
+pub(crate) struct CurrentKey(RwLock<Arc<CertifiedKey>>);
 
 impl CurrentKey {
+    pub(crate) fn authority(&self) -> CertificateDer<'static> {
+        self.get().cert[1].clone()
+    }
     fn get(&self) -> Arc<CertifiedKey> {
         // Poisoning is harmless: the value is always consistent.
         self.0.read().unwrap_or_else(|e| e.into_inner()).clone()
@@ -286,12 +316,13 @@ fn peer_provider() -> CryptoProvider {
 
 fn client_config(
     provider: &Arc<CryptoProvider>,
-    authority: &CertificateDer<'static>,
+    verifier: Arc<PeerVerifier>,
     current: Arc<CurrentKey>,
 ) -> Result<ClientConfig, rustls::Error> {
     let mut config = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&rustls::version::TLS13])?
-        .with_root_certificates(roots(authority)?)
+        .dangerous()
+        .with_custom_certificate_verifier(verifier)
         .with_client_cert_resolver(current);
     config.resumption = rustls::client::Resumption::disabled();
     Ok(config)
@@ -311,12 +342,9 @@ pub(crate) fn anonymous_client(verifier: Arc<dyn ServerCertVerifier>) -> Result<
 
 fn peer_server_config(
     provider: &Arc<CryptoProvider>,
-    authority: &CertificateDer<'static>,
+    verifier: Arc<PeerVerifier>,
     current: Arc<CurrentKey>,
 ) -> Result<ServerConfig, rustls::Error> {
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots(authority)?, provider.clone())
-        .build()
-        .map_err(|e| rustls::Error::General(e.to_string()))?;
     let mut config = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_client_cert_verifier(verifier)

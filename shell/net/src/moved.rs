@@ -53,7 +53,12 @@ mod tests {
 
     #[test]
     fn a_listed_address_beats_the_guess_and_an_announced_one_beats_both() {
-        let member = |n| (NodeId(n), Member { address: format!("10.0.0.{n}:7400"), key: KeyHash::default() });
+        let member = |n| {
+            (
+                NodeId(n),
+                Member { address: format!("10.0.0.{n}:7400"), key: KeyHash::default(), next_key: None },
+            )
+        };
         let roster = Roster { members: [1, 2, 3].map(member).into(), ..Roster::default() };
         let listed = [(NodeId(3), "192.0.2.9".parse().unwrap())].into();
         let other = |own: &str, node, known: &str| {

@@ -22,6 +22,8 @@ const REFRESH_TIMEOUT: Duration = Duration::from_millis(700);
 /// Size of a public key as an uncompressed P-256 point. These are the last bytes of a node certificate's
 /// `SubjectPublicKeyInfo`.
 pub(crate) const PUBLIC_KEY_BYTES: usize = 65;
+/// Size of the `SubjectPublicKeyInfo` of a P-256 key. A longer key of another type could end with a member's point.
+const KEY_INFO_BYTES: usize = 91;
 
 /// A snapshot of the cluster membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,8 +42,17 @@ pub struct Roster {
 pub struct Member {
     /// The address and port at which peers reach the member.
     pub address: String,
-    /// The hash of the member's public key.
+    /// The hash of the member's public key. All zeros if a trust reset has locked the member out.
     pub key: KeyHash,
+    /// The key to which the member changes in a trust reset. Both keys are valid meanwhile.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_key: Option<KeyHash>,
+}
+
+impl Member {
+    fn has_key(&self, key: KeyHash) -> bool {
+        key != KeyHash::default() && (self.key == key || self.next_key == Some(key))
+    }
 }
 
 /// The result of looking up a peer in the roster.
@@ -66,7 +77,7 @@ impl Roster {
     /// Returns the membership status of `node` with `key`.
     pub fn membership(&self, node: NodeId, key: KeyHash) -> Membership {
         match self.members.get(&node) {
-            Some(member) if member.key == key => Membership::Member,
+            Some(member) if member.has_key(key) => Membership::Member,
             Some(_) => Membership::OtherKey,
             None if self.has_removed(node) => Membership::Removed,
             None => Membership::Unknown,
@@ -79,7 +90,7 @@ pub fn key_of(certificate: &CertificateDer<'_>) -> KeyHash {
     let point = webpki::EndEntityCert::try_from(certificate).ok().and_then(|cert| {
         let info = cert.subject_public_key_info();
         let info: &[u8] = info.as_ref();
-        Some(info[info.len().checked_sub(PUBLIC_KEY_BYTES)?..].to_vec())
+        (info.len() == KEY_INFO_BYTES).then(|| info[KEY_INFO_BYTES - PUBLIC_KEY_BYTES..].to_vec())
     });
     // An invalid certificate gets a hash that matches no member.
     point.map_or(KeyHash::default(), |point| key_hash(&point))
@@ -171,7 +182,7 @@ mod tests {
 
     #[test]
     fn a_roster_from_a_later_build_may_have_more_fields() {
-        let member = Member { address: "10.0.0.1:7400".into(), key: KeyHash([1; 32]) };
+        let member = Member { address: "10.0.0.1:7400".into(), key: KeyHash([1; 32]), next_key: None };
         let roster = Roster { version: 9, next_node: 2, members: [(NodeId(1), member)].into() };
         let mut later = serde_json::to_value(&roster).unwrap();
         (later["new"], later["members"]["1"]["new"]) = (1.into(), 1.into());
@@ -180,12 +191,17 @@ mod tests {
 
     #[test]
     fn a_roster_distinguishes_current_removed_changed_and_unknown_members() {
-        let member = |n| Member { address: format!("10.0.0.{n}:7400"), key: KeyHash([n; 32]) };
+        let member =
+            |n| Member { address: format!("10.0.0.{n}:7400"), key: KeyHash([n; 32]), next_key: None };
         let members = [(NodeId(1), member(1)), (NodeId(3), member(3))].into();
         let roster = Roster { version: 9, next_node: 4, members };
         let judge = |node, key| roster.membership(NodeId(node), KeyHash([key; 32]));
         assert_eq!(judge(1, 1), Membership::Member);
         assert_eq!(judge(3, 1), Membership::OtherKey);
+        assert!(
+            !member(0).has_key(KeyHash::default()),
+            "an unreadable key matches a member that is locked out"
+        );
         assert_eq!(judge(2, 2), Membership::Removed);
         assert_eq!((judge(4, 4), judge(0, 0)), (Membership::Unknown, Membership::Unknown));
         assert_eq!(key_of(&CertificateDer::from(vec![0x30, 0])), KeyHash::default());

@@ -71,6 +71,7 @@ pub async fn run(
     tasks.spawn(forward_maps(services.shared()));
     tasks.spawn(admin::sync_admin_token(services.clone()));
     tasks.spawn(admin::sync_named_tokens(services.clone()));
+    tasks.spawn(holdfast_control::trust::run(services.clone()));
     tasks.spawn(alarms::run(services.clone()));
     tasks.spawn(guard::run(services.clone()));
     tasks.spawn(network_check::run(services.clone()));

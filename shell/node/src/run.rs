@@ -58,7 +58,7 @@ async fn run_node(
     let node = identity.node();
     let accepted = AcceptedTokens::new(dir.load_admin_token()?);
     let accepted = match Authority::load(&dir.identity()) {
-        Ok(authority) => accepted.with_sessions(authority.secret_for("sessions of the web console")),
+        Ok(authority) => accepted.with_sessions(holdfast_control::trust::session_secret(&authority)),
         Err(error) => {
             tracing::warn!(%error, "cannot accept web console sessions that were started on other nodes");
             accepted

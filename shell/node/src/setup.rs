@@ -7,8 +7,9 @@
 //! Setup refuses a directory that is in use, an existing file of a different size, and a disk that holds
 //! data. Only the `wipe` option allows a disk to be overwritten.
 
-use holdfast_api::joining::{JOIN, JoinAnswer, JoinRequest};
+use holdfast_api::joining::{JOIN, JoinAnswer, JoinRequest, Rejoin};
 use holdfast_api::token::{AdminToken, JOIN_TOKEN_HOURS, JoinToken, Secret, to_hex};
+use holdfast_api::trust::HostFingerprints;
 use holdfast_api::{ApiError, Client};
 use holdfast_atomic as atomic;
 use holdfast_cluster::{DEFAULT_POOL, Format};
@@ -159,7 +160,7 @@ pub fn init(
     let cluster = ClusterId(random_u128());
     let authority = Authority::create(cluster)?;
     let identity = Identity::create(&dir.identity(), &authority, NodeId(1))?;
-    let pin = CaPin::from_certificate(identity.authority());
+    let pin = identity.pin();
     let config = config(options);
     let token = JoinToken { address: config.join_address(), pin, secret: Secret::generate() };
     let token_expires_ms =
@@ -177,7 +178,7 @@ pub fn init(
         pool: DEFAULT_POOL.into(),
         start,
     };
-    let first = Member { address: config.node_address().to_string(), key: identity.key() };
+    let first = Member { address: config.node_address().to_string(), key: identity.key(), next_key: None };
     let members = Roster { version: 0, next_node: 2, members: [(NodeId(1), first)].into() };
     finish(&dir, &config, &AdminToken { pin, secret: Secret::generate() }, &members, &bootstrap, claimed)?;
     Ok(Initialized { cluster, token, token_expires_ms })
@@ -199,6 +200,7 @@ pub async fn join(
         node_port: options.ports.node,
         public_key: to_hex(key.public()),
         disks_to_wipe: claimed.iter().filter_map(|disk| Some(disk.formatted_as()?.to_string())).collect(),
+        rejoin: None,
     };
     let client = Client::for_join(token.address, token.pin);
     let answer = client.send(&JOIN, (), &request).await.map_err(SetupError::Refused)?;
@@ -219,13 +221,51 @@ pub async fn join(
         start: BootstrapMode::Join,
     };
     let config = config(options);
-    let this = Member { address: config.node_address().to_string(), key: loaded.key() };
-    let mut members = admitted.members;
-    members.insert(admitted.node, this);
-    let next_node = members.keys().map(|n| n.0.saturating_add(1)).max().unwrap_or(1);
-    let members = Roster { version: 0, next_node, members };
+    let members = admitted.roster(&config, &key);
     finish(&dir, &config, &admitted.admin_token, &members, &bootstrap, claimed)?;
     Ok(Joined { cluster: loaded.cluster(), cluster_name: answer.cluster_name, node: admitted.node })
+}
+
+/// Gives a stopped node a new key, and the cluster's current authority, admin token and members. The node keeps its ID
+/// and its disks. After an interruption, the operator repeats this with another token.
+pub async fn rejoin(dir: &DataDir, token: &JoinToken) -> Result<(), SetupError> {
+    let config = dir.load_config()?;
+    dir.check_format()?;
+    let _lock = dir.lock()?;
+    let (old, key) = (Identity::load(&dir.identity())?, NodeKey::generate()?);
+    let request = JoinRequest {
+        secret: token.secret.to_hex(),
+        address: config.address.to_string(),
+        public_key: to_hex(key.public()),
+        rejoin: Some(Rejoin { cluster: old.cluster().to_string(), node: old.node().0 }),
+        ..JoinRequest::default()
+    };
+    let client = Client::for_join(token.address, token.pin);
+    let answer = client.send(&JOIN, (), &request).await.map_err(SetupError::Refused)?;
+    let admitted = Admitted::read(&answer, token)?;
+    if (admitted.node, admitted.authority.cluster()) != (old.node(), old.cluster()) {
+        return Err(SetupError::BadResponse(BadJoinResponse::Field("node")));
+    }
+    // This node has trusted the expelled hosts until now, so they may have written its Raft log. The key comes last,
+    // so that the node never returns with that log.
+    let aside = dir.path().join(format!("control.before-rejoin-{}", holdfast_control::unix_ms()));
+    make_private(&dir.control())?;
+    std::fs::rename(dir.control(), &aside).map_err(|source| SetupError::Io { path: aside, source })?;
+    make_private(&dir.control())?;
+    let mut members = Roster { version: answer.map_version, ..admitted.roster(&config, &key) };
+    // A daemon announces its address through other members if the roster has another one.
+    if let Some((own, listed)) = members.members.get_mut(&old.node()).zip(admitted.members.get(&old.node())) {
+        own.address.clone_from(&listed.address);
+    }
+    dir.save_members(&members)?;
+    dir.save_admin_token(&admitted.admin_token)?;
+    Ok(holdfast_net::replacement::replace(&dir.identity(), &admitted.authority, old.node(), &key)?)
+}
+
+/// Reads the fingerprints from a node's own files.
+pub fn fingerprints(dir: &DataDir) -> Result<HostFingerprints, SetupError> {
+    let (authority, key) = Identity::fingerprints(&dir.identity())?;
+    Ok(HostFingerprints { authority: authority.to_string(), key: key.to_string() })
 }
 
 /// The validated response to a join request.
@@ -253,12 +293,26 @@ impl Admitted {
         for (node, peer) in &answer.peers {
             let address: SocketAddr =
                 peer.address.parse().map_err(|_| bad(BadJoinResponse::Field("peers")))?;
-            members.insert(NodeId(*node), Member { address: address.to_string(), key: peer.key });
+            members.insert(
+                NodeId(*node),
+                Member { address: address.to_string(), key: peer.key, next_key: None },
+            );
         }
         if answer.node == 0 || !is_valid_name(&answer.cluster_name) {
             return Err(bad(BadJoinResponse::Field("node")));
         }
         Ok(Self { node: NodeId(answer.node), authority, admin_token, members })
+    }
+
+    /// Returns the members, including this node.
+    fn roster(&self, config: &Config, key: &NodeKey) -> Roster {
+        let mut members = self.members.clone();
+        members.insert(
+            self.node,
+            Member { address: config.node_address().to_string(), key: key.hash(), next_key: None },
+        );
+        let next_node = members.keys().map(|n| n.0.saturating_add(1)).max().unwrap_or(1);
+        Roster { version: 0, next_node, members }
     }
 }
 

@@ -111,6 +111,11 @@ impl HostProbes {
         }
     }
 
+    /// Replaces the key that authenticates pings. The taps keep their addresses.
+    pub fn set_ping_key(&self, key: Key) {
+        lock(&self.pinger).set_key(key);
+    }
+
     /// Pings the other nodes for ever, unless the socket cannot be opened. `first_round` must differ at each start.
     pub async fn ping(&self, first_round: u64, peers: impl Fn() -> BTreeMap<NodeId, SocketAddr>) {
         if let Err(error) = pings::run(self.address, &self.pinger, first_round, peers).await {

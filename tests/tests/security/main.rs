@@ -4,3 +4,4 @@ mod api;
 mod expel;
 mod local_accounts;
 mod paths;
+mod trust;

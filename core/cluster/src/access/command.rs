@@ -34,6 +34,8 @@ pub enum AccessCommand {
     DeleteAllApiTokens,
     /// Ends a session of the web console.
     LogOut { session: crate::ConsoleSession, now: UnixSeconds },
+    /// Takes a step of a trust reset.
+    Trust(crate::TrustCommand),
 }
 
 impl AccessCommand {
@@ -42,7 +44,14 @@ impl AccessCommand {
     }
 
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
+        if matches!(
+            self,
+            Self::CreateJoinToken { .. } | Self::RotateAdminToken { .. } | Self::CreateApiToken(_)
+        ) {
+            crate::trust::apply::check_no_reset(map)?;
+        }
         match self {
+            Self::Trust(command) => command.apply(map),
             Self::CreateJoinToken { hash, expires } => tokens::create(map, hash, expires),
             Self::RotateAdminToken { hash } => tokens::rotate_admin(map, hash),
             Self::CreateApiToken(token) => access::create_token(map, token),

@@ -53,6 +53,7 @@ pub(crate) fn add(map: &mut ClusterMap, new: NewNode) -> Outcome {
 
 /// Checks that the node may be admitted.
 pub(crate) fn check_new(map: &ClusterMap, new: &NewNode) -> Result<(), CommandError> {
+    crate::trust::apply::check_no_reset(map)?;
     check_node_name(&new.name)?;
     check_path("address", &new.address)?;
     // Node IDs are never reused, so the limit also counts removed nodes.

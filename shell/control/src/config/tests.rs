@@ -129,7 +129,7 @@ fn members_round_trip_and_a_malformed_key_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let dir = DataDir::new(folder.path());
     assert_eq!(dir.load_members().unwrap(), None);
-    let member = Member { address: "10.0.0.1:7400".into(), key: KeyHash([0xab; 32]) };
+    let member = Member { address: "10.0.0.1:7400".into(), key: KeyHash([0xab; 32]), next_key: None };
     let members = Roster { version: 3, next_node: 2, members: [(NodeId(1), member)].into() };
     dir.save_members(&members).unwrap();
     assert_eq!(dir.load_members().unwrap(), Some(members));

@@ -41,7 +41,7 @@ async fn cluster(count: u16) -> Vec<Node> {
 fn set_roster(node: &Node, nodes: &[Node], addresses: &BTreeMap<NodeId, SocketAddr>) {
     let member = |n: &Node| {
         let address = addresses.get(&n.identity.node())?.to_string();
-        Some((n.identity.node(), holdfast_net::Member { address, key: n.identity.key() }))
+        Some((n.identity.node(), holdfast_net::Member { address, key: n.identity.key(), next_key: None }))
     };
     let members = nodes.iter().filter_map(member).collect();
     node.identity.members().set(Roster { version: 1, next_node: 9, members });

@@ -40,7 +40,8 @@ fn member_valid(authority: &Authority, node: u16, validity: Validity) -> Member 
 
 /// Builds a roster of `members`, in which every ID below `next_node` has been assigned.
 fn roster(next_node: u16, members: &[&Member]) -> Roster {
-    let entry = |m: &Member| holdfast_net::Member { address: String::new(), key: m.identity.key() };
+    let entry =
+        |m: &Member| holdfast_net::Member { address: String::new(), key: m.identity.key(), next_key: None };
     let members = members.iter().map(|m| (m.identity.node(), entry(m))).collect();
     Roster { version: 1, next_node, members }
 }

@@ -42,7 +42,7 @@ fn init_leaves_everything_that_the_first_run_needs() {
     assert_eq!(config, Config::new("127.0.0.1".parse().unwrap()));
     let identity = Identity::load(&dir.identity()).unwrap();
     assert_eq!((identity.node(), identity.cluster()), (NodeId(1), done.cluster));
-    let pin = CaPin::from_certificate(identity.authority());
+    let pin = identity.pin();
     assert_eq!(dir.load_admin_token().unwrap().pin, pin);
     assert_eq!((done.token.pin, done.token.address), (pin, config.api_address()));
     let bootstrap = dir.load_bootstrap().unwrap().unwrap();

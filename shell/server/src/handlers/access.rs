@@ -19,7 +19,6 @@ use holdfast_control::rejection::{rejected, unexpected_result};
 use holdfast_control::unix_seconds;
 use holdfast_control::view::{self, api_role};
 use holdfast_events::AccessAction;
-use holdfast_net::CaPin;
 use holdfast_net::pin::random;
 
 const DAY_SECONDS: u64 = 86_400;
@@ -52,7 +51,7 @@ impl Context {
 
     async fn create_api_token(self, request: CreateApiToken) -> Result<NewApiToken, ApiError> {
         let CreateApiToken { name, role, days } = request;
-        let pin = CaPin::from_certificate(self.services.identity.authority());
+        let pin = holdfast_control::trust::pin(&self.services).await;
         let (secret, now) = (Secret::generate(), unix_seconds());
         let new = holdfast_cluster::ApiToken {
             name: name.clone(),
@@ -79,7 +78,7 @@ impl Context {
     /// Replaces the admin token on every node.
     async fn rotate_admin_token(self, request: RotateTokens) -> Result<Rotation, ApiError> {
         let services = &self.services;
-        let pin = CaPin::from_certificate(services.identity.authority());
+        let pin = holdfast_control::trust::pin(services).await;
         let token = AdminToken { pin, secret: Secret::generate() };
         let before = self.newest_map().await;
         // Both changes share a log entry, so that neither kind of token can renew the other in between.

@@ -8,13 +8,13 @@ use holdfast_api::token::{self, JOIN_TOKEN_HOURS, JoinToken, Secret};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     AccessCommand, ClusterMap, Command, CommandError, CommandResult, NewNode, Node, NodeCommand, TokenHash,
-    UnixSeconds,
+    TrustCommand, UnixSeconds,
 };
 use holdfast_control::rejection::{rejected, unexpected_result};
 use holdfast_control::{RETRY_DELAY, admin, unix_seconds};
 use holdfast_events::{AccessAction, ClusterAction};
+use holdfast_net::Authority;
 use holdfast_net::roster::key_hash;
-use holdfast_net::{Authority, CaPin};
 use holdfast_types::NodeId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -89,12 +89,30 @@ impl Context {
             known.try_for_each(|id| check_may_wipe(&map, *id))?;
         }
         let new = NewNode { name: request.name.clone(), address, key: key_hash(&key) };
-        let command = Command::Node(NodeCommand::Join { hash, now: unix_seconds(), node: new });
+        let now = unix_seconds();
+        let command = match &request.rejoin {
+            None => Command::Node(NodeCommand::Join { hash, now, node: new }),
+            Some(it) if it.cluster == before.cluster.to_string() => {
+                Command::Access(AccessCommand::Trust(TrustCommand::Rejoin {
+                    token: hash,
+                    now,
+                    node: NodeId(it.node),
+                    key: new.key,
+                }))
+            }
+            Some(_) => {
+                return Err(ApiError::new(ErrorKind::Refused, "the token belongs to another cluster")
+                    .hint("create one on a node of this host's cluster"));
+            }
+        };
         let CommandResult::Node(node) = self.propose(command).await? else { return Err(unexpected_result()) };
         let internal = |e: &dyn std::fmt::Display| ApiError::new(ErrorKind::Internal, e.to_string());
         let authority = Authority::load(&services.dir.identity()).map_err(|e| internal(&e))?;
         let certificate = authority.issue(node, &key).map_err(|e| internal(&e))?;
-        self.audit(ClusterAction::NodeJoined { node, name: request.name.clone() });
+        match request.rejoin {
+            None => self.audit(ClusterAction::NodeJoined { node, name: request.name.clone() }),
+            Some(_) => self.audit(AccessAction::NodeRejoined { name: before.host_name(node) }),
+        }
         Ok(JoinAnswer {
             cluster: before.cluster.to_string(),
             cluster_name: before.name.clone(),
@@ -104,6 +122,7 @@ impl Context {
             authority_key: authority.key_pem(),
             admin_token: admin.to_string(),
             peers: before.members().map(|n| (n.id.0, peer(n))).collect(),
+            map_version: before.version,
             format: before.format.0,
         })
     }
@@ -117,7 +136,7 @@ impl Context {
             expires,
         }))
         .await?;
-        let pin = CaPin::from_certificate(self.services.identity.authority());
+        let pin = holdfast_control::trust::pin(&self.services).await;
         let token = JoinToken { address: self.services.config.join_address(), pin, secret }.to_string();
         self.audit(AccessAction::JoinTokenCreated);
         let command = format!("holdfast join {token} --addr ADDRESS --disk PATH");

@@ -27,6 +27,7 @@ mod rebalancing;
 mod snapshots;
 mod stats;
 mod tasks;
+mod trust;
 mod vm_devices;
 pub(crate) mod vms;
 mod volumes;
@@ -67,6 +68,7 @@ pub(crate) fn routes() -> Routes {
         login::routes,
         chap::routes,
         certificate::routes,
+        trust::routes,
     ];
     nouns.into_iter().fold(Routes::default(), |routes, add| add(routes))
 }

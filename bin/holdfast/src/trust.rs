@@ -1,0 +1,179 @@
+//! `holdfast trust`.
+
+use crate::failure::Failure;
+use crate::global::Context;
+use crate::start_advice::start_advice;
+use crate::volume::require_confirmation;
+use crate::{join, output, value};
+use clap::Subcommand;
+use holdfast_api::token::JoinToken;
+use holdfast_api::trust::{
+    HostFingerprints, RESET_TRUST, ResetTrust, TRUST, TrustReport, TrustState, TrustStatus,
+};
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_node::setup;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Time after which the command reports an unfinished reset. The reset goes on.
+const RESET_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Show the cluster's keys, and replace them after a break-in
+#[derive(Subcommand)]
+pub enum Trust {
+    /// Show the fingerprints of the authority and the nodes, and the progress of a reset
+    #[command(after_help = "Examples:
+  holdfast trust status
+  holdfast trust status --local")]
+    Status {
+        /// Read this host's own fingerprints from its files, to compare them with the cluster's
+        #[arg(long, conflicts_with = "node")]
+        local: bool,
+    },
+    /// Replace the authority and all node keys, and end all tokens, links and sessions
+    #[command(after_help = "Examples:
+  holdfast trust reset --dry-run
+  holdfast trust reset --since 3d --yes
+
+Run it on a host that you trust, after `holdfast node expel` for every compromised one. VMs keep
+running. Nodes that are down are locked out until `holdfast trust rejoin`.")]
+    Reset {
+        /// List what was added since this time: 2h, 3d or '2026-12-20 03:12' in UTC [default: everything]
+        #[arg(long, value_name = "TIME", value_parser = value::since)]
+        since: Option<u64>,
+        /// Only list what to review and which secrets to change
+        #[arg(long)]
+        dry_run: bool,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Bring back this host after it has missed a reset; it keeps its data
+    #[command(after_help = "Examples:
+  holdfast trust rejoin hf1…
+
+Stop this host's daemon first. `holdfast token create` on a running node prints a token.")]
+    Rejoin {
+        /// A join token, or - to read it from standard input
+        #[arg(value_parser = join::token, conflicts_with = "node")]
+        token: JoinToken,
+    },
+}
+
+impl Trust {
+    pub fn run(self, context: &Context) -> Result<(), Failure> {
+        match self {
+            Trust::Status { local: true } => {
+                let own = setup::fingerprints(&context.dir())?;
+                output::done(context.json(), &own, &own_text(&own))
+            }
+            Trust::Status { local: false } => {
+                let status = context.ask(&TRUST, ())?;
+                output::done(context.json(), &status, &status_text(&status))
+            }
+            Trust::Reset { since, dry_run, yes } => {
+                let request = ResetTrust { since_ms: since };
+                let plan = context.dry_run(true).send(&RESET_TRUST, (), &request)?;
+                let effect = effect_text(&plan.status);
+                if dry_run {
+                    let text = format!("{}\n\n{effect} Nothing was changed.", review_text(&plan));
+                    return output::done(context.json(), &plan, &text);
+                }
+                let name = &plan.status.cluster_name;
+                require_confirmation(yes, name, &format!("{effect} This is cluster {name}."))?;
+                reset(context, &request)
+            }
+            Trust::Rejoin { token } => {
+                context.block_on(async { Ok(setup::rejoin(&context.dir(), &token).await?) })?;
+                let own = setup::fingerprints(&context.dir())?;
+                let text =
+                    format!("This host has a new key.\n{}\n\n{}", own_text(&own), start_advice(context));
+                output::done(context.json(), &own, &text)
+            }
+        }
+    }
+}
+
+fn reset(context: &Context, request: &ResetTrust) -> Result<(), Failure> {
+    let mut report = context.send(&RESET_TRUST, (), request)?;
+    if !context.json() {
+        output::line(&format!(
+            "{}\n\nAll tokens are revoked. Replacing the keys...\n",
+            review_text(&report)
+        ))?;
+    }
+    report.status = wait_for_end(context).map_err(|error| {
+        error.hint("the reset continues by itself; follow it with `holdfast trust status`")
+    })?;
+    let text = format!(
+        "{}\n\nThe trust is reset. Compare each key with `holdfast trust status --local` on its host.\n\
+         Then copy the new admin.token, create new API tokens, and back up each node again.",
+        status_text(&report.status)
+    );
+    output::done(context.json(), &report, &text)
+}
+
+fn wait_for_end(context: &Context) -> Result<TrustStatus, Failure> {
+    let deadline = Instant::now() + RESET_TIMEOUT;
+    while Instant::now() < deadline {
+        match context.ask(&TRUST, ()) {
+            Ok(status) if status.phase.is_none() => return Ok(status),
+            Ok(_) => {}
+            Err(Failure::Api(error)) if error.kind == ErrorKind::Unavailable => {}
+            Err(error) => return Err(error),
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Err(ApiError::new(ErrorKind::Unknown, "the reset has not finished yet, so old keys may still be valid")
+        .into())
+}
+
+fn own_text(own: &HostFingerprints) -> String {
+    output::fields(11, &[("authority", own.authority.clone()), ("key", own.key.clone())])
+}
+
+fn locked_out(status: &TrustStatus) -> Option<String> {
+    let nodes = status.nodes.iter().filter(|node| node.state == TrustState::LockedOut);
+    let names = Vec::from_iter(nodes.map(|node| output::printable(&node.name)));
+    (!names.is_empty()).then(|| names.join(", "))
+}
+
+fn effect_text(status: &TrustStatus) -> String {
+    let down = locked_out(status).map(|names| format!(" It locks out the nodes that are down: {names}."));
+    format!("A reset ends all tokens, links and sessions.{}", down.unwrap_or_default())
+}
+
+fn status_text(status: &TrustStatus) -> String {
+    let reset = match (&status.phase, status.reset_ms) {
+        (Some(phase), _) => format!("in progress: {}", output::api_name(phase)),
+        (None, Some(began)) => format!("finished; it began at {}", output::time(began)),
+        (None, None) => "never".into(),
+    };
+    let head =
+        output::fields(11, &[("authority", output::or_dash(status.authority.as_ref())), ("reset", reset)]);
+    let rows = status
+        .nodes
+        .iter()
+        .map(|it| [it.name.clone(), output::api_name(&it.state), output::or_dash(it.key.as_ref())]);
+    let mut text = format!("{head}\n\n{}", output::table_text(["NODE", "STATE", "KEY"], rows.collect()));
+    if let Some(names) = locked_out(status) {
+        text += &format!(
+            "\n\nLocked out: {names}. For each, run `holdfast token create` here.\n\
+             On its host, stop the daemon, run `holdfast trust rejoin TOKEN`, and start the daemon."
+        );
+    }
+    text
+}
+
+fn review_text(report: &TrustReport) -> String {
+    let added = report
+        .review
+        .iter()
+        .map(|it| [it.kind.clone(), it.name.clone(), output::or_dash(it.created_ms.map(output::time))]);
+    let secrets = report.secrets.iter().map(|it| output::printable(&format!("  {}: {}", it.what, it.advice)));
+    format!(
+        "Check that you added these yourself:\n{}\n\nChange these secrets after the reset:\n{}",
+        output::table_text(["KIND", "NAME", "ADDED"], added.collect()),
+        Vec::from_iter(secrets).join("\n")
+    )
+}

@@ -1,0 +1,8 @@
+//! The trust reset, which replaces every node key, the certificate authority and all tokens (docs/decisions/0084).
+
+pub(crate) mod apply;
+pub(crate) mod command;
+pub(crate) mod record;
+pub(crate) mod steps;
+#[cfg(test)]
+mod tests;

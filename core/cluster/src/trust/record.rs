@@ -1,0 +1,87 @@
+//! The state of the cluster's trust, and of a reset in progress.
+
+use crate::ClusterMap;
+use alloc::collections::{BTreeMap, BTreeSet};
+use holdfast_types::{KeyHash, NodeId, UnixSeconds};
+use serde::{Deserialize, Serialize};
+
+/// The results of trust resets. The map holds only hashes of the secrets.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Trust {
+    /// The start of the latest reset.
+    pub began: Option<UnixSeconds>,
+    /// SHA-256 of the authority's certificate. `None` before the first reset, and while a reset has not issued one.
+    pub authority: Option<[u8; 32]>,
+    /// The nodes whose keys a reset has revoked without replacing them.
+    pub locked_out: BTreeSet<NodeId>,
+    #[serde(with = "holdfast_types::growing::optional")]
+    pub reset: Option<TrustReset>,
+}
+
+/// A reset in progress.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrustReset {
+    pub stage: ResetStage,
+    /// The new keys, which peers accept beside the old ones.
+    pub keys: BTreeMap<NodeId, KeyHash>,
+    /// The nodes that have finished the current phase.
+    pub finished: BTreeSet<NodeId>,
+}
+
+/// A phase of one particular reset. Commands name it, so that a late command has no effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResetStage {
+    /// The map version at which the reset began.
+    pub reset: u64,
+    pub phase: ResetPhase,
+}
+
+/// The phases of a reset, in order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ResetPhase {
+    /// Each node stores a new key, and announces its hash.
+    CreateKeys,
+    /// Each node stores the others' hashes, so that it recognises them after a power cut.
+    LearnKeys,
+    /// Each node presents its new key. The old keys are revoked when this phase ends.
+    SwitchKeys,
+    /// The leader creates an authority and an admin token, and the others fetch them.
+    ReplaceAuthority,
+}
+
+impl ClusterMap {
+    /// Returns the nodes that have a valid key.
+    pub fn trusted_nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.nodes.keys().copied().filter(|node| !self.is_expelled(*node) && !self.is_locked_out(*node))
+    }
+
+    /// Returns true if the node has missed a reset, and may rejoin.
+    pub fn is_locked_out(&self, node: NodeId) -> bool {
+        self.trust.locked_out.contains(&node) && !self.is_expelled(node)
+    }
+
+    /// Returns the key to which the node is changing.
+    pub fn next_key(&self, node: NodeId) -> Option<KeyHash> {
+        self.trust.reset.as_ref()?.keys.get(&node).copied().filter(|_| !self.is_expelled(node))
+    }
+
+    /// Returns true if a reset has ended the admin token, and has not issued the next one yet.
+    pub fn lacks_authority(&self) -> bool {
+        self.trust.reset.is_some() && self.trust.authority.is_none()
+    }
+
+    /// Returns the nodes for which the current phase of a reset waits.
+    pub fn awaited_by_reset(&self) -> BTreeSet<NodeId> {
+        let Some(reset) = &self.trust.reset else { return BTreeSet::new() };
+        // A node that has its new key fetches the authority whenever it returns.
+        let may_be_down = reset.stage.phase == ResetPhase::ReplaceAuthority;
+        let is_needed = |node: &NodeId| !may_be_down || self.nodes[node].state.is_responsive();
+        self.trusted_nodes().filter(|node| !reset.finished.contains(node) && is_needed(node)).collect()
+    }
+
+    /// Returns true if a majority of `voters` keeps valid keys when the nodes in `without` lose theirs.
+    pub fn trusts_majority(&self, voters: &[NodeId], without: &BTreeSet<NodeId>) -> bool {
+        let left = self.trusted_nodes().filter(|node| voters.contains(node) && !without.contains(node));
+        2 * left.count() > voters.len()
+    }
+}

@@ -1,0 +1,180 @@
+//! API handlers for the trust reset.
+
+use crate::context::Context;
+use crate::routes::Routes;
+use holdfast_alarm::DeliveryMethod;
+use holdfast_api::token::Secret;
+use holdfast_api::trust::{
+    ExposedSecret, NodeTrust, RESET_TRUST, ResetTrust, ReviewItem, TRUST, TrustPhase, TrustReport,
+    TrustState, TrustStatus,
+};
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_cluster::{
+    AccessCommand, ClusterMap, Command, Node, ResetPhase, TokenHash, TrustCommand, UnixSeconds,
+};
+use holdfast_control::{RETRY_DELAY, unix_seconds};
+use holdfast_events::AccessAction;
+use holdfast_net::CaPin;
+use holdfast_types::NodeId;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Time for which a reset waits for a change of the voters, such as the one after an expulsion.
+const VOTERS_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes.on(&TRUST, |ask| ask.node.trust()).on(&RESET_TRUST, |ask| ask.node.reset_trust(ask.body))
+}
+
+impl Context {
+    async fn trust(self) -> Result<TrustStatus, ApiError> {
+        // An old map would show revoked keys as trusted.
+        let map = self.confirmed_map().await.map_err(|error| match error.kind {
+            ErrorKind::Unavailable => error.hint(
+                "see `holdfast status`; a host that was down during a trust reset needs `holdfast trust rejoin`",
+            ),
+            _ => error,
+        })?;
+        Ok(status(&map, self.services.identity.pin()))
+    }
+
+    async fn reset_trust(self, request: ResetTrust) -> Result<TrustReport, ApiError> {
+        if self.caller().from.is_some() && !self.caller().dry_run {
+            let what = "a trust reset ends this token, and the old authority cannot prove who answers";
+            return Err(ApiError::new(ErrorKind::Refused, what)
+                .hint("run `holdfast trust reset` on a host that you trust, without --node"));
+        }
+        let before = self.confirmed_map().await?;
+        let begin = TrustCommand::Begin {
+            now: unix_seconds(),
+            no_token: TokenHash(Secret::generate().hash()),
+            without: before
+                .trusted_nodes()
+                .filter(|node| !before.nodes[node].state.is_responsive())
+                .collect(),
+            voters: self.settled_voters().await?,
+        };
+        self.propose(Command::Access(AccessCommand::Trust(begin))).await?;
+        self.audit(AccessAction::TrustResetStarted);
+        // The tokens could add objects until the reset began, so only they come from the earlier map.
+        let map = self.newest_map().await;
+        let tokens = before.api_tokens.values().map(|it| item("api-token", &it.name, Some(it.created)));
+        let joins =
+            before.tokens.values().filter(|it| it.used.is_none()).map(|_| item("join-token", "unused", None));
+        Ok(TrustReport {
+            status: status(&map, self.services.identity.pin()),
+            review: tokens.chain(joins).chain(added_since(&map, request.since_ms.unwrap_or(0))).collect(),
+            secrets: exposed_secrets(&map),
+        })
+    }
+
+    async fn settled_voters(&self) -> Result<Vec<NodeId>, ApiError> {
+        let deadline = Instant::now() + VOTERS_TIMEOUT;
+        while Instant::now() < deadline {
+            let group = self.services.control.metrics();
+            if !group.joint {
+                return Ok(group.voters);
+            }
+            sleep(RETRY_DELAY).await;
+        }
+        Err(ApiError::new(ErrorKind::Unavailable, "the voters are being changed")
+            .hint("try again in a moment"))
+    }
+}
+
+fn status(map: &ClusterMap, own: CaPin) -> TrustStatus {
+    let awaited = map.awaited_by_reset();
+    let node = |node: &Node| {
+        let (state, key) = match node.id {
+            id if map.is_expelled(id) => (TrustState::Expelled, None),
+            id if map.is_locked_out(id) => (TrustState::LockedOut, None),
+            id if awaited.contains(&id) => (TrustState::Awaited, Some(node.key.to_string())),
+            _ => (TrustState::Trusted, Some(node.key.to_string())),
+        };
+        NodeTrust { id: node.id.0, name: node.name.clone(), state, key }
+    };
+    TrustStatus {
+        cluster_name: map.name.clone(),
+        authority: (!map.lacks_authority()).then(|| map.trust.authority.map_or(own, CaPin).to_string()),
+        reset_ms: map.trust.began.map(UnixSeconds::as_millis),
+        phase: map.trust.reset.as_ref().map(|reset| match reset.stage.phase {
+            ResetPhase::CreateKeys => TrustPhase::CreatingKeys,
+            ResetPhase::LearnKeys => TrustPhase::LearningKeys,
+            ResetPhase::SwitchKeys => TrustPhase::SwitchingKeys,
+            ResetPhase::ReplaceAuthority => TrustPhase::ReplacingAuthority,
+        }),
+        nodes: map.nodes.values().map(node).collect(),
+    }
+}
+
+fn item(kind: &str, name: &str, created: Option<UnixSeconds>) -> ReviewItem {
+    ReviewItem { kind: kind.into(), name: name.into(), created_ms: created.map(UnixSeconds::as_millis) }
+}
+
+fn added_since(map: &ClusterMap, since_ms: u64) -> Vec<ReviewItem> {
+    let nodes = map.nodes.values().filter(|node| !map.is_expelled(node.id));
+    let mut all =
+        Vec::from_iter(nodes.map(|it| item("node", &format!("{} at {}", it.name, it.address), None)));
+    if let Some(alarms) = &map.alarms {
+        all.extend(alarms.targets.keys().map(|name| item("alarm-target", name, None)));
+        all.extend(alarms.mutes.keys().map(|id| item("alarm-mute", &id.to_string(), None)));
+    }
+    all.extend(map.console_certificate.iter().map(|it| item("certificate", &it.name, None)));
+    for (subject, schedule) in &map.snapshot_schedules {
+        all.push(item("snapshot-schedule", &map.describe(*subject), Some(schedule.since.date)));
+    }
+    for (subject, state) in &map.backups {
+        if let Some((target, schedule)) = &state.schedule {
+            let name = format!("{} to {target}", map.describe(*subject));
+            all.push(item("backup-schedule", &name, Some(schedule.since.date)));
+        }
+    }
+    all.extend(map.images.values().map(|it| item("image", &it.name, Some(it.created))));
+    all.extend(map.networks.values().map(|it| item("network", &it.name, Some(it.created))));
+    all.extend(map.vms.values().map(|it| item("vm", &it.name, Some(it.created))));
+    // The map has whole seconds.
+    all.retain(|it| it.created_ms.is_none_or(|created| created / 1000 >= since_ms / 1000));
+    // A target receives all data, so a forged date must not hide it.
+    all.extend(map.backup_targets.iter().map(|(name, it)| item("backup-target", name, Some(it.created))));
+    all
+}
+
+fn exposed_secrets(map: &ClusterMap) -> Vec<ExposedSecret> {
+    let mut all = Vec::new();
+    let mut add = |what: String, advice: &str| all.push(ExposedSecret { what, advice: advice.into() });
+    if let Some(chap) = &map.chap {
+        add(
+            format!("the CHAP secret of {}", chap.user),
+            "it still opens all volumes: run `holdfast chap set`",
+        );
+    }
+    for (name, target) in map.alarms.iter().flat_map(|alarms| &alarms.targets) {
+        let secret = match target.kind {
+            DeliveryMethod::Mail { .. } => "mail password",
+            DeliveryMethod::Webhook { .. } => "URL and signing secret",
+            DeliveryMethod::Chat { .. } | DeliveryMethod::Alertmanager { .. } => "URL",
+        };
+        add(
+            format!("the {secret} of alarm target {name}"),
+            "change it at the receiver, and set the target again",
+        );
+    }
+    for name in map.backup_targets.keys() {
+        add(
+            format!("the password and credentials of backup target {name}"),
+            "revoke the credentials, and start a new repository; a new password keeps the old key",
+        );
+    }
+    if let Some(certificate) = &map.console_certificate {
+        add(
+            format!("the key of the certificate for {}", certificate.name),
+            "have it revoked, and run `holdfast certificate set` with a new key",
+        );
+    }
+    for image in map.images.values().filter(|image| image.source.contains(['@', '?'])) {
+        add(format!("any credentials in the URL of image {}", image.name), "revoke them at the server");
+    }
+    add("cloud-init passwords, and all secrets on volumes".into(), "change them in the guests");
+    add("passwords and SSH keys that the hosts or their BMCs share".into(), "change them on every host");
+    all
+}

@@ -1,0 +1,230 @@
+//! Tests that a trust reset makes everything on an expelled host worthless, and that it survives faults.
+
+use holdfast_net::{Authority, CaPin, ConnectError, Identity, Member, NodeStream, Purpose, Roster, connect};
+use holdfast_tests::process::ChildGuard;
+use holdfast_tests::wait::LIMIT;
+use holdfast_tests::writer::{WritePlan, Writer};
+use holdfast_tests::{Cluster, succeed, until};
+use holdfast_types::{NodeId, ProcessIncarnation};
+use serde_json::{Value, json};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use tokio::io::AsyncReadExt;
+
+fn text(value: &Value) -> String {
+    value.as_str().expect("a text").into()
+}
+
+fn admin_token(dir: &Path) -> String {
+    fs::read_to_string(dir.join("admin.token")).expect("a token").trim().into()
+}
+
+/// Copies the secrets in a node's data directory.
+fn steal(cluster: &Cluster, node: usize) -> PathBuf {
+    let copy = cluster.folder().join(format!("stolen-{node}"));
+    let script = format!(
+        "mkdir {0}; cd {1}; cp -r identity admin.token {0}",
+        copy.display(),
+        cluster.dir(node).display()
+    );
+    succeed("sh", &["-ec", &script]);
+    copy
+}
+
+/// Returns the HTTP status for a client that does not care who answers.
+fn http(cluster: &Cluster, node: usize, path: &str, options: &[&str]) -> String {
+    let url = format!("https://{}:7402/v1/{path}", cluster.address(node));
+    succeed(
+        "curl",
+        &[&["-sk", "--noproxy", "*", "-o", "/dev/null", "-w", "%{http_code}", &url], options].concat(),
+    )
+}
+
+/// Runs a command over TLS against `node`, with the admin token of `owner`.
+fn remote(cluster: &Cluster, node: usize, owner: usize, command: &[&str]) -> Result<String, String> {
+    let file = cluster.dir(owner).join("admin.token").display().to_string();
+    cluster.try_cli(owner, &[command, &["--node", cluster.address(node), "--token-file", &file]].concat())
+}
+
+fn fingerprints(cluster: &Cluster, node: usize) -> (CaPin, holdfast_types::KeyHash) {
+    Identity::fingerprints(&cluster.dir(node).join("identity")).expect("an identity")
+}
+
+/// Connects as a peer that accepts the node's current key, so that only the node can refuse.
+async fn dial(
+    cluster: &Cluster,
+    who: &Identity,
+    node: usize,
+    purpose: Purpose,
+) -> Result<NodeStream, ConnectError> {
+    let port = if matches!(purpose, Purpose::Data | Purpose::Bulk) { 7401 } else { 7400 };
+    let (id, address) = (NodeId(node as u16), format!("{}:{port}", cluster.address(node)));
+    let member = Member { address: address.clone(), key: fingerprints(cluster, node).1, next_key: None };
+    who.members().set(Roster { members: [(id, member)].into(), ..Roster::default() });
+    let patiently = async {
+        loop {
+            match connect(who, id, address.parse().expect("an address"), purpose, ProcessIncarnation(0)).await
+            {
+                Err(ConnectError::TimedOut { .. }) => {}
+                outcome => return outcome,
+            }
+        }
+    };
+    tokio::time::timeout(LIMIT, patiently).await.expect("[timeout] the node answers")
+}
+
+async fn assert_refused(cluster: &Cluster, who: &Identity, node: usize) {
+    for purpose in Purpose::ALL {
+        // The node closes the connection after its alert, which may thus be lost.
+        let error = dial(cluster, who, node, purpose).await.err();
+        let is_refused =
+            matches!(error, Some(ConnectError::PeerRefuses { .. } | ConnectError::Network { .. }));
+        assert!(is_refused, "node {} at node {node}, {purpose}: {error:?}", who.node());
+    }
+}
+
+/// Asserts that the hosts have the fingerprints that the cluster shows, and share a working admin token.
+fn assert_trusted(cluster: &Cluster, nodes: &[usize]) {
+    let status = cluster.json(nodes[0], &["trust", "status"]);
+    for &node in nodes {
+        let listed = json!({"authority": status["authority"], "key": status["nodes"][node - 1]["key"]});
+        until("the host has the listed keys", LIMIT, || {
+            cluster.json(node, &["trust", "status", "--local"]) == listed
+        });
+        until("its token works", LIMIT, || remote(cluster, nodes[0], node, &["node", "ls"]).is_ok());
+    }
+}
+
+#[tokio::test]
+async fn after_expel_and_reset_nothing_from_the_host_is_accepted_and_no_write_fails() {
+    let mut cluster = Cluster::start(3);
+    let writers = [1, 3].map(|node| {
+        Writer::start(WritePlan { first: (node as u64) << 15, ..WritePlan::through(&cluster, node) })
+    });
+    writers.iter().for_each(|writer| writer.wait_more(50, LIMIT));
+    // The intruder keeps the host's whole data directory, and has even read the other hosts' keys.
+    let loot = [1, 2, 3].map(|node| steal(&cluster, node));
+    let mut thieves =
+        Vec::from(loot.each_ref().map(|dir| Identity::load(&dir.join("identity")).expect("it loads")));
+    let authority = Authority::load(&loot[1].join("identity")).expect("it loads");
+    let forge = tempfile::tempdir().expect("a folder");
+    thieves.extend(
+        (1..=4).map(|node| Identity::create(forge.path(), &authority, NodeId(node)).expect("a forgery")),
+    );
+    let planted = text(&cluster.json(2, &["api-token", "create", "planted"])["token"]);
+
+    cluster.cli(1, &["node", "expel", "node-2", "--yes"]);
+    // The host may also collect the secrets that are created between the two commands.
+    let tokens = [admin_token(&loot[1]), admin_token(cluster.dir(1)), planted];
+    let join_token = text(&cluster.json(1, &["token", "create"])["token"]);
+    // The secret precedes a checksum of eight digits.
+    let secret = &join_token[join_token.len() - 40..][..32];
+    let join =
+        json!({"secret": secret, "name": "x", "address": "127.0.0.1", "node_port": 1, "public_key": "04"});
+    let heard = cluster.folder().join("heard");
+    let watch = format!(
+        "curl -skiN --noproxy '*' --oauth2-bearer {} https://{}:7402/v1/watch >{2}; echo ended >>{2}",
+        tokens[2],
+        cluster.address(3),
+        heard.display()
+    );
+    let _watcher = ChildGuard::spawn_quiet(Command::new("sh").args(["-c", &watch]));
+    let heard = || fs::read_to_string(&heard).unwrap_or_default();
+    until("the stream is open", LIMIT, || heard().contains(" 200") && !heard().ends_with("ended\n"));
+    let mut open = dial(&cluster, &thieves[2], 1, Purpose::Control).await.expect("a stolen key still works");
+    assert!(
+        remote(&cluster, 1, 1, &["trust", "reset", "--yes"])
+            .is_err_and(|said| said.contains("without --node"))
+    );
+
+    let said = cluster.cli(1, &["trust", "reset", "--since", "1h", "--yes"]);
+    println!("{said}");
+    for words in ["planted", "cloud-init", &fingerprints(&cluster, 3).1.to_string()] {
+        assert!(said.contains(words), "{words}");
+    }
+    let read = tokio::time::timeout(LIMIT, open.read_u8()).await;
+    assert!(read.expect("[timeout] the connection with an old key ends").is_err());
+    until("the stream has ended", LIMIT, || heard().ends_with("ended\n"));
+    cluster.kill(2);
+    cluster.start_node(2);
+    for node in [1, 3] {
+        for thief in &thieves {
+            assert_refused(&cluster, thief, node).await;
+        }
+        for token in &tokens {
+            assert_eq!(http(&cluster, node, "nodes", &["--oauth2-bearer", token]), "401");
+        }
+        assert_eq!(http(&cluster, node, "join", &["--json", &join.to_string()]), "401");
+    }
+    assert_trusted(&cluster, &[1, 3]);
+    assert!(remote(&cluster, 2, 1, &["status"]).is_err_and(|said| said.contains("different clusters")));
+    let member = Identity::load(&cluster.dir(1).join("identity")).expect("it loads");
+    dial(&cluster, &member, 3, Purpose::Control).await.expect("a new key works");
+    assert_eq!((fingerprints(&cluster, 2).0, &admin_token(cluster.dir(2))), (authority.pin(), &tokens[0]));
+    for writer in writers {
+        writer.wait_more(100, LIMIT);
+        let report = writer.stop();
+        println!("{} requests, longest wait {:.3?}", report.answered(), report.longest_wait());
+        report.assert_intact(&cluster, &[1, 3]);
+    }
+}
+
+#[test]
+fn a_reset_finishes_by_itself_after_all_nodes_were_killed_in_its_middle() {
+    let mut cluster = Cluster::start(3);
+    let before = [1, 2, 3].map(|node| fingerprints(&cluster, node));
+    // Without this file, node 3 keeps its old key while the others switch.
+    let (key, aside) = (cluster.dir(3).join("identity/ca.key"), cluster.folder().join("ca.key"));
+    fs::rename(&key, &aside).expect("it moves");
+    cluster.post(1, "/v1/trust/reset", &json!({})).expect("the reset begins");
+    until("two nodes have switched", LIMIT, || {
+        (1..=2).all(|node| fingerprints(&cluster, node) != before[node - 1])
+    });
+    assert!(cluster.refused(1, &["token", "create"]).contains("reset is in progress"));
+    cluster.kill_all();
+    fs::rename(&aside, &key).expect("it moves");
+    (1..=3).for_each(|node| cluster.spawn(node));
+    until("the reset has finished", LIMIT, || {
+        cluster.try_json(1, &["trust", "status"]).is_some_and(|it| it["phase"].is_null())
+    });
+    // A new node replays a log that names the old keys.
+    cluster.add_node("1G", None);
+    cluster.wait_healthy();
+    assert_trusted(&cluster, &[1, 2, 3, 4]);
+    for (node, (authority, key)) in (1..).zip(before) {
+        let now = fingerprints(&cluster, node);
+        assert!(now.0 != authority && now.1 != key);
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_was_down_loses_its_key_and_rejoins_with_its_data() {
+    let mut cluster = Cluster::start(3);
+    let writer = Writer::start(WritePlan::through(&cluster, 1));
+    writer.wait_more(50, LIMIT);
+    let incarnation =
+        |it: &Cluster| it.json(1, &["disk", "show", &it.disk(3).to_string_lossy()])["incarnation"].as_u64();
+    let (disk, old) =
+        (incarnation(&cluster), Identity::load(&steal(&cluster, 3).join("identity")).expect("it loads"));
+    cluster.kill(3);
+    cluster.wait_down(1, 3);
+    assert!(cluster.cli(1, &["trust", "reset", "--yes"]).contains("Locked out: node-3"));
+    assert_refused(&cluster, &old, 1).await;
+    assert!(cluster.cli(1, &["status"]).contains("holdfast trust rejoin"));
+    cluster.start_node(3);
+    assert!(cluster.refused(3, &["trust", "status"]).contains("holdfast trust rejoin"));
+    cluster.kill(3);
+
+    cluster.cli(3, &["trust", "rejoin", &text(&cluster.json(1, &["token", "create"])["token"])]);
+    cluster.start_node(3);
+    cluster.wait_healthy();
+    assert_refused(&cluster, &old, 1).await;
+    assert!(disk.is_some() && incarnation(&cluster) == disk, "the disk was emptied");
+    let first = fingerprints(&cluster, 3);
+    cluster.cli(3, &["trust", "reset", "--yes"]);
+    assert_ne!(fingerprints(&cluster, 3), first);
+    assert_trusted(&cluster, &[1, 2, 3]);
+    writer.wait_more(50, LIMIT);
+    writer.stop().assert_intact(&cluster, &[1, 3]);
+}
