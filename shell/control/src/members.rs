@@ -91,7 +91,15 @@ pub fn init_roster(shared: &Shared) -> anyhow::Result<()> {
 pub(crate) async fn recent_maps(shared: &Shared) -> anyhow::Result<watch::Receiver<Arc<ClusterMap>>> {
     let saved = shared.dir.load_members().ok().flatten().unwrap_or_default();
     let mut maps = shared.control.map();
-    drop(maps.wait_for(|map| !is_outdated(map, &saved, shared.node)).await.context("consensus has ended")?);
+    while is_outdated(&maps.borrow_and_update(), &saved, shared.node) {
+        // A single node whose database was restored from a backup has no newer map to wait for.
+        if shared.control.is_leader()
+            && shared.control.linearizable_map().await.is_some_and(|map| !map.nodes.is_empty())
+        {
+            break;
+        }
+        maps.changed().await.context("consensus has ended")?;
+    }
     Ok(maps)
 }
 
@@ -102,7 +110,7 @@ pub(crate) fn has_current_keys(shared: &Shared) -> bool {
 
 /// Updates and saves the roster whenever the members in the map change. Runs until the node stops.
 pub async fn follow_map(shared: Arc<Shared>) -> anyhow::Result<()> {
-    let mut maps = shared.control.map();
+    let mut maps = recent_maps(&shared).await?;
     // Treat an unreadable file as empty, so that it is rewritten.
     let mut saved = shared.dir.load_members().ok().flatten().unwrap_or_default();
     loop {
@@ -110,7 +118,7 @@ pub async fn follow_map(shared: Arc<Shared>) -> anyhow::Result<()> {
         let known = roster(&map);
         let changed =
             saved.version == 0 || (known.next_node, &known.members) != (saved.next_node, &saved.members);
-        if changed && !is_outdated(&map, &saved, shared.node) {
+        if changed {
             let before = shared.identity.members().roster().unwrap_or_default();
             for &node in before.members.keys().filter(|node| **node != shared.node && map.is_expelled(**node))
             {

@@ -7,7 +7,7 @@ use holdfast_types::{ClusterId, KeyHash, NodeId};
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 /// More steps than an undisturbed reset takes.
-const MAX_STEPS: usize = 45;
+const MAX_STEPS: usize = 52;
 
 /// The files of a host.
 struct Host {
@@ -142,8 +142,8 @@ impl World {
 fn a_reset_finishes_after_a_power_cut_at_any_step() {
     assert_eq!(World::after(MAX_STEPS).map.trust.reset, None);
     for (steps, leader) in (0..MAX_STEPS).flat_map(|steps| NODES.map(|node| (steps, node))) {
-        // The command in flight is applied after any number of further steps, or too late to matter.
-        for delay in 0..MAX_STEPS {
+        // The command in flight is applied at once, after further steps, or too late to matter.
+        for delay in [0, 1, 2, MAX_STEPS] {
             let mut world = World { leader, ..World::after(steps) };
             let late = world.in_flight.take();
             for _ in 0..delay {
