@@ -145,3 +145,20 @@ fn the_formats_document_names_every_magic_of_the_store() {
         names.iter().filter(|n| !text.contains(&format!("`{n}`"))).map(|n| (*n).to_owned()).collect();
     assert_no_violations("a structure that docs/formats.md does not draw", broken);
 }
+
+#[test]
+fn each_row_of_the_threat_model_names_a_test() {
+    let page = std::fs::read_to_string(root().join("docs/manual/security.md")).expect("the page exists");
+    let table = page.lines().skip_while(|line| !line.starts_with("| Attacker |")).skip(2);
+    let rows = Vec::from_iter(table.take_while(|line| line.starts_with('|')));
+    assert!(!rows.is_empty(), "the table is missing");
+    let sources = files(&[".rs"]);
+    let lacks_test = |row: &&str| {
+        let definition = format!("fn {}()", row.rsplit('`').nth(1).unwrap_or(row));
+        !sources.iter().any(|source| source.text.contains(&definition))
+    };
+    assert_no_violations(
+        "rows without a test",
+        rows.into_iter().filter(lacks_test).map(Into::into).collect(),
+    );
+}
