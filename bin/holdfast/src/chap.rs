@@ -22,6 +22,9 @@ pub enum Chap {
         /// File with the secret (12 to 255 characters), or - for standard input
         #[arg(long, value_name = "FILE")]
         secret_file: PathBuf,
+        /// End the iSCSI sessions on all nodes, so that every initiator must log in with this secret
+        #[arg(long)]
+        disconnect: bool,
     },
     /// Disable CHAP. Remote access requires CHAP, so nodes that serve iSCSI to other hosts then reject every
     /// login
@@ -41,10 +44,15 @@ const MAX_READ: u64 = 4096;
 impl Chap {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let (done, text) = match self {
-            Chap::Set { user, secret_file } => {
-                let chap = SetChap { user, secret: secret(secret_file)? };
+            Chap::Set { user, secret_file, disconnect } => {
+                let chap = SetChap { user, secret: secret(secret_file)?, disconnect };
                 let done = context.send(&SET_CHAP, (), &chap)?;
-                (done, "New iSCSI logins require CHAP. Existing sessions stay connected.")
+                match disconnect {
+                    true => {
+                        (done, "iSCSI logins require CHAP. Each node ends its sessions as it learns this.")
+                    }
+                    false => (done, "New iSCSI logins require CHAP. Existing sessions stay connected."),
+                }
             }
             Chap::Clear => {
                 let done = context.ask(&CLEAR_CHAP, ())?;

@@ -127,7 +127,8 @@ its segments.")]
 The node must be down and its copies must already be on other nodes, so no data is lost. If its
 daemon starts again, it learns that it was removed. The host can join again as a new node.
 
-Unless it was expelled, the host still has the admin token. Replace it with `holdfast token rotate`.")]
+Unless it was expelled, the host still has the admin token. Replace it with `holdfast token rotate`.
+Expel a node that you do not know instead, then run `holdfast trust reset` again.")]
     Rm {
         /// Node ID or name
         name: String,
@@ -214,7 +215,8 @@ impl Node {
                 let done = context.ask(&REMOVE_NODE, &name)?;
                 let said = format!(
                     "Node {name} is removed. Unless it was expelled, its host still has the admin token; \
-                     `holdfast token rotate` replaces it."
+                     `holdfast token rotate` replaces it.\n\
+                     If you did not add this node, run `holdfast trust reset` now, even if you have run it before."
                 );
                 output::done(context.json(), &done, &said)
             }

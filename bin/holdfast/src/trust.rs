@@ -74,13 +74,13 @@ impl Trust {
             Trust::Reset { since, dry_run, yes } => {
                 let request = ResetTrust { since_ms: since };
                 let plan = context.dry_run(true).send(&RESET_TRUST, (), &request)?;
-                let effect = effect_text(&plan.status);
+                let effect = effect_text(&plan);
                 if dry_run {
-                    let text = format!("{}\n\n{effect} Nothing was changed.", review_text(&plan));
+                    let text = format!("{}\n\n{effect}\nNothing was changed.", review_text(&plan));
                     return output::done(context.json(), &plan, &text);
                 }
                 let name = &plan.status.cluster_name;
-                require_confirmation(yes, name, &format!("{effect} This is cluster {name}."))?;
+                require_confirmation(yes, name, &format!("{effect}\nThis is cluster {name}."))?;
                 reset(context, &request)
             }
             Trust::Rejoin { token } => {
@@ -98,13 +98,21 @@ fn reset(context: &Context, request: &ResetTrust) -> Result<(), Failure> {
     let mut report = context.send(&RESET_TRUST, (), request)?;
     if !context.json() {
         output::line(&format!(
-            "{}\n\nAll tokens are revoked. Replacing the keys...\n",
-            review_text(&report)
+            "{}\n\n{}\n\nAll tokens are revoked. Replacing the keys...\n",
+            review_text(&report),
+            effect_text(&report)
         ))?;
     }
-    report.status = wait_for_end(context).map_err(|error| {
-        error.hint("the reset continues by itself; follow it with `holdfast trust status`")
-    })?;
+    report.status = match wait_for_end(context) {
+        Ok(status) => status,
+        Err(error) => {
+            // No later command can list the revoked tokens.
+            if context.json() {
+                output::json(&report)?;
+            }
+            return Err(error.hint("the reset continues by itself; follow it with `holdfast trust status`"));
+        }
+    };
     let text = format!(
         "{}\n\nThe trust is reset. Compare each key with `holdfast trust status --local` on its host.\n\
          Then copy the new admin.token, create new API tokens, and back up each node again.",
@@ -133,14 +141,30 @@ fn own_text(own: &HostFingerprints) -> String {
 }
 
 fn locked_out(status: &TrustStatus) -> Option<String> {
-    let nodes = status.nodes.iter().filter(|node| node.state == TrustState::LockedOut);
+    names(status, &[TrustState::LockedOut])
+}
+
+fn names(status: &TrustStatus, states: &[TrustState]) -> Option<String> {
+    let nodes = status.nodes.iter().filter(|node| states.contains(&node.state));
     let names = Vec::from_iter(nodes.map(|node| output::printable(&node.name)));
     (!names.is_empty()).then(|| names.join(", "))
 }
 
-fn effect_text(status: &TrustStatus) -> String {
-    let down = locked_out(status).map(|names| format!(" It locks out the nodes that are down: {names}."));
-    format!("A reset ends all tokens, links and sessions.{}", down.unwrap_or_default())
+fn effect_text(report: &TrustReport) -> String {
+    let mut text = format!(
+        "A reset ends all tokens, links and sessions.\n\
+         These nodes get the new authority's key and admin token: {}.\n\
+         If you do not know one of them, expel it with `holdfast node expel`, then reset again.",
+        names(&report.status, &[TrustState::Trusted, TrustState::Awaited]).unwrap_or_default()
+    );
+    if let Some(names) = locked_out(&report.status) {
+        text += &format!("\nThe reset locks out the nodes that are down: {names}.");
+    }
+    if !report.waiting_volumes.is_empty() {
+        let volumes = output::printable(&report.waiting_volumes.join(", "));
+        text += &format!("\nThese volumes wait for those nodes to rejoin: {volumes}.");
+    }
+    text
 }
 
 fn status_text(status: &TrustStatus) -> String {

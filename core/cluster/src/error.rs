@@ -189,6 +189,8 @@ pub enum CommandError {
     TrustNeedsMajority,
     #[error("node {node} was expelled or removed, and cannot rejoin")]
     CannotRejoin { node: NodeId },
+    #[error("node {node} keeps its key, because the other running nodes are no majority of the voters")]
+    RejoinNeedsMajority { node: NodeId },
 }
 
 /// A part of a VM whose amount is limited.

@@ -53,6 +53,8 @@ pub struct ClusterMap {
     pub sessions_forgotten: u64,
     /// The CHAP account that iSCSI logins must authenticate with, if set.
     pub chap: Option<Chap>,
+    /// Every node ends its iSCSI sessions when this number rises.
+    pub iscsi_disconnects: u64,
     /// ID of the next node to be admitted. IDs are never reused.
     pub next_node: u16,
     /// ID of the next volume to be created. IDs are never reused.

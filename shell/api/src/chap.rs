@@ -12,6 +12,9 @@ pub struct SetChap {
     pub user: String,
     /// CHAP secret: 12 to 255 printable characters.
     pub secret: String,
+    /// Ends all iSCSI sessions, so that every initiator must log in with this secret.
+    #[serde(default)]
+    pub disconnect: bool,
 }
 
 impl std::fmt::Debug for SetChap {

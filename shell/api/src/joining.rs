@@ -48,6 +48,20 @@ pub struct Rejoin {
     pub cluster: String,
     /// Node ID.
     pub node: u16,
+    /// The past according to the node's own map; null if that map is unreadable.
+    pub past: Option<NodePast>,
+}
+
+/// The facts that show whether a node ran in a fork of its cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NodePast {
+    /// Incarnation of the node's latest start; 0 if there was none.
+    pub incarnation: u64,
+    /// Random number of that start.
+    pub boot_nonce: u64,
+    /// Highest incarnation of each node, by ID.
+    pub incarnations: BTreeMap<u16, u64>,
 }
 
 /// The identity and credentials issued to a newly admitted node.

@@ -78,6 +78,8 @@ pub struct TrustReport {
     pub review: Vec<ReviewItem>,
     /// Secrets that every host could read, and that the reset cannot change.
     pub secrets: Vec<ExposedSecret>,
+    /// Volumes whose I/O waits for a node that the reset locks out.
+    pub waiting_volumes: Vec<String>,
 }
 
 /// An object that an intruder may have added.

@@ -67,6 +67,9 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         E::NotEnoughDisks { .. } => (Refused, "start the nodes that are down; `holdfast node ls` lists them"),
         E::TrustResetRuns => (Refused, "try again when `holdfast trust status` shows that it has finished"),
         E::TrustNeedsMajority => (Refused, "start the nodes that are down; `holdfast node ls` lists them"),
+        E::RejoinNeedsMajority { .. } => {
+            (Refused, "start the nodes that are down; a node that is not locked out needs no rejoin")
+        }
         E::CannotRejoin { .. } => (Refused, "reinstall the host, and add it with `holdfast join`"),
         E::DefaultPool => (Refused, "leave it empty if you do not need it"),
         E::PoolHasVolume { .. } => (

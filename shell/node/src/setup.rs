@@ -7,12 +7,13 @@
 //! Setup refuses a directory that is in use, an existing file of a different size, and a disk that holds
 //! data. Only the `wipe` option allows a disk to be overwritten.
 
-use holdfast_api::joining::{JOIN, JoinAnswer, JoinRequest, Rejoin};
+use holdfast_api::joining::{JOIN, JoinAnswer, JoinRequest, NodePast, Rejoin};
 use holdfast_api::token::{AdminToken, JOIN_TOKEN_HOURS, JoinToken, Secret, to_hex};
 use holdfast_api::trust::HostFingerprints;
 use holdfast_api::{ApiError, Client};
 use holdfast_atomic as atomic;
 use holdfast_cluster::{DEFAULT_POOL, Format};
+use holdfast_consensus::StoppedControl;
 use holdfast_control::config::{
     Bootstrap, BootstrapMode, Config, ConfigError, DataDir, LocalDisk, MAX_NAME, Ports, is_valid_name, render,
 };
@@ -232,12 +233,17 @@ pub async fn rejoin(dir: &DataDir, token: &JoinToken) -> Result<(), SetupError> 
     let config = dir.load_config()?;
     dir.check_format()?;
     let _lock = dir.lock()?;
+    make_private(&dir.control())?;
     let (old, key) = (Identity::load(&dir.identity())?, NodeKey::generate()?);
     let request = JoinRequest {
         secret: token.secret.to_hex(),
         address: config.address.to_string(),
         public_key: to_hex(key.public()),
-        rejoin: Some(Rejoin { cluster: old.cluster().to_string(), node: old.node().0 }),
+        rejoin: Some(Rejoin {
+            cluster: old.cluster().to_string(),
+            node: old.node().0,
+            past: past(dir, old.node()),
+        }),
         ..JoinRequest::default()
     };
     let client = Client::for_join(token.address, token.pin);
@@ -249,7 +255,6 @@ pub async fn rejoin(dir: &DataDir, token: &JoinToken) -> Result<(), SetupError> 
     // This node has trusted the expelled hosts until now, so they may have written its Raft log. The key comes last,
     // so that the node never returns with that log.
     let aside = dir.path().join(format!("control.before-rejoin-{}", holdfast_control::unix_ms()));
-    make_private(&dir.control())?;
     std::fs::rename(dir.control(), &aside).map_err(|source| SetupError::Io { path: aside, source })?;
     make_private(&dir.control())?;
     let mut members = Roster { version: answer.map_version, ..admitted.roster(&config, &key) };
@@ -260,6 +265,18 @@ pub async fn rejoin(dir: &DataDir, token: &JoinToken) -> Result<(), SetupError> 
     dir.save_members(&members)?;
     dir.save_admin_token(&admitted.admin_token)?;
     Ok(holdfast_net::replacement::replace(&dir.identity(), &admitted.authority, old.node(), &key)?)
+}
+
+fn past(dir: &DataDir, node: NodeId) -> Option<NodePast> {
+    let control = StoppedControl::open(&dir.control(), node).ok()?;
+    let map = control.map();
+    let (incarnation, boot_nonce) =
+        map.nodes.get(&node).map_or((0, 0), |it| (it.incarnation.0, it.boot_nonce));
+    Some(NodePast {
+        incarnation,
+        boot_nonce,
+        incarnations: map.incarnations().map(|(id, n)| (id.0, n)).collect(),
+    })
 }
 
 /// Reads the fingerprints from a node's own files.

@@ -101,7 +101,7 @@ fn an_expulsion_risks_neither_the_majority_nor_a_last_copy_unasked() {
     let [desk, third] = others(bad);
     cluster.kill(bad);
     cluster.wait_down(desk, bad);
-    assert!(cluster.refused(desk, &["node", "expel", &third.to_string(), "--yes"]).contains("no majority"));
+    assert!(cluster.refused(desk, &["node", "expel", &third.to_string(), "--yes"]).contains("add 2 hosts"));
     assert!(cluster.refused(desk, &["node", "expel", &holder, "--yes"]).contains("volume 'single'"));
     for (option, state) in [("--dry-run", "down"), ("--yes", "expelled")] {
         assert_eq!(

@@ -8,6 +8,8 @@ use holdfast_tests::{Cluster, succeed, until};
 use holdfast_types::{NodeId, ProcessIncarnation};
 use serde_json::{Value, json};
 use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use tokio::io::AsyncReadExt;
@@ -140,7 +142,13 @@ async fn after_expel_and_reset_nothing_from_the_host_is_accepted_and_no_write_fa
 
     let said = cluster.cli(1, &["trust", "reset", "--since", "1h", "--yes"]);
     println!("{said}");
-    for words in ["planted", "cloud-init", &fingerprints(&cluster, 3).1.to_string()] {
+    for words in [
+        "planted",
+        "cloud-init",
+        "admin token: node-1, node-3.",
+        "then reset again",
+        &fingerprints(&cluster, 3).1.to_string(),
+    ] {
         assert!(said.contains(words), "{words}");
     }
     let read = tokio::time::timeout(LIMIT, open.read_u8()).await;
@@ -227,4 +235,73 @@ async fn a_node_that_was_down_loses_its_key_and_rejoins_with_its_data() {
     assert_trusted(&cluster, &[1, 2, 3]);
     writer.wait_more(50, LIMIT);
     writer.stop().assert_intact(&cluster, &[1, 3]);
+}
+
+#[test]
+fn a_rejoin_keeps_a_key_that_the_majority_needs() {
+    let mut cluster = Cluster::start(3);
+    cluster.cli(1, &["node", "expel", "node-2", "--yes"]);
+    let token = text(&cluster.json(1, &["token", "create"])["token"]);
+    cluster.kill(3);
+    assert!(cluster.refused(3, &["trust", "rejoin", &token]).contains("keeps its key"));
+    cluster.start_node(3);
+    until("the majority is back", LIMIT, || cluster.try_cli(3, &["token", "create"]).is_ok());
+}
+
+#[test]
+fn a_node_that_ran_in_a_fork_rejoins_only_without_its_copies() {
+    let mut cluster = Cluster::start(3);
+    let writer = Writer::start(WritePlan::through(&cluster, 1));
+    writer.wait_more(50, LIMIT);
+    let report = writer.stop();
+    // Each node gets one of these volumes.
+    let singles = ["one-a", "one-b", "one-c"];
+    for name in singles {
+        cluster.cli(1, &["volume", "create", name, "--size", "16M", "--copies", "1"]);
+    }
+    cluster.kill(3);
+    cluster.wait_down(1, 3);
+    assert!(cluster.cli(1, &["trust", "reset", "--dry-run"]).contains("to rejoin: one-"));
+    cluster.cli(1, &["trust", "reset", "--yes"]);
+    cluster.cli(3, &["recover", "--lost", "1", "--lost", "2", "--accept-loss"]);
+    cluster.start_node(3);
+    until("the fork runs", LIMIT, || cluster.try_cli(3, &["token", "create"]).is_ok());
+    cluster.kill(3);
+
+    let token = text(&cluster.json(1, &["token", "create"])["token"]);
+    assert!(cluster.refused(3, &["trust", "rejoin", &token]).contains("ran in a fork"));
+    for name in singles {
+        cluster.cli(1, &["volume", "rm", name, "--yes", "--disconnect", "--now"]);
+    }
+    cluster.cli(1, &["node", "lost", "3"]);
+    cluster.cli(3, &["trust", "rejoin", &token]);
+    cluster.start_node(3);
+    cluster.wait_healthy();
+    report.assert_intact(&cluster, &[1, 3]);
+}
+
+#[test]
+fn a_new_chap_secret_ends_the_iscsi_sessions_on_all_nodes_on_request() {
+    let cluster = Cluster::start(3);
+    let sessions = [1, 2].map(|node| {
+        let url = cluster.iscsi(node);
+        let target = url.split('/').nth(3).expect("a target");
+        let keys = format!("InitiatorName=iqn.2026-01.test:thief{node}\0TargetName={target}\0");
+        // This login request goes straight to the full feature phase (RFC 7143 11.12).
+        let mut header = [0; 48];
+        (header[0], header[1], header[7]) = (0x43, 0x87, keys.len() as u8);
+        let mut login = [&header, keys.as_bytes()].concat();
+        login.resize(login.len().next_multiple_of(4), 0);
+        let mut stream = TcpStream::connect((cluster.address(node), 3260)).expect("it connects");
+        stream.set_read_timeout(Some(LIMIT)).expect("it is set");
+        stream.write_all(&login).and_then(|()| stream.read_exact(&mut header)).expect("an answer");
+        assert_eq!((header[1], header[36]), (0x87, 0));
+        stream
+    });
+    let file = cluster.folder().join("secret").display().to_string();
+    fs::write(&file, "correct-horse-battery").expect("it is written");
+    cluster.cli(1, &["chap", "set", "--user", "u", "--secret-file", &file, "--disconnect"]);
+    for mut stream in sessions {
+        stream.read_to_end(&mut Vec::new()).expect("[timeout] the session ends");
+    }
 }

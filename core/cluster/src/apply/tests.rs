@@ -598,6 +598,7 @@ fn chap_secrets_are_bounded_and_never_printed() {
     let chap = |secret: &str| {
         Command::Session(SessionCommand::SetChap {
             chap: Some(Chap { user: "u".into(), secret: secret.into() }),
+            disconnect: false,
         })
     };
     assert!(refused(&mut map, chap("short")).contains("12 to 255 are allowed"));

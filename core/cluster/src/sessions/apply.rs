@@ -131,7 +131,7 @@ pub(crate) fn end(
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-pub(crate) fn set_chap(map: &mut ClusterMap, chap: Option<Chap>) -> Outcome {
+pub(crate) fn set_chap(map: &mut ClusterMap, chap: Option<Chap>, disconnect: bool) -> Outcome {
     if let Some(chap) = &chap {
         check_text("CHAP user name", &chap.user, MAX_NEXUS_BYTES)?;
         let (min, max) = (*CHAP_SECRET_BYTES.start(), *CHAP_SECRET_BYTES.end());
@@ -140,7 +140,8 @@ pub(crate) fn set_chap(map: &mut ClusterMap, chap: Option<Chap>) -> Outcome {
             return Err(CommandError::BadChapSecret { bytes, min, max });
         }
     }
-    let changed = if map.chap == chap { Changed::No } else { Changed::Yes };
+    let changed = if map.chap == chap && !disconnect { Changed::No } else { Changed::Yes };
     map.chap = chap;
+    map.iscsi_disconnects += u64::from(disconnect);
     Ok((SingleResult::Done, changed))
 }

@@ -26,8 +26,8 @@ pub enum SessionCommand {
     Renew { nexus: String, gateway: GatewayId, session: SessionId, volume: VolumeId, was: GatewayId },
     /// Reports that an initiator's session has ended and has no requests in flight.
     End { nexus: String, gateway: GatewayId, session: SessionId, volume: VolumeId },
-    /// Sets or clears the CHAP account.
-    SetChap { chap: Option<Chap> },
+    /// Sets or clears the CHAP account. `disconnect` also ends all iSCSI sessions.
+    SetChap { chap: Option<Chap>, disconnect: bool },
 }
 
 impl SessionCommand {
@@ -45,7 +45,7 @@ impl SessionCommand {
             Self::End { nexus, gateway, session, volume } => {
                 sessions::end(map, nexus, gateway, session, volume)
             }
-            Self::SetChap { chap } => sessions::set_chap(map, chap),
+            Self::SetChap { chap, disconnect } => sessions::set_chap(map, chap, disconnect),
         }
     }
 }

@@ -100,17 +100,21 @@ pub(super) fn rejoin(
     now: UnixSeconds,
     node: NodeId,
     key: KeyHash,
+    voters: &[NodeId],
 ) -> Outcome {
     let Token { expires, used } = *map.tokens.get(&hash).ok_or(CommandError::NoSuchToken)?;
     if map.is_former_member(node) {
         return Err(CommandError::CannotRejoin { node });
     }
+    let absent = map.nodes.values().filter(|it| it.id == node || !it.state.is_responsive());
+    let is_needed = !map.trusts_majority(voters, &absent.map(|it| it.id).collect());
     let record = nodes::find(map, node)?;
     match used {
         Some(by) if by == node && record.key == key => return Ok((SingleResult::Node(node), Changed::No)),
         Some(by) => return Err(CommandError::TokenUsed { by }),
         None if expires <= now => return Err(CommandError::TokenExpired),
         None if record.state.is_responsive() => return Err(CommandError::NodeAnswers { node }),
+        None if is_needed => return Err(CommandError::RejoinNeedsMajority { node }),
         None => record.key = key,
     }
     map.tokens.insert(hash, Token { expires, used: Some(node) });

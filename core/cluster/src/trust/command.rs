@@ -24,7 +24,7 @@ pub enum TrustCommand {
     /// Records a new authority and admin token, which the proposer has stored.
     Issue { stage: ResetStage, replaces: Option<[u8; 32]>, authority: [u8; 32], token: TokenHash },
     /// Gives a stopped node a new key, in exchange for a join token. Returns `Node`.
-    Rejoin { token: TokenHash, now: UnixSeconds, node: NodeId, key: KeyHash },
+    Rejoin { token: TokenHash, now: UnixSeconds, node: NodeId, key: KeyHash, voters: Vec<NodeId> },
 }
 
 impl TrustCommand {
@@ -40,7 +40,9 @@ impl TrustCommand {
             Self::Issue { stage, replaces, authority, token } => {
                 apply::issue(map, stage, replaces, authority, token)
             }
-            Self::Rejoin { token, now, node, key } => apply::rejoin(map, token, now, node, key),
+            Self::Rejoin { token, now, node, key, voters } => {
+                apply::rejoin(map, token, now, node, key, &voters)
+            }
         }
     }
 }

@@ -60,6 +60,21 @@ impl ClusterMap {
         self.trust.locked_out.contains(&node) && !self.is_expelled(node)
     }
 
+    /// Returns the highest incarnation of each node. These numbers never fall.
+    pub fn incarnations(&self) -> impl Iterator<Item = (NodeId, u64)> {
+        self.nodes.values().map(|node| (node.id, node.highest_incarnation))
+    }
+
+    /// Returns true if another map records a start or an outage that this one lacks, and so cannot be its past.
+    /// `boot` is the incarnation and the boot nonce of `node` in that map.
+    pub fn is_forked_by(&self, node: NodeId, boot: (u64, u64), incarnations: &BTreeMap<u16, u64>) -> bool {
+        let has_other_boot = self
+            .nodes
+            .get(&node)
+            .is_some_and(|it| boot.0 >= it.incarnation.0 && boot != (it.incarnation.0, it.boot_nonce));
+        has_other_boot || self.incarnations().any(|(node, ours)| incarnations.get(&node.0) > Some(&ours))
+    }
+
     /// Returns the key to which the node is changing.
     pub fn next_key(&self, node: NodeId) -> Option<KeyHash> {
         self.trust.reset.as_ref()?.keys.get(&node).copied().filter(|_| !self.is_expelled(node))

@@ -48,6 +48,9 @@ impl Engine {
             self.exports = exports;
             self.exports_changed(now, out);
         }
+        if before.iscsi_disconnects != self.map.iscsi_disconnects {
+            self.end_iscsi_sessions(now, out);
+        }
         if before.writers != self.map.writers {
             self.writers_changed(now, out);
         }

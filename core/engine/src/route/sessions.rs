@@ -519,6 +519,15 @@ impl Engine {
         }
     }
 
+    /// Closes all iSCSI connections, including those that have authenticated but not finished their login.
+    pub(crate) fn end_iscsi_sessions(&mut self, now: Time, out: &mut Outputs) {
+        let iscsi = self.sessions.open.iter().filter(|(_, s)| matches!(s.front, FrontEnd::Iscsi(_)));
+        for connection in Vec::from_iter(iscsi.map(|(connection, _)| *connection)) {
+            self.session_closed(now, connection, out);
+            out.push(Output::SessionClose { connection, reason: CloseReason::Logout });
+        }
+    }
+
     /// Sends a ping that the initiator must acknowledge.
     pub(crate) fn ping_initiator(&mut self, now: Time, connection: ConnectionId, out: &mut Outputs) {
         self.with_session(now, connection, out, |front, _, o| front.ping(o));

@@ -46,7 +46,7 @@ async fn every_kind_of_call_answers_the_same_over_both_sockets() {
         assert_eq!(client.all_pages(&NETWORKS, ()).await.unwrap()[0].name, name);
         client.ask(&DELETE_NETWORK, name).await.unwrap();
         assert!(client.all_pages(&NETWORKS, ()).await.unwrap().is_empty());
-        let chap = SetChap { user: "u".into(), secret: "s".repeat(12) };
+        let chap = SetChap { user: "u".into(), secret: "s".repeat(12), disconnect: false };
         client.send(&SET_CHAP, (), &chap).await.unwrap();
         client.ask(&CLEAR_CHAP, ()).await.unwrap();
         assert_eq!(

@@ -17,8 +17,9 @@ impl Context {
     /// Requires CHAP for every iSCSI login. `None` disables CHAP.
     async fn set_chap(self, chap: Option<SetChap>) -> Result<(), ApiError> {
         let action = if chap.is_some() { AccessAction::ChapSet } else { AccessAction::ChapRemoved };
+        let disconnect = chap.as_ref().is_some_and(|it| it.disconnect);
         let chap = chap.map(|c| Chap { user: c.user, secret: c.secret });
-        self.propose(Command::Session(SessionCommand::SetChap { chap })).await?;
+        self.propose(Command::Session(SessionCommand::SetChap { chap, disconnect })).await?;
         self.audit(action);
         Ok(())
     }

@@ -13,7 +13,7 @@ use holdfast_control::peers::REPORT_TIMEOUT;
 use holdfast_control::rejection::rejected;
 use holdfast_control::view::{Connectivity, map_with_silent_down};
 use holdfast_control::{RETRY_DELAY, admin, unix_seconds};
-use holdfast_director::outage::{has_majority_without, volumes_blocked_without};
+use holdfast_director::outage::{has_majority_without, hosts_needed_without, volumes_blocked_without};
 use holdfast_events::ClusterAction;
 use holdfast_types::NodeId;
 use std::time::Duration;
@@ -98,10 +98,14 @@ impl Context {
             map.host_name(node),
             voters.len()
         );
-        Err(ApiError::new(ErrorKind::Refused, what).hint(
-            "start the nodes that are down, or add a host; otherwise switch this host off, run `holdfast \
-             recover` on another one, and repeat the command",
-        ))
+        let hosts = match hosts_needed_without(&map, &voters, node) {
+            1 => "1 host".into(),
+            count => format!("{count} hosts"),
+        };
+        Err(ApiError::new(ErrorKind::Refused, what).hint(format!(
+            "start the nodes that are down, or add {hosts}; otherwise switch this host off, run `holdfast \
+             recover` on another one, and repeat the command"
+        )))
     }
 
     /// Repeats the proposal until its outcome is known, because the expulsion may close the connection of its answer.

@@ -3,12 +3,12 @@
 use super::disks::check_may_wipe;
 use crate::context::Context;
 use crate::routes::Routes;
-use holdfast_api::joining::{CREATE_TOKEN, JOIN, JoinAnswer, JoinRequest, Peer, Token};
+use holdfast_api::joining::{CREATE_TOKEN, JOIN, JoinAnswer, JoinRequest, Peer, Rejoin, Token};
 use holdfast_api::token::{self, JOIN_TOKEN_HOURS, JoinToken, Secret};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    AccessCommand, ClusterMap, Command, CommandError, CommandResult, NewNode, Node, NodeCommand, TokenHash,
-    TrustCommand, UnixSeconds,
+    AccessCommand, ClusterMap, Command, CommandError, CommandResult, DiskState, NewNode, Node, NodeCommand,
+    TokenHash, TrustCommand, UnixSeconds,
 };
 use holdfast_control::rejection::{rejected, unexpected_result};
 use holdfast_control::{RETRY_DELAY, admin, unix_seconds};
@@ -57,6 +57,29 @@ impl Context {
         }
     }
 
+    /// Refuses a rejoin that endangers the majority or the data. Returns the voters.
+    async fn check_rejoin(&self, rejoin: &Rejoin) -> Result<Vec<NodeId>, ApiError> {
+        let (node, voters) = (NodeId(rejoin.node), self.settled_voters().await?);
+        if !self.services.map().trusts_majority(&voters, &[node].into()) {
+            return Err(rejected(CommandError::RejoinNeedsMajority { node }));
+        }
+        // The node is stopped, so this proves a majority without it. Its own vote must not commit the command later.
+        let map = self.confirmed_map().await?;
+        let finding = match &rejoin.past {
+            _ if map.disks_of(node).all(|disk| disk.state == DiskState::Failed) => return Ok(voters),
+            Some(it) if !map.is_forked_by(node, (it.incarnation, it.boot_nonce), &it.incarnations) => {
+                return Ok(voters);
+            }
+            Some(_) => "ran in a fork of the cluster",
+            None => "has an unreadable control database, and may have run in a fork of the cluster",
+        };
+        let what = format!("{} {finding}, so its copies may hold an intruder's writes", map.host_name(node));
+        Err(ApiError::new(ErrorKind::Refused, what).hint(format!(
+            "give up its copies with `holdfast node lost {node}` on a running node, and repeat this command; \
+             see \"After a break-in\" in the manual"
+        )))
+    }
+
     async fn join(self, request: JoinRequest) -> Result<JoinAnswer, ApiError> {
         let services = &self.services;
         let bad =
@@ -98,6 +121,7 @@ impl Context {
                     now,
                     node: NodeId(it.node),
                     key: new.key,
+                    voters: self.check_rejoin(it).await?,
                 }))
             }
             Some(_) => {

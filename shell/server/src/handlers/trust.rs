@@ -13,9 +13,11 @@ use holdfast_cluster::{
     AccessCommand, ClusterMap, Command, Node, ResetPhase, TokenHash, TrustCommand, UnixSeconds,
 };
 use holdfast_control::{RETRY_DELAY, unix_seconds};
+use holdfast_director::outage::volumes_waiting_for;
 use holdfast_events::AccessAction;
 use holdfast_net::CaPin;
 use holdfast_types::NodeId;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -65,10 +67,11 @@ impl Context {
             status: status(&map, self.services.identity.pin()),
             review: tokens.chain(joins).chain(added_since(&map, request.since_ms.unwrap_or(0))).collect(),
             secrets: exposed_secrets(&map),
+            waiting_volumes: waiting_volumes(&map),
         })
     }
 
-    async fn settled_voters(&self) -> Result<Vec<NodeId>, ApiError> {
+    pub(super) async fn settled_voters(&self) -> Result<Vec<NodeId>, ApiError> {
         let deadline = Instant::now() + VOTERS_TIMEOUT;
         while Instant::now() < deadline {
             let group = self.services.control.metrics();
@@ -105,6 +108,12 @@ fn status(map: &ClusterMap, own: CaPin) -> TrustStatus {
         }),
         nodes: map.nodes.values().map(node).collect(),
     }
+}
+
+fn waiting_volumes(map: &ClusterMap) -> Vec<String> {
+    let nodes = map.nodes.keys().filter(|node| map.is_locked_out(**node));
+    let volumes = BTreeSet::from_iter(nodes.flat_map(|node| volumes_waiting_for(map, *node)));
+    volumes.iter().filter_map(|id| Some(map.volumes.get(id)?.name.clone())).collect()
 }
 
 fn item(kind: &str, name: &str, created: Option<UnixSeconds>) -> ReviewItem {
@@ -145,7 +154,7 @@ fn exposed_secrets(map: &ClusterMap) -> Vec<ExposedSecret> {
     if let Some(chap) = &map.chap {
         add(
             format!("the CHAP secret of {}", chap.user),
-            "it still opens all volumes: run `holdfast chap set`",
+            "it still opens all volumes: run `holdfast chap set --disconnect`",
         );
     }
     for (name, target) in map.alarms.iter().flat_map(|alarms| &alarms.targets) {
