@@ -405,9 +405,9 @@ codes! {
         advice: "install a renewed certificate with `holdfast certificate set`",
     }
     ManagementAddressUnusable = "management-address-unusable", Warning after 60 s {
-        title: "A node cannot listen on its management address",
-        impact: "The node's console and remote API are unavailable. Storage and VMs are not affected.",
-        advice: "give the host this address, or correct `api` under `[listen]` in holdfast.toml",
+        title: "A node cannot listen on its API or metrics port",
+        impact: "The node's remote API and console, or its metrics, are unavailable. Storage and VMs are not affected.",
+        advice: "free the port, give the host this address, or correct `[listen]` in holdfast.toml",
     }
     NodeExpelled = "node-expelled", Warning after 0 s {
         title: "A node was expelled",

@@ -31,7 +31,7 @@ pub struct HostFacts {
     pub clock_ms: i64,
     /// Expiry time of the node's certificate.
     pub certificate_ends: UnixSeconds,
-    /// The management address and the error, if the node cannot listen there.
+    /// The API and metrics addresses on which the node cannot listen, with the errors.
     pub management_error: Option<String>,
 }
 

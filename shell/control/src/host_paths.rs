@@ -89,7 +89,16 @@ impl HostPaths {
                 .is_some_and(|rest| is_protected(DEVICES.as_ref(), rest))
                 && fs::metadata(&whole).is_ok_and(|found| found.file_type().is_block_device())
         };
-        if blocking(is_device).await { Ok(()) } else { self.check_writable(caller, path).await }
+        if blocking(is_device).await {
+            return Ok(());
+        }
+        self.check_writable(caller, path).await?;
+        // A file that starts with zeros may still hold data.
+        let whole = PathBuf::from(path);
+        match blocking(move || whole.try_exists()).await {
+            Ok(false) => Ok(()),
+            _ => Err(only_at_socket(format!("turn the existing file {path} into a disk"))),
+        }
     }
 
     /// Fails unless the caller may create or write `path`. The daemon opens such a path again and again, so no other

@@ -1,39 +1,45 @@
-//! Binds the management address. A missing address never stops the daemon: the node retries, and reports the error.
+//! Binds the ports of the API and the metrics page. A failure never stops the daemon: the node retries, and reports it.
 
+use holdfast_net::listen::bind_advice;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::net::TcpListener;
 
 const BIND_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// The state of the listener on the management address.
+/// The addresses on which the node cannot listen yet.
 #[derive(Default)]
-pub struct ManagementListener {
-    error: Mutex<Option<String>>,
+pub struct ManagementListeners {
+    errors: Mutex<BTreeMap<SocketAddr, String>>,
 }
 
-impl ManagementListener {
-    /// Returns the address and the error while the node cannot listen.
+impl ManagementListeners {
+    /// Returns the addresses and their errors while the node cannot listen.
     pub fn error(&self) -> Option<String> {
-        self.error.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.errors().values().cloned().reduce(|all, next| format!("{all} and on {next}"))
+    }
+
+    fn errors(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, String>> {
+        self.errors.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub async fn bind(&self, address: SocketAddr) -> TcpListener {
         loop {
-            let bound = TcpListener::bind(address).await;
-            let error = bound.as_ref().err().map(|error| format!("{address}: {error}"));
-            let is_first = self.error().is_none();
-            *self.error.lock().unwrap_or_else(PoisonError::into_inner) = error;
-            match bound {
+            match TcpListener::bind(address).await {
                 Ok(listener) => {
-                    tracing::info!(%address, "the console and the API listen on the management address");
+                    if self.errors().remove(&address).is_some() {
+                        tracing::info!(%address, "the node listens now");
+                    }
                     return listener;
                 }
-                Err(error) if is_first => {
-                    tracing::warn!(%address, %error, "cannot listen on the management address; retrying");
+                Err(error) => {
+                    let error = format!("{address}: {error} ({})", bind_advice(address.port()));
+                    if self.errors().insert(address, error.clone()).is_none() {
+                        tracing::warn!(%error, "cannot listen; retrying");
+                    }
                 }
-                Err(_) => {}
             }
             tokio::time::sleep(BIND_RETRY_DELAY).await;
         }

@@ -4,7 +4,7 @@ use crate::access::AcceptedTokens;
 use crate::disks::LocalDisks;
 use crate::guard::witness::Witnesses;
 use crate::login_links::Links;
-use crate::management::ManagementListener;
+use crate::management::ManagementListeners;
 use crate::{Shared, alarms, disk_reports, guard, health, network_check, preparing, scrub, vms};
 use std::sync::Arc;
 use tokio::sync::Notify;
@@ -18,7 +18,7 @@ pub struct Services {
     stop: Notify,
     /// The guards of other hosts that this node witnesses.
     pub(crate) witnesses: Witnesses,
-    pub management: ManagementListener,
+    pub management: ManagementListeners,
     /// Scrub counters for the metrics page.
     pub scrubbed: scrub::ScrubCounters,
     /// The tokens that the API accepts.

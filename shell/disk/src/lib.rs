@@ -16,6 +16,7 @@
 
 mod backend;
 mod buffer;
+pub mod confine;
 mod create;
 mod disks;
 mod error;

@@ -5,6 +5,7 @@
 //! name (`FileDescriptorName=` in the unit) or its address. The unit need not list every address of the service,
 //! because the others are bound beside the inherited sockets.
 
+use crate::ListenError;
 use listenfd::ListenFd;
 use rustix::net::sockopt::set_socket_reuseport;
 use std::io;
@@ -54,7 +55,10 @@ impl ActivatedSockets {
         let mut listeners: Vec<_> = self.sockets.extract_if(.., belongs).map(|s| s.listener).collect();
         for address in addresses {
             if !listeners.iter().any(|l| l.local_addr().is_ok_and(|bound| covers(bound, *address))) {
-                listeners.push(bind_beside(*address, &listeners)?);
+                let explain = |source: io::Error| {
+                    io::Error::new(source.kind(), ListenError { address: *address, source })
+                };
+                listeners.push(bind_beside(*address, &listeners).map_err(explain)?);
             }
         }
         listeners.iter().try_for_each(|listener| listener.set_nonblocking(true))?;

@@ -43,7 +43,7 @@ pub use identity::{Identity, IdentityError};
 pub use listen::{Accepted, ListenError, Listener};
 pub use local_users::LocalUsers;
 pub use moved::MovedNodes;
-pub use netlink::host_addresses;
+pub use netlink::{host_addresses, is_local};
 pub use paths::{Paths, Route};
 pub use pin::CaPin;
 pub use refusals::{RefusalReason, RefusalStats, Refusals};

@@ -33,9 +33,16 @@ const ACCEPT_QUEUE: usize = 64;
 /// Delay after a failed accept. If descriptors or memory are exhausted, only waiting helps.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
+/// Returns the advice for an error in binding `port`.
+pub fn bind_advice(port: u16) -> String {
+    format!(
+        "the host must have the address, and the port must be free; `ss -tuanpe sport = :{port}` shows its owner"
+    )
+}
+
 /// An error in binding a listening socket.
 #[derive(Debug, Error)]
-#[error("cannot listen on {address} (this host must have the address, and the port must be free)")]
+#[error("cannot listen on {address} ({})", bind_advice(.address.port()))]
 pub struct ListenError {
     pub address: SocketAddr,
     pub source: io::Error,

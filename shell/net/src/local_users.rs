@@ -88,6 +88,14 @@ impl LocalUsers {
     }
 }
 
+/// Returns the owner of a connection's other end, if that is on this host.
+pub fn client_uid(stream: &TcpStream) -> Option<u32> {
+    match netlink::find_socket(stream.peer_addr().ok()?, stream.local_addr().ok()?).ok()?? {
+        Socket::Established { uid } => Some(uid),
+        Socket::Other => None,
+    }
+}
+
 /// Returns the user ID for a name or a number, or `None` if this host does not know the name. This may block.
 pub fn user_id(account: &str) -> Option<u32> {
     account.parse().ok().or_else(|| {

@@ -54,7 +54,7 @@ pub(crate) fn find_socket(own: SocketAddr, peer: SocketAddr) -> io::Result<Optio
 }
 
 /// Returns true if packets to `address` stay on this host.
-pub(crate) fn is_local(address: SocketAddr) -> io::Result<bool> {
+pub fn is_local(address: SocketAddr) -> io::Result<bool> {
     let (family, octets) = encode(address);
     let mut request = vec![family, 8 * octets.len() as u8];
     request.resize(ROUTE_BYTES, 0);

@@ -160,11 +160,7 @@ fn portals(
     name: &str,
     addresses: &[SocketAddr],
 ) -> anyhow::Result<Vec<Portal>> {
-    let listeners = activated.listen(name, addresses).with_context(|| {
-        let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
-        let addresses = addresses.join(" and ");
-        format!("cannot listen on {addresses} (this host must have the address, and the port must be free)")
-    })?;
+    let listeners = activated.listen(name, addresses)?;
     let this_host_only = addresses.iter().all(|address| address.ip().is_loopback());
     let portal = |listener: TcpListener| {
         let socket = listener.local_addr()?;

@@ -119,7 +119,7 @@ impl HostProbes {
     /// Pings the other nodes for ever, unless the socket cannot be opened. `first_round` must differ at each start.
     pub async fn ping(&self, first_round: u64, peers: impl Fn() -> BTreeMap<NodeId, SocketAddr>) {
         if let Err(error) = pings::run(self.address, &self.pinger, first_round, peers).await {
-            tracing::warn!(%error, address = %self.address, "the network checks cannot open their UDP port");
+            tracing::warn!(%error, address = %self.address, "the network checks cannot open their UDP port; `ss -uanpe` shows its owner");
         }
     }
 

@@ -1,7 +1,8 @@
 //! The connections of a listener, and the choice of the one that makes room for a new connection.
 //!
 //! A new connection is a stranger's until it has sent a token. A full listener therefore always makes room, unless
-//! admins hold all connections. The address or token with the most connections loses its oldest.
+//! admins hold all connections. The origin or token with the most connections loses its oldest. In a flood of
+//! connections that send nothing, those go first.
 
 use crate::http::{ClientAddress, MAX_CONNECTIONS};
 use crate::lifetime::Lifetime;
@@ -14,16 +15,58 @@ use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
 
 /// Number of connections that viewers and operators must leave to clients that have not sent their token yet.
 const KEPT_FOR_NEWCOMERS: usize = MAX_CONNECTIONS / 4;
 
+/// A group of addresses that one attacker may have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Origin {
+    Unknown,
+    /// A user ID of this host, which can choose among all local addresses.
+    Local(u32),
+    Subnet(IpAddr),
+}
+
+impl Origin {
+    fn of(stream: &TcpStream, address: IpAddr) -> Self {
+        holdfast_net::local_users::client_uid(stream).map_or_else(|| Self::subnet(address), Self::Local)
+    }
+
+    /// Returns the whole loopback, an IPv4 /24 or an IPv6 /64.
+    fn subnet(address: IpAddr) -> Self {
+        Self::Subnet(match address {
+            _ if address.is_loopback() => Ipv4Addr::LOCALHOST.into(),
+            IpAddr::V4(ip) => Ipv4Addr::from_bits(ip.to_bits() >> 8 << 8).into(),
+            IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
+        })
+    }
+}
+
+/// The client of a TLS connection.
+#[derive(Clone, Copy)]
+pub(crate) struct Client {
+    address: ClientAddress,
+    origin: Origin,
+}
+
+impl Client {
+    pub(crate) fn new(stream: &TcpStream, address: IpAddr) -> Self {
+        let address = address.to_canonical();
+        Self { address: ClientAddress(address), origin: Origin::of(stream, address) }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Holder {
-    Stranger(Option<IpAddr>),
+    /// A stranger that has not sent a whole TLS greeting.
+    Silent(Origin),
+    Stranger(Origin),
     /// A viewer or an operator, by [`Caller::account`].
     Account(String),
     Admin,
@@ -55,6 +98,13 @@ pub(crate) struct ConnectionService {
     router: TowerToHyperService<Router>,
     from: Option<ClientAddress>,
     caller: LastCaller,
+    has_greeted: Arc<AtomicBool>,
+}
+
+impl ConnectionService {
+    pub(crate) fn note_greeting(&self) {
+        self.has_greeted.store(true, Ordering::Relaxed);
+    }
 }
 
 impl Service<Request<Incoming>> for ConnectionService {
@@ -77,8 +127,18 @@ pub(crate) struct Connections(Vec<Connection>);
 
 struct Connection {
     task: AbortHandle,
-    from: Option<IpAddr>,
+    origin: Origin,
     caller: LastCaller,
+    has_greeted: Arc<AtomicBool>,
+}
+
+impl Connection {
+    fn holder(&self) -> Holder {
+        self.caller.holder().unwrap_or(match self.has_greeted.load(Ordering::Relaxed) {
+            true => Holder::Stranger(self.origin),
+            false => Holder::Silent(self.origin),
+        })
+    }
 }
 
 impl Connections {
@@ -86,20 +146,24 @@ impl Connections {
     pub(crate) fn start<F>(
         &mut self,
         router: &Router,
-        from: Option<ClientAddress>,
+        client: Option<Client>,
         serve: impl FnOnce(ConnectionService) -> F,
     ) where
         F: Future<Output = ()> + Send + 'static,
     {
         self.0.retain(|c| !c.task.is_finished());
         if self.0.len() >= MAX_CONNECTIONS {
-            let holders = self.0.iter().map(|c| c.caller.holder().unwrap_or(Holder::Stranger(c.from)));
+            let holders = self.0.iter().map(Connection::holder);
             let Some(index) = to_evict(&Vec::from_iter(holders)) else { return };
             self.0.remove(index).task.abort();
         }
         let (router, caller) = (TowerToHyperService::new(router.clone()), LastCaller::default());
-        let task = tokio::spawn(serve(ConnectionService { router, from, caller: caller.clone() }));
-        self.0.push(Connection { task: task.abort_handle(), from: from.map(|from| from.0), caller });
+        let (from, origin) = (client.map(|c| c.address), client.map_or(Origin::Unknown, |c| c.origin));
+        let has_greeted = Arc::new(AtomicBool::new(false));
+        let service =
+            ConnectionService { router, from, caller: caller.clone(), has_greeted: has_greeted.clone() };
+        let task = tokio::spawn(serve(service)).abort_handle();
+        self.0.push(Connection { task, origin, caller, has_greeted });
     }
 }
 
@@ -111,12 +175,22 @@ impl Drop for Connections {
 
 /// Returns the index of the connection to close. `holders` has the oldest connection first.
 fn to_evict(holders: &[Holder]) -> Option<usize> {
-    let is_stranger = |holder: &Holder| matches!(holder, Holder::Stranger(_));
+    let is_stranger = |holder: &Holder| matches!(holder, Holder::Stranger(_) | Holder::Silent(_));
+    let is_silent = |holder: &Holder| matches!(holder, Holder::Silent(_));
+    // Every client is silent at first, so a few silent ones must not lose to a flood that talks.
+    let silent_yield = holders.iter().filter(|holder| is_silent(holder)).count() >= KEPT_FOR_NEWCOMERS;
     let strangers_yield = holders.iter().filter(|holder| is_stranger(holder)).count() >= KEPT_FOR_NEWCOMERS;
     let mut counts = BTreeMap::<&Holder, usize>::new();
     holders.iter().for_each(|holder| *counts.entry(holder).or_default() += 1);
-    let rank =
-        |at: &usize| (is_stranger(&holders[*at]) == strangers_yield, counts[&holders[*at]], Reverse(*at));
+    let rank = |at: &usize| {
+        let holder = &holders[*at];
+        (
+            is_stranger(holder) == strangers_yield,
+            silent_yield && is_silent(holder),
+            counts[holder],
+            Reverse(*at),
+        )
+    };
     (0..holders.len()).filter(|at| holders[*at] != Holder::Admin).max_by_key(rank)
 }
 
@@ -125,8 +199,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_flood_from_many_addresses_does_not_end_a_handshake() {
+        let floods: [fn(u8) -> Holder; 4] = [
+            |n| Holder::Stranger(Origin::subnet([127, n, n, 1].into())),
+            |n| Holder::Stranger(Origin::subnet([192, 0, 2, n].into())),
+            |n| Holder::Stranger(Origin::subnet([0x2001, 0xdb8, 0, 0, u16::from(n), 0, 0, 1].into())),
+            |n| Holder::Silent(Origin::subnet([10, n, 0, 1].into())),
+        ];
+        for flood in floods {
+            let mut holders = vec![Holder::Stranger(Origin::Local(0))];
+            holders.extend((2..MAX_CONNECTIONS as u8).map(flood));
+            holders.push(Holder::Silent(Origin::Local(0)));
+            assert_eq!(to_evict(&holders), Some(1));
+        }
+    }
+
+    #[test]
     fn the_token_or_address_with_the_most_connections_makes_room() {
-        let stranger = |host: u8| Holder::Stranger(Some([192, 0, 2, host].into()));
+        let stranger = |host: u8| Holder::Stranger(Origin::Local(host.into()));
         for flood in [stranger(9), Holder::Account("greedy".into())] {
             let mut holders = vec![Holder::Admin, stranger(1), Holder::Account("modest".into())];
             holders.resize(MAX_CONNECTIONS, flood);

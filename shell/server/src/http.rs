@@ -7,7 +7,7 @@
 //! The server limits the number of connections, concurrent requests per connection, request size, and the
 //! time to send headers and bodies. Dropping a server closes its connections.
 
-use crate::connections::{ConnectionService, Connections, LastCaller};
+use crate::connections::{Client, ConnectionService, Connections, LastCaller};
 use crate::context::Context;
 use crate::handlers::routes;
 use crate::lifetime::Lifetime;
@@ -35,7 +35,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::time::timeout;
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::LazyConfigAcceptor;
 
 /// Maximum number of concurrent connections per listener.
 pub const MAX_CONNECTIONS: usize = 128;
@@ -216,27 +216,27 @@ pub async fn serve_unix(listener: UnixListener, router: Router) {
 
 /// Serves `router` over TLS until dropped.
 pub async fn serve_tls(listener: TcpListener, tls: Arc<ServerConfig>, router: Router) {
-    let acceptor = TlsAcceptor::from(tls);
     let mut connections = Connections::default();
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
-                let acceptor = acceptor.clone();
-                connections.start(
-                    &router,
-                    Some(ClientAddress(peer.ip().to_canonical())),
-                    |router| async move {
-                        // Ignore a failure to set the socket options. In that case the TLS handshake below
-                        // fails too and ends the connection.
-                        let _ = holdfast_net::stream::configure(&stream);
-                        if let Ok(Ok(stream)) = timeout(HEAD_TIMEOUT, acceptor.accept(stream)).await {
-                            match stream.get_ref().1.alpn_protocol() == Some(b"h2") {
-                                true => serve_http2(stream, router).await,
-                                false => serve_http1(stream, router).await,
-                            }
+                let tls = tls.clone();
+                connections.start(&router, Some(Client::new(&stream, peer.ip())), |router| async move {
+                    // Ignore a failure to set the socket options. In that case the TLS handshake below
+                    // fails too and ends the connection.
+                    let _ = holdfast_net::stream::configure(&stream);
+                    let handshake = async {
+                        let greeting = LazyConfigAcceptor::new(Default::default(), stream).await?;
+                        router.note_greeting();
+                        greeting.into_stream(tls).await
+                    };
+                    if let Ok(Ok(stream)) = timeout(HEAD_TIMEOUT, handshake).await {
+                        match stream.get_ref().1.alpn_protocol() == Some(b"h2") {
+                            true => serve_http2(stream, router).await,
+                            false => serve_http1(stream, router).await,
                         }
-                    },
-                );
+                    }
+                });
             }
             Err(error) => pause(error).await,
         }

@@ -120,3 +120,18 @@ fn a_node_keeps_its_files_private_under_any_umask() {
     let open = succeed("find", &[&cluster.dir(1).to_string_lossy(), "-ignore_readdir_race", "-perm", "/077"]);
     assert_eq!(open, "");
 }
+
+#[test]
+fn a_node_serves_volumes_while_its_api_and_metrics_ports_are_taken() {
+    let mut cluster = Cluster::start(1);
+    cluster.kill(1);
+    let ports = [7402, 7403];
+    let taken = ports.map(|port| std::net::TcpListener::bind((cluster.address(1), port)).unwrap());
+    cluster.start_node(1);
+    succeed("qemu-img", &["info", &cluster.nbd(1)]);
+    drop(taken);
+    for port in ports {
+        until("the node listens", LIMIT, || std::net::TcpStream::connect((cluster.address(1), port)).is_ok());
+        assert!(std::fs::read_to_string(cluster.log(1)).unwrap().contains(&format!("sport = :{port}")));
+    }
+}

@@ -1,6 +1,7 @@
 //! A token gives no right to a host's files, and neither does an image or a backup repository.
 
 use holdfast_tests::cluster::VOLUME;
+use holdfast_tests::hosts::isolated;
 use holdfast_tests::process::binary;
 use holdfast_tests::{Cluster, succeed};
 use std::fs;
@@ -35,6 +36,7 @@ fn assert_refused(result: Result<String, String>, words: &str) {
 fn a_token_names_only_paths_below_the_allowed_folders() {
     let mut cluster = Cluster::start(1);
     shell(&cluster, "mkdir open; mkdir -m 777 open/all; echo x | tee open.key open/image; ln -s .. open/up");
+    shell(&cluster, "truncate -s 1G open/zeros");
     let domain = format!(
         "<domain type='kvm'><name>web</name><memory>131072</memory><vcpu>1</vcpu><os><type>hvm</type></os><devices>\
          <disk type='file' device='disk'><source file='{}/open.key'/><target dev='vda' bus='virtio'/></disk>\
@@ -59,6 +61,7 @@ fn a_token_names_only_paths_below_the_allowed_folders() {
         "disk add ~/open/up/new:1G",
         "disk add ~/open/all/new:1G",
         "disk add ~/open/image --wipe-disk",
+        "disk add ~/open/zeros",
         "backup target add ~/new",
         "backup target add ~/open/up/new",
     ] {
@@ -78,13 +81,21 @@ fn a_token_imports_nothing_from_a_hosts_loopback() {
     let listener = TcpListener::bind((cluster.address(1), 0)).unwrap();
     // curl would refuse these brackets if it expanded ranges.
     let add = format!("image add a http://{}/[disk]", listener.local_addr().unwrap());
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+    assert_refused(with_token(&cluster, &add), REFUSAL);
+    assert_refused(with_token(&cluster, &format!("{add} --checksums {url}")), REFUSAL);
+    for host in ["localhost", "0x7f.1", "me@[::ffff:127.0.0.1]"] {
+        assert_refused(with_token(&cluster, &format!("image add a http://{host}:1/")), REFUSAL);
+    }
+    listener.set_nonblocking(true).unwrap();
+    listener.accept().expect_err("the daemon has not connected");
+    listener.set_nonblocking(false).unwrap();
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
             _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n\x01\x02");
         }
     });
-    assert_refused(with_token(&cluster, &add), REFUSAL);
     at_socket(&cluster, &add).unwrap();
 }
 
@@ -100,13 +111,18 @@ fn a_link_in_a_backup_repository_is_not_followed() {
 #[test]
 fn an_image_that_changes_after_its_check_reads_no_other_file_and_is_not_parsed_as_root() {
     let mut cluster = Cluster::start(1);
-    // The parser must reach the wrapper, which swaps the image just before the copy.
+    // The parser must reach the wrappers. The daemon tries `unshare` just before the copy, which swaps the image.
     let public = tempfile::tempdir_in("/tmp").unwrap();
     let at = public.path().display();
     let real = shell(&cluster, "command -v qemu-img");
-    let swap = format!("id -u >>{at}/users; [ $1 != convert ] || cat {at}/swapped >{at}/upload");
+    let unshare = shell(&cluster, "command -v unshare");
+    let swap = format!(
+        "[ $3 = true ] && pgrep -P $PPID -f discard=unmap >/dev/null && cat {at}/swapped >{at}/upload"
+    );
+    let check = "[ $(id -u) != 0 ] && [ $(ulimit -d) != unlimited ] || exit 1";
     for (name, script) in [
-        ("qemu-img", format!("{swap}; exec {}", real.trim())),
+        ("unshare", format!("{swap}; exec {}", unshare.trim())),
+        ("qemu-img", format!("{check}; [ ! -e {at}/endless ] || exec yes; exec {}", real.trim())),
         ("holdfast", format!("PATH={at}:$PATH exec {}", binary().display())),
     ] {
         fs::write(public.path().join(name), format!("#!/bin/sh\n{script} \"$@\"\n")).unwrap();
@@ -117,7 +133,7 @@ fn an_image_that_changes_after_its_check_reads_no_other_file_and_is_not_parsed_a
         &cluster,
         &format!("cd {at}; echo marker >other; {create} upload 1M; {create} -b {at}/other -F raw swapped 1M"),
     );
-    shell(&cluster, &format!("cd {at}; touch users; chmod 666 users upload swapped other; chmod 711 ."));
+    shell(&cluster, &format!("cd {at}; chmod 666 upload swapped other; chmod 711 ."));
     cluster.kill(1);
     cluster.install(1, &public.path().join("holdfast"));
     cluster.start_node(1);
@@ -130,5 +146,20 @@ fn an_image_that_changes_after_its_check_reads_no_other_file_and_is_not_parsed_a
         &format!("cmp {at}/upload {at}/swapped; qemu-img convert nbd://{}/image-a out", cluster.address(1)),
     );
     assert!(fs::read(cluster.folder().join("out")).unwrap().iter().all(|byte| *byte == 0));
-    assert!(fs::read_to_string(public.path().join("users")).unwrap().lines().all(|user| user != "0"));
+
+    shell(
+        &cluster,
+        &format!("cd {at}; {create} upload 1M; {create} -o data_file={at}/other,data_file_raw=on swapped 1M"),
+    );
+    assert_refused(at_socket(&cluster, &format!("image add b {at}/upload")), "Permission denied");
+    shell(&cluster, &format!("touch {at}/endless"));
+    assert_refused(at_socket(&cluster, &format!("image add c {at}/upload")), "output limit");
+}
+
+#[test]
+fn a_token_imports_nothing_from_a_hosts_other_addresses() {
+    isolated(|| {
+        succeed("ip", &["address", "add", "192.0.2.7/32", "dev", "lo"]);
+        assert_refused(with_token(&Cluster::start(1), "image add a http://192.0.2.7/"), REFUSAL);
+    });
 }

@@ -29,28 +29,103 @@ const STALL_TIMEOUT_SECONDS: &str = "60";
 const SPARE_BYTES: u64 = 256 << 20;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
-fn curl(url: &str) -> Curl {
+const MAX_REDIRECTS: usize = 20;
+
+/// Prepares a request. Unless `may_be_local` is set, it goes only to checked addresses, and follows no redirect.
+async fn curl(url: &str, may_be_local: bool) -> Result<Curl, ApiError> {
     let mut curl = Curl::default();
-    curl.set("url", url).flag("location").set("proto", ONLY_HTTP).set("proto-redir", ONLY_HTTP);
+    curl.set("url", url).set("proto", ONLY_HTTP).set("proto-redir", ONLY_HTTP);
     curl.set("connect-timeout", CONNECT_TIMEOUT_SECONDS);
     // Abort if the server stops sending data.
     curl.set("speed-limit", "1").set("speed-time", STALL_TIMEOUT_SECONDS);
-    curl
+    if may_be_local {
+        curl.flag("location");
+        return Ok(curl);
+    }
+    let shown = without_secrets(url);
+    let failed = |what: String| {
+        ApiError::new(ErrorKind::Refused, format!("{shown}: {what}"))
+            .hint("check the URL, and that this host can reach it")
+    };
+    let (host, port) = server_of(url).ok_or_else(|| failed("invalid scheme, host name or port".into()))?;
+    let addresses = match tokio::net::lookup_host(format!("{host}:{port}")).await {
+        Ok(found) => Vec::from_iter(found.map(|address| address.ip())),
+        // Perhaps only the proxy knows the name. curl itself resolves the names below `localhost`.
+        Err(_) if proxies().next().is_some() && !host.trim_end_matches('.').ends_with("localhost") => {
+            return Ok(curl);
+        }
+        Err(error) => return Err(failed(error.to_string())),
+    };
+    if let Some(address) = addresses.iter().find(|address| is_local(**address)) {
+        return Err(only_at_socket(format!("download {shown}, which has the local address {address}")));
+    }
+    if !host.starts_with('[') {
+        // A second lookup could get another answer.
+        let list = addresses.iter().map(|ip| if ip.is_ipv6() { format!("[{ip}]") } else { ip.to_string() });
+        curl.set("resolve", &format!("{host}:{port}:{}", Vec::from_iter(list).join(",")));
+    }
+    Ok(curl)
 }
 
-/// Downloads the first `most` bytes of a URL. Also returns the total length, if the server reports it.
-async fn fetch_prefix(url: &str, most: u64) -> Result<(Vec<u8>, Option<u64>), ApiError> {
+/// Returns the host and port of a URL. Refuses spellings that curl might read differently.
+fn server_of(url: &str) -> Option<(String, u16)> {
+    let url = url.to_ascii_lowercase();
+    let (usual_port, rest) = match url.split_once("://")? {
+        ("http", rest) => (80, rest),
+        ("https", rest) => (443, rest),
+        _ => return None,
+    };
+    let server = rest.split(['/', '?', '#']).next()?.splitn(2, '@').last()?;
+    let (host, port) = match server.rsplit_once(':') {
+        Some((host, port)) if !server.ends_with(']') => (host, port.parse().ok()?),
+        _ => (server, usual_port),
+    };
+    let is_plain = host.chars().all(|c| c.is_ascii_alphanumeric() || "-._[:]".contains(c));
+    (is_plain && !host.is_empty()).then(|| (host.into(), port))
+}
+
+/// The start of a remote file.
+struct Prefix {
+    /// The URL that has answered.
+    url: String,
+    bytes: Vec<u8>,
+    /// The total length, if the server reports it.
+    length: Option<u64>,
+}
+
+enum Answer {
+    Content(Prefix),
+    Redirect(String),
+}
+
+/// Downloads the first `most` bytes of a URL.
+async fn fetch_prefix(url: &str, may_be_local: bool, most: u64) -> Result<Prefix, ApiError> {
+    let mut next = url.to_owned();
+    for _ in 0..=MAX_REDIRECTS {
+        match request_prefix(&next, may_be_local, most).await? {
+            Answer::Content(prefix) => return Ok(prefix),
+            Answer::Redirect(target) => next = target,
+        }
+    }
+    Err(ApiError::new(ErrorKind::Refused, format!("{}: too many redirects", without_secrets(url))))
+}
+
+async fn request_prefix(url: &str, may_be_local: bool, most: u64) -> Result<Answer, ApiError> {
+    let mut curl = curl(url, may_be_local).await?;
+    if !may_be_local {
+        curl.set("write-out", "%{stderr}%{redirect_url}");
+    }
     let failed =
         |what: String| ApiError::new(ErrorKind::Refused, format!("{}: {what}", without_secrets(url)));
     // Print the headers of all responses, including redirects, before the body.
-    let child = curl(url).set("dump-header", "-").spawn(Stdio::piped()).await;
+    let child = curl.set("dump-header", "-").spawn(Stdio::piped()).await;
     let mut child =
         child.map_err(|e| failed(format!("cannot run curl: {e}")).hint("apt-get install curl"))?;
     let mut said = Vec::new();
     if let Some(stdout) = child.stdout.take() {
         stdout.take(most + (64 << 10)).read_to_end(&mut said).await.map_err(|e| failed(e.to_string()))?;
     }
-    let (mut length, mut content) = (None, said.as_slice());
+    let (mut length, mut content, mut is_redirect) = (None, said.as_slice(), false);
     while content.starts_with(b"HTTP/") {
         let end = content
             .windows(4)
@@ -59,19 +134,24 @@ async fn fetch_prefix(url: &str, most: u64) -> Result<(Vec<u8>, Option<u64>), Ap
         let head = String::from_utf8_lossy(&content[..end]).to_ascii_lowercase();
         length =
             head.lines().find_map(|l| l.strip_prefix("content-length:")).and_then(|n| n.trim().parse().ok());
+        is_redirect = head.split(' ').nth(1).is_some_and(|status| status.starts_with('3'));
         content = &content[end + 4..];
+    }
+    if is_redirect && !may_be_local {
+        return Ok(Answer::Redirect(last_stderr_line(&mut child).await));
     }
     if content.is_empty() {
         return Err(
             failed(last_stderr_line(&mut child).await).hint("check the URL, and that this host can reach it")
         );
     }
-    Ok((content[..content.len().min(most as usize)].to_vec(), length))
+    let bytes = content[..content.len().min(most as usize)].to_vec();
+    Ok(Answer::Content(Prefix { url: url.into(), bytes, length }))
 }
 
 /// Returns the virtual size and the format of the disk image at `url`.
-pub(super) async fn probe_url(url: &str) -> Result<(u64, String), ApiError> {
-    let (head, length) = fetch_prefix(url, HEAD_BYTES).await?;
+pub(super) async fn probe_url(url: &str, may_be_local: bool) -> Result<(u64, String), ApiError> {
+    let Prefix { bytes: head, length, .. } = fetch_prefix(url, may_be_local, HEAD_BYTES).await?;
     check_not_foreign(&without_secrets(url), &head)?;
     detect_format(&head, length).ok_or_else(|| {
         let url = without_secrets(url);
@@ -107,8 +187,8 @@ fn detect_format(head: &[u8], length: Option<u64>) -> Option<(u64, String)> {
 }
 
 /// Looks up the checksum of `source` in the checksum list at the URL `list`.
-pub async fn published_checksum(list: &str, source: &str) -> Result<String, ApiError> {
-    let (text, _) = fetch_prefix(list, LIST_BYTES).await?;
+pub async fn published_checksum(list: &str, source: &str, may_be_local: bool) -> Result<String, ApiError> {
+    let text = fetch_prefix(list, may_be_local, LIST_BYTES).await?.bytes;
     let list = without_secrets(list);
     let path =
         if holdfast_api::images::is_url(source) { source.split(['?', '#']).next() } else { Some(source) };
@@ -148,9 +228,15 @@ pub(super) async fn fetch(
     file: &Path,
     mut tell: impl FnMut(Progress),
 ) -> Result<(), String> {
-    let (_, length) = fetch_prefix(url, 1).await.map_err(|e| e.to_string())?;
+    let Prefix { url: target, length, .. } =
+        fetch_prefix(url, may_be_local, 1).await.map_err(|e| e.to_string())?;
     check_space(file, length.unwrap_or(0)).await?;
-    let child = curl(url)
+    let mut curl = curl(&target, may_be_local).await.map_err(|e| e.to_string())?;
+    if !may_be_local {
+        // A further redirect must fail, or its text would become the image.
+        curl.flag("location").set("max-redirs", "0");
+    }
+    let child = curl
         .set("retry", "5")
         .set("output", &file.to_string_lossy())
         .set("write-out", "%{remote_ip} %{remote_port}")
@@ -174,7 +260,7 @@ pub(super) async fn fetch(
             }
         }
     }
-    // Only the last connection tells where the data came from, because of redirects and changing DNS answers.
+    // curl may have bypassed the proxy for a name that the daemon could not resolve.
     let server = child.wait_with_output().await.map_err(|e| e.to_string())?.stdout;
     let server = String::from_utf8_lossy(&server);
     let (address, port) = server.split_once(' ').unwrap_or_default();
@@ -185,19 +271,23 @@ pub(super) async fn fetch(
 }
 
 fn is_local(address: IpAddr) -> bool {
-    match address.to_canonical() {
+    let address = address.to_canonical();
+    let is_special = match address {
         IpAddr::V4(ip) => ip.is_loopback() || ip.is_unspecified() || ip.is_link_local(),
         IpAddr::V6(ip) => ip.is_loopback() || ip.is_unspecified() || ip.is_unicast_link_local(),
-    }
+    };
+    // The route lookup fails for an IPv6 address on a host without IPv6.
+    let is_listed = |_| holdfast_net::host_addresses().map(|all| all.iter().any(|(own, _)| *own == address));
+    is_special || holdfast_net::is_local((address, 0).into()).or_else(is_listed).unwrap_or(true)
 }
 
 /// Returns true if the daemon's proxy has this port. A proxy may run on this host, and has its own rules.
 fn is_proxy_port(port: &str) -> bool {
-    let names = ["http_proxy", "https_proxy", "HTTPS_PROXY", "all_proxy", "ALL_PROXY"];
-    names
-        .into_iter()
-        .flat_map(std::env::var)
-        .any(|proxy| proxy.trim_end_matches('/').ends_with(&format!(":{port}")))
+    proxies().any(|proxy| proxy.trim_end_matches('/').ends_with(&format!(":{port}")))
+}
+
+fn proxies() -> impl Iterator<Item = String> {
+    ["http_proxy", "https_proxy", "HTTPS_PROXY", "all_proxy", "ALL_PROXY"].into_iter().flat_map(std::env::var)
 }
 
 async fn check_space(file: &Path, bytes: u64) -> Result<(), String> {

@@ -7,6 +7,8 @@ use super::images::{last_line, last_stderr_line};
 use crate::Shared;
 use crate::host_paths::descriptor_path;
 use crate::new_disk::random_u128;
+use holdfast_consensus::blocking;
+use holdfast_disk::confine;
 use holdfast_qemu::TRUSTED_SOCKET;
 use serde_json::{Value, json};
 use std::fs::File;
@@ -14,9 +16,10 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileTypeExt;
 use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
-use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
@@ -33,6 +36,26 @@ const STDERR_AS_THIRD: &str = r#"exec "$@" 3<&2 2>&1"#;
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The exit code of a shell that has not found a program.
 const NOT_FOUND: i32 = 127;
+/// What the parser and the programs that start it may read.
+const SYSTEM_FILES: [&str; 9] = [
+    "/usr/bin",
+    "/usr/lib",
+    "/usr/lib64",
+    "/usr/local/lib",
+    "/lib",
+    "/lib64",
+    "/etc/ld.so.cache",
+    "/dev/urandom",
+    "/proc/sys/kernel/cap_last_cap",
+];
+const PARSER_MEMORY_BYTES: u64 = 2 << 30;
+/// Maximum size of a query's JSON, which is enough for two million fragments.
+const ANSWER_BYTES: u64 = 256 << 20;
+/// Maximum size of error messages and progress lines.
+const MESSAGE_BYTES: u64 = 64 << 10;
+const QUERY_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+/// Time for a copy to advance by one per cent.
+const STEP_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 
 /// Bytes that `qemu-img` reads or writes.
 pub(super) struct Medium {
@@ -94,7 +117,7 @@ pub(super) async fn query(
         Some(RAW) => (trusted(shared, PROGRAM), source.argument(), None),
         _ => {
             let (server, connection) = serve(shared, source, "--read-only").await?;
-            let mut command = confined().await;
+            let mut command = confined().await?;
             command.arg(PROGRAM).stdin(connection);
             (command, source.inherited("0").argument(), Some(server))
         }
@@ -103,10 +126,15 @@ pub(super) async fn query(
         .args([action, "--output=json"])
         .args(format.into_iter().flat_map(|format| ["-f", format]))
         .arg(argument);
-    let output = spawn(command)?.wait_with_output().await.map_err(|e| e.to_string())?;
-    match output.status.success() {
-        true => Ok(output.stdout),
-        false => Err(source.reword(&failure_of(server).await.unwrap_or_else(|| last_line(&output.stderr)))),
+    let mut child = spawn(command)?;
+    let answer = read_limited(child.stdout.take(), ANSWER_BYTES);
+    let messages = read_limited(child.stderr.take(), MESSAGE_BYTES);
+    let exit = async { child.wait().await.map_err(|e| e.to_string()) };
+    let (answer, messages, status) =
+        in_time(QUERY_TIMEOUT, futures::future::try_join3(answer, messages, exit)).await??;
+    match status.success() {
+        true => Ok(answer),
+        false => Err(source.reword(&failure_of(server).await.unwrap_or_else(|| last_line(&messages)))),
     }
 }
 
@@ -123,7 +151,7 @@ pub(super) async fn convert(
         _ => {
             let (reader, from) = serve(shared, source, "--read-only").await?;
             let (writer, to) = serve(shared, target, "--discard=unmap").await?;
-            let mut command = confined().await;
+            let mut command = confined().await?;
             command.args(["sh", "-c", STDERR_AS_THIRD, "sh", PROGRAM]).stdin(from).stderr(to);
             (
                 command,
@@ -135,8 +163,8 @@ pub(super) async fn convert(
     command.args(["convert", "-p", "-n", "--target-is-zero", "-W", "-O", RAW, "-f", format]).args(arguments);
     let (mut child, mut complaint) = (spawn(command)?, None);
     if let Some(stdout) = child.stdout.take() {
-        let mut parts = BufReader::new(stdout).split(b'\r');
-        while let Ok(Some(part)) = parts.next_segment().await {
+        let mut parts = BufReader::new(stdout.take(MESSAGE_BYTES)).split(b'\r');
+        while let Ok(Some(part)) = in_time(STEP_TIMEOUT, parts.next_segment()).await? {
             match per_cent(&part) {
                 Some(done) => tell(done),
                 None if part.trim_ascii().is_empty() => {}
@@ -146,7 +174,7 @@ pub(super) async fn convert(
     }
     // Drain stderr before waiting, because a full pipe would keep the child from exiting.
     let why = complaint.unwrap_or(last_stderr_line(&mut child).await);
-    match child.wait().await.map_err(|e| e.to_string())?.success() {
+    match in_time(STEP_TIMEOUT, child.wait()).await?.map_err(|e| e.to_string())?.success() {
         true => Ok(()),
         false => Err(target.reword(&source.reword(&failure_of(servers).await.unwrap_or(why)))),
     }
@@ -166,7 +194,7 @@ fn trusted(shared: &Shared, program: &str) -> Command {
 }
 
 /// Returns a command that runs its further arguments with as few rights as the daemon can arrange.
-async fn confined() -> Command {
+async fn confined() -> Result<Command, String> {
     const NAMESPACES: [&str; 2] = ["--net", "--ipc"];
     let mut command = piped("setpriv");
     if rustix::process::geteuid().is_root() {
@@ -187,7 +215,39 @@ async fn confined() -> Command {
     command.args(["--inh-caps=-all", "--no-new-privs", "--"]).current_dir("/");
     // The environment may have a proxy's password.
     command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
-    command
+    blocking(move || {
+        let mut readable = Vec::from(SYSTEM_FILES.map(PathBuf::from));
+        for folder in std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()) {
+            readable.extend([PROGRAM, "setpriv", "sh", "unshare"].map(|program| folder.join(program)));
+        }
+        confine::limit_memory(command.as_std_mut(), PARSER_MEMORY_BYTES);
+        if !confine::limit_files(command.as_std_mut(), &readable)
+            .map_err(|e| format!("cannot confine {PROGRAM}: {e}"))?
+        {
+            tracing::warn!("the kernel lacks Landlock, so an image can make its parser read other files");
+        }
+        Ok(command)
+    })
+    .await
+}
+
+/// Reads a pipe to its end, and fails after `most` bytes.
+async fn read_limited(pipe: Option<impl AsyncRead + Unpin>, most: u64) -> Result<Vec<u8>, String> {
+    let mut bytes = Vec::new();
+    if let Some(pipe) = pipe {
+        pipe.take(most + 1).read_to_end(&mut bytes).await.map_err(|e| e.to_string())?;
+    }
+    if bytes.len() as u64 > most { Err(over_limit("output")) } else { Ok(bytes) }
+}
+
+async fn in_time<T>(limit: Duration, work: impl Future<Output = T>) -> Result<T, String> {
+    timeout(limit, work).await.map_err(|_| over_limit("time"))
+}
+
+fn over_limit(what: &str) -> String {
+    format!(
+        "{PROGRAM} exceeded its {what} limit; if you trust the image, rewrite it with `{PROGRAM} convert`"
+    )
 }
 
 /// Returns false in a user namespace that lacks the parser's user (user_namespaces(7)).

@@ -83,7 +83,7 @@ impl<'a> RequestSources<'a> {
 
     /// Checks the URL for a volume, and returns the image's virtual size and format.
     pub async fn add_url(&self, volume: &str, url: &str) -> Result<(u64, String), ApiError> {
-        let found = fetch::probe_url(url).await?;
+        let found = fetch::probe_url(url, self.caller.is_at_socket).await?;
         self.offer(volume, url, Source::Url { url: url.into(), may_be_local: self.caller.is_at_socket });
         Ok(found)
     }

@@ -25,7 +25,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
 
 impl Context {
     async fn add_image(self, request: AddImage) -> Result<Task, ApiError> {
-        let (source, checksum) = resolve_source(&request).await?;
+        let (source, checksum) = resolve_source(&request, self.caller().is_at_socket).await?;
         let volume = format!("image-{}", request.name);
         let mut sources = RequestSources::new(&self.services, self.caller());
         let (virtual_size, format) = match is_url(&source) {
@@ -73,7 +73,10 @@ impl Context {
 }
 
 /// Returns the source of an image and its expected checksum, if one is known.
-async fn resolve_source(request: &AddImage) -> Result<(String, Option<String>), ApiError> {
+async fn resolve_source(
+    request: &AddImage,
+    may_be_local: bool,
+) -> Result<(String, Option<String>), ApiError> {
     let published = || {
         catalogue::find(&request.name).ok_or_else(|| {
             let hint = format!(
@@ -94,7 +97,7 @@ async fn resolve_source(request: &AddImage) -> Result<(String, Option<String>), 
             );
             ApiError::new(ErrorKind::Invalid, what)
         })?,
-        (None, Some(list)) => fetch::published_checksum(&list, &source).await?,
+        (None, Some(list)) => fetch::published_checksum(&list, &source, may_be_local).await?,
         (None, None) => return Ok((source, None)),
     };
     Ok((source, Some(checksum)))
