@@ -215,6 +215,10 @@ const giveUp = (what, path, typed) => ({
     typed, verb: "Mark as lost", isDangerous: true,
     act: async (values) => void (await callApi("POST", `${path}/lost`, values)),
 });
+function expulsionPlan(plan) {
+    const list = (heading, names) => (names.length ? `${heading}: ${names.join(", ")}. ` : "");
+    return (_jsxs(_Fragment, { children: [list("VMs that restart elsewhere", plan.vms) || "No VM runs on it. ", list("Volumes that may lose acknowledged writes", plan.lost_volumes), list("Volumes whose I/O waits for another copy", plan.waiting_volumes), list("Named tokens that end", plan.revoked_tokens), plan.needs_host && "Some copies cannot be rebuilt until you add a host."] }));
+}
 export const actions = {
     vm: vmActions,
     volume: volumeActions,
@@ -260,7 +264,18 @@ export const actions = {
             run: (node) => openDialog(giveUp(`${node.name} and its disks`, `/nodes/${node.id}`, node.name)),
         },
         {
-            label: "Remove…", role: "admin", isDangerous: true, fits: (node) => node.state === "down" && node.copies === 0,
+            label: "Expel…", role: "admin", isDangerous: true, fits: (node) => node.state !== "expelled",
+            run: (node) => openDialog({
+                title: `Expel ${node.name} after a break-in?`,
+                about: "The other nodes shut it out permanently. The admin token is replaced, and your session ends. Then disconnect the host, and run “holdfast trust reset” on another one.",
+                fields: [{ name: "accept_loss", label: "Even if acknowledged writes may be lost", kind: "check" }],
+                plan: async (values) => expulsionPlan(await dryRun("POST", `/nodes/${node.id}/expel`, values)),
+                typed: node.name, verb: "Expel", isDangerous: true,
+                act: async (values) => void (await callApi("POST", `/nodes/${node.id}/expel`, values)),
+            }),
+        },
+        {
+            label: "Remove…", role: "admin", isDangerous: true, fits: (node) => (node.state === "down" || node.state === "expelled") && node.copies === 0,
             run: (node) => openDialog({
                 title: `Remove ${node.name}?`, about: "The node leaves the cluster permanently. Its host can join again as a new node.", typed: node.name, verb: "Remove", isDangerous: true,
                 act: async () => void (await callApi("DELETE", `/nodes/${node.id}`)),
@@ -432,12 +447,11 @@ export const creations = [
         type: "disk", label: "Add disk…", role: "admin",
         run: () => openDialog({
             title: `Add a disk to ${nodeName(cluster.value?.answered_by)}`,
-            about: "To add a disk to another host, open that host's console.",
+            about: "The disk must be blank; only the command line on its host can erase one. To add a disk to another host, open that host's console.",
             fields: [
-                { name: "path", label: "Device or file", required: true, hint: "like /dev/disk/by-id/…" },
+                { name: "path", label: "Device or file", required: true, hint: "like /dev/disk/by-id/…, or a file below paths.allowed of holdfast.toml" },
                 { name: "size", label: "Size", kind: "size", hint: "only for a file that does not exist yet" },
                 ...poolField(),
-                { name: "wipe", label: "Erase existing data", kind: "check" },
             ],
             verb: "Add", act: async (values) => void (await callApi("POST", "/disks", values)),
         }),
@@ -460,7 +474,7 @@ export const creations = [
             title: "New image",
             fields: [
                 { name: "name", label: "Name", required: true, hint: "debian-12, debian-13, ubuntu-2204 and ubuntu-2404 need no URL" },
-                { name: "source", label: "URL or file", hint: `a file on ${nodeName(cluster.value?.answered_by)}` },
+                { name: "source", label: "URL or file", hint: `a file on ${nodeName(cluster.value?.answered_by)}, below paths.allowed of its holdfast.toml` },
                 { name: "checksum", label: "Checksum", hint: "sha256:…" }, ...poolField(),
             ],
             verb: "Create", act: async (values) => void (await callApi("POST", "/images", values)),

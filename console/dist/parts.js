@@ -3,7 +3,7 @@ import { bytes, count, now, span, time } from "./format.js";
 import { Icon } from "./icons.js";
 const TONES = {
     // hosts, disks
-    up: "ok", ok: "ok", down: "critical", stopping: "busy", maintenance: "info",
+    up: "ok", ok: "ok", down: "critical", expelled: "critical", stopping: "busy", maintenance: "info",
     full: "critical", "nearly-full": "warning", failed: "critical", missing: "critical", silent: "warning", slow: "warning",
     preparing: "busy", evacuating: "busy", evacuated: "off",
     // pools

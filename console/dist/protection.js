@@ -141,14 +141,14 @@ const addTarget = (label, about, hint, credentials = []) => ({
     }),
 });
 export const targetCreations = [
-    addTarget("Add backup folder…", "Every host must reach the folder under the same path, so it must be a mounted share.", "like /mnt/backup/holdfast"),
+    addTarget("Add backup folder…", "Every host must reach the folder under the same path, so it must be a mounted share.", "like /mnt/backup/holdfast, below paths.allowed of holdfast.toml"),
     addTarget("Add S3 backup target…", "S3 needs rclone on every host.", "s3:https://HOST/BUCKET[/PATH]", [
         { name: "access-key", label: "Access key", required: true },
         { name: "secret-key", label: "Secret key", kind: "secret", required: true },
         { name: "region", label: "Region", isRare: true },
     ]),
     addTarget("Add SFTP backup target…", "SFTP needs rclone on every host.", "sftp:USER@HOST[:PORT]:/PATH", [
-        { name: "key-file", label: "Private key", required: true, hint: "the path of a file on every host" },
-        { name: "known-hosts-file", label: "Public key of the server", required: true, hint: "the path of a file from ssh-keyscan on every host" },
+        { name: "key-file", label: "Private key", required: true, hint: "the path of a file in /etc/holdfast on every host" },
+        { name: "known-hosts-file", label: "Public key of the server", required: true, hint: "the path of a file from ssh-keyscan in /etc/holdfast on every host" },
     ]),
 ];

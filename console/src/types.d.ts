@@ -106,7 +106,7 @@ export type Claim = { at_ms: number; evidence: (Evidence)[]; text: string; };
 export type CloudInit = { password_hash?: string | null; ssh_keys?: (string)[]; user?: string | null; user_data?: string | null; };
 
 /** The type of a problem. Scripts, mutes and rules can rely on these codes: new codes may be added, but existing ones never change their meaning. */
-export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-unverified" | "vm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "node-stuck" | "node-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "management-address-unusable";
+export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-unverified" | "vm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "node-stuck" | "node-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "management-address-unusable" | "node-expelled";
 
 /** The move of a segment's copy to an emptier disk. */
 export type CopyMove = { from: DiskFill; max_bytes: number; running: boolean; segment: number; to: DiskFill; volume: string; };
@@ -184,7 +184,7 @@ export type DiskState = "ok" | "full" | "nearly-full" | "failed" | "missing" | "
 export type Empty = Record<string, unknown>;
 
 /** The category of an API error. */
-export type ErrorKind = "invalid" | "not-found" | "conflict" | "changed" | "refused" | "unauthorized" | "forbidden" | "token-used" | "token-expired" | "unavailable" | "unknown" | "unreachable" | "internal";
+export type ErrorKind = "invalid" | "not-found" | "conflict" | "changed" | "refused" | "unauthorized" | "forbidden" | "token-used" | "token-expired" | "unavailable" | "unknown" | "unreachable" | "too-many-requests" | "internal";
 
 /** The state of a disk's evacuation. */
 export type Evacuation = { available_bytes: number; unmovable_bytes: number; unmovable_copies: number; };
@@ -203,6 +203,12 @@ export type Evidence = { at_ms: number; node: number; node_name: string; source:
 
 /** An explanation of what happened to a virtual machine, volume or node, and why. The field names match the report of `holdfast diagnose`. */
 export type Explanation = { at_ms?: number | null; causes: (Claim)[]; contradictions: (Claim)[]; headline: string; missing_evidence: (MissingEvidence)[]; timeline: (Claim)[]; verdict: Verdict; };
+
+/** A secret that the operator must change. */
+export type ExposedSecret = { advice: string; what: string; };
+
+/** The effects of expelling a node. */
+export type Expulsion = { id: number; lost_volumes: (string)[]; name: string; needs_host: boolean; revoked_tokens: (string)[]; unconfirmed_nodes: (string)[]; vms: (string)[]; waiting_volumes: (string)[]; };
 
 /** A request to freeze the file systems of a guest. */
 export type FreezeVm = { seconds: number; };
@@ -250,10 +256,10 @@ export type ImageList = { items: (Image)[]; next?: string | null; revision: numb
 export type InterfaceModel = "virtio" | "e1000e";
 
 /** The identity and credentials issued to a newly admitted node. */
-export type JoinAnswer = { admin_token: string; authority: string; authority_key: string; certificate: string; cluster: string; cluster_name: string; format: number; node: number; peers: Record<string, unknown>; };
+export type JoinAnswer = { admin_token: string; authority: string; authority_key: string; certificate: string; cluster: string; cluster_name: string; format: number; map_version?: number; node: number; peers: Record<string, unknown>; };
 
 /** A node's request to join the cluster, authorised by the secret of a join token. */
-export type JoinRequest = { address: string; disks_to_wipe?: (string)[]; name: string; node_port: number; public_key: string; secret: string; };
+export type JoinRequest = { address: string; disks_to_wipe?: (string)[]; name: string; node_port: number; public_key: string; rejoin?: Rejoin | null; secret: string; };
 
 /** A line of a chart. */
 export type Line = { name: string; points: (number | null)[]; };
@@ -322,7 +328,10 @@ export type NodeDetail = { address: string; api?: string | null; attached: (Disk
 export type NodeList = { items: (Node)[]; next?: string | null; revision: number; total: number; };
 
 /** State of a node. */
-export type NodeState = "up" | "down" | "stopping" | "stopped";
+export type NodeState = "up" | "down" | "stopping" | "stopped" | "expelled";
+
+/** A node's key. */
+export type NodeTrust = { id: number; key?: string | null; name: string; state: TrustState; };
 
 /** The type of an object in the cluster. */
 export type ObjectType = "cluster" | "node" | "disk" | "pool" | "volume" | "vm" | "image" | "network" | "task" | "path" | "alarm" | "finding" | "link" | "snapshot" | "interface" | "api-token" | "alarm-target" | "mute" | "backup" | "backup-target" | "bin-entry";
@@ -354,8 +363,14 @@ export type Rebalancing = { disks: (DiskFill)[]; excess: number; moves: (CopyMov
 /** A recommended action. */
 export type Recommendation = { text: string; urgency: string; };
 
+/** A node that has missed a trust reset. */
+export type Rejoin = { cluster: string; node: number; };
+
 /** A request to rename a node. */
 export type RenameNode = { name: string; };
+
+/** A request to reset the cluster's trust. */
+export type ResetTrust = { since_ms?: number | null; };
 
 /** A request to resize a volume. */
 export type ResizeVolume = { size: number; };
@@ -369,11 +384,20 @@ export type RestoreFromBin = { name?: string | null; };
 /** The progress of a resync. */
 export type ResyncProgress = { done_bytes: number; kind: string; total_bytes: number; };
 
+/** An object that an intruder may have added. */
+export type ReviewItem = { created_ms?: number | null; kind: string; name: string; };
+
 /** The permissions of a token. Each role includes the permissions of the roles listed before it. */
 export type Role = "viewer" | "operator" | "admin";
 
 /** A request to return to a snapshot. The current state is kept as a new snapshot. */
 export type Rollback = { force?: boolean; partial?: boolean; restart?: boolean; };
+
+/** A request to replace the admin token. */
+export type RotateTokens = { all?: boolean; };
+
+/** The named tokens after the admin token was replaced. */
+export type Rotation = { remaining: (ApiToken)[]; revoked: (string)[]; };
 
 /** A schedule of snapshots or backups. A result is kept if any rule keeps it. Days and weeks are in UTC. */
 export type Schedule = { every_seconds: number; keep?: number; keep_daily?: number; keep_weekly?: number; offset_seconds?: number; };
@@ -455,6 +479,18 @@ export type TaskState = "running" | "done" | "failed";
 
 /** A newly created join token. */
 export type Token = { command: string; expires_ms: number; token: string; };
+
+/** A phase of a trust reset. */
+export type TrustPhase = "creating-keys" | "learning-keys" | "switching-keys" | "replacing-authority";
+
+/** The state of a reset, and the work that it leaves to the operator. */
+export type TrustReport = { review: (ReviewItem)[]; secrets: (ExposedSecret)[]; status: TrustStatus; };
+
+/** A node's standing with the other nodes. */
+export type TrustState = "trusted" | "awaited" | "locked-out" | "expelled";
+
+/** The fingerprints that the cluster trusts, and the progress of a reset. */
+export type TrustStatus = { authority?: string | null; cluster_name: string; nodes: (NodeTrust)[]; phase?: TrustPhase | null; reset_ms?: number | null; };
 
 /** The unit of a chart's data points. */
 export type Unit = "per-second" | "bytes-per-second" | "bytes" | "milliseconds" | "percent";

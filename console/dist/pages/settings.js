@@ -1,5 +1,5 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
-// The settings page: images, networks, notification targets, the certificate and tokens.
+// The settings page: images, networks, notification targets, the certificate, trust and tokens.
 import { Creations, ActionMenu } from "../actions.js";
 import { useAnswer } from "../answer.js";
 import { callApi } from "../api.js";
@@ -11,10 +11,11 @@ import { param } from "../place.js";
 import { all, may, nodeName } from "../store.js";
 import { Table } from "../table.js";
 import { Certificate } from "./certificate.js";
+import { Trust } from "./trust.js";
 export function Settings() {
-    const tabs = ["images", "networks", "alarms", "certificate", ...(may("admin") ? ["tokens"] : [])];
+    const tabs = ["images", "networks", "alarms", "certificate", "trust", ...(may("admin") ? ["tokens"] : [])];
     const tab = tabs.includes(param("tab")) ? param("tab") : "images";
-    return (_jsxs(_Fragment, { children: [_jsx(Tabs, { page: "/settings", label: "Settings", tabs: tabs, current: tab, titles: { tokens: "API tokens", alarms: "Notification targets" } }), tab === "images" ? _jsx(Images, {}) : tab === "networks" ? _jsxs(_Fragment, { children: [_jsx(Networks, {}), _jsx(NetworkChecks, {})] }) : tab === "alarms" ? _jsx(Targets, {}) : tab === "certificate" ? _jsx(Certificate, {}) : _jsx(Tokens, {})] }));
+    return (_jsxs(_Fragment, { children: [_jsx(Tabs, { page: "/settings", label: "Settings", tabs: tabs, current: tab, titles: { tokens: "API tokens", alarms: "Notification targets" } }), tab === "images" ? _jsx(Images, {}) : tab === "networks" ? _jsxs(_Fragment, { children: [_jsx(Networks, {}), _jsx(NetworkChecks, {})] }) : tab === "alarms" ? _jsx(Targets, {}) : tab === "certificate" ? _jsx(Certificate, {}) : tab === "trust" ? _jsx(Trust, {}) : _jsx(Tokens, {})] }));
 }
 const Images = () => (_jsx(Table, { title: "Images", rows: all("image"), id: (image) => image.name, sort: "image", tools: _jsx(Creations, { of: "image" }), empty: "No images yet. Add one to create VMs from it.", act: (image) => _jsx(ActionMenu, { of: "image", it: image, name: image.name }), columns: [
         { title: "Image", by: (image) => image.name, show: (image) => _jsxs(_Fragment, { children: [image.name, " ", image.task && _jsx(State, { of: "creating" })] }) },

@@ -1,0 +1,19 @@
+import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
+// The settings tab with the fingerprints of the authority and the nodes.
+import { useAnswer } from "../answer.js";
+import { Age, Facts, Section, State, Text } from "../parts.js";
+import { Table } from "../table.js";
+/** Groups the digits, so that they are easy to compare and the line can wrap. */
+const grouped = (hash) => hash?.match(/.{8}/g)?.join(" ") ?? "none";
+export function Trust() {
+    const { is: status, wrong } = useAnswer("/trust");
+    const nodes = status?.nodes ?? [];
+    return (_jsxs(_Fragment, { children: [_jsxs(Section, { title: "Trust", children: [wrong && _jsx("p", { class: "wrong", children: wrong.message }), status && _jsx(Facts, { of: [
+                            ["Authority", grouped(status.authority)],
+                            ["Last reset", status.phase ? `in progress: ${status.phase}` : status.reset_ms ? _jsx(Age, { at: status.reset_ms }) : "never"],
+                        ] }), _jsx("p", { children: _jsx(Text, { of: "Compare with `holdfast trust status --local` on each host. After a break-in, run `holdfast trust reset` on a host." }) }), nodes.some((node) => node.state === "locked-out") && _jsx("p", { children: _jsx(Text, { of: "A host that is locked out needs `holdfast trust rejoin` with a join token." }) })] }), _jsx(Table, { title: "Host keys", rows: nodes, id: (node) => node.name, sort: "host", texts: true, empty: "No keys are known.", columns: [
+                    { title: "Host", by: (node) => node.name },
+                    { title: "State", by: (node) => node.state, show: (node) => (node.state === "trusted" ? node.state : _jsx(State, { of: "warning", children: node.state })) },
+                    { title: "SHA-256", by: (node) => grouped(node.key) },
+                ] })] }));
+}
