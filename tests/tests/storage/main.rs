@@ -1,6 +1,5 @@
 //! Tests of volumes, disks, snapshots and backups, with real daemons and initiators.
 
-mod backup;
 mod balance;
 mod bitrot;
 mod conformance;

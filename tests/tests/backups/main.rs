@@ -1,0 +1,3 @@
+//! Tests of backups, with real daemons and real targets.
+
+mod basics;
