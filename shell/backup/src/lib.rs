@@ -9,12 +9,14 @@
 #![forbid(unsafe_code)]
 
 mod check;
+mod chunks;
 mod error;
 mod folder;
 mod layout;
 mod plan;
 mod rclone;
 mod read;
+mod reader;
 mod repository;
 mod storage;
 mod target;
@@ -29,6 +31,7 @@ use serde::{Deserialize, Serialize};
 pub use check::Findings;
 pub use error::{Error, ErrorKind};
 pub use layout::PART_BYTES;
+pub use reader::{Piece, Reader};
 pub use repository::{Repository, Settings};
 pub use target::{Target, check_location};
 

@@ -3,7 +3,7 @@
 //! A part that is missing or has a wrong length is an error, and never reads as zeros.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+
 use std::sync::Arc;
 
 use rustic_core::repofile::{BlobType, Node};
@@ -14,8 +14,6 @@ use crate::layout::{self, ManifestFile, PART_BYTES};
 use crate::repository::{Indexed, Repository};
 use crate::{DiskReader, DiskWriter, Manifest};
 
-/// Number of parts that are fetched at the same time, to hide the latency of a remote repository.
-const PARALLEL_PARTS: usize = 4;
 /// Unit in which a restore skips zeros. Smaller units would cause many small writes.
 const SPARSE_BYTES: usize = 64 << 10;
 static ZEROS: [u8; SPARSE_BYTES] = [0; SPARSE_BYTES];
@@ -29,28 +27,16 @@ pub(crate) struct Trees<'a> {
     pub(crate) index: Indexed,
 }
 
-/// A backup that is open for reading.
-struct Opened<'a> {
-    trees: Trees<'a>,
-    top: Entries,
-    manifest: Manifest,
-}
-
 impl Repository {
-    /// Returns the description and the disks of a backup. It loads the repository's index.
+    /// Returns the description and the disks of a backup. It loads the index only if restic has rewritten the snapshot.
     pub fn manifest(&self, id: &str) -> std::result::Result<Manifest, Error> {
-        self.operation(|| Ok(self.open_backup(id, |_| Ok(()))?.manifest))
-    }
-
-    /// Returns, for each disk of a backup, ascending byte ranges outside of which a restore writes nothing.
-    pub fn data_ranges(&self, id: &str) -> std::result::Result<Vec<Vec<Range<u64>>>, Error> {
-        self.operation(|| {
-            let backup = self.open_backup(id, Opened::check_index)?;
-            (0..backup.manifest.disks.len()).map(|index| backup.data_ranges(index)).collect()
+        self.operation(|| match self.find(id)?.1.description {
+            Some(copy) => parse_manifest(copy.as_bytes()),
+            None => Ok(self.reader(id, |_, _| {})?.manifest().clone()),
         })
     }
 
-    /// Writes a disk of a backup, counted from zero. `progress` receives the finished and the total bytes.
+    /// Writes a whole disk of a backup, counted from zero, or fails. `progress` receives the finished and the total bytes.
     pub fn restore(
         &self,
         id: &str,
@@ -58,19 +44,15 @@ impl Repository {
         writer: &mut dyn DiskWriter,
         progress: impl Fn(u64, u64),
     ) -> std::result::Result<(), Error> {
-        self.operation(|| {
-            let backup = self.open_backup(id, Opened::check_index)?;
-            let Some(disk) = backup.manifest.disks.get(disk_index) else {
-                let count = backup.manifest.disks.len();
-                let message = format!("backup {id} has {count} disks, and none with the index {disk_index}");
-                return Err(Error::new(ErrorKind::Invalid, message));
-            };
-            backup.read_disk(disk_index, &mut |offset, length, data| {
-                write_sparse(writer, offset, data.unwrap_or_default())
-                    .map_err(|cause| Error::disk("write", &disk.name, offset, &cause))?;
-                progress(offset + length, disk.size);
-                Ok(())
-            })
+        let backup = self.reader(id, |_, _| {})?;
+        let disk = backup.disk(disk_index)?;
+        backup.read_disk(disk_index, 0, |piece| {
+            piece.check_whole(&disk.name)?;
+            piece
+                .write_to(writer)
+                .map_err(|cause| Error::disk("write", &disk.name, piece.range.start, &cause))?;
+            progress(piece.range.end, disk.size);
+            Ok(())
         })
     }
 
@@ -85,21 +67,23 @@ impl Repository {
         progress: impl Fn(u64, u64),
     ) -> std::result::Result<(), Error> {
         self.operation(|| {
-            let backup = self.open_backup(id, Opened::check_index)?;
-            let disks = &backup.manifest.disks;
+            let backup = self.reader(id, |_, _| {})?;
+            let disks = &backup.manifest().disks;
             if let Some(count) = expected.as_ref().map(Vec::len).filter(|count| *count != disks.len()) {
                 let message = format!("backup {id} has {} disks, but {count} were expected", disks.len());
                 return Err(Error::new(ErrorKind::Differs, message));
             }
-            // Only a restore with restic uses this file.
-            if backup.trees.file(entry(&backup.top, layout::ZEROS)?, PART_BYTES)?
-                != vec![0; PART_BYTES as usize]
-            {
+            // Only a restore with restic needs these files.
+            backup.file(layout::MANIFEST)?;
+            if backup.file(layout::ZEROS)? != vec![0; PART_BYTES as usize] {
                 return Err(Error::damaged("the file `zeros` has other content"));
             }
             let (total, mut done) = (disks.iter().map(|disk| disk.size).sum(), 0);
             for (index, disk) in disks.iter().enumerate() {
-                backup.read_disk(index, &mut |offset, length, data| {
+                backup.read_disk(index, 0, |piece| {
+                    piece.check_whole(&disk.name)?;
+                    let (offset, length, data) =
+                        (piece.range.start, piece.range.end - piece.range.start, piece.data.as_deref());
                     if let Some(readers) = &expected
                         && let Some(at) = first_difference(&*readers[index], offset, length, data)
                             .map_err(|cause| Error::disk("read", &disk.name, offset, &cause))?
@@ -114,76 +98,6 @@ impl Repository {
             }
             Ok(())
         })
-    }
-
-    fn open_backup<'a>(&'a self, id: &str, check: impl Fn(&Opened<'a>) -> Result<()>) -> Result<Opened<'a>> {
-        let (backup, snapshot) = self.find(id)?;
-        let open = || {
-            let trees = Trees::new(self)?;
-            let top = trees.top(snapshot.tree, &backup.name)?;
-            let opened = Opened { manifest: trees.manifest(&top)?, trees, top };
-            check(&opened).map(|()| opened)
-        };
-        // A prune that ran during the backup may have marked data that the backup then used.
-        open().or_else(|error| match error.kind {
-            ErrorKind::Damaged if self.recover_marked_data().is_ok() => open(),
-            _ => Err(error),
-        })
-    }
-}
-
-/// A receiver of a part's offset, length and data. A hole has no data.
-type Visitor<'a> = dyn FnMut(u64, u64, Option<&[u8]>) -> Result<()> + 'a;
-
-impl Opened<'_> {
-    /// Checks that the index has every chunk, so that a restore does not fail half-way for a missing one.
-    fn check_index(&self) -> Result<()> {
-        self.trees.check_chunks(&self.top, &self.manifest, &BTreeSet::new())
-    }
-
-    fn data_ranges(&self, index: usize) -> Result<Vec<Range<u64>>> {
-        let (size, mut ranges) = (self.manifest.disks[index].size, Vec::<Range<u64>>::new());
-        let groups = self.trees.folder(&self.top, &layout::disk_name(index))?;
-        for group in 0..layout::group_count(size) {
-            let entries = self.trees.folder(&groups, &layout::group_name(group))?;
-            for part in layout::parts_of_group(size, group) {
-                if layout::is_hole(entry(&entries, &layout::part_name(part))?) {
-                    continue;
-                }
-                let (start, length) = (part * PART_BYTES, layout::part_length(size, part));
-                match ranges.last_mut() {
-                    Some(last) if last.end == start => last.end += length,
-                    _ => ranges.push(start..start + length),
-                }
-            }
-        }
-        Ok(ranges)
-    }
-
-    fn read_disk(&self, index: usize, visit: &mut Visitor<'_>) -> Result<()> {
-        let size = self.manifest.disks[index].size;
-        let groups = self.trees.folder(&self.top, &layout::disk_name(index))?;
-        for group in 0..layout::group_count(size) {
-            let entries = self.trees.folder(&groups, &layout::group_name(group))?;
-            let parts: Vec<u64> = layout::parts_of_group(size, group).collect();
-            for batch in parts.chunks(PARALLEL_PARTS) {
-                std::thread::scope(|scope| {
-                    let mut fetches = Vec::new();
-                    for &part in batch {
-                        let (node, length) =
-                            (entry(&entries, &layout::part_name(part))?, layout::part_length(size, part));
-                        let is_hole = layout::is_hole(node) && length == PART_BYTES;
-                        let fetch = (!is_hole).then(|| scope.spawn(move || self.trees.file(node, length)));
-                        fetches.push((part * PART_BYTES, length, fetch));
-                    }
-                    fetches.into_iter().try_for_each(|(offset, length, fetch)| {
-                        let data = fetch.map(|f| f.join().unwrap_or_else(|p| std::panic::resume_unwind(p)));
-                        visit(offset, length, data.transpose()?.as_deref())
-                    })
-                })?;
-            }
-        }
-        Ok(())
     }
 }
 
@@ -210,17 +124,7 @@ impl<'a> Trees<'a> {
     pub(crate) fn manifest(&self, top: &Entries) -> Result<Manifest> {
         let node = entry(top, layout::MANIFEST)?;
         let data = self.file(node, node.meta.size.min(layout::MANIFEST_BYTES_MAX))?;
-        let ManifestFile { version, manifest } = serde_json::from_slice(&data)
-            .map_err(|cause| Error::damaged(format!("a manifest is not valid: {cause}")))?;
-        if version != layout::VERSION {
-            let message = format!("the backup has format {version}; upgrade Holdfast to read it");
-            return Err(Error::new(ErrorKind::Invalid, message));
-        }
-        let disks = &manifest.disks;
-        if disks.len() > layout::DISKS_MAX || disks.iter().any(|disk| disk.size > layout::DISK_BYTES_MAX) {
-            return Err(Error::damaged("a manifest lists too many or too large disks"));
-        }
-        Ok(manifest)
+        parse_manifest(&data)
     }
 
     /// Checks that the index has every chunk of a backup, and that none is in one of the `bad_packs`.
@@ -273,7 +177,21 @@ fn entry<'a>(entries: &'a Entries, name: &str) -> Result<&'a Node> {
     entries.get(name).ok_or_else(|| Error::damaged(format!("a backup lacks the entry {name}")))
 }
 
-fn write_sparse(writer: &mut dyn DiskWriter, offset: u64, data: &[u8]) -> std::io::Result<()> {
+pub(crate) fn parse_manifest(data: &[u8]) -> Result<Manifest> {
+    let ManifestFile { version, manifest } = serde_json::from_slice(data)
+        .map_err(|cause| Error::damaged(format!("a manifest is not valid: {cause}")))?;
+    if version != layout::VERSION {
+        let message = format!("the backup has format {version}; upgrade Holdfast to read it");
+        return Err(Error::new(ErrorKind::Invalid, message));
+    }
+    let disks = &manifest.disks;
+    if disks.len() > layout::DISKS_MAX || disks.iter().any(|disk| disk.size > layout::DISK_BYTES_MAX) {
+        return Err(Error::damaged("a manifest lists too many or too large disks"));
+    }
+    Ok(manifest)
+}
+
+pub(crate) fn write_sparse(writer: &mut dyn DiskWriter, offset: u64, data: &[u8]) -> std::io::Result<()> {
     let used: Vec<bool> = data.chunks(SPARSE_BYTES).map(|unit| *unit != ZEROS[..unit.len()]).collect();
     let mut start = 0;
     for run in used.chunk_by(|a, b| a == b) {
@@ -294,6 +212,11 @@ fn first_difference(
 ) -> std::io::Result<Option<u64>> {
     if stored.is_none() && !reader.has_data(offset, length)? {
         return Ok(None);
+    }
+    if length > PART_BYTES {
+        // The range is a run of holes.
+        let mut parts = (offset..offset + length).step_by(PART_BYTES as usize);
+        return parts.find_map(|at| first_difference(reader, at, PART_BYTES, None).transpose()).transpose();
     }
     let (mut expected, zeros) = (vec![0; length as usize], vec![0; length as usize]);
     reader.read_at(offset, &mut expected)?;

@@ -143,6 +143,8 @@ impl Run<'_> {
         let snapshot = SnapshotFile {
             hostname: layout::COMPLETE.to_owned(),
             tags: self.checkpoint_tags.clone(),
+            // With this copy of the manifest, a restore can be planned without the index.
+            description: only.is_none().then(|| String::from_utf8_lossy(&self.job.manifest).into_owned()),
             ..SnapshotFile::default()
         };
         let paths = [Path::new("/").join(&self.job.request.name)];

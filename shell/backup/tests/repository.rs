@@ -401,7 +401,7 @@ fn a_check_names_damaged_packs_even_if_no_backup_uses_them() {
 #[test]
 fn a_share_that_vanishes_during_a_verification_is_no_damage() {
     let (folder, repository) = new_repository();
-    let image = Image::full(6 * PART, 1);
+    let image = Image::full(10 * PART, 1);
     let backup = back_up(&repository, request(1, &[&image]));
     let (from, away) = (folder.path().to_owned(), TempDir::new().unwrap());
     let to = away.path().join("share");
@@ -495,7 +495,10 @@ fn a_backup_survives_a_prune_that_marks_the_data_it_reuses() {
     let racing = Image { before_read: Some(Arc::new(hook)), ..image.clone() };
     let (second, cost) = repository.backup(request(2, &[&racing]), |_, _| {}).unwrap();
     assert!(cost.added_bytes < PART / 2, "the backup must depend on the marked data");
+    let files = files_in(folder.path());
     assert_restores(&repository, &second, 0, &image);
+    assert_eq!(files_in(folder.path()), files, "the restore has written");
+    repository.prune().unwrap();
     run(restic(folder.path()).args(["check", "--read-data"]));
 }
 

@@ -64,7 +64,11 @@ fn execute(repository: &Repository, operation: Operation) -> Result<Value, Error
         Operation::Connect { .. } => return Ok(json!((&repository.id, repository.list()?))),
         Operation::List => return Ok(json!(repository.list()?)),
         Operation::Manifest { backup } => return Ok(json!(repository.manifest(&backup)?)),
-        Operation::DataRanges { backup } => return Ok(json!(repository.data_ranges(&backup)?)),
+        Operation::DataRanges { backup } => {
+            let reader = repository.reader(&backup, report_progress)?;
+            let all = (0..reader.manifest().disks.len()).map(|disk| reader.data_ranges(disk));
+            return Ok(json!(all.collect::<Result<Vec<_>, _>>()?));
+        }
         Operation::Store(source) => {
             return Ok(json!(repository.backup(new_backup(*source)?, report_progress)?));
         }

@@ -1,0 +1,243 @@
+//! Reads the disks of one backup, as far as they can be read.
+//!
+//! Missing data never passes as zeros: each [`Piece`] names its lost ranges. An error means that the storage is
+//! away, or that nothing of the backup can be found.
+
+use std::ops::Range;
+
+use rustic_core::Id;
+use rustic_core::repofile::{Node, Tree};
+
+use crate::chunks::{Chunks, in_order};
+use crate::error::{Error, ErrorKind, Result};
+use crate::layout::{self, GROUP_PARTS, PART_BYTES};
+use crate::read::{Entries, parse_manifest, write_sparse};
+use crate::{Disk, DiskWriter, Manifest, Repository};
+
+/// Number of parts or folders that are fetched at the same time. It hides the latency, and bounds the memory.
+const PARALLEL_PARTS: usize = 8;
+
+/// The content of a part, as its folder describes it.
+#[derive(Clone, PartialEq)]
+pub(crate) enum Stored {
+    Hole,
+    Chunks(Vec<Id>),
+    /// The folder is lost.
+    Unknown,
+}
+
+/// A range of a disk with its content.
+pub struct Piece {
+    pub range: Range<u64>,
+    /// At most [`PART_BYTES`]. `None` stands for zeros, and the range may then be longer.
+    pub data: Option<Vec<u8>>,
+    /// The ascending ranges of the disk that cannot be read. The piece has zeros there.
+    pub lost: Vec<Range<u64>>,
+}
+
+impl Piece {
+    /// Fails if anything is lost. `disk` is the name for the message.
+    pub fn check_whole(&self, disk: &str) -> std::result::Result<(), Error> {
+        self.lost.first().map_or(Ok(()), |Range { start, end }| {
+            Err(Error::damaged(format!(
+                "{} bytes at offset {start} of disk {disk} cannot be read",
+                end - start
+            )))
+        })
+    }
+
+    /// Writes the data, except for zeros.
+    pub fn write_to(&self, writer: &mut dyn DiskWriter) -> std::io::Result<()> {
+        write_sparse(writer, self.range.start, self.data.as_deref().unwrap_or_default())
+    }
+}
+
+/// A backup that is open for reading, by any number of threads.
+pub struct Reader<'a> {
+    chunks: Chunks<'a>,
+    /// The size of all chunks but a file's last, if the repository has a fixed one.
+    chunk_bytes: Option<usize>,
+    top: Entries,
+    manifest: Manifest,
+}
+
+impl Repository {
+    /// Opens a backup. `progress` receives the loaded and the total bytes of the index.
+    pub fn reader(&self, id: &str, progress: impl Fn(u64, u64)) -> std::result::Result<Reader<'_>, Error> {
+        self.operation(|| {
+            let (backup, snapshot) = self.find(id)?;
+            let mut reader = Reader {
+                chunk_bytes: self.opened()?.config().chunk_size,
+                chunks: Chunks::load(self, &progress)?,
+                top: Entries::new(),
+                manifest: Manifest { description: String::new(), disks: Vec::new() },
+            };
+            reader.top = reader.folder(&reader.entries(*snapshot.tree)?, &backup.name)?;
+            if reader.top.is_empty() {
+                return Err(Error::damaged(format!(
+                    "backup {id:.8} has lost its top folder, and thus all its data"
+                )));
+            }
+            reader.manifest = match snapshot.description {
+                Some(copy) => parse_manifest(copy.as_bytes())?,
+                None => parse_manifest(&reader.file(layout::MANIFEST)?)?,
+            };
+            Ok(reader)
+        })
+    }
+}
+
+impl Reader<'_> {
+    pub fn manifest(&self) -> &Manifest {
+        &self.manifest
+    }
+
+    /// Returns the disk at a position, counted from zero.
+    pub fn disk(&self, disk: usize) -> std::result::Result<&Disk, Error> {
+        let missing =
+            || Error::new(ErrorKind::Invalid, format!("the backup has no disk with the index {disk}"));
+        self.manifest.disks.get(disk).ok_or_else(missing)
+    }
+
+    /// Returns ascending byte ranges outside of which a disk has no data that can be read.
+    pub fn data_ranges(&self, disk: usize) -> std::result::Result<Vec<Range<u64>>, Error> {
+        let (size, groups, mut ranges) = (self.disk(disk)?.size, self.groups(disk)?, Vec::new());
+        let fetch = |group| self.group(&groups, size, group);
+        in_order(0..layout::group_count(size), PARALLEL_PARTS, fetch, |parts| {
+            let used = parts.into_iter().filter(|(_, stored)| matches!(stored, Stored::Chunks(_)));
+            used.for_each(|(range, _)| append(&mut ranges, range));
+            Ok(())
+        })?;
+        Ok(ranges)
+    }
+
+    /// Passes a disk to `visit` in ascending pieces without gaps, beginning with the part that has offset `from`.
+    pub fn read_disk(
+        &self,
+        disk: usize,
+        from: u64,
+        mut visit: impl FnMut(Piece) -> std::result::Result<(), Error>,
+    ) -> std::result::Result<(), Error> {
+        let (size, groups) = (self.disk(disk)?.size, self.groups(disk)?);
+        let fetch = |group| self.group(&groups, size, group);
+        in_order(
+            from / PART_BYTES / GROUP_PARTS..layout::group_count(size),
+            PARALLEL_PARTS,
+            fetch,
+            |mut parts| {
+                parts.retain(|(range, _)| range.end > from);
+                let runs = parts.chunk_by(|(_, a), (_, b)| a == b && !matches!(a, Stored::Chunks(_)));
+                let runs = runs.map(|run| (run[0].0.start..run[run.len() - 1].0.end, &run[0].1));
+                in_order(runs, PARALLEL_PARTS, |(range, stored)| self.piece(range, stored), &mut visit)
+            },
+        )
+    }
+
+    /// Returns the folder of a disk, for [`Self::group`].
+    pub(crate) fn groups(&self, disk: usize) -> Result<Entries> {
+        self.folder(&self.top, &layout::disk_name(disk))
+    }
+
+    /// Returns each part of a group with its range. `size` is that of the disk.
+    pub(crate) fn group(&self, groups: &Entries, size: u64, group: u64) -> Result<Vec<(Range<u64>, Stored)>> {
+        let entries = self.folder(groups, &layout::group_name(group))?;
+        let part = |part| {
+            let (start, length) = (part * PART_BYTES, layout::part_length(size, part));
+            let stored = match entries.get(&layout::part_name(part)) {
+                Some(node) if layout::is_hole(node) && length == PART_BYTES => Stored::Hole,
+                Some(node) if node.meta.size == length => Stored::Chunks(chunk_ids(node)),
+                _ => Stored::Unknown,
+            };
+            (start..start + length, stored)
+        };
+        Ok(layout::parts_of_group(size, group).map(part).collect())
+    }
+
+    /// Fetches a part.
+    pub(crate) fn piece(&self, range: Range<u64>, stored: &Stored) -> Result<Piece> {
+        Ok(match stored {
+            Stored::Hole => Piece { range, data: None, lost: Vec::new() },
+            Stored::Unknown => all_lost(range),
+            Stored::Chunks(ids) => assemble(range, self.chunks.read(ids)?, self.chunk_bytes),
+        })
+    }
+
+    /// Returns a whole file of the top folder.
+    pub(crate) fn file(&self, name: &str) -> Result<Vec<u8>> {
+        let lost = || Error::damaged(format!("the file `{name}` of a backup cannot be read"));
+        let node = self
+            .top
+            .get(name)
+            .filter(|node| node.meta.size <= layout::MANIFEST_BYTES_MAX)
+            .ok_or_else(lost)?;
+        let piece = self.piece(0..node.meta.size, &Stored::Chunks(chunk_ids(node)))?;
+        piece.data.filter(|_| piece.lost.is_empty()).ok_or_else(lost)
+    }
+
+    /// Returns the entries of a folder. A lost folder has none.
+    fn folder(&self, parent: &Entries, name: &str) -> Result<Entries> {
+        parent.get(name).and_then(|node| node.subtree).map_or(Ok(Entries::new()), |tree| self.entries(*tree))
+    }
+
+    fn entries(&self, tree: Id) -> Result<Entries> {
+        let data = self.chunks.read(&[tree])?.pop().flatten().unwrap_or_default();
+        let nodes = serde_json::from_slice::<Tree>(&data).map(|tree| tree.nodes).unwrap_or_default();
+        Ok(nodes.into_iter().map(|node| (node.name().to_string_lossy().into_owned(), node)).collect())
+    }
+}
+
+fn chunk_ids(node: &Node) -> Vec<Id> {
+    node.content.iter().flatten().map(|id| **id).collect()
+}
+
+fn all_lost(range: Range<u64>) -> Piece {
+    Piece { lost: vec![range.clone()], range, data: None }
+}
+
+fn append(ranges: &mut Vec<Range<u64>>, range: Range<u64>) {
+    match ranges.last_mut() {
+        Some(last) if last.end == range.start => last.end = range.end,
+        _ => ranges.push(range),
+    }
+}
+
+/// Joins the chunks of a part. Unless they have a fixed size, those between two lost ones have no known offset.
+fn assemble(range: Range<u64>, mut chunks: Vec<Option<Vec<u8>>>, fixed: Option<usize>) -> Piece {
+    let length = (range.end - range.start) as usize;
+    let fixed = fixed.filter(|&size| {
+        let mut before_last = chunks.iter().rev().skip(1).flatten();
+        size > 0 && chunks.len() == length.div_ceil(size) && before_last.all(|chunk| chunk.len() == size)
+    });
+    let unplaced = chunks.iter().position(Option::is_none).zip(chunks.iter().rposition(Option::is_none));
+    if let Some((first, last)) = unplaced.filter(|_| fixed.is_none()) {
+        chunks.drain(first..last);
+    }
+    let mut missing = length.saturating_sub(chunks.iter().flatten().map(Vec::len).sum());
+    let (mut data, mut lost) = (Vec::with_capacity(length), Vec::new());
+    for chunk in chunks {
+        if let Some(chunk) = chunk {
+            data.extend_from_slice(&chunk);
+            continue;
+        }
+        let (start, bytes) = (range.start + data.len() as u64, fixed.unwrap_or(missing).min(missing));
+        append(&mut lost, start..start + bytes as u64);
+        data.resize(data.len() + bytes, 0);
+        missing -= bytes;
+    }
+    if data.len() == length { Piece { range, data: Some(data), lost } } else { all_lost(range) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_chunk_is_kept_only_if_its_offset_is_known() {
+        let chunks = vec![None, Some(vec![1, 1]), None, Some(vec![2])];
+        let fixed = assemble(10..17, chunks.clone(), Some(2));
+        assert_eq!((fixed.data.unwrap(), fixed.lost), (vec![0, 0, 1, 1, 0, 0, 2], vec![10..12, 14..16]));
+        let varying = assemble(10..17, chunks, None);
+        assert_eq!((varying.data.unwrap(), &varying.lost[0]), (vec![0, 0, 0, 0, 0, 0, 2], &(10..16)));
+        assert_eq!(assemble(10..17, vec![Some(vec![1])], None).lost[0], 10..17);
+    }
+}
