@@ -91,13 +91,13 @@ A restored virtual machine gets new MAC addresses, a new UUID and a new cloud-in
         #[command(flatten)]
         target: TargetOption,
     },
-    /// Read a backup back and compare it with the cluster's data; this also happens once a week
+    /// Check that all backups are complete, and compare one with the cluster's data; this also happens daily
     #[command(after_help = "Examples:
   holdfast backup verify
   holdfast backup verify web
   holdfast backup verify --all --target offsite")]
     Verify {
-        /// ID from `holdfast backup ls`, or a name for its latest backup [default: one backup in each target]
+        /// ID from `holdfast backup ls`, or a name for its latest backup [default: the daily check of each target]
         backup: Option<String>,
         /// Read all data of the target and list the damage; if there is none, paused retention and pruning resume
         #[arg(long, conflicts_with = "backup")]
@@ -321,11 +321,14 @@ async fn check(client: &Client, target: TargetOption, accept_loss: bool, json: b
     let task = client.ask(&CHECK_BACKUP_TARGET, &target).await?;
     let done: TargetReport =
         report(client, task.id, json, "do not rely on this target until this command succeeds").await?;
-    let text = format!(
+    let mut text = format!(
         "Backup target {} is intact, with {}. Retention and pruning are active.",
         done.target,
         count_text(done.backups)
     );
+    if done.unneeded_damaged_files > 0 {
+        text += &format!(" Damaged files that no backup needs: {}.", done.unneeded_damaged_files);
+    }
     output::done(json, &done, &text)
 }
 
@@ -350,9 +353,10 @@ async fn list(
             show(b.size),
             kind.into(),
             b.target,
+            b.warning.unwrap_or_default(),
         ]
     };
-    let head = ["ID", "TYPE", "NAME", "CREATED", "SIZE", "KIND", "TARGET"];
+    let head = ["ID", "TYPE", "NAME", "CREATED", "SIZE", "KIND", "TARGET", "WARNING"];
     output::table(
         head,
         all.into_iter().map(row).collect(),

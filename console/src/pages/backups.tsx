@@ -5,7 +5,7 @@ import { type Refused, allPages, callApi, pathSegment } from "../api.js";
 import { type Field, openDialog } from "../dialog.js";
 import { bytes, time } from "../format.js";
 import { Icon } from "../icons.js";
-import { Attempt, Paused, Tabs, Text } from "../parts.js";
+import { Attempt, Paused, State, Tabs, Text } from "../parts.js";
 import { param } from "../place.js";
 import { noun, pathOf, targetPath, unscheduleBackups } from "../protection.js";
 import { scheduleText } from "../schedule.js";
@@ -86,7 +86,7 @@ function Stored() {
       <Table title="Backups" rows={is?.backups ?? []} id={(backup) => `${backup.target} ${backup.id}`} sort="-created" empty={empty}
         act={(backup) => <ActionButtons of={backupActions} it={backup} name={`backup ${shortId(backup)} of ${backup.name}`} />}
         columns={[
-          { title: "Name", by: (backup) => backup.name },
+          { title: "Name", by: (backup) => backup.name, show: ({ name, warning }) => <>{name}{warning && <div><State of="critical">{warning}</State></div>}</> },
           { title: "Type", by: (backup) => noun(backup.type), wide: true },
           { title: "Created", by: (backup) => backup.sequence, show: (backup) => time(backup.created_ms), right: true },
           { title: "Size", by: (backup) => backup.size, show: (backup) => bytes(backup.size), right: true, wide: true },
@@ -116,7 +116,7 @@ function Statuses() {
 }
 
 const targetActions: Action<BackupTarget>[] = [
-  { label: "Verify", role: "operator", order: ({ name }) => ["POST", `${targetPath(name)}/verify`, `Reading a backup in ${name} back`, {}] },
+  { label: "Verify", role: "operator", order: ({ name }) => ["POST", `${targetPath(name)}/verify`, `Checking the backups in ${name}`, {}] },
   { label: "Verify all data", role: "operator", order: ({ name }) => ["POST", `${targetPath(name)}/check`, `Reading all data in ${name}`] },
   {
     label: "Give up vanished backups…", role: "admin", isDangerous: true, fits: ({ damage }) => Boolean(damage),

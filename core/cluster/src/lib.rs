@@ -46,6 +46,7 @@ pub use access::record::{
 };
 pub use apply::apply;
 pub use backups::command::BackupCommand;
+pub use backups::integrity::{CHECK_SLICES, CheckResult, Integrity, MAX_FINDINGS, PassedBackup};
 pub use backups::record::{
     Attempt, BackupDamage, BackupJob, BackupState, BackupTarget, BackupWork, MAX_VANISHED_BACKUPS, Restored,
     StoredBackup,

@@ -6,7 +6,7 @@ use holdfast_types::NodeId;
 
 const HOUR_SECONDS: u64 = 3600;
 const PRUNE_SECONDS: u64 = 24 * HOUR_SECONDS;
-pub const VERIFY_SECONDS: u64 = 7 * 24 * HOUR_SECONDS;
+const VERIFY_SECONDS: u64 = 24 * HOUR_SECONDS;
 /// Longest pause before a failed backup is tried again.
 const RETRY_SECONDS: u64 = 15 * 60;
 /// Number of jobs on a node from which it starts no further ones by itself.
@@ -40,7 +40,9 @@ pub fn due_backup_job(map: &ClusterMap, node: NodeId, now: UnixSeconds) -> Optio
         let job = |work| BackupJob { target: name.clone(), work };
         let first = after(target.created, HOUR_SECONDS, now);
         if target.is_used {
-            let verify = next(target.verified.as_deref(), now, VERIFY_SECONDS, 6 * HOUR_SECONDS).max(first);
+            // New damage is located at once. A check that leaves damage has failed.
+            let pause = if target.damage.is_some() { 0 } else { VERIFY_SECONDS };
+            let verify = next(target.verified.as_deref(), now, pause, 6 * HOUR_SECONDS).max(first);
             all.push((verify, job(BackupWork::Verify { backup: None })));
             if target.damage.is_none() {
                 let prune = next(target.pruned.as_deref(), now, PRUNE_SECONDS, 6 * HOUR_SECONDS).max(first);

@@ -52,7 +52,7 @@ fn check_targets(map: &ClusterMap) -> Option<Problem> {
     let problem = Problem::new(Code::BackupUnverified, Subject::cluster(), all.join("; "));
     if map.backup_targets.values().any(|target| target.damage.is_some()) {
         return Some(problem.advice(
-            "delete no backup yet, because new ones may share the damage; run `holdfast backup verify --all`, and \
+            "`holdfast backup ls` marks the affected backups; back up again, run `holdfast backup verify`, and \
              follow \"Repair a damaged target\" in the manual",
         ));
     }

@@ -17,7 +17,7 @@ pub struct BackupTarget {
     pub location: String,
     /// ID of the repository. Another repository at the location is refused.
     pub repository: String,
-    /// The last attempt to read a backup back; null if there was none.
+    /// The last attempt to check all backups; null if there was none.
     pub verified: Option<BackupAttempt>,
     /// The last attempt to free unused data; null if there was none.
     pub pruned: Option<BackupAttempt>,
@@ -88,6 +88,8 @@ pub struct Backup {
     pub size: u64,
     /// True if a schedule made the backup. Retention deletes only these.
     pub scheduled: bool,
+    /// The reason why the backup may not restore completely; null if no known damage affects it.
+    pub warning: Option<String>,
 }
 
 /// The result of a task that stores a backup.
@@ -117,6 +119,8 @@ pub struct TargetReport {
     pub target: String,
     /// Number of backups in it.
     pub backups: u64,
+    /// Number of damaged or missing files that no backup needs. The next pruning removes them.
+    pub unneeded_damaged_files: u64,
 }
 
 /// The state of the backups of a volume or a virtual machine.
@@ -179,7 +183,7 @@ pub struct RestoreBackup {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct VerifyBackup {
-    /// ID of the backup. Defaults to the latest backup of some object, in turn.
+    /// ID of the backup. If omitted, the daily check of all backups runs, and reads one of them back.
     #[serde(default)]
     pub backup: Option<String>,
 }

@@ -1,113 +1,133 @@
-//! Checking a whole repository.
+//! Checking a whole repository: the structure of all backups, and the content of some or all packs.
 //!
-//! The check reads every pack that the index lists, even if no backup uses it, because the next backup may reuse its
-//! chunks. A file's name is the hash of its content. The check repairs nothing and deletes nothing.
+//! A pack is read even if no backup uses it, because the next backup may reuse its chunks. A check deletes nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::Cell;
+use std::collections::BTreeSet;
 
-use rustic_core::repofile::{IndexFile, SnapshotFile};
+use rustic_core::repofile::SnapshotFile;
 use rustic_core::{FileType, Id};
 use serde::{Deserialize, Serialize};
 
-use crate::error::{Error, ErrorKind, Result};
-use crate::read::Trees;
+use crate::error::{Error, Result};
+use crate::storage::file_name;
+use crate::survey::{State, Survey};
 use crate::{Repository, layout};
+
+/// The packs that a check reads, besides those that are known to be bad.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reading {
+    Nothing,
+    /// One of `count` slices. A pack's ID decides its slice, so `count` consecutive numbers cover all packs.
+    Slice {
+        number: u64,
+        count: u64,
+    },
+    Everything,
+}
+
+impl Reading {
+    fn includes(self, pack: &Id) -> bool {
+        match self {
+            Self::Nothing => false,
+            Self::Slice { number, count } => {
+                u64::from(pack.as_u32()).checked_rem(count) == number.checked_rem(count)
+            }
+            Self::Everything => true,
+        }
+    }
+}
 
 /// The damage that a check has found.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Findings {
-    /// The files that are missing, unreadable or wrong, as paths within the repository.
+    /// The packs and index files that are missing or wrong, as paths within the repository. They may affect no backup.
     pub files: Vec<String>,
-    /// The IDs of the backups that lack data, or have data in one of these files.
+    /// The paths of snapshot files that are wrong, or that another program has written and that lack data.
+    pub snapshots: Vec<String>,
+    /// The IDs of the backups that need data which no sound pack has.
     pub backups: Vec<String>,
+    /// The IDs of all packs that are known to have wrong content.
+    pub bad_packs: BTreeSet<String>,
 }
 
 impl Repository {
-    /// Reads all data, and checks that every backup is complete. `progress` receives the finished and the total bytes.
+    /// Checks that every backup is complete. `progress` receives the finished and the total bytes.
     ///
-    /// Backups may run meanwhile, but no pruning. A damaged index file hides all other findings about packs.
-    pub fn check(&self, progress: impl Fn(u64, u64)) -> std::result::Result<Findings, Error> {
+    /// Backups may run meanwhile, but no pruning.
+    pub fn check(
+        &self,
+        reading: Reading,
+        progress: impl Fn(u64, u64),
+    ) -> std::result::Result<Findings, Error> {
         self.operation(|| {
-            let mut files = self.bad_files(FileType::Index)?;
-            let is_index_bad = !files.is_empty();
-            files.extend(self.bad_files(FileType::Snapshot)?);
-            if is_index_bad {
-                return Ok(Findings { files, backups: Vec::new() });
+            let (done, total) = (Cell::new(0), Cell::new(0));
+            let tick = || progress(done.get(), total.get());
+            let mut survey = Survey::new(self, &tick)?;
+            survey.review_bad_packs()?;
+            let mut packs = survey.present_packs();
+            packs.retain(|id, _| reading.includes(id) && !self.bad_packs.contains(id));
+            total.set(packs.values().copied().map(u64::from).sum());
+            for (id, size) in packs {
+                done.set(done.get() + u64::from(size));
+                survey.read_pack(&id)?;
             }
-            // List the snapshots first. The index then has the data of all of them.
-            let snapshots = self.snapshots()?;
-            // A prune that ran during a backup may have marked data that the backup then used. If that data cannot
-            // be recovered, the findings name the backup.
-            if !self.incomplete(&snapshots, &BTreeSet::new(), &progress)?.is_empty() {
-                _ = self.recover_marked_data();
+            // The reading may have taken hours. The backups of that time must be examined too.
+            let (snapshots, wrong) = self.snapshots_and_wrong_files()?;
+            survey.refresh()?;
+            let (mut backups, mut others) = (Vec::new(), wrong);
+            for snapshot in incomplete(&mut survey, snapshots)? {
+                match layout::backup_of(&snapshot) {
+                    Some(backup) => backups.push(backup.id),
+                    None if is_checkpoint(&snapshot) => {}
+                    None => others.push(*snapshot.id),
+                }
             }
-            let bad_packs = self.bad_packs(&progress)?;
-            files.extend(
-                bad_packs.iter().map(|id| format!("data/{}/{}", &id.to_hex()[..2], id.to_hex().as_str())),
-            );
-            Ok(Findings { files, backups: self.incomplete(&snapshots, &bad_packs, &progress)? })
+            let snapshots = others.iter().map(|id| file_name(FileType::Snapshot, id)).collect();
+            Ok(Findings {
+                files: survey.damaged_files(),
+                snapshots,
+                backups,
+                bad_packs: self.bad_packs.ids(),
+            })
         })
     }
 
-    /// Returns the paths of the files of a type whose content is wrong.
-    fn bad_files(&self, kind: FileType) -> Result<Vec<String>> {
-        let (files, mut bad) = (&self.storage.files, Vec::new());
-        for (id, _) in files.list(kind)? {
-            match files.read(kind, &id, None) {
-                Ok(content) if layout::hash(&content) == id => {}
-                Ok(_) => bad.push(crate::storage::file_name(kind, &id)),
-                // A backup that ends removes its checkpoints.
-                Err(_) if files.list(kind)?.iter().all(|(other, _)| *other != id) => {}
-                Err(error) => return Err(error),
-            }
+    /// Deletes damaged files before a pruning, which might otherwise keep the bad copy of a chunk and delete the good
+    /// one. Fails, and deletes nothing, while a backup needs what is left in them.
+    pub(crate) fn discard_damage(&self) -> Result<()> {
+        let (snapshots, wrong) = self.snapshots_and_wrong_files()?;
+        let mut survey = Survey::new(self, &|| {})?;
+        let (checkpoints, others): (Vec<_>, Vec<_>) =
+            incomplete(&mut survey, snapshots)?.into_iter().partition(is_checkpoint);
+        if let Some(id) = wrong.into_iter().chain(others.iter().map(|snapshot| *snapshot.id)).next() {
+            return Err(Error::damaged(format!("backup {id} is not complete")));
         }
-        Ok(bad)
+        checkpoints.iter().try_for_each(|old| self.storage.files.remove(FileType::Snapshot, &old.id))?;
+        survey.discard_damaged_files()
     }
 
-    fn bad_packs(&self, progress: &dyn Fn(u64, u64)) -> Result<BTreeSet<Id>> {
-        let (repository, mut sizes) = (self.opened()?, BTreeMap::<Id, u64>::new());
-        for file in self.explain(repository.stream_files::<IndexFile>())? {
-            sizes.extend(
-                self.explain(file)?.1.packs.iter().map(|pack| (*pack.id, u64::from(pack.pack_size()))),
-            );
-        }
-        let (total, mut done, mut bad) = (sizes.values().sum(), 0, BTreeSet::new());
-        for (id, size) in sizes {
-            let is_intact = |content: bytes::Bytes| layout::hash(&content) == id;
-            if !unless_damaged(self.storage.read(FileType::Pack, &id, None))?.is_some_and(is_intact) {
-                bad.insert(id);
-            }
-            done += size;
-            progress(done, total);
-        }
-        Ok(bad)
-    }
-
-    /// Returns the IDs of the backups that lack a chunk, or have one in the `bad_packs`.
-    fn incomplete(
-        &self,
-        snapshots: &[SnapshotFile],
-        bad_packs: &BTreeSet<Id>,
-        progress: &dyn Fn(u64, u64),
-    ) -> Result<Vec<String>> {
-        let backups: Vec<_> =
-            snapshots.iter().filter_map(|s| Some((layout::backup_of(s)?, s.tree))).collect();
-        let (total, mut done) = (backups.iter().map(|(backup, _)| backup.size).sum(), 0);
-        let (trees, mut incomplete) = (Trees::new(self)?, Vec::new());
-        for (backup, root) in backups {
-            let top = trees.top(root, &backup.name);
-            let result = top.and_then(|top| trees.check_chunks(&top, &trees.manifest(&top)?, bad_packs));
-            if unless_damaged(result)?.is_none() {
-                incomplete.push(backup.id);
-            }
-            done += backup.size;
-            progress(done, total);
-        }
-        Ok(incomplete)
+    fn snapshots_and_wrong_files(&self) -> Result<(Vec<SnapshotFile>, Vec<Id>)> {
+        let list = || self.storage.files.list(FileType::Snapshot);
+        let mut unread: BTreeSet<(Id, u32)> = list()?.into_iter().collect();
+        let snapshots = self.snapshots()?;
+        let read: BTreeSet<Id> = snapshots.iter().map(|snapshot| *snapshot.id).collect();
+        unread.retain(|(id, _)| !read.contains(id));
+        // A backup that ends removes its checkpoints.
+        Ok((snapshots, list()?.into_iter().filter(|file| unread.contains(file)).map(|(id, _)| id).collect()))
     }
 }
 
-/// Turns damage into `None`. Other errors remain.
-fn unless_damaged<T>(result: Result<T>) -> Result<Option<T>> {
-    result.map(Some).or_else(|error| if error.kind == ErrorKind::Damaged { Ok(None) } else { Err(error) })
+fn is_checkpoint(snapshot: &SnapshotFile) -> bool {
+    snapshot.tags.contains(layout::INCOMPLETE)
+}
+
+fn incomplete(survey: &mut Survey<'_>, snapshots: Vec<SnapshotFile>) -> Result<Vec<SnapshotFile>> {
+    let (states, _) = survey.examine(&snapshots.iter().map(|snapshot| snapshot.tree).collect::<Vec<_>>())?;
+    Ok(snapshots
+        .into_iter()
+        .zip(states)
+        .filter(|(_, state)| *state != State::Complete)
+        .map(|(s, _)| s)
+        .collect())
 }

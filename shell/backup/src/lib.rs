@@ -19,6 +19,7 @@ mod read;
 mod reader;
 mod repository;
 mod storage;
+mod survey;
 mod target;
 mod write;
 
@@ -28,11 +29,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-pub use check::Findings;
+pub use check::{Findings, Reading};
 pub use error::{Error, ErrorKind};
 pub use layout::PART_BYTES;
 pub use reader::{Piece, Reader};
 pub use repository::{Repository, Settings};
+pub use survey::BadPacks;
 pub use target::{Target, check_location};
 
 /// A disk that does not change while it is read. Several threads call it at the same time.

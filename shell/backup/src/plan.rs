@@ -55,7 +55,7 @@ pub(crate) fn plan(
     Ok(plan)
 }
 
-/// Takes over the parts that a snapshot has with the right length.
+/// Takes over the parts that a snapshot has with the right length and all their chunks.
 fn adopt(trees: &Trees<'_>, top: &Entries, disk: usize, size: u64, parts: &mut [Part]) {
     // A checkpoint has only some of the disks.
     let folder = |parent: &Entries, name: String| {
@@ -71,6 +71,7 @@ fn adopt(trees: &Trees<'_>, top: &Entries, disk: usize, size: u64, parts: &mut [
             if layout::is_hole(node) && length == PART_BYTES {
                 parts[part as usize] = Part::Hole;
             } else if let Some(stamp) = node.meta.mtime.filter(|_| node.is_file() && node.meta.size == length)
+                && node.content.iter().flatten().all(|chunk| trees.index.get_index_entry(chunk).is_ok())
             {
                 parts[part as usize] = Part::Stored(stamp);
             }

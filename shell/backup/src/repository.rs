@@ -58,9 +58,10 @@ pub struct Repository {
     pub settings: Settings,
     /// The random ID that the repository got at its creation.
     pub id: String,
+    pub bad_packs: crate::BadPacks,
     pub(crate) storage: Arc<Storage>,
     /// The master key. Deriving it from the password is slow on purpose, so that happens once.
-    key: Credentials,
+    pub(crate) key: Credentials,
     bypassed_damage: OnceLock<Error>,
 }
 
@@ -134,7 +135,14 @@ impl Repository {
             return Err(Error::new(ErrorKind::WrongRepository, message));
         }
         let key = Credentials::Masterkey(opened.key());
-        Ok(Self { settings: Settings::default(), id, storage, key, bypassed_damage: OnceLock::new() })
+        Ok(Self {
+            settings: Settings::default(),
+            id,
+            storage,
+            key,
+            bad_packs: Default::default(),
+            bypassed_damage: OnceLock::new(),
+        })
     }
 
     /// Returns the first damage that an operation has met without failing. Even a new backup may share it.
@@ -179,6 +187,7 @@ impl Repository {
                 snapshot.tags.contains(layout::INCOMPLETE)
                     && age.is_ok_and(|age| age >= self.settings.keep_checkpoints)
             })?;
+            self.discard_damage()?;
             self.run_prune(self.settings.keep_unused.as_secs(), PruneOptions::default())
         })
     }

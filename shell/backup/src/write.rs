@@ -4,8 +4,10 @@
 //! parts. The last round lists all parts, and has the parent and the checkpoints as its parents.
 //!
 //! Rustic skips a file that it cannot read, and saves the snapshot anyway. The last round is therefore saved
-//! as a checkpoint too. It is published as a backup only after its files and bytes were counted.
+//! as a checkpoint too. It is published as a backup only after its files and bytes were counted, and
+//! all its packs were seen in the target.
 
+use std::cell::Cell;
 use std::ffi::OsStr;
 use std::io::Cursor;
 use std::path::{Path, PathBuf};
@@ -23,6 +25,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::layout::{self, GROUP_PARTS, ManifestFile, PART_BYTES};
 use crate::plan::{Part, plan};
 use crate::read::Trees;
+use crate::survey::{State, Survey};
 use crate::{Backup, Disk, Manifest, NewBackup, Repository, Statistics};
 
 /// Age at which the index is loaded again. It must stay far below `Settings::keep_unused`.
@@ -68,13 +71,23 @@ impl Repository {
     fn store(&self, request: NewBackup, progress: &dyn Fn(u64, u64)) -> Result<(Backup, Statistics)> {
         let (created, manifest) = check(&request)?;
         let checkpoint_tags = checkpoint_tags(&request);
-        let (checkpoints, others): (Vec<_>, Vec<_>) =
+        let (mut checkpoints, others): (Vec<_>, Vec<_>) =
             self.snapshots()?.into_iter().partition(|snapshot| snapshot.tags == checkpoint_tags);
         let is_parent = |old: Backup| {
             Some(&old.id) == request.parent.as_ref() && old.name == request.name && old.owner == request.owner
         };
         let parent = others.iter().find(|snapshot| layout::backup_of(snapshot).is_some_and(is_parent));
-        let (mut trees, mut loaded) = (Trees::new(self)?, Instant::now());
+        let reported = Cell::new((0, 0));
+        let tick = || progress(reported.get().0, reported.get().1);
+        let progress = &|done, total| {
+            reported.set((done, total));
+            tick();
+        };
+        let mut survey = Survey::new(self, &tick)?;
+        let ((mut trees, unusable), mut loaded) =
+            (self.examine_bases(&mut survey, parent, &checkpoints)?, Instant::now());
+        let parent = parent.filter(|parent| !unusable.contains(&parent.id));
+        checkpoints.retain(|checkpoint| !unusable.contains(&checkpoint.id));
         let plan = plan(&trees, &request, parent, &checkpoints)?;
         // The plan tolerates failures of the storage, so they explain no later error.
         self.storage.take_failure();
@@ -93,7 +106,8 @@ impl Repository {
             // The last round needs the checkpoints' chunks in its index.
             if number == early_rounds || loaded.elapsed() > INDEX_AGE_MAX {
                 drop(trees);
-                (trees, loaded) = (Trees::new(self)?, Instant::now());
+                survey.refresh()?;
+                (trees, loaded) = (Trees { repository: self, index: survey.index()? }, Instant::now());
             }
         }
         let parent = parent.map(|parent| parent.id);
@@ -101,13 +115,38 @@ impl Repository {
         let last = run.round(&trees, None, &parents)?;
         checkpoints.push(last.id);
         run.job.check_complete(&last)?;
+        drop(trees);
+        survey.refresh()?;
+        let (states, index) = survey.examine(&[last.tree])?;
+        if states != [State::Complete] {
+            return Err(Error::damaged(
+                "it lost data of this backup meanwhile; the next attempt stores that again",
+            ));
+        }
 
         let time = created.to_zoned(TimeZone::UTC);
         let backup =
             self.publish(&run.job.request, SnapshotFile { time, parent, parents: Vec::new(), ..last })?;
         // The backup exists. Pruning removes any checkpoints that remain.
-        _ = trees.index.delete_snapshots(&checkpoints);
+        _ = index.delete_snapshots(&checkpoints);
         Ok((backup, run.statistics))
+    }
+
+    /// Returns access to the sound packs, and the snapshots that lack a folder. These cannot be parents, because rustic
+    /// takes over an unchanged folder without looking for it.
+    fn examine_bases(
+        &self,
+        survey: &mut Survey<'_>,
+        parent: Option<&SnapshotFile>,
+        checkpoints: &[SnapshotFile],
+    ) -> Result<(Trees<'_>, Vec<SnapshotId>)> {
+        let bases = || parent.into_iter().chain(checkpoints);
+        let (states, index) = survey.examine(&bases().map(|base| base.tree).collect::<Vec<_>>())?;
+        if let Some(parent) = parent.filter(|_| states[0] != State::Complete) {
+            self.bypass::<()>(Err(Error::damaged(format!("it has lost data of backup {}", parent.id))));
+        }
+        let unusable = bases().zip(states).filter(|(_, state)| *state == State::LacksFolders);
+        Ok((Trees { repository: self, index }, unusable.map(|(base, _)| base.id).collect()))
     }
 
     fn publish(&self, request: &NewBackup, mut snapshot: SnapshotFile) -> Result<Backup> {
@@ -120,6 +159,7 @@ impl Repository {
             ("size", &size),
         ];
         snapshot.tags = layout::tags(layout::COMPLETE, &values);
+        snapshot.hostname = layout::COMPLETE.to_owned();
         let tree = snapshot.tree;
         self.explain(self.opened()?.save_snapshots(vec![snapshot]))?;
         // Rustic does not return the new ID. The tree is unique, because the manifest has the run's stamp.
@@ -141,7 +181,8 @@ impl Run<'_> {
         options.parent_opts.force = parents.is_empty();
         options.parent_opts.parents = parents.iter().map(|id| id.to_hex().to_string()).collect();
         let snapshot = SnapshotFile {
-            hostname: layout::COMPLETE.to_owned(),
+            // `restic forget` groups by host, and must not keep a checkpoint in place of a backup.
+            hostname: layout::INCOMPLETE.to_owned(),
             tags: self.checkpoint_tags.clone(),
             // With this copy of the manifest, a restore can be planned without the index.
             description: only.is_none().then(|| String::from_utf8_lossy(&self.job.manifest).into_owned()),

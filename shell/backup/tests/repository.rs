@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use holdfast_backup::{
-    Backup, DiskReader, DiskWriter, ErrorKind, Findings, NewBackup, NewDisk, PART_BYTES, Repository, Target,
-    check_location,
+    Backup, DiskReader, DiskWriter, ErrorKind, Findings, NewBackup, NewDisk, PART_BYTES, Reading, Repository,
+    Target, check_location,
 };
 use tempfile::TempDir;
 
@@ -22,6 +22,9 @@ const PART: u64 = PART_BYTES;
 const BLOCK: u64 = 4096;
 const GIB: u64 = 1 << 30;
 const PASSWORD: &str = "correct horse";
+
+#[path = "repository/healing.rs"]
+mod healing;
 
 type Hook = Arc<dyn Fn(u64) -> io::Result<()> + Send + Sync>;
 
@@ -319,8 +322,10 @@ fn an_interrupted_incremental_backup_resumes_from_its_checkpoints() {
 #[test]
 fn a_failed_write_fails_the_backup_and_names_the_file() {
     let (folder, repository) = new_repository();
-    fs::remove_dir(folder.path().join("data")).unwrap();
-    let error = repository.backup(request(1, &[&Image::full(20 * PART, 1)]), |_, _| {}).unwrap_err();
+    let data = folder.path().join("data");
+    let hook = move |offset| if offset == 0 { fs::remove_dir_all(&data) } else { Ok(()) };
+    let image = Image { before_read: Some(Arc::new(hook)), ..Image::full(20 * PART, 1) };
+    let error = repository.backup(request(1, &[&image]), |_, _| {}).unwrap_err();
     assert_eq!(error.kind, ErrorKind::Storage);
     assert!(error.message.starts_with(&format!("cannot write {}/data/", folder.path().display())), "{error}");
     assert_eq!(snapshot_count(&folder), 0);
@@ -379,7 +384,7 @@ fn a_check_names_damaged_packs_even_if_no_backup_uses_them() {
     let (folder, repository) = new_repository();
     let bad = back_up(&repository, request(1, &[&Image::full(PART, 1)]));
     back_up(&repository, request(2, &[&Image::full(BLOCK, 2)]));
-    let check = || repository.check(|_, _| {}).unwrap();
+    let check = || repository.check(Reading::Everything, |_, _| {}).unwrap();
     assert_eq!(check(), Findings::default());
     let pack = files_in(&folder.path().join("data")).into_iter().max_by_key(|path| size_of(path)).unwrap();
     let files = vec![pack.strip_prefix(folder.path()).unwrap().to_str().unwrap().to_owned()];
@@ -389,13 +394,13 @@ fn a_check_names_damaged_packs_even_if_no_backup_uses_them() {
 
     fs::remove_file(&pack).unwrap();
     assert_eq!(repository.verify(&bad.id, None, |_, _| {}).unwrap_err().kind, ErrorKind::Damaged);
-    assert_eq!(check(), found);
+    assert_eq!(check().backups, found.backups);
     repository.forget(&found.backups).unwrap();
-    assert_eq!(check(), Findings { files, backups: Vec::new() });
+    assert_eq!(check(), Findings { files, ..Findings::default() });
 
     let index = files_in(&folder.path().join("index")).remove(0);
     flip_a_byte(&index);
-    assert_eq!(check().files, [index.strip_prefix(folder.path()).unwrap().to_str().unwrap()]);
+    assert_eq!(check().files[0], index.strip_prefix(folder.path()).unwrap().to_str().unwrap());
 }
 
 #[test]

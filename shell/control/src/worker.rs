@@ -10,6 +10,7 @@ use holdfast_types::{ExtentIndex, SnapshotId, VolumeId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 use std::process::Stdio;
@@ -74,7 +75,7 @@ async fn converse(
     input.write_all(format!("{}\n", serde_json::to_string(job)?).as_bytes()).await?;
     let mut lines = BufReader::new(output).lines();
     let limit =
-        if matches!(job, Job::Repository(_, Operation::Prune)) { PRUNE_TIMEOUT } else { STALL_TIMEOUT };
+        if matches!(job, Job::Repository(_, Operation::Prune, _)) { PRUNE_TIMEOUT } else { STALL_TIMEOUT };
     let stalled = |_| io::Error::other(format!("it made no progress for {} minutes", limit.as_secs() / 60));
     while let Some(line) = timeout(limit, lines.next_line()).await.map_err(stalled)?? {
         match serde_json::from_str(&line)? {
@@ -118,8 +119,18 @@ pub enum Job {
     MeasureRollback(Vec<VolumeRollback>),
     /// Reads extents of one segment. Result: those that hold only zeros, in the same order, as `Vec<ExtentIndex>`.
     FindZeros { export: String, segment: u32, extents: Vec<ExtentIndex> },
-    /// Result: that of the operation, and the damage that it has bypassed, as `(_, Option<String>)`.
-    Repository(Target, Operation),
+    /// Runs an operation, given the packs that are known to be bad. Result: [`Ended`].
+    Repository(Target, Operation, BTreeSet<String>),
+}
+
+/// The end of an operation on a repository that could be opened.
+#[derive(Serialize, Deserialize)]
+pub struct Ended<T> {
+    pub result: Result<T, Error>,
+    /// Damage that the operation has met without failing.
+    pub bypassed: Option<String>,
+    /// The packs that it has newly found to have wrong content.
+    pub bad_packs: BTreeSet<String>,
 }
 
 /// The return of one volume to a snapshot.
@@ -157,7 +168,7 @@ pub enum Operation {
     /// `()`.
     Prune,
     /// `Findings`.
-    Check,
+    Check(holdfast_backup::Reading),
 }
 
 /// The content of a new backup. See [`holdfast_backup::NewBackup`].

@@ -173,8 +173,8 @@ fn ids(cluster: &Cluster) -> Vec<String> {
 }
 
 #[test]
-fn damage_pauses_retention_until_the_repair_in_the_manual_is_done() {
-    let (mut cluster, folder, password) = start(Options::new(1));
+fn damage_pauses_retention_until_the_next_backup_has_healed_it() {
+    let (mut cluster, folder, _) = start(Options::new(1));
     cluster.fill(VOLUME, 0..16, 1);
     let good = run_schedule(&cluster, VOLUME, 2);
     let old_packs = files(&folder.join("data"));
@@ -186,7 +186,10 @@ fn damage_pauses_retention_until_the_repair_in_the_manual_is_done() {
     let mut bytes = std::fs::read(&pack).expect("the pack");
     bytes[100] ^= 1;
     std::fs::write(&pack, bytes).expect("the pack");
-    assert!(cluster.refused(1, &["backup", "verify"]).contains("damaged"));
+    let found = cluster.refused(1, &["backup", "verify"]);
+    let name = pack.strip_prefix(&folder).expect("a path").to_string_lossy();
+    assert!(found.contains(&*name) && found.contains(&bad) && !found.contains(&good), "{found}");
+    assert!(backups(&cluster).iter().map(|backup| backup["warning"].is_string()).eq([false, true]));
 
     cluster.kill(1);
     cluster.start_node(1);
@@ -199,18 +202,10 @@ fn damage_pauses_retention_until_the_repair_in_the_manual_is_done() {
         assert!(cluster.run(1, command).contains("paused"), "{command}");
     }
 
-    let found = cluster.refused(1, &["backup", "verify", "--all"]);
-    let name = pack.strip_prefix(&folder).expect("a path").to_string_lossy();
-    assert!(found.contains(&*name) && found.contains(&third) && !found.contains(&good), "{found}");
-    std::fs::rename(&pack, cluster.folder().join("damaged")).expect("a rename");
-    let [from, with] = [&folder, &password].map(|path| path.to_string_lossy());
-    succeed("restic", &["--no-cache", "-r", &from, "-p", &with, "rebuild-index"]);
-    assert!(cluster.refused(1, &["backup", "verify", "--all"]).contains(&third));
-    cluster.run(1, "backup now demo");
-    assert!(cluster.run(1, "backup verify --all").contains("intact, with 4 backups"));
+    cluster.run(1, "backup verify");
     assert!(!cluster.run(1, "backup target ls").contains("paused"));
     run_schedule(&cluster, VOLUME, 2);
-    assert_eq!(ids(&cluster).len(), 3, "two scheduled backups and the manual one are left");
+    assert_eq!(ids(&cluster).len(), 2);
     cluster.run(1, &format!("backup restore {third} --as healed"));
     cluster.assert_content(1, "healed", &[(0..16, 1), (8192..10240, 2)]);
 }

@@ -1,5 +1,6 @@
 //! Command handlers for backups.
 
+use super::integrity;
 use crate::apply::{Changed, Outcome, check_limit, check_name, check_text};
 use crate::{
     Attempt, BackupCommand, BackupDamage, BackupJob, BackupTarget, BackupWork, ClusterMap, CommandError,
@@ -15,7 +16,7 @@ const MAX_TARGETS: usize = 32;
 const MAX_TEXT_BYTES: usize = 1024;
 const MAX_CREDENTIALS: usize = 8;
 /// Length to which the description of damage is cut.
-const MAX_REASON_CHARS: usize = 2000;
+pub(super) const MAX_REASON_CHARS: usize = 2000;
 
 pub(crate) fn apply(map: &mut ClusterMap, command: BackupCommand) -> Outcome {
     match command {
@@ -35,12 +36,16 @@ pub(crate) fn apply(map: &mut ClusterMap, command: BackupCommand) -> Outcome {
             Ok((SingleResult::Task(task), Changed::Yes))
         }
         BackupCommand::Stored { subject, backup, is_scheduled } => stored(map, subject, backup, is_scheduled),
-        BackupCommand::Damaged { target, reason, differing, vanished, now } => {
-            damaged(map, &target, &reason, differing, vanished, now)
+        BackupCommand::Damaged { target, reason, differing, vanished, bad_packs, now } => {
+            let has_spread = integrity::add_bad_packs(map, &target, bad_packs);
+            damaged(map, &target, &reason, differing, vanished, has_spread, now)
         }
         BackupCommand::AcceptLoss { target } => accept_loss(map, &target),
-        BackupCommand::Checked { target, begun } => checked(map, &target, begun),
-        BackupCommand::Forget { backup } => forget(map, |last| last.id == backup),
+        BackupCommand::Checked { target, result } => integrity::checked(map, &target, &result),
+        BackupCommand::Forget { backup } => {
+            integrity::withdraw(map, &backup);
+            forget(map, |last| last.id == backup)
+        }
     }
 }
 
@@ -200,7 +205,8 @@ fn stored(
     }
     map.backup_targets.entry(backup.target.clone()).and_modify(|target| target.make_mut().is_used = true);
     map.last_backup_sequence = map.last_backup_sequence.max(backup.sequence);
-    state.last = Some(backup);
+    state.last = Some(backup.clone());
+    integrity::backup_stored(map, subject, &backup.target);
     Ok((SingleResult::Done, Changed::Yes))
 }
 
@@ -210,11 +216,20 @@ fn damaged(
     reason: &str,
     differing: Option<String>,
     vanished: BTreeMap<String, String>,
+    has_spread: bool,
     now: UnixSeconds,
 ) -> Outcome {
+    differing.iter().chain(vanished.keys()).for_each(|backup| integrity::withdraw(map, backup));
+    let pruning = map
+        .backup_jobs()
+        .find(|(_, job)| job.target == name && job.work == BackupWork::Prune)
+        .map(|(task, _)| *task);
     let Some(target) = map.backup_targets.get_mut(name) else { return Ok((SingleResult::Done, Changed::No)) };
     let damage: &mut BackupDamage = target.make_mut().damage.get_or_insert_default().make_mut();
     (damage.reason, damage.version) = (reason.chars().take(MAX_REASON_CHARS).collect(), map.version + 1);
+    damage.is_located &= !has_spread;
+    // A pruning copies chunks, and cannot tell which pack was wrong.
+    damage.needs_full_read |= pruning.is_some() && vanished.is_empty();
     // Only a subject's last backup has snapshots to differ from, and it loses them here. The set thus stays small.
     damage.differing.extend(differing.clone());
     let room = MAX_VANISHED_BACKUPS.saturating_sub(damage.vanished.len());
@@ -226,8 +241,7 @@ fn damaged(
         }
     }
     delete_snapshots(map, bases);
-    let pruning = map.backup_jobs().find(|(_, job)| job.target == name && job.work == BackupWork::Prune);
-    if let Some((&task, _)) = pruning {
+    if let Some(task) = pruning {
         tasks::end(map, task, Some(format!("stopped, because {reason}")), now)?;
     }
     Ok((SingleResult::Done, Changed::Yes))
@@ -238,13 +252,6 @@ fn accept_loss(map: &mut ClusterMap, name: &str) -> Outcome {
     let damage = map.backup_targets.get_mut(name).and_then(|target| target.make_mut().damage.as_mut());
     let vanished = damage.map(|damage| take(&mut damage.make_mut().vanished)).unwrap_or_default();
     forget(map, |last| vanished.contains_key(&last.id))
-}
-
-fn checked(map: &mut ClusterMap, name: &str, begun: u64) -> Outcome {
-    let target = map.backup_targets.get_mut(name);
-    let cleared =
-        target.and_then(|target| target.make_mut().damage.take_if(|damage| damage.version <= begun));
-    Ok((SingleResult::Done, if cleared.is_some() { Changed::Yes } else { Changed::No }))
 }
 
 /// Records the outcome of a task's job. A restored volume is released, or deleted after a failure.
@@ -265,6 +272,8 @@ pub(crate) fn task_ended(map: &mut ClusterMap, task: TaskId, now: UnixSeconds) {
         BackupWork::Store { subject, .. } => {
             map.backups.entry(subject).or_default().make_mut().attempt = attempt
         }
+        // One backup says nothing about the others, and must not delay their check.
+        BackupWork::Verify { backup: Some(_) } => {}
         BackupWork::Verify { .. } | BackupWork::Check => {
             drop(map.backup_targets.entry(target).and_modify(|t| t.make_mut().verified = attempt))
         }

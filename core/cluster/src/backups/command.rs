@@ -1,7 +1,7 @@
 //! The commands for backups.
 
 use crate::{BackupJob, BackupTarget, NewTask, Restored, Schedule, StoredBackup, Subject};
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use holdfast_types::{Growing, UnixSeconds};
 use serde::{Deserialize, Serialize};
@@ -51,16 +51,18 @@ pub enum BackupCommand {
         differing: Option<String>,
         /// See [`BackupDamage::vanished`].
         vanished: BTreeMap<String, String>,
+        /// The packs that were found to have wrong content.
+        bad_packs: BTreeSet<String>,
         now: UnixSeconds,
     },
     /// Gives up the backups that have vanished from a target, so that a check can pass without them.
     AcceptLoss {
         target: String,
     },
-    /// Reports that a check has passed. It clears the damage that was known at map version `begun`.
+    /// Records the result of a check. It can clear only the damage that was known when it began.
     Checked {
         target: String,
-        begun: u64,
+        result: Growing<crate::CheckResult>,
     },
     /// Drops the record and the snapshots of a backup that is about to be deleted.
     Forget {

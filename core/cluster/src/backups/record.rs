@@ -23,7 +23,7 @@ pub struct BackupTarget {
     pub created: UnixSeconds,
     /// True once this cluster has stored a backup there. Until then, another cluster may be pruning it.
     pub is_used: bool,
-    /// The last attempt to read a backup back.
+    /// The last attempt to check all backups.
     pub verified: Option<Growing<Attempt>>,
     /// The last attempt to free unused data.
     pub pruned: Option<Growing<Attempt>>,
@@ -31,11 +31,12 @@ pub struct BackupTarget {
     pub last_task_at_marking: u64,
     /// The ID of the repository. Another repository at the location is refused.
     pub repository: String,
+    pub integrity: Growing<crate::Integrity>,
     /// Known damage. It pauses retention and pruning until a check has passed (docs/decisions/0063).
     pub damage: Option<Growing<BackupDamage>>,
 }
 
-/// Damage in a repository. It concerns all backups there, because they share their chunks.
+/// Damage in a repository. It may concern any backup there, because they share their chunks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupDamage {
     /// The latest finding.
@@ -46,6 +47,12 @@ pub struct BackupDamage {
     pub differing: BTreeSet<String>,
     /// The backups that have vanished, each with a description. A check fails until they are back or given up.
     pub vanished: BTreeMap<String, String>,
+    /// The backups that lacked data at the last check.
+    pub affected: BTreeSet<String>,
+    /// True if a check has told which backups are affected. Until then, all are in doubt.
+    pub is_located: bool,
+    /// True if the damaged packs are not all known. The next check then reads all data.
+    pub needs_full_read: bool,
 }
 
 impl fmt::Debug for BackupTarget {
@@ -104,12 +111,12 @@ pub enum BackupWork {
         backup: String,
         volumes: Vec<(VolumeId, u16)>,
     },
-    /// Reads a backup back. `None` leaves the choice to the node.
+    /// Reads a backup back. `None` is the daily check of all backups, which then reads one back in turn.
     Verify {
         backup: Option<String>,
     },
     Prune,
-    /// Reads the whole repository. Only this job can establish that damage is gone.
+    /// Reads the whole repository.
     Check,
 }
 
@@ -184,12 +191,10 @@ impl ClusterMap {
     pub fn conflicting_task(&self, job: &BackupJob) -> Option<TaskId> {
         let conflicts = |task: TaskId, other: &BackupJob| match (&job.work, &other.work) {
             (BackupWork::Store { subject: a, .. }, BackupWork::Store { subject: b, .. }) => a == b,
-            (BackupWork::Prune | BackupWork::Check, BackupWork::Prune | BackupWork::Check)
-            | (BackupWork::Verify { .. }, BackupWork::Verify { .. }) => job.target == other.target,
-            // A backup that began before the repair may still use the damaged chunks, and the check would miss it.
-            (BackupWork::Check, BackupWork::Store { .. }) => {
-                job.target == other.target && self.backup_damage(&job.target).is_some()
-            }
+            (
+                BackupWork::Prune | BackupWork::Check | BackupWork::Verify { .. },
+                BackupWork::Prune | BackupWork::Check | BackupWork::Verify { .. },
+            ) => job.target == other.target,
             // Pruning deletes marked data by its date, and a running backup's data looks unused. No clock may decide that.
             (BackupWork::Prune, BackupWork::Store { .. }) => {
                 job.target == other.target && self.may_have_marked_data(&job.target, task)

@@ -137,7 +137,12 @@ fn attempts_that_are_dated_in_the_future_delay_no_job() {
         let job = (1..=3).find_map(|node| due_backup_job(&map, NodeId(node), UnixSeconds(MONDAY)));
         let job = job.expect("a backup, a verification and a pruning are due");
         let (task, now) = (NewTask::default().into(), UnixSeconds(MONDAY));
+        let is_backup = matches!(job.work, BackupWork::Store { .. });
         must_apply(&mut map, Command::Task(TaskCommand::Begin { task, work: TaskWork::Backup(job), now }));
+        if !is_backup {
+            let task = TaskId(map.last_task);
+            must_apply(&mut map, Command::Task(TaskCommand::End { task, error: None, now }));
+        }
     }
 }
 

@@ -44,6 +44,7 @@ fn damage(map: &mut ClusterMap, differing: Option<&str>) {
             reason,
             differing,
             vanished: Default::default(),
+            bad_packs: Default::default(),
             now: NOW,
         },
     );
@@ -53,6 +54,10 @@ fn begin(map: &mut ClusterMap, work: BackupWork) -> Result<TaskId, CommandError>
     let (node, job) = (NodeId(1), BackupJob { target: "nas".into(), work });
     let task = NewTask { node, run: map.nodes[&node].incarnation, ..NewTask::default() }.into();
     apply(map, Command::Backup(BackupCommand::Begin { job, task, now: NOW })).map(|_| TaskId(map.last_task))
+}
+
+fn check(map: &mut ClusterMap, result: CheckResult) {
+    change(map, BackupCommand::Checked { target: "nas".into(), result: result.into() });
 }
 
 fn prunes(map: &ClusterMap) -> bool {
@@ -69,7 +74,7 @@ fn only_a_check_that_began_after_the_last_finding_ends_the_pause() {
     assert!(prunes(&map) && expired(&map) == ["old"]);
     let begun = map.version;
     damage(&mut map, None);
-    change(&mut map, BackupCommand::Checked { target: "nas".into(), begun });
+    check(&mut map, CheckResult { begun, ..CheckResult::default() });
     store(&mut map, "second");
     let task = begin(&mut map, BackupWork::Verify { backup: None }).expect("a verification may run");
     must_apply(&mut map, Command::Task(TaskCommand::End { task, error: None, now: NOW }));
@@ -83,19 +88,41 @@ fn only_a_check_that_began_after_the_last_finding_ends_the_pause() {
     assert_eq!(begin(&mut without_volume, BackupWork::Prune), Err(refusal));
 
     let begun = map.version;
-    change(&mut map, BackupCommand::Checked { target: "nas".into(), begun });
+    check(&mut map, CheckResult { begun, ..CheckResult::default() });
     assert!(prunes(&map) && expired(&map) == ["old"]);
 }
 
 #[test]
-fn damage_ends_a_running_pruning_and_a_check_waits_for_running_backups() {
+fn damage_ends_a_running_pruning_and_then_all_data_must_be_read() {
     let mut map = with_backup();
     let pruning = begin(&mut map, BackupWork::Prune).expect("nothing is damaged");
-    let storing =
-        begin(&mut map, BackupWork::Store { subject: DEMO, is_scheduled: false }).expect("a backup");
     damage(&mut map, None);
     assert_eq!(map.tasks[&pruning].error.as_deref(), Some("stopped, because a bit has flipped"));
-    assert_eq!(begin(&mut map, BackupWork::Check), Err(CommandError::BackupRuns(storing)));
+    for has_read_all in [false, true] {
+        let begun = map.version;
+        check(&mut map, CheckResult { begun, has_read_all, ..CheckResult::default() });
+        assert_eq!(map.backup_warning("nas", "first").is_none(), has_read_all);
+    }
+}
+
+#[test]
+fn a_backup_that_ran_while_a_bad_pack_was_found_is_in_doubt() {
+    let mut map = with_backup();
+    begin(&mut map, BackupWork::Store { subject: DEMO, is_scheduled: false }).expect("a backup");
+    let (begun, bad_packs) = (map.version, ["unused".into()].into());
+    check(&mut map, CheckResult { begun, bad_packs, ..CheckResult::default() });
+    assert_eq!(map.backup_damage("nas"), None);
+    store(&mut map, "second");
+    assert!(map.backup_warning("nas", "second").is_some() && expired(&map).is_empty());
+}
+
+#[test]
+fn a_repeated_result_skips_no_slice() {
+    let mut map = with_backup();
+    for slice in [Some(0), Some(0), None, Some(1)] {
+        check(&mut map, CheckResult { slice, ..CheckResult::default() });
+    }
+    assert_eq!(map.backup_targets["nas"].integrity.slices_read, 2);
 }
 
 #[test]

@@ -1,12 +1,16 @@
-//! Records damage in a backup target, and runs the check that clears it (docs/decisions/0063).
+//! Records damage in a backup target, and runs the check that locates or clears it (docs/decisions/0085).
 
 use super::Repository;
+use super::store::{moment, owner};
 use crate::unix_seconds;
-use crate::worker::{self, Operation};
+use crate::worker::{self, Ended, Operation};
 use holdfast_api::ApiError;
 use holdfast_api::backups::TargetReport;
-use holdfast_backup::{Backup, Error, ErrorKind, Findings};
-use holdfast_cluster::{BackupCommand, ClusterMap, Command, MAX_VANISHED_BACKUPS};
+use holdfast_backup::{Backup, Error, ErrorKind, Findings, Reading};
+use holdfast_cluster::{
+    BackupCommand, CheckResult, ClusterMap, Command, MAX_FINDINGS, MAX_VANISHED_BACKUPS, PassedBackup,
+    Subject,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of files, and of backups, that a message names.
@@ -30,12 +34,46 @@ fn describe(vanished: &Vanished) -> Option<String> {
 impl Repository<'_> {
     /// Pauses the target's retention and pruning. `differing` is a backup that differs from its snapshots.
     pub(super) async fn record_damage(&self, reason: &str, differing: Option<&str>) {
-        self.propose_damage(reason.into(), differing.map(String::from), Vanished::new()).await;
+        self.propose_damage(reason.into(), differing.map(String::from), Vanished::new(), BTreeSet::new())
+            .await;
     }
 
-    async fn propose_damage(&self, reason: String, differing: Option<String>, vanished: Vanished) {
+    pub(super) fn bad_packs(&self, map: &ClusterMap) -> BTreeSet<String> {
+        map.backup_targets.get(self.name).map(|target| target.integrity.bad_packs.clone()).unwrap_or_default()
+    }
+
+    /// Records the damage that an operation has met, and returns its result. A finished check has its own record.
+    pub(super) async fn record_findings<T>(
+        &self,
+        ended: Result<Ended<T>, Error>,
+        is_check: bool,
+    ) -> Result<T, Error> {
+        let Ended { result, bypassed, bad_packs } = ended.unwrap_or_else(|error| Ended {
+            result: Err(error),
+            bypassed: None,
+            bad_packs: BTreeSet::new(),
+        });
+        let failure = result.as_ref().err().filter(|error| error.kind == ErrorKind::Damaged);
+        let reason = failure.map(|error| error.message.clone()).or(bypassed);
+        let reason = reason.or_else(|| name_some("damaged packs", bad_packs.iter().cloned()));
+        if let Some(reason) =
+            reason.filter(|_| self.target.repository.is_some() && !(is_check && result.is_ok()))
+        {
+            let bad_packs = bad_packs.into_iter().take(MAX_FINDINGS).collect();
+            self.propose_damage(reason, None, Vanished::new(), bad_packs).await;
+        }
+        result
+    }
+
+    async fn propose_damage(
+        &self,
+        reason: String,
+        differing: Option<String>,
+        vanished: Vanished,
+        bad_packs: BTreeSet<String>,
+    ) {
         let (target, now) = (self.name.into(), unix_seconds());
-        let command = BackupCommand::Damaged { target, reason, differing, vanished, now };
+        let command = BackupCommand::Damaged { target, reason, differing, vanished, bad_packs, now };
         // This command is never refused.
         let _ = self.services.propose_until_done(Command::Backup(command)).await;
     }
@@ -64,7 +102,7 @@ impl Repository<'_> {
         let vanished: Vanished = missing.take(MAX_VANISHED_BACKUPS).collect();
         let reason = describe(&vanished);
         if let Some(reason) = reason.clone().filter(|_| vanished.keys().any(|id| !known.contains_key(id))) {
-            self.propose_damage(reason, None, vanished).await;
+            self.propose_damage(reason, None, vanished, BTreeSet::new()).await;
         }
         Ok((all, reason))
     }
@@ -74,27 +112,61 @@ impl Repository<'_> {
         worker::api_error(Error { kind: ErrorKind::Damaged, message })
     }
 
-    /// Reads the whole repository. If it is intact, clears the damage that `map` knows.
-    pub async fn check(&self, map: &ClusterMap) -> Result<TargetReport, ApiError> {
-        let Findings { files, backups } = self.run(Operation::Check).await?;
+    /// Checks the structure of all backups, reads some packs, and records the result. Fails if damage remains.
+    pub(super) async fn check(&self, reading: Reading) -> Result<TargetReport, ApiError> {
         let (all, vanished) = self.list_with_vanished().await?;
-        let differs = |id: &String| map.backup_damage(self.name).is_some_and(|d| d.differing.contains(id));
-        let affected = all.iter().filter(|backup| backups.contains(&backup.id) || differs(&backup.id));
-        let affected = name_some("affected backups", affected.map(|b| format!("{:.8} of {}", b.id, b.name)));
-        let found: Vec<String> =
-            [name_some("damaged files", files), affected, vanished].into_iter().flatten().collect();
-        if !found.is_empty() {
-            return Err(self.fail_with_damage(found.join("; ")).await);
+        let map = self.services.wait_for_newest_map().await;
+        let Findings { files, snapshots, backups, bad_packs } = self.run(Operation::Check(reading)).await?;
+        if let Some(files) = name_some("damaged files", files.clone()) {
+            tracing::warn!("backup target {} has {files}", self.name);
         }
-        let command = BackupCommand::Checked { target: self.name.into(), begun: map.version };
+        let names: BTreeMap<&String, &String> = all.iter().map(|backup| (&backup.id, &backup.name)).collect();
+        let differing = map.backup_damage(self.name).into_iter().flat_map(|damage| &damage.differing);
+        let affected: BTreeSet<String> =
+            differing.filter(|id| names.contains_key(id)).cloned().chain(backups).collect();
+        let describe = |id: &String| {
+            names.get(id).map_or_else(|| format!("{id:.8}"), |name| format!("{id:.8} of {name}"))
+        };
+        let found = [
+            name_some("damaged files", files.clone()).filter(|_| !affected.is_empty()),
+            name_some("affected backups", affected.iter().map(describe)),
+            name_some("damaged snapshot files", snapshots),
+            vanished,
+        ];
+        let result = CheckResult {
+            begun: map.version,
+            slice: if let Reading::Slice { number, .. } = reading { Some(number) } else { None },
+            has_read_all: reading == Reading::Everything,
+            reason: found.into_iter().flatten().reduce(|all, next| format!("{all}; {next}")),
+            passed: newest(&map, all.iter().filter(|backup| !affected.contains(&backup.id))),
+            affected: affected.into_iter().take(MAX_FINDINGS).collect(),
+            cleared_packs: &self.bad_packs(&map) - &bad_packs,
+            bad_packs: bad_packs.into_iter().take(MAX_FINDINGS).collect(),
+        };
+        let command = BackupCommand::Checked { target: self.name.into(), result: result.into() };
         // This command is never refused.
         let _ = self.services.propose_until_done(Command::Backup(command)).await;
         match self.services.wait_for_newest_map().await.backup_damage(self.name) {
-            None => Ok(TargetReport { target: self.name.into(), backups: all.len() as u64 }),
+            None => Ok(TargetReport {
+                target: self.name.into(),
+                backups: all.len() as u64,
+                unneeded_damaged_files: files.len() as u64,
+            }),
             Some(damage) => {
-                let message = format!("another job has found damage during the check: {}", damage.reason);
-                Err(worker::api_error(Error { kind: ErrorKind::Damaged, message }))
+                Err(worker::api_error(Error { kind: ErrorKind::Damaged, message: damage.reason.clone() }))
             }
         }
     }
+}
+
+/// Returns the last of the `backups` of each VM and volume.
+fn newest<'a>(map: &ClusterMap, backups: impl Iterator<Item = &'a Backup>) -> Vec<(Subject, PassedBackup)> {
+    let by_owner: BTreeMap<&String, &Backup> = backups.map(|backup| (&backup.owner, backup)).collect();
+    let subjects =
+        map.vms.keys().copied().map(Subject::Vm).chain(map.volumes.keys().copied().map(Subject::Volume));
+    let passed = |subject| {
+        let backup = by_owner.get(&owner(map, subject))?;
+        Some((subject, PassedBackup { id: format!("{:.12}", backup.id), created: moment(backup) }))
+    };
+    subjects.filter_map(passed).collect()
 }

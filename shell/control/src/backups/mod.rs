@@ -12,11 +12,10 @@ use crate::{Shared, space, unix_seconds};
 use holdfast_api::backups::{Backup, VerifyReport};
 use holdfast_api::snapshots::SubjectType;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_backup::{Error, ErrorKind as BackupError};
+use holdfast_backup::{Error, ErrorKind as BackupError, Reading};
 use holdfast_cluster::{
     BackupCommand, BackupJob, BackupWork, ClusterMap, ObjectType, SpaceNeed, StoredBackup, TaskId,
 };
-use holdfast_director::schedules::VERIFY_SECONDS;
 use holdfast_types::{SnapshotId, VolumeId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -80,6 +79,7 @@ pub fn begin_command(
         }
         BackupWork::Prune => format!("free unused data in backup target {}", job.target),
         BackupWork::Check => format!("verify all data in backup target {}", job.target),
+        BackupWork::Verify { backup: None } => format!("check the backups in target {}", job.target),
         _ => format!("verify a backup in target {}", job.target),
     };
     let task = local_task(shared.node, caller, &map, what).into();
@@ -132,17 +132,10 @@ impl<'a> Repository<'a> {
     async fn outcome<T: DeserializeOwned>(&self, operation: Operation) -> Result<Result<T, Error>, ApiError> {
         // The target comes from the map, which any member can change.
         self.target.host_files().try_for_each(|path| self.services.config.paths.check_ssh_file(path))?;
-        let job = Job::Repository(self.target.clone(), operation);
-        let result: Result<(T, Option<String>), Error> =
-            worker::outcome(self.services, &job, self.task).await?;
-        let (result, damage) = match result {
-            Ok((result, bypassed)) => (Ok(result), bypassed),
-            Err(error) => (Err(error.clone()), (error.kind == BackupError::Damaged).then_some(error.message)),
-        };
-        if let Some(reason) = damage.filter(|_| self.target.repository.is_some()) {
-            self.record_damage(&reason, None).await;
-        }
-        Ok(result)
+        let is_check = matches!(operation, Operation::Check(_));
+        let job = Job::Repository(self.target.clone(), operation, self.bad_packs(&self.services.map()));
+        let ended = worker::outcome(self.services, &job, self.task).await?;
+        Ok(self.record_findings(ended, is_check).await)
     }
 
     /// Returns the backups, oldest first. Records it as damage if the last backup of a subject has vanished.
@@ -152,6 +145,7 @@ impl<'a> Repository<'a> {
 
     pub fn show(&self, backup: holdfast_backup::Backup) -> Backup {
         Backup {
+            warning: self.services.map().backup_warning(self.name, &backup.id).map(String::from),
             id: backup.id,
             target: self.name.into(),
             subject_type: if backup.owner.starts_with(VM_OWNER) {
@@ -187,7 +181,7 @@ pub(super) async fn execute(
             repository.restore(map, task, backup, volumes).await.map(|()| String::new())
         }
         BackupWork::Prune => repository.prune().await.map(|()| String::new()),
-        BackupWork::Check => Ok(json!(repository.check(map).await?).to_string()),
+        BackupWork::Check => Ok(json!(repository.check(Reading::Everything).await?).to_string()),
     }
 }
 
@@ -222,11 +216,20 @@ impl Repository<'_> {
         self.run(Operation::Prune).await
     }
 
-    /// Reads a backup back. Without `id`, takes the last backup of another subject each week. Returns `None` if the
-    /// repository is rightly empty.
+    /// Reads a backup back. Without `id`, checks all backups first, and takes the last backup of another subject
+    /// each time. Returns `None` if the repository is rightly empty.
     async fn verify(&self, map: &ClusterMap, id: Option<&str>) -> Result<Option<VerifyReport>, ApiError> {
+        let turn = map.backup_targets.get(self.name).map_or(0, |target| target.integrity.slices_read);
+        if id.is_none() {
+            self.check(match map.backup_damage(self.name) {
+                Some(damage) if damage.needs_full_read => Reading::Everything,
+                _ => Reading::Slice { number: turn, count: holdfast_cluster::CHECK_SLICES },
+            })
+            .await?;
+        }
+        let map = &*self.services.wait_for_newest_map().await;
         let recorded: Vec<&StoredBackup> = map.last_backups(self.name).map(|(_, last)| last).collect();
-        let in_turn = recorded.get((unix_seconds().0 / VERIFY_SECONDS) as usize % recorded.len().max(1));
+        let in_turn = recorded.get(turn as usize % recorded.len().max(1));
         let (id, mut all) = (id.or(in_turn.map(|last| last.id.as_str())), self.list().await?);
         all.retain(|backup| id.is_none_or(|id| id == backup.id));
         let Some(backup) = all.pop() else {
@@ -262,6 +265,10 @@ impl Repository<'_> {
         }
         if error.kind == BackupError::Differs {
             self.record_damage(&error.message, Some(backup)).await;
+        }
+        if matches!(error.kind, BackupError::Damaged | BackupError::Differs) {
+            // Find the other backups that share the damage.
+            self.check(Reading::Nothing).await?;
         }
         Err(worker::api_error(error))
     }

@@ -20,7 +20,7 @@ const MANUAL_SNAPSHOT: &str = "backup-";
 const SCHEDULED_SNAPSHOT: &str = "auto-backup-";
 
 /// Returns the identity of a subject across all clusters that share a repository.
-fn owner(map: &ClusterMap, subject: Subject) -> String {
+pub(super) fn owner(map: &ClusterMap, subject: Subject) -> String {
     match subject {
         Subject::Vm(id) => format!("{VM_OWNER}{}.{}", map.cluster, id.0),
         Subject::Volume(id) => format!("volume.{}.{}", map.cluster, id.0),
@@ -28,7 +28,7 @@ fn owner(map: &ClusterMap, subject: Subject) -> String {
 }
 
 /// Returns the time of a backup's content. The source ends with the uptime of the cluster that stored it.
-fn moment(backup: &Backup) -> Moment {
+pub(super) fn moment(backup: &Backup) -> Moment {
     let uptime = backup.source.rsplit('.').next().and_then(|text| text.parse().ok());
     Moment { date: UnixSeconds(backup.created), uptime: Uptime(uptime.unwrap_or_default()) }
 }

@@ -40,7 +40,7 @@ pub fn run() -> io::Result<()> {
         Job::FindZeros { export, segment, extents } => {
             find_zeros(&export, segment, &extents).map(|found| json!(found)).map_err(volume_error)
         }
-        Job::Repository(target, operation) => repository::run(&target, operation),
+        Job::Repository(target, operation, bad_packs) => repository::run(&target, operation, &bad_packs),
     };
     send(&Report::Done(done))
 }

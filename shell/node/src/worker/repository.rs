@@ -3,8 +3,9 @@
 use super::nbd::Nbd;
 use super::{report_progress, volume_error};
 use holdfast_backup::{DiskReader, DiskWriter, Error, NewBackup, NewDisk, Repository, Target};
-use holdfast_control::worker::{Operation, Source, SourceDisk};
+use holdfast_control::worker::{Ended, Operation, Source, SourceDisk};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
@@ -47,7 +48,11 @@ impl DiskWriter for Nbd {
     }
 }
 
-pub(super) fn run(target: &Target, operation: Operation) -> Result<Value, Error> {
+pub(super) fn run(
+    target: &Target,
+    operation: Operation,
+    bad_packs: &BTreeSet<String>,
+) -> Result<Value, Error> {
     let mut repository = match operation {
         Operation::Connect { is_new: true } => Repository::create(target)?,
         _ => Repository::open(target)?,
@@ -55,8 +60,10 @@ pub(super) fn run(target: &Target, operation: Operation) -> Result<Value, Error>
     if let Some(bytes) = std::env::var(CHECKPOINT_BYTES).ok().and_then(|text| text.parse().ok()) {
         repository.settings.checkpoint_bytes = bytes;
     }
-    let result = execute(&repository, operation)?;
-    Ok(json!((result, repository.bypassed_damage().map(|damage| &damage.message))))
+    repository.bad_packs.extend(bad_packs);
+    let result = execute(&repository, operation);
+    let bypassed = repository.bypassed_damage().map(|damage| damage.message.clone());
+    Ok(json!(Ended { result, bypassed, bad_packs: &repository.bad_packs.ids() - bad_packs }))
 }
 
 fn execute(repository: &Repository, operation: Operation) -> Result<Value, Error> {
@@ -85,7 +92,7 @@ fn execute(repository: &Repository, operation: Operation) -> Result<Value, Error
         }
         Operation::Forget { backups } => repository.forget(&backups)?,
         Operation::Prune => repository.prune()?,
-        Operation::Check => return Ok(json!(repository.check(report_progress)?)),
+        Operation::Check(reading) => return Ok(json!(repository.check(reading, report_progress)?)),
     }
     Ok(Value::Null)
 }

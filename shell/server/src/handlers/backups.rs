@@ -235,7 +235,7 @@ impl Context {
             return Err(ApiError::not_found(ObjectType::Backup, &backup)
                 .see(format!("/v1/backup-targets/{target}/backups")));
         }
-        // The weekly verification must not miss a backup that was deleted on purpose.
+        // The daily check must not miss a backup that was deleted on purpose.
         self.propose(Command::Backup(BackupCommand::Forget { backup: backup.clone() })).await?;
         repository.ask::<()>(Operation::Forget { backups: vec![backup.clone()] }).await?;
         self.audit(BackupAction::Deleted { backup, target });

@@ -1,0 +1,272 @@
+//! Compares the index with the packs that exist (docs/decisions/0085).
+//!
+//! A pack is *sound* if it is listed with the size that the index gives, and is not known to have wrong content. Backups
+//! and checks use an index of the sound packs only. A backup therefore stores the chunks of the others again, and needs
+//! to delete nothing for that.
+
+mod view;
+mod walk;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use rustic_core::repofile::{IndexFile, IndexPack};
+use rustic_core::{FileType, Id, TreeId};
+
+use crate::error::{ErrorKind, Result};
+use crate::repository::Indexed;
+use crate::storage::file_name;
+use crate::{Repository, layout};
+use view::{IndexFiles, Sizes};
+pub(crate) use walk::State;
+use walk::Walk;
+
+/// The packs that are known to have wrong content. Only reading shows that, so the caller keeps them between jobs.
+#[derive(Debug, Default)]
+pub struct BadPacks(Mutex<BTreeSet<Id>>);
+
+impl BadPacks {
+    /// Adds the packs that earlier jobs have found. Text that is no ID is ignored.
+    pub fn extend(&self, ids: &BTreeSet<String>) {
+        self.lock().extend(ids.iter().filter_map(|id| id.parse::<Id>().ok()));
+    }
+
+    /// Returns the IDs as text.
+    pub fn ids(&self) -> BTreeSet<String> {
+        self.lock().iter().map(|id| id.to_hex().to_string()).collect()
+    }
+
+    pub(crate) fn insert(&self, id: Id) {
+        self.lock().insert(id);
+    }
+
+    pub(crate) fn contains(&self, id: &Id) -> bool {
+        self.lock().contains(id)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeSet<Id>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// An intact index file.
+struct Listing {
+    content: Bytes,
+    offered: Sizes,
+    /// The packs that a pruning has marked as unused.
+    marked: Sizes,
+}
+
+impl Listing {
+    fn packs(&self) -> impl Iterator<Item = (Id, u32)> {
+        self.offered.iter().chain(&self.marked).map(|(id, size)| (*id, *size))
+    }
+}
+
+/// The index files and the packs of a repository.
+pub(crate) struct Survey<'a> {
+    repository: &'a Repository,
+    /// Receiver of a sign of life after each file.
+    tick: &'a dyn Fn(),
+    listings: BTreeMap<Id, Listing>,
+    bad_listings: BTreeSet<Id>,
+    packs: Sizes,
+}
+
+impl<'a> Survey<'a> {
+    /// Takes a survey. It covers the snapshots that were listed before.
+    pub(crate) fn new(repository: &'a Repository, tick: &'a dyn Fn()) -> Result<Self> {
+        let (listings, bad_listings, packs) = Default::default();
+        let mut survey = Self { repository, tick, listings, bad_listings, packs };
+        survey.refresh().map(|()| survey)
+    }
+
+    /// Lists all files again, and reads the new index files.
+    pub(crate) fn refresh(&mut self) -> Result<()> {
+        let files = &self.repository.storage.files;
+        self.bad_listings.clear();
+        // A pruning may replace a file meanwhile. The next list then has its successor.
+        let mut has_failed = true;
+        while has_failed {
+            let listed: Sizes = files.list(FileType::Index)?.into_iter().collect();
+            self.listings.retain(|id, old| listed.get(id) == Some(&(old.content.len() as u32)));
+            self.bad_listings.retain(|id| listed.contains_key(id));
+            let is_new = |id: &Id| !self.listings.contains_key(id) && !self.bad_listings.contains(id);
+            let new: Vec<Id> = listed.into_keys().filter(is_new).collect();
+            self.load(&new)?;
+            let before = self.bad_listings.len();
+            self.bad_listings.extend(new.into_iter().filter(|id| !self.listings.contains_key(id)));
+            has_failed = self.bad_listings.len() > before;
+        }
+        // A pack is written before its index file, so the packs are listed last.
+        self.packs = files.list(FileType::Pack)?.into_iter().collect();
+        Ok(())
+    }
+
+    /// Adds those of the index files that are intact.
+    fn load(&mut self, ids: &[Id]) -> Result<()> {
+        /// Number of files that are fetched at the same time, to hide the latency of a remote repository.
+        const PARALLEL_FILES: usize = 16;
+        let (files, mut fetched) = (&self.repository.storage.files, IndexFiles::new());
+        for batch in ids.chunks(PARALLEL_FILES) {
+            let read = |id| files.read(FileType::Index, id, None);
+            let results: Vec<_> = std::thread::scope(|scope| {
+                let reads: Vec<_> = batch.iter().map(|id| scope.spawn(move || read(id))).collect();
+                reads.into_iter().map(|read| read.join().ok()?.ok()).collect()
+            });
+            for (id, mut content) in batch.iter().zip(results) {
+                // The file is at fault only if the storage answers otherwise.
+                if content.is_none() && files.list(FileType::Index)?.iter().any(|(other, _)| other == id) {
+                    content = read(id).ok();
+                }
+                fetched.extend(content.filter(|content| layout::hash(content) == *id).map(|c| (*id, c)));
+            }
+            (self.tick)();
+        }
+        let opened = view::open(self.repository, fetched.clone())?;
+        // Pruning records an unknown pack without its chunks, and perhaps while it is still growing.
+        let sizes = |packs: &[IndexPack]| {
+            packs
+                .iter()
+                .filter(|pack| !pack.blobs.is_empty())
+                .map(|pack| (*pack.id, pack.pack_size()))
+                .collect()
+        };
+        for (id, content) in fetched {
+            if let Ok(file) = opened.get_file::<IndexFile>(&id.into()) {
+                let (offered, marked) = (sizes(&file.packs), sizes(&file.packs_to_delete));
+                self.listings.insert(id, Listing { content, offered, marked });
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns an index of the sound packs.
+    pub(crate) fn index(&self) -> Result<Indexed> {
+        let mut files = IndexFiles::new();
+        for (id, listing) in &self.listings {
+            files.extend(self.corrected(*id, listing)?);
+        }
+        self.indexed(files)
+    }
+
+    /// Returns the state of each root, and an index of the sound packs.
+    ///
+    /// A needed pack that the index has lost, or has marked as unused, gets a new index file in the target.
+    pub(crate) fn examine(&mut self, roots: &[TreeId]) -> Result<(Vec<State>, Indexed)> {
+        let mut tried = BTreeSet::new();
+        loop {
+            let (known, index) = (self.repository.bad_packs.lock().len(), self.index()?);
+            let (states, _) = Walk::new(self.repository, &index, None).run(roots, self.tick)?;
+            let lacking = roots.iter().zip(&states).filter(|(_, state)| **state != State::Complete);
+            let lacking: Vec<TreeId> = lacking.map(|(root, _)| *root).collect();
+            let has_recovered = !lacking.is_empty() && self.recover(&index, &lacking, &mut tried)?;
+            if !has_recovered && self.repository.bad_packs.lock().len() == known {
+                return Ok((states, index));
+            }
+        }
+    }
+
+    /// Indexes the packs that `roots` need, except those that were `tried`. Returns true if the index has grown.
+    fn recover(&mut self, index: &Indexed, roots: &[TreeId], tried: &mut BTreeSet<Id>) -> Result<bool> {
+        let offered: BTreeSet<&Id> = self.listings.values().flat_map(|file| file.offered.keys()).collect();
+        let mut spares = self.packs.clone();
+        spares.retain(|id, _| {
+            !offered.contains(id) && !tried.contains(id) && !self.repository.bad_packs.contains(id)
+        });
+        if spares.is_empty() {
+            return Ok(false);
+        }
+        let spare = self.indexed(view::reindex(self.repository, IndexFiles::new(), spares.clone())?)?;
+        let (_, needed) = Walk::new(self.repository, index, Some(&spare)).run(roots, self.tick)?;
+        needed.iter().try_for_each(|id| self.read_pack(id))?;
+        spares.retain(|id, _| needed.contains(id) && !self.repository.bad_packs.contains(id));
+        tried.extend(needed);
+        // The snapshots stay incomplete if the target takes no file. The findings must still be reported.
+        if spares.is_empty() || self.save(view::reindex(self.repository, IndexFiles::new(), spares)?).is_err()
+        {
+            return Ok(false);
+        }
+        self.refresh().map(|()| true)
+    }
+
+    /// Returns the indexed packs that have the right size.
+    pub(crate) fn present_packs(&self) -> Sizes {
+        let indexed = self.listings.values().flat_map(Listing::packs);
+        indexed.filter(|(id, size)| self.packs.get(id) == Some(size)).collect()
+    }
+
+    /// Forgets the bad packs that are gone, and reads the others again, because a good copy may have been put back.
+    pub(crate) fn review_bad_packs(&self) -> Result<()> {
+        self.repository.bad_packs.lock().retain(|id| self.packs.contains_key(id));
+        let bad = self.repository.bad_packs.lock().clone();
+        bad.iter().try_for_each(|id| self.read_pack(id))
+    }
+
+    /// Compares a pack with its name, which is its hash, and records the result.
+    pub(crate) fn read_pack(&self, id: &Id) -> Result<()> {
+        match unless_damaged(self.repository.storage.read(FileType::Pack, id, None))? {
+            Some(content) if layout::hash(&content) == *id => _ = self.repository.bad_packs.lock().remove(id),
+            _ => self.repository.bad_packs.insert(*id),
+        }
+        (self.tick)();
+        Ok(())
+    }
+
+    /// Returns the paths of the wrong index files, and of the packs that are not sound.
+    pub(crate) fn damaged_files(&self) -> Vec<String> {
+        let packs =
+            self.unsound_packs().into_iter().map(|id| format!("data/{0:.2}/{0}", id.to_hex().as_str()));
+        self.bad_listings.iter().map(|id| file_name(FileType::Index, id)).chain(packs).collect()
+    }
+
+    /// Deletes the damaged files, and corrects the index in the target. No snapshot may need them.
+    pub(crate) fn discard_damaged_files(self) -> Result<()> {
+        let files = &self.repository.storage.files;
+        for (id, listing) in self.listings.iter().filter(|(_, listing)| !self.is_correct(listing)) {
+            self.save(self.corrected(*id, listing)?)?;
+            files.remove(FileType::Index, id)?;
+        }
+        self.bad_listings.iter().try_for_each(|id| files.remove(FileType::Index, id))?;
+        self.unsound_packs().iter().try_for_each(|id| files.remove(FileType::Pack, id))
+    }
+
+    fn unsound_packs(&self) -> BTreeSet<Id> {
+        let indexed = self.listings.values().flat_map(Listing::packs);
+        let bad = self.repository.bad_packs.lock().clone();
+        indexed.filter(|pack| !self.is_sound(pack)).map(|(id, _)| id).chain(bad).collect()
+    }
+
+    fn is_sound(&self, (id, size): &(Id, u32)) -> bool {
+        self.packs.get(id) == Some(size) && !self.repository.bad_packs.contains(id)
+    }
+
+    fn is_correct(&self, listing: &Listing) -> bool {
+        listing.packs().all(|pack| self.is_sound(&pack))
+    }
+
+    /// Returns an index file without the packs that are not sound.
+    fn corrected(&self, id: Id, listing: &Listing) -> Result<IndexFiles> {
+        let file = IndexFiles::from([(id, listing.content.clone())]);
+        if self.is_correct(listing) {
+            return Ok(file);
+        }
+        view::reindex(self.repository, file, listing.packs().filter(|pack| self.is_sound(pack)).collect())
+    }
+
+    fn indexed(&self, files: IndexFiles) -> Result<Indexed> {
+        self.repository.explain(view::open(self.repository, files)?.to_indexed())
+    }
+
+    fn save(&self, index: IndexFiles) -> Result<()> {
+        index
+            .into_iter()
+            .try_for_each(|(id, file)| self.repository.storage.files.write(FileType::Index, &id, &[file]))
+    }
+}
+
+/// Turns damage into `None`. Other errors remain.
+fn unless_damaged<T>(result: Result<T>) -> Result<Option<T>> {
+    result.map(Some).or_else(|error| if error.kind == ErrorKind::Damaged { Ok(None) } else { Err(error) })
+}
