@@ -69,6 +69,9 @@ Development:
     --minutes N      time for each target (default: 20)
   stalls           measure how long I/O and VMs stall after failures, and check that against the goals
   snapshots        test snapshots, clones and backups under faults, and measure their cost (over 10 minutes)
+  backups          damage a backup target at random, and restore every backup that has no warning
+    --histories N    number of histories (default: 200)
+    --seed N         seed of the first one (default: 1)
   disasters        test how VMs survive host, disk and network failures (about 15 minutes)
   scale [HOSTS]    measure the control plane's work for clusters of 5 to HOSTS hosts (default: 100; about 8 minutes)
   soak             test that no running node is declared dead, with many daemons and killed leaders
@@ -949,6 +952,22 @@ upgrade() {
         --no-capture -E 'test(/^upgrade::/)'
 }
 
+backups() {
+    export HOLDFAST_BACKUP_HISTORIES=200 HOLDFAST_BACKUP_SEED=1
+    while [ $# -gt 0 ]; do
+        case $1 in
+        --histories) HOLDFAST_BACKUP_HISTORIES=${2:-} ;;
+        --seed) HOLDFAST_BACKUP_SEED=${2:-} ;;
+        *) bad "backups does not take '$1'; ./x help shows what it takes" ;;
+        esac
+        [[ ${2:-} =~ ^[1-9][0-9]{0,5}$ ]] || bad "$1 takes 1 to 999999"
+        shift 2
+    done
+    build_tests
+    # The test runs without nextest, whose time limits are too short for it.
+    cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test backups -- --nocapture histories::
+}
+
 soak() {
     export HOLDFAST_SOAK_NODES=20 HOLDFAST_SOAK_MINUTES=60
     while [ $# -gt 0 ]; do
@@ -1054,7 +1073,7 @@ fuzz() {
 verb=${1:-help}
 [ $# = 0 ] || shift
 case $verb in
-up | down | clean | status | lint | bench | sim | stalls | snapshots | scale | soak | disasters | alarms | networks | guard | console | upgrade) "$verb" "$@" ;;
+up | down | clean | status | lint | bench | sim | stalls | snapshots | backups | scale | soak | disasters | alarms | networks | guard | console | upgrade) "$verb" "$@" ;;
 fuzz | incident) "$verb" "$@" ;;
 package) make_package "$@" ;;
 holdfast) run_holdfast "$@" ;;

@@ -380,6 +380,11 @@ impl Cluster {
         Some(command::parse_json(arguments, &said))
     }
 
+    /// Sends a request without a body to a node's API, and returns the answer if it succeeds.
+    pub fn request(&self, n: usize, method: &str, path: &str) -> Option<Value> {
+        socket::request(self.dir(n), method, path, "")
+    }
+
     /// Sends a POST request to a node's API, and returns the answer if it succeeds.
     pub fn post(&self, n: usize, path: &str, body: &Value) -> Option<Value> {
         socket::request(self.dir(n), "POST", path, &body.to_string())

@@ -1,3 +1,4 @@
 //! Tests of backups, with real daemons and real targets.
 
 mod basics;
+mod histories;
