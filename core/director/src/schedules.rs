@@ -40,8 +40,8 @@ pub fn due_backup_job(map: &ClusterMap, node: NodeId, now: UnixSeconds) -> Optio
         let job = |work| BackupJob { target: name.clone(), work };
         let first = after(target.created, HOUR_SECONDS, now);
         if target.is_used {
-            // New damage is located at once. A check that leaves damage has failed.
-            let pause = if target.damage.is_some() { 0 } else { VERIFY_SECONDS };
+            // New damage is located soon. A check that leaves damage has failed.
+            let pause = if target.damage.is_some() { RETRY_SECONDS } else { VERIFY_SECONDS };
             let verify = next(target.verified.as_deref(), now, pause, 6 * HOUR_SECONDS).max(first);
             all.push((verify, job(BackupWork::Verify { backup: None })));
             if target.damage.is_none() {

@@ -206,7 +206,10 @@ impl<'a> Chunks<'a> {
             if let Some(data) = self.decode(id, place, &self.fetch(&pack, place.offset, place.length)?) {
                 return Ok(Some(data));
             }
-            if self.index.read().unwrap_or_else(PoisonError::into_inner).offered.contains(&pack) {
+            if self.index.read().unwrap_or_else(PoisonError::into_inner).offered.contains(&pack)
+                && !self.repository.bad_packs.contains(&pack)
+            {
+                self.repository.bad_packs.insert(pack);
                 self.note(format!("the file {} is wrong", file_name(FileType::Pack, &pack)));
             }
         }
@@ -239,14 +242,11 @@ impl<'a> Chunks<'a> {
         // Another host may have replaced the file meanwhile.
         let read = self.unless_away(self.repository.storage.files.read(FileType::Index, id, None))?;
         let Some(stored) = read else { return Ok(None) };
-        let file = self.decrypt(&stored).and_then(|plain| match plain.split_first()? {
+        // A wrong file is left to the check. An append-only target keeps it, and must not count as damaged for ever.
+        Ok(self.decrypt(&stored).and_then(|plain| match plain.split_first()? {
             (&COMPRESSED_FILE, rest) => serde_json::from_slice(&zstd::decode_all(rest).ok()?).ok(),
             _ => serde_json::from_slice(&plain).ok(),
-        });
-        if file.is_none() {
-            self.note(format!("the file {} is wrong", file_name(FileType::Index, id)));
-        }
-        Ok(file)
+        }))
     }
 
     /// Returns the chunks that a pack lists at its end.

@@ -2,12 +2,12 @@
 //!
 //! A part that is missing or has a wrong length is an error, and never reads as zeros.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use std::sync::Arc;
 
+use rustic_core::TreeId;
 use rustic_core::repofile::{BlobType, Node};
-use rustic_core::{Id, TreeId};
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::{self, ManifestFile, PART_BYTES};
@@ -101,11 +101,7 @@ impl Repository {
     }
 }
 
-impl<'a> Trees<'a> {
-    pub(crate) fn new(repository: &'a Repository) -> Result<Self> {
-        Ok(Self { repository, index: repository.indexed()? })
-    }
-
+impl Trees<'_> {
     /// Returns the entries of a snapshot's top folder.
     pub(crate) fn top(&self, root: TreeId, name: &str) -> Result<Entries> {
         self.folder(&self.entries(root)?, name)
@@ -125,32 +121,6 @@ impl<'a> Trees<'a> {
         let node = entry(top, layout::MANIFEST)?;
         let data = self.file(node, node.meta.size.min(layout::MANIFEST_BYTES_MAX))?;
         parse_manifest(&data)
-    }
-
-    /// Checks that the index has every chunk of a backup, and that none is in one of the `bad_packs`.
-    pub(crate) fn check_chunks(
-        &self,
-        top: &Entries,
-        manifest: &Manifest,
-        bad_packs: &BTreeSet<Id>,
-    ) -> Result<()> {
-        let check = |node: &Node| {
-            node.content.iter().flatten().try_for_each(|id| {
-                let pack = self.repository.explain(self.index.get_index_entry(id))?.pack;
-                match bad_packs.contains(&*pack) {
-                    true => Err(Error::damaged(format!("chunk {id} is in the damaged pack {pack}"))),
-                    false => Ok(()),
-                }
-            })
-        };
-        top.values().try_for_each(check)?;
-        for (index, disk) in manifest.disks.iter().enumerate() {
-            let groups = self.folder(top, &layout::disk_name(index))?;
-            for group in 0..layout::group_count(disk.size) {
-                self.folder(&groups, &layout::group_name(group))?.values().try_for_each(check)?;
-            }
-        }
-        Ok(())
     }
 
     /// Returns the content of a file, which must have the given length.

@@ -10,8 +10,8 @@ use std::time::Duration;
 use rustic_core::jiff::{Span, Timestamp};
 use rustic_core::repofile::{Chunker, SnapshotFile, SnapshotId};
 use rustic_core::{
-    ConfigOptions, Credentials, FileType, Id, IndexedFullStatus, KeyOptions, LimitOption, OpenStatus,
-    PruneOptions, RepositoryBackends, RepositoryOptions, RusticResult,
+    ConfigOptions, Credentials, FileType, Id, IndexedFullStatus, KeyOptions, OpenStatus, PruneOptions,
+    RepositoryBackends, RepositoryOptions, RusticResult,
 };
 
 use crate::error::{Error, ErrorKind, Result};
@@ -25,8 +25,6 @@ use crate::{Backup, layout};
 const CHUNK_SIZE: &str = "1MiB";
 /// Limit for a pack file, because a backup holds several of them in memory.
 const PACK_SIZE_MAX: &str = "64MiB";
-/// Attempts to load the index, whose files another host may be replacing.
-const INDEX_ATTEMPTS: usize = 3;
 const CENTURY_SECONDS: u64 = 100 * 365 * 24 * 3600;
 
 pub(crate) type Indexed = rustic_core::Repository<IndexedFullStatus>;
@@ -192,11 +190,6 @@ impl Repository {
         })
     }
 
-    /// Returns marked data to the index if a backup uses it. It deletes no data.
-    pub(crate) fn recover_marked_data(&self) -> Result<()> {
-        self.run_prune(CENTURY_SECONDS, PruneOptions::default().max_repack(LimitOption::Percentage(0)))
-    }
-
     fn run_prune(&self, keep_seconds: u64, options: PruneOptions) -> Result<()> {
         let keep = Span::new().seconds(keep_seconds.min(CENTURY_SECONDS) as i64);
         let options = options.keep_pack(keep).keep_delete(keep);
@@ -249,11 +242,6 @@ impl Repository {
 
     pub(crate) fn opened(&self) -> Result<rustic_core::Repository<OpenStatus>> {
         self.explain(closed(&self.storage).and_then(|closed| closed.open(&self.key)))
-    }
-
-    pub(crate) fn indexed(&self) -> Result<Indexed> {
-        let load = || self.explain(self.opened()?.to_indexed());
-        (1..INDEX_ATTEMPTS).fold(load(), |result, _| result.or_else(|_| load()))
     }
 
     pub(crate) fn explain<T>(&self, result: RusticResult<T>) -> Result<T> {

@@ -121,9 +121,9 @@ pub enum BackupWork {
 }
 
 impl BackupWork {
-    /// Returns true if the job may mark data as unused. Jobs that read do so while they recover marked data.
+    /// Returns true if the job may mark data as unused.
     pub(crate) fn may_mark(&self) -> bool {
-        !matches!(self, Self::Store { .. })
+        matches!(self, Self::Prune)
     }
 }
 
