@@ -122,8 +122,8 @@ impl<'a> History<'a> {
     }
 
     fn damage(&mut self) {
-        let files =
-            files_in(&self.folder.join(["data", "data", "data", "index", "snapshots"][self.below(5)]));
+        let kind = ["data", "data", "data", "index", "snapshots"][self.below(5)];
+        let files = files_in(&self.folder.join(kind));
         let (file, how, place) = (self.below(files.len()), self.below(3), self.below(1 << 30));
         let Some(file) = files.get(file) else { return };
         let mut bytes = fs::read(file).expect("the file");
