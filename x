@@ -667,6 +667,15 @@ install_nextest() {
     cargo nextest show-config version >/dev/null 2>&1 || install_cargo_tool cargo-nextest $NEXTEST_VERSION
 }
 
+# Provides the S3 server for the tests of backups. Debian has none. Without it, that test is listed as skipped.
+install_s3_server() {
+    local at; at=$(target_dir)/seaweedfs
+    PATH=$PATH:$at/bin
+    if command -v weed >/dev/null || ! command -v micromamba >/dev/null; then return 0; fi
+    say "Installing SeaweedFS"
+    micromamba create -q -y -p "$at" --override-channels -c conda-forge seaweedfs >/dev/null || say "SeaweedFS could not be installed"
+}
+
 # Skips advisories, so that linting needs no network.
 deny() {
     say "dependencies (licences, bans, sources)"
@@ -690,6 +699,7 @@ build_tests() {
     if [ -n "$(apt-cache madison libvirt-common)" ]; then install_packages libvirt-common; else install_packages libvirt0; fi
     install_toolchain
     install_nextest
+    install_s3_server
     check_format
     build_and_lint
     # shellcheck disable=SC2086 # a list of words

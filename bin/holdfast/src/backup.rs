@@ -108,6 +108,7 @@ A restored virtual machine gets new MAC addresses, a new UUID and a new cloud-in
         #[command(flatten)]
         target: TargetOption,
     },
+    Prune(target::Prune),
     /// Delete a backup; its space is freed within two days
     #[command(after_help = "Examples:
   holdfast backup rm 4f2a9c1e")]
@@ -264,6 +265,7 @@ impl Backup {
                 context.block_on(check(client, target, accept_loss, json))
             }
             Backup::Verify { backup, target, .. } => context.block_on(verify(client, backup, target, json)),
+            Backup::Prune(prune) => prune.run(context),
             Backup::Rm { id, yes, target } => context.block_on(async {
                 let backup = target.find(client, &id, false).await?;
                 require_confirmation(yes, &backup.name, &format!("{} will be deleted.", describe(&backup)))?;

@@ -271,6 +271,11 @@ codes! {
         impact: "The backups of this target may be impossible to restore.",
         advice: "remove the cause, then run `holdfast backup verify`",
     }
+    BackupPruneFailed = "backup-prune-failed", Warning after 0 s {
+        title: "A backup target could not be pruned",
+        impact: "Deleted backups keep their space, so the target fills up.",
+        advice: "remove the cause, then run `holdfast backup prune`; add --now if the target is full",
+    }
     // Wait longer than a daemon restart takes, so that a restart raises no alarm.
     VmUnresponsive = "vm-unresponsive", Critical after 20 s {
         title: "The QEMU of a virtual machine does not answer",

@@ -44,7 +44,7 @@ pub fn due_backup_job(map: &ClusterMap, node: NodeId, now: UnixSeconds) -> Optio
             let pause = if target.damage.is_some() { RETRY_SECONDS } else { VERIFY_SECONDS };
             let verify = next(target.verified.as_deref(), now, pause, 6 * HOUR_SECONDS).max(first);
             all.push((verify, job(BackupWork::Verify { backup: None })));
-            if target.damage.is_none() {
+            if target.damage.is_none() && !target.is_append_only {
                 let prune = next(target.pruned.as_deref(), now, PRUNE_SECONDS, 6 * HOUR_SECONDS).max(first);
                 all.push((prune, job(BackupWork::Prune)));
             }

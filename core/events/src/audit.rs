@@ -189,6 +189,8 @@ impl SnapshotAction {
 #[derive(Clone, Debug)]
 pub enum BackupAction {
     TargetAdded { name: String, location: String },
+    TargetChanged { name: String, location: String },
+    Pruning { task: u64, work: String },
     TargetRemoved { name: String },
     Requested { of: Object, task: u64, work: String },
     Restoring { to: Object, task: u64, work: String },
@@ -203,6 +205,10 @@ impl BackupAction {
             Self::TargetAdded { name, location } => {
                 info("backup-target-added", format!("backup target {name} added at {location}"))
             }
+            Self::TargetChanged { name, location } => {
+                info("backup-target-changed", format!("backup target {name} at {location} changed"))
+            }
+            Self::Pruning { task, work } => info("backup-pruning", format!("task {task} requested: {work}")),
             Self::TargetRemoved { name } => {
                 info("backup-target-removed", format!("backup target {name} removed"))
             }

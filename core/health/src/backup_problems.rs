@@ -34,6 +34,7 @@ pub(crate) fn check_backups(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> 
         }
     }
     found.extend(check_targets(map));
+    found.extend(check_pruning(map));
     found
 }
 
@@ -57,4 +58,13 @@ fn check_targets(map: &ClusterMap) -> Option<Problem> {
         ));
     }
     (!all.is_empty()).then_some(problem)
+}
+
+/// Returns one problem for all targets whose last pruning failed. Damage has its own alarm.
+fn check_pruning(map: &ClusterMap) -> Option<Problem> {
+    let pruned = map.backup_targets.iter().filter(|(_, its)| its.damage.is_none() && !its.is_append_only);
+    let failed = pruned.filter_map(|(name, its)| Some((name, its.pruned.as_ref()?.error.as_ref()?)));
+    let all: Vec<String> =
+        failed.map(|(name, error)| format!("the pruning of backup target {name} failed: {error}")).collect();
+    (!all.is_empty()).then(|| Problem::new(Code::BackupPruneFailed, Subject::cluster(), all.join("; ")))
 }

@@ -13,8 +13,14 @@ use std::collections::BTreeMap;
 pub struct BackupTarget {
     /// Target name.
     pub name: String,
-    /// A folder, or an address that starts with `s3:` or `sftp:`.
+    /// A folder, or an address that starts with `s3:`, `rest:` or `sftp:`.
     pub location: String,
+    /// True if the cluster deletes nothing there.
+    pub append_only: bool,
+    /// Bandwidth limit for each job except a restore; null if there is none.
+    pub bytes_per_second: Option<u64>,
+    /// Size of the repository after the last backup or pruning; null if it was never measured.
+    pub used_bytes: Option<u64>,
     /// ID of the repository. Another repository at the location is refused.
     pub repository: String,
     /// The last attempt to check all backups; null if there was none.
@@ -40,7 +46,8 @@ pub struct BackupAttempt {
 pub struct AddBackupTarget {
     /// Target name: 1 to 63 characters from a-z, 0-9 and inner hyphens.
     pub name: String,
-    /// `/FOLDER`, `s3:https://HOST/BUCKET[/PATH]` or `sftp:USER@HOST[:PORT]:/PATH`. Every node must reach it.
+    /// `/FOLDER`, `s3:https://HOST/BUCKET[/PATH]`, `rest:https://HOST[/PATH]` or `sftp:USER@HOST[:PORT]:/PATH`.
+    /// Every node must reach it.
     pub location: String,
     /// The password of an existing repository. If omitted, a repository with a random password is created.
     #[serde(default)]
@@ -49,9 +56,59 @@ pub struct AddBackupTarget {
     #[serde(default)]
     pub create: bool,
     /// For S3: `access-key`, `secret-key` and optionally `region`. For SFTP: `key-file` and `known-hosts-file`, as
-    /// paths on every node.
+    /// paths on every node. For a REST server: optionally `rest-user` and `rest-password`.
     #[serde(default)]
     pub credentials: BTreeMap<String, String>,
+    /// True if the cluster must delete nothing there. Only the server can enforce that against an intruder.
+    #[serde(default)]
+    pub append_only: bool,
+    /// Bandwidth limit for each job except a restore. 0 means none.
+    #[serde(default)]
+    pub bytes_per_second: Option<u64>,
+    /// Unit of deduplication in a new repository: a power of two from 64 KiB to 4 MiB. Defaults to 1 MiB.
+    #[serde(default)]
+    pub chunk_bytes: Option<u64>,
+}
+
+/// A request to change a backup target. Omitted fields keep their values.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ChangeBackupTarget {
+    /// Another location of the same repository. It gets none of the old credentials.
+    pub location: Option<String>,
+    /// Another password that opens the repository.
+    pub password: Option<String>,
+    /// The credentials to replace. An empty value removes one.
+    pub credentials: BTreeMap<String, String>,
+    /// True if the cluster must delete nothing there.
+    pub append_only: Option<bool>,
+    /// Bandwidth limit for each job except a restore. 0 removes it.
+    pub bytes_per_second: Option<u64>,
+}
+
+/// A changed backup target.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ChangedBackupTarget {
+    /// The target.
+    #[serde(flatten)]
+    pub target: BackupTarget,
+    /// The nodes that could not open the repository, by name, each with the reason.
+    pub failed_nodes: BTreeMap<String, String>,
+}
+
+/// A request to free the unused data of a backup target.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct PruneBackupTarget {
+    /// True to delete it at once, with the progress of interrupted backups. No other job may use the target.
+    pub now: bool,
+}
+
+/// The result of a task that has pruned a backup target.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PruneReport {
+    /// Size of the repository afterwards.
+    pub used_bytes: u64,
 }
 
 /// A new backup target.
@@ -64,6 +121,8 @@ pub struct NewBackupTarget {
     pub created: bool,
     /// Number of backups in the repository.
     pub backups: u64,
+    /// The nodes that could not open the repository, by name, each with the reason.
+    pub failed_nodes: BTreeMap<String, String>,
     /// The generated password, which is never shown again. Nothing can be restored without it.
     pub password: Option<String>,
 }
@@ -196,6 +255,18 @@ pub const ADD_BACKUP_TARGET: Endpoint<(), Empty, AddBackupTarget, NewBackupTarge
     "Add a backup target, and create or open its repository",
 )
 .returns_secret();
+pub const CHANGE_BACKUP_TARGET: Endpoint<String, Empty, ChangeBackupTarget, ChangedBackupTarget> =
+    Endpoint::patch(
+        "/v1/backup-targets/{target}",
+        Role::Admin,
+        "Change a backup target, and open it from every node",
+    );
+pub const PRUNE_BACKUP_TARGET: Endpoint<String, Empty, PruneBackupTarget, Task> = Endpoint::post(
+    "/v1/backup-targets/{target}/prune",
+    Role::Admin,
+    "Apply the retention and free unused data; the result of the task is a PruneReport",
+)
+.starts_task();
 pub const REMOVE_BACKUP_TARGET: Endpoint<String, Empty, Empty, Empty> = Endpoint::delete(
     "/v1/backup-targets/{target}",
     Role::Admin,

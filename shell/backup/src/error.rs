@@ -17,6 +17,8 @@ pub enum ErrorKind {
     /// The location has another repository than the expected one.
     WrongRepository,
     WrongPassword,
+    /// Another program has locked the repository, or has removed this job's lock.
+    Locked,
     /// The repository has no backup with this ID.
     NoBackup,
     /// The repository's storage failed, is full or is unreachable.

@@ -16,18 +16,18 @@ use rustic_core::{ALL_FILE_TYPES, FileType, Id};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::storage::{Files, file_name};
+use crate::transport::{Kind, Transport};
 
 const FOLDER_MODE: u32 = 0o700;
 
 pub(crate) struct Folder(pub(crate) PathBuf);
 
 impl Folder {
-    fn path(&self, kind: FileType, id: &Id) -> PathBuf {
+    fn path(&self, kind: Kind, id: &Id) -> PathBuf {
         let hex = id.to_hex();
         match kind {
-            FileType::Pack => self.0.join(kind.dirname()).join(&hex[..2]).join(hex),
-            _ => self.0.join(file_name(kind, id)),
+            Kind::PACK => self.0.join(kind.dirname()).join(&hex[..2]).join(hex),
+            _ => self.0.join(kind.file_name(id)),
         }
     }
 
@@ -50,7 +50,7 @@ impl Folder {
     }
 }
 
-impl Files for Folder {
+impl Transport for Folder {
     fn create(&self) -> Result<()> {
         let create = || {
             for name in ALL_FILE_TYPES.map(FileType::dirname).into_iter().chain(["locks"]) {
@@ -61,22 +61,18 @@ impl Files for Folder {
         create().map_err(|cause| failure("create", &self.0, &cause))
     }
 
-    fn list(&self, kind: FileType) -> Result<Vec<(Id, u32)>> {
+    fn list(&self, kind: Kind) -> Result<Vec<(Id, u32)>> {
         let path = self.0.join(kind.dirname());
         let mut found = Vec::new();
         let result = match kind {
-            FileType::Config => {
-                fs::metadata(&path).map(|file| found.push((Id::default(), file.len() as u32)))
-            }
-            _ => list_into(&path, kind == FileType::Pack, &mut found),
+            Kind::CONFIG => fs::metadata(&path).map(|file| found.push((Id::default(), file.len() as u32))),
+            _ => list_into(&path, kind == Kind::PACK, &mut found),
         };
-        // These two are listed to find out whether a repository exists.
-        let result =
-            if matches!(kind, FileType::Config | FileType::Key) { ignore_missing(result) } else { result };
+        let result = if kind.may_be_missing() { ignore_missing(result) } else { result };
         result.map(|()| found).map_err(|cause| failure("list", &path, &cause))
     }
 
-    fn read(&self, kind: FileType, id: &Id, range: Option<(u32, u32)>) -> Result<Bytes> {
+    fn read(&self, kind: Kind, id: &Id, range: Option<(u32, u32)>) -> Result<Bytes> {
         let path = self.path(kind, id);
         let read = |path: &Path| {
             let Some((offset, length)) = range else { return fs::read(path) };
@@ -88,7 +84,7 @@ impl Files for Folder {
         self.pinned(&path, read).map(Bytes::from).map_err(|cause| failure("read", &path, &cause))
     }
 
-    fn write(&self, kind: FileType, id: &Id, content: &[Bytes]) -> Result<()> {
+    fn write(&self, kind: Kind, id: &Id, content: &[Bytes]) -> Result<()> {
         let path = self.path(kind, id);
         let replace = |path: &Path| {
             let temporary = path.with_extension(format!("tmp-{}", Id::random()));
@@ -100,7 +96,11 @@ impl Files for Folder {
                 .inspect_err(|_| _ = fs::remove_file(&temporary))
         };
         let write = || {
-            if let Some(folder) = path.parent().filter(|_| kind == FileType::Pack) {
+            if let Some(folder) =
+                path.parent().filter(|_| matches!(kind, Kind::PACK | Kind::Lock | Kind::Reserve))
+            {
+                // An empty mount point gets no folder.
+                fs::metadata(self.0.join(Kind::CONFIG.dirname()))?;
                 match self.in_parent(folder, |folder| DirBuilder::new().mode(FOLDER_MODE).create(folder)) {
                     Err(cause) if cause.kind() == io::ErrorKind::AlreadyExists => {}
                     created => created?,
@@ -111,7 +111,7 @@ impl Files for Folder {
         write().map_err(|cause| failure("write", &path, &cause))
     }
 
-    fn remove(&self, kind: FileType, id: &Id) -> Result<()> {
+    fn remove(&self, kind: Kind, id: &Id) -> Result<()> {
         let path = self.path(kind, id);
         ignore_missing(self.in_parent(&path, |path| fs::remove_file(path)))
             .map_err(|cause| failure("remove", &path, &cause))
@@ -149,7 +149,9 @@ fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
 
 fn failure(action: &str, path: &Path, cause: &io::Error) -> Error {
     let advice = match cause.kind() {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "add space there, or keep fewer backups",
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+            "add space there, or delete backups and run `holdfast backup prune --now`"
+        }
         io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
             "check the folder's permissions"
         }

@@ -1,4 +1,4 @@
-//! Backups of disks in restic's repository format, in a folder, on an SFTP server or in an S3 bucket.
+//! Backups of disks in restic's repository format, in a folder, on an SFTP or REST server, or in an S3 bucket.
 //!
 //! A listed backup is complete, and plain `restic` can restore it (docs/formats.md, "Backups"). Several hosts
 //! may use one repository at the same time. The crate knows nothing of volumes, schedules or retention.
@@ -12,15 +12,20 @@ mod check;
 mod chunks;
 mod error;
 mod folder;
+mod gate;
 mod layout;
+mod lock;
 mod plan;
 mod rclone;
 mod read;
 mod reader;
 mod repository;
+mod rest;
+mod space;
 mod storage;
 mod survey;
 mod target;
+mod transport;
 mod write;
 
 use std::io;
@@ -32,10 +37,11 @@ use serde::{Deserialize, Serialize};
 pub use check::{Findings, Reading};
 pub use error::{Error, ErrorKind};
 pub use layout::PART_BYTES;
+pub use lock::Access;
 pub use reader::{Piece, Reader};
 pub use repository::{Repository, Settings};
 pub use survey::BadPacks;
-pub use target::{Target, check_location};
+pub use target::{Options, Target, check_location};
 
 /// A disk that does not change while it is read. Several threads call it at the same time.
 pub trait DiskReader: Send + Sync {

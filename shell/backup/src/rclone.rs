@@ -13,18 +13,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use h2::client::SendRequest;
 use http::{Method, StatusCode};
-use rustic_core::{FileType, Id};
-use serde::Deserialize;
+use rustic_core::Id;
 use tokio::runtime::Runtime;
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::storage::{Files, file_name};
+use crate::rest::{MEDIA_TYPE, RETRY_PAUSES, parse_list};
 use crate::target::Target;
+use crate::transport::{Kind, Transport};
 
 /// Limit for one request. It lets a slow line upload a whole pack; rclone notices a dead line much earlier.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30 * 60);
-/// Pauses before the repeats of a failed request.
-const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(2)];
 /// Time for rclone's explanation of a failure to arrive on its standard error.
 const LOG_DELAY: Duration = Duration::from_millis(200);
 const WINDOW_BYTES: u32 = 8 << 20;
@@ -39,7 +37,7 @@ const S3_CREDENTIALS: &[Credential] = &[
     ("region", "REGION", false),
 ];
 const SFTP_CREDENTIALS: &[Credential] =
-    &[("key-file", "KEY_FILE", true), ("known-hosts-file", "KNOWN_HOSTS_FILE", false)];
+    &[("key-file", "KEY_FILE", true), ("known-hosts-file", "KNOWN_HOSTS_FILE", true)];
 
 pub(crate) struct Rclone {
     remote: Remote,
@@ -86,7 +84,8 @@ impl Request<'_> {
 
 impl Rclone {
     pub(crate) fn s3(target: &Target, endpoint: &str, path: &str) -> Result<Self> {
-        let options = [("TYPE", "s3"), ("PROVIDER", "Other"), ("ENDPOINT", endpoint)];
+        // Object Lock demands a checksum with each upload. Rclone sends one only with the parts of a multipart upload.
+        let options = [("TYPE", "s3"), ("PROVIDER", "Other"), ("ENDPOINT", endpoint), ("UPLOAD_CUTOFF", "0")];
         Self::start(Remote::new(target, path, &options, S3_CREDENTIALS)?)
     }
 
@@ -187,7 +186,7 @@ impl Rclone {
         let mut head = http::Request::builder()
             .method(request.method.clone())
             .uri(format!("http://localhost/{}", request.path))
-            .header("accept", "application/vnd.x.restic.rest.v2")
+            .header("accept", MEDIA_TYPE)
             .header("content-length", request.body.iter().map(Bytes::len).sum::<usize>());
         if let Some((offset, length)) = request.range {
             let last = (u64::from(offset) + u64::from(length)).saturating_sub(1);
@@ -215,44 +214,32 @@ impl Rclone {
     }
 }
 
-impl Files for Rclone {
+impl Transport for Rclone {
     fn create(&self) -> Result<()> {
         self.call(&Request::new(Method::POST, "?create=true".into())).map(drop)
     }
 
-    fn list(&self, kind: FileType) -> Result<Vec<(Id, u32)>> {
-        #[derive(Deserialize)]
-        struct Entry {
-            name: String,
-            size: u64,
-        }
-        if kind == FileType::Config {
+    fn list(&self, kind: Kind) -> Result<Vec<(Id, u32)>> {
+        if kind == Kind::CONFIG {
             let request =
                 Request { may_be_missing: true, ..Request::new(Method::GET, kind.dirname().into()) };
             return Ok(self.call(&request)?.iter().map(|file| (Id::default(), file.len() as u32)).collect());
         }
         let body = self.call(&Request::new(Method::GET, format!("{}/", kind.dirname())))?.unwrap_or_default();
-        let entries: Option<Vec<Entry>> = serde_json::from_slice(&body).map_err(|cause| {
-            Error::new(
-                ErrorKind::Storage,
-                format!("rclone sent a wrong list for {}: {cause}", self.remote.location),
-            )
-        })?;
-        let file = |entry: Entry| Some((entry.name.parse().ok()?, entry.size.try_into().unwrap_or(u32::MAX)));
-        Ok(entries.into_iter().flatten().filter_map(file).collect())
+        parse_list(&self.remote.location, &body)
     }
 
-    fn read(&self, kind: FileType, id: &Id, range: Option<(u32, u32)>) -> Result<Bytes> {
-        self.call(&Request { range, ..Request::new(Method::GET, file_name(kind, id)) })
+    fn read(&self, kind: Kind, id: &Id, range: Option<(u32, u32)>) -> Result<Bytes> {
+        self.call(&Request { range, ..Request::new(Method::GET, kind.file_name(id)) })
             .map(Option::unwrap_or_default)
     }
 
-    fn write(&self, kind: FileType, id: &Id, body: &[Bytes]) -> Result<()> {
-        self.call(&Request { body, ..Request::new(Method::POST, file_name(kind, id)) }).map(drop)
+    fn write(&self, kind: Kind, id: &Id, body: &[Bytes]) -> Result<()> {
+        self.call(&Request { body, ..Request::new(Method::POST, kind.file_name(id)) }).map(drop)
     }
 
-    fn remove(&self, kind: FileType, id: &Id) -> Result<()> {
-        let request = Request { may_be_missing: true, ..Request::new(Method::DELETE, file_name(kind, id)) };
+    fn remove(&self, kind: Kind, id: &Id) -> Result<()> {
+        let request = Request { may_be_missing: true, ..Request::new(Method::DELETE, kind.file_name(id)) };
         // Rclone also answers "not found" when the server is unreachable. Pruning must not continue then.
         if self.call(&request)?.is_none() && self.list(kind)?.iter().any(|(other, _)| other == id) {
             return self.call(&Request { may_be_missing: false, ..request }).map(drop);
@@ -280,10 +267,11 @@ impl Remote {
         }
         let variable =
             |(name, value): (&str, &str)| (format!("RCLONE_CONFIG_TARGET_{name}"), value.to_owned());
+        let limit = target.options.bytes_per_second.map(|rate| ("RCLONE_BWLIMIT".into(), format!("{rate}B")));
         Ok(Self {
             location: target.location.clone(),
             path: path.to_owned(),
-            environment: options.into_iter().map(variable).collect(),
+            environment: options.into_iter().map(variable).chain(limit).collect(),
             secrets: ["secret-key", "access-key"].into_iter().filter_map(credential).cloned().collect(),
         })
     }

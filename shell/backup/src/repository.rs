@@ -1,31 +1,28 @@
-//! Opening a repository, and listing, forgetting and pruning its backups.
+//! Opening a repository, and listing and forgetting its backups.
 //!
-//! Nothing is cached between calls and nothing is locked, so each call sees the work of other hosts.
+//! Nothing is cached between calls, so each call sees the work of other hosts.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use rustic_core::jiff::{Span, Timestamp};
 use rustic_core::repofile::{Chunker, SnapshotFile, SnapshotId};
 use rustic_core::{
-    ConfigOptions, Credentials, FileType, Id, IndexedFullStatus, KeyOptions, OpenStatus, PruneOptions,
-    RepositoryBackends, RepositoryOptions, RusticResult,
+    ConfigOptions, Credentials, FileType, Id, IndexedFullStatus, KeyOptions, OpenStatus, RepositoryBackends,
+    RepositoryOptions, RusticResult,
 };
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::folder::Folder;
-use crate::rclone::Rclone;
+use crate::gate::Gate;
 use crate::storage::{Files, Storage, file_name};
-use crate::target::{Location, Target};
+use crate::target::Target;
 use crate::{Backup, layout};
 
-/// Size of the unit of deduplication. Data on a disk does not shift, so fixed sizes suffice.
-const CHUNK_SIZE: &str = "1MiB";
+/// Default size of the unit of deduplication. Data on a disk does not shift, so fixed sizes suffice.
+const CHUNK_BYTES: u64 = 1 << 20;
 /// Limit for a pack file, because a backup holds several of them in memory.
 const PACK_SIZE_MAX: &str = "64MiB";
-const CENTURY_SECONDS: u64 = 100 * 365 * 24 * 3600;
 
 pub(crate) type Indexed = rustic_core::Repository<IndexedFullStatus>;
 
@@ -39,6 +36,8 @@ pub struct Settings {
     /// Time for which pruning spares new data, and keeps data that it has marked as unused. Running backups
     /// of other hosts depend on it.
     pub keep_unused: Duration,
+    /// Time between two refreshes of a lock.
+    pub refresh_locks: Duration,
 }
 
 impl Default for Settings {
@@ -47,6 +46,7 @@ impl Default for Settings {
             checkpoint_bytes: 1 << 30,
             keep_checkpoints: Duration::from_secs(7 * 24 * 3600),
             keep_unused: Duration::from_secs(23 * 3600),
+            refresh_locks: Duration::from_secs(5 * 60),
         }
     }
 }
@@ -58,6 +58,7 @@ pub struct Repository {
     pub id: String,
     pub bad_packs: crate::BadPacks,
     pub(crate) storage: Arc<Storage>,
+    pub(crate) gate: Arc<Gate>,
     /// The master key. Deriving it from the password is slow on purpose, so that happens once.
     pub(crate) key: Credentials,
     bypassed_damage: OnceLock<Error>,
@@ -84,13 +85,8 @@ impl Repository {
         if target.password.is_empty() {
             return Err(Error::new(ErrorKind::Invalid, "the repository's password must not be empty"));
         }
-        let files: Box<dyn Files> = match Location::parse(&target.location)? {
-            Location::Folder(path) => Box::new(Folder(path)),
-            Location::S3 { endpoint, path } => Box::new(Rclone::s3(target, &endpoint, &path)?),
-            Location::Sftp { user, host, port, path } => {
-                Box::new(Rclone::sftp(target, &user, &host, port, &path)?)
-            }
-        };
+        let gate = Gate::connect(target)?;
+        let files: Box<dyn Files> = Box::new(gate.clone());
         let location = &target.location;
         // The keys are listed first, because rclone reports every failure to read a file as "not found".
         let has_keys = !files.list(FileType::Key)?.is_empty();
@@ -119,7 +115,8 @@ impl Repository {
             }
             let mut config = ConfigOptions::default();
             config.set_chunker = Some(Chunker::FixedSize);
-            config.set_chunk_size = CHUNK_SIZE.parse().ok();
+            config.set_chunk_size =
+                target.options.chunk_bytes.unwrap_or(CHUNK_BYTES).to_string().parse().ok();
             config.set_datapack_size_limit = PACK_SIZE_MAX.parse().ok();
             closed.init(&password, &KeyOptions::default(), &config)
         });
@@ -137,6 +134,7 @@ impl Repository {
             settings: Settings::default(),
             id,
             storage,
+            gate,
             key,
             bad_packs: Default::default(),
             bypassed_damage: OnceLock::new(),
@@ -174,31 +172,7 @@ impl Repository {
         self.operation(|| self.remove_snapshots(|snapshot| layout::backup_of(snapshot).is_some_and(is_named)))
     }
 
-    /// Removes old checkpoints, marks unused data, and deletes data that was marked long enough ago.
-    ///
-    /// Other hosts may back up meanwhile. Only one host should prune at a time.
-    pub fn prune(&self) -> std::result::Result<(), Error> {
-        self.operation(|| {
-            let now = Timestamp::now();
-            self.remove_snapshots(|snapshot| {
-                let age = Duration::try_from(now.duration_since(snapshot.time.timestamp()));
-                snapshot.tags.contains(layout::INCOMPLETE)
-                    && age.is_ok_and(|age| age >= self.settings.keep_checkpoints)
-            })?;
-            self.discard_damage()?;
-            self.run_prune(self.settings.keep_unused.as_secs(), PruneOptions::default())
-        })
-    }
-
-    fn run_prune(&self, keep_seconds: u64, options: PruneOptions) -> Result<()> {
-        let keep = Span::new().seconds(keep_seconds.min(CENTURY_SECONDS) as i64);
-        let options = options.keep_pack(keep).keep_delete(keep);
-        let repository = self.opened()?;
-        let plan = self.explain(repository.prune_plan(&options))?;
-        self.explain(repository.prune(&options, plan))
-    }
-
-    fn remove_snapshots(&self, is_unwanted: impl Fn(&SnapshotFile) -> bool) -> Result<()> {
+    pub(crate) fn remove_snapshots(&self, is_unwanted: impl Fn(&SnapshotFile) -> bool) -> Result<()> {
         let ids: Vec<SnapshotId> = self.snapshots()?.into_iter().filter(is_unwanted).map(|s| s.id).collect();
         self.explain(self.opened()?.delete_snapshots(&ids))
     }

@@ -133,8 +133,5 @@ impl WriteBackend for Storage {
 
 /// Returns a file's name in restic's REST protocol.
 pub(crate) fn file_name(kind: FileType, id: &Id) -> String {
-    match kind {
-        FileType::Config => kind.dirname().to_owned(),
-        _ => format!("{}/{}", kind.dirname(), id.to_hex().as_str()),
-    }
+    crate::transport::Kind::Content(kind).file_name(id)
 }

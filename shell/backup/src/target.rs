@@ -6,22 +6,55 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use crate::PART_BYTES;
 use crate::error::{Error, ErrorKind, Result};
 
 const SSH_PORT: u16 = 22;
+/// Smallest chunk. The index of smaller ones would not fit into memory.
+const CHUNK_BYTES_MIN: u64 = 64 << 10;
+/// Lowest bandwidth limit, at which a pack is still sent before its request times out.
+const BYTES_PER_SECOND_MIN: u64 = 128 << 10;
 
 /// A repository's location and secrets. `Debug` hides the secrets; serialisation does not.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Target {
-    /// `/folder`, `s3:https://host[:port]/bucket[/path]` or `sftp:user@host[:port]:/path`.
+    /// `/folder`, `s3:https://host[:port]/bucket[/path]`, `rest:https://host[:port][/path]` or `sftp:user@host[:port]:/path`.
     pub location: String,
     pub password: String,
-    /// S3 needs `access-key` and `secret-key`, and accepts `region`. SFTP needs `key-file`. It checks the
-    /// server's identity only if `known-hosts-file` is given.
+    /// S3 needs `access-key` and `secret-key`, and accepts `region`. SFTP needs `key-file` and
+    /// `known-hosts-file`. A REST server accepts `rest-user` and `rest-password`.
     #[serde(default)]
     pub credentials: BTreeMap<String, String>,
     /// The ID that the repository must have. `None` accepts any repository that the password opens.
     pub repository: Option<String>,
+    pub options: Options,
+}
+
+/// The operator's choices for a target.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Options {
+    /// True if nothing but locks may be deleted.
+    pub is_append_only: bool,
+    /// Limit for the data that one open repository reads and writes.
+    pub bytes_per_second: Option<u64>,
+    /// Unit of deduplication. It applies only when a repository is created.
+    pub chunk_bytes: Option<u64>,
+}
+
+impl Options {
+    pub(crate) fn check(&self) -> Result<()> {
+        let is_chunk =
+            |bytes: &u64| bytes.is_power_of_two() && (CHUNK_BYTES_MIN..=PART_BYTES).contains(bytes);
+        let message = if let Some(bytes) = self.chunk_bytes.filter(|bytes| !is_chunk(bytes)) {
+            let (min, max) = (CHUNK_BYTES_MIN >> 10, PART_BYTES >> 20);
+            format!("a chunk cannot have {bytes} bytes; choose a power of two from {min}K to {max}M")
+        } else if let Some(rate) = self.bytes_per_second.filter(|rate| *rate < BYTES_PER_SECOND_MIN) {
+            format!("{rate} bytes per second are too slow; allow at least {}K", BYTES_PER_SECOND_MIN >> 10)
+        } else {
+            return Ok(());
+        };
+        Err(Error::new(ErrorKind::Invalid, message))
+    }
 }
 
 impl Target {
@@ -50,6 +83,7 @@ pub fn check_location(location: &str) -> std::result::Result<(), Error> {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Location {
     Folder(PathBuf),
+    Rest { url: String },
     S3 { endpoint: String, path: String },
     Sftp { user: String, host: String, port: u16, path: String },
 }
@@ -61,9 +95,11 @@ impl Location {
             (Self::s3(rest), "s3:https://HOST[:PORT]/BUCKET[/PATH], without keys")
         } else if let Some(rest) = text.strip_prefix("sftp:") {
             (Self::sftp(rest), "sftp:USER@HOST[:PORT]:/PATH, without a password")
+        } else if let Some(url) = text.strip_prefix("rest:") {
+            (Self::rest(url), "rest:https://HOST[:PORT][/PATH], without a user or a password")
         } else {
             let folder = text.starts_with('/').then(|| Self::Folder(text.into()));
-            (folder, "/FOLDER, s3:https://HOST/BUCKET or sftp:USER@HOST:/PATH")
+            (folder, "/FOLDER, s3:https://HOST/BUCKET, rest:https://HOST/PATH or sftp:USER@HOST:/PATH")
         };
         location.filter(|_| !text.contains(char::is_control)).ok_or_else(|| {
             Error::new(ErrorKind::Invalid, format!("the location is not valid; write it as {form}"))
@@ -78,6 +114,16 @@ impl Location {
         let path = path.trim_end_matches('/');
         let valid = path.split('/').all(|folder| !["", ".", ".."].contains(&folder)) && !path.contains('@');
         valid.then(|| Self::S3 { endpoint: format!("{scheme}://{server}"), path: path.to_owned() })
+    }
+
+    fn rest(text: &str) -> Option<Self> {
+        let url = text.trim_end_matches('/');
+        let mut names = url.strip_prefix("https://").or(url.strip_prefix("http://"))?.split('/');
+        host_and_port(names.next()?)?;
+        let is_plain = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || "-._~".contains(c));
+        names
+            .all(|name| is_plain(name) && !["", ".", ".."].contains(&name))
+            .then(|| Self::Rest { url: url.into() })
     }
 
     fn sftp(text: &str) -> Option<Self> {

@@ -65,7 +65,7 @@ impl Repository {
         request: NewBackup,
         progress: impl Fn(u64, u64),
     ) -> std::result::Result<(Backup, Statistics), Error> {
-        self.operation(|| self.store(request, &progress))
+        self.operation(|| self.locked(crate::Access::Add, || self.store(request, &progress)))
     }
 
     fn store(&self, request: NewBackup, progress: &dyn Fn(u64, u64)) -> Result<(Backup, Statistics)> {

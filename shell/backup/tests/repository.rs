@@ -1,7 +1,10 @@
-//! Backups against real repositories: in a folder, behind OpenSSH and in MinIO. Plain `restic` checks and
+//! Backups against real repositories: in a folder, behind OpenSSH and on other servers. Plain `restic` checks and
 //! restores them as an independent reader.
 
 #![allow(clippy::single_range_in_vec_init)]
+
+#[path = "repository/targets.rs"]
+mod targets;
 
 use std::collections::BTreeMap;
 use std::net::{TcpListener, TcpStream};
@@ -110,7 +113,13 @@ impl DiskWriter for Image {
 
 fn target(location: impl Into<String>, credentials: &[(&str, &str)]) -> Target {
     let credentials = credentials.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
-    Target { location: location.into(), password: PASSWORD.into(), credentials, repository: None }
+    Target {
+        location: location.into(),
+        password: PASSWORD.into(),
+        credentials,
+        repository: None,
+        options: Default::default(),
+    }
 }
 
 fn in_folder(folder: &Path) -> Target {
@@ -616,37 +625,7 @@ fn backups_work_over_sftp() {
         let error = Repository::create(&login(key, known)).unwrap_err();
         assert!(error.kind == ErrorKind::Storage && error.message.contains(cause), "{error}");
     }
-    assert_eq!(Repository::open(&target(&location, &[])).unwrap_err().kind, ErrorKind::Invalid);
-}
-
-#[test]
-fn backups_work_over_s3() {
-    if Command::new("minio").arg("--version").output().is_err() {
-        let line = "backups over S3: put the program minio on the PATH\n";
-        print!("skipped: {line}");
-        // `./x test` ends with the lines of this file.
-        if let Some(record) = std::env::var_os("HOLDFAST_RECORD") {
-            let file = fs::File::options().create(true).append(true).open(Path::new(&record).join("skipped"));
-            io::Write::write_all(&mut file.unwrap(), line.as_bytes()).unwrap();
-        }
-        return;
-    }
-    let (folder, port) = (TempDir::new().unwrap(), free_port());
-    let mut minio = Command::new("minio");
-    minio.args(["server", "--quiet", "--address", &format!("127.0.0.1:{port}"), "--certs-dir"]);
-    minio.arg(folder.path().join("certs")).arg(folder.path().join("data"));
-    minio.envs([("MINIO_ROOT_USER", "backup-user"), ("MINIO_ROOT_PASSWORD", "backup-secret")]);
-    let _server = Server::start(minio.envs([("MINIO_BROWSER", "off"), ("MINIO_UPDATE", "off")]), port);
-
-    let location = format!("s3:http://127.0.0.1:{port}/bucket/cluster");
-    let login = |secret| target(&location, &[("access-key", "backup-user"), ("secret-key", secret)]);
-    wait_until(|| {
-        Repository::open(&login("backup-secret")).is_err_and(|error| error.kind != ErrorKind::Storage)
-    });
-    exercise(&login("backup-secret"));
-    let keys = [("AWS_ACCESS_KEY_ID", "backup-user"), ("AWS_SECRET_ACCESS_KEY", "backup-secret")];
-    run(restic(&location).envs(keys).args(["check", "--read-data"]));
-    let error = Repository::create(&login("hunter2-hunter2")).unwrap_err();
-    assert!(error.kind == ErrorKind::Storage && error.message.contains("Signature"), "{error}");
-    assert!(!error.message.contains("hunter2"));
+    let key = path("user");
+    let unchecked = [("key-file", &*key), ("known-hosts-file", "")];
+    assert_eq!(Repository::open(&target(&location, &unchecked)).unwrap_err().kind, ErrorKind::Invalid);
 }

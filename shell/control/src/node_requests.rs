@@ -99,6 +99,8 @@ pub enum NodeRequest {
     Network(network_check::CheckRequest),
     /// Redeems a login link that the node has created.
     OpenLoginLink { proof: String },
+    /// Tests whether the node can open the repository of a backup target.
+    OpenBackupTarget { name: String },
 }
 
 /// The reply to a [`NodeRequest`].
@@ -138,6 +140,7 @@ pub enum NodeAnswer {
     /// `None` if the guard does not answer.
     Journal(Option<Vec<Entry>>),
     HasDelivered(bool),
+    BackupTargetOpened(Result<(), ApiError>),
     Network(Option<network_check::CheckReply>),
     LoginLink(Result<crate::login_links::ConsoleUser, ApiError>),
     /// The bundle, or an error message.
@@ -224,6 +227,9 @@ pub async fn handle_request(services: &Arc<Services>, request: Bytes) -> Bytes {
         }
         Ok(NodeRequest::Logs(request)) => NodeAnswer::Logs(diagnosis::collect(services, request).await),
         Ok(NodeRequest::OpenLoginLink { proof }) => NodeAnswer::LoginLink(services.links.open(&proof)),
+        Ok(NodeRequest::OpenBackupTarget { name }) => {
+            NodeAnswer::BackupTargetOpened(crate::backups::targets::open_here(services, &name).await)
+        }
         Ok(NodeRequest::Network(request)) => {
             NodeAnswer::Network(network_check::serve(services, request).await)
         }

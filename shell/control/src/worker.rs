@@ -52,6 +52,7 @@ pub(super) async fn outcome<T: DeserializeOwned>(
 pub(super) fn api_error(holdfast_backup::Error { kind, message }: holdfast_backup::Error) -> ApiError {
     match kind {
         BackupError::Invalid | BackupError::WrongPassword => ApiError::new(ErrorKind::Invalid, message),
+        BackupError::Locked => ApiError::new(ErrorKind::Conflict, message),
         BackupError::NoBackup => ApiError::new(ErrorKind::NotFound, message),
         BackupError::Exists => ApiError::new(ErrorKind::Conflict, message)
             .hint("to use it, give its password with --password-file and omit --create; or choose an empty location"),
@@ -74,8 +75,11 @@ async fn converse(
     let (mut input, output) = child.stdin.take().zip(child.stdout.take()).ok_or(io::ErrorKind::BrokenPipe)?;
     input.write_all(format!("{}\n", serde_json::to_string(job)?).as_bytes()).await?;
     let mut lines = BufReader::new(output).lines();
-    let limit =
-        if matches!(job, Job::Repository(_, Operation::Prune, _)) { PRUNE_TIMEOUT } else { STALL_TIMEOUT };
+    let limit = if matches!(job, Job::Repository(_, Operation::Prune { .. }, _)) {
+        PRUNE_TIMEOUT
+    } else {
+        STALL_TIMEOUT
+    };
     let stalled = |_| io::Error::other(format!("it made no progress for {} minutes", limit.as_secs() / 60));
     while let Some(line) = timeout(limit, lines.next_line()).await.map_err(stalled)?? {
         match serde_json::from_str(&line)? {
@@ -151,6 +155,10 @@ pub struct VolumeRollback {
 pub enum Operation {
     /// Opens the repository, or creates it if `is_new`. Returns its ID and its backups: `(String, Vec<Backup>)`.
     Connect { is_new: bool },
+    /// Only opens the repository. Returns its ID: `String`.
+    Open,
+    /// Restores the reserve, and returns the bytes that the repository uses: `u64`.
+    Measure,
     /// `Vec<Backup>`.
     List,
     /// `Manifest`.
@@ -165,8 +173,8 @@ pub enum Operation {
     Verify { backup: String, expected: Option<Vec<String>> },
     /// `()`.
     Forget { backups: Vec<String> },
-    /// `()`.
-    Prune,
+    /// The bytes that the repository uses afterwards: `u64`.
+    Prune { is_now: bool },
     /// `Findings`.
     Check(holdfast_backup::Reading),
 }

@@ -1,14 +1,16 @@
 //! `holdfast backup target`.
 
-use super::{attempt_text, count_text};
+use super::{TargetOption, attempt_text, count_text, report};
 use crate::failure::Failure;
 use crate::global::Context;
 use crate::volume::require_confirmation;
 use crate::{output, value};
 use clap::{Args, Subcommand};
 use holdfast_api::backups::{
-    ADD_BACKUP_TARGET, AddBackupTarget, BACKUP_TARGETS, BackupTarget, REMOVE_BACKUP_TARGET,
+    ADD_BACKUP_TARGET, AddBackupTarget, BACKUP_TARGETS, BackupTarget, CHANGE_BACKUP_TARGET,
+    ChangeBackupTarget, PRUNE_BACKUP_TARGET, PruneBackupTarget, PruneReport, REMOVE_BACKUP_TARGET,
 };
+use holdfast_api::size;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -20,11 +22,20 @@ pub enum Target {
   holdfast backup target add /mnt/backup/holdfast
   holdfast backup target add s3:https://s3.example.org/backups --access-key AKIA7 --secret-key-file secret.txt
   holdfast backup target add sftp:backup@nas:/srv/holdfast --ssh-key /etc/holdfast/id --known-hosts /etc/holdfast/hosts
+  holdfast backup target add rest:https://vault:8000/a --append-only --rest-user a --rest-password-file login.txt
   holdfast backup target add /mnt/backup/old-cluster --name old --password-file password.txt
 
 Every host must reach the target under this location, so a folder must be a mounted share. S3 and SFTP
 need rclone on every host.")]
-    Add(Add),
+    Add(Box<Add>),
+    /// Change a target's credentials, location or limits, and open it from every node
+    #[command(after_help = "Examples:
+  holdfast backup target set offsite --access-key AKIA8 --secret-key-file secret.txt
+  holdfast backup target set offsite --bandwidth 20M
+  holdfast backup target set default
+
+Nothing is changed unless the new settings open the same repository. Running jobs keep the old ones.")]
+    Set(Box<Set>),
     /// List the targets, and when a backup in each was last read back
     #[command(after_help = "Examples:
   holdfast backup target ls")]
@@ -45,7 +56,7 @@ need rclone on every host.")]
 /// Arguments of `holdfast backup target add`.
 #[derive(Args)]
 pub struct Add {
-    /// /FOLDER, s3:https://HOST/BUCKET[/PATH] or sftp:USER@HOST[:PORT]:/PATH
+    /// /FOLDER, s3:https://HOST/BUCKET[/PATH], rest:https://HOST[/PATH] or sftp:USER@HOST[:PORT]:/PATH
     location: String,
     /// Target name
     #[arg(long, default_value = "default", value_parser = value::name)]
@@ -56,6 +67,60 @@ pub struct Add {
     /// Create a repository with the password from --password-file
     #[arg(long)]
     create: bool,
+    /// Delete nothing there; another computer applies the retention and prunes
+    #[arg(long)]
+    append_only: bool,
+    /// Unit of deduplication in a new repository, 64K to 4M; smaller chunks save space and cost memory [default: 1M]
+    #[arg(long, value_name = "SIZE", value_parser = bytes)]
+    chunk_size: Option<u64>,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// Arguments of `holdfast backup target set`.
+#[derive(Args)]
+pub struct Set {
+    /// Target name
+    #[arg(value_parser = value::name)]
+    name: String,
+    /// Another location of the same repository; give its credentials too
+    #[arg(long)]
+    location: Option<String>,
+    /// File with another password that opens the repository, from `restic key add`
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    /// Delete nothing there; another computer applies the retention and prunes
+    #[arg(long, value_name = "BOOL")]
+    append_only: Option<bool>,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// Apply the retention and free the space of deleted backups; this also happens once a day
+#[derive(Args)]
+#[command(after_help = "Examples:
+  holdfast backup prune
+  holdfast backup prune --now --target nas")]
+pub struct Prune {
+    /// Free it at once, and discard the progress of interrupted backups; no other job may use the target
+    #[arg(long)]
+    now: bool,
+    #[command(flatten)]
+    target: TargetOption,
+}
+
+/// The options with which a node reaches a target.
+#[derive(Args)]
+struct Connection {
+    /// Bytes per second for each job except a restore, like 20M; 0 means no limit
+    #[arg(long, value_name = "SIZE", value_parser = bytes)]
+    bandwidth: Option<u64>,
+    /// REST: the user name
+    #[arg(long, value_name = "NAME")]
+    rest_user: Option<String>,
+    /// REST: file with the user's password
+    #[arg(long, value_name = "FILE")]
+    rest_password_file: Option<PathBuf>,
     /// S3: the ID of the access key
     #[arg(long, value_name = "ID", requires = "secret_key_file")]
     access_key: Option<String>,
@@ -80,24 +145,88 @@ fn read_secret(path: Option<&Path>) -> Result<Option<String>, Failure> {
     Ok(path.map(read).transpose()?.map(|text| text.trim_end_matches(['\r', '\n']).to_owned()))
 }
 
-impl Add {
-    fn run(self, context: &Context) -> Result<(), Failure> {
+fn bytes(text: &str) -> Result<u64, String> {
+    if text == "0" { Ok(0) } else { size::parse(text).map_err(|error| error.to_string()) }
+}
+
+/// Returns a warning about the nodes that cannot open a target, or an empty text.
+fn failures_text(name: &str, failed: &BTreeMap<String, String>) -> String {
+    if failed.is_empty() {
+        return String::new();
+    }
+    let lines: Vec<String> =
+        failed.iter().map(|(node, reason)| output::printable(&format!("  {node}: {reason}"))).collect();
+    format!(
+        "\n\nWarning: these nodes could not open the target, so their backups will fail:\n{}\n\
+         `holdfast backup target set {name}` tries again.",
+        lines.join("\n")
+    )
+}
+
+impl Connection {
+    fn credentials(self) -> Result<BTreeMap<String, String>, Failure> {
         let credentials = [
+            ("rest-user", self.rest_user),
+            ("rest-password", read_secret(self.rest_password_file.as_deref())?),
             ("access-key", self.access_key),
             ("secret-key", read_secret(self.secret_key_file.as_deref())?),
             ("region", self.region),
             ("key-file", self.ssh_key),
             ("known-hosts-file", self.known_hosts),
         ];
-        let credentials: BTreeMap<_, _> =
-            credentials.into_iter().filter_map(|(k, v)| Some((k.to_owned(), v?))).collect();
+        Ok(credentials.into_iter().filter_map(|(k, v)| Some((k.to_owned(), v?))).collect())
+    }
+}
+
+impl Set {
+    fn run(self, context: &Context) -> Result<(), Failure> {
+        let request = ChangeBackupTarget {
+            location: self.location,
+            password: read_secret(self.password_file.as_deref())?,
+            append_only: self.append_only,
+            bytes_per_second: self.connection.bandwidth,
+            credentials: self.connection.credentials()?,
+        };
+        let changed = context.send(&CHANGE_BACKUP_TARGET, &self.name, &request)?;
+        let failures = failures_text(&self.name, &changed.failed_nodes);
+        output::done(
+            context.json(),
+            &changed,
+            &format!("Backup target {} is saved, and its repository opens.{failures}", self.name),
+        )
+    }
+}
+
+impl Prune {
+    pub fn run(self, context: &Context) -> Result<(), Failure> {
+        let (client, json) = (&context.client()?, context.json());
+        context.block_on(async {
+            let name = self.target.one(client).await?;
+            let task = client.send(&PRUNE_BACKUP_TARGET, &name, &PruneBackupTarget { now: self.now }).await?;
+            let done: PruneReport =
+                report(client, task.id, json, "remove the cause, and prune again").await?;
+            let rest = if self.now { "" } else { " Without --now, unused data stays for up to two days." };
+            output::done(
+                json,
+                &done,
+                &format!("Backup target {name} is pruned, and uses {}.{rest}", size::show(done.used_bytes)),
+            )
+        })
+    }
+}
+
+impl Add {
+    fn run(self, context: &Context) -> Result<(), Failure> {
         let password = read_secret(self.password_file.as_deref())?;
         let request = AddBackupTarget {
             name: self.name,
             location: self.location,
             password,
             create: self.create,
-            credentials,
+            append_only: self.append_only,
+            chunk_bytes: self.chunk_size,
+            bytes_per_second: self.connection.bandwidth,
+            credentials: self.connection.credentials()?,
         };
         let new = context.send(&ADD_BACKUP_TARGET, (), &request)?;
         let how =
@@ -109,6 +238,7 @@ impl Add {
                  again, and nothing can be restored without it."
             )
         }));
+        text += &failures_text(&new.target.name, &new.failed_nodes);
         output::done(context.json(), &new, &text)
     }
 }
@@ -117,6 +247,7 @@ impl Target {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Target::Add(add) => add.run(context),
+            Target::Set(set) => set.run(context),
             Target::Ls => {
                 let all = context.all_pages(&BACKUP_TARGETS, ())?;
                 if context.json() {
@@ -126,16 +257,19 @@ impl Target {
                     [
                         t.name.clone(),
                         t.location.clone(),
+                        output::or_dash(t.used_bytes.map(size::show)),
+                        output::or_dash(t.bytes_per_second.map(|rate| format!("{}/s", size::show(rate)))),
                         attempt_text(t.verified.as_ref()),
                         match &t.damage {
                             Some(damage) => format!("paused, like retention: {damage}"),
+                            None if t.append_only => "append-only".into(),
                             None => attempt_text(t.pruned.as_ref()),
                         },
                     ]
                 };
                 let empty = "No backup targets; `holdfast backup target add LOCATION` adds one.";
                 output::table(
-                    ["TARGET", "LOCATION", "VERIFIED", "PRUNED"],
+                    ["TARGET", "LOCATION", "USED", "LIMIT", "VERIFIED", "PRUNED"],
                     all.iter().map(row).collect(),
                     empty,
                 )

@@ -23,6 +23,11 @@ pub(crate) fn apply(map: &mut ClusterMap, command: BackupCommand) -> Outcome {
         BackupCommand::AddTarget { name, target, last_sequence } => {
             add_target(map, name, target, last_sequence)
         }
+        BackupCommand::SetTarget { name, new } => set_target(map, name, &new),
+        BackupCommand::Measured { target, used_bytes } => {
+            map.backup_targets.entry(target).and_modify(|its| its.make_mut().used_bytes = Some(used_bytes));
+            Ok((SingleResult::Done, Changed::Yes))
+        }
         BackupCommand::RemoveTarget { name } => remove_target(map, name),
         BackupCommand::SetSchedule { subject, schedule } => set_schedule(map, subject, schedule),
         BackupCommand::Begin { job, task, now } => begin(map, job, &task, now),
@@ -75,13 +80,28 @@ fn add_target(
         return Err(CommandError::RepositoryTaken { target: other.clone() });
     }
     check_limit("backup targets", map.backup_targets.len(), MAX_TARGETS)?;
-    check_limit("credentials", target.credentials.len(), MAX_CREDENTIALS)?;
-    let credentials = target.credentials.iter().flat_map(|(key, value)| [key, value]);
-    for text in [&target.location, &target.password, &target.repository].into_iter().chain(credentials) {
-        check_text("setting of a backup target", text, MAX_TEXT_BYTES)?;
-    }
+    check_settings(&target)?;
     map.backup_targets.insert(name, target);
     map.last_backup_sequence = map.last_backup_sequence.max(last_sequence);
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+fn check_settings(target: &BackupTarget) -> Result<(), CommandError> {
+    check_limit("credentials", target.credentials.len(), MAX_CREDENTIALS)?;
+    let credentials = target.credentials.iter().flat_map(|(key, value)| [key, value]);
+    let mut texts = [&target.location, &target.password, &target.repository].into_iter().chain(credentials);
+    texts.try_for_each(|text| check_text("setting of a backup target", text, MAX_TEXT_BYTES))
+}
+
+fn set_target(map: &mut ClusterMap, name: String, new: &BackupTarget) -> Outcome {
+    check_settings(new)?;
+    let Some(target) = map.backup_targets.get_mut(&name).filter(|old| old.repository == new.repository)
+    else {
+        return Err(CommandError::NoSuchName { what: ObjectType::BackupTarget, name });
+    };
+    let (target, new) = (target.make_mut(), new.clone());
+    (target.location, target.password, target.credentials) = (new.location, new.password, new.credentials);
+    (target.is_append_only, target.bytes_per_second) = (new.is_append_only, new.bytes_per_second);
     Ok((SingleResult::Done, Changed::Yes))
 }
 
@@ -142,7 +162,7 @@ fn begin(map: &mut ClusterMap, job: BackupJob, task: &NewTask, now: UnixSeconds)
     if let BackupWork::Store { subject, .. } = job.work {
         snapshots::check_exists(map, subject)?;
     }
-    if job.work == BackupWork::Prune && map.backup_damage(&job.target).is_some() {
+    if job.work.prunes() && map.backup_damage(&job.target).is_some() {
         return Err(CommandError::BackupTargetDamaged { name: job.target });
     }
     if let Some(task) = map.conflicting_task(&job) {
@@ -220,10 +240,8 @@ fn damaged(
     now: UnixSeconds,
 ) -> Outcome {
     differing.iter().chain(vanished.keys()).for_each(|backup| integrity::withdraw(map, backup));
-    let pruning = map
-        .backup_jobs()
-        .find(|(_, job)| job.target == name && job.work == BackupWork::Prune)
-        .map(|(task, _)| *task);
+    let pruning =
+        map.backup_jobs().find(|(_, job)| job.target == name && job.work.prunes()).map(|(task, _)| *task);
     let Some(target) = map.backup_targets.get_mut(name) else { return Ok((SingleResult::Done, Changed::No)) };
     let damage: &mut BackupDamage = target.make_mut().damage.get_or_insert_default().make_mut();
     (damage.reason, damage.version) = (reason.chars().take(MAX_REASON_CHARS).collect(), map.version + 1);
@@ -267,7 +285,8 @@ pub(crate) fn task_ended(map: &mut ClusterMap, task: TaskId, now: UnixSeconds) {
     }
     match work {
         // The end of a daemon says nothing about the repository. The job stays due, and another node starts it.
-        BackupWork::Verify { .. } | BackupWork::Check | BackupWork::Prune if was_cut_short => {}
+        BackupWork::Verify { .. } | BackupWork::Check | BackupWork::Prune | BackupWork::PruneNow
+            if was_cut_short => {}
         BackupWork::Store { subject, .. } if map.volumes_of(subject).is_empty() => {}
         BackupWork::Store { subject, .. } => {
             map.backups.entry(subject).or_default().make_mut().attempt = attempt
@@ -277,7 +296,7 @@ pub(crate) fn task_ended(map: &mut ClusterMap, task: TaskId, now: UnixSeconds) {
         BackupWork::Verify { .. } | BackupWork::Check => {
             drop(map.backup_targets.entry(target).and_modify(|t| t.make_mut().verified = attempt))
         }
-        BackupWork::Prune => {
+        BackupWork::Prune | BackupWork::PruneNow => {
             drop(map.backup_targets.entry(target).and_modify(|t| t.make_mut().pruned = attempt))
         }
         BackupWork::Restore { volumes, .. } => {

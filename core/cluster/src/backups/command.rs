@@ -68,6 +68,16 @@ pub enum BackupCommand {
     Forget {
         backup: String,
     },
+    /// Replaces a target's location, secrets and options with those of `new`, which must be the same repository.
+    SetTarget {
+        name: String,
+        new: Growing<BackupTarget>,
+    },
+    /// Records the size of a target's repository.
+    Measured {
+        target: String,
+        used_bytes: u64,
+    },
 }
 
 impl BackupCommand {
@@ -79,6 +89,7 @@ impl BackupCommand {
                 | Self::Damaged { .. }
                 | Self::Checked { .. }
                 | Self::Forget { .. }
+                | Self::Measured { .. }
         )
     }
 }

@@ -20,6 +20,12 @@ pub struct BackupTarget {
     pub password: String,
     /// The secrets that open the location, by name.
     pub credentials: BTreeMap<String, String>,
+    /// True if the cluster deletes nothing there. Another computer then applies the retention and prunes.
+    pub is_append_only: bool,
+    /// Limit for each job except a restore.
+    pub bytes_per_second: Option<u64>,
+    /// Size of the repository when it was last measured.
+    pub used_bytes: Option<u64>,
     pub created: UnixSeconds,
     /// True once this cluster has stored a backup there. Until then, another cluster may be pruning it.
     pub is_used: bool,
@@ -118,9 +124,15 @@ pub enum BackupWork {
     Prune,
     /// Reads the whole repository.
     Check,
+    /// Prunes without the waits that protect other jobs, and therefore runs alone.
+    PruneNow,
 }
 
 impl BackupWork {
+    pub(crate) fn prunes(&self) -> bool {
+        matches!(self, Self::Prune | Self::PruneNow)
+    }
+
     /// Returns true if the job may mark data as unused.
     pub(crate) fn may_mark(&self) -> bool {
         matches!(self, Self::Prune)
@@ -199,6 +211,7 @@ impl ClusterMap {
             (BackupWork::Prune, BackupWork::Store { .. }) => {
                 job.target == other.target && self.may_have_marked_data(&job.target, task)
             }
+            (BackupWork::PruneNow, _) | (_, BackupWork::PruneNow) => job.target == other.target,
             _ => false,
         };
         self.backup_jobs().find(|(task, other)| conflicts(**task, other)).map(|(task, _)| *task)

@@ -2,6 +2,7 @@
 
 mod damage;
 mod store;
+pub mod targets;
 
 use crate::services::Services;
 use crate::vms::blueprint::Blueprint;
@@ -77,7 +78,9 @@ pub fn begin_command(
         BackupWork::Store { subject, .. } => {
             format!("back up {} to target {}", map.describe(subject), job.target)
         }
-        BackupWork::Prune => format!("free unused data in backup target {}", job.target),
+        BackupWork::Prune | BackupWork::PruneNow => {
+            format!("free unused data in backup target {}", job.target)
+        }
         BackupWork::Check => format!("verify all data in backup target {}", job.target),
         BackupWork::Verify { backup: None } => format!("check the backups in target {}", job.target),
         _ => format!("verify a backup in target {}", job.target),
@@ -120,7 +123,12 @@ impl<'a> Repository<'a> {
             target.clone();
         // Only a target that is being added has no ID yet.
         let repository = Some(repository).filter(|id| !id.is_empty());
-        let target = holdfast_backup::Target { location, password, credentials, repository };
+        let options = holdfast_backup::Options {
+            is_append_only: target.is_append_only,
+            bytes_per_second: target.bytes_per_second,
+            chunk_bytes: None,
+        };
+        let target = holdfast_backup::Target { location, password, credentials, repository, options };
         Self { services, name, target, task: None }
     }
 
@@ -180,7 +188,9 @@ pub(super) async fn execute(
         BackupWork::Restore { backup, volumes } => {
             repository.restore(map, task, backup, volumes).await.map(|()| String::new())
         }
-        BackupWork::Prune => repository.prune().await.map(|()| String::new()),
+        BackupWork::Prune | BackupWork::PruneNow => {
+            Ok(json!(repository.prune(job.work == BackupWork::PruneNow).await?).to_string())
+        }
         BackupWork::Check => Ok(json!(repository.check(Reading::Everything).await?).to_string()),
     }
 }
@@ -206,14 +216,6 @@ impl Repository<'_> {
         let disk = |&(volume, position): &(VolumeId, u16)| Ok((position.into(), task_export(map, volume)?));
         let disks = volumes.iter().map(disk).collect::<Result<_, ApiError>>()?;
         self.run(Operation::Restore { backup: backup.into(), disks }).await
-    }
-
-    async fn prune(&self) -> Result<(), ApiError> {
-        // The data of a vanished backup looks unused, but a copy of its snapshot file would bring the backup back.
-        if let (_, Some(reason)) = self.list_with_vanished().await? {
-            return Err(self.fail_with_damage(reason).await);
-        }
-        self.run(Operation::Prune).await
     }
 
     /// Reads a backup back. Without `id`, checks all backups first, and takes the last backup of another subject

@@ -59,8 +59,9 @@ impl Repository<'_> {
         let mut report = self.store_snapshots(subject, ids, &existing).await?;
         report.read_bytes += resumed.read_bytes;
         report.added_bytes += resumed.added_bytes;
-        if is_scheduled {
-            self.apply_retention(subject).await?;
+        self.measure().await;
+        if is_scheduled && !self.target.options.is_append_only {
+            self.apply_retention(&[subject]).await?;
         }
         Ok(report)
     }
@@ -156,15 +157,23 @@ impl Repository<'_> {
         })
     }
 
-    /// Forgets the scheduled backups that the subject's schedule no longer keeps. The daily pruning frees their data.
-    async fn apply_retention(&self, subject: Subject) -> Result<(), ApiError> {
-        let mut all = self.list().await?;
+    /// Forgets the scheduled backups that the subjects' schedules no longer keep. The daily pruning frees their data.
+    pub(super) async fn apply_retention(&self, subjects: &[Subject]) -> Result<(), ApiError> {
+        let mut by_owner = std::collections::BTreeMap::<String, Vec<_>>::new();
+        for backup in self.list().await?.iter().filter(|backup| backup.source.starts_with(SCHEDULED_SOURCE)) {
+            by_owner.entry(backup.owner.clone()).or_default().push((backup.id.clone(), moment(backup)));
+        }
         // Read the map last, so that it has the damage that the listing has found.
         let map = self.services.wait_for_newest_map().await;
-        let owner = owner(&map, subject);
-        all.retain(|backup| backup.owner == owner && backup.source.starts_with(SCHEDULED_SOURCE));
-        let all = all.iter().map(|backup| (backup.id.clone(), moment(backup))).collect();
-        let backups = map.expired_backups(subject, self.name, all);
+        let mut backups = Vec::new();
+        for &subject in subjects {
+            let all = by_owner.remove(&owner(&map, subject)).unwrap_or_default();
+            backups.extend(map.expired_backups(subject, self.name, all));
+        }
+        // A backup that still runs may be listed already. Its predecessor would then count as vanished.
+        let recorded: std::collections::BTreeSet<&String> =
+            map.last_backups(self.name).map(|(_, last)| &last.id).collect();
+        backups.retain(|id| !recorded.contains(id));
         if backups.is_empty() { Ok(()) } else { self.run(Operation::Forget { backups }).await }
     }
 }

@@ -4,6 +4,7 @@
 //! daemon. It reads one [`Job`] from its standard input, and writes [`Report`]s as JSON lines. It exits when its
 //! input closes, so it never outlives the daemon. It reaches volumes over NBD, like any other client.
 
+mod locking;
 mod nbd;
 mod repository;
 mod rollback;

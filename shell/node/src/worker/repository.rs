@@ -53,6 +53,7 @@ pub(super) fn run(
     operation: Operation,
     bad_packs: &BTreeSet<String>,
 ) -> Result<Value, Error> {
+    let target = &super::locking::target_for(target, &operation);
     let mut repository = match operation {
         Operation::Connect { is_new: true } => Repository::create(target)?,
         _ => Repository::open(target)?,
@@ -61,7 +62,7 @@ pub(super) fn run(
         repository.settings.checkpoint_bytes = bytes;
     }
     repository.bad_packs.extend(bad_packs);
-    let result = execute(&repository, operation);
+    let result = super::locking::run(&repository, operation, execute);
     let bypassed = repository.bypassed_damage().map(|damage| damage.message.clone());
     Ok(json!(Ended { result, bypassed, bad_packs: &repository.bad_packs.ids() - bad_packs }))
 }
@@ -69,6 +70,8 @@ pub(super) fn run(
 fn execute(repository: &Repository, operation: Operation) -> Result<Value, Error> {
     match operation {
         Operation::Connect { .. } => return Ok(json!((&repository.id, repository.list()?))),
+        Operation::Open => return Ok(json!(repository.id)),
+        Operation::Measure => return Ok(json!(repository.measure()?)),
         Operation::List => return Ok(json!(repository.list()?)),
         Operation::Manifest { backup } => return Ok(json!(repository.manifest(&backup)?)),
         Operation::DataRanges { backup } => {
@@ -91,7 +94,7 @@ fn execute(repository: &Repository, operation: Operation) -> Result<Value, Error
             repository.verify(&backup, expected.transpose()?, report_progress)?;
         }
         Operation::Forget { backups } => repository.forget(&backups)?,
-        Operation::Prune => repository.prune()?,
+        Operation::Prune { is_now } => return Ok(json!(super::locking::prune(repository, is_now)?)),
         Operation::Check(reading) => return Ok(json!(repository.check(reading, report_progress)?)),
     }
     Ok(Value::Null)

@@ -1,5 +1,7 @@
 //! API handlers for backups.
 
+mod targets;
+
 use super::snapshots::{api_schedule, cluster_schedule, subject_type};
 use super::vm_devices::pool_and_copies;
 use crate::context::Context;
@@ -27,7 +29,7 @@ use holdfast_control::worker::Operation;
 use holdfast_events::{BackupAction, Object};
 
 pub(super) fn routes(routes: Routes) -> Routes {
-    routes
+    targets::routes(routes)
         .on(&BACKUP_TARGETS, |ask| ask.node.backup_targets(ask.query))
         .on(&ADD_BACKUP_TARGET, |ask| ask.node.add_backup_target(ask.body))
         .on(&REMOVE_BACKUP_TARGET, |ask| ask.node.remove_backup_target(ask.path))
@@ -63,7 +65,17 @@ fn target(name: &str, target: &cluster::BackupTarget) -> BackupTarget {
     let (verified, pruned) = (target.verified.as_deref().map(attempt), target.pruned.as_deref().map(attempt));
     let (location, repository) = (target.location.clone(), target.repository.clone());
     let damage = target.damage.as_ref().map(|damage| damage.reason.clone());
-    BackupTarget { name: name.into(), location, repository, verified, pruned, damage }
+    BackupTarget {
+        name: name.into(),
+        location,
+        append_only: target.is_append_only,
+        bytes_per_second: target.bytes_per_second,
+        used_bytes: target.used_bytes,
+        repository,
+        verified,
+        pruned,
+        damage,
+    }
 }
 
 fn status(map: &ClusterMap, subject: Subject, state: &BackupState) -> BackupStatus {
@@ -137,20 +149,32 @@ impl Context {
     }
 
     async fn add_backup_target(self, request: AddBackupTarget) -> Result<NewBackupTarget, ApiError> {
-        let AddBackupTarget { name, location, password, create, credentials } = request;
+        let AddBackupTarget { name, location, password, create, credentials, .. } = request;
+        let began = std::time::Instant::now();
+        if request.chunk_bytes.is_some() && password.is_some() && !create {
+            return Err(ApiError::new(ErrorKind::Invalid, "an existing repository keeps its chunk size")
+                .hint("omit --chunk-size"));
+        }
         // Only this request creates a repository. Afterwards, nodes use a folder only if the password opens one there.
         if location.starts_with('/') {
             self.services.config.paths.check_writable(self.caller(), &location).await?;
         }
-        if location.starts_with("sftp:") && !credentials.contains_key("known-hosts-file") {
+        if location.starts_with("sftp:") && credentials.get("known-hosts-file").is_none_or(String::is_empty) {
             let what = "SFTP needs a file with the server's public key, to recognise the server";
             return Err(ApiError::new(ErrorKind::Invalid, what)
                 .hint("create it with ssh-keyscan, and add --known-hosts"));
         }
         let generated = password.is_none().then(new_password);
         let (password, created) = (password.or(generated.clone()).unwrap_or_default(), unix_seconds());
-        let mut new =
-            cluster::BackupTarget { location, password, credentials, created, ..Default::default() };
+        let mut new = cluster::BackupTarget {
+            location,
+            password,
+            credentials,
+            created,
+            is_append_only: request.append_only,
+            bytes_per_second: request.bytes_per_second.filter(|rate| *rate > 0),
+            ..Default::default()
+        };
         let add = |new: &cluster::BackupTarget, last_sequence| {
             Command::Backup(BackupCommand::AddTarget {
                 name: name.clone(),
@@ -163,13 +187,22 @@ impl Context {
         holdfast_cluster::apply(&mut ClusterMap::clone(&*self.confirmed_map().await?), add(&new, 0))
             .map_err(rejected)?;
         let is_new = create || generated.is_some();
-        let (id, backups) = Repository::new(&self.services, &name, &new).connect(is_new).await?;
+        let (id, backups) = Repository::new(&self.services, &name, &new)
+            .with_chunk_bytes(request.chunk_bytes)
+            .connect(is_new)
+            .await?;
         new.repository = id;
         self.propose(add(&new, backups.last().map_or(0, |backup| backup.sequence))).await?;
         self.audit(BackupAction::TargetAdded { name: name.clone(), location: new.location.clone() });
-        self.newest_map().await;
+        let failed_nodes = self.survey_backup_target(&name, &new, is_new, began).await;
         let backups = backups.len() as u64;
-        Ok(NewBackupTarget { target: target(&name, &new), created: is_new, backups, password: generated })
+        Ok(NewBackupTarget {
+            target: target(&name, &new),
+            created: is_new,
+            backups,
+            failed_nodes,
+            password: generated,
+        })
     }
 
     async fn restore(
@@ -230,6 +263,7 @@ impl Context {
     async fn delete_backup(self, target: String, backup: String) -> Result<(), ApiError> {
         let map = self.newest_map().await;
         let repository = Repository::find(&self.services, &map, &target)?;
+        repository.check_may_delete()?;
         let all: Vec<holdfast_backup::Backup> = repository.ask(Operation::List).await?;
         if all.iter().all(|other| other.id != backup) {
             return Err(ApiError::not_found(ObjectType::Backup, &backup)

@@ -1,0 +1,125 @@
+//! The rules for every access to a repository's content: its lock, its bandwidth limit, and append-only.
+//!
+//! A job that has lost its lock cannot publish or delete anything, whichever code asks for it.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use rustic_core::{FileType, Id};
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::folder::Folder;
+use crate::lock::Lock;
+use crate::rclone::Rclone;
+use crate::rest::Rest;
+use crate::storage::Files;
+use crate::target::{Location, Options, Target};
+use crate::transport::{Kind, Transport};
+
+/// Time for which one look at the locks permits deletions. Pruning may delete thousands of files.
+const DELETION_PERMIT: Duration = Duration::from_secs(1);
+
+pub(crate) struct Gate {
+    transport: Arc<dyn Transport>,
+    options: Options,
+    keeps_reserve: bool,
+    lock: Mutex<Option<Lock>>,
+    /// The time until which the transfers so far use up the bandwidth.
+    busy_until: Mutex<Instant>,
+}
+
+impl Gate {
+    pub(crate) fn connect(target: &Target) -> Result<Arc<Self>> {
+        let (location, options) = (Location::parse(&target.location)?, target.options);
+        options.check()?;
+        // Restic's REST server stores only the kinds of files that it knows.
+        let keeps_reserve = !options.is_append_only && !matches!(location, Location::Rest { .. });
+        let transport: Arc<dyn Transport> = match location {
+            Location::Folder(path) => Arc::new(Folder(path)),
+            Location::Rest { url } => Arc::new(Rest::new(target, url)?),
+            Location::S3 { endpoint, path } => Arc::new(Rclone::s3(target, &endpoint, &path)?),
+            Location::Sftp { user, host, port, path } => {
+                Arc::new(Rclone::sftp(target, &user, &host, port, &path)?)
+            }
+        };
+        let busy_until = Mutex::new(Instant::now());
+        Ok(Arc::new(Self { transport, options, keeps_reserve, lock: Mutex::new(None), busy_until }))
+    }
+
+    pub(crate) fn transport(&self) -> &Arc<dyn Transport> {
+        &self.transport
+    }
+
+    pub(crate) fn keeps_reserve(&self) -> bool {
+        self.keeps_reserve
+    }
+
+    /// Returns the lock of the running job.
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Option<Lock>> {
+        self.lock.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn check_may_delete(&self) -> Result<()> {
+        let message = "the target is append-only; delete and prune from another computer";
+        if self.options.is_append_only { Err(Error::new(ErrorKind::Invalid, message)) } else { Ok(()) }
+    }
+
+    fn confirm_lock(&self, within: Duration) -> Result<()> {
+        self.lock().as_mut().map_or(Ok(()), |lock| lock.confirm(within))
+    }
+
+    /// Waits until a transfer has taken the time that the bandwidth limit demands.
+    fn pace(&self, began: Instant, bytes: usize) {
+        let Some(rate) = self.options.bytes_per_second else { return };
+        let end = {
+            let mut busy_until = self.busy_until.lock().unwrap_or_else(PoisonError::into_inner);
+            *busy_until = began.max(*busy_until) + Duration::from_secs_f64(bytes as f64 / rate as f64);
+            *busy_until
+        };
+        std::thread::sleep(end.saturating_duration_since(Instant::now()));
+    }
+}
+
+impl Files for Arc<Gate> {
+    fn create(&self) -> Result<()> {
+        self.transport.create()
+    }
+
+    fn list(&self, kind: FileType) -> Result<Vec<(Id, u32)>> {
+        self.transport.list(Kind::Content(kind))
+    }
+
+    fn read(&self, kind: FileType, id: &Id, range: Option<(u32, u32)>) -> Result<Bytes> {
+        let began = Instant::now();
+        self.transport.read(Kind::Content(kind), id, range).inspect(|data| self.pace(began, data.len()))
+    }
+
+    fn write(&self, kind: FileType, id: &Id, content: &[Bytes]) -> Result<()> {
+        // A pack promises nothing until an index names it.
+        if kind != FileType::Pack {
+            self.confirm_lock(Duration::ZERO)?;
+        }
+        let began = Instant::now();
+        self.transport.write(Kind::Content(kind), id, content)?;
+        // The process may have stood still between the look at its lock and the write.
+        if kind == FileType::Snapshot
+            && let Err(error) = self.confirm_lock(Duration::ZERO)
+        {
+            // If the snapshot stays, the next check examines it.
+            _ = self.remove(kind, id);
+            return Err(error);
+        }
+        self.pace(began, content.iter().map(Bytes::len).sum());
+        Ok(())
+    }
+
+    fn remove(&self, kind: FileType, id: &Id) -> Result<()> {
+        self.check_may_delete()?;
+        // No other file depends on a snapshot.
+        if kind != FileType::Snapshot {
+            self.confirm_lock(DELETION_PERMIT)?;
+        }
+        self.transport.remove(Kind::Content(kind), id)
+    }
+}

@@ -1,0 +1,205 @@
+//! A repository on a server that speaks restic's REST protocol.
+//!
+//! Each request runs curl(1), which knows this host's proxies and certificate authorities. The login and the body
+//! reach it in anonymous files: a command line is public, and a pipe would cut the body short if this process died.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::fd::AsRawFd;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Method, StatusCode};
+use rustic_core::Id;
+use rustix::fs::{MemfdFlags, memfd_create};
+use serde::Deserialize;
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::target::Target;
+use crate::transport::{Kind, Transport};
+
+/// The version of the protocol whose lists have sizes.
+pub(crate) const MEDIA_TYPE: &str = "application/vnd.x.restic.rest.v2";
+/// Pauses before the repeats of a failed request.
+pub(crate) const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(2)];
+const CREDENTIALS: [&str; 2] = ["rest-user", "rest-password"];
+const STATUS_DIGITS: usize = 3;
+
+pub(crate) struct Rest {
+    url: String,
+    /// The options of all requests. Curl inherits the file.
+    options: File,
+}
+
+impl Rest {
+    pub(crate) fn new(target: &Target, url: String) -> Result<Self> {
+        let mut options = format!("header = \"Accept: {MEDIA_TYPE}\"\nheader = \"Expect:\"\n");
+        options += "connect-timeout = 15\nspeed-time = 120\nwrite-out = \"%{http_code}\"\n";
+        options.extend(target.options.bytes_per_second.map(|rate| format!("limit-rate = {rate}\n")));
+        let credential = |name| target.credentials.get(name).filter(|text| !text.contains(char::is_control));
+        match (CREDENTIALS.map(credential), target.credentials.len()) {
+            (_, 0) => {}
+            ([Some(user), Some(password)], 2) => {
+                let login = format!("{user}:{password}").replace('\\', "\\\\").replace('"', "\\\"");
+                options += &format!("user = \"{login}\"\n");
+            }
+            _ => {
+                let names = CREDENTIALS.join(" and ");
+                let message = format!("rest:{url} takes no credentials, or {names} with one line each");
+                return Err(Error::new(ErrorKind::Invalid, message));
+            }
+        }
+        let options = anonymous_file(&[options.into()], MemfdFlags::empty()).map_err(|cause| {
+            Error::new(ErrorKind::Storage, format!("cannot prepare curl for rest:{url}: {cause}"))
+        })?;
+        Ok(Self { url, options })
+    }
+
+    /// Sends a request, and repeats it unless the server has refused it. Returns `None` for "not found".
+    fn call(
+        &self,
+        method: &Method,
+        path: &str,
+        range: Option<(u32, u32)>,
+        body: &[Bytes],
+    ) -> Result<Option<Bytes>> {
+        let mut pauses = RETRY_PAUSES.into_iter();
+        let cause = loop {
+            let cause = match self.exchange(method, path, range, body) {
+                Ok((status, body)) if status.is_success() => return Ok(Some(body)),
+                Ok((StatusCode::NOT_FOUND, _)) => return Ok(None),
+                Ok((status, _)) if !status.is_server_error() => break status.to_string(),
+                Ok((status, _)) => status.to_string(),
+                Err(cause) => cause.to_string(),
+            };
+            let Some(pause) = pauses.next() else { break cause };
+            std::thread::sleep(pause);
+        };
+        Err(self.failure(method, path, &cause))
+    }
+
+    /// Works like [`Self::call`], but "not found" is a failure.
+    fn demand(
+        &self,
+        method: &Method,
+        path: &str,
+        range: Option<(u32, u32)>,
+        body: &[Bytes],
+    ) -> Result<Bytes> {
+        self.call(method, path, range, body)?.ok_or_else(|| self.failure(method, path, "not found"))
+    }
+
+    fn exchange(
+        &self,
+        method: &Method,
+        path: &str,
+        range: Option<(u32, u32)>,
+        body: &[Bytes],
+    ) -> io::Result<(StatusCode, Bytes)> {
+        let mut curl = Command::new("curl");
+        // `-q` ignores `.curlrc`, and must come first.
+        curl.args([
+            "-q",
+            "-gsS",
+            "-X",
+            method.as_str(),
+            "-K",
+            &format!("/proc/self/fd/{}", self.options.as_raw_fd()),
+        ]);
+        curl.arg(format!("{}/{path}", self.url)).stdin(Stdio::null());
+        if let Some((offset, length)) = range {
+            curl.args([
+                "-r",
+                &format!("{offset}-{}", (u64::from(offset) + u64::from(length)).saturating_sub(1)),
+            ]);
+        }
+        if !body.is_empty() {
+            curl.args(["-T", "/proc/self/fd/0"]).stdin(anonymous_file(body, MemfdFlags::CLOEXEC)?);
+        }
+        let mut output =
+            curl.output().map_err(|cause| io::Error::other(format!("cannot start curl: {cause}")))?;
+        if !output.status.success() {
+            let complaint = String::from_utf8_lossy(&output.stderr);
+            return Err(io::Error::other(complaint.lines().next().unwrap_or("curl was killed")));
+        }
+        let status = output.stdout.split_off(output.stdout.len().saturating_sub(STATUS_DIGITS));
+        Ok((StatusCode::from_bytes(&status).map_err(io::Error::other)?, output.stdout.into()))
+    }
+
+    fn failure(&self, method: &Method, path: &str, cause: &str) -> Error {
+        let advice = match *method {
+            Method::DELETE => {
+                "if the server is append-only, run `holdfast backup target set NAME --append-only true`"
+            }
+            _ => "check the address, the credentials and the free space",
+        };
+        Error::new(
+            ErrorKind::Storage,
+            format!("{method} {path} failed at rest:{}: {cause}; {advice}", self.url),
+        )
+    }
+}
+
+impl Transport for Rest {
+    fn create(&self) -> Result<()> {
+        self.demand(&Method::POST, "?create=true", None, &[]).map(drop)
+    }
+
+    fn list(&self, kind: Kind) -> Result<Vec<(Id, u32)>> {
+        if kind == Kind::CONFIG {
+            let file = self.call(&Method::GET, kind.dirname(), None, &[])?;
+            return Ok(file.iter().map(|file| (Id::default(), file.len() as u32)).collect());
+        }
+        let path = format!("{}/", kind.dirname());
+        match self.call(&Method::GET, &path, None, &[])? {
+            Some(body) => parse_list(&self.url, &body),
+            None if kind.may_be_missing() => Ok(Vec::new()),
+            None => Err(self.failure(&Method::GET, &path, "not found")),
+        }
+    }
+
+    fn read(&self, kind: Kind, id: &Id, range: Option<(u32, u32)>) -> Result<Bytes> {
+        self.demand(&Method::GET, &kind.file_name(id), range, &[])
+    }
+
+    fn write(&self, kind: Kind, id: &Id, content: &[Bytes]) -> Result<()> {
+        // The server refuses a repeat if only its answer to the first attempt was lost.
+        let is_stored = || self.read(kind, id, None).is_ok_and(|stored| stored == content.concat());
+        match self.demand(&Method::POST, &kind.file_name(id), None, content) {
+            Err(error) if !is_stored() => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    fn remove(&self, kind: Kind, id: &Id) -> Result<()> {
+        let path = kind.file_name(id);
+        // Rclone also answers "not found" when its own storage fails. Pruning must not continue then.
+        if self.call(&Method::DELETE, &path, None, &[])?.is_none()
+            && self.list(kind)?.iter().any(|(other, _)| other == id)
+        {
+            return self.demand(&Method::DELETE, &path, None, &[]).map(drop);
+        }
+        Ok(())
+    }
+}
+
+/// Returns the IDs and sizes in a server's list of files.
+pub(crate) fn parse_list(location: &str, body: &[u8]) -> Result<Vec<(Id, u32)>> {
+    #[derive(Deserialize)]
+    struct Entry {
+        name: String,
+        size: u64,
+    }
+    // The parser's message is left out, because it would quote the answer of any server that a token names.
+    let entries: Option<Vec<Entry>> = serde_json::from_slice(body).map_err(|_| {
+        Error::new(ErrorKind::Storage, format!("{location} sent no valid list of files; check the address"))
+    })?;
+    let file = |entry: Entry| Some((entry.name.parse().ok()?, entry.size.try_into().unwrap_or(u32::MAX)));
+    Ok(entries.into_iter().flatten().filter_map(file).collect())
+}
+
+fn anonymous_file(content: &[Bytes], flags: MemfdFlags) -> io::Result<File> {
+    let mut file = File::from(memfd_create("curl", flags)?);
+    content.iter().try_for_each(|piece| file.write_all(piece)).map(|()| file)
+}

@@ -1,0 +1,128 @@
+//! Measuring and freeing the space of a repository (docs/decisions/0086).
+//!
+//! Pruning must write a lock and a new index before it can delete anything. The reserve keeps room for that.
+
+use std::time::Duration;
+
+use rustic_core::jiff::{Span, Timestamp};
+use rustic_core::{FileType, LimitOption, PruneOptions};
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::lock::{Access, seal};
+use crate::transport::Kind;
+use crate::{Repository, layout};
+
+const RESERVE_BYTES_MIN: u64 = 1 << 20;
+/// The part of the data, and its limit, that the reserve adds for rewriting partly used packs.
+const REPACK_DIVISOR: u64 = 16;
+const REPACK_BYTES_MAX: u64 = 256 << 20;
+/// Sizes of the reserve's files. With several files, most of the reserve returns even if not all of it fits.
+const FILLER_BYTES_MIN: u64 = 256 << 10;
+const FILLER_BYTES_MAX: u64 = 16 << 20;
+const CENTURY_SECONDS: u64 = 100 * 365 * 24 * 3600;
+
+impl Repository {
+    /// Adapts the reserve to the repository's size, and returns the bytes that both use.
+    pub fn measure(&self) -> std::result::Result<u64, Error> {
+        self.operation(|| {
+            let (index, data) = (self.bytes_of(Kind::Content(FileType::Index))?, self.bytes_of(Kind::PACK)?);
+            let content = index + data + self.bytes_of(Kind::Content(FileType::Snapshot))?;
+            if !self.gate.keeps_reserve() {
+                return Ok(content);
+            }
+            // A full target gets the rest of its reserve after the next pruning.
+            _ = self
+                .fill_reserve(RESERVE_BYTES_MIN + 2 * index + (data / REPACK_DIVISOR).min(REPACK_BYTES_MAX));
+            Ok(content + self.bytes_of(Kind::Reserve)?)
+        })
+    }
+
+    /// Removes old checkpoints, marks unused data, and deletes data that was marked long enough ago.
+    ///
+    /// Other hosts may back up meanwhile. It may use up the reserve, which [`Self::measure`] restores.
+    pub fn prune(&self) -> std::result::Result<(), Error> {
+        let keep = Span::new().seconds(self.settings.keep_unused.as_secs().min(CENTURY_SECONDS) as i64);
+        let options = || PruneOptions::default().keep_pack(keep).keep_delete(keep);
+        let prune = |options| self.prune_once(Access::Prune, self.settings.keep_checkpoints, &options);
+        match prune(options()) {
+            // Servers have no common way to say that they are full.
+            Err(error) if error.kind == ErrorKind::Storage => {
+                self.shrink_reserve(0).map_err(|_| error)?;
+                prune(options().max_repack(LimitOption::Percentage(0)))
+            }
+            result => result,
+        }
+    }
+
+    /// Deletes all checkpoints and the unused data at once. Fails while any other job holds a lock.
+    pub fn prune_now(&self) -> std::result::Result<(), Error> {
+        let prune = |repack: LimitOption| {
+            let options = PruneOptions::default().instant_delete(true).max_repack(repack);
+            self.prune_once(Access::Alone, Duration::ZERO, &options)
+        };
+        let error = match prune(LimitOption::Unlimited) {
+            Err(error) if error.kind == ErrorKind::Storage => error,
+            result => return result,
+        };
+        // The target may be full. Each round rewrites only what fits into the space that the earlier ones have freed.
+        let capacity = self.shrink_reserve(0).map_err(|_| error)? + self.bytes_of(Kind::PACK)?;
+        prune(LimitOption::Percentage(0))?;
+        let mut used = self.bytes_of(Kind::PACK)?;
+        loop {
+            let room = capacity.saturating_sub(used + self.bytes_of(Kind::Content(FileType::Index))?);
+            prune(self.explain(format!("{}B", room / 4 * 3).parse())?)?;
+            let before = std::mem::replace(&mut used, self.bytes_of(Kind::PACK)?);
+            if used >= before {
+                return Ok(());
+            }
+        }
+    }
+
+    fn prune_once(&self, access: Access, keep_checkpoints: Duration, options: &PruneOptions) -> Result<()> {
+        self.gate.check_may_delete()?;
+        let prune = || {
+            let now = Timestamp::now();
+            self.remove_snapshots(|snapshot| {
+                let age = Duration::try_from(now.duration_since(snapshot.time.timestamp()));
+                snapshot.tags.contains(layout::INCOMPLETE) && age.unwrap_or_default() >= keep_checkpoints
+            })?;
+            self.discard_damage()?;
+            let repository = self.opened()?;
+            let plan = self.explain(repository.prune_plan(options))?;
+            self.explain(repository.prune(options, plan))
+        };
+        // A failed write can make rustic panic, which must not count as damage.
+        self.operation(|| self.locked(access, prune))
+            .map_err(|error| self.storage.take_failure().unwrap_or(error))
+    }
+
+    fn fill_reserve(&self, wanted: u64) -> Result<()> {
+        self.shrink_reserve(2 * wanted)?;
+        let (key, mut missing) = (self.opened()?.key(), wanted.saturating_sub(self.bytes_of(Kind::Reserve)?));
+        while missing > 0 {
+            let length = (missing / 2).clamp(FILLER_BYTES_MIN, FILLER_BYTES_MAX);
+            // No file system can compress encrypted zeros.
+            let (id, filler) = seal(&key, &vec![0; length as usize]);
+            self.gate.transport().write(Kind::Reserve, &id, &[filler.into()])?;
+            missing = missing.saturating_sub(length);
+        }
+        Ok(())
+    }
+
+    /// Deletes the part of the reserve that exceeds `limit`, and returns its size.
+    fn shrink_reserve(&self, mut limit: u64) -> Result<u64> {
+        let (transport, mut freed) = (self.gate.transport(), 0);
+        let files = if self.gate.keeps_reserve() { transport.list(Kind::Reserve)? } else { Vec::new() };
+        for (id, size) in files {
+            match limit.checked_sub(size.into()) {
+                Some(rest) => limit = rest,
+                None => freed += transport.remove(Kind::Reserve, &id).map(|()| u64::from(size))?,
+            }
+        }
+        Ok(freed)
+    }
+
+    fn bytes_of(&self, kind: Kind) -> Result<u64> {
+        Ok(self.gate.transport().list(kind)?.iter().map(|(_, size)| u64::from(*size)).sum())
+    }
+}

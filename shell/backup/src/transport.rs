@@ -1,0 +1,52 @@
+//! The interface of the places that store a repository's files.
+
+use bytes::Bytes;
+use rustic_core::{FileType, Id};
+
+use crate::error::Result;
+
+/// A kind of file in a repository.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Content(FileType),
+    Lock,
+    /// Filler that pruning deletes when the target is full.
+    Reserve,
+}
+
+impl Kind {
+    pub(crate) const CONFIG: Self = Self::Content(FileType::Config);
+    pub(crate) const KEY: Self = Self::Content(FileType::Key);
+    pub(crate) const PACK: Self = Self::Content(FileType::Pack);
+
+    pub(crate) fn dirname(self) -> &'static str {
+        match self {
+            Self::Content(kind) => kind.dirname(),
+            Self::Lock => "locks",
+            Self::Reserve => "reserve",
+        }
+    }
+
+    /// Returns a file's name in restic's REST protocol.
+    pub(crate) fn file_name(self, id: &Id) -> String {
+        match self {
+            Self::CONFIG => self.dirname().to_owned(),
+            _ => format!("{}/{}", self.dirname(), id.to_hex().as_str()),
+        }
+    }
+
+    /// Returns true if a missing folder counts as empty. The configuration and the keys are listed to find out
+    /// whether a repository exists.
+    pub(crate) fn may_be_missing(self) -> bool {
+        matches!(self, Self::CONFIG | Self::KEY | Self::Lock | Self::Reserve)
+    }
+}
+
+/// A folder or a server. The methods are those of [`crate::storage::Files`], for all kinds of files.
+pub(crate) trait Transport: Send + Sync {
+    fn create(&self) -> Result<()>;
+    fn list(&self, kind: Kind) -> Result<Vec<(Id, u32)>>;
+    fn read(&self, kind: Kind, id: &Id, range: Option<(u32, u32)>) -> Result<Bytes>;
+    fn write(&self, kind: Kind, id: &Id, content: &[Bytes]) -> Result<()>;
+    fn remove(&self, kind: Kind, id: &Id) -> Result<()>;
+}

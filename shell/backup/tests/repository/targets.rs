@@ -1,0 +1,141 @@
+//! Locks beside plain restic, and targets on a REST server and in an S3 bucket.
+
+use super::*;
+use holdfast_backup::Access;
+
+#[test]
+fn a_refreshed_lock_keeps_restic_out_and_a_lost_one_publishes_nothing() {
+    let (folder, mut repository) = new_repository();
+    let locks = || files_in(&folder.path().join("locks"));
+    let other = Repository::open(&in_folder(folder.path())).unwrap();
+    let beside = || {
+        let refusal = restic(folder.path()).arg("prune").output().unwrap().stderr;
+        assert!(String::from_utf8_lossy(&refusal).contains("already locked"));
+        assert_eq!(other.prune_now().unwrap_err().kind, ErrorKind::Locked);
+        other.prune().unwrap();
+        run(restic(folder.path()).args(["unlock", "--remove-all"]));
+        repository.backup(request(1, &[&Image::full(BLOCK, 1)]), |_, _| {})
+    };
+    assert_eq!(repository.locked(Access::Add, beside).unwrap_err().kind, ErrorKind::Locked);
+    assert_eq!(snapshot_count(&folder), 0);
+
+    repository.settings.refresh_locks = Duration::from_millis(20);
+    let refreshed = || {
+        let first = locks();
+        wait_until(|| locks().iter().all(|lock| !first.contains(lock)));
+        repository.backup(request(1, &[&Image::full(BLOCK, 1)]), |_, _| {})
+    };
+    repository.locked(Access::Add, refreshed).unwrap();
+    assert!(locks().is_empty());
+}
+
+#[test]
+fn a_backup_by_restic_keeps_pruning_out() {
+    let (folder, repository) = new_repository();
+    let _restic = Server(
+        restic(folder.path()).args(["backup", "-q", "--stdin"]).stdin(Stdio::piped()).spawn().unwrap(),
+    );
+    wait_until(|| {
+        files_in(&folder.path().join("locks")).iter().any(|lock| lock.file_name().unwrap().len() == 64)
+    });
+    assert_eq!(repository.prune().unwrap_err().kind, ErrorKind::Locked);
+    back_up(&repository, request(1, &[&Image::full(BLOCK, 1)]));
+}
+
+#[test]
+fn backups_work_over_rest() {
+    let (folder, port) = (TempDir::new().unwrap(), free_port());
+    let mut rclone = Command::new("rclone");
+    rclone.args(["serve", "restic", "-q", "--user=a", "--pass=b\"\\", &format!("--addr=127.0.0.1:{port}")]);
+    let _server = Server::start(rclone.arg(folder.path()), port);
+    exercise(&target(
+        format!("rest:http://127.0.0.1:{port}"),
+        &[("rest-user", "a"), ("rest-password", "b\"\\")],
+    ));
+    run(restic(folder.path()).args(["check", "--read-data"]));
+}
+
+/// Starts SeaweedFS, and returns it with its S3 endpoint.
+fn start_s3(folder: &Path) -> Option<(Server, String)> {
+    if Command::new("weed").arg("version").output().is_err() {
+        let line = "backups over S3: install micromamba, or put SeaweedFS's program weed on the PATH\n";
+        print!("skipped: {line}");
+        // `./x test` ends with the lines of this file.
+        if let Some(record) = std::env::var_os("HOLDFAST_RECORD") {
+            let file = fs::File::options().create(true).append(true).open(Path::new(&record).join("skipped"));
+            io::Write::write_all(&mut file.unwrap(), line.as_bytes()).unwrap();
+        }
+        return None;
+    }
+    let users = r#"{"identities": [{"name": "a", "actions": ["Admin"],
+        "credentials": [{"accessKey": "backup-user", "secretKey": "backup-secret"}]}]}"#;
+    fs::write(folder.join("users"), users).unwrap();
+    let (mut weed, port) = (Command::new("weed"), free_port());
+    weed.args("-logtostderr server -dir=. -ip=127.0.0.1 -s3 -s3.config=users -s3.port.iceberg=0".split(' '));
+    weed.args("-master.volumeSizeLimitMB=64 -volume.max=40 -master.telemetry=false".split(' '));
+    for (part, port) in
+        [("master", free_port()), ("volume", free_port()), ("filer", free_port()), ("s3", port)]
+    {
+        weed.args([format!("-{part}.port={port}"), format!("-{part}.port.grpc={}", free_port())]);
+    }
+    Some((
+        Server::start(weed.current_dir(folder).stderr(Stdio::null()), port),
+        format!("http://127.0.0.1:{port}"),
+    ))
+}
+
+#[test]
+fn backups_work_over_s3_and_object_lock_keeps_them_from_an_intruder() {
+    let (folder, copy) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let Some((_server, endpoint)) = start_s3(folder.path()) else { return };
+    let s3 = |method: &str, path: &str, rest: &[&str]| {
+        let mut curl = Command::new("curl");
+        curl.args("-s --aws-sigv4 aws:amz:us-east-1:s3 -u backup-user:backup-secret -X".split(' '))
+            .arg(method);
+        curl.args(["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD", "-H", "content-type: application/xml"]);
+        run(curl.args(rest).arg(format!("{endpoint}/{path}")))
+    };
+    let login = |bucket, secret| {
+        target(format!("s3:{endpoint}/{bucket}/a"), &[("access-key", "backup-user"), ("secret-key", secret)])
+    };
+    s3("PUT", "plain", &["-f"]);
+    exercise(&login("plain", "backup-secret"));
+    let error = Repository::open(&login("plain", "hunter2-hunter2")).unwrap_err();
+    assert!(error.kind == ErrorKind::Storage && !error.message.contains("hunter2"), "{error}");
+
+    let rule = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>\
+        <Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>";
+    s3("PUT", "locked", &["-fH", "x-amz-bucket-object-lock-enabled: true"]);
+    s3("PUT", "locked?object-lock=", &["-fd", rule]);
+    let (mut locked, image) = (login("locked", "backup-secret"), Image::full(PART, 1));
+    locked.options.is_append_only = true;
+    let backup = back_up(&Repository::create(&locked).unwrap(), request(1, &[&image]));
+    let now = || run(Command::new("date").args(["-u", "+%FT%TZ"]));
+    let before = now();
+    wait_until(|| now() != before);
+    for version in s3("GET", "locked?versions=", &["-f"]).split("<Version>").skip(1) {
+        let field = |tag| version.split_once(tag).unwrap().1.split_once('<').unwrap().0;
+        let path = format!("locked/{}", field("<Key>"));
+        s3("PUT", &path, &["-d", "ransom"]);
+        s3("DELETE", &path, &[]);
+        assert!(
+            s3("DELETE", &format!("{path}?versionId={}", field("<VersionId>")), &[]).contains("AccessDenied")
+        );
+    }
+    let mut rclone = Command::new("rclone");
+    rclone.args([
+        "copy",
+        "--s3-provider=Other",
+        "--s3-endpoint",
+        &endpoint,
+        "--s3-version-at",
+        before.trim(),
+    ]);
+    rclone.args([
+        "--s3-access-key-id=backup-user",
+        "--s3-secret-access-key=backup-secret",
+        "--exclude=/locks/**",
+    ]);
+    run(rclone.env_remove("AWS_CA_BUNDLE").arg(":s3:locked/a").arg(copy.path()));
+    assert_restores(&Repository::open(&in_folder(copy.path())).unwrap(), &backup, 0, &image);
+}

@@ -1,0 +1,102 @@
+//! Opens, measures and prunes backup targets (docs/decisions/0086).
+
+use super::Repository;
+use crate::node_requests::{NodeAnswer, NodeRequest};
+use crate::services::Services;
+use crate::worker::Operation;
+use holdfast_api::backups::PruneReport;
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_cluster::{BackupCommand, Command, Subject};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(crate) async fn open_here(services: &Arc<Services>, name: &str) -> Result<(), ApiError> {
+    let map = services.newest_map().await;
+    Repository::find(services, &map, name)?.check_opens().await
+}
+
+/// Lets all other nodes open a target. Returns those that failed, by name, each with the reason.
+pub async fn open_elsewhere(
+    services: &Arc<Services>,
+    name: &str,
+    within: Duration,
+) -> BTreeMap<String, String> {
+    let map = services.newest_map().await;
+    let others =
+        map.nodes.keys().copied().filter(|id| *id != services.node && !map.is_former_member(*id)).collect();
+    let request = |_| NodeRequest::OpenBackupTarget { name: name.into() };
+    let read =
+        |_, answer| if let NodeAnswer::BackupTargetOpened(result) = answer { Some(result) } else { None };
+    let answers = services.peers.ask_nodes(&map, others, within, request, read).await;
+    let failed =
+        answers.answered.into_iter().filter_map(|(id, result)| Some((id, result.err()?.to_string())));
+    let silent =
+        answers.silent.into_iter().map(|id| (id, "the node or the target did not answer".to_owned()));
+    failed.chain(silent).filter_map(|(id, reason)| Some((map.nodes.get(&id)?.name.clone(), reason))).collect()
+}
+
+impl Repository<'_> {
+    /// Sets the chunk size for the creation of the repository.
+    pub fn with_chunk_bytes(mut self, chunk_bytes: Option<u64>) -> Self {
+        self.target.options.chunk_bytes = chunk_bytes;
+        self
+    }
+
+    /// Fails unless the settings open the target's own repository.
+    pub async fn check_opens(mut self) -> Result<(), ApiError> {
+        // Without the ID, the content of a wrong location is not recorded as damage.
+        let expected = self.target.repository.take().unwrap_or_default();
+        let found: String = self.ask(Operation::Open).await?;
+        if found == expected {
+            return Ok(());
+        }
+        let what = format!(
+            "{} has repository {found:.8}, but this target is repository {expected:.8}",
+            self.target.location
+        );
+        Err(ApiError::new(ErrorKind::Refused, what).hint("check the location, and mount the right share"))
+    }
+
+    /// Fails if the target is append-only.
+    pub fn check_may_delete(&self) -> Result<(), ApiError> {
+        if !self.target.options.is_append_only {
+            return Ok(());
+        }
+        Err(ApiError::new(ErrorKind::Refused, format!("backup target {} is append-only", self.name))
+            .hint("see \"Prune from another computer\" in the manual"))
+    }
+
+    /// Restores the reserve and records the used space. After a failure, the next job does that.
+    pub async fn measure(&self) {
+        if let Ok(used_bytes) = self.run(Operation::Measure).await {
+            self.record_size(used_bytes).await;
+        }
+    }
+
+    async fn record_size(&self, used_bytes: u64) {
+        let command = BackupCommand::Measured { target: self.name.into(), used_bytes };
+        // This command is never refused.
+        let _ = self.services.propose_until_done(Command::Backup(command)).await;
+    }
+
+    pub(super) async fn prune(&self, is_now: bool) -> Result<PruneReport, ApiError> {
+        // The data of a vanished backup looks unused, but a copy of its snapshot file would bring the backup back.
+        if let (_, Some(reason)) = self.list_with_vanished().await? {
+            return Err(self.fail_with_damage(reason).await);
+        }
+        // No backup succeeds in a full target, so nothing else would apply a shorter retention.
+        let map = self.services.map();
+        let subjects: Vec<Subject> = map
+            .vms
+            .keys()
+            .copied()
+            .map(Subject::Vm)
+            .chain(map.volumes.keys().copied().map(Subject::Volume))
+            .collect();
+        self.apply_retention(&subjects).await?;
+        let used_bytes = self.run(Operation::Prune { is_now }).await?;
+        self.record_size(used_bytes).await;
+        Ok(PruneReport { used_bytes })
+    }
+}

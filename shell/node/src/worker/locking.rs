@@ -1,0 +1,81 @@
+//! The lock, the patience and the bandwidth of each operation on a repository (docs/decisions/0086).
+
+use super::report_progress;
+use holdfast_backup::{Access, Error, ErrorKind, Repository, Target};
+use holdfast_control::worker::Operation;
+use serde_json::Value;
+use std::time::{Duration, Instant};
+
+/// Wait for a lock in jobs whose failure raises an alarm. It outlasts a usual `restic prune`.
+const LONG_PATIENCE: Duration = Duration::from_secs(6 * 3600);
+/// Wait for a lock in other jobs. A person then learns the reason, and a schedule tries again.
+const SHORT_PATIENCE: Duration = Duration::from_secs(10);
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// Returns the target without its bandwidth limit if the operation is part of a restore.
+pub(super) fn target_for(target: &Target, operation: &Operation) -> Target {
+    let mut target = target.clone();
+    if !matches!(
+        operation,
+        Operation::Connect { .. }
+            | Operation::Open
+            | Operation::Measure
+            | Operation::Store(_)
+            | Operation::Prune { .. }
+            | Operation::Verify { .. }
+            | Operation::Check(_)
+    ) {
+        target.options.bytes_per_second = None;
+    }
+    target
+}
+
+/// Executes an operation under the lock that it needs.
+pub(super) fn run(
+    repository: &Repository,
+    operation: Operation,
+    execute: impl Fn(&Repository, Operation) -> Result<Value, Error>,
+) -> Result<Value, Error> {
+    let (access, patience) = match operation {
+        // These read no packs, except for pruning, which may have to make room for its lock first.
+        Operation::Connect { .. }
+        | Operation::Open
+        | Operation::Measure
+        | Operation::List
+        | Operation::Forget { .. }
+        | Operation::Prune { .. } => return execute(repository, operation),
+        Operation::Store(_) => (Access::Add, SHORT_PATIENCE),
+        Operation::Verify { .. } | Operation::Check(_) => (Access::Read, LONG_PATIENCE),
+        _ => (Access::Read, SHORT_PATIENCE),
+    };
+    let mut waiting = Some(operation);
+    patiently(patience, || {
+        let result = repository.locked(access, || execute(repository, waiting.take().expect("it runs once")));
+        if waiting.is_some() { result.map(Ok) } else { Ok(result) }
+    })?
+}
+
+/// Prunes, and returns the bytes that the repository still uses.
+pub(super) fn prune(repository: &Repository, is_now: bool) -> Result<u64, Error> {
+    let pruned = match is_now {
+        true => patiently(SHORT_PATIENCE, || repository.prune_now()),
+        false => patiently(LONG_PATIENCE, || repository.prune()),
+    };
+    // The reserve must return after a failure too, before a backup takes its space.
+    pruned.and(repository.measure())
+}
+
+fn patiently<T>(patience: Duration, mut attempt: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
+    let began = Instant::now();
+    loop {
+        match attempt() {
+            Err(error) if error.kind == ErrorKind::Locked && began.elapsed() < patience => {
+                // The daemon kills a silent worker.
+                report_progress(0, 0);
+                std::thread::sleep((began.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX));
+            }
+            result => return result,
+        }
+    }
+}

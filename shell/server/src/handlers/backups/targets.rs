@@ -1,0 +1,89 @@
+//! API handlers that change and prune backup targets.
+
+use crate::context::Context;
+use crate::routes::Routes;
+use holdfast_api::ApiError;
+use holdfast_api::backups::{
+    CHANGE_BACKUP_TARGET, ChangeBackupTarget, ChangedBackupTarget, PRUNE_BACKUP_TARGET, PruneBackupTarget,
+};
+use holdfast_api::tasks::Task;
+use holdfast_cluster::{BackupCommand, BackupJob, BackupTarget, BackupWork, Command, ObjectType};
+use holdfast_control::backups::Repository;
+use holdfast_control::backups::targets::open_elsewhere;
+use holdfast_events::BackupAction;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// Age of a request at which it stops waiting for other nodes. A client that times out would lose a new password.
+const SURVEY_DEADLINE: Duration = Duration::from_secs(40);
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&CHANGE_BACKUP_TARGET, |ask| ask.node.change_backup_target(ask.path, ask.body))
+        .on(&PRUNE_BACKUP_TARGET, |ask| ask.node.prune_backup_target(ask.path, ask.body))
+}
+
+impl Context {
+    /// Returns the nodes that cannot open a target. A new repository gets its reserve meanwhile.
+    pub(super) async fn survey_backup_target(
+        &self,
+        name: &str,
+        target: &BackupTarget,
+        is_new: bool,
+        began: Instant,
+    ) -> BTreeMap<String, String> {
+        let within = SURVEY_DEADLINE.saturating_sub(began.elapsed());
+        let reserve = async {
+            if is_new {
+                Repository::new(&self.services, name, target).measure().await;
+            }
+        };
+        tokio::join!(open_elsewhere(&self.services, name, within), tokio::time::timeout(within, reserve)).0
+    }
+
+    async fn change_backup_target(
+        self,
+        name: String,
+        request: ChangeBackupTarget,
+    ) -> Result<ChangedBackupTarget, ApiError> {
+        let (began, map) = (Instant::now(), self.confirmed_map().await?);
+        let old = map
+            .backup_targets
+            .get(&name)
+            .ok_or_else(|| ApiError::not_found(ObjectType::BackupTarget, &name))?;
+        let mut new = BackupTarget {
+            location: request.location.unwrap_or_else(|| old.location.clone()),
+            password: request.password.unwrap_or_else(|| old.password.clone()),
+            is_append_only: request.append_only.unwrap_or(old.is_append_only),
+            bytes_per_second: request.bytes_per_second.or(old.bytes_per_second).filter(|rate| *rate > 0),
+            repository: old.repository.clone(),
+            ..BackupTarget::default()
+        };
+        // A token must not be able to send the stored credentials to its own server.
+        if new.location == old.location {
+            new.credentials.clone_from(&old.credentials);
+        } else if new.location.starts_with('/') {
+            self.services.config.paths.check_writable(self.caller(), &new.location).await?;
+        }
+        new.credentials.extend(request.credentials);
+        new.credentials.retain(|_, value| !value.is_empty());
+        Repository::new(&self.services, &name, &new).check_opens().await?;
+        self.propose(Command::Backup(BackupCommand::SetTarget {
+            name: name.clone(),
+            new: new.clone().into(),
+        }))
+        .await?;
+        self.audit(BackupAction::TargetChanged { name: name.clone(), location: new.location.clone() });
+        let failed_nodes = self.survey_backup_target(&name, &new, false, began).await;
+        let target = super::target(&name, self.services.map().backup_targets.get(&name).unwrap_or(old));
+        Ok(ChangedBackupTarget { target, failed_nodes })
+    }
+
+    async fn prune_backup_target(self, target: String, request: PruneBackupTarget) -> Result<Task, ApiError> {
+        Repository::find(&self.services, &*self.newest_map().await, &target)?.check_may_delete()?;
+        let work = if request.now { BackupWork::PruneNow } else { BackupWork::Prune };
+        let task = self.begin_backup_job(BackupJob { target, work }).await?;
+        self.audit(BackupAction::Pruning { task: task.id, work: task.description.clone() });
+        Ok(task)
+    }
+}

@@ -1,0 +1,101 @@
+//! Tests targets that are full, read-only or append-only.
+
+use holdfast_tests::cluster::{Cluster, VOLUME};
+use holdfast_tests::process::ChildGuard;
+use holdfast_tests::wait::LIMIT;
+use holdfast_tests::{succeed, until};
+use std::net::{TcpListener, TcpStream};
+use std::path::PathBuf;
+use std::process::Command;
+
+fn shell(cluster: &Cluster, script: &str) -> String {
+    succeed("bash", &["-ec", &format!("cd {}; {script}", cluster.folder().display())])
+}
+
+struct Mount(PathBuf);
+
+impl Drop for Mount {
+    fn drop(&mut self) {
+        // The mount may have failed.
+        let _ = Command::new("umount").arg("-l").arg(&self.0).status();
+    }
+}
+
+#[test]
+fn a_full_or_read_only_target_restores_and_pruning_frees_it() {
+    let cluster = Cluster::start(1);
+    cluster.wait_for_snapshots();
+    let share = Mount(cluster.folder().join("share"));
+    shell(&cluster, "mkdir share; mount -t tmpfs -o size=24M none share");
+    cluster.run(1, &format!("backup target add {} --chunk-size 64K --bandwidth 50M", share.0.display()));
+    cluster.fill(VOLUME, 0..2048, 1);
+    let old = cluster.json(1, &["backup", "now", VOLUME]);
+    cluster.open(1, VOLUME).trim(64 << 10, 8 << 20).expect("a discard");
+    cluster.run(1, "backup now demo");
+    let used = || cluster.json(1, &["backup", "target", "ls"])[0]["used_bytes"].as_u64().expect("a size");
+    let before = used();
+
+    shell(&cluster, "! cat /dev/zero >share/other; mount -o remount,ro share");
+    cluster.run(1, "backup restore demo --as read-only");
+    cluster.refused(1, &["backup", "prune"]);
+    until("an alarm tells of it", LIMIT, || {
+        cluster.run(1, "--json alarm ls").contains("backup-prune-failed")
+    });
+    shell(&cluster, "mount -o remount,rw share");
+    cluster.run(1, "backup restore demo --as full");
+    cluster.run(1, &format!("backup rm {} --yes", old["backup"]["id"].as_str().expect("an ID")));
+    cluster.run(1, "backup prune --now");
+    assert!(used() < before.min(2 << 20), "{} of {before} bytes are left", used());
+    cluster.run(1, "backup restore demo --as pruned");
+    cluster.assert_content(1, "pruned", &[(0..16, 1), (16..2048, 0)]);
+}
+
+#[test]
+fn the_secrets_of_the_cluster_destroy_no_backup_on_an_append_only_server() {
+    let cluster = Cluster::start(1);
+    cluster.wait_for_snapshots();
+    let address = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port");
+    shell(&cluster, "mkdir vault; echo secret >secret; echo wrong >wrong");
+    let at = cluster.folder().display();
+    let serve = format!(
+        "serve restic {at}/vault --append-only --cache-objects=false --user a --pass secret --addr {address}"
+    );
+    let _server = ChildGuard(Command::new("rclone").args(serve.split(' ')).spawn().expect("rclone"));
+    until("the server listens", LIMIT, || TcpStream::connect(address).is_ok());
+    let login = format!("--rest-user a --rest-password-file {at}/secret --password-file {at}/secret");
+    cluster.run(1, &format!("backup target add rest:http://{address} --append-only --create {login}"));
+    let refused = |line: String| cluster.refused(1, &line.split(' ').collect::<Vec<_>>());
+    assert!(refused(format!("backup target set default --rest-password-file {at}/wrong")).contains("401"));
+    let [old, new] = [1, 2].map(|version| {
+        cluster.fill(VOLUME, 0..16, version);
+        cluster.json(1, &["backup", "now", VOLUME])["backup"]["id"].as_str().expect("an ID").to_owned()
+    });
+    assert!(refused(format!("backup rm {old} --yes")).contains("is append-only"));
+
+    shell(&cluster, "find vault -type f | xargs sha256sum >sums");
+    cluster.run(1, "backup target set default --append-only false");
+    assert!(refused(format!("backup rm {old} --yes")).contains("403"));
+    refused("backup prune --now".into());
+    cluster.run(1, "backup target set default --append-only true");
+    // The forged snapshots would displace the real ones under `--keep-last`.
+    let attack = format!(
+        "for file in $(find vault -type f -printf '%P\\n' | sed 's,^data/../,data/,'); do
+            for how in DELETE POST PUT; do
+                curl -s --path-as-is -u a:secret -X $how -d ransom http://{address}/{{,locks/../}}$file
+            done
+        done
+        for time in '2099-01-01 00:00:00' \"$(date '+%F %T')\"; do
+            echo ransom | restic --no-cache -r rest:http://a:secret@{address} -p secret backup --stdin \\
+                --stdin-filename demo --host holdfast --tag holdfast --time \"$time\"
+        done"
+    );
+    shell(&cluster, &attack);
+    let restic = "restic --no-cache -r vault -p secret";
+    shell(&cluster, &format!("{restic} forget --tag holdfast --keep-within 30d; sha256sum -c sums"));
+
+    // The other computer deletes an old backup, which is no damage.
+    shell(&cluster, &format!("{restic} forget {old} --prune"));
+    cluster.run(1, "backup verify --all");
+    cluster.run(1, &format!("backup restore {new} --as saved"));
+    cluster.assert_content(1, "saved", &[(0..16, 2)]);
+}
