@@ -1,17 +1,19 @@
 //! `holdfast backup`.
 
+mod listing;
+mod policy;
+mod status;
 mod target;
 
 use crate::failure::Failure;
 use crate::global::Context;
-use crate::schedule::{self, ScheduleOptions};
+use crate::schedule::ScheduleOptions;
 use crate::volume::require_confirmation;
 use crate::{output, task, value};
 use clap::{Args, Subcommand};
 use holdfast_api::backups::{
-    self, ACCEPT_BACKUP_LOSS, BACKUP_STATUS, BACKUP_TARGETS, BACKUPS, BackupAttempt, BackupReport,
-    BackupSchedule, BackupStatus, CHECK_BACKUP_TARGET, CREATE_BACKUP, CreateBackup, DELETE_BACKUP,
-    RESTORE_BACKUP, RestoreBackup, SCHEDULE_BACKUPS, TargetReport, UNSCHEDULE_BACKUPS, VERIFY_BACKUP,
+    self, ACCEPT_BACKUP_LOSS, BACKUP_TARGETS, BackupAttempt, BackupReport, CHECK_BACKUP_TARGET,
+    CREATE_BACKUP, CreateBackup, DELETE_BACKUP, RESTORE_BACKUP, RestoreBackup, TargetReport, VERIFY_BACKUP,
     VerifyBackup, VerifyReport,
 };
 use holdfast_api::cluster::ObjectType;
@@ -28,6 +30,8 @@ const SHORT_ID: usize = 8;
 pub enum Backup {
     #[command(subcommand)]
     Target(target::Target),
+    #[command(subcommand)]
+    Policy(policy::Policy),
     /// Back up a virtual machine or a volume; only the changes since its last backup are read
     #[command(after_help = "Examples:
   holdfast backup now web
@@ -40,11 +44,13 @@ Retention never deletes these backups; `holdfast backup rm` does.")]
         #[command(flatten)]
         target: TargetOption,
     },
-    /// Back up a virtual machine or a volume regularly, and delete its old backups
+    /// Back up one virtual machine or volume regularly; the short form of a policy
     #[command(after_help = "Examples:
   holdfast backup schedule web --every 24h --keep-daily 14
   holdfast backup schedule db --every 1d --at 02:30 --keep-daily 7 --keep-weekly 8
-  holdfast backup schedule web --off")]
+  holdfast backup schedule web --off
+
+Each target has its own schedule. Without --target, --off ends all of them.")]
     Schedule {
         /// Name of a virtual machine or volume; volume:NAME if both exist
         name: String,
@@ -53,7 +59,7 @@ Retention never deletes these backups; `holdfast backup rm` does.")]
         #[command(flatten)]
         target: TargetOption,
     },
-    /// Show the schedule and the last outcome of everything that is backed up
+    /// Show every virtual machine with the age of its last verified backup, and the volumes that are backed up
     #[command(after_help = "Examples:
   holdfast backup status")]
     Status,
@@ -159,10 +165,7 @@ impl TargetOption {
 
     /// Returns the backups of the chosen targets, oldest first.
     async fn backups(&self, client: &Client) -> Result<Vec<backups::Backup>, ApiError> {
-        let mut all = Vec::new();
-        for target in self.all(client).await? {
-            all.extend(client.all_pages(&BACKUPS, &target).await?);
-        }
+        let mut all = listing::backups(client, &self.all(client).await?).await?;
         all.sort_by_key(|backup| backup.sequence);
         Ok(all)
     }
@@ -221,22 +224,11 @@ impl Backup {
         match self {
             Backup::Target(target) => target.run(context),
             Backup::Now { name, target } => context.block_on(now(client, &name, target, json)),
-            Backup::Schedule { name, options, target } => context.block_on(async {
-                let request = match options.schedule() {
-                    Some(schedule) => Some(BackupSchedule { target: target.one(client).await?, schedule }),
-                    None => None,
-                };
-                let done = match request {
-                    Some(schedule) => client.send(&SCHEDULE_BACKUPS, &name, &schedule).await,
-                    None => client.ask(&UNSCHEDULE_BACKUPS, &name).await,
-                }?;
-                output::done(
-                    json,
-                    &done,
-                    &schedule::outcome(&format!("Backups of {name}"), options.schedule()),
-                )
-            }),
-            Backup::Status => context.block_on(status(client, json)),
+            Backup::Policy(policy) => context.block_on(policy.run(client, json)),
+            Backup::Schedule { name, options, target } => {
+                context.block_on(policy::schedule(client, &name, options.schedule(), target, json))
+            }
+            Backup::Status => context.block_on(status::show(client, json)),
             Backup::Ls { name, target } => context.block_on(list(client, name, target, json)),
             Backup::Restore { backup, name, pool, copies, network, target } => context.block_on(async {
                 let backup = target.find(client, &backup, true).await?;
@@ -363,26 +355,5 @@ async fn list(
         head,
         all.into_iter().map(row).collect(),
         "No backups; `holdfast backup now NAME` stores one.",
-    )
-}
-
-async fn status(client: &Client, json: bool) -> Result<(), Failure> {
-    let all = client.all_pages(&BACKUP_STATUS, ()).await?;
-    if json {
-        return output::json(&all);
-    }
-    let row = |s: BackupStatus| {
-        let [last, next] = [s.last_ms, s.next_ms].map(|time| output::or_dash(time.map(output::time)));
-        let schedule = s.schedule.map(|its| format!("to {} {}", its.target, schedule::text(its.schedule)));
-        let paused = s.damage.map(|damage| format!("retention is paused: {damage}"));
-        let errors = s.attempt.and_then(|attempt| attempt.error).into_iter().chain(paused);
-        let error = errors.collect::<Vec<_>>().join("; ");
-        [s.name, s.subject_type.command().into(), last, next, output::or_dash(schedule), error]
-    };
-    let empty = "Nothing is backed up; see `holdfast backup schedule --help`.";
-    output::table(
-        ["NAME", "TYPE", "LAST", "NEXT", "SCHEDULE", "LAST ERROR"],
-        all.into_iter().map(row).collect(),
-        empty,
     )
 }

@@ -7,14 +7,28 @@ use std::time::Duration;
 
 /// Options that set or remove a schedule.
 #[derive(Args)]
-#[command(group = ArgGroup::new("action").required(true), group = ArgGroup::new("retention").multiple(true))]
+#[command(group = ArgGroup::new("action").required(true))]
 pub struct ScheduleOptions {
     /// Interval, such as 4h or 1d; the first run is at once
     #[arg(long, group = "action", requires = "retention", value_name = "TIME", value_parser = value::duration)]
     every: Option<Duration>,
-    /// Time of day of one of the runs, in UTC [default: 00:00]
-    #[arg(long, conflicts_with = "off", value_name = "HH:MM", value_parser = time_of_day)]
+    #[command(flatten)]
+    rules: Rules,
+    /// Remove the schedule; its results stay
+    #[arg(long, group = "action", conflicts_with_all = ["retention", "at", "zone"])]
+    off: bool,
+}
+
+/// The time of day and the retention of a schedule.
+#[derive(Args)]
+#[command(group = ArgGroup::new("retention").multiple(true))]
+pub struct Rules {
+    /// Time of day of one of the runs [default: 00:00]
+    #[arg(long, value_name = "HH:MM", value_parser = time_of_day)]
     at: Option<u64>,
+    /// Time zone of --at and of the retention, such as Europe/Berlin [default: UTC]
+    #[arg(long)]
+    zone: Option<String>,
     /// Keep this many of the latest results
     #[arg(long, group = "retention", value_name = "N")]
     keep: Option<u16>,
@@ -24,9 +38,12 @@ pub struct ScheduleOptions {
     /// Keep the last result of this many weeks
     #[arg(long, group = "retention", value_name = "N")]
     keep_weekly: Option<u16>,
-    /// Remove the schedule; its results stay
-    #[arg(long, group = "action", conflicts_with = "retention")]
-    off: bool,
+    /// Keep the last result of this many months
+    #[arg(long, group = "retention", value_name = "N")]
+    keep_monthly: Option<u16>,
+    /// Keep the last result of this many years
+    #[arg(long, group = "retention", value_name = "N")]
+    keep_yearly: Option<u16>,
 }
 
 /// Parses `HH:MM` into seconds since midnight.
@@ -34,30 +51,57 @@ fn time_of_day(text: &str) -> Result<u64, String> {
     let parts = text
         .split_once(':')
         .and_then(|(hour, minute)| hour.parse::<u64>().ok().zip(minute.parse::<u64>().ok()));
-    let (hour, minute) = parts.filter(|(h, m)| *h < 24 && *m < 60).ok_or("use a time like 02:30, in UTC")?;
+    let (hour, minute) = parts.filter(|(h, m)| *h < 24 && *m < 60).ok_or("use a time like 02:30")?;
     Ok(hour * 3600 + minute * 60)
 }
 
 impl ScheduleOptions {
     /// Returns `None` for `--off`.
     pub fn schedule(&self) -> Option<Schedule> {
-        Some(Schedule {
-            every_seconds: self.every?.as_secs(),
-            offset_seconds: self.at.unwrap_or(0),
-            keep: self.keep.unwrap_or(0),
-            keep_daily: self.keep_daily.unwrap_or(0),
-            keep_weekly: self.keep_weekly.unwrap_or(0),
-        })
+        Some(self.rules.applied_to(Schedule { every_seconds: self.every?.as_secs(), ..Schedule::default() }))
+    }
+}
+
+impl Rules {
+    /// Returns `old` with the options that were given.
+    pub fn applied_to(&self, old: Schedule) -> Schedule {
+        Schedule {
+            every_seconds: old.every_seconds,
+            offset_seconds: self.at.unwrap_or(old.offset_seconds),
+            keep: self.keep.unwrap_or(old.keep),
+            keep_daily: self.keep_daily.unwrap_or(old.keep_daily),
+            keep_weekly: self.keep_weekly.unwrap_or(old.keep_weekly),
+            keep_monthly: self.keep_monthly.unwrap_or(old.keep_monthly),
+            keep_yearly: self.keep_yearly.unwrap_or(old.keep_yearly),
+            zone: self.zone.clone().or(old.zone),
+        }
     }
 }
 
 /// Describes a schedule, such as `every 1d at 02:00 UTC, keeping 7 daily`.
 pub fn text(schedule: Schedule) -> String {
-    let Schedule { every_seconds: every, offset_seconds: offset, keep, keep_daily, keep_weekly } = schedule;
+    let Schedule {
+        every_seconds: every,
+        offset_seconds: offset,
+        keep,
+        keep_daily,
+        keep_weekly,
+        keep_monthly,
+        keep_yearly,
+        zone,
+    } = schedule;
+    let zone = zone.as_deref().unwrap_or("UTC");
     let interval = value::duration_text(every);
     let at = (offset > 0 || interval.ends_with('d'))
-        .then(|| format!(" at {:02}:{:02} UTC", offset / 3600, offset / 60 % 60));
-    let rules = [(keep, "latest"), (keep_daily, "daily"), (keep_weekly, "weekly")].into_iter();
+        .then(|| format!(" at {:02}:{:02} {zone}", offset / 3600, offset / 60 % 60));
+    let rules = [
+        (keep, "latest"),
+        (keep_daily, "daily"),
+        (keep_weekly, "weekly"),
+        (keep_monthly, "monthly"),
+        (keep_yearly, "yearly"),
+    ]
+    .into_iter();
     let rules: Vec<String> =
         rules.filter(|(count, _)| *count > 0).map(|(count, rule)| format!("{count} {rule}")).collect();
     format!("every {interval}{}, keeping {}", at.unwrap_or_default(), rules.join(" and "))

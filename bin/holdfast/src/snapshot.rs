@@ -92,7 +92,7 @@ impl List {
         let head = ["SNAPSHOT", "CREATED", "KIND", "TOTAL", "EXCLUSIVE", "SHARED", "NOTES"];
         let mut text =
             output::table_text(head, list.items.iter().map(of_snapshot).chain([current]).collect());
-        text.extend(list.schedule.map(|its| format!("\n\nSchedule: {}.", schedule::text(its))));
+        text.extend(list.schedule.clone().map(|its| format!("\n\nSchedule: {}.", schedule::text(its))));
         output::done(context.json(), &list, &text)
     }
 }
@@ -239,8 +239,8 @@ pub struct Schedule {
 impl Schedule {
     pub fn run(self, context: &Context, of: SubjectType) -> Result<(), Failure> {
         let (name, schedule) = (&self.name, self.options.schedule());
-        let done = match schedule {
-            Some(schedule) => context.send(&of.endpoints().schedule, name, &schedule),
+        let done = match &schedule {
+            Some(schedule) => context.send(&of.endpoints().schedule, name, schedule),
             None => context.ask(&of.endpoints().unschedule, name),
         }?;
         output::done(

@@ -78,6 +78,8 @@ pub enum ObjectType {
     BackupTarget,
     /// A bin entry. Only errors name this type.
     BinEntry,
+    /// A backup policy. Only errors name this type.
+    BackupPolicy,
 }
 
 impl ObjectType {
@@ -105,6 +107,7 @@ impl ObjectType {
             ObjectType::Backup => "backup",
             ObjectType::BackupTarget => "backup-target",
             ObjectType::BinEntry => "bin-entry",
+            ObjectType::BackupPolicy => "backup-policy",
         }
     }
 
@@ -126,6 +129,7 @@ impl fmt::Display for ObjectType {
             Self::AlarmTarget => "alarm target",
             Self::BackupTarget => "backup target",
             Self::BinEntry => "bin entry",
+            Self::BackupPolicy => "backup policy",
             other => other.word(),
         })
     }

@@ -266,6 +266,12 @@ codes! {
         impact: "Recent changes exist only in this cluster.",
         advice: "`holdfast backup status` shows why the last attempt failed",
     }
+    BackupMissing = "backup-missing", Warning after 0 s {
+        title: "Virtual machines have no verified backup",
+        impact: "Their data may exist only in this cluster.",
+        advice: "see `holdfast backup status`; cover them with `holdfast backup policy add NAME --all`, and name \
+            those that need no backup with --except",
+    }
     BackupUnverified = "backup-unverified", Critical after 0 s {
         title: "A backup could not be read back",
         impact: "The backups of this target may be impossible to restore.",

@@ -47,6 +47,7 @@ pub use access::record::{
 pub use apply::apply;
 pub use backups::command::BackupCommand;
 pub use backups::integrity::{CHECK_SLICES, CheckResult, Integrity, MAX_FINDINGS, PassedBackup};
+pub use backups::policy::{BackupPlan, BackupPolicy, OWN_SCHEDULE};
 pub use backups::record::{
     Attempt, BackupDamage, BackupJob, BackupState, BackupTarget, BackupWork, MAX_VANISHED_BACKUPS, Restored,
     StoredBackup,
@@ -92,6 +93,7 @@ pub use sessions::abandoned::abandoned_sessions;
 pub use sessions::command::*;
 pub use sessions::record::*;
 pub use sessions::siblings::SiblingSessions;
+pub use snapshots::calendar::Zone;
 pub use snapshots::command::SnapshotCommand;
 pub use snapshots::flatten::FlattenPlan;
 pub use snapshots::held::{Held, Holder, Holders};

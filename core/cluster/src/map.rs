@@ -100,7 +100,10 @@ pub struct ClusterMap {
     pub bin: BTreeMap<u64, Growing<BinEntry>>,
     /// Backup targets by name.
     pub backup_targets: BTreeMap<String, Growing<BackupTarget>>,
-    pub backups: BTreeMap<Subject, Growing<BackupState>>,
+    /// The state of the backups, by subject and name of the target.
+    pub backups: BTreeMap<(Subject, String), Growing<BackupState>>,
+    /// Backup policies by name.
+    pub backup_policies: BTreeMap<String, Growing<crate::BackupPolicy>>,
     /// The highest sequence number of the backups that this cluster has stored, or has found in a new target.
     pub last_backup_sequence: u64,
     pub uptime: Uptime,

@@ -1,6 +1,6 @@
 //! Decides when scheduled snapshots, backups, verifications and prunings are due, and which node starts them.
 
-use alloc::vec::Vec;
+use alloc::{string::String, vec::Vec};
 use holdfast_cluster::{Attempt, BackupJob, BackupWork, ClusterMap, NodeState, Subject, UnixSeconds};
 use holdfast_types::NodeId;
 
@@ -9,7 +9,7 @@ const PRUNE_SECONDS: u64 = 24 * HOUR_SECONDS;
 const VERIFY_SECONDS: u64 = 24 * HOUR_SECONDS;
 /// Longest pause before a failed backup is tried again.
 const RETRY_SECONDS: u64 = 15 * 60;
-/// Number of jobs on a node from which it starts no further ones by itself.
+/// Number of a node's jobs in one target from which it starts no further ones there by itself.
 const MAX_JOBS_PER_NODE: usize = 2;
 
 /// Returns the subjects of which `node` must take a snapshot now.
@@ -22,19 +22,22 @@ pub fn due_snapshots(map: &ClusterMap, node: NodeId, now: UnixSeconds) -> Vec<Su
 
 /// Returns the job that `node` must start now. The one that has been due longest comes first.
 pub fn due_backup_job(map: &ClusterMap, node: NodeId, now: UnixSeconds) -> Option<BackupJob> {
-    let running = map.backup_jobs().filter(|(id, _)| map.tasks.get(id).is_some_and(|task| task.node == node));
-    if running.count() >= MAX_JOBS_PER_NODE {
+    let open = targets_with_room(map, node);
+    if open.is_empty() {
         return None;
     }
     let up = nodes_up(map);
     let mut all: Vec<(u64, BackupJob)> = Vec::new();
-    for (&subject, state) in
-        map.backups.iter().filter(|(subject, _)| node_for(map, **subject, &up) == Some(node))
-    {
-        let Some((target, schedule)) = &state.schedule else { continue };
-        let retry = next(state.attempt.as_deref(), now, 0, RETRY_SECONDS.min(schedule.every_seconds));
-        let work = BackupWork::Store { subject, is_scheduled: true };
-        all.push((schedule.due(map.moment(now)).0.max(retry), BackupJob { target: target.clone(), work }));
+    for subject in map.backup_subjects().filter(|subject| node_for(map, *subject, &up) == Some(node)) {
+        for plan in map.backup_plans(subject).filter(|plan| open.contains(&plan.target)) {
+            let attempt = plan.state.and_then(|state| state.attempt.as_deref());
+            let retry = next(attempt, now, 0, RETRY_SECONDS.min(plan.schedule.every_seconds));
+            let due = plan.due(map.moment(now)).0.max(retry);
+            if due <= now.0 && is_ready(map, subject) {
+                let work = BackupWork::Store { subject, is_scheduled: true };
+                all.push((due, BackupJob { target: plan.target.into(), work }));
+            }
+        }
     }
     for (name, target) in map.backup_targets.iter().filter(|_| up.first() == Some(&node)) {
         let job = |work| BackupJob { target: name.clone(), work };
@@ -50,8 +53,26 @@ pub fn due_backup_job(map: &ClusterMap, node: NodeId, now: UnixSeconds) -> Optio
             }
         }
     }
-    all.retain(|(due, job)| *due <= now.0 && map.conflicting_task(job).is_none());
-    all.into_iter().min_by_key(|(due, _)| *due).map(|(_, job)| job)
+    all.retain(|(due, job)| *due <= now.0 && open.contains(&job.target.as_str()));
+    all.sort_by_key(|(due, _)| *due);
+    all.into_iter().map(|(_, job)| job).find(|job| map.conflicting_task(job).is_none())
+}
+
+/// Returns the targets in which `node` may start a job. Each has its own slots, so a hung one delays no other.
+fn targets_with_room(map: &ClusterMap, node: NodeId) -> Vec<&str> {
+    let has_room = |target: &&str| {
+        let running = || map.backup_jobs().filter(|(_, job)| job.target == *target);
+        let here = running().filter(|(id, _)| map.tasks.get(id).is_some_and(|task| task.node == node));
+        here.count() < MAX_JOBS_PER_NODE && running().count() < map.backup_slots()
+    };
+    map.backup_targets.keys().map(String::as_str).filter(has_room).collect()
+}
+
+/// Returns false while a backup should wait, because its snapshot would be refused.
+fn is_ready(map: &ClusterMap, subject: Subject) -> bool {
+    let migrates =
+        matches!(subject, Subject::Vm(id) if map.vms.get(&id).is_some_and(|vm| vm.migration.is_some()));
+    map.has_data_to_back_up(subject) && !migrates
 }
 
 /// Returns the earliest time for the attempt after `last`, given the pauses after a success and a failure.

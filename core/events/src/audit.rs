@@ -196,6 +196,7 @@ pub enum BackupAction {
     Restoring { to: Object, task: u64, work: String },
     Deleted { backup: String, target: String },
     LossAccepted { target: String },
+    Policy { name: String, is_set: bool },
     Scheduled { of: Object, is_set: bool },
 }
 
@@ -220,6 +221,9 @@ impl BackupAction {
             }
             Self::Deleted { backup, target } => {
                 info("backup-deleted", format!("backup {backup:.8} deleted from target {target}"))
+            }
+            Self::Policy { name, is_set } => {
+                info("backup-policy-changed", format!("backup policy {name} {}", set_or_removed(is_set)))
             }
             Self::LossAccepted { target } => info(
                 "backup-loss-accepted",

@@ -25,14 +25,7 @@ pub(crate) fn check_backups(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> 
         let what = format!("the rollback of {} was interrupted", map.describe(subject));
         found.push(problem(Code::RollbackUnfinished, subject, what));
     }
-    for (&subject, state) in &map.backups {
-        if state.schedule.as_ref().is_some_and(|(_, schedule)| schedule.is_overdue(now)) {
-            let error = state.attempt.as_ref().and_then(|attempt| attempt.error.as_ref());
-            let cause = error.map(|error| format!(": {error}")).unwrap_or_default();
-            let what = format!("the backup of {} is overdue{cause}", map.describe(subject));
-            found.push(problem(Code::BackupOverdue, subject, what));
-        }
-    }
+    found.extend(crate::coverage_problems::check_coverage(map, now));
     found.extend(check_targets(map));
     found.extend(check_pruning(map));
     found

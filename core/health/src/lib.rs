@@ -9,6 +9,7 @@ extern crate alloc;
 extern crate std;
 
 mod backup_problems;
+mod coverage_problems;
 mod disk_problems;
 mod find;
 mod guard_problems;

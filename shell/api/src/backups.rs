@@ -2,7 +2,7 @@
 
 use crate::endpoint::{Empty, Endpoint, Role};
 use crate::list::{List, ListQuery};
-use crate::snapshots::{Schedule, SubjectType};
+use crate::snapshots::SubjectType;
 use crate::tasks::Task;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -182,36 +182,6 @@ pub struct TargetReport {
     pub unneeded_damaged_files: u64,
 }
 
-/// The state of the backups of a volume or a virtual machine.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct BackupStatus {
-    /// The kind of object.
-    #[serde(rename = "type")]
-    pub subject_type: SubjectType,
-    /// The object's name.
-    pub name: String,
-    /// The schedule, if there is one.
-    pub schedule: Option<BackupSchedule>,
-    /// Time of the content of the last backup.
-    pub last_ms: Option<u64>,
-    /// Time when the next scheduled backup is due.
-    pub next_ms: Option<u64>,
-    /// The last attempt; null if none has ended.
-    pub attempt: Option<BackupAttempt>,
-    /// The known damage in the object's target, which pauses retention; null if there is none.
-    pub damage: Option<String>,
-}
-
-/// A schedule of backups.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct BackupSchedule {
-    /// Name of the target.
-    pub target: String,
-    /// The interval and the retention.
-    pub schedule: Schedule,
-}
-
 /// A request to store a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -305,12 +275,3 @@ pub const CHECK_BACKUP_TARGET: Endpoint<String, Empty, Empty, Task> = Endpoint::
     "Read all data of a target, and resume retention and pruning if it is intact; the result is a TargetReport",
 )
 .starts_task();
-pub const BACKUP_STATUS: Endpoint<(), ListQuery, Empty, List<BackupStatus>> =
-    Endpoint::get("/v1/backups", "List the objects that have backups or a schedule, with the last outcome");
-pub const SCHEDULE_BACKUPS: Endpoint<String, Empty, BackupSchedule, Empty> = Endpoint::put(
-    "/v1/backups/{name}/schedule",
-    Role::Admin,
-    "Back up a virtual machine or a volume regularly",
-);
-pub const UNSCHEDULE_BACKUPS: Endpoint<String, Empty, Empty, Empty> =
-    Endpoint::delete("/v1/backups/{name}/schedule", Role::Admin, "End scheduled backups; existing ones stay");

@@ -35,6 +35,7 @@ pub fn list_hint(what: ObjectType) -> String {
         ObjectType::Mute => "list them with `holdfast alarm mutes`".to_owned(),
         ObjectType::AlarmTarget => "list them with `holdfast alarm target ls`".to_owned(),
         ObjectType::BackupTarget => "list them with `holdfast backup target ls`".to_owned(),
+        ObjectType::BackupPolicy => "list them with `holdfast backup policy ls`".to_owned(),
         ObjectType::BinEntry => "list them with `holdfast bin ls`".to_owned(),
         _ => format!("list them with `holdfast {} ls`", what.word()),
     }
@@ -42,7 +43,11 @@ pub fn list_hint(what: ObjectType) -> String {
 
 /// Returns the API path that lists objects of this kind.
 pub(crate) fn list_path(what: ObjectType) -> String {
-    if what == ObjectType::BinEntry { "/v1/bin".into() } else { format!("/v1/{}s", what.word()) }
+    match what {
+        ObjectType::BinEntry => "/v1/bin".into(),
+        ObjectType::BackupPolicy => "/v1/backup-policies".into(),
+        _ => format!("/v1/{}s", what.word()),
+    }
 }
 
 /// The category of an API error.

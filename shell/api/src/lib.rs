@@ -9,6 +9,7 @@
 
 pub mod access;
 pub mod alarms;
+pub mod backup_policies;
 pub mod backups;
 pub mod bin;
 pub mod certificate;

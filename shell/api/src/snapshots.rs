@@ -76,13 +76,13 @@ pub struct Snapshot {
     pub usage: Option<SpaceUsage>,
 }
 
-/// A schedule of snapshots or backups. A result is kept if any rule keeps it. Days and weeks are in UTC.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// A schedule of snapshots or backups. A result is kept if any rule keeps it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Schedule {
     /// Interval in seconds.
     pub every_seconds: u64,
-    /// Runs are due this many seconds after each multiple of the interval since 1970.
+    /// Runs are due this many seconds after each multiple of the interval since 1970, in local time.
     #[serde(default)]
     pub offset_seconds: u64,
     /// Keep this many of the latest results.
@@ -94,6 +94,15 @@ pub struct Schedule {
     /// Keep the last result of this many weeks.
     #[serde(default)]
     pub keep_weekly: u16,
+    /// Keep the last result of this many months.
+    #[serde(default)]
+    pub keep_monthly: u16,
+    /// Keep the last result of this many years.
+    #[serde(default)]
+    pub keep_yearly: u16,
+    /// Time zone of the runs and of the retention, such as `Europe/Berlin`. Defaults to UTC.
+    #[serde(default)]
+    pub zone: Option<String>,
 }
 
 /// The snapshots of a volume or a virtual machine.

@@ -1,11 +1,12 @@
 //! Command handlers for backups.
 
 use super::integrity;
+use super::planning::{remove_policy, set_policy, set_schedule};
 use crate::apply::{Changed, Outcome, check_limit, check_name, check_text};
 use crate::{
     Attempt, BackupCommand, BackupDamage, BackupJob, BackupTarget, BackupWork, ClusterMap, CommandError,
-    MAX_VANISHED_BACKUPS, NewTask, NewVm, NodeState, ObjectType, Restored, Schedule, SingleResult,
-    StoredBackup, Subject, TaskId, TaskWork, UnixSeconds, snapshots, tasks, vms, volumes,
+    MAX_VANISHED_BACKUPS, NewTask, NewVm, NodeState, ObjectType, Restored, SingleResult, StoredBackup,
+    Subject, TaskId, TaskWork, UnixSeconds, snapshots, tasks, vms, volumes,
 };
 use alloc::{collections::BTreeMap, format, string::String, vec, vec::Vec};
 use core::mem::take;
@@ -29,7 +30,12 @@ pub(crate) fn apply(map: &mut ClusterMap, command: BackupCommand) -> Outcome {
             Ok((SingleResult::Done, Changed::Yes))
         }
         BackupCommand::RemoveTarget { name } => remove_target(map, name),
-        BackupCommand::SetSchedule { subject, schedule } => set_schedule(map, subject, schedule),
+        BackupCommand::SetSchedule { subject, target, schedule } => {
+            set_schedule(map, subject, target, schedule)
+        }
+        BackupCommand::SetPolicy { name, policy, is_new } => set_policy(map, name, policy, is_new),
+        BackupCommand::RemovePolicy { name } => remove_policy(map, name),
+        BackupCommand::Prepare { subject, target, snapshot } => prepare(map, subject, target, snapshot),
         BackupCommand::Begin { job, task, now } => begin(map, job, &task, now),
         BackupCommand::Restore { target, backup, new, task, now } => {
             check_target(map, &target)?;
@@ -40,7 +46,7 @@ pub(crate) fn apply(map: &mut ClusterMap, command: BackupCommand) -> Outcome {
             let task = create(map, new, task, work, now).inspect_err(|_| *map = before)?;
             Ok((SingleResult::Task(task), Changed::Yes))
         }
-        BackupCommand::Stored { subject, backup, is_scheduled } => stored(map, subject, backup, is_scheduled),
+        BackupCommand::Stored { subject, backup, plans } => stored(map, subject, backup, plans),
         BackupCommand::Damaged { target, reason, differing, vanished, bad_packs, now } => {
             let has_spread = integrity::add_bad_packs(map, &target, bad_packs);
             damaged(map, &target, &reason, differing, vanished, has_spread, now)
@@ -54,7 +60,7 @@ pub(crate) fn apply(map: &mut ClusterMap, command: BackupCommand) -> Outcome {
     }
 }
 
-fn check_target(map: &ClusterMap, name: &str) -> Result<(), CommandError> {
+pub(super) fn check_target(map: &ClusterMap, name: &str) -> Result<(), CommandError> {
     match map.backup_targets.contains_key(name) {
         true => Ok(()),
         false => Err(CommandError::NoSuchName { what: ObjectType::BackupTarget, name: name.into() }),
@@ -107,15 +113,22 @@ fn set_target(map: &mut ClusterMap, name: String, new: &BackupTarget) -> Outcome
 
 fn remove_target(map: &mut ClusterMap, name: String) -> Outcome {
     check_target(map, &name)?;
-    let mut scheduled =
-        map.backups.iter().filter(|(_, state)| state.schedule.as_ref().is_some_and(|s| s.0 == name));
-    let schedule = scheduled.next().map(|(subject, _)| format!("the schedule of {}", map.describe(*subject)));
+    let scheduled =
+        map.backups.iter().find(|((_, target), state)| *target == name && state.schedule.is_some());
+    let schedule = scheduled.map(|((subject, _), _)| format!("the schedule of {}", map.describe(*subject)));
+    let policy = map.backup_policies.iter().find(|(_, policy)| policy.target == name);
+    let schedule = schedule.or(policy.map(|(policy, _)| format!("policy {policy}")));
     let job = map.backup_jobs().find(|(_, job)| job.target == name).map(|(id, _)| format!("task {}", id.0));
     if let Some(used_by) = schedule.or(job) {
         return Err(CommandError::BackupTargetUsed { name, used_by });
     }
     map.backup_targets.remove(&name);
-    forget(map, |last| last.target == name)
+    let subjects = map.backups.keys().filter(|(_, target)| *target == name);
+    let unfinished = subjects.flat_map(|(subject, _)| map.unfinished_backup(*subject, &name)).collect();
+    delete_snapshots(map, unfinished);
+    let outcome = forget(map, |last| last.target == name);
+    map.backups.retain(|(_, target), _| *target != name);
+    outcome
 }
 
 /// Drops the records of some last backups, and their snapshots.
@@ -136,31 +149,27 @@ fn delete_snapshots(map: &mut ClusterMap, mut ids: Vec<SnapshotId>) {
     snapshots::delete(map, &ids);
 }
 
-fn set_schedule(
-    map: &mut ClusterMap,
-    subject: Subject,
-    schedule: Option<(String, Growing<Schedule>)>,
-) -> Outcome {
+fn prepare(map: &mut ClusterMap, subject: Subject, target: String, snapshot: String) -> Outcome {
     snapshots::check_exists(map, subject)?;
-    if let Some((target, schedule)) = &schedule {
-        check_target(map, target)?;
-        snapshots::check_schedule(schedule)?;
+    check_target(map, &target)?;
+    check_name("snapshot", &snapshot)?;
+    let abandoned = map.unfinished_backup(subject, &target);
+    let state = map.backups.entry((subject, target)).or_default().make_mut();
+    if state.unfinished.replace(snapshot) == state.unfinished {
+        return Ok((SingleResult::Done, Changed::No));
     }
-    let state = map.backups.entry(subject).or_default().make_mut();
-    let old = state.schedule.take().filter(|old| schedule.as_ref().is_some_and(|new| new.0 == old.0));
-    if old.is_none() {
-        // The failures of another target must not delay this one.
-        state.attempt = None;
-    }
-    let last_run = old.and_then(|(_, old)| old.last_run);
-    state.schedule = schedule.map(|(target, new)| (target, new.starting(map.uptime, last_run).into()));
+    delete_snapshots(map, abandoned);
     Ok((SingleResult::Done, Changed::Yes))
 }
 
 fn begin(map: &mut ClusterMap, job: BackupJob, task: &NewTask, now: UnixSeconds) -> Outcome {
     check_target(map, &job.target)?;
-    if let BackupWork::Store { subject, .. } = job.work {
+    if let BackupWork::Store { subject, is_scheduled } = job.work {
         snapshots::check_exists(map, subject)?;
+        if is_scheduled {
+            let running = map.backup_jobs().filter(|(_, other)| other.target == job.target).count();
+            check_limit("jobs in a backup target", running, map.backup_slots())?;
+        }
     }
     if job.work.prunes() && map.backup_damage(&job.target).is_some() {
         return Err(CommandError::BackupTargetDamaged { name: job.target });
@@ -201,12 +210,17 @@ fn stored(
     map: &mut ClusterMap,
     subject: Subject,
     backup: Growing<StoredBackup>,
-    is_scheduled: bool,
+    plans: Vec<String>,
 ) -> Outcome {
     snapshots::check_exists(map, subject)?;
-    // A VM and one of its volumes can both have backups. Each keeps its own snapshots.
-    let others = map.backups.iter().filter(|(of, _)| **of != subject).flat_map(|(_, state)| &state.last);
-    let kept: Vec<SnapshotId> = others.flat_map(|last| &last.snapshots).copied().collect();
+    check_target(map, &backup.target)?;
+    let key = (subject, backup.target.clone());
+    // A VM and one of its volumes can both have backups, in several targets. Each keeps its own snapshots.
+    let mut kept: Vec<SnapshotId> = Vec::new();
+    for ((other, target), state) in map.backups.iter().filter(|(other, _)| **other != key) {
+        kept.extend(state.last.iter().flat_map(|last| &last.snapshots));
+        kept.extend(state.unfinished.iter().flat_map(|_| map.unfinished_backup(*other, target)));
+    }
     let earlier = |new: &SnapshotId| {
         let all = map.lineages.get(&new.volume).into_iter().flat_map(|lineage| lineage.listed());
         let earlier = all.filter(|s| s.kind == SnapshotKind::Backup && s.number < new.number);
@@ -214,15 +228,17 @@ fn stored(
     };
     let mut unneeded: Vec<SnapshotId> = backup.snapshots.iter().flat_map(earlier).collect();
     // The previous backup may include a disk that was detached since.
-    let previous =
-        map.backups.get(&subject).into_iter().flat_map(|state| &state.last).flat_map(|l| &l.snapshots);
+    let previous = map.backups.get(&key).into_iter().flat_map(|state| &state.last).flat_map(|l| &l.snapshots);
     unneeded.extend(previous.filter(|old| backup.snapshots.iter().all(|new| new.volume != old.volume)));
     unneeded.retain(|id| !kept.contains(id));
     delete_snapshots(map, unneeded);
-    let state = map.backups.entry(subject).or_default().make_mut();
-    if let Some((_, schedule)) = state.schedule.as_mut().filter(|s| is_scheduled && s.0 == backup.target) {
-        schedule.make_mut().last_run = Some(backup.created);
-    }
+    let is_finished = map.unfinished_backup(subject, &backup.target) == backup.snapshots;
+    let state = map.backups.entry(key).or_default().make_mut();
+    state.unfinished.take_if(|_| is_finished);
+    let plans = plans
+        .into_iter()
+        .filter(|plan| plan == crate::OWN_SCHEDULE || map.backup_policies.contains_key(plan));
+    state.last_runs.extend(plans.map(|plan| (plan, backup.created)));
     map.backup_targets.entry(backup.target.clone()).and_modify(|target| target.make_mut().is_used = true);
     map.last_backup_sequence = map.last_backup_sequence.max(backup.sequence);
     state.last = Some(backup.clone());
@@ -289,7 +305,7 @@ pub(crate) fn task_ended(map: &mut ClusterMap, task: TaskId, now: UnixSeconds) {
             if was_cut_short => {}
         BackupWork::Store { subject, .. } if map.volumes_of(subject).is_empty() => {}
         BackupWork::Store { subject, .. } => {
-            map.backups.entry(subject).or_default().make_mut().attempt = attempt
+            map.backups.entry((subject, target)).or_default().make_mut().attempt = attempt
         }
         // One backup says nothing about the others, and must not delay their check.
         BackupWork::Verify { backup: Some(_) } => {}

@@ -21,7 +21,24 @@ pub enum BackupCommand {
     },
     SetSchedule {
         subject: Subject,
-        schedule: Option<(String, Growing<Schedule>)>,
+        target: String,
+        schedule: Option<Growing<Schedule>>,
+    },
+    /// Adds a policy, or replaces an existing one.
+    SetPolicy {
+        name: String,
+        policy: Growing<crate::BackupPolicy>,
+        is_new: bool,
+    },
+    /// Ends a policy. Its backups stay.
+    RemovePolicy {
+        name: String,
+    },
+    /// Records the name of the snapshot that a backup is about to take. Deletes that of the attempt before.
+    Prepare {
+        subject: Subject,
+        target: String,
+        snapshot: String,
     },
     /// Starts any job except a restore. Returns `Task`.
     Begin {
@@ -41,7 +58,8 @@ pub enum BackupCommand {
     Stored {
         subject: Subject,
         backup: Growing<StoredBackup>,
-        is_scheduled: bool,
+        /// The names of the plans that the backup belongs to.
+        plans: alloc::vec::Vec<String>,
     },
     /// Records damage in a target, and ends its pruning.
     Damaged {
@@ -85,6 +103,7 @@ impl BackupCommand {
         matches!(
             self,
             Self::SetSchedule { .. }
+                | Self::Prepare { .. }
                 | Self::Stored { .. }
                 | Self::Damaged { .. }
                 | Self::Checked { .. }

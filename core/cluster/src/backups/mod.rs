@@ -3,6 +3,8 @@
 pub(crate) mod apply;
 pub(crate) mod command;
 pub(crate) mod integrity;
+mod planning;
+pub(crate) mod policy;
 pub(crate) mod record;
 
 pub(crate) use apply::*;

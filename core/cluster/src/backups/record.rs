@@ -75,11 +75,15 @@ pub struct Attempt {
     pub error: Option<String>,
 }
 
-/// The backups of a volume or a VM.
+/// The backups of a volume or a VM in one target.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupState {
-    /// The name of the target that scheduled backups go to, and their schedule.
-    pub schedule: Option<(String, Growing<Schedule>)>,
+    /// The subject's own schedule. Policies may cover the subject too.
+    pub schedule: Option<Growing<Schedule>>,
+    /// The time of the last backup of each [`crate::BackupPlan`], by its name.
+    pub last_runs: BTreeMap<String, Moment>,
+    /// The name of the snapshot of a backup that was begun and is not stored yet.
+    pub unfinished: Option<String>,
     pub last: Option<Growing<StoredBackup>>,
     pub attempt: Option<Growing<Attempt>>,
 }
@@ -179,7 +183,7 @@ impl ClusterMap {
     /// Returns the subjects whose last backup is in the target, each with that backup.
     pub fn last_backups<'a>(&'a self, target: &'a str) -> impl Iterator<Item = (Subject, &'a StoredBackup)> {
         let all =
-            self.backups.iter().filter_map(|(subject, state)| Some((*subject, &**state.last.as_ref()?)));
+            self.backups.iter().filter_map(|((subject, _), state)| Some((*subject, &**state.last.as_ref()?)));
         all.filter(move |(_, last)| last.target == target)
     }
 
@@ -189,20 +193,12 @@ impl ClusterMap {
         listed.fold(self.last_backup_sequence, u64::max).saturating_add(1).max(date.0)
     }
 
-    /// Returns those of a subject's scheduled backups in `target` that retention deletes. `all` lists them in their
-    /// order.
-    pub fn expired_backups<T>(&self, subject: Subject, target: &str, all: Vec<(T, Moment)>) -> Vec<T> {
-        let schedule = self.backups.get(&subject).and_then(|state| state.schedule.as_ref());
-        let schedule = schedule.filter(|(its, _)| its == target && self.backup_damage(target).is_none());
-        let Some((_, schedule)) = schedule else { return Vec::new() };
-        let (backups, times): (Vec<T>, Vec<Moment>) = all.into_iter().unzip();
-        backups.into_iter().zip(schedule.keeps(&times)).filter(|(_, keeps)| !keeps).map(|(b, _)| b).collect()
-    }
-
     /// Returns the running task that `job` would get in the way of.
     pub fn conflicting_task(&self, job: &BackupJob) -> Option<TaskId> {
         let conflicts = |task: TaskId, other: &BackupJob| match (&job.work, &other.work) {
-            (BackupWork::Store { subject: a, .. }, BackupWork::Store { subject: b, .. }) => a == b,
+            (BackupWork::Store { subject: a, .. }, BackupWork::Store { subject: b, .. }) => {
+                a == b && job.target == other.target
+            }
             (
                 BackupWork::Prune | BackupWork::Check | BackupWork::Verify { .. },
                 BackupWork::Prune | BackupWork::Check | BackupWork::Verify { .. },

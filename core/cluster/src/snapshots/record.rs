@@ -166,7 +166,7 @@ impl ClusterMap {
     /// Removes the schedules of a subject that is being deleted, and the record of its backups.
     pub(crate) fn forget_schedules(&mut self, subject: Subject) {
         self.snapshot_schedules.remove(&subject);
-        self.backups.remove(&subject);
+        self.backups.retain(|(of, _), _| *of != subject);
     }
 
     /// Returns true if an unfinished rollback returns to the snapshot, or is comparing with it.

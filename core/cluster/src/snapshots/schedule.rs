@@ -3,15 +3,16 @@
 //! A run is due as soon as the wall clock or the cluster's uptime says so. A result is deleted only if both say so.
 //! A wrong clock can therefore cause additional results, but no loss (docs/decisions/0062).
 
+use super::calendar::{DAY_SECONDS, Zone, month_number};
 use crate::uptime::{MAX_STEP_SECONDS, tolerance};
 use crate::{Moment, UnixSeconds, Uptime};
 use alloc::{vec, vec::Vec};
 use serde::{Deserialize, Serialize};
 
-const DAY_SECONDS: u64 = 24 * 3600;
-const DAYS: Periods = Periods { seconds: DAY_SECONDS, offset: 0 };
 /// Weeks start on Monday. The first one was 1970-01-05.
-const WEEKS: Periods = Periods { seconds: 7 * DAY_SECONDS, offset: 4 * DAY_SECONDS };
+const WEEKS: Grid = Grid { seconds: 7 * DAY_SECONDS, offset: 4 * DAY_SECONDS };
+/// Longest interval that ignores daylight saving time. It would otherwise pause while an hour is repeated.
+const STEADY_INTERVAL_SECONDS: u64 = 3600;
 /// Least number of steps that the uptime makes between two runs.
 const STEPS_PER_INTERVAL: u64 = 10;
 
@@ -19,16 +20,17 @@ const STEPS_PER_INTERVAL: u64 = 10;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
     pub every_seconds: u64,
-    /// Runs are due at this many seconds after each multiple of `every_seconds` since 1970, UTC.
+    /// Runs are due at this many seconds after each multiple of `every_seconds` since 1970, in `zone`.
     pub offset_seconds: u64,
     pub retention: Retention,
     /// The time when the schedule was set.
     pub since: Moment,
-    /// The time of the last result, even if that is deleted.
+    /// The time of the last result, even if that is deleted. Backups have it in [`crate::BackupState::last_runs`].
     pub last_run: Option<Moment>,
+    pub zone: Zone,
 }
 
-/// The results to keep. A result is kept if any rule keeps it. Days and weeks are in UTC.
+/// The results to keep. A result is kept if any rule keeps it. The calendar is that of the schedule's zone.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retention {
     /// Number of latest results.
@@ -37,52 +39,74 @@ pub struct Retention {
     pub daily: u16,
     /// The same for weeks, which start on Monday.
     pub weekly: u16,
+    pub monthly: u16,
+    pub yearly: u16,
 }
 
-/// A division of the calendar into periods of equal length.
+/// A division of the calendar.
 #[derive(Clone, Copy)]
-struct Periods {
+enum Periods {
+    /// The periods at whose starts the runs are due.
+    Intervals,
+    Days,
+    Weeks,
+    Months,
+    Years,
+}
+
+/// A division of local time into periods of equal length.
+#[derive(Clone, Copy)]
+struct Grid {
     seconds: u64,
     /// The start of some period, below `seconds`.
     offset: u64,
 }
 
-impl Periods {
-    fn number(self, date: UnixSeconds) -> u64 {
-        date.0.saturating_add(self.seconds - self.offset) / self.seconds
+impl Grid {
+    fn number(self, local: u64) -> u64 {
+        local.saturating_add(self.seconds - self.offset) / self.seconds
     }
 
-    fn seconds_left(self, date: UnixSeconds) -> u64 {
-        self.seconds - date.0.saturating_add(self.seconds - self.offset) % self.seconds
+    fn seconds_left(self, local: u64) -> u64 {
+        self.seconds - local.saturating_add(self.seconds - self.offset) % self.seconds
     }
 }
 
 impl Schedule {
     /// Returns the schedule as the map records it when it is set.
     pub(crate) fn starting(&self, uptime: Uptime, last_run: Option<Moment>) -> Schedule {
-        Schedule { since: Moment { uptime, ..self.since }, last_run, ..*self }
+        Schedule { since: Moment { uptime, ..self.since }, last_run, ..self.clone() }
     }
 
     /// Returns the date, on the clock of `now`, when the next run is due. The first one is due at once.
     pub fn due(&self, now: Moment) -> UnixSeconds {
+        self.due_after(self.last_run, now)
+    }
+
+    pub(crate) fn due_after(&self, last_run: Option<Moment>, now: Moment) -> UnixSeconds {
         let after = |then: Moment, seconds: u64| {
             let counted = now.uptime.since(then.uptime).saturating_sub(self.tolerance());
             let elapsed = now.date.0.saturating_sub(then.date.0).max(counted);
             now.date.0.saturating_add(seconds).saturating_sub(elapsed)
         };
-        let next = self.last_run.map_or(0, |last| after(last, self.intervals().seconds_left(last.date)));
+        let next = last_run.map_or(0, |last| after(last, self.seconds_left(last.date)));
         UnixSeconds(next.max(after(self.since, 0)))
     }
 
     /// Returns true if the next run should have ended by now.
     pub fn is_overdue(&self, now: Moment) -> bool {
-        now.date.0 >= self.due(now).0.saturating_add((self.every_seconds / 2).clamp(30, DAY_SECONDS / 4))
+        now.date.0 >= self.due(now).0.saturating_add(self.grace_seconds())
+    }
+
+    /// Returns the time that a run may take before it is overdue.
+    pub(crate) fn grace_seconds(&self) -> u64 {
+        (self.every_seconds / 2).clamp(30, DAY_SECONDS / 4)
     }
 
     /// Returns for each result whether it is kept. `results` are in the order of their creation, whatever their dates
     /// are. The newest is always kept.
     pub fn keeps(&self, results: &[Moment]) -> Vec<bool> {
-        let mut kept = self.retention.keeps_by_date(results);
+        let mut kept = self.keeps_by_date(results);
         // The difference between date and uptime is constant, unless a clock jumps or the cluster is off.
         let (mut lowest, mut highest) = (i128::MAX, i128::MIN);
         for (position, result) in results.iter().enumerate().rev() {
@@ -105,24 +129,61 @@ impl Schedule {
         let latest =
             |other: &Moment| date_after(other.uptime.since(result.uptime).saturating_add(self.tolerance()));
         let is_among_latest = |count: u16, periods: Periods| {
-            let mut last = periods.number(result.date);
-            let numbers = later.iter().map(|other| periods.number(earliest(other)));
+            let mut last = self.number(periods, result.date);
+            let numbers = later.iter().map(|other| self.number(periods, earliest(other)));
             let new = numbers.filter(|number| core::mem::replace(&mut last, *number) != *number);
             new.take(count.into()).count() < count.into()
         };
         let ends = |periods: Periods| {
-            let is_outside = |date| periods.number(date) != periods.number(result.date);
+            let is_outside = |date| self.number(periods, date) != self.number(periods, result.date);
             later.first().is_none_or(|next| is_outside(next.date) || is_outside(latest(next)))
         };
         let mut calendar = self.retention.calendar().into_iter();
-        is_among_latest(self.retention.last, self.intervals())
+        is_among_latest(self.retention.last, Periods::Intervals)
             || calendar.any(|(count, periods)| ends(periods) && is_among_latest(count, periods))
     }
 
-    /// Returns the periods at whose starts the runs are due.
-    fn intervals(&self) -> Periods {
+    fn keeps_by_date(&self, results: &[Moment]) -> Vec<bool> {
+        let mut kept = vec![false; results.len()];
+        kept.iter_mut().rev().take(self.retention.last.max(1).into()).for_each(|kept| *kept = true);
+        for (count, periods) in self.retention.calendar() {
+            let period = |i: usize| results.get(i).map(|result| self.number(periods, result.date));
+            let last_of_period = (0..results.len()).rev().filter(|i| period(*i) != period(i + 1));
+            last_of_period.take(count.into()).for_each(|i| kept[i] = true);
+        }
+        kept
+    }
+
+    /// Returns the number of the period that contains `date`.
+    fn number(&self, periods: Periods, date: UnixSeconds) -> u64 {
+        let local = self.zone.local(date);
+        match periods {
+            Periods::Intervals => self.intervals().number(self.steady_time(date).unwrap_or(local)),
+            Periods::Days => local / DAY_SECONDS,
+            Periods::Weeks => WEEKS.number(local),
+            Periods::Months => month_number(local),
+            Periods::Years => month_number(local) / 12,
+        }
+    }
+
+    /// Returns the seconds from `date` to the start of the next interval.
+    fn seconds_left(&self, date: UnixSeconds) -> u64 {
+        if let Some(steady) = self.steady_time(date) {
+            return self.intervals().seconds_left(steady);
+        }
+        let local = self.zone.local(date);
+        self.zone.seconds_until(date, local.saturating_add(self.intervals().seconds_left(local)))
+    }
+
+    /// Returns the local time without the zone's changes, if the interval is short enough to ignore them.
+    fn steady_time(&self, date: UnixSeconds) -> Option<u64> {
+        (self.every_seconds <= STEADY_INTERVAL_SECONDS)
+            .then(|| date.0.saturating_add_signed(self.zone.offset.into()))
+    }
+
+    fn intervals(&self) -> Grid {
         let seconds = self.every_seconds.max(1);
-        Periods { seconds, offset: self.offset_seconds % seconds }
+        Grid { seconds, offset: self.offset_seconds % seconds }
     }
 
     /// Returns the largest step of the uptime that this schedule can work with.
@@ -138,22 +199,16 @@ impl Schedule {
 impl Retention {
     /// Returns the maximum number of results that the rules keep while the clocks are right.
     pub fn most(&self) -> usize {
-        [self.last, self.daily, self.weekly].into_iter().map(usize::from).sum()
+        [self.last, self.daily, self.weekly, self.monthly, self.yearly].into_iter().map(usize::from).sum()
     }
 
-    fn calendar(&self) -> [(u16, Periods); 2] {
-        [(self.daily, DAYS), (self.weekly, WEEKS)]
-    }
-
-    fn keeps_by_date(&self, results: &[Moment]) -> Vec<bool> {
-        let mut kept = vec![false; results.len()];
-        kept.iter_mut().rev().take(self.last.max(1).into()).for_each(|kept| *kept = true);
-        for (count, periods) in self.calendar() {
-            let period = |i: usize| results.get(i).map(|result| periods.number(result.date));
-            let last_of_period = (0..results.len()).rev().filter(|i| period(*i) != period(i + 1));
-            last_of_period.take(count.into()).for_each(|i| kept[i] = true);
-        }
-        kept
+    fn calendar(&self) -> [(u16, Periods); 4] {
+        [
+            (self.daily, Periods::Days),
+            (self.weekly, Periods::Weeks),
+            (self.monthly, Periods::Months),
+            (self.yearly, Periods::Years),
+        ]
     }
 }
 
@@ -173,7 +228,7 @@ mod tests {
         let hours = [-30, -2, 1, 9, 25, 26, 50, 51, 52];
         let times = hours.map(|hour: i64| right(MONDAY.saturating_add_signed(hour * 3600)));
         let kept = |last, daily, weekly| -> Vec<i64> {
-            let retention = Retention { last, daily, weekly };
+            let retention = Retention { last, daily, weekly, ..Retention::default() };
             let keeps = Schedule { every_seconds: 3600, retention, ..Schedule::default() }.keeps(&times);
             hours.into_iter().zip(keeps).filter_map(|(hour, keeps)| keeps.then_some(hour)).collect()
         };

@@ -58,7 +58,7 @@ fn history(every_seconds: u64, retention: Retention, error: Error) -> Vec<BTreeS
 #[test]
 fn a_wrong_clock_neither_ends_a_schedule_nor_deletes_a_snapshot_early() {
     for (every, last, daily, weekly) in [(DAY, 5, 0, 0), (DAY, 0, 7, 0), (4 * HOUR, 3, 4, 2)] {
-        let retention = Retention { last, daily, weekly };
+        let retention = Retention { last, daily, weekly, ..Retention::default() };
         let right = history(every, retention, |_| 0);
         assert!(right.iter().all(|kept| kept.len() <= retention.most()));
         for (how, error) in ERRORS {
@@ -128,11 +128,11 @@ fn attempts_that_are_dated_in_the_future_delay_no_job() {
     map.backup_targets.insert("nas".into(), target.into());
     let schedule = Schedule { every_seconds: DAY, since: map.moment(ahead), ..Schedule::default() };
     let state = BackupState {
-        schedule: Some(("nas".into(), schedule.into())),
-        last: None,
+        schedule: Some(schedule.into()),
         attempt: attempt(Some("failed")),
+        ..BackupState::default()
     };
-    map.backups.insert(DEMO, state.into());
+    map.backups.insert((DEMO, "nas".into()), state.into());
     for _ in 0..3 {
         let job = (1..=3).find_map(|node| due_backup_job(&map, NodeId(node), UnixSeconds(MONDAY)));
         let job = job.expect("a backup, a verification and a pruning are due");
@@ -157,10 +157,7 @@ fn a_new_backup_follows_those_in_all_targets_whatever_its_date_is() {
     let add = BackupCommand::AddTarget { name: "old".into(), target, last_sequence: ahead };
     must_apply(&mut map, Command::Backup(add));
     assert_eq!(next(&map, &[]), ahead + 1);
-    let backup = StoredBackup { sequence: ahead + 1, ..StoredBackup::default() }.into();
-    must_apply(
-        &mut map,
-        Command::Backup(BackupCommand::Stored { subject: DEMO, backup, is_scheduled: false }),
-    );
+    let backup = StoredBackup { target: "old".into(), sequence: ahead + 1, ..StoredBackup::default() }.into();
+    must_apply(&mut map, Command::Backup(BackupCommand::Stored { subject: DEMO, backup, plans: Vec::new() }));
     assert_eq!(next(&map, &[]), ahead + 2);
 }

@@ -15,14 +15,14 @@ fn change(map: &mut ClusterMap, command: BackupCommand) {
 fn set_schedule(map: &mut ClusterMap, is_on: bool) {
     let retention = Retention { last: 1, ..Retention::default() };
     let schedule = Schedule { every_seconds: DAY, retention, ..Schedule::default() };
-    let schedule = is_on.then(|| ("nas".into(), schedule.into()));
-    change(map, BackupCommand::SetSchedule { subject: DEMO, schedule });
+    let schedule = is_on.then(|| schedule.into());
+    change(map, BackupCommand::SetSchedule { subject: DEMO, target: "nas".into(), schedule });
 }
 
 fn store(map: &mut ClusterMap, id: &str) {
     let (snapshots, created) = (take(map, id, SnapshotKind::Backup, NOW.0), map.moment(NOW));
     let backup = StoredBackup { target: "nas".into(), id: id.into(), snapshots, created, sequence: 0 }.into();
-    change(map, BackupCommand::Stored { subject: DEMO, backup, is_scheduled: true });
+    change(map, BackupCommand::Stored { subject: DEMO, backup, plans: vec![OWN_SCHEDULE.into()] });
 }
 
 fn with_backup() -> ClusterMap {
@@ -65,7 +65,11 @@ fn prunes(map: &ClusterMap) -> bool {
 }
 
 fn expired(map: &ClusterMap) -> Vec<&'static str> {
-    map.expired_backups(DEMO, "nas", vec![("old", map.moment(NOW)), ("new", map.moment(NOW))])
+    map.expired_backups(
+        DEMO,
+        "nas",
+        ["old", "new"].map(|id| (id, map.moment(NOW), vec![OWN_SCHEDULE.into()])).into(),
+    )
 }
 
 #[test]

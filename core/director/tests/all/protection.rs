@@ -222,8 +222,11 @@ fn in_two_weeks_backups_and_prunings_run_daily_and_verifications_weekly() {
         since: map.moment(UnixSeconds(BEGIN)),
         ..Schedule::default()
     };
-    let schedule = Some(("nas".into(), schedule.into()));
-    must_apply(&mut map, Command::Backup(BackupCommand::SetSchedule { subject: DEMO, schedule }));
+    let schedule = Some(schedule.into());
+    must_apply(
+        &mut map,
+        Command::Backup(BackupCommand::SetSchedule { subject: DEMO, target: "nas".into(), schedule }),
+    );
     let (mut attempts, mut prunings, mut verifications) = (Vec::new(), 0, 0);
     for (seconds, node) in
         (BEGIN..BEGIN + 14 * DAY).step_by(300).flat_map(|s| (1..=3).map(move |n| (s, NodeId(n))))
@@ -251,7 +254,11 @@ fn in_two_weeks_backups_and_prunings_run_daily_and_verifications_weekly() {
                 .into();
                 must_apply(
                     &mut map,
-                    Command::Backup(BackupCommand::Stored { subject, backup, is_scheduled: true }),
+                    Command::Backup(BackupCommand::Stored {
+                        subject,
+                        backup,
+                        plans: vec![OWN_SCHEDULE.into()],
+                    }),
                 );
             }
             BackupWork::Prune => prunings += 1,

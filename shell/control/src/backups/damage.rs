@@ -87,8 +87,7 @@ impl Repository<'_> {
         let after = self.services.wait_for_newest_map().await;
         let recorded = before.last_backups(self.name).filter(|(subject, last)| {
             after
-                .backups
-                .get(subject)
+                .backup_state(*subject, self.name)
                 .and_then(|state| state.last.as_ref())
                 .is_some_and(|now| now.id == last.id)
         });

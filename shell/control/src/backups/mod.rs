@@ -3,6 +3,7 @@
 mod damage;
 mod store;
 pub mod targets;
+mod turns;
 
 use crate::services::Services;
 use crate::vms::blueprint::Blueprint;
@@ -24,14 +25,10 @@ use serde_json::json;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 /// Time for an operation on a repository that a request waits for. It is below the timeout of API clients.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(50);
-
-/// The limit on worker processes for requests. Any viewer can cause one, and each derives a key.
-static REQUEST_WORKERS: Semaphore = Semaphore::const_new(2);
 
 /// The start of a backup's `owner` if it is of a VM. The rest is the cluster's ID and the VM's.
 const VM_OWNER: &str = "vm.";
@@ -46,7 +43,7 @@ impl Repository<'_> {
 
     async fn in_time<T>(&self, work: impl Future<Output = Result<T, ApiError>>) -> Result<T, ApiError> {
         let work = async {
-            let _turn = REQUEST_WORKERS.acquire().await;
+            let _turn = turns::wait(self.name).await;
             work.await
         };
         timeout(REQUEST_TIMEOUT, work).await.map_err(|_| {
@@ -98,6 +95,9 @@ pub struct Description {
     /// The pool and the number of copies of each disk.
     #[serde(default)]
     pub pools: Vec<(String, u8)>,
+    /// The names of the VM's disks that a policy has left out.
+    #[serde(default)]
+    pub excluded: Vec<String>,
 }
 
 /// A backup target, as seen from one task or request.

@@ -5,12 +5,12 @@
 use super::{Description, Repository, SCHEDULED_SOURCE, VM_OWNER};
 use crate::snapshots::{self, queries, timed_name};
 use crate::vms::blueprint::Blueprint;
-use crate::worker::{Operation, Source, SourceDisk, deleted, snapshot_export};
+use crate::worker::{self, Operation, Source, SourceDisk, deleted, snapshot_export};
 use holdfast_api::backups::BackupReport;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup::{Backup, Statistics};
 use holdfast_cluster::{
-    BackupCommand, ClusterMap, Command, Moment, StoredBackup, Subject, UnixSeconds, Uptime,
+    BackupCommand, ClusterMap, Command, Moment, SnapshotCommand, StoredBackup, Subject, UnixSeconds, Uptime,
 };
 use holdfast_types::{SnapshotId, SnapshotKind};
 use serde_json::json;
@@ -33,14 +33,18 @@ pub(super) fn moment(backup: &Backup) -> Moment {
     Moment { date: UnixSeconds(backup.created), uptime: Uptime(uptime.unwrap_or_default()) }
 }
 
-/// Returns the snapshots of a backup that was begun and never recorded.
-fn interrupted(map: &ClusterMap, subject: Subject) -> Option<Vec<SnapshotId>> {
-    let (_, ids) =
-        map.snapshots_of(subject).into_iter().rfind(|(snapshot, _)| snapshot.kind == SnapshotKind::Backup)?;
-    let mut recorded = map.backups.values().flat_map(|state| &state.last).flat_map(|last| &last.snapshots);
-    let is_usable = ids.iter().map(|id| id.volume).eq(map.volumes_of(subject))
+/// Returns the names of the plans that a backup belongs to. A manual one has none.
+fn plans(backup: &Backup) -> Vec<String> {
+    let names = backup.source.strip_prefix(SCHEDULED_SOURCE).and_then(|rest| rest.split('.').next());
+    names.into_iter().flat_map(|names| names.split('+')).map(String::from).collect()
+}
+
+/// Returns the snapshots of a backup that was begun and never recorded, if they can still be stored.
+fn interrupted(map: &ClusterMap, subject: Subject, target: &str) -> Option<Vec<SnapshotId>> {
+    let ids = map.unfinished_backup(subject, target);
+    let is_usable = ids.iter().map(|id| id.volume).eq(map.volumes_to_back_up(subject, target))
         && ids.iter().all(|id| map.snapshot(*id).is_some_and(|snapshot| !snapshot.is_doubtful));
-    (is_usable && !recorded.any(|id| ids.contains(id))).then_some(ids)
+    (is_usable && !ids.is_empty()).then_some(ids)
 }
 
 impl Repository<'_> {
@@ -49,14 +53,16 @@ impl Repository<'_> {
         // Take no snapshot while the target is unreachable.
         let existing = self.list().await?;
         let map = self.services.wait_for_newest_map().await;
-        let resumed = match interrupted(&map, subject) {
-            // Go on after a failure, because the old snapshot may be the cause.
-            Some(ids) => self.store_snapshots(subject, ids, &existing).await.unwrap_or_default(),
+        let resumed = match interrupted(&map, subject, self.name) {
+            Some(ids) => match self.store_snapshots(subject, ids, &existing).await? {
+                // A new snapshot helps only if the old one cannot be read.
+                Err(error) if error.kind == holdfast_backup::ErrorKind::Disk => BackupReport::default(),
+                other => other.map_err(worker::api_error)?,
+            },
             None => BackupReport::default(),
         };
-        let name = timed_name(&map, subject, if is_scheduled { SCHEDULED_SNAPSHOT } else { MANUAL_SNAPSHOT });
-        let ids = snapshots::take(self.services, subject, name, SnapshotKind::Backup).await?;
-        let mut report = self.store_snapshots(subject, ids, &existing).await?;
+        let ids = self.take_snapshots(subject, is_scheduled).await?;
+        let mut report = self.store_snapshots(subject, ids, &existing).await?.map_err(worker::api_error)?;
         report.read_bytes += resumed.read_bytes;
         report.added_bytes += resumed.added_bytes;
         self.measure().await;
@@ -66,19 +72,52 @@ impl Repository<'_> {
         Ok(report)
     }
 
+    /// Takes the snapshots for a backup. They replace those of an unfinished one.
+    async fn take_snapshots(
+        &self,
+        subject: Subject,
+        is_scheduled: bool,
+    ) -> Result<Vec<SnapshotId>, ApiError> {
+        let map = self.services.wait_for_newest_map().await;
+        if map.volumes_to_back_up(subject, self.name).is_empty() {
+            let what = format!("{} has no disk to back up", map.describe(subject));
+            return Err(ApiError::new(ErrorKind::Refused, what)
+                .hint("`holdfast backup policy ls` shows the excluded disks"));
+        }
+        let name = timed_name(&map, subject, if is_scheduled { SCHEDULED_SNAPSHOT } else { MANUAL_SNAPSHOT });
+        // A backup to another target may begin in the same second.
+        let name = format!("{name}-{}", self.task.unwrap_or_default().0);
+        let prepare = BackupCommand::Prepare { subject, target: self.name.into(), snapshot: name.clone() };
+        let refused = |error| ApiError::new(ErrorKind::Refused, format!("the backup cannot begin: {error}"));
+        self.services.propose_until_done(Command::Backup(prepare)).await.map_err(refused)?;
+        let all = snapshots::take(self.services, subject, name, SnapshotKind::Backup).await?;
+        let wanted = self.services.map().volumes_to_back_up(subject, self.name);
+        let (ids, snapshots): (Vec<_>, Vec<_>) = all.into_iter().partition(|id| wanted.contains(&id.volume));
+        if !snapshots.is_empty() {
+            // The snapshot of an excluded disk would only hold space.
+            let delete = Command::Snapshot(SnapshotCommand::Delete { snapshots });
+            self.services.propose_until_done(delete).await.map_err(refused)?;
+        }
+        Ok(ids)
+    }
+
+    /// Stores and records a backup. The inner error is that of the worker's job.
     async fn store_snapshots(
         &self,
         subject: Subject,
         ids: Vec<SnapshotId>,
         existing: &[Backup],
-    ) -> Result<BackupReport, ApiError> {
+    ) -> Result<Result<BackupReport, holdfast_backup::Error>, ApiError> {
         let source =
             self.source(&*self.services.wait_for_newest_map().await, subject, &ids, existing).await?;
         let (backup, Statistics { read_bytes, added_bytes }) =
             match existing.iter().find(|b| b.source == source.source) {
                 // The interruption came after the repository had the backup.
                 Some(backup) => (backup.clone(), Statistics::default()),
-                None => self.run(Operation::Store(source.into())).await?,
+                None => match self.outcome(Operation::Store(source.into())).await? {
+                    Ok(stored) => stored,
+                    Err(error) => return Ok(Err(error)),
+                },
             };
         let (target, created) = (self.name.into(), moment(&backup));
         let stored = StoredBackup {
@@ -89,15 +128,12 @@ impl Repository<'_> {
             sequence: backup.sequence,
         }
         .into();
+        let plans = plans(&backup);
         let backup = self.show(backup);
-        let command = Command::Backup(BackupCommand::Stored {
-            subject,
-            backup: stored,
-            is_scheduled: backup.scheduled,
-        });
+        let command = Command::Backup(BackupCommand::Stored { subject, backup: stored, plans });
         let recorded = self.services.propose_until_done(command).await;
         recorded.map_err(|e| ApiError::new(ErrorKind::Refused, format!("the backup is stored, but {e}")))?;
-        Ok(BackupReport { backup, read_bytes, added_bytes })
+        Ok(Ok(BackupReport { backup, read_bytes, added_bytes }))
     }
 
     async fn source(
@@ -107,11 +143,7 @@ impl Repository<'_> {
         ids: &[SnapshotId],
         existing: &[Backup],
     ) -> Result<Source, ApiError> {
-        let last = map
-            .backups
-            .get(&subject)
-            .and_then(|state| state.last.as_ref())
-            .filter(|last| last.target == self.name);
+        let last = map.backup_state(subject, self.name).and_then(|state| state.last.as_ref());
         let mut disks = Vec::new();
         for (position, &id) in ids.iter().enumerate() {
             // The repository takes unchanged parts from the parent's disk at the same position.
@@ -137,7 +169,16 @@ impl Repository<'_> {
             Subject::Volume(_) => None,
         };
         let snapshot = ids.first().and_then(|id| map.snapshot(*id)).ok_or_else(deleted)?;
-        let kind = if snapshot.name.starts_with(SCHEDULED_SNAPSHOT) { SCHEDULED_SOURCE } else { "" };
+        let kind = if snapshot.name.starts_with(SCHEDULED_SNAPSHOT) {
+            format!(
+                "{SCHEDULED_SOURCE}{}.",
+                map.plans_served(subject, self.name, Moment::of(snapshot)).join("+")
+            )
+        } else {
+            String::new()
+        };
+        let excluded = snapshot.group.iter().filter(|volume| ids.iter().all(|id| id.volume != **volume));
+        let excluded = excluded.filter_map(|volume| map.export_name(*volume)).collect();
         let owner = owner(map, subject);
         Ok(Source {
             name: map.name_of(subject).unwrap_or_default().into(),
@@ -151,7 +192,7 @@ impl Repository<'_> {
             created: snapshot.created.0,
             sequence: map
                 .next_backup_sequence(snapshot.created, existing.iter().map(|backup| backup.sequence)),
-            description: json!(Description { vm, pools }).to_string(),
+            description: json!(Description { vm, pools, excluded }).to_string(),
             parent: last.map(|last| last.id.clone()),
             disks,
         })
@@ -161,7 +202,11 @@ impl Repository<'_> {
     pub(super) async fn apply_retention(&self, subjects: &[Subject]) -> Result<(), ApiError> {
         let mut by_owner = std::collections::BTreeMap::<String, Vec<_>>::new();
         for backup in self.list().await?.iter().filter(|backup| backup.source.starts_with(SCHEDULED_SOURCE)) {
-            by_owner.entry(backup.owner.clone()).or_default().push((backup.id.clone(), moment(backup)));
+            by_owner.entry(backup.owner.clone()).or_default().push((
+                backup.id.clone(),
+                moment(backup),
+                plans(backup),
+            ));
         }
         // Read the map last, so that it has the damage that the listing has found.
         let map = self.services.wait_for_newest_map().await;

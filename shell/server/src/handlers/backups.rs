@@ -2,23 +2,21 @@
 
 mod targets;
 
-use super::snapshots::{api_schedule, cluster_schedule, subject_type};
 use super::vm_devices::pool_and_copies;
 use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::backups::{
-    ACCEPT_BACKUP_LOSS, ADD_BACKUP_TARGET, AddBackupTarget, BACKUP_STATUS, BACKUP_TARGETS, BACKUPS, Backup,
-    BackupAttempt, BackupSchedule, BackupStatus, BackupTarget, CHECK_BACKUP_TARGET, CREATE_BACKUP,
-    CreateBackup, DELETE_BACKUP, NewBackupTarget, REMOVE_BACKUP_TARGET, RESTORE_BACKUP, RestoreBackup,
-    SCHEDULE_BACKUPS, UNSCHEDULE_BACKUPS, VERIFY_BACKUP, VerifyBackup,
+    ACCEPT_BACKUP_LOSS, ADD_BACKUP_TARGET, AddBackupTarget, BACKUP_TARGETS, BACKUPS, Backup, BackupAttempt,
+    BackupTarget, CHECK_BACKUP_TARGET, CREATE_BACKUP, CreateBackup, DELETE_BACKUP, NewBackupTarget,
+    REMOVE_BACKUP_TARGET, RESTORE_BACKUP, RestoreBackup, VERIFY_BACKUP, VerifyBackup,
 };
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup::Manifest;
 use holdfast_cluster::{
-    self as cluster, Attempt, BackupCommand, BackupJob, BackupState, BackupWork, ClusterMap, Command,
-    CommandResult, DEFAULT_POOL, NewDisk, ObjectType, Restored, Subject, USER_NETWORK,
+    self as cluster, Attempt, BackupCommand, BackupJob, BackupWork, ClusterMap, Command, CommandResult,
+    DEFAULT_POOL, NewDisk, ObjectType, Restored, Subject, USER_NETWORK,
 };
 use holdfast_control::backups::{Description, Repository, begin_command};
 use holdfast_control::events::object_of;
@@ -40,13 +38,10 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&VERIFY_BACKUP, |ask| ask.node.verify_backup(ask.path, ask.body))
         .on(&CHECK_BACKUP_TARGET, |ask| ask.node.check_backup_target(ask.path))
         .on(&ACCEPT_BACKUP_LOSS, |ask| ask.node.accept_backup_loss(ask.path))
-        .on(&BACKUP_STATUS, |ask| ask.node.backup_status(ask.query))
-        .on(&SCHEDULE_BACKUPS, |ask| ask.node.schedule_backups(ask.path, Some(ask.body)))
-        .on(&UNSCHEDULE_BACKUPS, |ask| ask.node.schedule_backups(ask.path, None))
 }
 
 /// Resolves the name of a VM, or else of a volume. `vm:` or `volume:` selects the type.
-fn find_subject(map: &ClusterMap, text: &str) -> Result<Subject, ApiError> {
+pub(super) fn find_subject(map: &ClusterMap, text: &str) -> Result<Subject, ApiError> {
     let (noun, name) = text.split_once(':').unwrap_or(("", text));
     let vm = map.vm_named(name).filter(|_| ["", "vm"].contains(&noun)).map(|vm| Subject::Vm(vm.id));
     let volume =
@@ -57,7 +52,7 @@ fn find_subject(map: &ClusterMap, text: &str) -> Result<Subject, ApiError> {
     })
 }
 
-fn attempt(attempt: &Attempt) -> BackupAttempt {
+pub(super) fn attempt(attempt: &Attempt) -> BackupAttempt {
     BackupAttempt { ended_ms: attempt.ended.as_millis(), error: attempt.error.clone() }
 }
 
@@ -75,21 +70,6 @@ fn target(name: &str, target: &cluster::BackupTarget) -> BackupTarget {
         verified,
         pruned,
         damage,
-    }
-}
-
-fn status(map: &ClusterMap, subject: Subject, state: &BackupState) -> BackupStatus {
-    let schedule = state.schedule.as_ref();
-    let target = schedule.map(|(target, _)| target).or(state.last.as_ref().map(|last| &last.target));
-    BackupStatus {
-        subject_type: subject_type(subject),
-        name: map.name_of(subject).unwrap_or_default().into(),
-        schedule: schedule
-            .map(|(target, s)| BackupSchedule { target: target.clone(), schedule: api_schedule(s) }),
-        last_ms: state.last.as_ref().map(|last| last.created.date.as_millis()),
-        next_ms: schedule.map(|(_, schedule)| schedule.due(map.moment(unix_seconds())).as_millis()),
-        attempt: state.attempt.as_deref().map(attempt),
-        damage: target.and_then(|target| map.backup_damage(target)).map(|damage| damage.reason.clone()),
     }
 }
 
@@ -318,22 +298,5 @@ impl Context {
 
     async fn check_backup_target(self, target: String) -> Result<Task, ApiError> {
         self.begin_backup_job(BackupJob { target, work: BackupWork::Check }).await
-    }
-
-    async fn backup_status(self, query: ListQuery) -> Result<List<BackupStatus>, ApiError> {
-        let map = self.newest_map().await;
-        let all = map.backups.iter().map(|(subject, state)| status(&map, *subject, state)).collect();
-        query.page(all, map.version, |s: &BackupStatus| format!("{} {}", s.name, s.subject_type.command()))
-    }
-
-    /// Sets or removes a schedule. `name` is as in [`CreateBackup`].
-    async fn schedule_backups(self, name: String, schedule: Option<BackupSchedule>) -> Result<(), ApiError> {
-        let map = self.newest_map().await;
-        let (subject, is_set) = (find_subject(&map, &name)?, schedule.is_some());
-        let schedule =
-            schedule.map(|BackupSchedule { target, schedule }| (target, cluster_schedule(schedule)));
-        self.propose(Command::Backup(BackupCommand::SetSchedule { subject, schedule })).await?;
-        self.audit(BackupAction::Scheduled { of: object_of(&map, subject), is_set });
-        Ok(())
     }
 }

@@ -2,6 +2,7 @@
 
 mod access;
 mod alarms;
+mod backup_policies;
 mod backups;
 mod bin;
 pub(crate) mod certificate;
@@ -24,6 +25,7 @@ mod nodes;
 mod pools;
 mod preparing;
 mod rebalancing;
+mod schedules;
 mod snapshots;
 mod stats;
 mod tasks;
@@ -51,6 +53,7 @@ pub(crate) fn routes() -> Routes {
         snapshots::routes,
         bin::routes,
         backups::routes,
+        backup_policies::routes,
         images::routes,
         networks::routes,
         network_check::routes,

@@ -1,6 +1,7 @@
 //! API handlers for snapshots and their schedules.
 
 use super::bin::api_holders;
+use super::schedules::{api_schedule, cluster_schedule};
 use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::bin::Deleted;
@@ -11,8 +12,8 @@ use holdfast_api::snapshots::{
 use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, DesiredState, Holders, LeftOut, Moment, NewSnapshot, ResultOf, Retention, Schedule,
-    SingleCommand, SnapshotCommand, Subject, VmCommand,
+    ClusterMap, Command, DesiredState, Holders, LeftOut, NewSnapshot, ResultOf, SingleCommand,
+    SnapshotCommand, Subject, VmCommand,
 };
 use holdfast_control::events::object_of;
 use holdfast_control::rejection::{rejected, unexpected_result};
@@ -21,7 +22,7 @@ use holdfast_control::snapshots::{queries, take_new, timed_name};
 use holdfast_control::unix_seconds;
 use holdfast_events::SnapshotAction;
 use holdfast_procedures::snapshot::run_of;
-use holdfast_types::{Growing, SnapshotId, SnapshotKind, VolumeId};
+use holdfast_types::{SnapshotId, SnapshotKind, VolumeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -57,25 +58,6 @@ pub(super) enum Purpose {
 
 pub(super) fn subject_type(subject: Subject) -> SubjectType {
     if matches!(subject, Subject::Vm(_)) { SubjectType::Vm } else { SubjectType::Volume }
-}
-
-pub(super) fn api_schedule(schedule: &Schedule) -> api::Schedule {
-    let Schedule { every_seconds, offset_seconds, retention, .. } = *schedule;
-    api::Schedule {
-        every_seconds,
-        offset_seconds,
-        keep: retention.last,
-        keep_daily: retention.daily,
-        keep_weekly: retention.weekly,
-    }
-}
-
-pub(super) fn cluster_schedule(schedule: api::Schedule) -> Growing<Schedule> {
-    let api::Schedule { every_seconds, offset_seconds, keep, keep_daily, keep_weekly } = schedule;
-    let retention = Retention { last: keep, daily: keep_daily, weekly: keep_weekly };
-    // The control plane adds its uptime.
-    let since = Moment { date: unix_seconds(), ..Moment::default() };
-    Schedule { every_seconds, offset_seconds, retention, since, last_run: None }.into()
 }
 
 pub(super) fn find_subject(map: &ClusterMap, of: SubjectType, name: &str) -> Result<Subject, ApiError> {
@@ -273,7 +255,7 @@ impl Context {
     ) -> Result<(), ApiError> {
         let subject = find_subject(&*self.newest_map().await, of, &name)?;
         let is_set = schedule.is_some();
-        let schedule = schedule.map(cluster_schedule);
+        let schedule = schedule.map(cluster_schedule).transpose()?;
         self.propose(Command::Snapshot(SnapshotCommand::SetSchedule { subject, schedule })).await?;
         self.audit(SnapshotAction::Scheduled { of: of.named(&name), is_set });
         Ok(())

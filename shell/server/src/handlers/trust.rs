@@ -132,8 +132,11 @@ fn added_since(map: &ClusterMap, since_ms: u64) -> Vec<ReviewItem> {
     for (subject, schedule) in &map.snapshot_schedules {
         all.push(item("snapshot-schedule", &map.describe(*subject), Some(schedule.since.date)));
     }
-    for (subject, state) in &map.backups {
-        if let Some((target, schedule)) = &state.schedule {
+    for (name, policy) in &map.backup_policies {
+        all.push(item("backup-policy", name, Some(policy.schedule.since.date)));
+    }
+    for ((subject, target), state) in &map.backups {
+        if let Some(schedule) = &state.schedule {
             let name = format!("{} to {target}", map.describe(*subject));
             all.push(item("backup-schedule", &name, Some(schedule.since.date)));
         }

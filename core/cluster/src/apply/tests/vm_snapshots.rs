@@ -109,7 +109,7 @@ fn a_disk_does_not_bring_its_snapshots_to_another_vm_and_they_still_expire() {
     let mut map = cluster(3);
     ok(&mut map, new_vm("web", &["a", "b"], false));
     ok(&mut map, new_vm("mail", &["c"], false));
-    let retention = Retention { last: 1, daily: 0, weekly: 0 };
+    let retention = Retention { last: 1, ..Retention::default() };
     let schedule = Schedule { every_seconds: 3600, retention, ..Schedule::default() };
     map.snapshot_schedules.insert(WEB, schedule.into());
     take(&mut map, WEB, "first", SnapshotKind::Scheduled);

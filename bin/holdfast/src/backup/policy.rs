@@ -1,0 +1,192 @@
+//! `holdfast backup policy`, and its short form `holdfast backup schedule`.
+
+use super::TargetOption;
+use crate::failure::Failure;
+use crate::schedule::{self, Rules};
+use crate::{output, value};
+use clap::{Args, Subcommand};
+use holdfast_api::backup_policies::{
+    ADD_BACKUP_POLICY, BACKUP_POLICIES, BACKUP_STATUS, BackupPolicy, REMOVE_BACKUP_POLICY, SCHEDULE_BACKUPS,
+    SET_BACKUP_POLICY, UNSCHEDULE_BACKUPS,
+};
+use holdfast_api::cluster::ObjectType;
+use holdfast_api::endpoint::Empty;
+use holdfast_api::snapshots::Schedule;
+use holdfast_api::{ApiError, Client};
+use std::time::Duration;
+
+const DEFAULT_INTERVAL_SECONDS: u64 = 24 * 3600;
+
+/// Back up many virtual machines and volumes regularly, and delete their old backups
+#[derive(Subcommand)]
+pub enum Policy {
+    /// Add a policy; its first backups start at once
+    #[command(after_help = "Examples:
+  holdfast backup policy add nightly --all --except scratch --at 02:30 --zone Europe/Berlin --keep-daily 14
+  holdfast backup policy add offsite --vms db,erp --target s3 --every 7d --keep 8")]
+    Add(Settings),
+    /// List the policies
+    #[command(after_help = "Examples:
+  holdfast backup policy ls")]
+    Ls,
+    /// Change a policy; the settings that are not given stay
+    #[command(after_help = "Examples:
+  holdfast backup policy set nightly --keep-yearly 5 --exclude-disks db-2
+  holdfast backup policy set nightly --except=
+
+A list replaces the old one, and an empty list clears it. The number 0 ends a rule of the retention.")]
+    Set(Settings),
+    /// End a policy; its backups stay
+    #[command(after_help = "Examples:
+  holdfast backup policy rm offsite")]
+    Rm {
+        /// Policy name
+        #[arg(value_parser = value::name)]
+        name: String,
+    },
+}
+
+/// The settings of a policy.
+#[derive(Args)]
+pub struct Settings {
+    /// Policy name
+    #[arg(value_parser = value::name)]
+    name: String,
+    /// Cover all virtual machines, including future ones
+    #[arg(long)]
+    all: bool,
+    /// Virtual machines that --all leaves out
+    #[arg(long, value_name = "VM,...", value_delimiter = ',')]
+    except: Option<Vec<String>>,
+    /// Cover only these virtual machines
+    #[arg(long, value_name = "VM,...", value_delimiter = ',', conflicts_with_all = ["all", "except"])]
+    vms: Option<Vec<String>>,
+    /// Cover these volumes
+    #[arg(long, value_name = "VOLUME,...", value_delimiter = ',')]
+    volumes: Option<Vec<String>>,
+    /// Leave these disks out of the backups of their virtual machines
+    #[arg(long, value_name = "VOLUME,...", value_delimiter = ',')]
+    exclude_disks: Option<Vec<String>>,
+    #[command(flatten)]
+    target: TargetOption,
+    /// Interval, such as 4h or 7d [default: 1d]
+    #[arg(long, value_name = "TIME", value_parser = value::duration)]
+    every: Option<Duration>,
+    #[command(flatten)]
+    rules: Rules,
+}
+
+impl Settings {
+    /// Returns `old` with the settings that were given.
+    fn applied_to(self, old: BackupPolicy) -> BackupPolicy {
+        let list = |given: Option<Vec<String>>, old: Vec<String>| -> Vec<String> {
+            given.unwrap_or(old).into_iter().filter(|name| !name.is_empty()).collect()
+        };
+        let all = self.all || old.all && self.vms.is_none();
+        let every_seconds = self.every.map_or(old.schedule.every_seconds, |every| every.as_secs());
+        BackupPolicy {
+            name: self.name,
+            target: self.target.target.unwrap_or(old.target),
+            schedule: self.rules.applied_to(Schedule { every_seconds, ..old.schedule }),
+            all,
+            except: list(self.except, if all { old.except } else { Vec::new() }),
+            vms: list(self.vms, if all { Vec::new() } else { old.vms }),
+            volumes: list(self.volumes, old.volumes),
+            exclude_disks: list(self.exclude_disks, old.exclude_disks),
+        }
+    }
+}
+
+/// Describes what a policy covers, such as `all VMs except scratch`.
+fn coverage(policy: &BackupPolicy) -> String {
+    let list =
+        |start: &str, names: &[String]| (!names.is_empty()).then(|| format!("{start} {}", names.join(", ")));
+    let all = policy.all.then(|| list("all VMs except", &policy.except).unwrap_or("all VMs".into()));
+    let parts: Vec<String> =
+        [all, list("VMs", &policy.vms), list("volumes", &policy.volumes)].into_iter().flatten().collect();
+    let without = list(", without disks", &policy.exclude_disks).unwrap_or_default();
+    if parts.is_empty() { "nothing".into() } else { parts.join(" and ") + &without }
+}
+
+impl Policy {
+    pub async fn run(self, client: &Client, json: bool) -> Result<(), Failure> {
+        let policy = match self {
+            Policy::Add(settings) => {
+                let schedule = Schedule { every_seconds: DEFAULT_INTERVAL_SECONDS, ..Schedule::default() };
+                let new = BackupPolicy {
+                    target: settings.target.one(client).await?,
+                    schedule,
+                    ..BackupPolicy::default()
+                };
+                client.send(&ADD_BACKUP_POLICY, (), &settings.applied_to(new)).await?
+            }
+            Policy::Set(settings) => {
+                let old = client
+                    .all_pages(&BACKUP_POLICIES, ())
+                    .await?
+                    .into_iter()
+                    .find(|it| it.name == settings.name);
+                let old = old.ok_or_else(|| ApiError::not_found(ObjectType::BackupPolicy, &settings.name))?;
+                let new = settings.applied_to(old);
+                client.send(&SET_BACKUP_POLICY, &new.name, &new).await?
+            }
+            Policy::Ls => return list(client, json).await,
+            Policy::Rm { name } => {
+                let done = client.ask(&REMOVE_BACKUP_POLICY, &name).await?;
+                return output::done(
+                    json,
+                    &done,
+                    &format!("Backup policy {name} is removed. Its backups stay."),
+                );
+            }
+        };
+        let (what, when) = (coverage(&policy), schedule::text(policy.schedule.clone()));
+        output::done(
+            json,
+            &policy,
+            &format!("Backup policy {} covers {what}. It stores to {} {when}.", policy.name, policy.target),
+        )
+    }
+}
+
+async fn list(client: &Client, json: bool) -> Result<(), Failure> {
+    let all = client.all_pages(&BACKUP_POLICIES, ()).await?;
+    if json {
+        return output::json(&all);
+    }
+    let row = |it: BackupPolicy| [it.name.clone(), coverage(&it), it.target, schedule::text(it.schedule)];
+    output::table(
+        ["POLICY", "COVERS", "TARGET", "SCHEDULE"],
+        all.into_iter().map(row).collect(),
+        "No policies; `holdfast backup policy add` adds one.",
+    )
+}
+
+/// Sets an object's own schedule for one target, or ends its own schedules.
+pub async fn schedule(
+    client: &Client,
+    name: &str,
+    wanted: Option<Schedule>,
+    target: TargetOption,
+    json: bool,
+) -> Result<(), Failure> {
+    if let Some(schedule) = &wanted {
+        let done =
+            client.send(&SCHEDULE_BACKUPS, (name.to_owned(), target.one(client).await?), schedule).await?;
+        return output::done(json, &done, &schedule::outcome(&format!("Backups of {name}"), wanted));
+    }
+    for target in target.all(client).await? {
+        client.ask(&UNSCHEDULE_BACKUPS, (name.to_owned(), target)).await?;
+    }
+    let to = target.target.map(|target| format!(" to {target}")).unwrap_or_default();
+    let mut text = format!("The schedule of {name}{to} has ended. Existing backups stay.");
+    for status in client.all_pages(&BACKUP_STATUS, ()).await? {
+        if status.name == name || format!("{}:{}", status.subject_type.command(), status.name) == name {
+            let covered = format!("{} {}", status.subject_type.object_type(), status.name);
+            text.extend(
+                status.policies.iter().map(|policy| format!(" Policy {policy} still covers {covered}.")),
+            );
+        }
+    }
+    output::done(json, &Empty {}, &text)
+}

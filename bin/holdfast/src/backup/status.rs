@@ -1,0 +1,60 @@
+//! `holdfast backup status`.
+
+use super::attempt_text;
+use crate::failure::Failure;
+use crate::{output, schedule};
+use holdfast_api::Client;
+use holdfast_api::backup_policies::{BACKUP_STATUS, BackupStatus};
+use std::collections::BTreeMap;
+
+fn age_text(seconds: u64) -> String {
+    match seconds / 3600 {
+        0 => format!("{}m old", seconds / 60),
+        hours @ 1..48 => format!("{hours}h old"),
+        hours => format!("{}d old", hours / 24),
+    }
+}
+
+fn row(status: &BackupStatus) -> [String; 8] {
+    let BackupStatus { name, target, mut policies, schedule, attempt, .. } = status.clone();
+    let [last, next] = [status.last_ms, status.next_ms].map(|time| output::or_dash(time.map(output::time)));
+    policies.extend(schedule.map(schedule::text));
+    if policies.is_empty() {
+        policies.push(if status.excepted { "(excepted)" } else { "(none)" }.into());
+    }
+    let verified = status.verified_age_seconds.map_or("none".into(), age_text);
+    let error = attempt.and_then(|attempt| attempt.error).unwrap_or_default();
+    [
+        name,
+        status.subject_type.command().into(),
+        output::or_dash(target),
+        verified,
+        last,
+        next,
+        policies.join(", "),
+        error,
+    ]
+}
+
+pub async fn show(client: &Client, json: bool) -> Result<(), Failure> {
+    let all = client.all_pages(&BACKUP_STATUS, ()).await?;
+    if json {
+        return output::json(&all);
+    }
+    let head = ["NAME", "TYPE", "TARGET", "VERIFIED", "LAST", "NEXT", "POLICY", "LAST ERROR"];
+    output::table(
+        head,
+        all.iter().map(row).collect(),
+        "Nothing is backed up; see `holdfast backup policy add --help`.",
+    )?;
+    let targets: BTreeMap<_, _> =
+        all.iter().filter_map(|status| Some((status.target.as_ref()?, status))).collect();
+    if targets.is_empty() {
+        return Ok(());
+    }
+    let rows = targets.into_iter().map(|(name, status)| {
+        let paused = status.damage.as_ref().map(|damage| format!("retention is paused: {damage}"));
+        [name.clone(), attempt_text(status.target_check.as_ref()), output::or_dash(paused)]
+    });
+    output::line(&format!("\n{}", output::table_text(["TARGET", "LAST CHECK", "DAMAGE"], rows.collect())))
+}

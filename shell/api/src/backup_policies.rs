@@ -1,0 +1,88 @@
+//! API types and endpoints for backup policies, schedules, and the state of each object's backups.
+
+use crate::backups::BackupAttempt;
+use crate::endpoint::{Empty, Endpoint, Role};
+use crate::list::{List, ListQuery};
+use crate::snapshots::{Schedule, SubjectType};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A schedule of backups for many virtual machines and volumes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BackupPolicy {
+    /// Policy name: 1 to 63 characters from a-z, 0-9 and inner hyphens. It cannot be changed.
+    pub name: String,
+    /// Name of the target.
+    pub target: String,
+    /// The interval and the retention.
+    pub schedule: Schedule,
+    /// True to cover all virtual machines, including future ones.
+    #[serde(default)]
+    pub all: bool,
+    /// The virtual machines that `all` leaves out.
+    #[serde(default)]
+    pub except: Vec<String>,
+    /// The virtual machines to cover, unless `all` is set.
+    #[serde(default)]
+    pub vms: Vec<String>,
+    /// The volumes to cover.
+    #[serde(default)]
+    pub volumes: Vec<String>,
+    /// The disks that backups of virtual machines leave out, by the names of their volumes.
+    #[serde(default)]
+    pub exclude_disks: Vec<String>,
+}
+
+/// The state of the backups of a volume or a virtual machine in one target.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BackupStatus {
+    /// The kind of object.
+    #[serde(rename = "type")]
+    pub subject_type: SubjectType,
+    /// The object's name.
+    pub name: String,
+    /// Name of the target; null for a virtual machine that is not backed up.
+    pub target: Option<String>,
+    /// The object's own schedule, if it has one.
+    pub schedule: Option<Schedule>,
+    /// Names of the policies that cover the object.
+    pub policies: Vec<String>,
+    /// True if a policy excepts the virtual machine, and nothing else covers it.
+    pub excepted: bool,
+    /// Time of the content of the last backup.
+    pub last_ms: Option<u64>,
+    /// Age of the content of the last verified backup; null if there is none.
+    pub verified_age_seconds: Option<u64>,
+    /// Time when the next scheduled backup is due.
+    pub next_ms: Option<u64>,
+    /// The last attempt; null if none has ended.
+    pub attempt: Option<BackupAttempt>,
+    /// The last check of the target; null if there was none.
+    pub target_check: Option<BackupAttempt>,
+    /// The known damage in the target, which pauses retention; null if there is none.
+    pub damage: Option<String>,
+}
+
+pub const BACKUP_POLICIES: Endpoint<(), ListQuery, Empty, List<BackupPolicy>> =
+    Endpoint::get("/v1/backup-policies", "List backup policies, sorted by name");
+pub const ADD_BACKUP_POLICY: Endpoint<(), Empty, BackupPolicy, BackupPolicy> =
+    Endpoint::post("/v1/backup-policies", Role::Admin, "Add a backup policy");
+pub const SET_BACKUP_POLICY: Endpoint<String, Empty, BackupPolicy, BackupPolicy> =
+    Endpoint::put("/v1/backup-policies/{name}", Role::Admin, "Replace a backup policy");
+pub const REMOVE_BACKUP_POLICY: Endpoint<String, Empty, Empty, Empty> =
+    Endpoint::delete("/v1/backup-policies/{name}", Role::Admin, "End a backup policy; its backups stay");
+pub const BACKUP_STATUS: Endpoint<(), ListQuery, Empty, List<BackupStatus>> = Endpoint::get(
+    "/v1/backups",
+    "List all virtual machines, and the volumes that are backed up, once for each target",
+);
+pub const SCHEDULE_BACKUPS: Endpoint<(String, String), Empty, Schedule, Empty> = Endpoint::put(
+    "/v1/backups/{name}/schedules/{target}",
+    Role::Admin,
+    "Back up a virtual machine or a volume regularly",
+);
+pub const UNSCHEDULE_BACKUPS: Endpoint<(String, String), Empty, Empty, Empty> = Endpoint::delete(
+    "/v1/backups/{name}/schedules/{target}",
+    Role::Admin,
+    "End scheduled backups; existing ones stay",
+);

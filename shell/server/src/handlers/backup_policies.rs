@@ -1,0 +1,202 @@
+//! API handlers for backup policies, schedules, and the state of each object's backups.
+
+use super::backups::{attempt, find_subject};
+use super::schedules::{api_schedule, cluster_schedule};
+use super::snapshots::subject_type;
+use crate::context::Context;
+use crate::routes::Routes;
+use holdfast_api::backup_policies::{
+    ADD_BACKUP_POLICY, BACKUP_POLICIES, BACKUP_STATUS, BackupPolicy, BackupStatus, REMOVE_BACKUP_POLICY,
+    SCHEDULE_BACKUPS, SET_BACKUP_POLICY, UNSCHEDULE_BACKUPS,
+};
+use holdfast_api::list::{List, ListQuery};
+use holdfast_api::snapshots::Schedule;
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_cluster::{
+    self as cluster, BackupCommand, ClusterMap, Command, Moment, OWN_SCHEDULE, ObjectType, Subject,
+};
+use holdfast_control::events::object_of;
+use holdfast_control::unix_seconds;
+use holdfast_events::BackupAction;
+use holdfast_types::{DiskRole, VmId, VolumeId};
+use std::collections::BTreeSet;
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&BACKUP_POLICIES, |ask| ask.node.backup_policies(ask.query))
+        .on(&ADD_BACKUP_POLICY, |ask| ask.node.set_backup_policy(None, ask.body))
+        .on(&SET_BACKUP_POLICY, |ask| ask.node.set_backup_policy(Some(ask.path), ask.body))
+        .on(&REMOVE_BACKUP_POLICY, |ask| ask.node.remove_backup_policy(ask.path))
+        .on(&BACKUP_STATUS, |ask| ask.node.backup_status(ask.query))
+        .on(&SCHEDULE_BACKUPS, |ask| ask.node.schedule_backups(ask.path.0, ask.path.1, Some(ask.body)))
+        .on(&UNSCHEDULE_BACKUPS, |ask| ask.node.schedule_backups(ask.path.0, ask.path.1, None))
+}
+
+fn is_vm(subject: &Subject) -> bool {
+    matches!(subject, Subject::Vm(_))
+}
+
+/// Returns the names of the subjects that still exist.
+fn names(map: &ClusterMap, all: impl Iterator<Item = Subject>) -> Vec<String> {
+    let all = all.filter(|subject| is_vm(subject) || map.has_data_to_back_up(*subject));
+    all.filter_map(|subject| map.name_of(subject)).map(String::from).collect()
+}
+
+fn api_policy(map: &ClusterMap, name: &str, policy: &cluster::BackupPolicy) -> BackupPolicy {
+    BackupPolicy {
+        name: name.into(),
+        target: policy.target.clone(),
+        schedule: api_schedule(&policy.schedule),
+        all: policy.all_vms_except.is_some(),
+        except: names(map, policy.all_vms_except.iter().flatten().copied().map(Subject::Vm)),
+        vms: names(map, policy.subjects.iter().copied().filter(is_vm)),
+        volumes: names(map, policy.subjects.iter().copied().filter(|subject| !is_vm(subject))),
+        exclude_disks: names(map, policy.excluded_disks.iter().copied().map(Subject::Volume)),
+    }
+}
+
+fn cluster_policy(map: &ClusterMap, given: BackupPolicy) -> Result<cluster::BackupPolicy, ApiError> {
+    let invalid = |what: &str, hint: &str| Err(ApiError::new(ErrorKind::Invalid, what).hint(hint));
+    if !given.all && given.vms.is_empty() && given.volumes.is_empty() {
+        return invalid("the policy covers nothing", "give --all, --vms or --volumes");
+    }
+    if given.all && !given.vms.is_empty() {
+        return invalid("a policy for all virtual machines cannot name some", "give either --all or --vms");
+    }
+    if !given.all && !given.except.is_empty() {
+        return invalid(
+            "only a policy for all virtual machines has exceptions",
+            "add --all, or omit --except",
+        );
+    }
+    let vms = |names: &[String]| -> Result<BTreeSet<VmId>, ApiError> {
+        let find = |name: &String| {
+            map.vm_named(name).map(|vm| vm.id).ok_or_else(|| ApiError::not_found(ObjectType::Vm, name))
+        };
+        names.iter().map(find).collect()
+    };
+    let volumes = |names: &[String]| -> Result<BTreeSet<VolumeId>, ApiError> {
+        let find = |name: &String| {
+            map.volume_named(name)
+                .map(|it| it.id)
+                .ok_or_else(|| ApiError::not_found(ObjectType::Volume, name))
+        };
+        names.iter().map(find).collect()
+    };
+    let excluded_disks = volumes(&given.exclude_disks)?;
+    let mut attached = map.vms.values().flat_map(|vm| vm.attachments());
+    if let Some((volume, _)) =
+        attached.find(|(volume, it)| it.role != DiskRole::Disk && excluded_disks.contains(volume))
+    {
+        let what = format!("{} holds firmware or cloud-init data", map.describe(Subject::Volume(volume)));
+        return invalid(&what, "exclude only ordinary disks");
+    }
+    let named = vms(&given.vms)?.into_iter().map(Subject::Vm);
+    Ok(cluster::BackupPolicy {
+        subjects: named.chain(volumes(&given.volumes)?.into_iter().map(Subject::Volume)).collect(),
+        all_vms_except: given.all.then_some(vms(&given.except)?),
+        excluded_disks,
+        target: given.target,
+        schedule: cluster_schedule(given.schedule)?,
+    })
+}
+
+/// Returns an entry for each target of the subject, or one without a target.
+fn statuses(map: &ClusterMap, subject: Subject, now: Moment) -> Vec<BackupStatus> {
+    let bare = BackupStatus {
+        subject_type: subject_type(subject),
+        name: map.name_of(subject).unwrap_or_default().into(),
+        excepted: map.is_excepted_from_backups(subject),
+        ..BackupStatus::default()
+    };
+    let planned = map.backup_plans(subject).map(|plan| plan.target);
+    let targets: BTreeSet<&str> =
+        map.backup_states(subject).map(|(target, _)| target).chain(planned).collect();
+    if targets.is_empty() {
+        return vec![bare];
+    }
+    // The uptime gives the age of a backup that a wrong clock has dated in the future.
+    let age = |then: Moment| now.date.0.checked_sub(then.date.0).unwrap_or(now.uptime.since(then.uptime));
+    let status = |target: &str| {
+        let (state, plans) = (map.backup_state(subject, target), map.backup_plans_to(subject, target));
+        BackupStatus {
+            target: Some(target.into()),
+            schedule: state.and_then(|state| state.schedule.as_deref()).map(api_schedule),
+            policies: plans
+                .iter()
+                .filter(|plan| plan.name != OWN_SCHEDULE)
+                .map(|plan| plan.name.into())
+                .collect(),
+            last_ms: state.and_then(|state| state.last.as_ref()).map(|last| last.created.date.as_millis()),
+            verified_age_seconds: map.last_verified_backup(subject, target).map(age),
+            next_ms: plans.iter().map(|plan| plan.due(now).as_millis()).min(),
+            attempt: state.and_then(|state| state.attempt.as_deref()).map(attempt),
+            target_check: map.backup_targets.get(target).and_then(|it| it.verified.as_deref()).map(attempt),
+            damage: map.backup_damage(target).map(|damage| damage.reason.clone()),
+            ..bare.clone()
+        }
+    };
+    targets.into_iter().map(status).collect()
+}
+
+impl Context {
+    async fn backup_policies(self, query: ListQuery) -> Result<List<BackupPolicy>, ApiError> {
+        let map = self.newest_map().await;
+        let all = map.backup_policies.iter().map(|(name, policy)| api_policy(&map, name, policy)).collect();
+        query.page(all, map.version, |policy: &BackupPolicy| policy.name.clone())
+    }
+
+    /// Replaces the policy named `existing`, or adds one.
+    async fn set_backup_policy(
+        self,
+        existing: Option<String>,
+        given: BackupPolicy,
+    ) -> Result<BackupPolicy, ApiError> {
+        let (map, name, is_new) = (self.newest_map().await, given.name.clone(), existing.is_none());
+        if let Some(existing) = existing.filter(|existing| *existing != name) {
+            let what =
+                format!("backup policy {existing:?} cannot be renamed, because its backups carry its name");
+            return Err(ApiError::new(ErrorKind::Invalid, what).hint("add another policy"));
+        }
+        let policy = cluster_policy(&map, given)?;
+        let shown = api_policy(&map, &name, &policy);
+        self.propose(Command::Backup(BackupCommand::SetPolicy {
+            name: name.clone(),
+            policy: policy.into(),
+            is_new,
+        }))
+        .await?;
+        self.audit(BackupAction::Policy { name, is_set: true });
+        Ok(shown)
+    }
+
+    async fn remove_backup_policy(self, name: String) -> Result<(), ApiError> {
+        self.propose(Command::Backup(BackupCommand::RemovePolicy { name: name.clone() })).await?;
+        self.audit(BackupAction::Policy { name, is_set: false });
+        Ok(())
+    }
+
+    async fn backup_status(self, query: ListQuery) -> Result<List<BackupStatus>, ApiError> {
+        let map = self.newest_map().await;
+        let now = map.moment(unix_seconds());
+        let all = map.backup_subjects().flat_map(|subject| statuses(&map, subject, now)).collect();
+        query.page(all, map.version, |s: &BackupStatus| {
+            format!("{} {} {}", s.name, s.subject_type.command(), s.target.as_deref().unwrap_or_default())
+        })
+    }
+
+    /// Sets or removes the own schedule of a VM, or else of a volume.
+    async fn schedule_backups(
+        self,
+        name: String,
+        target: String,
+        schedule: Option<Schedule>,
+    ) -> Result<(), ApiError> {
+        let map = self.newest_map().await;
+        let (subject, is_set) = (find_subject(&map, &name)?, schedule.is_some());
+        let schedule = schedule.map(cluster_schedule).transpose()?;
+        self.propose(Command::Backup(BackupCommand::SetSchedule { subject, target, schedule })).await?;
+        self.audit(BackupAction::Scheduled { of: object_of(&map, subject), is_set });
+        Ok(())
+    }
+}
