@@ -704,6 +704,9 @@ build_tests() {
     build_and_lint
     # shellcheck disable=SC2086 # a list of words
     install_packages $VM_PACKAGES
+    install_packages guestfish
+    # supermin needs this folder even with another kernel, and a container lacks it.
+    [ -d /lib/modules ] || as_root mkdir /lib/modules
     say "guest images"
     make_image
     tests/guest/make.sh "$(target_dir)/guest" || fail "the guests' initramfs could not be built; see the output above"

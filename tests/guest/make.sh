@@ -37,6 +37,13 @@ add_modules order virtio_pci virtio_net sd_mod iscsi_tcp crc32c_generic ocfs2 oc
 add_modules network 9p 9pnet_virtio loop ext4 tun veth bridge 8021q bonding openvswitch nf_tables nft_limit nft_fwd_netdev \
     nft_fib_netdev
 
+# The appliance of guestfish gets this kernel too, because a build machine may have none.
+mkdir -p "appliance/lib/modules/$release"
+modprobe -d "${modules%/lib/modules/*}" -S "$release" --show-depends --all virtio_pci virtio_scsi virtio_console \
+    virtio_rng sd_mod ext4 crc32c_generic dm_mod | awk '$1 == "insmod" && !seen[$2]++ { print $2 }' |
+    xargs cp -t "appliance/lib/modules/$release" "$modules"/modules.{order,builtin*}
+depmod -b appliance "$release"
+
 export PATH=$out/unpacked/usr/sbin:$out/unpacked/sbin:$out/unpacked/bin:$out/unpacked/usr/bin:/usr/sbin:/sbin:$PATH
 export LD_LIBRARY_PATH=$out/unpacked/usr/lib/x86_64-linux-gnu:$out/unpacked/lib/x86_64-linux-gnu
 for program in iscsid iscsiadm mkfs.ocfs2 mount.ocfs2 udevadm; do

@@ -1,6 +1,8 @@
 //! `holdfast backup`.
 
+mod files;
 mod listing;
+mod nbd;
 mod policy;
 mod status;
 mod target;
@@ -115,6 +117,8 @@ A restored virtual machine gets new MAC addresses, a new UUID and a new cloud-in
         target: TargetOption,
     },
     Prune(target::Prune),
+    Files(files::Files),
+    Nbd(nbd::Nbd),
     /// Delete a backup; its space is freed within two days
     #[command(after_help = "Examples:
   holdfast backup rm 4f2a9c1e")]
@@ -258,6 +262,8 @@ impl Backup {
             }
             Backup::Verify { backup, target, .. } => context.block_on(verify(client, backup, target, json)),
             Backup::Prune(prune) => prune.run(context),
+            Backup::Files(files) => context.block_on(files.run(client, json)),
+            Backup::Nbd(nbd) => context.block_on(nbd.run(client, json)),
             Backup::Rm { id, yes, target } => context.block_on(async {
                 let backup = target.find(client, &id, false).await?;
                 require_confirmation(yes, &backup.name, &format!("{} will be deleted.", describe(&backup)))?;

@@ -6,16 +6,18 @@ import { type Field, openDialog } from "../dialog.js";
 import { bytes, time } from "../format.js";
 import { Icon } from "../icons.js";
 import { Attempt, Paused, State, Tabs, Text } from "../parts.js";
-import { param } from "../place.js";
+import { go, param } from "../place.js";
 import { noun, pathOf, targetPath, unscheduleBackups } from "../protection.js";
 import { scheduleText } from "../schedule.js";
 import { all, lastTaskEnd } from "../store.js";
 import { Table } from "../table.js";
 import type { Backup, BackupStatus, BackupTarget } from "../types.js";
+import { BackupFiles, filesLink } from "./backup-files.js";
 
 export function Backups() {
   const tabs = ["backups", "status", "targets"];
   const tab = tabs.includes(param("tab")) ? param("tab") : "backups";
+  if (param("files")) return <BackupFiles />;
   return (
     <>
       <Tabs page="/backups" label="Backups" tabs={tabs} current={tab} />
@@ -51,6 +53,7 @@ const backupActions: Action<Backup>[] = [
       }),
   },
   { label: "Verify", role: "operator", order: (backup) => ["POST", `${targetPath(backup.target)}/verify`, `Reading backup ${shortId(backup)} back`, { backup: backup.id }] },
+  { label: "Browse files", role: "admin", run: (backup) => go(filesLink(backup.target, backup.id)) },
   {
     label: "Delete…", role: "admin", isDangerous: true,
     run: (backup) =>

@@ -195,6 +195,7 @@ pub enum BackupAction {
     Requested { of: Object, task: u64, work: String },
     Restoring { to: Object, task: u64, work: String },
     Deleted { backup: String, target: String },
+    Opened { backup: String, target: String },
     LossAccepted { target: String },
     Policy { name: String, is_set: bool },
     Scheduled { of: Object, is_set: bool },
@@ -224,6 +225,9 @@ impl BackupAction {
             }
             Self::Policy { name, is_set } => {
                 info("backup-policy-changed", format!("backup policy {name} {}", set_or_removed(is_set)))
+            }
+            Self::Opened { backup, target } => {
+                info("backup-opened", format!("backup {backup:.8} in target {target} opened for reading"))
             }
             Self::LossAccepted { target } => info(
                 "backup-loss-accepted",

@@ -20,6 +20,8 @@ pub(crate) const MAX_LISTS: usize = 16;
 pub(crate) struct Negotiation {
     /// See [`crate::SessionConfig::for_vms`].
     for_vms: bool,
+    /// See [`crate::Session::read_only`].
+    is_read_only: bool,
     no_zeroes: bool,
     structured: bool,
     lists: usize,
@@ -101,10 +103,15 @@ pub(crate) fn needed_lookup(
 }
 
 impl Negotiation {
-    pub(crate) fn new(client_flags: u32, for_vms: bool) -> Option<Negotiation> {
+    pub(crate) fn new(client_flags: u32, for_vms: bool, is_read_only: bool) -> Option<Negotiation> {
         let known = u32::from(wire::FLAG_FIXED_NEWSTYLE | wire::FLAG_NO_ZEROES);
         let no_zeroes = client_flags & u32::from(wire::FLAG_NO_ZEROES) != 0;
-        (client_flags & !known == 0).then_some(Negotiation { for_vms, no_zeroes, ..Self::default() })
+        (client_flags & !known == 0).then_some(Negotiation {
+            for_vms,
+            is_read_only,
+            no_zeroes,
+            ..Self::default()
+        })
     }
 
     /// Handles an option and its data.
@@ -169,7 +176,10 @@ impl Negotiation {
         };
         let mut reply = Vec::with_capacity(134);
         reply.put_u64(found.export.size);
-        reply.put_u16(wire::transmission::flags(self.structured, found.export.is_read_only()));
+        reply.put_u16(wire::transmission::flags(
+            self.structured,
+            self.is_read_only || found.export.is_read_only(),
+        ));
         if !self.no_zeroes {
             reply.put_bytes(0, 124);
         }
@@ -201,7 +211,10 @@ impl Negotiation {
         let structured = self.structured;
         tell(info::EXPORT, &|data| {
             data.put_u64(found.export.size);
-            data.put_u16(wire::transmission::flags(structured, found.export.is_read_only()));
+            data.put_u16(wire::transmission::flags(
+                structured,
+                self.is_read_only || found.export.is_read_only(),
+            ));
         });
         // Send the block size limits even if the client did not ask for them, because requests that violate
         // them are refused.

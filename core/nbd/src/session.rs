@@ -36,6 +36,7 @@ impl Default for SessionConfig {
 pub struct Session {
     id: SessionId,
     for_vms: bool,
+    is_read_only: bool,
     opened: Time,
     deadline: Time,
     /// The time of the last input, or the end of the last wait for a cluster map refresh. It is used to
@@ -67,6 +68,7 @@ impl Session {
         Self {
             id,
             for_vms: config.for_vms,
+            is_read_only: false,
             opened: now,
             deadline,
             last_activity: now,
@@ -74,6 +76,12 @@ impl Session {
             held,
             phase: Phase::New,
         }
+    }
+
+    /// Announces every export as read-only. The caller must still refuse the writes of a client that ignores this.
+    #[must_use]
+    pub fn read_only(self) -> Self {
+        Self { is_read_only: true, ..self }
     }
 
     pub fn id(&self) -> SessionId {
@@ -214,7 +222,7 @@ impl Session {
     fn read_client_flags(&mut self, out: &mut Vec<SessionOutput>) -> bool {
         let Some(flags) = self.input.peek::<{ wire::CLIENT_FLAGS_LEN }>() else { return false };
         self.input.skip(flags.len());
-        match Negotiation::new(u32::from_be_bytes(flags), self.for_vms) {
+        match Negotiation::new(u32::from_be_bytes(flags), self.for_vms, self.is_read_only) {
             Some(negotiation) => self.phase = Phase::Options(negotiation),
             None => self.close(CloseReason::Protocol("unknown client flags"), out),
         }

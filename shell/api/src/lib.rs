@@ -9,6 +9,7 @@
 
 pub mod access;
 pub mod alarms;
+pub mod backup_files;
 pub mod backup_policies;
 pub mod backups;
 pub mod bin;

@@ -64,14 +64,24 @@ pub(super) fn api_error(holdfast_backup::Error { kind, message }: holdfast_backu
     }
 }
 
+/// Returns the command that starts a worker, without its input.
+pub(super) fn command(services: &Services) -> tokio::process::Command {
+    let mut command = tokio::process::Command::new(PROGRAM);
+    command
+        .arg0("holdfast")
+        .arg("worker")
+        .current_dir(services.dir.vms())
+        .kill_on_drop(true)
+        .stdout(Stdio::piped());
+    command
+}
+
 async fn converse(
     services: &Services,
     job: &Job,
     task: Option<TaskId>,
 ) -> io::Result<Result<serde_json::Value, holdfast_backup::Error>> {
-    let mut command = tokio::process::Command::new(PROGRAM);
-    command.arg0("holdfast").arg("worker").current_dir(services.dir.vms()).kill_on_drop(true);
-    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+    let mut child = command(services).stdin(Stdio::piped()).spawn()?;
     let (mut input, output) = child.stdin.take().zip(child.stdout.take()).ok_or(io::ErrorKind::BrokenPipe)?;
     input.write_all(format!("{}\n", serde_json::to_string(job)?).as_bytes()).await?;
     let mut lines = BufReader::new(output).lines();
@@ -116,6 +126,8 @@ pub fn deleted() -> ApiError {
 /// The work of one process. Exports are NBD export names on the daemon's trusted socket.
 #[derive(Serialize, Deserialize)]
 pub enum Job {
+    /// Serves a backup on the standard input, a socket. Result: `()` when it is open, and later the first damage.
+    Serve { target: Target, backup: String, protocol: crate::backups::reading::Protocol },
     /// Result: `()`.
     Rollback(Vec<VolumeRollback>),
     /// Compares like a rollback, but writes nothing. Result: for each volume, the bytes that the rollback would add

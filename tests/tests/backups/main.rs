@@ -1,5 +1,6 @@
 //! Tests of backups, with real daemons and real targets.
 
 mod basics;
+mod files;
 mod histories;
 mod targets;

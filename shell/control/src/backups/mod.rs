@@ -1,6 +1,7 @@
 //! Executes the tasks that use a backup target (docs/decisions/0059). A worker process moves the data.
 
 mod damage;
+pub mod reading;
 mod store;
 pub mod targets;
 mod turns;

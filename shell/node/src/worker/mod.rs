@@ -6,6 +6,7 @@
 
 mod locking;
 mod nbd;
+mod reading;
 mod repository;
 mod rollback;
 
@@ -13,8 +14,9 @@ use holdfast_api::tasks::Progress;
 use holdfast_backup::{Error, ErrorKind};
 use holdfast_control::worker::{Job, Report};
 use holdfast_types::{EXTENT_BYTES, ExtentIndex, SEGMENT_BYTES};
+use rustix::event::{PollFd, PollFlags, poll};
 use serde_json::{Value, json};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 
 /// The worker's scheduling priority, below that of the daemon and the guests.
 const NICENESS: i32 = 10;
@@ -30,10 +32,13 @@ pub fn run() -> io::Result<()> {
     let _ = rustix::process::setpriority_process(None, NICENESS);
     let _ = std::fs::write("/proc/self/oom_score_adj", "500");
     std::thread::spawn(|| {
-        let _ = io::stdin().read(&mut [0]);
+        // Wait for the end without reading, because the input of `Job::Serve` has a client's requests.
+        let input = io::stdin();
+        let _ = rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(&input, PollFlags::HUP)], None));
         std::process::exit(1);
     });
     let done = match job {
+        Job::Serve { target, backup, protocol } => reading::run(&target, &backup, protocol),
         Job::Rollback(volumes) => rollback::run(&volumes).map(|()| Value::Null).map_err(volume_error),
         Job::MeasureRollback(volumes) => {
             rollback::measure(&volumes).map(|bytes| json!(bytes)).map_err(volume_error)

@@ -2,6 +2,7 @@
 
 mod access;
 mod alarms;
+mod backup_files;
 mod backup_policies;
 mod backups;
 mod bin;
@@ -52,6 +53,7 @@ pub(crate) fn routes() -> Routes {
         vm_devices::routes,
         snapshots::routes,
         bin::routes,
+        backup_files::routes,
         backups::routes,
         backup_policies::routes,
         images::routes,

@@ -1,0 +1,75 @@
+//! Reads any range of a backup's disks, for a client that uses them as block devices.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use crate::error::{Error, ErrorKind};
+use crate::layout::{GROUP_PARTS, PART_BYTES};
+use crate::reader::{Piece, Reader, Stored};
+
+/// Number of parts, and of folders, that stay in memory. A file system reads its metadata in many small steps.
+const KEPT: usize = 32;
+
+/// A reader with a cache. Disks are counted from zero.
+pub struct RandomAccess<'a> {
+    reader: &'a Reader<'a>,
+    groups: Recent<Vec<(Range<u64>, Stored)>>,
+    parts: Recent<Piece>,
+}
+
+impl<'a> RandomAccess<'a> {
+    pub fn new(reader: &'a Reader<'a>) -> Self {
+        Self { reader, groups: Recent(VecDeque::new()), parts: Recent(VecDeque::new()) }
+    }
+
+    /// Returns the bytes of a range. Fails if any of them is lost.
+    pub fn read(&mut self, disk: usize, range: Range<u64>) -> Result<Vec<u8>, Error> {
+        let (mut data, mut at) = (Vec::new(), range.start);
+        while at < range.end {
+            let (part, stored) = self.parts_from(disk, at)?[0].clone();
+            let (start, end) = (part.start, part.end.min(range.end));
+            let piece = self.parts.get((disk, start), || self.reader.piece(part, &stored))?;
+            if let Some(lost) = piece.lost.iter().find(|lost| lost.start < end && at < lost.end) {
+                let name = &self.reader.disk(disk)?.name;
+                return Err(Error::damaged(format!("offset {} of disk {name} cannot be read", lost.start)));
+            }
+            match &piece.data {
+                Some(all) => data.extend_from_slice(&all[(at - start) as usize..(end - start) as usize]),
+                None => data.resize((end - range.start) as usize, 0),
+            }
+            at = end;
+        }
+        Ok(data)
+    }
+
+    /// Returns whether `offset` is in a hole, and an offset up to which that stays so. Lost data is never a hole.
+    pub fn hole_at(&mut self, disk: usize, offset: u64) -> Result<(bool, u64), Error> {
+        let parts = self.parts_from(disk, offset)?;
+        let is_hole = parts[0].1 == Stored::Hole;
+        let alike = parts.iter().take_while(|(_, stored)| (*stored == Stored::Hole) == is_hole).count();
+        Ok((is_hole, parts[alike - 1].0.end))
+    }
+
+    /// Returns the part that has `offset`, and the rest of its group.
+    fn parts_from(&mut self, disk: usize, offset: u64) -> Result<&[(Range<u64>, Stored)], Error> {
+        let (reader, part) = (self.reader, offset / PART_BYTES);
+        let (size, group) = (reader.disk(disk)?.size, part / GROUP_PARTS);
+        if offset >= size {
+            return Err(Error::new(ErrorKind::Invalid, format!("offset {offset} is beyond the disk's end")));
+        }
+        let parts = self.groups.get((disk, group), || reader.group(&reader.groups(disk)?, size, group))?;
+        Ok(&parts[(part % GROUP_PARTS) as usize..])
+    }
+}
+
+/// Values by disk and position, with the most recently used first.
+struct Recent<T>(VecDeque<((usize, u64), T)>);
+
+impl<T> Recent<T> {
+    fn get(&mut self, key: (usize, u64), load: impl FnOnce() -> Result<T, Error>) -> Result<&T, Error> {
+        let kept = self.0.iter().position(|(its, _)| *its == key).and_then(|at| self.0.remove(at));
+        self.0.push_front((key, kept.map_or_else(load, |(_, value)| Ok(value))?));
+        self.0.truncate(KEPT);
+        Ok(&self.0[0].1)
+    }
+}

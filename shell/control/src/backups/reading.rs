@@ -1,0 +1,102 @@
+//! Connects a client to a worker that serves one backup. The worker ends with the connection (docs/decisions/0089).
+
+use super::{REQUEST_TIMEOUT, Repository};
+use crate::worker::{self, Job, Report};
+use holdfast_api::console::Console;
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_backup::{Error, ErrorKind as BackupError};
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::os::fd::OwnedFd;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::UnixStream;
+use tokio::process::{Child, ChildStdout};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+/// The limit on NBD connections. Each has its own copy of the index, and `nbdcopy` opens four.
+static NBD_CLIENTS: Semaphore = Semaphore::const_new(8);
+/// The limit on appliances, which take memory from the host's guests.
+static FILE_CLIENTS: Semaphore = Semaphore::const_new(2);
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// The protocol that a worker speaks with its client.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub enum Protocol {
+    Nbd,
+    /// See [`holdfast_api::backup_files`].
+    Files,
+}
+
+impl Repository<'_> {
+    /// Opens a backup, and returns the connection for the client.
+    pub async fn serve(&self, backup: &str, protocol: Protocol) -> Result<Console, ApiError> {
+        let clients = match protocol {
+            Protocol::Nbd => &NBD_CLIENTS,
+            Protocol::Files => &FILE_CLIENTS,
+        };
+        let turn = clients.try_acquire().map_err(|_| {
+            ApiError::new(ErrorKind::Conflict, "too many backups are open on this node")
+                .hint("close one, or use another node")
+        })?;
+        // The target comes from the map, which any member can change.
+        self.target.host_files().try_for_each(|path| self.services.config.paths.check_ssh_file(path))?;
+        let failed = |e: io::Error| {
+            ApiError::new(
+                ErrorKind::Refused,
+                format!("cannot open backup {backup:.8} in target {}: {e}", self.name),
+            )
+            .hint("check that this node's host reaches the target")
+        };
+        // Like a restore, this ignores the bandwidth limit.
+        let mut target = self.target.clone();
+        target.options.bytes_per_second = None;
+        let job = Job::Serve { target, backup: backup.into(), protocol };
+        let (child, mut socket, mut reports) = self.start_server(&job).await.map_err(failed)?;
+        let opened = timeout(REQUEST_TIMEOUT, self.next_report(&mut reports)).await;
+        opened.unwrap_or_else(|late| Err(late.into())).map_err(failed)?.map_err(worker::api_error)?;
+
+        let (near, far) = tokio::io::duplex(BUFFER_BYTES);
+        tokio::spawn(async move {
+            let (mut from_client, mut to_client) = tokio::io::split(far);
+            let (mut from_worker, mut to_worker) = socket.split();
+            tokio::select! {
+                _ = tokio::io::copy(&mut from_client, &mut to_worker) => {}
+                _ = tokio::io::copy(&mut from_worker, &mut to_client) => {}
+            }
+            drop((child, turn));
+        });
+        let (services, name) = (self.services.clone(), self.name.to_owned());
+        tokio::spawn(async move {
+            let found = Repository::find(&services, &services.map(), &name);
+            if let Ok(repository) = found {
+                // A worker that meets no damage ends without another report.
+                let _ = repository.next_report(&mut reports).await;
+            }
+        });
+        Ok(Box::new(near))
+    }
+
+    async fn start_server(&self, job: &Job) -> io::Result<(Child, UnixStream, BufReader<ChildStdout>)> {
+        let (near, far) = std::os::unix::net::UnixStream::pair()?;
+        near.set_nonblocking(true)?;
+        let mut socket = UnixStream::from_std(near)?;
+        let mut child = worker::command(self.services).stdin(OwnedFd::from(far)).spawn()?;
+        socket.write_all((serde_json::to_string(job)? + "\n").as_bytes()).await?;
+        let reports = child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
+        Ok((child, socket, BufReader::new(reports)))
+    }
+
+    /// Waits for a result of the worker, and records it if it is damage.
+    async fn next_report(&self, reports: &mut BufReader<ChildStdout>) -> io::Result<Result<(), Error>> {
+        let mut line = String::new();
+        reports.read_line(&mut line).await?;
+        let Ok(Report::Done(result)) = serde_json::from_str(&line) else {
+            return Err(io::Error::other("the worker process has ended"));
+        };
+        if let Err(Error { kind: BackupError::Damaged, message }) = &result {
+            self.record_damage(message, None).await;
+        }
+        Ok(result.map(drop))
+    }
+}

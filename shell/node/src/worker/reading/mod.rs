@@ -1,0 +1,81 @@
+//! Serves one backup to one client, whose connection is the worker's standard input (docs/decisions/0089).
+
+mod export;
+mod files;
+mod guestfish;
+
+use super::{send, volume_error};
+use bytes::Bytes;
+use holdfast_backup::{Error, ErrorKind, Manifest, RandomAccess, Repository, Target};
+use holdfast_control::backups::reading::Protocol;
+use holdfast_control::worker::Report;
+use holdfast_types::{BlockError, StatusRange};
+use serde_json::Value;
+use std::os::fd::AsFd;
+use std::os::unix::net::UnixStream;
+use std::sync::{Mutex, Once, PoisonError};
+
+/// Returns only if the backup cannot be opened. Otherwise the process ends with its client.
+pub(super) fn run(target: &Target, backup: &str, protocol: Protocol) -> Result<Value, Error> {
+    let repository = Repository::open(target)?;
+    let reader = repository.reader(backup, |_, _| {})?;
+    let access = Mutex::new(RandomAccess::new(&reader));
+    let disks = Disks {
+        manifest: reader.manifest(),
+        access,
+        last_error: Mutex::default(),
+        damage_report: Once::new(),
+    };
+    let client = UnixStream::from(std::io::stdin().as_fd().try_clone_to_owned().map_err(volume_error)?);
+    send(&Report::Done(Ok(Value::Null))).map_err(volume_error)?;
+    std::thread::scope(|scope| {
+        let served = match protocol {
+            Protocol::Nbd => export::serve(&disks, &client),
+            Protocol::Files => files::serve(scope, &disks, &client),
+        };
+        // The other threads may hang on a dead share.
+        std::process::exit(served.is_err().into())
+    })
+}
+
+/// The disks of the backup, for several threads.
+struct Disks<'a> {
+    manifest: &'a Manifest,
+    access: Mutex<RandomAccess<'a>>,
+    last_error: Mutex<Option<Error>>,
+    damage_report: Once,
+}
+
+impl Disks<'_> {
+    fn sizes(&self) -> impl Iterator<Item = u64> {
+        self.manifest.disks.iter().map(|disk| disk.size)
+    }
+
+    fn read(&self, disk: usize, offset: u64, len: u64) -> Result<Vec<Bytes>, BlockError> {
+        self.with_access(|access| access.read(disk, offset..offset + len)).map(|data| vec![data.into()])
+    }
+
+    /// Describes the start of a range. An NBD client asks again for the rest.
+    fn status(&self, disk: usize, offset: u64, len: u64) -> Result<Vec<StatusRange>, BlockError> {
+        let (is_hole, end) = self.with_access(|access| access.hole_at(disk, offset))?;
+        Ok(vec![StatusRange { len: len.min(end - offset), allocated: !is_hole }])
+    }
+
+    fn last_error(&self) -> Option<Error> {
+        self.last_error.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn with_access<T>(
+        &self,
+        work: impl FnOnce(&mut RandomAccess<'_>) -> Result<T, Error>,
+    ) -> Result<T, BlockError> {
+        work(&mut self.access.lock().unwrap_or_else(PoisonError::into_inner)).map_err(|error| {
+            if error.kind == ErrorKind::Damaged {
+                // If the daemon is gone, the closed input ends this process.
+                self.damage_report.call_once(|| _ = send(&Report::Done(Err(error.clone()))));
+            }
+            *self.last_error.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+            BlockError::Unreadable
+        })
+    }
+}

@@ -1,0 +1,29 @@
+//! API handlers that read a backup without a restore.
+
+use crate::context::Context;
+use crate::routes::Routes;
+use holdfast_api::ApiError;
+use holdfast_api::backup_files::{BACKUP_FILES, BACKUP_NBD};
+use holdfast_api::console::Console;
+use holdfast_control::backups::Repository;
+use holdfast_control::backups::reading::Protocol;
+use holdfast_events::BackupAction;
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes
+        .socket(&BACKUP_NBD, |ask| ask.node.open_backup(ask.path, Protocol::Nbd))
+        .socket(&BACKUP_FILES, |ask| ask.node.open_backup(ask.path, Protocol::Files))
+}
+
+impl Context {
+    async fn open_backup(
+        self,
+        (target, backup): (String, String),
+        protocol: Protocol,
+    ) -> Result<Console, ApiError> {
+        let map = self.newest_map().await;
+        let connection = Repository::find(&self.services, &map, &target)?.serve(&backup, protocol).await?;
+        self.audit(BackupAction::Opened { backup, target });
+        Ok(connection)
+    }
+}

@@ -1,0 +1,102 @@
+//! Tests reading a backup without a restore, with real NBD clients and guestfish.
+
+use holdfast_tests::cluster::{Cluster, Options, VOLUME};
+use holdfast_tests::process::{ChildGuard, binary, target_dir};
+use holdfast_tests::wait::LIMIT;
+use holdfast_tests::{pattern, run, succeed, until};
+use serde_json::Value;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::process::Command;
+
+fn start(environment: Vec<(String, String)>) -> Cluster {
+    let cluster = Cluster::with(Options { volume: "16M".into(), environment, ..Options::new(1) });
+    cluster.wait_for_snapshots();
+    cluster.cli(1, &["backup", "target", "add", &cluster.folder().join("repository").to_string_lossy()]);
+    cluster
+}
+
+fn shell(folder: &Path, script: &str) -> Result<String, String> {
+    run("bash", &["-ec", &format!("cd \"$0\"; {script}"), &folder.to_string_lossy()])
+}
+
+fn backup_command(cluster: &Cluster, arguments: &[&str]) -> Command {
+    let mut command = Command::new(binary());
+    command.arg("backup").args(arguments).arg("--dir").arg(cluster.dir(1)).current_dir(cluster.folder());
+    command
+}
+
+#[test]
+fn a_backup_over_nbd_is_private_and_read_only_and_damage_is_an_error() {
+    let mut cluster = start(Vec::new());
+    let folder = cluster.folder().to_owned();
+    cluster.fill(VOLUME, 0..1500, 1);
+    cluster.run(1, "backup now demo");
+    let _server = ChildGuard::spawn_quiet(&mut backup_command(&cluster, &["nbd", VOLUME, "--socket", "s"]));
+    until("the socket exists", LIMIT, || folder.join("s").exists());
+    assert_eq!(folder.join("s").metadata().expect("the socket").mode() & 0o777, 0o600);
+    let copy = || shell(&folder, "nbdcopy -C 1 'nbd+unix:///disk-01?socket=s' disk");
+    copy().expect("a copy");
+    let mut wanted = pattern::run(0, 1500, 1);
+    wanted.resize(16 << 20, 0);
+    assert!(std::fs::read(folder.join("disk")).expect("the copy") == wanted);
+    shell(&folder, "nbdinfo --is read-only 'nbd+unix://?socket=s'").expect("it is read-only");
+
+    shell(&folder, "rm $(ls -S repository/data/*/* | head -n 1)").expect("a pack is lost");
+    let said = copy().expect_err("lost data is not zeros");
+    assert!(said.contains("Input/output error"), "{said}");
+    until("the damage is known", LIMIT, || {
+        !cluster.json(1, &["backup", "target", "ls"])[0]["damage"].is_null()
+    });
+    until("the workers end with their clients", LIMIT, || cluster.vm_pids(1).is_empty());
+
+    let mut idle = std::os::unix::net::UnixStream::connect(folder.join("s")).expect("a connection");
+    std::io::Read::read_exact(&mut idle, &mut [0; 18]).expect("the greeting");
+    cluster.kill(1);
+    until("the worker ends with the daemon", LIMIT, || cluster.vm_pids(1).is_empty());
+}
+
+#[test]
+fn the_files_of_a_hostile_guest_are_copied_without_harm() {
+    // The appliance's user may be unable to enter the build directory.
+    let kernel = tempfile::tempdir_in("/tmp").expect("a folder");
+    let copy = format!(
+        "cp -r '{}'/guest/{{vmlinuz,appliance/lib}} .; chmod -R a+rX .; echo $PWD/lib/modules/*",
+        target_dir().display()
+    );
+    let modules = shell(kernel.path(), &copy).expect("tests/guest/make.sh has run");
+    let cluster = start(vec![
+        ("SUPERMIN_KERNEL".into(), kernel.path().join("vmlinuz").display().to_string()),
+        ("SUPERMIN_MODULES".into(), modules.trim().into()),
+    ]);
+    let make = r#"mkdir -p guest/data/sub; cd guest/data
+        seq 100000 >setuid; chmod 6777 setuid; echo odd >$'\e[2J"\n!id'; mkfifo pipe
+        ln -s /etc/shadow out; ln -s ../.. sub/up; ln -s /data/setuid sub/in
+        cd ../..; /sbin/mke2fs -q -t ext4 -d guest image 16M"#;
+    shell(cluster.folder(), make).expect("a file system");
+    succeed(
+        "nbdcopy",
+        &[&cluster.folder().join("image").to_string_lossy(), &format!("nbd://{}/{VOLUME}", cluster.nbd(1))],
+    );
+    cluster.run(1, "backup now demo");
+
+    let mut command = backup_command(&cluster, &["files", VOLUME, "/data", "--to", "to", "--json"]);
+    let done = command.output().expect("it runs");
+    assert!(done.status.success(), "{done:?}");
+    let report: Value = serde_json::from_slice(&done.stdout).expect("a report");
+    assert_eq!(report["skipped"].as_array().map(Vec::len), Some(3), "{report}");
+    let look = "cmp guest/data/setuid to/data/sub/in; cd to; find data -perm /6022 ! -type l; find data | LC_ALL=C sort";
+    let found = shell(cluster.folder(), look).expect("the content is the same");
+    assert_eq!(
+        found.lines().collect::<Vec<_>>(),
+        ["data", r#"data/\x1b[2J"\x0a!id"#, "data/setuid", "data/sub", "data/sub/in"]
+    );
+    assert!(
+        String::from_utf8_lossy(&command.output().expect("it runs").stderr).contains("never overwritten")
+    );
+    let search = format!(
+        "grep -qsz '^SUPERMIN_KERNEL={}' $(pgrep 'guestfish|qemu' | sed 's|.*|/proc/&/environ|') /dev/null",
+        kernel.path().display()
+    );
+    until("the appliance has ended", LIMIT, || shell(kernel.path(), &search).is_err());
+}
