@@ -6,6 +6,7 @@ import { Icon } from "./icons.js";
 import { openMenu } from "./palette.js";
 import { Text, outcome } from "./parts.js";
 import { go, place } from "./place.js";
+import { policyCreation } from "./policies.js";
 import { freedNote, protections, targetCreations } from "./protection.js";
 import { type ObjectType, type Objects, all, cluster, readOnlyReason, may, nodeName } from "./store.js";
 import type { Deleted, Disk, Expulsion, HaStatus, Maintenance, NewApiToken, Pool, Rebalancing, Role, Task, Token, Vm, Volume } from "./types.js";
@@ -622,6 +623,7 @@ export const creations: (Action<void> & { type: string })[] = [
       }),
   },
   ...targetCreations,
+  policyCreation,
   target("mail", "Add mail target…", [
     { name: "server", label: "Server", required: true, hint: "smtp://HOST:PORT, or smtps://HOST:PORT" },
     { name: "from", label: "From", required: true }, { name: "to", label: "To", kind: "lines", required: true, hint: "one address per line" },

@@ -18,11 +18,11 @@ export const noun = (type: SubjectType) => (type === "vm" ? "VM" : "volume");
 /** Returns the object's path, both in the console and in the API. */
 export const pathOf = ({ type, name }: Named) => `/${type}s/${pathSegment(name)}`;
 export const targetPath = (name: string) => `/backup-targets/${pathSegment(name)}`;
-export const backupStatusOf = (all: BackupStatus[], of: Named) => all.find(({ type, name }) => type === of.type && name === of.name);
+export const backupStatusesOf = (all: BackupStatus[], of: Named) => all.filter(({ type, name }) => type === of.type && name === of.name);
 
 /** Returns the name with its type, because a VM and a volume may have the same name. */
 const fullName = ({ type, name }: Named) => `${type}:${name}`;
-const backupSchedulePath = (of: Named) => `/backups/${pathSegment(fullName(of))}/schedule`;
+const backupSchedulePath = (of: Named, target: unknown) => `/backups/${pathSegment(fullName(of))}/schedules/${pathSegment(String(target))}`;
 
 const takeSnapshot = (of: Named) =>
   openDialog({
@@ -102,8 +102,8 @@ async function scheduleSnapshots(of: Named) {
 async function backupSettings(of: Named) {
   const [targets, statuses] = await Promise.all([allPages<BackupTarget>("/backup-targets"), allPages<BackupStatus>("/backups")]);
   if (!targets.length) throw new Refused(0, "There is no backup target", "an admin can add one on the Backups page");
-  const current = backupStatusOf(statuses, of)?.schedule;
-  const target: Field = { name: "target", label: "Target", kind: "choice", options: targets.map(({ name }) => name), value: current?.target };
+  const current = backupStatusesOf(statuses, of).find(({ schedule }) => schedule);
+  const target: Field = { name: "target", label: "Target", kind: "choice", options: targets.map(({ name }) => name), value: current?.target ?? undefined };
   return { target, schedule: current?.schedule };
 }
 
@@ -119,13 +119,13 @@ async function backUp(of: Named) {
 async function scheduleBackups(of: Named) {
   const { target, schedule } = await backupSettings(of);
   openDialog({
-    title: `Schedule backups of ${of.name}`, about: "A scheduled backup is deleted when no rule keeps it.",
+    title: `Schedule backups of ${of.name}`, about: "Each target has its own schedule. A scheduled backup is deleted when no rule keeps it.",
     fields: [...scheduleFields(schedule), target], verb: "Save",
-    act: async ({ target, ...values }) => void (await callApi("PUT", backupSchedulePath(of), { target, schedule: readSchedule(values) })),
+    act: async ({ target, ...values }) => void (await callApi("PUT", backupSchedulePath(of, target), readSchedule(values))),
   });
 }
 
-const unschedule = (what: string, path: (of: Named) => string): Action<Named> => ({
+const unschedule = <T extends Named>(what: string, path: (of: T) => string): Action<T> => ({
   label: "Remove schedule…", role: "admin", isDangerous: true,
   run: (of) =>
     openDialog({
@@ -134,7 +134,7 @@ const unschedule = (what: string, path: (of: Named) => string): Action<Named> =>
     }),
 });
 export const unscheduleSnapshots = unschedule("snapshots", (of) => `${pathOf(of)}/snapshot-schedule`);
-export const unscheduleBackups = unschedule("backups", backupSchedulePath);
+export const unscheduleBackups = unschedule<BackupStatus>("backups", (of) => backupSchedulePath(of, of.target));
 
 /** Returns the actions that protect the data of a volume or a VM. */
 export const protections = <T extends { name: string }>(type: SubjectType, fits?: (it: T) => boolean): Action<T>[] => [

@@ -4,7 +4,8 @@ import { ActionButtons } from "./actions.js";
 import { useAnswer, useList } from "./answer.js";
 import { bytes, count, minute, time } from "./format.js";
 import { Attempt, Facts, Paused, Section, State, Text } from "./parts.js";
-import { type Named, backupStatusOf, pathOf, snapshotActions, unscheduleBackups, unscheduleSnapshots } from "./protection.js";
+import { planText, verifiedText } from "./policies.js";
+import { type Named, backupStatusesOf, pathOf, snapshotActions, unscheduleBackups, unscheduleSnapshots } from "./protection.js";
 import { scheduleText } from "./schedule.js";
 import { all, lastTaskEnd, one } from "./store.js";
 import { type Column, Table } from "./table.js";
@@ -53,15 +54,21 @@ export function Snapshots({ of, volumes, tools }: { of: Named; volumes: string[]
 
 export function BackupSummary({ of, tools }: { of: Named; tools: ComponentChildren }) {
   const statuses = useList<BackupStatus>(`/backups?type=${of.type}&name=${encodeURIComponent(of.name)}`, lastTaskEnd.value);
-  const { schedule, last_ms, next_ms, attempt, damage } = backupStatusOf(statuses.is ?? [], of) ?? {};
+  const targets = backupStatusesOf(statuses.is ?? [], of).filter(({ target }) => target);
   const link = <a href={`/backups?q=${encodeURIComponent(of.name)}`}>all backups</a>;
   return (
-    <Section title="Backups" tools={<>{tools}{schedule && <ActionButtons of={[unscheduleBackups]} it={of} />}{link}</>}>
-      {schedule && <p>Scheduled to {schedule.target} {scheduleText(schedule.schedule)}.</p>}
-      <Paused by={damage} />
-      {schedule || last_ms || attempt ? (
-        <Facts of={[["Last backup", last_ms ? time(last_ms) : "none"], ["Last attempt", attempt && <Attempt of={attempt} />], ["Next backup", next_ms && time(next_ms)]]} />
-      ) : (
+    <Section title="Backups" tools={<>{tools}{link}</>}>
+      {targets.map((it) => (
+        <div key={it.target}>
+          <Paused by={it.damage} />
+          <Facts of={[
+            ["Target", it.target], ["Policy", planText(it)], ["Verified backup", verifiedText(it)], ["Last backup", it.last_ms ? time(it.last_ms) : "none"],
+            ["Last attempt", it.attempt && <Attempt of={it.attempt} />], ["Next backup", it.next_ms && time(it.next_ms)],
+          ]} />
+          {it.schedule && <ActionButtons of={[unscheduleBackups]} it={it} />}
+        </div>
+      ))}
+      {!targets.length && (
         <p class="empty">{statuses.is ? "Not backed up." : <Text of={statuses.wrong?.message ?? "Loading…"} />}</p>
       )}
     </Section>

@@ -1,27 +1,29 @@
 // The backups page: the stored backups, the state of the schedules, and the targets.
+import { useEffect, useState } from "preact/hooks";
 import { type Action, ActionButtons, Creations, copies, poolField, withNumbers } from "../actions.js";
-import { useFetched, useList } from "../answer.js";
+import { useList } from "../answer.js";
 import { type Refused, allPages, callApi, pathSegment } from "../api.js";
 import { type Field, openDialog } from "../dialog.js";
 import { bytes, time } from "../format.js";
 import { Icon } from "../icons.js";
 import { Attempt, Paused, State, Tabs, Text } from "../parts.js";
 import { go, param } from "../place.js";
+import { coverage, planText, policyActions, verifiedText } from "../policies.js";
 import { noun, pathOf, targetPath, unscheduleBackups } from "../protection.js";
 import { scheduleText } from "../schedule.js";
 import { all, lastTaskEnd } from "../store.js";
 import { Table } from "../table.js";
-import type { Backup, BackupStatus, BackupTarget } from "../types.js";
+import type { Backup, BackupPolicy, BackupStatus, BackupTarget } from "../types.js";
 import { BackupFiles, filesLink } from "./backup-files.js";
 
 export function Backups() {
-  const tabs = ["backups", "status", "targets"];
+  const tabs = ["backups", "status", "policies", "targets"];
   const tab = tabs.includes(param("tab")) ? param("tab") : "backups";
   if (param("files")) return <BackupFiles />;
   return (
     <>
       <Tabs page="/backups" label="Backups" tabs={tabs} current={tab} />
-      {tab === "backups" ? <Stored /> : tab === "status" ? <Statuses /> : <Targets />}
+      {tab === "backups" ? <Stored /> : tab === "status" ? <Statuses /> : tab === "policies" ? <Policies /> : <Targets />}
     </>
   );
 }
@@ -68,24 +70,39 @@ const backupActions: Action<Backup>[] = [
   },
 ];
 
-/** Lists the backups in all targets. A target that fails does not hide the backups in the others. */
-async function storedBackups() {
-  const targets = await allPages<BackupTarget>("/backup-targets");
-  const failures: string[] = [];
-  const read = ({ name }: BackupTarget) =>
-    allPages<Backup>(`${targetPath(name)}/backups`).catch(({ message }: Refused) => (failures.push(`Target ${name} cannot be read: ${message}`), []));
-  return { backups: (await Promise.all(targets.map(read))).flat(), failures, hasTargets: targets.length > 0 };
+/** Lists the backups of each target as soon as it answers, so that a failed or hung one hides only its own. */
+function useStoredBackups() {
+  const { is: targets, wrong } = useList<BackupTarget>("/backup-targets", lastTaskEnd.value);
+  const [answers, setAnswers] = useState(new Map<string, Backup[] | string>());
+  // A target gets one request at a time. The value is true if another one must follow.
+  const [asked] = useState(new Map<string, boolean>());
+  async function read(name: string) {
+    if (asked.has(name)) return void asked.set(name, true);
+    do {
+      asked.set(name, false);
+      const answer = await allPages<Backup>(`${targetPath(name)}/backups`).catch(({ message }: Refused) => `Target ${name} cannot be read: ${message}`);
+      setAnswers((old) => new Map(old).set(name, answer));
+    } while (asked.get(name));
+    asked.delete(name);
+  }
+  useEffect(() => targets?.forEach(({ name }) => void read(name)), [targets]);
+  const names = targets?.map(({ name }) => name) ?? [];
+  const got = names.map((name) => answers.get(name) ?? []);
+  const backups = got.flatMap((answer) => (typeof answer === "string" ? [] : answer));
+  const failures = got.flatMap((answer) => (typeof answer === "string" ? [answer] : []));
+  return { is: targets && { backups, failures, hasTargets: names.length > 0 }, wrong, awaited: names.filter((name) => !answers.has(name)) };
 }
 
 function Stored() {
-  const { is, wrong } = useFetched("backups", storedBackups, lastTaskEnd.value);
-  const empty = !is ? <Text of={wrong?.message ?? "Loading…"} />
+  const { is, wrong, awaited } = useStoredBackups();
+  const empty = !is || awaited.length ? <Text of={wrong?.message ?? "Loading…"} />
     : is.failures.length ? "No backups could be listed."
     : is.hasTargets ? "No backups yet. Start one on the page of a VM or a volume."
     : <>No backups yet. To store one, first <a href="/backups?tab=targets">add a target</a>.</>;
   return (
     <>
       {is?.failures.map((failure) => <p key={failure} class="wrong" role="alert"><Icon of="critical" /><span><Text of={failure} /></span></p>)}
+      {awaited.length > 0 && <p class="dim">Waiting for {awaited.join(", ")}…</p>}
       <Table title="Backups" rows={is?.backups ?? []} id={(backup) => `${backup.target} ${backup.id}`} sort="-created" empty={empty}
         act={(backup) => <ActionButtons of={backupActions} it={backup} name={`backup ${shortId(backup)} of ${backup.name}`} />}
         columns={[
@@ -101,16 +118,34 @@ function Stored() {
   );
 }
 
+function Policies() {
+  const policies = useList<BackupPolicy>("/backup-policies");
+  return (
+    <Table title="Backup policies" rows={policies.is ?? []} id={(policy) => policy.name} sort="policy" tools={<Creations of="backup-policy" />} texts
+      empty={policies.is ? "No policies yet. A policy backs up many VMs and volumes regularly." : <Text of={policies.wrong?.message ?? "Loading…"} />}
+      act={(policy) => <ActionButtons of={policyActions} it={policy} name={policy.name} />}
+      columns={[
+        { title: "Policy", by: (policy) => policy.name },
+        { title: "Covers", by: coverage },
+        { title: "Target", by: (policy) => policy.target, wide: true },
+        { title: "Schedule", by: (policy) => scheduleText(policy.schedule), wide: true },
+      ]} />
+  );
+}
+
 function Statuses() {
   const statuses = useList<BackupStatus>("/backups", lastTaskEnd.value);
   return (
-    <Table title="Backup status" rows={statuses.is ?? []} id={(status) => `${status.type} ${status.name}`} sort="name" texts
-      empty={statuses.is ? "Nothing is backed up. Schedule backups on the page of a VM or a volume." : <Text of={statuses.wrong?.message ?? "Loading…"} />}
+    <Table title="Backup status" rows={statuses.is ?? []} id={(status) => `${status.type} ${status.name} ${status.target}`} sort="name" texts
+      empty={statuses.is ? "Nothing is backed up. Add a policy, or schedule backups on the page of a VM or a volume." : <Text of={statuses.wrong?.message ?? "Loading…"} />}
       act={(status) => status.schedule && <ActionButtons of={[unscheduleBackups]} it={status} name={status.name} />}
       columns={[
         { title: "Name", by: (status) => status.name, show: (status) => <a href={pathOf(status)}>{status.name}</a> },
         { title: "Type", by: (status) => noun(status.type), pick: true, wide: true },
-        { title: "Schedule", by: ({ schedule }) => (schedule ? `to ${schedule.target} ${scheduleText(schedule.schedule)}` : "none") },
+        { title: "Target", by: (status) => status.target ?? "none", pick: true, wide: true },
+        { title: "Verified backup", by: (status) => status.verified_age_seconds ?? Number.MAX_SAFE_INTEGER, show: verifiedText },
+        { title: "Policy", by: planText, wide: true },
+        { title: "Target checked", by: (status) => status.target_check?.ended_ms ?? 0, show: (status) => <Attempt of={status.target_check} />, wide: true },
         { title: "Last backup", by: (status) => status.last_ms ?? 0, show: ({ last_ms }) => (last_ms ? time(last_ms) : "none"), right: true, wide: true },
         { title: "Next backup", by: (status) => status.next_ms ?? 0, show: ({ next_ms }) => next_ms && time(next_ms), right: true, wide: true },
         { title: "Last attempt", by: ({ attempt }) => attempt?.error ?? "", show: ({ attempt, damage }) => <><Attempt of={attempt} /><Paused by={damage} /></> },

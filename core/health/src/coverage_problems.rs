@@ -51,3 +51,26 @@ fn missing(map: &ClusterMap, now: UnixSeconds) -> Option<String> {
     (!all.is_empty())
         .then(|| format!("there is no verified backup of {}", name_some(&all, |vm| vm.name.clone())))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holdfast_cluster::{BackupPolicy, Vm, VmDisk, VmSpec};
+    use holdfast_types::VmId;
+
+    #[test]
+    fn a_missing_backup_is_reported_unless_the_vm_is_new_or_excepted_or_there_is_no_target() {
+        let (mut map, now) = (ClusterMap::default(), UnixSeconds(FIRST_BACKUP_SECONDS));
+        for (id, name, created) in [(1, "web", 0), (2, "scratch", 0), (3, "new", now.0 - 60)] {
+            let spec = VmSpec { disks: [VmDisk::default().into()].into(), ..VmSpec::default() }.into();
+            let vm =
+                Vm { id: VmId(id), name: name.into(), created: UnixSeconds(created), spec, ..Vm::default() };
+            map.vms.insert(vm.id, vm.into());
+        }
+        assert_eq!(missing(&map, now), None);
+        map.backup_targets.entry("nas".into()).or_default();
+        let policy = BackupPolicy { all_vms_except: Some([VmId(2)].into()), ..BackupPolicy::default() };
+        map.backup_policies.insert("nightly".into(), policy.into());
+        assert_eq!(missing(&map, now).as_deref(), Some("there is no verified backup of web"));
+    }
+}

@@ -3,4 +3,5 @@
 mod basics;
 mod files;
 mod histories;
+mod policies;
 mod targets;

@@ -7,6 +7,7 @@ mod disks;
 mod ha;
 mod leader;
 mod migration;
+mod policies;
 mod protection;
 mod service;
 mod vms;

@@ -1,0 +1,92 @@
+//! Tests which backups the policies start and keep.
+
+use crate::common::*;
+use crate::protection::{DAY, DEMO, HOUR, start};
+use holdfast_cluster::*;
+use holdfast_director::schedules::due_backup_job;
+use holdfast_types::{NodeId, VmId};
+
+fn right(date: u64) -> Moment {
+    Moment { date: UnixSeconds(date), uptime: Uptime(date) }
+}
+
+fn add_policy(map: &mut ClusterMap, name: &str, target: &str, every_seconds: u64, last: u16) {
+    map.backup_targets.entry(target.into()).or_default();
+    let retention = Retention { last, ..Retention::default() };
+    let policy = BackupPolicy {
+        target: target.into(),
+        schedule: Schedule { every_seconds, retention, ..Schedule::default() }.into(),
+        all_vms_except: Some([VmId(1)].into()),
+        subjects: [DEMO].into(),
+        ..BackupPolicy::default()
+    };
+    must_apply(
+        map,
+        Command::Backup(BackupCommand::SetPolicy { name: name.into(), policy: policy.into(), is_new: true }),
+    );
+}
+
+#[test]
+fn a_policy_never_deletes_what_another_one_keeps_or_has_left() {
+    let (mut map, mut all) = (start(), Vec::new());
+    add_policy(&mut map, "hourly", "nas", HOUR, 2);
+    add_policy(&mut map, "daily", "nas", DAY, 3);
+    for hour in 0..100 {
+        let created = right(hour * HOUR);
+        let plans = map.plans_served(DEMO, "nas", created);
+        all.push((hour, created, plans.clone()));
+        let backup = StoredBackup { target: "nas".into(), created, ..StoredBackup::default() }.into();
+        must_apply(&mut map, Command::Backup(BackupCommand::Stored { subject: DEMO, backup, plans }));
+        let expired = map.expired_backups(DEMO, "nas", all.clone());
+        all.retain(|(hour, ..)| !expired.contains(hour));
+    }
+    assert_eq!(all.iter().map(|(hour, ..)| *hour).collect::<Vec<_>>(), [48, 72, 96, 98, 99]);
+    must_apply(&mut map, Command::Backup(BackupCommand::RemovePolicy { name: "daily".into() }));
+    assert!(map.expired_backups(DEMO, "nas", all).is_empty());
+}
+
+#[test]
+fn new_vms_are_covered_and_each_target_has_its_own_slots() {
+    let (mut map, now) = (start(), UnixSeconds(DAY));
+    add_policy(&mut map, "first", "hung", DAY, 1);
+    add_policy(&mut map, "second", "nas", DAY, 1);
+    vms(&mut map, &["excepted", "b", "c", "d", "e", "f", "g", "h", "i", "j"], 128);
+    for node in (1..=3).map(NodeId) {
+        while let Some(job) = due_backup_job(&map, node, now) {
+            assert_ne!(job.work, BackupWork::Store { subject: Subject::Vm(VmId(1)), is_scheduled: true });
+            let task = NewTask { node, run: map.nodes[&node].incarnation, ..NewTask::default() }.into();
+            must_apply(&mut map, Command::Backup(BackupCommand::Begin { job, task, now }));
+        }
+    }
+    assert_eq!(
+        ["hung", "nas"].map(|name| map.backup_jobs().filter(|(_, job)| job.target == name).count()),
+        [6, 6]
+    );
+}
+
+#[test]
+fn a_time_of_day_that_is_skipped_or_repeated_gets_one_run() {
+    // Berlin changes its clocks on 2027-03-28 and 2027-10-31.
+    let (spring, autumn) = (1_806_192_000, 1_824_940_800);
+    let changes = vec![(UnixSeconds(spring + HOUR), 7200), (UnixSeconds(autumn + HOUR), 3600)];
+    let zone = Zone { name: None, offset: 3600, changes };
+    let schedule = Schedule { every_seconds: DAY, offset_seconds: 9000, zone, ..Schedule::default() };
+    let next = |last| Schedule { last_run: Some(right(last)), ..schedule.clone() }.due(right(last)).0;
+    assert_eq!([spring, spring + HOUR].map(next), [spring + HOUR, spring + DAY + 1800]);
+    assert_eq!(next(autumn), autumn + 1800);
+    assert_eq!([autumn + 1800, autumn + HOUR].map(next), [autumn + DAY + 5400; 2]);
+}
+
+#[test]
+fn months_and_years_end_at_local_midnight() {
+    // The starts of January and March in the leap year 2028, one hour east of UTC.
+    let [january, march] = [1_830_297_600, 1_835_481_600].map(|utc| utc - HOUR);
+    let times = [january - 1, january, march - DAY - 1, march - 1, march].map(right);
+    let keeps = |monthly, yearly| {
+        let retention = Retention { monthly, yearly, ..Retention::default() };
+        Schedule { retention, zone: Zone { offset: 3600, ..Zone::default() }, ..Schedule::default() }
+            .keeps(&times)
+    };
+    assert_eq!(keeps(3, 0), [false, true, false, true, true]);
+    assert_eq!(keeps(0, 2), [true, false, false, false, true]);
+}
