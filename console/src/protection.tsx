@@ -6,7 +6,7 @@ import { count, time } from "./format.js";
 import { go } from "./place.js";
 import { readSchedule, scheduleFields } from "./schedule.js";
 import { one } from "./store.js";
-import type { BackupStatus, BackupTarget, Deleted, Holder, NewBackupTarget, Snapshot, SnapshotList, SubjectType } from "./types.js";
+import type { BackupStatus, BackupTarget, ChangedBackupTarget, Deleted, Holder, NewBackupTarget, Snapshot, SnapshotList, SubjectType } from "./types.js";
 
 /** A volume or a VM, by its name. */
 export interface Named {
@@ -145,16 +145,48 @@ export const protections = <T extends { name: string }>(type: SubjectType, fits?
   { label: "Schedule backups…", role: "admin", part: "backups", fits, run: ({ name }) => void scheduleBackups({ type, name }).catch(showError) },
 ];
 
-const showPassword = (name: string, password: string) =>
+const failedNodes = (failed: NewBackupTarget["failed_nodes"]) =>
+  Object.entries(failed).map(([node, reason]) => `Node ${node} could not open the target: ${reason}. `).join("");
+
+/** Returns the notification `done`, or shows the nodes that could not open a target. */
+function unlessNodesFailed(done: string, failed: NewBackupTarget["failed_nodes"]) {
+  if (!failedNodes(failed)) return done;
+  openDialog({ title: "Backups will fail on some nodes", about: `${done}. ${failedNodes(failed)}`, verb: "Done", act: async () => done });
+}
+
+const targetOptions = (target?: BackupTarget): Field[] => [
+  { name: "append_only", label: "Append-only", kind: "check", value: target?.append_only, hint: "the cluster deletes nothing; another computer prunes" },
+  { name: "bytes_per_second", label: "Bandwidth", kind: "size", value: target?.bytes_per_second ? `${Math.round(target.bytes_per_second / 1024)}K` : "", hint: "per second for each job, like 20M; empty for no limit" },
+];
+
+export const changeTarget: Action<BackupTarget> = {
+  label: "Change…", role: "admin",
+  run: (target) =>
+    openDialog({
+      title: `Change backup target ${target.name}`, about: "Empty credentials keep their values, unless the location changes.",
+      fields: [
+        { name: "location", label: "Location", value: target.location, required: true },
+        ...(targetCreations.find(({ scheme }) => scheme === target.location.split(":")[0])?.credentials ?? []).map((field) => ({ ...field, required: false })),
+        { name: "password", label: "Password of the repository", kind: "secret", isRare: true }, ...targetOptions(target),
+      ],
+      verb: "Save",
+      act: async ({ location, password, append_only, bytes_per_second = 0, ...credentials }) => {
+        const changed = await callApi<ChangedBackupTarget>("PATCH", targetPath(target.name), { location, password, append_only, bytes_per_second, credentials });
+        return unlessNodesFailed(`Backup target ${target.name} is saved`, changed.failed_nodes);
+      },
+    }),
+};
+
+const showPassword = ({ name, password, failed_nodes }: NewBackupTarget) =>
   openDialog({
     title: `Save the password of backup target ${name} now`,
-    about: <><b>Keep the password outside this cluster.</b> It is not shown again, and nothing can be restored without it.<code class="secret">{password}</code></>,
+    about: <><b>Keep the password outside this cluster.</b> It is not shown again, and nothing can be restored without it.<code class="secret">{password}</code>{failedNodes(failed_nodes)}</>,
     verb: "Done", act: async () => `Backup target ${name} is added. Its repository was created`,
   });
 
 /** Builds the action that adds a backup target. The names of `credentials` are the keys that the API expects. */
-const addTarget = (label: string, about: string, hint: string, credentials: Field[] = []): Action<void> & { type: string } => ({
-  type: "backup-target", label, role: "admin",
+const addTarget = (label: string, about: string, hint: string, credentials: Field[] = []): Action<void> & { type: string; scheme?: string; credentials: Field[] } => ({
+  type: "backup-target", scheme: hint.split(":")[0], credentials, label, role: "admin",
   run: () =>
     openDialog({
       title: label.replace("…", ""), about,
@@ -163,12 +195,13 @@ const addTarget = (label: string, about: string, hint: string, credentials: Fiel
         { name: "location", label: "Location", required: true, hint }, ...credentials,
         { name: "password", label: "Password of the repository", kind: "secret", hint: "leave empty to create a repository with a random password" },
         { name: "create", label: "Create a repository with this password", kind: "check", hint: "otherwise the repository must exist" },
+        ...targetOptions(), { name: "chunk_bytes", label: "Chunk size", kind: "size", isRare: true, hint: "64K to 4M for a new repository; 1M if empty" },
       ],
       verb: "Add",
-      act: async ({ name, location, password, create, ...credentials }) => {
-        const added = await callApi<NewBackupTarget>("POST", "/backup-targets", { name, location, password, create, credentials });
-        if (!added.password) return `Backup target ${added.name} is added. Its repository was ${added.created ? "created" : `found, with ${count(added.backups, "backup")}`}`;
-        showPassword(added.name, added.password);
+      act: async ({ name, location, password, create, append_only, bytes_per_second, chunk_bytes, ...credentials }) => {
+        const added = await callApi<NewBackupTarget>("POST", "/backup-targets", { name, location, password, create, append_only, bytes_per_second, chunk_bytes, credentials });
+        if (!added.password) return unlessNodesFailed(`Backup target ${added.name} is added. Its repository was ${added.created ? "created" : `found, with ${count(added.backups, "backup")}`}`, added.failed_nodes);
+        showPassword(added);
       },
     }),
 });
@@ -179,6 +212,10 @@ export const targetCreations = [
     { name: "access-key", label: "Access key", required: true },
     { name: "secret-key", label: "Secret key", kind: "secret", required: true },
     { name: "region", label: "Region", isRare: true },
+  ]),
+  addTarget("Add REST backup target…", "An append-only REST server keeps backups safe from an intruder.", "rest:https://HOST[:PORT][/PATH]", [
+    { name: "rest-user", label: "User" },
+    { name: "rest-password", label: "Password of the user", kind: "secret" },
   ]),
   addTarget("Add SFTP backup target…", "SFTP needs rclone on every host.", "sftp:USER@HOST[:PORT]:/PATH", [
     { name: "key-file", label: "Private key", required: true, hint: "the path of a file in /etc/holdfast on every host" },

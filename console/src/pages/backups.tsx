@@ -9,7 +9,7 @@ import { Icon } from "../icons.js";
 import { Attempt, Paused, State, Tabs, Text } from "../parts.js";
 import { go, param } from "../place.js";
 import { coverage, planText, policyActions, verifiedText } from "../policies.js";
-import { noun, pathOf, targetPath, unscheduleBackups } from "../protection.js";
+import { changeTarget, noun, pathOf, targetPath, unscheduleBackups } from "../protection.js";
 import { scheduleText } from "../schedule.js";
 import { all, lastTaskEnd } from "../store.js";
 import { Table } from "../table.js";
@@ -156,6 +156,20 @@ function Statuses() {
 const targetActions: Action<BackupTarget>[] = [
   { label: "Verify", role: "operator", order: ({ name }) => ["POST", `${targetPath(name)}/verify`, `Checking the backups in ${name}`, {}] },
   { label: "Verify all data", role: "operator", order: ({ name }) => ["POST", `${targetPath(name)}/check`, `Reading all data in ${name}`] },
+  changeTarget,
+  {
+    label: "Prune…", role: "admin", fits: ({ append_only, damage }) => !append_only && !damage,
+    run: ({ name }) =>
+      openDialog({
+        title: `Prune ${name}`, about: "Pruning applies the retention, and frees the space of deleted backups within two days.",
+        fields: [{ name: "now", label: "Free the space at once", kind: "check", hint: "interrupted backups lose their progress" }],
+        verb: "Prune",
+        act: async (values) => {
+          await callApi("POST", `${targetPath(name)}/prune`, values);
+          return `Pruning ${name}`;
+        },
+      }),
+  },
   {
     label: "Give up vanished backups…", role: "admin", isDangerous: true, fits: ({ damage }) => Boolean(damage),
     run: ({ name }) =>
@@ -189,8 +203,9 @@ function Targets() {
       columns={[
         { title: "Target", by: (target) => target.name },
         { title: "Location", by: (target) => target.location },
+        { title: "Used", by: (target) => target.used_bytes ?? 0, show: ({ used_bytes }) => used_bytes != null && bytes(used_bytes), right: true },
         { title: "Last verification", by: (target) => target.verified?.ended_ms ?? 0, show: (target) => <><Attempt of={target.verified} /><Paused by={target.damage} /></> },
-        { title: "Last pruning", by: (target) => target.pruned?.ended_ms ?? 0, show: (target) => <Attempt of={target.pruned} />, wide: true },
+        { title: "Last pruning", by: (target) => target.pruned?.ended_ms ?? 0, show: (target) => (target.append_only ? "append-only" : <Attempt of={target.pruned} />), wide: true },
       ]} />
   );
 }
