@@ -17,7 +17,10 @@ use std::sync::{Mutex, Once, PoisonError};
 
 /// Returns only if the backup cannot be opened. Otherwise the process ends with its client.
 pub(super) fn run(target: &Target, backup: &str, protocol: Protocol) -> Result<Value, Error> {
-    let repository = Repository::open(target)?;
+    // Like a restore, this has no bandwidth limit.
+    let mut target = target.clone();
+    target.options.bytes_per_second = None;
+    let repository = Repository::open(&target)?;
     let reader = repository.reader(backup, |_, _| {})?;
     let access = Mutex::new(RandomAccess::new(&reader));
     let disks = Disks {
