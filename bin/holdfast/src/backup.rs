@@ -4,6 +4,7 @@ mod files;
 mod listing;
 mod nbd;
 mod policy;
+mod restore;
 mod status;
 mod target;
 
@@ -15,8 +16,7 @@ use crate::{output, task, value};
 use clap::{Args, Subcommand};
 use holdfast_api::backups::{
     self, ACCEPT_BACKUP_LOSS, BACKUP_TARGETS, BackupAttempt, BackupReport, CHECK_BACKUP_TARGET,
-    CREATE_BACKUP, CreateBackup, DELETE_BACKUP, RESTORE_BACKUP, RestoreBackup, TargetReport, VERIFY_BACKUP,
-    VerifyBackup, VerifyReport,
+    CREATE_BACKUP, CreateBackup, DELETE_BACKUP, TargetReport, VERIFY_BACKUP, VerifyBackup, VerifyReport,
 };
 use holdfast_api::cluster::ObjectType;
 use holdfast_api::size::show;
@@ -75,30 +75,7 @@ Each target has its own schedule. Without --target, --off ends all of them.")]
         #[command(flatten)]
         target: TargetOption,
     },
-    /// Restore a backup as a new volume, or as a new, stopped virtual machine
-    #[command(after_help = "Examples:
-  holdfast backup restore web --as web-restored
-  holdfast backup restore 4f2a9c1e --as web-monday --network test
-
-A restored virtual machine gets new MAC addresses, a new UUID and a new cloud-init ID.")]
-    Restore {
-        /// ID from `holdfast backup ls`, or a name for its latest backup
-        backup: String,
-        /// Name of the new object [default: the name in the backup]
-        #[arg(long = "as", value_name = "NAME", value_parser = value::name)]
-        name: Option<String>,
-        /// Pool for the volumes [default: each original's pool; outside `default` also its copies]
-        #[arg(long, value_parser = value::name)]
-        pool: Option<String>,
-        /// Number of copies of each volume [default: 3, or the number of nodes if smaller]
-        #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
-        copies: Option<u8>,
-        /// Network for all interfaces [default: the networks that they had]
-        #[arg(long, value_parser = value::name)]
-        network: Option<String>,
-        #[command(flatten)]
-        target: TargetOption,
-    },
+    Restore(restore::Restore),
     /// Check that all backups are complete, and compare one with the cluster's data; this also happens daily
     #[command(after_help = "Examples:
   holdfast backup verify
@@ -234,29 +211,7 @@ impl Backup {
             }
             Backup::Status => context.block_on(status::show(client, json)),
             Backup::Ls { name, target } => context.block_on(list(client, name, target, json)),
-            Backup::Restore { backup, name, pool, copies, network, target } => context.block_on(async {
-                let backup = target.find(client, &backup, true).await?;
-                let request =
-                    RestoreBackup { name: name.unwrap_or(backup.name.clone()), pool, copies, network };
-                let done = task::follow(
-                    client,
-                    client
-                        .send(&RESTORE_BACKUP, (backup.target.clone(), backup.id.clone()), &request)
-                        .await?
-                        .id,
-                    json,
-                )
-                .await?;
-                let start = (backup.subject_type == SubjectType::Vm)
-                    .then(|| format!(" `holdfast vm start {}` starts it.", request.name));
-                let text = format!(
-                    "{} is restored as {}.{}",
-                    describe(&backup),
-                    request.name,
-                    start.unwrap_or_default()
-                );
-                output::done(json, &done, &text)
-            }),
+            Backup::Restore(restore) => context.block_on(restore.run(client, json)),
             Backup::Verify { all: true, accept_loss, target, .. } => {
                 context.block_on(check(client, target, accept_loss, json))
             }

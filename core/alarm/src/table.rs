@@ -259,7 +259,7 @@ codes! {
     RollbackUnfinished = "rollback-unfinished", Critical after 0 s {
         title: "A rollback was interrupted",
         impact: "The volume mixes two states. It is read-only, and its VM does not start.",
-        advice: "run the rollback again",
+        advice: "run the rollback, or the restore in place, again",
     }
     BackupOverdue = "backup-overdue", Warning after 0 s {
         title: "A scheduled backup is overdue",

@@ -52,6 +52,7 @@ pub use backups::record::{
     Attempt, BackupDamage, BackupJob, BackupState, BackupTarget, BackupWork, MAX_VANISHED_BACKUPS, Restored,
     StoredBackup,
 };
+pub use backups::restore::{RestoreCommand, RestorePoint, RestoreState};
 pub use bin::command::*;
 pub use bin::record::BinEntry;
 pub use command::{Command, CommandOf, CommandResult, NoBatch, ResultOf, SingleCommand, SingleResult};

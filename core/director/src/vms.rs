@@ -11,8 +11,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use holdfast_cluster::{
-    CRASH_RESET_SECONDS, ClusterMap, DesiredState, NodeState, SingleCommand, Task, TaskCommand, TaskId,
-    UnixSeconds, Vm, VmCommand, VmExit, VmExitKind, VmRun,
+    BackupCommand, CRASH_RESET_SECONDS, ClusterMap, DesiredState, NodeState, RestoreCommand, SingleCommand,
+    Task, TaskCommand, TaskId, UnixSeconds, Vm, VmCommand, VmExit, VmExitKind, VmRun,
 };
 use holdfast_types::{Duration, Growing, NodeId, Time, VmId};
 
@@ -246,16 +246,22 @@ impl VmScheduler {
     }
 
     /// Returns commands that fail the tasks whose node is lost or has restarted. Their unfinished VMs and
-    /// images are deleted.
+    /// images are deleted. A restore moves to another daemon instead.
     pub fn lost_tasks(&self, now: Time, clock: UnixSeconds, map: &ClusterMap) -> Vec<SingleCommand> {
         let has_ended = |node: NodeId, run| map.nodes.get(&node).is_none_or(|n| n.incarnation != run);
         let goes_on = map.tasks.values().filter(|task| task.ended.is_none());
         let lost = goes_on.filter(|task| has_ended(task.node, task.run) || self.is_lost(now, map, task.node));
         let end = |task: &Growing<Task>| {
+            if map.restore_state(task.id).is_some_and(|state| state.may_move()) {
+                let up = map.nodes.iter().filter(|(_, node)| node.state.is_responsive()).map(|(id, _)| *id);
+                let command =
+                    RestoreCommand::Move { task: task.id, node: up.min_by_key(|id| *id != task.node)? };
+                return Some(SingleCommand::Backup(BackupCommand::Restoring(command)));
+            }
             let error = format!("node {} stopped while running this task: retry the operation", task.node);
-            SingleCommand::Task(TaskCommand::End { task: task.id, error: Some(error), now: clock })
+            Some(SingleCommand::Task(TaskCommand::End { task: task.id, error: Some(error), now: clock }))
         };
-        lost.map(end).collect()
+        lost.filter_map(end).collect()
     }
 
     /// Returns true if a VM's guest on `node` has certainly lost its lease. Beyond a partition, it keeps the lease

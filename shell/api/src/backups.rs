@@ -190,12 +190,11 @@ pub struct CreateBackup {
     pub name: String,
 }
 
-/// A request to restore a backup as a new object.
+/// A request to restore a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreBackup {
-    /// Name of the new volume or virtual machine. A virtual machine is stopped, and has new MAC addresses and a new
-    /// UUID.
+    /// Name of the new volume or stopped virtual machine, or of the one to overwrite.
     pub name: String,
     /// Pool for the volumes. Each defaults to that of its original, whose copies it also gets outside `default`.
     #[serde(default)]
@@ -206,6 +205,38 @@ pub struct RestoreBackup {
     /// The network for all interfaces. Defaults to the networks that they had.
     #[serde(default)]
     pub network: Option<String>,
+    /// True for a new UUID, new MAC addresses and a new cloud-init ID. This is implied if the original still exists.
+    #[serde(default)]
+    pub new_identity: bool,
+    /// True to write zeros for data that cannot be read. Otherwise such data fails the restore.
+    #[serde(default)]
+    pub accept_loss: bool,
+    /// The name of the only disk to restore. `name` then means a volume.
+    #[serde(default)]
+    pub disk: Option<String>,
+    /// True to overwrite the existing object, after taking a snapshot of it. It must not be in use.
+    #[serde(default)]
+    pub in_place: bool,
+}
+
+/// The result of a task that restores a backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RestoreReport {
+    /// Bytes that could not be read, and are zeros now.
+    pub lost_bytes: u64,
+    /// Ranges that include all lost bytes. If there are very many, the closest ones are joined.
+    pub lost: Vec<LostRange>,
+}
+
+/// A range that a restore could not read.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LostRange {
+    /// Name of the restored volume.
+    pub volume: String,
+    /// Start in bytes.
+    pub offset: u64,
+    /// Length in bytes.
+    pub length: u64,
 }
 
 /// A request to read a backup back.
@@ -260,7 +291,7 @@ pub const ACCEPT_BACKUP_LOSS: Endpoint<String, Empty, Empty, Empty> = Endpoint::
 pub const RESTORE_BACKUP: Endpoint<(String, String), Empty, RestoreBackup, Task> = Endpoint::post(
     "/v1/backup-targets/{target}/backups/{backup}/restore",
     Role::Admin,
-    "Restore a backup as a new virtual machine or volume",
+    "Restore a backup as a new object or in place; the result of the task is a RestoreReport",
 )
 .starts_task();
 pub const VERIFY_BACKUP: Endpoint<String, Empty, VerifyBackup, Task> = Endpoint::post(

@@ -96,6 +96,7 @@ async fn converse(
             Report::Progress(progress) => {
                 task.into_iter().for_each(|task| services.vms.set_progress(task, progress))
             }
+            Report::Restored(point) => crate::backups::restore::advance(services, task, point).await,
             Report::Done(result) => return Ok(result),
         }
     }
@@ -179,8 +180,8 @@ pub enum Operation {
     DataRanges { backup: String },
     /// `(Backup, Statistics)`.
     Store(Box<Source>),
-    /// Writes each disk, given by its position, to an export: `()`.
-    Restore { backup: String, disks: Vec<(usize, String)> },
+    /// Writes each disk, given by its position, to an export: `RestorePoint`.
+    Restore { backup: String, disks: Vec<(usize, String)>, state: Box<holdfast_cluster::RestoreState> },
     /// Reads a backup back, and compares its disks with exports if there are any: `()`.
     Verify { backup: String, expected: Option<Vec<String>> },
     /// `()`.
@@ -216,5 +217,7 @@ pub struct SourceDisk {
 #[derive(Serialize, Deserialize)]
 pub enum Report {
     Progress(Progress),
+    /// A point from which a restore can continue.
+    Restored(holdfast_cluster::RestorePoint),
     Done(Result<Value, Error>),
 }

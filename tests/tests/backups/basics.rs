@@ -113,7 +113,7 @@ fn a_backup_that_is_interrupted_at_any_stage_is_continued() {
     let read = cluster.json(3, &["backup", "now", VOLUME])["read_bytes"].as_u64().expect("a number");
     assert!(read < 96 * MIB, "the work before the checkpoint is kept, but {read} bytes were read");
 
-    // A restore is killed. It leaves nothing behind.
+    // The worker of a restore is killed, and another one continues.
     let id = backups(&cluster).pop().expect("a backup")["id"].as_str().expect("an ID").to_owned();
     let task = cluster.post(
         2,
@@ -123,8 +123,7 @@ fn a_backup_that_is_interrupted_at_any_stage_is_continued() {
     cluster.stop_worker(2, || true);
     assert!(cluster.refused(1, &["volume", "rm", "copy", "--yes"]).contains("being restored"));
     cluster.signal_vms(2, Signal::Kill);
-    fails(&cluster, &task.expect("the restore starts")["id"].to_string());
-    cluster.run(1, "backup restore demo --as copy");
+    cluster.run(1, &format!("task wait {}", task.expect("the restore starts")["id"]));
     cluster.assert_content(3, "copy", &[(0..1, 2), (1..blocks.end, 1)]);
 }
 

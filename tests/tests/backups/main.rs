@@ -4,4 +4,5 @@ mod basics;
 mod files;
 mod histories;
 mod policies;
+mod restores;
 mod targets;

@@ -37,11 +37,13 @@ pub(crate) fn apply(map: &mut ClusterMap, command: BackupCommand) -> Outcome {
         BackupCommand::RemovePolicy { name } => remove_policy(map, name),
         BackupCommand::Prepare { subject, target, snapshot } => prepare(map, subject, target, snapshot),
         BackupCommand::Begin { job, task, now } => begin(map, job, &task, now),
-        BackupCommand::Restore { target, backup, new, task, now } => {
+        BackupCommand::Restoring(command) => command.apply(map),
+        BackupCommand::Restore { target, backup, new, accept_loss, task, now } => {
+            let state = crate::RestoreState::new(accept_loss, None);
             check_target(map, &target)?;
             let before = map.clone();
             let work = |volumes| {
-                TaskWork::Backup(BackupJob { target, work: BackupWork::Restore { backup, volumes } })
+                TaskWork::Backup(BackupJob { target, work: BackupWork::Restore { backup, volumes, state } })
             };
             let task = create(map, new, task, work, now).inspect_err(|_| *map = before)?;
             Ok((SingleResult::Task(task), Changed::Yes))
@@ -189,16 +191,19 @@ fn create(
     work: impl FnOnce(Vec<(VolumeId, u16)>) -> TaskWork,
     now: UnixSeconds,
 ) -> Result<TaskId, CommandError> {
-    let (new, positions) = match new {
-        Restored::Vm(new, positions) => (NewVm { task: Some(task), ..NewVm::clone(&new) }, positions),
-        Restored::Volume(disk) => {
+    let (new, positions, hardware) = match new {
+        Restored::Vm(new, positions, hardware) => {
+            (NewVm { task: Some(task), ..NewVm::clone(&new) }, positions, hardware)
+        }
+        Restored::Volume(disk, position) => {
             let volume = vms::create_volume(map, &disk, None, now)?;
             vms::reserve_for_task(map, volume);
-            return tasks::begin(map, &task, work(vec![(volume, 0)]), now);
+            return tasks::begin(map, &task, work(vec![(volume, position)]), now);
         }
     };
     let taken = || CommandError::NameTaken { what: ObjectType::Vm, name: new.name.clone() };
     let (SingleResult::Vm(vm), Changed::Yes) = vms::create(map, &new)? else { return Err(taken()) };
+    vms::change(map, vm, |vm| vm.hardware = hardware);
     let volumes = map.volumes_of(Subject::Vm(vm)).into_iter().zip(positions);
     let work = work(volumes.filter_map(|(volume, position)| Some((volume, position?))).collect());
     let task = TaskId(map.last_task);
@@ -315,6 +320,8 @@ pub(crate) fn task_ended(map: &mut ClusterMap, task: TaskId, now: UnixSeconds) {
         BackupWork::Prune | BackupWork::PruneNow => {
             drop(map.backup_targets.entry(target).and_modify(|t| t.make_mut().pruned = attempt))
         }
+        // The volumes are held as by a rollback, which has dealt with them.
+        BackupWork::Restore { state, .. } if state.in_place.is_some() => {}
         BackupWork::Restore { volumes, .. } => {
             for (volume, _) in volumes {
                 if task.error.is_none() {

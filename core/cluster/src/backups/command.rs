@@ -51,6 +51,7 @@ pub enum BackupCommand {
         target: String,
         backup: String,
         new: Restored,
+        accept_loss: bool,
         task: Growing<NewTask>,
         now: UnixSeconds,
     },
@@ -96,6 +97,7 @@ pub enum BackupCommand {
         target: String,
         used_bytes: u64,
     },
+    Restoring(crate::RestoreCommand),
 }
 
 impl BackupCommand {
@@ -105,6 +107,7 @@ impl BackupCommand {
             Self::SetSchedule { .. }
                 | Self::Prepare { .. }
                 | Self::Stored { .. }
+                | Self::Restoring(crate::RestoreCommand::Advance { .. } | crate::RestoreCommand::Move { .. })
                 | Self::Damaged { .. }
                 | Self::Checked { .. }
                 | Self::Forget { .. }

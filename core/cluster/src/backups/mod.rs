@@ -6,5 +6,6 @@ pub(crate) mod integrity;
 mod planning;
 pub(crate) mod policy;
 pub(crate) mod record;
+pub(crate) mod restore;
 
 pub(crate) use apply::*;

@@ -116,10 +116,11 @@ pub enum BackupWork {
         subject: Subject,
         is_scheduled: bool,
     },
-    /// Fills new volumes. Each is paired with the position of its disk in the backup.
+    /// Fills volumes. Each is paired with the position of its disk in the backup.
     Restore {
         backup: String,
         volumes: Vec<(VolumeId, u16)>,
+        state: Growing<crate::RestoreState>,
     },
     /// Reads a backup back. `None` is the daily check of all backups, which then reads one back in turn.
     Verify {
@@ -146,9 +147,11 @@ impl BackupWork {
 /// The object that a restore creates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Restored {
-    Volume(Growing<NewDisk>),
-    /// A VM, and for each of its volumes the position of the disk in the backup, if it has one.
-    Vm(Growing<NewVm>, Vec<Option<u16>>),
+    /// A volume, and the position of its disk in the backup.
+    Volume(Growing<NewDisk>, u16),
+    /// A VM, and for each of its volumes the position of the disk in the backup, if it has one. The last field
+    /// is [`crate::Vm::hardware`].
+    Vm(Growing<NewVm>, Vec<Option<u16>>, Option<String>),
 }
 
 fn running_job(task: &Task) -> Option<&BackupJob> {

@@ -2,28 +2,25 @@
 
 mod damage;
 pub mod reading;
+pub(crate) mod restore;
 mod store;
 pub mod targets;
 mod turns;
 
 use crate::services::Services;
 use crate::vms::blueprint::Blueprint;
-use crate::vms::images;
 use crate::vms::tasks::local_task;
-use crate::worker::{self, Job, Operation, deleted, snapshot_export, task_export};
-use crate::{Shared, space, unix_seconds};
+use crate::worker::{self, Job, Operation, deleted, snapshot_export};
+use crate::{Shared, unix_seconds};
 use holdfast_api::backups::{Backup, VerifyReport};
 use holdfast_api::snapshots::SubjectType;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup::{Error, ErrorKind as BackupError, Reading};
-use holdfast_cluster::{
-    BackupCommand, BackupJob, BackupWork, ClusterMap, ObjectType, SpaceNeed, StoredBackup, TaskId,
-};
-use holdfast_types::{SnapshotId, VolumeId};
+use holdfast_cluster::{BackupCommand, BackupJob, BackupWork, ClusterMap, ObjectType, StoredBackup, TaskId};
+use holdfast_types::SnapshotId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -186,8 +183,8 @@ pub(super) async fn execute(
         BackupWork::Verify { backup } => {
             Ok(json!(repository.verify(map, backup.as_deref()).await?).to_string())
         }
-        BackupWork::Restore { backup, volumes } => {
-            repository.restore(map, task, backup, volumes).await.map(|()| String::new())
+        BackupWork::Restore { backup, volumes, .. } => {
+            Ok(json!(repository.restore(task, backup, volumes).await?).to_string())
         }
         BackupWork::Prune | BackupWork::PruneNow => {
             Ok(json!(repository.prune(job.work == BackupWork::PruneNow).await?).to_string())
@@ -197,28 +194,6 @@ pub(super) async fn execute(
 }
 
 impl Repository<'_> {
-    async fn restore(
-        &self,
-        map: &ClusterMap,
-        task: TaskId,
-        backup: &str,
-        volumes: &[(VolumeId, u16)],
-    ) -> Result<(), ApiError> {
-        let ranges: Vec<Vec<Range<u64>>> = self.run(Operation::DataRanges { backup: backup.into() }).await?;
-        let mut need = SpaceNeed::default();
-        for &(volume, position) in volumes {
-            need.add_ranges(volume, ranges.get(usize::from(position)).into_iter().flatten().cloned());
-        }
-        space::claim(self.services, task, need).await?;
-        if map.vms.values().any(|vm| vm.creation_task == Some(task)) {
-            // Write the VM's new cloud-init seed.
-            images::fill(self.services, map, task).await.map_err(|e| ApiError::new(ErrorKind::Refused, e))?;
-        }
-        let disk = |&(volume, position): &(VolumeId, u16)| Ok((position.into(), task_export(map, volume)?));
-        let disks = volumes.iter().map(disk).collect::<Result<_, ApiError>>()?;
-        self.run(Operation::Restore { backup: backup.into(), disks }).await
-    }
-
     /// Reads a backup back. Without `id`, checks all backups first, and takes the last backup of another subject
     /// each time. Returns `None` if the repository is rightly empty.
     async fn verify(&self, map: &ClusterMap, id: Option<&str>) -> Result<Option<VerifyReport>, ApiError> {

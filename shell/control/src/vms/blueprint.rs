@@ -63,12 +63,15 @@ pub fn new_mac() -> [u8; 6] {
 /// The hardware and settings of a VM.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Blueprint {
-    /// The original's UUID, for information.
+    /// The original's UUID.
     uuid: String,
     settings: VmSettings,
     /// An entry for each volume, in the order of the backup's disks.
     disks: Vec<Disk>,
     pub interfaces: Vec<Adapter>,
+    /// The version of the virtual hardware, if the guest keeps it across starts.
+    #[serde(default)]
+    pub hardware: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -83,11 +86,18 @@ struct Disk {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Adapter {
     pub network: String,
-    /// The original's address, for information.
+    /// The original's address.
     mac: String,
     slot: u8,
     model: InterfaceModel,
     settings: PortSettings,
+}
+
+/// The UUID, the MAC addresses and the cloud-init seed that a VM gets.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Identity {
+    Original,
+    New,
 }
 
 /// The volume to create for one disk of a [`Blueprint`].
@@ -123,10 +133,21 @@ impl Blueprint {
             },
             disks: parts.iter().map(disk).collect::<Option<_>>()?,
             interfaces: interfaces.collect(),
+            hardware: vm.kept_hardware().map(String::from),
         })
     }
 
-    /// Returns a stopped VM with a new identity. `sources` has one entry for each of the blueprint's disks.
+    /// Returns true if the blueprint was made from this machine.
+    pub fn is_of(&self, vm: &Vm) -> bool {
+        self.uuid == uuid_text(vm.uuid)
+    }
+
+    /// Returns true if the disks were written under the firmware with which `vm` would start.
+    pub fn has_firmware_of(&self, vm: &Vm) -> bool {
+        self.settings.uefi == vm.settings_at_start().uefi
+    }
+
+    /// Returns a stopped VM. `sources` has one entry for each of the blueprint's disks.
     ///
     /// Also returns, for each volume of the new VM, the position of the disk whose content it needs.
     pub fn new_vm(
@@ -134,15 +155,22 @@ impl Blueprint {
         map: &ClusterMap,
         name: &str,
         sources: &[DiskSource],
+        identity: Identity,
     ) -> Result<(NewVm, Vec<Option<u16>>), ApiError> {
+        let is_new = identity == Identity::New;
+        let kept =
+            |text: &str| u128::from_str_radix(&text.replace(['-', ':'], ""), 16).ok().filter(|_| !is_new);
         let interface = |adapter: &Adapter| {
+            let mac = kept(&adapter.mac)
+                .and_then(|mac| mac.to_be_bytes().last_chunk().copied())
+                .unwrap_or_else(new_mac);
             let (network, slot, model) = (adapter.network.clone(), adapter.slot, adapter.model);
             // The built-in network has no rate limits.
             let settings = PortSettings {
                 rate: adapter.settings.rate.filter(|_| network != USER_NETWORK),
                 ..adapter.settings.clone()
             };
-            Interface { mac: new_mac(), network, slot, model, settings, ..Interface::default() }.into()
+            Interface { mac, network, slot, model, settings, ..Interface::default() }.into()
         };
         let mut settings = self.settings.clone();
         settings.cdroms.retain(|image| map.images.contains_key(image));
@@ -153,7 +181,7 @@ impl Blueprint {
         };
         let mut new = NewVm {
             name: name.into(),
-            uuid: new_uuid(),
+            uuid: kept(&self.uuid).unwrap_or_else(new_uuid),
             spec: spec.into(),
             created: unix_seconds(),
             ..NewVm::default()
@@ -170,6 +198,7 @@ impl Blueprint {
             match role {
                 DiskRole::Disk if new.disks.is_empty() => {}
                 DiskRole::Disk => disk.name += &format!("-{}", new.disks.len() + 1),
+                DiskRole::Seed if !is_new => disk.name += "-seed",
                 DiskRole::Seed => {
                     let cloud_init = CloudInit { user_data: Some(USER_DATA.into()), ..CloudInit::default() };
                     let (content, size) = seed(name, new.uuid, &cloud_init, &new.spec.interfaces)?;
@@ -178,7 +207,7 @@ impl Blueprint {
                 }
                 DiskRole::Uefi => disk.name += "-uefi",
             }
-            positions.push((role != DiskRole::Seed).then_some(position));
+            positions.push((role != DiskRole::Seed || !is_new).then_some(position));
             new.disks.push(disk.into());
         }
         Ok((new, positions))

@@ -45,6 +45,13 @@ async fn execute(services: Arc<Services>, map: Arc<ClusterMap>, task: TaskId, wo
             images::fill(&services, &map, task).await.map(|()| String::new())
         }
     };
+    if map.restore_state(task).is_some()
+        && services.wait_for_newest_map().await.tasks.get(&task).is_some_and(|now| now.node != services.node)
+    {
+        // Another node continues the restore.
+        services.vms.progress.lock().unwrap_or_else(|e| e.into_inner()).remove(&task.0);
+        return;
+    }
     let now = unix_seconds();
     let command = match done {
         Ok(result) if result.is_empty() => Command::Task(TaskCommand::End { task, error: None, now }),

@@ -8,6 +8,7 @@ mod locking;
 mod nbd;
 mod reading;
 mod repository;
+mod restore;
 mod rollback;
 
 use holdfast_api::tasks::Progress;

@@ -82,11 +82,8 @@ fn execute(repository: &Repository, operation: Operation) -> Result<Value, Error
         Operation::Store(source) => {
             return Ok(json!(repository.backup(new_backup(*source)?, report_progress)?));
         }
-        Operation::Restore { backup, disks } => {
-            for (position, export) in disks {
-                let mut volume = Nbd::connect(&export).map_err(volume_error)?;
-                repository.restore(&backup, position, &mut volume, report_progress)?;
-            }
+        Operation::Restore { backup, disks, state } => {
+            return Ok(json!(super::restore::run(repository, &backup, &disks, &state)?));
         }
         Operation::Verify { backup, expected } => {
             let connect = |export: &String| Ok(PacedReader::connect(export)? as Arc<dyn DiskReader>);

@@ -21,7 +21,7 @@ enum Change {
 }
 
 pub(super) fn run(volumes: &[VolumeRollback]) -> io::Result<()> {
-    for_each_extent(volumes, |_, copier, extent| copier.write(extent))
+    for_each_extent(volumes, |_, copier, extent| extent.write(&mut copier.volume))
 }
 
 /// Returns, for each volume, the bytes that [`run`] would add to a copy, by segment index.
@@ -35,6 +35,13 @@ pub(super) fn measure(volumes: &[VolumeRollback]) -> io::Result<Vec<BTreeMap<u32
         Ok(())
     })?;
     Ok(sums.into_inner().unwrap_or_else(|e| e.into_inner()))
+}
+
+/// Writes those blocks of `wanted` that differ from the volume.
+pub(super) fn overwrite(volume: &mut Nbd, offset: u64, wanted: Vec<u8>) -> io::Result<()> {
+    let mut current = vec![0; wanted.len()];
+    volume.read(offset, &mut current)?;
+    Extent { offset, current, wanted }.write(volume)
 }
 
 /// Reads each extent that may differ, and passes it to `visit` with the position of its volume.
@@ -76,6 +83,20 @@ struct Extent {
 }
 
 impl Extent {
+    fn write(&self, volume: &mut Nbd) -> io::Result<()> {
+        let mut start = 0;
+        for run in self.changes().chunk_by(|a, b| a == b) {
+            let (at, bytes) = (self.offset + start as u64, run.len() * BLOCK_BYTES);
+            match run[0] {
+                Change::None => {}
+                Change::Zero => volume.write_zeros(at, bytes as u32)?,
+                Change::Write => volume.write(at, &self.wanted[start..start + bytes])?,
+            }
+            start += bytes;
+        }
+        Ok(())
+    }
+
     fn changes(&self) -> Vec<Change> {
         let change = |(current, wanted): (&[u8], &[u8])| match wanted {
             _ if current == wanted => Change::None,
@@ -117,19 +138,5 @@ impl Copier {
         self.current.read(offset, &mut current)?;
         self.wanted.read(offset, &mut wanted)?;
         Ok(Extent { offset, current, wanted })
-    }
-
-    fn write(&mut self, extent: &Extent) -> io::Result<()> {
-        let mut start = 0;
-        for run in extent.changes().chunk_by(|a, b| a == b) {
-            let (at, bytes) = (extent.offset + start as u64, run.len() * BLOCK_BYTES);
-            match run[0] {
-                Change::None => {}
-                Change::Zero => self.volume.write_zeros(at, bytes as u32)?,
-                Change::Write => self.volume.write(at, &extent.wanted[start..start + bytes])?,
-            }
-            start += bytes;
-        }
-        Ok(())
     }
 }

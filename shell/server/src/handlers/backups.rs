@@ -22,7 +22,7 @@ use holdfast_control::backups::{Description, Repository, begin_command};
 use holdfast_control::events::object_of;
 use holdfast_control::rejection::{rejected, unexpected_result};
 use holdfast_control::unix_seconds;
-use holdfast_control::vms::blueprint::DiskSource;
+use holdfast_control::vms::blueprint::{DiskSource, Identity};
 use holdfast_control::worker::Operation;
 use holdfast_events::{BackupAction, Object};
 
@@ -81,14 +81,15 @@ fn new_password() -> String {
 
 /// Returns the object that a backup becomes.
 fn restored(map: &ClusterMap, manifest: &Manifest, request: RestoreBackup) -> Result<Restored, ApiError> {
+    let only = super::restores::chosen_disk(manifest, &request)?;
     let unknown = || {
         ApiError::new(ErrorKind::Refused, "this version cannot read the backup's description")
             .hint("use the version that stored the backup, or restore the disks with restic")
     };
     let description: Description = serde_json::from_str(&manifest.description).map_err(|_| unknown())?;
     let mut sources = Vec::new();
-    for (position, disk) in manifest.disks.iter().enumerate() {
-        let original = description.pools.get(position).cloned();
+    for (position, disk) in (0..).zip(&manifest.disks).filter(|(at, _)| only.is_none_or(|only| only == *at)) {
+        let original = description.pools.get(usize::from(position)).cloned();
         let (pool, copies) = pool_and_copies(map, request.pool.clone(), request.copies, original);
         if pool != DEFAULT_POOL && !map.pools.contains_key(&pool) {
             return Err(
@@ -97,10 +98,11 @@ fn restored(map: &ClusterMap, manifest: &Manifest, request: RestoreBackup) -> Re
         }
         sources.push(DiskSource { size: disk.size, pool, copies, origin: None });
     }
-    let Some(mut blueprint) = description.vm else {
+    let Some(mut blueprint) = description.vm.filter(|_| only.is_none()) else {
         let DiskSource { size, pool, copies, .. } = sources.into_iter().next().ok_or_else(unknown)?;
         return Ok(Restored::Volume(
             NewDisk { name: request.name, size, copies, pool, ..NewDisk::default() }.into(),
+            only.unwrap_or(0),
         ));
     };
     for interface in &mut blueprint.interfaces {
@@ -111,8 +113,10 @@ fn restored(map: &ClusterMap, manifest: &Manifest, request: RestoreBackup) -> Re
                 .hint("create it, or add --network"));
         }
     }
-    let (new, positions) = blueprint.new_vm(map, &request.name, &sources)?;
-    Ok(Restored::Vm(new.into(), positions))
+    let is_copy = request.new_identity || map.vms.values().any(|vm| blueprint.is_of(vm));
+    let identity = if is_copy { Identity::New } else { Identity::Original };
+    let (new, positions) = blueprint.new_vm(map, &request.name, &sources, identity)?;
+    Ok(Restored::Vm(new.into(), positions, blueprint.hardware))
 }
 
 impl Context {
@@ -121,7 +125,7 @@ impl Context {
         self.begin_backup_task(begin_command(&self.services, Some(self.caller()), job)).await
     }
 
-    async fn begin_backup_task(&self, command: BackupCommand) -> Result<Task, ApiError> {
+    pub(super) async fn begin_backup_task(&self, command: BackupCommand) -> Result<Task, ApiError> {
         let CommandResult::Task(id) = self.propose(Command::Backup(command)).await? else {
             return Err(unexpected_result());
         };
@@ -195,14 +199,20 @@ impl Context {
         let manifest = Repository::find(&self.services, &map, &target)?
             .ask(Operation::Manifest { backup: backup.clone() })
             .await?;
+        if request.in_place {
+            return self.restore_in_place(target, backup, &manifest, request).await;
+        }
+        let accept_loss = request.accept_loss;
         let what = format!("restore backup {backup:.8} as {}", request.name);
         let task = self.new_task(&map, what.clone()).into();
         let (new, now) = (restored(&map, &manifest, request)?, unix_seconds());
         let to = match &new {
-            Restored::Vm(vm, _) => Object::Vm(vm.name.clone()),
-            Restored::Volume(volume) => Object::Volume(volume.name.clone()),
+            Restored::Vm(vm, ..) => Object::Vm(vm.name.clone()),
+            Restored::Volume(volume, _) => Object::Volume(volume.name.clone()),
         };
-        let task = self.begin_backup_task(BackupCommand::Restore { target, backup, new, task, now }).await?;
+        let task = self
+            .begin_backup_task(BackupCommand::Restore { target, backup, new, accept_loss, task, now })
+            .await?;
         self.audit(BackupAction::Restoring { to, task: task.id, work: what });
         Ok(task)
     }

@@ -12,7 +12,7 @@ use holdfast_cluster::{
 };
 use holdfast_control::rejection::{rejected, unexpected_result};
 use holdfast_control::snapshots::take;
-use holdfast_control::vms::blueprint::{Blueprint, DiskSource};
+use holdfast_control::vms::blueprint::{Blueprint, DiskSource, Identity};
 use holdfast_control::worker::deleted;
 use holdfast_control::{unix_seconds, view};
 use holdfast_events::{VmEvent, VolumeAction};
@@ -89,8 +89,12 @@ impl Context {
         };
         let sources: Vec<DiskSource> =
             origins.iter().map(source).collect::<Option<_>>().ok_or_else(deleted)?;
-        let (new, _) =
-            Blueprint::of(&map, vm, origins).ok_or_else(deleted)?.new_vm(&map, &request.name, &sources)?;
+        let (new, _) = Blueprint::of(&map, vm, origins).ok_or_else(deleted)?.new_vm(
+            &map,
+            &request.name,
+            &sources,
+            Identity::New,
+        )?;
         let what = format!("clone virtual machine {name} as {}", request.name);
         let new = NewVm { task: Some(self.new_task(&map, what).into()), ..new };
         let created = self.propose(Command::Vm(VmCommand::Create(new.into()))).await?;

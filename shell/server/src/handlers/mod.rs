@@ -26,6 +26,7 @@ mod nodes;
 mod pools;
 mod preparing;
 mod rebalancing;
+mod restores;
 mod schedules;
 mod snapshots;
 mod stats;

@@ -10,7 +10,7 @@ use crate::{
     ClusterMap, CommandError, DiskBus, NewTask, Rollback, SingleResult, Subject, TaskId, TaskWork,
     UnixSeconds, snapshots, tasks,
 };
-use alloc::{format, vec::Vec};
+use alloc::{format, string::String, vec::Vec};
 use holdfast_types::{ProcessId, SnapshotId, VmId, VolumeId};
 
 /// Fails if the volume is being rolled back, or its rollback was interrupted.
@@ -42,15 +42,7 @@ pub(crate) fn begin(
         let volume = map.volumes.get(&id.volume).filter(|volume| !volume.is_hidden());
         let name = volume.ok_or(CommandError::NoSuchVolume(id.volume))?.name.clone();
         map.snapshot(*id).filter(|snapshot| snapshot.is_listed()).ok_or(CommandError::SnapshotGone)?;
-        let has_process = map.writers.get(&id.volume).is_some_and(|writer| writer.process.is_some());
-        match map.rollbacks.get(&id.volume) {
-            Some(rollback) if rollback.task.is_some() => return Err(CommandError::RollbackRuns { name }),
-            None if has_process => {
-                let used_by = map.used_by(id.volume).unwrap_or_else(|| "in use".into());
-                return Err(CommandError::VolumeUsed { name, used_by });
-            }
-            _ => {}
-        }
+        check_free(map, id.volume, name)?;
     }
     if let Subject::Vm(vm) = subject {
         check_disks(map, vm, snapshots)?;
@@ -64,6 +56,20 @@ pub(crate) fn begin(
         set_writer(map, id.volume, Some(ProcessId(map.version + 1)));
     }
     Ok((SingleResult::Task(task), Changed::Yes))
+}
+
+/// Fails if a process or a task holds the volume.
+pub(crate) fn check_free(map: &ClusterMap, volume: VolumeId, name: String) -> Result<(), CommandError> {
+    let has_process = map.writers.get(&volume).is_some_and(|writer| writer.process.is_some());
+    match map.rollbacks.get(&volume) {
+        Some(rollback) if rollback.task.is_some() => return Err(CommandError::RollbackRuns { name }),
+        None if has_process => {
+            let used_by = map.used_by(volume).unwrap_or_else(|| "in use".into());
+            return Err(CommandError::VolumeUsed { name, used_by });
+        }
+        _ => {}
+    }
+    Ok(())
 }
 
 /// Fails if a VM has lost a disk of the snapshot, or if an unfinished rollback would remain on another disk.

@@ -1,0 +1,160 @@
+//! The state of a running restore, which lets any node continue it (docs/decisions/0087).
+//!
+//! A restore in place holds its volumes as a rollback does, so an unfinished one leaves them read-only.
+
+use crate::apply::{Changed, Outcome};
+use crate::snapshots::apply::rollback;
+use crate::{
+    BackupJob, BackupWork, ClusterMap, CommandError, NewTask, Rollback, SingleResult, Subject, TaskId,
+    TaskWork, UnixSeconds, tasks, vms,
+};
+use alloc::{string::String, vec::Vec};
+use core::ops::Range;
+use holdfast_types::{Growing, NodeId, SnapshotNumber, VolumeId};
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of lost ranges, so that they fit into the result of a task.
+const MAX_LOST_RANGES: usize = 400;
+/// Maximum number of moves without progress. The restore itself may be what stops the nodes.
+const MAX_MOVES: u8 = 3;
+
+/// The options and the progress of a restore.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreState {
+    /// True if data that cannot be read becomes zeros.
+    pub accept_loss: bool,
+    /// The object that is overwritten. `None` if the volumes are new.
+    pub in_place: Option<Subject>,
+    pub point: RestorePoint,
+    /// Number of moves to another daemon since the last progress.
+    moves: u8,
+}
+
+impl RestoreState {
+    pub(crate) fn new(accept_loss: bool, in_place: Option<Subject>) -> Growing<Self> {
+        Self { accept_loss, in_place, ..Self::default() }.into()
+    }
+
+    pub fn may_move(&self) -> bool {
+        self.moves < MAX_MOVES
+    }
+}
+
+/// The point up to which a restore has written everything. Disks are counted in the order of the job's volumes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestorePoint {
+    pub disk: usize,
+    pub offset: u64,
+    pub lost_bytes: u64,
+    /// Ascending ranges that include all lost bytes, each with its disk.
+    pub lost: Vec<(usize, Range<u64>)>,
+}
+
+impl RestorePoint {
+    /// Adds a lost range of the current disk. The closest two ranges are joined if there are too many.
+    pub fn lose(&mut self, range: Range<u64>) {
+        self.lost_bytes += range.end - range.start;
+        self.lost.push((self.disk, range));
+        let pairs = self.lost.windows(2).enumerate().filter(|(_, pair)| pair[0].0 == pair[1].0);
+        let closest = pairs.map(|(at, pair)| (pair[1].1.start.saturating_sub(pair[0].1.end), at)).min();
+        if let Some((_, at)) = closest.filter(|(gap, _)| *gap == 0 || self.lost.len() > MAX_LOST_RANGES) {
+            self.lost[at].1.end = self.lost.remove(at + 1).1.end;
+        }
+    }
+}
+
+/// A change to restores. The order of variants is part of the log format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RestoreCommand {
+    /// Starts the job that overwrites volumes of `subject`. Returns `Task`.
+    InPlace {
+        target: String,
+        backup: String,
+        subject: Subject,
+        volumes: Vec<(VolumeId, u16)>,
+        accept_loss: bool,
+        task: Growing<NewTask>,
+        now: UnixSeconds,
+    },
+    /// Records progress, unless the task has left `node`.
+    Advance { task: TaskId, node: NodeId, point: RestorePoint },
+    /// Gives the task to the current daemon of `node`, and fences its former worker.
+    Move { task: TaskId, node: NodeId },
+}
+
+impl ClusterMap {
+    /// Returns the state of a running restore.
+    pub fn restore_state(&self, task: TaskId) -> Option<&RestoreState> {
+        match &self.backup_job(task)?.work {
+            BackupWork::Restore { state, .. } => Some(state),
+            _ => None,
+        }
+    }
+}
+
+impl RestoreCommand {
+    pub(super) fn apply(self, map: &mut ClusterMap) -> Outcome {
+        let (task, node, point) = match self {
+            Self::InPlace { target, backup, subject, volumes, accept_loss, task, now } => {
+                super::check_target(map, &target)?;
+                let ids: Vec<VolumeId> = volumes.iter().map(|(volume, _)| *volume).collect();
+                let work = BackupWork::Restore {
+                    backup,
+                    volumes,
+                    state: RestoreState::new(accept_loss, Some(subject)),
+                };
+                check_free(map, subject, &ids)?;
+                let task = tasks::begin(map, &task, TaskWork::Backup(BackupJob { target, work }), now)?;
+                ids.into_iter().for_each(|volume| hold(map, volume, task));
+                return Ok((SingleResult::Task(task), Changed::Yes));
+            }
+            Self::Advance { task, node, point } => (task, node, Some(point)),
+            Self::Move { task, node } => (task, node, None),
+        };
+        Ok((SingleResult::Done, update(map, task, node, point).map_or(Changed::No, |()| Changed::Yes)))
+    }
+}
+
+/// Records a point, or else moves the task. Returns `None` if nothing has changed.
+fn update(map: &mut ClusterMap, task: TaskId, node: NodeId, point: Option<RestorePoint>) -> Option<()> {
+    let run = map.nodes.get(&node)?.incarnation;
+    let task = map.tasks.get_mut(&task).filter(|task| task.ended.is_none())?.make_mut();
+    let TaskWork::Backup(BackupJob { work: BackupWork::Restore { volumes, state, .. }, .. }) = &mut task.work
+    else {
+        return None;
+    };
+    let (state, is_there) = (state.make_mut(), (task.node, task.run) == (node, run));
+    match point {
+        Some(point) if is_there && point.lost.len() <= MAX_LOST_RANGES && point != state.point => {
+            (state.point, state.moves) = (point, 0)
+        }
+        None if !is_there => {
+            (task.node, task.run, state.moves) = (node, run, state.moves.saturating_add(1));
+            for (volume, _) in volumes.clone() {
+                if map.volumes.contains_key(&volume) {
+                    vms::reserve_for_task(map, volume);
+                }
+            }
+        }
+        _ => return None,
+    }
+    Some(())
+}
+
+fn check_free(map: &ClusterMap, subject: Subject, volumes: &[VolumeId]) -> Result<(), CommandError> {
+    let own = map.volumes_of(subject);
+    volumes.iter().try_for_each(|&id| {
+        let volume = map.volumes.get(&id).filter(|_| own.contains(&id));
+        rollback::check_free(map, id, volume.ok_or(CommandError::NoSuchVolume(id))?.name.clone())
+    })
+}
+
+fn hold(map: &mut ClusterMap, volume: VolumeId, task: TaskId) {
+    // No snapshot has the default number.
+    let (snapshot, has_begun) = (SnapshotNumber::default(), map.rollbacks.contains_key(&volume));
+    map.rollbacks.insert(
+        volume,
+        Rollback { snapshot, task: Some(task), has_begun, unused_snapshot: Vec::new() }.into(),
+    );
+    vms::reserve_for_task(map, volume);
+}

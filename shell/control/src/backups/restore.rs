@@ -1,0 +1,126 @@
+//! Executes a restore, and continues it from its recorded point after a failure (docs/decisions/0087).
+
+use super::Repository;
+use crate::services::Services;
+use crate::snapshots::{take, timed_name};
+use crate::space;
+use crate::vms::images;
+use crate::worker::{Operation, api_error, deleted, task_export};
+use holdfast_api::backups::{LostRange, RestoreReport};
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_backup::ErrorKind as Kind;
+use holdfast_cluster::{
+    BackupCommand, ClusterMap, Command, RestoreCommand, RestorePoint, RestoreState, SpaceNeed, TaskId,
+};
+use holdfast_types::{SnapshotKind, VolumeId};
+use serde::de::DeserializeOwned;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Time without progress after which a restore stops waiting for its target.
+const TARGET_PATIENCE: Duration = Duration::from_secs(6 * 3600);
+/// The same for a failing worker or volume.
+const LOCAL_PATIENCE: Duration = Duration::from_secs(120);
+/// Limits for the pause between attempts, which grows with the outage.
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(30);
+
+/// Records the progress that a worker has reported.
+pub(crate) async fn advance(services: &Services, task: Option<TaskId>, point: RestorePoint) {
+    let Some(task) = task else { return };
+    let command = BackupCommand::Restoring(RestoreCommand::Advance { task, node: services.node, point });
+    // After a failure, an interruption only repeats more work.
+    let _ = services.control.propose(Command::Backup(command)).await;
+}
+
+impl Repository<'_> {
+    pub(super) async fn restore(
+        &self,
+        task: TaskId,
+        backup: &str,
+        volumes: &[(VolumeId, u16)],
+    ) -> Result<RestoreReport, ApiError> {
+        let (map, state) = self.own_restore(task).await?;
+        // The claim is the last step before the first write.
+        if map.tasks.get(&task).is_some_and(|task| task.claim.is_none()) {
+            let ranges: Vec<Vec<Range<u64>>> =
+                self.persist(task, |_, _| Ok(Operation::DataRanges { backup: backup.into() })).await?;
+            let mut need = SpaceNeed::default();
+            for &(volume, position) in volumes {
+                need.add_ranges(volume, ranges.get(usize::from(position)).into_iter().flatten().cloned());
+            }
+            if let Some(subject) = state.in_place {
+                take(
+                    self.services,
+                    subject,
+                    timed_name(&map, subject, "before-restore-"),
+                    SnapshotKind::Rollback,
+                )
+                .await?;
+            }
+            space::claim(self.services, task, need).await?;
+        }
+        let write = |map: &ClusterMap, state| {
+            let disk =
+                |&(volume, position): &(VolumeId, u16)| Ok((position.into(), task_export(map, volume)?));
+            let disks = volumes.iter().map(disk).collect::<Result<_, ApiError>>()?;
+            Ok(Operation::Restore { backup: backup.into(), disks, state: Box::new(state) })
+        };
+        let RestorePoint { lost, lost_bytes, .. } = self.persist(task, write).await?;
+        if map.vms.values().any(|vm| vm.creation_task == Some(task)) {
+            // A VM with a new identity gets a new cloud-init seed.
+            images::fill(self.services, &map, task)
+                .await
+                .map_err(|e| ApiError::new(ErrorKind::Refused, e))?;
+        }
+        let show = |(disk, range): (usize, Range<u64>)| LostRange {
+            volume: volumes.get(disk).and_then(|(volume, _)| map.export_name(*volume)).unwrap_or_default(),
+            offset: range.start,
+            length: range.end - range.start,
+        };
+        Ok(RestoreReport { lost_bytes, lost: lost.into_iter().map(show).collect() })
+    }
+
+    /// Returns the newest map and the restore's state. Fails if the task has ended or moved.
+    async fn own_restore(&self, task: TaskId) -> Result<(Arc<ClusterMap>, RestoreState), ApiError> {
+        let map = self.services.wait_for_newest_map().await;
+        let is_here = map.tasks.get(&task).is_some_and(|task| task.node == self.services.node);
+        let state = map.restore_state(task).filter(|_| is_here).ok_or_else(deleted)?.clone();
+        Ok((map, state))
+    }
+
+    /// Repeats an operation while its failure may pass.
+    async fn persist<T: DeserializeOwned>(
+        &self,
+        task: TaskId,
+        operation: impl Fn(&ClusterMap, RestoreState) -> Result<Operation, ApiError>,
+    ) -> Result<T, ApiError> {
+        let mut failing: Option<(Duration, Instant)> = None;
+        loop {
+            let (map, state) = self.own_restore(task).await?;
+            // The target's credentials may have changed.
+            let repository =
+                Repository { task: Some(task), ..Repository::find(self.services, &map, self.name)? };
+            let (patience, error) = match repository.outcome(operation(&map, state.clone())?).await {
+                Ok(Ok(result)) => return Ok(result),
+                Ok(Err(error)) => match error.kind {
+                    Kind::Storage | Kind::NoRepository | Kind::WrongRepository => {
+                        (TARGET_PATIENCE, api_error(error))
+                    }
+                    Kind::Disk => (LOCAL_PATIENCE, api_error(error)),
+                    _ => return Err(api_error(error)),
+                },
+                Err(error) => (LOCAL_PATIENCE, error),
+            };
+            let has_advanced = self.own_restore(task).await?.1.point != state.point;
+            failing.take_if(|(earlier, _)| has_advanced || *earlier != patience);
+            let waited = failing.get_or_insert((patience, Instant::now())).1.elapsed();
+            if waited > patience {
+                return Err(error);
+            }
+            tracing::warn!(%error, task = task.0, "a restore is interrupted, and will continue");
+            tokio::time::sleep(waited.clamp(MIN_PAUSE, MAX_PAUSE)).await;
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Writes the disks of a backup to volumes, and reports the points from which another worker can continue.
+
+use super::nbd::Nbd;
+use super::rollback::overwrite;
+use super::{report_progress, send, volume_error};
+use holdfast_backup::{Error, PART_BYTES, Piece, Repository};
+use holdfast_cluster::{RestorePoint, RestoreState};
+use holdfast_control::worker::Report;
+use std::io;
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+/// Time between two points. Each is a change of the cluster map.
+const POINT_INTERVAL: Duration = Duration::from_secs(10);
+
+pub(super) fn run(
+    repository: &Repository,
+    backup: &str,
+    disks: &[(usize, String)],
+    state: &RestoreState,
+) -> Result<RestorePoint, Error> {
+    let reader = repository.reader(backup, report_progress)?;
+    let sizes = disks.iter().map(|(position, _)| Ok(reader.disk(*position)?.size));
+    let sizes: Vec<u64> = sizes.collect::<Result<_, Error>>()?;
+    let (mut point, mut due) = (state.point.clone(), Instant::now());
+    // If the daemon is gone, the closed input ends this process.
+    let report = |point: &RestorePoint| _ = send(&Report::Restored(point.clone()));
+    while let Some((position, export)) = disks.get(point.disk) {
+        let (disk, mut volume) = (reader.disk(*position)?, Nbd::connect(export).map_err(volume_error)?);
+        let read = reader.read_disk(*position, point.offset, |piece| {
+            if !state.accept_loss {
+                piece.check_whole(&disk.name).map_err(|error| Error {
+                    message: format!("{error}; --accept-loss restores the rest"),
+                    ..error
+                })?;
+            }
+            let (end, lost) = (piece.range.end, piece.lost.clone());
+            write(&mut volume, piece, state.in_place.is_some()).map_err(volume_error)?;
+            // An acknowledged write is durable.
+            point.offset = end;
+            lost.into_iter().for_each(|range| point.lose(range));
+            if Instant::now() >= due {
+                report(&point);
+                due = Instant::now() + POINT_INTERVAL;
+            }
+            report_progress(sizes[..point.disk].iter().sum::<u64>() + end, sizes.iter().sum());
+            Ok(())
+        });
+        read.inspect_err(|_| report(&point))?;
+        // The volume may have grown since the backup.
+        clear(disk.size..volume.size, &mut volume).map_err(volume_error)?;
+        (point.disk, point.offset) = (point.disk + 1, 0);
+    }
+    Ok(point)
+}
+
+fn write(volume: &mut Nbd, piece: Piece, is_in_place: bool) -> io::Result<()> {
+    if !is_in_place {
+        return piece.write_to(volume);
+    }
+    match piece.data {
+        Some(data) => overwrite(volume, piece.range.start, data),
+        None => clear(piece.range, volume),
+    }
+}
+
+fn clear(range: Range<u64>, volume: &mut Nbd) -> io::Result<()> {
+    for offset in range.clone().step_by(PART_BYTES as usize) {
+        let length = PART_BYTES.min(range.end - offset);
+        if volume.has_data(offset, length)? {
+            overwrite(volume, offset, vec![0; length as usize])?;
+        }
+    }
+    Ok(())
+}
