@@ -87,6 +87,7 @@ Development:
   console          test the web console's design rules in a browser with 1,000 volumes (needs Node.js)
   upgrade BINARY   test a rolling upgrade from an earlier version while a client writes
   bench            compare performance with the raw disk (see ./x bench --help)
+  bench backup [MIB]    compare backup and restore with plain restic on MIB of data (default: 1024)
   bench diagnose [MIB]  compare holdfast diagnose with grep, zgrep and lnav on MIB of logs (default: 1024);
                    above 2048 only gzip files are used; 10240 needs 1.7 GB of space and several minutes
   package          build target/package/holdfast_VERSION_ARCHITECTURE.deb
@@ -1008,6 +1009,12 @@ scale() {
 
 bench() {
     if [ "${1:-}" = diagnose ]; then shift; bench_diagnose "$@"; fi
+    if [ "${1:-}" = backup ]; then
+        # shellcheck disable=SC2086 # a list of words
+        install_packages $BUILD_PACKAGES restic qemu-utils python3 >&2
+        [ -n "${HOLDFAST_BIN:-}" ] || { install_toolchain; use_release_build; }
+        exec bench/backup.py "${@:2}"
+    fi
     # shellcheck disable=SC2086 # lists of words
     install_packages $BUILD_PACKAGES $CLIENT_PACKAGES libiscsi-dev >&2
     install_toolchain

@@ -87,6 +87,8 @@ export function outcome(task: Task): string {
   const { added_bytes, read_bytes = 0, compared } = (task.result ?? {}) as { added_bytes?: number; read_bytes?: number; compared?: boolean };
   if (added_bytes !== undefined) return `${bytes(read_bytes)} read, ${bytes(added_bytes)} added`;
   if (compared !== undefined) return compared ? "the backup equals the cluster's snapshot" : "all checksums are right";
+  const { lost, lost_bytes } = (task.result ?? {}) as { lost?: { volume: string; offset: number; length: number }[]; lost_bytes?: number };
+  if (lost && lost_bytes) return `${bytes(lost_bytes)} lost: ${lost.map((range) => `${bytes(range.length)} of ${range.volume} at byte ${range.offset}`).join(", ")}`;
   // The result of a volume check is a report.
   const report = task.result as { findings?: object[]; omitted_blocks?: number; skipped?: object[] } | null | undefined;
   if (!report?.findings) return "";

@@ -36,16 +36,20 @@ const networkField = (): Field => ({
   name: "network", label: "Network", kind: "choice", options: [["", "as in the backup"], "user", ...all("network").map((network) => network.name)],
 });
 
+const diskField: Field = { name: "disk", label: "Only this disk", hint: "The name that its volume had.", isRare: true };
+const identityField: Field = { name: "new_identity", label: "New MAC addresses and UUID", kind: "check" };
+const lossField: Field = { name: "accept_loss", label: "Write zeros for data that cannot be read", kind: "check", isRare: true };
+
 const backupActions: Action<Backup>[] = [
   {
     label: "Restore…", role: "admin",
     run: (backup) =>
       openDialog({
         title: `Restore ${backup.name}`,
-        about: `${describe(backup)} becomes a new ${noun(backup.type)}.${backup.type === "vm" ? " It is stopped, and has new MAC addresses and a new UUID." : ""}`,
+        about: `${describe(backup)} becomes a new ${noun(backup.type)}.${backup.type === "vm" ? " It is stopped, and keeps its MAC addresses and UUID unless the original still exists." : ""}`,
         fields: [
           { name: "name", label: "New name", value: `${backup.name}-restored`, required: true },
-          copies(), ...poolField("as in the backup"), ...(backup.type === "vm" ? [networkField()] : []),
+          copies(), ...poolField("as in the backup"), ...(backup.type === "vm" ? [networkField(), diskField, identityField] : []), lossField,
         ],
         verb: "Restore",
         act: async (values) => {
@@ -56,6 +60,19 @@ const backupActions: Action<Backup>[] = [
   },
   { label: "Verify", role: "operator", order: (backup) => ["POST", `${targetPath(backup.target)}/verify`, `Reading backup ${shortId(backup)} back`, { backup: backup.id }] },
   { label: "Browse files", role: "admin", run: (backup) => go(filesLink(backup.target, backup.id)) },
+  {
+    label: "Restore in place…", role: "admin", isDangerous: true,
+    run: (backup) =>
+      openDialog({
+        title: `Overwrite ${backup.name}?`, about: `${describe(backup)} replaces the current content, which a snapshot keeps. The disks must not be in use.`,
+        fields: [...(backup.type === "vm" ? [diskField] : []), lossField],
+        verb: "Overwrite", isDangerous: true,
+        act: async (values) => {
+          await callApi("POST", `${backupPath(backup)}/restore`, { ...values, name: values.disk ?? backup.name, in_place: true });
+          return `Restoring ${backup.name}`;
+        },
+      }),
+  },
   {
     label: "Delete…", role: "admin", isDangerous: true,
     run: (backup) =>
