@@ -83,6 +83,11 @@ export function Facts({ of }: { of: [string, ComponentChildren][] }) {
 
 /** Summarises a task's result. Returns an empty string if it has none. */
 export function outcome(task: Task): string {
+  const { excluded_disks = [] } = (task.result ?? {}) as { excluded_disks?: string[] };
+  return [findings(task), excluded_disks.length && `without the excluded disks ${excluded_disks.join(", ")}`].filter(Boolean).join("; ");
+}
+
+function findings(task: Task): string {
   // A backup reports its bytes, and a verification whether it compared the content.
   const { added_bytes, read_bytes = 0, compared } = (task.result ?? {}) as { added_bytes?: number; read_bytes?: number; compared?: boolean };
   if (added_bytes !== undefined) return `${bytes(read_bytes)} read, ${bytes(added_bytes)} added`;

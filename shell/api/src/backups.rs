@@ -226,6 +226,9 @@ pub struct RestoreReport {
     pub lost_bytes: u64,
     /// Ranges that include all lost bytes. If there are very many, the closest ones are joined.
     pub lost: Vec<LostRange>,
+    /// The disks that a policy had left out of the backup. They are not restored.
+    #[serde(default)]
+    pub excluded_disks: Vec<String>,
 }
 
 /// A range that a restore could not read.

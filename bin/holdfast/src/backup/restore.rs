@@ -75,6 +75,10 @@ impl Restore {
         })?;
         let report: RestoreReport =
             done.result.clone().and_then(|result| serde_json::from_value(result).ok()).unwrap_or_default();
+        if !report.excluded_disks.is_empty() {
+            let names = output::printable(&report.excluded_disks.join(", "));
+            text += &format!("\nThese disks were excluded from the backup, and are not restored: {names}.");
+        }
         if report.lost_bytes > 0 {
             text += &format!("\n{} could not be read, and became zeros:", show(report.lost_bytes));
         }

@@ -42,6 +42,11 @@ impl Repository<'_> {
         volumes: &[(VolumeId, u16)],
     ) -> Result<RestoreReport, ApiError> {
         let (map, state) = self.own_restore(task).await?;
+        let manifest: holdfast_backup::Manifest =
+            self.persist(task, |_, _| Ok(Operation::Manifest { backup: backup.into() })).await?;
+        // A single disk can be restored even if the description is unreadable.
+        let excluded_disks =
+            serde_json::from_str::<super::Description>(&manifest.description).unwrap_or_default().excluded;
         // The claim is the last step before the first write.
         if map.tasks.get(&task).is_some_and(|task| task.claim.is_none()) {
             let ranges: Vec<Vec<Range<u64>>> =
@@ -79,7 +84,7 @@ impl Repository<'_> {
             offset: range.start,
             length: range.end - range.start,
         };
-        Ok(RestoreReport { lost_bytes, lost: lost.into_iter().map(show).collect() })
+        Ok(RestoreReport { excluded_disks, lost_bytes, lost: lost.into_iter().map(show).collect() })
     }
 
     /// Returns the newest map and the restore's state. Fails if the task has ended or moved.
