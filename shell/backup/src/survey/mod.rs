@@ -157,7 +157,8 @@ impl<'a> Survey<'a> {
     pub(crate) fn examine(&mut self, roots: &[TreeId]) -> Result<(Vec<State>, Indexed)> {
         let mut tried = BTreeSet::new();
         loop {
-            let (known, index) = (self.repository.bad_packs.lock().len(), self.index()?);
+            let known = self.repository.bad_packs.lock().len();
+            let index = self.index()?;
             let (states, _) = Walk::new(self.repository, &index, None).run(roots, self.tick)?;
             let lacking = roots.iter().zip(&states).filter(|(_, state)| **state != State::Complete);
             let lacking: Vec<TreeId> = lacking.map(|(root, _)| *root).collect();
