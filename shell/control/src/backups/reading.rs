@@ -48,10 +48,7 @@ impl Repository<'_> {
             )
             .hint("check that this node's host reaches the target")
         };
-        // Like a restore, this ignores the bandwidth limit.
-        let mut target = self.target.clone();
-        target.options.bytes_per_second = None;
-        let job = Job::Serve { target, backup: backup.into(), protocol };
+        let job = Job::Serve { target: self.target.clone(), backup: backup.into(), protocol };
         let (child, mut socket, mut reports) = self.start_server(&job).await.map_err(failed)?;
         let opened = timeout(REQUEST_TIMEOUT, self.next_report(&mut reports)).await;
         opened.unwrap_or_else(|late| Err(late.into())).map_err(failed)?.map_err(worker::api_error)?;
