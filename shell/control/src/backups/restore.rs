@@ -110,7 +110,7 @@ impl Repository<'_> {
             let (patience, error) = match repository.outcome(operation(&map, state.clone())?).await {
                 Ok(Ok(result)) => return Ok(result),
                 Ok(Err(error)) => match error.kind {
-                    Kind::Storage | Kind::NoRepository | Kind::WrongRepository => {
+                    Kind::Storage | Kind::Locked | Kind::NoRepository | Kind::WrongRepository => {
                         (TARGET_PATIENCE, api_error(error))
                     }
                     Kind::Disk => (LOCAL_PATIENCE, api_error(error)),
