@@ -74,10 +74,7 @@ fn the_files_of_a_hostile_guest_are_copied_without_harm() {
         ln -s /etc/shadow out; ln -s ../.. sub/up; ln -s /data/setuid sub/in
         cd ../..; /sbin/mke2fs -q -t ext4 -d guest image 16M"#;
     shell(cluster.folder(), make).expect("a file system");
-    succeed(
-        "nbdcopy",
-        &[&cluster.folder().join("image").to_string_lossy(), &format!("nbd://{}/{VOLUME}", cluster.nbd(1))],
-    );
+    succeed("nbdcopy", &[&cluster.folder().join("image").to_string_lossy(), &cluster.nbd(1)]);
     cluster.run(1, "backup now demo");
 
     let mut command = backup_command(&cluster, &["files", VOLUME, "/data", "--to", "to", "--json"]);
