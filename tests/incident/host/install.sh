@@ -13,7 +13,7 @@ mkdir -p usr/{bin,sbin,lib,lib64,share} etc/{cron.d,cron.hourly,pam.d,openvswitc
 ln -s usr/{bin,sbin,lib,lib64} .
 ln -s /run var/run
 
-for program in sh busybox cat cp chmod df env free head hostname mkdir ps setsid sleep touch umount ip bridge tc nft \
+for program in sh busybox cat cp chmod df env free head hostname mkdir ps setsid sleep setpriv unshare qemu-nbd touch umount ip bridge tc nft \
     ethtool ovs-{appctl,ofctl,vsctl,vswitchd} ovsdb-server qemu-system-x86_64 qemu-img; do
     cp "$(type -P $program || echo $program)" usr/bin/
 done
