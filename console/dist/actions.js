@@ -7,6 +7,7 @@ import { Icon } from "./icons.js";
 import { openMenu } from "./palette.js";
 import { Text, outcome } from "./parts.js";
 import { go, place } from "./place.js";
+import { policyCreation } from "./policies.js";
 import { freedNote, protections, targetCreations } from "./protection.js";
 import { all, cluster, readOnlyReason, may, nodeName } from "./store.js";
 import { NEW_SETTINGS, busField, changedSettings, modelField, settingFields, withSettings } from "./vm-settings.js";
@@ -515,6 +516,7 @@ export const creations = [
         }),
     },
     ...targetCreations,
+    policyCreation,
     target("mail", "Add mail target…", [
         { name: "server", label: "Server", required: true, hint: "smtp://HOST:PORT, or smtps://HOST:PORT" },
         { name: "from", label: "From", required: true }, { name: "to", label: "To", kind: "lines", required: true, hint: "one address per line" },

@@ -38,12 +38,19 @@ export function Facts({ of }) {
 }
 /** Summarises a task's result. Returns an empty string if it has none. */
 export function outcome(task) {
+    const { excluded_disks = [] } = (task.result ?? {});
+    return [findings(task), excluded_disks.length && `without the excluded disks ${excluded_disks.join(", ")}`].filter(Boolean).join("; ");
+}
+function findings(task) {
     // A backup reports its bytes, and a verification whether it compared the content.
     const { added_bytes, read_bytes = 0, compared } = (task.result ?? {});
     if (added_bytes !== undefined)
         return `${bytes(read_bytes)} read, ${bytes(added_bytes)} added`;
     if (compared !== undefined)
         return compared ? "the backup equals the cluster's snapshot" : "all checksums are right";
+    const { lost, lost_bytes } = (task.result ?? {});
+    if (lost && lost_bytes)
+        return `${bytes(lost_bytes)} lost: ${lost.map((range) => `${bytes(range.length)} of ${range.volume} at byte ${range.offset}`).join(", ")}`;
     // The result of a volume check is a report.
     const report = task.result;
     if (!report?.findings)

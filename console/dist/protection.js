@@ -9,10 +9,10 @@ export const noun = (type) => (type === "vm" ? "VM" : "volume");
 /** Returns the object's path, both in the console and in the API. */
 export const pathOf = ({ type, name }) => `/${type}s/${pathSegment(name)}`;
 export const targetPath = (name) => `/backup-targets/${pathSegment(name)}`;
-export const backupStatusOf = (all, of) => all.find(({ type, name }) => type === of.type && name === of.name);
+export const backupStatusesOf = (all, of) => all.filter(({ type, name }) => type === of.type && name === of.name);
 /** Returns the name with its type, because a VM and a volume may have the same name. */
 const fullName = ({ type, name }) => `${type}:${name}`;
-const backupSchedulePath = (of) => `/backups/${pathSegment(fullName(of))}/schedule`;
+const backupSchedulePath = (of, target) => `/backups/${pathSegment(fullName(of))}/schedules/${pathSegment(String(target))}`;
 const takeSnapshot = (of) => openDialog({
     title: `Take a snapshot of ${of.name}`,
     about: of.type === "vm" ? "The snapshot holds all disks at one instant, but not the memory." : undefined,
@@ -78,8 +78,8 @@ async function backupSettings(of) {
     const [targets, statuses] = await Promise.all([allPages("/backup-targets"), allPages("/backups")]);
     if (!targets.length)
         throw new Refused(0, "There is no backup target", "an admin can add one on the Backups page");
-    const current = backupStatusOf(statuses, of)?.schedule;
-    const target = { name: "target", label: "Target", kind: "choice", options: targets.map(({ name }) => name), value: current?.target };
+    const current = backupStatusesOf(statuses, of).find(({ schedule }) => schedule);
+    const target = { name: "target", label: "Target", kind: "choice", options: targets.map(({ name }) => name), value: current?.target ?? undefined };
     return { target, schedule: current?.schedule };
 }
 async function backUp(of) {
@@ -93,9 +93,9 @@ async function backUp(of) {
 async function scheduleBackups(of) {
     const { target, schedule } = await backupSettings(of);
     openDialog({
-        title: `Schedule backups of ${of.name}`, about: "A scheduled backup is deleted when no rule keeps it.",
+        title: `Schedule backups of ${of.name}`, about: "Each target has its own schedule. A scheduled backup is deleted when no rule keeps it.",
         fields: [...scheduleFields(schedule), target], verb: "Save",
-        act: async ({ target, ...values }) => void (await callApi("PUT", backupSchedulePath(of), { target, schedule: readSchedule(values) })),
+        act: async ({ target, ...values }) => void (await callApi("PUT", backupSchedulePath(of, target), readSchedule(values))),
     });
 }
 const unschedule = (what, path) => ({
@@ -106,7 +106,7 @@ const unschedule = (what, path) => ({
     }),
 });
 export const unscheduleSnapshots = unschedule("snapshots", (of) => `${pathOf(of)}/snapshot-schedule`);
-export const unscheduleBackups = unschedule("backups", backupSchedulePath);
+export const unscheduleBackups = unschedule("backups", (of) => backupSchedulePath(of, of.target));
 /** Returns the actions that protect the data of a volume or a VM. */
 export const protections = (type, fits) => [
     { label: "Take snapshot…", role: "operator", part: "snapshots", fits, run: ({ name }) => takeSnapshot({ type, name }) },
@@ -115,14 +115,41 @@ export const protections = (type, fits) => [
     { label: "Back up now…", role: "operator", part: "backups", fits, run: ({ name }) => void backUp({ type, name }).catch(showError) },
     { label: "Schedule backups…", role: "admin", part: "backups", fits, run: ({ name }) => void scheduleBackups({ type, name }).catch(showError) },
 ];
-const showPassword = (name, password) => openDialog({
+const failedNodes = (failed) => Object.entries(failed).map(([node, reason]) => `Node ${node} could not open the target: ${reason}. `).join("");
+/** Returns the notification `done`, or shows the nodes that could not open a target. */
+function unlessNodesFailed(done, failed) {
+    if (!failedNodes(failed))
+        return done;
+    openDialog({ title: "Backups will fail on some nodes", about: `${done}. ${failedNodes(failed)}`, verb: "Done", act: async () => done });
+}
+const targetOptions = (target) => [
+    { name: "append_only", label: "Append-only", kind: "check", value: target?.append_only, hint: "the cluster deletes nothing; another computer prunes" },
+    { name: "bytes_per_second", label: "Bandwidth", kind: "size", value: target?.bytes_per_second ? `${Math.round(target.bytes_per_second / 1024)}K` : "", hint: "per second for each job, like 20M; empty for no limit" },
+];
+export const changeTarget = {
+    label: "Change…", role: "admin",
+    run: (target) => openDialog({
+        title: `Change backup target ${target.name}`, about: "Empty credentials keep their values, unless the location changes.",
+        fields: [
+            { name: "location", label: "Location", value: target.location, required: true },
+            ...(targetCreations.find(({ scheme }) => scheme === target.location.split(":")[0])?.credentials ?? []).map((field) => ({ ...field, required: false })),
+            { name: "password", label: "Password of the repository", kind: "secret", isRare: true }, ...targetOptions(target),
+        ],
+        verb: "Save",
+        act: async ({ location, password, append_only, bytes_per_second = 0, ...credentials }) => {
+            const changed = await callApi("PATCH", targetPath(target.name), { location, password, append_only, bytes_per_second, credentials });
+            return unlessNodesFailed(`Backup target ${target.name} is saved`, changed.failed_nodes);
+        },
+    }),
+};
+const showPassword = ({ name, password, failed_nodes }) => openDialog({
     title: `Save the password of backup target ${name} now`,
-    about: _jsxs(_Fragment, { children: [_jsx("b", { children: "Keep the password outside this cluster." }), " It is not shown again, and nothing can be restored without it.", _jsx("code", { class: "secret", children: password })] }),
+    about: _jsxs(_Fragment, { children: [_jsx("b", { children: "Keep the password outside this cluster." }), " It is not shown again, and nothing can be restored without it.", _jsx("code", { class: "secret", children: password }), failedNodes(failed_nodes)] }),
     verb: "Done", act: async () => `Backup target ${name} is added. Its repository was created`,
 });
 /** Builds the action that adds a backup target. The names of `credentials` are the keys that the API expects. */
 const addTarget = (label, about, hint, credentials = []) => ({
-    type: "backup-target", label, role: "admin",
+    type: "backup-target", scheme: hint.split(":")[0], credentials, label, role: "admin",
     run: () => openDialog({
         title: label.replace("…", ""), about,
         fields: [
@@ -130,13 +157,14 @@ const addTarget = (label, about, hint, credentials = []) => ({
             { name: "location", label: "Location", required: true, hint }, ...credentials,
             { name: "password", label: "Password of the repository", kind: "secret", hint: "leave empty to create a repository with a random password" },
             { name: "create", label: "Create a repository with this password", kind: "check", hint: "otherwise the repository must exist" },
+            ...targetOptions(), { name: "chunk_bytes", label: "Chunk size", kind: "size", isRare: true, hint: "64K to 4M for a new repository; 1M if empty" },
         ],
         verb: "Add",
-        act: async ({ name, location, password, create, ...credentials }) => {
-            const added = await callApi("POST", "/backup-targets", { name, location, password, create, credentials });
+        act: async ({ name, location, password, create, append_only, bytes_per_second, chunk_bytes, ...credentials }) => {
+            const added = await callApi("POST", "/backup-targets", { name, location, password, create, append_only, bytes_per_second, chunk_bytes, credentials });
             if (!added.password)
-                return `Backup target ${added.name} is added. Its repository was ${added.created ? "created" : `found, with ${count(added.backups, "backup")}`}`;
-            showPassword(added.name, added.password);
+                return unlessNodesFailed(`Backup target ${added.name} is added. Its repository was ${added.created ? "created" : `found, with ${count(added.backups, "backup")}`}`, added.failed_nodes);
+            showPassword(added);
         },
     }),
 });
@@ -146,6 +174,10 @@ export const targetCreations = [
         { name: "access-key", label: "Access key", required: true },
         { name: "secret-key", label: "Secret key", kind: "secret", required: true },
         { name: "region", label: "Region", isRare: true },
+    ]),
+    addTarget("Add REST backup target…", "An append-only REST server keeps backups safe from an intruder.", "rest:https://HOST[:PORT][/PATH]", [
+        { name: "rest-user", label: "User" },
+        { name: "rest-password", label: "Password of the user", kind: "secret" },
     ]),
     addTarget("Add SFTP backup target…", "SFTP needs rclone on every host.", "sftp:USER@HOST[:PORT]:/PATH", [
         { name: "key-file", label: "Private key", required: true, hint: "the path of a file in /etc/holdfast on every host" },

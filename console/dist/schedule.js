@@ -10,21 +10,25 @@ function interval(seconds) {
 }
 const timeOfDay = (seconds) => `${twoDigits(Math.floor(seconds / HOUR) % 24)}:${twoDigits(Math.floor(seconds / MINUTE) % 60)}`;
 /** Describes a schedule, such as `every day at 02:00 UTC, keeping 7 daily`. */
-export function scheduleText({ every_seconds, offset_seconds = 0, keep, keep_daily, keep_weekly }) {
-    const at = offset_seconds > 0 || every_seconds % DAY === 0 ? ` at ${timeOfDay(offset_seconds)} UTC` : "";
-    const rules = [keep && `${keep} latest`, keep_daily && `${keep_daily} daily`, keep_weekly && `${keep_weekly} weekly`];
+export function scheduleText({ every_seconds, offset_seconds = 0, keep, keep_daily, keep_weekly, keep_monthly, keep_yearly, zone }) {
+    const at = offset_seconds > 0 || every_seconds % DAY === 0 ? ` at ${timeOfDay(offset_seconds)} ${zone ?? "UTC"}` : "";
+    const rules = [keep && `${keep} latest`, keep_daily && `${keep_daily} daily`, keep_weekly && `${keep_weekly} weekly`,
+        keep_monthly && `${keep_monthly} monthly`, keep_yearly && `${keep_yearly} yearly`];
     return `${interval(every_seconds)}${at}, keeping ${rules.filter(Boolean).join(" and ")}`;
 }
 /** Returns the fields of a schedule, filled with the current schedule or with a daily one. */
 export function scheduleFields(current) {
-    const { every_seconds, offset_seconds = 0, keep, keep_daily, keep_weekly } = current ?? { every_seconds: DAY, keep_daily: 7 };
+    const { every_seconds, offset_seconds = 0, keep, keep_daily, keep_weekly, keep_monthly, keep_yearly, zone } = current ?? { every_seconds: DAY, keep_daily: 7 };
     const intervals = [...new Set([...INTERVALS, every_seconds])].sort((a, b) => a - b);
     return [
         { name: "every_seconds", label: "Interval", kind: "choice", value: String(every_seconds), options: intervals.map((seconds) => [String(seconds), interval(seconds)]) },
         { name: "keep", label: "Keep the latest", kind: "number", value: keep || undefined },
         { name: "keep_daily", label: "Keep daily", kind: "number", value: keep_daily || undefined, hint: "the last one of this many days" },
         { name: "keep_weekly", label: "Keep weekly", kind: "number", value: keep_weekly || undefined, hint: "the last one of this many weeks" },
-        { name: "at", label: "Time of day", value: timeOfDay(offset_seconds), hint: "of one of the runs, in UTC" },
+        { name: "keep_monthly", label: "Keep monthly", kind: "number", value: keep_monthly || undefined, hint: "the last one of this many months" },
+        { name: "keep_yearly", label: "Keep yearly", kind: "number", value: keep_yearly || undefined, hint: "the last one of this many years" },
+        { name: "at", label: "Time of day", value: timeOfDay(offset_seconds), hint: "of one of the runs" },
+        { name: "zone", label: "Time zone", value: zone ?? undefined, hint: "like Europe/Berlin; defaults to UTC" },
     ];
 }
 /** Converts the values of `scheduleFields` to the API's format. */

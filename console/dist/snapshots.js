@@ -3,7 +3,8 @@ import { ActionButtons } from "./actions.js";
 import { useAnswer, useList } from "./answer.js";
 import { bytes, count, minute, time } from "./format.js";
 import { Attempt, Facts, Paused, Section, State, Text } from "./parts.js";
-import { backupStatusOf, pathOf, snapshotActions, unscheduleBackups, unscheduleSnapshots } from "./protection.js";
+import { planText, verifiedText } from "./policies.js";
+import { backupStatusesOf, pathOf, snapshotActions, unscheduleBackups, unscheduleSnapshots } from "./protection.js";
 import { scheduleText } from "./schedule.js";
 import { all, lastTaskEnd, one } from "./store.js";
 import { Table } from "./table.js";
@@ -40,7 +41,10 @@ export function Snapshots({ of, volumes, tools }) {
 }
 export function BackupSummary({ of, tools }) {
     const statuses = useList(`/backups?type=${of.type}&name=${encodeURIComponent(of.name)}`, lastTaskEnd.value);
-    const { schedule, last_ms, next_ms, attempt, damage } = backupStatusOf(statuses.is ?? [], of) ?? {};
+    const targets = backupStatusesOf(statuses.is ?? [], of).filter(({ target }) => target);
     const link = _jsx("a", { href: `/backups?q=${encodeURIComponent(of.name)}`, children: "all backups" });
-    return (_jsxs(Section, { title: "Backups", tools: _jsxs(_Fragment, { children: [tools, schedule && _jsx(ActionButtons, { of: [unscheduleBackups], it: of }), link] }), children: [schedule && _jsxs("p", { children: ["Scheduled to ", schedule.target, " ", scheduleText(schedule.schedule), "."] }), _jsx(Paused, { by: damage }), schedule || last_ms || attempt ? (_jsx(Facts, { of: [["Last backup", last_ms ? time(last_ms) : "none"], ["Last attempt", attempt && _jsx(Attempt, { of: attempt })], ["Next backup", next_ms && time(next_ms)]] })) : (_jsx("p", { class: "empty", children: statuses.is ? "Not backed up." : _jsx(Text, { of: statuses.wrong?.message ?? "Loading…" }) }))] }));
+    return (_jsxs(Section, { title: "Backups", tools: _jsxs(_Fragment, { children: [tools, link] }), children: [targets.map((it) => (_jsxs("div", { children: [_jsx(Paused, { by: it.damage }), _jsx(Facts, { of: [
+                            ["Target", it.target], ["Policy", planText(it)], ["Verified backup", verifiedText(it)], ["Last backup", it.last_ms ? time(it.last_ms) : "none"],
+                            ["Last attempt", it.attempt && _jsx(Attempt, { of: it.attempt })], ["Next backup", it.next_ms && time(it.next_ms)],
+                        ] }), it.schedule && _jsx(ActionButtons, { of: [unscheduleBackups], it: it })] }, it.target))), !targets.length && (_jsx("p", { class: "empty", children: statuses.is ? "Not backed up." : _jsx(Text, { of: statuses.wrong?.message ?? "Loading…" }) }))] }));
 }

@@ -4,7 +4,7 @@
 export type Acknowledged = { actor: string; at_ms: number; };
 
 /** A request to add a backup target. */
-export type AddBackupTarget = { create?: boolean; credentials?: Record<string, string>; location: string; name: string; password?: string | null; };
+export type AddBackupTarget = { append_only?: boolean; bytes_per_second?: number | null; chunk_bytes?: number | null; create?: boolean; credentials?: Record<string, string>; location: string; name: string; password?: string | null; };
 
 /** A request to add a disk. */
 export type AddDisk = { path: string; pool?: string | null; size?: number | null; wipe?: boolean; };
@@ -43,7 +43,7 @@ export type ApiToken = { created_ms: number; expires_ms?: number | null; last_us
 export type ApiTokenList = { items: (ApiToken)[]; next?: string | null; revision: number; total: number; };
 
 /** A complete backup of a volume or a virtual machine. */
-export type Backup = { created_ms: number; id: string; name: string; scheduled: boolean; sequence: number; size: number; target: string; type: SubjectType; };
+export type Backup = { created_ms: number; id: string; name: string; scheduled: boolean; sequence: number; size: number; target: string; type: SubjectType; warning?: string | null; };
 
 /** The outcome of a backup, a verification or a pruning. */
 export type BackupAttempt = { ended_ms: number; error?: string | null; };
@@ -51,17 +51,20 @@ export type BackupAttempt = { ended_ms: number; error?: string | null; };
 /** A page of a list. */
 export type BackupList = { items: (Backup)[]; next?: string | null; revision: number; total: number; };
 
-/** A schedule of backups. */
-export type BackupSchedule = { schedule: Schedule; target: string; };
+/** A schedule of backups for many virtual machines and volumes. */
+export type BackupPolicy = { all?: boolean; except?: (string)[]; exclude_disks?: (string)[]; name: string; schedule: Schedule; target: string; vms?: (string)[]; volumes?: (string)[]; };
 
-/** The state of the backups of a volume or a virtual machine. */
-export type BackupStatus = { attempt?: BackupAttempt | null; damage?: string | null; last_ms?: number | null; name: string; next_ms?: number | null; schedule?: BackupSchedule | null; type: SubjectType; };
+/** A page of a list. */
+export type BackupPolicyList = { items: (BackupPolicy)[]; next?: string | null; revision: number; total: number; };
+
+/** The state of the backups of a volume or a virtual machine in one target. */
+export type BackupStatus = { attempt?: BackupAttempt | null; damage?: string | null; excepted: boolean; last_ms?: number | null; name: string; next_ms?: number | null; policies: (string)[]; schedule?: Schedule | null; target?: string | null; target_check?: BackupAttempt | null; type: SubjectType; verified_age_seconds?: number | null; };
 
 /** A page of a list. */
 export type BackupStatusList = { items: (BackupStatus)[]; next?: string | null; revision: number; total: number; };
 
 /** A repository in restic's format, outside the cluster. */
-export type BackupTarget = { damage?: string | null; location: string; name: string; pruned?: BackupAttempt | null; repository: string; verified?: BackupAttempt | null; };
+export type BackupTarget = { append_only: boolean; bytes_per_second?: number | null; damage?: string | null; location: string; name: string; pruned?: BackupAttempt | null; repository: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
 
 /** A page of a list. */
 export type BackupTargetList = { items: (BackupTarget)[]; next?: string | null; revision: number; total: number; };
@@ -84,6 +87,9 @@ export type Certificate = { chain_length: number; expires_ms: number; fingerprin
 /** The console's address and certificate. */
 export type CertificateStatus = { certificate?: Certificate | null; url: string; };
 
+/** A request to change a backup target. Omitted fields keep their values. */
+export type ChangeBackupTarget = { append_only?: boolean | null; bytes_per_second?: number | null; credentials?: Record<string, string>; location?: string | null; password?: string | null; };
+
 /** A request to change a network interface. Omitted fields stay unchanged. */
 export type ChangeInterface = { allow?: (Allowance)[]; deny?: (Allowance)[]; down?: boolean | null; model?: InterfaceModel | null; network?: string | null; rate?: number | null; };
 
@@ -96,6 +102,9 @@ export type ChangeVm = { boot?: (BootDevice)[] | null; cdroms?: (string)[] | nul
 /** A request to change a disk of a virtual machine. Omitted fields stay unchanged. */
 export type ChangeVmDisk = { boot_first?: boolean; bus?: DiskBus | null; };
 
+/** A changed backup target. */
+export type ChangedBackupTarget = { append_only: boolean; bytes_per_second?: number | null; damage?: string | null; failed_nodes: Record<string, string>; location: string; name: string; pruned?: BackupAttempt | null; repository: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
+
 /** A chart. */
 export type Chart = { lines: (Line)[]; title: string; unit: Unit; };
 
@@ -106,7 +115,7 @@ export type Claim = { at_ms: number; evidence: (Evidence)[]; text: string; };
 export type CloudInit = { password_hash?: string | null; ssh_keys?: (string)[]; user?: string | null; user_data?: string | null; };
 
 /** The type of a problem. Scripts, mutes and rules can rely on these codes: new codes may be added, but existing ones never change their meaning. */
-export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-unverified" | "vm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "node-stuck" | "node-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "management-address-unusable" | "node-expelled";
+export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-missing" | "backup-unverified" | "backup-prune-failed" | "vm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "node-stuck" | "node-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "management-address-unusable" | "node-expelled";
 
 /** The move of a segment's copy to an emptier disk. */
 export type CopyMove = { from: DiskFill; max_bytes: number; running: boolean; segment: number; to: DiskFill; volume: string; };
@@ -316,7 +325,7 @@ export type NetworkState = "ok" | "checking" | "untested" | "missing" | "faulty"
 export type NewApiToken = { created_ms: number; expires_ms?: number | null; last_used_ms?: number | null; name: string; role: Role; token: string; };
 
 /** A new backup target. */
-export type NewBackupTarget = { backups: number; created: boolean; damage?: string | null; location: string; name: string; password?: string | null; pruned?: BackupAttempt | null; repository: string; verified?: BackupAttempt | null; };
+export type NewBackupTarget = { append_only: boolean; backups: number; bytes_per_second?: number | null; created: boolean; damage?: string | null; failed_nodes: Record<string, string>; location: string; name: string; password?: string | null; pruned?: BackupAttempt | null; repository: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
 
 /** A member of the cluster. */
 export type Node = { address: string; copies: number; disks: number; failure_domain?: string | null; fault?: string | null; guard?: Guard | null; id: number; incarnation: number; leader: boolean; maintenance: boolean; name: string; owned_segments: number; quarantine_reason?: string | null; state: NodeState; voter: boolean; };
@@ -327,6 +336,9 @@ export type NodeDetail = { address: string; api?: string | null; attached: (Disk
 /** A page of a list. */
 export type NodeList = { items: (Node)[]; next?: string | null; revision: number; total: number; };
 
+/** The facts that show whether a node ran in a fork of its cluster. */
+export type NodePast = { boot_nonce: number; incarnation: number; incarnations: Record<string, unknown>; };
+
 /** State of a node. */
 export type NodeState = "up" | "down" | "stopping" | "stopped" | "expelled";
 
@@ -334,7 +346,7 @@ export type NodeState = "up" | "down" | "stopping" | "stopped" | "expelled";
 export type NodeTrust = { id: number; key?: string | null; name: string; state: TrustState; };
 
 /** The type of an object in the cluster. */
-export type ObjectType = "cluster" | "node" | "disk" | "pool" | "volume" | "vm" | "image" | "network" | "task" | "path" | "alarm" | "finding" | "link" | "snapshot" | "interface" | "api-token" | "alarm-target" | "mute" | "backup" | "backup-target" | "bin-entry";
+export type ObjectType = "cluster" | "node" | "disk" | "pool" | "volume" | "vm" | "image" | "network" | "task" | "path" | "alarm" | "finding" | "link" | "snapshot" | "interface" | "api-token" | "alarm-target" | "mute" | "backup" | "backup-target" | "bin-entry" | "backup-policy";
 
 /** A moment that a diagnosis is not about. */
 export type OtherMoment = { lines: (QuotedLine)[]; };
@@ -354,6 +366,9 @@ export type Problem = { advice: string; code: Code; severity: Severity; since_ms
 /** The progress of a task. */
 export type Progress = { done_bytes: number; total_bytes: number; };
 
+/** A request to free the unused data of a backup target. */
+export type PruneBackupTarget = { now?: boolean; };
+
 /** A line of a log, unchanged. */
 export type QuotedLine = { also_on: (string)[]; count: number; evidence: LinePlace; host: string; message: string; micros?: number | null; rank: number; reason?: TableEntry | null; severity: string; speaker: string; title?: string | null; };
 
@@ -364,7 +379,7 @@ export type Rebalancing = { disks: (DiskFill)[]; excess: number; moves: (CopyMov
 export type Recommendation = { text: string; urgency: string; };
 
 /** A node that has missed a trust reset. */
-export type Rejoin = { cluster: string; node: number; };
+export type Rejoin = { cluster: string; node: number; past?: NodePast | null; };
 
 /** A request to rename a node. */
 export type RenameNode = { name: string; };
@@ -375,8 +390,8 @@ export type ResetTrust = { since_ms?: number | null; };
 /** A request to resize a volume. */
 export type ResizeVolume = { size: number; };
 
-/** A request to restore a backup as a new object. */
-export type RestoreBackup = { copies?: number | null; name: string; network?: string | null; pool?: string | null; };
+/** A request to restore a backup. */
+export type RestoreBackup = { accept_loss?: boolean; copies?: number | null; disk?: string | null; in_place?: boolean; name: string; network?: string | null; new_identity?: boolean; pool?: string | null; };
 
 /** A request to take an entry out of the bin. */
 export type RestoreFromBin = { name?: string | null; };
@@ -399,8 +414,8 @@ export type RotateTokens = { all?: boolean; };
 /** The named tokens after the admin token was replaced. */
 export type Rotation = { remaining: (ApiToken)[]; revoked: (string)[]; };
 
-/** A schedule of snapshots or backups. A result is kept if any rule keeps it. Days and weeks are in UTC. */
-export type Schedule = { every_seconds: number; keep?: number; keep_daily?: number; keep_weekly?: number; offset_seconds?: number; };
+/** A schedule of snapshots or backups. A result is kept if any rule keeps it. */
+export type Schedule = { every_seconds: number; keep?: number; keep_daily?: number; keep_monthly?: number; keep_weekly?: number; keep_yearly?: number; offset_seconds?: number; zone?: string | null; };
 
 /** A segment: a 1 GiB part of a volume, replicated as a unit. */
 export type Segment = { active_epoch: number; copies: (SegmentCopy)[]; granted_epoch: number; index: number; owner: number; };
@@ -418,7 +433,7 @@ export type Session = { initiator: string; node: number; protocol: string; volum
 export type SetCertificate = { chain: string; key: string; name: string; };
 
 /** A request to require CHAP for iSCSI logins. The API never returns the secret. */
-export type SetChap = { secret: string; user: string; };
+export type SetChap = { disconnect?: boolean; secret: string; user: string; };
 
 /** A request to start or cancel the evacuation of a disk. */
 export type SetEvacuation = { on: boolean; };
@@ -484,7 +499,7 @@ export type Token = { command: string; expires_ms: number; token: string; };
 export type TrustPhase = "creating-keys" | "learning-keys" | "switching-keys" | "replacing-authority";
 
 /** The state of a reset, and the work that it leaves to the operator. */
-export type TrustReport = { review: (ReviewItem)[]; secrets: (ExposedSecret)[]; status: TrustStatus; };
+export type TrustReport = { review: (ReviewItem)[]; secrets: (ExposedSecret)[]; status: TrustStatus; waiting_volumes: (string)[]; };
 
 /** A node's standing with the other nodes. */
 export type TrustState = "trusted" | "awaited" | "locked-out" | "expelled";

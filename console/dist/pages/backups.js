@@ -1,21 +1,26 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
 // The backups page: the stored backups, the state of the schedules, and the targets.
+import { useEffect, useState } from "preact/hooks";
 import { ActionButtons, Creations, copies, poolField, withNumbers } from "../actions.js";
-import { useFetched, useList } from "../answer.js";
+import { useList } from "../answer.js";
 import { allPages, callApi, pathSegment } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { bytes, time } from "../format.js";
 import { Icon } from "../icons.js";
-import { Attempt, Paused, Tabs, Text } from "../parts.js";
-import { param } from "../place.js";
-import { noun, pathOf, targetPath, unscheduleBackups } from "../protection.js";
+import { Attempt, Paused, State, Tabs, Text } from "../parts.js";
+import { go, param } from "../place.js";
+import { coverage, planText, policyActions, verifiedText } from "../policies.js";
+import { changeTarget, noun, pathOf, targetPath, unscheduleBackups } from "../protection.js";
 import { scheduleText } from "../schedule.js";
 import { all, lastTaskEnd } from "../store.js";
 import { Table } from "../table.js";
+import { BackupFiles, filesLink } from "./backup-files.js";
 export function Backups() {
-    const tabs = ["backups", "status", "targets"];
+    const tabs = ["backups", "status", "policies", "targets"];
     const tab = tabs.includes(param("tab")) ? param("tab") : "backups";
-    return (_jsxs(_Fragment, { children: [_jsx(Tabs, { page: "/backups", label: "Backups", tabs: tabs, current: tab }), tab === "backups" ? _jsx(Stored, {}) : tab === "status" ? _jsx(Statuses, {}) : _jsx(Targets, {})] }));
+    if (param("files"))
+        return _jsx(BackupFiles, {});
+    return (_jsxs(_Fragment, { children: [_jsx(Tabs, { page: "/backups", label: "Backups", tabs: tabs, current: tab }), tab === "backups" ? _jsx(Stored, {}) : tab === "status" ? _jsx(Statuses, {}) : tab === "policies" ? _jsx(Policies, {}) : _jsx(Targets, {})] }));
 }
 const shortId = (backup) => backup.id.slice(0, 8);
 const backupPath = (backup) => `${targetPath(backup.target)}/backups/${pathSegment(backup.id)}`;
@@ -23,15 +28,18 @@ const describe = (backup) => `Backup ${shortId(backup)} of ${noun(backup.type)} 
 const networkField = () => ({
     name: "network", label: "Network", kind: "choice", options: [["", "as in the backup"], "user", ...all("network").map((network) => network.name)],
 });
+const diskField = { name: "disk", label: "Only this disk", hint: "The name that its volume had.", isRare: true };
+const identityField = { name: "new_identity", label: "New MAC addresses and UUID", kind: "check" };
+const lossField = { name: "accept_loss", label: "Write zeros for data that cannot be read", kind: "check", isRare: true };
 const backupActions = [
     {
         label: "Restore…", role: "admin",
         run: (backup) => openDialog({
             title: `Restore ${backup.name}`,
-            about: `${describe(backup)} becomes a new ${noun(backup.type)}.${backup.type === "vm" ? " It is stopped, and has new MAC addresses and a new UUID." : ""}`,
+            about: `${describe(backup)} becomes a new ${noun(backup.type)}.${backup.type === "vm" ? " It is stopped, and keeps its MAC addresses and UUID unless the original still exists." : ""}`,
             fields: [
                 { name: "name", label: "New name", value: `${backup.name}-restored`, required: true },
-                copies(), ...poolField("as in the backup"), ...(backup.type === "vm" ? [networkField()] : []),
+                copies(), ...poolField("as in the backup"), ...(backup.type === "vm" ? [networkField(), diskField, identityField] : []), lossField,
             ],
             verb: "Restore",
             act: async (values) => {
@@ -41,6 +49,19 @@ const backupActions = [
         }),
     },
     { label: "Verify", role: "operator", order: (backup) => ["POST", `${targetPath(backup.target)}/verify`, `Reading backup ${shortId(backup)} back`, { backup: backup.id }] },
+    { label: "Browse files", role: "admin", run: (backup) => go(filesLink(backup.target, backup.id)) },
+    {
+        label: "Restore in place…", role: "admin", isDangerous: true,
+        run: (backup) => openDialog({
+            title: `Overwrite ${backup.name}?`, about: `${describe(backup)} replaces the current content, which a snapshot keeps. The disks must not be in use.`,
+            fields: [...(backup.type === "vm" ? [diskField] : []), lossField],
+            verb: "Overwrite", isDangerous: true,
+            act: async (values) => {
+                await callApi("POST", `${backupPath(backup)}/restore`, { ...values, name: values.disk ?? backup.name, in_place: true });
+                return `Restoring ${backup.name}`;
+            },
+        }),
+    },
     {
         label: "Delete…", role: "admin", isDangerous: true,
         run: (backup) => openDialog({
@@ -53,21 +74,37 @@ const backupActions = [
         }),
     },
 ];
-/** Lists the backups in all targets. A target that fails does not hide the backups in the others. */
-async function storedBackups() {
-    const targets = await allPages("/backup-targets");
-    const failures = [];
-    const read = ({ name }) => allPages(`${targetPath(name)}/backups`).catch(({ message }) => (failures.push(`Target ${name} cannot be read: ${message}`), []));
-    return { backups: (await Promise.all(targets.map(read))).flat(), failures, hasTargets: targets.length > 0 };
+/** Lists the backups of each target as soon as it answers, so that a failed or hung one hides only its own. */
+function useStoredBackups() {
+    const { is: targets, wrong } = useList("/backup-targets", lastTaskEnd.value);
+    const [answers, setAnswers] = useState(new Map());
+    // A target gets one request at a time. The value is true if another one must follow.
+    const [asked] = useState(new Map());
+    async function read(name) {
+        if (asked.has(name))
+            return void asked.set(name, true);
+        do {
+            asked.set(name, false);
+            const answer = await allPages(`${targetPath(name)}/backups`).catch(({ message }) => `Target ${name} cannot be read: ${message}`);
+            setAnswers((old) => new Map(old).set(name, answer));
+        } while (asked.get(name));
+        asked.delete(name);
+    }
+    useEffect(() => targets?.forEach(({ name }) => void read(name)), [targets]);
+    const names = targets?.map(({ name }) => name) ?? [];
+    const got = names.map((name) => answers.get(name) ?? []);
+    const backups = got.flatMap((answer) => (typeof answer === "string" ? [] : answer));
+    const failures = got.flatMap((answer) => (typeof answer === "string" ? [answer] : []));
+    return { is: targets && { backups, failures, hasTargets: names.length > 0 }, wrong, awaited: names.filter((name) => !answers.has(name)) };
 }
 function Stored() {
-    const { is, wrong } = useFetched("backups", storedBackups, lastTaskEnd.value);
-    const empty = !is ? _jsx(Text, { of: wrong?.message ?? "Loading…" })
+    const { is, wrong, awaited } = useStoredBackups();
+    const empty = !is || awaited.length ? _jsx(Text, { of: wrong?.message ?? "Loading…" })
         : is.failures.length ? "No backups could be listed."
             : is.hasTargets ? "No backups yet. Start one on the page of a VM or a volume."
                 : _jsxs(_Fragment, { children: ["No backups yet. To store one, first ", _jsx("a", { href: "/backups?tab=targets", children: "add a target" }), "."] });
-    return (_jsxs(_Fragment, { children: [is?.failures.map((failure) => _jsxs("p", { class: "wrong", role: "alert", children: [_jsx(Icon, { of: "critical" }), _jsx("span", { children: _jsx(Text, { of: failure }) })] }, failure)), _jsx(Table, { title: "Backups", rows: is?.backups ?? [], id: (backup) => `${backup.target} ${backup.id}`, sort: "-created", empty: empty, act: (backup) => _jsx(ActionButtons, { of: backupActions, it: backup, name: `backup ${shortId(backup)} of ${backup.name}` }), columns: [
-                    { title: "Name", by: (backup) => backup.name },
+    return (_jsxs(_Fragment, { children: [is?.failures.map((failure) => _jsxs("p", { class: "wrong", role: "alert", children: [_jsx(Icon, { of: "critical" }), _jsx("span", { children: _jsx(Text, { of: failure }) })] }, failure)), awaited.length > 0 && _jsxs("p", { class: "dim", children: ["Waiting for ", awaited.join(", "), "\u2026"] }), _jsx(Table, { title: "Backups", rows: is?.backups ?? [], id: (backup) => `${backup.target} ${backup.id}`, sort: "-created", empty: empty, act: (backup) => _jsx(ActionButtons, { of: backupActions, it: backup, name: `backup ${shortId(backup)} of ${backup.name}` }), columns: [
+                    { title: "Name", by: (backup) => backup.name, show: ({ name, warning }) => _jsxs(_Fragment, { children: [name, warning && _jsx("div", { children: _jsx(State, { of: "critical", children: warning }) })] }) },
                     { title: "Type", by: (backup) => noun(backup.type), wide: true },
                     { title: "Created", by: (backup) => backup.sequence, show: (backup) => time(backup.created_ms), right: true },
                     { title: "Size", by: (backup) => backup.size, show: (backup) => bytes(backup.size), right: true, wide: true },
@@ -76,20 +113,45 @@ function Stored() {
                     { title: "ID", by: shortId, show: (backup) => _jsx("code", { children: shortId(backup) }), wide: true },
                 ] })] }));
 }
+function Policies() {
+    const policies = useList("/backup-policies");
+    return (_jsx(Table, { title: "Backup policies", rows: policies.is ?? [], id: (policy) => policy.name, sort: "policy", tools: _jsx(Creations, { of: "backup-policy" }), texts: true, empty: policies.is ? "No policies yet. A policy backs up many VMs and volumes regularly." : _jsx(Text, { of: policies.wrong?.message ?? "Loading…" }), act: (policy) => _jsx(ActionButtons, { of: policyActions, it: policy, name: policy.name }), columns: [
+            { title: "Policy", by: (policy) => policy.name },
+            { title: "Covers", by: coverage },
+            { title: "Target", by: (policy) => policy.target, wide: true },
+            { title: "Schedule", by: (policy) => scheduleText(policy.schedule), wide: true },
+        ] }));
+}
 function Statuses() {
     const statuses = useList("/backups", lastTaskEnd.value);
-    return (_jsx(Table, { title: "Backup status", rows: statuses.is ?? [], id: (status) => `${status.type} ${status.name}`, sort: "name", texts: true, empty: statuses.is ? "Nothing is backed up. Schedule backups on the page of a VM or a volume." : _jsx(Text, { of: statuses.wrong?.message ?? "Loading…" }), act: (status) => status.schedule && _jsx(ActionButtons, { of: [unscheduleBackups], it: status, name: status.name }), columns: [
+    return (_jsx(Table, { title: "Backup status", rows: statuses.is ?? [], id: (status) => `${status.type} ${status.name} ${status.target}`, sort: "name", texts: true, empty: statuses.is ? "Nothing is backed up. Add a policy, or schedule backups on the page of a VM or a volume." : _jsx(Text, { of: statuses.wrong?.message ?? "Loading…" }), act: (status) => status.schedule && _jsx(ActionButtons, { of: [unscheduleBackups], it: status, name: status.name }), columns: [
             { title: "Name", by: (status) => status.name, show: (status) => _jsx("a", { href: pathOf(status), children: status.name }) },
             { title: "Type", by: (status) => noun(status.type), pick: true, wide: true },
-            { title: "Schedule", by: ({ schedule }) => (schedule ? `to ${schedule.target} ${scheduleText(schedule.schedule)}` : "none") },
+            { title: "Target", by: (status) => status.target ?? "none", pick: true, wide: true },
+            { title: "Verified backup", by: (status) => status.verified_age_seconds ?? Number.MAX_SAFE_INTEGER, show: verifiedText },
+            { title: "Policy", by: planText, wide: true },
+            { title: "Target checked", by: (status) => status.target_check?.ended_ms ?? 0, show: (status) => _jsx(Attempt, { of: status.target_check }), wide: true },
             { title: "Last backup", by: (status) => status.last_ms ?? 0, show: ({ last_ms }) => (last_ms ? time(last_ms) : "none"), right: true, wide: true },
             { title: "Next backup", by: (status) => status.next_ms ?? 0, show: ({ next_ms }) => next_ms && time(next_ms), right: true, wide: true },
             { title: "Last attempt", by: ({ attempt }) => attempt?.error ?? "", show: ({ attempt, damage }) => _jsxs(_Fragment, { children: [_jsx(Attempt, { of: attempt }), _jsx(Paused, { by: damage })] }) },
         ] }));
 }
 const targetActions = [
-    { label: "Verify", role: "operator", order: ({ name }) => ["POST", `${targetPath(name)}/verify`, `Reading a backup in ${name} back`, {}] },
+    { label: "Verify", role: "operator", order: ({ name }) => ["POST", `${targetPath(name)}/verify`, `Checking the backups in ${name}`, {}] },
     { label: "Verify all data", role: "operator", order: ({ name }) => ["POST", `${targetPath(name)}/check`, `Reading all data in ${name}`] },
+    changeTarget,
+    {
+        label: "Prune…", role: "admin", fits: ({ append_only, damage }) => !append_only && !damage,
+        run: ({ name }) => openDialog({
+            title: `Prune ${name}`, about: "Pruning applies the retention, and frees the space of deleted backups within two days.",
+            fields: [{ name: "now", label: "Free the space at once", kind: "check", hint: "interrupted backups lose their progress" }],
+            verb: "Prune",
+            act: async (values) => {
+                await callApi("POST", `${targetPath(name)}/prune`, values);
+                return `Pruning ${name}`;
+            },
+        }),
+    },
     {
         label: "Give up vanished backups…", role: "admin", isDangerous: true, fits: ({ damage }) => Boolean(damage),
         run: ({ name }) => openDialog({
@@ -116,7 +178,8 @@ function Targets() {
     return (_jsx(Table, { title: "Backup targets", rows: targets.is ?? [], id: (target) => target.name, sort: "target", tools: _jsx(Creations, { of: "backup-target" }), texts: true, empty: targets.is ? "No targets yet. A target is a place outside the cluster that stores backups." : _jsx(Text, { of: targets.wrong?.message ?? "Loading…" }), act: (target) => _jsx(ActionButtons, { of: targetActions, it: target, name: target.name }), columns: [
             { title: "Target", by: (target) => target.name },
             { title: "Location", by: (target) => target.location },
+            { title: "Used", by: (target) => target.used_bytes ?? 0, show: ({ used_bytes }) => used_bytes != null && bytes(used_bytes), right: true },
             { title: "Last verification", by: (target) => target.verified?.ended_ms ?? 0, show: (target) => _jsxs(_Fragment, { children: [_jsx(Attempt, { of: target.verified }), _jsx(Paused, { by: target.damage })] }) },
-            { title: "Last pruning", by: (target) => target.pruned?.ended_ms ?? 0, show: (target) => _jsx(Attempt, { of: target.pruned }), wide: true },
+            { title: "Last pruning", by: (target) => target.pruned?.ended_ms ?? 0, show: (target) => (target.append_only ? "append-only" : _jsx(Attempt, { of: target.pruned })), wide: true },
         ] }));
 }

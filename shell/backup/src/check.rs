@@ -18,7 +18,7 @@ use crate::{Repository, layout};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reading {
     Nothing,
-    /// One of `count` slices. A pack's ID decides its slice, so `count` consecutive numbers cover all packs.
+    /// A slice out of `count`. A pack's ID decides its slice, so `count` consecutive numbers cover all packs.
     Slice {
         number: u64,
         count: u64,

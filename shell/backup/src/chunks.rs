@@ -106,7 +106,7 @@ impl Index {
     }
 }
 
-/// One read from a pack, with the chunks in it and their positions in the caller's list.
+/// A read from a pack, with the chunks in it and their positions in the caller's list.
 struct Request {
     pack: Id,
     start: u32,

@@ -90,8 +90,10 @@ fn a_full_data_folder_ends_no_daemon_and_no_session_and_is_written_again_when_th
         until("what control decides finds no room", LIMIT, || {
             // The database has free pages of its own. Use them up with large log entries: a command is logged
             // before it is checked.
-            let request = json!({ "name": "v".repeat(100_000), "size": 1 << 20 });
-            assert!(cluster.post(asked, "/v1/volumes", &request).is_none(), "the name is too long");
+            let request = json!({ "name": "v".repeat(holdfast_cluster::MAX_TEXT_BYTES), "size": 1 << 20 });
+            for _ in 0..25 {
+                assert!(cluster.post(asked, "/v1/volumes", &request).is_none(), "the name is too long");
+            }
             reports_problem(&cluster, asked)
         });
         until("it says so itself", LIMIT, || reports_problem(&cluster, victim));

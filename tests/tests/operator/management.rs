@@ -226,6 +226,7 @@ fn bad_files_are_refused_and_the_key_is_never_shown() {
          openssl x509 -in good.crt -outform der >good.der
          tr -d '\\n' <good.key >one-line.key
          ln -s /dev/zero endless
+         seq 20000 | cat good.pem - >long.pem
          cat good.pem weak.crt >extra.pem
          cat middle.crt good.key good.crt middle.crt | sed 's/$/\\r/' >mixed.pem",
     );
@@ -241,8 +242,9 @@ fn bad_files_are_refused_and_the_key_is_never_shown() {
         ([NAME, "good.pem", "pkcs8.key"], "is encrypted"),
         ([NAME, "good.pem", "legacy.key"], "is encrypted"),
         ([NAME, "good.pem", "one-line.key"], "not a private key"),
-        ([NAME, "good.pem", "endless"], "not a private key"),
-        ([NAME, "endless", "endless"], "longer than"),
+        ([NAME, "good.pem", "endless"], "the field key is"),
+        ([NAME, "endless", "endless"], "the field chain is"),
+        ([NAME, "long.pem", "good.key"], "longer than"),
         ([NAME, "good.key", "good.pem"], "not a list of certificates"),
         ([NAME, "good.der", "good.key"], "not a list of certificates"),
         ([NAME, "extra.pem", "good.key"], "certificate 3 of the chain is not an issuer"),

@@ -7,6 +7,7 @@ use crate::volume::confirm;
 use clap::Args;
 use holdfast_api::nodes::{DeclareLost, EXPEL_NODE, Expulsion};
 
+/// The arguments of `holdfast node expel`.
 #[derive(Args)]
 pub struct Expel {
     /// Node ID or name

@@ -36,7 +36,7 @@ const STDERR_AS_THIRD: &str = r#"exec "$@" 3<&2 2>&1"#;
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The exit code of a shell that has not found a program.
 const NOT_FOUND: i32 = 127;
-/// What the parser and the programs that start it may read.
+/// The paths that the parser and the programs that start it may read.
 const SYSTEM_FILES: [&str; 9] = [
     "/usr/bin",
     "/usr/lib",

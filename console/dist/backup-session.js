@@ -1,0 +1,76 @@
+// The connection to the files in a backup. shell/api/src/backup_files.rs defines the protocol.
+const NEWLINE = 10;
+/** An open backup. The node keeps it open until the socket closes. */
+export class Session {
+    socket;
+    queue;
+    received = [];
+    wake = () => { };
+    ending = "The backup could not be opened. The node may have too many open ones; `holdfast backup files` shows the reason.";
+    constructor(path) {
+        this.socket = new WebSocket(`${location.origin.replace("http", "ws")}/v1${path}/files`);
+        this.socket.binaryType = "arraybuffer";
+        this.socket.onmessage = ({ data }) => (this.received.push(new Uint8Array(data)), this.wake());
+        this.socket.onopen = () => ((this.ending = "The backup was closed. Reload the page to open it again."), this.wake());
+        this.socket.onclose = () => this.wake();
+        this.queue = this.news();
+    }
+    close() {
+        this.socket.close();
+    }
+    /** Sends a request after all earlier ones have ended. */
+    ask(request) {
+        const replies = this.queue.then(() => this.exchange(request));
+        this.queue = replies;
+        return replies;
+    }
+    news() {
+        return new Promise((resolve) => (this.wake = resolve));
+    }
+    async exchange(request) {
+        const all = { filesystems: [], entries: [], unreadable: [], data: [] };
+        if (this.socket.readyState === WebSocket.OPEN)
+            this.socket.send(`${JSON.stringify(request)}\n`);
+        try {
+            for (;;) {
+                const it = JSON.parse(await this.line());
+                if (it.reply === "done" || it.reply === "failed")
+                    return { ...all, failure: it.message };
+                if (it.reply === "filesystem")
+                    all.filesystems.push(it);
+                if (it.reply === "entry")
+                    all.entries.push(it);
+                if (it.reply === "unreadable")
+                    all.unreadable.push(it);
+                for (let left = it.bytes ?? 0; left > 0;) {
+                    const piece = await this.take(() => left);
+                    all.data.push(piece);
+                    left -= piece.length;
+                }
+            }
+        }
+        catch {
+            return { ...all, failure: this.ending };
+        }
+    }
+    async line() {
+        const decoder = new TextDecoder();
+        let text = "";
+        while (!text.endsWith("\n"))
+            text += decoder.decode(await this.take((next) => next.indexOf(NEWLINE) + 1 || next.length), { stream: true });
+        return text;
+    }
+    /** Removes bytes from the next message, up to the count that `most` chooses. */
+    async take(most) {
+        while (!this.received.length) {
+            if (this.socket.readyState === WebSocket.CLOSED)
+                throw new Error(this.ending);
+            await this.news();
+        }
+        const next = this.received.shift();
+        const count = most(next);
+        if (count < next.length)
+            this.received.unshift(next.subarray(count));
+        return next.subarray(0, count);
+    }
+}
