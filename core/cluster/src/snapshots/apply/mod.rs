@@ -120,7 +120,8 @@ fn check_can_snapshot(map: &ClusterMap, volume: &Volume, new: &NewSnapshot) -> R
     {
         return Err(CommandError::ImageUnfinished { name: image.name.clone() });
     }
-    if let Some(task) = map.restoring(volume.id) {
+    // A restore in place counts as a rollback, and takes a snapshot first.
+    if let Some(task) = map.restoring(volume.id).filter(|_| !map.rollbacks.contains_key(&volume.id)) {
         return Err(CommandError::VolumeUsed { name, used_by: format!("being restored by task {}", task.0) });
     }
     if new.kind != SnapshotKind::Rollback {
