@@ -539,8 +539,14 @@ const allowed = (them, it) => them.filter((action) => may(action.role) && (actio
 export const offered = (type, it) => allowed((actions[type] ?? []), it);
 const Button = ({ label, isDangerous, run }) => (_jsx("button", { class: isDangerous ? "risky" : "", disabled: !!readOnlyReason.value, title: readOnlyReason.value && `Unavailable: ${readOnlyReason.value}`, onClick: run, children: label }));
 const MenuButton = ({ of, it, name }) => of.length > 0 && (_jsx("button", { class: "bare", "aria-label": `Actions for ${name}`, onClick: () => openMenu(of, it, name), children: _jsx(Icon, { of: "more" }) }));
-/** Buttons for the allowed ones of the given actions. With a `name`, a menu replaces them on narrow screens. */
-export const ActionButtons = ({ of, it, name }) => (_jsxs(_Fragment, { children: [_jsx("span", { class: name ? "buttons wide" : "buttons", children: allowed(of, it).map((action) => _jsx(Button, { ...action, run: () => startAction(action, it) }, action.label)) }), name && _jsx("span", { class: "narrow", children: _jsx(MenuButton, { of: allowed(of, it), it: it, name: name }) })] }));
+/** Number of buttons that fit into a table row. */
+const ROW_BUTTONS = 3;
+/** Buttons for the allowed ones of the given actions. With a `name`, a menu offers them all where they do not fit. */
+export function ActionButtons({ of, it, name }) {
+    const offers = allowed(of, it);
+    const isCrowded = name !== undefined && offers.length > ROW_BUTTONS;
+    return (_jsxs(_Fragment, { children: [_jsxs("span", { class: name ? "buttons wide" : "buttons", children: [(isCrowded ? offers.slice(0, 1) : offers).map((action) => _jsx(Button, { ...action, run: () => startAction(action, it) }, action.label)), isCrowded && _jsx(MenuButton, { of: offers, it: it, name: name })] }), name && _jsx("span", { class: "narrow", children: _jsx(MenuButton, { of: offers, it: it, name: name }) })] }));
+}
 export const Buttons = ({ of, it, part }) => (_jsx(ActionButtons, { of: offered(of, it).filter((action) => action.part === part), it: it }));
 /** Action menu for a table row, which has no space for buttons. */
 export const ActionMenu = ({ of, it, name }) => (_jsx(MenuButton, { of: offered(of, it), it: it, name: name }));

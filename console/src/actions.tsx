@@ -661,15 +661,23 @@ const MenuButton = <T,>({ of, it, name }: { of: Action<T>[]; it: T; name: string
     </button>
   );
 
-/** Buttons for the allowed ones of the given actions. With a `name`, a menu replaces them on narrow screens. */
-export const ActionButtons = <T,>({ of, it, name }: { of: Action<T>[]; it: T; name?: string }) => (
-  <>
-    <span class={name ? "buttons wide" : "buttons"}>
-      {allowed(of, it).map((action) => <Button key={action.label} {...action} run={() => startAction(action, it)} />)}
-    </span>
-    {name && <span class="narrow"><MenuButton of={allowed(of, it)} it={it} name={name} /></span>}
-  </>
-);
+/** Number of buttons that fit into a table row. */
+const ROW_BUTTONS = 3;
+
+/** Buttons for the allowed ones of the given actions. With a `name`, a menu offers them all where they do not fit. */
+export function ActionButtons<T>({ of, it, name }: { of: Action<T>[]; it: T; name?: string }) {
+  const offers = allowed(of, it);
+  const isCrowded = name !== undefined && offers.length > ROW_BUTTONS;
+  return (
+    <>
+      <span class={name ? "buttons wide" : "buttons"}>
+        {(isCrowded ? offers.slice(0, 1) : offers).map((action) => <Button key={action.label} {...action} run={() => startAction(action, it)} />)}
+        {isCrowded && <MenuButton of={offers} it={it} name={name} />}
+      </span>
+      {name && <span class="narrow"><MenuButton of={offers} it={it} name={name} /></span>}
+    </>
+  );
+}
 
 export const Buttons = <N extends ObjectType>({ of, it, part }: { of: N; it: Objects[N]; part?: string }) => (
   <ActionButtons of={offered(of, it).filter((action) => action.part === part)} it={it} />
