@@ -42,13 +42,12 @@ impl Hypervisor {
     /// Inspects this host. Blocks while it runs QEMU to get its version.
     pub fn detect() -> Self {
         let output = Command::new(PROGRAM).arg("--version").output();
-        let opens = |device| std::fs::OpenOptions::new().read(true).write(true).open(device).is_ok();
         let memory = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
         let processor = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         // Use systemd if the daemon is root and systemd is running. sd_booted(3) detects it by the same
         // directory.
         let systemd = rustix::process::geteuid().is_root() && Path::new("/run/systemd/system").is_dir();
-        let kvm = opens("/dev/kvm") && has_hardware_virtualisation(&processor);
+        let kvm = has_kvm();
         Self {
             qemu: output.ok().and_then(|o| version(&String::from_utf8_lossy(&o.stdout))),
             kvm,
@@ -74,6 +73,16 @@ impl Hypervisor {
             Some(_) => None,
         }
     }
+}
+
+/// Returns true if this process can run ordinary guests with KVM.
+pub fn has_kvm() -> bool {
+    opens("/dev/kvm")
+        && std::fs::read_to_string("/proc/cpuinfo").is_ok_and(|cpuinfo| has_hardware_virtualisation(&cpuinfo))
+}
+
+fn opens(device: &str) -> bool {
+    std::fs::OpenOptions::new().read(true).write(true).open(device).is_ok()
 }
 
 /// Parses the output of `--version`, such as `QEMU emulator version 7.2.22 (Debian …)`.

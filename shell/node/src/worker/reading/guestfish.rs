@@ -70,6 +70,10 @@ impl Guestfish {
 
         let mut command = confined([&socket, &folder])?;
         command.arg(PROGRAM).current_dir(&folder).process_group(cleaner.id() as i32).env_clear();
+        // libguestfs uses any `/dev/kvm`, even one on which its kernel never boots.
+        if !holdfast_qemu::has_kvm() {
+            command.env("LIBGUESTFS_BACKEND_SETTINGS", "force_tcg");
+        }
         command.envs(INHERITED.iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
         command.envs(["TMPDIR", "XDG_RUNTIME_DIR", "HOME"].map(|name| (name, &folder)));
         command.envs([("LIBGUESTFS_BACKEND", "direct"), ("LIBGUESTFS_CACHEDIR", "/var/tmp")]);
