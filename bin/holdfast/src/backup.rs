@@ -283,6 +283,8 @@ async fn check(client: &Client, target: TargetOption, accept_loss: bool, json: b
     );
     if done.unneeded_damaged_files > 0 {
         text += &format!(" Damaged files that no backup needs: {}.", done.unneeded_damaged_files);
+        text += " Plain restic may fail until they are gone; see \"Remove damaged files\" in the manual.";
+        text.extend(done.damaged_files.iter().map(|file| format!("\n  {file}")));
     }
     output::done(json, &done, &text)
 }

@@ -42,12 +42,15 @@ pub fn due_backup_job(map: &ClusterMap, node: NodeId, now: UnixSeconds) -> Optio
     for (name, target) in map.backup_targets.iter().filter(|_| up.first() == Some(&node)) {
         let job = |work| BackupJob { target: name.clone(), work };
         let first = after(target.created, HOUR_SECONDS, now);
-        if target.is_used {
+        if target.is_used || target.had_backups || target.damage.is_some() {
             // New damage is located soon. A check that leaves damage has failed.
             let pause = if target.damage.is_some() { RETRY_SECONDS } else { VERIFY_SECONDS };
-            let verify = next(target.verified.as_deref(), now, pause, 6 * HOUR_SECONDS).max(first);
+            let can_locate = target.damage.as_ref().is_some_and(|damage| !damage.is_located)
+                && target.integrity.bad_packs.len() < holdfast_cluster::MAX_FINDINGS;
+            let retry = if can_locate { RETRY_SECONDS } else { 6 * HOUR_SECONDS };
+            let verify = next(target.verified.as_deref(), now, pause, retry).max(first);
             all.push((verify, job(BackupWork::Verify { backup: None })));
-            if target.damage.is_none() && !target.is_append_only {
+            if target.is_used && target.damage.is_none() && !target.is_append_only {
                 let prune = next(target.pruned.as_deref(), now, PRUNE_SECONDS, 6 * HOUR_SECONDS).max(first);
                 all.push((prune, job(BackupWork::Prune)));
             }

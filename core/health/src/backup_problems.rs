@@ -53,11 +53,18 @@ fn check_targets(map: &ClusterMap) -> Option<Problem> {
     (!all.is_empty()).then_some(problem)
 }
 
-/// Returns one problem for all targets whose last pruning failed. Damage has its own alarm.
+/// Returns one problem for all targets whose last pruning failed, or must be done by hand. Damage has its own alarm.
 fn check_pruning(map: &ClusterMap) -> Option<Problem> {
     let pruned = map.backup_targets.iter().filter(|(_, its)| its.damage.is_none() && !its.is_append_only);
     let failed = pruned.filter_map(|(name, its)| Some((name, its.pruned.as_ref()?.error.as_ref()?)));
-    let all: Vec<String> =
+    let mut all: Vec<String> =
         failed.map(|(name, error)| format!("the pruning of backup target {name} failed: {error}")).collect();
+    for (name, its) in map.backup_targets.iter().filter(|(_, its)| its.damage.is_none() && its.is_append_only)
+    {
+        let advice = "follow \"Remove damaged files\" in the manual";
+        all.extend(its.integrity.damaged_files.iter().map(|files| {
+            format!("plain restic may fail on backup target {name}, which keeps {files}; {advice}")
+        }));
+    }
     (!all.is_empty()).then(|| Problem::new(Code::BackupPruneFailed, Subject::cluster(), all.join("; ")))
 }

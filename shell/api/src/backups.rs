@@ -180,6 +180,8 @@ pub struct TargetReport {
     pub backups: u64,
     /// Number of damaged or missing files that no backup needs. The next pruning removes them.
     pub unneeded_damaged_files: u64,
+    /// The paths of the first of those files. The node's log has all.
+    pub damaged_files: Vec<String>,
 }
 
 /// A request to store a backup.

@@ -63,7 +63,7 @@ impl Repository {
         self.operation(|| {
             let (done, total) = (Cell::new(0), Cell::new(0));
             let tick = || progress(done.get(), total.get());
-            let mut survey = Survey::new(self, &tick)?;
+            let mut survey = Survey::new(self, &tick)?.for_reading();
             survey.review_bad_packs()?;
             let mut packs = survey.present_packs();
             packs.retain(|id, _| reading.includes(id) && !self.bad_packs.contains(id));
@@ -103,6 +103,10 @@ impl Repository {
         if let Some(id) = wrong.into_iter().chain(others.iter().map(|snapshot| *snapshot.id)).next() {
             return Err(Error::damaged(format!("backup {id} is not complete")));
         }
+        // The index may have been rebuilt from the packs' headers, which can be forged too.
+        if survey.test_claims()? {
+            return Err(Error::damaged("a pack lacks chunks that its header lists"));
+        }
         checkpoints.iter().try_for_each(|old| self.storage.files.remove(FileType::Snapshot, &old.id))?;
         survey.discard_damaged_files()
     }
@@ -123,6 +127,7 @@ fn is_checkpoint(snapshot: &SnapshotFile) -> bool {
 }
 
 fn incomplete(survey: &mut Survey<'_>, snapshots: Vec<SnapshotFile>) -> Result<Vec<SnapshotFile>> {
+    survey.test_claims()?;
     let (states, _) = survey.examine(&snapshots.iter().map(|snapshot| snapshot.tree).collect::<Vec<_>>())?;
     Ok(snapshots
         .into_iter()

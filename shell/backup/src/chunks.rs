@@ -9,6 +9,7 @@ use std::sync::{PoisonError, RwLock};
 use aes256ctr_poly1305aes::Aes256CtrPoly1305Aes;
 use aes256ctr_poly1305aes::aead::Aead;
 use bytes::{Buf, Bytes};
+use rustic_core::repofile::IndexBlob;
 use rustic_core::{FileType, Id};
 use serde::Deserialize;
 
@@ -142,13 +143,35 @@ pub(crate) struct Chunks<'a> {
 }
 
 impl<'a> Chunks<'a> {
-    /// Loads the index files that can be read. `progress` receives the finished and the total bytes.
-    pub(crate) fn load(repository: &'a Repository, progress: &dyn Fn(u64, u64)) -> Result<Self> {
+    pub(crate) fn without_index(repository: &'a Repository) -> Result<Self> {
         let master = repository.opened()?.key();
         let secret = <[u8; 64]>::try_from([master.encrypt, master.mac.k, master.mac.r].concat())
             .map_err(|_| Error::damaged("its key has a wrong length"))?;
         let cipher = Aes256CtrPoly1305Aes::new(secret.as_slice().into());
-        let (chunks, mut index) = (Self { repository, cipher, index: RwLock::default() }, Index::default());
+        Ok(Self { repository, cipher, index: RwLock::default() })
+    }
+
+    /// Returns true if a pack of `size` bytes has all these chunks, intact and at their places. It takes one request.
+    pub(crate) fn are_in_pack(&self, pack: &Id, size: u32, blobs: &[IndexBlob]) -> Result<bool> {
+        let places = || blobs.iter().map(|blob| blob.location);
+        let Some(start) = places().map(|at| at.offset).min() else { return Ok(true) };
+        let end = places().map(|at| at.offset.saturating_add(at.length)).fold(start, u32::max);
+        if end > size || end == start {
+            return Ok(false);
+        }
+        let stored = self.fetch(pack, start, end - start)?;
+        Ok(blobs.iter().all(|IndexBlob { id, location: at, .. }| {
+            let plain_length = at.uncompressed_length.map_or(0, u32::from);
+            let place = Place { key: key(id), pack: 0, offset: at.offset, length: at.length, plain_length };
+            let rest = stored.get((at.offset - start) as usize..).filter(|_| plain_length <= PIECE_BYTES_MAX);
+            let data = rest.and_then(|rest| self.decode(id, place, rest));
+            data.is_some_and(|data| plain_length == 0 || data.len() == plain_length as usize)
+        }))
+    }
+
+    /// Loads the index files that can be read. `progress` receives the finished and the total bytes.
+    pub(crate) fn load(repository: &'a Repository, progress: &dyn Fn(u64, u64)) -> Result<Self> {
+        let (chunks, mut index) = (Self::without_index(repository)?, Index::default());
         let files = chunks.unless_away(repository.storage.files.list(FileType::Index))?.unwrap_or_default();
         let (total, mut done) = (files.iter().map(|(_, size)| u64::from(*size)).sum(), 0);
         let fetch = |(id, size)| Ok((chunks.index_file(&id)?, size));

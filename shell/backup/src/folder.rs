@@ -10,6 +10,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use bytes::Bytes;
 use rustic_core::{ALL_FILE_TYPES, FileType, Id};
@@ -68,7 +69,8 @@ impl Transport for Folder {
             Kind::CONFIG => fs::metadata(&path).map(|file| found.push((Id::default(), file.len() as u32))),
             _ => list_into(&path, kind == Kind::PACK, &mut found),
         };
-        let result = if kind.may_be_missing() { ignore_missing(result) } else { result };
+        let is_unmounted = kind == Kind::INDEX && !self.0.join(Kind::CONFIG.dirname()).exists();
+        let result = if kind.may_be_missing() && !is_unmounted { ignore_missing(result) } else { result };
         result.map(|()| found).map_err(|cause| failure("list", &path, &cause))
     }
 
@@ -96,8 +98,9 @@ impl Transport for Folder {
                 .inspect_err(|_| _ = fs::remove_file(&temporary))
         };
         let write = || {
-            if let Some(folder) =
-                path.parent().filter(|_| matches!(kind, Kind::PACK | Kind::Lock | Kind::Reserve))
+            if let Some(folder) = path
+                .parent()
+                .filter(|_| matches!(kind, Kind::PACK | Kind::INDEX | Kind::Lock | Kind::Reserve))
             {
                 // An empty mount point gets no folder.
                 fs::metadata(self.0.join(Kind::CONFIG.dirname()))?;
@@ -115,6 +118,27 @@ impl Transport for Folder {
         let path = self.path(kind, id);
         ignore_missing(self.in_parent(&path, |path| fs::remove_file(path)))
             .map_err(|cause| failure("remove", &path, &cause))
+    }
+
+    fn remove_unfinished(&self, age: Duration) {
+        let sweep = |folder: &Path| {
+            for entry in fs::read_dir(folder)?.flatten() {
+                let name = entry.file_name();
+                let stem = name.to_str().and_then(|name| name.split_once(".tmp-"));
+                if stem.is_some_and(|(id, _)| id.parse::<Id>().is_ok())
+                    && entry.metadata()?.modified()?.elapsed().unwrap_or_default() >= age
+                {
+                    fs::remove_file(entry.path())?;
+                }
+            }
+            Ok(())
+        };
+        let kinds = [Kind::INDEX, Kind::Content(FileType::Snapshot), Kind::Lock, Kind::Reserve];
+        let packs = (0..=u8::MAX).map(|start| format!("{}/{start:02x}", Kind::PACK.dirname()));
+        for folder in packs.chain(kinds.map(|kind| kind.dirname().to_owned())) {
+            // The folder may be missing, and the next pruning tries again.
+            _ = self.pinned(&self.0.join(folder), sweep);
+        }
     }
 }
 

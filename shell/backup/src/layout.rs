@@ -85,6 +85,7 @@ pub(crate) fn backup_of(snapshot: &SnapshotFile) -> Option<Backup> {
     let created = snapshot.time.timestamp().as_second().try_into().ok()?;
     Some(Backup {
         id: snapshot.id.to_hex().to_string(),
+        original: snapshot.original.map(|id| id.to_hex().to_string()),
         name: snapshot.paths.iter().next()?.strip_prefix('/')?.to_owned(),
         owner: value("owner")?.to_owned(),
         source: value("source")?.to_owned(),
@@ -93,4 +94,22 @@ pub(crate) fn backup_of(snapshot: &SnapshotFile) -> Option<Backup> {
         sequence: value("sequence").and_then(|text| text.parse().ok()).unwrap_or(created),
         size: value("size")?.parse().ok()?,
     })
+}
+
+/// Sorts backups by their sequence numbers. The date replaces a number that no cluster can have reached by counting.
+///
+/// A fixed limit would not do: after a forged number just below it, the real ones would exceed it.
+pub(crate) fn put_in_order(backups: &mut [Backup]) {
+    /// Largest step from one number to the next. It exceeds every date.
+    const STEP_MAX: u64 = 1 << 38;
+    backups.sort_by_key(|backup| backup.sequence);
+    let mut reached = 0;
+    for backup in backups.iter_mut() {
+        if backup.sequence - reached <= STEP_MAX {
+            reached = backup.sequence;
+        } else {
+            backup.sequence = backup.created;
+        }
+    }
+    backups.sort_by_key(|backup| backup.sequence);
 }

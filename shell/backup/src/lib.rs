@@ -13,6 +13,7 @@ mod chunks;
 mod error;
 mod folder;
 mod gate;
+mod keys;
 mod layout;
 mod lock;
 mod plan;
@@ -96,6 +97,8 @@ pub struct NewDisk {
 pub struct Backup {
     /// ID of the restic snapshot, as 64 hexadecimal digits.
     pub id: String,
+    /// The ID that the snapshot had before `restic tag` rewrote it.
+    pub original: Option<String>,
     pub name: String,
     pub owner: String,
     pub source: String,
@@ -103,6 +106,13 @@ pub struct Backup {
     pub sequence: u64,
     /// Sum of the disks' sizes in bytes.
     pub size: u64,
+}
+
+impl Backup {
+    /// Returns the IDs under which the backup may be recorded.
+    pub fn ids(&self) -> impl Iterator<Item = &String> {
+        self.original.iter().chain([&self.id])
+    }
 }
 
 /// The cost of one call of [`Repository::backup`].

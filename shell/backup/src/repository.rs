@@ -2,7 +2,7 @@
 //!
 //! Nothing is cached between calls, so each call sees the work of other hosts.
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -62,6 +62,7 @@ pub struct Repository {
     /// The master key. Deriving it from the password is slow on purpose, so that happens once.
     pub(crate) key: Credentials,
     bypassed_damage: OnceLock<Error>,
+    wrong_snapshot: OnceLock<Error>,
 }
 
 impl std::fmt::Debug for Repository {
@@ -109,18 +110,18 @@ impl Repository {
         }
         let storage = Arc::new(Storage::new(location.clone(), files));
         let password = Credentials::password(&target.password);
-        let opened = closed(&storage).and_then(|closed| {
-            if has_config {
-                return closed.open(&password);
-            }
+        let opened = if has_config {
+            crate::keys::unlock(location, &gate, &password)?
+        } else {
             let mut config = ConfigOptions::default();
             config.set_chunker = Some(Chunker::FixedSize);
             config.set_chunk_size =
                 target.options.chunk_bytes.unwrap_or(CHUNK_BYTES).to_string().parse().ok();
             config.set_datapack_size_limit = PACK_SIZE_MAX.parse().ok();
-            closed.init(&password, &KeyOptions::default(), &config)
-        });
-        let opened = opened.map_err(|error| storage.explain(&error))?;
+            let created =
+                closed(&storage).and_then(|closed| closed.init(&password, &KeyOptions::default(), &config));
+            created.map_err(|error| storage.explain(&error))?
+        };
         let id = opened.config().id.to_hex().to_string();
         if let Some(expected) = target.repository.as_ref().filter(|expected| **expected != id) {
             let message = format!(
@@ -138,12 +139,18 @@ impl Repository {
             key,
             bad_packs: Default::default(),
             bypassed_damage: OnceLock::new(),
+            wrong_snapshot: OnceLock::new(),
         })
     }
 
     /// Returns the first damage that an operation has met without failing. Even a new backup may share it.
     pub fn bypassed_damage(&self) -> Option<&Error> {
-        self.bypassed_damage.get()
+        self.bypassed_damage.get().or(self.wrong_snapshot.get())
+    }
+
+    /// Returns true if other backups may share the bypassed damage. A snapshot file concerns only its own backup.
+    pub fn is_damage_shared(&self) -> bool {
+        self.bypassed_damage.get().is_some()
     }
 
     /// Turns an error into `None`, and remembers it if it is damage.
@@ -161,7 +168,7 @@ impl Repository {
     pub fn list(&self) -> std::result::Result<Vec<Backup>, Error> {
         self.operation(|| {
             let mut backups: Vec<Backup> = self.snapshots()?.iter().filter_map(layout::backup_of).collect();
-            backups.sort_by_key(|backup| backup.sequence);
+            layout::put_in_order(&mut backups);
             Ok(backups)
         })
     }
@@ -186,13 +193,18 @@ impl Repository {
         if self.storage.take_failure().is_some() || loaded.len() < count {
             // Another host may have removed a snapshot meanwhile. Only the remaining ones must be readable.
             for (id, _) in self.storage.files.list(FileType::Snapshot)? {
-                if !loaded.contains_key(&id.into()) {
+                if let Entry::Vacant(entry) = loaded.entry(id.into()) {
                     let file = repository.get_file::<SnapshotFile>(&id.into());
-                    self.storage.take_failure().map_or(Ok(()), Err)?;
-                    let wrong = |_| {
-                        Error::damaged(format!("the file {} is wrong", file_name(FileType::Snapshot, &id)))
-                    };
-                    loaded.extend(self.bypass(file.map_err(wrong)).map(|file| (id.into(), file)));
+                    self.storage
+                        .take_failure()
+                        .filter(|error| error.kind != ErrorKind::Damaged)
+                        .map_or(Ok(()), Err)?;
+                    let name = file_name(FileType::Snapshot, &id);
+                    let wrong = || Error::damaged(format!("the file {name} is wrong or unreadable"));
+                    match file {
+                        Ok(file) => _ = entry.insert(file),
+                        Err(_) => _ = self.wrong_snapshot.get_or_init(wrong),
+                    }
                 }
             }
         }
@@ -229,13 +241,13 @@ impl Repository {
     }
 }
 
-fn closed(storage: &Arc<Storage>) -> RusticResult<rustic_core::Repository<()>> {
+pub(crate) fn closed(storage: &Arc<Storage>) -> RusticResult<rustic_core::Repository<()>> {
     let options = RepositoryOptions::default().no_cache(true);
     rustic_core::Repository::new(&options, &RepositoryBackends::new(storage.clone(), None))
 }
 
 /// Converts a panic into an error. Rustic panics on some wrong content, such as a folder without a tree.
-fn contain_panics<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
+pub(crate) fn contain_panics<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| {
         Err(Error::damaged("its content caused an internal error, or Holdfast has a bug"))
     })

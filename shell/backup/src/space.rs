@@ -81,6 +81,7 @@ impl Repository {
     fn prune_once(&self, access: Access, keep_checkpoints: Duration, options: &PruneOptions) -> Result<()> {
         self.gate.check_may_delete()?;
         let prune = || {
+            self.gate.transport().remove_unfinished(keep_checkpoints.min(self.settings.keep_unused));
             let now = Timestamp::now();
             self.remove_snapshots(|snapshot| {
                 let age = Duration::try_from(now.duration_since(snapshot.time.timestamp()));

@@ -25,12 +25,18 @@ pub(crate) trait Files: Send + Sync {
 pub(crate) struct Storage {
     pub(crate) location: String,
     pub(crate) files: Box<dyn Files>,
+    /// The only key file that rustic sees. It would give up at the first wrong one.
+    key: Option<(Id, u32)>,
     failure: Mutex<Option<Error>>,
 }
 
 impl Storage {
     pub(crate) fn new(location: String, files: Box<dyn Files>) -> Self {
-        Self { location, files, failure: Mutex::new(None) }
+        Self { location, files, key: None, failure: Mutex::new(None) }
+    }
+
+    pub(crate) fn with_key(self, key: (Id, u32)) -> Self {
+        Self { key: Some(key), ..self }
     }
 
     pub(crate) fn take_failure(&self) -> Option<Error> {
@@ -55,15 +61,19 @@ impl Storage {
     }
 
     /// Reads like [`Files::read`]. A pack that fails although the storage answers is damage: only the index leads
-    /// to packs, and pruning removes a pack from the index long before it deletes it.
+    /// to packs, and pruning removes a pack from the index long before it deletes it. The same holds for a
+    /// snapshot or a key that is still listed.
     pub(crate) fn read(&self, kind: FileType, id: &Id, range: Option<(u32, u32)>) -> Result<Bytes> {
         let read = || self.files.read(kind, id, range);
         let error = match read() {
-            Err(error) if kind == FileType::Pack => error,
+            Err(error) if matches!(kind, FileType::Pack | FileType::Snapshot | FileType::Key) => error,
             result => return result,
         };
         // An unmounted share has no keys, and an unreachable server gives no list.
-        let is_present = || self.files.list(FileType::Key).is_ok_and(|keys| !keys.is_empty());
+        let is_present = || match kind {
+            FileType::Pack => self.files.list(FileType::Key).is_ok_and(|keys| !keys.is_empty()),
+            _ => self.files.list(kind).is_ok_and(|all| all.iter().any(|(other, _)| other == id)),
+        };
         if !is_present() {
             return Err(error);
         }
@@ -88,7 +98,10 @@ impl ReadBackend for Storage {
     }
 
     fn list_with_size(&self, kind: FileType) -> RusticResult<Vec<(Id, u32)>> {
-        self.record(self.files.list(kind))
+        match self.key {
+            Some(key) if kind == FileType::Key => Ok(vec![key]),
+            _ => self.record(self.files.list(kind)),
+        }
     }
 
     fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {

@@ -1,5 +1,7 @@
 //! The interface of the places that store a repository's files.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use rustic_core::{FileType, Id};
 
@@ -16,6 +18,7 @@ pub(crate) enum Kind {
 
 impl Kind {
     pub(crate) const CONFIG: Self = Self::Content(FileType::Config);
+    pub(crate) const INDEX: Self = Self::Content(FileType::Index);
     pub(crate) const KEY: Self = Self::Content(FileType::Key);
     pub(crate) const PACK: Self = Self::Content(FileType::Pack);
 
@@ -36,9 +39,9 @@ impl Kind {
     }
 
     /// Returns true if a missing folder counts as empty. The configuration and the keys are listed to find out
-    /// whether a repository exists.
+    /// whether a repository exists. The index can be rebuilt.
     pub(crate) fn may_be_missing(self) -> bool {
-        matches!(self, Self::CONFIG | Self::KEY | Self::Lock | Self::Reserve)
+        matches!(self, Self::CONFIG | Self::KEY | Self::INDEX | Self::Lock | Self::Reserve)
     }
 }
 
@@ -49,4 +52,6 @@ pub(crate) trait Transport: Send + Sync {
     fn read(&self, kind: Kind, id: &Id, range: Option<(u32, u32)>) -> Result<Bytes>;
     fn write(&self, kind: Kind, id: &Id, content: &[Bytes]) -> Result<()>;
     fn remove(&self, kind: Kind, id: &Id) -> Result<()>;
+    /// Tries to delete the files of writes that were interrupted at least `_age` ago. A server lists none.
+    fn remove_unfinished(&self, _age: Duration) {}
 }

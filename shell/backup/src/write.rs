@@ -160,6 +160,7 @@ impl Repository {
         ];
         snapshot.tags = layout::tags(layout::COMPLETE, &values);
         snapshot.hostname = layout::COMPLETE.to_owned();
+        snapshot.original = None;
         let tree = snapshot.tree;
         self.explain(self.opened()?.save_snapshots(vec![snapshot]))?;
         // Rustic does not return the new ID. The tree is unique, because the manifest has the run's stamp.

@@ -146,6 +146,8 @@ pub struct Ended<T> {
     pub result: Result<T, Error>,
     /// Damage that the operation has met without failing.
     pub bypassed: Option<String>,
+    /// True if several backups may share that damage.
+    pub is_shared: bool,
     /// The packs that it has newly found to have wrong content.
     pub bad_packs: BTreeSet<String>,
 }

@@ -211,18 +211,27 @@ fn damage_pauses_retention_until_the_next_backup_has_healed_it() {
 
 #[test]
 fn a_vanished_backup_pauses_retention() {
-    let (cluster, folder, _) = start(Options::new(1));
+    let (cluster, folder, password) = start(Options::new(1));
     let (first, second) = (run_schedule(&cluster, VOLUME, 2), run_schedule(&cluster, VOLUME, 2));
     let is_second = |file: &PathBuf| file.to_string_lossy().contains(&format!("snapshots/{second}"));
     std::fs::remove_file(files(&folder).into_iter().find(is_second).expect("its file")).expect("a deletion");
     let third = run_schedule(&cluster, VOLUME, 1);
-    assert_eq!(ids(&cluster), [first, third]);
+    assert_eq!(ids(&cluster), [&*first, &third]);
     assert!(cluster.run(1, "backup status").contains(&format!("vanished: {second} of volume demo")));
     assert!(
         cluster.refused(1, &["backup", "verify", "--all"]).contains(&second),
         "the third one hides nothing"
     );
     assert!(cluster.run(1, "backup verify --all --accept-loss").contains("is intact"));
+
+    // An older backup is missed too. A backup that restic has given a tag, and thus a new ID, is not.
+    for line in [format!("tag --add keep {third}"), format!("forget {first}")] {
+        let line = format!("--no-cache -r {} -p {} {line}", folder.display(), password.display());
+        holdfast_tests::succeed("restic", &line.split(' ').collect::<Vec<_>>());
+    }
+    let refusal = cluster.refused(1, &["backup", "prune", "--now"]);
+    assert!(refusal.contains(&first) && !refusal.contains(&third), "{refusal}");
+    cluster.run(1, "backup verify --all --accept-loss");
 }
 
 #[test]

@@ -35,7 +35,8 @@ fn a_full_or_read_only_target_restores_and_pruning_frees_it() {
     let used = || cluster.json(1, &["backup", "target", "ls"])[0]["used_bytes"].as_u64().expect("a size");
     let before = used();
 
-    shell(&cluster, "! cat /dev/zero >share/other; mount -o remount,ro share");
+    shell(&cluster, "rm -r share/index; ! cat /dev/zero >share/other; mount -o remount,ro share");
+    cluster.run(1, "backup verify --all");
     cluster.run(1, "backup restore demo --as read-only");
     cluster.refused(1, &["backup", "prune"]);
     until("an alarm tells of it", LIMIT, || {

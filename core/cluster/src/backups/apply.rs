@@ -1,6 +1,7 @@
 //! Command handlers for backups.
 
 use super::integrity;
+use super::ledger::{self, BackupKey};
 use super::planning::{remove_policy, set_policy, set_schedule};
 use crate::apply::{Changed, Outcome, check_limit, check_name, check_text};
 use crate::{
@@ -49,10 +50,12 @@ pub(crate) fn apply(map: &mut ClusterMap, command: BackupCommand) -> Outcome {
             Ok((SingleResult::Task(task), Changed::Yes))
         }
         BackupCommand::Stored { subject, backup, plans } => stored(map, subject, backup, plans),
-        BackupCommand::Damaged { target, reason, differing, vanished, bad_packs, now } => {
-            let has_spread = integrity::add_bad_packs(map, &target, bad_packs);
+        BackupCommand::Damaged { target, reason, differing, vanished, bad_packs, has_spread, now } => {
+            let has_spread = integrity::add_bad_packs(map, &target, bad_packs) || has_spread;
             damaged(map, &target, &reason, differing, vanished, has_spread, now)
         }
+        BackupCommand::Listed { target, begun, new, gone } => ledger::listed(map, &target, begun, new, gone),
+        BackupCommand::Release { target, backups } => ledger::release(map, &target, &backups),
         BackupCommand::AcceptLoss { target } => accept_loss(map, &target),
         BackupCommand::Checked { target, result } => integrity::checked(map, &target, &result),
         BackupCommand::Forget { backup } => {
@@ -72,7 +75,7 @@ pub(super) fn check_target(map: &ClusterMap, name: &str) -> Result<(), CommandEr
 fn add_target(
     map: &mut ClusterMap,
     name: String,
-    target: Growing<BackupTarget>,
+    mut target: Growing<BackupTarget>,
     last_sequence: u64,
 ) -> Outcome {
     check_name("backup target", &name)?;
@@ -89,6 +92,7 @@ fn add_target(
     }
     check_limit("backup targets", map.backup_targets.len(), MAX_TARGETS)?;
     check_settings(&target)?;
+    target.make_mut().had_backups = last_sequence > 0;
     map.backup_targets.insert(name, target);
     map.last_backup_sequence = map.last_backup_sequence.max(last_sequence);
     Ok((SingleResult::Done, Changed::Yes))
@@ -103,11 +107,22 @@ fn check_settings(target: &BackupTarget) -> Result<(), CommandError> {
 
 fn set_target(map: &mut ClusterMap, name: String, new: &BackupTarget) -> Outcome {
     check_settings(new)?;
+    let checking = map.conflicting_task(&BackupJob { target: name.clone(), work: BackupWork::Check });
     let Some(target) = map.backup_targets.get_mut(&name).filter(|old| old.repository == new.repository)
     else {
         return Err(CommandError::NoSuchName { what: ObjectType::BackupTarget, name });
     };
     let (target, new) = (target.make_mut(), new.clone());
+    if target.location != new.location {
+        // The new place may have an incomplete copy, so no check of the old place counts.
+        checking.map_or(Ok(()), |task| Err(CommandError::BackupRuns(task)))?;
+        target.verified = None;
+        target.integrity.make_mut().withdraw_all();
+        target.damage.iter_mut().for_each(|damage| damage.make_mut().is_located = false);
+    }
+    if new.is_append_only {
+        target.ledger = Growing::default();
+    }
     (target.location, target.password, target.credentials) = (new.location, new.password, new.credentials);
     (target.is_append_only, target.bytes_per_second) = (new.is_append_only, new.bytes_per_second);
     Ok((SingleResult::Done, Changed::Yes))
@@ -244,7 +259,10 @@ fn stored(
         .into_iter()
         .filter(|plan| plan == crate::OWN_SCHEDULE || map.backup_policies.contains_key(plan));
     state.last_runs.extend(plans.map(|plan| (plan, backup.created)));
-    map.backup_targets.entry(backup.target.clone()).and_modify(|target| target.make_mut().is_used = true);
+    map.backup_targets.entry(backup.target.clone()).and_modify(|target| {
+        target.make_mut().is_used = true;
+        target.make_mut().enter(BackupKey::of(&backup.id));
+    });
     map.last_backup_sequence = map.last_backup_sequence.max(backup.sequence);
     state.last = Some(backup.clone());
     integrity::backup_stored(map, subject, &backup.target);
@@ -290,6 +308,13 @@ fn accept_loss(map: &mut ClusterMap, name: &str) -> Outcome {
     check_target(map, name)?;
     let damage = map.backup_targets.get_mut(name).and_then(|target| target.make_mut().damage.as_mut());
     let vanished = damage.map(|damage| take(&mut damage.make_mut().vanished)).unwrap_or_default();
+    if let Some(target) = map.backup_targets.get_mut(name) {
+        target
+            .make_mut()
+            .ledger
+            .make_mut()
+            .drop_all(vanished.keys().filter_map(|id| BackupKey::of(id)), map.version + 1);
+    }
     forget(map, |last| vanished.contains_key(&last.id))
 }
 

@@ -72,6 +72,8 @@ pub enum BackupCommand {
         vanished: BTreeMap<String, String>,
         /// The packs that were found to have wrong content.
         bad_packs: BTreeSet<String>,
+        /// True if the damage may affect backups that the last check has passed.
+        has_spread: bool,
         now: UnixSeconds,
     },
     /// Gives up the backups that have vanished from a target, so that a check can pass without them.
@@ -98,6 +100,20 @@ pub enum BackupCommand {
         used_bytes: u64,
     },
     Restoring(crate::RestoreCommand),
+    /// Updates a target's ledger from a listing.
+    Listed {
+        target: String,
+        /// The map version before the listing.
+        begun: u64,
+        new: alloc::vec::Vec<crate::BackupKey>,
+        /// The released backups that the listing lacks.
+        gone: alloc::vec::Vec<crate::BackupKey>,
+    },
+    /// Tells a target's ledger that backups are about to be deleted.
+    Release {
+        target: String,
+        backups: BTreeSet<crate::BackupKey>,
+    },
 }
 
 impl BackupCommand {
@@ -112,6 +128,8 @@ impl BackupCommand {
                 | Self::Checked { .. }
                 | Self::Forget { .. }
                 | Self::Measured { .. }
+                | Self::Listed { .. }
+                | Self::Release { .. }
         )
     }
 }

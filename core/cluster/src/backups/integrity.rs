@@ -25,6 +25,14 @@ pub struct Integrity {
     last_task_at_finding: u64,
     /// The newest backup of each subject that the last check has passed.
     passed: BTreeMap<Subject, PassedBackup>,
+    /// A sentence that names the damaged files of the last check, even if no backup needs them.
+    pub damaged_files: Option<String>,
+}
+
+impl Integrity {
+    pub(super) fn withdraw_all(&mut self) {
+        self.passed.clear();
+    }
 }
 
 /// A backup that has passed a check.
@@ -50,11 +58,16 @@ pub struct CheckResult {
     pub cleared_packs: BTreeSet<String>,
     pub bad_packs: BTreeSet<String>,
     pub passed: Vec<(Subject, PassedBackup)>,
+    /// See [`Integrity::damaged_files`].
+    pub damaged_files: Option<String>,
 }
 
 impl ClusterMap {
     /// Returns the time of the subject's newest backup that a check has passed, and that no known damage affects.
     pub fn last_verified_backup(&self, subject: Subject, target: &str) -> Option<Moment> {
+        if self.backup_damage(target).is_some_and(|damage| !damage.is_located) {
+            return None;
+        }
         Some(self.backup_targets.get(target)?.integrity.passed.get(&subject)?.created)
     }
 
@@ -120,6 +133,8 @@ pub(super) fn checked(map: &mut ClusterMap, name: &str, result: &Growing<CheckRe
     let has_overflowed = integrity.bad_packs.len() >= MAX_FINDINGS;
     integrity.bad_packs.retain(|pack| !result.cleared_packs.contains(pack));
     integrity.slices_read += u64::from(result.slice == Some(integrity.slices_read));
+    integrity.damaged_files =
+        result.damaged_files.as_ref().map(|text| text.chars().take(super::MAX_REASON_CHARS).collect());
     integrity.passed = result.passed.iter().cloned().collect();
 
     let damage = target.damage.get_or_insert_default().make_mut();

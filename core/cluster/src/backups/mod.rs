@@ -3,6 +3,7 @@
 pub(crate) mod apply;
 pub(crate) mod command;
 pub(crate) mod integrity;
+pub(crate) mod ledger;
 mod planning;
 pub(crate) mod policy;
 pub(crate) mod record;

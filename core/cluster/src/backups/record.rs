@@ -40,6 +40,9 @@ pub struct BackupTarget {
     pub integrity: Growing<crate::Integrity>,
     /// Known damage. It pauses retention and pruning until a check has passed (docs/decisions/0063).
     pub damage: Option<Growing<BackupDamage>>,
+    /// True if the repository had backups when it was added.
+    pub had_backups: bool,
+    pub ledger: Growing<crate::BackupLedger>,
 }
 
 /// Damage in a repository. It may concern any backup there, because they share their chunks.

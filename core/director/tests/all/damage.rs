@@ -45,6 +45,7 @@ fn damage(map: &mut ClusterMap, differing: Option<&str>) {
             differing,
             vanished: Default::default(),
             bad_packs: Default::default(),
+            has_spread: true,
             now: NOW,
         },
     );
@@ -168,4 +169,57 @@ fn a_repository_cannot_be_added_under_a_second_name() {
     };
     assert_eq!(add("nas", "/repo"), Ok(()));
     assert_eq!(add("twin", "/repo/"), Err(CommandError::RepositoryTaken { target: "nas".into() }));
+}
+
+fn checks(map: &ClusterMap, now: u64) -> bool {
+    due_backup_job(map, NodeId(1), UnixSeconds(now))
+        .is_some_and(|job| job.work == BackupWork::Verify { backup: None })
+}
+
+#[test]
+fn further_damage_or_a_new_location_puts_all_backups_in_doubt_and_is_checked_soon() {
+    let mut map = with_backup();
+    let task = begin(&mut map, BackupWork::Check).expect("a check");
+    let (begun, reason, passed) =
+        (map.version, Some("lost".to_owned()), vec![(DEMO, PassedBackup::default())]);
+    check(&mut map, CheckResult { begun, reason: reason.clone(), passed, ..CheckResult::default() });
+    must_apply(&mut map, Command::Task(TaskCommand::End { task, error: reason, now: NOW }));
+    let doubts = |map: &ClusterMap| {
+        [
+            map.backup_warning("nas", "first").is_some(),
+            map.last_verified_backup(DEMO, "nas").is_none(),
+            checks(map, NOW.0 + 900),
+        ]
+    };
+    assert_eq!(doubts(&map), [false; 3]);
+    let (mut moved, new) =
+        (map.clone(), BackupTarget { location: "/copy".into(), ..BackupTarget::default() }.into());
+    change(&mut moved, BackupCommand::SetTarget { name: "nas".into(), new });
+    damage(&mut map, None);
+    assert_eq!([doubts(&map), doubts(&moved)], [[true; 3]; 2]);
+}
+
+#[test]
+fn a_target_that_came_with_backups_is_checked() {
+    let mut map = start();
+    change(
+        &mut map,
+        BackupCommand::AddTarget { name: "nas".into(), target: Default::default(), last_sequence: 1 },
+    );
+    assert!(checks(&map, NOW.0));
+}
+
+#[test]
+fn a_late_listing_brings_no_deleted_backup_back_into_the_ledger() {
+    let (mut map, key) = (with_backup(), BackupKey::of("0123456789ab").expect("a key"));
+    let list = |map: &mut ClusterMap, begun, new, gone| {
+        change(map, BackupCommand::Listed { target: "nas".into(), begun, new, gone });
+        map.backup_targets["nas"].ledger.kept().contains(&key)
+    };
+    assert!(list(&mut map, 0, vec![key], vec![]));
+    change(&mut map, BackupCommand::Release { target: "nas".into(), backups: [key].into() });
+    let begun = map.version;
+    for (new, gone) in [(vec![key], vec![]), (vec![], vec![key]), (vec![key], vec![])] {
+        assert!(!list(&mut map, begun, new, gone));
+    }
 }

@@ -4,6 +4,7 @@
 //! and checks use an index of the sound packs only. A backup therefore stores the chunks of the others again, and needs
 //! to delete nothing for that.
 
+mod claims;
 mod view;
 mod walk;
 
@@ -56,6 +57,8 @@ struct Listing {
     offered: Sizes,
     /// The packs that a pruning has marked as unused.
     marked: Sizes,
+    /// True if an entry was refuted. The fields above lack that pack.
+    has_false_entry: bool,
 }
 
 impl Listing {
@@ -72,14 +75,23 @@ pub(crate) struct Survey<'a> {
     listings: BTreeMap<Id, Listing>,
     bad_listings: BTreeSet<Id>,
     packs: Sizes,
+    /// The index files that [`Self::test_claims`] has seen.
+    tested: BTreeSet<Id>,
+    /// The rebuilt index files that the target did not take. With `None`, that is an error.
+    unsaved: Option<IndexFiles>,
 }
 
 impl<'a> Survey<'a> {
     /// Takes a survey. It covers the snapshots that were listed before.
     pub(crate) fn new(repository: &'a Repository, tick: &'a dyn Fn()) -> Result<Self> {
-        let (listings, bad_listings, packs) = Default::default();
-        let mut survey = Self { repository, tick, listings, bad_listings, packs };
+        let (listings, bad_listings, packs, tested, unsaved) = Default::default();
+        let mut survey = Self { repository, tick, listings, bad_listings, packs, tested, unsaved };
         survey.refresh().map(|()| survey)
+    }
+
+    /// Lets the survey work on a full or read-only target. Nothing may be published or deleted on its word.
+    pub(crate) fn for_reading(self) -> Self {
+        Self { unsaved: Some(IndexFiles::new()), ..self }
     }
 
     /// Lists all files again, and reads the new index files.
@@ -136,7 +148,7 @@ impl<'a> Survey<'a> {
         for (id, content) in fetched {
             if let Ok(file) = opened.get_file::<IndexFile>(&id.into()) {
                 let (offered, marked) = (sizes(&file.packs), sizes(&file.packs_to_delete));
-                self.listings.insert(id, Listing { content, offered, marked });
+                self.listings.insert(id, Listing { content, offered, marked, has_false_entry: false });
             }
         }
         Ok(())
@@ -144,7 +156,7 @@ impl<'a> Survey<'a> {
 
     /// Returns an index of the sound packs.
     pub(crate) fn index(&self) -> Result<Indexed> {
-        let mut files = IndexFiles::new();
+        let mut files = self.unsaved.clone().unwrap_or_default();
         for (id, listing) in &self.listings {
             files.extend(self.corrected(*id, listing)?);
         }
@@ -171,7 +183,9 @@ impl<'a> Survey<'a> {
 
     /// Indexes the packs that `roots` need, except those that were `tried`. Returns true if the index has grown.
     fn recover(&mut self, index: &Indexed, roots: &[TreeId], tried: &mut BTreeSet<Id>) -> Result<bool> {
-        let offered: BTreeSet<&Id> = self.listings.values().flat_map(|file| file.offered.keys()).collect();
+        let offered = self.listings.values().flat_map(|file| &file.offered);
+        let offered: BTreeSet<&Id> =
+            offered.filter(|(id, size)| self.packs.get(id) == Some(size)).map(|(id, _)| id).collect();
         let mut spares = self.packs.clone();
         spares.retain(|id, _| {
             !offered.contains(id) && !tried.contains(id) && !self.repository.bad_packs.contains(id)
@@ -184,10 +198,12 @@ impl<'a> Survey<'a> {
         needed.iter().try_for_each(|id| self.read_pack(id))?;
         spares.retain(|id, _| needed.contains(id) && !self.repository.bad_packs.contains(id));
         tried.extend(needed);
-        // The snapshots stay incomplete if the target takes no file. The findings must still be reported.
-        if spares.is_empty() || self.save(view::reindex(self.repository, IndexFiles::new(), spares)?).is_err()
-        {
+        if spares.is_empty() {
             return Ok(false);
+        }
+        let rebuilt = view::reindex(self.repository, IndexFiles::new(), spares)?;
+        if let Err(error) = self.save(rebuilt.clone()) {
+            self.unsaved.as_mut().ok_or(error)?.extend(rebuilt);
         }
         self.refresh().map(|()| true)
     }
@@ -219,7 +235,13 @@ impl<'a> Survey<'a> {
     pub(crate) fn damaged_files(&self) -> Vec<String> {
         let packs =
             self.unsound_packs().into_iter().map(|id| format!("data/{0:.2}/{0}", id.to_hex().as_str()));
-        self.bad_listings.iter().map(|id| file_name(FileType::Index, id)).chain(packs).collect()
+        let refuted = self.listings.iter().filter(|(_, file)| file.has_false_entry).map(|(id, _)| id);
+        self.bad_listings
+            .iter()
+            .chain(refuted)
+            .map(|id| file_name(FileType::Index, id))
+            .chain(packs)
+            .collect()
     }
 
     /// Deletes the damaged files, and corrects the index in the target. No snapshot may need them.
@@ -230,7 +252,10 @@ impl<'a> Survey<'a> {
             files.remove(FileType::Index, id)?;
         }
         self.bad_listings.iter().try_for_each(|id| files.remove(FileType::Index, id))?;
-        self.unsound_packs().iter().try_for_each(|id| files.remove(FileType::Pack, id))
+        // Only its own content condemns a pack. An index entry may be forged.
+        self.review_bad_packs()?;
+        let bad = self.repository.bad_packs.lock().clone();
+        bad.iter().try_for_each(|id| files.remove(FileType::Pack, id))
     }
 
     fn unsound_packs(&self) -> BTreeSet<Id> {
@@ -244,7 +269,7 @@ impl<'a> Survey<'a> {
     }
 
     fn is_correct(&self, listing: &Listing) -> bool {
-        listing.packs().all(|pack| self.is_sound(&pack))
+        !listing.has_false_entry && listing.packs().all(|pack| self.is_sound(&pack))
     }
 
     /// Returns an index file without the packs that are not sound.

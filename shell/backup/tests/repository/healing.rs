@@ -34,3 +34,72 @@ fn a_backup_is_not_published_if_a_reused_pack_vanishes_meanwhile() {
     assert_eq!(repository.list().unwrap(), [first]);
     assert_restores(&repository, &back_up(&repository, request(2, &[&image])), 0, &image);
 }
+
+/// Adds a changed copy of each index file, as an intruder with the password can.
+fn forge_index(folder: &Path, change: impl Fn(&mut serde_json::Value)) {
+    use aes256ctr_poly1305aes::{Aes256CtrPoly1305Aes, aead::Aead};
+    use sha2::Digest;
+    let cat = |what: &[&str]| run(restic(folder).args(["-q", "--no-lock", "cat"]).args(what));
+    let key: rustic_core::repofile::MasterKey = serde_json::from_str(&cat(&["masterkey"])).unwrap();
+    let cipher = Aes256CtrPoly1305Aes::new([key.encrypt, key.mac.k, key.mac.r].concat()[..].into());
+    for path in files_in(&folder.join("index")) {
+        let mut index =
+            serde_json::from_str(&cat(&["index", path.file_name().unwrap().to_str().unwrap()])).unwrap();
+        change(&mut index);
+        let nonce = vec![1; 16];
+        let sealed = cipher.encrypt(nonce[..].into(), index.to_string().as_bytes()).unwrap();
+        let file = [nonce, sealed].concat();
+        let id = rustic_core::Id::new(sha2::Sha256::digest(&file).into());
+        fs::write(path.with_file_name(id.to_hex().as_str()), file).unwrap();
+    }
+}
+
+#[test]
+fn a_forged_index_is_blamed_and_costs_no_data() {
+    let ((folder, repository), image) = (new_repository(), Image::full(64 * BLOCK, 1));
+    let backup = back_up(&repository, request(1, &[&image]));
+    for field in ["length", "offset"] {
+        forge_index(folder.path(), |index| {
+            index["packs"]
+                .as_array_mut()
+                .unwrap()
+                .iter_mut()
+                .for_each(|pack| pack["blobs"][0][field] = 40.into());
+        });
+        let found = repository.check(Reading::Nothing, |_, _| {}).unwrap();
+        assert!(found.backups.is_empty() && found.files.last().unwrap().starts_with("index/"), "{found:?}");
+        repository.prune_now().unwrap();
+        assert_restores(&repository, &backup, 0, &image);
+    }
+    run(restic(folder.path()).args(["check", "--read-data"]));
+}
+
+#[test]
+fn stray_files_stop_nothing_and_a_wrong_key_is_damage() {
+    let ((folder, _), image) = (new_repository(), Image::full(BLOCK, 1));
+    let key = files_in(&folder.path().join("keys")).remove(0);
+    let stray = |kind: &str| folder.path().join(kind).join("0".repeat(64));
+    let unfinished = stray("index").with_extension("tmp-1");
+    [&stray("keys"), &unfinished].iter().for_each(|path| fs::write(path, "junk").unwrap());
+    let repository = Repository::open(&in_folder(folder.path())).unwrap();
+    repository.prune_now().unwrap();
+    assert!(!unfinished.exists());
+
+    fs::create_dir(stray("snapshots")).unwrap();
+    let first = back_up(&repository, request(1, &[&image]));
+    assert_restores(&repository, &back_up(&repository, incremental(&first, &image, &[])), 0, &image);
+    assert_eq!(repository.prune().unwrap_err().kind, ErrorKind::Damaged);
+
+    fs::remove_file(stray("keys")).unwrap();
+    fs::write(&key, fs::read_to_string(&key).unwrap().replace(r#""data":""#, r#""data":"AAAA"#)).unwrap();
+    assert_eq!(Repository::open(&in_folder(folder.path())).unwrap_err().kind, ErrorKind::Damaged);
+}
+
+#[test]
+fn a_forged_sequence_number_leaves_room_for_later_backups() {
+    let ((_folder, repository), image) = (new_repository(), Image::full(BLOCK, 1));
+    for (created, sequence) in [(1, u64::MAX), (3, 1 << 38), (2, (1 << 38) + 1)] {
+        back_up(&repository, NewBackup { sequence, ..request(created, &[&image]) });
+    }
+    assert!(repository.list().unwrap().iter().map(|backup| backup.sequence).eq([1, 1 << 38, (1 << 38) + 1]));
+}

@@ -8,8 +8,8 @@ use holdfast_api::ApiError;
 use holdfast_api::backups::TargetReport;
 use holdfast_backup::{Backup, Error, ErrorKind, Findings, Reading};
 use holdfast_cluster::{
-    BackupCommand, CheckResult, ClusterMap, Command, MAX_FINDINGS, MAX_VANISHED_BACKUPS, PassedBackup,
-    Subject,
+    BackupCommand, BackupKey, CheckResult, ClusterMap, Command, MAX_FINDINGS, MAX_VANISHED_BACKUPS,
+    PassedBackup, Subject,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,6 +27,11 @@ fn name_some(what: &str, all: impl IntoIterator<Item = String>) -> Option<String
 /// Backups that the repository should have but lacks: the ID and a description of each.
 type Vanished = BTreeMap<String, String>;
 
+/// Returns the keys under which a backup may be recorded. The first one survives `restic tag`.
+fn keys(backup: &Backup) -> impl Iterator<Item = BackupKey> {
+    backup.ids().filter_map(|id| BackupKey::of(id))
+}
+
 fn describe(vanished: &Vanished) -> Option<String> {
     name_some("backups that have vanished", vanished.values().cloned())
 }
@@ -34,8 +39,14 @@ fn describe(vanished: &Vanished) -> Option<String> {
 impl Repository<'_> {
     /// Pauses the target's retention and pruning. `differing` is a backup that differs from its snapshots.
     pub(super) async fn record_damage(&self, reason: &str, differing: Option<&str>) {
-        self.propose_damage(reason.into(), differing.map(String::from), Vanished::new(), BTreeSet::new())
-            .await;
+        self.propose_damage(
+            reason.into(),
+            differing.map(String::from),
+            Vanished::new(),
+            BTreeSet::new(),
+            false,
+        )
+        .await;
     }
 
     pub(super) fn bad_packs(&self, map: &ClusterMap) -> BTreeSet<String> {
@@ -43,14 +54,17 @@ impl Repository<'_> {
     }
 
     /// Records the damage that an operation has met, and returns its result. A finished check has its own record.
+    /// `backup` is the one that the operation has read.
     pub(super) async fn record_findings<T>(
         &self,
         ended: Result<Ended<T>, Error>,
         is_check: bool,
+        backup: Option<String>,
     ) -> Result<T, Error> {
-        let Ended { result, bypassed, bad_packs } = ended.unwrap_or_else(|error| Ended {
+        let Ended { result, bypassed, is_shared, bad_packs } = ended.unwrap_or_else(|error| Ended {
             result: Err(error),
             bypassed: None,
+            is_shared: false,
             bad_packs: BTreeSet::new(),
         });
         let failure = result.as_ref().err().filter(|error| error.kind == ErrorKind::Damaged);
@@ -60,7 +74,13 @@ impl Repository<'_> {
             reason.filter(|_| self.target.repository.is_some() && !(is_check && result.is_ok()))
         {
             let bad_packs = bad_packs.into_iter().take(MAX_FINDINGS).collect();
-            self.propose_damage(reason, None, Vanished::new(), bad_packs).await;
+            let map = self.services.map();
+            let is_expected = map
+                .backup_damage(self.name)
+                .zip(backup)
+                .is_some_and(|(damage, id)| damage.affected.contains(&id));
+            let has_spread = (failure.is_some() || is_shared) && !is_expected;
+            self.propose_damage(reason, None, Vanished::new(), bad_packs, has_spread).await;
         }
         result
     }
@@ -71,9 +91,11 @@ impl Repository<'_> {
         differing: Option<String>,
         vanished: Vanished,
         bad_packs: BTreeSet<String>,
+        has_spread: bool,
     ) {
         let (target, now) = (self.name.into(), unix_seconds());
-        let command = BackupCommand::Damaged { target, reason, differing, vanished, bad_packs, now };
+        let command =
+            BackupCommand::Damaged { target, reason, differing, vanished, bad_packs, has_spread, now };
         // This command is never refused.
         let _ = self.services.propose_until_done(Command::Backup(command)).await;
     }
@@ -96,14 +118,52 @@ impl Repository<'_> {
         });
         // A later backup replaces the record of a vanished one, so the damage remembers it.
         let known = after.backup_damage(self.name).map(|damage| damage.vanished.clone()).unwrap_or_default();
-        let listed: BTreeSet<&String> = all.iter().map(|backup| &backup.id).collect();
-        let missing = known.clone().into_iter().chain(recorded).filter(|(id, _)| !listed.contains(id));
-        let vanished: Vanished = missing.take(MAX_VANISHED_BACKUPS).collect();
+        let listed: BTreeSet<BackupKey> = all.iter().flat_map(keys).collect();
+        let mut missing = BTreeMap::new();
+        if let Some((old, new)) =
+            before.backup_targets.get(self.name).zip(after.backup_targets.get(self.name))
+        {
+            let lost = old.ledger.kept().difference(&listed).filter(|key| new.ledger.kept().contains(key));
+            missing.extend(lost.map(|key| (*key, (key.to_string(), key.to_string()))));
+            let unknown =
+                all.iter().filter_map(|backup| keys(backup).next()).filter(|key| new.ledger_lacks(*key));
+            let gone = old.ledger.released().difference(&listed).copied();
+            // Later listings bring the rest.
+            let limit = BackupKey::PER_COMMAND;
+            self.update_ledger(before.version, unknown.take(limit).collect(), gone.take(limit).collect())
+                .await;
+        }
+        let described = known
+            .clone()
+            .into_iter()
+            .chain(recorded)
+            .filter_map(|entry| Some((BackupKey::of(&entry.0)?, entry)));
+        missing.extend(described.filter(|(key, _)| !listed.contains(key)));
+        let vanished: Vanished = missing.into_values().take(MAX_VANISHED_BACKUPS).collect();
         let reason = describe(&vanished);
         if let Some(reason) = reason.clone().filter(|_| vanished.keys().any(|id| !known.contains_key(id))) {
-            self.propose_damage(reason, None, vanished, BTreeSet::new()).await;
+            self.propose_damage(reason, None, vanished, BTreeSet::new(), false).await;
         }
         Ok((all, reason))
+    }
+
+    async fn update_ledger(&self, begun: u64, new: Vec<BackupKey>, gone: Vec<BackupKey>) {
+        if !new.is_empty() || !gone.is_empty() {
+            let command = BackupCommand::Listed { target: self.name.into(), begun, new, gone };
+            // This command is never refused.
+            let _ = self.services.propose_until_done(Command::Backup(command)).await;
+        }
+    }
+
+    /// Records that backups are about to be deleted, so that nobody misses them.
+    pub async fn release(&self, backups: &[Backup]) {
+        let all: Vec<BackupKey> = backups.iter().flat_map(keys).collect();
+        for some in all.chunks(BackupKey::PER_COMMAND) {
+            let command =
+                BackupCommand::Release { target: self.name.into(), backups: some.iter().copied().collect() };
+            // This command is never refused.
+            let _ = self.services.propose_until_done(Command::Backup(command)).await;
+        }
     }
 
     pub(super) async fn fail_with_damage(&self, message: String) -> ApiError {
@@ -116,13 +176,14 @@ impl Repository<'_> {
         let (all, vanished) = self.list_with_vanished().await?;
         let map = self.services.wait_for_newest_map().await;
         let Findings { files, snapshots, backups, bad_packs } = self.run(Operation::Check(reading)).await?;
-        if let Some(files) = name_some("damaged files", files.clone()) {
-            tracing::warn!("backup target {} has {files}", self.name);
+        for some in files.chunks(MAX_NAMED) {
+            tracing::warn!("backup target {} has damaged files: {}", self.name, some.join(", "));
         }
         let names: BTreeMap<&String, &String> = all.iter().map(|backup| (&backup.id, &backup.name)).collect();
-        let differing = map.backup_damage(self.name).into_iter().flat_map(|damage| &damage.differing);
-        let affected: BTreeSet<String> =
-            differing.filter(|id| names.contains_key(id)).cloned().chain(backups).collect();
+        let differs =
+            |id: &String| map.backup_damage(self.name).is_some_and(|damage| damage.differing.contains(id));
+        let differing = all.iter().filter(|backup| backup.ids().any(differs));
+        let affected: BTreeSet<String> = differing.map(|backup| backup.id.clone()).chain(backups).collect();
         let describe = |id: &String| {
             names.get(id).map_or_else(|| format!("{id:.8}"), |name| format!("{id:.8} of {name}"))
         };
@@ -134,6 +195,7 @@ impl Repository<'_> {
         ];
         let result = CheckResult {
             begun: map.version,
+            damaged_files: name_some("damaged files", files.clone()),
             slice: if let Reading::Slice { number, .. } = reading { Some(number) } else { None },
             has_read_all: reading == Reading::Everything,
             reason: found.into_iter().flatten().reduce(|all, next| format!("{all}; {next}")),
@@ -150,6 +212,7 @@ impl Repository<'_> {
                 target: self.name.into(),
                 backups: all.len() as u64,
                 unneeded_damaged_files: files.len() as u64,
+                damaged_files: files.into_iter().take(MAX_NAMED).collect(),
             }),
             Some(damage) => {
                 Err(worker::api_error(Error { kind: ErrorKind::Damaged, message: damage.reason.clone() }))

@@ -139,12 +139,20 @@ impl<'a> Repository<'a> {
         // The target comes from the map, which any member can change.
         self.target.host_files().try_for_each(|path| self.services.config.paths.check_ssh_file(path))?;
         let is_check = matches!(operation, Operation::Check(_));
+        let backup = match &operation {
+            Operation::Store(source) => source.parent.clone(),
+            Operation::Manifest { backup }
+            | Operation::DataRanges { backup }
+            | Operation::Restore { backup, .. }
+            | Operation::Verify { backup, .. } => Some(backup.clone()),
+            _ => None,
+        };
         let job = Job::Repository(self.target.clone(), operation, self.bad_packs(&self.services.map()));
         let ended = worker::outcome(self.services, &job, self.task).await?;
-        Ok(self.record_findings(ended, is_check).await)
+        Ok(self.record_findings(ended, is_check, backup).await)
     }
 
-    /// Returns the backups, oldest first. Records it as damage if the last backup of a subject has vanished.
+    /// Returns the backups, oldest first. Records it as damage if a backup has vanished.
     async fn list(&self) -> Result<Vec<holdfast_backup::Backup>, ApiError> {
         Ok(self.list_with_vanished().await?.0)
     }
@@ -209,7 +217,9 @@ impl Repository<'_> {
         let recorded: Vec<&StoredBackup> = map.last_backups(self.name).map(|(_, last)| last).collect();
         let in_turn = recorded.get(turn as usize % recorded.len().max(1));
         let (id, mut all) = (id.or(in_turn.map(|last| last.id.as_str())), self.list().await?);
-        all.retain(|backup| id.is_none_or(|id| id == backup.id));
+        all.retain(|backup| id.is_none_or(|id| backup.ids().any(|its| its == id)));
+        // Any snapshot can claim a former ID, so the real holder wins.
+        all.sort_by_key(|backup| id == Some(&backup.id));
         let Some(backup) = all.pop() else {
             let missing = |id| {
                 ApiError::new(ErrorKind::NotFound, format!("the repository has no readable backup {id:.8}"))

@@ -201,7 +201,8 @@ impl Repository<'_> {
     /// Forgets the scheduled backups that the subjects' schedules no longer keep. The daily pruning frees their data.
     pub(super) async fn apply_retention(&self, subjects: &[Subject]) -> Result<(), ApiError> {
         let mut by_owner = std::collections::BTreeMap::<String, Vec<_>>::new();
-        for backup in self.list().await?.iter().filter(|backup| backup.source.starts_with(SCHEDULED_SOURCE)) {
+        let mut listed = self.list().await?;
+        for backup in listed.iter().filter(|backup| backup.source.starts_with(SCHEDULED_SOURCE)) {
             by_owner.entry(backup.owner.clone()).or_default().push((
                 backup.id.clone(),
                 moment(backup),
@@ -218,7 +219,12 @@ impl Repository<'_> {
         // A backup that still runs may be listed already. Its predecessor would then count as vanished.
         let recorded: std::collections::BTreeSet<&String> =
             map.last_backups(self.name).map(|(_, last)| &last.id).collect();
-        backups.retain(|id| !recorded.contains(id));
+        backups.sort();
+        listed.retain(|backup| {
+            backups.binary_search(&backup.id).is_ok() && backup.ids().all(|id| !recorded.contains(id))
+        });
+        self.release(&listed).await;
+        let backups: Vec<String> = listed.into_iter().map(|backup| backup.id).collect();
         if backups.is_empty() { Ok(()) } else { self.run(Operation::Forget { backups }).await }
     }
 }

@@ -43,7 +43,6 @@ pub(super) fn run(
         | Operation::Open
         | Operation::Measure
         | Operation::List
-        | Operation::Forget { .. }
         | Operation::Prune { .. } => return execute(repository, operation),
         Operation::Store(_) => (Access::Add, SHORT_PATIENCE),
         Operation::Verify { .. } | Operation::Check(_) => (Access::Read, LONG_PATIENCE),

@@ -64,7 +64,8 @@ pub(super) fn run(
     repository.bad_packs.extend(bad_packs);
     let result = super::locking::run(&repository, operation, execute);
     let bypassed = repository.bypassed_damage().map(|damage| damage.message.clone());
-    Ok(json!(Ended { result, bypassed, bad_packs: &repository.bad_packs.ids() - bad_packs }))
+    let is_shared = repository.is_damage_shared();
+    Ok(json!(Ended { result, bypassed, is_shared, bad_packs: &repository.bad_packs.ids() - bad_packs }))
 }
 
 fn execute(repository: &Repository, operation: Operation) -> Result<Value, Error> {

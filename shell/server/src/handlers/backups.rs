@@ -255,12 +255,15 @@ impl Context {
         let repository = Repository::find(&self.services, &map, &target)?;
         repository.check_may_delete()?;
         let all: Vec<holdfast_backup::Backup> = repository.ask(Operation::List).await?;
-        if all.iter().all(|other| other.id != backup) {
+        let Some(found) = all.into_iter().find(|other| other.id == backup) else {
             return Err(ApiError::not_found(ObjectType::Backup, &backup)
                 .see(format!("/v1/backup-targets/{target}/backups")));
-        }
+        };
         // The daily check must not miss a backup that was deleted on purpose.
-        self.propose(Command::Backup(BackupCommand::Forget { backup: backup.clone() })).await?;
+        for id in found.ids() {
+            self.propose(Command::Backup(BackupCommand::Forget { backup: id.clone() })).await?;
+        }
+        repository.release(&[found]).await;
         repository.ask::<()>(Operation::Forget { backups: vec![backup.clone()] }).await?;
         self.audit(BackupAction::Deleted { backup, target });
         Ok(())
@@ -281,7 +284,11 @@ impl Context {
         let listed = Repository::find(&self.services, &map, &target)?
             .ask::<Vec<holdfast_backup::Backup>>(Operation::List)
             .await;
-        let is_recorded = map.last_backups(&target).next().is_some();
+        let is_recorded = map.last_backups(&target).next().is_some()
+            || map
+                .backup_targets
+                .get(&target)
+                .is_some_and(|its| its.damage.is_some() || !its.ledger.kept().is_empty());
         match (listed, &request.backup) {
             (Ok(all), Some(id)) if all.iter().all(|backup| backup.id != *id) => {
                 Err(ApiError::not_found(ObjectType::Backup, id))

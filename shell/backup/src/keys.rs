@@ -1,0 +1,55 @@
+//! Finds the key file that the password opens. No other file in the folder `keys` can prevent that.
+
+use std::sync::Arc;
+
+use rustic_core::{Credentials, FileType, Id, OpenStatus};
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::gate::Gate;
+use crate::layout;
+use crate::repository::closed;
+use crate::storage::{Files, Storage, file_name};
+
+const KEY_BYTES_MAX: u32 = 64 << 10;
+/// Limit for the product of scrypt's parameters, so that a forged key cannot exhaust the memory.
+const COST_MAX: u64 = 1 << 24;
+
+type Opened = rustic_core::Repository<OpenStatus>;
+
+pub(crate) fn unlock(location: &str, gate: &Arc<Gate>, password: &Credentials) -> Result<Opened> {
+    let mut errors = Vec::new();
+    for key in gate.list(FileType::Key)? {
+        let storage = Storage::new(location.into(), Box::new(gate.clone())).with_key(key);
+        match try_key(&Arc::new(storage), key, password) {
+            Ok(opened) => return Ok(opened),
+            Err(error) => errors.push(error),
+        }
+    }
+    // The password is at fault only if all keys were read and are intact.
+    let rank = |error: &Error| (error.kind == ErrorKind::WrongPassword, error.kind == ErrorKind::Damaged);
+    let gone = || Error::new(ErrorKind::Storage, format!("the repository at {location} has vanished"));
+    Err(errors.into_iter().min_by_key(rank).unwrap_or_else(gone))
+}
+
+fn try_key(storage: &Arc<Storage>, (id, size): (Id, u32), password: &Credentials) -> Result<Opened> {
+    let wrong = || {
+        let advice = "put a copy of that file back, or check the password";
+        Error::damaged(format!(
+            "the file {} is wrong, and no other key fits; {advice}",
+            file_name(FileType::Key, &id)
+        ))
+    };
+    if size > KEY_BYTES_MAX {
+        return Err(wrong());
+    }
+    let file = storage.read(FileType::Key, &id, None)?;
+    let fields: serde_json::Value = serde_json::from_slice(&file).map_err(|_| wrong())?;
+    let cost = ["N", "r", "p"].iter().try_fold(1_u64, |cost, name| cost.checked_mul(fields[name].as_u64()?));
+    if cost.is_none_or(|cost| !(1..=COST_MAX).contains(&cost)) {
+        return Err(wrong());
+    }
+    let open =
+        || closed(storage).and_then(|closed| closed.open(password)).map_err(|error| storage.explain(&error));
+    crate::repository::contain_panics(open)
+        .map_err(|error| if layout::hash(&file) == id { error } else { wrong() })
+}

@@ -1,0 +1,91 @@
+//! Tests the index entries that contradict a pack's size, or that compete for a chunk.
+//!
+//! Pruning keeps one copy of each chunk without reading it. A forged entry could make it delete the only real one.
+
+use std::collections::BTreeSet;
+use std::hash::{BuildHasher, RandomState};
+
+use rustic_core::Id;
+use rustic_core::repofile::{IndexFile, IndexPack};
+
+use super::{Survey, view};
+use crate::chunks::Chunks;
+use crate::error::Result;
+
+impl Survey<'_> {
+    /// Sets false entries aside, or their packs if those have a wrong hash. Returns true if it has found any.
+    pub(crate) fn test_claims(&mut self) -> Result<bool> {
+        if self.listings.keys().eq(&self.tested) {
+            return Ok(false);
+        }
+        let failed = self.failed_claims()?;
+        for (file, pack) in &failed {
+            self.read_pack(pack)?;
+            if let Some(listing) =
+                self.listings.get_mut(file).filter(|_| !self.repository.bad_packs.contains(pack))
+            {
+                listing.offered.remove(pack);
+                listing.marked.remove(pack);
+                listing.has_false_entry = true;
+            }
+        }
+        self.tested = self.listings.keys().copied().collect();
+        Ok(!failed.is_empty())
+    }
+
+    /// Returns the index file and the pack of each entry that the pack does not bear out.
+    fn failed_claims(&self) -> Result<BTreeSet<(Id, Id)>> {
+        // Short hashes save memory. Their key is random, so nobody can forge a collision.
+        let (hasher, mut claims) = (RandomState::new(), Vec::new());
+        self.each_entry(|_, pack| {
+            claims.extend(pack.blobs.iter().map(|blob| {
+                let at = blob.location;
+                (
+                    hasher.hash_one(blob.id),
+                    hasher.hash_one((pack.id, at.offset, at.length, at.uncompressed_length)),
+                )
+            }));
+            Ok(())
+        })?;
+        claims.sort_unstable();
+        claims.dedup();
+        let contested: BTreeSet<u64> =
+            claims.windows(2).filter(|pair| pair[0].0 == pair[1].0).map(|pair| pair[0].0).collect();
+        let (chunks, mut failed) = (Chunks::without_index(self.repository)?, BTreeSet::new());
+        self.each_entry(|file, mut pack| {
+            let (id, claimed) = (*pack.id, pack.pack_size());
+            let Some(&size) = self.packs.get(&id).filter(|_| !self.repository.bad_packs.contains(&id)) else {
+                return Ok(());
+            };
+            pack.blobs.retain(|blob| contested.contains(&hasher.hash_one(blob.id)));
+            if claimed != size || !chunks.are_in_pack(&id, size, &pack.blobs)? {
+                failed.insert((file, id));
+            }
+            if !pack.blobs.is_empty() {
+                (self.tick)();
+            }
+            Ok(())
+        })?;
+        Ok(failed)
+    }
+
+    /// Visits the entries that list chunks and are not refuted, each with the ID of its index file.
+    fn each_entry(&self, mut visit: impl FnMut(Id, IndexPack) -> Result<()>) -> Result<()> {
+        let files = self.listings.iter().map(|(id, listing)| (*id, listing.content.clone()));
+        let opened = view::open(self.repository, files.collect())?;
+        for (&id, listing) in &self.listings {
+            let file = self.repository.explain(opened.get_file::<IndexFile>(&id.into()))?;
+            let counts = |pack: &IndexPack| {
+                !pack.blobs.is_empty()
+                    && (listing.offered.contains_key(&*pack.id) || listing.marked.contains_key(&*pack.id))
+            };
+            file.packs
+                .into_iter()
+                .chain(file.packs_to_delete)
+                .filter(counts)
+                .try_for_each(|pack| visit(id, pack))?;
+            (self.tick)();
+        }
+        Ok(())
+    }
+}
