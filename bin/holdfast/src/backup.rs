@@ -23,6 +23,7 @@ use holdfast_api::size::show;
 use holdfast_api::snapshots::SubjectType;
 use holdfast_api::{ApiError, Client, ErrorKind};
 use serde::de::DeserializeOwned;
+use std::io::{Write, stderr};
 
 /// Number of digits of a backup's ID that are shown, and that a command needs at least.
 const SHORT_ID: usize = 8;
@@ -153,12 +154,39 @@ impl TargetOption {
 
     /// Finds a backup by the start of its ID, or the latest one with a name. A VM comes before a volume.
     async fn find(&self, client: &Client, text: &str, by_name: bool) -> Result<backups::Backup, ApiError> {
-        let all = self.backups(client).await?;
-        let named = all.iter().filter(|backup| by_name && has_name(backup, text));
-        let named = named.max_by_key(|backup| (backup.subject_type == SubjectType::Vm, backup.sequence));
-        let by_id = || all.iter().find(|backup| text.len() >= SHORT_ID && backup.id.starts_with(text));
-        named.or_else(by_id).cloned().ok_or_else(|| ApiError::not_found(ObjectType::Backup, text))
+        choose(&self.backups(client).await?, text, by_name, None)
     }
+
+    /// Finds the backup whose data is wanted, and prints its warning.
+    async fn find_to_read(
+        &self,
+        client: &Client,
+        text: &str,
+        disk: Option<&String>,
+    ) -> Result<backups::Backup, ApiError> {
+        let backup = choose(&self.backups(client).await?, text, true, disk)?;
+        if let Some(warning) = &backup.warning {
+            // A closed stream must not fail the command.
+            let _ =
+                writeln!(stderr(), "warning: backup {:.SHORT_ID$} {}", backup.id, output::printable(warning));
+        }
+        Ok(backup)
+    }
+}
+
+/// Chooses as [`TargetOption::find`] does, but prefers the backups that may have `disk`.
+fn choose(
+    all: &[backups::Backup],
+    text: &str,
+    by_name: bool,
+    disk: Option<&String>,
+) -> Result<backups::Backup, ApiError> {
+    let named = all.iter().filter(|backup| by_name && has_name(backup, text)).max_by_key(|backup| {
+        let has_disk = backup.disks.is_empty() || disk.is_none_or(|disk| backup.disks.contains(disk));
+        (backup.subject_type == SubjectType::Vm, has_disk, backup.sequence)
+    });
+    let by_id = || all.iter().find(|backup| text.len() >= SHORT_ID && backup.id.starts_with(text));
+    named.or_else(by_id).cloned().ok_or_else(|| ApiError::not_found(ObjectType::Backup, text))
 }
 
 fn has_name(backup: &backups::Backup, text: &str) -> bool {

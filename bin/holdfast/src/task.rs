@@ -88,7 +88,13 @@ impl Task {
 pub async fn follow(client: &Client, id: u64, quiet: bool) -> Result<tasks::Task, Failure> {
     let bar = output::progress(0, quiet);
     let task = loop {
-        let task = client.query(&TASK, id, &Wait { wait_ms: POLL_INTERVAL_MS }).await?;
+        let task = client.query(&TASK, id, &Wait { wait_ms: POLL_INTERVAL_MS }).await;
+        let task = task.map_err(|error| match error.kind {
+            ErrorKind::Unknown | ErrorKind::Unreachable => {
+                error.hint(format!("task {id} may continue; run `holdfast task wait {id}` on any node"))
+            }
+            _ => error,
+        })?;
         if task.state != TaskState::Running {
             break task;
         }

@@ -38,6 +38,8 @@ const networkField = (): Field => ({
 
 const diskField: Field = { name: "disk", label: "Only this disk", hint: "The name that its volume had.", isRare: true };
 const identityField: Field = { name: "new_identity", label: "New MAC addresses and UUID", kind: "check" };
+const overwrittenField: Field = { name: "name", label: "Volume to overwrite, if not the original", isRare: true };
+const forceField: Field = { name: "force", label: "Even if initiators are connected or a host does not answer; their caches are then wrong", kind: "check" };
 const lossField: Field = { name: "accept_loss", label: "Write zeros for data that cannot be read", kind: "check", isRare: true };
 
 const backupActions: Action<Backup>[] = [
@@ -65,10 +67,10 @@ const backupActions: Action<Backup>[] = [
     run: (backup) =>
       openDialog({
         title: `Overwrite ${backup.name}?`, about: `${describe(backup)} replaces the current content, which a snapshot keeps. The disks must not be in use.`,
-        fields: [...(backup.type === "vm" ? [diskField] : []), lossField],
+        fields: [...(backup.type === "vm" ? [diskField] : []), overwrittenField, lossField, forceField],
         verb: "Overwrite", isDangerous: true,
         act: async (values) => {
-          await callApi("POST", `${backupPath(backup)}/restore`, { ...values, name: values.disk ?? backup.name, in_place: true });
+          await callApi("POST", `${backupPath(backup)}/restore`, { ...values, in_place: true });
           return `Restoring ${backup.name}`;
         },
       }),

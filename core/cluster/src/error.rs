@@ -191,6 +191,8 @@ pub enum CommandError {
     CannotRejoin { node: NodeId },
     #[error("node {node} keeps its key, because the other running nodes are no majority of the voters")]
     RejoinNeedsMajority { node: NodeId },
+    #[error("task {} is restoring this backup", .0.0)]
+    BackupIsRead(crate::TaskId),
 }
 
 /// A part of a VM whose amount is limited.

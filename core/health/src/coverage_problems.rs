@@ -8,6 +8,8 @@ use holdfast_cluster::{ClusterMap, Moment, Subject, UnixSeconds};
 
 /// Time for the first backup of a new VM or in a first target, and for the daily check after it.
 const FIRST_BACKUP_SECONDS: u64 = 2 * 24 * 3600;
+/// Age up to which a backup counts if no plan renews it. With a plan, an old backup is overdue instead.
+const UNPLANNED_SECONDS: u64 = 30 * 24 * 3600;
 /// Number of subjects that a problem names.
 const MAX_NAMED: usize = 8;
 
@@ -41,21 +43,27 @@ fn missing(map: &ClusterMap, now: UnixSeconds) -> Option<String> {
     if map.backup_targets.values().all(|target| is_new(target.created)) {
         return None;
     }
+    let counts = |subject, target: &str| {
+        map.passed_backup(subject, target).is_some_and(|passed| {
+            passed.created.date.0.abs_diff(now.0) < UNPLANNED_SECONDS
+                || map.backup_plans(subject).any(|plan| plan.target == target)
+        })
+    };
     let lacks = |subject| {
-        map.backup_states(subject).all(|(target, _)| map.last_verified_backup(subject, target).is_none())
+        !map.backup_targets.keys().any(|target| counts(subject, target))
             && map.has_data_to_back_up(subject)
             && !map.is_excepted_from_backups(subject)
     };
     let all: Vec<_> =
         map.vms.values().filter(|vm| !is_new(vm.created) && lacks(Subject::Vm(vm.id))).collect();
     (!all.is_empty())
-        .then(|| format!("there is no verified backup of {}", name_some(&all, |vm| vm.name.clone())))
+        .then(|| format!("there is no recent, verified backup of {}", name_some(&all, |vm| vm.name.clone())))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_cluster::{BackupPolicy, Vm, VmDisk, VmSpec};
+    use holdfast_cluster::{BackupCommand, BackupPolicy, Command, Vm, VmDisk, VmSpec};
     use holdfast_types::VmId;
 
     #[test]
@@ -71,6 +79,18 @@ mod tests {
         map.backup_targets.entry("nas".into()).or_default();
         let policy = BackupPolicy { all_vms_except: Some([VmId(2)].into()), ..BackupPolicy::default() };
         map.backup_policies.insert("nightly".into(), policy.into());
-        assert_eq!(missing(&map, now).as_deref(), Some("there is no verified backup of web"));
+        assert_eq!(missing(&map, now).as_deref(), Some("there is no recent, verified backup of web"));
+
+        let passed = [(Subject::Vm(VmId(1)), holdfast_cluster::PassedBackup::default())].into();
+        let result = holdfast_cluster::CheckResult { passed, ..Default::default() }.into();
+        let expired = BackupCommand::Expired { target: "nas".into(), backup: String::new() };
+        for (command, is_shown) in
+            [(BackupCommand::Checked { target: "nas".into(), result }, true), (expired, false)]
+        {
+            holdfast_cluster::apply(&mut map, Command::Backup(command)).unwrap();
+            assert_eq!(map.last_verified_backup(Subject::Vm(VmId(1)), "nas").is_some(), is_shown);
+            assert_eq!(missing(&map, now), None);
+        }
+        assert!(missing(&map, UnixSeconds(UNPLANNED_SECONDS)).unwrap().contains("web"));
     }
 }

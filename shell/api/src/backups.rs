@@ -149,6 +149,9 @@ pub struct Backup {
     pub scheduled: bool,
     /// The reason why the backup may not restore completely; null if no known damage affects it.
     pub warning: Option<String>,
+    /// The names of the disks. The list is empty if restic has rewritten the snapshot.
+    #[serde(default)]
+    pub disks: Vec<String>,
 }
 
 /// The result of a task that stores a backup.
@@ -196,8 +199,10 @@ pub struct CreateBackup {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreBackup {
-    /// Name of the new volume or stopped virtual machine, or of the one to overwrite.
-    pub name: String,
+    /// Name of the new volume or stopped virtual machine, or of the one to overwrite. A restore in place
+    /// without a name overwrites the original, whatever its name is now.
+    #[serde(default)]
+    pub name: Option<String>,
     /// Pool for the volumes. Each defaults to that of its original, whose copies it also gets outside `default`.
     #[serde(default)]
     pub pool: Option<String>,
@@ -219,6 +224,9 @@ pub struct RestoreBackup {
     /// True to overwrite the existing object, after taking a snapshot of it. It must not be in use.
     #[serde(default)]
     pub in_place: bool,
+    /// True to overwrite even if initiators are connected or a host does not answer.
+    #[serde(default)]
+    pub force: bool,
 }
 
 /// The result of a task that restores a backup.
@@ -231,6 +239,12 @@ pub struct RestoreReport {
     /// The disks that a policy had left out of the backup. They are not restored.
     #[serde(default)]
     pub excluded_disks: Vec<String>,
+    /// Name of the restored volume or virtual machine.
+    pub name: Option<String>,
+    /// The snapshot with the content from before a restore in place, and before its failed attempts.
+    pub snapshot: Option<String>,
+    /// The policies and schedules that back the new object up, in words; null after a restore in place.
+    pub plans: Option<Vec<String>>,
 }
 
 /// A range that a restore could not read.

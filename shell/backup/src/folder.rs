@@ -15,6 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rustic_core::{ALL_FILE_TYPES, FileType, Id};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
+use rustix::io::Errno;
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::transport::{Kind, Transport};
@@ -83,7 +84,13 @@ impl Transport for Folder {
             file.take(length.into()).read_to_end(&mut data)?;
             Ok(data)
         };
-        self.pinned(&path, read).map(Bytes::from).map_err(|cause| failure("read", &path, &cause))
+        self.pinned(&path, read).map(Bytes::from).map_err(|cause| {
+            let error = failure("read", &path, &cause);
+            // File systems report a wrong checksum of their own with the last two.
+            let is_bad =
+                matches!(Errno::from_io_error(&cause), Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN));
+            if is_bad && kind == Kind::PACK { Error { kind: ErrorKind::Damaged, ..error } } else { error }
+        })
     }
 
     fn write(&self, kind: Kind, id: &Id, content: &[Bytes]) -> Result<()> {

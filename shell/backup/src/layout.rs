@@ -83,7 +83,10 @@ pub(crate) fn backup_of(snapshot: &SnapshotFile) -> Option<Backup> {
     }
     let value = |key: &str| snapshot.tags.iter().find_map(|tag| tag.strip_prefix(key)?.strip_prefix('='));
     let created = snapshot.time.timestamp().as_second().try_into().ok()?;
+    let manifest =
+        snapshot.description.as_ref().and_then(|copy| crate::read::parse_manifest(copy.as_bytes()).ok());
     Some(Backup {
+        disks: manifest.into_iter().flat_map(|it| it.disks).map(|disk| disk.name).collect(),
         id: snapshot.id.to_hex().to_string(),
         original: snapshot.original.map(|id| id.to_hex().to_string()),
         name: snapshot.paths.iter().next()?.strip_prefix('/')?.to_owned(),

@@ -106,6 +106,9 @@ pub struct Backup {
     pub sequence: u64,
     /// Sum of the disks' sizes in bytes.
     pub size: u64,
+    /// The names of the disks. The list is empty if restic has rewritten the snapshot.
+    #[serde(default)]
+    pub disks: Vec<String>,
 }
 
 impl Backup {

@@ -36,6 +36,13 @@ impl Repository {
         })
     }
 
+    /// Returns the manifest if the snapshot file has it. This reads no pack, and so needs no lock.
+    pub fn manifest_copy(&self, id: &str) -> std::result::Result<Option<Manifest>, Error> {
+        self.operation(|| {
+            self.find(id)?.1.description.map(|copy| parse_manifest(copy.as_bytes())).transpose()
+        })
+    }
+
     /// Writes a whole disk of a backup, counted from zero, or fails. `progress` receives the finished and the total bytes.
     pub fn restore(
         &self,

@@ -69,7 +69,9 @@ impl Rest {
             let cause = match self.exchange(method, path, range, body) {
                 Ok((status, body)) if status.is_success() => return Ok(Some(body)),
                 Ok((StatusCode::NOT_FOUND, _)) => return Ok(None),
-                Ok((status, _)) if !status.is_server_error() => break status.to_string(),
+                Ok((status, _)) if !status.is_server_error() && status != StatusCode::TOO_MANY_REQUESTS => {
+                    break status.to_string();
+                }
                 Ok((status, _)) => status.to_string(),
                 Err(cause) => cause.to_string(),
             };

@@ -60,9 +60,9 @@ impl Storage {
         Error::damaged(text.trim_end_matches('.'))
     }
 
-    /// Reads like [`Files::read`]. A pack that fails although the storage answers is damage: only the index leads
-    /// to packs, and pruning removes a pack from the index long before it deletes it. The same holds for a
-    /// snapshot or a key that is still listed.
+    /// Reads like [`Files::read`]. A pack is damaged if it is missing, too short or on a bad sector: only the index
+    /// leads to packs, and pruning removes a pack from the index long before it deletes it. Other failures may pass.
+    /// A snapshot or a key is damaged if it fails twice and is still listed.
     pub(crate) fn read(&self, kind: FileType, id: &Id, range: Option<(u32, u32)>) -> Result<Bytes> {
         let read = || self.files.read(kind, id, range);
         let error = match read() {
@@ -74,12 +74,27 @@ impl Storage {
             FileType::Pack => self.files.list(FileType::Key).is_ok_and(|keys| !keys.is_empty()),
             _ => self.files.list(kind).is_ok_and(|all| all.iter().any(|(other, _)| other == id)),
         };
-        if !is_present() {
-            return Err(error);
-        }
-        read().map_err(|error| match is_present() {
+        let is_unreadable = |error: &Error| kind != FileType::Pack || error.kind == ErrorKind::Damaged;
+        let error = if is_unreadable(&error) && is_present() {
+            match read() {
+                Ok(data) => return Ok(data),
+                Err(error) => error,
+            }
+        } else {
+            error
+        };
+        // Only the list tells that a file is gone. Rclone also answers "not found" when its own storage fails.
+        let end = range.map_or(0, |(offset, length)| offset.saturating_add(length));
+        let is_lost = || {
+            is_unreadable(&error)
+                || self
+                    .files
+                    .list(kind)
+                    .is_ok_and(|all| !all.iter().any(|(it, size)| it == id && *size >= end))
+        };
+        Err(match is_present() && is_lost() && is_present() {
             true => Error::damaged(format!("the file {} is missing or unreadable", file_name(kind, id))),
-            false => error,
+            false => Error { kind: ErrorKind::Storage, ..error },
         })
     }
 
@@ -147,4 +162,38 @@ impl WriteBackend for Storage {
 /// Returns a file's name in restic's REST protocol.
 pub(crate) fn file_name(kind: FileType, id: &Id) -> String {
     crate::transport::Kind::Content(kind).file_name(id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A server that lists one file of ten bytes, and refuses every read.
+    struct Busy;
+
+    impl Files for Busy {
+        fn create(&self) -> Result<()> {
+            Ok(())
+        }
+        fn list(&self, _: FileType) -> Result<Vec<(Id, u32)>> {
+            Ok(vec![(Id::default(), 10)])
+        }
+        fn read(&self, _: FileType, _: &Id, _: Option<(u32, u32)>) -> Result<Bytes> {
+            Err(Error::new(ErrorKind::Storage, "429"))
+        }
+        fn write(&self, _: FileType, _: &Id, _: &[Bytes]) -> Result<()> {
+            Ok(())
+        }
+        fn remove(&self, _: FileType, _: &Id) -> Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn a_refused_read_is_damage_only_if_the_pack_is_missing_or_short() {
+        let storage = Storage::new(String::new(), Box::new(Busy));
+        let kind = |id, length| storage.read(FileType::Pack, &id, Some((0, length))).unwrap_err().kind;
+        assert_eq!(kind(Id::default(), 10), ErrorKind::Storage);
+        assert_eq!([kind(Id::default(), 11), kind(Id::random(), 10)], [ErrorKind::Damaged; 2]);
+    }
 }

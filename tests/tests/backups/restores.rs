@@ -26,7 +26,11 @@ fn a_restore_in_place_survives_interruptions_and_lists_its_losses() {
     );
     assert!(cluster.refused(1, &["backup", "restore", VOLUME, "--in-place"]).contains("--accept-loss"));
     until("the volume is held", LIMIT, || cluster.run(1, "--json alarm ls").contains("rollback-unfinished"));
-    assert!(cluster.run(1, "volume snapshots demo").contains("before-restore-"));
+    let snapshots = cluster.run(1, "volume snapshots demo");
+    cluster.refused(1, &["backup", "verify", "--all"]);
+    assert!(
+        cluster.refused(1, &["backup", "restore", VOLUME, "--in-place"]).contains("choose another backup")
+    );
 
     let id = stored["backup"]["id"].as_str().expect("an ID");
     let request = json!({ "name": VOLUME, "disk": VOLUME, "in_place": true, "accept_loss": true });
@@ -34,6 +38,7 @@ fn a_restore_in_place_survives_interruptions_and_lists_its_losses() {
         .post(1, &format!("/v1/backup-targets/default/backups/{id}/restore"), &request)
         .expect("a task");
     cluster.stop_worker(1, || true);
+    assert!(cluster.refused(1, &["backup", "rm", id, "--yes"]).contains("is restoring this backup"));
     cluster.cut_power(1);
     shell("mv repo away");
     cluster.start_node(1);
@@ -41,6 +46,40 @@ fn a_restore_in_place_survives_interruptions_and_lists_its_losses() {
     shell("mv away repo");
     let done = cluster.json(1, &["task", "wait", &task["id"].to_string()]);
     assert_eq!(done["result"]["lost"], json!([{ "volume": VOLUME, "offset": 32 << 20, "length": 1 << 20 }]));
+    assert!(snapshots.contains(done["result"]["snapshot"].as_str().expect("the first snapshot")));
     cluster.assert_content(1, VOLUME, &[(0..16, 1), (16..8448, 0)]);
     cluster.fill(VOLUME, 0..1, 3);
+}
+
+#[test]
+fn a_restored_vm_keeps_its_disks_and_plans_and_a_reused_name_is_not_overwritten() {
+    let cluster = Cluster::start(1);
+    cluster.wait_for_snapshots();
+    cluster.add_image();
+    let run = |command: &str| cluster.run(1, command);
+    run(&format!("backup target add {}/repo", cluster.folder().display()));
+    run("vm run tiny db --memory 128M --stopped");
+    for (disk, value) in [("db-3", 3), ("pgdata", 4)] {
+        run(&format!("vm disk add db --size 8M --volume {disk}"));
+        cluster.fill(disk, 0..1, value);
+    }
+    let whole = cluster.json(1, &["backup", "now", "db"]);
+    run("backup policy add p --vms db --exclude-disks pgdata --every 300d --keep 1");
+    let scheduled = || cluster.json(1, &["backup", "ls"])[1]["id"].clone();
+    until("the policy has run", LIMIT, || scheduled().is_string());
+    let old = scheduled();
+    run("vm rm db --now --yes");
+    run("volume create pgdata --size 8M");
+    let in_place = ["backup", "restore", "db", "--disk", "pgdata", "--in-place", "--force"];
+    assert!(cluster.refused(1, &in_place).contains("the original of pgdata"));
+
+    let id = whole["backup"]["id"].as_str().expect("an ID");
+    assert!(run(&format!("backup restore {id}")).contains("policy p"));
+    assert!(run("backup policy ls").contains("pgdata-alt"));
+    until("the old backup expires", LIMIT, || scheduled() != old);
+    assert_eq!(cluster.json(1, &in_place)["result"]["name"], "pgdata-alt");
+    run(&format!("backup restore {id} --in-place"));
+    for (disk, value) in [("db-3", 3), ("pgdata-alt", 4), ("pgdata", 0)] {
+        cluster.assert_content(1, disk, &[(0..1, value)]);
+    }
 }

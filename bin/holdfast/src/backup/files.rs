@@ -44,7 +44,7 @@ pub struct Files {
 
 impl Files {
     pub(super) async fn run(self, client: &Client, json: bool) -> Result<(), Failure> {
-        let backup = self.target.find(client, &self.backup, true).await?;
+        let backup = self.target.find_to_read(client, &self.backup, None).await?;
         let path = format!("/{}", self.path.trim_matches('/'));
         let name = path.rsplit('/').next().filter(|name| is_entry_name(&unescape(name))).unwrap_or("files");
         // Refuse a wrong destination before the slow start of the appliance.

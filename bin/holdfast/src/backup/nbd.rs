@@ -32,7 +32,7 @@ pub struct Nbd {
 
 impl Nbd {
     pub(super) async fn run(self, client: &Client, json: bool) -> Result<(), Failure> {
-        let backup = self.target.find(client, &self.backup, true).await?;
+        let backup = self.target.find_to_read(client, &self.backup, None).await?;
         let path = (backup.target.clone(), backup.id.clone());
         let failed = |source| Failure::File { path: self.socket.clone(), source };
         // Connect once, so that an unreadable backup or a missing role fails here.

@@ -21,7 +21,7 @@ A virtual machine keeps its MAC addresses, UUID and cloud-init ID, unless the or
 pub struct Restore {
     /// ID from `holdfast backup ls`, or a name for its latest backup
     backup: String,
-    /// Name of the object to create or overwrite [default: the name in the backup]
+    /// Name of the object to create or overwrite [default: that of the original]
     #[arg(long = "as", value_name = "NAME", value_parser = value::name)]
     name: Option<String>,
     /// Pool for the volumes [default: each original's pool; outside `default` also its copies]
@@ -47,34 +47,65 @@ pub struct Restore {
     /// Write zeros for data that cannot be read, and list those ranges
     #[arg(long)]
     accept_loss: bool,
+    /// Overwrite even if initiators are connected or a host does not answer
+    #[arg(long, requires = "in_place")]
+    force: bool,
 }
 
 impl Restore {
     pub(super) async fn run(self, client: &Client, json: bool) -> Result<(), Failure> {
-        let Self { backup, name, pool, copies, network, target, disk, in_place, new_identity, accept_loss } =
-            self;
-        let backup = target.find(client, &backup, true).await?;
-        let name = name.or(disk.clone()).unwrap_or(backup.name.clone());
-        let mut text = format!("{} is restored as {name}.", describe(&backup));
-        if in_place {
-            text += " The snapshot `before-restore-...` has the former content.";
+        let Self {
+            backup,
+            name,
+            pool,
+            copies,
+            network,
+            target,
+            disk,
+            in_place,
+            new_identity,
+            accept_loss,
+            force,
+        } = self;
+        let backup = target.find_to_read(client, &backup, disk.as_ref()).await?;
+        let (what, is_vm) = (describe(&backup), backup.subject_type == SubjectType::Vm && disk.is_none());
+        if !json {
+            let disks = if is_vm && !backup.disks.is_empty() {
+                format!(" Its disks: {}.", backup.disks.join(", "))
+            } else {
+                String::new()
+            };
+            output::line(&output::printable(&format!(
+                "{what} in target {} is chosen.{disks}",
+                backup.target
+            )))?;
         }
-        if backup.subject_type == SubjectType::Vm && disk.is_none() {
-            text += &format!(" `holdfast vm start {name}` starts it.");
-        }
+        // The node finds the original of a restore in place, because another object may have its name now.
+        let name = name.or((!in_place).then(|| disk.clone().unwrap_or(backup.name)));
         let request =
-            RestoreBackup { name, pool, copies, network, new_identity, accept_loss, disk, in_place };
+            RestoreBackup { name, pool, copies, network, new_identity, accept_loss, disk, in_place, force };
         let begun = client.send(&RESTORE_BACKUP, (backup.target, backup.id), &request).await?;
         let done = task::follow(client, begun.id, json).await.map_err(|failure| match failure {
-            Failure::Api(error) if in_place && error.kind == ErrorKind::Refused => error
-                .hint(
-                    "a half-restored disk is read-only; restore again, or roll back to `before-restore-...`",
-                )
-                .into(),
+            Failure::Api(error) if in_place && error.kind == ErrorKind::Refused => {
+                error.hint("a half-restored disk is read-only; restore again, or roll back").into()
+            }
             other => other,
         })?;
         let report: RestoreReport =
             done.result.clone().and_then(|result| serde_json::from_value(result).ok()).unwrap_or_default();
+        let name = report.name.or(request.name).unwrap_or_default();
+        let mut text = format!("{what} is restored as {name}.");
+        if let Some(snapshot) = report.snapshot {
+            text += &format!(" The snapshot {snapshot} has the former content.");
+        }
+        if is_vm {
+            text += &format!(" `holdfast vm start {name}` starts it.");
+        }
+        match report.plans.as_deref() {
+            Some([]) => text += "\nNo policy or schedule backs it up; see `holdfast backup policy`.",
+            Some(plans) => text += &format!("\nIt is backed up by {}.", plans.join(", ")),
+            None => {}
+        }
         if !report.excluded_disks.is_empty() {
             let names = output::printable(&report.excluded_disks.join(", "));
             text += &format!("\nThese disks were excluded from the backup, and are not restored: {names}.");

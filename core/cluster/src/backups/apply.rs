@@ -38,6 +38,7 @@ pub(crate) fn apply(map: &mut ClusterMap, command: BackupCommand) -> Outcome {
         BackupCommand::RemovePolicy { name } => remove_policy(map, name),
         BackupCommand::Prepare { subject, target, snapshot } => prepare(map, subject, target, snapshot),
         BackupCommand::Begin { job, task, now } => begin(map, job, &task, now),
+        BackupCommand::Expired { target, backup } => integrity::expired(map, &target, backup),
         BackupCommand::Restoring(command) => command.apply(map),
         BackupCommand::Restore { target, backup, new, accept_loss, task, now } => {
             let state = crate::RestoreState::new(accept_loss, None);
@@ -59,6 +60,9 @@ pub(crate) fn apply(map: &mut ClusterMap, command: BackupCommand) -> Outcome {
         BackupCommand::AcceptLoss { target } => accept_loss(map, &target),
         BackupCommand::Checked { target, result } => integrity::checked(map, &target, &result),
         BackupCommand::Forget { backup } => {
+            if let Some(task) = map.restore_from(&backup) {
+                return Err(CommandError::BackupIsRead(task));
+            }
             integrity::withdraw(map, &backup);
             forget(map, |last| last.id == backup)
         }
@@ -206,9 +210,9 @@ fn create(
     work: impl FnOnce(Vec<(VolumeId, u16)>) -> TaskWork,
     now: UnixSeconds,
 ) -> Result<TaskId, CommandError> {
-    let (new, positions, hardware) = match new {
-        Restored::Vm(new, positions, hardware) => {
-            (NewVm { task: Some(task), ..NewVm::clone(&new) }, positions, hardware)
+    let (new, positions, hardware, identities) = match new {
+        Restored::Vm(new, positions, hardware, identities) => {
+            (NewVm { task: Some(task), ..NewVm::clone(&new) }, positions, hardware, identities)
         }
         Restored::Volume(disk, position) => {
             let volume = vms::create_volume(map, &disk, None, now)?;
@@ -218,9 +222,13 @@ fn create(
     };
     let taken = || CommandError::NameTaken { what: ObjectType::Vm, name: new.name.clone() };
     let (SingleResult::Vm(vm), Changed::Yes) = vms::create(map, &new)? else { return Err(taken()) };
-    vms::change(map, vm, |vm| vm.hardware = hardware);
     let volumes = map.volumes_of(Subject::Vm(vm)).into_iter().zip(positions);
-    let work = work(volumes.filter_map(|(volume, position)| Some((volume, position?))).collect());
+    let volumes: Vec<_> = volumes.filter_map(|(volume, position)| Some((volume, position?))).collect();
+    let kept =
+        volumes.iter().filter_map(|&(volume, at)| Some((volume, identities.get(usize::from(at))?.clone())));
+    vms::change(map, vm, |vm| (vm.hardware, vm.restored_disks) = (hardware, kept.collect()));
+    map.resume_backup_plans(vm);
+    let work = work(volumes);
     let task = TaskId(map.last_task);
     map.tasks.entry(task).and_modify(|task| task.make_mut().work = work);
     Ok(task)

@@ -114,6 +114,11 @@ pub enum BackupCommand {
         target: String,
         backups: BTreeSet<crate::BackupKey>,
     },
+    /// Records that retention has deleted a verified backup. `backup` is its [`crate::PassedBackup::id`].
+    Expired {
+        target: String,
+        backup: String,
+    },
 }
 
 impl BackupCommand {
@@ -130,6 +135,7 @@ impl BackupCommand {
                 | Self::Measured { .. }
                 | Self::Listed { .. }
                 | Self::Release { .. }
+                | Self::Expired { .. }
         )
     }
 }

@@ -25,6 +25,8 @@ pub struct Integrity {
     last_task_at_finding: u64,
     /// The newest backup of each subject that the last check has passed.
     passed: BTreeMap<Subject, PassedBackup>,
+    /// The IDs in `passed` that retention has deleted since.
+    expired: BTreeSet<String>,
     /// A sentence that names the damaged files of the last check, even if no backup needs them.
     pub damaged_files: Option<String>,
 }
@@ -65,10 +67,16 @@ pub struct CheckResult {
 impl ClusterMap {
     /// Returns the time of the subject's newest backup that a check has passed, and that no known damage affects.
     pub fn last_verified_backup(&self, subject: Subject, target: &str) -> Option<Moment> {
+        let expired = &self.backup_targets.get(target)?.integrity.expired;
+        self.passed_backup(subject, target).filter(|it| !expired.contains(&it.id)).map(|it| it.created)
+    }
+
+    /// Returns the subject's newest backup that a check has passed, even if retention has replaced it since.
+    pub fn passed_backup(&self, subject: Subject, target: &str) -> Option<&PassedBackup> {
         if self.backup_damage(target).is_some_and(|damage| !damage.is_located) {
             return None;
         }
-        Some(self.backup_targets.get(target)?.integrity.passed.get(&subject)?.created)
+        self.backup_targets.get(target)?.integrity.passed.get(&subject)
     }
 
     /// Returns the reason why a backup may not restore to its snapshot.
@@ -97,6 +105,14 @@ pub(super) fn add_bad_packs(map: &mut ClusterMap, name: &str, mut packs: BTreeSe
     integrity.bad_packs.extend(packs.into_iter().take(room));
     integrity.last_task_at_finding = map.last_task;
     true
+}
+
+pub(super) fn expired(map: &mut ClusterMap, name: &str, backup: String) -> Outcome {
+    let Some(target) = map.backup_targets.get_mut(name) else { return Ok((SingleResult::Done, Changed::No)) };
+    let Integrity { passed, expired, .. } = target.make_mut().integrity.make_mut();
+    expired.insert(backup);
+    *expired = passed.values().filter_map(|it| expired.take(&it.id)).collect();
+    Ok((SingleResult::Done, Changed::Yes))
 }
 
 /// Stops counting a backup as verified.

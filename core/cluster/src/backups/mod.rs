@@ -8,5 +8,6 @@ mod planning;
 pub(crate) mod policy;
 pub(crate) mod record;
 pub(crate) mod restore;
+pub(crate) mod succession;
 
 pub(crate) use apply::*;

@@ -43,6 +43,8 @@ pub struct BackupTarget {
     /// True if the repository had backups when it was added.
     pub had_backups: bool,
     pub ledger: Growing<crate::BackupLedger>,
+    /// The plans of deleted VMs, oldest first.
+    pub deleted_vms: Vec<Growing<crate::FormerPlans>>,
 }
 
 /// Damage in a repository. It may concern any backup there, because they share their chunks.
@@ -152,9 +154,9 @@ impl BackupWork {
 pub enum Restored {
     /// A volume, and the position of its disk in the backup.
     Volume(Growing<NewDisk>, u16),
-    /// A VM, and for each of its volumes the position of the disk in the backup, if it has one. The last field
-    /// is [`crate::Vm::hardware`].
-    Vm(Growing<NewVm>, Vec<Option<u16>>, Option<String>),
+    /// A VM, and for each of its volumes the position of the disk in the backup, if it has one. Then follow
+    /// [`crate::Vm::hardware`], and the identities that the disks keep, by position.
+    Vm(Growing<NewVm>, Vec<Option<u16>>, Option<String>, Vec<String>),
 }
 
 fn running_job(task: &Task) -> Option<&BackupJob> {

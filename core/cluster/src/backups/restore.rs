@@ -83,6 +83,12 @@ pub enum RestoreCommand {
 }
 
 impl ClusterMap {
+    /// Returns a running restore that reads the backup.
+    pub fn restore_from(&self, id: &str) -> Option<TaskId> {
+        let reads = |job: &BackupJob| matches!(&job.work, BackupWork::Restore { backup, .. } if backup == id);
+        self.backup_jobs().find(|(_, job)| reads(job)).map(|(task, _)| *task)
+    }
+
     /// Returns the state of a running restore.
     pub fn restore_state(&self, task: TaskId) -> Option<&RestoreState> {
         match &self.backup_job(task)?.work {
@@ -152,9 +158,10 @@ fn check_free(map: &ClusterMap, subject: Subject, volumes: &[VolumeId]) -> Resul
 fn hold(map: &mut ClusterMap, volume: VolumeId, task: TaskId) {
     // No snapshot has the default number.
     let (snapshot, has_begun) = (SnapshotNumber::default(), map.rollbacks.contains_key(&volume));
+    let former = map.rollbacks.get(&volume).and_then(|earlier| earlier.former);
     map.rollbacks.insert(
         volume,
-        Rollback { snapshot, task: Some(task), has_begun, unused_snapshot: Vec::new() }.into(),
+        Rollback { snapshot, task: Some(task), has_begun, unused_snapshot: Vec::new(), former }.into(),
     );
     vms::reserve_for_task(map, volume);
 }

@@ -25,7 +25,9 @@ pub(crate) fn add(map: &mut ClusterMap, subject: Subject, now: UnixSeconds) -> O
                 // The VM either cannot be deleted yet, or has no data of its own to keep.
                 return vms::delete(map, id);
             }
-            (vm.spec.own_volumes().collect(), map.vms.remove(&id).map(|vm| without_attached_volumes(map, vm)))
+            let volumes = vm.spec.own_volumes().collect();
+            map.remember_backup_plans(id);
+            (volumes, map.vms.remove(&id).map(|vm| without_attached_volumes(map, vm)))
         }
     };
     map.forget_schedules(subject);
@@ -63,7 +65,9 @@ pub(crate) fn restore(map: &mut ClusterMap, id: u64, name: &str) -> Outcome {
     if let Some(mut vm) = entry.vm.clone() {
         vm.make_mut().name = name.into();
         vm.make_mut().settings_mut().cdroms.retain(|image| map.images.contains_key(image));
-        map.vms.insert(vm.id, vm);
+        let id = vm.id;
+        map.vms.insert(id, vm);
+        map.resume_backup_plans(id);
     }
     map.bin.remove(&id);
     Ok((SingleResult::Done, Changed::Yes))

@@ -37,6 +37,8 @@ pub struct Rollback {
     /// The task's snapshot of the current state, until the task has its space. It is deleted if the task ends first.
     /// It has a part on each disk of a VM, also on those that are not rolled back.
     pub unused_snapshot: Vec<SnapshotId>,
+    /// A part of the snapshot from before the first attempt that may have changed the volume.
+    pub former: Option<SnapshotId>,
 }
 
 /// A disk of a VM's snapshot that a rollback or a clone cannot simply use.

@@ -63,6 +63,8 @@ pub struct Vm {
     pub ejecting: BTreeSet<VolumeId>,
     /// The number of requests to insert CD-ROMs while the VM ran. Each closes the trays that the guest has opened.
     pub insertions: u64,
+    /// The identities that disks have kept from a backup. See [`crate::ClusterMap::disk_identity`].
+    pub restored_disks: alloc::collections::BTreeMap<VolumeId, String>,
 }
 
 /// The reason why a guest makes no progress although its process exists.

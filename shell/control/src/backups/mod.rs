@@ -28,7 +28,7 @@ use tokio::time::timeout;
 /// Time for an operation on a repository that a request waits for. It is below the timeout of API clients.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(50);
 
-/// The start of a backup's `owner` if it is of a VM. The rest is the cluster's ID and the VM's.
+/// The start of a backup's `owner` if it is of a VM. The rest is the cluster's ID and the VM's UUID.
 const VM_OWNER: &str = "vm.";
 /// The start of a backup's `source` if a schedule made it.
 const SCHEDULED_SOURCE: &str = "scheduled.";
@@ -96,6 +96,12 @@ pub struct Description {
     /// The names of the VM's disks that a policy has left out.
     #[serde(default)]
     pub excluded: Vec<String>,
+    /// The name of the VM or volume.
+    #[serde(default)]
+    pub name: String,
+    /// The [`ClusterMap::disk_identity`] of each disk.
+    #[serde(default)]
+    pub identities: Vec<String>,
 }
 
 /// A backup target, as seen from one task or request.
@@ -171,6 +177,7 @@ impl<'a> Repository<'a> {
             created_ms: backup.created.saturating_mul(1000),
             sequence: backup.sequence,
             size: backup.size,
+            disks: backup.disks,
             scheduled: backup.source.starts_with(SCHEDULED_SOURCE),
         }
     }

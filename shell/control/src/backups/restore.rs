@@ -10,7 +10,8 @@ use holdfast_api::backups::{LostRange, RestoreReport};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup::ErrorKind as Kind;
 use holdfast_cluster::{
-    BackupCommand, ClusterMap, Command, RestoreCommand, RestorePoint, RestoreState, SpaceNeed, TaskId,
+    BackupCommand, ClusterMap, Command, OWN_SCHEDULE, RestoreCommand, RestorePoint, RestoreState, SpaceNeed,
+    Subject, TaskId,
 };
 use holdfast_types::{SnapshotKind, VolumeId};
 use serde::de::DeserializeOwned;
@@ -32,6 +33,20 @@ pub(crate) async fn advance(services: &Services, task: Option<TaskId>, point: Re
     let command = BackupCommand::Restoring(RestoreCommand::Advance { task, node: services.node, point });
     // After a failure, an interruption only repeats more work.
     let _ = services.control.propose(Command::Backup(command)).await;
+}
+
+/// Returns the name of the snapshot from before the first attempt to overwrite the volumes.
+fn former_snapshot(map: &ClusterMap, volumes: &[(VolumeId, u16)]) -> Option<String> {
+    let all = volumes.iter().filter_map(|(volume, _)| map.snapshot(map.rollbacks.get(volume)?.former?));
+    all.min_by_key(|snapshot| snapshot.generation.version()).map(|snapshot| snapshot.name.clone())
+}
+
+fn plans_in_words(map: &ClusterMap, subject: Subject) -> Vec<String> {
+    let all = map.backup_plans(subject).map(|plan| match plan.name {
+        OWN_SCHEDULE => format!("its schedule for target {}", plan.target),
+        name => format!("policy {name}"),
+    });
+    all.collect()
 }
 
 impl Repository<'_> {
@@ -72,8 +87,16 @@ impl Repository<'_> {
             let disks = volumes.iter().map(disk).collect::<Result<_, ApiError>>()?;
             Ok(Operation::Restore { backup: backup.into(), disks, state: Box::new(state) })
         };
-        let RestorePoint { lost, lost_bytes, .. } = self.persist(task, write).await?;
-        if map.vms.values().any(|vm| vm.creation_task == Some(task)) {
+        let snapshot = former_snapshot(&self.own_restore(task).await?.0, volumes);
+        let RestorePoint { lost, lost_bytes, .. } =
+            self.persist(task, write).await.map_err(|error| match &snapshot {
+                Some(name) => {
+                    ApiError::new(error.kind, format!("{error}; snapshot {name} has the former content"))
+                }
+                None => error,
+            })?;
+        let new_vm = map.vms.values().find(|vm| vm.creation_task == Some(task)).map(|vm| Subject::Vm(vm.id));
+        if new_vm.is_some() {
             // A VM with a new identity gets a new cloud-init seed.
             images::fill(self.services, &map, task)
                 .await
@@ -84,7 +107,18 @@ impl Repository<'_> {
             offset: range.start,
             length: range.end - range.start,
         };
-        Ok(RestoreReport { excluded_disks, lost_bytes, lost: lost.into_iter().map(show).collect() })
+        let subject =
+            state.in_place.or(new_vm).or(volumes.first().map(|(volume, _)| Subject::Volume(*volume)));
+        let name = subject.and_then(|it| map.name_of(it)).map(String::from);
+        let plans = subject.filter(|_| state.in_place.is_none()).map(|it| plans_in_words(&map, it));
+        Ok(RestoreReport {
+            name,
+            snapshot,
+            plans,
+            excluded_disks,
+            lost_bytes,
+            lost: lost.into_iter().map(show).collect(),
+        })
     }
 
     /// Returns the newest map and the restore's state. Fails if the task has ended or moved.

@@ -22,7 +22,10 @@ const SCHEDULED_SNAPSHOT: &str = "auto-backup-";
 /// Returns the identity of a subject across all clusters that share a repository.
 pub(super) fn owner(map: &ClusterMap, subject: Subject) -> String {
     match subject {
-        Subject::Vm(id) => format!("{VM_OWNER}{}.{}", map.cluster, id.0),
+        // A restored VM has another ID, and still owns its backups.
+        Subject::Vm(id) => {
+            format!("{VM_OWNER}{}.{:x}", map.cluster, map.vms.get(&id).map_or(0, |vm| vm.uuid))
+        }
         Subject::Volume(id) => format!("volume.{}.{}", map.cluster, id.0),
     }
 }
@@ -180,8 +183,11 @@ impl Repository<'_> {
         let excluded = snapshot.group.iter().filter(|volume| ids.iter().all(|id| id.volume != **volume));
         let excluded = excluded.filter_map(|volume| map.export_name(*volume)).collect();
         let owner = owner(map, subject);
+        let machine = if let Subject::Vm(id) = subject { map.vms.get(&id).map(|vm| &**vm) } else { None };
+        let identities = ids.iter().map(|id| map.disk_identity(machine, id.volume)).collect();
+        let name = String::from(map.name_of(subject).unwrap_or_default());
         Ok(Source {
-            name: map.name_of(subject).unwrap_or_default().into(),
+            name: name.clone(),
             source: format!(
                 "{kind}{owner}.{}.{}.{}",
                 snapshot.generation.version(),
@@ -192,7 +198,7 @@ impl Repository<'_> {
             created: snapshot.created.0,
             sequence: map
                 .next_backup_sequence(snapshot.created, existing.iter().map(|backup| backup.sequence)),
-            description: json!(Description { vm, pools, excluded }).to_string(),
+            description: json!(Description { vm, pools, excluded, name, identities }).to_string(),
             parent: last.map(|last| last.id.clone()),
             disks,
         })
@@ -201,7 +207,7 @@ impl Repository<'_> {
     /// Forgets the scheduled backups that the subjects' schedules no longer keep. The daily pruning frees their data.
     pub(super) async fn apply_retention(&self, subjects: &[Subject]) -> Result<(), ApiError> {
         let mut by_owner = std::collections::BTreeMap::<String, Vec<_>>::new();
-        let mut listed = self.list().await?;
+        let listed = self.list().await?;
         for backup in listed.iter().filter(|backup| backup.source.starts_with(SCHEDULED_SOURCE)) {
             by_owner.entry(backup.owner.clone()).or_default().push((
                 backup.id.clone(),
@@ -220,11 +226,22 @@ impl Repository<'_> {
         let recorded: std::collections::BTreeSet<&String> =
             map.last_backups(self.name).map(|(_, last)| &last.id).collect();
         backups.sort();
-        listed.retain(|backup| {
-            backups.binary_search(&backup.id).is_ok() && backup.ids().all(|id| !recorded.contains(id))
+        let (expired, left): (Vec<_>, Vec<_>) = listed.into_iter().partition(|backup| {
+            backups.binary_search(&backup.id).is_ok()
+                && backup.ids().all(|id| !recorded.contains(id) && map.restore_from(id).is_none())
         });
-        self.release(&listed).await;
-        let backups: Vec<String> = listed.into_iter().map(|backup| backup.id).collect();
+        self.release(&expired).await;
+        let backups: Vec<String> = expired.into_iter().map(|backup| backup.id).collect();
+        let left: std::collections::BTreeSet<&String> = left.iter().flat_map(Backup::ids).collect();
+        let verified = subjects.iter().filter(|it| map.last_verified_backup(**it, self.name).is_some());
+        let verified: Vec<_> = verified.filter_map(|it| map.passed_backup(*it, self.name)).collect();
+        for passed in verified {
+            if left.range::<String, _>(&passed.id..).next().is_none_or(|id| !id.starts_with(&passed.id)) {
+                let expired = BackupCommand::Expired { target: self.name.into(), backup: passed.id.clone() };
+                // After a failure, the next retention repeats this.
+                let _ = self.services.propose_until_done(Command::Backup(expired)).await;
+            }
+        }
         if backups.is_empty() { Ok(()) } else { self.run(Operation::Forget { backups }).await }
     }
 }

@@ -37,6 +37,12 @@ pub(super) fn run(
     operation: Operation,
     execute: impl Fn(&Repository, Operation) -> Result<Value, Error>,
 ) -> Result<Value, Error> {
+    // The request for a restore must succeed under another program's lock. Its task then waits.
+    if let Operation::Manifest { backup } = &operation
+        && let Some(manifest) = repository.manifest_copy(backup)?
+    {
+        return Ok(serde_json::json!(manifest));
+    }
     let (access, patience) = match operation {
         // These read no packs, except for pruning, which may have to make room for its lock first.
         Operation::Connect { .. }

@@ -80,8 +80,13 @@ fn new_password() -> String {
 }
 
 /// Returns the object that a backup becomes.
-fn restored(map: &ClusterMap, manifest: &Manifest, request: RestoreBackup) -> Result<Restored, ApiError> {
-    let only = super::restores::chosen_disk(manifest, &request)?;
+fn restored(
+    map: &ClusterMap,
+    manifest: &Manifest,
+    name: String,
+    request: &RestoreBackup,
+) -> Result<Restored, ApiError> {
+    let only = super::restores::chosen_disk(manifest, request)?;
     let unknown = || {
         ApiError::new(ErrorKind::Refused, "this version cannot read the backup's description")
             .hint("use the version that stored the backup, or restore the disks with restic")
@@ -101,7 +106,7 @@ fn restored(map: &ClusterMap, manifest: &Manifest, request: RestoreBackup) -> Re
     let Some(mut blueprint) = description.vm.filter(|_| only.is_none()) else {
         let DiskSource { size, pool, copies, .. } = sources.into_iter().next().ok_or_else(unknown)?;
         return Ok(Restored::Volume(
-            NewDisk { name: request.name, size, copies, pool, ..NewDisk::default() }.into(),
+            NewDisk { name, size, copies, pool, ..NewDisk::default() }.into(),
             only.unwrap_or(0),
         ));
     };
@@ -115,8 +120,16 @@ fn restored(map: &ClusterMap, manifest: &Manifest, request: RestoreBackup) -> Re
     }
     let is_copy = request.new_identity || map.vms.values().any(|vm| blueprint.is_of(vm));
     let identity = if is_copy { Identity::New } else { Identity::Original };
-    let (new, positions) = blueprint.new_vm(map, &request.name, &sources, identity)?;
-    Ok(Restored::Vm(new.into(), positions, blueprint.hardware))
+    let (mut new, positions) = blueprint.new_vm(map, &name, &sources, identity)?;
+    for (disk, position) in new.disks.iter_mut().zip(&positions) {
+        let Some(old) = position.and_then(|at| manifest.disks.get(usize::from(at))) else { continue };
+        // A disk that was named after its VM follows the VM's name.
+        let suffix =
+            old.name.strip_prefix(&description.name).filter(|it| it.is_empty() || it.starts_with('-'));
+        disk.make_mut().name = suffix.map_or_else(|| old.name.clone(), |suffix| format!("{name}{suffix}"));
+    }
+    let identities = if is_copy { Vec::new() } else { description.identities };
+    Ok(Restored::Vm(new.into(), positions, blueprint.hardware, identities))
 }
 
 impl Context {
@@ -203,9 +216,13 @@ impl Context {
             return self.restore_in_place(target, backup, &manifest, request).await;
         }
         let accept_loss = request.accept_loss;
-        let what = format!("restore backup {backup:.8} as {}", request.name);
+        let name = request.name.clone().ok_or_else(|| {
+            ApiError::new(ErrorKind::Invalid, "the new object has no name")
+                .hint("give one, or restore in place")
+        })?;
+        let what = format!("restore backup {backup:.8} as {name}");
         let task = self.new_task(&map, what.clone()).into();
-        let (new, now) = (restored(&map, &manifest, request)?, unix_seconds());
+        let (new, now) = (restored(&map, &manifest, name, &request)?, unix_seconds());
         let to = match &new {
             Restored::Vm(vm, ..) => Object::Vm(vm.name.clone()),
             Restored::Volume(volume, _) => Object::Volume(volume.name.clone()),

@@ -26,9 +26,10 @@ fn conflict(what: String, hint: &str) -> ApiError {
     ApiError::new(ErrorKind::Conflict, what).hint(hint)
 }
 
-/// Returns the volume `name` if the disk fits into it.
-fn fitting(map: &ClusterMap, name: &str, disk: &Disk) -> Result<VolumeId, ApiError> {
-    let volume = map.volume_named(name).ok_or_else(|| ApiError::not_found(ObjectType::Volume, name))?;
+/// Returns the volume if the disk fits into it.
+fn fitting(map: &ClusterMap, id: VolumeId, disk: &Disk) -> Result<VolumeId, ApiError> {
+    let volume = map.volumes.get(&id).ok_or_else(|| ApiError::not_found(ObjectType::Volume, &disk.name))?;
+    let name = &volume.name;
     if volume.size < disk.size {
         return Err(conflict(
             format!("volume {name} is smaller than the backup's {} bytes", disk.size),
@@ -36,6 +37,21 @@ fn fitting(map: &ClusterMap, name: &str, disk: &Disk) -> Result<VolumeId, ApiErr
         ));
     }
     Ok(volume.id)
+}
+
+/// Returns the volume from which a disk was backed up, or its restored successor, unless another VM has it now.
+fn original(map: &ClusterMap, description: &Description, position: u16) -> Option<VolumeId> {
+    let identity = description.identities.get(usize::from(position))?;
+    let vm = description.vm.as_ref().and_then(|blueprint| map.vms.values().find(|vm| blueprint.is_of(vm)));
+    vm.and_then(|vm| map.identified_disk(vm, identity)).or_else(|| {
+        let id = map
+            .volumes
+            .values()
+            .find(|it| !it.is_hidden() && map.disk_identity(None, it.id) == *identity)?
+            .id;
+        let is_attached = map.vms.values().any(|vm| vm.spec.volumes().any(|its| its == id));
+        (description.vm.is_none() || !is_attached).then_some(id)
+    })
 }
 
 /// Returns the object to overwrite, and its volumes with the positions of their disks in the backup.
@@ -46,16 +62,28 @@ fn overwritten(
 ) -> Result<(Subject, Vec<(VolumeId, u16)>), ApiError> {
     const INSTEAD: &str = "restore it as a new object, or restore single disks with --disk and --as";
     let unknown = || conflict("this version cannot read the backup's description".into(), INSTEAD);
-    let (name, only) = (&request.name, chosen_disk(manifest, request)?);
-    let blueprint = match only {
-        Some(_) => None,
-        None => serde_json::from_str::<Description>(&manifest.description).map_err(|_| unknown())?.vm,
-    };
-    let Some(blueprint) = blueprint else {
+    let only = chosen_disk(manifest, request)?;
+    // A single disk can be restored even if the description is unreadable.
+    let description = serde_json::from_str::<Description>(&manifest.description).ok();
+    let description = description.or_else(|| only.map(|_| Description::default())).ok_or_else(unknown)?;
+    let Some(blueprint) = description.vm.as_ref().filter(|_| only.is_none()) else {
         let position = only.unwrap_or(0);
-        let volume = fitting(map, name, manifest.disks.get(usize::from(position)).ok_or_else(unknown)?)?;
-        return Ok((Subject::Volume(volume), vec![(volume, position)]));
+        let disk = manifest.disks.get(usize::from(position)).ok_or_else(unknown)?;
+        let volume = match &request.name {
+            Some(name) => {
+                map.volume_named(name).ok_or_else(|| ApiError::not_found(ObjectType::Volume, name))?.id
+            }
+            None => original(map, &description, position).ok_or_else(|| {
+                conflict(
+                    format!("the original of {} is deleted, or belongs to another machine", disk.name),
+                    "restore it as a new volume, or name the volume to overwrite with --as",
+                )
+            })?,
+        };
+        return Ok((Subject::Volume(volume), vec![(fitting(map, volume, disk)?, position)]));
     };
+    let same = map.vms.values().find(|vm| blueprint.is_of(vm)).map(|vm| &vm.name);
+    let name = request.name.as_ref().or(same).unwrap_or(&description.name);
     let vm = map.vm_named(name).ok_or_else(|| ApiError::not_found(ObjectType::Vm, name))?;
     if !blueprint.is_of(vm) || !blueprint.has_firmware_of(vm) {
         return Err(conflict(
@@ -67,12 +95,13 @@ fn overwritten(
         return Err(conflict(format!("virtual machine {name} is running"), "shut it down first"));
     }
     let pair = |(disk, position): (&Disk, u16)| {
-        if map.volume_named(&disk.name).is_none_or(|volume| vm.spec.volumes().all(|id| id != volume.id)) {
-            return Err(conflict(format!("virtual machine {name} has no disk {}", disk.name), INSTEAD));
-        }
-        Ok((fitting(map, &disk.name, disk)?, position))
+        let identity = description.identities.get(usize::from(position)).ok_or_else(unknown)?;
+        let volume = map.identified_disk(vm, identity).ok_or_else(|| {
+            conflict(format!("virtual machine {name} no longer has the disk that was {}", disk.name), INSTEAD)
+        })?;
+        Ok((fitting(map, volume, disk)?, position))
     };
-    Ok((Subject::Vm(vm.id), manifest.disks.iter().zip(0..).map(pair).collect::<Result<_, _>>()?))
+    Ok((Subject::Vm(vm.id), manifest.disks.iter().zip(0..).map(pair).collect::<Result<_, ApiError>>()?))
 }
 
 impl Context {
@@ -97,10 +126,20 @@ impl Context {
         let map = self.newest_map().await;
         let (subject, volumes) = overwritten(&map, manifest, &request)?;
         let ids: Vec<VolumeId> = volumes.iter().map(|(volume, _)| *volume).collect();
-        let unused = self.check_no_clients(&map, &ids, "--as").await;
-        unused.map_err(|error| {
-            error.hint("stop whatever uses the volume, or restore the backup as a new object")
-        })?;
+        let is_damaged = map
+            .backup_damage(&target)
+            .is_some_and(|it| it.affected.contains(&backup) || it.differing.contains(&backup));
+        if let Some(warning) =
+            map.backup_warning(&target, &backup).filter(|_| is_damaged && !request.accept_loss)
+        {
+            return Err(conflict(
+                format!("backup {backup:.8} {warning}"),
+                "choose another backup, restore it as a new object, or add --accept-loss",
+            ));
+        }
+        if !request.force {
+            self.check_no_clients(&map, &ids, "--force").await?;
+        }
         let work = format!("restore backup {backup:.8} into {}", map.describe(subject));
         let (task, accept_loss, now) =
             (self.new_task(&map, work.clone()).into(), request.accept_loss, unix_seconds());

@@ -50,8 +50,14 @@ pub(crate) fn begin(
     let task = tasks::begin(map, task, TaskWork::Rollback(subject), now)?;
     for id in snapshots {
         let has_begun = map.rollbacks.contains_key(&id.volume);
-        let rollback =
-            Rollback { snapshot: id.number, task: Some(task), has_begun, unused_snapshot: Vec::new() };
+        let former = map.rollbacks.get(&id.volume).and_then(|earlier| earlier.former);
+        let rollback = Rollback {
+            snapshot: id.number,
+            task: Some(task),
+            has_begun,
+            unused_snapshot: Vec::new(),
+            former,
+        };
         map.rollbacks.insert(id.volume, rollback.into());
         set_writer(map, id.volume, Some(ProcessId(map.version + 1)));
     }
@@ -101,6 +107,7 @@ pub(crate) fn task_has_space(map: &mut ClusterMap, task: TaskId) {
     }
     for rollback in map.rollbacks.values_mut().filter(|rollback| rollback.task == Some(task)) {
         let rollback = rollback.make_mut();
+        rollback.former = rollback.former.or(rollback.unused_snapshot.first().copied());
         (rollback.has_begun, rollback.unused_snapshot) = (true, Vec::new());
     }
 }

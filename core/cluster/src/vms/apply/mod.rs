@@ -140,6 +140,7 @@ pub(crate) fn delete(map: &mut ClusterMap, id: VmId) -> Outcome {
 
 /// Deletes a VM and the volumes that were created for it.
 pub(crate) fn delete_with_disks(map: &mut ClusterMap, id: VmId) {
+    map.remember_backup_plans(id);
     let Some(vm) = map.vms.remove(&id) else { return };
     map.forget_schedules(Subject::Vm(id));
     for volume in vm.spec.own_volumes() {

@@ -1,0 +1,93 @@
+//! The identity of disks and the backup plans, which pass from a deleted VM to the restored one with its UUID.
+
+use crate::{ClusterMap, Schedule, Subject, Vm};
+use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
+use holdfast_types::{Growing, VmId, VolumeId};
+use serde::{Deserialize, Serialize};
+
+/// Number of deleted VMs whose plans a target remembers.
+const MAX_DELETED_VMS: usize = 1000;
+
+/// The plans that a deleted VM had in one target.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FormerPlans {
+    uuid: u128,
+    schedule: Option<Growing<Schedule>>,
+    policies: BTreeMap<String, Membership>,
+}
+
+/// The entries of one policy for one VM.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Membership {
+    is_named: bool,
+    is_excepted: bool,
+    /// The identities of the excluded disks.
+    excluded: Vec<String>,
+}
+
+impl ClusterMap {
+    /// Returns the identity of a volume in backups. The disks of a restored `vm` have those of their originals.
+    pub fn disk_identity(&self, vm: Option<&Vm>, volume: VolumeId) -> String {
+        let inherited = vm.and_then(|vm| vm.restored_disks.get(&volume)).cloned();
+        inherited.unwrap_or_else(|| format!("{}.{}", self.cluster, volume.0))
+    }
+
+    /// Returns the VM's disk with this identity.
+    pub fn identified_disk(&self, vm: &Vm, identity: &str) -> Option<VolumeId> {
+        vm.spec.volumes().find(|volume| self.disk_identity(Some(vm), *volume) == identity)
+    }
+
+    /// Records the plans of a VM that is about to be deleted.
+    pub(crate) fn remember_backup_plans(&mut self, id: VmId) {
+        let Some(vm) = self.vms.get(&id).cloned() else { return };
+        let mut all = BTreeMap::<String, FormerPlans>::new();
+        for (target, state) in self.backup_states(Subject::Vm(id)).filter(|(_, it)| it.schedule.is_some()) {
+            all.entry(target.into()).or_default().schedule.clone_from(&state.schedule);
+        }
+        for (name, policy) in &self.backup_policies {
+            let excluded = vm.spec.volumes().filter(|volume| policy.excluded_disks.contains(volume));
+            let membership = Membership {
+                is_named: policy.subjects.contains(&Subject::Vm(id)),
+                is_excepted: policy.all_vms_except.as_ref().is_some_and(|except| except.contains(&id)),
+                excluded: excluded.map(|volume| self.disk_identity(Some(&vm), volume)).collect(),
+            };
+            if membership != Membership::default() {
+                all.entry(policy.target.clone()).or_default().policies.insert(name.clone(), membership);
+            }
+        }
+        for (target, plans) in all {
+            let Some(target) = self.backup_targets.get_mut(&target) else { continue };
+            let deleted = &mut target.make_mut().deleted_vms;
+            deleted.push(FormerPlans { uuid: vm.uuid, ..plans }.into());
+            deleted.drain(..deleted.len().saturating_sub(MAX_DELETED_VMS));
+        }
+    }
+
+    /// Gives a VM the plans of the deleted one with its UUID.
+    pub(crate) fn resume_backup_plans(&mut self, id: VmId) {
+        let Some(vm) = self.vms.get(&id).cloned() else { return };
+        let mut all = Vec::new();
+        for (name, target) in &mut self.backup_targets {
+            if let Some(at) = target.deleted_vms.iter().position(|plans| plans.uuid == vm.uuid) {
+                all.push((name.clone(), target.make_mut().deleted_vms.remove(at)));
+            }
+        }
+        for (target, plans) in all {
+            if let Some(schedule) = &plans.schedule {
+                let state = self.backups.entry((Subject::Vm(id), target)).or_default().make_mut();
+                state.schedule = Some(schedule.starting(self.uptime, None).into());
+            }
+            for (name, was) in &plans.policies {
+                let excluded: Vec<_> =
+                    was.excluded.iter().filter_map(|it| self.identified_disk(&vm, it)).collect();
+                let Some(policy) = self.backup_policies.get_mut(name) else { continue };
+                let policy = policy.make_mut();
+                policy.excluded_disks.extend(excluded);
+                match &mut policy.all_vms_except {
+                    Some(except) => except.extend(was.is_excepted.then_some(id)),
+                    None => policy.subjects.extend(was.is_named.then_some(Subject::Vm(id))),
+                }
+            }
+        }
+    }
+}
