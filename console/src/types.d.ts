@@ -43,7 +43,7 @@ export type ApiToken = { created_ms: number; expires_ms?: number | null; last_us
 export type ApiTokenList = { items: (ApiToken)[]; next?: string | null; revision: number; total: number; };
 
 /** A complete backup of a volume or a virtual machine. */
-export type Backup = { created_ms: number; id: string; name: string; scheduled: boolean; sequence: number; size: number; target: string; type: SubjectType; warning?: string | null; };
+export type Backup = { created_ms: number; disks?: (string)[]; id: string; name: string; scheduled: boolean; sequence: number; size: number; target: string; type: SubjectType; warning?: string | null; };
 
 /** The outcome of a backup, a verification or a pruning. */
 export type BackupAttempt = { ended_ms: number; error?: string | null; };
@@ -391,7 +391,7 @@ export type ResetTrust = { since_ms?: number | null; };
 export type ResizeVolume = { size: number; };
 
 /** A request to restore a backup. */
-export type RestoreBackup = { accept_loss?: boolean; copies?: number | null; disk?: string | null; in_place?: boolean; name: string; network?: string | null; new_identity?: boolean; pool?: string | null; };
+export type RestoreBackup = { accept_loss?: boolean; copies?: number | null; disk?: string | null; force?: boolean; in_place?: boolean; name?: string | null; network?: string | null; new_identity?: boolean; pool?: string | null; };
 
 /** A request to take an entry out of the bin. */
 export type RestoreFromBin = { name?: string | null; };

@@ -30,6 +30,8 @@ const networkField = () => ({
 });
 const diskField = { name: "disk", label: "Only this disk", hint: "The name that its volume had.", isRare: true };
 const identityField = { name: "new_identity", label: "New MAC addresses and UUID", kind: "check" };
+const overwrittenField = { name: "name", label: "Volume to overwrite, if not the original", isRare: true };
+const forceField = { name: "force", label: "Even if initiators are connected or a host does not answer; their caches are then wrong", kind: "check" };
 const lossField = { name: "accept_loss", label: "Write zeros for data that cannot be read", kind: "check", isRare: true };
 const backupActions = [
     {
@@ -54,10 +56,10 @@ const backupActions = [
         label: "Restore in place…", role: "admin", isDangerous: true,
         run: (backup) => openDialog({
             title: `Overwrite ${backup.name}?`, about: `${describe(backup)} replaces the current content, which a snapshot keeps. The disks must not be in use.`,
-            fields: [...(backup.type === "vm" ? [diskField] : []), lossField],
+            fields: [...(backup.type === "vm" ? [diskField] : []), overwrittenField, lossField, forceField],
             verb: "Overwrite", isDangerous: true,
             act: async (values) => {
-                await callApi("POST", `${backupPath(backup)}/restore`, { ...values, name: values.disk ?? backup.name, in_place: true });
+                await callApi("POST", `${backupPath(backup)}/restore`, { ...values, in_place: true });
                 return `Restoring ${backup.name}`;
             },
         }),
