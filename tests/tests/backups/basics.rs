@@ -149,7 +149,8 @@ fn a_schedule_keeps_the_latest_backups_and_an_alarm_tells_of_a_missing_target() 
     let moved = folder.with_extension("away");
     std::fs::rename(&folder, &moved).expect("a rename");
     until("the backup is overdue", LIMIT, || has_alarm("backup-overdue"));
-    assert!(cluster.run(1, "backup status").contains("no repository"));
+    // On a busy machine, the backup is overdue before an attempt has failed.
+    until("the cause is shown", LIMIT, || cluster.run(1, "backup status").contains("no repository"));
 }
 
 fn wait_idle(cluster: &Cluster) {
