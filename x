@@ -86,7 +86,7 @@ Development:
     --debian         instead check that Debian 12 and 13 cause no finding, and time 200,000 files (about 10 minutes)
   console          test the web console's design rules in a browser with 1,000 volumes (needs Node.js)
   upgrade BINARY   test a rolling upgrade from an earlier version while a client writes
-  bench            compare performance with the raw disk (see ./x bench --help)
+  bench            compare performance with the raw disk or an older build (see ./x bench --help)
   bench backup [MIB]    compare backup and restore with plain restic on MIB of data (default: 1024)
   bench diagnose [MIB]  compare holdfast diagnose with grep, zgrep and lnav on MIB of logs (default: 1024);
                    above 2048 only gzip files are used; 10240 needs 1.7 GB of space and several minutes

@@ -21,7 +21,7 @@ for pair in $(seq "$pairs"); do
     for side in $([ $((pair % 2)) = 1 ] && echo off on || echo on off); do
         : >"$work/log"
         [ "$side" = off ] || start_guard
-        "$programs/holdfast-bench" --quick --json --only write-1 --only write-32 --only read-32 >"$work/$side.$pair"
+        "$programs/holdfast-bench" --quick --no-counts --json --only write-1 --only write-32 --only read-32 >"$work/$side.$pair"
         [ "$side" = off ] || { kill "$guard"; wait "$guard"; guard=; }
     done
 done

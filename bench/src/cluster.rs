@@ -1,23 +1,28 @@
 //! A cluster of real daemons on dedicated addresses, created and queried only through the command line.
 //!
-//! Dropping the cluster kills its daemons. The caller must remove the directory that holds their data.
+//! Dropping the cluster kills its daemons and removes their data.
 
 use crate::command;
 use crate::error::BenchError;
 use crate::interrupt;
+use crate::row::{Scale, Volume};
+use crate::sparse::SparseDisk;
 use holdfast_tests::process::{Usage, usage_of};
 use serde_json::Value;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
+use tempfile::TempDir;
 
 /// Name of the benchmarked volume.
 pub const VOLUME: &str = "bench";
-/// Address prefix, distinct from the demo cluster's. Node `i` uses `127.0.7.i`.
-const NETWORK: &str = "127.0.7";
+/// Address prefixes for two clusters, distinct from the demo cluster's. A node appends its number.
+pub const NETWORKS: [&str; 2] = ["127.0.7", "127.0.8"];
+/// Time without a disk write after which writeback counts as finished. An idle daemon pauses between rounds.
+const QUIET_TIME: Duration = Duration::from_secs(2);
 /// Timeout for each step of cluster startup.
-const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of log lines shown if a daemon exits.
 const LOG_LINES: usize = 8;
@@ -25,22 +30,35 @@ const LOG_LINES: usize = 8;
 struct Node {
     dir: PathBuf,
     daemon: Child,
+    sparse: Option<SparseDisk>,
 }
 
 /// A running benchmark cluster. Nodes are numbered from 1.
 pub struct Cluster {
     binary: String,
+    network: &'static str,
     nodes: Vec<Node>,
+    folder: TempDir,
 }
 
 impl Cluster {
-    /// Starts a cluster in `folder` and creates a volume with one copy per node, up to three.
-    pub fn start(binary: &Path, folder: &Path, nodes: usize, volume_mib: u64) -> Result<Cluster, BenchError> {
-        let mut cluster = Cluster { binary: binary.to_string_lossy().into_owned(), nodes: Vec::new() };
+    /// Starts a cluster below `parent` and creates a volume with one copy per node, up to three.
+    pub fn start(
+        binary: &Path,
+        parent: &Path,
+        network: &'static str,
+        nodes: usize,
+        volume: Volume,
+        scale: Scale,
+    ) -> Result<Cluster, BenchError> {
+        let folder = TempDir::with_prefix_in("c", parent).map_err(BenchError::io(parent))?;
+        let mut cluster =
+            Cluster { binary: binary.to_string_lossy().into_owned(), network, nodes: Vec::new(), folder };
+        let volume_mib = volume.mib(scale);
         // Make each disk larger than the volume, to leave room for the journal and metadata.
         let disk_mib = volume_mib * 5 / 4 + 1024;
         for _ in 0..nodes {
-            cluster.add(folder, disk_mib)?;
+            cluster.add(volume, disk_mib)?;
         }
         let (size, copies) = (format!("{volume_mib}M"), nodes.min(3).to_string());
         cluster.wait("every node is up", |c| c.nodes_up() == nodes)?;
@@ -49,11 +67,17 @@ impl Cluster {
         Ok(cluster)
     }
 
-    fn add(&mut self, folder: &Path, disk_mib: u64) -> Result<(), BenchError> {
+    fn add(&mut self, volume: Volume, disk_mib: u64) -> Result<(), BenchError> {
+        let folder = self.folder.path();
         let n = self.nodes.len() + 1;
         let dir = folder.join(format!("node{n}"));
         let (address, dir_text) = (self.address(n), dir.to_string_lossy().into_owned());
-        let disk = format!("{}:{disk_mib}M", folder.join(format!("disk{n}")).display());
+        let file = folder.join(format!("disk{n}"));
+        let sparse = (volume != Volume::Filled).then(|| SparseDisk::create(&file)).transpose()?;
+        let disk = match &sparse {
+            Some(sparse) => sparse.device().to_owned(),
+            None => format!("{}:{disk_mib}M", file.display()),
+        };
         let more = ["--dir", &dir_text, "--addr", &address, "--disk", &disk];
         if n == 1 {
             command::run(&self.binary, &[&["init", "--name", VOLUME], &more[..]].concat())?;
@@ -62,6 +86,7 @@ impl Cluster {
             let token = answer["token"].as_str().unwrap_or_default();
             command::run(&self.binary, &[&["join", token], &more[..]].concat())?;
         }
+        sparse.iter().try_for_each(SparseDisk::grow)?;
         let log = folder.join(format!("node{n}.log"));
         let io = |source| BenchError::Io { path: log.clone(), source };
         let out = File::create(&log).map_err(io)?;
@@ -70,7 +95,7 @@ impl Cluster {
         daemon.stderr(out.try_clone().map_err(io)?).stdout(out);
         let daemon =
             daemon.spawn().map_err(|source| BenchError::Start { program: self.binary.clone(), source })?;
-        self.nodes.push(Node { dir, daemon });
+        self.nodes.push(Node { dir, daemon, sparse });
         self.wait(&format!("node {n} answers"), |c| c.json(n, &["status"]).is_ok())
     }
 
@@ -80,7 +105,7 @@ impl Cluster {
     }
 
     pub fn address(&self, n: usize) -> String {
-        format!("{NETWORK}.{n}")
+        format!("{}.{n}", self.network)
     }
 
     /// Returns the NBD URL of the volume on node `n`.
@@ -128,6 +153,22 @@ impl Cluster {
             std::thread::sleep(POLL_INTERVAL);
         }
         Ok(())
+    }
+
+    /// Waits until the daemons have stopped writing to their sparse disks.
+    pub fn wait_for_writeback(&mut self) -> Result<(), BenchError> {
+        let (mut seen, mut since) = (0, Instant::now());
+        self.wait("writeback ends", |c| {
+            let writes: u64 = c.nodes.iter().filter_map(|n| n.sparse.as_ref()?.writes()).sum();
+            if writes != seen {
+                (seen, since) = (writes, Instant::now());
+            }
+            since.elapsed() >= QUIET_TIME
+        })
+    }
+
+    pub fn pids(&self) -> Vec<u32> {
+        self.nodes.iter().map(|n| n.daemon.id()).collect()
     }
 
     /// Returns an error with the tail of the log if a daemon has exited.

@@ -1,7 +1,7 @@
 //! The benchmark's error type.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use thiserror::Error;
 
 /// An error that aborts the benchmark.
@@ -41,7 +41,20 @@ pub enum BenchError {
         /// The error message from libiscsi.
         said: String,
     },
+    /// A sparse disk could not be attached.
+    #[error("no loop device is available; run as root ({source})")]
+    NoLoopDevice { source: Box<BenchError> },
+    /// The file system is too full for the sparse disks.
+    #[error("{} has {free_mib} MiB free, but {needed_mib} MiB are needed; choose another --dir", path.display())]
+    NoSpace { path: PathBuf, needed_mib: u64, free_mib: u64 },
     /// A file system operation failed.
     #[error("{}: {source}", path.display())]
     Io { path: PathBuf, source: io::Error },
+}
+
+impl BenchError {
+    /// Returns a function that adds `path` to an I/O error.
+    pub fn io(path: impl AsRef<Path>) -> impl FnOnce(io::Error) -> BenchError {
+        move |source| BenchError::Io { path: path.as_ref().to_owned(), source }
+    }
 }

@@ -7,24 +7,32 @@
 
 use crate::command::{json, run};
 use crate::error::BenchError;
-use crate::row::{Measurement, Row, Scale};
+use crate::row::{Measurement, Row, Scale, Volume};
 use holdfast_tests::libiscsi::{Load, Session};
 use serde_json::Value;
 use std::time::Duration;
 
 /// Fills the baseline file with `scale.span_mib` MiB of data before the measurements.
 pub fn fill_raw(file: &str, scale: Scale) -> Result<(), BenchError> {
-    fill(&["--ioengine=io_uring", "--direct=1", "--end_fsync=1", &format!("--filename={file}")], scale)
+    let target = ["--ioengine=io_uring", "--direct=1", "--end_fsync=1", &format!("--filename={file}")];
+    pass(&target, "write", Volume::Filled, scale)
 }
 
-/// Fills the volume over NBD with `scale.span_mib` MiB of data before the measurements.
-pub fn fill_nbd(url: &str, scale: Scale) -> Result<(), BenchError> {
-    fill(&["--ioengine=nbd", &format!("--uri={url}")], scale)
+/// Accesses every block that the rows use once, over NBD. `direction` is `read` or `write`.
+pub fn sweep(url: &str, direction: &str, volume: Volume, scale: Scale) -> Result<(), BenchError> {
+    pass(&["--ioengine=nbd", &format!("--uri={url}")], direction, volume, scale)
 }
 
-fn fill(more: &[&str], scale: Scale) -> Result<(), BenchError> {
-    let size = format!("--size={}M", scale.span_mib);
-    run("fio", &[&["--name=fill", "--rw=write", "--bs=1M", "--iodepth=4", &size], more].concat()).map(drop)
+fn pass(target: &[&str], direction: &str, volume: Volume, scale: Scale) -> Result<(), BenchError> {
+    let mib = volume.mib(scale);
+    let job = match volume {
+        Volume::Filled => format!("--size={mib}M --rw={direction} --bs=1M --iodepth=4"),
+        Volume::Sparse { stride_kib, .. } => {
+            let (gap, total) = (stride_kib - 4, (mib << 10) / stride_kib * 4);
+            format!("--size={mib}M --rw={direction}:{gap}k --bs=4k --iodepth=32 --io_size={total}k")
+        }
+    };
+    run("fio", &[&["--name=pass"], target, &job.split(' ').collect::<Vec<_>>()].concat()).map(drop)
 }
 
 /// Measures the baseline: runs a workload directly on `file`, without Holdfast. Writes are flushed only at
@@ -54,10 +62,15 @@ pub fn nbd(url: &str, row: Row, scale: Scale) -> Result<Measurement, BenchError>
 }
 
 fn fio(row: Row, seconds: u64, scale: Scale, more: &[&str]) -> Result<Measurement, BenchError> {
-    let (size, block) = (format!("--size={}M", scale.span_mib), format!("--bs={}k", row.kib));
+    let (size, block) = (format!("--size={}k", row.span_kib(scale)), format!("--bs={}k", row.kib));
     let time = format!("--runtime={seconds}");
     let job = ["--name=row", row.pattern(), &block, &size, &time, "--time_based", "--output-format=json"];
-    let report = json("fio", &[&job[..], more].concat())?;
+    let places: &[&str] = match row.volume {
+        Volume::Filled => &[&format!("--offset={}k", row.start_kib)],
+        Volume::Sparse { stride_kib, .. } => &["--norandommap", &format!("--blockalign={stride_kib}k")],
+    };
+    // A round that repeated the offsets of the previous one would find them in the daemon's memory.
+    let report = json("fio", &[&job[..], &["--randrepeat=0"], places, more].concat())?;
     parse_fio_report(&report, row.write, more.contains(&"--fdatasync=1"))
         .ok_or_else(|| BenchError::Output { program: "fio".to_owned() })
 }
@@ -93,10 +106,10 @@ pub fn iscsi(session: &mut Session, row: Row, scale: Scale) -> Result<Measuremen
         random: row.random,
         bytes: row.kib << 10,
         depth: row.depth,
-        span: scale.span_mib << 20,
+        span: row.span_kib(scale) << 10,
         time: Duration::from_secs(scale.seconds),
     };
-    let times = session.run(load).map_err(|said| BenchError::Iscsi { said })?;
+    let times = session.run(load, row.start_kib << 10).map_err(|said| BenchError::Iscsi { said })?;
     Ok(summary(times, load.bytes, load.time))
 }
 
@@ -148,7 +161,7 @@ mod tests {
         let file = dir.path().join("raw").to_string_lossy().into_owned();
         let scale = Scale { seconds: 1, raw_seconds: 1, span_mib: 8 };
         fill_raw(&file, scale).expect("fio writes");
-        for row in Row::ALL.iter().filter(|r| r.kib == 4) {
+        for row in Row::ALL.iter().filter(|r| r.kib == 4 && r.volume == Volume::Filled) {
             let m = raw(&file, *row, scale).expect("fio runs");
             assert!(m.iops > 0.0 && m.p50_us > 0.0 && m.p99_us >= m.p50_us, "{}: {m:?}", row.key);
         }

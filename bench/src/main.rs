@@ -4,54 +4,77 @@
 //!
 //! To reduce noise, the baseline is measured before, between and after the NBD and iSCSI runs of each
 //! workload. The median of these three rounds is used. The benchmark starts its own clusters through the
-//! normal command line and cleans up afterwards.
+//! normal command line and cleans up afterwards. With `--against`, an older program is the baseline.
 
 mod cluster;
 mod command;
+mod compare;
+mod counts;
 mod error;
 mod interrupt;
 mod load;
 mod metrics;
 mod report;
 mod row;
+mod run;
+mod sparse;
 
 use clap::Parser;
-use cluster::Cluster;
+use counts::Counts;
 use error::BenchError;
-use holdfast_tests::libiscsi::Session;
 use holdfast_tests::process::target_dir;
 use indicatif::{ProgressBar, ProgressStyle};
-use report::{RowResult, Section};
-use row::{Measurement, Row, Scale, median, spread};
+use row::{Protocol, Row, Scale, Volume};
+use run::{Run, Setup};
+use serde_json::{Value, json};
+use sparse::SparseDisk;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 const EXAMPLES: &str = "Examples:
-  ./x bench                                  every row, some minutes
+  ./x bench                                  the default rows, about a quarter of an hour
   ./x bench --quick                          a first impression
   ./x bench --only write-1 --only write-32   two rows
   ./x bench --nodes 5 --dir /mnt/nvme --json five nodes on another disk, for a program
+  ./x bench --against OLD --dir /dev/shm     this build and an older one, on disks in memory
 
-Rows: write-1, write-32, read-1, read-32 (4 KiB, random), seq-write-8, seq-read-8 (128 KiB).";
+Rows:
+  write-1, write-32, read-1, read-32           4 KiB, random
+  seq-write-8, seq-read-8, unaligned-write-8   128 KiB, sequential
+  write-64k-8                                  64 KiB, random
+  read-64g, segments-1024                      4 KiB, random, in a large volume (needs root)
+  segments-16, segments-7000                   the same; these run only with --only";
 
 /// Benchmark Holdfast against direct I/O to a plain file on the same disk.
 #[derive(Debug, Parser)]
 #[command(name = "bench", after_help = EXAMPLES)]
 struct Arguments {
-    /// Duration of each row (workload) in seconds
-    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=3600))]
-    seconds: u64,
+    /// Duration of each row (workload) in seconds [default: 10, or 1 per round with --against]
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=3600))]
+    seconds: Option<u64>,
+    /// Compare with this older holdfast program instead of the raw file
+    #[arg(long, value_name = "OLD_BINARY")]
+    against: Option<PathBuf>,
+    /// Number of rounds per row and program
+    #[arg(long, default_value_t = 5, requires = "against", value_parser = clap::value_parser!(u8).range(1..))]
+    rounds: u8,
+    /// Use only this protocol; large volumes always use NBD [default: both, or nbd with --against]
+    #[arg(long)]
+    protocol: Option<Protocol>,
+    /// Skip the extra round that counts system calls and disk requests
+    #[arg(long)]
+    no_counts: bool,
     /// Run only this row (workload); may be repeated
     #[arg(long, value_name = "ROW", value_parser = parse_row)]
     only: Vec<Row>,
     /// Parent directory for temporary files, on the disk to measure [default: the build directory]
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// Number of nodes in the replicated setup
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(2..=7))]
+    /// Number of nodes in the cluster; without --against, a single node is measured as well
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=7))]
     nodes: u8,
-    /// Run each workload for two seconds on 256 MiB instead of 1 GiB
-    #[arg(long, conflicts_with = "seconds")]
+    /// Use 256 MiB instead of 1 GiB, and two seconds instead of ten
+    #[arg(long)]
     quick: bool,
     /// Print JSON instead of a table
     #[arg(long)]
@@ -67,8 +90,8 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     interrupt::install_handlers();
     match measure(&arguments) {
-        Ok(sections) => {
-            println!("{}", if arguments.json { report::json(&sections) } else { report::table(&sections) });
+        Ok(report) => {
+            println!("{report}");
             ExitCode::SUCCESS
         }
         Err(BenchError::Interrupted) => ExitCode::from(130),
@@ -85,134 +108,74 @@ fn binary() -> Result<PathBuf, BenchError> {
     if path.is_file() { Ok(path) } else { Err(BenchError::NoBinary { path }) }
 }
 
-/// State shared by all workloads of a benchmark run.
-struct Run {
-    rows: Vec<Row>,
-    scale: Scale,
-    raw: String,
-    progress: ProgressBar,
+impl Arguments {
+    fn scale(&self) -> Scale {
+        let (seconds, span_mib) = if self.quick { (2, 256) } else { (10, 1024) };
+        let seconds = self.seconds.unwrap_or(if self.against.is_some() { 1 } else { seconds });
+        Scale { seconds, raw_seconds: (seconds / 3).max(1), span_mib }
+    }
+
+    fn setups(&self, rows: &[Row]) -> Vec<Setup> {
+        let (mut sizes, protocols) = match self.against {
+            Some(_) => (vec![usize::from(self.nodes)], vec![Protocol::Nbd]),
+            None => (vec![1, usize::from(self.nodes)], vec![Protocol::Nbd, Protocol::Iscsi]),
+        };
+        sizes.dedup();
+        Setup::plan(rows, &sizes, &self.protocol.map_or(protocols, |only| vec![only]))
+    }
+
+    /// Returns the requested rows that can run in `folder`, and adds the others to `skipped`.
+    fn rows(&self, folder: &Path, skipped: &mut Skipped) -> Vec<Row> {
+        let mut rows = self.only.clone();
+        if rows.is_empty() {
+            rows.extend(Row::ALL.iter().filter(|row| row.by_default));
+        }
+        let is_sparse = |row: &Row| row.volume != Volume::Filled;
+        if rows.iter().any(is_sparse)
+            && let Err(error) = SparseDisk::probe(folder, 1 + usize::from(self.against.is_some()))
+        {
+            skipped.extend(rows.extract_if(.., |row| is_sparse(row)).map(|row| (row.key, error.to_string())));
+        }
+        rows
+    }
 }
 
-fn measure(arguments: &Arguments) -> Result<Vec<Section>, BenchError> {
+/// The parts of a run that are impossible on this machine, each with the reason.
+type Skipped = Vec<(&'static str, String)>;
+
+/// Runs the benchmark and returns its report.
+fn measure(arguments: &Arguments) -> Result<String, BenchError> {
     let binary = binary()?;
+    let old =
+        arguments.against.as_ref().map(|old| old.canonicalize().map_err(BenchError::io(old))).transpose()?;
     let base = arguments.dir.clone().unwrap_or_else(target_dir);
-    let folder = tempfile::TempDir::with_prefix_in("holdfast-bench-", &base)
-        .map_err(|source| BenchError::Io { path: base, source })?;
-    let scale = match arguments.quick {
-        true => Scale { seconds: 2, raw_seconds: 1, span_mib: 256 },
-        false => {
-            Scale { seconds: arguments.seconds, raw_seconds: (arguments.seconds / 3).max(1), span_mib: 1024 }
-        }
-    };
-    let rows = if arguments.only.is_empty() { Row::ALL.to_vec() } else { arguments.only.clone() };
-    let raw = folder.path().join("raw").to_string_lossy().into_owned();
-    // Each workload takes four progress steps: two clusters times two protocols. Three more steps fill the
-    // baseline file and the two volumes.
-    let progress = ProgressBar::new(rows.len() as u64 * 4 + 3);
+    let folder =
+        tempfile::TempDir::with_prefix_in("holdfast-bench-", &base).map_err(BenchError::io(&base))?;
+    let mut skipped = Skipped::new();
+    let setups = arguments.setups(&arguments.rows(folder.path(), &mut skipped));
+    let mut can_count = !arguments.no_counts;
+    if can_count && let Err(error) = Counts::probe(folder.path()) {
+        skipped.push(("counts", format!("they need root and perf (Debian: linux-perf); {error}")));
+        can_count = false;
+    }
+    let progress = ProgressBar::new(setups.iter().map(Setup::steps).sum::<usize>() as u64);
     let style = ProgressStyle::with_template("{elapsed_precise} {bar:30} {pos}/{len} {wide_msg}");
     progress.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
-    let run = Run { rows, scale, raw, progress };
-    run.step("raw file: filling");
-    load::fill_raw(&run.raw, scale)?;
-    let mut sections = Vec::new();
-    for nodes in [1, usize::from(arguments.nodes)] {
-        let place = folder.path().join(format!("cluster-of-{nodes}"));
-        std::fs::create_dir(&place).map_err(|source| BenchError::Io { path: place.clone(), source })?;
-        sections.extend(run.measure_cluster(&binary, &place, nodes)?);
-        // Free the disk space for the next cluster.
-        std::fs::remove_dir_all(&place).map_err(|source| BenchError::Io { path: place.clone(), source })?;
-    }
+    let run = Run { folder: folder.path(), scale: arguments.scale(), can_count, progress };
+    let (mut table, mut sections) = match old {
+        Some(old) => {
+            let all = run.compare(&old, &binary, arguments.rounds, &setups)?;
+            (compare::table(&all), compare::json(&all))
+        }
+        None => {
+            let all = run.measure(&binary, &setups)?;
+            (report::table(&all), report::json(&all))
+        }
+    };
     run.progress.finish_and_clear();
-    Ok(sections)
-}
-
-impl Run {
-    fn step(&self, what: &str) {
-        self.progress.inc(1);
-        self.progress.set_message(what.to_owned());
+    for (name, reason) in skipped {
+        table = format!("{table}\nSkipped {name}: {reason}");
+        sections.push(json!({ "name": name, "rows": [], "skipped": reason }));
     }
-
-    /// Starts a cluster and runs every workload over NBD and iSCSI.
-    fn measure_cluster(&self, binary: &Path, place: &Path, nodes: usize) -> Result<[Section; 2], BenchError> {
-        let name = match nodes {
-            1 => "one copy, one node".to_owned(),
-            n => format!("{} copies, {n} nodes", n.min(3)),
-        };
-        self.step(&format!("{name}: starting and filling"));
-        let mut cluster = Cluster::start(binary, place, nodes, self.scale.span_mib)?;
-        load::fill_nbd(&cluster.nbd(1), self.scale)?;
-        let mut session = load::login(&cluster.address(1), cluster::VOLUME)?;
-        let section = |protocol: &str| Section {
-            name: format!("{name}, {protocol}"),
-            copies: nodes.min(3),
-            lines: Vec::new(),
-            resident: vec![0; nodes],
-        };
-        let (mut nbd, mut iscsi) = (section("NBD"), section("iSCSI"));
-        for row in &self.rows {
-            self.measure_row(*row, &mut cluster, &mut nbd, &mut iscsi, &mut session)?;
-        }
-        Ok([nbd, iscsi])
-    }
-
-    /// Runs a workload over NBD and then iSCSI, and adds the results to the two sections. Measures the
-    /// baseline (the raw file) before, between and after these runs.
-    fn measure_row(
-        &self,
-        row: Row,
-        cluster: &mut Cluster,
-        nbd: &mut Section,
-        iscsi: &mut Section,
-        session: &mut Session,
-    ) -> Result<(), BenchError> {
-        let (scale, url) = (self.scale, cluster.nbd(1));
-        let raw = || load::raw(&self.raw, row, scale);
-        let mut around = vec![raw()?];
-        self.measure_protocol(row, cluster, nbd, || load::nbd(&url, row, scale))?;
-        around.push(raw()?);
-        self.measure_protocol(row, cluster, iscsi, || load::iscsi(session, row, scale))?;
-        around.push(raw()?);
-        let flushed = match row.write && row.depth > 1 {
-            true => Some(load::raw_flushed(&self.raw, row, scale)?),
-            false => None,
-        };
-        for line in [nbd.lines.last_mut(), iscsi.lines.last_mut()].into_iter().flatten() {
-            (line.raw, line.raw_flushed) = (median(around.clone()), flushed);
-            line.raw_spread = spread(&around);
-        }
-        Ok(())
-    }
-
-    /// Runs a workload over one protocol and records the daemons' resource usage.
-    fn measure_protocol(
-        &self,
-        row: Row,
-        cluster: &mut Cluster,
-        section: &mut Section,
-        load: impl FnOnce() -> Result<Measurement, BenchError>,
-    ) -> Result<(), BenchError> {
-        self.step(&format!("{}: {}", section.name, row.name));
-        if interrupt::is_requested() {
-            return Err(BenchError::Interrupted);
-        }
-        let (page, used) = (metrics::read(cluster), cluster.cpu());
-        let measured = load().map_err(|error| cluster.check_alive().err().unwrap_or(error))?;
-        let spent = cluster.cpu().saturating_sub(used);
-        let stages = metrics::Stages::between(&page, &metrics::read(cluster)).filter(|_| row.write);
-        for (most, now) in section.resident.iter_mut().zip(cluster.usage()) {
-            *most = now.resident.max(*most);
-        }
-        let cpu_us = spent.as_secs_f64() * 1e6 / measured.count.max(1) as f64;
-        let raw = Measurement::default();
-        section.lines.push(RowResult {
-            row,
-            measured,
-            raw,
-            raw_spread: 1.0,
-            raw_flushed: None,
-            cpu_us,
-            stages,
-        });
-        Ok(())
-    }
+    Ok(if arguments.json { format!("{:#}", Value::from(sections)) } else { table })
 }

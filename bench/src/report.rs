@@ -1,6 +1,7 @@
 //! Benchmark output, as a table or as JSON. Results are compared with a baseline: the same workload on a file
 //! on the same disk, without Holdfast (the "raw file").
 
+use crate::counts::Counts;
 use crate::metrics::{RemoteStages, Stages};
 use crate::row::{Measurement, Row};
 use comfy_table::{CellAlignment, Table, presets};
@@ -14,7 +15,7 @@ pub struct RowResult {
     /// The measurement of Holdfast.
     pub measured: Measurement,
     /// The baseline: the same workload on a file on the same disk, without Holdfast. This is the median of
-    /// three rounds.
+    /// its rounds.
     pub raw: Measurement,
     /// IOPS ratio of the fastest to the slowest baseline round. A high value means that the host was noisy.
     pub raw_spread: f64,
@@ -23,6 +24,7 @@ pub struct RowResult {
     pub raw_flushed: Option<Measurement>,
     /// CPU time of all daemons per request, in microseconds.
     pub cpu_us: f64,
+    pub counts: Counts,
     /// Breakdown of the write latency.
     pub stages: Option<Stages>,
 }
@@ -56,36 +58,37 @@ pub struct Section {
 /// unreliable.
 const MAX_SPREAD: f64 = 1.5;
 
-const NOTE: &str = "of raw: against the median of three rounds on the raw file (O_DIRECT) before and after the row; \
+const NOTE: &str = "of raw: against the median of the rounds on the raw file (O_DIRECT) before and after the row; \
 its writes are flushed one by one at depth 1 and not at all at greater depth. Holdfast's are always flushed on a \
 write quorum.
 of flushed: all copies lie on this one disk, so that it writes and flushes as often for each write; against as many writers \
 on the raw file as the row is deep, each of which flushes after each write.";
 
+/// Explanation of the columns that both reports have.
+pub const COUNTS_NOTE: &str = "/IO: processor time, system calls, disk reads and disk bytes of all daemons per request. \
+The counts come from an extra round that is not timed.";
+
+/// Lays out a table whose first column has labels, and whose other columns have numbers.
+pub fn grid(headings: &[&str], lines: impl Iterator<Item = Vec<String>>) -> Table {
+    let mut table = Table::new();
+    table.load_preset(presets::NOTHING).set_header(headings).add_rows(lines);
+    for column in table.column_iter_mut().skip(1) {
+        column.set_cell_alignment(CellAlignment::Right);
+    }
+    table
+}
+
 /// Formats the results as one table per section.
 pub fn table(sections: &[Section]) -> String {
     let mut text = String::new();
     for section in sections {
-        let mut table = Table::new();
-        table.load_preset(presets::NOTHING);
-        table.set_header([
-            "",
-            "IO/s",
-            "MB/s",
-            "p50 us",
-            "p99 us",
-            "CPU us/IO",
-            "raw IO/s",
-            "raw flushed",
-            "of raw",
-            "of flushed",
-        ]);
-        for line in &section.lines {
-            table.add_row(cells(line, section.copies));
-        }
-        for column in table.column_iter_mut().skip(1) {
-            column.set_cell_alignment(CellAlignment::Right);
-        }
+        let headings = [
+            &["", "IO/s", "MB/s", "p50 us", "p99 us", "CPU us/IO"][..],
+            &Counts::HEADINGS,
+            &["raw IO/s", "raw flushed", "of raw", "of flushed"],
+        ];
+        let table =
+            grid(&headings.concat(), section.lines.iter().map(|line| cells(line, section.copies).to_vec()));
         let resident: Vec<String> =
             section.resident.iter().map(|r| format!("{:.0}", *r as f64 / 1e6)).collect();
         // Writing to a `String` cannot fail.
@@ -105,11 +108,11 @@ pub fn table(sections: &[Section]) -> String {
         }
         text.push('\n');
     }
-    text.push_str(NOTE);
-    text
+    format!("{text}{COUNTS_NOTE}\n{NOTE}")
 }
 
-fn cells(line: &RowResult, copies: usize) -> [String; 10] {
+fn cells(line: &RowResult, copies: usize) -> [String; 14] {
+    let [calls, reads, read, written] = line.counts.cells();
     let m = &line.measured;
     [
         line.row.name.to_owned(),
@@ -118,6 +121,10 @@ fn cells(line: &RowResult, copies: usize) -> [String; 10] {
         format!("{:.0}", m.p50_us),
         format!("{:.0}", m.p99_us),
         format!("{:.1}", line.cpu_us),
+        calls,
+        reads,
+        read,
+        written,
         format!("{:.0}", line.raw.iops),
         line.raw_flushed.map_or_else(String::new, |r| format!("{:.0}", r.iops)),
         format!("{:.2}", line.ratio_to_raw()),
@@ -144,8 +151,8 @@ fn latency_breakdown(line: &RowResult, s: Stages) -> String {
     text
 }
 
-/// Formats the results as JSON.
-pub fn json(sections: &[Section]) -> String {
+/// Returns the results as one JSON object per section.
+pub fn json(sections: &[Section]) -> Vec<Value> {
     let round = |m: &Measurement| {
         json!({
             "iops": m.iops, "bytes_per_second": m.bytes_per_second, "mean_us": m.mean_us, "p50_us": m.p50_us,
@@ -163,7 +170,7 @@ pub fn json(sections: &[Section]) -> String {
             "row": l.row.key, "name": l.row.name, "measured": round(&l.measured), "raw": round(&l.raw), "raw_spread": l.raw_spread,
             "raw_flushed": l.raw_flushed.as_ref().map(round),
             "ratio_to_raw": l.ratio_to_raw(), "ratio_to_flushed": l.ratio_to_flushed(copies),
-            "cpu_us_per_io": l.cpu_us,
+            "cpu_us_per_io": l.cpu_us, "per_io": l.counts.json(),
             "write_time": l.stages.map(stages),
         })
     };
@@ -171,8 +178,7 @@ pub fn json(sections: &[Section]) -> String {
         let lines: Vec<Value> = s.lines.iter().map(|l| line(l, s.copies)).collect();
         json!({ "name": s.name, "copies": s.copies, "rows": lines, "resident_bytes": s.resident })
     };
-    let all: Vec<Value> = sections.iter().map(section).collect();
-    format!("{:#}", Value::from(all))
+    sections.iter().map(section).collect()
 }
 
 #[cfg(test)]
@@ -196,6 +202,7 @@ mod tests {
             raw_spread: 2.5,
             raw_flushed: Some(m(10_000.0)),
             cpu_us: 70.0,
+            counts: Counts::default(),
             stages: Some(stages),
         };
         Section {
@@ -226,7 +233,7 @@ mod tests {
 
     #[test]
     fn the_json_report_matches_the_table() {
-        let value: Value = serde_json::from_str(&json(&[example()])).expect("it is JSON");
+        let value = json(&[example()]);
         let row = &value[0]["rows"][0];
         assert_eq!((row["ratio_to_raw"].as_f64(), row["row"].as_str()), (Some(0.5), Some("write-1")));
         assert_eq!(row["ratio_to_flushed"], 0.75);

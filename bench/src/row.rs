@@ -15,6 +15,56 @@ pub struct Row {
     pub kib: u32,
     /// Requests in flight.
     pub depth: usize,
+    /// Offset of the first request, in KiB.
+    pub start_kib: u64,
+    pub volume: Volume,
+    /// False for a row that runs only when `--only` names it.
+    pub by_default: bool,
+}
+
+/// The volume on which a row runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Volume {
+    /// A small volume that is written completely.
+    Filled,
+    /// A large volume with one written block in every `stride_kib`. Requests go only to these blocks.
+    Sparse { gib: u64, stride_kib: u64 },
+}
+
+impl Volume {
+    pub fn mib(self, scale: Scale) -> u64 {
+        match self {
+            Volume::Filled => scale.span_mib,
+            Volume::Sparse { gib, .. } => gib << 10,
+        }
+    }
+}
+
+/// The protocol between the load generator and the daemon.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Protocol {
+    Nbd,
+    Iscsi,
+}
+
+impl std::fmt::Display for Protocol {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Protocol::Nbd => "NBD",
+            Protocol::Iscsi => "iSCSI",
+        })
+    }
+}
+
+const EXTENT_KIB: u64 = 1024;
+/// Number of blocks that each `segments` row writes, each in its own extent. It is the same for all of them,
+/// so that the rows differ only in the number of segments.
+const SPREAD_BLOCKS: u64 = 16_384;
+
+const fn segments(key: &'static str, name: &'static str, gib: u64, by_default: bool) -> Row {
+    let stride_kib = (gib << 20) / SPREAD_BLOCKS;
+    assert!(stride_kib >= EXTENT_KIB);
+    Row { volume: Volume::Sparse { gib, stride_kib }, by_default, ..row(key, name, true, true, 4, 32) }
 }
 
 const fn row(
@@ -25,23 +75,40 @@ const fn row(
     kib: u32,
     depth: usize,
 ) -> Row {
-    Row { key, name, write, random, kib, depth }
+    Row { key, name, write, random, kib, depth, start_kib: 0, volume: Volume::Filled, by_default: true }
 }
 
 impl Row {
     /// All workloads, in table order.
-    pub const ALL: [Row; 6] = [
+    pub const ALL: [Row; 12] = [
         row("write-1", "4 KiB random write, depth 1", true, true, 4, 1),
         row("write-32", "4 KiB random write, depth 32", true, true, 4, 32),
         row("read-1", "4 KiB random read, depth 1", false, true, 4, 1),
         row("read-32", "4 KiB random read, depth 32", false, true, 4, 32),
         row("seq-write-8", "128 KiB seq. write, depth 8", true, false, 128, 8),
         row("seq-read-8", "128 KiB seq. read, depth 8", false, false, 128, 8),
+        Row {
+            start_kib: 4,
+            ..row("unaligned-write-8", "128 KiB unaligned seq. write, depth 8", true, false, 128, 8)
+        },
+        row("write-64k-8", "64 KiB random write, depth 8", true, true, 64, 8),
+        Row {
+            volume: Volume::Sparse { gib: 64, stride_kib: EXTENT_KIB },
+            ..row("read-64g", "4 KiB read in 64 GiB, depth 32", false, true, 4, 32)
+        },
+        segments("segments-16", "4 KiB write in 16 segments, depth 32", 16, false),
+        segments("segments-1024", "4 KiB write in 1,024 segments, depth 32", 1024, true),
+        segments("segments-7000", "4 KiB write in 7,000 segments, depth 32", 7000, false),
     ];
 
     /// Looks up a workload by its key.
     pub fn find(key: &str) -> Option<Row> {
         Row::ALL.into_iter().find(|r| r.key == key)
+    }
+
+    /// Returns the length of the accessed range in KiB, which holds a whole number of requests.
+    pub fn span_kib(&self, scale: Scale) -> u64 {
+        (self.volume.mib(scale) << 10) - self.start_kib.next_multiple_of(u64::from(self.kib))
     }
 
     /// Returns the fio option for the access pattern.
@@ -62,7 +129,7 @@ pub struct Scale {
     pub seconds: u64,
     /// Duration of each baseline round, which runs on a plain file without Holdfast.
     pub raw_seconds: u64,
-    /// Size of the range that every workload accesses. The range is written once before any measurement.
+    /// Size of the filled volume and of the raw file. Both are written once before any measurement.
     pub span_mib: u64,
 }
 

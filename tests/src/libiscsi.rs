@@ -7,6 +7,7 @@
 
 use crate::wait::TIMEOUT_MARK;
 use std::ffi::{CStr, CString, c_char, c_int, c_uchar, c_void};
+use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
 
 type Callback = extern "C" fn(*mut c_void, c_int, *mut c_void, *mut c_void);
@@ -91,7 +92,7 @@ pub struct Load {
     pub bytes: u32,
     /// Number of requests in flight.
     pub depth: usize,
-    /// Size of the accessed range in bytes, starting at offset 0.
+    /// Size of the accessed range in bytes.
     pub span: u64,
     /// Duration of the workload.
     pub time: Duration,
@@ -203,11 +204,12 @@ impl Session {
     }
 
     /// Runs a workload and returns the latency of each request.
-    pub fn run(&mut self, load: Load) -> Result<Vec<Duration>, String> {
+    /// The accessed range begins at byte `start`. Each call uses other random offsets.
+    pub fn run(&mut self, load: Load, start: u64) -> Result<Vec<Duration>, String> {
         self.allocate_slots(load.depth)?;
         self.data = vec![0xa5; load.bytes as usize];
         let mut times = Vec::new();
-        let (mut random, mut count) = (0x9e37_79b9_7f4a_7c15, 0);
+        let (mut random, mut count) = (RandomState::new().hash_one(start) | 1, 0);
         let places = load.span / u64::from(load.bytes);
         let end = Instant::now() + load.time;
         loop {
@@ -225,7 +227,7 @@ impl Session {
                     random = crate::pattern::next(random);
                     count += 1;
                     let place = if load.random { random } else { count } % places;
-                    self.submit(load, place * u64::from(load.bytes) / SECTOR, i)?;
+                    self.submit(load, (start + place * u64::from(load.bytes)) / SECTOR, i)?;
                 }
                 flying += usize::from(matches!(self.slots[i], Slot::InFlight { .. }));
             }

@@ -1,0 +1,242 @@
+//! The order of a run: which clusters start, and which rounds run on them.
+
+use crate::cluster::{self, Cluster};
+use crate::compare::{Comparison, Round, Side};
+use crate::counts::Counts;
+use crate::error::BenchError;
+use crate::metrics::{self, Stages};
+use crate::report::{RowResult, Section};
+use crate::row::{Measurement, Protocol, Row, Scale, Volume, median, spread};
+use crate::{interrupt, load};
+use indicatif::ProgressBar;
+use std::path::Path;
+
+/// Duration of a counted round.
+const COUNTED_SECONDS: u64 = 2;
+
+/// A cluster to start, and the rows to run on it.
+#[derive(Debug)]
+pub struct Setup {
+    nodes: usize,
+    volume: Volume,
+    protocols: Vec<Protocol>,
+    rows: Vec<Row>,
+}
+
+impl Setup {
+    /// Returns a setup of each size for the rows on the filled volume. Each other row gets a node of its own,
+    /// so that its segments burden no other row.
+    pub fn plan(rows: &[Row], sizes: &[usize], protocols: &[Protocol]) -> Vec<Setup> {
+        let (filled, sparse): (Vec<Row>, Vec<Row>) =
+            rows.iter().partition(|row| row.volume == Volume::Filled);
+        let shared = |&nodes| Setup {
+            nodes,
+            volume: Volume::Filled,
+            protocols: protocols.to_vec(),
+            rows: filled.clone(),
+        };
+        let own = |row: Row| Setup {
+            nodes: 1,
+            volume: row.volume,
+            protocols: vec![Protocol::Nbd],
+            rows: vec![row],
+        };
+        sizes.iter().filter(|_| !filled.is_empty()).map(shared).chain(sparse.into_iter().map(own)).collect()
+    }
+
+    /// Returns the number of steps on the progress bar.
+    pub fn steps(&self) -> usize {
+        self.rows.len() * self.protocols.len()
+    }
+
+    fn name(&self, protocol: Protocol) -> String {
+        match (self.volume, self.nodes) {
+            (Volume::Sparse { .. }, _) => format!("one copy, one node, sparse disk, {protocol}"),
+            (Volume::Filled, 1) => format!("one copy, one node, {protocol}"),
+            (Volume::Filled, n) => format!("{} copies, {n} nodes, {protocol}", n.min(3)),
+        }
+    }
+}
+
+/// State shared by all workloads of a benchmark run.
+pub struct Run<'a> {
+    pub folder: &'a Path,
+    pub scale: Scale,
+    pub can_count: bool,
+    pub progress: ProgressBar,
+}
+
+impl Run<'_> {
+    /// Measures one program against the raw file.
+    pub fn measure(&self, binary: &Path, setups: &[Setup]) -> Result<Vec<Section>, BenchError> {
+        let raw = self.folder.join("raw").to_string_lossy().into_owned();
+        self.progress.set_message("filling the raw file");
+        load::fill_raw(&raw, self.scale)?;
+        let mut all = Vec::new();
+        for setup in setups {
+            let mut cluster = self.start(binary, cluster::NETWORKS[0], setup)?;
+            self.warm_up(&mut cluster, setup)?;
+            let section = |protocol: &Protocol| Section {
+                name: setup.name(*protocol),
+                copies: setup.nodes.min(3),
+                lines: Vec::new(),
+                resident: vec![0; setup.nodes],
+            };
+            let mut sections: Vec<Section> = setup.protocols.iter().map(section).collect();
+            for row in &setup.rows {
+                self.measure_row(*row, &raw, &mut cluster, &setup.protocols, &mut sections)?;
+            }
+            all.extend(sections);
+        }
+        Ok(all)
+    }
+
+    /// Adds a row to each protocol's section. Measures the raw file before, between and after the protocols.
+    fn measure_row(
+        &self,
+        row: Row,
+        file: &str,
+        cluster: &mut Cluster,
+        protocols: &[Protocol],
+        sections: &mut [Section],
+    ) -> Result<(), BenchError> {
+        let on_file = Row { volume: Volume::Filled, ..row };
+        let (mut around, mut results) = (vec![load::raw(file, on_file, self.scale)?], Vec::new());
+        for (&protocol, section) in protocols.iter().zip(&mut *sections) {
+            self.step(&section.name, row);
+            let page = metrics::read(cluster);
+            let (measured, cpu_us) = self.time(cluster, protocol, row)?;
+            let stages = Stages::between(&page, &metrics::read(cluster)).filter(|_| row.write);
+            for (most, now) in section.resident.iter_mut().zip(cluster.usage()) {
+                *most = now.resident.max(*most);
+            }
+            results.push((measured, cpu_us, stages, self.count(cluster, protocol, row)?));
+            around.push(load::raw(file, on_file, self.scale)?);
+        }
+        let raw_flushed =
+            (row.write && row.depth > 1).then(|| load::raw_flushed(file, on_file, self.scale)).transpose()?;
+        let (raw_spread, raw) = (spread(&around), median(around));
+        for (section, (measured, cpu_us, stages, counts)) in sections.iter_mut().zip(results) {
+            section.lines.push(RowResult {
+                row,
+                measured,
+                raw,
+                raw_spread,
+                raw_flushed,
+                cpu_us,
+                counts,
+                stages,
+            });
+        }
+        Ok(())
+    }
+
+    /// Measures two programs in turn. Both clusters stay up, so that the halves of a round follow each other
+    /// closely.
+    pub fn compare(
+        &self,
+        old: &Path,
+        new: &Path,
+        rounds: u8,
+        setups: &[Setup],
+    ) -> Result<Vec<Comparison>, BenchError> {
+        let mut all = Vec::new();
+        for setup in setups {
+            let [first, second] = cluster::NETWORKS;
+            let mut clusters = [self.start(old, first, setup)?, self.start(new, second, setup)?];
+            clusters.iter_mut().try_for_each(|cluster| self.warm_up(cluster, setup))?;
+            for &protocol in &setup.protocols {
+                for &row in &setup.rows {
+                    let section = setup.name(protocol);
+                    self.step(&section, row);
+                    let [old, new] = self.compare_row(&mut clusters, protocol, row, rounds)?;
+                    all.push(Comparison { section, row, old, new });
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    fn compare_row(
+        &self,
+        clusters: &mut [Cluster; 2],
+        protocol: Protocol,
+        row: Row,
+        rounds: u8,
+    ) -> Result<[Side; 2], BenchError> {
+        let mut sides = <[Side; 2]>::default();
+        for round in 1..=rounds {
+            // The order alternates, so that a machine that speeds up or slows down favours neither program.
+            for i in if round % 2 == 1 { [0, 1] } else { [1, 0] } {
+                let (measured, cpu_us) = self.time(&mut clusters[i], protocol, row)?;
+                sides[i].rounds.push(Round { iops: measured.iops, cpu_us });
+                if round == rounds {
+                    sides[i].counts = self.count(&mut clusters[i], protocol, row)?;
+                }
+            }
+        }
+        Ok(sides)
+    }
+
+    fn step(&self, section: &str, row: Row) {
+        self.progress.inc(1);
+        self.progress.set_message(format!("{section}: {}", row.name));
+    }
+
+    fn start(&self, binary: &Path, network: &'static str, setup: &Setup) -> Result<Cluster, BenchError> {
+        self.progress.set_message("starting and filling a cluster");
+        let cluster = Cluster::start(binary, self.folder, network, setup.nodes, setup.volume, self.scale)?;
+        load::sweep(&cluster.nbd(1), "write", setup.volume, self.scale)?;
+        Ok(cluster)
+    }
+
+    /// Prepares reads of a sparse volume. Its blocks must have left the daemon's memory, and the daemon must
+    /// have had the chance to cache their metadata.
+    fn warm_up(&self, cluster: &mut Cluster, setup: &Setup) -> Result<(), BenchError> {
+        if setup.volume == Volume::Filled || setup.rows.iter().all(|row| row.write) {
+            return Ok(());
+        }
+        cluster.wait_for_writeback()?;
+        load::sweep(&cluster.nbd(1), "read", setup.volume, self.scale)
+    }
+
+    /// Runs a timed round. Also returns the daemons' CPU time per request, in microseconds.
+    fn time(
+        &self,
+        cluster: &mut Cluster,
+        protocol: Protocol,
+        row: Row,
+    ) -> Result<(Measurement, f64), BenchError> {
+        let used = cluster.cpu();
+        let measured = apply(cluster, protocol, row, self.scale)?;
+        let spent = cluster.cpu().saturating_sub(used);
+        Ok((measured, spent.as_secs_f64() * 1e6 / measured.count.max(1) as f64))
+    }
+
+    /// Runs a counted round. It must follow a timed round directly, so that it inherits about as much pending
+    /// writeback as it leaves behind.
+    fn count(&self, cluster: &mut Cluster, protocol: Protocol, row: Row) -> Result<Counts, BenchError> {
+        if !self.can_count {
+            return Ok(Counts::default());
+        }
+        let scale = Scale { seconds: COUNTED_SECONDS, ..self.scale };
+        Counts::during(&cluster.pids(), self.folder, || Ok(apply(cluster, protocol, row, scale)?.count))
+    }
+}
+
+fn apply(
+    cluster: &mut Cluster,
+    protocol: Protocol,
+    row: Row,
+    scale: Scale,
+) -> Result<Measurement, BenchError> {
+    if interrupt::is_requested() {
+        return Err(BenchError::Interrupted);
+    }
+    let measured = match protocol {
+        Protocol::Nbd => load::nbd(&cluster.nbd(1), row, scale),
+        Protocol::Iscsi => load::login(&cluster.address(1), cluster::VOLUME)
+            .and_then(|mut session| load::iscsi(&mut session, row, scale)),
+    };
+    measured.map_err(|error| cluster.check_alive().err().unwrap_or(error))
+}
