@@ -55,8 +55,8 @@ struct Arguments {
     /// Compare with this older holdfast program instead of the raw file
     #[arg(long, value_name = "OLD_BINARY")]
     against: Option<PathBuf>,
-    /// Number of rounds per row and program
-    #[arg(long, default_value_t = 5, requires = "against", value_parser = clap::value_parser!(u8).range(1..))]
+    /// Number of rounds per row and program; an even number favours neither
+    #[arg(long, default_value_t = 4, requires = "against", value_parser = clap::value_parser!(u8).range(1..))]
     rounds: u8,
     /// Use only this protocol; large volumes always use NBD [default: both, or nbd with --against]
     #[arg(long)]

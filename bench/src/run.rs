@@ -103,7 +103,8 @@ impl Run<'_> {
         let on_file = Row { volume: Volume::Filled, ..row };
         let (mut around, mut results) = (vec![load::raw(file, on_file, self.scale)?], Vec::new());
         for (&protocol, section) in protocols.iter().zip(&mut *sections) {
-            self.step(&section.name, row);
+            self.progress.inc(1);
+            self.show(&section.name, row);
             let page = metrics::read(cluster);
             let (measured, cpu_us) = self.time(cluster, protocol, row)?;
             let stages = Stages::between(&page, &metrics::read(cluster)).filter(|_| row.write);
@@ -142,44 +143,53 @@ impl Run<'_> {
     ) -> Result<Vec<Comparison>, BenchError> {
         let mut all = Vec::new();
         for setup in setups {
-            let [first, second] = cluster::NETWORKS;
-            let mut clusters = [self.start(old, first, setup)?, self.start(new, second, setup)?];
-            clusters.iter_mut().try_for_each(|cluster| self.warm_up(cluster, setup))?;
-            for &protocol in &setup.protocols {
-                for &row in &setup.rows {
-                    let section = setup.name(protocol);
-                    self.step(&section, row);
-                    let [old, new] = self.compare_row(&mut clusters, protocol, row, rounds)?;
-                    all.push(Comparison { section, row, old, new });
+            let cases = || setup.protocols.iter().flat_map(|p| setup.rows.iter().map(|row| (*p, *row)));
+            let mut results: Vec<[Side; 2]> = cases().map(|_| Default::default()).collect();
+            // With equal programs, the cluster that started second was often the faster one. The clusters
+            // therefore start again in the other order after half of the rounds, unless filling them is slow.
+            let half = if setup.volume == Volume::Filled { rounds / 2 } else { 0 };
+            for (part, swapped) in [(0..half, true), (half..rounds, false)] {
+                if part.is_empty() {
+                    continue;
                 }
+                let mut clusters = self.start_pair([old, new], swapped, setup)?;
+                for ((protocol, row), sides) in cases().zip(&mut results) {
+                    self.progress.inc(u64::from(!swapped));
+                    self.show(&setup.name(protocol), row);
+                    // The order alternates, so that a machine that speeds up or slows down favours neither.
+                    for (round, i) in part.clone().flat_map(|r| [(r, r % 2), (r, 1 - r % 2)]) {
+                        let (cluster, side) = (&mut clusters[usize::from(i)], &mut sides[usize::from(i)]);
+                        let (measured, cpu_us) = self.time(cluster, protocol, row)?;
+                        side.rounds.push(Round { iops: measured.iops, cpu_us });
+                        if round + 1 == rounds {
+                            side.counts = self.count(cluster, protocol, row)?;
+                        }
+                    }
+                }
+            }
+            for ((protocol, row), [old, new]) in cases().zip(results) {
+                all.push(Comparison { section: setup.name(protocol), row, old, new });
             }
         }
         Ok(all)
     }
 
-    fn compare_row(
+    /// Returns a cluster for each program, in the order of `binaries`. If `swapped`, the second starts first.
+    fn start_pair(
         &self,
-        clusters: &mut [Cluster; 2],
-        protocol: Protocol,
-        row: Row,
-        rounds: u8,
-    ) -> Result<[Side; 2], BenchError> {
-        let mut sides = <[Side; 2]>::default();
-        for round in 1..=rounds {
-            // The order alternates, so that a machine that speeds up or slows down favours neither program.
-            for i in if round % 2 == 1 { [0, 1] } else { [1, 0] } {
-                let (measured, cpu_us) = self.time(&mut clusters[i], protocol, row)?;
-                sides[i].rounds.push(Round { iops: measured.iops, cpu_us });
-                if round == rounds {
-                    sides[i].counts = self.count(&mut clusters[i], protocol, row)?;
-                }
-            }
-        }
-        Ok(sides)
+        mut binaries: [&Path; 2],
+        swapped: bool,
+        setup: &Setup,
+    ) -> Result<[Cluster; 2], BenchError> {
+        binaries.rotate_left(usize::from(swapped));
+        let start = |i: usize| self.start(binaries[i], cluster::NETWORKS[i], setup);
+        let mut clusters = [start(0)?, start(1)?];
+        clusters.iter_mut().try_for_each(|cluster| self.warm_up(cluster, setup))?;
+        clusters.rotate_left(usize::from(swapped));
+        Ok(clusters)
     }
 
-    fn step(&self, section: &str, row: Row) {
-        self.progress.inc(1);
+    fn show(&self, section: &str, row: Row) {
         self.progress.set_message(format!("{section}: {}", row.name));
     }
 
