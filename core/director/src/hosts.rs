@@ -12,7 +12,7 @@ use holdfast_cluster::{ClusterMap, HostCapabilities, NodeState, UnixSeconds, Vm,
 use holdfast_types::NodeId;
 
 /// Share of a host's memory that is left to its kernel, its daemon and its other programs.
-const HOST_RESERVE_PER_CENT: u64 = 10;
+pub const HOST_RESERVE_PER_CENT: u64 = 10;
 /// The least memory that is left to a host, unless that is more than half of its memory.
 const MIN_HOST_RESERVE_MIB: u64 = 2048;
 /// Memory of a QEMU process besides its guest's. Page tables and similar structures add 1 % of the guest's memory.

@@ -34,7 +34,7 @@ pub use candidacy::{Candidacy, is_majority};
 pub use decision::{Decision, DecisionOutcome};
 pub use disks::BALANCE_PAUSE;
 pub use hearing::{DeafnessTracker, LeaderSearch};
-pub use hosts::{HostIndex, has_kvm, needed_mib, usable_mib};
+pub use hosts::{HOST_RESERVE_PER_CENT, HostIndex, has_kvm, needed_mib, usable_mib};
 pub use leader::{ACTIVATION_TIMEOUT, Leader, LeaderTimeouts};
 pub use nodes::NodeObservation;
 pub use service::{PROBE_INTERVAL, Probes, ServiceMonitor};

@@ -32,7 +32,7 @@ pub struct StoreConfig {
     /// Amount of dirty committed data above which writeback gets more of the disk's time. Writeback starts at
     /// half this amount.
     pub dirty_limit_bytes: usize,
-    /// Memory for extent pages that are not being changed.
+    /// Memory for extent pages that are not being changed. An engine divides it among its disks.
     pub page_cache_bytes: usize,
     /// Memory for the data of records, committed or not, that have not been written back. Data beyond this
     /// limit is read from the journal when needed. Discards wait while dirty data exceeds the sum of both limits.
@@ -49,7 +49,7 @@ pub struct StoreConfig {
 
 /// Default memory limit for record data, per disk.
 pub const LOG_MEMORY_BYTES: usize = 64 << 20;
-/// Default size of the extent page cache, per disk.
+/// Size of the extent page cache, unless the host's memory allows more.
 pub const PAGE_CACHE_BYTES: usize = 16 << 20;
 
 impl Default for StoreConfig {

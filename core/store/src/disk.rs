@@ -106,6 +106,11 @@ impl Disk {
                 self.start_job(key, token, JobKind::Image { extent, since }, out);
             }
             StoreOrder::Digest { extent } => {
+                // A scrub must check the page on the disk too. The cache could hide its damage for months.
+                if let Some(entry) = self.segments[&key].extents.get(extent.0).filter(|entry| !entry.is_lost)
+                {
+                    self.cache.remove(entry.page);
+                }
                 self.start_job(key, token, JobKind::Digest { extent, forced: false }, out);
             }
             StoreOrder::Heal { block } => {
@@ -173,6 +178,7 @@ impl Disk {
 
     pub(crate) fn timer(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
         self.device.timer(now, out);
+        self.cache.shrink(now);
         let is_due = |at: Option<Time>| at.is_some_and(|at| at <= now);
         let goes_on = is_due(self.next_work());
         if is_due(self.idle_until()) {

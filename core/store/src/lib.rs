@@ -25,6 +25,7 @@ extern crate std;
 pub mod api;
 mod device;
 mod disk;
+mod extents;
 pub mod format;
 mod jobs;
 mod journal;
@@ -178,11 +179,20 @@ impl Store {
     /// Returns the time at which to call [`Store::timer`], or `None` if no timer is needed.
     pub fn next_timer(&self) -> Option<Time> {
         let times = match &self.phase {
-            Phase::Open(disk) => [disk.next_work(), disk.device.next_timer()],
-            Phase::Opening(recovery) => [recovery.silence.next_timer(), recovery.retries.next_timer()],
+            Phase::Open(disk) => [disk.next_work(), disk.device.next_timer(), disk.cache.shrink_at()],
+            Phase::Opening(recovery) => [recovery.silence.next_timer(), recovery.retries.next_timer(), None],
             Phase::Refused => return None,
         };
         times.into_iter().flatten().min()
+    }
+
+    /// Changes [`StoreConfig::page_cache_bytes`].
+    pub fn resize_cache(&mut self, now: Time, bytes: usize) {
+        match &mut self.phase {
+            Phase::Open(disk) => disk.cache.resize(now, bytes),
+            Phase::Opening(recovery) => recovery.resize_cache(bytes),
+            Phase::Refused => {}
+        }
     }
 
     /// Creates an empty copy of a segment unless one exists. The copy becomes durable together with its first

@@ -2,7 +2,14 @@
 
 use crate::format::page::Page;
 use alloc::{boxed::Box, collections::BTreeMap};
-use holdfast_types::BLOCK_BYTES;
+use holdfast_types::{BLOCK_BYTES, Duration, Time};
+
+const MIN_PAGES: usize = 16;
+/// A cache that is too large frees this many pages and then pauses, so that other disks are served meanwhile.
+const SHRINK_PAGES: usize = 1024;
+const SHRINK_PAUSE: Duration = Duration::from_millis(2);
+// A page counts as one block, which also covers its share of the maps and the allocator's rounding.
+const _: () = assert!(size_of::<Page>() <= BLOCK_BYTES / 8 * 7);
 
 /// Pages by their number on the disk.
 #[derive(Debug)]
@@ -12,6 +19,7 @@ pub(crate) struct PageCache {
     by_use: BTreeMap<u64, u32>,
     clock: u64,
     capacity: usize,
+    shrink_at: Option<Time>,
 }
 
 impl PageCache {
@@ -20,7 +28,28 @@ impl PageCache {
             pages: BTreeMap::new(),
             by_use: BTreeMap::new(),
             clock: 0,
-            capacity: (bytes / BLOCK_BYTES).max(16),
+            capacity: (bytes / BLOCK_BYTES).max(MIN_PAGES),
+            shrink_at: None,
+        }
+    }
+
+    pub(crate) fn resize(&mut self, now: Time, bytes: usize) {
+        self.capacity = (bytes / BLOCK_BYTES).max(MIN_PAGES);
+        self.shrink(now);
+    }
+
+    /// Evicts some of the pages that exceed the capacity.
+    pub(crate) fn shrink(&mut self, now: Time) {
+        (self.capacity..self.pages.len()).take(SHRINK_PAGES).for_each(|_| self.evict());
+        self.shrink_at = (self.pages.len() > self.capacity).then_some(now + SHRINK_PAUSE);
+    }
+    pub(crate) fn shrink_at(&self) -> Option<Time> {
+        self.shrink_at
+    }
+
+    fn evict(&mut self) {
+        if let Some((_, oldest)) = self.by_use.pop_first() {
+            self.pages.remove(&oldest);
         }
     }
 
@@ -42,9 +71,8 @@ impl PageCache {
     /// Adds or replaces a page. Evicts the least recently used page if the cache is full.
     pub(crate) fn put(&mut self, number: u32, page: Box<Page>) {
         self.remove(number);
-        while self.pages.len() >= self.capacity {
-            let Some((_, oldest)) = self.by_use.pop_first() else { break };
-            self.pages.remove(&oldest);
+        if self.pages.len() >= self.capacity {
+            self.evict();
         }
         self.clock += 1;
         self.pages.insert(number, (self.clock, page));
@@ -66,6 +94,17 @@ impl PageCache {
 mod tests {
     use super::*;
     use holdfast_types::{ExtentIndex, SegmentKey};
+
+    #[test]
+    fn a_cache_shrinks_in_steps() {
+        let mut cache = PageCache::new(usize::MAX);
+        (0..2 * SHRINK_PAGES as u32)
+            .for_each(|n| cache.put(n, Page::empty(SegmentKey::default(), 1, ExtentIndex(n))));
+        cache.resize(Time(0), 0);
+        assert_eq!(cache.pages.len(), SHRINK_PAGES);
+        cache.shrink(cache.shrink_at().expect("a second step"));
+        assert_eq!((cache.pages.len(), cache.shrink_at()), (MIN_PAGES, None));
+    }
 
     #[test]
     fn the_least_recently_used_page_is_evicted() {

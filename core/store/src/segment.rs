@@ -2,13 +2,14 @@
 //! extent locations. Each request changes this state immediately, and the journal makes the change durable
 //! later.
 
+use crate::extents::ExtentTable;
 use crate::format::journal::SegmentState;
 use crate::format::page::{BlockSet, Page};
 use crate::journal::BatchPosition;
 use crate::overlay::{Content, Overlay, OverlayBlock};
 use crate::snapshots::Versions;
 use crate::space::Shadows;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeSet, VecDeque};
 use holdfast_types::{
     BLOCK_BYTES, BlockRange, DedupState, EXTENT_BLOCKS, Epoch, ExtentIndex, Generation, LogPosition, Lsn,
     Record, RecordBody, ReplicaState, WriteData,
@@ -95,7 +96,7 @@ pub(crate) struct Segment {
     pub log: VecDeque<LogEntry>,
     pub overlay: Overlay,
     /// Use [`Segment::set_extent`] to change a location.
-    pub extents: BTreeMap<u32, ExtentEntry>,
+    pub extents: ExtentTable,
     /// Number of `extents` that have a location.
     located: u64,
     pub shadows: Shadows,
@@ -143,12 +144,15 @@ impl Segment {
         self.located -=
             u64::from(self.extents.insert(extent, entry).is_some_and(|old| old.location.is_some()));
     }
+    pub(crate) fn remove_extent(&mut self, extent: u32) -> Option<ExtentEntry> {
+        self.extents.remove(extent).inspect(|old| self.located -= u64::from(old.location.is_some()))
+    }
     pub(crate) fn located_extents(&self) -> u64 {
         self.located
     }
     /// Returns true if a disk extent is allocated for `extent`.
     pub(crate) fn has_location(&self, extent: u32) -> bool {
-        self.extents.get(&extent).is_some_and(|e| e.location.is_some())
+        self.extents.get(extent).is_some_and(|e| e.location.is_some())
     }
 
     /// Returns the records that have not been written back to all their extents.
@@ -156,7 +160,7 @@ impl Segment {
         self.log.range((self.settled.0 - self.trim.lsn.0) as usize..).map(|entry| &entry.record)
     }
     fn is_applied(&self, extent: ExtentIndex, lsn: Lsn) -> bool {
-        self.extents.get(&extent.0).is_some_and(|entry| entry.applied >= lsn)
+        self.extents.get(extent.0).is_some_and(|entry| entry.applied >= lsn)
     }
     /// Returns the blocks that a record changes, by extent, except where the page contains the record already.
     pub(crate) fn unapplied_parts(&self, record: &Record) -> impl Iterator<Item = (ExtentIndex, BlockRange)> {
@@ -289,7 +293,7 @@ impl Segment {
     fn overlay_zero(&mut self, lsn: Lsn, range: BlockRange) {
         for (extent, part) in range.by_extent() {
             let known = self.incomplete_since.is_some()
-                || self.extents.contains_key(&extent.0)
+                || self.extents.contains(extent.0)
                 || self.overlay.extent(extent).is_some();
             if !known {
                 self.floor = self.floor.max(lsn);

@@ -314,6 +314,8 @@ pub struct Config {
     pub metrics_users: Vec<String>,
     /// Maximum time for which the data thread polls before it sleeps. Zero disables polling.
     pub busy_poll: Duration,
+    /// Share of the host's memory for the page caches of all disks.
+    pub metadata_cache_percent: u64,
     /// New addresses of nodes that could not announce them yet.
     pub moved: BTreeMap<NodeId, IpAddr>,
     pub paths: HostPaths,
@@ -333,6 +335,7 @@ impl Config {
             local_users: Vec::new(),
             metrics_users: Vec::new(),
             busy_poll: BUSY_POLL,
+            metadata_cache_percent: file::CACHE_PER_CENT,
             moved: BTreeMap::new(),
             paths: HostPaths::new(Vec::new(), None),
         }

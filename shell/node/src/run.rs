@@ -25,7 +25,7 @@ use holdfast_net::activation::ActivatedSockets;
 use holdfast_net::{Authority, Identity, LocalUsers, Purpose, Refusals};
 use holdfast_qemu::{DiskSockets, TRUSTED_SOCKET};
 use holdfast_replication::{OwnerConfig, ReplicaConfig};
-use holdfast_store::StoreConfig;
+use holdfast_store::{PAGE_CACHE_BYTES, StoreConfig};
 use holdfast_types::{NodeId, ProcessId};
 use std::fs::DirBuilder;
 use std::io;
@@ -83,11 +83,15 @@ async fn run_node(
     let refusals = Refusals::default();
     let listener = liveness.listen(config.node_address(), identity.clone(), refusals.clone()).await?;
     let peer_address = data_address(config.node_address())?;
+    let cache_bytes = (holdfast_qemu::host_memory_mib() << 20) * config.metadata_cache_percent / 100;
     let engine = EngineConfig {
         node,
         owner: OwnerConfig { reads: config.reads, ..OwnerConfig::default() },
         replica: ReplicaConfig::default(),
-        store: StoreConfig::default(),
+        store: StoreConfig {
+            page_cache_bytes: PAGE_CACHE_BYTES.max(cache_bytes as usize),
+            ..StoreConfig::default()
+        },
         iscsi_needs_chap: config.iscsi_needs_chap(),
     };
     let initiators_most = files::raise_limit();

@@ -42,7 +42,6 @@ impl Hypervisor {
     /// Inspects this host. Blocks while it runs QEMU to get its version.
     pub fn detect() -> Self {
         let output = Command::new(PROGRAM).arg("--version").output();
-        let memory = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
         let processor = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         // Use systemd if the daemon is root and systemd is running. sd_booted(3) detects it by the same
         // directory.
@@ -57,7 +56,7 @@ impl Hypervisor {
             guards_loopback: systemd && unit::guards_loopback(),
             cpus: std::thread::available_parallelism()
                 .map_or(1, |n| u32::try_from(n.get()).unwrap_or(u32::MAX)),
-            memory_mib: total_kib(&memory) >> 10,
+            memory_mib: host_memory_mib(),
             uefi: [UEFI_CODE, UEFI_VARIABLES].iter().all(|file| Path::new(file).exists()),
         }
     }
@@ -108,6 +107,11 @@ fn has_hardware_virtualisation(cpuinfo: &str) -> bool {
 fn model(cpuinfo: &str) -> String {
     let line = cpuinfo.lines().find(|l| l.starts_with("model name"));
     line.and_then(|l| l.split_once(':')).map(|(_, model)| model.trim().to_owned()).unwrap_or_default()
+}
+
+/// Returns this host's memory, or zero if the kernel does not report it.
+pub fn host_memory_mib() -> u64 {
+    total_kib(&std::fs::read_to_string("/proc/meminfo").unwrap_or_default()) >> 10
 }
 
 fn total_kib(meminfo: &str) -> u64 {

@@ -66,17 +66,28 @@ impl Engine {
         };
         self.copies.end_replicas(.., |(_, d)| *d == disk);
         self.disks.slots.insert(disk, Slot { store, phase: DiskPhase::Opening });
+        self.divide_cache(now);
         self.disks.touched.insert(disk);
         self.store_outputs(now, disk, orders, out);
     }
 
+    /// Gives each disk an equal share of the node's page cache.
+    fn divide_cache(&mut self, now: Time) {
+        let share = self.config.store.page_cache_bytes / self.disks.slots.len().max(1);
+        for (disk, slot) in &mut self.disks.slots {
+            slot.store.resize_cache(now, share);
+            self.timers.set(TimerKey::Store(*disk), slot.store.next_timer());
+        }
+    }
+
     /// Closes the disks that were in the map `before` and are not in the current one. Absence alone is not
     /// enough, because a new disk may be attached before the map that lists it arrives.
-    pub(crate) fn close_removed_disks(&mut self, before: &ClusterMap, out: &mut Outputs) {
+    pub(crate) fn close_removed_disks(&mut self, now: Time, before: &ClusterMap, out: &mut Outputs) {
         for disk in before.disks_of(self.config.node).map(|d| d.id) {
             if !self.map.disks.contains_key(&disk) && self.disks.slots.remove(&disk).is_some() {
                 self.timers.set(TimerKey::Store(disk), None);
                 out.push(Output::CloseDisk(disk));
+                self.divide_cache(now);
             }
         }
     }

@@ -56,7 +56,7 @@ impl Engine {
         }
         let changed = MapDiff::since(&before, &self.map, self.config.node);
         self.reconcile(now, &changed, out);
-        self.close_removed_disks(&before, out);
+        self.close_removed_disks(now, &before, out);
     }
 
     /// Reconciles all replicas, owners and routes with the map. Idempotent.

@@ -218,11 +218,12 @@ impl Page {
         for word in &mut page.present {
             *word = r.u64()?;
         }
-        for checksum in &mut page.checksums {
-            *checksum = r.u32()?;
+        // Opening a disk decodes every page, so these loops have no branch.
+        for (checksum, bytes) in page.checksums.iter_mut().zip(r.take(BLOCKS * 4)?.as_chunks().0) {
+            *checksum = u32::from_le_bytes(*bytes);
         }
-        for lsn in &mut page.lsns {
-            *lsn = Lsn(r.u64()?);
+        for (lsn, bytes) in page.lsns.iter_mut().zip(r.take(BLOCKS * 8)?.as_chunks().0) {
+            *lsn = Lsn(u64::from_le_bytes(*bytes));
         }
         Some(page)
     }

@@ -16,10 +16,10 @@ impl Disk {
     /// Returns the extents that changed after `since`.
     pub(crate) fn changed(&self, key: SegmentKey, since: Lsn) -> StoreOutcome {
         let Some(s) = self.segments.get(&key) else { return StoreOutcome::Refused(StoreRefusal::Unknown) };
-        let of_pages = s.extents.iter().filter(|(_, e)| e.newest > since).map(|(i, _)| *i);
+        let of_pages = s.extents.iter().filter(|(_, e)| e.newest > since).map(|(i, _)| i);
         let of_overlay = s.overlay.extents.iter().filter(|(_, e)| e.newest() > since).map(|(i, _)| *i);
         let changed: BTreeSet<u32> = of_pages.chain(of_overlay).collect();
-        let is_full = |i: &u32| s.extents.get(i).is_some_and(|e| e.present == EXTENT_BLOCKS);
+        let is_full = |i: &u32| s.extents.get(*i).is_some_and(|e| e.present == EXTENT_BLOCKS);
         let unknown = (0..SEGMENT_EXTENTS).filter(|i| s.floor > since && !changed.contains(i) && !is_full(i));
         let maybe_discarded = unknown.map(ExtentIndex).collect();
         StoreOutcome::Changed { extents: changed.into_iter().map(ExtentIndex).collect(), maybe_discarded }
@@ -87,7 +87,7 @@ impl Disk {
         let JobKind::Heal { block, placed } = &mut job.kind else { return };
         let Some(s) = self.segments.get_mut(&job.key) else { return };
         let i = block.block.in_extent();
-        let page = s.extents.get(&extent.0).and_then(|e| self.cache.get(e.page));
+        let page = s.extents.get(extent.0).and_then(|e| self.cache.get(e.page));
         let in_place = page.is_some_and(|p| p.lsns[i as usize] == block.lsn && p.is_present(i));
         let waits = s.overlay.extent(extent).and_then(|o| o.block(i, block.lsn.next())?.1);
         let waits = waits.filter(|b| b.lsn == block.lsn);

@@ -221,7 +221,7 @@ impl Disk {
             return;
         };
         let Some(segment) = self.segments.get(&job.key).filter(|s| s.life == job.life) else { return };
-        let entry = segment.extents.get(&extent.0).copied();
+        let entry = segment.extents.get(extent.0);
         let page = entry.and_then(|e| self.cache.get(e.page));
         if let (Some(entry), None) = (entry, page) {
             return self.wait_for_page(id, extent.0, entry, out);
@@ -320,7 +320,7 @@ impl Disk {
     ) {
         let jobs = self.jobs.page_waiters.remove(&(key, extent)).unwrap_or_default();
         let nonce = self.nonce();
-        let entry = self.live_segment(key, life).and_then(|s| s.extents.get(&extent)).copied();
+        let entry = self.live_segment(key, life).and_then(|s| s.extents.get(extent));
         let current = entry.filter(|e| e.sequence == sequence);
         let mut damaged = false;
         if let Some(e) = current.filter(|e| self.cache.get(e.page).is_none()) {

@@ -19,10 +19,11 @@
 //! Limitation: damage to the very last batch is indistinguishable from a torn write. The replicas notice that
 //! records are missing (replication.md H20).
 
+mod adoption;
 mod replay;
 mod twins;
 
-pub(crate) use replay::FoundPage;
+pub(crate) use adoption::FoundPage;
 
 use crate::api::{DiskExpected, DiskIdentity, OpenError, OpenReport, StoreConfig, StoreOutput};
 use crate::device::{Device, MAX_UNREADABLE_PAGES, ReadStep, RecoveryReads, SilenceDetector, WriteRetries};
@@ -208,6 +209,10 @@ impl Recovery {
     /// Returns the disk's identity, or `None` if it is not known yet.
     pub(crate) fn identity(&self) -> Option<DiskIdentity> {
         self.superblock.as_ref().map(|s| s.identity)
+    }
+
+    pub(crate) fn resize_cache(&mut self, bytes: usize) {
+        self.config.page_cache_bytes = bytes;
     }
 
     fn order(&mut self, kind: DiskOrderKind, out: &mut Vec<StoreOutput>) {
@@ -489,12 +494,13 @@ impl Recovery {
     }
 
     fn replay(&mut self) -> Result<(), OpenError> {
+        let Some(superblock) = &self.superblock else { return Ok(()) };
         let (mut replay, mut damaged) = (Replay::default(), Vec::new());
         for (place, data, batch) in self.batches.drain(..).filter(|(place, ..)| place.sequence >= self.tail) {
             replay.batch(place, data, batch.entries);
             damaged.extend(batch.damaged.into_iter().map(|(key, position)| (key, position, place)));
         }
-        let recovered = replay.finish().ok_or(self.corrupt(self.expected))?;
+        let recovered = replay.finish(&superblock.layout).ok_or(self.corrupt(self.expected))?;
         if let Some((.., place)) =
             damaged.into_iter().find(|(key, at, place)| recovered.needs(*key, *at, *place))
         {
@@ -532,6 +538,7 @@ impl Recovery {
                 return Err(OpenError::Io(*fault));
             }
             self.pages.newest = self.pages.newest.max(judged.newest);
+            let has_lost_slot = !judged.lost.is_empty();
             self.pages.lost.extend(judged.lost.into_iter().map(|lost| (number, lost)));
             for (slot, mend) in judged.repairs {
                 let other = if slot { slots.0 } else { slots.1 };
@@ -541,8 +548,8 @@ impl Recovery {
                 };
                 self.repairs.push((place(slot), content));
             }
-            if let Some(((slot, page), recovered)) = judged.found.zip(self.recovered.as_ref()) {
-                self.pages.found.push(recovered.describe(number, slot, &page));
+            if let Some(((slot, page), recovered)) = judged.found.zip(self.recovered.as_mut()) {
+                recovered.add_page(number, slot, &page, has_lost_slot);
             }
             number += 1;
         }
@@ -599,7 +606,7 @@ impl Recovery {
         };
         ring.advance_hint(superblock.tail);
         let identity = superblock.identity;
-        let recovered = self.recovered.take().unwrap_or_default();
+        let recovered = self.recovered.take().unwrap_or_else(|| Recovered::empty(&superblock.layout));
         let records_replayed = recovered.records;
         let pages = core::mem::take(&mut self.pages);
         let unreadable = self.reads.unreadable().iter().chain(self.page_reads.unreadable());

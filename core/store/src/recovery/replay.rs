@@ -1,5 +1,6 @@
 //! Reconstruction of the segments from journal entries and extent pages. This module performs no I/O.
 
+use super::FoundPage;
 use crate::api::{StoreConfig, StoreOutput};
 use crate::device::Device;
 use crate::disk::Disk;
@@ -7,43 +8,29 @@ use crate::format::journal::{Entry, SegmentState};
 use crate::format::page::{BlockSet, Page, PageSummary};
 use crate::jobs::Jobs;
 use crate::journal::{BatchPosition, Journal};
+use crate::layout::Layout;
 use crate::pages::PageCache;
 use crate::segment::{ExtentEntry, LogEntry, RecordLocation, Segment};
-use crate::snapshots::{PageIndex, Upkeep};
+use crate::snapshots::Upkeep;
 use crate::space::Space;
 use crate::writeback::Writeback;
-use alloc::{boxed::Box, collections::BTreeMap, collections::BTreeSet, vec::Vec};
+use alloc::{collections::BTreeMap, collections::BTreeSet, vec::Vec};
 use holdfast_types::{BLOCK_BYTES, Boundary, ExtentIndex, LogPosition, Lsn, RecordBody, SegmentKey, Time};
 
-/// A valid page found while opening the disk.
+/// The page of an extent whose records may need versions.
 #[derive(Debug)]
-pub(crate) struct FoundPage {
+struct VersionedPage {
     key: SegmentKey,
-    life: u64,
     extent: u32,
-    entry: ExtentEntry,
-    versions: Option<Box<PageIndex>>,
-    /// For an extent whose records may need versions: its present blocks, and those of them that precede the last
-    /// boundary before its newest block.
-    blocks: Option<Box<[BlockSet; 2]>>,
-}
-
-impl FoundPage {
-    pub(crate) fn belongs_to(&self, key: SegmentKey, life: u64, extent: ExtentIndex) -> bool {
-        (self.key, self.life, self.extent) == (key, life, extent.0)
-    }
-    pub(crate) fn has_blocks(&self) -> bool {
-        self.entry.present > 0
-    }
-    pub(crate) fn sequence(&self) -> u64 {
-        self.entry.sequence
-    }
+    number: u32,
+    present: BlockSet,
+    /// The present blocks that precede the last boundary before the newest block.
+    older: BlockSet,
 }
 
 /// The result of scanning all pages while opening the disk.
 #[derive(Debug, Default)]
 pub(crate) struct FoundPages {
-    pub found: Vec<FoundPage>,
     /// Pages up to this sequence were durable.
     pub durable: u64,
     /// The highest sequence number of any page, valid or not.
@@ -121,7 +108,7 @@ impl Replay {
 
     /// Returns the segments, each with a contiguous log after its trim position. Returns `None` if a segment
     /// has a gap or no state entry, which means that the journal is corrupt.
-    pub(crate) fn finish(self) -> Option<Recovered> {
+    pub(crate) fn finish(self, layout: &Layout) -> Option<Recovered> {
         let (mut segments, mut versioned) = (BTreeMap::new(), BTreeSet::new());
         for (key, mut r) in self.segments {
             r.segment.state_batch?;
@@ -153,13 +140,22 @@ impl Replay {
             fences.into_iter().for_each(|(lsn, gateway)| s.versions.note_fence(lsn, gateway));
             segments.insert(key, s);
         }
-        Some(Recovered { segments, versioned, life: self.life, records: self.records })
+        Some(Recovered {
+            segments,
+            versioned,
+            life: self.life,
+            records: self.records,
+            ..Recovered::empty(layout)
+        })
     }
 }
 
 /// The segments recovered from the journal, before their committed records are applied.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Recovered {
+    space: Space,
+    contested: Vec<FoundPage>,
+    versioned_pages: Vec<VersionedPage>,
     segments: BTreeMap<SegmentKey, Segment>,
     /// The extents whose records may need versions.
     versioned: BTreeSet<(SegmentKey, ExtentIndex)>,
@@ -169,14 +165,34 @@ pub(crate) struct Recovered {
 }
 
 impl Recovered {
-    /// Returns what the open disk must know about a valid page.
-    pub(crate) fn describe(&self, number: u32, slot: bool, page: &Page) -> FoundPage {
-        let older = self.segments.get(&page.key).map(|s| s.older_blocks(page, s.marked)).unwrap_or_default();
+    pub(crate) fn empty(layout: &Layout) -> Self {
+        Self {
+            space: Space::new(layout),
+            contested: Vec::new(),
+            versioned_pages: Vec::new(),
+            segments: BTreeMap::new(),
+            versioned: BTreeSet::new(),
+            life: 0,
+            records: 0,
+        }
+    }
+
+    /// Adopts a valid page, unless it is contested or its copy was dropped.
+    pub(crate) fn add_page(&mut self, number: u32, slot: bool, page: &Page, has_lost_slot: bool) {
+        self.life = self.life.max(page.life);
+        let Some(s) = self.segments.get_mut(&page.key).filter(|s| s.life == page.life) else { return };
+        let older = s.older_blocks(page, s.marked);
+        if self.versioned.contains(&(page.key, page.extent)) {
+            let (key, extent, present) = (page.key, page.extent.0, page.blocks_before(Lsn(u64::MAX)));
+            self.versioned_pages.push(VersionedPage { key, extent, number, present, older });
+        }
         let entry = ExtentEntry { older: older.count() as u16, ..ExtentEntry::new(number, slot, page) };
-        let is_versioned = self.versioned.contains(&(page.key, page.extent));
-        let blocks = is_versioned.then(|| Box::new([page.blocks_before(Lsn(u64::MAX)), older]));
-        let versions = PageIndex::of(page).map(Box::new);
-        FoundPage { key: page.key, life: page.life, extent: page.extent.0, entry, versions, blocks }
+        let found = FoundPage::new(page, entry);
+        if has_lost_slot || found.has_rival(s, &self.space) {
+            self.contested.push(found);
+        } else {
+            found.adopt(s, &mut self.space);
+        }
     }
 
     /// Returns true if recovery cannot tolerate damage to this record's data in `batch`. This is the case if
@@ -201,40 +217,38 @@ impl Disk {
         pages: FoundPages,
         out: &mut Vec<StoreOutput>,
     ) -> Disk {
-        let FoundPages { mut found, durable, newest, lost } = pages;
-        let life = found.iter().map(|f| f.life).max().unwrap_or(0).max(recovered.life);
+        let FoundPages { durable, newest, lost } = pages;
         let mut disk = Disk {
             config,
             layout: journal.superblock().layout.clone(),
             device,
-            space: Space::new(&journal.superblock().layout),
+            space: recovered.space,
             journal,
             cache: PageCache::new(config.page_cache_bytes),
             jobs: Jobs::default(),
             writeback: Writeback::new(now, newest.max(durable), durable),
             upkeep: Upkeep::default(),
             segments: recovered.segments,
-            next_life: life + 1,
+            next_life: recovered.life + 1,
             dirty_bytes: 0,
             log_memory: 0,
             refusing: BTreeMap::new(),
         };
-        for (page, remains) in lost {
-            disk.page_lost_at_open(page, &remains, &mut found, out);
-        }
-        // Adopt the newest pages first, so that the newer page wins if two claim the same extent.
-        found.sort_by_key(|f| core::cmp::Reverse(f.entry.sequence));
-        found.retain_mut(|page| disk.adopt_page(page).is_some() && page.blocks.is_some());
+        disk.settle_contests(recovered.contested, lost, out);
         let keys: Vec<SegmentKey> = disk.segments.keys().copied().collect();
         for key in keys {
             let s = &disk.segments[&key];
+            if !s.empty_extents.is_empty() {
+                disk.writeback.note_dirty(key);
+            }
             s.unsettled().for_each(|record| disk.journal.add_uncommitted(record));
             disk.space.adopt_log(key, s);
             disk.commit(now, key, s.marked);
         }
         // Charge exactly. An interrupted round may have stored versions, which must not count twice.
-        for FoundPage { key, extent, entry, blocks, .. } in found {
-            let (s, [present, older]) = (&disk.segments[&key], *blocks.unwrap_or_default());
+        for VersionedPage { key, extent, number, present, older } in recovered.versioned_pages {
+            let s = &disk.segments[&key];
+            let Some(entry) = s.extents.get(extent).filter(|entry| entry.page == number) else { continue };
             disk.space.note_page(key, s, extent, |boundary| {
                 s.versions.without_version(
                     extent,
@@ -245,26 +259,5 @@ impl Disk {
         }
         disk.adopt_shadows();
         disk
-    }
-
-    /// Attaches a page to its copy. Returns `None` if the page is obsolete; it then stays free.
-    fn adopt_page(&mut self, found: &mut FoundPage) -> Option<()> {
-        let FoundPage { key, life, extent, mut entry, .. } = *found;
-        let s = self.segments.get_mut(&key).filter(|s| s.life == life)?;
-        if s.extents.contains_key(&extent) || !self.space.adopt_page(entry.page) {
-            return None;
-        }
-        // Drop a location that is invalid or already taken. The extent's blocks then read as bad and are
-        // repaired one by one.
-        entry.location = entry.location.filter(|location| self.space.adopt_location(*location));
-        if entry.present == 0 && entry.location.is_some() {
-            s.empty_extents.insert(extent);
-            self.writeback.note_dirty(key);
-        }
-        if let Some(versions) = found.versions.take() {
-            s.versions.adopt_extent(extent, *versions, entry.location.is_some());
-        }
-        s.set_extent(extent, entry);
-        Some(())
     }
 }

@@ -114,6 +114,16 @@ impl Index {
         }
     }
 
+    /// Removes a version extent and returns its versions.
+    pub fn take(&mut self, extent: u32) -> Option<PageIndex> {
+        let Summary { first, lasts, present } = self.extents.get(&extent)?;
+        let runs =
+            lasts.iter().filter_map(|last| Some((*last, self.runs.remove(&(*last, extent))?))).collect();
+        let page = PageIndex { first: *first, runs, present: *present };
+        self.set(extent, None, false);
+        Some(page)
+    }
+
     /// Stops adding versions to a version extent.
     pub fn close(&mut self, extent: u32) {
         if let Some(old) = self.extents.get(&extent).filter(|old| self.partial.remove(&(old.present, extent)))

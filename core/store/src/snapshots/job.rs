@@ -195,7 +195,7 @@ impl Disk {
             SnapshotOp::Status { snapshot, range } => {
                 s.versions.end_of(*snapshot).ok_or(NOT_YET)?;
                 for (extent, part) in range.by_extent() {
-                    let is_used = s.extents.contains_key(&extent.0) || s.overlay.extent(extent).is_some();
+                    let is_used = s.extents.contains(extent.0) || s.overlay.extent(extent).is_some();
                     if slots.is_empty() && (is_used || s.versions.index.has_versions(extent.0, *snapshot)) {
                         *slots = add_range(search, s, part, *snapshot)?;
                     }
@@ -240,10 +240,10 @@ impl Disk {
             SnapshotOp::List { from, .. } => {
                 let moves = s.versions.moves;
                 for (extent, entry) in
-                    s.extents.range(VERSION_EXTENT.0.max(*from)..).filter(|(_, e)| e.present > 0)
+                    s.extents.iter_from(VERSION_EXTENT.0.max(*from)).filter(|(_, e)| e.present > 0)
                 {
-                    *from = *extent;
-                    let page = cache.get(entry.page).ok_or(MissingPage(*extent, *entry))?;
+                    *from = extent;
+                    let page = cache.get(entry.page).ok_or(MissingPage(extent, entry))?;
                     let all = page.versions().map(|(_, version)| version);
                     let versions: Vec<Version> =
                         all.filter(|v| s.versions.last_reader(v).is_some()).collect();
@@ -279,7 +279,7 @@ impl Disk {
                 {
                     let (version, data) = (versions[*position], data[*position].clone());
                     let has_place =
-                        |extent| s.extents.get(&extent).is_some_and(|entry| entry.location.is_some());
+                        |extent| s.extents.get(extent).is_some_and(|entry| entry.location.is_some());
                     match target.found {
                         _ if holds(slot, &version) => {}
                         Some(found) if found.2.checksum == version.checksum && has_place(found.0) => {
@@ -359,7 +359,7 @@ fn changed(s: &Segment, since: SnapshotNumber) -> Option<Vec<ExtentIndex>> {
     let is_changed = |extent: &ExtentIndex| {
         // A discard whose tombstone was forgotten shows only in the version that it left.
         s.floor > end && s.versions.index.has_versions(extent.0, since)
-            || s.extents.get(&extent.0).is_some_and(|entry| entry.newest > end)
+            || s.extents.get(extent.0).is_some_and(|entry| entry.newest > end)
             || s.overlay.extent(*extent).is_some_and(|part| part.newest() > end)
     };
     Some((0..VERSION_EXTENT.0).map(ExtentIndex).filter(is_changed).collect())

@@ -93,6 +93,11 @@ impl Versions {
         self.is_fragmented = true;
     }
 
+    /// Reverses [`Versions::adopt_extent`].
+    pub(crate) fn withdraw_extent(&mut self, extent: u32) -> Option<PageIndex> {
+        self.index.take(extent)
+    }
+
     /// Forgets the versions of an extent whose page is lost.
     pub(crate) fn forget_extent(&mut self, extent: u32) {
         self.index.set(extent, None, false);

@@ -98,10 +98,10 @@ impl Segment {
 
     /// Returns the version extents that have been emptied, and whose pages can be used again.
     pub(crate) fn idle_version_extents(&self) -> impl Iterator<Item = u32> {
-        let entries = self.extents.range(VERSION_EXTENT.0..MAX_EXTENTS);
+        let entries = self.extents.iter_from(VERSION_EXTENT.0);
         let empty =
             entries.filter(|(_, entry)| entry.location.is_none() && entry.present == 0 && !entry.is_lost);
-        empty.map(|(extent, _)| *extent).filter(|extent| !self.is_busy(*extent))
+        empty.map(|(extent, _)| extent).filter(|extent| !self.is_busy(*extent))
     }
 }
 
@@ -289,9 +289,9 @@ impl Disk {
         let s = self.segments.get(&work.key)?;
         // Idle pages come first, because the copy's claim may count on them.
         let without_page =
-            (VERSION_EXTENT.0..MAX_EXTENTS).filter(|e| !s.extents.contains_key(e) && !s.is_busy(*e));
+            (VERSION_EXTENT.0..MAX_EXTENTS).filter(|e| !s.extents.contains(*e) && !s.is_busy(*e));
         let extent = s.idle_version_extents().chain(without_page).find(|e| !work.pages.contains_key(e))?;
-        let old = s.extents.get(&extent).copied();
+        let old = s.extents.get(extent);
         let (location, number) = self.space.allocate_version_extent(work.key, old.is_none())?;
         let number = old.map(|old| old.page).or(number)?;
         let mut page = Page::empty(work.key, work.life, ExtentIndex(extent));

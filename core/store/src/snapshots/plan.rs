@@ -119,7 +119,7 @@ impl Work {
         wanted.extend(self.rewritten.iter().map(|((extent, ..), _)| *extent));
         let versions = &mut s.versions;
         // A damaged page belongs to the ordinary part of the round, which frees its extent.
-        let entry = |extent: u32| s.extents.get(&extent).filter(|_| !s.empty_extents.contains(&extent));
+        let entry = |extent: u32| s.extents.get(extent).filter(|_| !s.empty_extents.contains(&extent));
         let mut needed = self.new.len() as u32;
         if upkeep {
             self.vacated = versions.vacated;
@@ -157,7 +157,7 @@ impl Work {
             if let Some(old) = entry(extent).filter(|_| versions.index.contains(extent)) {
                 self.pages.insert(
                     extent,
-                    OpenPage { old: Some(*old), number: old.page, page: None, is_changed: false },
+                    OpenPage { old: Some(old), number: old.page, page: None, is_changed: false },
                 );
             }
         }

@@ -121,7 +121,8 @@ impl Search {
             }
         }
         while let Some(holder) = self.holders.first_entry() {
-            let (extent, entry) = (*holder.key(), s.extents[holder.key()]);
+            let extent = *holder.key();
+            let entry = s.extents.get(extent).expect("the index names only extents that have a page");
             let page = cache.get(entry.page).ok_or(MissingPage(extent, entry))?;
             let versions: Vec<(u32, Version)> = page.versions().collect();
             for i in holder.remove() {
@@ -150,7 +151,7 @@ fn resolve_live(
 ) -> Result<(), MissingPage> {
     let Searched { key, segment: s, layout, round } = copy;
     let extent = slot.block.extent();
-    let entry = s.extents.get(&extent.0).copied();
+    let entry = s.extents.get(extent.0);
     let page = entry.map(|entry| cache.get(entry.page).ok_or(MissingPage(extent.0, entry))).transpose()?;
     let at = entry.and_then(|entry| entry.location).map(|location| layout.extent_offset(location));
     let view = view_before(s, page, at, extent, slot.block.in_extent(), target.end);

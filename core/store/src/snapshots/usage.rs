@@ -34,9 +34,9 @@ impl Census {
 
     pub fn run(&mut self, s: &Segment, cache: &mut PageCache) -> Result<Vec<SnapshotUsage>, MissingPage> {
         let counts = |extent: u32| extent != DISCARD_EXTENT.0 && s.versions.vacated != Some(extent);
-        for (extent, entry) in s.extents.range(self.cursor..).filter(|(i, e)| e.present > 0 && counts(**i)) {
-            self.cursor = *extent;
-            let page = cache.get(entry.page).ok_or(MissingPage(*extent, *entry))?;
+        for (extent, entry) in s.extents.iter_from(self.cursor).filter(|(i, e)| e.present > 0 && counts(*i)) {
+            self.cursor = extent;
+            let page = cache.get(entry.page).ok_or(MissingPage(extent, entry))?;
             for (_, version) in page.versions().filter(|(_, v)| v.block.extent() != DISCARD_EXTENT) {
                 self.count(version.first, version.last);
             }

@@ -73,7 +73,7 @@ impl Disk {
         for (extent, (after, blocks)) in
             covered.into_iter().filter(|(_, (after, _))| s.versions.may_keep(after.snapshot))
         {
-            let Some(page) = s.extents.get(&extent).and_then(|entry| self.cache.peek(entry.page)) else {
+            let Some(page) = s.extents.get(extent).and_then(|entry| self.cache.peek(entry.page)) else {
                 continue;
             };
             needed += u64::from(

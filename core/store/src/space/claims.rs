@@ -71,7 +71,7 @@ impl Claim {
     fn versions(&self) -> u64 {
         self.groups.iter().map(|group| u64::from(group.covered.count().min(group.older))).sum()
     }
-    fn note_entry(&mut self, entry: Option<&ExtentEntry>) {
+    fn note_entry(&mut self, entry: Option<ExtentEntry>) {
         (self.has_location, self.has_page) = (entry.is_some_and(|e| e.location.is_some()), entry.is_some());
     }
 }
@@ -143,7 +143,7 @@ impl Claims {
         let claim = self.extents.entry(extent).or_default();
         let (need, versions, wanted) = (claim.need(), claim.versions(), claim.wants_location());
         if !wanted {
-            claim.note_entry(s.extents.get(&extent));
+            claim.note_entry(s.extents.get(extent));
         }
         change(claim);
         self.live = self.live.minus(need).plus(claim.need());
@@ -170,7 +170,7 @@ impl Claims {
             None if claim.is_some_and(Claim::expects_data) => EXTENT_BLOCKS,
             None => s
                 .extents
-                .get(&extent)
+                .get(extent)
                 .map_or(0, |e| if after.lsn > e.newest { e.present } else { e.older.into() }),
         }
     }
@@ -239,7 +239,7 @@ impl Claims {
     /// Releases what the records that the extent's durable page contains have needed. `older` returns the blocks
     /// of that page that precede a boundary and have no version yet.
     pub(super) fn note_page(&mut self, s: &Segment, extent: u32, older: impl FnOnce(Boundary) -> BlockSet) {
-        let Some(entry) = s.extents.get(&extent) else { return };
+        let Some(entry) = s.extents.get(extent) else { return };
         self.edit(s, extent, |claim| {
             claim.note_entry(Some(entry));
             claim.groups.retain(|group| group.last > entry.applied);

@@ -191,6 +191,14 @@ impl Space {
     pub(crate) fn adopt_location(&mut self, location: u32) -> bool {
         self.extents.take_this(location)
     }
+    /// Reverses [`Space::adopt_page`] and [`Space::adopt_location`].
+    pub(crate) fn withdraw(&mut self, page: u32, location: Option<u32>) {
+        self.pages.release(page);
+        location.into_iter().for_each(|location| self.extents.release(location));
+    }
+    pub(crate) fn is_location_free(&self, location: u32) -> bool {
+        self.extents.is_free(location)
+    }
     /// Charges the log of a copy that was found on the disk.
     pub(crate) fn adopt_log(&mut self, key: SegmentKey, s: &Segment) {
         self.edit(key, |claims| claims.charge_log(s));
@@ -339,7 +347,7 @@ impl Disk {
             else {
                 continue;
             };
-            if s.extents.get(&extent).is_some_and(|entry| entry.location.is_some() && entry.present == 0) {
+            if s.extents.get(extent).is_some_and(|entry| entry.location.is_some() && entry.present == 0) {
                 s.empty_extents.insert(extent);
                 self.writeback.note_dirty(key);
             }

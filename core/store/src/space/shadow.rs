@@ -195,7 +195,7 @@ impl Disk {
             }
             for (record, location, range) in pointing.into_iter().rev() {
                 let extent = range.start.extent().0;
-                let is_place = s.extents.get(&extent).is_some_and(|e| e.location == Some(location));
+                let is_place = s.extents.get(extent).is_some_and(|e| e.location == Some(location));
                 let is_new = !s.shadows.pointers.contains_key(&location)
                     && !is_place
                     && self.space.extents.take_this(location);

@@ -28,6 +28,9 @@ impl Slots {
     pub(crate) fn free(&self) -> u32 {
         self.free
     }
+    pub(crate) fn is_free(&self, slot: u32) -> bool {
+        slot < self.total && self.words[slot as usize / 64] >> (slot % 64) & 1 == 0
+    }
     /// Takes the lowest free slot.
     pub(crate) fn take(&mut self) -> Option<u32> {
         while *self.words.get(self.from)? == u64::MAX {
@@ -41,7 +44,7 @@ impl Slots {
     /// Allocates `slot`. Returns false if it is already allocated or out of range.
     pub(crate) fn take_this(&mut self, slot: u32) -> bool {
         let (word, bit) = (slot as usize / 64, 1u64 << (slot % 64));
-        if slot >= self.total || self.words[word] & bit != 0 {
+        if !self.is_free(slot) {
             return false;
         }
         self.words[word] |= bit;

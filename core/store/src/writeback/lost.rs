@@ -14,7 +14,7 @@ use crate::api::{StoreEvent, StoreOutput};
 use crate::disk::Disk;
 use crate::format::page::{Page, PageSummary};
 use crate::recovery::FoundPage;
-use crate::segment::Segment;
+use crate::segment::{ExtentEntry, Segment};
 use alloc::{boxed::Box, vec::Vec};
 use holdfast_types::{ExtentIndex, Lsn, SegmentKey};
 
@@ -58,9 +58,8 @@ impl Disk {
         out: &mut Vec<StoreOutput>,
     ) -> Option<Box<Page>> {
         let s = self.live_segment(key, life)?;
-        let entry = s.extents.get_mut(&extent.0)?;
-        entry.is_lost = true;
-        let entry = *entry;
+        let entry = s.extents.get(extent.0)?;
+        s.set_extent(extent.0, ExtentEntry { is_lost: true, ..entry });
         s.empty_extents.insert(extent.0);
         s.versions.forget_extent(extent.0);
         let mut empty = Page::empty(key, life, extent);

@@ -470,8 +470,8 @@ impl Disk {
         if page.present_count() == 0 && !is_wanted {
             // Give the location up at once, so that a write that arrives during the round is charged for a new one.
             e.old_location = page.location.take();
-            if let Some(entry) = s.extents.get(&extent) {
-                s.set_extent(extent, ExtentEntry { location: None, ..*entry });
+            if let Some(entry) = s.extents.get(extent) {
+                s.set_extent(extent, ExtentEntry { location: None, ..entry });
             }
         }
         Some(())

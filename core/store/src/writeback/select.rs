@@ -150,7 +150,7 @@ impl Disk {
             key,
             life: s.life,
             extent: ExtentIndex(extent),
-            old: s.extents.get(&extent).copied(),
+            old: s.extents.get(extent),
             first_change: overlay.map(|layer| layer.first).unwrap_or_default(),
             zeroed_at: whole,
             blocks,

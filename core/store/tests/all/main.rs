@@ -6,6 +6,7 @@ mod damage;
 mod discards;
 mod dropped_copies;
 mod one_checksum;
+mod pages;
 mod power;
 mod snapshots;
 mod space;

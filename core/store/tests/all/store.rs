@@ -532,6 +532,7 @@ fn a_digest_does_not_claim_a_later_state_because_one_block_was_looked_at_again()
     let places = places_of(&rig, &content(0, 1, 1));
     rig.disk.flip_bit(places.last().expect("it is in place") * BLOCK_BYTES as u64, 0);
     let digest = rig.order(key(0), StoreOrder::Digest { extent: ExtentIndex(0) });
+    assert!(rig.step(), "the digest reads the page first");
     rig.order(key(0), append(vec![write(1, 3, 1, 1)]));
     rig.order(key(0), StoreOrder::Commit { lsn: Lsn(3) });
     rig.settle();

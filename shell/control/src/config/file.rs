@@ -12,6 +12,11 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use toml::Spanned;
 
+/// Default share of the host's memory for the page caches of all disks.
+pub(super) const CACHE_PER_CENT: u64 = 2;
+/// The caches are part of the memory that a host keeps from its VMs, and may take half of it.
+const MAX_CACHE_PER_CENT: u64 = holdfast_director::HOST_RESERVE_PER_CENT / 2;
+
 /// Description of every configuration key, printed by `holdfast config explain`.
 pub const EXPLANATION: &str = "\
 # holdfast.toml is in each node's data directory. Restart the daemon after you change it.
@@ -30,6 +35,10 @@ reads = \"lease\"
 # Microseconds for which the data thread polls before it sleeps: 0 (never) to 1000. Polling lowers
 # latency and costs CPU time. The thread polls only while I/O is frequent and its CPU is otherwise idle.
 busy_poll_us = 100
+
+# Percentage of this host's memory that caches the checksums of stored data: 1 to 5. It is part of the
+# 10% that a host keeps from its VMs. Each GiB saves a second disk read for 256 GiB of data.
+metadata_cache_percent = 2
 
 [ports]           # 1 to 65535, all different. These are the defaults.
 node = 7400       # between nodes (mutual TLS); the next port, 7401, carries their I/O
@@ -75,6 +84,7 @@ struct FileConfig {
     address: Spanned<String>,
     reads: Option<Spanned<String>>,
     busy_poll_us: Option<Spanned<i64>>,
+    metadata_cache_percent: Option<Spanned<i64>>,
     #[serde(default)]
     ports: FilePorts,
     #[serde(default)]
@@ -162,6 +172,13 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
             Duration::from_micros(us.ok_or_else(|| at(given.span(), wrong()))?)
         }
     };
+    let metadata_cache_percent =
+        file.metadata_cache_percent.as_ref().map_or(Ok(CACHE_PER_CENT), |given| {
+            let share = u64::try_from(*given.as_ref()).ok().filter(|n| (1..=MAX_CACHE_PER_CENT).contains(n));
+            let wrong =
+                || format!("metadata_cache_percent {} must be 1 to {MAX_CACHE_PER_CENT}", given.as_ref());
+            share.ok_or_else(|| at(given.span(), wrong()))
+        })?;
     let listen = |key: &str, value: &Option<Spanned<String>>| match value {
         Some(value) => ip(key, value),
         None => Ok(local_address(address)),
@@ -181,6 +198,7 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
         local_users: file.listen.local_users,
         metrics_users: file.listen.metrics_users,
         busy_poll,
+        metadata_cache_percent,
         moved: file.moved.iter().map(moved).collect::<Result<_, LineError>>()?,
     })
 }
@@ -244,6 +262,9 @@ pub fn render(config: &Config) -> String {
     }
     if config.busy_poll != BUSY_POLL {
         text.push_str(&format!("busy_poll_us = {}\n", config.busy_poll.as_micros()));
+    }
+    if config.metadata_cache_percent != CACHE_PER_CENT {
+        text.push_str(&format!("metadata_cache_percent = {}\n", config.metadata_cache_percent));
     }
     let (ours, default) = (config.ports, Ports::default());
     let ports = [

@@ -1,0 +1,104 @@
+//! Attaches pages to their copies while a disk is opened.
+//!
+//! A page is adopted as soon as it is read, so opening needs no list of all pages and no long final step. A page
+//! is *contested* if its extent or its location is taken, or if one of its slots is lost. Contested pages wait for
+//! the end of the scan. Their rivals are then withdrawn, and all of them are adopted newest first. The result
+//! therefore does not depend on the order of the pages on the disk.
+
+use crate::api::StoreOutput;
+use crate::disk::Disk;
+use crate::format::page::{Page, PageSummary};
+use crate::segment::{ExtentEntry, Segment};
+use crate::snapshots::PageIndex;
+use crate::space::Space;
+use alloc::{collections::BTreeSet, vec::Vec};
+use holdfast_types::{ExtentIndex, SegmentKey};
+
+/// A valid page of a live copy.
+#[derive(Debug)]
+pub(crate) struct FoundPage {
+    key: SegmentKey,
+    life: u64,
+    extent: u32,
+    entry: ExtentEntry,
+    versions: Option<PageIndex>,
+}
+
+impl FoundPage {
+    pub(super) fn new(page: &Page, entry: ExtentEntry) -> Self {
+        Self { key: page.key, life: page.life, extent: page.extent.0, entry, versions: PageIndex::of(page) }
+    }
+    pub(crate) fn belongs_to(&self, key: SegmentKey, life: u64, extent: ExtentIndex) -> bool {
+        (self.key, self.life, self.extent) == (key, life, extent.0)
+    }
+    pub(crate) fn has_blocks(&self) -> bool {
+        self.entry.present > 0
+    }
+    pub(crate) fn sequence(&self) -> u64 {
+        self.entry.sequence
+    }
+    pub(super) fn has_rival(&self, s: &Segment, space: &Space) -> bool {
+        s.extents.contains(self.extent) || self.taken_location(space).is_some()
+    }
+    fn taken_location(&self, space: &Space) -> Option<u32> {
+        self.entry.location.filter(|location| !space.is_location_free(*location))
+    }
+
+    /// Attaches the page to its copy. An obsolete page stays free.
+    pub(super) fn adopt(self, s: &mut Segment, space: &mut Space) {
+        let FoundPage { extent, mut entry, versions, .. } = self;
+        if s.extents.contains(extent) || !space.adopt_page(entry.page) {
+            return;
+        }
+        // Drop a location that is invalid or already taken. The extent's blocks then read as bad and are
+        // repaired one by one.
+        entry.location = entry.location.filter(|location| space.adopt_location(*location));
+        if entry.present == 0 && entry.location.is_some() {
+            s.empty_extents.insert(extent);
+        }
+        if let Some(versions) = versions {
+            s.versions.adopt_extent(extent, versions, entry.location.is_some());
+        }
+        s.set_extent(extent, entry);
+    }
+}
+
+impl Disk {
+    /// Decides about the contested pages and the lost ones, after all pages have been read.
+    pub(super) fn settle_contests(
+        &mut self,
+        mut contested: Vec<FoundPage>,
+        lost: Vec<(u32, PageSummary)>,
+        out: &mut Vec<StoreOutput>,
+    ) {
+        let mut rivals: Vec<_> = contested.iter().map(|page| (page.key, page.extent)).collect();
+        rivals.extend(lost.iter().map(|(_, page)| (page.key, page.extent.0)));
+        contested.extend(rivals.drain(..).filter_map(|(key, extent)| self.withdraw_page(key, extent)));
+        for (page, remains) in lost {
+            self.page_lost_at_open(page, &remains, &mut contested, out);
+        }
+        // This search visits every entry, but only damage lets two extents name one location.
+        let taken: BTreeSet<u32> =
+            contested.iter().filter_map(|page| page.taken_location(&self.space)).collect();
+        for (key, s) in self.segments.iter().filter(|_| !taken.is_empty()) {
+            let holders = s.extents.iter().filter(|(_, e)| e.location.is_some_and(|at| taken.contains(&at)));
+            rivals.extend(holders.map(|(extent, _)| (*key, extent)));
+        }
+        contested.extend(rivals.into_iter().filter_map(|(key, extent)| self.withdraw_page(key, extent)));
+        contested.sort_by_key(|page| (core::cmp::Reverse(page.entry.sequence), page.entry.page));
+        for page in contested {
+            if let Some(s) = self.segments.get_mut(&page.key) {
+                page.adopt(s, &mut self.space);
+            }
+        }
+    }
+
+    /// Reverses [`FoundPage::adopt`].
+    fn withdraw_page(&mut self, key: SegmentKey, extent: u32) -> Option<FoundPage> {
+        let s = self.segments.get_mut(&key)?;
+        let entry = s.remove_extent(extent)?;
+        s.empty_extents.remove(&extent);
+        self.space.withdraw(entry.page, entry.location);
+        Some(FoundPage { key, life: s.life, extent, entry, versions: s.versions.withdraw_extent(extent) })
+    }
+}

@@ -1,0 +1,80 @@
+//! Tests of the page cache, and of pages that contradict each other when a disk is opened.
+
+use crate::common::*;
+use holdfast_store::StoreEvent;
+use holdfast_store::format::page::Page;
+use holdfast_store::testing::{Cut, Rig};
+use holdfast_types::*;
+
+/// The format nonce of [`rig`].
+const NONCE: u64 = 2;
+
+/// Returns a disk on which the first block of extent `n` has LSN `n + 1` and is described by page `n`.
+fn with_extents(count: u32) -> Rig {
+    let mut rig = rig();
+    for n in 0..count {
+        put(&mut rig, write(1, u64::from(n) + 1, n * EXTENT_BLOCKS, 1));
+        rig.idle();
+    }
+    rig
+}
+
+fn page_offset(rig: &Rig, number: u64) -> u64 {
+    let layout = holdfast_store::layout(rig.disk.size(), &small()).expect("it was formatted");
+    layout.metadata.start + number * 2 * BLOCK_BYTES as u64
+}
+
+/// Opens a disk on which `forge` has changed the older of two pages. `numbers` are their new places.
+fn contested(numbers: [u64; 2], forge: fn(&mut Page, &Page)) -> Rig {
+    let mut rig = with_extents(2);
+    let blocks = [0, 1].map(|n| rig.disk.peek(page_offset(&rig, n) / BLOCK_BYTES as u64));
+    let [mut older, newer] = blocks.map(|block| Page::decode(&block, NONCE).expect("a page"));
+    forge(&mut older, &newer);
+    for (number, page) in numbers.into_iter().zip([older, newer]) {
+        let (offset, data) = (page_offset(&rig, number), vec![page.encode(NONCE).into(); 2]);
+        rig.disk.order(DiskOrder {
+            token: DiskToken(0),
+            kind: DiskOrderKind::Write { offset, data, durable: true },
+        });
+        rig.disk.step();
+    }
+    rig.restart(Cut::LoseAll);
+    rig
+}
+
+#[test]
+fn the_newer_page_wins_an_extent_or_a_location_wherever_it_lies() {
+    for numbers in [[0, 1], [1, 0]] {
+        let same_extent = contested(numbers, |older, newer| older.extent = newer.extent);
+        let same_location = contested(numbers, |older, newer| older.location = newer.location);
+        for (mut rig, pages) in [(same_extent, 1), (same_location, 2)] {
+            assert_eq!(joined(rig.run(key(0), read(EXTENT_BLOCKS, 1))), content(EXTENT_BLOCKS, 1, 2));
+            let usage = rig.store.usage();
+            assert_eq!((usage.pages_used, usage.extents_total - usage.extents_free), (pages, 1));
+        }
+    }
+}
+
+#[test]
+fn a_read_takes_one_disk_read_once_the_cache_holds_its_page() {
+    let mut rig = with_extents(20);
+    rig.restart(Cut::LoseAll);
+    rig.idle();
+    for (pages, expected) in [(20, 2), (20, 1), (16, 2)] {
+        rig.call(|store, now, _| store.resize_cache(now, pages * BLOCK_BYTES));
+        for n in 0..20 {
+            rig.order(key(0), read(n * EXTENT_BLOCKS, 1));
+            assert_eq!(std::iter::from_fn(|| rig.step().then_some(())).count(), expected);
+        }
+    }
+}
+
+#[test]
+fn a_scrub_finds_damage_to_a_cached_page() {
+    let mut rig = with_extents(1);
+    for slot in [0, BLOCK_BYTES as u64] {
+        rig.disk.flip_bit(page_offset(&rig, 0) + slot + 3000, 1);
+    }
+    rig.run(key(0), StoreOrder::Digest { extent: ExtentIndex(0) });
+    assert!(rig.events.iter().any(|event| matches!(event, StoreEvent::PageDamaged { .. })));
+}
