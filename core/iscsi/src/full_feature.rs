@@ -13,7 +13,7 @@ use crate::{
 use alloc::{string::String, vec, vec::Vec};
 use bytes::Bytes;
 use holdfast_scsi::{Attentions, LogicalUnit, Response, Sense, SenseCode};
-use holdfast_types::{CloseReason, Exports, SessionOutput, Time, VolumeId};
+use holdfast_types::{CloseReason, Export, Exports, SessionOutput, Time, VolumeId};
 
 const _: () = assert!(DIGEST_BYTES == 4, "digests fill whole words");
 
@@ -38,6 +38,14 @@ pub(crate) struct Target {
     /// The last known volume size in bytes, used to detect a resize.
     size: u64,
     pub(crate) attentions: Attentions,
+}
+
+impl Target {
+    /// Returns the export, or `None` if it was deleted. Tries the name first, because a search by ID visits all volumes.
+    fn export(&self, exports: &Exports) -> Option<Export> {
+        let named = self.name.strip_prefix(crate::IQN_PREFIX).and_then(|name| exports.named(name));
+        named.filter(|export| export.volume == self.volume).or_else(|| exports.by_id(self.volume))
+    }
 }
 
 /// A session in full feature phase.
@@ -193,7 +201,7 @@ impl FullFeature {
         target: &'a mut Target,
         exports: &Exports,
     ) -> Option<(LogicalUnit<'a>, &'a mut Attentions)> {
-        let export = exports.by_id(target.volume)?;
+        let export = target.export(exports)?;
         let unit = LogicalUnit { export, target_name: &target.name, port: crate::PORTAL_GROUP };
         Some((unit, &mut target.attentions))
     }
@@ -205,7 +213,7 @@ impl FullFeature {
         out: &mut Vec<SessionOutput>,
     ) -> Option<CloseReason> {
         let target = self.target.as_mut()?;
-        match exports.by_id(target.volume) {
+        match target.export(exports) {
             Some(export) if export.size == target.size => None,
             Some(export) => {
                 target.size = export.size;

@@ -99,7 +99,7 @@ impl Transmission {
             None
         } else if self.disconnecting {
             Some(CloseReason::Logout)
-        } else if exports.by_id(self.agreed.volume).is_none() {
+        } else if self.agreed.export(exports).is_none() {
             Some(CloseReason::VolumeGone)
         } else {
             None
@@ -160,7 +160,7 @@ impl Transmission {
         if header.flags & !(allowed | command_flag::FUA) != 0 {
             return Err(NbdError::Invalid);
         }
-        let size = exports.by_id(self.agreed.volume).ok_or(NbdError::Shutdown)?.size;
+        let size = self.agreed.export(exports).ok_or(NbdError::Shutdown)?.size;
         if header.kind == request::FLUSH {
             return Ok(());
         }

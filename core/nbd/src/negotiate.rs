@@ -32,10 +32,21 @@ pub(crate) struct Negotiation {
 /// The result of negotiation, used in the transmission phase.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Agreement {
+    name: String,
     pub(crate) volume: VolumeId,
     pub(crate) process: Option<ProcessId>,
     pub(crate) structured: bool,
     pub(crate) allocation: bool,
+}
+
+impl Agreement {
+    /// Returns the export, or `None` if it was deleted. Tries the name first, because a search by ID visits all volumes.
+    pub(crate) fn export(&self, exports: &Exports) -> Option<Export> {
+        exports
+            .named(&self.name)
+            .filter(|export| export.volume == self.volume)
+            .or_else(|| exports.by_id(self.volume))
+    }
 }
 
 /// The session's next step after an option.
@@ -166,7 +177,7 @@ impl Negotiation {
     fn agreement(&self, found: &ResolvedExport<'_>) -> Agreement {
         let allocation = self.structured && self.allocation_of.as_deref() == Some(found.name);
         let (volume, process) = (found.export.volume, found.process);
-        Agreement { volume, process, structured: self.structured, allocation }
+        Agreement { name: found.name.into(), volume, process, structured: self.structured, allocation }
     }
 
     /// Handles the legacy `NBD_OPT_EXPORT_NAME`. It has no error reply, so a failure closes the connection.
