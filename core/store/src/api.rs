@@ -41,7 +41,8 @@ pub struct StoreConfig {
     /// the log.
     pub log_retain_bytes: u64,
     /// Minimum number of blocks for a direct write. Where possible, the data of such a write bypasses the
-    /// journal and goes straight to a newly allocated disk extent (`shadow.rs`).
+    /// journal and goes straight to a newly allocated disk extent (`shadow.rs`). So does a shorter write
+    /// within a stream of such writes.
     pub direct_from_blocks: u32,
     /// Time without commits after which committed data is written back.
     pub idle_writeback: Duration,

@@ -32,6 +32,11 @@ const MAX_SHADOWS: usize = 64;
 /// Divisor for the free space that direct writes require. A shadow extent is allocated only while more than
 /// `1 / MIN_FREE_DIVISOR` of the disk is available for new data.
 const MIN_FREE_DIVISOR: u64 = 16;
+/// Maximum number of consecutive short writes that count as part of a bulk stream. Further ones use the journal,
+/// where they need no separate flush.
+const MAX_SHORT_WRITES: usize = 3;
+/// Number of a log's last records that are searched for the earlier writes of a stream.
+const STREAM_SEARCH_RECORDS: usize = 64;
 
 /// A disk extent that receives data which bypasses the journal. Writeback may later make it the regular
 /// location of that data.
@@ -97,13 +102,19 @@ impl Disk {
             // A direct write would block the journal, which may still be writable.
             return None;
         }
-        if w.range.count < self.config.direct_from_blocks || start + w.range.count > EXTENT_BLOCKS {
+        if start + w.range.count > EXTENT_BLOCKS {
             return None;
         }
         let s = self.segments.get(&key).filter(|s| s.incomplete_since.is_none())?;
+        // The gateway splits writes at extent boundaries, so an unaligned stream has short records there.
+        let is_long = |range: BlockRange| range.count >= self.config.direct_from_blocks;
+        let earlier = || s.stream_before(w.range).take(MAX_SHORT_WRITES);
+        let continues = || is_long(w.range) || earlier().any(is_long);
+        // A single earlier record may be just the first part of a random write.
+        let begins = || is_long(w.range) || continues() && earlier().count() > 1;
         let location = match s.shadows.open.get(&extent.0) {
-            Some(shadow) if shadow.filled == start => shadow.location,
-            None if start == 0 && self.can_allocate_shadow() => self.space.extents.take()?,
+            Some(shadow) if shadow.filled == start && continues() => shadow.location,
+            None if start == 0 && begins() && self.can_allocate_shadow() => self.space.extents.take()?,
             _ => return None,
         };
         let s = self.segments.get_mut(&key)?;
@@ -185,7 +196,7 @@ impl Disk {
     /// an extent has several, the disk extent with the newest record becomes its shadow.
     pub(crate) fn adopt_shadows(&mut self) {
         let layout = &self.layout;
-        for (key, s) in &mut self.segments {
+        for (key, s) in self.segments.iter_mut() {
             let mut pointing: Vec<(LogPosition, u32, BlockRange)> = Vec::new();
             for entry in &s.log {
                 let (Some(at), Some(range)) = (entry.direct, entry.record.range()) else { continue };
@@ -213,6 +224,17 @@ impl Disk {
 }
 
 impl Segment {
+    /// Returns the recent writes that lead up to `next` without a gap, newest first.
+    fn stream_before(&self, mut next: BlockRange) -> impl Iterator<Item = BlockRange> {
+        self.log.iter().rev().take(STREAM_SEARCH_RECORDS).filter_map(move |entry| match &entry.record.body {
+            RecordBody::Write(w) if w.range.end() == next.start => {
+                next = w.range;
+                Some(next)
+            }
+            _ => None,
+        })
+    }
+
     /// Returns the location of an extent's shadow.
     pub(crate) fn shadow_of(&self, extent: ExtentIndex) -> Option<u32> {
         self.shadows.open.get(&extent.0).map(|s| s.location)
@@ -327,7 +349,7 @@ impl WritebackTarget {
     /// `None` if there is none, or if `block` comes from that same record.
     fn pinning_record(&self, s: &Segment, i: u32, block: &OverlayBlock) -> Option<Lsn> {
         let is_written = !matches!(block.content, Content::Absent) && !self.has(i, block);
-        s.block_pointed_to_by(self.location, i).filter(|lsn| is_written && *lsn != block.lsn)
+        is_written.then(|| s.block_pointed_to_by(self.location, i))?.filter(|lsn| *lsn != block.lsn)
     }
 
     /// Returns true if this shadow can replace the extent's current location. The shadow must already hold
@@ -340,9 +362,10 @@ impl WritebackTarget {
         blocks: &[(u32, OverlayBlock)],
     ) -> bool {
         let can_come = |(i, b): &&(u32, OverlayBlock)| self.pinning_record(s, *i, b).is_none();
-        let coming: BTreeSet<u32> = blocks.iter().filter(can_come).map(|(i, _)| *i).collect();
+        let mut is_coming = [false; EXTENT_BLOCKS as usize];
+        blocks.iter().filter(can_come).for_each(|(i, _)| is_coming[*i as usize] = true);
         let is_cleared = |i: u32| whole.is_some_and(|lsn| page.lsns[i as usize] < lsn);
         blocks.iter().any(|(i, b)| self.has(*i, b))
-            && (0..EXTENT_BLOCKS).all(|i| !page.is_present(i) || coming.contains(&i) || is_cleared(i))
+            && (0..EXTENT_BLOCKS).all(|i| !page.is_present(i) || is_coming[i as usize] || is_cleared(i))
     }
 }

@@ -50,6 +50,57 @@ fn a_stream_is_stored_once_and_is_readable_before_and_after_writeback() {
     assert_eq!(free_extents(&rig), free - 2);
 }
 
+/// Writes `count` blocks at a time, split at extent boundaries as the gateway does. Returns the records.
+fn put_stream(rig: &mut Rig, blocks: std::ops::Range<u32>, count: u32) -> Vec<Record> {
+    let last = rig.store.replica_state(key(0)).expect("the copy is there").last.lsn.0;
+    let parts =
+        blocks.step_by(count as usize).flat_map(|at| BlockRange::new(BlockIndex(at), count).by_extent());
+    let records: Vec<Record> =
+        (last + 1..).zip(parts).map(|(lsn, (_, part))| write(1, lsn, part.start.0, part.count)).collect();
+    records.iter().for_each(|record| put(rig, record.clone()));
+    records
+}
+
+#[test]
+fn an_unaligned_stream_is_written_once_and_survives_a_power_cut() {
+    for (offset, count) in [(1, STEP), (25, STEP), (8, 16), (1, EXTENT_BLOCKS)] {
+        let mut rig = rig();
+        for pass in ["new data", "an overwrite"] {
+            let (from, to) = (offset + 3 * EXTENT_BLOCKS, offset + 9 * EXTENT_BLOCKS);
+            put_stream(&mut rig, offset..from, count);
+            rig.settle();
+            let before = rig.disk.bytes_written;
+            let records = put_stream(&mut rig, from..to, count);
+            let percent = (rig.disk.bytes_written - before) * 100 / (6 * MIB);
+            assert!(percent < 125, "{percent}% for {pass} from block {offset} in steps of {count}");
+            rig.restart(Cut::Torn);
+            rig.order(key(0), StoreOrder::Commit { lsn: records[records.len() - 1].position.lsn });
+            rig.idle();
+            for record in records {
+                let RecordBody::Write(w) = record.body else { panic!("not a write") };
+                assert!(joined(rig.run(key(0), StoreOrder::Read { range: w.range })) == w.data);
+            }
+        }
+    }
+}
+
+#[test]
+fn small_writes_after_a_large_one_return_to_the_journal() {
+    let mut rig = rig();
+    put(&mut rig, step(1));
+    put_stream(&mut rig, STEP..STEP + 4, 1);
+    rig.idle();
+    assert_eq!([2, 3].map(|n| places(&rig, STEP + n, u64::from(n) + 2).len()), [1, 2]);
+}
+
+#[test]
+fn the_short_end_of_a_random_write_takes_no_shadow() {
+    let mut rig = rig();
+    let free = free_extents(&rig);
+    put_stream(&mut rig, EXTENT_BLOCKS - STEP + 1..EXTENT_BLOCKS, STEP);
+    assert_eq!(free_extents(&rig), free);
+}
+
 #[test]
 fn an_extent_that_is_overwritten_moves_and_its_old_place_is_free() {
     let mut rig = rig();
