@@ -5,7 +5,8 @@
 //! A snapshot's boundary starts a new layer in each extent that is written afterwards. Writeback takes one layer
 //! at a time, oldest first, so every state that a snapshot needs passes through the extent.
 
-use alloc::{collections::BTreeMap, vec::Vec};
+use alloc::collections::{BTreeMap, btree_map::Entry};
+use alloc::vec::Vec;
 use bytes::Bytes;
 use holdfast_checksum::block_checksum;
 use holdfast_types::{BLOCK_BYTES, BlockIndex, ExtentIndex, LOST_BLOCK, Lsn};
@@ -106,28 +107,33 @@ impl Overlay {
     /// Adds a block's state unless its layer has a newer one. Returns true if the state was added.
     pub(crate) fn insert(&mut self, extent: ExtentIndex, index: u32, block: OverlayBlock) -> bool {
         let part = self.extents.entry(extent.0).or_default().layer_for(block.lsn);
-        let newest =
-            part.blocks.get(&index).map_or(Lsn(0), |b| b.lsn).max(part.zeroed_at.unwrap_or_default());
-        if block.lsn < newest || block.lsn == newest && block.is_lost() {
+        let is_outdated_by = |lsn: Lsn| block.lsn < lsn || block.lsn == lsn && block.is_lost();
+        if is_outdated_by(part.zeroed_at.unwrap_or_default()) {
             return false;
         }
-        if let Some(same) = part.blocks.get_mut(&index).filter(|b| b.lsn == block.lsn && !b.is_lost()) {
+        let old = match part.blocks.entry(index) {
+            Entry::Occupied(old) if is_outdated_by(old.get().lsn) => return false,
+            Entry::Occupied(old) => old.into_mut(),
+            Entry::Vacant(place) => {
+                self.bytes += memory_bytes(place.insert(block));
+                return true;
+            }
+        };
+        if old.lsn == block.lsn && !old.is_lost() {
             // Merge the two states: they have the same LSN, so they come from the same record. `image` stays
             // true only if neither came from the log. Prefer incoming data in memory, which has been
             // verified, to data in the journal, which may be damaged.
-            same.heal |= block.heal;
-            same.image &= block.image;
-            same.direct = same.direct.filter(|_| !block.heal);
-            if matches!((&same.content, &block.content), (Content::Journal(_), Content::Memory(_))) {
+            old.heal |= block.heal;
+            old.image &= block.image;
+            old.direct = old.direct.filter(|_| !block.heal);
+            if matches!((&old.content, &block.content), (Content::Journal(_), Content::Memory(_))) {
                 self.bytes += memory_bytes(&block);
-                same.content = block.content;
+                old.content = block.content;
             }
             return true;
         }
         self.bytes += memory_bytes(&block);
-        if let Some(old) = part.blocks.insert(index, block) {
-            self.bytes -= memory_bytes(&old);
-        }
+        self.bytes -= memory_bytes(&core::mem::replace(old, block));
         true
     }
 
@@ -160,11 +166,15 @@ impl Overlay {
         extent: ExtentIndex,
         whole_up_to: Lsn,
         applied: Lsn,
-        mut gone: impl FnMut(u32, &OverlayBlock) -> bool,
+        gone: impl Fn(u32, &OverlayBlock) -> bool,
     ) {
         let Some(part) = self.extents.get_mut(&extent.0) else { return };
         let bytes = &mut self.bytes;
         part.layers.retain_mut(|layer| {
+            // Usually all blocks go. Removing them one by one would rebalance the tree again and again.
+            if layer.blocks.iter().all(|(i, b)| gone(*i, b)) {
+                *bytes -= core::mem::take(&mut layer.blocks).values().map(memory_bytes).sum::<u64>();
+            }
             layer.blocks.retain(|i, b| {
                 let stays = !gone(*i, b);
                 *bytes -= if stays { 0 } else { memory_bytes(b) };

@@ -324,7 +324,7 @@ impl Segment {
             let of = repeats.gateways.entry(tag.gateway).or_default();
             of.low = of.low.max(tag.low).max(1);
             of.done.insert(tag.seq, record.position.lsn);
-            of.done = of.done.split_off(&of.low);
+            of.done.extract_if(..of.low, |_, _| true).for_each(drop);
         }
         if let RecordBody::Fence { gateway, session } = &record.body {
             if Generation::from_fence(*gateway).is_some() {

@@ -19,6 +19,9 @@ use alloc::{collections::BTreeMap, collections::BTreeSet, vec, vec::Vec};
 use bytes::Bytes;
 use holdfast_types::{BLOCK_BYTES, DiskOrderKind, LogPosition, Lsn, Record, RecordBody, SegmentKey, Time};
 
+/// Bytes to reserve for an entry, so that encoding a typical one allocates at most once.
+const TYPICAL_ENTRY_BYTES: usize = 512;
+
 /// A record of the batch in flight.
 #[derive(Debug)]
 struct InFlightRecord {
@@ -68,6 +71,7 @@ impl Builder {
     /// Adds an entry if the batch stays within `limit` bytes. Returns true if the entry was added.
     fn push(&mut self, key: SegmentKey, entry: &Entry, limit: u64) -> bool {
         let before = self.entries.len();
+        self.entries.reserve(TYPICAL_ENTRY_BYTES);
         encode_entry(&mut self.entries, key, entry);
         let data = match entry {
             Entry::Record { record: Record { body: RecordBody::Write(w), .. }, direct: None, .. } => Some(w),
@@ -162,9 +166,8 @@ impl Disk {
             flush: !builder.direct.is_empty(),
             bytes: len,
         });
-        let mut data = Vec::with_capacity(builder.data.len() + 1);
-        data.push(header);
-        data.append(&mut builder.data);
+        let mut data = builder.data;
+        data.insert(0, header);
         // If all data is inside the batch, use a single durable write. Otherwise, use ordinary writes for the
         // batch and the data outside it; `batch_step` then flushes them together.
         let durable = builder.direct.is_empty();
