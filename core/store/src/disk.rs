@@ -5,6 +5,7 @@
 
 use crate::api::{DiskActivity, StoreConfig, StoreEvent, StoreOutput, Usage};
 use crate::device::{Device, Purpose};
+use crate::hinted_map::HintedMap;
 use crate::jobs::{JobKind, Jobs};
 use crate::journal::Journal;
 use crate::layout::Layout;
@@ -32,7 +33,7 @@ pub(crate) struct Disk {
     pub jobs: Jobs,
     pub writeback: Writeback,
     pub upkeep: Upkeep,
-    pub segments: BTreeMap<SegmentKey, Segment>,
+    pub segments: HintedMap<SegmentKey, Segment>,
     pub next_life: u64,
     /// Bytes in memory that await writeback, in all overlays. See [`Segment::counting_dirty`].
     pub dirty_bytes: u64,

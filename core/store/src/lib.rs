@@ -27,6 +27,7 @@ mod device;
 mod disk;
 mod extents;
 pub mod format;
+mod hinted_map;
 mod jobs;
 mod journal;
 pub mod layout;
@@ -43,6 +44,7 @@ mod writeback;
 
 pub use api::*;
 pub use device::{CLEAN_PERIODS, SILENT_AFTER, SLOW_FROM};
+pub use hinted_map::HintedMap;
 pub use journal::BatchPosition;
 pub use layout::{FormatError, Layout, layout};
 #[cfg(any(test, feature = "testing"))]

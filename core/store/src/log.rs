@@ -225,9 +225,8 @@ impl Disk {
 
     /// Creates an empty copy unless one exists.
     pub(crate) fn create(&mut self, key: SegmentKey) {
-        let life = self.next_life;
-        if let alloc::collections::btree_map::Entry::Vacant(place) = self.segments.entry(key) {
-            place.insert(Segment::new(life));
+        if !self.segments.contains_key(&key) {
+            self.segments.insert(key, Segment::new(self.next_life));
             self.next_life += 1;
         }
     }

@@ -25,6 +25,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use flush::Flushes;
 use holdfast_replication::{SegmentOp, SegmentReply, SegmentRequest, SegmentResult};
+use holdfast_store::HintedMap;
 use holdfast_types::{
     BlockError, BlockRange, BlockRequest, BlockResult, Duration, Epoch, GatewayId, Generation, NodeId,
     ProcessIncarnation, RequestId, SECTOR_BYTES, SegmentId, SegmentKey, SessionId, Time, VolumeId,
@@ -88,7 +89,10 @@ pub struct Gateway {
     links: BTreeSet<NodeId>,
     requests: BTreeMap<u64, Request>,
     next_request: u64,
-    queues: BTreeMap<SegmentKey, Queue>,
+    /// A queue for every segment of the cluster. Loops visit only those in `busy`.
+    queues: HintedMap<SegmentKey, Queue>,
+    /// The segments whose queues hold parts.
+    busy: BTreeSet<SegmentKey>,
     flushes: BTreeMap<SessionId, Flushes>,
     /// Sessions whose new requests are held back. Either an earlier session of the same initiator is still
     /// being fenced, or the session is a VM process that is not the volume's current writer.
@@ -216,7 +220,8 @@ impl Gateway {
             links: BTreeSet::from([node]),
             requests: BTreeMap::new(),
             next_request: 1,
-            queues: BTreeMap::new(),
+            queues: HintedMap::default(),
+            busy: BTreeSet::new(),
             flushes: BTreeMap::new(),
             held: BTreeSet::new(),
             processes: BTreeMap::new(),
@@ -233,7 +238,7 @@ impl Gateway {
     pub fn renew(&mut self, incarnation: ProcessIncarnation) {
         self.id.incarnation = incarnation;
         self.started = true;
-        self.queues.values_mut().for_each(|q| (q.next_seq, q.reads) = (0, 0));
+        self.queues.iter_mut().for_each(|(_, q)| (q.next_seq, q.reads) = (0, 0));
     }
 
     /// Returns the gateway's ID, and whether its incarnation is currently valid.
@@ -306,8 +311,7 @@ impl Gateway {
             match key(SegmentId { volume: volume.0, index: piece.segment }) {
                 Some(key) => {
                     let part = Part::new((number, index), session, generation, piece.op);
-                    self.queues.entry(key).or_default().waiting.push_back(part);
-                    self.send(now, key, out);
+                    self.enqueue(now, key, part, out);
                 }
                 None => self.part_done(now, number, index, Err(BlockError::Gone), out),
             }
@@ -329,12 +333,12 @@ impl Gateway {
         let asked = Request { volume, began: now, io: None, session, tag, write: false, results, left: 1 };
         self.requests.insert(number, asked);
         let op = SegmentOp::Rewrite { offset: range.start.byte_offset(), len: range.bytes() as u32 };
-        self.queues.entry(key).or_default().waiting.push_back(Part::new(
-            (number, 0),
-            session,
-            Generation::NONE,
-            op,
-        ));
+        self.enqueue(now, key, Part::new((number, 0), session, Generation::NONE, op), out);
+    }
+
+    fn enqueue(&mut self, now: Time, key: SegmentKey, part: Part, out: &mut Vec<GatewayOutput>) {
+        self.queues.get_or_default(key).waiting.push_back(part);
+        self.busy.insert(key);
         self.send(now, key, out);
     }
 
@@ -355,7 +359,8 @@ impl Gateway {
         if let Some(flushes) = self.flushes.get_mut(&session) {
             flushes.write_ended(number);
         }
-        for queue in self.queues.values_mut() {
+        for key in &self.busy {
+            let Some(queue) = self.queues.get_mut(key) else { continue };
             queue.parts.values_mut().filter(|p| p.request == number).for_each(|p| p.abandoned = true);
             queue.waiting.iter_mut().filter(|p| p.request == number).for_each(Part::replace_with_read);
         }
@@ -439,7 +444,7 @@ impl Gateway {
 
     /// Sets the destination of a segment's requests, and resends pending parts if it changed.
     pub fn route(&mut self, now: Time, segment: SegmentKey, route: Route, out: &mut Vec<GatewayOutput>) {
-        let queue = self.queues.entry(segment).or_default();
+        let queue = self.queues.get_or_default(segment);
         if queue.route != Some(route) {
             queue.route = Some(route);
             queue.unsent.extend(queue.parts.keys());
@@ -453,6 +458,7 @@ impl Gateway {
         // Drop the traffic counters of the segment's volume. If the volume still has other segments, its
         // counters restart from zero.
         self.traffic.remove(&segment.segment.volume);
+        self.busy.remove(&segment);
         let Some(queue) = self.queues.remove(&segment) else { return };
         for part in queue.parts.into_values().chain(queue.waiting) {
             self.part_done(now, part.request, part.index, Err(BlockError::Gone), out);
@@ -472,7 +478,8 @@ impl Gateway {
     /// Handles a new incoming connection from `node`. Replies on the old connection may be lost, so all parts
     /// sent to that node are resent when possible.
     pub fn peer_up(&mut self, now: Time, node: NodeId, out: &mut Vec<GatewayOutput>) {
-        for queue in self.queues.values_mut() {
+        for key in &self.busy {
+            let Some(queue) = self.queues.get_mut(key) else { continue };
             let lost = |p: &Part| p.sent.is_some_and(|(route, _)| route.owner == node);
             queue.unsent.extend(queue.parts.iter().filter(|(_, p)| lost(p)).map(|(id, _)| *id));
         }
@@ -490,7 +497,7 @@ impl Gateway {
         self.held.remove(&session);
         self.processes.remove(&session);
         self.requests.retain(|_, r| r.session != session);
-        let keys: Vec<SegmentKey> = self.queues.keys().copied().collect();
+        let keys: Vec<SegmentKey> = self.busy.iter().copied().collect();
         for key in keys {
             let Some(queue) = self.queues.get_mut(&key) else { continue };
             queue.parts.retain(|_, p| p.session != session);
@@ -504,7 +511,8 @@ impl Gateway {
     pub fn timer(&mut self, now: Time, out: &mut Vec<GatewayOutput>) {
         self.wake = None;
         let mut next: Option<Time> = None;
-        for queue in self.queues.values_mut() {
+        for key in &self.busy {
+            let Some(queue) = self.queues.get_mut(key) else { continue };
             for (id, part) in &queue.parts {
                 match part.sent {
                     Some((_, at)) if at + RESEND_AFTER <= now => {
@@ -540,7 +548,7 @@ impl Gateway {
 
     /// Sends the ready parts of all segments.
     pub fn send_all(&mut self, now: Time, out: &mut Vec<GatewayOutput>) {
-        let keys: Vec<SegmentKey> = self.queues.keys().copied().collect();
+        let keys: Vec<SegmentKey> = self.busy.iter().copied().collect();
         for key in keys {
             self.send(now, key, out);
         }
@@ -550,6 +558,10 @@ impl Gateway {
     /// ready parts.
     fn send(&mut self, now: Time, key: SegmentKey, out: &mut Vec<GatewayOutput>) {
         let Some(queue) = self.queues.get_mut(&key) else { return };
+        if queue.parts.is_empty() && queue.waiting.is_empty() {
+            self.busy.remove(&key);
+            return;
+        }
         if !self.started {
             return;
         }

@@ -69,6 +69,19 @@ fn a_request_waits_until_its_segment_has_an_owner() {
 }
 
 #[test]
+fn only_segments_with_unanswered_requests_are_busy() {
+    let mut gateway = started();
+    (0..100).for_each(|index| gateway.route(Time(0), key(index), route(2, 1), &mut Vec::new()));
+    write(&mut gateway, 1);
+    assert_eq!(gateway.busy.len(), 1);
+    answer(&mut gateway, 1, SegmentResult::Ok(BlockReply::Done));
+    assert!(gateway.busy.is_empty());
+    write(&mut gateway, 2);
+    gateway.session_closed(Time(0), SESSION, &mut Vec::new());
+    assert!(gateway.busy.is_empty());
+}
+
+#[test]
 fn a_new_grant_resends_unanswered_requests_with_the_same_id() {
     let mut gateway = started();
     gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());

@@ -43,17 +43,14 @@ impl Gateway {
         }
     }
 
-    /// Returns the segments of the volumes for which the session has requests.
+    /// Returns the busy segments of the volumes for which the session has requests.
     fn segments_in_use_by(&self, session: SessionId) -> Vec<SegmentKey> {
         let requests = self.requests.values().filter(|request| request.session == session);
         let volumes: BTreeSet<VolumeId> = requests.map(|request| request.volume).collect();
         let of_volume = |volume: VolumeId| {
             let first =
                 SegmentKey { segment: SegmentId { volume, index: 0 }, incarnation: SegmentIncarnation(0) };
-            self.queues
-                .range(first..)
-                .map(|(key, _)| *key)
-                .take_while(move |key| key.segment.volume == volume)
+            self.busy.range(first..).copied().take_while(move |key| key.segment.volume == volume)
         };
         volumes.into_iter().flat_map(of_volume).collect()
     }

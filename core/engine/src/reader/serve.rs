@@ -20,10 +20,13 @@ impl Engine {
         op: SnapshotOp,
         out: &mut Outputs,
     ) {
-        let mut copies = self.copies.replicas.range((segment, DiskId(0))..=(segment, DiskId(u128::MAX)));
+        let copies = (segment, DiskId(0))..=(segment, DiskId(u128::MAX));
         let answers = |disk: &DiskId| self.disks.slots.get(disk).is_some_and(|slot| !slot.store.is_silent());
-        let copy =
-            copies.find(|((_, disk), replica)| replica.status().incomplete_since.is_none() && answers(disk));
+        let copy = self
+            .copies
+            .replicas
+            .range(copies)
+            .find(|((_, disk), replica)| replica.status().incomplete_since.is_none() && answers(disk));
         match copy.filter(|_| self.reader.serving.len() < MAX_SERVING) {
             Some((copy, _)) => self.serve_from(now, from, *copy, op, out),
             None => {

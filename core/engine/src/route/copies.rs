@@ -5,11 +5,12 @@ use crate::Work;
 use crate::gateway::{Gateway, GatewayOutput};
 use crate::io::{EngineEvent, Output, Outputs};
 use crate::timers::TimerKey;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ops::RangeBounds;
 use holdfast_cluster::NodeState;
 use holdfast_replication::{Message, Owner, OwnerOutput, RecordTimes, Replica, ReplicaOutput, WriteTimes};
+use holdfast_store::HintedMap;
 use holdfast_types::{
     DiskId, Duration, Epoch, GatewayId, GrantReason, NodeId, OrderSource, OrderToken, SegmentCommandResult,
     SegmentKey, SessionId, StoreOrder, StoreOutcome, Time,
@@ -18,8 +19,8 @@ use holdfast_types::{
 /// The owners and replicas that run on this node.
 #[derive(Default)]
 pub struct Copies {
-    pub(crate) owners: BTreeMap<SegmentKey, OwnedSegment>,
-    pub(crate) replicas: BTreeMap<(SegmentKey, DiskId), Replica>,
+    pub(crate) owners: HintedMap<SegmentKey, OwnedSegment>,
+    pub(crate) replicas: HintedMap<(SegmentKey, DiskId), Replica>,
     /// Segments whose owner was called since the last `Engine::pump`, and may have records to send.
     pub(crate) touched: BTreeSet<SegmentKey>,
     /// Total bytes that all owners retain for lagging copies.
@@ -51,13 +52,12 @@ impl Copies {
         among: impl RangeBounds<(SegmentKey, DiskId)>,
         which: impl Fn(&(SegmentKey, DiskId)) -> bool,
     ) -> Vec<(SegmentKey, DiskId)> {
-        let ended = self.replicas.extract_if(among, |copy, _| which(copy));
-        let note = |(copy, replica): (_, Replica)| {
+        let ended: Vec<_> = self.replicas.range(among).map(|(copy, _)| *copy).filter(which).collect();
+        for replica in ended.iter().filter_map(|copy| self.replicas.remove(copy)) {
             self.past.records.add(&replica.times());
             self.first_unused_number = self.first_unused_number.max(replica.next_number());
-            copy
-        };
-        ended.map(note).collect()
+        }
+        ended
     }
 
     /// Removes and returns a segment's owner, and updates the node-wide totals.

@@ -10,6 +10,7 @@ use crate::Engine;
 use crate::io::Outputs;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use holdfast_store::HintedMap;
 use holdfast_types::{Duration, GrantReason, NodeId, SegmentKey, Time};
 
 const WINDOW: Duration = Duration::from_secs(1);
@@ -27,7 +28,9 @@ const COOLDOWN: Duration = Duration::from_secs(10);
 /// Request counts by source node for each segment that this node owns.
 #[derive(Debug, Default)]
 pub struct IoSourceTracker {
-    segments: BTreeMap<SegmentKey, Counts>,
+    segments: HintedMap<SegmentKey, Counts>,
+    /// The segments with requests in this window or a candidate from the last one. A segment may be listed twice.
+    active: Vec<SegmentKey>,
     window_ends: Option<Time>,
 }
 
@@ -41,7 +44,9 @@ struct Counts {
 impl IoSourceTracker {
     /// Counts a request for `segment` from the node `from`.
     pub fn note(&mut self, now: Time, segment: SegmentKey, from: NodeId) {
-        *self.segments.entry(segment).or_default().by_node.entry(from).or_insert(0) += 1;
+        let counts = self.segments.get_or_default(segment);
+        self.active.extend(counts.by_node.is_empty().then_some(segment));
+        *counts.by_node.entry(from).or_insert(0) += 1;
         self.window_ends.get_or_insert(now + WINDOW);
     }
 
@@ -59,7 +64,10 @@ impl IoSourceTracker {
     pub fn end_window(&mut self, now: Time) -> Vec<(SegmentKey, NodeId)> {
         let mut moves = Vec::new();
         let mut busy = false;
-        for (segment, counts) in &mut self.segments {
+        self.active.sort_unstable();
+        self.active.dedup();
+        for segment in core::mem::take(&mut self.active) {
+            let Some(counts) = self.segments.get_mut(&segment) else { continue };
             let total: u64 = counts.by_node.values().sum();
             let most = counts.by_node.iter().max_by_key(|(_, n)| **n).map(|(node, n)| (*node, *n));
             counts.by_node.clear();
@@ -69,12 +77,13 @@ impl IoSourceTracker {
                 Some((same, windows)) if same == node => (node, windows + 1),
                 _ => (node, 1),
             });
+            self.active.extend(counts.candidate.map(|_| segment));
             if let Some((node, windows)) = counts.candidate
                 && windows >= WINDOWS_TO_MOVE
                 && now >= counts.cooldown_until
             {
                 counts.cooldown_until = now + COOLDOWN;
-                moves.push((*segment, node));
+                moves.push((segment, node));
             }
         }
         self.window_ends = busy.then_some(now + WINDOW);
@@ -114,6 +123,15 @@ mod tests {
         let mut follow = IoSourceTracker::default();
         assert!(window(&mut follow, 1, &[(2, 100)]).is_empty());
         assert_eq!(window(&mut follow, 2, &[(2, 100), (3, 5)]), [NodeId(2)]);
+        assert!(window(&mut follow, 3, &[(2, 100)]).is_empty());
+    }
+
+    #[test]
+    fn an_idle_segment_loses_its_candidate_and_is_not_visited_again() {
+        let mut follow = IoSourceTracker::default();
+        window(&mut follow, 1, &[(2, 100)]);
+        window(&mut follow, 2, &[]);
+        assert!(follow.active.is_empty());
         assert!(window(&mut follow, 3, &[(2, 100)]).is_empty());
     }
 

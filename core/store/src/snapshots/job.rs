@@ -115,7 +115,9 @@ impl Disk {
                 self.upkeep.settling.push((id, key, life, lsn));
             }
             Stop::Install(install) => {
-                self.segments.entry(key).and_modify(|s| s.versions.installs.push(install));
+                if let Some(s) = self.segments.get_mut(&key) {
+                    s.versions.installs.push(install);
+                }
                 self.upkeep.installing.insert(key);
             }
             Stop::Refused(_) => {}

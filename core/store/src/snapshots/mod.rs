@@ -317,16 +317,24 @@ impl Disk {
         let installing = core::mem::take(&mut upkeep.installing);
         let mut due: BTreeMap<SegmentKey, bool> = installing.into_iter().map(|key| (key, false)).collect();
         if !upkeep.segments.is_empty() && now >= upkeep.not_before {
-            let from = |key: &SegmentKey| segments.get(key)?.versions.upkeep_from();
-            upkeep.segments.retain(|key| from(key).is_some());
-            let ready = upkeep.segments.iter().filter(|key| from(key) <= Some(now));
-            for key in ready.take(UPKEEP_SEGMENTS) {
-                if may_free_versions(&segments[key]) {
-                    due.insert(*key, true);
-                } else {
-                    self.writeback.request_round();
+            let (mut finished, mut ready) = (Vec::new(), 0);
+            // Stop early, because the deletion of a snapshot may have listed thousands of copies.
+            for key in &upkeep.segments {
+                match segments.get(key).and_then(|s| s.versions.upkeep_from()) {
+                    None => finished.push(*key),
+                    Some(from) if from > now => {}
+                    Some(_) if ready == UPKEEP_SEGMENTS => break,
+                    Some(_) => {
+                        ready += 1;
+                        if may_free_versions(&segments[key]) {
+                            due.insert(*key, true);
+                        } else {
+                            self.writeback.request_round();
+                        }
+                    }
                 }
             }
+            finished.iter().for_each(|key| _ = upkeep.segments.remove(key));
             upkeep.not_before = now + UPKEEP_PAUSE;
         }
         due

@@ -95,7 +95,9 @@ impl Disk {
         let admitted = self.admit(key, u64::MAX, 0, |claims, s| claims.charge_log(s));
         if admitted.is_err() {
             // Nothing is charged while the gap lasts, so writeback will shorten the log.
-            self.segments.entry(key).and_modify(|s| s.versions.gap_until = Some(gap));
+            if let Some(s) = self.segments.get_mut(&key) {
+                s.versions.gap_until = Some(gap);
+            }
             self.writeback.request_round();
         }
         admitted.map_err(|_| StoreRefusal::Later)

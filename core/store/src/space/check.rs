@@ -25,7 +25,7 @@ impl Disk {
     pub(crate) fn check_space(&self) -> Result<(), SpaceError> {
         let (space, no_claims) = (&self.space, Claims::default());
         let (mut promised, mut shadows, mut dirty_bytes, mut is_damaged) = (space.held, 0, 0, false);
-        for (key, s) in &self.segments {
+        for (key, s) in self.segments.iter() {
             let claims = space.copies.get(key).unwrap_or(&no_claims);
             self.check_claims(*key, s, claims)?;
             if s.extents.values().filter(|entry| entry.location.is_some()).count() as u64

@@ -24,6 +24,7 @@ pub(crate) use shadow::{ExtentPlan, Shadows, WritebackTarget};
 use crate::api::Usage;
 use crate::disk::Disk;
 use crate::format::page::BlockSet;
+use crate::hinted_map::HintedMap;
 use crate::layout::Layout;
 use crate::segment::Segment;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -50,7 +51,7 @@ struct Retired {
 pub(crate) struct Space {
     extents: Slots,
     pages: Slots,
-    copies: BTreeMap<SegmentKey, Claims>,
+    copies: HintedMap<SegmentKey, Claims>,
     /// The need of all copies, plus `held`.
     promised: Need,
     /// Number of promised extents that only credits need.
@@ -73,7 +74,7 @@ impl Space {
         Self {
             extents: Slots::new(layout.extent_count()),
             pages: Slots::new(layout.pages()),
-            copies: BTreeMap::new(),
+            copies: HintedMap::default(),
             promised: Need::default(),
             credited: 0,
             held: Need::default(),
@@ -122,7 +123,7 @@ impl Space {
 
     /// Changes a copy's claims, whatever they need afterwards.
     fn edit<T>(&mut self, key: SegmentKey, change: impl FnOnce(&mut Claims) -> T) -> T {
-        let claims = self.copies.entry(key).or_default();
+        let claims = self.copies.get_or_default(key);
         let (before, credited) = (claims.need(), claims.credited_extents());
         let result = change(claims);
         self.credited = self.credited - credited + claims.credited_extents();

@@ -8,9 +8,11 @@ use alloc::{vec, vec::Vec};
 pub(crate) struct Slots {
     /// The bitmap. A set bit marks an allocated slot.
     words: Vec<u64>,
+    /// One bit for each of `words`, set once a search has found that word full. Searches skip these words.
+    full: Vec<u64>,
     total: u32,
     free: u32,
-    /// Index in `words` at which to search for a free slot. All earlier words are full.
+    /// Index in `full` at which to search for a free slot. All earlier words are full.
     from: usize,
 }
 
@@ -20,7 +22,7 @@ impl Slots {
         if let (Some(last), rest @ 1..) = (words.last_mut(), total % 64) {
             *last = u64::MAX << rest;
         }
-        Self { words, total, free: total, from: 0 }
+        Self { full: vec![0; words.len().div_ceil(64)], words, total, free: total, from: 0 }
     }
     pub(crate) fn total(&self) -> u32 {
         self.total
@@ -33,13 +35,17 @@ impl Slots {
     }
     /// Takes the lowest free slot.
     pub(crate) fn take(&mut self) -> Option<u32> {
-        while *self.words.get(self.from)? == u64::MAX {
-            self.from += 1;
+        loop {
+            self.from += self.full[self.from..].iter().position(|full| *full != u64::MAX)?;
+            let word = self.from * 64 + self.full[self.from].trailing_ones() as usize;
+            let bit = self.words.get(word)?.trailing_ones();
+            if bit < 64 {
+                self.words[word] |= 1 << bit;
+                self.free -= 1;
+                return Some(word as u32 * 64 + bit);
+            }
+            self.full[self.from] |= 1 << (word % 64);
         }
-        let bit = self.words[self.from].trailing_ones();
-        self.words[self.from] |= 1 << bit;
-        self.free -= 1;
-        Some(self.from as u32 * 64 + bit)
     }
     /// Allocates `slot`. Returns false if it is already allocated or out of range.
     pub(crate) fn take_this(&mut self, slot: u32) -> bool {
@@ -56,7 +62,8 @@ impl Slots {
         assert!(self.words[word] & bit != 0, "a slot is freed once");
         self.words[word] &= !bit;
         self.free += 1;
-        self.from = self.from.min(word);
+        self.full[word / 64] &= !(1 << (word % 64));
+        self.from = self.from.min(word / 64);
     }
 }
 
@@ -66,13 +73,15 @@ mod tests {
 
     #[test]
     fn the_lowest_free_slot_is_taken_until_none_is_left() {
-        let mut s = Slots::new(70);
-        assert!(s.take_this(1) && !s.take_this(1) && !s.take_this(70));
-        let taken: Vec<u32> = core::iter::from_fn(|| s.take()).collect();
-        assert_eq!(taken, (0..70).filter(|i| *i != 1).collect::<Vec<_>>());
-        assert_eq!(s.free(), 0);
-        s.release(65);
-        s.release(3);
-        assert_eq!((s.take(), s.take(), s.take()), (Some(3), Some(65), None));
+        for total in [70, 4096, 10_000] {
+            let mut s = Slots::new(total);
+            assert!(s.take_this(1) && !s.take_this(1) && !s.take_this(total));
+            let taken: Vec<u32> = core::iter::from_fn(|| s.take()).collect();
+            assert_eq!(taken, (0..total).filter(|i| *i != 1).collect::<Vec<_>>());
+            assert_eq!(s.free(), 0);
+            s.release(total - 5);
+            s.release(3);
+            assert_eq!((s.take(), s.take(), s.take()), (Some(3), Some(total - 5), None));
+        }
     }
 }
