@@ -64,7 +64,9 @@ fn put_stream(rig: &mut Rig, blocks: std::ops::Range<u32>, count: u32) -> Vec<Re
 #[test]
 fn an_unaligned_stream_is_written_once_and_survives_a_power_cut() {
     for (offset, count) in [(1, STEP), (25, STEP), (8, 16), (1, EXTENT_BLOCKS)] {
-        let mut rig = rig();
+        // A shorter log would force the writeback of extents that are still being filled.
+        let mut rig = Rig::format(64 * MIB, StoreConfig { log_retain_bytes: 8 * MIB, ..small() }, 1);
+        rig.call(|s, now, _| s.create_replica(now, key(0)));
         for pass in ["new data", "an overwrite"] {
             let (from, to) = (offset + 3 * EXTENT_BLOCKS, offset + 9 * EXTENT_BLOCKS);
             put_stream(&mut rig, offset..from, count);

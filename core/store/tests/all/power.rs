@@ -122,9 +122,8 @@ impl Run {
     /// restarts at a random extent.
     fn next_of_stream(&mut self, n: usize, lsn: u64) -> Record {
         let at = self.models[n].stream;
-        let is_new = u64::from(at) == BLOCKS
-            || at.is_multiple_of(EXTENT_BLOCKS) && self.rng.one_in(2)
-            || self.rng.one_in(20);
+        let may_cross = !self.is_crowded && u64::from(at) < BLOCKS && lsn.is_multiple_of(2);
+        let is_new = at.is_multiple_of(EXTENT_BLOCKS) && !may_cross || self.rng.one_in(20);
         let extents = BLOCKS / u64::from(EXTENT_BLOCKS);
         let start = if is_new { self.rng.below(extents) as u32 * EXTENT_BLOCKS } else { at };
         let most = if self.rng.one_in(4) { EXTENT_BLOCKS } else { 64 };
