@@ -116,6 +116,9 @@ impl ExtentTable {
         self.groups.binary_search_by_key(&(extent / GROUP_EXTENTS), |group| group.first / GROUP_EXTENTS)
     }
 
+    pub(crate) fn len(&self) -> u64 {
+        self.groups.iter().map(|group| u64::from(group.members.count_ones())).sum()
+    }
     pub(crate) fn is_empty(&self) -> bool {
         self.groups.is_empty()
     }

@@ -8,7 +8,7 @@ use alloc::{vec, vec::Vec};
 pub(crate) struct Slots {
     /// The bitmap. A set bit marks an allocated slot.
     words: Vec<u64>,
-    /// One bit for each of `words`, set once a search has found that word full. Searches skip these words.
+    /// A bit for each of `words`, set once a search has found that word full. Searches skip these words.
     full: Vec<u64>,
     total: u32,
     free: u32,

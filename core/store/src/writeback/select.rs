@@ -176,6 +176,10 @@ impl Disk {
             !s.state_queued && (is_urgent || s.incomplete_since.is_none())
         };
         for (key, s) in self.segments.iter_mut().filter(folding) {
+            // Only extents without a location can be folded. A large disk has millions of others.
+            if left == 0 || s.extents.len() == s.located_extents() {
+                continue;
+            }
             let (settled, overlay, emptied) = (s.settled, &s.overlay, &s.empty_extents);
             let floor = &mut s.floor;
             s.extents.retain(|extent, e| {
