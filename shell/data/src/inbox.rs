@@ -4,13 +4,13 @@
 
 use holdfast_engine::Input;
 use std::cell::{Cell, RefCell};
-use tokio::sync::Notify;
+use std::task::{Poll, Waker};
 
 /// Engine inputs that await the main loop.
 #[derive(Default)]
 pub struct Inbox {
     inputs: RefCell<Vec<Input>>,
-    filled: Notify,
+    sleeper: Cell<Option<Waker>>,
     woken: Cell<bool>,
 }
 
@@ -18,12 +18,12 @@ impl Inbox {
     /// Adds an input and wakes the main loop.
     pub fn put(&self, input: Input) {
         self.inputs.borrow_mut().push(input);
-        self.filled.notify_one();
+        self.wake_sleeper();
     }
     /// Wakes the main loop without adding an input.
     pub fn wake(&self) {
         self.woken.set(true);
-        self.filled.notify_one();
+        self.wake_sleeper();
     }
     /// Returns true if `wake` was called since the last call to this method.
     pub fn take_woken(&self) -> bool {
@@ -39,8 +39,18 @@ impl Inbox {
     }
     /// Waits until the inbox is not empty. Returns immediately if it already has content.
     pub async fn filled(&self) {
-        if self.is_empty() {
-            self.filled.notified().await;
+        std::future::poll_fn(|context| {
+            if !self.is_empty() {
+                return Poll::Ready(());
+            }
+            self.sleeper.set(Some(context.waker().clone()));
+            Poll::Pending
+        })
+        .await
+    }
+    fn wake_sleeper(&self) {
+        if let Some(sleeper) = self.sleeper.take() {
+            sleeper.wake();
         }
     }
 }

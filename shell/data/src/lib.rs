@@ -18,6 +18,7 @@ mod stream;
 pub use clock::boot_time;
 pub use polling::MAX_BUSY_POLL;
 
+use crate::clock::Timer;
 use crate::inbox::Inbox;
 use crate::links::Links;
 use crate::polling::{CONTENDED_YIELD, Polling, WaitFor};
@@ -37,6 +38,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::task::Poll;
 use tokio::sync::{mpsc, oneshot};
 
 /// A message from the data thread to the control thread.
@@ -229,12 +231,15 @@ pub fn start(options: DataOptions) -> anyhow::Result<(DataHandle, mpsc::Unbounde
     let (reports, receive_reports) = mpsc::unbounded_channel();
     let (started, wait_started) = std::sync::mpsc::channel();
     std::thread::Builder::new().name("data".into()).spawn(move || {
-        let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        let runtime = match tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build_local(Default::default())
+        {
             Ok(runtime) => runtime,
             Err(error) => return drop(started.send(Err(error.into()))),
         };
-        let local = tokio::task::LocalSet::new();
-        local.block_on(&runtime, async move {
+        // The loop is a task, because the runtime makes a system call before each poll of its main future.
+        let main = runtime.spawn_local(async move {
             match DataThread::new(options, receive_orders, reports).await {
                 Ok(thread) => {
                     let _ = started.send(Ok(()));
@@ -243,6 +248,9 @@ pub fn start(options: DataOptions) -> anyhow::Result<(DataHandle, mpsc::Unbounde
                 Err(error) => drop(started.send(Err(error))),
             }
         });
+        if let Err(error) = runtime.block_on(main) {
+            std::panic::resume_unwind(error.into_panic());
+        }
     })?;
     wait_started.recv()??;
     Ok((DataHandle { orders }, receive_reports))
@@ -268,10 +276,24 @@ pub struct Portal {
     pub this_host_only: bool,
 }
 
+/// Moves this task behind those that are already woken. Unlike `yield_now`, this makes no system call.
+async fn run_woken_tasks() {
+    let mut has_yielded = false;
+    std::future::poll_fn(|context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await
+}
+
 struct DataThread {
     engine: Engine,
     disks: Disks,
     polling: Polling,
+    timer: Timer,
     slots: BTreeMap<DiskId, DiskSlot>,
     disk_of: BTreeMap<DiskSlot, DiskId>,
     inbox: Rc<Inbox>,
@@ -301,6 +323,7 @@ impl DataThread {
             engine: Engine::new(options.engine),
             disks: Disks::new(options.backend)?,
             polling: Polling::new(options.busy_poll),
+            timer: Timer::new(),
             slots: BTreeMap::new(),
             disk_of: BTreeMap::new(),
             links,
@@ -353,8 +376,8 @@ impl DataThread {
             }
             // Yield so that the writer tasks send frames to peers before local disk I/O starts, because
             // replication takes longer. With nothing to send, the journal write starts immediately.
-            if self.links.flush() {
-                tokio::task::yield_now().await;
+            if self.links.take_woken() {
+                run_woken_tasks().await;
             }
             self.disks.kick();
             self.listening.end_of_burst(|connection| self.engine.wants_input(connection));
@@ -363,9 +386,18 @@ impl DataThread {
                     let _ = answer.send(());
                 }
             }
-            // Let the tasks of ready sockets add their inputs to the next burst.
-            tokio::task::yield_now().await;
+            // Both branches let the tasks of ready sockets add their inputs to the next burst.
+            let now = boot_time();
+            if self.has_work() || self.engine.next_timer().is_some_and(|at| at <= now) {
+                tokio::task::yield_now().await;
+            } else {
+                self.wait(now).await;
+            }
         }
+    }
+
+    fn has_work(&mut self) -> bool {
+        !self.inbox.is_empty() || self.disks.has_done() || !self.orders.is_empty()
     }
 
     async fn wait(&mut self, now: Time) {
@@ -392,7 +424,7 @@ impl DataThread {
         while now < until {
             // Yield so that the runtime polls the kernel for ready sockets and runs their tasks.
             tokio::task::yield_now().await;
-            if !self.inbox.is_empty() || self.disks.has_done() || !self.orders.is_empty() {
+            if self.has_work() {
                 return true;
             }
             let before = boot_time();
@@ -407,19 +439,13 @@ impl DataThread {
 
     async fn sleep(&mut self, now: Time) {
         let timer = self.engine.next_timer().map(|at| std::time::Duration::from_nanos(at.since(now).0));
-        let sleep = async {
-            match timer {
-                Some(wait) => tokio::time::sleep(wait).await,
-                None => std::future::pending().await,
-            }
-        };
         let order = tokio::select! {
             biased;
             () = self.inbox.filled() => None,
             () = self.disks.wait() => None,
             // `None` means that the handle was dropped, which the main loop also detects.
             order = self.orders.recv() => order,
-            () = sleep => None,
+            () = self.timer.at_most(timer) => None,
         };
         if let Some(order) = order {
             let mut inputs = Vec::new();

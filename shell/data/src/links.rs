@@ -19,9 +19,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, ReadHalf, WriteHalf};
 use tokio::sync::Notify;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 
 /// Initial delay after a failed connection attempt. The delay doubles up to [`MAX_RETRY_DELAY`].
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -35,6 +35,8 @@ pub struct Links {
     identity: Identity,
     inbox: Rc<Inbox>,
     peers: BTreeMap<NodeId, Peer>,
+    /// True if a writer task was woken since the last [`Self::take_woken`].
+    has_woken: bool,
 }
 
 struct Peer {
@@ -63,7 +65,7 @@ fn lane_index(lane: Lane) -> usize {
 
 impl Links {
     pub fn new(identity: Identity, inbox: Rc<Inbox>) -> Self {
-        Self { identity, inbox, peers: BTreeMap::new() }
+        Self { identity, inbox, peers: BTreeMap::new(), has_woken: false }
     }
 
     /// Accepts peer connections on `listener` and receives their frames until the thread exits.
@@ -118,24 +120,21 @@ impl Links {
         if !queue.up.get() {
             return;
         }
-        let bytes = frame.header.len() + frame.payload.iter().map(|p| p.len()).sum::<usize>();
-        queue.bytes.set(queue.bytes.get() + bytes);
+        queue.bytes.set(queue.bytes.get() + size(&frame));
         if queue.bytes.get() > MAX_QUEUED_BYTES {
             queue.overflow.notify_one();
         }
-        queue.frames.borrow_mut().push_back(frame);
+        let mut frames = queue.frames.borrow_mut();
+        if frames.is_empty() {
+            queue.wake.notify_one();
+            self.has_woken = true;
+        }
+        frames.push_back(frame);
     }
 
-    /// Wakes the writer tasks that have queued frames. Returns true if there are any.
-    pub fn flush(&self) -> bool {
-        let mut any = false;
-        for queue in self.peers.values().flat_map(|p| &p.lanes) {
-            if !queue.frames.borrow().is_empty() {
-                queue.wake.notify_one();
-                any = true;
-            }
-        }
-        any
+    /// Returns true if a writer task has got frames since the last call.
+    pub fn take_woken(&mut self) -> bool {
+        std::mem::take(&mut self.has_woken)
     }
 }
 
@@ -193,10 +192,15 @@ impl Dial {
                 Ok([data, bulk]) => {
                     pause = MIN_RETRY_DELAY;
                     self.set_up(true);
-                    let [data_queue, bulk_queue] = &self.lanes;
+                    // Each half has its own task, so that a frame wakes nothing but its writer.
+                    let mut halves = JoinSet::new();
+                    for (stream, queue) in [data.stream, bulk.stream].into_iter().zip(&self.lanes) {
+                        let (reading, writing) = stream.into_split();
+                        halves.spawn_local(write(writing, queue.clone()));
+                        halves.spawn_local(watch(reading, queue.clone()));
+                    }
                     tokio::select! {
-                        () = write(data.stream, data_queue) => {}
-                        () = write(bulk.stream, bulk_queue) => {}
+                        _ = halves.join_next() => {}
                         () = self.outdated(data.route, Purpose::Data) => {}
                         () = self.outdated(bulk.route, Purpose::Bulk) => {}
                     }
@@ -231,40 +235,36 @@ impl Dial {
     }
 }
 
-/// Writes queued frames until the connection fails or the queue overflows.
-async fn write(stream: NodeStream, queue: &LaneQueue) {
-    let (mut read, write) = stream.into_split();
-    let mut writer = FrameWriter::new(write);
-    let writing = async {
-        // An empty first frame notifies the peer that all further replies use this connection.
-        if writer.queue(Bytes::new(), Vec::new()).is_err() || writer.flush().await.is_err() {
-            return;
+/// Writes queued frames until the connection fails.
+async fn write(stream: WriteHalf<NodeStream>, queue: Rc<LaneQueue>) {
+    let mut writer = FrameWriter::new(stream);
+    // An empty first frame notifies the peer that all further replies use this connection.
+    if writer.queue(Bytes::new(), Vec::new()).is_err() {
+        return;
+    }
+    let mut bytes = 0;
+    while writer.flush().await.is_ok() {
+        queue.bytes.set(queue.bytes.get().saturating_sub(std::mem::take(&mut bytes)));
+        while queue.frames.borrow().is_empty() {
+            queue.wake.notified().await;
         }
-        loop {
-            let frames = queue.frames.take();
-            if frames.is_empty() {
-                queue.wake.notified().await;
-                continue;
-            }
-            let mut bytes = 0;
-            for frame in frames {
-                bytes += frame.header.len() + frame.payload.iter().map(|p| p.len()).sum::<usize>();
-                if writer.queue(frame.header, frame.payload).is_err() {
-                    return;
-                }
-            }
-            if writer.flush().await.is_err() {
+        for frame in queue.frames.borrow_mut().drain(..) {
+            bytes += size(&frame);
+            if writer.queue(frame.header, frame.payload).is_err() {
                 return;
             }
-            queue.bytes.set(queue.bytes.get().saturating_sub(bytes));
         }
-    };
-    // Read only to detect that the connection has ended. The peer never sends on a connection that this node
-    // dialled.
-    let mut byte = [0];
-    tokio::select! {
-        () = writing => {}
-        () = queue.overflow.notified() => {}
-        _ = read.read(&mut byte) => {}
     }
+}
+
+/// Waits until the connection ends or the queue overflows. The peer never sends on a connection that this node dialled.
+async fn watch(mut stream: ReadHalf<NodeStream>, queue: Rc<LaneQueue>) {
+    tokio::select! {
+        () = queue.overflow.notified() => {}
+        _ = stream.read_u8() => {}
+    }
+}
+
+fn size(frame: &Frame) -> usize {
+    frame.header.len() + frame.payload.iter().map(Bytes::len).sum::<usize>()
 }

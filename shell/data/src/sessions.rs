@@ -396,11 +396,11 @@ async fn read(id: ConnectionId, open: Rc<Connection>, shared: Rc<Shared>) {
     let mut buffer = BytesMut::with_capacity(MIN_READ_BYTES);
     let mut heard = 0;
     loop {
-        while open.paused.get() {
-            open.resume.notified().await;
-        }
         if open.stream.readable().await.is_err() {
             break;
+        }
+        while open.paused.get() {
+            open.resume.notified().await;
         }
         if buffer.capacity() < MIN_READ_BYTES {
             // Allocate a full-size buffer only after the client has sent a significant amount of data.
@@ -416,8 +416,12 @@ async fn read(id: ConnectionId, open: Rc<Connection>, shared: Rc<Shared>) {
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => continue,
             Err(_) => break,
         }
-        // Yield after each buffer, so that the main loop can pause this connection.
-        tokio::task::yield_now().await;
+        // Either way the task now waits, so that the main loop can pause this connection.
+        if buffer.capacity() > 0 {
+            open.stream.mark_drained();
+        } else {
+            tokio::task::yield_now().await;
+        }
     }
     open.reader.take();
     shared.lost(id);

@@ -6,6 +6,7 @@ use holdfast_net::stream::configure_initiator;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::io::{self, IoSlice};
 use std::net::{Ipv4Addr, SocketAddr};
+use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
 /// An asynchronous TCP or Unix listener.
@@ -105,6 +106,15 @@ impl Stream {
             Stream::Tcp(stream) => stream.try_read_buf(buffer),
             Stream::Unix(stream) => stream.try_read_buf(buffer),
         }
+    }
+
+    /// Makes [`Self::readable`] wait for new data. Call it right after a read that has emptied the socket.
+    pub(crate) fn mark_drained(&self) {
+        let empty = || Err::<(), _>(io::ErrorKind::WouldBlock.into());
+        let _ = match self {
+            Stream::Tcp(stream) => stream.try_io(Interest::READABLE, empty),
+            Stream::Unix(stream) => stream.try_io(Interest::READABLE, empty),
+        };
     }
 
     pub(crate) fn try_write_vectored(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
