@@ -24,6 +24,7 @@
 #![forbid(unsafe_code)]
 extern crate alloc;
 
+mod buffers;
 pub mod gateway;
 pub mod io;
 mod reader;
@@ -80,6 +81,7 @@ pub struct Engine {
     lookups: VolumeLookups,
     follow: IoSourceTracker,
     timers: Timers,
+    buffers: buffers::Buffers,
     /// Queue of work between local components. Empty between calls.
     work: VecDeque<Work>,
     /// Proposals in flight to the control plane, by the engine's proposal number. Each value holds the
@@ -118,6 +120,7 @@ impl Engine {
             lookups: VolumeLookups::default(),
             follow: IoSourceTracker::default(),
             timers: Timers::default(),
+            buffers: buffers::Buffers::default(),
             work: VecDeque::new(),
             proposals: BTreeMap::new(),
             next_proposal: 1,

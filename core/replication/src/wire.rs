@@ -23,6 +23,8 @@ use thiserror::Error;
 
 /// Version of this format. Frames with any other version are rejected.
 pub const VERSION: u8 = 2;
+/// A capacity that is enough for the header of a request, an acknowledgement or a short append.
+const USUAL_HEADER_BYTES: usize = 256;
 /// Maximum number of records per message.
 pub const MAX_RECORDS: usize = 4096;
 /// Maximum bytes of data in a request or a reply.
@@ -203,13 +205,13 @@ pub fn encode(message: &Message) -> Frame {
             Head::SnapshotReply { id: *id, answer: snapshots::answer_head(answer, &mut payload) }
         }
     };
-    let mut header = alloc::vec![VERSION];
-    match postcard::to_allocvec(&head) {
-        Ok(bytes) => header.extend_from_slice(&bytes),
+    let mut header = Vec::with_capacity(USUAL_HEADER_BYTES);
+    header.push(VERSION);
+    match postcard::to_extend(&head, header) {
+        Ok(header) => Frame { header: Bytes::from(header), payload },
         // Encoding into memory fails only for variants that serde skips, and `body_head` never returns those.
         Err(error) => unreachable!("a header that cannot be encoded: {error}"),
     }
-    Frame { header: Bytes::from(header), payload }
 }
 
 fn body_head(body: &Body, payload: &mut Vec<Bytes>) -> BodyHead {

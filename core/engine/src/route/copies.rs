@@ -102,7 +102,7 @@ impl Engine {
         call: impl FnOnce(&mut Owner, &mut Vec<OwnerOutput>),
     ) {
         let Some(owned) = self.copies.owners.get_mut(&segment) else { return };
-        let mut orders = Vec::new();
+        let mut orders = self.buffers.owner.take();
         owned.owner.note_client_activity(self.copies.last_client_activity);
         let others = self.copies.retained_bytes - owned.owner.retained_bytes();
         owned.owner.retain_at_most(self.config.owner.retained_bytes.saturating_sub(others));
@@ -113,9 +113,10 @@ impl Engine {
         self.copies.resync_ops_in_flight = others_under_way + owned.owner.resync_ops_in_flight();
         self.timers.set(TimerKey::Owner(segment), owned.owner.next_timer());
         self.copies.touched.insert(segment);
-        for order in orders {
+        for order in orders.drain(..) {
             self.owner_output(now, segment, order, out);
         }
+        self.buffers.owner.put(orders);
     }
 
     pub(crate) fn pump_owner(&mut self, now: Time, segment: SegmentKey, out: &mut Outputs) {
@@ -183,10 +184,10 @@ impl Engine {
         call: impl FnOnce(&mut Replica, &mut Vec<ReplicaOutput>),
     ) {
         let Some(replica) = self.copies.replicas.get_mut(&copy) else { return };
-        let mut orders = Vec::new();
+        let mut orders = self.buffers.replica.take();
         call(replica, &mut orders);
         self.timers.set(TimerKey::Replica(copy.0, copy.1), replica.next_timer());
-        for order in orders {
+        for order in orders.drain(..) {
             match order {
                 ReplicaOutput::Send { to, message } => self.send(to, Message::Replication(message), out),
                 ReplicaOutput::Store { number, order } => {
@@ -198,6 +199,7 @@ impl Engine {
                 }
             }
         }
+        self.buffers.replica.put(orders);
     }
 
     pub(crate) fn store_order(
@@ -258,9 +260,9 @@ impl Engine {
         out: &mut Outputs,
         call: impl FnOnce(&mut Gateway, &mut Vec<GatewayOutput>),
     ) {
-        let mut actions = Vec::new();
+        let mut actions = self.buffers.gateway.take();
         call(&mut self.gateway, &mut actions);
-        for action in actions {
+        for action in actions.drain(..) {
             match action {
                 // Do not renew the fenced gateway of a node that is stopping. Its remaining I/O continues
                 // through another node.
@@ -274,6 +276,7 @@ impl Engine {
                 }
             }
         }
+        self.buffers.gateway.put(actions);
     }
 
     /// Appends a session fence to a segment's log, if this node owns the segment.

@@ -52,7 +52,7 @@ impl Engine {
         out: &mut Outputs,
     ) {
         let config = self.config.store;
-        let mut orders = Vec::new();
+        let mut orders = self.buffers.store.take();
         let store = match open {
             DiskOpen::Existing { boot_nonce } => {
                 let expect = DiskExpected { cluster: self.map.cluster, node: self.config.node, disk };
@@ -106,15 +106,15 @@ impl Engine {
         call: impl FnOnce(&mut Store, &mut Vec<StoreOutput>),
     ) {
         let Some(slot) = self.disks.slots.get_mut(&disk) else { return };
-        let mut orders = Vec::new();
+        let mut orders = self.buffers.store.take();
         call(&mut slot.store, &mut orders);
         self.timers.set(TimerKey::Store(disk), slot.store.next_timer());
         self.disks.touched.insert(disk);
         self.store_outputs(now, disk, orders, out);
     }
 
-    fn store_outputs(&mut self, now: Time, disk: DiskId, orders: Vec<StoreOutput>, out: &mut Outputs) {
-        for order in orders {
+    fn store_outputs(&mut self, now: Time, disk: DiskId, mut orders: Vec<StoreOutput>, out: &mut Outputs) {
+        for order in orders.drain(..) {
             match order {
                 StoreOutput::Disk(order) => out.push(Output::Disk { disk, order }),
                 StoreOutput::Done { segment, token, outcome } => {
@@ -151,6 +151,7 @@ impl Engine {
                 }
             }
         }
+        self.buffers.store.put(orders);
     }
 
     /// Notifies the owners whose local copy is on `disk` that the disk hangs (`silent`) or has recovered.

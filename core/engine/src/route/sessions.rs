@@ -289,7 +289,7 @@ impl Engine {
         call: impl FnOnce(&mut FrontEnd, &Exports, &mut Vec<SessionOutput>),
     ) {
         let Some(session) = self.sessions.open.get_mut(&connection) else { return };
-        let mut orders = Vec::new();
+        let mut orders = self.buffers.session.take();
         // A VM's process chooses among its own volumes only. Once it has chosen, `admit_process` holds its
         // requests if it loses the volume, so that its guest sees no error.
         let own = match (session.client, &session.login) {
@@ -298,7 +298,7 @@ impl Engine {
         };
         call(&mut session.front, own.as_ref().unwrap_or(&self.exports), &mut orders);
         self.timers.set(TimerKey::Session(connection), session.front.next_timer());
-        for order in orders {
+        for order in orders.drain(..) {
             match order {
                 SessionOutput::Send(bytes) => self.send_to_initiator(connection, bytes, out),
                 SessionOutput::Submit { tag, volume, request } => {
@@ -317,6 +317,7 @@ impl Engine {
                 }
             }
         }
+        self.buffers.session.put(orders);
     }
 
     fn send_to_initiator(&mut self, connection: ConnectionId, bytes: Bytes, out: &mut Outputs) {
