@@ -1,5 +1,5 @@
 //! The queue in which the data thread's tasks collect inputs until the main loop takes them as one burst. The
-//! producers bound its size: each connection adds at most one buffer before it checks whether it may
+//! producers bound its size: each connection adds a few buffers before it checks whether it may
 //! continue.
 
 use holdfast_engine::Input;

@@ -21,6 +21,8 @@ use tokio::task::JoinHandle;
 
 /// Size of a read buffer. Several reads share one buffer.
 const READ_BYTES: usize = 128 << 10;
+/// Maximum number of buffers that one connection adds to a burst. Large writes in one burst share appends and flushes.
+const BUFFERS_PER_BURST: usize = 4;
 /// Minimum free space in the read buffer. With less space, the next read gets a new buffer.
 const MIN_READ_BYTES: usize = 16 << 10;
 /// Timeout for probing whether an initiator is alive. After the timeout the result is "unknown".
@@ -394,7 +396,7 @@ async fn accept(
 
 async fn read(id: ConnectionId, open: Rc<Connection>, shared: Rc<Shared>) {
     let mut buffer = BytesMut::with_capacity(MIN_READ_BYTES);
-    let mut heard = 0;
+    let (mut heard, mut filled) = (0, 0);
     loop {
         if open.stream.readable().await.is_err() {
             break;
@@ -416,10 +418,13 @@ async fn read(id: ConnectionId, open: Rc<Connection>, shared: Rc<Shared>) {
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => continue,
             Err(_) => break,
         }
-        // Either way the task now waits, so that the main loop can pause this connection.
+        // The task waits after a few buffers at the latest, so that the main loop can pause this connection.
+        filled += 1;
         if buffer.capacity() > 0 {
+            filled = 0;
             open.stream.mark_drained();
-        } else {
+        } else if filled == BUFFERS_PER_BURST {
+            filled = 0;
             tokio::task::yield_now().await;
         }
     }

@@ -37,6 +37,8 @@ const INITIATOR_INTERVAL: Duration = Duration::from_secs(10);
 const INITIATOR_COUNT: u32 = 6;
 /// Maximum number of bytes read from a socket per system call.
 const RECEIVE_BYTES: usize = 64 << 10;
+/// Maximum number of bytes that are encrypted for one system call. They take memory only until they are sent.
+const SEND_BYTES: usize = 320 << 10;
 
 /// The transport underneath TLS between two nodes.
 pub(crate) enum Wire {
@@ -56,7 +58,12 @@ pub struct NodeStream {
 
 impl NodeStream {
     pub(crate) fn new(stream: impl Into<TlsStream<Socket>>, admission: Arc<Admission>) -> Self {
-        Self { tls: stream.into(), admission }
+        let mut tls = stream.into();
+        match &mut tls {
+            TlsStream::Client(stream) => stream.get_mut().1.set_buffer_limit(Some(SEND_BYTES)),
+            TlsStream::Server(stream) => stream.get_mut().1.set_buffer_limit(Some(SEND_BYTES)),
+        }
+        Self { tls, admission }
     }
 
     /// Returns what the kernel has sent and the peer has acknowledged, or `None` for a relayed connection.
