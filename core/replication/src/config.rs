@@ -78,6 +78,26 @@ pub struct OwnerConfig {
     pub stall: Duration,
     /// Maximum number of extents that a resync has in flight.
     pub resync_window: usize,
+    /// Maximum number of extent transfers and comparisons in flight across all resyncs of a node. Each covers up
+    /// to 1 MiB.
+    pub resync_ops: usize,
+    /// Lower limit that applies instead of `resync_ops` while clients are active.
+    pub resync_ops_with_clients: usize,
+}
+
+impl OwnerConfig {
+    /// Returns the settings for one of a node's `shards` engines. They divide the node's limits, but each keeps what a
+    /// single segment needs.
+    #[must_use]
+    pub fn divided_by(self, shards: usize) -> Self {
+        let share = |total: usize, least: usize| (total / shards).max(least).min(total);
+        Self {
+            retained_bytes: share(self.retained_bytes, self.copy_in_flight_bytes),
+            resync_ops: share(self.resync_ops, self.resync_window),
+            resync_ops_with_clients: share(self.resync_ops_with_clients, 1),
+            ..self
+        }
+    }
 }
 
 impl Default for OwnerConfig {
@@ -101,6 +121,8 @@ impl Default for OwnerConfig {
             commit_heartbeat: Duration::from_millis(50),
             stall: Duration::from_secs(1),
             resync_window: 4,
+            resync_ops: 16,
+            resync_ops_with_clients: 4,
         }
     }
 }

@@ -9,9 +9,9 @@ use crate::index::LogIndex;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use holdfast_types::{
-    BlockDigest, BlockError, BlockIndex, BlockReply, DedupState, Duration, Epoch, ExtentIndex, Generation,
-    ImageBlock, LogPosition, Lsn, Record, ReplicaRef, RequestId, SegmentKey, SessionId, SnapshotAnswer,
-    SnapshotOp,
+    BlockDigest, BlockError, BlockIndex, BlockReply, DedupState, DiskId, Duration, Epoch, ExtentIndex,
+    Generation, ImageBlock, LogPosition, Lsn, Record, ReplicaRef, RequestId, SegmentKey, SessionId,
+    SnapshotAnswer, SnapshotOp,
 };
 use serde::{Deserialize, Serialize};
 
@@ -83,6 +83,8 @@ pub enum Body {
     Seal {
         /// True if the reply must include the deduplication table. Set only for the owner's local copy.
         with_dedup: bool,
+        /// The disk of the owner's own copy. With the sending node, it names the holder of a lease.
+        owner_disk: DiskId,
     },
     /// Confirms that the seal is durable, and reports the copy's state.
     SealReply(SealState),
@@ -103,7 +105,7 @@ pub enum Body {
     /// The copy could not store an append. A later retry may succeed.
     Refused { reason: holdfast_types::StoreRefusal },
     /// Requests a read lease.
-    Lease { number: u64 },
+    Lease { number: u64, owner_disk: DiskId },
     LeaseReply {
         number: u64,
         /// False if another owner's lease may still be valid.
@@ -185,6 +187,7 @@ pub enum Body {
     Release {
         /// The number of the owner's last lease request.
         number: u64,
+        owner_disk: DiskId,
     },
     /// Appends records after `prev`. Their data travels in the message payload.
     #[serde(skip)]

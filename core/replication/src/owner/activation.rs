@@ -122,7 +122,7 @@ impl Owner {
         let Some(c) = self.copies.get_mut(&copy) else { return };
         if c.up {
             c.note_sent(now);
-            self.send(copy, Body::Seal { with_dedup: copy == self.own }, out);
+            self.send(copy, Body::Seal { with_dedup: copy == self.own, owner_disk: self.own.disk }, out);
         }
     }
 

@@ -88,6 +88,11 @@ impl Owner {
         if self.proposals.grant_pending() {
             return;
         }
+        // A move to another disk of this node changes the holder of the leases too.
+        if owner == self.node && !set.contains(&self.own) {
+            self.proposals.hand_over_until = Some(now + FOLLOW_WAIT);
+            self.release_leases(out);
+        }
         let (segment, expect) = (self.key, self.epoch);
         self.propose(
             now,

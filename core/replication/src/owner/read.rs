@@ -288,7 +288,7 @@ impl Owner {
     pub(super) fn release_leases(&mut self, out: &mut Vec<OwnerOutput>) {
         let number = self.leases.release();
         for copy in self.set.clone() {
-            self.send(copy, Body::Release { number }, out);
+            self.send(copy, Body::Release { number, owner_disk: self.own.disk }, out);
         }
     }
 
@@ -300,7 +300,7 @@ impl Owner {
         let number = self.leases.request(now);
         for copy in self.set.clone() {
             if self.copies.get(&copy).is_some_and(|c| c.up) {
-                self.send(copy, Body::Lease { number }, out);
+                self.send(copy, Body::Lease { number, owner_disk: self.own.disk }, out);
             }
         }
     }

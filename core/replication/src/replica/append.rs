@@ -11,7 +11,9 @@ use crate::event::ReplicationEvent;
 use crate::index::LogIndex;
 use crate::message::Body;
 use alloc::vec::Vec;
-use holdfast_types::{DedupState, LogPosition, Lsn, Record, StoreOrder, StoreOutcome, StoreRefusal, Time};
+use holdfast_types::{
+    DedupState, DiskId, LogPosition, Lsn, Record, StoreOrder, StoreOutcome, StoreRefusal, Time,
+};
 
 /// A pending store operation that changes the log or the sealed epoch.
 #[derive(Debug)]
@@ -45,7 +47,7 @@ enum Rollback {
 /// A reply that waits for earlier store operations to become durable.
 #[derive(Debug)]
 pub(crate) enum Ack {
-    Seal { peer: Peer, repeats: bool },
+    Seal { peer: Peer, owner_disk: DiskId, repeats: bool },
     Append { peer: Peer, matched: Lsn },
     Learn { peer: Peer, base: LogPosition },
     Finish { peer: Peer },
@@ -84,10 +86,17 @@ impl Replica {
         self.send_ready_acks(now, out);
     }
 
-    pub(super) fn seal(&mut self, peer: Peer, repeats: bool, now: Time, out: &mut Vec<ReplicaOutput>) {
+    pub(super) fn seal(
+        &mut self,
+        peer: Peer,
+        owner_disk: DiskId,
+        repeats: bool,
+        now: Time,
+        out: &mut Vec<ReplicaOutput>,
+    ) {
         self.promise(peer);
         self.persist_promise(peer, out);
-        self.ack(Ack::Seal { peer, repeats }, now, out);
+        self.ack(Ack::Seal { peer, owner_disk, repeats }, now, out);
     }
 
     pub(super) fn append(
@@ -314,8 +323,8 @@ impl Replica {
                     self.matched = self.matched.max(matched);
                     appended = Some(peer);
                 }
-                Ack::Seal { peer, repeats } if self.current(peer) => {
-                    let state = self.seal_state(now, peer.node, repeats);
+                Ack::Seal { peer, owner_disk, repeats } if self.current(peer) => {
+                    let state = self.seal_state(now, (peer.node, owner_disk), repeats);
                     self.send(peer, Body::SealReply(state), out);
                 }
                 Ack::Learn { peer, base } if self.current(peer) => {

@@ -28,7 +28,7 @@ use holdfast_types::{
     Epoch, LogPosition, Lsn, NodeId, ReplicaRef, ReplicaState, SegmentKey, StoreOrder, StoreOutcome,
     StoreRefusal, Time,
 };
-use lease::Lease;
+use lease::{Holder, Lease};
 use serve::Service;
 
 /// An action that a replica requests from the engine.
@@ -153,7 +153,7 @@ impl Replica {
             return self.send(peer, Body::Rejected { sealed: self.promised }, out);
         }
         match message.body {
-            Body::Seal { with_dedup: repeats } => self.seal(peer, repeats, now, out),
+            Body::Seal { with_dedup: repeats, owner_disk } => self.seal(peer, owner_disk, repeats, now, out),
             Body::Append { prev, records, commit } => self.append(peer, prev, records, commit, now, out),
             Body::Learn { base } => self.learn(peer, base, now, out),
             Body::Finish { dedup: repeats } => self.finish(peer, repeats, out),
@@ -236,11 +236,11 @@ impl Replica {
         self.me
     }
 
-    fn seal_state(&self, now: Time, node: NodeId, repeats: bool) -> SealState {
+    fn seal_state(&self, now: Time, asker: Holder, repeats: bool) -> SealState {
         SealState {
             index: self.index.clone(),
             applied: self.committed,
-            lease_left: self.lease.left(now, node),
+            lease_left: self.lease.left(now, asker),
             incomplete_since: self.incomplete_since,
             dedup: repeats.then(|| self.dedup.clone()),
         }

@@ -43,11 +43,6 @@ const MAX_STEP_TIMEOUT: Duration = Duration::from_secs(64);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between attempts to start a resync.
 const BEGIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// Maximum number of extent transfers and comparisons in flight across all resyncs of a node. Each covers up
-/// to 1 MiB.
-const MAX_RESYNC_OPS: usize = 16;
-/// Lower limit that applies instead of `MAX_RESYNC_OPS` while clients are active.
-const MAX_RESYNC_OPS_WITH_CLIENTS: usize = 4;
 /// Pause between resync operations while clients are active, as a multiple of the average write latency.
 const PAUSE_LATENCIES: u64 = 2;
 /// Maximum pause between resync operations, so that a resync finishes even under load.
@@ -340,10 +335,10 @@ impl Owner {
     fn resync_limits(&self, now: Time) -> (Duration, usize, usize) {
         if is_recent(self.last_client_activity.max(self.last_request), now) {
             let pause = Duration(self.write_latency.0 * PAUSE_LATENCIES);
-            let most = MAX_RESYNC_OPS_WITH_CLIENTS.saturating_sub(self.other_resync_ops);
+            let most = self.config.resync_ops_with_clients.saturating_sub(self.other_resync_ops);
             (Duration(pause.0.min(MAX_PAUSE.0)), 1, most)
         } else {
-            let most = MAX_RESYNC_OPS.saturating_sub(self.other_resync_ops);
+            let most = self.config.resync_ops.saturating_sub(self.other_resync_ops);
             (Duration::ZERO, self.config.resync_window, most)
         }
     }
