@@ -5,7 +5,9 @@
 //! Outputs appear in the order in which the engine produced them. A send that depends on a disk operation is
 //! emitted only after that operation completes, so the shell may execute all outputs concurrently.
 
-use alloc::{string::String, sync::Arc, vec::Vec};
+use crate::route::sessions::SessionTransfer;
+use crate::shards::{Layout, ShardId, ShardMessage};
+use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 use bytes::Bytes;
 use holdfast_cluster::ClusterMap;
 use holdfast_replication::wire::Frame;
@@ -49,8 +51,16 @@ pub enum Input {
     NotJoined,
     /// A newer cluster map.
     Map(Arc<ClusterMap>),
+    /// A cluster map with the shards of its disks and volumes, which the dispatcher makes of [`Input::Map`].
+    Layout { layout: Arc<Layout>, map: Arc<ClusterMap> },
+    /// A message from another shard's [`Output::Local`].
+    Local(ShardMessage),
+    /// A session from another shard's [`Output::TransferSession`].
+    SessionTransferred { connection: ConnectionId, session: Box<SessionTransfer> },
     /// The refresh requested by [`Output::RefreshMap`] has finished.
     MapRefreshDone {
+        /// The shard that requested it.
+        shard: ShardId,
         /// True if the engine's map now includes every change that was acknowledged before the refresh was
         /// requested. False if no majority of the control plane is reachable.
         found: bool,
@@ -78,7 +88,7 @@ pub enum Input {
     PeerUp(NodeId),
     /// A frame from an authenticated peer.
     Frame {
-        from: NodeId,
+        from: PeerConnection,
         /// The encoded message without its bulk data (see `wire::decode`).
         header: Bytes,
         /// The message's bulk data (see `wire::decode`).
@@ -174,6 +184,17 @@ pub enum Lane {
     Bulk,
 }
 
+/// A connection on which a peer's frames arrive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PeerConnection {
+    pub node: NodeId,
+    /// The peer's shard that dialled it.
+    pub shard: ShardId,
+    pub lane: Lane,
+    /// A number above that of the connection that this one replaces.
+    pub number: u64,
+}
+
 /// The registration of a session with the control plane.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registration {
@@ -191,7 +212,7 @@ pub struct Registration {
 }
 
 /// The clients that can reach a listening socket.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ClientKind {
     /// Any initiator. It can open every volume, but cannot act as a VM's process.
     Initiator,
@@ -220,6 +241,11 @@ pub enum Output {
     Disk { disk: DiskId, order: DiskOrder },
     /// Sends a frame to a peer.
     Send { to: NodeId, lane: Lane, frame: Frame },
+    /// Sends a message to another shard, in output order. It may be dropped if that shard hangs, because requests are repeated.
+    Local { to: ShardId, message: ShardMessage },
+    /// Gives a connection, with its unsent output, to the shard of its volume. Only [`crate::Engine::pump`] emits this.
+    /// That shard gets [`Input::SessionTransferred`], and then all later inputs of the connection.
+    TransferSession { to: ShardId, connection: ConnectionId, session: Box<SessionTransfer> },
     /// Sends bytes to an initiator, in output order.
     SessionSend { connection: ConnectionId, bytes: Bytes },
     /// Closes an initiator's connection after all earlier output has been sent.
@@ -252,8 +278,8 @@ pub enum Output {
         done: bool,
     },
     /// Requests a new gateway incarnation from the control plane, because the gateway was fenced while the
-    /// node was unresponsive. The response is [`Input::GatewayRenewed`].
-    RenewGateway,
+    /// node was unresponsive. The response is [`Input::GatewayRenewed`]. See [`crate::shards::Dispatcher::begins_renewal`].
+    RenewGateway { ended: ProcessIncarnation },
     /// A deleted segment no longer uses any space on this disk.
     Freed { segment: SegmentKey, disk: DiskId },
     /// A disk is ready.

@@ -1,4 +1,4 @@
-//! The engine of a node: a single deterministic state machine.
+//! The engine: a deterministic state machine. A node runs one, or several as [`shards`].
 //!
 //! The engine routes between initiator sessions (iSCSI, NBD), the gateway, the owners and replicas of
 //! segments, and the disk stores. Inputs and the current time enter through [`Engine::handle`], and the shell
@@ -29,6 +29,7 @@ pub mod gateway;
 pub mod io;
 mod reader;
 pub mod route;
+pub mod shards;
 pub mod status;
 pub mod timers;
 
@@ -43,7 +44,7 @@ use holdfast_types::{
 };
 pub use io::{
     ClientKind, ConnectionInfo, DiskOpen, EngineEvent, FrontEndKind, Input, Lane, Output, Outputs,
-    Registration, SnapshotQuery,
+    PeerConnection, Registration, SnapshotQuery,
 };
 use route::copies::Copies;
 use route::disks::Disks;
@@ -51,13 +52,16 @@ use route::early::EarlyConnections;
 use route::follow::IoSourceTracker;
 use route::lookup::VolumeLookups;
 use route::sessions::Sessions;
+use shards::{Layout, ShardId};
 use timers::{TimerKey, Timers};
 
-/// Configuration of an [`Engine`].
+/// Configuration of a node's engines. They divide its limits among them.
 #[derive(Clone, Debug)]
 pub struct EngineConfig {
     /// This node.
     pub node: NodeId,
+    /// Number of engines, from 1 to [`shards::MAX_SHARDS`].
+    pub shards: u8,
     pub owner: OwnerConfig,
     pub replica: ReplicaConfig,
     pub store: StoreConfig,
@@ -68,10 +72,14 @@ pub struct EngineConfig {
 /// The deterministic state machine that connects all storage components of a node.
 pub struct Engine {
     config: EngineConfig,
+    shard: ShardId,
+    layout: Arc<Layout>,
     incarnation: Option<ProcessIncarnation>,
     map: Arc<ClusterMap>,
     exports: Exports,
     links: BTreeSet<NodeId>,
+    /// The number of the latest connection that has brought a message, for each shard and lane of a peer.
+    latest_connections: BTreeMap<(NodeId, ShardId, Lane), u64>,
     disks: Disks,
     copies: Copies,
     gateway: Gateway,
@@ -93,7 +101,7 @@ pub struct Engine {
 /// A work item that one local component passes to another.
 #[derive(Debug)]
 enum Work {
-    /// A message from this node to itself.
+    /// A message from this engine to itself.
     Message(Message),
     /// A session's initiator has failed over to another gateway.
     Moved(SessionId),
@@ -105,8 +113,14 @@ enum Work {
 
 impl Engine {
     /// Creates an engine without a cluster map. Incoming connections wait until it has a current map.
-    pub fn new(config: EngineConfig) -> Self {
+    pub fn new(mut config: EngineConfig, shard: ShardId) -> Self {
+        assert!(shard.0 < config.shards && config.shards <= shards::MAX_SHARDS, "the node has this shard");
+        config.owner = config.owner.divided_by(usize::from(config.shards));
+        config.store.page_cache_bytes /= usize::from(config.shards);
         Self {
+            shard,
+            layout: Arc::new(Layout::new(config.node, config.shards)),
+            latest_connections: BTreeMap::new(),
             incarnation: None,
             map: Arc::new(ClusterMap::default()),
             exports: Exports::default(),
@@ -136,13 +150,18 @@ impl Engine {
             Input::GatewayRenewed(run) => self.gateway_renewed(now, run, out),
             Input::NotJoined => self.not_joined(now, out),
             Input::Map(map) => self.map_changed(now, map, out),
-            Input::MapRefreshDone { found } => self.map_refresh_done(now, found, out),
+            Input::Layout { layout, map } => self.layout_changed(now, layout, map, out),
+            Input::Local(message) => self.shard_message(now, message, out),
+            Input::SessionTransferred { connection, session } => {
+                self.adopt_session(now, connection, *session, out)
+            }
+            Input::MapRefreshDone { found, .. } => self.map_refresh_done(now, found, out),
             Input::Proposed { number, result } => self.proposed(now, number, result, out),
             Input::DiskAttached { disk, size, open } => self.disk_attached(now, disk, size, open, out),
             Input::DiskDone { disk, done } => self.disk_done(now, disk, done, out),
             Input::LinkUp(node) => self.link_changed(now, node, true, out),
             Input::LinkDown(node) => self.link_changed(now, node, false, out),
-            Input::PeerUp(node) => self.with_gateway(out, |gateway, o| gateway.peer_up(now, node, o)),
+            Input::PeerUp(node) => self.peer_up(now, node, out),
             Input::Frame { from, header, payload } => self.frame(now, from, &header, payload, out),
             Input::SessionOpened { connection, opening } => {
                 self.session_opened(now, connection, opening, out);
@@ -166,15 +185,7 @@ impl Engine {
             Input::QuerySnapshots { number, segment, query } => {
                 self.query_snapshots(now, number, segment, query, out)
             }
-            Input::Rewrite { number, segment, range } => match self
-                .map
-                .segments
-                .get(&segment)
-                .map(|info| info.key)
-            {
-                Some(key) => self.with_gateway(out, |gateway, o| gateway.rewrite(now, number, key, range, o)),
-                None => out.push(Output::Rewritten { number, result: Err(holdfast_types::BlockError::Gone) }),
-            },
+            Input::Rewrite { number, segment, range } => self.rewrite(now, number, segment, range, out),
             Input::Checkpoint => self.checkpoint(now, out),
             Input::Timer => self.timer(now, out),
         }
@@ -195,6 +206,7 @@ impl Engine {
         }
         self.pump_disks(now, out);
         self.drain_work(now, out);
+        self.finish_transfers(out);
         self.timers.set(TimerKey::Gateway, self.gateway.next_timer());
         self.timers.set(TimerKey::Follow, self.follow.next_timer());
         self.timers.set(TimerKey::Reader, self.reader.next_timer());

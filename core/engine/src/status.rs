@@ -42,8 +42,43 @@ pub struct DiskStatus {
     pub disks: Vec<(DiskId, DiskPhase, Usage)>,
     /// See [`Engine::copy_reports`].
     pub copy_reports: Vec<SingleCommand>,
-    /// The sizes of owned segments that the cluster map lacks.
-    pub size_report: Option<SingleCommand>,
+    /// The sizes of owned segments that the cluster map lacks, at most one report for each shard.
+    pub size_reports: Vec<SingleCommand>,
+}
+
+impl EngineStatus {
+    /// Adds the status of another shard. A link counts as up if it is up for both.
+    #[must_use]
+    pub fn merge(mut self, other: Self) -> Self {
+        self.incarnation = self.incarnation.min(other.incarnation);
+        self.links.retain(|node| other.links.contains(node));
+        merge_sorted(&mut self.disks, other.disks, |disk| disk.0);
+        merge_sorted(&mut self.owned, other.owned, |owned| owned.0);
+        merge_sorted(&mut self.replicas, other.replicas, |copy| (copy.0, copy.1));
+        merge_sorted(&mut self.sessions, other.sessions, |open| open.session);
+        merge_sorted(&mut self.traffic, other.traffic, |volume| volume.0);
+        self.times.writes.add(&other.times.writes);
+        self.times.records.add(&other.times.records);
+        self.waiting += other.waiting;
+        self.snapshot_reads += other.snapshot_reads;
+        self
+    }
+}
+
+impl DiskStatus {
+    /// Adds the status of another shard.
+    #[must_use]
+    pub fn merge(mut self, other: Self) -> Self {
+        merge_sorted(&mut self.disks, other.disks, |disk| disk.0);
+        self.copy_reports.extend(other.copy_reports);
+        self.size_reports.extend(other.size_reports);
+        self
+    }
+}
+
+fn merge_sorted<T, K: Ord>(list: &mut Vec<T>, more: Vec<T>, key: impl Fn(&T) -> K) {
+    list.extend(more);
+    list.sort_by_key(key);
 }
 
 impl Engine {
@@ -53,7 +88,7 @@ impl Engine {
         DiskStatus {
             disks: self.disk_usage(),
             copy_reports: self.copy_reports(),
-            size_report: self.map.size_report(sizes),
+            size_reports: Vec::from_iter(self.map.size_report(sizes)),
         }
     }
 

@@ -314,6 +314,8 @@ pub struct Config {
     pub metrics_users: Vec<String>,
     /// Maximum time for which the data thread polls before it sleeps. Zero disables polling.
     pub busy_poll: Duration,
+    /// Number of data threads. `None` chooses it by the host's disks and processors.
+    pub shards: Option<u8>,
     /// Share of the host's memory for the page caches of all disks.
     pub metadata_cache_percent: u64,
     /// New addresses of nodes that could not announce them yet.
@@ -335,6 +337,7 @@ impl Config {
             local_users: Vec::new(),
             metrics_users: Vec::new(),
             busy_poll: BUSY_POLL,
+            shards: None,
             metadata_cache_percent: file::CACHE_PER_CENT,
             moved: BTreeMap::new(),
             paths: HostPaths::new(Vec::new(), None),

@@ -5,7 +5,8 @@ use crate::services::Services;
 use crate::{RETRY_DELAY, Shared, disk_reports, proposals, sessions};
 use anyhow::Context;
 use holdfast_cluster::{ClusterMap, Command, CommandResult, NodeCommand};
-use holdfast_data::{Order, Report};
+use holdfast_data::Report;
+use holdfast_engine::shards::ShardId;
 use holdfast_engine::{EngineEvent, Input};
 use holdfast_net::Purpose;
 use holdfast_replication::ReplicationEvent;
@@ -24,8 +25,8 @@ pub async fn forward_maps(shared: Arc<Shared>) -> anyhow::Result<()> {
         let map = maps.borrow_and_update().clone();
         let peers = data_addresses(&map);
         if peers != known {
-            known = peers.clone();
-            shared.data.order(Order::Peers(peers));
+            shared.data.set_peers(&peers);
+            known = peers;
         }
         shared.data.input(Input::Map(map));
         maps.changed().await.context("consensus has ended")?;
@@ -45,16 +46,20 @@ pub async fn handle_reports(
     freed: mpsc::UnboundedSender<(SegmentKey, DiskId)>,
 ) -> anyhow::Result<()> {
     let mut registrations = sessions::Registrations::default();
-    // The loop ends when the data thread exits, and the error below then stops the daemon. A node that owns
-    // segments but cannot serve them must not appear alive.
     while let Some(report) = reports.recv().await {
         match report {
             Report::Propose { number, command } => {
                 // The receiving task lives as long as this task, so the send cannot fail.
                 let _ = proposals.send((number, command));
             }
-            Report::RefreshMap => drop(tokio::spawn(fetch_map_for_engine(services.shared()))),
-            Report::RenewGateway => drop(tokio::spawn(renew_gateway(services.shared()))),
+            // A node that owns segments but cannot serve them must not appear alive.
+            Report::Ended(shard) => anyhow::bail!("data thread {} has ended", shard.0),
+            Report::RefreshMap(shard) => drop(tokio::spawn(fetch_map_for_engine(services.shared(), shard))),
+            Report::RenewGateway { ended } => {
+                if services.data.begins_renewal(ended) {
+                    tokio::spawn(renew_gateway(services.shared()));
+                }
+            }
             Report::RegisterSession { connection, registration } => {
                 registrations.begin(&services, connection, registration);
             }
@@ -97,10 +102,10 @@ pub async fn handle_reports(
             }
         }
     }
-    anyhow::bail!("the data thread has ended")
+    anyhow::bail!("the data threads have ended")
 }
 
-async fn fetch_map_for_engine(shared: Arc<Shared>) {
+async fn fetch_map_for_engine(shared: Arc<Shared>, shard: ShardId) {
     let newest = shared.control.linearizable_map().await;
     let found = newest.is_some();
     match newest {
@@ -109,7 +114,7 @@ async fn fetch_map_for_engine(shared: Arc<Shared>) {
         // still needs the map.
         None => tokio::time::sleep(RETRY_DELAY).await,
     }
-    shared.data.input(Input::MapRefreshDone { found });
+    shared.data.input(Input::MapRefreshDone { shard, found });
 }
 
 async fn renew_gateway(shared: Arc<Shared>) {

@@ -52,7 +52,7 @@ pub async fn report(services: Arc<Services>) -> anyhow::Result<()> {
             tokio::time::timeout(POLL_INTERVAL, services.disk_reports.disk_health_changed.notified()).await;
         let Some(status) = services.data.disk_status().await else { std::future::pending().await };
         // Report sizes first, so that no plan explains the used space by copies that seem smaller than they are.
-        if let Some(report) = status.size_report {
+        for report in status.size_reports {
             try_propose(&services, Command::Batch(vec![report])).await;
         }
         let map = services.map();

@@ -1,4 +1,4 @@
-//! Links to peers. Each node dials two connections to every other node, one for client I/O and one for bulk
+//! Links to peers. Each shard dials two connections to every other node, one for client I/O and one for bulk
 //! copies. Neither kind of traffic can then delay the other in a queue or a socket.
 //!
 //! A node sends only on connections that it dialled, and receives only on connections that peers dialled. A
@@ -7,11 +7,9 @@
 
 use crate::inbox::Inbox;
 use bytes::Bytes;
+use holdfast_engine::shards::ShardId;
 use holdfast_engine::{Input, Lane};
-use holdfast_net::{
-    Accepted, Dialled, FrameReader, FrameWriter, Identity, Listener, NodeStream, Purpose, Route, dial,
-    outdated,
-};
+use holdfast_net::{Dialled, FrameWriter, Identity, NodeStream, Purpose, Route, dial, outdated};
 use holdfast_replication::wire::Frame;
 use holdfast_types::NodeId;
 use std::cell::RefCell;
@@ -19,19 +17,24 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, ReadHalf, WriteHalf};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, JoinSet};
 
 /// Initial delay after a failed connection attempt. The delay doubles up to [`MAX_RETRY_DELAY`].
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(20);
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(500);
+/// Time that a restarted node needs for the handshakes of one link. Further shards delay their retries by it, so that
+/// they do not crowd each other out.
+const HANDSHAKE_TIME: Duration = Duration::from_millis(2);
 /// Maximum bytes queued on a connection before the link counts as lost. Each owner already limits its
 /// in-flight data per copy. This limit covers a peer that reads nothing at all, such as a stopped process.
 const MAX_QUEUED_BYTES: usize = 48 << 20;
 
-/// The links that this node dials.
+/// The links that one shard dials.
 pub struct Links {
+    /// This shard, and the number of shards.
+    shard: (ShardId, u8),
     identity: Identity,
     inbox: Rc<Inbox>,
     peers: BTreeMap<NodeId, Peer>,
@@ -64,23 +67,8 @@ fn lane_index(lane: Lane) -> usize {
 }
 
 impl Links {
-    pub fn new(identity: Identity, inbox: Rc<Inbox>) -> Self {
-        Self { identity, inbox, peers: BTreeMap::new(), has_woken: false }
-    }
-
-    /// Accepts peer connections on `listener` and receives their frames until the thread exits.
-    pub fn serve(&self, listener: Listener) {
-        let inbox = self.inbox.clone();
-        tokio::task::spawn_local(async move {
-            let newest = Rc::<LatestConnections>::default();
-            for number in 0.. {
-                let accepted = listener.accept().await;
-                if PURPOSES.contains(&accepted.purpose) {
-                    let (inbox, newest) = (inbox.clone(), newest.clone());
-                    tokio::task::spawn_local(receive(accepted, number, newest, inbox));
-                }
-            }
-        });
+    pub fn new(identity: Identity, shard: (ShardId, u8), inbox: Rc<Inbox>) -> Self {
+        Self { shard, identity, inbox, peers: BTreeMap::new(), has_woken: false }
     }
 
     /// Dials new peers and peers with a changed address, and disconnects from peers that are no longer
@@ -97,10 +85,14 @@ impl Links {
             }
             keep
         });
+        let (ShardId(shard), shards) = self.shard;
+        let extra_delay = HANDSHAKE_TIME * u32::from(shard) * peers.len() as u32;
         for (node, address) in peers {
             self.peers.entry(node).or_insert_with(|| {
                 let lanes = [Rc::new(LaneQueue::default()), Rc::new(LaneQueue::default())];
                 let dial = Dial {
+                    greeting: [shard, shards],
+                    extra_delay,
                     identity: self.identity.clone(),
                     node,
                     address,
@@ -138,45 +130,10 @@ impl Links {
     }
 }
 
-/// The ID of each peer's latest connection, for client I/O (`true`) and for bulk copies (`false`).
-type LatestConnections = RefCell<BTreeMap<(NodeId, bool), u64>>;
-
-/// Receives a peer's frames until the connection closes or the peer replaces it. Late frames on a replaced
-/// connection are dropped. They would be out of order, because the peer resends all unacknowledged messages
-/// on the new connection.
-async fn receive(accepted: Accepted, number: u64, newest: Rc<LatestConnections>, inbox: Rc<Inbox>) {
-    let (node, is_io) = (accepted.node, accepted.purpose == Purpose::Data);
-    let mut reader = FrameReader::new(accepted.stream);
-    loop {
-        match reader.read().await {
-            // Every connection starts with an empty frame. Record this connection as the peer's latest of its
-            // kind, unless a later connection has overtaken that frame.
-            Ok(Some(_)) if newest.borrow().get(&(node, is_io)).is_some_and(|latest| *latest > number) => {
-                break;
-            }
-            Ok(Some(frame)) if frame.header.is_empty() => {
-                newest.borrow_mut().insert((node, is_io), number);
-                // Notify the engine that earlier frames may be lost. Do so only for the I/O connection,
-                // because only it carries replies to client requests.
-                if is_io {
-                    inbox.put(Input::PeerUp(node));
-                }
-            }
-            Ok(Some(_)) if newest.borrow().get(&(node, is_io)) != Some(&number) => break,
-            Ok(Some(frame)) => {
-                let (header, payload) = (frame.header, frame.payload);
-                inbox.put(Input::Frame { from: node, header, payload });
-            }
-            Ok(None) => break,
-            Err(error) => {
-                tracing::debug!(node = node.0, %error, "a peer's connection ended");
-                break;
-            }
-        }
-    }
-}
-
 struct Dial {
+    /// The first bytes of each connection: this shard, and the number of shards.
+    greeting: [u8; 2],
+    extra_delay: Duration,
     identity: Identity,
     node: NodeId,
     address: SocketAddr,
@@ -196,7 +153,7 @@ impl Dial {
                     let mut halves = JoinSet::new();
                     for (stream, queue) in [data.stream, bulk.stream].into_iter().zip(&self.lanes) {
                         let (reading, writing) = stream.into_split();
-                        halves.spawn_local(write(writing, queue.clone()));
+                        halves.spawn_local(write(writing, self.greeting, queue.clone()));
                         halves.spawn_local(watch(reading, queue.clone()));
                     }
                     tokio::select! {
@@ -208,7 +165,7 @@ impl Dial {
                 }
                 Err(error) => tracing::debug!(node = self.node.0, %error, "no link"),
             }
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(pause + self.extra_delay).await;
             pause = (pause * 2).min(MAX_RETRY_DELAY);
         }
     }
@@ -236,12 +193,12 @@ impl Dial {
 }
 
 /// Writes queued frames until the connection fails.
-async fn write(stream: WriteHalf<NodeStream>, queue: Rc<LaneQueue>) {
-    let mut writer = FrameWriter::new(stream);
-    // An empty first frame notifies the peer that all further replies use this connection.
-    if writer.queue(Bytes::new(), Vec::new()).is_err() {
+async fn write(mut stream: WriteHalf<NodeStream>, greeting: [u8; 2], queue: Rc<LaneQueue>) {
+    // The greeting also tells the peer that all further replies use this connection.
+    if stream.write_all(&greeting).await.is_err() {
         return;
     }
+    let mut writer = FrameWriter::new(stream);
     let mut bytes = 0;
     while writer.flush().await.is_ok() {
         queue.bytes.set(queue.bytes.get().saturating_sub(std::mem::take(&mut bytes)));

@@ -3,10 +3,12 @@
 //! and the responses that it has not read.
 
 use crate::inbox::Inbox;
+use crate::quota::{Permit, Quota};
 use crate::refuse::Refused;
-use crate::stream::{Acceptor, Stream};
-use crate::{Portal, PortalSocket};
+use crate::stream::{Acceptor, Stream, UnregisteredStream};
+use crate::{DataOptions, Portal, PortalSocket};
 use bytes::{Buf, Bytes, BytesMut};
+use holdfast_engine::route::sessions::SessionTransfer;
 use holdfast_engine::{ClientKind, ConnectionInfo, FrontEndKind, Input};
 use holdfast_net::{LocalUsers, RefusalReason, Refusals};
 use holdfast_types::{CloseReason, ConnectionId, ProcessId};
@@ -15,8 +17,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, IoSlice};
 use std::os::unix::net::UnixListener;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 /// Size of a read buffer. Several reads share one buffer.
@@ -34,11 +37,8 @@ const WRITE_SLICES: usize = 64;
 /// Maximum unsent bytes per initiator. Above this limit, the connection is not read and none of its commands
 /// is started. The session bounds the commands that are already in flight.
 const MAX_SESSION_OUTPUT_BYTES: usize = 8 << 20;
-/// Maximum number of connections of one VM process, so that a compromised QEMU cannot use up the host's. QEMU needs
-/// one for each disk and CD-ROM, and a second while a disk grows.
-const MAX_VM_CONNECTIONS: usize = 64;
 
-/// The data thread's initiator connections and their listeners.
+/// A shard's initiator connections and their listeners.
 pub struct InitiatorSockets {
     shared: Rc<Shared>,
     paused: Vec<ConnectionId>,
@@ -47,12 +47,10 @@ pub struct InitiatorSockets {
 struct Shared {
     inbox: Rc<Inbox>,
     refusals: Refusals,
-    /// Maximum number of connections; further connections are closed immediately. An idle connection costs a
-    /// file descriptor and a few KiB.
-    max_connections: usize,
+    quota: Arc<Quota>,
     local_users: LocalUsers,
     connections: RefCell<BTreeMap<ConnectionId, Rc<Connection>>>,
-    next: Cell<u64>,
+
     /// Connections with something to write since the last burst.
     dirty: RefCell<Vec<ConnectionId>>,
     /// Connections that were read from since the last burst.
@@ -61,13 +59,13 @@ struct Shared {
 
 struct Connection {
     stream: Stream,
-    client: ClientKind,
+    permit: Cell<Option<Permit>>,
     queue: RefCell<VecDeque<Bytes>>,
     queued_bytes: Cell<usize>,
     /// Total number of bytes written to the socket.
     written: Cell<u64>,
-    /// True while a task waits for the socket to become writable.
-    writing: Cell<bool>,
+    /// The task that waits for the socket to become writable.
+    writer: RefCell<Option<JoinHandle<()>>>,
     closing: Cell<bool>,
     /// True if the engine was notified that the initiator is not reading its responses.
     stalled: Cell<bool>,
@@ -76,26 +74,27 @@ struct Connection {
     reader: RefCell<Option<JoinHandle<()>>>,
 }
 
+/// A connection on its way to another shard.
+pub(crate) struct ReleasedSocket {
+    stream: UnregisteredStream,
+    permit: Permit,
+    unsent: VecDeque<Bytes>,
+    written: u64,
+}
+
 impl InitiatorSockets {
-    /// Starts accepting initiators on all `portals`, up to `most` concurrent connections in total.
-    pub fn start(
-        portals: Vec<Portal>,
-        most: usize,
-        local_users: LocalUsers,
-        inbox: Rc<Inbox>,
-        refusals: Refusals,
-    ) -> io::Result<Self> {
+    /// Starts accepting initiators on all portals.
+    pub fn start(options: &DataOptions, quota: Arc<Quota>, inbox: Rc<Inbox>) -> io::Result<Self> {
         let shared = Rc::new(Shared {
             inbox,
-            refusals,
-            max_connections: most,
-            local_users,
+            refusals: options.refusals.clone(),
+            quota,
+            local_users: options.local_users.clone(),
             connections: RefCell::default(),
-            next: Cell::new(1),
             dirty: RefCell::default(),
             fed: RefCell::default(),
         });
-        for Portal { kind, listener, this_host_only } in portals {
+        for &Portal { kind, ref listener, this_host_only } in &options.front_ends {
             let client = match listener {
                 PortalSocket::Tcp(_) => ClientKind::Initiator,
                 PortalSocket::Unix(_) => ClientKind::Trusted,
@@ -108,7 +107,7 @@ impl InitiatorSockets {
 
     /// Accepts the connections of a VM's process until the sender of `closed` is dropped.
     pub fn serve_vm(&self, process: ProcessId, listener: UnixListener, closed: oneshot::Receiver<()>) {
-        let listener = match Acceptor::new(PortalSocket::Unix(listener)) {
+        let listener = match Acceptor::new(&PortalSocket::Unix(listener)) {
             Ok(listener) => listener,
             Err(error) => return tracing::error!(process = process.0, %error, "cannot serve a VM's disks"),
         };
@@ -120,6 +119,33 @@ impl InitiatorSockets {
                 _ = closed => {}
             }
         });
+    }
+
+    /// Gives up a connection for another shard. Returns `None` if it is lost, or no file descriptor is left.
+    pub(crate) fn release(&self, connection: ConnectionId) -> Option<ReleasedSocket> {
+        let open = self.shared.connections.borrow().get(&connection).cloned()?;
+        let permit = open.permit.take()?;
+        self.shared.forget(connection);
+        if let Some(writer) = open.writer.take() {
+            writer.abort();
+        }
+        let stream = open.stream.duplicate().ok()?;
+        Some(ReleasedSocket { stream, permit, unsent: open.queue.take(), written: open.written.get() })
+    }
+
+    /// Continues a connection of another shard, and adds what the engine must know to `inputs`.
+    pub(crate) fn adopt(
+        &mut self,
+        socket: ReleasedSocket,
+        session: Box<SessionTransfer>,
+        inputs: &mut Vec<Input>,
+    ) {
+        let Ok(stream) = socket.stream.register() else { return };
+        let connection = socket.permit.id();
+        self.shared.add(stream, socket.permit).written.set(socket.written);
+        inputs.push(Input::SessionTransferred { connection, session });
+        inputs.push(Input::SessionWritable { connection, takes: true });
+        socket.unsent.into_iter().for_each(|bytes| self.send(connection, bytes));
     }
 
     /// Queues bytes for an initiator.
@@ -159,7 +185,7 @@ impl InitiatorSockets {
     /// Probes whether an initiator is alive. Sends `Some(true)` to `answer` once the initiator's host
     /// acknowledges data written after this call. Sends `Some(false)` if the connection is closed, and `None`
     /// on timeout.
-    pub fn watch(&self, connection: ConnectionId, answer: oneshot::Sender<Option<bool>>) {
+    pub fn watch(&self, connection: ConnectionId, answer: mpsc::UnboundedSender<Option<bool>>) {
         let Some(open) = self.shared.connections.borrow().get(&connection).cloned() else {
             let _ = answer.send(Some(false));
             return;
@@ -190,7 +216,7 @@ impl InitiatorSockets {
         for id in self.shared.dirty.take() {
             let open = self.shared.connections.borrow().get(&id).cloned();
             let Some(open) = open else { continue };
-            if open.writing.get() {
+            if open.writer.borrow().is_some() {
                 continue;
             }
             let written = open.write_some();
@@ -199,8 +225,8 @@ impl InitiatorSockets {
                 Ok(true) if open.closing.get() => self.shared.forget(id),
                 Ok(true) => {}
                 Ok(false) => {
-                    open.writing.set(true);
-                    tokio::task::spawn_local(write_rest(id, open, self.shared.clone()));
+                    let writer = tokio::task::spawn_local(write_rest(id, open.clone(), self.shared.clone()));
+                    open.writer.replace(Some(writer));
                 }
                 Err(_) => self.shared.lost(id),
             }
@@ -227,22 +253,31 @@ impl InitiatorSockets {
 }
 
 impl Shared {
-    fn has_room_for(&self, client: ClientKind) -> bool {
-        let connections = self.connections.borrow();
-        let own = || connections.values().filter(|open| open.client == client).count();
-        let share = match client {
-            ClientKind::Vm(_) => MAX_VM_CONNECTIONS,
-            // The other half is reserved for VMs and the daemon's helpers.
-            ClientKind::Initiator => self.max_connections / 2,
-            ClientKind::Trusted => self.max_connections,
-        };
-        connections.len() < self.max_connections && own() < share
+    /// Starts to read a connection.
+    fn add(self: &Rc<Self>, stream: Stream, permit: Permit) -> Rc<Connection> {
+        let id = permit.id();
+        let open = Rc::new(Connection {
+            stream,
+            permit: Cell::new(Some(permit)),
+            queue: RefCell::default(),
+            queued_bytes: Cell::new(0),
+            written: Cell::new(0),
+            writer: RefCell::new(None),
+            closing: Cell::new(false),
+            stalled: Cell::new(false),
+            paused: Cell::new(false),
+            resume: Notify::new(),
+            reader: RefCell::new(None),
+        });
+        self.connections.borrow_mut().insert(id, open.clone());
+        open.reader.replace(Some(tokio::task::spawn_local(read(id, open.clone(), self.clone()))));
+        open
     }
 
     fn forget(&self, id: ConnectionId) {
-        if let Some(open) = self.connections.borrow_mut().remove(&id)
-            && let Some(reader) = open.reader.take()
-        {
+        let Some(open) = self.connections.borrow_mut().remove(&id) else { return };
+        open.permit.take();
+        if let Some(reader) = open.reader.take() {
             reader.abort();
         }
     }
@@ -318,7 +353,7 @@ async fn write_rest(id: ConnectionId, open: Rc<Connection>, shared: Rc<Shared>) 
             other => break other,
         }
     };
-    open.writing.set(false);
+    open.writer.take();
     // Wake the main loop, so that it resumes reading if the connection was paused for too much unsent data.
     shared.inbox.wake();
     match result {
@@ -359,38 +394,21 @@ async fn accept(
             },
             unix @ Stream::Unix(_) => unix,
         };
-        if !shared.has_room_for(client) {
+        let Some(permit) = shared.quota.admit(client) else {
             shared.refusals.count(RefusalReason::TooMany, from);
             continue;
-        }
+        };
         if stream.configure().is_err() {
             continue;
         }
         if this_host_only && !portal.ip().is_loopback() {
             continue;
         }
-        let id = ConnectionId(shared.next.get());
-        shared.next.set(id.0 + 1);
         let mut entropy = [0; 32];
         holdfast_net::pin::random(&mut entropy);
-        let open = Rc::new(Connection {
-            stream,
-            client,
-            queue: RefCell::default(),
-            queued_bytes: Cell::new(0),
-            written: Cell::new(0),
-            writing: Cell::new(false),
-            closing: Cell::new(false),
-            stalled: Cell::new(false),
-            paused: Cell::new(false),
-            resume: Notify::new(),
-            reader: RefCell::new(None),
-        });
-        shared.connections.borrow_mut().insert(id, open.clone());
         let opening = ConnectionInfo { kind, client, portal: portal.to_string(), entropy };
-        shared.inbox.put(Input::SessionOpened { connection: id, opening });
-        let reader = tokio::task::spawn_local(read(id, open.clone(), shared.clone()));
-        open.reader.replace(Some(reader));
+        shared.inbox.put(Input::SessionOpened { connection: permit.id(), opening });
+        shared.add(stream, permit);
     }
 }
 

@@ -6,6 +6,7 @@ use holdfast_net::stream::configure_initiator;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::io::{self, IoSlice};
 use std::net::{Ipv4Addr, SocketAddr};
+use std::os::fd::{AsFd, OwnedFd};
 use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
@@ -16,16 +17,16 @@ pub(crate) enum Acceptor {
 }
 
 impl Acceptor {
-    /// Wraps a listening socket. Must be called on the runtime that will accept from it.
-    pub(crate) fn new(listener: PortalSocket) -> io::Result<Self> {
+    /// Duplicates a listening socket. Must be called on the runtime that will accept from it.
+    pub(crate) fn new(listener: &PortalSocket) -> io::Result<Self> {
         match listener {
             PortalSocket::Tcp(listener) => {
                 listener.set_nonblocking(true)?;
-                TcpListener::from_std(listener).map(Acceptor::Tcp)
+                TcpListener::from_std(listener.try_clone()?).map(Acceptor::Tcp)
             }
             PortalSocket::Unix(listener) => {
                 listener.set_nonblocking(true)?;
-                UnixListener::from_std(listener).map(Acceptor::Unix)
+                UnixListener::from_std(listener.try_clone()?).map(Acceptor::Unix)
             }
         }
     }
@@ -44,7 +45,30 @@ pub(crate) enum Stream {
     Unix(UnixStream),
 }
 
+/// A connection that belongs to no runtime.
+pub(crate) enum UnregisteredStream {
+    Tcp(OwnedFd),
+    Unix(OwnedFd),
+}
+
+impl UnregisteredStream {
+    /// Registers the connection with the calling thread's runtime.
+    pub(crate) fn register(self) -> io::Result<Stream> {
+        match self {
+            Self::Tcp(socket) => TcpStream::from_std(socket.into()).map(Stream::Tcp),
+            Self::Unix(socket) => UnixStream::from_std(socket.into()).map(Stream::Unix),
+        }
+    }
+}
+
 impl Stream {
+    pub(crate) fn duplicate(&self) -> io::Result<UnregisteredStream> {
+        match self {
+            Stream::Tcp(stream) => stream.as_fd().try_clone_to_owned().map(UnregisteredStream::Tcp),
+            Stream::Unix(stream) => stream.as_fd().try_clone_to_owned().map(UnregisteredStream::Unix),
+        }
+    }
+
     /// Configures a TCP socket to detect a peer host that has lost power. A Unix socket needs no
     /// configuration, because its peer is local.
     pub(crate) fn configure(&self) -> io::Result<()> {

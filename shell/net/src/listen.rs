@@ -16,6 +16,7 @@ use holdfast_types::{NodeId, PeerPath, ProcessIncarnation};
 use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use thiserror::Error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -57,6 +58,8 @@ pub struct Accepted {
     pub incarnation: ProcessIncarnation,
     /// The kind of path that the connection takes: direct or relayed.
     pub path: PeerPath,
+    /// A number above those of all connections whose handshake was complete when this one was dialled.
+    pub number: u64,
     pub stream: NodeStream,
 }
 
@@ -75,9 +78,21 @@ impl Listener {
         identity: &Identity,
         refusals: &Refusals,
     ) -> Result<Self, ListenError> {
-        let error = |source| ListenError { address, source };
-        let socket = TcpListener::bind(address).await.map_err(error)?;
-        let address = socket.local_addr().map_err(error)?;
+        Self::new(Self::bind_socket(address).await?, identity, refusals)
+            .map_err(|source| ListenError { address, source })
+    }
+
+    /// Returns a listening socket, whose duplicates several runtimes can pass to [`Self::new`].
+    pub async fn bind_socket(address: SocketAddr) -> Result<std::net::TcpListener, ListenError> {
+        TcpListener::bind(address)
+            .await
+            .and_then(TcpListener::into_std)
+            .map_err(|source| ListenError { address, source })
+    }
+
+    /// Accepts on a socket from [`Self::bind_socket`]. Must be called inside a tokio runtime.
+    pub fn new(socket: std::net::TcpListener, identity: &Identity, refusals: &Refusals) -> io::Result<Self> {
+        let (address, socket) = (socket.local_addr()?, TcpListener::from_std(socket)?);
         let (sender, receiver) = mpsc::channel(ACCEPT_QUEUE);
         let task = tokio::spawn(accept_loop(socket, identity.clone(), sender, refusals.clone()));
         Ok(Self { address, accepted: tokio::sync::Mutex::new(receiver), task })
@@ -161,6 +176,8 @@ async fn accept_loop(
 }
 
 async fn handshake(socket: TcpStream, identity: &Identity) -> Result<Accepted, RefusalReason> {
+    static HANDSHAKES: AtomicU64 = AtomicU64::new(0);
+    let number = HANDSHAKES.fetch_add(1, Ordering::Relaxed);
     let socket = between_nodes(socket).map_err(|_| RefusalReason::Closed)?;
     let acceptor = TlsAcceptor::from(identity.acceptor());
     let mut stream = acceptor.accept(socket).await.map_err(|e| refusal(&e))?;
@@ -197,7 +214,7 @@ async fn handshake(socket: TcpStream, identity: &Identity) -> Result<Accepted, R
     let stream =
         NodeStream::new(tokio_rustls::TlsStream::Server(stream), identity.members().admit(node, key));
     let Hello { purpose, incarnation, path, .. } = hello;
-    Ok(Accepted { node, purpose, incarnation, path, stream })
+    Ok(Accepted { node, purpose, incarnation, path, number, stream })
 }
 
 fn refusal(error: &io::Error) -> RefusalReason {

@@ -14,8 +14,9 @@ use tokio::time::Instant;
 
 /// Minimum interval between attempts to connect through a relay to a node that heartbeats do not reach.
 const DETOUR_RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// Maximum number of connections that a node relays at a time. Further requests are refused.
-pub const MAX_RELAYS: usize = 256;
+/// Maximum number of connections that a node relays at a time. Further requests are refused. Two nodes with
+/// eight shards each need 36.
+pub const MAX_RELAYS: usize = 1024;
 
 /// The table of paths to other nodes. Clones are cheap and share the same state.
 #[derive(Clone)]

@@ -8,6 +8,7 @@ use crate::admission::{Admission, Half};
 use crate::tcp_info::{self, Delivery};
 use rustix::net::sockopt;
 use std::io::{self, IoSlice};
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -72,6 +73,21 @@ impl NodeStream {
             Wire::Tcp(socket) => tcp_info::delivery(socket).ok(),
             Wire::Relayed(_) => None,
         }
+    }
+
+    /// Returns a second handle of an accepted connection's socket.
+    pub fn duplicate_socket(&self) -> io::Result<std::net::TcpStream> {
+        match self.tls.get_ref().0.get_ref() {
+            Wire::Tcp(socket) => Ok(socket.as_fd().try_clone_to_owned()?.into()),
+            Wire::Relayed(_) => Err(io::ErrorKind::Unsupported.into()),
+        }
+    }
+
+    /// Makes the calling thread's runtime poll a connection that another runtime has accepted.
+    pub fn move_to_this_runtime(&mut self) -> io::Result<()> {
+        let socket = TcpStream::from_std(self.duplicate_socket()?)?;
+        *self.tls.get_mut().0.get_mut() = Wire::Tcp(socket);
+        Ok(())
     }
 
     /// Splits the stream into a read half and a write half for use by separate tasks.

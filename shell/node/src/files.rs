@@ -7,9 +7,9 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Maximum number of initiators per node, regardless of the file limit.
 const MAX_INITIATORS: u64 = 4096;
-/// Number of file descriptors that initiators may not use, enough for several per node of the largest
-/// possible cluster. At most half of the open file limit is reserved.
-const RESERVED_FILES: u64 = 8192;
+/// Number of file descriptors that initiators may not use, enough for six for each shard of a hundred
+/// peers. At most half of the open file limit is reserved.
+const RESERVED_FILES: u64 = 16384;
 
 /// Closes to other accounts every file, folder and socket that this process and its children create from now on.
 pub fn keep_files_private() {

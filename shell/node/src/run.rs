@@ -18,7 +18,7 @@ use holdfast_control::liveness::{Liveness, LivenessThread};
 use holdfast_control::peers::PeerClient;
 use holdfast_control::services::Services;
 use holdfast_control::{Shared, members};
-use holdfast_data::{DataHandle, DataOptions, Order, Portal, PortalSocket};
+use holdfast_data::{DataHandle, DataOptions, Portal, PortalSocket};
 use holdfast_disk::Backend;
 use holdfast_engine::{EngineConfig, FrontEndKind};
 use holdfast_net::activation::ActivatedSockets;
@@ -86,6 +86,7 @@ async fn run_node(
     let cache_bytes = (holdfast_qemu::host_memory_mib() << 20) * config.metadata_cache_percent / 100;
     let engine = EngineConfig {
         node,
+        shards: config.shards.unwrap_or_else(|| default_shards(&dir)),
         owner: OwnerConfig { reads: config.reads, ..OwnerConfig::default() },
         replica: ReplicaConfig::default(),
         store: StoreConfig {
@@ -96,7 +97,7 @@ async fn run_node(
     };
     let initiators_most = files::raise_limit();
     let (backend, why) = Backend::from_env()?;
-    tracing::info!(why, "disk I/O backend");
+    tracing::info!(why, shards = engine.shards, "disk I/O backend");
     let data_options = DataOptions {
         engine: engine.clone(),
         identity: identity.clone(),
@@ -108,7 +109,7 @@ async fn run_node(
         backend,
         busy_poll: config.busy_poll,
     };
-    let (data, reports) = holdfast_data::start(data_options)?;
+    let (data, reports) = holdfast_data::start(data_options).await?;
     let disk_sockets = Arc::new(disk_sockets(&dir, data.clone()));
     let caller = liveness.rpc_client(identity.clone());
     let control = start_control(&liveness, &dir, node, &caller).await?;
@@ -127,6 +128,16 @@ async fn run_node(
     members::init_roster(&services)?;
     *services.disks.lock().await = LocalDisks::load(&services)?;
     control::run(services, reports, own_requests, listener, liveness).await
+}
+
+/// Returns the number of shards for the disks that the node has now. Opening the disks reports an unreadable list.
+fn default_shards(dir: &DataDir) -> u8 {
+    let listed = dir.load_disks().map_or(0, |disks| disks.len());
+    let first = dir.load_bootstrap().ok().flatten().map_or(0, |bootstrap| bootstrap.disks.len());
+    holdfast_engine::shards::default_count(
+        listed.max(first),
+        std::thread::available_parallelism().map_or(1, usize::from),
+    )
 }
 
 /// Starts this node's member of the Raft group.
@@ -199,7 +210,7 @@ fn trusted_portal(socket: &Path) -> anyhow::Result<Portal> {
 /// Creates the disk sockets of the VM processes, and opens those of the processes that are already running.
 fn disk_sockets(dir: &DataDir, data: DataHandle) -> DiskSockets {
     let sockets = DiskSockets::new(move |process, listener, closed| {
-        data.order(Order::ServeVm { process: ProcessId(process), listener, closed });
+        data.serve_vm(ProcessId(process), listener, closed);
     });
     sockets.reopen(&dir.vms());
     sockets

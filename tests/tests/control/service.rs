@@ -44,7 +44,7 @@ fn fail_over_from_stuck_thread(thread: &str, name: &str) {
 
 #[test]
 fn a_leader_with_a_stuck_data_thread_is_failed_over_until_it_continues() {
-    fail_over_from_stuck_thread("data thread", "data");
+    fail_over_from_stuck_thread("data thread", "data-0");
 }
 
 #[test]

@@ -22,7 +22,7 @@ fn a_stop_is_clean_although_the_data_thread_sleeps_between_orders() {
             let id = thread.file_name().to_string_lossy().into_owned();
             // A thread of the blocking pool may have ended.
             let _ = run("taskset", &["-pc", "0", &id]);
-            if std::fs::read_to_string(thread.path().join("comm")).is_ok_and(|name| name == "data\n") {
+            if std::fs::read_to_string(thread.path().join("comm")).is_ok_and(|name| name == "data-0\n") {
                 succeed("chrt", &["--fifo", "-p", "1", &id]);
             }
         }

@@ -38,6 +38,9 @@ const RETRY_AFTER: Duration = Duration::from_millis(10);
 /// Time after which an unanswered segment request is resent to the same owner. If the original is still
 /// pending there, the duplicate is harmless.
 const RESEND_AFTER: Duration = Duration::from_secs(5);
+/// Minimum time between two resends to a peer that has reconnected. Its shards reconnect one by one, and a resend for
+/// each could overflow the link.
+const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 /// Maximum distance, per segment, between the lowest unanswered and the highest sent sequence number. Must
 /// not exceed the owners' deduplication window.
 const WRITE_SEQ_WINDOW: u64 = 512;
@@ -87,6 +90,8 @@ pub struct Gateway {
     id: GatewayId,
     started: bool,
     links: BTreeSet<NodeId>,
+    /// The time of the last or the planned resend to each peer that has reconnected.
+    reconnect_resends: BTreeMap<NodeId, Time>,
     requests: BTreeMap<u64, Request>,
     next_request: u64,
     /// A queue for every segment of the cluster. Loops visit only those in `busy`.
@@ -218,6 +223,7 @@ impl Gateway {
             id: GatewayId { node, incarnation: ProcessIncarnation(0) },
             started: false,
             links: BTreeSet::from([node]),
+            reconnect_resends: BTreeMap::new(),
             requests: BTreeMap::new(),
             next_request: 1,
             queues: HintedMap::default(),
@@ -472,16 +478,30 @@ impl Gateway {
         } else {
             self.links.remove(&node);
         }
-        self.peer_up(now, node, out);
+        self.resend_to(now, node, now, out);
     }
 
     /// Handles a new incoming connection from `node`. Replies on the old connection may be lost, so all parts
     /// sent to that node are resent when possible.
     pub fn peer_up(&mut self, now: Time, node: NodeId, out: &mut Vec<GatewayOutput>) {
+        let at = match self.reconnect_resends.get(&node) {
+            Some(planned) if *planned > now => *planned,
+            Some(last) => now.max(*last + RECONNECT_PAUSE),
+            None => now,
+        };
+        self.reconnect_resends.insert(node, at);
+        self.resend_to(now, node, at, out);
+    }
+
+    /// Sends the parts that went to `node` again, at the time `at`.
+    fn resend_to(&mut self, now: Time, node: NodeId, at: Time, out: &mut Vec<GatewayOutput>) {
         for key in &self.busy {
             let Some(queue) = self.queues.get_mut(key) else { continue };
             let lost = |p: &Part| p.sent.is_some_and(|(route, _)| route.owner == node);
-            queue.unsent.extend(queue.parts.iter().filter(|(_, p)| lost(p)).map(|(id, _)| *id));
+            for (id, part) in queue.parts.iter_mut().filter(|(_, p)| lost(p)) {
+                part.not_before = part.not_before.max(at);
+                queue.unsent.insert(*id);
+            }
         }
         if self.links.contains(&node) {
             self.send_all(now, out);

@@ -74,7 +74,7 @@ impl Engine {
 
     /// Sends a task's next request.
     fn start_task(&mut self, now: Time, client: Client, task: Task, out: &mut Outputs) {
-        let number = self.reader.number();
+        let number = self.shard.number(self.reader.number());
         let job =
             Job { client, task, asked: BTreeSet::new(), damaged: BTreeSet::new(), retry_at: Time::NEVER };
         self.ask_copy(now, number, job, out);

@@ -12,8 +12,8 @@ use holdfast_cluster::NodeState;
 use holdfast_replication::{Message, Owner, OwnerOutput, RecordTimes, Replica, ReplicaOutput, WriteTimes};
 use holdfast_store::HintedMap;
 use holdfast_types::{
-    DiskId, Duration, Epoch, GatewayId, GrantReason, NodeId, OrderSource, OrderToken, SegmentCommandResult,
-    SegmentKey, SessionId, StoreOrder, StoreOutcome, Time,
+    BlockError, BlockRange, DiskId, Duration, Epoch, GatewayId, GrantReason, NodeId, OrderSource, OrderToken,
+    SegmentCommandResult, SegmentId, SegmentKey, SessionId, StoreOrder, StoreOutcome, Time, VolumeId,
 };
 
 /// The owners and replicas that run on this node.
@@ -29,6 +29,8 @@ pub struct Copies {
     resync_ops_in_flight: usize,
     /// Arrival time of the last client I/O for any segment.
     pub(crate) last_client_activity: Option<Time>,
+    /// The time from which the other shards must be told about client I/O again.
+    pub(crate) next_activity_notice: Time,
     /// Counters of stopped owners and replicas, kept so that the totals never decrease.
     past: CopyTimes,
     /// A store operation number above all those that stopped replicas have used. New replicas start here, so
@@ -140,7 +142,7 @@ impl Engine {
             }
             OwnerOutput::Propose { number, command } => {
                 let Some(owned) = self.copies.owners.get(&segment) else { return };
-                let proposal = self.next_proposal;
+                let proposal = self.shard.number(self.next_proposal);
                 self.next_proposal += 1;
                 self.proposals.insert(proposal, (segment, owned.epoch, number));
                 out.push(Output::Propose { number: proposal, command });
@@ -267,7 +269,9 @@ impl Engine {
                 // Do not renew the fenced gateway of a node that is stopping. Its remaining I/O continues
                 // through another node.
                 GatewayOutput::Renew if self.is_stopping() => {}
-                GatewayOutput::Renew => out.push(Output::RenewGateway),
+                GatewayOutput::Renew => {
+                    out.push(Output::RenewGateway { ended: self.gateway.id().0.incarnation })
+                }
                 GatewayOutput::Moved(session) => self.work.push_back(Work::Moved(session)),
                 GatewayOutput::Review => self.work.push_back(Work::ReviewWrites),
                 GatewayOutput::Send { to, request } => self.send(to, Message::Request(request), out),
@@ -277,6 +281,26 @@ impl Engine {
             }
         }
         self.buffers.gateway.put(actions);
+    }
+
+    /// Returns true if this shard's gateway may send requests for a volume.
+    pub(crate) fn is_gateway_of(&self, volume: VolumeId) -> bool {
+        self.layout.of_volume(volume) == Some(self.shard)
+    }
+
+    pub(crate) fn rewrite(
+        &mut self,
+        now: Time,
+        number: u64,
+        segment: SegmentId,
+        range: BlockRange,
+        out: &mut Outputs,
+    ) {
+        let info = self.map.segments.get(&segment).filter(|_| self.is_gateway_of(segment.volume));
+        match info.map(|info| info.key) {
+            Some(key) => self.with_gateway(out, |gateway, o| gateway.rewrite(now, number, key, range, o)),
+            None => out.push(Output::Rewritten { number, result: Err(BlockError::Gone) }),
+        }
     }
 
     /// Appends a session fence to a segment's log, if this node owns the segment.

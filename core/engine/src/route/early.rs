@@ -96,6 +96,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::EngineConfig;
     use crate::io::{FrontEndKind, Input};
+    use crate::shards::ShardId;
     use alloc::string::String;
     use alloc::sync::Arc;
     use alloc::vec;
@@ -110,13 +111,15 @@ pub(crate) mod tests {
     const GREETING: &[u8] = b"NBDMAGICIHAVEOPT\0\x03";
 
     pub(crate) fn engine() -> Engine {
-        Engine::new(EngineConfig {
+        let config = EngineConfig {
             node: NodeId(1),
+            shards: 1,
             owner: OwnerConfig::default(),
             replica: ReplicaConfig::default(),
             store: StoreConfig::default(),
             iscsi_needs_chap: false,
-        })
+        };
+        Engine::new(config, ShardId(0))
     }
 
     pub(crate) fn map(names: &[&str]) -> Input {
@@ -197,7 +200,7 @@ pub(crate) mod tests {
     fn a_volume_that_the_map_does_not_name_is_refused_once_there_is_a_map() {
         let mut engine = engine();
         feed(&mut engine, login(), CLIENT);
-        let looked = Input::MapRefreshDone { found: true };
+        let looked = Input::MapRefreshDone { shard: ShardId(0), found: true };
         let inputs = vec![map(&["other"]), Input::Started(ProcessIncarnation(2)), looked];
         assert_eq!(reply_type(&feed(&mut engine, inputs, CLIENT).0), 1 << 31 | 6, "NBD_REP_ERR_UNKNOWN");
     }

@@ -51,11 +51,12 @@ impl Engine {
 mod tests {
     use crate::io::{Input, Output, Outputs};
     use crate::route::early::tests::{CLIENT, engine, feed, login_on, map, reply_type};
+    use crate::shards::ShardId;
     use alloc::vec;
     use holdfast_types::{ConnectionId, ProcessIncarnation, Time};
 
-    const FOUND: Input = Input::MapRefreshDone { found: true };
-    const NO_MAJORITY: Input = Input::MapRefreshDone { found: false };
+    const FOUND: Input = Input::MapRefreshDone { shard: ShardId(0), found: true };
+    const NO_MAJORITY: Input = Input::MapRefreshDone { shard: ShardId(0), found: false };
 
     #[test]
     fn a_volume_that_was_just_created_is_found_and_served() {

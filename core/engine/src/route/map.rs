@@ -21,7 +21,10 @@ impl Engine {
     /// Starts to serve once the control plane has registered this daemon incarnation. The gateway uses the
     /// same number as its first incarnation.
     pub(crate) fn started(&mut self, now: Time, incarnation: ProcessIncarnation, out: &mut Outputs) {
-        self.incarnation = Some(incarnation);
+        // A transferred session may have brought the news first.
+        if self.incarnation.replace(incarnation) == Some(incarnation) {
+            return;
+        }
         self.gateway_renewed(now, incarnation, out);
         self.refresh(now, out);
         self.open_early(now, out);
@@ -76,6 +79,9 @@ impl Engine {
         for info in &changed.infos {
             self.accept_loss(now, info, out);
             self.refresh_owner(now, info, out);
+            if self.layout.of_volume(info.key.segment.volume).is_some_and(|shard| shard != self.shard) {
+                continue;
+            }
             let route = Route { owner: info.granted.owner, epoch: info.granted.epoch };
             self.with_gateway(out, |gateway, o| gateway.route(now, info.key, route, o));
         }

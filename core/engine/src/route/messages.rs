@@ -1,7 +1,8 @@
 //! Exchanges frames with peers, tracks links, and dispatches messages to local components.
 
-use crate::io::{EngineEvent, Lane, Output, Outputs};
+use crate::io::{EngineEvent, Lane, Output, Outputs, PeerConnection};
 use crate::route::map::gateway_is_dead;
+use crate::shards::Content;
 use crate::{Engine, Work};
 use alloc::string::ToString;
 use bytes::Bytes;
@@ -13,23 +14,53 @@ impl Engine {
     pub(crate) fn frame(
         &mut self,
         now: Time,
-        from: NodeId,
+        from: PeerConnection,
         header: &[u8],
         payload: Bytes,
         out: &mut Outputs,
     ) {
+        let bytes = header.len() + payload.len();
         match wire::decode(header, payload) {
-            Ok(message) => self.deliver(now, from, message, out),
+            Ok(message) => {
+                if let Some(message) =
+                    self.forward(message, |message| Content::Received { from, message, bytes }, out)
+                {
+                    self.deliver_in_order(now, from, message, out);
+                }
+            }
             Err(error) => {
-                out.push(Output::Event(EngineEvent::BadFrame { from, error: error.to_string() }));
+                out.push(Output::Event(EngineEvent::BadFrame { from: from.node, error: error.to_string() }));
             }
         }
+    }
+
+    /// Delivers a peer's message, unless a later connection has overtaken it. The peer has then sent it again, or has
+    /// given it up and relies on its next request coming last.
+    pub(crate) fn deliver_in_order(
+        &mut self,
+        now: Time,
+        from: PeerConnection,
+        message: Message,
+        out: &mut Outputs,
+    ) {
+        let latest = self.latest_connections.entry((from.node, from.shard, from.lane)).or_default();
+        if from.number >= *latest {
+            *latest = from.number;
+            self.deliver(now, from.node, message, out);
+        }
+    }
+
+    /// Tells the gateways of all shards that replies of a peer may be lost.
+    pub(crate) fn peer_up(&mut self, now: Time, node: NodeId, out: &mut Outputs) {
+        self.tell_other_shards(&Content::PeerUp(node), out);
+        self.with_gateway(out, |gateway, o| gateway.peer_up(now, node, o));
     }
 
     /// Sends a message to a node. Messages to the local node bypass encoding and the network.
     pub(crate) fn send(&mut self, to: NodeId, message: Message, out: &mut Outputs) {
         if to == self.config.node {
-            return self.work.push_back(Work::Message(message));
+            let message = self.forward(message, Content::Own, out);
+            return self.work.extend(message.map(Work::Message));
         }
         if !self.links.contains(&to) {
             // Drop the message. The sender is notified when the link is back, and resends it.
@@ -42,7 +73,7 @@ impl Engine {
     /// Dispatches a message to the owner, replica or gateway that it addresses.
     pub(crate) fn deliver(&mut self, now: Time, from: NodeId, message: Message, out: &mut Outputs) {
         if is_client_io(&message) {
-            self.copies.last_client_activity = Some(now);
+            self.note_client_activity(now, out);
         }
         match message {
             Message::Request(request) => self.deliver_request(now, from, request, out),

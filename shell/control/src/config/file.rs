@@ -3,6 +3,7 @@
 use super::{BUSY_POLL, Config, Ports, local_address};
 use crate::host_paths::HostPaths;
 use holdfast_data::MAX_BUSY_POLL;
+use holdfast_engine::shards::MAX_SHARDS;
 use holdfast_net::hello::DATA_PORT_OFFSET;
 use holdfast_replication::ReadCheck;
 use holdfast_types::{Duration, NodeId};
@@ -32,7 +33,11 @@ address = \"192.0.2.1\"
 #           Use this if a host's clock can stop, for example because the host is itself a VM.
 reads = \"lease\"
 
-# Microseconds for which the data thread polls before it sleeps: 0 (never) to 1000. Polling lowers
+# Number of data threads: 1 to 16. Without this line, the daemon starts one for each disk that it has
+# at that time, up to a quarter of the host's logical processors.
+# shards = 8
+
+# Microseconds for which a data thread polls before it sleeps: 0 (never) to 1000. Polling lowers
 # latency and costs CPU time. The thread polls only while I/O is frequent and its CPU is otherwise idle.
 busy_poll_us = 100
 
@@ -83,6 +88,7 @@ struct Named {
 struct FileConfig {
     address: Spanned<String>,
     reads: Option<Spanned<String>>,
+    shards: Option<Spanned<i64>>,
     busy_poll_us: Option<Spanned<i64>>,
     metadata_cache_percent: Option<Spanned<i64>>,
     #[serde(default)]
@@ -172,6 +178,10 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
             Duration::from_micros(us.ok_or_else(|| at(given.span(), wrong()))?)
         }
     };
+    let shards = file.shards.as_ref().map(|given| {
+        let count = u8::try_from(*given.as_ref()).ok().filter(|n| (1..=MAX_SHARDS).contains(n));
+        count.ok_or_else(|| at(given.span(), format!("shards {} must be 1 to {MAX_SHARDS}", given.as_ref())))
+    });
     let metadata_cache_percent =
         file.metadata_cache_percent.as_ref().map_or(Ok(CACHE_PER_CENT), |given| {
             let share = u64::try_from(*given.as_ref()).ok().filter(|n| (1..=MAX_CACHE_PER_CENT).contains(n));
@@ -197,6 +207,7 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
         nbd: listen("listen.nbd", &file.listen.nbd)?,
         local_users: file.listen.local_users,
         metrics_users: file.listen.metrics_users,
+        shards: shards.transpose()?,
         busy_poll,
         metadata_cache_percent,
         moved: file.moved.iter().map(moved).collect::<Result<_, LineError>>()?,
@@ -259,6 +270,9 @@ pub fn render(config: &Config) -> String {
     text.push_str(&format!("address = \"{}\"\n", config.address));
     if config.reads == ReadCheck::Quorum {
         text.push_str("reads = \"quorum\"\n");
+    }
+    if let Some(shards) = config.shards {
+        text.push_str(&format!("shards = {shards}\n"));
     }
     if config.busy_poll != BUSY_POLL {
         text.push_str(&format!("busy_poll_us = {}\n", config.busy_poll.as_micros()));

@@ -28,6 +28,7 @@ fn rendered_config_round_trips() {
         config.reads = ReadCheck::Quorum;
         config.busy_poll = Duration::ZERO;
         config.metadata_cache_percent = 5;
+        config.shards = Some(8);
         assert_eq!(file::parse(&render(&config)), Ok(config.clone()));
         config.iscsi = "192.0.2.9".parse().unwrap();
         config.local_users = vec!["libvirt-qemu".into(), "1000".into()];
@@ -64,6 +65,7 @@ fn every_mistake_is_named_with_its_line_and_what_is_allowed() {
         format!("{head}reads = \"any\"\n"),
         format!("{head}[moved]\nbeta = \"192.0.2.2\"\n"),
         format!("{head}[moved]\n2 = \"beta\"\n"),
+        format!("{head}shards = 0\n"),
         format!("{head}busy_poll_us = 1001\n"),
         format!("{head}busy_poll_us = -1\n"),
         format!("{head}metadata_cache_percent = 6\n"),

@@ -2,11 +2,11 @@
 
 use holdfast_cluster::ServiceReport;
 use holdfast_consensus::Control;
-use holdfast_data::{DataHandle, Order};
+use holdfast_data::DataHandle;
 use holdfast_director::{PROBE_INTERVAL, Probes, ServiceMonitor};
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 
 /// The parts of a daemon that are probed.
 pub struct Probed {
@@ -21,18 +21,14 @@ pub struct Probed {
 
 /// Publishes a report after each round, until nobody reads them. Each thread has at most one probe waiting.
 pub(super) async fn run(mut probed: Probed, reports: watch::Sender<ServiceReport>) {
-    let (mut monitor, mut data, mut control) = (ServiceMonitor::default(), None, None);
+    let (mut monitor, mut control) = (ServiceMonitor::default(), None);
+    probed.data.probe();
     while !reports.is_closed() {
-        data.get_or_insert_with(|| {
-            let (answer, wait) = oneshot::channel();
-            probed.data.order(Order::Probe(answer));
-            wait
-        });
         control.get_or_insert_with(|| probed.control_thread.spawn(async {}));
         tokio::time::sleep(Duration::from_nanos(PROBE_INTERVAL.0)).await;
         let report = monitor.record(Probes {
             has_started: *probed.has_started.borrow(),
-            data_thread_answered: data.take_if(|wait| wait.try_recv().is_ok()).is_some(),
+            data_thread_answered: probed.data.probe(),
             control_thread_answered: control.take_if(|task| task.is_finished()).is_some(),
             lease_thread_answered: probed.renewals.has_changed().unwrap_or(false),
             reaches_watchdog: *probed.renewals.borrow_and_update(),

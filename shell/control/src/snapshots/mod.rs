@@ -83,8 +83,7 @@ async fn act(services: &Services, freeze: &Mutex<Option<SnapshotFreeze>>, action
         }
         SnapshotAction::UpdateEngine => {
             services.data.input(Input::Map(services.map()));
-            // The engine answers only after it has handled the map.
-            services.data.status().await;
+            services.data.barrier().await;
         }
         SnapshotAction::Thaw => {
             return Answer::Is(freeze.lock().await.take().is_some_and(SnapshotFreeze::end));

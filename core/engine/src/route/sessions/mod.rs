@@ -3,6 +3,10 @@
 //!
 //! A session survives any loss of peers or quorum; its requests wait at the gateway.
 
+mod transfer;
+
+pub use transfer::SessionTransfer;
+
 use crate::io::{ClientKind, ConnectionInfo, EngineEvent, FrontEndKind, Output, Outputs, Registration};
 use crate::timers::TimerKey;
 use crate::{Engine, gateway};
@@ -20,6 +24,8 @@ use holdfast_types::{
 #[derive(Default)]
 pub struct Sessions {
     open: BTreeMap<ConnectionId, Session>,
+    /// Sessions that go to another shard at the end of this burst.
+    leaving: BTreeMap<ConnectionId, SessionTransfer>,
     /// Sessions that disconnected with requests in flight. Their next login is answered only when the volume
     /// is available again (docs/decisions/0033).
     ///
@@ -190,7 +196,9 @@ impl Engine {
         bytes: Bytes,
         out: &mut Outputs,
     ) {
-        if !self.early.buffer(connection, &bytes) {
+        if let Some(leaving) = self.sessions.leaving.get_mut(&connection) {
+            leaving.receive(bytes);
+        } else if !self.early.buffer(connection, &bytes) {
             self.with_session(now, connection, out, |front, exports, o| {
                 front.received(now, bytes, exports, o)
             });
@@ -249,6 +257,7 @@ impl Engine {
     /// Removes the session of a connection that is closed or about to be closed.
     pub(crate) fn session_closed(&mut self, now: Time, connection: ConnectionId, out: &mut Outputs) {
         self.early.forget(connection);
+        self.sessions.leaving.remove(&connection);
         if let Some(closed) = self.sessions.open.remove(&connection) {
             self.timers.set(TimerKey::Session(connection), None);
             let session = SessionId(connection.0);
@@ -298,7 +307,18 @@ impl Engine {
         };
         call(&mut session.front, own.as_ref().unwrap_or(&self.exports), &mut orders);
         self.timers.set(TimerKey::Session(connection), session.front.next_timer());
-        for order in orders.drain(..) {
+        self.session_outputs(now, connection, orders.drain(..), out);
+        self.buffers.session.put(orders);
+    }
+
+    fn session_outputs(
+        &mut self,
+        now: Time,
+        connection: ConnectionId,
+        mut orders: impl Iterator<Item = SessionOutput>,
+        out: &mut Outputs,
+    ) {
+        while let Some(order) = orders.next() {
             match order {
                 SessionOutput::Send(bytes) => self.send_to_initiator(connection, bytes, out),
                 SessionOutput::Submit { tag, volume, request } => {
@@ -310,14 +330,19 @@ impl Engine {
                     });
                 }
                 SessionOutput::RefreshExports => self.request_map_refresh(connection, out),
-                SessionOutput::LoggedIn(login) => self.logged_in(now, connection, login, out),
+                SessionOutput::LoggedIn(login) => match login.volume.and_then(|id| self.layout.of_volume(id))
+                {
+                    Some(to) if to != self.shard => {
+                        return self.begin_transfer(to, connection, login, orders.collect());
+                    }
+                    _ => self.logged_in(now, connection, login, out),
+                },
                 SessionOutput::Close(reason) => {
                     self.session_closed(now, connection, out);
                     out.push(Output::SessionClose { connection, reason });
                 }
             }
         }
-        self.buffers.session.put(orders);
     }
 
     fn send_to_initiator(&mut self, connection: ConnectionId, bytes: Bytes, out: &mut Outputs) {
@@ -357,7 +382,7 @@ impl Engine {
         if let Some(snapshot) = SnapshotId::from_export_id(volume) {
             return self.read_for_session(now, (SessionId(connection.0), tag), snapshot, request, out);
         }
-        let size = map.volumes.get(&volume).map(|v| v.size);
+        let size = map.volumes.get(&volume).filter(|_| self.is_gateway_of(volume)).map(|v| v.size);
         let key = |segment| map.segments.get(&segment).map(|info| -> SegmentKey { info.key });
         let generation = writer.map(|w| w.generation).unwrap_or_default();
         let from = gateway::Origin { session: SessionId(connection.0), tag, generation };
@@ -565,5 +590,4 @@ impl Engine {
 }
 
 #[cfg(test)]
-#[path = "sessions_tests.rs"]
 mod tests;

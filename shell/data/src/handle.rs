@@ -1,0 +1,148 @@
+//! The control plane's view of the data threads, as if they were one.
+
+use crate::mail::{Mail, Mailboxes};
+use anyhow::Context;
+use holdfast_disk::OpenDisk;
+use holdfast_engine::shards::Dispatcher;
+use holdfast_engine::status::{DiskStatus, EngineStatus};
+use holdfast_engine::{DiskOpen, Engine, Input};
+use holdfast_types::{ConnectionId, DiskId, NodeId, ProcessId, ProcessIncarnation, SessionId};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::os::unix::net::UnixListener;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::{mpsc, oneshot};
+
+/// A handle for sending commands to the data threads, which end with its last clone. Commands never wait for room,
+/// because they are rare and carry no block data.
+#[derive(Clone)]
+pub struct DataHandle(Arc<Shards>);
+
+struct Shards {
+    /// No shard takes this lock.
+    dispatcher: Mutex<Dispatcher>,
+    mailboxes: Mailboxes,
+}
+
+impl Drop for Shards {
+    fn drop(&mut self) {
+        self.mailboxes.post_to_all(|| Mail::Stop);
+    }
+}
+
+impl DataHandle {
+    pub(crate) fn new(dispatcher: Dispatcher, mailboxes: Mailboxes) -> Self {
+        Self(Arc::new(Shards { dispatcher: Mutex::new(dispatcher), mailboxes }))
+    }
+
+    fn dispatcher(&self) -> MutexGuard<'_, Dispatcher> {
+        self.0.dispatcher.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sends an input of the control plane to the engines that it concerns.
+    pub fn input(&self, input: Input) {
+        // The lock is held while posting, so that all shards get their inputs in one order.
+        let mut dispatcher = self.dispatcher();
+        for (shard, input) in dispatcher.dispatch(input) {
+            self.0.mailboxes.post(shard, Mail::Input(input));
+        }
+    }
+
+    /// See [`Dispatcher::begins_renewal`].
+    pub fn begins_renewal(&self, ended: ProcessIncarnation) -> bool {
+        self.dispatcher().begins_renewal(ended)
+    }
+
+    /// Replaces the set of peers.
+    pub fn set_peers(&self, peers: &BTreeMap<NodeId, SocketAddr>) {
+        self.0.mailboxes.post_to_all(|| Mail::Peers(peers.clone()));
+    }
+
+    /// Serves a VM's disks on the socket of its process, until the sender of `closed` is dropped.
+    pub fn serve_vm(&self, process: ProcessId, listener: UnixListener, closed: oneshot::Receiver<()>) {
+        let shard = self.0.mailboxes.working_shard(process.0 as usize);
+        self.0.mailboxes.post(shard, Mail::ServeVm { process, listener, closed });
+    }
+
+    /// Returns true if every data thread has worked since the last call. Call it regularly, because it also takes the
+    /// peers' connections from a thread that hangs.
+    pub fn probe(&self) -> bool {
+        self.0.mailboxes.probe()
+    }
+
+    /// Posts to all shards. The channel closes when all have answered or declined.
+    fn ask<T>(&self, mail: impl Fn(mpsc::UnboundedSender<T>) -> Mail) -> mpsc::UnboundedReceiver<T> {
+        let (answer, answers) = mpsc::unbounded_channel();
+        self.0.mailboxes.post_to_all(|| mail(answer.clone()));
+        answers
+    }
+
+    /// Reads all engines after their earlier inputs. Returns `None` if a data thread has exited.
+    async fn query<T: Send + 'static>(&self, read: fn(&Engine) -> T, merge: fn(T, T) -> T) -> Option<T> {
+        let mut answers =
+            self.ask(|answer| Mail::Query(Box::new(move |engine| drop(answer.send(read(engine))))));
+        let mut merged = answers.recv().await?;
+        for _ in self.0.mailboxes.shards().skip(1) {
+            merged = merge(merged, answers.recv().await?);
+        }
+        Some(merged)
+    }
+
+    /// Waits until every engine has handled its earlier inputs.
+    pub async fn barrier(&self) {
+        self.query(|_| (), |(), ()| ()).await;
+    }
+
+    /// Returns the status of all engines, or `None` if a data thread has exited.
+    pub async fn status(&self) -> Option<EngineStatus> {
+        self.query(Engine::status, EngineStatus::merge).await
+    }
+
+    /// Returns the state of the disks, or `None` if a data thread has exited.
+    pub async fn disk_status(&self) -> Option<DiskStatus> {
+        self.query(Engine::disk_status, DiskStatus::merge).await
+    }
+
+    /// Returns whether the initiator of a session is still alive. `None` means unknown; the caller should retry.
+    pub async fn initiator_is_alive(&self, session: SessionId) -> Option<bool> {
+        let connection = ConnectionId(session.0);
+        self.ask(|answer| Mail::PingInitiator { connection, answer }).recv().await.unwrap_or(Some(false))
+    }
+
+    /// See [`Engine::is_logged_in`].
+    pub async fn is_logged_in(&self, connection: ConnectionId) -> Option<bool> {
+        let mut answers = self.ask(|answer| {
+            Mail::Query(Box::new(move |engine| {
+                if let Some(is_logged_in) = engine.is_logged_in(connection) {
+                    let _ = answer.send(is_logged_in);
+                }
+            }))
+        });
+        answers.recv().await
+    }
+
+    /// Opens a disk on a blocking thread and attaches it to its shard.
+    pub async fn attach(&self, disk: DiskId, path: PathBuf, open: DiskOpen) -> anyhow::Result<()> {
+        let open_it = move || OpenDisk::open(&path).with_context(|| format!("disk {}", path.display()));
+        let file = tokio::task::spawn_blocking(open_it).await??;
+        let shard = self.dispatcher().assign_disk(disk);
+        tracing::info!(%disk, shard = shard.0, "disk attached");
+        self.0.mailboxes.post(shard, Mail::Attach { disk, file, open });
+        Ok(())
+    }
+
+    /// Closes a disk and waits until it can be opened again.
+    pub async fn detach(&self, disk: DiskId) {
+        let Some(shard) = self.dispatcher().layout().of_disk(disk) else { return };
+        let (answer, wait) = oneshot::channel();
+        self.0.mailboxes.post(shard, Mail::Detach { disk, answer });
+        let _ = wait.await;
+    }
+
+    /// Writes all currently committed data back to the extents.
+    pub async fn checkpoint(&self) {
+        let mut answers = self.ask(Mail::Checkpoint);
+        while answers.recv().await.is_some() {}
+    }
+}

@@ -1,0 +1,102 @@
+//! The connections on which peers send. Any shard accepts one, and gives it to the shard whose turn it is, so that
+//! all share the decryption. That shard's engine forwards the messages.
+
+use crate::inbox::Inbox;
+use crate::mail::{Mail, Mailboxes};
+use holdfast_engine::shards::ShardId;
+use holdfast_engine::{Input, Lane, PeerConnection};
+use holdfast_net::{Accepted, FrameReader, Listener, NodeStream, Purpose};
+use std::io;
+use std::net::TcpStream;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::AsyncReadExt;
+
+/// Bytes that a connection receives between two looks at the other shards.
+const BYTES_PER_LOOK: usize = 256 << 10;
+/// Interval between looks at a shard's full queue.
+const CONGESTION_PAUSE: Duration = Duration::from_millis(1);
+
+/// An accepted connection.
+pub(crate) struct Incoming {
+    from: PeerConnection,
+    stream: NodeStream,
+    /// The argument for [`Mailboxes::working_shard`].
+    preferred: usize,
+    /// A second handle, through which another thread can close the connection.
+    _socket: Arc<TcpStream>,
+}
+
+/// Starts the tasks that receive for one shard.
+#[derive(Clone)]
+pub(crate) struct Receivers {
+    shard: ShardId,
+    mailboxes: Mailboxes,
+    inbox: Rc<Inbox>,
+}
+
+impl Receivers {
+    /// Accepts connections on `listener` until the thread exits.
+    pub(crate) fn start(shard: ShardId, listener: Listener, mailboxes: Mailboxes, inbox: Rc<Inbox>) -> Self {
+        let receivers = Self { shard, mailboxes: mailboxes.clone(), inbox };
+        tokio::task::spawn_local(async move {
+            // A peer dials again after an error.
+            loop {
+                tokio::task::spawn_local(assign(listener.accept().await, mailboxes.clone()));
+            }
+        });
+        receivers
+    }
+
+    pub(crate) fn adopt(&self, incoming: Incoming) {
+        let (receivers, node) = (self.clone(), incoming.from.node);
+        tokio::task::spawn_local(async move {
+            if let Err(error) = receivers.receive(incoming).await {
+                tracing::debug!(node = node.0, %error, "a peer's connection ended");
+            }
+        });
+    }
+
+    async fn receive(&self, incoming: Incoming) -> anyhow::Result<()> {
+        let Incoming { from, mut stream, preferred, _socket } = incoming;
+        stream.move_to_this_runtime()?;
+        // Earlier frames may be lost. Only the I/O connection carries replies to client requests.
+        if from.lane == Lane::Io {
+            self.inbox.put(Input::PeerUp(from.node));
+        }
+        let (mut reader, mut bytes) = (FrameReader::new(stream), 0);
+        while let Some(frame) = reader.read().await? {
+            bytes += frame.header.len() + frame.payload.len();
+            self.inbox.put(Input::Frame { from, header: frame.header, payload: frame.payload });
+            if bytes >= BYTES_PER_LOOK {
+                bytes = 0;
+                // A shard that has hung gets its share back when the peer dials again.
+                if self.mailboxes.working_shard(preferred) != self.shard {
+                    break;
+                }
+                while self.mailboxes.is_congested() {
+                    tokio::time::sleep(CONGESTION_PAUSE).await;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Reads which of how many shards has dialled, and posts the connection to its reader.
+async fn assign(accepted: Accepted, mailboxes: Mailboxes) -> io::Result<()> {
+    let Accepted { node, purpose, number, mut stream, .. } = accepted;
+    let lane = match purpose {
+        Purpose::Data => Lane::Io,
+        Purpose::Bulk => Lane::Bulk,
+        _ => return Ok(()),
+    };
+    let (shard, shards) = (ShardId(stream.read_u8().await?), stream.read_u8().await?);
+    let preferred = usize::from(node.0) * usize::from(shards) + shard.index();
+    let (reader, socket) = (mailboxes.working_shard(preferred), Arc::new(stream.duplicate_socket()?));
+    mailboxes.watch_socket(reader, &socket);
+    let from = PeerConnection { node, shard, lane, number };
+    mailboxes.post(reader, Mail::Peer(Box::new(Incoming { from, stream, preferred, _socket: socket })));
+    Ok(())
+}

@@ -1,0 +1,366 @@
+//! One data thread. A current-thread runtime owns its disks and its sockets of initiators and peers. Tasks put
+//! incoming events into one inbox. The main loop passes them to the engine in bursts and executes the engine's outputs.
+//!
+//! The loop makes no decisions and never waits for an operation to finish. The engine enforces ordering by
+//! emitting an output only after its prerequisites have completed.
+
+use crate::clock::{Timer, boot_time};
+use crate::inbox::Inbox;
+use crate::links::Links;
+use crate::mail::{Mail, Mailboxes, Outbox, Query};
+use crate::polling::{CONTENDED_YIELD, Polling, WaitFor};
+use crate::quota::Quota;
+use crate::receivers::Receivers;
+use crate::sessions::InitiatorSockets;
+use crate::{DataOptions, Report};
+use holdfast_disk::{DiskSlot, Disks};
+use holdfast_engine::shards::ShardId;
+use holdfast_engine::{Engine, Input, Output};
+use holdfast_net::Listener;
+use holdfast_types::{DiskId, Duration, Time};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
+use tokio::sync::{mpsc, oneshot};
+
+/// What all shards start from. Each accepts on every listening socket, so that none depends on another for that.
+pub(crate) struct Setup {
+    pub(crate) options: DataOptions,
+    pub(crate) peer_socket: std::net::TcpListener,
+    pub(crate) quota: Arc<Quota>,
+    pub(crate) mailboxes: Mailboxes,
+    pub(crate) reports: mpsc::UnboundedSender<Report>,
+}
+
+/// Starts the thread `data-ID`, and waits until it is ready.
+pub(crate) async fn start(
+    id: ShardId,
+    setup: Arc<Setup>,
+    mail: mpsc::UnboundedReceiver<Mail>,
+) -> anyhow::Result<()> {
+    let (started, wait_started) = oneshot::channel();
+    std::thread::Builder::new().name(format!("data-{}", id.0)).spawn(move || {
+        let runtime = match tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build_local(Default::default())
+        {
+            Ok(runtime) => runtime,
+            Err(error) => return drop(started.send(Err(error.into()))),
+        };
+        let reports = setup.reports.clone();
+        // The loop is a task, because the runtime makes a system call before each poll of its main future.
+        let main = runtime.spawn_local(async move {
+            match Shard::new(id, &setup, mail) {
+                Ok(shard) => {
+                    let _ = started.send(Ok(()));
+                    shard.run().await;
+                }
+                Err(error) => drop(started.send(Err(error))),
+            }
+        });
+        // A panic of the task has been printed already.
+        let _ = runtime.block_on(main);
+        let _ = reports.send(Report::Ended(id));
+    })?;
+    wait_started.await?
+}
+
+/// Moves this task behind those that are already woken. Unlike `yield_now`, this makes no system call.
+async fn run_woken_tasks() {
+    let mut has_yielded = false;
+    std::future::poll_fn(|context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await
+}
+
+struct Shard {
+    id: ShardId,
+    engine: Engine,
+    disks: Disks,
+    polling: Polling,
+    timer: Timer,
+    slots: BTreeMap<DiskId, DiskSlot>,
+    disk_of: BTreeMap<DiskSlot, DiskId>,
+    inbox: Rc<Inbox>,
+    listening: InitiatorSockets,
+    links: Links,
+    receivers: Receivers,
+    mail: mpsc::UnboundedReceiver<Mail>,
+    mailboxes: Mailboxes,
+    outbox: Outbox,
+    /// Queries that wait for the end of this burst.
+    queries: Vec<Query>,
+    is_stopped: bool,
+    reports: mpsc::UnboundedSender<Report>,
+    checkpoints: Vec<mpsc::UnboundedSender<()>>,
+    /// Closed disks that still have I/O in flight, each with the channel to notify when that I/O completes.
+    detaching: Vec<(DiskSlot, oneshot::Sender<()>)>,
+}
+
+impl Shard {
+    fn new(id: ShardId, setup: &Setup, mail: mpsc::UnboundedReceiver<Mail>) -> anyhow::Result<Self> {
+        let Setup { options, peer_socket, quota, mailboxes, reports } = setup;
+        let inbox = Rc::new(Inbox::default());
+        let listener = Listener::new(peer_socket.try_clone()?, &options.identity, &options.refusals)?;
+        let receivers = Receivers::start(id, listener, mailboxes.clone(), inbox.clone());
+        let links = Links::new(options.identity.clone(), (id, options.engine.shards), inbox.clone());
+        let listening = InitiatorSockets::start(options, quota.clone(), inbox.clone())?;
+        Ok(Self {
+            id,
+            engine: Engine::new(options.engine.clone(), id),
+            disks: Disks::new(options.backend)?,
+            polling: Polling::new(options.busy_poll),
+            timer: Timer::new(),
+            slots: BTreeMap::new(),
+            disk_of: BTreeMap::new(),
+            links,
+            listening,
+            inbox,
+            receivers,
+            mail,
+            mailboxes: mailboxes.clone(),
+            outbox: Outbox::new(mailboxes.clone()),
+            queries: Vec::new(),
+            is_stopped: false,
+            reports: reports.clone(),
+            checkpoints: Vec::new(),
+            detaching: Vec::new(),
+        })
+    }
+
+    /// Runs until the control thread drops its handle.
+    async fn run(mut self) {
+        let mut inputs = Vec::new();
+        let mut outputs = Vec::new();
+        let mut done = Vec::new();
+        while !self.is_stopped {
+            self.inbox.take(&mut inputs);
+            self.disks.poll(&mut done);
+            for (slot, done) in done.drain(..) {
+                if let Some(disk) = self.disk_of.get(&slot) {
+                    inputs.push(Input::DiskDone { disk: *disk, done });
+                }
+            }
+            for (_, answer) in self.detaching.extract_if(.., |(slot, _)| self.disks.is_free(*slot)) {
+                let _ = answer.send(());
+            }
+            // Mail that arrives meanwhile belongs to the next burst.
+            for _ in 0..self.mail.len() {
+                let Ok(mail) = self.mail.try_recv() else { break };
+                self.open_mail(mail, &mut inputs);
+            }
+            let now = boot_time();
+            if self.engine.next_timer().is_some_and(|at| at <= now) {
+                inputs.push(Input::Timer);
+            }
+            if !self.inbox.take_woken() && inputs.is_empty() {
+                self.wait(now).await;
+                continue;
+            }
+            for input in inputs.drain(..) {
+                self.engine.handle(now, input, &mut outputs);
+            }
+            self.engine.pump(now, &mut outputs);
+            for output in outputs.drain(..) {
+                self.execute(output);
+            }
+            self.outbox.flush();
+            // Yield so that the writer tasks send frames to peers before local disk I/O starts, because
+            // replication takes longer. With nothing to send, the journal write starts immediately.
+            if self.links.take_woken() {
+                run_woken_tasks().await;
+            }
+            self.disks.kick();
+            self.listening.end_of_burst(|connection| self.engine.wants_input(connection));
+            self.queries.drain(..).for_each(|query| query(&self.engine));
+            if !self.checkpoints.is_empty() && self.engine.is_checkpointed() {
+                for answer in self.checkpoints.drain(..) {
+                    let _ = answer.send(());
+                }
+            }
+            // Both branches let the tasks of ready sockets add their inputs to the next burst.
+            let now = boot_time();
+            if self.has_work() || self.engine.next_timer().is_some_and(|at| at <= now) {
+                tokio::task::yield_now().await;
+            } else {
+                self.wait(now).await;
+            }
+        }
+    }
+
+    fn has_work(&mut self) -> bool {
+        self.is_stopped || !self.inbox.is_empty() || self.disks.has_done() || !self.mail.is_empty()
+    }
+
+    async fn wait(&mut self, now: Time) {
+        let kind = if self.disks.in_flight() > 0 { WaitFor::Disk } else { WaitFor::Network };
+        let window = self.polling.window(kind);
+        if window > Duration::ZERO {
+            let found = self.poll(now, window).await;
+            self.polling.polled(kind, found);
+            if !found {
+                self.sleep(now).await;
+            }
+        } else {
+            self.sleep(now).await;
+            self.polling.slept(kind, boot_time().since(now));
+        }
+    }
+
+    /// Busy-polls for up to `window`, stopping early if another thread needs the CPU. Returns true if there
+    /// is work.
+    async fn poll(&mut self, start: Time, window: Duration) -> bool {
+        let until = start + window;
+        let until = self.engine.next_timer().map_or(until, |timer| timer.min(until));
+        let mut now = start;
+        while now < until {
+            // Yield so that the runtime polls the kernel for ready sockets and runs their tasks.
+            tokio::task::yield_now().await;
+            if self.has_work() {
+                return true;
+            }
+            let before = boot_time();
+            std::thread::yield_now();
+            now = boot_time();
+            if now.since(before) > CONTENDED_YIELD {
+                return false;
+            }
+        }
+        false
+    }
+
+    async fn sleep(&mut self, now: Time) {
+        let timer = self.engine.next_timer().map(|at| std::time::Duration::from_nanos(at.since(now).0));
+        let mail = tokio::select! {
+            biased;
+            () = self.inbox.filled() => None,
+            () = self.disks.wait() => None,
+            mail = self.mail.recv() => mail,
+            () = self.timer.at_most(timer) => None,
+        };
+        if let Some(mail) = mail {
+            let mut inputs = Vec::new();
+            self.open_mail(mail, &mut inputs);
+            inputs.into_iter().for_each(|input| self.inbox.put(input));
+        }
+    }
+
+    fn open_mail(&mut self, mail: Mail, inputs: &mut Vec<Input>) {
+        match mail {
+            Mail::Messages { messages, bytes } => {
+                self.mailboxes.note_taken(self.id, bytes);
+                inputs.extend(messages.into_iter().map(Input::Local));
+            }
+            Mail::Peer(incoming) => self.receivers.adopt(*incoming),
+            Mail::Session { socket, session } => self.listening.adopt(*socket, session, inputs),
+            Mail::Input(input) => {
+                // Close the sessions of disconnected clients before the gateway gets its new ID. They may
+                // have left while this node was considered down, and their leftover requests must not
+                // continue under the new ID.
+                if matches!(input, Input::GatewayRenewed(_)) {
+                    inputs.extend(self.listening.take_hung_up().into_iter().map(Input::SessionClosed));
+                }
+                inputs.push(input);
+            }
+            Mail::Detach { disk, answer } => {
+                let slot = self.slots.get(&disk).copied();
+                self.close_disk(disk);
+                match slot.filter(|slot| !self.disks.is_free(*slot)) {
+                    Some(slot) => self.detaching.push((slot, answer)),
+                    None => drop(answer.send(())),
+                }
+            }
+            Mail::PingInitiator { connection, answer } => {
+                match self.engine.is_in_use(connection) {
+                    Some(true) => {
+                        self.listening.watch(connection, answer);
+                        inputs.push(Input::PingInitiator(connection));
+                    }
+                    // Report the initiator as alive without a ping. It is still waiting for its login
+                    // response, so it has sent no request that could arrive late.
+                    Some(false) => _ = answer.send(Some(true)),
+                    None => {}
+                }
+            }
+            Mail::ServeVm { process, listener, closed } => self.listening.serve_vm(process, listener, closed),
+            Mail::Probe => self.mailboxes.note_answer(self.id),
+            Mail::Peers(peers) => self.links.set_peers(peers),
+            Mail::Query(query) => {
+                self.queries.push(query);
+                self.inbox.wake();
+            }
+            Mail::Stop => {
+                self.is_stopped = true;
+                self.inbox.wake();
+            }
+            // The loop looks at the waiters only after an input.
+            Mail::Checkpoint(answer) => {
+                inputs.push(Input::Checkpoint);
+                self.checkpoints.push(answer);
+            }
+            Mail::Attach { disk, file, open } => {
+                self.close_disk(disk);
+                let (slot, size) = self.disks.add(file);
+                self.slots.insert(disk, slot);
+                self.disk_of.insert(slot, disk);
+                inputs.push(Input::DiskAttached { disk, size, open });
+            }
+        }
+    }
+
+    fn close_disk(&mut self, disk: DiskId) {
+        if let Some(slot) = self.slots.remove(&disk) {
+            self.disk_of.remove(&slot);
+            self.disks.close(slot);
+        }
+    }
+
+    fn execute(&mut self, output: Output) {
+        let report = match output {
+            Output::Disk { disk, order } => {
+                if let Some(slot) = self.slots.get(&disk) {
+                    self.disks.submit(*slot, order);
+                }
+                return;
+            }
+            Output::Send { to, lane, frame } => return self.links.send(to, lane, frame),
+            Output::Local { to, message } => return self.outbox.push(to, message),
+            Output::TransferSession { to, connection, session } => {
+                if let Some(socket) = self.listening.release(connection) {
+                    self.mailboxes.post(to, Mail::Session { socket: Box::new(socket), session });
+                }
+                return;
+            }
+            Output::SessionSend { connection, bytes } => return self.listening.send(connection, bytes),
+            Output::SessionClose { connection, reason } => return self.listening.close(connection, reason),
+            Output::Propose { number, command } => Report::Propose { number, command },
+            Output::RefreshMap => Report::RefreshMap(self.id),
+            Output::RenewGateway { ended } => Report::RenewGateway { ended },
+            Output::RegisterSession { connection, registration } => {
+                Report::RegisterSession { connection, registration }
+            }
+            Output::EndSession(registration) => Report::EndSession(registration),
+            Output::SessionFenced { number, done } => Report::SessionFenced { number, done },
+            Output::Freed { segment, disk } => Report::Freed { segment, disk },
+            Output::DiskOpened { disk, report } => Report::DiskOpened { disk, report },
+            Output::DiskRefused { disk, error } => {
+                // Release the device, so that an operator can add it as a new disk.
+                self.close_disk(disk);
+                Report::DiskRefused { disk, error }
+            }
+            Output::CloseDisk(disk) => return self.close_disk(disk),
+            Output::Checked { number, report } => Report::Checked { number, report },
+            Output::SnapshotsQueried { number, answer } => Report::SnapshotsQueried { number, answer },
+            Output::Rewritten { number, result } => Report::Rewritten { number, result },
+            Output::Event(event) => Report::Event(event),
+        };
+        // If the control thread has exited, the process is exiting too; ignore the error.
+        let _ = self.reports.send(report);
+    }
+}
