@@ -114,7 +114,7 @@ impl Scene {
 
     fn answer(&mut self, to: NodeId, message: Envelope, out: &mut Vec<OwnerOutput>) {
         let reply = match message.body {
-            Body::Seal { with_dedup: repeats } => Body::SealReply(SealState {
+            Body::Seal { with_dedup: repeats, .. } => Body::SealReply(SealState {
                 index: Default::default(),
                 applied: Lsn(0),
                 lease_left: Duration::ZERO,
@@ -130,7 +130,7 @@ impl Scene {
                 }
                 Body::Appended { matched: self.last[&to.0].lsn, committed: commit }
             }
-            Body::Lease { number } => Body::LeaseReply { number, granted: true },
+            Body::Lease { number, .. } => Body::LeaseReply { number, granted: true },
             Body::ReserveSpace { number, wanted: WantedSpace::Versions { range, .. }, .. } => {
                 self.credits_asked += u32::from(to == NodeId(1));
                 assert!(self.credits_asked < 100, "the owner asks without end");

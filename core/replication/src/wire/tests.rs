@@ -71,7 +71,7 @@ fn bodies() -> Vec<Body> {
     let digest = |block, content| BlockDigest { block: BlockIndex(block), lsn: Lsn(2), content };
     let absent = ImageBlock { block: BlockIndex(4), lsn: Lsn(6), checksum: 0, data: None };
     vec![
-        Body::Seal { with_dedup: true },
+        Body::Seal { with_dedup: true, owner_disk: DiskId(78) },
         Body::SealReply(seal.clone()),
         Body::Append { prev: LogPosition::new(Epoch(4), Lsn(6)), records: records(), commit: Lsn(6) },
         Body::Append { prev: LogPosition::ZERO, records: Vec::new(), commit: Lsn(0) },
@@ -82,7 +82,7 @@ fn bodies() -> Vec<Body> {
         Body::ReserveSpace { number: 5, wanted: WantedSpace::Extent(ExtentIndex(255)), after: Lsn(9) },
         Body::ReserveSpaceReply { number: 5, refusal: None, spare: 3, credit: 7 },
         Body::ReserveSpaceReply { number: 5, refusal: Some(StoreRefusal::Later), spare: 0, credit: 0 },
-        Body::Lease { number: 1 },
+        Body::Lease { number: 1, owner_disk: DiskId(78) },
         Body::LeaseReply { number: 1, granted: true },
         Body::Probe { number: 2 },
         Body::ProbeReply { number: 2 },
@@ -109,7 +109,7 @@ fn bodies() -> Vec<Body> {
         },
         Body::Finish { dedup: DedupState::default() },
         Body::FinishReply,
-        Body::Release { number: 8 },
+        Body::Release { number: 8, owner_disk: DiskId(78) },
     ]
 }
 

@@ -8,6 +8,8 @@ use holdfast_types::*;
 
 const OLD: NodeId = NodeId(1);
 const NEW: NodeId = NodeId(3);
+/// The disk of both owners. They differ by their nodes.
+const DISK: DiskId = DiskId(1);
 
 struct Copy {
     replica: Replica,
@@ -76,7 +78,7 @@ fn orders(out: &[ReplicaOutput]) -> Vec<&StoreOrder> {
 #[test]
 fn a_sealed_copy_refuses_an_older_epoch() {
     let mut copy = Copy::settled();
-    copy.deliver(NEW, 9, Body::Seal { with_dedup: false });
+    copy.deliver(NEW, 9, Body::Seal { with_dedup: false, owner_disk: DISK });
     copy.stored(1, StoreOutcome::Sealed);
     let out = copy.append(OLD, 8, LogPosition::ZERO, &[at(8, 1)], 1);
     assert_eq!(bodies(&out), [&Body::Rejected { sealed: Epoch(9) }]);
@@ -88,7 +90,7 @@ fn a_sealed_copy_refuses_an_older_epoch() {
 #[test]
 fn a_promise_is_answered_only_when_it_is_durable() {
     let mut copy = Copy::settled();
-    let out = copy.deliver(NEW, 9, Body::Seal { with_dedup: false });
+    let out = copy.deliver(NEW, 9, Body::Seal { with_dedup: false, owner_disk: DISK });
     assert_eq!(orders(&out), [&StoreOrder::Seal { epoch: Epoch(9) }]);
     assert!(bodies(&out).is_empty());
     let out = copy.stored(1, StoreOutcome::Sealed);
@@ -134,7 +136,7 @@ fn an_append_with_the_wrong_predecessor_is_refused() {
 fn a_fresh_process_reports_a_full_lease() {
     let mut copy = Copy::with(ReplicaState { sealed: Epoch(8), ..ReplicaState::default() });
     copy.now += milliseconds(100);
-    copy.deliver(NEW, 9, Body::Seal { with_dedup: false });
+    copy.deliver(NEW, 9, Body::Seal { with_dedup: false, owner_disk: DISK });
     let out = copy.stored(1, StoreOutcome::Sealed);
     let [Body::SealReply(state)] = bodies(&out)[..] else { panic!("{out:?}") };
     assert!(state.lease_left >= milliseconds(900), "{:?}", state.lease_left);
@@ -145,16 +147,16 @@ fn a_fresh_process_reports_a_full_lease() {
 #[test]
 fn a_seal_reports_the_lease_that_another_owner_still_has() {
     let mut copy = Copy::settled();
-    copy.deliver(OLD, 8, Body::Seal { with_dedup: false });
+    copy.deliver(OLD, 8, Body::Seal { with_dedup: false, owner_disk: DISK });
     copy.stored(1, StoreOutcome::Sealed);
-    let out = copy.deliver(OLD, 8, Body::Lease { number: 1 });
+    let out = copy.deliver(OLD, 8, Body::Lease { number: 1, owner_disk: DISK });
     assert_eq!(bodies(&out), [&Body::LeaseReply { number: 1, granted: true }]);
     copy.now += milliseconds(400);
-    copy.deliver(NEW, 9, Body::Seal { with_dedup: false });
+    copy.deliver(NEW, 9, Body::Seal { with_dedup: false, owner_disk: DISK });
     let out = copy.stored(2, StoreOutcome::Sealed);
     let [Body::SealReply(state)] = bodies(&out)[..] else { panic!("{out:?}") };
     assert_eq!(state.lease_left, milliseconds(600));
-    let out = copy.deliver(NEW, 9, Body::Lease { number: 1 });
+    let out = copy.deliver(NEW, 9, Body::Lease { number: 1, owner_disk: DISK });
     assert_eq!(bodies(&out), [&Body::LeaseReply { number: 1, granted: false }], "not two at a time");
 }
 
@@ -192,7 +194,7 @@ fn a_copy_halts_if_it_is_asked_to_truncate_applied_records() {
 fn a_message_for_another_incarnation_is_not_taken() {
     let mut here = Copy::settled();
     let other = SegmentKey { incarnation: SegmentIncarnation(1), ..key() };
-    let body = Body::Seal { with_dedup: false };
+    let body = Body::Seal { with_dedup: false, owner_disk: DISK };
     let message = Envelope { segment: other, epoch: Epoch(9), replica: copy(2), body: body.clone() };
     assert_eq!(here.send(NEW, message), []);
     let disk = ReplicaRef { incarnation: DiskIncarnation(2), ..copy(2) };
@@ -222,7 +224,7 @@ fn a_repair_read_supplies_only_an_intact_block() {
     let lost = ImageBlock { data: Some(Bytes::from_static(&LOST_BLOCK)), ..intact.clone() };
     let unwritten = ImageBlock { block, lsn: Lsn(0), checksum: 0, data: None };
     let mut copy = Copy::settled();
-    copy.deliver(NEW, 9, Body::Seal { with_dedup: false });
+    copy.deliver(NEW, 9, Body::Seal { with_dedup: false, owner_disk: DISK });
     copy.stored(1, StoreOutcome::Sealed);
     for (blocks, supplied) in
         [(vec![intact.clone()], Some(intact)), (vec![lost], None), (vec![], Some(unwritten))]

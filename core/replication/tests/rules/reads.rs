@@ -49,7 +49,7 @@ fn a_lease_that_is_granted_late_counts_from_when_it_was_asked_for() {
     setting.fakes.values_mut().for_each(|f| f.ignores_leases = true);
     let mut script = setting.active();
     script.request(read(1));
-    let Some(Body::Lease { number }) = script.fakes[&2].received.last().cloned() else {
+    let Some(Body::Lease { number, .. }) = script.fakes[&2].received.last().cloned() else {
         panic!("a lease is asked for")
     };
     script.now += milliseconds(995);

@@ -223,7 +223,7 @@ impl Script {
                 Body::Appended { matched, committed }
             }
             Body::Lease { .. } if fake.ignores_leases => return None,
-            Body::Lease { number } => Body::LeaseReply { number, granted: true },
+            Body::Lease { number, .. } => Body::LeaseReply { number, granted: true },
             Body::Probe { number } => Body::ProbeReply { number },
             Body::Fetch { number, after, .. } => {
                 let records = fake.records.range(after.next()..).map(|(_, r)| r.clone()).collect();
