@@ -44,6 +44,9 @@ pub struct Options {
     pub clocks: bool,
     /// True if host N gets the management address 192.0.2.N on `lo`, where no other host reaches it.
     pub management: bool,
+    /// Number of shards of each node, repeated for further nodes. The default is `HOLDFAST_TEST_SHARDS`, and without
+    /// it the daemon's choice.
+    pub shards: Vec<u8>,
 }
 
 impl Options {
@@ -61,6 +64,11 @@ impl Options {
             hosts: false,
             clocks: false,
             management: false,
+            shards: std::env::var("HOLDFAST_TEST_SHARDS")
+                .iter()
+                .flat_map(|list| list.split(','))
+                .map(|count| count.parse().expect("HOLDFAST_TEST_SHARDS is a list such as 3,2,4"))
+                .collect(),
         }
     }
 
@@ -92,6 +100,7 @@ pub struct Cluster {
     hosts: Option<Hosts>,
     clocks: bool,
     management: bool,
+    shards: Vec<u8>,
     init_token: Option<String>,
     /// The node that `query_any` tries first.
     asked_first: usize,
@@ -119,6 +128,7 @@ impl Cluster {
             hosts: options.hosts.then(Hosts::default),
             clocks: options.clocks,
             management: options.management,
+            shards: options.shards.clone(),
             init_token: None,
             asked_first: 1,
             folder: Some(folder),
@@ -182,8 +192,19 @@ impl Cluster {
         if n == 1 {
             self.init_token = Some(text(&made["token"]["token"]));
         }
+        if let Some(count) = self.shards.iter().cycle().nth(n - 1) {
+            self.set_shards(n, *count);
+        }
         self.start_node(n);
         n
+    }
+
+    /// Sets the number of a node's shards from its next start.
+    pub fn set_shards(&self, n: usize, count: u8) {
+        let file = self.dir(n).join("holdfast.toml");
+        let text = std::fs::read_to_string(&file).expect("the node is set up");
+        let rest: String = text.split_inclusive('\n').filter(|line| !line.starts_with("shards")).collect();
+        std::fs::write(&file, format!("shards = {count}\n{rest}")).expect("the file can be written");
     }
 
     /// Returns the number of nodes.

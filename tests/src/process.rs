@@ -224,13 +224,8 @@ impl CpuWaits {
     /// Starts recording. A daemon that exits adds no more waits.
     pub fn record(pids: Vec<u32>) -> CpuWaits {
         const INTERVAL: Duration = Duration::from_millis(100);
-        let schedstat = |pid: u32| {
-            let mut threads =
-                std::fs::read_dir(format!("/proc/{pid}/task")).expect("the daemon runs").flatten();
-            let name = |thread: &std::fs::DirEntry| std::fs::read_to_string(thread.path().join("comm"));
-            let thread = threads.find(|thread| name(thread).is_ok_and(|name| name.trim() == "liveness"));
-            thread.expect("the daemon has a liveness thread").path().join("schedstat")
-        };
+        let schedstat =
+            |pid| PathBuf::from(format!("/proc/{pid}/task/{}/schedstat", thread_named(pid, "liveness")));
         let files: Vec<PathBuf> = pids.into_iter().map(schedstat).collect();
         let samples = Arc::new(Mutex::new(vec![Self::sample(&files)]));
         let (shared, sampled) = (Arc::downgrade(&samples), files.clone());
@@ -268,6 +263,16 @@ impl CpuWaits {
     }
 }
 
+/// Returns the ID of a process's first thread with this name.
+pub fn thread_named(pid: u32, name: &str) -> u32 {
+    let mut threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the daemon runs").flatten();
+    let thread = threads
+        .find(|it| std::fs::read_to_string(it.path().join("comm")).is_ok_and(|comm| comm.trim() == name));
+    thread
+        .and_then(|it| it.file_name().to_str()?.parse().ok())
+        .unwrap_or_else(|| panic!("no thread is named {name}"))
+}
+
 /// A single thread that is stopped with ptrace(2), while the other threads of its process run. It continues on
 /// drop.
 pub struct StoppedThread(Pid);
@@ -275,6 +280,15 @@ pub struct StoppedThread(Pid);
 impl StoppedThread {
     /// Stops a daemon's main thread, which is its control thread.
     pub fn main_thread_of(pid: u32) -> StoppedThread {
+        Self::with_id(pid)
+    }
+
+    /// Stops the thread of a daemon that has this name.
+    pub fn named(pid: u32, name: &str) -> StoppedThread {
+        Self::with_id(thread_named(pid, name))
+    }
+
+    fn with_id(pid: u32) -> StoppedThread {
         #[cfg(target_arch = "x86_64")]
         const EPOLL_WAITS: [libc::c_long; 2] = [libc::SYS_epoll_wait, libc::SYS_epoll_pwait];
         #[cfg(not(target_arch = "x86_64"))]

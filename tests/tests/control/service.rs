@@ -2,7 +2,7 @@
 
 use holdfast_tests::cluster::{Cluster, VOLUME};
 use holdfast_tests::nbd::Client;
-use holdfast_tests::process::ChildGuard;
+use holdfast_tests::process::{ChildGuard, thread_named};
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::{record_measurement, until};
 use std::process::Command;
@@ -13,14 +13,11 @@ fn hold_thread(pid: u32, name: &str) -> ChildGuard {
     const SEIZE_AND_INTERRUPT: &str = "import ctypes, signal, sys\n\
         for request in 0x4206, 0x4207: assert ctypes.CDLL(None).ptrace(request, int(sys.argv[1]), None, None) == 0\n\
         signal.pause()";
-    let mut threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the daemon runs").flatten();
-    let thread = threads
-        .find(|it| std::fs::read_to_string(it.path().join("comm")).is_ok_and(|comm| comm.trim() == name));
     let mut python = Command::new("python3");
     ChildGuard(
         python
             .args(["-c", SEIZE_AND_INTERRUPT])
-            .arg(thread.expect("the thread").file_name())
+            .arg(thread_named(pid, name).to_string())
             .spawn()
             .expect("it runs"),
     )

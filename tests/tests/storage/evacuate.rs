@@ -18,10 +18,10 @@ fn disk(cluster: &Cluster, path: &str) -> Value {
 }
 
 /// Each of the three nodes has a copy of the main volume, so that copy can move only within its node. The
-/// volume with one copy moves to another node first.
+/// volume with one copy moves to another node first. The new disk belongs to another shard.
 #[test]
 fn a_working_disk_is_emptied_under_writes_and_then_removed() {
-    let cluster = Cluster::with(Options { disk: "1280M".into(), ..Options::new(3) });
+    let cluster = Cluster::with(Options { disk: "1280M".into(), shards: vec![2], ..Options::new(3) });
     cluster.cli(1, &["volume", "create", "single", "--size", "1G", "--copies", "1"]);
     let holder =
         || cluster.query_any(&["volume", "show", "single"])["segments"][0]["copies"][0]["node"].as_u64();

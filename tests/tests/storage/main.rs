@@ -22,6 +22,7 @@ mod resync;
 mod resync_resume;
 mod salvage;
 mod scrub;
+mod shards;
 mod silent;
 mod slow;
 mod snapshots;

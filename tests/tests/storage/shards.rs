@@ -1,0 +1,86 @@
+//! Tests nodes that run several data threads.
+
+use holdfast_tests::cluster::{Cluster, Options, VOLUME};
+use holdfast_tests::nbd::{Client, Command};
+use holdfast_tests::pattern::{self, BLOCK};
+use holdfast_tests::process::StoppedThread;
+use holdfast_tests::wait::LIMIT;
+use holdfast_tests::writer::Writer;
+use holdfast_tests::{record_measurement, until};
+use std::time::{Duration, Instant};
+
+fn add_disk(cluster: &Cluster, node: usize, pool: &str) {
+    let path = cluster.dir(node).join(format!("{pool}.img")).display().to_string();
+    cluster.cli(node, &["disk", "add", &format!("{path}:1G"), "--pool", pool]);
+    until("the disk is ready", LIMIT, || {
+        let disks = cluster.json(node, &["disk", "ls"]);
+        disks.as_array().into_iter().flatten().any(|disk| disk["path"] == path && disk["state"] == "ok")
+    });
+}
+
+fn connect(cluster: &Cluster, node: usize, volume: &str) -> Client {
+    Client::connect(cluster.address(node), volume, LIMIT).expect("the export opens")
+}
+
+/// Nodes 1 and 3 send to the second shard of node 2, so their connections must leave it.
+#[test]
+fn a_paused_shard_stops_only_its_own_volumes() {
+    let cluster = Cluster::with(Options { shards: vec![1, 2, 1], ..Options::new(3) });
+    let [old, new] = [1, 2].map(|version| pattern::run(0, 1, version));
+    // Disks go to the shards in turn, and the first shard has one already.
+    let [mut waiting, _] = ["paused", "running"].map(|name| {
+        cluster.cli(2, &["pool", "create", name]);
+        add_disk(&cluster, 2, name);
+        cluster.cli(2, &["volume", "create", name, "--size", "64M", "--copies", "1", "--pool", name]);
+        let mut client = connect(&cluster, 1, name);
+        client.write(0, &old).expect("a write");
+        client
+    });
+
+    let (paused, began) = (StoppedThread::named(cluster.pid(2), "data-1"), Instant::now());
+    let cookie = waiting.send(Command::Write, 0, BLOCK as u32, &new).expect("the request is sent");
+    connect(&cluster, 2, "running").write(0, &new).expect("a write beside the paused shard");
+    assert_eq!(connect(&cluster, 3, "running").read(0, BLOCK).expect("a read from another node"), new);
+    record_measurement(
+        "longest wait for a volume beside a paused shard",
+        began.elapsed(),
+        Duration::from_secs(3),
+    );
+
+    drop(paused);
+    waiting.reply(cookie, 0).expect("the waiting write completes");
+    assert_eq!(connect(&cluster, 2, "paused").read(0, BLOCK).expect("a read"), new);
+}
+
+#[test]
+fn a_volume_across_shards_and_its_clone_survive_a_kill_and_another_number_of_shards() {
+    let mut cluster = Cluster::with(Options { shards: vec![2, 3, 2], ..Options::new(3) });
+    (1..=3).for_each(|node| add_disk(&cluster, node, "default"));
+    cluster.cli(1, &["volume", "resize", VOLUME, "--size", "4G"]);
+    let content = |segment: u64| pattern::run(segment, 64, 1);
+    let mut client = connect(&cluster, 1, VOLUME);
+    (0..4).for_each(|segment| client.write(segment << 30, &content(segment)).expect("a write"));
+    cluster.cli(1, &["volume", "snapshot", VOLUME, "first"]);
+    cluster.cli(1, &["volume", "clone", &format!("{VOLUME}@first"), "clone"]);
+
+    let [(_, nbd), (_, iscsi), (_, third)] = Writer::through_each(&cluster);
+    third.wait_more(100, LIMIT);
+    let before = third.stop();
+    cluster.kill(3);
+    iscsi.wait_more(100, LIMIT);
+    cluster.set_shards(3, 4);
+    cluster.start_node(3);
+    cluster.wait_healthy();
+    nbd.wait_more(100, LIMIT);
+    [before, nbd.stop(), iscsi.stop()].iter().for_each(|report| report.assert_intact(&cluster, &[3]));
+    for node in 1..=3 {
+        let mut clone = connect(&cluster, node, "clone");
+        for segment in 0..4 {
+            assert!(
+                clone.read(segment << 30, 64 * BLOCK).expect("a read") == content(segment),
+                "segment {segment} through node {node}"
+            );
+        }
+    }
+    cluster.assert_copies_equal();
+}
