@@ -193,7 +193,7 @@ impl Engine {
     }
 
     /// Ends a burst of inputs. Sends the owners' accumulated records to the copies, and the stores' batches
-    /// to the disks.
+    /// to the disks, and updates [`Self::next_timer`].
     pub fn pump(&mut self, now: Time, out: &mut Outputs) {
         loop {
             while let Some(segment) = self.copies.touched.pop_first() {
@@ -206,6 +206,19 @@ impl Engine {
         }
         self.pump_disks(now, out);
         self.drain_work(now, out);
+        // The last work may have called owners and stores again.
+        for segment in &self.copies.touched {
+            self.timers.set(
+                TimerKey::Owner(*segment),
+                self.copies.owners.get(segment).and_then(|owned| owned.owner.next_timer()),
+            );
+        }
+        for disk in &self.disks.touched {
+            self.timers.set(
+                TimerKey::Store(*disk),
+                self.disks.slots.get(disk).and_then(|slot| slot.store.next_timer()),
+            );
+        }
         self.finish_transfers(out);
         self.timers.set(TimerKey::Gateway, self.gateway.next_timer());
         self.timers.set(TimerKey::Follow, self.follow.next_timer());

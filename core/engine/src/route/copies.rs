@@ -21,7 +21,7 @@ use holdfast_types::{
 pub struct Copies {
     pub(crate) owners: HintedMap<SegmentKey, OwnedSegment>,
     pub(crate) replicas: HintedMap<(SegmentKey, DiskId), Replica>,
-    /// Segments whose owner was called since the last `Engine::pump`, and may have records to send.
+    /// Segments whose owner was called since the last `Engine::pump`, and may have records to send or a new deadline.
     pub(crate) touched: BTreeSet<SegmentKey>,
     /// Total bytes that all owners retain for lagging copies.
     retained_bytes: usize,
@@ -113,7 +113,7 @@ impl Engine {
         call(&mut owned.owner, &mut orders);
         self.copies.retained_bytes = others + owned.owner.retained_bytes();
         self.copies.resync_ops_in_flight = others_under_way + owned.owner.resync_ops_in_flight();
-        self.timers.set(TimerKey::Owner(segment), owned.owner.next_timer());
+
         self.copies.touched.insert(segment);
         for order in orders.drain(..) {
             self.owner_output(now, segment, order, out);
@@ -126,6 +126,9 @@ impl Engine {
         // Clear the mark that `with_owner` has just set; otherwise `Engine::pump` would loop forever. Any
         // work that results from the owner's outputs sets the mark again.
         self.copies.touched.remove(&segment);
+        if let Some(owned) = self.copies.owners.get(&segment) {
+            self.timers.set(TimerKey::Owner(segment), owned.owner.next_timer());
+        }
     }
 
     fn owner_output(&mut self, now: Time, segment: SegmentKey, order: OwnerOutput, out: &mut Outputs) {

@@ -15,8 +15,8 @@ use holdfast_types::{DiskDone, DiskId, DiskIncarnation, SegmentKey, Time};
 #[derive(Default)]
 pub struct Disks {
     pub(crate) slots: BTreeMap<DiskId, Slot>,
-    /// Disks whose store was called since the last `Engine::pump`, and may have a batch to write.
-    touched: BTreeSet<DiskId>,
+    /// Disks whose store was called since the last `Engine::pump`, and may have a batch to write or a new deadline.
+    pub(crate) touched: BTreeSet<DiskId>,
 }
 
 /// An attached disk and its store.
@@ -108,7 +108,7 @@ impl Engine {
         let Some(slot) = self.disks.slots.get_mut(&disk) else { return };
         let mut orders = self.buffers.store.take();
         call(&mut slot.store, &mut orders);
-        self.timers.set(TimerKey::Store(disk), slot.store.next_timer());
+
         self.disks.touched.insert(disk);
         self.store_outputs(now, disk, orders, out);
     }
@@ -176,6 +176,10 @@ impl Engine {
         while let Some(disk) = self.disks.touched.pop_first() {
             self.with_store(now, disk, out, |store, o| store.pump(now, o));
             self.disks.touched.remove(&disk);
+            self.timers.set(
+                TimerKey::Store(disk),
+                self.disks.slots.get(&disk).and_then(|slot| slot.store.next_timer()),
+            );
         }
     }
 
