@@ -5,6 +5,7 @@
 use crate::event::Event;
 use crate::failure::{Checker, Failure};
 use crate::procedures::Caller;
+use crate::shards::ShardRef;
 use crate::world::World;
 use holdfast_cluster::{
     ClusterMap, Command, CommandOf, CommandResult, DiskCommand, ProposeError, ReplacementReason,
@@ -184,7 +185,8 @@ impl World {
     /// Finishes a daemon's start once it has an incarnation. Uses the real daemon's order: map, incarnation,
     /// disks.
     fn start_up(&mut self, node: NodeId, run: holdfast_types::ProcessIncarnation) -> Result<(), Failure> {
-        self.note(|| format!("node {node} started as run {}", run.0));
+        let shards = self.nodes[&node].config.shards;
+        self.note(|| format!("node {node} started as run {} with {shards} shards", run.0));
         let map = self.control.map.clone();
         self.input(node, Input::Map(map))?;
         if let Some(process) = self.nodes.get_mut(&node).and_then(|n| n.process.as_mut()) {
@@ -277,7 +279,11 @@ impl World {
     }
 
     /// Serves the engine's request for the latest map, and reports whether the control plane was reachable.
-    pub(crate) fn fetch_latest_map(&mut self, node: NodeId, process: u64) -> Result<(), Failure> {
+    pub(crate) fn fetch_latest_map(
+        &mut self,
+        ShardRef { node, shard }: ShardRef,
+        process: u64,
+    ) -> Result<(), Failure> {
         if self.nodes[&node].run != process {
             return Ok(());
         }
@@ -286,6 +292,6 @@ impl World {
             let map = self.control.map.clone();
             self.input(node, Input::Map(map))?;
         }
-        self.input(node, Input::MapRefreshDone { found })
+        self.input(node, Input::MapRefreshDone { shard, found })
     }
 }

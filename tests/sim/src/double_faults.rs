@@ -77,7 +77,7 @@ impl World {
     /// Returns true if a copy is closed, far behind or short of space. If that were the last complete copy, it
     /// could not catch up, and the segment would have to wait for an operator.
     fn has_lagging_copy(&self) -> bool {
-        let engines = self.nodes.values().flat_map(|node| &node.process).map(|process| &process.engine);
+        let engines = self.nodes.values().flat_map(|node| node.engines());
         if engines
             .clone()
             .flat_map(|engine| engine.disk_usage())

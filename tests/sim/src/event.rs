@@ -4,6 +4,7 @@
 use crate::control::{Call, CallReply};
 use crate::faults::Healing;
 use crate::procedures::ProcedureEvent;
+use crate::shards::{Sender, ShardRef};
 use bytes::Bytes;
 use holdfast_types::{ConnectionId, DiskId, Duration, NodeId, Time};
 use std::collections::BTreeMap;
@@ -13,7 +14,7 @@ use std::collections::BTreeMap;
 pub enum Event {
     /// A frame reaches its peer, unless the link has broken in the meantime.
     Frame {
-        from: NodeId,
+        from: ShardRef,
         to: NodeId,
         /// The link's generation when the frame was sent. Each reconnection starts a new generation.
         generation: u64,
@@ -22,15 +23,15 @@ pub enum Event {
     },
     /// The sender notices that its link is broken.
     LinkLost {
-        /// The node that opened the link.
-        from: NodeId,
+        /// The shard that opened the link.
+        from: ShardRef,
         to: NodeId,
         /// The link's generation when it broke. The event is ignored if the link has reconnected since.
         generation: u64,
     },
-    /// A node dials a peer.
+    /// A shard dials a peer.
     Dial {
-        from: NodeId,
+        from: ShardRef,
         /// The daemon incarnation of `from`.
         process: u64,
         to: NodeId,
@@ -43,9 +44,21 @@ pub enum Event {
     },
     /// The engine's timer fires, unless it has been rescheduled.
     Timer {
-        node: NodeId,
+        at: ShardRef,
         /// Timer ID, used to ignore outdated timers.
         number: u64,
+    },
+    /// A shard takes the oldest mail of a sender.
+    Mail {
+        from: Sender,
+        to: ShardRef,
+        /// The daemon incarnation that has the mail.
+        process: u64,
+    },
+    /// A shard reads what a client has sent during its pause.
+    Readable {
+        node: NodeId,
+        connection: ConnectionId,
     },
     /// A node polls the control plane for a newer map.
     PollMap {
@@ -55,7 +68,7 @@ pub enum Event {
     },
     /// A node receives the latest map that its engine requested, if it can reach the control plane.
     FetchMap {
-        node: NodeId,
+        at: ShardRef,
         /// The daemon incarnation that made the request.
         process: u64,
     },

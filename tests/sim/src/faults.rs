@@ -18,6 +18,7 @@ use crate::disk::{Disk, disk_id, node_of};
 use crate::event::Event;
 use crate::failure::Failure;
 use crate::options::FaultKind;
+use crate::shards::ShardRef;
 use crate::world::World;
 use holdfast_cluster::DiskState;
 use holdfast_store::testing::{Cut, Rng};
@@ -39,6 +40,8 @@ pub enum Healing {
     Start(NodeId),
     /// The paused daemon resumes.
     Resume(NodeId),
+    /// The paused shard resumes.
+    ResumeShard(ShardRef),
     /// The hanging disk responds again.
     ResumeDisk(DiskId),
     /// The slow disk returns to normal speed.
@@ -141,6 +144,14 @@ impl World {
             // Also give the VM a new process, because in practice VM takeovers coincide with host faults.
             self.reassign_vm();
         }
+        if self.options.shards > 1
+            && kind != FaultKind::Evacuate
+            && kinds.contains(&FaultKind::Evacuate)
+            && self.rng.one_in(2)
+        {
+            // Few evacuations move an owner to another shard, so they must be frequent.
+            self.evacuate();
+        }
         match kind {
             FaultKind::Crash => {
                 let all = self.faults.victim.is_none() && self.rng.one_in(8);
@@ -157,6 +168,8 @@ impl World {
                 self.pause(node);
                 self.queue.after(lasts, Event::Heal(Healing::Resume(node)));
             }
+            FaultKind::ShardPause => self.pause_some_shard(lasts),
+            FaultKind::Link => self.break_some_link(),
             FaultKind::Hang => {
                 let disk = self.any_disk();
                 self.hang(disk);
@@ -307,6 +320,7 @@ impl World {
         match healing {
             Healing::Start(node) => self.start(node),
             Healing::Resume(node) => self.resume(node),
+            Healing::ResumeShard(at) => self.resume_shard(at),
             Healing::ResumeDisk(disk) => self.resume_disk(disk),
             Healing::RestoreDiskSpeed(disk) => self.disk(disk).slow = false,
             Healing::FreeSpace(disk) => self.disk(disk).refuse_writes(0..0),
@@ -331,6 +345,7 @@ impl World {
         let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
         for node in nodes {
             self.resume(node);
+            self.shards_of(node).into_iter().for_each(|at| self.resume_shard(at));
             let disks: Vec<DiskId> = self.nodes[&node].disks.keys().copied().collect();
             for disk in disks {
                 self.resume_disk(disk);

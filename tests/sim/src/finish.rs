@@ -82,11 +82,11 @@ impl World {
     /// Waits until every segment is healthy according to the copies themselves, not only the cluster map.
     fn run_until_healthy(&mut self) -> Result<(), Failure> {
         let is_sound = |process: &Process, map: &ClusterMap| {
-            process.engine.status().replicas.iter().all(|(key, disk, copy)| {
+            process.engines().flat_map(|engine| engine.status().replicas).all(|(key, disk, copy)| {
                 let is_in_set = map
                     .segments
                     .get(&key.segment)
-                    .is_some_and(|s| s.active.set.iter().any(|r| r.disk == *disk));
+                    .is_some_and(|s| s.active.set.iter().any(|r| r.disk == disk));
                 !is_in_set || copy.incomplete_since.is_none() && !copy.halted
             })
         };

@@ -37,6 +37,7 @@ pub mod procedures;
 mod rollbacks;
 pub mod run;
 mod session;
+pub mod shards;
 mod snapshots;
 pub mod space;
 pub mod step;

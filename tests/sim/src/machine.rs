@@ -257,10 +257,9 @@ impl World {
 
     /// Tags an anonymous client's request to the VM's disk with the writer generation that its gateway knows
     /// on arrival.
-    pub(crate) fn reaches_gateway(&mut self, client: usize, node: NodeId, bytes: &[u8]) {
+    pub(crate) fn reaches_gateway(&mut self, client: usize, map_version: u64, bytes: &[u8]) {
         if let (ClientRole::Bystander, Some(cookie)) = (self.clients[client].role(), nbd::cookie(bytes)) {
-            let version = self.nodes[&node].process.as_ref().map_or(0, |process| process.map);
-            self.clients[client].reached_gateway(cookie, self.machine.generation_at(version));
+            self.clients[client].reached_gateway(cookie, self.machine.generation_at(map_version));
         }
     }
 

@@ -1,17 +1,21 @@
-//! Simulated links between nodes. Each node dials every other node, and each link preserves order. While a
+//! Simulated links between nodes. Each shard dials every other node, and each link preserves order. While a
 //! path is blocked, frames are queued as in TCP. When a link breaks, all frames in flight are lost, and the
 //! sender notices after a delay.
 
 use crate::event::{Event, Queue};
+use crate::shards::ShardRef;
 use bytes::Bytes;
+use holdfast_engine::shards::ShardId;
 use holdfast_store::testing::Rng;
 use holdfast_types::{Duration, NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A one-way connection from the node that dialled it.
+/// A one-way connection from the shard that dialled it.
 #[derive(Debug, Default)]
 struct Link {
     up: bool,
+    /// The peer's shard that reads the connection.
+    reader: ShardId,
     generation: u64,
     /// Arrival time of the most recently sent frame.
     last: Time,
@@ -22,7 +26,7 @@ struct Link {
 /// All links and all blocked paths between nodes.
 #[derive(Debug, Default)]
 pub struct Net {
-    links: BTreeMap<(NodeId, NodeId), Link>,
+    links: BTreeMap<(ShardRef, NodeId), Link>,
     cuts: BTreeSet<(NodeId, NodeId)>,
 }
 
@@ -37,19 +41,35 @@ impl Net {
     }
 
     /// Marks a link as up and starts its next generation.
-    pub fn connect(&mut self, from: NodeId, to: NodeId) {
-        let link = self.links.entry((from, to)).or_default();
+    pub fn connect(&mut self, from: ShardRef, reader: ShardRef) {
+        let link = self.links.entry((from, reader.node)).or_default();
+        link.reader = reader.shard;
         link.generation += 1;
         link.up = true;
     }
 
-    /// Returns true if the sender considers the link up.
-    pub fn is_up(&self, from: NodeId, to: NodeId) -> bool {
-        self.links.get(&(from, to)).is_some_and(|l| l.up)
+    /// Breaks links after a delay. `selects` gets the sender and the reader of each.
+    pub fn break_links(
+        &self,
+        queue: &mut Queue,
+        delay: Duration,
+        selects: impl Fn(ShardRef, ShardRef) -> bool,
+    ) {
+        for (&(from, to), link) in &self.links {
+            if link.up && selects(from, ShardRef { node: to, shard: link.reader }) {
+                queue.after(delay, Event::LinkLost { from, to, generation: link.generation });
+            }
+        }
+    }
+
+    /// Returns the links from all shards of `a` to `b`, and then those in the other direction.
+    fn between(&self, a: NodeId, b: NodeId) -> Vec<(ShardRef, NodeId)> {
+        let one_way = |ends| self.links.keys().copied().filter(move |(from, to)| (from.node, *to) == ends);
+        one_way((a, b)).chain(one_way((b, a))).collect()
     }
 
     /// Marks this generation of a link as broken. Returns false if it was already down or replaced.
-    pub fn lost(&mut self, from: NodeId, to: NodeId, generation: u64) -> bool {
+    pub fn lost(&mut self, from: ShardRef, to: NodeId, generation: u64) -> bool {
         let Some(link) = self.links.get_mut(&(from, to)).filter(|l| l.up && l.generation == generation)
         else {
             return false;
@@ -64,7 +84,7 @@ impl Net {
         &mut self,
         queue: &mut Queue,
         rng: &mut Rng,
-        from: NodeId,
+        from: ShardRef,
         to: NodeId,
         header: Bytes,
         payload: Bytes,
@@ -76,23 +96,23 @@ impl Net {
         queue.at(link.last, Event::Frame { from, to, generation: link.generation, header, payload });
     }
 
-    /// Returns the frame if it can be delivered. Queues it if the path is blocked, and drops it if its link
+    /// Returns the reader and the frame if it can be delivered. Queues it if the path is blocked, and drops it if its link
     /// has broken.
     pub fn arrive(
         &mut self,
-        from: NodeId,
+        from: ShardRef,
         to: NodeId,
         generation: u64,
         frame: (Bytes, Bytes),
-    ) -> Option<(Bytes, Bytes)> {
-        let cut = !self.open(from, to);
+    ) -> Option<(ShardId, (Bytes, Bytes))> {
+        let cut = !self.open(from.node, to);
         let link = self.links.get_mut(&(from, to)).filter(|l| l.up && l.generation == generation)?;
         // Preserve order: a new frame must not overtake stalled ones.
         if cut || !link.stalled.is_empty() {
             link.stalled.push(frame);
             return None;
         }
-        Some(frame)
+        Some((link.reader, frame))
     }
 
     /// Blocks the path between two nodes, and schedules their links to break after a random timeout.
@@ -100,7 +120,7 @@ impl Net {
         if a == b || !self.cuts.insert(pair(a, b)) {
             return;
         }
-        for (from, to) in [(a, b), (b, a)] {
+        for (from, to) in self.between(a, b) {
             if let Some(link) = self.links.get(&(from, to)).filter(|l| l.up) {
                 let generation = link.generation;
                 let noticed = Duration::from_millis(200 + rng.below(2500));
@@ -113,7 +133,7 @@ impl Net {
     /// afterwards, as real links can.
     pub fn restore_path(&mut self, queue: &mut Queue, a: NodeId, b: NodeId) {
         self.cuts.remove(&pair(a, b));
-        for (from, to) in [(a, b), (b, a)] {
+        for (from, to) in self.between(a, b) {
             let Some(link) = self.links.get_mut(&(from, to)) else { continue };
             let generation = link.generation;
             for (header, payload) in std::mem::take(&mut link.stalled) {
@@ -134,7 +154,7 @@ impl Net {
     /// milliseconds, or only after a timeout if `silently` is true.
     pub fn died(&mut self, queue: &mut Queue, rng: &mut Rng, node: NodeId, silently: bool) {
         for ((from, to), link) in &mut self.links {
-            if *from == node {
+            if from.node == node {
                 link.up = false;
                 link.stalled.clear();
             } else if *to == node && link.up {

@@ -1,9 +1,11 @@
-//! A simulated node: its daemon (engine, clock and shell state), its disks, and the events held back while
+//! A simulated node: its daemon (engines, clock and shell state), its disks, and the events held back while
 //! the daemon is paused.
 
 use crate::disk::Disk;
 use crate::event::Event;
 use crate::procedures::ControlThread;
+use crate::shards::{Shard, Socket};
+use holdfast_engine::shards::Dispatcher;
 use holdfast_engine::{Engine, EngineConfig};
 use holdfast_replication::CheckReport;
 use holdfast_types::{ConnectionId, DiskId, NodeId, ProcessIncarnation, Time};
@@ -47,20 +49,29 @@ impl Clock {
 
 /// The state of a running daemon, which is lost when the daemon exits.
 pub struct Process {
-    pub engine: Engine,
+    pub(crate) shards: Vec<Shard>,
+    pub(crate) dispatcher: Dispatcher,
+    pub(crate) sockets: BTreeMap<ConnectionId, Socket>,
     pub(crate) control: ControlThread,
     pub clock: Clock,
     /// The incarnation assigned by the control plane. `None` until the daemon has registered.
     pub incarnation: Option<ProcessIncarnation>,
-    /// Version of the newest cluster map that the engine has received.
-    pub map: u64,
-    /// Deadline and ID of the engine's scheduled timer.
-    pub timer: Option<(Time, u64)>,
     /// Open client connections.
     pub connections: BTreeSet<ConnectionId>,
     /// Results of completed comparisons of a segment's copies, keyed by the `Input::Check` number. `None`
     /// means that this node did not own the segment.
     pub checks: BTreeMap<u64, Option<CheckReport>>,
+}
+
+impl Process {
+    pub fn engines(&self) -> impl Iterator<Item = &Engine> + Clone {
+        self.shards.iter().map(|shard| &shard.engine)
+    }
+
+    /// Returns the version of the newest cluster map that all engines have received.
+    pub fn map_version(&self) -> u64 {
+        self.shards.iter().map(|shard| shard.map).min().unwrap_or_default()
+    }
 }
 
 /// A simulated host with its disks and daemon.
@@ -79,6 +90,15 @@ pub struct Node {
 }
 
 impl Node {
+    /// Returns no engines while the daemon is down.
+    pub fn engines(&self) -> impl Iterator<Item = &Engine> + Clone {
+        self.process.iter().flat_map(Process::engines)
+    }
+
+    pub(crate) fn has_paused_shard(&self) -> bool {
+        self.process.iter().flat_map(|process| &process.shards).any(|shard| shard.paused.is_some())
+    }
+
     /// Returns true if the daemon is up and not paused.
     pub fn is_running(&self) -> bool {
         self.process.is_some() && self.paused.is_none()

@@ -4,6 +4,9 @@ use holdfast_store::testing::Rng;
 use std::collections::BTreeSet;
 use thiserror::Error;
 
+/// Maximum number of shards of a simulated node. A reader, an old owner and a new owner can each have their own.
+const MAX_SHARDS: u8 = 3;
+
 /// A kind of fault that is injected at random.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FaultKind {
@@ -61,10 +64,14 @@ pub enum FaultKind {
     Snapshots,
     /// The operator also rolls volumes back while clients use them. Requires `Snapshots`.
     Rollbacks,
+    /// One of a daemon's shards is paused for a while, and may lose messages of the others.
+    ShardPause,
+    /// A shard's link breaks, while the path and the links of the other shards work.
+    Link,
 }
 
 impl FaultKind {
-    pub const ALL: [FaultKind; 26] = [
+    pub const ALL: [FaultKind; 28] = [
         FaultKind::Crash,
         FaultKind::Partition,
         FaultKind::Pause,
@@ -91,6 +98,8 @@ impl FaultKind {
         FaultKind::Balance,
         FaultKind::Snapshots,
         FaultKind::Rollbacks,
+        FaultKind::ShardPause,
+        FaultKind::Link,
     ];
 
     /// Returns the name used in `--faults`.
@@ -122,6 +131,8 @@ impl FaultKind {
             FaultKind::Balance => "balance",
             FaultKind::Snapshots => "snapshots",
             FaultKind::Rollbacks => "rollbacks",
+            FaultKind::ShardPause => "shardpause",
+            FaultKind::Link => "link",
         }
     }
 }
@@ -137,6 +148,8 @@ pub struct Options {
     pub nodes: u16,
     /// Number of disks per node: 1 to 4.
     pub disks: u16,
+    /// Maximum number of shards per node: 1 to 3. Each start of a daemon chooses its own number.
+    pub shards: u8,
     /// The kinds of faults to inject.
     pub faults: BTreeSet<FaultKind>,
     /// True if disks report unflushed data as durable, which the checkers must detect.
@@ -172,6 +185,22 @@ impl Options {
     /// more than all faults together, which rarely let the cluster reach a deep state (Groce et al., "Swarm
     /// Testing", 2012).
     pub fn mixed(seed: u64) -> Self {
+        let (mut options, mut rng) = (Self::mixed_without_shards(seed), Rng(!seed));
+        if rng.one_in(5) {
+            return options;
+        }
+        options.shards = MAX_SHARDS;
+        // Further disks would relieve those that are meant to fill up.
+        if !(options.nearly_full || options.small_disks) || rng.one_in(3) {
+            options.disks = 2 + rng.below(2) as u16;
+            options.faults.extend((!rng.one_in(3)).then_some(FaultKind::Evacuate));
+        }
+        options.faults.extend([FaultKind::ShardPause, FaultKind::Link].into_iter().filter(|_| rng.one_in(2)));
+        options
+    }
+
+    /// Returns the part of [`Options::mixed`] with which the older seeds in failed_seeds.txt have failed.
+    pub fn mixed_without_shards(seed: u64) -> Self {
         use FaultKind::{
             BitFlip, Blackout, Crash, Fail, Gone, LastCopy, Lost, Rollbacks, Snapshots, Unreadable,
         };
@@ -180,7 +209,14 @@ impl Options {
             [&[BitFlip, Unreadable], &[Gone], &[Lost], &[Fail], &[Blackout], &[LastCopy]];
         let mut rng = Rng(seed);
         let harmless = FaultKind::ALL.into_iter().filter(|kind| !DESTRUCTIVE.concat().contains(kind));
-        let undrawn = [FaultKind::Evacuate, FaultKind::Balance, Snapshots, Rollbacks];
+        let undrawn = [
+            FaultKind::Evacuate,
+            FaultKind::Balance,
+            Snapshots,
+            Rollbacks,
+            FaultKind::ShardPause,
+            FaultKind::Link,
+        ];
         let harmless = harmless.filter(|kind| !undrawn.contains(kind));
         let mut faults: BTreeSet<FaultKind> = harmless.filter(|_| rng.one_in(4)).collect();
         faults.extend(DESTRUCTIVE.get(rng.below(9) as usize).copied().unwrap_or(&[Crash]));
@@ -224,6 +260,7 @@ impl Default for Options {
             steps: 300,
             nodes: 3,
             disks: 1,
+            shards: 1,
             faults,
             disks_lie: false,
             small_disks: false,
@@ -285,7 +322,7 @@ pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<CommandLine,
                 let value = arguments.next().ok_or_else(|| UsageError::NoValue(option.clone()))?;
                 seconds = Some(value.parse().map_err(|_| UsageError::BadValue { option, value })?);
             }
-            "--seed" | "--steps" | "--nodes" | "--disks" | "--faults" | "--seeds" => {
+            "--seed" | "--steps" | "--nodes" | "--disks" | "--shards" | "--faults" | "--seeds" => {
                 let value = arguments.next().ok_or_else(|| UsageError::NoValue(option.clone()))?;
                 set(&mut options, &mut end, &option, &value).ok_or(UsageError::BadValue { option, value })?;
             }
@@ -302,6 +339,7 @@ fn set(options: &mut Options, end: &mut Option<u64>, option: &str, value: &str) 
         "--steps" => options.steps = value.parse().ok()?,
         "--nodes" => options.nodes = value.parse().ok().filter(|n| [1, 3, 5].contains(n))?,
         "--disks" => options.disks = value.parse().ok().filter(|n| (1..=4).contains(n))?,
+        "--shards" => options.shards = value.parse().ok().filter(|n| (1..=MAX_SHARDS).contains(n))?,
         "--seeds" => {
             let (first, last) = value.split_once("..")?;
             options.seed = first.parse().ok()?;

@@ -167,7 +167,8 @@ impl World {
 
     fn watch_holds(&mut self) {
         let (map, now) = (&self.control.map, self.queue.now());
-        let oldest = self.nodes.values().flat_map(|node| &node.process).map(|process| process.map).min();
+        let oldest =
+            self.nodes.values().flat_map(|node| &node.process).map(|process| process.map_version()).min();
         for hold in self.rollbacks.held.values_mut() {
             match *hold {
                 Hold::InMap(volume) if !map.rollbacks.contains_key(&volume) => {

@@ -3,6 +3,7 @@
 use crate::client::{Client, ClientRole};
 use crate::failure::{Checker, Failure, Report};
 use crate::options::Options;
+use crate::shards::ShardCounts;
 use crate::world::World;
 use holdfast_engine::FrontEndKind;
 use holdfast_store::testing::Cut;
@@ -74,6 +75,7 @@ pub struct Summary {
     pub moved_for_room: u64,
     /// Copies that fit on no disk at the end of the run.
     pub without_room: u64,
+    pub shards: ShardCounts,
     /// Simulated time, in milliseconds.
     pub simulated_ms: u64,
 }
@@ -104,8 +106,8 @@ impl fmt::Display for Summary {
             "{answered} answers, {refused} refused, {activations} activations, {resyncs} resyncs, {swapped} compared and \
              written, {checks} checks, {superseded} superseded, {aborted} aborted, {stopped} stopped, {vms_taken_over} machines taken over, {kept_out} writes kept out of them, {volumes} volumes, {snapshots_read} snapshots read, {clones} clones, {rollbacks} rollbacks, {waited_for_space} waits for space, {said_lost} taken for \
              lost, {damaged} blocks damaged, {added} disks added, {replaced} placed anew, {moved_for_room} of them for room, \
-             {without_room} without room in {} ms",
-            self.simulated_ms
+             {without_room} without room in {} ms, {:?}",
+            self.simulated_ms, self.shards
         )
     }
 }
@@ -169,6 +171,7 @@ impl World {
             balanced: self.watch.balanced,
             moved_for_room: self.watch.moved_for_room,
             without_room: self.count_unplaceable_copies() as u64,
+            shards: self.watch.shards,
             simulated_ms: self.queue.now().0 / 1_000_000,
         }
     }

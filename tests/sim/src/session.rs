@@ -5,7 +5,7 @@ use crate::layout::Layout;
 use crate::nbd::{Nbd, Verb};
 use crate::world::World;
 use bytes::Bytes;
-use holdfast_engine::{ClientKind, ConnectionInfo, FrontEndKind, Input};
+use holdfast_engine::{FrontEndKind, Input};
 use holdfast_types::{ConnectionId, NodeId};
 
 /// A session with one gateway. It never reconnects.
@@ -34,9 +34,7 @@ impl World {
     pub(crate) fn open_session(&mut self, node: NodeId, export: String) -> Result<Session, Failure> {
         let connection = ConnectionId(self.next_connection);
         self.next_connection += 1;
-        let (kind, client) = (FrontEndKind::Nbd, ClientKind::Trusted);
-        let opening = ConnectionInfo { kind, client, portal: String::new(), entropy: [0; 32] };
-        self.input(node, Input::SessionOpened { connection, opening })?;
+        self.accept(node, connection, FrontEndKind::Nbd)?;
         Ok(Session { node, process: self.nodes[&node].run, connection, nbd: Nbd::new(export) })
     }
 
@@ -46,13 +44,16 @@ impl World {
 
     pub(crate) fn send_in_session(&mut self, session: &Session, all: Vec<Bytes>) -> Result<(), Failure> {
         let connection = session.connection;
-        all.into_iter()
-            .try_for_each(|bytes| self.input(session.node, Input::SessionBytes { connection, bytes }))
+        all.into_iter().try_for_each(|bytes| {
+            self.socket_input(session.node, connection, Input::SessionBytes { connection, bytes })
+        })
     }
 
     pub(crate) fn close_session(&mut self, session: &Session) -> Result<(), Failure> {
         match self.is_connected(session) {
-            true => self.input(session.node, Input::SessionClosed(session.connection)),
+            true => {
+                self.socket_input(session.node, session.connection, Input::SessionClosed(session.connection))
+            }
             false => Ok(()),
         }
     }

@@ -206,7 +206,9 @@ impl World {
             SnapshotAction::Freeze(_) => Ok(Some(Answer::Done)),
             SnapshotAction::Thaw => Ok(Some(Answer::Is(false))),
             SnapshotAction::UpdateEngine => {
-                self.input(node, Input::Map(self.local_map(node))).map(|()| Some(Answer::Done))
+                self.input(node, Input::Map(self.local_map(node)))?;
+                self.ask_all(node, |_| (), move |world, _| world.answer(caller, Answer::Done))?;
+                Ok(None)
             }
         }
     }

@@ -8,6 +8,7 @@ use crate::failure::{Checker, Failure};
 use crate::options::FaultKind;
 use crate::world::World;
 use holdfast_cluster::{Command, DiskCommand, DiskState};
+use holdfast_engine::Engine;
 use holdfast_engine::route::disks::DiskPhase;
 use holdfast_store::testing::Rng;
 use holdfast_store::{Store, Usage};
@@ -54,10 +55,9 @@ impl World {
         self.options.small_disks.then_some(extents)
     }
 
-    /// Checks that the free space of a node's disks covers their records. An opening ends with an input too.
-    pub(crate) fn check_space(&self, node: NodeId) -> Result<(), Failure> {
-        let mut stores = self.nodes[&node].process.iter().flat_map(|process| process.engine.stores());
-        stores.try_for_each(|(disk, store)| {
+    /// Checks that the free space of an engine's disks covers their records. An opening ends with an input too.
+    pub(crate) fn check_space(engine: &Engine) -> Result<(), Failure> {
+        engine.stores().try_for_each(|(disk, store)| {
             store.check_space().map_err(|error| Failure::new(Checker::Space, format!("disk {disk}: {error}")))
         })
     }
@@ -68,7 +68,7 @@ impl World {
         let disks =
             disks.filter(|(_, disk)| !self.lost_copies(*disk) && !self.faults.declared_lost.contains(disk));
         disks.map(|(node, disk)| {
-            let mut stores = node.process.iter().flat_map(|process| process.engine.stores());
+            let mut stores = node.engines().flat_map(Engine::stores);
             (disk, stores.find(|(id, store)| *id == disk && store.is_open()).map(|(_, store)| store))
         })
     }
@@ -96,7 +96,9 @@ impl World {
             return;
         }
         self.control.last_disk_report = now;
-        let engines = answers.iter().flat_map(|n| &self.nodes[n].process).map(|process| &process.engine);
+        // A report needs the status of all shards.
+        let answers = Vec::from_iter(answers.iter().copied().filter(|n| !self.nodes[n].has_paused_shard()));
+        let engines = answers.iter().flat_map(|n| self.nodes[n].engines());
         let sizes = engines.clone().flat_map(|engine| engine.owned_extents());
         let sizes = sizes.map(|(segment, extents)| (segment, extents * self.claimed_extent_bytes()));
         let reports = engines.flat_map(|engine| engine.copy_reports()).chain(self.map().size_report(sizes));
@@ -132,10 +134,11 @@ impl World {
 
     /// Returns the incarnation and usage of a disk, or `None` if it is not open.
     fn usage(&self, disk: DiskId) -> Option<(holdfast_types::DiskIncarnation, Usage)> {
-        let process = self.nodes[&node_of(disk)].process.as_ref()?;
-        process.engine.disk_usage().into_iter().find_map(|(id, phase, usage)| match phase {
-            DiskPhase::Opened { incarnation, .. } if id == disk => Some((incarnation, usage)),
-            _ => None,
+        self.nodes[&node_of(disk)].engines().flat_map(Engine::disk_usage).find_map(|(id, phase, usage)| {
+            match phase {
+                DiskPhase::Opened { incarnation, .. } if id == disk => Some((incarnation, usage)),
+                _ => None,
+            }
         })
     }
 
@@ -208,7 +211,6 @@ impl World {
 
     /// Returns the number of extents that a copy occupies on its disk.
     pub(crate) fn extents_of(&self, segment: SegmentKey, copy: &ReplicaRef) -> u64 {
-        let process = self.nodes[&copy.node].process.as_ref();
-        process.map_or(0, |p| p.engine.extents_of(segment, copy.disk))
+        self.nodes[&copy.node].engines().map(|engine| engine.extents_of(segment, copy.disk)).sum()
     }
 }

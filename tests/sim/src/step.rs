@@ -5,11 +5,13 @@ use crate::disk::node_of;
 use crate::event::Event;
 use crate::failure::Failure;
 use crate::finish::BACKGROUND_CHECK;
+use crate::shards::{Mail, Sender, ShardRef};
 use crate::world::World;
 use bytes::Bytes;
 use holdfast_cluster::{Command, CopyCommand, NodeCommand};
-use holdfast_engine::{Input, Output};
-use holdfast_types::{CloseReason, DiskOrderKind, Duration, NodeId};
+use holdfast_engine::shards::ShardId;
+use holdfast_engine::{Input, Lane, Output, PeerConnection};
+use holdfast_types::{CloseReason, DiskId, DiskOrderKind, Duration, NodeId, ProcessIncarnation};
 
 /// Minimum added latency per operation on a slow disk. The actual value is up to twice as high. Some reads
 /// take `READ_RETRY_FACTOR` times longer, to simulate sector retries.
@@ -23,34 +25,32 @@ impl World {
         let Some(event) = self.hold_if_paused(event) else { return Ok(()) };
         match event {
             Event::Frame { from, to, generation, header, payload } => {
-                match self.net.arrive(from, to, generation, (header, payload)) {
-                    Some((header, payload)) => self.input(to, Input::Frame { from, header, payload }),
-                    None => Ok(()),
-                }
+                self.receive(from, to, generation, (header, payload))
             }
+            Event::Mail { from, to, process } if self.nodes[&to.node].run == process => {
+                self.take_mail(from, to)
+            }
+            Event::Readable { node, connection } => self.read_socket(node, connection),
             Event::LinkLost { from, to, generation } => {
                 if !self.net.lost(from, to, generation) {
                     return Ok(());
                 }
                 self.note(|| format!("link {from} -> {to} lost"));
                 self.dial_later(from, to);
-                self.input(from, Input::LinkDown(to))
+                self.run_engine(from, Input::LinkDown(to))
             }
             Event::Dial { from, process, to } => self.dial(from, process, to),
             Event::Disk { disk, process } if self.nodes[&node_of(disk)].run == process => {
-                let node = node_of(disk);
-                if self.nodes[&node].process.is_none() {
-                    return Ok(());
-                }
+                let Some(at) = self.shard_of_disk(disk) else { return Ok(()) };
                 match self.disk(disk).step() {
-                    Some(done) => self.input(node, Input::DiskDone { disk, done }),
+                    Some(done) => self.run_engine(at, Input::DiskDone { disk, done }),
                     None => Ok(()),
                 }
             }
-            Event::Disk { .. } => Ok(()),
-            Event::Timer { node, number } => self.timer(node, number),
+            Event::Disk { .. } | Event::Mail { .. } => Ok(()),
+            Event::Timer { at, number } => self.timer(at, number),
             Event::PollMap { node, process } => self.poll_map(node, process),
-            Event::FetchMap { node, process } => self.fetch_latest_map(node, process),
+            Event::FetchMap { at, process } => self.fetch_latest_map(at, process),
             Event::Call(call) => {
                 self.handle_call(call);
                 Ok(())
@@ -66,9 +66,8 @@ impl World {
                 self.watch_engines()
             }
             Event::ToServer { connection, bytes } => match self.connections.get(&connection).copied() {
-                Some((client, node)) => {
-                    self.reaches_gateway(client, node, &bytes);
-                    self.input(node, Input::SessionBytes { connection, bytes })
+                Some((_, node)) => {
+                    self.socket_input(node, connection, Input::SessionBytes { connection, bytes })
                 }
                 None => Ok(()),
             },
@@ -84,7 +83,7 @@ impl World {
                 Ok(())
             }
             Event::ClientGone(connection) => match self.connections.remove(&connection) {
-                Some((_, node)) => self.input(node, Input::SessionClosed(connection)),
+                Some((_, node)) => self.socket_input(node, connection, Input::SessionClosed(connection)),
                 None => Ok(()),
             },
             Event::ClientTurn { client } => {
@@ -99,14 +98,15 @@ impl World {
         }
     }
 
-    /// Queues an event for a paused daemon or a hanging disk, preserving order. Returns the event if it can
+    /// Queues an event for a paused daemon or shard or a hanging disk, preserving order. Returns the event if it can
     /// run immediately.
     fn hold_if_paused(&mut self, event: Event) -> Option<Event> {
         let node = match &event {
             Event::Frame { to, .. } => *to,
-            Event::LinkLost { from, .. } | Event::Dial { from, .. } => *from,
+            Event::LinkLost { from, .. } | Event::Dial { from, .. } => from.node,
+            Event::Timer { at, .. } | Event::FetchMap { at, .. } | Event::Mail { to: at, .. } => at.node,
             Event::Disk { disk, .. } | Event::Attach { disk, .. } => node_of(*disk),
-            Event::Timer { node, .. } | Event::PollMap { node, .. } | Event::FetchMap { node, .. } => *node,
+            Event::PollMap { node, .. } | Event::Readable { node, .. } => *node,
             Event::Procedure(event) => event.node(),
             Event::Answer(call, _) => call.node,
             Event::ToServer { connection, .. } | Event::ClientGone(connection) => {
@@ -114,12 +114,20 @@ impl World {
             }
             _ => return Some(event),
         };
+        let at = match &event {
+            Event::LinkLost { from, .. } | Event::Dial { from, .. } => Some(*from),
+            Event::Timer { at, .. } | Event::Mail { to: at, .. } => Some(*at),
+            Event::Disk { disk, .. } => self.shard_of_disk(*disk),
+            _ => None,
+        };
         let node = self.node(node);
+        let of_shard =
+            at.and_then(|at| node.process.as_mut()?.shards.get_mut(at.shard.index())?.paused.as_mut());
         let hung = match &event {
             Event::Disk { disk, .. } => node.disks.get_mut(disk).and_then(|d| d.hung.as_mut()),
             _ => None,
         };
-        match hung.or(node.paused.as_mut()) {
+        match hung.or(node.paused.as_mut()).or(of_shard) {
             Some(held) => {
                 held.push(event);
                 None
@@ -128,65 +136,90 @@ impl World {
         }
     }
 
-    fn dial(&mut self, from: NodeId, process: u64, to: NodeId) -> Result<(), Failure> {
-        if self.nodes[&from].run != process || self.nodes[&from].process.is_none() {
+    fn shard_of_disk(&self, disk: DiskId) -> Option<ShardRef> {
+        let node = node_of(disk);
+        Some(ShardRef { node, shard: self.nodes[&node].process.as_ref()?.dispatcher.layout().of_disk(disk)? })
+    }
+
+    fn receive(
+        &mut self,
+        from: ShardRef,
+        to: NodeId,
+        number: u64,
+        frame: (Bytes, Bytes),
+    ) -> Result<(), Failure> {
+        let Some((reader, (header, payload))) = self.net.arrive(from, to, number, frame) else {
+            return Ok(());
+        };
+        // A simulated link may outlive the daemon that accepted it, which may have had more shards.
+        let reader = ShardRef { node: to, shard: ShardId(reader.0 % self.nodes[&to].config.shards) };
+        let from = PeerConnection { node: from.node, shard: from.shard, lane: Lane::Io, number };
+        self.post(Sender::Peers, reader, Mail::Input(Input::Frame { from, header, payload }))
+    }
+
+    fn dial(&mut self, from: ShardRef, process: u64, to: NodeId) -> Result<(), Failure> {
+        if self.nodes[&from.node].run != process || self.nodes[&from.node].process.is_none() {
             return Ok(());
         }
-        if !self.net.open(from, to) || !self.nodes[&to].is_running() {
+        if !self.net.open(from.node, to) || !self.nodes[&to].is_running() {
             self.dial_later(from, to);
             return Ok(());
         }
-        self.net.connect(from, to);
-        self.note(|| format!("link {from} -> {to} up"));
-        self.input(from, Input::LinkUp(to))?;
-        self.input(to, Input::PeerUp(from))
+        let reader = self.any_working_shard(to);
+        self.net.connect(from, reader);
+        self.note(|| format!("link {from} -> {reader} up"));
+        self.run_engine(from, Input::LinkUp(to))?;
+        self.run_engine(reader, Input::PeerUp(from.node))
     }
 
-    fn timer(&mut self, node: NodeId, number: u64) -> Result<(), Failure> {
-        let Some(process) = self.node(node).process.as_mut() else { return Ok(()) };
-        match process.timer {
-            Some((_, planned)) if planned == number => process.timer = None,
-            _ => return Ok(()),
+    fn timer(&mut self, at: ShardRef, number: u64) -> Result<(), Failure> {
+        match self.shard(at).and_then(|shard| shard.timer.take_if(|(_, planned)| *planned == number)) {
+            Some(_) => self.run_engine(at, Input::Timer),
+            None => Ok(()),
         }
-        self.input(node, Input::Timer)
     }
 
-    /// Passes an input to a node's engine and executes the resulting outputs.
-    pub fn input(&mut self, node: NodeId, input: Input) -> Result<(), Failure> {
-        if let Input::Map(map) = &input {
-            self.update_local_map(node, map);
-        }
-        let now = self.queue.now();
-        let Some(process) = self.node(node).process.as_mut() else { return Ok(()) };
-        let local = process.clock.local(now);
-        if let Input::Map(map) = &input {
-            process.map = process.map.max(map.version);
+    /// Passes an input to an engine and executes the resulting outputs.
+    pub(crate) fn run_engine(&mut self, at: ShardRef, input: Input) -> Result<(), Failure> {
+        let local = self.local_time(at.node);
+        let Some(shard) = self.shard(at) else { return Ok(()) };
+        if let Input::Layout { map, .. } = &input {
+            shard.map = shard.map.max(map.version);
         }
         let mut outputs = Vec::new();
-        process.engine.handle(local, input, &mut outputs);
-        process.engine.pump(local, &mut outputs);
-        self.check_space(node)?;
+        shard.engine.handle(local, input, &mut outputs);
+        shard.engine.pump(local, &mut outputs);
+        Self::check_space(&shard.engine)?;
         for output in outputs {
-            self.execute_output(node, output)?;
+            self.execute_output(at, output)?;
         }
-        self.plan_timer(node);
+        self.plan_timer(at);
         Ok(())
     }
 
-    fn plan_timer(&mut self, node: NodeId) {
+    fn plan_timer(&mut self, at: ShardRef) {
         let now = self.queue.now();
         let number = self.timers + 1;
-        let Some(process) = self.node(node).process.as_mut() else { return };
-        let Some(at) = process.engine.next_timer() else { return process.timer = None };
-        let at = process.clock.global(at).max(now + Duration(1));
-        if process.timer.is_none_or(|(planned, _)| planned != at) {
-            process.timer = Some((at, number));
+        let Some(process) = self.node(at.node).process.as_mut() else { return };
+        let shard = &mut process.shards[at.shard.index()];
+        let Some(due) = shard.engine.next_timer() else { return shard.timer = None };
+        let due = process.clock.global(due).max(now + Duration(1));
+        if shard.timer.is_none_or(|(planned, _)| planned != due) {
+            shard.timer = Some((due, number));
             self.timers = number;
-            self.queue.at(at, Event::Timer { node, number });
+            self.queue.at(due, Event::Timer { at, number });
         }
     }
 
-    fn execute_output(&mut self, node: NodeId, output: Output) -> Result<(), Failure> {
+    fn renew_gateway(&mut self, node: NodeId, ended: ProcessIncarnation) {
+        if self.node(node).process.as_mut().is_some_and(|process| process.dispatcher.begins_renewal(ended)) {
+            let incarnation = self.control.map.nodes.get(&node).map(|n| n.incarnation).unwrap_or_default();
+            self.call(node, Command::Node(NodeCommand::GatewayRenewed { node, incarnation }), OnReply::Renew);
+        }
+    }
+
+    fn execute_output(&mut self, at: ShardRef, output: Output) -> Result<(), Failure> {
+        let node = at.node;
         match output {
             Output::Disk { disk, order } => {
                 let slow = if self.rng.one_in(100) { 10_000 } else { 0 };
@@ -202,7 +235,11 @@ impl World {
             }
             Output::Send { to, frame, .. } => {
                 let payload: Bytes = frame.payload.concat().into();
-                self.net.send(&mut self.queue, &mut self.rng, node, to, frame.header, payload);
+                self.net.send(&mut self.queue, &mut self.rng, at, to, frame.header, payload);
+            }
+            Output::Local { to, message } => self.forward(at, to, message)?,
+            Output::TransferSession { to, connection, session } => {
+                self.transfer_session(at, to, connection, session)?
             }
             Output::SessionSend { connection, bytes } => self.send_to_client(connection, Some(bytes)),
             Output::SessionClose { connection, reason } => {
@@ -217,20 +254,12 @@ impl World {
             Output::RefreshMap => {
                 let delay = Duration::from_micros(300 + self.rng.below(5000));
                 let process = self.nodes[&node].run;
-                self.queue.after(delay, Event::FetchMap { node, process });
+                self.queue.after(delay, Event::FetchMap { at, process });
             }
             Output::Propose { number, command } => {
                 self.call(node, Command::Segment(command), OnReply::Proposed(number))
             }
-            Output::RenewGateway => {
-                let incarnation =
-                    self.control.map.nodes.get(&node).map(|n| n.incarnation).unwrap_or_default();
-                self.call(
-                    node,
-                    Command::Node(NodeCommand::GatewayRenewed { node, incarnation }),
-                    OnReply::Renew,
-                );
-            }
+            Output::RenewGateway { ended } => self.renew_gateway(node, ended),
             Output::Freed { segment, disk } => {
                 self.call(node, Command::Copy(CopyCommand::Freed { segment, disk }), OnReply::Nothing);
             }
@@ -248,7 +277,7 @@ impl World {
                     process.checks.insert(number, report);
                 }
             }
-            Output::Event(event) => self.watch_event(node, &event)?,
+            Output::Event(event) => self.watch_event(at, &event)?,
             Output::RegisterSession { connection, registration } => {
                 self.register_session(node, connection, &registration)?
             }

@@ -4,6 +4,7 @@ use crate::control::OnReply;
 use crate::event::Event;
 use crate::failure::{Checker, Failure};
 use crate::faults::Healing;
+use crate::shards::{ShardCounts, ShardRef};
 use crate::world::World;
 use holdfast_cluster::{Command, DiskCommand};
 use holdfast_engine::EngineEvent;
@@ -78,7 +79,8 @@ pub struct Watch {
     pub vms_ended: u64,
     /// Writes by other clients to the VM's disk that were rejected because the VM was running.
     pub kept_out: u64,
-    activated: BTreeMap<(SegmentKey, Epoch), (NodeId, Option<ProcessIncarnation>)>,
+    pub shards: ShardCounts,
+    activated: BTreeMap<(SegmentKey, Epoch), (ShardRef, Option<ProcessIncarnation>)>,
     second: u64,
     events: u64,
 }
@@ -103,18 +105,25 @@ impl Watch {
 impl World {
     /// Traces an engine event. Fails on a second owner for an epoch, or on an error that no injected fault
     /// explains.
-    pub(crate) fn watch_event(&mut self, node: NodeId, event: &EngineEvent) -> Result<(), Failure> {
+    pub(crate) fn watch_event(&mut self, at: ShardRef, event: &EngineEvent) -> Result<(), Failure> {
+        let node = at.node;
         let damaged = self.faults.damaged > 0;
         let fail = |checker, text: String| Err(Failure::new(checker, format!("node {node}: {text}")));
         match event {
             EngineEvent::Replication { segment, event } => {
-                self.note(|| format!("node {node}, segment {}: {event}", segment.segment));
+                self.note(|| format!("node {at}, segment {}: {event}", segment.segment));
                 match event {
                     ReplicationEvent::Activated { epoch, .. } => {
                         self.watch.activations += 1;
                         let run = self.nodes[&node].process.as_ref().and_then(|p| p.incarnation);
-                        let first = *self.watch.activated.entry((*segment, *epoch)).or_insert((node, run));
-                        if first != (node, run) {
+                        let mut earlier =
+                            self.watch.activated.range((*segment, Epoch(0))..(*segment, *epoch));
+                        let has_moved = earlier.next_back().is_some_and(|(_, (before, of_run))| {
+                            before.node == node && *of_run == run && *before != at
+                        });
+                        self.watch.shards.moves += u64::from(has_moved);
+                        let first = *self.watch.activated.entry((*segment, *epoch)).or_insert((at, run));
+                        if first != (at, run) {
                             return fail(Checker::OneOwner, format!("{event}, as before {first:?}"));
                         }
                     }
@@ -196,10 +205,11 @@ impl World {
 
     /// Checks that every engine stays within its memory limits.
     pub(crate) fn watch_engines(&mut self) -> Result<(), Failure> {
-        for node in self.nodes.values() {
-            let Some(process) = &node.process else { continue };
-            let status = process.engine.status();
-            let limits = &node.config.owner;
+        for (node, engine) in
+            self.nodes.values().flat_map(|node| node.engines().map(move |engine| (node, engine)))
+        {
+            let status = engine.status();
+            let limits = node.config.owner.clone().divided_by(node.config.shards.into());
             for (segment, owner) in &status.owned {
                 let most = limits.in_flight_bytes + limits.retained_bytes + SLACK_BYTES;
                 if owner.log_bytes > most || owner.queued > limits.queued_requests {

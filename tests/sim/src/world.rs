@@ -15,11 +15,13 @@ use crate::operator::Operator;
 use crate::options::{FaultKind, Options};
 use crate::procedures::ControlThread;
 use crate::rollbacks::Rollbacks;
+use crate::shards::{Shard, ShardRef};
 use crate::snapshots::Snapshots;
 use crate::watch::Watch;
 use holdfast_cluster::{ClusterMap, Command, DiskCommand, NewNode, NodeCommand, UnixSeconds, VolumeCommand};
 use holdfast_director::{ACTIVATION_TIMEOUT, Leader, LeaderTimeouts};
-use holdfast_engine::{ClientKind, ConnectionInfo, Engine, EngineConfig, FrontEndKind, Input};
+use holdfast_engine::shards::{Dispatcher, ShardId};
+use holdfast_engine::{EngineConfig, FrontEndKind};
 use holdfast_replication::{OwnerConfig, ReplicaConfig};
 use holdfast_store::testing::{Cut, Rng};
 use holdfast_store::{DiskIdentity, StoreConfig};
@@ -206,6 +208,7 @@ impl World {
         };
         EngineConfig {
             node: NodeId(0),
+            shards: 1,
             owner,
             replica: ReplicaConfig::default(),
             store,
@@ -308,22 +311,24 @@ impl World {
             initial: self.rng.below(1 << 40),
             pace: self.rng.below(2 * MAX_DRIFT_PPM),
         };
+        let shards = self.draw_shard_count();
         let gone = self.faults.gone == Some(PermanentLoss::Node(node));
         let this = self.node(node);
         if gone || this.process.is_some() {
             return;
         }
         this.run += 1;
+        this.config.shards = shards;
         // Clear injected write and flush errors, as if a failed disk had been replaced before the restart.
         this.disks.values_mut().for_each(|disk| disk.fail(false, false));
         let process = this.run;
         this.process = Some(Process {
-            engine: Engine::new(this.config.clone()),
+            shards: ShardId::all(shards).map(|id| Shard::new(this.config.clone(), id)).collect(),
+            dispatcher: Dispatcher::new(node, shards),
+            sockets: BTreeMap::new(),
             clock,
             control: ControlThread::default(),
             incarnation: None,
-            map: 0,
-            timer: None,
             connections: BTreeSet::new(),
             checks: BTreeMap::new(),
         });
@@ -334,12 +339,12 @@ impl World {
         self.queue.after(Duration::from_millis(1), Event::PollMap { node, process });
         let peers: Vec<NodeId> = self.nodes.keys().copied().filter(|n| *n != node).collect();
         for to in peers {
-            self.dial_later(node, to);
+            self.shards_of(node).into_iter().for_each(|from| self.dial_later(from, to));
         }
     }
 
-    pub(crate) fn dial_later(&mut self, from: NodeId, to: NodeId) {
-        let process = self.nodes[&from].run;
+    pub(crate) fn dial_later(&mut self, from: ShardRef, to: NodeId) {
+        let process = self.nodes[&from.node].run;
         let pause = Duration::from_millis(1 + self.rng.below(100));
         self.queue.after(pause, Event::Dial { from, process, to });
     }
@@ -447,8 +452,8 @@ impl World {
         }
         for node in self.nodes.values() {
             text += &format!("\n  node {} paused {}", node.id, node.paused.is_some());
-            if let Some(process) = &node.process {
-                text += &format!(" {:?}", process.engine.status());
+            for engine in node.engines() {
+                text += &format!(" {:?}", engine.status());
             }
         }
         text
@@ -465,10 +470,7 @@ impl World {
         if let Some(process) = self.node(node).process.as_mut() {
             process.connections.insert(connection);
         }
-        let kind = self.clients[client].kind();
-        let opening =
-            ConnectionInfo { kind, client: ClientKind::Trusted, portal: String::new(), entropy: [0; 32] };
-        self.input(node, Input::SessionOpened { connection, opening })?;
+        self.accept(node, connection, self.clients[client].kind())?;
         Ok(Some(connection))
     }
 

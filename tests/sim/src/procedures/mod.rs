@@ -168,7 +168,7 @@ impl World {
             ProcedureEvent::Fence { caller, owner, segment, target } => {
                 self.begin_fence(caller, owner, segment, target)?
             }
-            ProcedureEvent::PollWriteback(caller) => self.poll_writeback(caller),
+            ProcedureEvent::PollWriteback(caller) => self.poll_writeback(caller)?,
         }
         Ok(())
     }

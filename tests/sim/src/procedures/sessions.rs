@@ -44,9 +44,17 @@ impl World {
     }
 
     fn list_sessions(&mut self, caller: Caller, _: ListSessions) -> Acted {
-        let open =
-            self.nodes[&caller.id.node].process.iter().flat_map(|process| process.engine.session_status());
-        Ok(Some(Answer::Sessions(open.map(|status| status.session).collect())))
+        self.ask_all(
+            caller.id.node,
+            |engine| Vec::from_iter(engine.session_status()),
+            move |world, open| {
+                world.answer(
+                    caller,
+                    Answer::Sessions(open.iter().flatten().map(|status| status.session).collect()),
+                )
+            },
+        )?;
+        Ok(None)
     }
 
     fn replace_session_procedure(&mut self, registration: &Registration, id: ProcedureId) {
@@ -63,35 +71,57 @@ impl World {
             SessionAction::AnswerLogin(connection) => {
                 self.input(node, Input::RegistrationDelayed(connection)).map(|()| Some(Answer::Done))
             }
-            SessionAction::IsLoggedIn(connection) => Ok(self.nodes[&node]
-                .process
-                .as_ref()
-                .map(|process| process.engine.is_logged_in(connection).into())),
-            SessionAction::IsInitiatorAlive(session) => self.ping_initiator(node, session),
+            SessionAction::IsLoggedIn(connection) => {
+                self.ask_any(
+                    node,
+                    move |engine| engine.is_logged_in(connection),
+                    move |world, is_so| {
+                        world.answer(caller, is_so.into());
+                        Ok(())
+                    },
+                )?;
+                Ok(None)
+            }
+            SessionAction::IsInitiatorAlive(session) => self.ping_initiator(caller, session),
         }
     }
 
     /// Asks a session's gateway whether the initiator still uses it. An abandoned session randomly appears either
     /// disconnected or unresponsive.
-    fn ping_initiator(&mut self, from: NodeId, session: FenceTarget) -> Acted {
+    fn ping_initiator(&mut self, caller: Caller, session: FenceTarget) -> Acted {
         let (node, connection) = (session.gateway.node, ConnectionId(session.session.0));
-        if !self.nodes[&node].is_running() || !self.has_path(from, node) {
+        if !self.nodes[&node].is_running() || !self.has_path(caller.id.node, node) {
             return Ok(None);
         }
-        let process = self.nodes[&node]
-            .process
-            .as_ref()
-            .filter(|process| !is_of_earlier_daemon(&process.control.map, session));
-        Ok(Some(match process.and_then(|process| process.engine.is_in_use(connection)) {
+        if is_of_earlier_daemon(&self.local_map(node), session) {
+            return Ok(Some(Answer::Is(false)));
+        }
+        self.ask_any(
+            node,
+            move |engine| engine.is_in_use(connection),
+            move |world, is_in_use| {
+                world.result_of_ping(node, connection, is_in_use).map(|answer| world.answer(caller, answer))
+            },
+        )?;
+        Ok(None)
+    }
+
+    fn result_of_ping(
+        &mut self,
+        node: NodeId,
+        connection: ConnectionId,
+        is_in_use: Option<bool>,
+    ) -> Result<Answer, Failure> {
+        Ok(match is_in_use {
             None => Answer::Is(false),
             Some(false) => Answer::Is(true),
             Some(true) if self.clients.iter().any(|client| client.uses(connection)) => Answer::Is(true),
             Some(true) if self.rng.one_in(2) => Answer::Unknown,
             Some(true) => {
                 self.connections.remove(&connection);
-                self.input(node, Input::SessionClosed(connection))?;
+                self.socket_input(node, connection, Input::SessionClosed(connection))?;
                 Answer::Is(false)
             }
-        }))
+        })
     }
 }

@@ -2,9 +2,10 @@
 
 use super::{Acted, Caller, ProcedureEvent};
 use crate::event::Event;
+use crate::failure::Failure;
 use crate::faults::Healing;
 use crate::world::World;
-use holdfast_engine::Input;
+use holdfast_engine::{Engine, Input};
 use holdfast_procedures::Answer;
 use holdfast_procedures::stop::{PlannedStop, StopAction};
 use holdfast_store::testing::Cut;
@@ -34,10 +35,14 @@ impl World {
     fn act_for_stop(&mut self, caller: Caller, action: StopAction) -> Acted {
         let node = caller.id.node;
         match action {
-            StopAction::CountOwnedSegments => Ok(self.nodes[&node]
-                .process
-                .as_ref()
-                .map(|process| Answer::Count(process.engine.status().owned.len()))),
+            StopAction::CountOwnedSegments => {
+                self.ask_all(
+                    node,
+                    |engine| engine.status().owned.len(),
+                    move |world, counts| world.answer(caller, Answer::Count(counts.iter().sum())),
+                )?;
+                Ok(None)
+            }
             StopAction::HandOverSegments => self.input(node, Input::HandOver).map(|()| Some(Answer::Done)),
             StopAction::HandOverLead if self.rng.one_in(self.nodes.len() as u64) => {
                 let election = Duration::from_millis(self.rng.below(MAX_ELECTION_MS));
@@ -55,16 +60,15 @@ impl World {
         }
     }
 
-    pub(super) fn poll_writeback(&mut self, caller: Caller) {
-        if self.nodes[&caller.id.node]
-            .process
-            .as_ref()
-            .is_some_and(|process| process.engine.is_checkpointed())
-        {
-            self.answer(caller, Answer::Done);
-        } else if self.is_in_progress(caller.id) {
-            self.queue
-                .after(WRITEBACK_POLL_INTERVAL, Event::Procedure(ProcedureEvent::PollWriteback(caller)));
-        }
+    pub(super) fn poll_writeback(&mut self, caller: Caller) -> Result<(), Failure> {
+        self.ask_all(caller.id.node, Engine::is_checkpointed, move |world, done| {
+            if !done.contains(&false) {
+                world.answer(caller, Answer::Done);
+            } else if world.is_in_progress(caller.id) {
+                world
+                    .queue
+                    .after(WRITEBACK_POLL_INTERVAL, Event::Procedure(ProcedureEvent::PollWriteback(caller)));
+            }
+        })
     }
 }

@@ -522,9 +522,15 @@ fn healing_a_healthy_cluster_changes_nothing() {
 /// Replays the `--mixed` seeds that have failed before. `./x sim` appends to the list.
 #[test]
 fn seeds_that_once_failed_pass() {
+    const LAST_SEED_WITHOUT_SHARDS: u64 = 54_500_423;
     // A seed plays another history after most changes, so the newest seeds are worth the most.
     let count = if runs_all_seeds() { usize::MAX } else { 5 };
     for seed in include_str!("../failed_seeds.txt").lines().rev().take(count) {
-        run(&Options::mixed(seed.parse().expect("a seed on each line")));
+        let seed = seed.parse().expect("a seed on each line");
+        run(&if seed <= LAST_SEED_WITHOUT_SHARDS {
+            Options::mixed_without_shards(seed)
+        } else {
+            Options::mixed(seed)
+        });
     }
 }

@@ -223,7 +223,7 @@ fn a_failed_disk_returns_after_a_power_cut_during_its_reformatting() {
             .expect("the disk is known");
         world.start(node);
         world.run_until(LIMIT, "the disk is being reformatted", |w| {
-            let mut disks = w.nodes[&node].process.iter().flat_map(|process| process.engine.status().disks);
+            let mut disks = w.nodes[&node].engines().flat_map(|engine| engine.status().disks);
             w.map().disks[&disk].incarnation > incarnation
                 && disks.any(|(_, phase, _)| matches!(phase, DiskPhase::Opening))
         })?;

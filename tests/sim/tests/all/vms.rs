@@ -71,7 +71,8 @@ fn nothing_is_read_for_a_new_process_before_every_later_owner_knows_of_it() {
             world.delay_map_updates(others[0], Duration::from_millis(100));
             world.start_machine_on(owner);
             let version = world.map().version;
-            let knows = |w: &World| w.nodes[&owner].process.as_ref().is_some_and(|p| p.map >= version);
+            let knows =
+                |w: &World| w.nodes[&owner].process.as_ref().is_some_and(|p| p.map_version() >= version);
             world.run_until(Duration::from_secs(1), "the new process may begin", knows)?;
             others.iter().for_each(|n| world.cut(owner, *n));
             let replaced = |w: &World| w.owner_of(segment) != owner;

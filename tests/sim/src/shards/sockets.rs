@@ -1,0 +1,94 @@
+//! The daemon's ends of its clients' connections. Any shard accepts one, and may pass it on at the login.
+
+use super::{Mail, Sender, ShardRef};
+use crate::event::Event;
+use crate::failure::Failure;
+use crate::world::World;
+use holdfast_engine::route::sessions::SessionTransfer;
+use holdfast_engine::shards::ShardId;
+use holdfast_engine::{ClientKind, ConnectionInfo, FrontEndKind, Input};
+use holdfast_types::{ConnectionId, NodeId};
+use std::collections::VecDeque;
+
+#[derive(Default)]
+pub(crate) struct Socket {
+    shard: ShardId,
+    /// True while the socket is in the mail to `shard`.
+    is_moving: bool,
+    unread: VecDeque<Input>,
+}
+
+impl World {
+    pub(crate) fn accept(
+        &mut self,
+        node: NodeId,
+        connection: ConnectionId,
+        kind: FrontEndKind,
+    ) -> Result<(), Failure> {
+        let at = self.any_working_shard(node);
+        let Some(socket) = self.socket(node, connection) else { return Ok(()) };
+        socket.shard = at.shard;
+        let opening =
+            ConnectionInfo { kind, client: ClientKind::Trusted, portal: String::new(), entropy: [0; 32] };
+        self.run_engine(at, Input::SessionOpened { connection, opening })
+    }
+
+    /// Passes a connection's bytes or its end to its shard, as soon as that can read them.
+    pub(crate) fn socket_input(
+        &mut self,
+        node: NodeId,
+        connection: ConnectionId,
+        input: Input,
+    ) -> Result<(), Failure> {
+        let Some(socket) = self.socket(node, connection) else { return Ok(()) };
+        socket.unread.push_back(input);
+        self.read_socket(node, connection)
+    }
+
+    pub(crate) fn read_socket(&mut self, node: NodeId, connection: ConnectionId) -> Result<(), Failure> {
+        while let Some(process) = self.node(node).process.as_mut()
+            && let Some(socket) = process.sockets.get_mut(&connection).filter(|socket| !socket.is_moving)
+        {
+            let (at, shard) =
+                (ShardRef { node, shard: socket.shard }, &mut process.shards[socket.shard.index()]);
+            if let Some(held) = &mut shard.paused {
+                held.push(Event::Readable { node, connection });
+                break;
+            }
+            let (Some(input), version) = (socket.unread.pop_front(), shard.map) else { break };
+            if let (Input::SessionBytes { bytes, .. }, Some(&(client, _))) =
+                (&input, self.connections.get(&connection))
+            {
+                self.reaches_gateway(client, version, bytes);
+            }
+            self.run_engine(at, input)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn transfer_session(
+        &mut self,
+        from: ShardRef,
+        to: ShardId,
+        connection: ConnectionId,
+        session: Box<SessionTransfer>,
+    ) -> Result<(), Failure> {
+        let Some(socket) = self.socket(from.node, connection) else { return Ok(()) };
+        (socket.shard, socket.is_moving) = (to, true);
+        let (to, version) = (ShardRef { shard: to, ..from }, self.shard(from).map_or(0, |shard| shard.map));
+        let adopt = move |world: &mut World| {
+            world.note(|| format!("shard {to} takes connection {} from {from}", connection.0));
+            world.watch.shards.transfers += 1;
+            world.socket(to.node, connection).into_iter().for_each(|socket| socket.is_moving = false);
+            // The session brings its map along.
+            world.shard(to).into_iter().for_each(|shard| shard.map = shard.map.max(version));
+            world.run_engine(to, Input::SessionTransferred { connection, session })?;
+            world.read_socket(to.node, connection)
+        };
+        self.post(Sender::Shard(from.shard), to, Mail::Job(Box::new(adopt)))
+    }
+
+    fn socket(&mut self, node: NodeId, connection: ConnectionId) -> Option<&mut Socket> {
+        Some(self.node(node).process.as_mut()?.sockets.entry(connection).or_default())
+    }
+}
