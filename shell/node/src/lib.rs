@@ -1,6 +1,6 @@
 //! The node daemon: setup, recovery, startup and shutdown. This is the only crate that knows all components.
 //!
-//! The daemon has three main threads. The data thread (`holdfast_data`) owns the engine, the disks and every
+//! The daemon has three kinds of threads. The data threads (`holdfast_data`) own the engines, the disks and every
 //! connection that carries I/O. The `liveness` thread runs heartbeats, failure detection and consensus. The
 //! `control` thread runs the API, alarms, VMs and everything else.
 

@@ -211,6 +211,7 @@ impl Collector for NodeMetrics {
         let help = "Sessions retained so that their outstanding writes are fenced before their initiators \
             write again";
         gauge(e, "sessions_kept", help, None, kept)?;
+        gauge(e, "shards", "Data threads of this node", None, u64::from(self.services.engine.shards))?;
         gauge(e, "requests_waiting", "Outstanding initiator requests", None, status.waiting as u64)?;
         let retained = status.owned.iter().map(|(_, o)| o.retained_bytes as u64).sum();
         let help = "Records kept in memory for copies that are behind or unavailable";
