@@ -88,8 +88,11 @@ impl Owner {
         if self.proposals.grant_pending() {
             return;
         }
-        // A move to another disk of this node changes the holder of the leases too.
-        if owner == self.node && !set.contains(&self.own) {
+        // A move to another disk of this node changes the holder of the leases too. Reads do not pause for a move
+        // back to the copy that this epoch displaced: it is a learner until it is freed, but is normally refused.
+        let is_new_disk =
+            |r: &ReplicaRef| r.node == self.node && *r != self.own && !self.base.set.contains(r);
+        if owner == self.node && set.iter().any(is_new_disk) {
             self.proposals.hand_over_until = Some(now + FOLLOW_WAIT);
             self.release_leases(out);
         }

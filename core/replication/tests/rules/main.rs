@@ -14,9 +14,13 @@ mod behind;
 mod check;
 mod copies;
 mod full_disk;
+mod moves;
 mod reads;
 mod resync;
 mod rewrites;
 mod script;
+#[expect(dead_code, reason = "only the network tests trim and restart a store")]
+#[path = "../network/store.rs"]
+mod store;
 mod writers;
 mod writes;
