@@ -5,11 +5,11 @@ use super::state::{CopySet, Record};
 use super::steps::Step;
 use std::fmt::{Display, Formatter, Result};
 
-const NODES: [&str; 3] = ["A", "B", "C"];
+const NAMES: [&str; 3] = ["A", "B", "C"];
 
 impl Display for CopySet {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        let names: Vec<&str> = self.iter().map(|copy| NODES[copy]).collect();
+        let names: Vec<&str> = self.iter().map(|copy| NAMES[copy]).collect();
         write!(f, "{{{}}}", names.join(", "))
     }
 }
@@ -28,28 +28,32 @@ impl Display for Step {
         let lost = |answered: bool| if answered { "" } else { "; the answer is lost" };
         match *self {
             Step::Grant { owner, set } => {
-                write!(f, "control grants the next epoch to {}, S' = {set}", NODES[owner])
+                write!(f, "control grants the next epoch to {}, S' = {set}", NAMES[owner])
             }
             Step::Seal { epoch, copy, answered } => {
-                write!(f, "{} promises epoch {epoch}{}", NODES[copy], lost(answered))
+                write!(f, "{} promises epoch {epoch}{}", NAMES[copy], lost(answered))
             }
             Step::Adopt { epoch } => write!(f, "the owner of epoch {epoch} adopts the best log"),
             Step::Append { epoch, copy } => {
-                write!(f, "{} takes an append of epoch {epoch}", NODES[copy])
+                write!(f, "{} takes an append of epoch {epoch}", NAMES[copy])
             }
             Step::Activate { epoch } => write!(f, "epoch {epoch} is activated"),
             Step::Write { epoch, write } => write!(f, "write {write} reaches the owner of epoch {epoch}"),
             Step::Commit { epoch } => write!(f, "the owner of epoch {epoch} commits its next record"),
-            Step::Crash { node } => write!(f, "{} crashes and starts again", NODES[node]),
-            Step::Wipe { node } => write!(f, "the disk of {} comes back empty", NODES[node]),
-            Step::Flush { copy } => write!(f, "{} flushes", NODES[copy]),
+            Step::Crash { node } => write!(f, "the node of {node} crashes and starts again"),
+            Step::Wipe { copy } => write!(f, "the disk of {} comes back empty", NAMES[copy]),
+            Step::Flush { copy } => write!(f, "{} flushes", NAMES[copy]),
             Step::Lease { epoch, copy, answered } => {
-                write!(f, "{} gives epoch {epoch} a read lease{}", NODES[copy], lost(answered))
+                write!(f, "{} gives epoch {epoch} a read lease{}", NAMES[copy], lost(answered))
             }
             Step::OwnersLeaseEnds { epoch, copy } => {
-                write!(f, "the lease of {} ends for the owner of epoch {epoch}", NODES[copy])
+                write!(f, "the lease of {} ends for the owner of epoch {epoch}", NAMES[copy])
             }
-            Step::CopysLeaseEnds { copy } => write!(f, "the lease that {} gave ends", NODES[copy]),
+            Step::CopysLeaseEnds { copy } => write!(f, "the lease that {} gave ends", NAMES[copy]),
+            Step::Release { epoch } => write!(f, "the owner of epoch {epoch} releases its leases"),
+            Step::ReleaseArrives { epoch, copy } => {
+                write!(f, "a release of epoch {epoch} ends the lease that {} gave", NAMES[copy])
+            }
         }
     }
 }
@@ -63,10 +67,10 @@ impl Display for Fault {
             }
             Fault::Hole { lsn } => write!(f, "I4: record {lsn} is committed and was left out"),
             Fault::AppliedIsCut { copy, lsn } => {
-                write!(f, "I6: {} has to take back record {lsn}, which it applied", NODES[copy])
+                write!(f, "I6: {} has to take back record {lsn}, which it applied", NAMES[copy])
             }
             Fault::AppliedIsOther { copy } => {
-                write!(f, "I6: {} applied a record that was not the committed one", NODES[copy])
+                write!(f, "I6: {} applied a record that was not the committed one", NAMES[copy])
             }
             Fault::Twice { write } => write!(f, "I9: write {write} takes effect twice"),
             Fault::StaleRead { epoch, reads, committed } => {

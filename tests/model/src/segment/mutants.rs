@@ -27,9 +27,18 @@ enum Reproducer {
     ByHistory(&'static [Step]),
 }
 
-const TAKEOVERS: Bounds =
-    Bounds { epochs: 5, writes: 3, crashes: 2, wipes: 0, leases: false, single_copies: false };
+const TAKEOVERS: Bounds = Bounds {
+    epochs: 5,
+    writes: 3,
+    crashes: 2,
+    wipes: 0,
+    leases: false,
+    single_copies: false,
+    releases: false,
+    shared_node: false,
+};
 const LEASES: Bounds = Bounds { leases: true, ..TAKEOVERS };
+const MOVES: Bounds = Bounds { releases: true, shared_node: true, ..LEASES };
 const WIPES: Bounds = Bounds { wipes: 1, ..TAKEOVERS };
 const WIPES_AND_LEASES: Bounds = Bounds { leases: true, ..WIPES };
 
@@ -58,6 +67,9 @@ pub const MUTANTS: &[Mutant] = &[
     mutant(Mutation::IgnoresLeases, "ignores-leases", "H9", LEASES, Reproducer::BySeed(1219)),
     mutant(Mutation::OneFreeCopy, "one-copy-without-lease", "H9", LEASES, Reproducer::BySeed(1437)),
     mutant(Mutation::OneLease, "one-lease-is-enough", "H9", LEASES, Reproducer::BySeed(368)),
+    mutant(Mutation::LeasePerNode, "lease-per-node", "H9", MOVES, Reproducer::BySeed(3283)),
+    mutant(Mutation::ReadsAfterRelease, "reads-after-release", "H9", MOVES, Reproducer::BySeed(7)),
+    mutant(Mutation::ReleasesNewerLease, "releases-newer-lease", "H9", MOVES, Reproducer::BySeed(152)),
     mutant(Mutation::ClocksDrift, "clocks-drift", "H10", LEASES, Reproducer::BySeed(3205)),
     mutant(Mutation::ReadsUncommitted, "reads-uncommitted", "H11", LEASES, Reproducer::BySeed(1)),
     mutant(Mutation::DedupInMemory, "repeats-in-memory", "H12", TAKEOVERS, Reproducer::BySeed(1)),

@@ -1,6 +1,8 @@
 //! The possible mutations of the rules. Without mutations, the model follows `docs/replication.md`. Each
 //! mutation omits one rule or replaces it with a plausible alternative.
 
+use super::state::CopySet;
+
 /// Limits on the events in an explored history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bounds {
@@ -16,6 +18,23 @@ pub struct Bounds {
     pub leases: bool,
     /// True if the control plane may also grant sets with a single copy.
     pub single_copies: bool,
+    /// True if owners may release their leases, as they do before a move.
+    pub releases: bool,
+    /// True if the first two copies are on two disks of one node.
+    pub shared_node: bool,
+}
+
+impl Bounds {
+    /// Returns the copies on the node of `copy`, including itself.
+    pub fn node_of(&self, copy: usize) -> CopySet {
+        if self.shared_node && copy < 2 { CopySet(0b011) } else { CopySet(1 << copy) }
+    }
+
+    /// Returns true if the control plane may grant `set`. A set never lists a node twice.
+    pub fn allows(&self, set: CopySet) -> bool {
+        let is_alone = |copy| CopySet(self.node_of(copy).0 & set.0).len() == 1;
+        (self.single_copies || set.len() > 1) && set.iter().all(is_alone)
+    }
 }
 
 /// The set of active rule mutations.
@@ -74,6 +93,12 @@ pub enum Mutation {
     OneFreeCopy,
     /// A lease from a single copy is enough to read.
     OneLease,
+    /// A lease belongs to the owner's node, so a new owner does not wait for another disk of that node.
+    LeasePerNode,
+    /// An owner keeps using the leases that it has released.
+    ReadsAfterRelease,
+    /// A delayed release also ends a lease that was requested after it.
+    ReleasesNewerLease,
     /// A copy's clock runs so fast that a lease expires at the copy before it expires at the owner.
     ClocksDrift,
     /// An owner reads uncommitted records.

@@ -31,11 +31,15 @@ pub struct Explored {
 }
 
 /// Visits every state reachable within the bounds, depth first. States that differ only by a permutation of
-/// the copies count as one.
+/// the copies count as one, if the same copies share a node in both.
 pub fn explore(bounds: &Bounds, rules: Rules, states_most: usize, within: Duration) -> Explored {
     let (began, mut visited, mut transitions) = (Instant::now(), 0_u64, 0);
-    let (mut seen, mut open, mut possible) = (HashSet::new(), vec![State::new()], Vec::new());
-    seen.insert(fingerprint(&State::new()));
+    let (mut seen, mut open, mut possible) = (HashSet::new(), vec![State::new(bounds)], Vec::new());
+    let keeps_nodes = |name: &[usize; COPIES]| {
+        (0..COPIES).all(|copy| bounds.node_of(copy).len() == bounds.node_of(name[copy]).len())
+    };
+    let symmetries: Vec<_> = PERMUTATIONS.into_iter().filter(keeps_nodes).collect();
+    seen.insert(fingerprint(&State::new(bounds), &symmetries));
     while let Some(state) = open.pop() {
         steps::possible(&state, bounds, rules, &mut possible);
         for step in &possible {
@@ -44,7 +48,7 @@ pub fn explore(bounds: &Bounds, rules: Rules, states_most: usize, within: Durati
             if let Err(fault) = steps::take(&mut next, rules, *step) {
                 return Explored { states: seen.len(), transitions, end: End::Fault(fault) };
             }
-            if seen.insert(fingerprint(&next)) {
+            if seen.insert(fingerprint(&next, &symmetries)) {
                 open.push(next);
             }
         }
@@ -67,7 +71,7 @@ pub struct Counterexample {
 /// Follows one random history. Grants, crashes and wipes are rare in some histories and frequent in others.
 pub fn walk(bounds: &Bounds, rules: Rules, seed: u64) -> Result<usize, Counterexample> {
     let mut random = Random(seed);
-    let (mut state, mut possible, mut taken) = (State::new(), Vec::new(), Vec::new());
+    let (mut state, mut possible, mut taken) = (State::new(bounds), Vec::new(), Vec::new());
     let rarity = 1 + random.below(24);
     while taken.len() < WALK_STEPS {
         steps::possible(&state, bounds, rules, &mut possible);
@@ -112,7 +116,7 @@ fn shortened(bounds: &Bounds, rules: Rules, mut found: Counterexample) -> Counte
 
 /// Replays `history` up to its first fault. Returns `None` if there is no fault or a step is not possible.
 pub fn replay(bounds: &Bounds, rules: Rules, history: &[Step]) -> Option<Counterexample> {
-    let (mut state, mut possible) = (State::new(), Vec::new());
+    let (mut state, mut possible) = (State::new(bounds), Vec::new());
     for (index, step) in history.iter().enumerate() {
         steps::possible(&state, bounds, rules, &mut possible);
         if !possible.contains(step) {
@@ -140,9 +144,9 @@ impl Random {
 /// All permutations of three copies. Each entry maps a copy to its new index.
 const PERMUTATIONS: [[usize; COPIES]; 6] = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
 
-/// Returns a 64-bit hash of the state that is invariant under permutation of the copies. With 10^8 states,
+/// Returns a 64-bit hash of the state that is invariant under the given permutations. With 10^8 states,
 /// the chance of any collision is about one in 4,000.
-fn fingerprint(state: &State) -> u64 {
+fn fingerprint(state: &State, symmetries: &[[usize; COPIES]]) -> u64 {
     let counters = [state.granted, state.active, state.writes, state.crashes, state.wipes];
     let unnamed = mix(packed(counters.map(usize::from)), log_hash(&state.history));
     let replica_logs = state.replicas.map(|replica| log_hash(&replica.log));
@@ -161,7 +165,9 @@ fn fingerprint(state: &State) -> u64 {
         for epoch in state.epochs() {
             let ownership = state.ownership(epoch);
             let renamed = |set: CopySet| set.iter().fold(0, |renamed, copy| renamed | 1 << name[copy]);
-            let sets = [ownership.set, ownership.base_set, ownership.seals, ownership.leases].map(renamed);
+            let sets =
+                [ownership.set, ownership.base_set, ownership.seals, ownership.leases, ownership.releases]
+                    .map(renamed);
             let own = [
                 name[ownership.owner],
                 ownership.phase as usize,
@@ -176,7 +182,7 @@ fn fingerprint(state: &State) -> u64 {
         }
         hash
     };
-    PERMUTATIONS.iter().map(named).min().unwrap_or_default()
+    symmetries.iter().map(named).min().unwrap_or_default()
 }
 
 /// Packs small numbers into one word, five bits each.

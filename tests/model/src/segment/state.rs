@@ -3,7 +3,9 @@
 //!
 //! The transitions are in [`super::steps`].
 
-/// Number of copies. Each copy is on its own node, which has the same index.
+use super::rules::Bounds;
+
+/// Number of copies. Each has its own disk and its own engine, even if it shares a node.
 pub const COPIES: usize = 3;
 /// The highest epoch that a state can represent.
 pub const MAX_EPOCHS: Epoch = 7;
@@ -141,7 +143,7 @@ pub enum Phase {
     Equalising,
     /// The owner serves clients.
     Active,
-    /// The owner crashed, or its node owns the segment in a later epoch. Its messages may still arrive.
+    /// The owner crashed, or its engine owns the segment in a later epoch. Its messages may still arrive.
     Ended,
 }
 
@@ -149,7 +151,7 @@ pub enum Phase {
 /// replaced owner may not know that it was replaced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ownership {
-    /// The owner's node.
+    /// The owner's own copy.
     pub owner: usize,
     /// The in-sync set that was granted with the epoch (S' in replication.md).
     pub set: CopySet,
@@ -171,6 +173,8 @@ pub struct Ownership {
     pub acknowledged: [usize; COPIES],
     /// The copies from which the owner believes it holds a read lease.
     pub leases: CopySet,
+    /// The copies that were sent a release, and have granted no later request of this owner.
+    pub releases: CopySet,
     /// The previously promised epoch of the copy whose log was adopted. Only
     /// [`super::rules::Mutation::TailByPromise`] uses this field.
     pub tail_promise: Epoch,
@@ -196,8 +200,9 @@ pub struct State {
 }
 
 impl State {
-    /// Creates a new segment: epoch 1 is active with all three copies, and node 0 is the owner.
-    pub fn new() -> State {
+    /// Creates a new segment: epoch 1 is active with one copy on each node, and the owner has copy 0.
+    pub fn new(bounds: &Bounds) -> State {
+        let set = if bounds.shared_node { CopySet(0b101) } else { CopySet::ALL };
         let mut state = State {
             replicas: [Replica { promised: 1, ..Replica::default() }; COPIES],
             ownerships: [Ownership::default(); MAX_EPOCHS as usize + 1],
@@ -209,12 +214,12 @@ impl State {
             wipes: 0,
         };
         state.ownerships[1] = Ownership {
-            set: CopySet::ALL,
+            set,
             base_epoch: 1,
-            base_set: CopySet::ALL,
+            base_set: set,
             phase: Phase::Active,
             sends: true,
-            seals: CopySet::ALL,
+            seals: set,
             ..Ownership::default()
         };
         state

@@ -25,10 +25,10 @@ pub enum Step {
     Write { epoch: Epoch, write: u8 },
     /// An owner receives enough acknowledgements to commit its next record.
     Commit { epoch: Epoch },
-    /// A node's daemon crashes and restarts.
-    Crash { node: usize },
-    /// A node's disk is wiped.
-    Wipe { node: usize },
+    /// A node's daemon crashes and restarts, with the engines of all its copies.
+    Crash { node: CopySet },
+    /// A copy's disk is wiped.
+    Wipe { copy: usize },
     /// A copy flushes records that it has already acknowledged.
     Flush { copy: usize },
     /// A copy grants an owner a read lease. The reply may be lost.
@@ -37,9 +37,13 @@ pub enum Step {
     OwnersLeaseEnds { epoch: Epoch, copy: usize },
     /// A lease expires according to the clock of the copy that granted it.
     CopysLeaseEnds { copy: usize },
+    /// An owner forgets its leases and sends a release to its set. It may request new leases afterwards.
+    Release { epoch: Epoch },
+    /// A release reaches a copy and ends its lease.
+    ReleaseArrives { epoch: Epoch, copy: usize },
 }
 
-/// The sets that the control plane may grant. Single-copy sets come last.
+/// All sets that are not empty.
 const SETS: [CopySet; 7] = [
     CopySet::ALL,
     CopySet(0b011),
@@ -49,7 +53,6 @@ const SETS: [CopySet; 7] = [
     CopySet(0b010),
     CopySet(0b100),
 ];
-const SETS_OF_MORE_THAN_ONE: usize = 4;
 
 /// Fills `steps` with all steps that are possible in `state`.
 pub fn possible(state: &State, bounds: &Bounds, rules: Rules, steps: &mut Vec<Step>) {
@@ -62,11 +65,17 @@ pub fn possible(state: &State, bounds: &Bounds, rules: Rules, steps: &mut Vec<St
         if state.ownership(epoch).sends {
             appending(state, epoch, rules, steps);
         }
-        if phase == Phase::Equalising && may_activate(state, epoch, rules) {
+        if phase == Phase::Equalising && may_activate(state, epoch, bounds, rules) {
             steps.push(Step::Activate { epoch });
         }
         if phase == Phase::Active {
             serving(state, epoch, bounds, rules, steps);
+        }
+        for copy in state.ownership(epoch).releases.iter() {
+            let Replica { promised, lease, .. } = state.replicas[copy];
+            if promised <= epoch && lease != 0 && is_free_for(state, epoch, copy, bounds, rules) {
+                steps.push(Step::ReleaseArrives { epoch, copy });
+            }
         }
     }
     for (copy, replica) in state.replicas.iter().enumerate() {
@@ -81,14 +90,14 @@ pub fn possible(state: &State, bounds: &Bounds, rules: Rules, steps: &mut Vec<St
         }
     }
     if state.crashes < bounds.crashes {
-        steps.extend((0..COPIES).map(|node| Step::Crash { node }));
+        let firsts = (0..COPIES).filter(|copy| bounds.node_of(*copy).iter().next() == Some(*copy));
+        steps.extend(firsts.map(|copy| Step::Crash { node: bounds.node_of(copy) }));
     }
     if state.wipes < bounds.wipes {
-        steps.extend((0..COPIES).map(|node| Step::Wipe { node }));
+        steps.extend((0..COPIES).map(|copy| Step::Wipe { copy }));
     }
     if state.granted < bounds.epochs {
-        let sets = if bounds.single_copies { &SETS[..] } else { &SETS[..SETS_OF_MORE_THAN_ONE] };
-        for set in sets {
+        for set in SETS.iter().filter(|set| bounds.allows(**set)) {
             steps.extend(set.iter().map(|owner| Step::Grant { owner, set: *set }));
         }
     }
@@ -139,7 +148,7 @@ fn has_old_tail(replica: &Replica, owners: &Log, epoch: Epoch) -> bool {
 
 /// Returns true if enough copies have the log, no earlier owner can still read, and no later epoch was
 /// granted (replication.md, activation steps 4 to 6).
-fn may_activate(state: &State, epoch: Epoch, rules: Rules) -> bool {
+fn may_activate(state: &State, epoch: Epoch, bounds: &Bounds, rules: Rules) -> bool {
     let ownership = state.ownership(epoch);
     let is_newest = state.granted == epoch || rules.has(Mutation::ActivatesBlindly);
     // Require the whole log, including its START record, on a write quorum of the granted set (rule H3). The
@@ -150,20 +159,30 @@ fn may_activate(state: &State, epoch: Epoch, rules: Rules) -> bool {
     } else {
         is_on_quorum(state, epoch, ownership.log.len(), rules)
     };
-    is_newest && equal && leases_have_ended(state, epoch, rules)
+    is_newest && equal && leases_have_ended(state, epoch, bounds, rules)
 }
 
 /// Returns true if no earlier owner can still read (rule H9, decision 0015). Reading requires leases from a
 /// write quorum, and sealed copies renew no older lease. Once `seal_quorum` sealed copies have no such lease
 /// running, the other copies are too few for a write quorum.
-fn leases_have_ended(state: &State, epoch: Epoch, rules: Rules) -> bool {
+fn leases_have_ended(state: &State, epoch: Epoch, bounds: &Bounds, rules: Rules) -> bool {
     let ownership = state.ownership(epoch);
-    let is_free = |copy: &usize| [0, epoch].contains(&state.replicas[*copy].lease);
+    let is_free = |copy: &usize| is_free_for(state, epoch, *copy, bounds, rules);
     if rules.has(Mutation::IgnoresLeases) {
         return true;
     }
     let needed = if rules.has(Mutation::OneFreeCopy) { 1 } else { ownership.base_set.seal_quorum() };
     ownership.seals.iter().filter(is_free).count() >= needed
+}
+
+/// Returns true if `copy` has no running lease, or if the owner of `epoch` counts as its holder. A lease belongs to
+/// the owner's disk, whatever the epoch (rule H9). The `LeasePerNode` mutation extends it to the whole node.
+fn is_free_for(state: &State, epoch: Epoch, copy: usize, bounds: &Bounds, rules: Rules) -> bool {
+    let lease = state.replicas[copy].lease;
+    let (holder, owner) = (state.ownership(lease).owner, state.ownership(epoch).owner);
+    lease == 0
+        || holder == owner
+        || rules.has(Mutation::LeasePerNode) && bounds.node_of(holder).contains(owner)
 }
 
 /// Adds the steps of an active owner: accepting writes, committing acknowledged records and renewing read
@@ -191,16 +210,19 @@ fn serving(state: &State, epoch: Epoch, bounds: &Bounds, rules: Rules, steps: &m
     if !bounds.leases {
         return;
     }
+    if bounds.releases && ownership.releases != ownership.set {
+        steps.push(Step::Release { epoch });
+    }
     for (copy, replica) in state.replicas.iter().enumerate() {
         let has_lease = ownership.leases.contains(copy);
         // The owner accepts a lease only from the disk incarnation that its set lists (rule H5). The
         // `WipedLeases` mutation also accepts one from a wiped disk.
         let listed =
             ownership.set.contains(copy) && (is_listed(replica, epoch) || rules.has(Mutation::WipedLeases));
-        let may_give = replica.promised <= epoch && [0, epoch].contains(&replica.lease);
+        let may_give = replica.promised <= epoch && is_free_for(state, epoch, copy, bounds, rules);
         if listed && may_give && !has_lease {
             steps.push(Step::Lease { epoch, copy, answered: true });
-            if replica.lease == 0 {
+            if replica.lease != epoch {
                 steps.push(Step::Lease { epoch, copy, answered: false });
             }
         }
@@ -265,29 +287,22 @@ pub fn take(state: &mut State, rules: Rules, step: Step) -> Result<(), Fault> {
             state.ownership_mut(epoch).committed += 1;
             checks::commit(state, epoch)?;
         }
-        Step::Crash { node } => crash(state, node, rules),
-        Step::Wipe { node } => {
-            state.wipes += 1;
-            // Keep the lease across the wipe. A real copy forgets its leases, but after a start it reports a
-            // lease of full duration (rule H9).
-            let lease = state.replicas[node].lease;
-            state.replicas[node] = Replica { wiped_in: state.granted, lease, ..Replica::default() };
-            for epoch in state.epochs() {
-                if state.ownership(epoch).owner == node && state.ownership(epoch).seals.len() > 0 {
-                    end(state, epoch);
-                }
-            }
+        Step::Crash { node } => {
+            state.crashes += 1;
+            node.iter().for_each(|copy| crash(state, copy, rules));
         }
+        Step::Wipe { copy } => wipe(state, copy),
         Step::Flush { copy } => state.replicas[copy].flushed = state.replicas[copy].log.len(),
-        Step::Lease { epoch, copy, answered } => {
-            let replica = &mut state.replicas[copy];
-            (replica.promised, replica.lease) = (replica.promised.max(epoch), epoch);
-            if answered {
-                state.ownership_mut(epoch).leases.insert(copy);
+        Step::Lease { epoch, copy, answered } => lease(state, epoch, copy, answered, rules),
+        Step::Release { epoch } => {
+            let ownership = state.ownership_mut(epoch);
+            ownership.releases = ownership.set;
+            if !rules.has(Mutation::ReadsAfterRelease) {
+                ownership.leases = CopySet::default();
             }
         }
         Step::OwnersLeaseEnds { epoch, copy } => state.ownership_mut(epoch).leases.remove(copy),
-        Step::CopysLeaseEnds { copy } => state.replicas[copy].lease = 0,
+        Step::CopysLeaseEnds { copy } | Step::ReleaseArrives { copy, .. } => state.replicas[copy].lease = 0,
     }
     forget_ended(state, rules);
     checks::reads(state, rules)
@@ -296,7 +311,8 @@ pub fn take(state: &mut State, rules: Rules, step: Step) -> Result<(), Fault> {
 /// Seals a copy at `epoch`. If the reply arrives and counts, the owner keeps the copy's log if it is the most
 /// up-to-date so far.
 fn seal(state: &mut State, epoch: Epoch, copy: usize, answered: bool, rules: Rules) {
-    // First end all older epochs that the same node owns (replication.md, activation step 1).
+    // First end all older epochs that the same engine owns (replication.md, activation step 1). Another engine
+    // of the node has its own map, so its owner continues.
     for older in 1..epoch {
         if state.ownership(older).owner == state.ownership(epoch).owner {
             end(state, older);
@@ -379,10 +395,35 @@ fn append(state: &mut State, epoch: Epoch, copy: usize, rules: Rules) -> Result<
     Ok(())
 }
 
-/// Restarts a node's daemon from the state on its disk.
-fn crash(state: &mut State, node: usize, rules: Rules) {
-    state.crashes += 1;
-    let replica = &mut state.replicas[node];
+fn lease(state: &mut State, epoch: Epoch, copy: usize, answered: bool, rules: Rules) {
+    let replica = &mut state.replicas[copy];
+    (replica.promised, replica.lease) = (replica.promised.max(epoch), epoch);
+    let ownership = state.ownership_mut(epoch);
+    if answered {
+        ownership.leases.insert(copy);
+    }
+    // The request has a higher number than all releases so far, so the copy will ignore them (decision 0005).
+    if !rules.has(Mutation::ReleasesNewerLease) {
+        ownership.releases.remove(copy);
+    }
+}
+
+fn wipe(state: &mut State, copy: usize) {
+    state.wipes += 1;
+    // Keep the lease across the wipe. A real copy forgets its leases, but after a start it reports a lease of
+    // full duration (rule H9).
+    let lease = state.replicas[copy].lease;
+    state.replicas[copy] = Replica { wiped_in: state.granted, lease, ..Replica::default() };
+    for epoch in state.epochs() {
+        if state.ownership(epoch).owner == copy && state.ownership(epoch).seals.len() > 0 {
+            end(state, epoch);
+        }
+    }
+}
+
+/// Restarts a copy's engine from the state on its disk.
+fn crash(state: &mut State, copy: usize, rules: Rules) {
+    let replica = &mut state.replicas[copy];
     replica.log.cut_after(replica.flushed);
     if rules.has(Mutation::ForgetsPromise) {
         replica.promised = replica.log.last_epoch();
@@ -393,9 +434,9 @@ fn crash(state: &mut State, node: usize, rules: Rules) {
     let log = replica.log;
     for epoch in state.epochs() {
         let ownership = state.ownership_mut(epoch);
-        // Skip the epochs of other nodes, and those whose owner has counted no seal yet. The latter have no
+        // Skip the epochs of other engines, and those whose owner has counted no seal yet. The latter have no
         // state to lose in a crash.
-        if ownership.owner != node || ownership.seals.len() == 0 {
+        if ownership.owner != copy || ownership.seals.len() == 0 {
             continue;
         }
         if ownership.phase == Phase::Active && rules.has(Mutation::OwnerKeepsEpoch) {
@@ -429,6 +470,7 @@ fn forget_ended(state: &mut State, rules: Rules) {
         if sealed_off {
             (ownership.log, ownership.committed) = (Log::default(), 0);
             (ownership.sends, ownership.seals) = (false, CopySet::default());
+            ownership.releases = CopySet::default();
         }
     }
 }

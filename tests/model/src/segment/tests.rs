@@ -1,7 +1,8 @@
 //! Tests that the rules preserve the invariants and that every rule is necessary.
 
+use super::checks::Fault;
 use super::mutants::MUTANTS;
-use super::rules::{Bounds, Rules};
+use super::rules::{Bounds, Mutation, Rules};
 use super::search::{self, End, Explored};
 use std::time::Duration;
 
@@ -26,13 +27,47 @@ fn nothing_is_lost_in_any_history_of_one_takeover_one_write_and_one_wiped_disk()
 
 #[test]
 fn no_read_is_stale_in_any_history_of_one_takeover_with_leases() {
-    complete(Bounds { epochs: 2, leases: true, single_copies: true, ..Bounds::default() }, 11_120, 53_249);
+    complete(Bounds { epochs: 2, leases: true, single_copies: true, ..Bounds::default() }, 11_580, 56_716);
+}
+
+/// Bounds for one change of ownership, which may be a move between two disks of a node.
+const MOVE: Bounds = Bounds {
+    epochs: 2,
+    writes: 1,
+    crashes: 0,
+    wipes: 0,
+    leases: true,
+    single_copies: true,
+    releases: true,
+    shared_node: true,
+};
+
+#[test]
+fn no_read_is_stale_in_any_history_of_one_move_within_a_node() {
+    complete(MOVE, 419_574, 2_844_503);
+}
+
+#[test]
+fn no_read_is_stale_in_any_history_of_one_handover_between_three_copies() {
+    complete(Bounds { writes: 0, single_copies: false, shared_node: false, ..MOVE }, 71_074, 495_770);
+}
+
+#[test]
+fn a_lease_per_node_allows_a_stale_read_only_if_a_node_has_two_engines() {
+    let rules = Rules::default().with(Mutation::LeasePerNode);
+    let end = |shared_node| {
+        let bounds = Bounds { writes: 0, releases: false, shared_node, ..MOVE };
+        search::explore(&bounds, rules, 1_000_000, Duration::MAX).end
+    };
+    assert_eq!(end(true), End::Fault(Fault::StaleRead { epoch: 1, reads: 0, committed: 1 }));
+    assert_eq!(end(false), End::Complete);
 }
 
 #[test]
 fn nothing_is_lost_in_long_histories_drawn_at_random() {
-    let bounds = Bounds { epochs: 7, writes: 4, crashes: 3, wipes: 1, leases: true, single_copies: true };
-    for seed in 0..2000 {
+    for seed in 0..3000 {
+        let bounds =
+            Bounds { epochs: 7, writes: 4, crashes: 3, wipes: 1, shared_node: seed % 3 == 0, ..MOVE };
         let walked = search::walk(&bounds, Rules::default(), seed);
         assert!(walked.is_ok(), "seed {seed}: {walked:?}");
     }
