@@ -9,6 +9,7 @@ use crate::row::{Scale, Volume};
 use crate::sparse::SparseDisk;
 use holdfast_tests::process::{Usage, usage_of};
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
@@ -26,11 +27,24 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of log lines shown if a daemon exits.
 const LOG_LINES: usize = 8;
+/// The smallest disk that the daemon accepts, which also has the smallest journal.
+const SMALL_DISK_BYTES: u64 = 1 << 30;
+
+/// The disks of each node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Disks {
+    /// A plain file.
+    File { mib: u64 },
+    /// A large sparse disk.
+    Large,
+    /// This number of small sparse disks.
+    Small(u8),
+}
 
 struct Node {
     dir: PathBuf,
     daemon: Child,
-    sparse: Option<SparseDisk>,
+    sparse: Vec<SparseDisk>,
 }
 
 /// A running benchmark cluster. Nodes are numbered from 1.
@@ -51,34 +65,70 @@ impl Cluster {
         volume: Volume,
         scale: Scale,
     ) -> Result<Cluster, BenchError> {
-        let folder = TempDir::with_prefix_in("c", parent).map_err(BenchError::io(parent))?;
-        let mut cluster =
-            Cluster { binary: binary.to_string_lossy().into_owned(), network, nodes: Vec::new(), folder };
         let volume_mib = volume.mib(scale);
-        // Make each disk larger than the volume, to leave room for the journal and metadata.
-        let disk_mib = volume_mib * 5 / 4 + 1024;
-        for _ in 0..nodes {
-            cluster.add(volume, disk_mib)?;
-        }
-        let (size, copies) = (format!("{volume_mib}M"), nodes.min(3).to_string());
-        cluster.wait("every node is up", |c| c.nodes_up() == nodes)?;
-        cluster.cli(1, &["volume", "create", VOLUME, "--size", &size, "--copies", &copies])?;
-        cluster.wait("every copy is in sync", Cluster::is_in_sync)?;
+        let disks = match volume {
+            // Make each disk larger than the volume, to leave room for the journal and metadata.
+            Volume::Filled => Disks::File { mib: volume_mib * 5 / 4 + 1024 },
+            Volume::Sparse { .. } => Disks::Large,
+        };
+        let mut cluster = Cluster::start_empty(binary, parent, network, nodes, disks, None)?;
+        cluster.create_volume(VOLUME, volume_mib)?;
         Ok(cluster)
     }
 
-    fn add(&mut self, volume: Volume, disk_mib: u64) -> Result<(), BenchError> {
+    /// Starts a cluster without volumes. `shards` overrides the daemons' own choice.
+    pub fn start_empty(
+        binary: &Path,
+        parent: &Path,
+        network: &'static str,
+        nodes: usize,
+        disks: Disks,
+        shards: Option<u8>,
+    ) -> Result<Cluster, BenchError> {
+        let folder = TempDir::with_prefix_in("c", parent).map_err(BenchError::io(parent))?;
+        let mut cluster =
+            Cluster { binary: binary.to_string_lossy().into_owned(), network, nodes: Vec::new(), folder };
+        for _ in 0..nodes {
+            cluster.add(disks, shards)?;
+        }
+        cluster.wait("every node is up", |c| c.nodes_up() == nodes)?;
+        if let Disks::Small(count) = disks {
+            cluster.wait("every disk is ready", |c| c.disks_ready() == nodes * usize::from(count))?;
+        }
+        Ok(cluster)
+    }
+
+    /// Creates a volume with one copy per node, up to three.
+    pub fn create_volume(&mut self, name: &str, mib: u64) -> Result<(), BenchError> {
+        let (size, copies) = (format!("{mib}M"), self.size().min(3).to_string());
+        self.cli(1, &["volume", "create", name, "--size", &size, "--copies", &copies])?;
+        self.wait("every copy is in sync", |c| c.is_in_sync(name))
+    }
+
+    /// Returns the number of disks that hold a part of a volume.
+    pub fn disks_of(&self, name: &str) -> Result<usize, BenchError> {
+        let volume = self.json(1, &["volume", "show", name])?;
+        let segments = volume["segments"].as_array().into_iter().flatten();
+        let copies = segments.filter_map(|segment| segment["copies"].as_array()).flatten();
+        Ok(copies.filter_map(|copy| copy["disk"].as_str()).collect::<BTreeSet<_>>().len())
+    }
+
+    fn add(&mut self, disks: Disks, shards: Option<u8>) -> Result<(), BenchError> {
         let folder = self.folder.path();
         let n = self.nodes.len() + 1;
         let dir = folder.join(format!("node{n}"));
         let (address, dir_text) = (self.address(n), dir.to_string_lossy().into_owned());
         let file = folder.join(format!("disk{n}"));
-        let sparse = (volume != Volume::Filled).then(|| SparseDisk::create(&file)).transpose()?;
-        let disk = match &sparse {
-            Some(sparse) => sparse.device().to_owned(),
-            None => format!("{}:{disk_mib}M", file.display()),
+        let small = |i: u8| SparseDisk::with_size(&file.with_extension(i.to_string()), SMALL_DISK_BYTES);
+        let (plain, sparse) = match disks {
+            Disks::File { mib } => (Some(format!("{}:{mib}M", file.display())), Vec::new()),
+            Disks::Large => (None, vec![SparseDisk::create(&file)?]),
+            Disks::Small(count) => (None, (0..count).map(small).collect::<Result<_, _>>()?),
         };
-        let more = ["--dir", &dir_text, "--addr", &address, "--disk", &disk];
+        let mut more = vec!["--dir", &dir_text, "--addr", &address];
+        more.extend(
+            sparse.iter().map(SparseDisk::device).chain(plain.as_deref()).flat_map(|d| ["--disk", d]),
+        );
         if n == 1 {
             command::run(&self.binary, &[&["init", "--name", VOLUME], &more[..]].concat())?;
         } else {
@@ -86,7 +136,14 @@ impl Cluster {
             let token = answer["token"].as_str().unwrap_or_default();
             command::run(&self.binary, &[&["join", token], &more[..]].concat())?;
         }
-        sparse.iter().try_for_each(SparseDisk::grow)?;
+        if disks == Disks::Large {
+            sparse.iter().try_for_each(SparseDisk::grow)?;
+        }
+        if let Some(shards) = shards {
+            let path = dir.join("holdfast.toml");
+            let rest = std::fs::read_to_string(&path).map_err(BenchError::io(&path))?;
+            std::fs::write(&path, format!("shards = {shards}\n{rest}")).map_err(BenchError::io(&path))?;
+        }
         let log = folder.join(format!("node{n}.log"));
         let io = |source| BenchError::Io { path: log.clone(), source };
         let out = File::create(&log).map_err(io)?;
@@ -110,7 +167,11 @@ impl Cluster {
 
     /// Returns the NBD URL of the volume on node `n`.
     pub fn nbd(&self, n: usize) -> String {
-        format!("nbd://{}:10809/{VOLUME}", self.address(n))
+        self.nbd_of(n, VOLUME)
+    }
+
+    pub fn nbd_of(&self, n: usize, volume: &str) -> String {
+        format!("nbd://{}:10809/{volume}", self.address(n))
     }
 
     fn cli(&self, n: usize, arguments: &[&str]) -> Result<String, BenchError> {
@@ -128,8 +189,15 @@ impl Cluster {
         status["nodes"].as_array().map_or(0, |all| all.iter().filter(|n| n["state"] == "up").count())
     }
 
-    fn is_in_sync(&self) -> bool {
-        let volume = self.json(1, &["volume", "show", VOLUME]).unwrap_or_default();
+    /// Counts the disks that have reported their free space, on which placement depends.
+    fn disks_ready(&self) -> usize {
+        let disks = self.json(1, &["disk", "ls"]).unwrap_or_default();
+        let is_ready = |d: &&Value| d["state"] == "ok" && d["free"] != d["size"];
+        disks.as_array().map_or(0, |all| all.iter().filter(is_ready).count())
+    }
+
+    fn is_in_sync(&self, name: &str) -> bool {
+        let volume = self.json(1, &["volume", "show", name]).unwrap_or_default();
         let in_sync = |s: &Value| {
             s["active_epoch"] == s["granted_epoch"]
                 && s["copies"].as_array().is_some_and(|c| c.iter().all(|c| c["state"] == "in-sync"))
@@ -159,7 +227,7 @@ impl Cluster {
     pub fn wait_for_writeback(&mut self) -> Result<(), BenchError> {
         let (mut seen, mut since) = (0, Instant::now());
         self.wait("writeback ends", |c| {
-            let writes: u64 = c.nodes.iter().filter_map(|n| n.sparse.as_ref()?.writes()).sum();
+            let writes: u64 = c.nodes.iter().flat_map(|n| &n.sparse).filter_map(SparseDisk::writes).sum();
             if writes != seen {
                 (seen, since) = (writes, Instant::now());
             }

@@ -38,7 +38,7 @@ const IOPS: Figure = |round| round.iops;
 const CPU: Figure = |round| round.cpu_us;
 
 /// Returns the lowest value, the median and the highest value.
-fn summary(values: impl Iterator<Item = f64>) -> [f64; 3] {
+pub fn summary(values: impl Iterator<Item = f64>) -> [f64; 3] {
     let mut values: Vec<f64> = values.collect();
     values.sort_by(f64::total_cmp);
     let Some(last) = values.len().checked_sub(1) else { return [f64::NAN; 3] };

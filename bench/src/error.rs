@@ -47,6 +47,17 @@ pub enum BenchError {
     /// The file system is too full for the sparse disks.
     #[error("{} has {free_mib} MiB free, but {needed_mib} MiB are needed; choose another --dir", path.display())]
     NoSpace { path: PathBuf, needed_mib: u64, free_mib: u64 },
+    /// A volume is not spread as its rows require.
+    #[error(
+        "volume {volume} lies on {found} disks instead of {wanted}; try other numbers of nodes and disks"
+    )]
+    Placement { volume: String, found: usize, wanted: usize },
+    /// An engine in this process answered with an error or with wrong data.
+    #[error("a request of row {row} failed; the wrong part of its NBD reply begins with {start:02x?}")]
+    Reply { row: &'static str, start: Vec<u8> },
+    /// The cluster map in this process refused a command.
+    #[error("the cluster map refused a command: {0}")]
+    Command(Box<holdfast_cluster::CommandError>),
     /// A file system operation failed.
     #[error("{}: {source}", path.display())]
     Io { path: PathBuf, source: io::Error },

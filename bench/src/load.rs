@@ -61,6 +61,19 @@ pub fn nbd(url: &str, row: Row, scale: Scale) -> Result<Measurement, BenchError>
     fio(row, scale.seconds, scale, &["--ioengine=nbd", &uri, &depth])
 }
 
+/// Runs the fio options in `job` on all `urls` at once, and returns the sum.
+pub fn nbd_together(
+    urls: impl Iterator<Item = String>,
+    write: bool,
+    job: &str,
+) -> Result<Measurement, BenchError> {
+    let shared = "--output-format=json --ioengine=nbd --group_reporting --norandommap --randrepeat=0";
+    let uris: Vec<String> = urls.map(|url| format!("--uri={url}")).collect();
+    let jobs = uris.iter().flat_map(|uri| ["--name=row", uri]);
+    let report = json("fio", &shared.split(' ').chain(job.split(' ')).chain(jobs).collect::<Vec<_>>())?;
+    parse_fio_report(&report, write, false).ok_or_else(|| BenchError::Output { program: "fio".to_owned() })
+}
+
 fn fio(row: Row, seconds: u64, scale: Scale, more: &[&str]) -> Result<Measurement, BenchError> {
     let (size, block) = (format!("--size={}k", row.span_kib(scale)), format!("--bs={}k", row.kib));
     let time = format!("--runtime={seconds}");

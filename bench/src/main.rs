@@ -5,6 +5,7 @@
 //! To reduce noise, the baseline is measured before, between and after the NBD and iSCSI runs of each
 //! workload. The median of these three rounds is used. The benchmark starts its own clusters through the
 //! normal command line and cleans up afterwards. With `--against`, an older program is the baseline.
+//! `--shards` has its own rows and report (see [`shards`]).
 
 mod cluster;
 mod command;
@@ -17,11 +18,13 @@ mod metrics;
 mod report;
 mod row;
 mod run;
+mod shards;
 mod sparse;
 
 use clap::Parser;
 use counts::Counts;
 use error::BenchError;
+use holdfast_engine::shards::MAX_SHARDS;
 use holdfast_tests::process::target_dir;
 use indicatif::{ProgressBar, ProgressStyle};
 use row::{Protocol, Row, Scale, Volume};
@@ -30,6 +33,11 @@ use serde_json::{Value, json};
 use sparse::SparseDisk;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
+
+/// The daemon's allocator, for the engines of `--in-process`.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const EXAMPLES: &str = "Examples:
   ./x bench                                  the default rows, about a quarter of an hour
@@ -37,6 +45,8 @@ const EXAMPLES: &str = "Examples:
   ./x bench --only write-1 --only write-32   two rows
   ./x bench --nodes 5 --dir /mnt/nvme --json five nodes on another disk, for a program
   ./x bench --against OLD --dir /dev/shm     this build and an older one, on disks in memory
+  ./x bench --shards 8 --dir /dev/shm        eight shards and one, on eight disks per node (needs root)
+  ./x bench --shards 2 --in-process          two shards and one, without sockets and disks
 
 Rows:
   write-1, write-32, read-1, read-32           4 KiB, random
@@ -48,16 +58,28 @@ Rows:
 /// Benchmark Holdfast against direct I/O to a plain file on the same disk.
 #[derive(Debug, Parser)]
 #[command(name = "bench", after_help = EXAMPLES)]
+#[command(group = clap::ArgGroup::new("comparison").args(["against", "shards"]).multiple(true))]
 struct Arguments {
-    /// Duration of each row (workload) in seconds [default: 10, or 1 per round with --against]
+    /// Duration of each row (workload) in seconds [default: 10; per round 1 with --against, 2 with --shards,
+    /// 0.5 with --in-process]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=3600))]
     seconds: Option<u64>,
     /// Compare with this older holdfast program instead of the raw file
     #[arg(long, value_name = "OLD_BINARY")]
     against: Option<PathBuf>,
-    /// Number of rounds per row and program; an even number favours neither
-    #[arg(long, default_value_t = 4, requires = "against", value_parser = clap::value_parser!(u8).range(1..))]
-    rounds: u8,
+    /// Number of rounds per row and program; an even number favours neither [default: 4, or 2 for daemons
+    /// with --shards]
+    #[arg(long, requires = "comparison", value_parser = clap::value_parser!(u8).range(1..))]
+    rounds: Option<u8>,
+    /// Load eight volumes, and compare this number of shards with one shard, or with --against
+    #[arg(long, conflicts_with_all = ["only", "protocol", "quick"], value_parser = shard_count())]
+    shards: Option<u8>,
+    /// Number of disks per node [default: one for each shard]
+    #[arg(long, requires = "shards", value_parser = shard_count())]
+    disks: Option<u8>,
+    /// Run the shards and their load in this process, on disks that do nothing
+    #[arg(long, requires = "shards", conflicts_with_all = ["against", "nodes", "dir"])]
+    in_process: bool,
     /// Use only this protocol; large volumes always use NBD [default: both, or nbd with --against]
     #[arg(long)]
     protocol: Option<Protocol>,
@@ -70,7 +92,7 @@ struct Arguments {
     /// Parent directory for temporary files, on the disk to measure [default: the build directory]
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// Number of nodes in the cluster; without --against, a single node is measured as well
+    /// Number of nodes in the cluster; without --against or --shards, a single node is measured as well
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=7))]
     nodes: u8,
     /// Use 256 MiB instead of 1 GiB, and two seconds instead of ten
@@ -79,6 +101,10 @@ struct Arguments {
     /// Print JSON instead of a table
     #[arg(long)]
     json: bool,
+}
+
+fn shard_count() -> clap::builder::RangedI64ValueParser<u8> {
+    clap::value_parser!(u8).range(1..=i64::from(MAX_SHARDS))
 }
 
 fn parse_row(key: &str) -> Result<Row, String> {
@@ -109,6 +135,15 @@ fn binary() -> Result<PathBuf, BenchError> {
 }
 
 impl Arguments {
+    fn old(&self) -> Result<Option<PathBuf>, BenchError> {
+        self.against.as_ref().map(|old| old.canonicalize().map_err(BenchError::io(old))).transpose()
+    }
+
+    fn folder(&self) -> Result<tempfile::TempDir, BenchError> {
+        let base = self.dir.clone().unwrap_or_else(target_dir);
+        tempfile::TempDir::with_prefix_in("holdfast-bench-", &base).map_err(BenchError::io(&base))
+    }
+
     fn scale(&self) -> Scale {
         let (seconds, span_mib) = if self.quick { (2, 256) } else { (10, 1024) };
         let seconds = self.seconds.unwrap_or(if self.against.is_some() { 1 } else { seconds });
@@ -143,14 +178,36 @@ impl Arguments {
 /// The parts of a run that are impossible on this machine, each with the reason.
 type Skipped = Vec<(&'static str, String)>;
 
+/// Runs the rows of `--shards` and returns their report.
+fn measure_shards(arguments: &Arguments, shards: u8) -> Result<String, BenchError> {
+    let (rounds, millis) = if arguments.in_process { (4, 500) } else { (2, 2000) };
+    let plan = shards::Plan {
+        shards,
+        disks: arguments.disks.unwrap_or(shards),
+        rounds: arguments.rounds.unwrap_or(rounds),
+        round_time: arguments.seconds.map_or(Duration::from_millis(millis), Duration::from_secs),
+    };
+    let old = arguments.old()?;
+    let all = if arguments.in_process {
+        shards::engines::measure(plan)?
+    } else {
+        let folder = arguments.folder()?;
+        shards::daemons::measure(plan, old.as_deref(), &binary()?, arguments.nodes.into(), folder.path())?
+    };
+    let labels = [if old.is_some() { "old" } else { "shards: 1" }, &format!("shards: {shards}")];
+    Ok(if arguments.json {
+        format!("{:#}", shards::report::json(&all))
+    } else {
+        shards::report::table(&all, labels)
+    })
+}
+
 /// Runs the benchmark and returns its report.
 fn measure(arguments: &Arguments) -> Result<String, BenchError> {
-    let binary = binary()?;
-    let old =
-        arguments.against.as_ref().map(|old| old.canonicalize().map_err(BenchError::io(old))).transpose()?;
-    let base = arguments.dir.clone().unwrap_or_else(target_dir);
-    let folder =
-        tempfile::TempDir::with_prefix_in("holdfast-bench-", &base).map_err(BenchError::io(&base))?;
+    if let Some(shards) = arguments.shards {
+        return measure_shards(arguments, shards);
+    }
+    let (binary, old, folder) = (binary()?, arguments.old()?, arguments.folder()?);
     let mut skipped = Skipped::new();
     let setups = arguments.setups(&arguments.rows(folder.path(), &mut skipped));
     let mut can_count = !arguments.no_counts;
@@ -164,7 +221,7 @@ fn measure(arguments: &Arguments) -> Result<String, BenchError> {
     let run = Run { folder: folder.path(), scale: arguments.scale(), can_count, progress };
     let (mut table, mut sections) = match old {
         Some(old) => {
-            let all = run.compare(&old, &binary, arguments.rounds, &setups)?;
+            let all = run.compare(&old, &binary, arguments.rounds.unwrap_or(4), &setups)?;
             (compare::table(&all), compare::json(&all))
         }
         None => {

@@ -67,7 +67,7 @@ const fn segments(key: &'static str, name: &'static str, gib: u64, by_default: b
     Row { volume: Volume::Sparse { gib, stride_kib }, by_default, ..row(key, name, true, true, 4, 32) }
 }
 
-const fn row(
+pub const fn row(
     key: &'static str,
     name: &'static str,
     write: bool,

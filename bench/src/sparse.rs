@@ -23,17 +23,16 @@ pub struct SparseDisk {
 impl SparseDisk {
     /// Checks that `count` such disks are possible in `folder`.
     pub fn probe(folder: &Path, count: usize) -> Result<(), BenchError> {
-        let said = run("df", &["--output=avail", "-m", &folder.to_string_lossy()])?;
-        let free_mib = said.split_whitespace().last().and_then(|n| n.parse().ok()).unwrap_or(0);
-        let needed_mib = OCCUPIED_MIB * count as u64;
-        if free_mib < needed_mib {
-            return Err(BenchError::NoSpace { path: folder.to_owned(), needed_mib, free_mib });
-        }
+        check_space(folder, OCCUPIED_MIB * count as u64)?;
         SparseDisk::create(&folder.join("probe"))?.grow()
     }
 
     pub fn create(file: &Path) -> Result<SparseDisk, BenchError> {
-        resize(file, FORMATTED_BYTES)?;
+        SparseDisk::with_size(file, FORMATTED_BYTES)
+    }
+
+    pub fn with_size(file: &Path, bytes: u64) -> Result<SparseDisk, BenchError> {
+        resize(file, bytes)?;
         let device = run("losetup", &["--find", "--show", "--direct-io=on", &file.to_string_lossy()])
             .map_err(|source| BenchError::NoLoopDevice { source: Box::new(source) })?;
         let device = device.trim().to_owned();
@@ -58,6 +57,16 @@ impl SparseDisk {
         let stat = std::fs::read_to_string(self.device.replace("/dev/", "/sys/block/") + "/stat").ok()?;
         stat.split_whitespace().nth(4)?.parse().ok()
     }
+}
+
+/// Checks that `folder` has this much free space.
+pub fn check_space(folder: &Path, needed_mib: u64) -> Result<(), BenchError> {
+    let said = run("df", &["--output=avail", "-m", &folder.to_string_lossy()])?;
+    let free_mib = said.split_whitespace().last().and_then(|n| n.parse().ok()).unwrap_or(0);
+    if free_mib < needed_mib {
+        return Err(BenchError::NoSpace { path: folder.to_owned(), needed_mib, free_mib });
+    }
+    Ok(())
 }
 
 fn resize(file: &Path, bytes: u64) -> Result<(), BenchError> {
