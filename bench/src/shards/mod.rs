@@ -59,7 +59,7 @@ impl Volumes {
     }
 }
 
-/// One side of the comparison, with its volumes filled.
+/// A side of the comparison, with its volumes filled.
 trait Subject {
     fn round(&mut self, volumes: Volumes, row: Row, time: Duration) -> Result<Round, BenchError>;
 }
