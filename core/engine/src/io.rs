@@ -244,7 +244,7 @@ pub enum Output {
     /// Sends a message to another shard, in output order. It may be dropped if that shard hangs, because requests are repeated.
     Local { to: ShardId, message: ShardMessage },
     /// Gives a connection, with its unsent output, to the shard of its volume. Only [`crate::Engine::pump`] emits this.
-    /// That shard gets [`Input::SessionTransferred`], and then all later inputs of the connection.
+    /// The other shard gets [`Input::SessionTransferred`], and then all later inputs of the connection.
     TransferSession { to: ShardId, connection: ConnectionId, session: Box<SessionTransfer> },
     /// Sends bytes to an initiator, in output order.
     SessionSend { connection: ConnectionId, bytes: Bytes },

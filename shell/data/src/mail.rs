@@ -26,7 +26,7 @@ pub(crate) type Query = Box<dyn FnOnce(&Engine) + Send>;
 
 pub(crate) enum Mail {
     Input(Input),
-    /// What another shard has sent in one burst.
+    /// The messages of another shard's burst.
     Messages {
         messages: Vec<ShardMessage>,
         bytes: usize,

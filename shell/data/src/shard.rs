@@ -1,4 +1,4 @@
-//! One data thread. A current-thread runtime owns its disks and its sockets of initiators and peers. Tasks put
+//! A data thread. A current-thread runtime owns its disks and its sockets of initiators and peers. Tasks put
 //! incoming events into one inbox. The main loop passes them to the engine in bursts and executes the engine's outputs.
 //!
 //! The loop makes no decisions and never waits for an operation to finish. The engine enforces ordering by
@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use tokio::sync::{mpsc, oneshot};
 
-/// What all shards start from. Each accepts on every listening socket, so that none depends on another for that.
+/// The parts from which all shards start. Each accepts on every listening socket, so that none depends on another for that.
 pub(crate) struct Setup {
     pub(crate) options: DataOptions,
     pub(crate) peer_socket: std::net::TcpListener,
