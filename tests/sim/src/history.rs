@@ -205,10 +205,10 @@ fn check_cell(cell: usize, operations: &[Operation]) -> Result<(), Violation> {
         _ => None,
     };
     let seen: BTreeSet<Value> = operations.iter().filter_map(shown).collect();
-    // Note whether any COMPARE AND WRITE miscompared. A miscompare does not reveal the value that it saw, so
+    // Count the COMPARE AND WRITEs that miscompared. A miscompare does not reveal the value that it saw, so
     // every write then counts as possibly observed.
     let unequal = |o: &Operation| matches!(o.action, Action::CompareAndWrite { done: Some(false), .. });
-    let any_unequal = operations.iter().any(unequal);
+    let miscompares = operations.iter().filter(|o| unequal(o)).count();
     let expected = |o: &Operation| match o.action {
         Action::CompareAndWrite { expect, .. } => Some(expect),
         Action::Read(_) | Action::Write(_) => None,
@@ -226,11 +226,18 @@ fn check_cell(cell: usize, operations: &[Operation]) -> Result<(), Violation> {
     // It can also skip writes that were never observed, by assuming that they never happened.
     let may_matter = |o: &Operation| match o.action {
         Action::Write(value) | Action::CompareAndWrite { write: value, .. } => {
-            any_unequal || seen.contains(&value)
+            miscompares > 0 || seen.contains(&value)
         }
         Action::Read(_) => false,
     };
-    let matters = |o: &Operation| !o.refused && (o.answered.is_some() || may_matter(o));
+    // Each miscompare needs at most one unobserved write. The earliest that stay open can stand in for all later ones.
+    let mut stand_ins = 0;
+    let mut is_surplus = |o: &Operation| {
+        let is_alike = o.superseded.is_none() && named(o.action) == Action::Write(UNOBSERVED);
+        stand_ins += usize::from(is_alike);
+        is_alike && stand_ins > miscompares
+    };
+    let mut matters = |o: &Operation| !o.refused && (o.answered.is_some() || may_matter(o) && !is_surplus(o));
     let mut moments: BTreeMap<u64, (usize, Moment)> = BTreeMap::new();
     for (index, operation) in operations.iter().enumerate().filter(|(_, o)| matters(o)) {
         moments.insert(operation.sent, (index, Moment::Sent));

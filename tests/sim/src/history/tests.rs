@@ -93,6 +93,15 @@ fn unobserved_writes_are_interchangeable() {
 }
 
 #[test]
+fn hundreds_of_unanswered_writes_explain_each_miscompare_and_no_stale_read() {
+    let mut steps = vec!["w9"; 200];
+    steps.extend(["w1", "200", "c1>2", "201=no", "w3", "202", "c3>4", "203=no"]);
+    assert!(explained(&steps));
+    steps.extend(["r", "204=1"]);
+    assert!(!explained(&steps));
+}
+
+#[test]
 fn the_checker_reports_when_it_gives_up() {
     let mut history = History::default();
     let write = |value| Action::Write(value);
