@@ -7,7 +7,7 @@ use crate::failure::Failure;
 use crate::world::World;
 use holdfast_engine::shards::{ShardId, ShardMessage};
 use holdfast_engine::{Engine, Input};
-use holdfast_types::{Duration, NodeId, Time};
+use holdfast_types::{Duration, NodeId, ReplicaRef, Time};
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -16,9 +16,10 @@ use std::rc::Rc;
 const MAX_DELAY_US: u64 = 60;
 /// Maximum delay of a late message from another shard, in microseconds.
 const MAX_MESSAGE_DELAY_US: u64 = 50_000;
-/// Maximum delay of a late input from the control thread, in microseconds. Another shard can take over a segment and
-/// serve clients in this time.
+/// Maximum delay of a late input from the control thread, in microseconds.
 const MAX_CONTROL_DELAY_US: u64 = 600_000;
+/// Maximum delay of the map that ends an owner, in microseconds. Its successor serves clients in this time.
+const MAX_OLD_OWNER_DELAY_US: u64 = 2_000_000;
 
 /// The origin of mail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -132,6 +133,9 @@ impl World {
             return self.open_mail(to, mail);
         }
         let most = match from {
+            Sender::Control if self.faults.active && self.moves_owner_away(to, &mail) => {
+                MAX_OLD_OWNER_DELAY_US
+            }
             Sender::Control if self.faults.active && self.rng.one_in(10) => MAX_CONTROL_DELAY_US,
             Sender::Shard(_) if self.faults.active && self.rng.one_in(200) => MAX_MESSAGE_DELAY_US,
             _ => MAX_DELAY_US,
@@ -144,6 +148,15 @@ impl World {
         let arrives = queue.last;
         self.queue.at(arrives, Event::Mail { from, to, process: self.nodes[&to.node].run });
         Ok(())
+    }
+
+    /// Returns true for a map that moves an owner from this shard to another of its node.
+    fn moves_owner_away(&self, at: ShardRef, mail: &Mail) -> bool {
+        let Mail::Input(Input::Layout { layout, map }) = mail else { return false };
+        let is_here = |set: &[ReplicaRef]| set.iter().any(|copy| layout.of_disk(copy.disk) == Some(at.shard));
+        map.segments.values().any(|info| {
+            info.granted.owner == at.node && is_here(&info.active.set) && !is_here(&info.granted.set)
+        })
     }
 
     pub(crate) fn take_mail(&mut self, from: Sender, to: ShardRef) -> Result<(), Failure> {

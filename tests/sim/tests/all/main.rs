@@ -5,5 +5,6 @@ mod common;
 mod disks;
 mod seeds;
 mod self_repair;
+mod shards;
 mod snapshots;
 mod vms;
