@@ -145,3 +145,13 @@ fn a_member_outside_the_set_starts_empty_after_a_salvage() {
         .expect("it is freed");
     assert_eq!(grant(&mut map, &[copies[0], copies[3]], GrantReason::Add), DONE);
 }
+
+#[test]
+fn a_copy_that_still_answers_is_not_added_while_its_node_is_down() {
+    let (mut map, copies) = current_cluster(3, 3);
+    assert_eq!(grant(&mut map, &copies[..2], GrantReason::Drop), DONE);
+    let dropped = info(&map, 0);
+    assert_eq!(crate::common::add(&mut map.clone(), &dropped, copies[2]), DONE);
+    crate::common::down(&mut map, copies[2].node.0);
+    assert_ne!(crate::common::add(&mut map, &dropped, copies[2]), DONE);
+}

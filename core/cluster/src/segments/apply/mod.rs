@@ -85,8 +85,8 @@ fn decide(map: &ClusterMap, command: &SegmentCommand) -> Decision {
 /// Returns true if `set` may succeed the active in-sync set S.
 ///
 /// The set must contain a copy on the owner's node and must not list a node or disk twice. Only the active
-/// owner may add copies, and only resynced members on intact disks. An added copy displaces a copy on the same
-/// node, which must be moving.
+/// owner may add copies, and only resynced members that count as reachable. A stuck node may still answer, but the
+/// planner would drop its copy again. An added copy displaces a copy on the same node, which must be moving.
 fn set_allowed(
     map: &ClusterMap,
     info: &SegmentInfo,
@@ -106,7 +106,9 @@ fn set_allowed(
             info.granted.epoch == info.active.epoch
                 && owner == info.granted.owner
                 && !added.is_empty()
-                && added.iter().all(|r| info.members.contains(r) && map.intact(r) && may_join(map, info, r))
+                && added
+                    .iter()
+                    .all(|r| info.members.contains(r) && map.reachable(r) && may_join(map, info, r))
                 && info.active.set.iter().all(|r| set.iter().any(|new| new.node == r.node))
                 && !added.iter().any(|r| map.has_tombstone(info.key, r))
         }
