@@ -116,7 +116,7 @@ impl Engine {
     pub fn new(mut config: EngineConfig, shard: ShardId) -> Self {
         assert!(shard.0 < config.shards && config.shards <= shards::MAX_SHARDS, "the node has this shard");
         config.owner = config.owner.divided_by(usize::from(config.shards));
-        config.store.page_cache_bytes /= usize::from(config.shards);
+
         Self {
             shard,
             layout: Arc::new(Layout::new(config.node, config.shards)),

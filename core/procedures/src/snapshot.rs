@@ -27,7 +27,7 @@ const MAX_FENCE_TIME: Duration = Duration::from_secs(30);
 pub enum SnapshotAction {
     /// Tries to freeze a guest's file systems, for a limited time.
     Freeze(ProcessId),
-    /// Gives the node's map to the engine, and waits until the engine has handled it.
+    /// Gives the node's map to the engines, so that it applies to every request from now on.
     UpdateEngine,
     /// Ends the freeze, if any. The answer is `Is(true)` if the guest was frozen until now.
     Thaw,

@@ -45,12 +45,12 @@ impl DiskReports {
     }
 }
 
-/// Reports disk changes until the data thread exits.
+/// Reports disk changes. Never returns.
 pub async fn report(services: Arc<Services>) -> anyhow::Result<()> {
     loop {
         let _ =
             tokio::time::timeout(POLL_INTERVAL, services.disk_reports.disk_health_changed.notified()).await;
-        let Some(status) = services.data.disk_status().await else { std::future::pending().await };
+        let Some(status) = services.data.partial_disk_status().await else { continue };
         // Report sizes first, so that no plan explains the used space by copies that seem smaller than they are.
         for report in status.size_reports {
             try_propose(&services, Command::Batch(vec![report])).await;

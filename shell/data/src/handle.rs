@@ -2,8 +2,9 @@
 
 use crate::mail::{Mail, Mailboxes};
 use anyhow::Context;
+use holdfast_cluster::ClusterMap;
 use holdfast_disk::OpenDisk;
-use holdfast_engine::shards::Dispatcher;
+use holdfast_engine::shards::{Dispatcher, Layout};
 use holdfast_engine::status::{DiskStatus, EngineStatus};
 use holdfast_engine::{DiskOpen, Engine, Input};
 use holdfast_types::{ConnectionId, DiskId, NodeId, ProcessId, ProcessIncarnation, SessionId};
@@ -12,7 +13,14 @@ use std::net::SocketAddr;
 use std::os::unix::net::UnixListener;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use tokio::sync::{mpsc, oneshot};
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot, watch};
+
+/// Interval at which a query looks whether its shard hangs.
+const HANG_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// See [`Dispatcher::latest`].
+pub(crate) type LatestMap = (Arc<Layout>, Arc<ClusterMap>);
 
 /// A handle for sending commands to the data threads, which end with its last clone. Commands never wait for room,
 /// because they are rare and carry no block data.
@@ -22,6 +30,7 @@ pub struct DataHandle(Arc<Shards>);
 struct Shards {
     /// No shard takes this lock.
     dispatcher: Mutex<Dispatcher>,
+    latest_map: watch::Sender<LatestMap>,
     mailboxes: Mailboxes,
 }
 
@@ -33,18 +42,33 @@ impl Drop for Shards {
 
 impl DataHandle {
     pub(crate) fn new(dispatcher: Dispatcher, mailboxes: Mailboxes) -> Self {
-        Self(Arc::new(Shards { dispatcher: Mutex::new(dispatcher), mailboxes }))
+        Self(Arc::new(Shards {
+            latest_map: watch::Sender::new(dispatcher.latest()),
+            dispatcher: Mutex::new(dispatcher),
+            mailboxes,
+        }))
+    }
+
+    pub(crate) fn latest_map(&self) -> watch::Receiver<LatestMap> {
+        self.0.latest_map.subscribe()
     }
 
     fn dispatcher(&self) -> MutexGuard<'_, Dispatcher> {
         self.0.dispatcher.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends an input of the control plane to the engines that it concerns.
+    /// Sends an input of the control plane to the engines that it concerns. A map applies to all requests that
+    /// initiators send after this call.
     pub fn input(&self, input: Input) {
         // The lock is held while posting, so that all shards get their inputs in one order.
         let mut dispatcher = self.dispatcher();
-        for (shard, input) in dispatcher.dispatch(input) {
+        let is_map = matches!(input, Input::Map(_));
+        let inputs = dispatcher.dispatch(input);
+        // All shards can see the map before the first acts on it.
+        if is_map {
+            self.0.latest_map.send_replace(dispatcher.latest());
+        }
+        for (shard, input) in inputs {
             self.0.mailboxes.post(shard, Mail::Input(input));
         }
     }
@@ -89,9 +113,34 @@ impl DataHandle {
         Some(merged)
     }
 
-    /// Waits until every engine has handled its earlier inputs.
-    pub async fn barrier(&self) {
-        self.query(|_| (), |(), ()| ()).await;
+    /// Reads the engines that do not hang. Returns `None` if all do.
+    async fn query_working<T: Send + 'static>(
+        &self,
+        read: fn(&Engine) -> T,
+        merge: fn(T, T) -> T,
+    ) -> Option<T> {
+        let (mailboxes, mut answers) = (&self.0.mailboxes, Vec::new());
+        for shard in mailboxes.shards().filter(|shard| !mailboxes.hangs(*shard)) {
+            let (answer, mut wait) = oneshot::channel();
+            mailboxes.post(shard, Mail::Query(Box::new(move |engine| drop(answer.send(read(engine))))));
+            while !mailboxes.hangs(shard) {
+                if let Ok(answer) = tokio::time::timeout(HANG_CHECK_INTERVAL, &mut wait).await {
+                    answers.extend(answer);
+                    break;
+                }
+            }
+        }
+        answers.into_iter().reduce(merge)
+    }
+
+    /// Returns the status without the shards that hang. Something that it lacks may therefore exist.
+    pub async fn partial_status(&self) -> Option<EngineStatus> {
+        self.query_working(Engine::status, EngineStatus::merge).await
+    }
+
+    /// Returns the state of the disks whose shards do not hang.
+    pub async fn partial_disk_status(&self) -> Option<DiskStatus> {
+        self.query_working(Engine::disk_status, DiskStatus::merge).await
     }
 
     /// Returns the status of all engines, or `None` if a data thread has exited.

@@ -117,7 +117,14 @@ pub async fn start(options: DataOptions) -> anyhow::Result<(DataHandle, mpsc::Un
     let handle = DataHandle::new(Dispatcher::new(node, shards), mailboxes.clone());
     let peer_socket = Listener::bind_socket(options.peer_address).await?;
     let quota = Quota::new(options.max_initiators);
-    let setup = Arc::new(shard::Setup { options, peer_socket, quota, mailboxes, reports });
+    let setup = Arc::new(shard::Setup {
+        options,
+        peer_socket,
+        quota,
+        mailboxes,
+        reports,
+        latest_map: handle.latest_map(),
+    });
     for (id, mail) in ShardId::all(shards).zip(mail) {
         shard::start(id, setup.clone(), mail).await?;
     }

@@ -86,7 +86,7 @@ impl Links {
             keep
         });
         let (ShardId(shard), shards) = self.shard;
-        let extra_delay = HANDSHAKE_TIME * u32::from(shard) * peers.len() as u32;
+        let extra_delay = MAX_RETRY_DELAY.min(HANDSHAKE_TIME * u32::from(shard) * peers.len() as u32);
         for (node, address) in peers {
             self.peers.entry(node).or_insert_with(|| {
                 let lanes = [Rc::new(LaneQueue::default()), Rc::new(LaneQueue::default())];
@@ -163,9 +163,12 @@ impl Dial {
                     }
                     self.set_up(false);
                 }
-                Err(error) => tracing::debug!(node = self.node.0, %error, "no link"),
+                Err(error) => {
+                    tracing::debug!(node = self.node.0, %error, "no link");
+                    tokio::time::sleep(self.extra_delay).await;
+                }
             }
-            tokio::time::sleep(pause + self.extra_delay).await;
+            tokio::time::sleep(pause).await;
             pause = (pause * 2).min(MAX_RETRY_DELAY);
         }
     }

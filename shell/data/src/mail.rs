@@ -1,7 +1,7 @@
 //! The queues through which other threads reach a shard. Posting never waits.
 //!
-//! Only the peers' data can fill a queue. While one is full, all shards stop reading from peers. A shard that hangs
-//! must not stop the others, so it loses further messages instead, and its peers' connections are closed.
+//! Messages and logins can fill a queue. While one is full, all shards stop reading from peers. A shard that hangs
+//! must not stop the others, so it loses further ones instead, and its peers' connections are closed.
 
 use crate::receivers::Incoming;
 use crate::sessions::ReleasedSocket;
@@ -18,6 +18,8 @@ use tokio::sync::{mpsc, oneshot};
 
 /// Bytes of messages from which a shard's queue counts as full.
 const MAX_MAIL_BYTES: usize = 32 << 20;
+/// The share of a queue that a login takes. Logins that wait for a hung shard must not use up the node's connections.
+const LOGIN_BYTES: usize = MAX_MAIL_BYTES / 64;
 /// Number of probes in a row that a shard must miss to count as hung.
 const HUNG_AFTER_PROBES: u32 = 2;
 
@@ -27,10 +29,7 @@ pub(crate) type Query = Box<dyn FnOnce(&Engine) + Send>;
 pub(crate) enum Mail {
     Input(Input),
     /// The messages of another shard's burst.
-    Messages {
-        messages: Vec<ShardMessage>,
-        bytes: usize,
-    },
+    Messages(Vec<ShardMessage>),
     /// A peer's connection, to be read by this shard.
     Peer(Box<Incoming>),
     Session {
@@ -63,6 +62,17 @@ pub(crate) enum Mail {
     /// Writes back all committed data, and answers then.
     Checkpoint(mpsc::UnboundedSender<()>),
     Stop,
+}
+
+impl Mail {
+    /// Returns the share of the queue that this mail takes. Mail without a share is never dropped.
+    fn bytes(&self) -> usize {
+        match self {
+            Mail::Messages(messages) => messages.iter().map(ShardMessage::bytes).sum(),
+            Mail::Session { .. } => LOGIN_BYTES,
+            _ => 0,
+        }
+    }
 }
 
 /// The mailboxes of all shards.
@@ -108,15 +118,23 @@ impl Mailboxes {
 
     /// Mail to a shard that has ended is dropped, because the process is about to exit.
     pub(crate) fn post(&self, to: ShardId, mail: Mail) {
-        let _ = self.0[to.index()].sender.send(mail);
+        let (mailbox, bytes) = (&self.0[to.index()], mail.bytes());
+        if bytes == 0 || !(mailbox.is_full() && mailbox.hangs()) {
+            mailbox.queued_bytes.fetch_add(bytes, Relaxed);
+            let _ = mailbox.sender.send(mail);
+        }
     }
 
     pub(crate) fn post_to_all(&self, mail: impl Fn() -> Mail) {
         self.shards().for_each(|to| self.post(to, mail()));
     }
 
-    pub(crate) fn note_taken(&self, by: ShardId, bytes: usize) {
-        self.0[by.index()].queued_bytes.fetch_sub(bytes, Relaxed);
+    pub(crate) fn note_taken(&self, by: ShardId, mail: &Mail) {
+        self.0[by.index()].queued_bytes.fetch_sub(mail.bytes(), Relaxed);
+    }
+
+    pub(crate) fn hangs(&self, shard: ShardId) -> bool {
+        self.0[shard.index()].hangs()
     }
 
     /// Returns true while no more should be read from peers.
@@ -128,7 +146,7 @@ impl Mailboxes {
     pub(crate) fn working_shard(&self, preferred: usize) -> ShardId {
         let first = preferred % self.0.len();
         let mut in_turn = self.shards().cycle().skip(first).take(self.0.len());
-        in_turn.find(|shard| !self.0[shard.index()].hangs()).unwrap_or(ShardId(first as u8))
+        in_turn.find(|shard| !self.hangs(*shard)).unwrap_or(ShardId(first as u8))
     }
 
     /// Lets [`Self::probe`] close a socket if `reader` hangs.
@@ -142,9 +160,13 @@ impl Mailboxes {
     pub(crate) fn probe(&self) -> bool {
         let mut answered = 0;
         for shard in self.shards() {
-            if self.0[shard.index()].open_probes.fetch_add(1, Relaxed) == 0 {
-                answered += 1;
-                self.post(shard, Mail::Probe);
+            match self.0[shard.index()].open_probes.fetch_add(1, Relaxed) {
+                0 => {
+                    answered += 1;
+                    self.post(shard, Mail::Probe);
+                }
+                HUNG_AFTER_PROBES => tracing::warn!(shard = shard.0, "a data thread does not answer"),
+                _ => {}
             }
         }
         // The peers dial again, and reach a shard that works.
@@ -181,12 +203,7 @@ impl Outbox {
         for (to, batch) in
             self.mailboxes.shards().zip(&mut self.batches).filter(|(_, batch)| !batch.is_empty())
         {
-            let (mailbox, messages) = (&self.mailboxes.0[to.index()], std::mem::take(batch));
-            if !(mailbox.is_full() && mailbox.hangs()) {
-                let bytes = messages.iter().map(ShardMessage::bytes).sum();
-                mailbox.queued_bytes.fetch_add(bytes, Relaxed);
-                self.mailboxes.post(to, Mail::Messages { messages, bytes });
-            }
+            self.mailboxes.post(to, Mail::Messages(std::mem::take(batch)));
         }
     }
 }

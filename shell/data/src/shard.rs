@@ -5,6 +5,7 @@
 //! emitting an output only after its prerequisites have completed.
 
 use crate::clock::{Timer, boot_time};
+use crate::handle::LatestMap;
 use crate::inbox::Inbox;
 use crate::links::Links;
 use crate::mail::{Mail, Mailboxes, Outbox, Query};
@@ -22,7 +23,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 /// The parts from which all shards start. Each accepts on every listening socket, so that none depends on another for that.
 pub(crate) struct Setup {
@@ -30,6 +31,7 @@ pub(crate) struct Setup {
     pub(crate) peer_socket: std::net::TcpListener,
     pub(crate) quota: Arc<Quota>,
     pub(crate) mailboxes: Mailboxes,
+    pub(crate) latest_map: watch::Receiver<LatestMap>,
     pub(crate) reports: mpsc::UnboundedSender<Report>,
 }
 
@@ -94,6 +96,7 @@ struct Shard {
     mail: mpsc::UnboundedReceiver<Mail>,
     mailboxes: Mailboxes,
     outbox: Outbox,
+    latest_map: watch::Receiver<LatestMap>,
     /// Queries that wait for the end of this burst.
     queries: Vec<Query>,
     is_stopped: bool,
@@ -105,7 +108,7 @@ struct Shard {
 
 impl Shard {
     fn new(id: ShardId, setup: &Setup, mail: mpsc::UnboundedReceiver<Mail>) -> anyhow::Result<Self> {
-        let Setup { options, peer_socket, quota, mailboxes, reports } = setup;
+        let Setup { options, peer_socket, quota, mailboxes, reports, latest_map } = setup;
         let inbox = Rc::new(Inbox::default());
         let listener = Listener::new(peer_socket.try_clone()?, &options.identity, &options.refusals)?;
         let receivers = Receivers::start(id, listener, mailboxes.clone(), inbox.clone());
@@ -126,6 +129,7 @@ impl Shard {
             mail,
             mailboxes: mailboxes.clone(),
             outbox: Outbox::new(mailboxes.clone()),
+            latest_map: latest_map.clone(),
             queries: Vec::new(),
             is_stopped: false,
             reports: reports.clone(),
@@ -154,6 +158,14 @@ impl Shard {
             for _ in 0..self.mail.len() {
                 let Ok(mail) = self.mail.try_recv() else { break };
                 self.open_mail(mail, &mut inputs);
+            }
+            // The latest map precedes the initiators' bytes. See `Dispatcher::latest`.
+            if self.latest_map.has_changed().unwrap_or(false)
+                && let Some(first) =
+                    inputs.iter().position(|input| matches!(input, Input::SessionBytes { .. }))
+            {
+                let (layout, map) = self.latest_map.borrow_and_update().clone();
+                inputs.insert(first, Input::Layout { layout, map });
             }
             let now = boot_time();
             if self.engine.next_timer().is_some_and(|at| at <= now) {
@@ -252,11 +264,9 @@ impl Shard {
     }
 
     fn open_mail(&mut self, mail: Mail, inputs: &mut Vec<Input>) {
+        self.mailboxes.note_taken(self.id, &mail);
         match mail {
-            Mail::Messages { messages, bytes } => {
-                self.mailboxes.note_taken(self.id, bytes);
-                inputs.extend(messages.into_iter().map(Input::Local));
-            }
+            Mail::Messages(messages) => inputs.extend(messages.into_iter().map(Input::Local)),
             Mail::Peer(incoming) => self.receivers.adopt(*incoming),
             Mail::Session { socket, session } => self.listening.adopt(*socket, session, inputs),
             Mail::Input(input) => {

@@ -207,8 +207,7 @@ impl World {
             SnapshotAction::Thaw => Ok(Some(Answer::Is(false))),
             SnapshotAction::UpdateEngine => {
                 self.input(node, Input::Map(self.local_map(node)))?;
-                self.ask_all(node, |_| (), move |world, _| world.answer(caller, Answer::Done))?;
-                Ok(None)
+                Ok(Some(Answer::Done))
             }
         }
     }

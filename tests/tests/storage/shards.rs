@@ -84,3 +84,36 @@ fn a_volume_across_shards_and_its_clone_survive_a_kill_and_another_number_of_sha
     }
     cluster.assert_copies_equal();
 }
+
+/// Starts a node whose volume belongs to the shard `data-0`.
+fn node_with_two_shards() -> Cluster {
+    Cluster::with(Options { shards: vec![2], volume: "64M".into(), ..Options::new(1) })
+}
+
+/// A VM's snapshot relies on this, if its disks belong to different shards (replication.md N2).
+#[test]
+fn a_late_shard_handles_a_request_under_the_map_from_before_the_request() {
+    let cluster = node_with_two_shards();
+    let mut client = connect(&cluster, 1, VOLUME);
+    let paused = StoppedThread::named(cluster.pid(1), "data-0");
+    cluster.cli(1, &["volume", "resize", VOLUME, "--size", "128M"]);
+    let cookie = client.send(Command::Read, 64 << 20, BLOCK as u32, &[]).expect("the request is sent");
+    drop(paused);
+    client.reply(cookie, BLOCK).expect("the volume has its new size");
+}
+
+#[test]
+fn logins_that_wait_for_a_hung_shard_do_not_pile_up() {
+    let cluster = node_with_two_shards();
+    let open_files =
+        || std::fs::read_dir(format!("/proc/{}/fd", cluster.pid(1))).expect("the daemon runs").count();
+    let _paused = StoppedThread::named(cluster.pid(1), "data-0");
+    until("the shard counts as hung", LIMIT, || {
+        cluster.log_tail(1).contains("a data thread does not answer")
+    });
+    let before = open_files();
+    for _ in 0..200 {
+        assert!(Client::connect(cluster.address(1), VOLUME, Duration::from_millis(20)).is_err());
+    }
+    until("most logins are closed", LIMIT, || open_files() < before + 100);
+}

@@ -7,7 +7,7 @@ use crate::io::{DiskOpen, EngineEvent, Output, Outputs};
 use crate::timers::TimerKey;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use holdfast_cluster::{ClusterMap, DiskState};
+use holdfast_cluster::{ClusterMap, Disk, DiskState};
 use holdfast_store::{DiskExpected, Store, StoreEvent, StoreOutput, Usage};
 use holdfast_types::{DiskDone, DiskId, DiskIncarnation, SegmentKey, Time};
 
@@ -41,6 +41,10 @@ pub enum DiskPhase {
     Refused,
 }
 
+pub(crate) fn is_present(disk: &Disk) -> bool {
+    !matches!(disk.state, DiskState::Failed | DiskState::Missing)
+}
+
 impl Engine {
     /// Opens or formats a newly attached disk.
     pub(crate) fn disk_attached(
@@ -71,9 +75,15 @@ impl Engine {
         self.store_outputs(now, disk, orders, out);
     }
 
+    /// Counts the disks of all shards.
+    fn present_disks(&self, map: &ClusterMap) -> usize {
+        map.disks_of(self.config.node).filter(|disk| is_present(disk)).count()
+    }
+
     /// Gives each disk an equal share of the node's page cache.
     fn divide_cache(&mut self, now: Time) {
-        let share = self.config.store.page_cache_bytes / self.disks.slots.len().max(1);
+        let share = self.config.store.page_cache_bytes
+            / self.present_disks(&self.map).max(self.disks.slots.len()).max(1);
         for (disk, slot) in &mut self.disks.slots {
             slot.store.resize_cache(now, share);
             self.timers.set(TimerKey::Store(*disk), slot.store.next_timer());
@@ -89,6 +99,9 @@ impl Engine {
                 out.push(Output::CloseDisk(disk));
                 self.divide_cache(now);
             }
+        }
+        if self.present_disks(before) != self.present_disks(&self.map) {
+            self.divide_cache(now);
         }
     }
 

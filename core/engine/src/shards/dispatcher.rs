@@ -29,6 +29,13 @@ impl Dispatcher {
         &self.layout
     }
 
+    /// Returns the latest map. A shard must get it before it handles bytes that an initiator has sent since, even ahead of
+    /// its queue. The disks of a VM then enter a snapshot at one instant, although they have different shards
+    /// (replication.md N2).
+    pub fn latest(&self) -> (Arc<Layout>, Arc<ClusterMap>) {
+        (self.layout.clone(), self.map.clone())
+    }
+
     /// Returns the shard to which a disk must be attached. The others learn it with the map that lists the disk.
     pub fn assign_disk(&mut self, disk: DiskId) -> ShardId {
         Arc::make_mut(&mut self.layout).assign_disk(&self.map, disk)

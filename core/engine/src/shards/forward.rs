@@ -31,9 +31,14 @@ pub(crate) enum Content {
 }
 
 impl ShardMessage {
-    /// Returns the memory that only this message holds. The data of the node's own messages is bounded by its sender.
+    /// Returns the memory that this message may be the last to hold. A request outlives a session that closes.
     pub fn bytes(&self) -> usize {
-        size_of::<Self>() + if let Content::Received { bytes, .. } = self.0 { bytes } else { 0 }
+        size_of::<Self>()
+            + match &self.0 {
+                Content::Received { bytes, .. } => *bytes,
+                Content::Own(Message::Request(request)) => request.op.data_bytes(),
+                Content::Own(_) | Content::PeerUp(_) | Content::ClientsAreActive => 0,
+            }
     }
 }
 

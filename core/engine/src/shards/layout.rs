@@ -4,6 +4,7 @@
 //! gateway of one volume, because they would give different writes the same sequence number.
 
 use super::ShardId;
+use crate::route::disks::is_present;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{vec, vec::Vec};
 use holdfast_cluster::ClusterMap;
@@ -68,14 +69,21 @@ impl Layout {
                 && map.volumes.keys().all(|volume| self.volumes.contains_key(volume))
     }
 
-    /// Returns the shard of a disk. A new disk goes to the shard with the fewest disks that are still in `map`.
+    /// Returns the shard of a disk. A new disk goes to the shard with the fewest working disks.
     pub(super) fn assign_disk(&mut self, map: &ClusterMap, disk: DiskId) -> ShardId {
         if let Some(shard) = self.of_disk(disk) {
             return shard;
         }
         let load = |shard: &ShardId| {
             let own = self.disks.iter().filter(|(_, of)| *of == shard);
-            (own.clone().filter(|(disk, _)| map.disks.contains_key(disk)).count(), own.count())
+            (
+                own.clone()
+                    .filter(|(disk, _)| {
+                        map.disks.get(disk).is_some_and(|d| is_present(d) && !d.is_evacuating)
+                    })
+                    .count(),
+                own.count(),
+            )
         };
         let shard = self.shards().min_by_key(load).unwrap_or_default();
         self.disks.insert(disk, shard);

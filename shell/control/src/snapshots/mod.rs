@@ -81,10 +81,7 @@ async fn act(services: &Services, freeze: &Mutex<Option<SnapshotFreeze>>, action
         SnapshotAction::Freeze(process) => {
             *freeze.lock().await = Some(SnapshotFreeze::begin(services, Some(process)).await)
         }
-        SnapshotAction::UpdateEngine => {
-            services.data.input(Input::Map(services.map()));
-            services.data.barrier().await;
-        }
+        SnapshotAction::UpdateEngine => services.data.input(Input::Map(services.map())),
         SnapshotAction::Thaw => {
             return Answer::Is(freeze.lock().await.take().is_some_and(SnapshotFreeze::end));
         }

@@ -55,6 +55,11 @@ impl World {
                 held.push(Event::Readable { node, connection });
                 break;
             }
+            let (layout, map) = process.dispatcher.latest();
+            if shard.map < map.version && matches!(socket.unread.front(), Some(Input::SessionBytes { .. })) {
+                self.run_engine(at, Input::Layout { layout, map })?;
+                continue;
+            }
             let (Some(input), version) = (socket.unread.pop_front(), shard.map) else { break };
             if let (Input::SessionBytes { bytes, .. }, Some(&(client, _))) =
                 (&input, self.connections.get(&connection))

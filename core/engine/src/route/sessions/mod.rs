@@ -335,7 +335,7 @@ impl Engine {
                     Some(to) if to != self.shard => {
                         return self.begin_transfer(to, connection, login, orders.collect());
                     }
-                    _ => self.logged_in(now, connection, login, out),
+                    _ => self.logged_in(now, connection, login, self.map.version, out),
                 },
                 SessionOutput::Close(reason) => {
                     self.session_closed(now, connection, out);
@@ -391,17 +391,28 @@ impl Engine {
         });
     }
 
-    /// Handles a login, which replaces any local session of the same nexus and volume (RFC 7143 6.3.5).
-    fn logged_in(&mut self, now: Time, connection: ConnectionId, mut login: SessionLogin, out: &mut Outputs) {
+    /// Returns the sessions with the nexus and the volume of a new login.
+    fn sessions_of_nexus(&self, login: &SessionLogin) -> Vec<ConnectionId> {
+        if login.nexus.is_empty() || login.volume.is_none() {
+            return Vec::new();
+        }
         let same = |s: &Session| {
             s.login.as_ref().is_some_and(|l| l.nexus == login.nexus && l.volume == login.volume)
         };
-        let older: Vec<ConnectionId> = if login.nexus.is_empty() || login.volume.is_none() {
-            Vec::new()
-        } else {
-            self.sessions.open.iter().filter(|(c, s)| **c != connection && same(s)).map(|(c, _)| *c).collect()
-        };
-        for old in older {
+        self.sessions.open.iter().filter(|(_, s)| same(s)).map(|(c, _)| *c).collect()
+    }
+
+    /// Handles a login under the map version `seen`. It replaces any local session of the same nexus and volume
+    /// (RFC 7143 6.3.5).
+    fn logged_in(
+        &mut self,
+        now: Time,
+        connection: ConnectionId,
+        mut login: SessionLogin,
+        seen: u64,
+        out: &mut Outputs,
+    ) {
+        for old in self.sessions_of_nexus(&login) {
             self.session_closed(now, old, out);
             out.push(Output::SessionClose { connection: old, reason: CloseReason::Logout });
         }
@@ -413,7 +424,7 @@ impl Engine {
         }
         session.held_output = Some(Vec::new());
         session.login = Some(login);
-        session.seen = self.map.version;
+        session.seen = seen;
         self.admit_process(now, connection, out);
         self.register(connection, out);
         // The response waits for the registration, so that the initiator's next login is registered after this one.

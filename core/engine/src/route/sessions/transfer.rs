@@ -71,11 +71,14 @@ impl Engine {
         if let Some(incarnation) = incarnation {
             self.started(now, incarnation, out);
         }
-        if session.kind == FrontEndKind::Iscsi && map.iscsi_disconnects != self.map.iscsi_disconnects {
+        let is_disconnected =
+            session.kind == FrontEndKind::Iscsi && map.iscsi_disconnects != self.map.iscsi_disconnects;
+        // A login that a slow shard has held up must not replace the initiator's next one.
+        if is_disconnected || self.sessions_of_nexus(&login).iter().any(|other| *other > connection) {
             return out.push(Output::SessionClose { connection, reason: CloseReason::Logout });
         }
         self.sessions.open.insert(connection, session);
-        self.logged_in(now, connection, login, out);
+        self.logged_in(now, connection, login, map.version, out);
         self.session_outputs(now, connection, outputs.into_iter(), out);
         // This shard's map may be the newer one.
         self.with_session(now, connection, out, |front, exports, o| front.exports_changed(now, exports, o));
