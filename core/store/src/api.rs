@@ -264,6 +264,9 @@ pub enum StoreEvent {
     /// A block in the journal failed its checksum during writeback. The block is written in place unchanged,
     /// so a later read detects the damage.
     DamagedContent { segment: SegmentKey, block: BlockIndex },
+    /// An extent's page is damaged or unreadable, but the cache or its other slot has the content. The store
+    /// rewrites the page, and the copy stays complete.
+    PageRecovered { page: u32, segment: SegmentKey, extent: ExtentIndex },
     /// An extent's page is damaged or unreadable. The copy is incomplete until an owner on another node
     /// repairs it.
     PageDamaged {
@@ -324,6 +327,14 @@ impl fmt::Display for StoreEvent {
             StoreEvent::DamagedContent { segment, block } => {
                 write!(f, "block {} of segment {} is damaged in the journal; ", block.0, segment.segment)?;
                 f.write_str("reading it, or `holdfast volume check`, repairs it from another copy")
+            }
+            StoreEvent::PageRecovered { page, segment, extent } => {
+                write!(
+                    f,
+                    "page {page} of the metadata is damaged (extent {} of segment {}); ",
+                    extent.0, segment.segment
+                )?;
+                f.write_str("this node has an intact duplicate and rewrites the page, so nothing is lost")
             }
             StoreEvent::PageDamaged { page, segment, extent } => {
                 write!(

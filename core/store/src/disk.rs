@@ -107,11 +107,6 @@ impl Disk {
                 self.start_job(key, token, JobKind::Image { extent, since }, out);
             }
             StoreOrder::Digest { extent } => {
-                // A scrub must check the page on the disk too. The cache could hide its damage for months.
-                if let Some(entry) = self.segments[&key].extents.get(extent.0).filter(|entry| !entry.is_lost)
-                {
-                    self.cache.remove(entry.page);
-                }
                 self.start_job(key, token, JobKind::Digest { extent, forced: false }, out);
             }
             StoreOrder::Heal { block } => {
@@ -136,9 +131,7 @@ impl Disk {
                 }
                 Err(fault) => self.fail(DiskActivity::Superblock, Some(fault), out),
             },
-            Purpose::Page { key, life, extent, sequence } => {
-                self.page_read(key, life, extent, sequence, done.result, out);
-            }
+            Purpose::Page(read) => self.page_read(read, &done.result.unwrap_or_default(), out),
             Purpose::Blocks { job, read } if is_overtaken => self.repeat_read(job, read, out),
             Purpose::Blocks { job, read } => self.blocks_read(job, read, done.result, out),
             Purpose::Round { order, cost } => self.round_io_done(order, cost, done.result, out),

@@ -1,6 +1,7 @@
 //! A bounded LRU cache of durable extent pages. Writeback owns a modified page until the page is durable.
 
 use crate::format::page::Page;
+use crate::segment::ExtentEntry;
 use alloc::{boxed::Box, collections::BTreeMap};
 use holdfast_types::{BLOCK_BYTES, Duration, Time};
 
@@ -17,6 +18,8 @@ pub(crate) struct PageCache {
     pages: BTreeMap<u32, (u64, Box<Page>)>,
     /// Page numbers ordered by last use.
     by_use: BTreeMap<u64, u32>,
+    /// Pages that are damaged on the disk. They stay until they are repaired, replaced or removed.
+    pinned: BTreeMap<u32, Box<Page>>,
     clock: u64,
     capacity: usize,
     shrink_at: Option<Time>,
@@ -27,6 +30,7 @@ impl PageCache {
         Self {
             pages: BTreeMap::new(),
             by_use: BTreeMap::new(),
+            pinned: BTreeMap::new(),
             clock: 0,
             capacity: (bytes / BLOCK_BYTES).max(MIN_PAGES),
             shrink_at: None,
@@ -55,7 +59,9 @@ impl PageCache {
 
     /// Returns a cached page and marks it as recently used.
     pub(crate) fn get(&mut self, number: u32) -> Option<&Page> {
-        let (used, page) = self.pages.get_mut(&number)?;
+        let Some((used, page)) = self.pages.get_mut(&number) else {
+            return self.pinned.get(&number).map(|page| &**page);
+        };
         self.by_use.remove(used);
         self.clock += 1;
         *used = self.clock;
@@ -79,7 +85,22 @@ impl PageCache {
         self.by_use.insert(self.clock, number);
     }
 
+    /// Protects a page from eviction. Returns false if it was pinned already.
+    pub(crate) fn pin(&mut self, number: u32, page: Box<Page>) -> bool {
+        self.pinned.insert(number, page).is_none()
+    }
+    pub(crate) fn unpin(&mut self, number: u32) {
+        if let Some(page) = self.pinned.remove(&number) {
+            self.put(number, page);
+        }
+    }
+    /// Returns true if the page is due to be rewritten, so that verifying it would report its damage again.
+    pub(crate) fn is_known_damaged(&self, entry: &ExtentEntry) -> bool {
+        entry.is_lost || self.pinned.contains_key(&entry.page)
+    }
+
     pub(crate) fn remove(&mut self, number: u32) {
+        self.pinned.remove(&number);
         if let Some((used, _)) = self.pages.remove(&number) {
             self.by_use.remove(&used);
         }

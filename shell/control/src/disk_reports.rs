@@ -115,9 +115,12 @@ pub fn note_damage(services: &Services, event: &EngineEvent) {
         EngineEvent::Store { disk, event: StoreEvent::DamagedContent { segment, block } } => {
             (*disk, segment, block.extent())
         }
-        EngineEvent::Store { disk, event: StoreEvent::PageDamaged { segment, extent, .. } } => {
-            (*disk, segment, *extent)
-        }
+        EngineEvent::Store {
+            disk,
+            event:
+                StoreEvent::PageDamaged { segment, extent, .. }
+                | StoreEvent::PageRecovered { segment, extent, .. },
+        } => (*disk, segment, *extent),
         _ => return,
     };
     let mut damage = services.disk_reports.damage.lock().unwrap_or_else(|e| e.into_inner());

@@ -13,10 +13,10 @@ pub(crate) use silence::SilenceDetector;
 pub(crate) use unreadable::{MAX_UNREADABLE_PAGES, ReadStep, RecoveryReads, UNREADABLE};
 
 use crate::api::StoreOutput;
-use crate::writeback::RoundOrder;
+use crate::writeback::{PageRead, RoundOrder};
 use alloc::{collections::BTreeMap, vec::Vec};
 use bytes::Bytes;
-use holdfast_types::{DiskDone, DiskFault, DiskOrder, DiskOrderKind, DiskToken, Duration, SegmentKey, Time};
+use holdfast_types::{DiskDone, DiskFault, DiskOrder, DiskOrderKind, DiskToken, Duration, Time};
 use overtaken::Reads;
 use pace::LatencyMonitor;
 
@@ -29,12 +29,7 @@ pub(crate) enum Purpose {
         ordered: Time,
     },
     /// A read of an extent page that jobs wait for.
-    Page {
-        key: SegmentKey,
-        life: u64,
-        extent: u32,
-        sequence: u64,
-    },
+    Page(PageRead),
     /// A read of data blocks for a job.
     Blocks {
         job: u64,

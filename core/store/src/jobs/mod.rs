@@ -14,10 +14,10 @@ pub(crate) use log::needs_data_read;
 use crate::api::StoreOutput;
 use crate::device::Purpose;
 use crate::disk::{Disk, bad_image_blocks, refuse};
-use crate::format::page::Page;
 use crate::layout::BLOCK;
 use crate::segment::ExtentEntry;
 use crate::snapshots::SnapshotJob;
+use crate::writeback::{Loaded, PageRead};
 use alloc::{boxed::Box, collections::BTreeMap, collections::BTreeSet, vec, vec::Vec};
 use bytes::Bytes;
 use holdfast_checksum::block_checksum;
@@ -187,8 +187,14 @@ impl Disk {
         if let Some(extent) = force {
             return self.writeback.wait_for(key, extent, id);
         }
+        let is_digest = matches!(job.kind, JobKind::Digest { .. });
         for extent in range.extents() {
-            self.resolve(id, extent, out);
+            // A scrub must check the page on the disk too. The cache could hide its damage for months.
+            let entry = is_digest.then(|| self.segments[&key].extents.get(extent.0)).flatten();
+            match entry.filter(|entry| !self.cache.is_known_damaged(entry)) {
+                Some(entry) => self.wait_for_page(id, extent.0, entry, out),
+                None => self.resolve(id, extent, out),
+            }
         }
         self.job_step(id, out);
     }
@@ -288,7 +294,8 @@ impl Disk {
         }
     }
 
-    /// Makes a job wait for an extent's page, and reads the page unless another job already waits for it.
+    /// Makes a job wait for an extent's page, and reads the page unless another job already waits for it. If the page
+    /// is cached, the read verifies the disk.
     pub(crate) fn wait_for_page(
         &mut self,
         id: u64,
@@ -302,41 +309,36 @@ impl Disk {
         let waiters = self.jobs.page_waiters.entry((key, extent)).or_default();
         waiters.push(id);
         if waiters.len() == 1 {
-            let offset = self.layout.page_offset(entry.page, entry.slot);
-            let purpose = Purpose::Page { key, life, extent, sequence: entry.sequence };
-            self.device.submit(DiskOrderKind::Read { offset, len: BLOCK_BYTES }, purpose, out);
+            let read = PageRead::new(key, life, extent, entry);
+            self.device.submit(read.request(&self.layout), Purpose::Page(read), out);
         }
     }
 
     /// Handles a completed page read and resumes the jobs that wait for the page.
-    pub(crate) fn page_read(
-        &mut self,
-        key: SegmentKey,
-        life: u64,
-        extent: u32,
-        sequence: u64,
-        result: Result<Bytes, DiskFault>,
-        out: &mut Vec<StoreOutput>,
-    ) {
-        let jobs = self.jobs.page_waiters.remove(&(key, extent)).unwrap_or_default();
-        let nonce = self.nonce();
-        let entry = self.live_segment(key, life).and_then(|s| s.extents.get(extent));
-        let current = entry.filter(|e| e.sequence == sequence);
+    pub(crate) fn page_read(&mut self, read: PageRead, data: &[u8], out: &mut Vec<StoreOutput>) {
+        let PageRead { key, life, extent, .. } = read;
+        let current = self.entry_of(&read).filter(|e| read.is_current(e));
         let mut damaged = false;
-        if let Some(e) = current.filter(|e| self.cache.get(e.page).is_none()) {
-            match decode_current(result, nonce, sequence, key, extent) {
-                Some(page) => self.cache.put(e.page, page),
-                None => {
+        if let Some(e) =
+            current.filter(|e| !self.cache.is_known_damaged(e) || self.cache.get(e.page).is_none())
+        {
+            match self.load_page(read, data, out) {
+                Loaded::Page(_) if self.cache.get(e.page).is_some() => {}
+                Loaded::Page(page) => self.cache.put(e.page, page),
+                Loaded::Retry(read) => {
+                    return self.device.submit(read.request(&self.layout), Purpose::Page(read), out);
+                }
+                Loaded::Lost => {
                     damaged = true;
-                    self.page_lost(key, life, ExtentIndex(extent), out);
+                    self.page_lost(key, life, extent, out);
                 }
             }
         }
-        for id in jobs {
+        for id in self.jobs.page_waiters.remove(&(key, extent.0)).unwrap_or_default() {
             if damaged {
-                self.extent_unreadable(id, ExtentIndex(extent));
+                self.extent_unreadable(id, extent);
             } else {
-                self.resolve(id, ExtentIndex(extent), out);
+                self.resolve(id, extent, out);
             }
             self.job_step(id, out);
         }
@@ -454,15 +456,4 @@ impl Disk {
             out.push(StoreOutput::Done { segment: key, token, outcome });
         }
     }
-}
-
-fn decode_current(
-    result: Result<Bytes, DiskFault>,
-    nonce: u64,
-    sequence: u64,
-    key: SegmentKey,
-    extent: u32,
-) -> Option<Box<Page>> {
-    let page = Page::decode(&result.ok()?, nonce)?;
-    (page.sequence == sequence && page.key == key && page.extent.0 == extent).then_some(page)
 }

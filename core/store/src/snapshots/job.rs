@@ -259,6 +259,7 @@ impl Disk {
                 search.resolve(slots, searched, cache)?;
                 if *verify {
                     ensure_read(slots)?;
+                    search.verify_pages(s, cache)?;
                 }
                 let all = slots.iter().zip(positions.iter().map(|position| versions[*position]));
                 let versions = all.filter(|(slot, version)| !holds(slot, version)).map(|(_, v)| v).collect();

@@ -19,7 +19,7 @@ use crate::format::page::{MAX_EXTENTS, Page};
 use crate::jobs::slot::Source;
 use crate::layout::BLOCK;
 use crate::segment::{ExtentEntry, Segment};
-use crate::writeback::{Round, RoundOrder, WRITE_BLOCKS};
+use crate::writeback::{Loaded, PageRead, Round, RoundOrder, WRITE_BLOCKS};
 use alloc::collections::BTreeMap;
 use alloc::{boxed::Box, vec, vec::Vec};
 use bytes::Bytes;
@@ -48,7 +48,7 @@ enum Step {
 pub(crate) enum VersionRead {
     Page {
         work: usize,
-        extent: u32,
+        read: PageRead,
     },
     /// The content of consecutive entries of [`Work::new`].
     Blocks {
@@ -181,9 +181,9 @@ impl Disk {
             for (extent, open) in &mut work.pages {
                 open.page = self.cache.get(open.number).cloned().map(Box::new);
                 if let (None, Some(old)) = (&open.page, open.old) {
-                    let offset = self.layout.page_offset(old.page, old.slot);
-                    let read = RoundOrder::Version(VersionRead::Page { work: index, extent: *extent });
-                    round.queued.push_back((DiskOrderKind::Read { offset, len: BLOCK_BYTES }, read));
+                    let read = PageRead::new(*key, work.life, *extent, old);
+                    let order = RoundOrder::Version(VersionRead::Page { work: index, read });
+                    round.queued.push_back((read.request(&self.layout), order));
                 }
             }
         }
@@ -199,19 +199,23 @@ impl Disk {
         out: &mut Vec<StoreOutput>,
     ) {
         match read {
-            VersionRead::Page { work, extent } => {
-                let work = &mut round.versions.work[*work];
-                let (key, life) = (work.key, work.life);
-                let page = data.and_then(|data| Page::decode(&data, self.nonce()));
-                let is_current =
-                    |open: &&mut OpenPage| page.as_ref().map(|p| p.sequence) == open.old.map(|o| o.sequence);
-                if let Some(open) = work.pages.get_mut(extent).filter(is_current) {
-                    open.page = page;
-                } else {
-                    work.pages.remove(extent);
-                    self.page_lost(key, life, ExtentIndex(*extent), out);
+            &VersionRead::Page { work, read } => match self.load_page(read, &data.unwrap_or_default(), out) {
+                Loaded::Page(page) => {
+                    round.versions.work[work]
+                        .pages
+                        .entry(read.extent.0)
+                        .and_modify(|open| open.page = Some(page));
+                    self.queue_repairs(round);
                 }
-            }
+                Loaded::Retry(read) => {
+                    let order = RoundOrder::Version(VersionRead::Page { work, read });
+                    round.queued.push_back((read.request(&self.layout), order));
+                }
+                Loaded::Lost => {
+                    round.versions.work[work].pages.remove(&read.extent.0);
+                    self.page_lost(read.key, read.life, read.extent, out);
+                }
+            },
             VersionRead::Blocks { work: index, new } => {
                 let work = &mut round.versions.work[*index];
                 match data.filter(|data| data.len() == new.len() * BLOCK_BYTES) {

@@ -3,13 +3,16 @@
 //! - [`select`] decides when a round starts and which extents it includes.
 //! - [`round`] executes a round.
 //! - [`throttle`] paces it while clients write.
-//! - [`lost`] handles pages that turn out to be damaged.
+//! - [`repair`] rewrites damaged pages whose content is still known.
+//! - [`lost`] handles the other damaged pages.
 
 mod lost;
+mod repair;
 mod round;
 mod select;
 mod throttle;
 
+pub(crate) use repair::{Loaded, PageRead};
 pub(crate) use round::{Round, RoundExtent, RoundOrder, WRITE_BLOCKS};
 pub(crate) use select::ROUND_EXTENTS;
 
@@ -46,6 +49,7 @@ pub(crate) struct Writeback {
     unrecorded_losses: Vec<(SegmentKey, u64, u64)>,
     /// Pages that were found damaged when the disk was opened. The next round erases them.
     lost_pages: Vec<u32>,
+    repairs: Vec<repair::Repair>,
     page_sequence: u64,
     /// Pages with a sequence up to this one are durable.
     pages_durable: u64,

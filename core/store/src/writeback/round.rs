@@ -14,7 +14,7 @@
 //! The commit position goes first because a crash can leave a new block with an old page. Journal replay then
 //! restores the block as committed.
 
-use super::Waiters;
+use super::{Loaded, PageRead, Waiters};
 use crate::api::{DiskActivity, StoreEvent, StoreOutput};
 use crate::device::{Purpose, UNREADABLE, bytes_of};
 use crate::disk::Disk;
@@ -47,7 +47,8 @@ pub(crate) const WRITE_BLOCKS: usize = 64;
 /// A disk request that a writeback round waits for.
 #[derive(Debug)]
 pub(crate) enum RoundOrder {
-    Page { index: usize },
+    Page { index: usize, read: PageRead },
+    Repair { page: u32 },
     Journal { index: usize, first: usize, count: usize },
     Write(DiskActivity),
     Version(VersionRead),
@@ -170,10 +171,10 @@ impl Disk {
                 e.page = Some(Box::new(page.clone()));
                 continue;
             }
-            let offset = self.layout.page_offset(old.page, old.slot);
-            let kind = DiskOrderKind::Read { offset, len: BLOCK_BYTES };
-            round.queued.push_back((kind, RoundOrder::Page { index }));
+            let read = PageRead::new(e.key, e.life, e.extent.0, old);
+            round.queued.push_back((read.request(&self.layout), RoundOrder::Page { index, read }));
         }
+        self.queue_repairs(&mut round);
         self.writeback.round = Some(round);
     }
 
@@ -253,9 +254,13 @@ impl Disk {
                 let read = self.content_read(&mut round, index, first..first + count, result, out);
                 read.err().map(|fault| (DiskActivity::ReadBack, fault))
             }
-            (RoundOrder::Page { index }, result) => {
+            (RoundOrder::Repair { page }, result) => {
+                self.cache.unpin(page);
+                result.err().map(|fault| (DiskActivity::Metadata, Some(fault)))
+            }
+            (RoundOrder::Page { index, read }, result) => {
                 // Treat an unreadable page like a damaged one.
-                self.round_page_read(&mut round, index, &result.unwrap_or_default(), out);
+                self.round_page_read(&mut round, index, read, &result.unwrap_or_default(), out);
                 None
             }
             (RoundOrder::Version(read), result) => {
@@ -270,15 +275,29 @@ impl Disk {
         }
     }
 
-    fn round_page_read(&mut self, round: &mut Round, index: usize, data: &[u8], out: &mut Vec<StoreOutput>) {
+    fn round_page_read(
+        &mut self,
+        round: &mut Round,
+        index: usize,
+        read: PageRead,
+        data: &[u8],
+        out: &mut Vec<StoreOutput>,
+    ) {
         let e = &mut round.extents[index];
-        e.page = Page::decode(data, self.nonce())
-            .filter(|page| Some(page.sequence) == e.old.map(|old| old.sequence));
-        if e.page.is_none() {
-            e.page = self.page_lost(e.key, e.life, e.extent, out);
-            e.old = e.old.map(|old| ExtentEntry { is_lost: true, ..old });
-            let loss = self.writeback.unrecorded_losses.iter().find(|of| (of.0, of.1) == (e.key, e.life));
-            round.states.extend(loss.map(|(key, _, first)| (*key, *first)));
+        match self.load_page(read, data, out) {
+            Loaded::Page(page) => {
+                e.page = Some(page);
+                self.queue_repairs(round);
+            }
+            Loaded::Retry(read) => {
+                round.queued.push_back((read.request(&self.layout), RoundOrder::Page { index, read }))
+            }
+            Loaded::Lost => {
+                e.page = self.page_lost(e.key, e.life, e.extent, out);
+                e.old = e.old.map(|old| ExtentEntry { is_lost: true, ..old });
+                let loss = self.writeback.unrecorded_losses.iter().find(|of| (of.0, of.1) == (e.key, e.life));
+                round.states.extend(loss.map(|(key, _, first)| (*key, *first)));
+            }
         }
     }
 

@@ -21,6 +21,7 @@ impl Disk {
             return;
         }
         let upkeep = self.take_due_upkeep(now);
+        let has_upkeep = !upkeep.is_empty() || !self.writeback.repairs.is_empty();
         let Writeback { checkpoint, dirty, is_due, lost_pages, waiters, blocked, last_commit, .. } =
             &mut self.writeback;
         checkpoint.retain(|(key, life, lsn)| {
@@ -30,7 +31,7 @@ impl Disk {
         let is_pressed = self.journal.is_half_full() || self.dirty_bytes > half || self.log_memory > half;
         let all =
             *is_due || !checkpoint.is_empty() || !lost_pages.is_empty() || !dirty.is_empty() && is_pressed;
-        if !all && waiters.is_empty() && upkeep.is_empty() {
+        if !all && waiters.is_empty() && !has_upkeep {
             return;
         }
         if all {
@@ -45,7 +46,7 @@ impl Disk {
         let folded = self.fold_tombstones();
         let writeback = &mut self.writeback;
         writeback.is_due &= !all;
-        if extents.is_empty() && folded.is_empty() && writeback.lost_pages.is_empty() && upkeep.is_empty() {
+        if extents.is_empty() && folded.is_empty() && writeback.lost_pages.is_empty() && !has_upkeep {
             writeback.last_commit = now;
             writeback.checkpoint.clear();
             // Resume all waiting jobs without a round. Their extents have nothing left to write back, or

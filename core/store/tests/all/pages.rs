@@ -69,12 +69,91 @@ fn a_read_takes_one_disk_read_once_the_cache_holds_its_page() {
     }
 }
 
-#[test]
-fn a_scrub_finds_damage_to_a_cached_page() {
-    let mut rig = with_extents(1);
-    for slot in [0, BLOCK_BYTES as u64] {
-        rig.disk.flip_bit(page_offset(&rig, 0) + slot + 3000, 1);
+const DIGEST: StoreOrder = StoreOrder::Digest { extent: ExtentIndex(0) };
+
+/// Damages the headers of some slots of a page. Without a repair, the next restart loses the page.
+fn damage(rig: &mut Rig, number: u64, slots: &[u64]) {
+    for slot in slots {
+        rig.disk.flip_bit(page_offset(rig, number) + slot * BLOCK_BYTES as u64 + 50, 1);
     }
-    rig.run(key(0), StoreOrder::Digest { extent: ExtentIndex(0) });
-    assert!(rig.events.iter().any(|event| matches!(event, StoreEvent::PageDamaged { .. })));
+}
+
+/// Checks that one page was recovered for good, and that the first block has the content of `lsn`.
+fn assert_recovered(mut rig: Rig, lsn: u64) {
+    rig.idle();
+    rig.run(key(0), StoreOrder::Seal { epoch: Epoch(2) });
+    rig.restart(Cut::LoseAll);
+    rig.run(key(0), DIGEST);
+    assert!(matches!(rig.events[..], [StoreEvent::PageRecovered { .. }]), "{:?}", rig.events);
+    assert_eq!(joined(rig.run(key(0), read(0, 1))), content(0, 1, lsn));
+}
+
+#[test]
+fn a_scrub_repairs_a_damaged_page_from_the_cache() {
+    for slots in [&[1][..], &[0, 1]] {
+        let mut rig = with_extents(1);
+        put(&mut rig, write(1, 2, 0, 1));
+        rig.idle();
+        let before = rig.run(key(0), DIGEST);
+        damage(&mut rig, 0, slots);
+        assert_eq!(rig.run(key(0), DIGEST), before);
+        assert_recovered(rig, 2);
+    }
+}
+
+#[test]
+fn a_repair_never_replaces_a_newer_page() {
+    for steps in 0..8 {
+        let mut rig = with_extents(1);
+        damage(&mut rig, 0, &[0, 1]);
+        rig.order(key(0), DIGEST);
+        (0..steps).for_each(|_| _ = rig.step());
+        put(&mut rig, write(1, 2, 0, 1));
+        assert_recovered(rig, 2);
+    }
+}
+
+#[test]
+fn the_other_slot_replaces_an_uncached_page_only_if_it_has_the_same_version() {
+    for (is_same, by_read) in [(true, true), (true, false), (false, true), (false, false)] {
+        let mut rig = with_extents(1);
+        if !is_same {
+            put(&mut rig, write(1, 2, 0, 1));
+            rig.idle();
+        }
+        rig.restart(Cut::LoseAll);
+        damage(&mut rig, 0, &[1]);
+        if by_read {
+            rig.run(key(0), read(0, 1));
+        } else {
+            put(&mut rig, write(1, 3 - u64::from(is_same), 1, 1));
+            rig.idle();
+        }
+        if is_same {
+            assert_recovered(rig, 1);
+        } else {
+            assert_eq!(rig.run(key(0), read(0, 1)), StoreOutcome::Refused(StoreRefusal::Incomplete));
+        }
+    }
+}
+
+#[test]
+fn a_scrub_repairs_a_cached_page_of_versions() {
+    let mut rig = with_extents(1);
+    put(&mut rig, boundary(2, 1));
+    rig.call(|store, _, _| store.keep_snapshots(key(0), &kept(1, &[1])));
+    put(&mut rig, write(1, 3, 0, 1));
+    rig.idle();
+    damage(&mut rig, 1, &[0, 1]);
+    let listed = rig.run(key(0), StoreOrder::Snapshot(SnapshotOp::List { from: 0, after: Lsn(3) }));
+    let StoreOutcome::Snapshot(SnapshotAnswer::Listed { versions, .. }) = listed else {
+        panic!("{listed:?}")
+    };
+    let verify = StoreOrder::Snapshot(SnapshotOp::Missing { versions, verify: true });
+    let none = StoreOutcome::Snapshot(SnapshotAnswer::Versions { versions: vec![], data: vec![] });
+    assert_eq!(rig.run(key(0), verify.clone()), none);
+    rig.idle();
+    rig.restart(Cut::LoseAll);
+    assert_eq!(rig.run(key(0), verify), none);
+    assert_recovered(rig, 3);
 }
