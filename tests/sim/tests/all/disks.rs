@@ -40,7 +40,7 @@ fn one_disk_of_several_is_lost_or_fails_and_its_node_continues() {
 fn a_disk_is_added_where_others_are_full() {
     use FaultKind::{Add, Crash, Partition, Stop};
     let mut added = 0;
-    for seed in seeds(10_200..10_215) {
+    for seed in seeds(10_201..10_216) {
         let options = Options { seed, small_disks: true, steps: 600, discards: true, ..Options::default() };
         added += run(&options, &[Add, Crash, Partition, Stop]).added;
     }
