@@ -32,6 +32,7 @@ pub enum Sender {
 
 type Job = Box<dyn FnOnce(&mut World) -> Result<(), Failure>>;
 
+#[expect(clippy::large_enum_variant, reason = "nearly all mail is an input")]
 pub(crate) enum Mail {
     Input(Input),
     /// Work for the shard's thread.
