@@ -13,6 +13,7 @@ use holdfast_engine::route::disks::DiskPhase;
 use holdfast_store::testing::Rng;
 use holdfast_store::{Store, Usage};
 use holdfast_types::{DiskId, Duration, NodeId, ReplicaRef, SEGMENT_BYTES, SegmentInfo, SegmentKey};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -96,9 +97,10 @@ impl World {
             return;
         }
         self.control.last_disk_report = now;
-        // A report needs the status of all shards.
-        let answers = Vec::from_iter(answers.iter().copied().filter(|n| !self.nodes[n].has_paused_shard()));
-        let engines = answers.iter().flat_map(|n| self.nodes[n].engines());
+        let shards = answers.iter().flat_map(|n| &self.nodes[n].process).flat_map(|process| &process.shards);
+        let engines = shards.filter(|shard| shard.paused.is_none()).map(|shard| &shard.engine);
+        let disks: BTreeSet<DiskId> =
+            engines.clone().flat_map(Engine::disk_usage).map(|(disk, ..)| disk).collect();
         let sizes = engines.clone().flat_map(|engine| engine.owned_extents());
         let sizes = sizes.map(|(segment, extents)| (segment, extents * self.claimed_extent_bytes()));
         let reports = engines.flat_map(|engine| engine.copy_reports()).chain(self.map().size_report(sizes));
@@ -106,7 +108,6 @@ impl World {
             let result = self.control.apply(command.clone());
             self.note(|| format!("control: {command:?} -> {result:?}"));
         }
-        let disks: Vec<DiskId> = answers.iter().flat_map(|n| self.nodes[n].disks.keys()).copied().collect();
         for disk in disks {
             let Some((incarnation, usage)) = self.usage(disk) else { continue };
             let known =

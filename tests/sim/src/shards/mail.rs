@@ -120,13 +120,20 @@ impl World {
         to: ShardId,
         message: ShardMessage,
     ) -> Result<(), Failure> {
-        let (to, now) = (ShardRef { shard: to, ..from }, self.queue.now());
-        if self.shard(to).is_some_and(|shard| now >= shard.full_from) {
-            self.watch.shards.dropped += 1;
+        let to = ShardRef { shard: to, ..from };
+        if self.loses_mail(to) {
             return Ok(());
         }
         self.watch.shards.forwards += 1;
         self.post(Sender::Shard(from.shard), to, Mail::Input(Input::Local(message)))
+    }
+
+    /// Returns true, and counts a loss, if the shard hangs and its queue is full.
+    pub(super) fn loses_mail(&mut self, to: ShardRef) -> bool {
+        let now = self.queue.now();
+        let is_full = self.shard(to).is_some_and(|shard| now >= shard.full_from);
+        self.watch.shards.dropped += u64::from(is_full);
+        is_full
     }
 
     pub(crate) fn post(&mut self, from: Sender, to: ShardRef, mail: Mail) -> Result<(), Failure> {

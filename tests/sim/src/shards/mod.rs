@@ -42,7 +42,7 @@ pub struct ShardCounts {
     pub transfers: u64,
     /// Messages between shards.
     pub forwards: u64,
-    /// Messages that a hung shard lost.
+    /// Messages and logins that a hung shard lost.
     pub dropped: u64,
     pub pauses: u64,
     /// Activations whose predecessor was on another shard of the same daemon.

@@ -81,6 +81,10 @@ impl World {
         let Some(socket) = self.socket(from.node, connection) else { return Ok(()) };
         (socket.shard, socket.is_moving) = (to, true);
         let (to, version) = (ShardRef { shard: to, ..from }, self.shard(from).map_or(0, |shard| shard.map));
+        if self.loses_mail(to) {
+            self.send_to_client(connection, None);
+            return Ok(());
+        }
         let adopt = move |world: &mut World| {
             world.note(|| format!("shard {to} takes connection {} from {from}", connection.0));
             world.watch.shards.transfers += 1;

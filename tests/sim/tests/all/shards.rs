@@ -24,7 +24,6 @@ fn no_write_is_lost_while_single_shards_pause_and_lose_messages() {
 #[test]
 fn no_read_is_stale_while_an_owner_moves_to_another_shard() {
     let mut moves = 0;
-    // The first seed reads stale data if a lease belongs to a node and is not released.
     for seed in seeds(3..53) {
         let options = Options { seed, shards: 3, disks: 2, faults: [Link].into(), ..Options::default() };
         let mut world = World::new(&options).expect("a cluster starts");
