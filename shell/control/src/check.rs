@@ -12,7 +12,8 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, NodeState, TaskId};
 use holdfast_engine::Input;
 use holdfast_types::{
-    BLOCK_BYTES, BlockContent, Duration as Pace, NodeId, SEGMENT_BYTES, SegmentInfo, SegmentKey, VolumeId,
+    BLOCK_BYTES, BlockContent, Duration as Pace, NodeId, ReplicaRef, SEGMENT_BYTES, SegmentInfo, SegmentKey,
+    VolumeId,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -97,7 +98,7 @@ pub(super) async fn volume(services: &Arc<Services>, id: VolumeId, task: TaskId)
         if services.map().tasks.get(&task).is_none_or(|task| task.ended.is_some()) {
             return Err("cancelled".into());
         }
-        let checked = check_segment(services, info).await.map_err(|e| e.to_string())?;
+        let mut checked = check_segment(services, info).await.map_err(|e| e.to_string())?;
         // Fetch the latest map the first time that a node's copy is skipped, to decide whether to wait for
         // it. The local map may still show the node as down, although the user has already seen it come back.
         let map = match checked.skipped.is_subset(&skipped) {
@@ -110,6 +111,11 @@ pub(super) async fn volume(services: &Arc<Services>, id: VolumeId, task: TaskId)
             sleep(RETRY_DELAY).await;
             continue;
         }
+        let current = map.segments.get(&info.key.segment).unwrap_or(info);
+        let unchecked =
+            unchecked_copies(info.key.segment.index, &current.active.set, &checked.skipped, volume.size);
+        report.segments -= u32::from(!unchecked.is_empty());
+        checked.findings.splice(..0, unchecked);
         segments.pop_front();
         report.bytes += checked.bytes;
         report.busy_blocks += checked.unsettled;
@@ -126,6 +132,29 @@ pub(super) async fn volume(services: &Arc<Services>, id: VolumeId, task: TaskId)
     let map = services.map();
     report.skipped = skipped.iter().map(|node| why_skipped(&map, *node)).collect();
     Ok(json!(report).to_string())
+}
+
+/// Returns a finding for each in-sync copy of a segment if all of them were skipped, so that the check fails.
+fn unchecked_copies(
+    segment: u32,
+    set: &[ReplicaRef],
+    skipped: &BTreeSet<NodeId>,
+    volume_bytes: u64,
+) -> Vec<CheckFinding> {
+    if !set.iter().all(|copy| skipped.contains(&copy.node)) {
+        return Vec::new();
+    }
+    let offset = u64::from(segment) * SEGMENT_BYTES;
+    let finding = |copy: &ReplicaRef| CheckFinding {
+        segment,
+        offset,
+        len: volume_bytes.saturating_sub(offset).min(SEGMENT_BYTES),
+        node: copy.node.0,
+        disk: copy.disk.to_string(),
+        description: "no copy could be checked; see `holdfast status`".into(),
+        repaired: false,
+    };
+    set.iter().map(finding).collect()
 }
 
 /// Checks one segment on its owner, retrying a few times if the owner changes.
@@ -160,7 +189,7 @@ fn why_skipped(map: &ClusterMap, node: NodeId) -> String {
             format!("{who} is stopped; start its daemon and check again")
         }
         NodeState::Up => format!(
-            "the copy on {who} did not answer for {} s; inspect its disks with `holdfast node show {}`, \
+            "the copy on {who} was incomplete or silent for {} s; inspect its disks with `holdfast node show {}`, \
              then check again",
             WAIT_FOR_COPIES.as_secs(),
             entry.name
