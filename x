@@ -878,7 +878,7 @@ snapshots() {
     use_release_build
     export HOLDFAST_SNAPSHOT_ROUNDS=8
     cargo nextest run --workspace --locked "${WITH_CLIPPY[@]}" --retries 0 \
-        -E 'package(holdfast-tests) and test(/^(snapshots|vm_snapshots|backup)::/)'
+        -E 'package(holdfast-tests) and test(/^(snapshots|vm_snapshots|basics)::/)'
     local seed=${HOLDFAST_HISTORY_SEED:-$(date +%s)}
     say "" "Running random histories; HOLDFAST_HISTORY_SEED=$seed ./x snapshots repeats them"
     # The histories and the measurements run without nextest, whose time limits are too short for them.
