@@ -3,11 +3,11 @@
 use super::*;
 use crate::EngineConfig;
 use crate::io::Input;
+use crate::shards::{Content, Dispatcher, ShardId, ShardMessage};
 use alloc::sync::Arc;
 use alloc::{format, vec};
 use holdfast_cluster::{ClusterMap, Node, NodeState, UnixSeconds, Vm, VmDisk, VmRun, Volume, VolumeWriter};
-use holdfast_replication::{Message, OwnerConfig, ReplicaConfig, wire};
-use holdfast_store::StoreConfig;
+use holdfast_replication::{Message, wire};
 use holdfast_types::{
     Epoch, Grant, KeyHash, NodeId, ProcessIncarnation, SegmentId, SegmentIncarnation, SegmentInfo, VolumeId,
 };
@@ -53,13 +53,7 @@ fn engine() -> Engine {
     let granted = Grant { epoch: Epoch(1), owner: NodeId(2), ..Grant::default() };
     map.volumes.insert(volume.id, volume);
     map.segments.insert(SegmentInfo { key, granted, ..SegmentInfo::default() });
-    let mut engine = Engine::new(EngineConfig {
-        node: NODE,
-        owner: OwnerConfig::default(),
-        replica: ReplicaConfig::default(),
-        store: StoreConfig::default(),
-        iscsi_needs_chap: false,
-    });
+    let mut engine = crate::route::early::tests::engine();
     handle(&mut engine, Input::Map(Arc::new(map)));
     handle(&mut engine, Input::Started(ProcessIncarnation(1)));
     engine
@@ -81,9 +75,7 @@ fn pdu(begin: [u8; 2], cdb: [u8; 16], data: &[u8]) -> Bytes {
     pdu.into()
 }
 
-/// Logs in over a new connection. Returns the registration, and whether the login response was sent.
-fn log_in(engine: &mut Engine, connection: u64, name: &str) -> (Registration, bool) {
-    let connection = ConnectionId(connection);
+fn send_login(engine: &mut Engine, connection: ConnectionId, name: &str) -> Outputs {
     let opening = ConnectionInfo {
         kind: FrontEndKind::Iscsi,
         client: ClientKind::Initiator,
@@ -94,7 +86,13 @@ fn log_in(engine: &mut Engine, connection: u64, name: &str) -> (Registration, bo
     let text = format!("InitiatorName={name}\0TargetName=iqn.2026-11.io.holdfast:demo\0");
     // An immediate login request that moves from the operational stage to the full feature phase.
     let bytes = pdu([0x43, 0x87], [0; 16], text.as_bytes());
-    let out = handle(engine, Input::SessionBytes { connection, bytes });
+    handle(engine, Input::SessionBytes { connection, bytes })
+}
+
+/// Logs in over a new connection. Returns the registration, and whether the login response was sent.
+fn log_in(engine: &mut Engine, connection: u64, name: &str) -> (Registration, bool) {
+    let connection = ConnectionId(connection);
+    let out = send_login(engine, connection, name);
     let registers = |o: &Output| match o {
         Output::RegisterSession { registration, .. } => Some(registration.clone()),
         _ => None,
@@ -189,7 +187,7 @@ fn open_export(engine: &mut Engine, connection: u64, client: ClientKind, export:
     let option =
         [b"\0\0\0\x03IHAVEOPT\0\0\0\x01\0\0\0", &[export.len() as u8][..], export.as_bytes()].concat();
     handle(engine, Input::SessionBytes { connection, bytes: option.into() });
-    handle(engine, Input::MapRefreshDone { found: true });
+    handle(engine, Input::MapRefreshDone { shard: ShardId(0), found: true });
     engine.sessions.open.contains_key(&connection)
 }
 
@@ -238,4 +236,42 @@ fn an_initiator_that_writes_before_its_login_response_counts_as_logged_in() {
     assert!(!log_in(&mut engine, 2, "a").1);
     write(&mut engine, ConnectionId(2));
     assert_eq!(engine.is_logged_in(ConnectionId(2)), Some(true));
+}
+
+#[test]
+fn a_login_moves_to_a_shard_without_a_map_and_a_delayed_one_does_not_replace_it() {
+    let Engine { config, map, .. } = engine();
+    let [mut serving, mut accepting] =
+        [0, 1].map(|shard| Engine::new(EngineConfig { shards: 2, ..config.clone() }, ShardId(shard)));
+    let (_, map) = Dispatcher::new(NODE, 2).dispatch(Input::Map(map)).remove(1);
+    handle(&mut accepting, map);
+    handle(&mut accepting, Input::Started(ProcessIncarnation(1)));
+    let [delayed, retried] = [1, 2].map(|number| {
+        let mut out = send_login(&mut accepting, ConnectionId(number), "iqn.a");
+        accepting.pump(Time(1), &mut out);
+        match <[Output; 1]>::try_from(out) {
+            Ok([Output::TransferSession { to: ShardId(0), connection, session }]) => {
+                Input::SessionTransferred { connection, session }
+            }
+            other => panic!("expected only a transfer: {other:?}"),
+        }
+    });
+    assert!(matches!(handle(&mut serving, retried)[..], [Output::RegisterSession { .. }]));
+    assert!(matches!(
+        handle(&mut serving, delayed)[..],
+        [Output::SessionClose { connection: ConnectionId(1), .. }]
+    ));
+}
+
+#[test]
+fn a_write_for_another_shard_counts_with_its_data() {
+    let request = holdfast_replication::SegmentRequest {
+        id: holdfast_types::RequestId { gateway: engine().gateway.id().0, seq: 1 },
+        session: SessionId(1),
+        generation: Generation::NONE,
+        low: 1,
+        segment: SegmentKey::default(),
+        op: holdfast_replication::SegmentOp::Write { offset: 0, data: vec![vec![0; 1 << 20].into()] },
+    };
+    assert!(ShardMessage(Content::Own(Message::Request(request))).bytes() > 1 << 20);
 }
