@@ -64,7 +64,7 @@ pub enum FaultKind {
     Snapshots,
     /// The operator also rolls volumes back while clients use them. Requires `Snapshots`.
     Rollbacks,
-    /// One of a daemon's shards is paused for a while, and may lose messages of the others.
+    /// A single shard is paused for a while, and may lose messages of the others.
     ShardPause,
     /// A shard's link breaks, while the path and the links of the other shards work.
     Link,

@@ -118,9 +118,16 @@ fn requests_are_resent_when_the_owner_reconnects() {
     // While the owner is unreachable, the resend waits for the link.
     gateway.link(Time(2), NodeId(2), false, &mut Vec::new());
     out.clear();
-    gateway.peer_up(Time(3), NodeId(2), &mut out);
+    let later = Time(3) + RECONNECT_PAUSE;
+    gateway.peer_up(later, NodeId(2), &mut out);
     assert!(out.is_empty());
-    gateway.link(Time(4), NodeId(2), true, &mut out);
+    gateway.link(later, NodeId(2), true, &mut out);
+    assert_eq!(sent(&out), [(2, 1, 1)]);
+    // The owner's other shards cause one more resend together.
+    out.clear();
+    (0..7).for_each(|_| gateway.peer_up(later, NodeId(2), &mut out));
+    assert_eq!(gateway.next_timer(), Some(later + RECONNECT_PAUSE));
+    gateway.timer(later + RECONNECT_PAUSE, &mut out);
     assert_eq!(sent(&out), [(2, 1, 1)]);
 }
 

@@ -49,7 +49,7 @@ pub struct ShardCounts {
     pub moves: u64,
 }
 
-/// One data thread.
+/// A data thread.
 pub(crate) struct Shard {
     pub(crate) engine: Engine,
     /// Version of the newest cluster map that the engine has received.
