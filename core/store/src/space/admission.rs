@@ -127,6 +127,9 @@ impl Disk {
             WantedSpace::Versions { .. } if self.device.is_backing_full() => return Err(StoreRefusal::Full),
             WantedSpace::Versions { snapshot, range, blocks } => {
                 let own = self.space.copies.get(&key);
+                // A copy that lacks the boundary counts even the holes of `range`, so it may have the space after all.
+                let lags =
+                    own.unwrap_or(&Claims::default()).last_boundary(&self.segments[&key]).snapshot < snapshot;
                 let (own, room) =
                     own.map_or((0, 0), |claims| (claims.credited_extents(), claims.spare_room()));
                 let all = (self.spare_extents() + self.space.credited) / CREDIT_DIVISOR;
@@ -141,7 +144,8 @@ impl Disk {
                         after,
                         until,
                     );
-                })?;
+                })
+                .map_err(|refusal| if lags { StoreRefusal::Later } else { refusal })?;
                 self.space.expiries.push_back((until, key, VERSION_EXTENT.0));
                 credit
             }

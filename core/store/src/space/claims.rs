@@ -283,9 +283,14 @@ impl Claims {
         });
     }
 
+    /// Returns the last snapshot boundary in the copy's log.
+    pub(super) fn last_boundary(&self, s: &Segment) -> Boundary {
+        self.logged.max(s.versions.boundary_before(Lsn(u64::MAX)))
+    }
+
     /// Returns an upper bound of the versions that a change of `range` needs after the boundary of `snapshot`.
     pub(super) fn versions_for(&self, s: &Segment, range: BlockRange, snapshot: SnapshotNumber) -> u64 {
-        let after = self.logged.max(s.versions.boundary_before(Lsn(u64::MAX)));
+        let after = self.last_boundary(s);
         if after.snapshot < snapshot {
             // This copy lags, so it does not know what precedes the boundary.
             return range.count.into();

@@ -409,3 +409,9 @@ fn a_record_that_counted_on_an_emptied_version_extent_reuses_its_page() {
     assert_eq!(w.rig.store.check_space(), Ok(()));
     assert_eq!(snapshot_content(w.rig.run(key(0), read_snapshot(2, 1, 1))), content(1, 1, 1));
 }
+
+#[test]
+fn a_copy_that_lacks_the_boundary_defers_a_large_discard_instead_of_failing_it() {
+    let mut w = Writer::new(128, small());
+    assert_eq!(w.reserve(extents(0, 1000), 1), StoreOutcome::Refused(StoreRefusal::Later));
+}
