@@ -36,11 +36,17 @@ fn jobs_that_do_not_fit_are_refused_with_figures_and_those_that_only_seem_large_
     cluster.run(1, &format!("backup target add {}", path("repository")));
     cluster.run(1, "backup now demo");
     touch(&cluster, VOLUME, JOB_EXTENTS, 3);
-    until("the versions are written", LIMIT, || cluster.allocated(1) > 2 * JOB_EXTENTS);
+    let write_back =
+        || until("all is written back", LIMIT, || cluster.metric(1, "holdfast_dirty_bytes") == 0.0);
+    write_back();
     cluster.run(1, "volume create wiped --size 64M");
-    let (mut wiped, allocated) = (cluster.open(1, "wiped"), cluster.allocated(1));
+    let mut wiped = cluster.open(1, "wiped");
     (0..JOB_EXTENTS).for_each(|extent| wiped.write(extent * MIB, &[0; BLOCK]).expect("a write"));
-    until("the zeros have their extents", LIMIT, || cluster.allocated(1) >= allocated + JOB_EXTENTS);
+    write_back();
+    assert!(
+        cluster.allocated(1) > 3 * JOB_EXTENTS,
+        "the data, its versions and the zeros have their extents"
+    );
     cluster.run(1, "volume create ballast --size 1G");
     touch(&cluster, "ballast", cluster.metric(1, "holdfast_extents_for_new_data") as u64 - LEFT_EXTENTS, 1);
     until("the free space is reported", LIMIT, || reported_free(&cluster) < (LEFT_EXTENTS + 11) * MIB);

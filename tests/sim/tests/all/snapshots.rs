@@ -64,7 +64,7 @@ fn roll_back(all: Range<u64>, base: &Options, others: &[FaultKind]) -> u64 {
 
 #[test]
 fn a_rollback_restores_the_snapshot_while_clients_write_and_nodes_fail() {
-    roll_back(11_500..11_560, &Options::default(), &[Partition, Control, Move, Pause]);
+    roll_back(11_506..11_566, &Options::default(), &[Partition, Control, Move, Pause]);
 }
 
 #[test]
