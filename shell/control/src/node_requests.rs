@@ -247,7 +247,7 @@ async fn report(services: &Services) -> NodeReport {
     let (preparing, vms) = (preparing::local_disks(services), services.vms.report().await);
     let tasks = services.vms.task_progress();
     let api = Some(services.config.api_address());
-    let Some(status) = services.data.partial_status().await else {
+    let Some(status) = services.data.status().await else {
         return NodeReport { api, preparing, vms, tasks, ..NodeReport::default() };
     };
     let map = services.map();

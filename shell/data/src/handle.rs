@@ -133,11 +133,6 @@ impl DataHandle {
         answers.into_iter().reduce(merge)
     }
 
-    /// Returns the status without the shards that hang. Something that it lacks may therefore exist.
-    pub async fn partial_status(&self) -> Option<EngineStatus> {
-        self.query_working(Engine::status, EngineStatus::merge).await
-    }
-
     /// Returns the state of the disks whose shards do not hang.
     pub async fn partial_disk_status(&self) -> Option<DiskStatus> {
         self.query_working(Engine::disk_status, DiskStatus::merge).await
