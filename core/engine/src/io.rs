@@ -280,8 +280,8 @@ pub enum Output {
     /// Requests a new gateway incarnation from the control plane, because the gateway was fenced while the
     /// node was unresponsive. The response is [`Input::GatewayRenewed`]. See [`crate::shards::Dispatcher::begins_renewal`].
     RenewGateway { ended: ProcessIncarnation },
-    /// A deleted segment no longer uses any space on this disk.
-    Freed { segment: SegmentKey, disk: DiskId },
+    /// A copy no longer uses any space on this disk. `map_version` is that of the engine's map.
+    Freed { segment: SegmentKey, disk: DiskId, map_version: u64 },
     /// A disk is ready.
     DiskOpened { disk: DiskId, report: OpenReport },
     /// A disk could not be opened.

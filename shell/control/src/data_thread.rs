@@ -4,14 +4,14 @@ use crate::disks::{self, disk_failed};
 use crate::services::Services;
 use crate::{RETRY_DELAY, Shared, disk_reports, proposals, sessions};
 use anyhow::Context;
-use holdfast_cluster::{ClusterMap, Command, CommandResult, NodeCommand};
+use holdfast_cluster::{ClusterMap, Command, CommandResult, CopyCommand, NodeCommand};
 use holdfast_data::Report;
 use holdfast_engine::shards::ShardId;
 use holdfast_engine::{EngineEvent, Input};
 use holdfast_net::Purpose;
 use holdfast_replication::ReplicationEvent;
 use holdfast_store::StoreEvent;
-use holdfast_types::{DiskId, NodeId, SegmentKey};
+use holdfast_types::NodeId;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ pub async fn handle_reports(
     services: Arc<Services>,
     mut reports: mpsc::UnboundedReceiver<Report>,
     proposals: mpsc::UnboundedSender<proposals::Proposal>,
-    freed: mpsc::UnboundedSender<(SegmentKey, DiskId)>,
+    freed: mpsc::UnboundedSender<CopyCommand>,
 ) -> anyhow::Result<()> {
     let mut registrations = sessions::Registrations::default();
     while let Some(report) = reports.recv().await {
@@ -67,7 +67,9 @@ pub async fn handle_reports(
             Report::SessionFenced { number, done } => {
                 services.replies.fences.complete(number, done);
             }
-            Report::Freed { segment, disk } => drop(freed.send((segment, disk))),
+            Report::Freed { segment, disk, map_version } => {
+                drop(freed.send(CopyCommand::Freed { segment, disk, map_version }))
+            }
             Report::DiskOpened { disk, report } => {
                 tokio::spawn(disks::disk_opened(services.clone(), disk, report));
             }

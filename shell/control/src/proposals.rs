@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use holdfast_cluster::{Command, CommandError, CommandResult, CopyCommand, SingleCommand, SingleResult};
 use holdfast_consensus::ProposeError;
 use holdfast_engine::Input;
-use holdfast_types::{DiskId, SegmentCommand, SegmentCommandResult, SegmentKey};
+use holdfast_types::{SegmentCommand, SegmentCommandResult};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
@@ -44,13 +44,11 @@ pub async fn run(
 /// Reports copies that were freed on this node's disks to the control plane.
 pub async fn run_freed(
     shared: Arc<Shared>,
-    mut freed: mpsc::UnboundedReceiver<(SegmentKey, DiskId)>,
+    mut freed: mpsc::UnboundedReceiver<CopyCommand>,
 ) -> anyhow::Result<()> {
     let mut together = Vec::new();
     while freed.recv_many(&mut together, MAX_BATCH).await > 0 {
-        let commands = together
-            .drain(..)
-            .map(|(segment, disk)| SingleCommand::Copy(CopyCommand::Freed { segment, disk }));
+        let commands = together.drain(..).map(SingleCommand::Copy);
         // Only warn on failure. Copies whose report is lost are freed again when their disk is next opened.
         if let Err(error) = shared.propose_until_done(Command::Batch(commands.collect())).await {
             tracing::warn!(%error, "cannot report freed copies to the control plane");
@@ -89,7 +87,7 @@ fn segment_result(result: Result<SingleResult, CommandError>) -> SegmentCommandR
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_types::{Epoch, LogPosition};
+    use holdfast_types::{Epoch, LogPosition, SegmentKey};
 
     fn batch() -> Vec<Proposal> {
         let (segment, tail) = (SegmentKey::default(), LogPosition::ZERO);

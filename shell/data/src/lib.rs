@@ -56,7 +56,7 @@ pub enum Report {
         done: bool,
     },
     /// A deleted segment's copy is freed.
-    Freed { segment: SegmentKey, disk: DiskId },
+    Freed { segment: SegmentKey, disk: DiskId, map_version: u64 },
     /// A disk was opened.
     DiskOpened { disk: DiskId, report: OpenReport },
     /// A disk was refused.

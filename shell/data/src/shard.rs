@@ -357,7 +357,7 @@ impl Shard {
             }
             Output::EndSession(registration) => Report::EndSession(registration),
             Output::SessionFenced { number, done } => Report::SessionFenced { number, done },
-            Output::Freed { segment, disk } => Report::Freed { segment, disk },
+            Output::Freed { segment, disk, map_version } => Report::Freed { segment, disk, map_version },
             Output::DiskOpened { disk, report } => Report::DiskOpened { disk, report },
             Output::DiskRefused { disk, error } => {
                 // Release the device, so that an operator can add it as a new disk.

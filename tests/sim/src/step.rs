@@ -260,8 +260,12 @@ impl World {
                 self.call(node, Command::Segment(command), OnReply::Proposed(number))
             }
             Output::RenewGateway { ended } => self.renew_gateway(node, ended),
-            Output::Freed { segment, disk } => {
-                self.call(node, Command::Copy(CopyCommand::Freed { segment, disk }), OnReply::Nothing);
+            Output::Freed { segment, disk, map_version } => {
+                self.call(
+                    node,
+                    Command::Copy(CopyCommand::Freed { segment, disk, map_version }),
+                    OnReply::Nothing,
+                );
             }
             Output::DiskOpened { report, .. } => self.disk_opened(node, &report),
             Output::DiskRefused { disk, error } => self.disk_refused(node, disk, error)?,

@@ -365,7 +365,8 @@ fn a_deleted_volume_leaves_tombstones_until_every_copy_is_freed_and_its_id_is_no
     let mut map = cluster(2);
     ok(&mut map, create("demo", 1 << 30, 2));
     let key = info(&map, 0).key;
-    let freed = |disk| Command::Copy(CopyCommand::Freed { segment: key, disk: DiskId(disk) });
+    let freed =
+        |disk| Command::Copy(CopyCommand::Freed { segment: key, disk: DiskId(disk), map_version: u64::MAX });
     assert!(refused(&mut map, freed(1)).contains("is not being deleted"));
     ok(&mut map, Command::Volume(VolumeCommand::Delete { volume: VolumeId(1) }));
     assert!(map.segments.is_empty());

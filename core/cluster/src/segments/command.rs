@@ -21,8 +21,9 @@ pub enum CopyCommand {
     /// Frees a copy of a segment that has an extra member. The copy must not be in the active or granted
     /// in-sync set. This is a compare-and-set on the granted epoch. Returns `Segment`.
     Remove { segment: SegmentKey, expect: Epoch, copy: ReplicaRef },
-    /// Reports that a disk has freed a copy that is listed in a tombstone.
-    Freed { segment: SegmentKey, disk: DiskId },
+    /// Reports that a disk has freed a copy that is listed in a tombstone. Ignored if the tombstone is newer than
+    /// `map_version`, the node's map at that time.
+    Freed { segment: SegmentKey, disk: DiskId, map_version: u64 },
     /// Reports the state of an in-sync copy. Ignored unless `epoch` is the segment's active epoch.
     Report { segment: SegmentKey, epoch: Epoch, copy: ReplicaRef, report: Growing<CopyReport> },
     /// Reports whether a segment has a block that no copy can read.
@@ -42,7 +43,9 @@ impl CopyCommand {
                 Ok(members::start_balancing(map, segment, expect, from, to))
             }
             Self::Remove { segment, expect, copy } => Ok(members::remove(map, segment, expect, copy)),
-            Self::Freed { segment, disk } => volumes::segment_freed(map, segment, disk),
+            Self::Freed { segment, disk, map_version } => {
+                volumes::segment_freed(map, segment, disk, map_version)
+            }
             Self::Report { segment, epoch, copy, report } => {
                 damage::report_copy(map, segment, epoch, copy, report)
             }

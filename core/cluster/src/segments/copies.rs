@@ -6,13 +6,25 @@ use holdfast_types::{ReplicaRef, SegmentKey};
 use serde::{Deserialize, Serialize};
 
 /// The copies of a segment that must be freed, because the segment was deleted or the copies were replaced.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tombstone {
     /// The copies that have not been freed yet.
     pub copies: Vec<ReplicaRef>,
+    /// The map version that last added a copy. It tells two tombstones of the same copy apart, for a node that has
+    /// skipped the maps between them and for a report that arrives late.
+    pub since: u64,
 }
 
 impl ClusterMap {
+    /// Lists a copy in its segment's tombstone.
+    pub(crate) fn add_tombstone(&mut self, segment: SegmentKey, copy: ReplicaRef) {
+        let tombstone = self.tombstones.entry(segment).or_default();
+        if !tombstone.copies.contains(&copy) {
+            tombstone.copies.push(copy);
+            tombstone.since = self.version + 1;
+        }
+    }
+
     /// Returns true if, according to the map, the copy is intact, its node responds, and its disk is not
     /// silent.
     pub fn reachable(&self, copy: &ReplicaRef) -> bool {

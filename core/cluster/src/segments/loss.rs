@@ -6,7 +6,7 @@
 //! Only an operator, never a planner, may decide to continue in that case.
 
 use crate::segments::damage::copy_to_salvage;
-use crate::{ClusterMap, CommandError, CopyCondition, Disk, DiskState, Tombstone};
+use crate::{ClusterMap, CommandError, CopyCondition, Disk, DiskState};
 use alloc::{collections::BTreeMap, collections::BTreeSet, string::String, sync::Arc, vec::Vec};
 use holdfast_types::{
     DiskId, Epoch, Grant, LogPosition, NodeId, ProcessIncarnation, ReplicaRef, SegmentId, SegmentInfo,
@@ -165,11 +165,9 @@ pub(crate) fn continue_with(map: &mut ClusterMap, segment: SegmentId, set: Vec<R
     assert!(!set.is_empty(), "S is never empty");
     let Some(info) = map.segments.get(&segment) else { return };
     let others = remaining(&map.disks, &info.members, &NO_DISKS).filter(|copy| !set.contains(copy));
-    for copy in others {
-        let tombstone = map.tombstones.entry(info.key).or_insert_with(|| Tombstone { copies: Vec::new() });
-        if !tombstone.copies.contains(&copy) {
-            tombstone.copies.push(copy);
-        }
+    let key = info.key;
+    for copy in others.collect::<Vec<_>>() {
+        map.add_tombstone(key, copy);
     }
     map.segments.update(segment, |info| {
         info.active.set = set;

@@ -141,7 +141,8 @@ fn a_member_outside_the_set_starts_empty_after_a_salvage() {
     let segment = info(&map, 0).key;
     assert_eq!(map.tombstones[&segment].copies, [copies[3]]);
     assert_eq!(grant(&mut map, &[copies[0], copies[3]], GrantReason::Add), REFUSED);
-    apply(&mut map, Command::Copy(CopyCommand::Freed { segment, disk: copies[3].disk }))
+    let map_version = map.version;
+    apply(&mut map, Command::Copy(CopyCommand::Freed { segment, disk: copies[3].disk, map_version }))
         .expect("it is freed");
     assert_eq!(grant(&mut map, &[copies[0], copies[3]], GrantReason::Add), DONE);
 }

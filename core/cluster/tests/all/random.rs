@@ -246,7 +246,11 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
         Step::Freed(n, node) => {
             let count = map.tombstones.len().max(1);
             let Some(key) = map.tombstones.keys().nth(usize::from(n) % count) else { return vec![] };
-            SingleCommand::Copy(CopyCommand::Freed { segment: *key, disk: disk(node) })
+            SingleCommand::Copy(CopyCommand::Freed {
+                segment: *key,
+                disk: disk(node),
+                map_version: map.version,
+            })
         }
         Step::Plan => return plan_grants(map, &BTreeSet::new()).grants,
         // The planned drops and replacements can all be applied in sequence, because each is for a different

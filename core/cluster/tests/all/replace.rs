@@ -287,7 +287,11 @@ fn the_old_copy_is_freed_when_it_is_back_and_no_copy_is_placed_over_it_before() 
         (0, 1),
         "the old copy is not freed yet: {plan:?}"
     );
-    let freed = Command::Copy(CopyCommand::Freed { segment: first.segment, disk: disk_of(lost, 0) });
+    let freed = Command::Copy(CopyCommand::Freed {
+        segment: first.segment,
+        disk: disk_of(lost, 0),
+        map_version: map.version,
+    });
     for _ in 0..2 {
         assert_eq!(apply(&mut map, freed.clone()), Ok(CommandResult::Done), "and so is a repeat");
     }
@@ -297,8 +301,13 @@ fn the_old_copy_is_freed_when_it_is_back_and_no_copy_is_placed_over_it_before() 
     assert_eq!(propose(&mut map, again.command), DONE);
     // A late `CopyCommand::Freed` for the previous copy must not affect the new copy on the same disk.
     let before = map.clone();
-    let _ = apply(&mut map, freed);
+    let _ = apply(&mut map, freed.clone());
     assert_eq!(map, before);
+    // Nor may it end that copy's tombstone, or the copy would never be freed.
+    let volume = first.segment.segment.volume;
+    apply(&mut map, Command::Volume(VolumeCommand::Delete { volume })).expect("it is deleted");
+    apply(&mut map, freed).expect("it is ignored");
+    assert!(map.has_tombstone(first.segment, &again.to));
 }
 
 #[test]
@@ -483,7 +492,8 @@ fn one_copy_at_a_time_leaves_a_full_disk_and_a_target_is_not_promised_twice() {
         assert!(taken.insert(r.to.disk), "a disk with room for one is promised to two");
         assert_eq!(propose(&mut map, r.command), DONE);
         assert!(plan_replacements(&map, &all).replacements.is_empty(), "it is giving back room");
-        let freed = Command::Copy(CopyCommand::Freed { segment: r.segment, disk: full });
+        let freed =
+            Command::Copy(CopyCommand::Freed { segment: r.segment, disk: full, map_version: map.version });
         apply(&mut map, freed).expect("it is freed");
     }
     assert!(taken.len() > 1, "{taken:?}");

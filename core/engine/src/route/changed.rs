@@ -8,7 +8,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::iter;
 use holdfast_cluster::{ClusterMap, Disk, Node};
-use holdfast_types::{NodeId, ReplicaRef, SegmentInfo, SegmentKey};
+use holdfast_types::{NodeId, SegmentInfo, SegmentKey};
 
 /// The parts of a cluster map that the engine must reconcile.
 #[derive(Debug, Default)]
@@ -47,8 +47,8 @@ impl MapDiff {
         for (key, tombstone) in &map.tombstones {
             while old.next_if(|(o, _)| *o < key).is_some() {}
             let was = old.next_if(|(o, _)| *o == key).map(|(_, was)| was);
-            let is_new = |copy: &ReplicaRef| was.is_none_or(|was| !was.copies.contains(copy));
-            if tombstone.copies.iter().any(|copy| copy.node == node && is_new(copy)) {
+            let is_new = was.is_none_or(|was| was.since != tombstone.since);
+            if is_new && tombstone.copies.iter().any(|copy| copy.node == node) {
                 changed.freed.push(*key);
             }
         }
@@ -85,7 +85,8 @@ mod tests {
     use alloc::vec;
     use holdfast_cluster::{DiskState, NodeState, Tombstone};
     use holdfast_types::{
-        DiskId, DiskIncarnation, Epoch, KeyHash, ProcessIncarnation, SegmentId, SegmentIncarnation, VolumeId,
+        DiskId, DiskIncarnation, Epoch, KeyHash, ProcessIncarnation, ReplicaRef, SegmentId,
+        SegmentIncarnation, VolumeId,
     };
 
     const ME: NodeId = NodeId(1);
@@ -149,7 +150,7 @@ mod tests {
         after.segments = after.segments.values().filter(stays).cloned().collect();
         let copy =
             |node| ReplicaRef { node, disk: DiskId(u128::from(node.0)), incarnation: DiskIncarnation(1) };
-        let of = |nodes: &[NodeId]| Tombstone { copies: nodes.iter().copied().map(copy).collect() };
+        let of = |nodes: &[NodeId]| Tombstone { copies: nodes.iter().copied().map(copy).collect(), since: 1 };
         after.tombstones.insert(key(0, 1), of(&[ME, NodeId(2)]));
         after.tombstones.insert(key(4, 1), of(&[NodeId(2)]));
         let gone = vec![key(0, 1), key(3, 1), key(4, 1)];
@@ -158,6 +159,9 @@ mod tests {
         let mut later = after.clone();
         later.tombstones.insert(key(0, 1), of(&[ME]));
         assert_eq!(changed(&after, &later), (vec![], vec![], vec![]));
+        // A tombstone that ended and returned between the two maps is new.
+        later.tombstones.insert(key(0, 1), Tombstone { since: 4, ..of(&[ME]) });
+        assert_eq!(changed(&after, &later), (vec![], vec![], vec![key(0, 1)]));
     }
 
     #[test]

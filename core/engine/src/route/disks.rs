@@ -150,7 +150,9 @@ impl Engine {
                     }
                     out.push(Output::DiskRefused { disk, error });
                 }
-                StoreOutput::Dropped { segment } => out.push(Output::Freed { segment, disk }),
+                StoreOutput::Dropped { segment } => {
+                    out.push(Output::Freed { segment, disk, map_version: self.map.version })
+                }
                 StoreOutput::Event(event) => {
                     match event {
                         StoreEvent::PageDamaged { segment, .. } => {

@@ -10,8 +10,7 @@ use crate::apply::Changed;
 use crate::pools::balance::may_balance;
 use crate::segments::evacuate::{has_extra_member, is_dispensable};
 use crate::volumes::apply::space;
-use crate::{ClusterMap, DiskState, NodeState, SingleResult, Tombstone};
-use alloc::vec::Vec;
+use crate::{ClusterMap, DiskState, NodeState, SingleResult};
 use holdfast_types::{Epoch, ReplicaRef, SegmentCommandResult, SegmentInfo, SegmentKey};
 
 const DONE: (SingleResult, Changed) = (SingleResult::Segment(SegmentCommandResult::Done), Changed::Yes);
@@ -117,7 +116,7 @@ pub(crate) fn release(map: &mut ClusterMap, segment: SegmentKey, copy: ReplicaRe
     if map.balancing.get(&id) == Some(&copy.disk) || !has_extra_member(map, &map.segments[&id]) {
         map.balancing.remove(&id);
     }
-    map.tombstones.entry(segment).or_insert_with(|| Tombstone { copies: Vec::new() }).copies.push(copy);
+    map.add_tombstone(segment, copy);
 }
 
 fn at_epoch(

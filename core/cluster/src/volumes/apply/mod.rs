@@ -8,7 +8,7 @@ use crate::mix::mix;
 use crate::volumes::space::Room;
 use crate::{
     ClusterMap, CommandError, MAX_COPIES, MAX_VOLUME_BYTES, OVERCOMMIT, ObjectType, SingleResult, Subject,
-    Tombstone, UnixSeconds, Volume, pools::candidates::candidates, snapshots,
+    UnixSeconds, Volume, pools::candidates::candidates, snapshots,
 };
 use alloc::{format, string::String, sync::Arc, vec::Vec};
 use holdfast_placement::{Placement, place_segments};
@@ -143,14 +143,7 @@ pub(crate) fn drop_if_unneeded(map: &mut ClusterMap, volume: VolumeId) {
         map.balancing.remove(&info.key.segment);
         // List only the segment's members in the tombstone, because no other live copy exists. A copy that
         // appears only in the in-sync set S was lost with an earlier incarnation of its disk.
-        let copies = &info.members;
-        if !copies.is_empty() {
-            // Extend the segment's tombstone instead of overwriting it, because it may already list replaced
-            // copies.
-            let tombstone =
-                map.tombstones.entry(info.key).or_insert_with(|| Tombstone { copies: Vec::new() });
-            tombstone.copies.extend(copies);
-        }
+        info.members.iter().for_each(|copy| map.add_tombstone(info.key, *copy));
     }
     map.writers.remove(&volume);
     let origin = map.lineages.remove(&volume).and_then(|lineage| lineage.origin);
@@ -163,7 +156,12 @@ fn inherited_bytes(map: &ClusterMap, volume: VolumeId) -> u64 {
     origin.map_or(0, |origin| origin.size)
 }
 
-pub(crate) fn segment_freed(map: &mut ClusterMap, segment: SegmentKey, disk: DiskId) -> Outcome {
+pub(crate) fn segment_freed(
+    map: &mut ClusterMap,
+    segment: SegmentKey,
+    disk: DiskId,
+    map_version: u64,
+) -> Outcome {
     let Some(tombstone) = map.tombstones.get_mut(&segment) else {
         // No tombstone exists. If the segment is deleted or the disk is no longer a member, the copy was
         // already freed, so accept the report as a retry. This is safe because segment IDs are never reused.
@@ -173,6 +171,10 @@ pub(crate) fn segment_freed(map: &mut ClusterMap, segment: SegmentKey, disk: Dis
             false => Ok((SingleResult::Done, Changed::No)),
         };
     };
+    // The report may concern an earlier copy on this disk. The node reports again once it sees this tombstone.
+    if map_version < tombstone.since {
+        return Ok((SingleResult::Done, Changed::No));
+    }
     let before = tombstone.copies.len();
     tombstone.copies.retain(|c| c.disk != disk);
     let changed = if tombstone.copies.len() == before { Changed::No } else { Changed::Yes };

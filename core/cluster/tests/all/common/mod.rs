@@ -136,7 +136,11 @@ pub fn finish_moves(map: &mut ClusterMap) {
 pub fn free_tombstones(map: &mut ClusterMap) {
     for (segment, tombstone) in map.tombstones.clone() {
         for copy in tombstone.copies {
-            apply(map, Command::Copy(CopyCommand::Freed { segment, disk: copy.disk })).expect("it is freed");
+            apply(
+                map,
+                Command::Copy(CopyCommand::Freed { segment, disk: copy.disk, map_version: tombstone.since }),
+            )
+            .expect("it is freed");
         }
     }
 }
