@@ -208,16 +208,10 @@ impl Engine {
         self.drain_work(now, out);
         // The last work may have called owners and stores again.
         for segment in &self.copies.touched {
-            self.timers.set(
-                TimerKey::Owner(*segment),
-                self.copies.owners.get(segment).and_then(|owned| owned.owner.next_timer()),
-            );
+            self.timers.set(TimerKey::Owner(*segment), self.copies.owner_timer(*segment));
         }
         for disk in &self.disks.touched {
-            self.timers.set(
-                TimerKey::Store(*disk),
-                self.disks.slots.get(disk).and_then(|slot| slot.store.next_timer()),
-            );
+            self.timers.set(TimerKey::Store(*disk), self.disks.store_timer(*disk));
         }
         self.finish_transfers(out);
         self.timers.set(TimerKey::Gateway, self.gateway.next_timer());

@@ -48,6 +48,10 @@ pub struct CopyTimes {
 }
 
 impl Copies {
+    pub(crate) fn owner_timer(&self, segment: SegmentKey) -> Option<Time> {
+        self.owners.get(&segment)?.owner.next_timer()
+    }
+
     /// Stops the replicas in the range `among` for which `which` is true, and returns their keys.
     pub(crate) fn end_replicas(
         &mut self,
@@ -126,9 +130,7 @@ impl Engine {
         // Clear the mark that `with_owner` has just set; otherwise `Engine::pump` would loop forever. Any
         // work that results from the owner's outputs sets the mark again.
         self.copies.touched.remove(&segment);
-        if let Some(owned) = self.copies.owners.get(&segment) {
-            self.timers.set(TimerKey::Owner(segment), owned.owner.next_timer());
-        }
+        self.timers.set(TimerKey::Owner(segment), self.copies.owner_timer(segment));
     }
 
     fn owner_output(&mut self, now: Time, segment: SegmentKey, order: OwnerOutput, out: &mut Outputs) {

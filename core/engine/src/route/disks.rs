@@ -45,6 +45,12 @@ pub(crate) fn is_present(disk: &Disk) -> bool {
     !matches!(disk.state, DiskState::Failed | DiskState::Missing)
 }
 
+impl Disks {
+    pub(crate) fn store_timer(&self, disk: DiskId) -> Option<Time> {
+        self.slots.get(&disk)?.store.next_timer()
+    }
+}
+
 impl Engine {
     /// Opens or formats a newly attached disk.
     pub(crate) fn disk_attached(
@@ -191,10 +197,7 @@ impl Engine {
         while let Some(disk) = self.disks.touched.pop_first() {
             self.with_store(now, disk, out, |store, o| store.pump(now, o));
             self.disks.touched.remove(&disk);
-            self.timers.set(
-                TimerKey::Store(disk),
-                self.disks.slots.get(&disk).and_then(|slot| slot.store.next_timer()),
-            );
+            self.timers.set(TimerKey::Store(disk), self.disks.store_timer(disk));
         }
     }
 
