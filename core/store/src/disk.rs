@@ -132,6 +132,7 @@ impl Disk {
                 Err(fault) => self.fail(DiskActivity::Superblock, Some(fault), out),
             },
             Purpose::Page(read) => self.page_read(read, &done.result.unwrap_or_default(), out),
+            Purpose::Twin(read, page) => self.twin_read(read, page, &done.result.unwrap_or_default(), out),
             Purpose::Blocks { job, read } if is_overtaken => self.repeat_read(job, read, out),
             Purpose::Blocks { job, read } => self.blocks_read(job, read, done.result, out),
             Purpose::Round { order, cost } => self.round_io_done(order, cost, done.result, out),

@@ -13,7 +13,9 @@ pub(crate) use silence::SilenceDetector;
 pub(crate) use unreadable::{MAX_UNREADABLE_PAGES, ReadStep, RecoveryReads, UNREADABLE};
 
 use crate::api::StoreOutput;
+use crate::format::page::Page;
 use crate::writeback::{PageRead, RoundOrder};
+use alloc::boxed::Box;
 use alloc::{collections::BTreeMap, vec::Vec};
 use bytes::Bytes;
 use holdfast_types::{DiskDone, DiskFault, DiskOrder, DiskOrderKind, DiskToken, Duration, Time};
@@ -30,6 +32,8 @@ pub(crate) enum Purpose {
     },
     /// A read of an extent page that jobs wait for.
     Page(PageRead),
+    /// A scrub's read of the other slot of this valid page.
+    Twin(PageRead, Box<Page>),
     /// A read of data blocks for a job.
     Blocks {
         job: u64,

@@ -101,6 +101,13 @@ pub(crate) struct Jobs {
 }
 
 impl Jobs {
+    fn is_scrub_waiting(&self, key: SegmentKey, extent: ExtentIndex) -> bool {
+        let waiters = self.page_waiters.get(&(key, extent.0)).into_iter().flatten();
+        waiters.filter_map(|id| self.running.get(id)).any(|job| match &job.kind {
+            JobKind::Snapshot(job) => job.is_scrub(),
+            kind => matches!(kind, JobKind::Digest { .. }),
+        })
+    }
     pub(crate) fn get_mut(&mut self, id: &u64) -> Option<&mut Job> {
         self.running.get_mut(id)
     }
@@ -323,8 +330,14 @@ impl Disk {
             current.filter(|e| !self.cache.is_known_damaged(e) || self.cache.get(e.page).is_none())
         {
             match self.load_page(read, data, out) {
-                Loaded::Page(_) if self.cache.get(e.page).is_some() => {}
-                Loaded::Page(page) => self.cache.put(e.page, page),
+                Loaded::Page(page) => {
+                    if self.jobs.is_scrub_waiting(key, extent) {
+                        self.verify_twin(read, page.clone(), out);
+                    }
+                    if self.cache.get(e.page).is_none() {
+                        self.cache.put(e.page, page);
+                    }
+                }
                 Loaded::Retry(read) => {
                     return self.device.submit(read.request(&self.layout), Purpose::Page(read), out);
                 }

@@ -37,6 +37,10 @@ pub(crate) struct SnapshotJob {
 }
 
 impl SnapshotJob {
+    pub(crate) fn is_scrub(&self) -> bool {
+        matches!(self.op, SnapshotOp::Missing { verify: true, .. })
+    }
+
     /// Returns true if the job reads the blocks that it finds.
     fn needs_data(&self) -> bool {
         !matches!(self.op, SnapshotOp::Status { .. } | SnapshotOp::Missing { verify: false, .. })

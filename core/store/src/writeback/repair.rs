@@ -6,6 +6,7 @@
 
 use super::{Round, RoundOrder};
 use crate::api::{StoreEvent, StoreOutput};
+use crate::device::Purpose;
 use crate::disk::Disk;
 use crate::format::page::Page;
 use crate::layout::Layout;
@@ -85,14 +86,48 @@ impl Disk {
         let cached =
             || self.cache.get(read.number).filter(|page| read.is_wanted(page)).cloned().map(Box::new);
         let Some(page) = found.or_else(cached) else { return Loaded::Lost };
-        if self.cache.pin(read.number, page.clone()) {
-            let content = page.encode(self.nonce()).into();
+        self.schedule_repair(read, page.clone(), is_twin_damaged, out);
+        Loaded::Page(page)
+    }
+
+    /// Reads the other slot of a valid page. If its header stayed damaged, the next start would count the page as lost.
+    pub(crate) fn verify_twin(&mut self, read: PageRead, page: Box<Page>, out: &mut Vec<StoreOutput>) {
+        if !read.is_twin {
+            let twin = PageRead { slot: !read.slot, ..read };
+            self.device.submit(twin.request(&self.layout), Purpose::Twin(twin, page), out);
+        }
+    }
+
+    /// Completes [`Self::verify_twin`]. Only the header counts, because a power cut may have torn the rest.
+    pub(crate) fn twin_read(
+        &mut self,
+        twin: PageRead,
+        page: Box<Page>,
+        data: &[u8],
+        out: &mut Vec<StoreOutput>,
+    ) {
+        let named = Page::salvage(data, self.nonce()).map(|found| (found.key, found.life, found.extent));
+        if named != Some((twin.key, twin.life, twin.extent))
+            && self.entry_of(&twin).is_some_and(|entry| twin.is_current(&entry) && !entry.is_lost)
+        {
+            self.schedule_repair(twin, page, false, out);
+        }
+    }
+
+    fn schedule_repair(
+        &mut self,
+        read: PageRead,
+        page: Box<Page>,
+        is_twin_damaged: bool,
+        out: &mut Vec<StoreOutput>,
+    ) {
+        let content = page.encode(self.nonce()).into();
+        if self.cache.pin(read.number, page) {
             self.writeback.repairs.push(Repair { read, content, is_twin_damaged });
             let event =
                 StoreEvent::PageRecovered { page: read.number, segment: read.key, extent: read.extent };
             out.push(StoreOutput::Event(event));
         }
-        Loaded::Page(page)
     }
 
     /// Adds the pending repairs to a round that has not begun to write pages.

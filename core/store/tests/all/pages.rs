@@ -90,7 +90,7 @@ fn assert_recovered(mut rig: Rig, lsn: u64) {
 
 #[test]
 fn a_scrub_repairs_a_damaged_page_from_the_cache() {
-    for slots in [&[1][..], &[0, 1]] {
+    for slots in [&[0][..], &[1], &[0, 1]] {
         let mut rig = with_extents(1);
         put(&mut rig, write(1, 2, 0, 1));
         rig.idle();
@@ -110,6 +110,35 @@ fn a_repair_never_replaces_a_newer_page() {
         (0..steps).for_each(|_| _ = rig.step());
         put(&mut rig, write(1, 2, 0, 1));
         assert_recovered(rig, 2);
+    }
+}
+
+#[test]
+fn a_repair_of_the_older_slot_never_replaces_a_newer_page() {
+    for steps in 0..8 {
+        let mut rig = with_extents(1);
+        damage(&mut rig, 0, &[1]);
+        rig.order(key(0), DIGEST);
+        (0..steps).for_each(|_| _ = rig.step());
+        put(&mut rig, write(1, 2, 0, 1));
+        assert_recovered(rig, 2);
+    }
+}
+
+#[test]
+fn a_power_cut_during_a_repair_never_brings_back_old_data() {
+    for (slot, steps) in [0, 1].into_iter().flat_map(|slot| (0..8).map(move |steps| (slot, steps))) {
+        let mut rig = with_extents(1);
+        put(&mut rig, write(1, 2, 0, 1));
+        rig.idle();
+        damage(&mut rig, 0, &[slot]);
+        rig.order(key(0), DIGEST);
+        (0..steps).for_each(|_| _ = rig.step());
+        rig.restart(Cut::Torn);
+        match rig.run(key(0), read(0, 1)) {
+            StoreOutcome::Refused(StoreRefusal::Incomplete) => assert!(steps < 7, "the repair has ended"),
+            outcome => assert_eq!(joined(outcome), content(0, 1, 2)),
+        }
     }
 }
 
