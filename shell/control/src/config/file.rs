@@ -169,26 +169,19 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
             return Err(at(span, format!("reads {other:?} is neither \"lease\" nor \"quorum\"")));
         }
     };
-    let busy_poll = match &file.busy_poll_us {
-        None => BUSY_POLL,
-        Some(given) => {
-            let us = u64::try_from(*given.as_ref()).ok().filter(|us| *us <= MAX_BUSY_POLL.as_micros());
-            let most = MAX_BUSY_POLL.as_micros();
-            let wrong = || format!("busy_poll_us {} must be 0 to {most} microseconds", given.as_ref());
-            Duration::from_micros(us.ok_or_else(|| at(given.span(), wrong()))?)
+    let number = |key: &str, given: &Option<Spanned<i64>>, least: u64, most: u64| {
+        let Some(given) = given else { return Ok(None) };
+        match u64::try_from(*given.as_ref()) {
+            Ok(number) if (least..=most).contains(&number) => Ok(Some(number)),
+            _ => Err(at(given.span(), format!("{key} {} must be {least} to {most}", given.as_ref()))),
         }
     };
-    let shards = file.shards.as_ref().map(|given| {
-        let count = u8::try_from(*given.as_ref()).ok().filter(|n| (1..=MAX_SHARDS).contains(n));
-        count.ok_or_else(|| at(given.span(), format!("shards {} must be 1 to {MAX_SHARDS}", given.as_ref())))
-    });
+    let busy_poll = number("busy_poll_us", &file.busy_poll_us, 0, MAX_BUSY_POLL.as_micros())?
+        .map_or(BUSY_POLL, Duration::from_micros);
+    let shards = number("shards", &file.shards, 1, MAX_SHARDS.into())?.map(|count| count as u8);
     let metadata_cache_percent =
-        file.metadata_cache_percent.as_ref().map_or(Ok(CACHE_PER_CENT), |given| {
-            let share = u64::try_from(*given.as_ref()).ok().filter(|n| (1..=MAX_CACHE_PER_CENT).contains(n));
-            let wrong =
-                || format!("metadata_cache_percent {} must be 1 to {MAX_CACHE_PER_CENT}", given.as_ref());
-            share.ok_or_else(|| at(given.span(), wrong()))
-        })?;
+        number("metadata_cache_percent", &file.metadata_cache_percent, 1, MAX_CACHE_PER_CENT)?
+            .unwrap_or(CACHE_PER_CENT);
     let listen = |key: &str, value: &Option<Spanned<String>>| match value {
         Some(value) => ip(key, value),
         None => Ok(local_address(address)),
@@ -207,7 +200,7 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
         nbd: listen("listen.nbd", &file.listen.nbd)?,
         local_users: file.listen.local_users,
         metrics_users: file.listen.metrics_users,
-        shards: shards.transpose()?,
+        shards,
         busy_poll,
         metadata_cache_percent,
         moved: file.moved.iter().map(moved).collect::<Result<_, LineError>>()?,
