@@ -61,11 +61,18 @@ pub struct Client {
 impl Client {
     /// Connects to an export. `limit` is the response timeout.
     pub fn connect(address: &str, export: &str, limit: Duration) -> io::Result<Client> {
+        let mut client = Self::begin_login(address, export, limit)?;
+        client.finish_login()?;
+        Ok(client)
+    }
+
+    /// Asks for an export, and does not wait for the answer.
+    pub fn begin_login(address: &str, export: &str, limit: Duration) -> io::Result<Client> {
         let stream = TcpStream::connect((hosts::enter(address), 10809))?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(limit))?;
         let mut client = Client { stream, cookie: 0, size: 0 };
-        client.negotiate(export)?;
+        client.request_export(export)?;
         Ok(client)
     }
 
@@ -76,7 +83,7 @@ impl Client {
         })
     }
 
-    fn negotiate(&mut self, export: &str) -> io::Result<()> {
+    fn request_export(&mut self, export: &str) -> io::Result<()> {
         let mut greeting = [0; 18];
         self.receive(&mut greeting)?;
         if greeting[..8] != MAGIC.to_be_bytes() || greeting[8..16] != OPTION_MAGIC.to_be_bytes() {
@@ -89,7 +96,10 @@ impl Client {
         go.extend((export.len() as u32).to_be_bytes());
         go.extend(export.as_bytes());
         go.extend([0, 0]);
-        self.stream.write_all(&go)?;
+        self.stream.write_all(&go)
+    }
+
+    fn finish_login(&mut self) -> io::Result<()> {
         loop {
             let mut head = [0; 20];
             self.receive(&mut head)?;

@@ -18,10 +18,6 @@ fn add_disk(cluster: &Cluster, node: usize, pool: &str) {
     });
 }
 
-fn connect(cluster: &Cluster, node: usize, volume: &str) -> Client {
-    Client::connect(cluster.address(node), volume, LIMIT).expect("the export opens")
-}
-
 /// Nodes 1 and 3 send to the second shard of node 2, so their connections must leave it.
 #[test]
 fn a_paused_shard_stops_only_its_own_volumes() {
@@ -32,15 +28,15 @@ fn a_paused_shard_stops_only_its_own_volumes() {
         cluster.cli(2, &["pool", "create", name]);
         add_disk(&cluster, 2, name);
         cluster.cli(2, &["volume", "create", name, "--size", "64M", "--copies", "1", "--pool", name]);
-        let mut client = connect(&cluster, 1, name);
+        let mut client = cluster.open(1, name);
         client.write(0, &old).expect("a write");
         client
     });
 
     let (paused, began) = (StoppedThread::named(cluster.pid(2), "data-1"), Instant::now());
     let cookie = waiting.send(Command::Write, 0, BLOCK as u32, &new).expect("the request is sent");
-    connect(&cluster, 2, "running").write(0, &new).expect("a write beside the paused shard");
-    assert_eq!(connect(&cluster, 3, "running").read(0, BLOCK).expect("a read from another node"), new);
+    cluster.open(2, "running").write(0, &new).expect("a write beside the paused shard");
+    assert_eq!(cluster.open(3, "running").read(0, BLOCK).expect("a read from another node"), new);
     record_measurement(
         "longest wait for a volume beside a paused shard",
         began.elapsed(),
@@ -49,7 +45,7 @@ fn a_paused_shard_stops_only_its_own_volumes() {
 
     drop(paused);
     waiting.reply(cookie, 0).expect("the waiting write completes");
-    assert_eq!(connect(&cluster, 2, "paused").read(0, BLOCK).expect("a read"), new);
+    assert_eq!(cluster.open(2, "paused").read(0, BLOCK).expect("a read"), new);
 }
 
 #[test]
@@ -58,7 +54,7 @@ fn a_volume_across_shards_and_its_clone_survive_a_kill_and_another_number_of_sha
     (1..=3).for_each(|node| add_disk(&cluster, node, "default"));
     cluster.cli(1, &["volume", "resize", VOLUME, "--size", "4G"]);
     let content = |segment: u64| pattern::run(segment, 64, 1);
-    let mut client = connect(&cluster, 1, VOLUME);
+    let mut client = cluster.open(1, VOLUME);
     (0..4).for_each(|segment| client.write(segment << 30, &content(segment)).expect("a write"));
     cluster.cli(1, &["volume", "snapshot", VOLUME, "first"]);
     cluster.cli(1, &["volume", "clone", &format!("{VOLUME}@first"), "clone"]);
@@ -74,7 +70,7 @@ fn a_volume_across_shards_and_its_clone_survive_a_kill_and_another_number_of_sha
     nbd.wait_more(100, LIMIT);
     [before, nbd.stop(), iscsi.stop()].iter().for_each(|report| report.assert_intact(&cluster, &[3]));
     for node in 1..=3 {
-        let mut clone = connect(&cluster, node, "clone");
+        let mut clone = cluster.open(node, "clone");
         for segment in 0..4 {
             assert!(
                 clone.read(segment << 30, 64 * BLOCK).expect("a read") == content(segment),
@@ -94,7 +90,7 @@ fn node_with_two_shards() -> Cluster {
 #[test]
 fn a_late_shard_handles_a_request_under_the_map_from_before_the_request() {
     let cluster = node_with_two_shards();
-    let mut client = connect(&cluster, 1, VOLUME);
+    let mut client = cluster.open(1, VOLUME);
     let paused = StoppedThread::named(cluster.pid(1), "data-0");
     cluster.cli(1, &["volume", "resize", VOLUME, "--size", "128M"]);
     let cookie = client.send(Command::Read, 64 << 20, BLOCK as u32, &[]).expect("the request is sent");
@@ -102,18 +98,33 @@ fn a_late_shard_handles_a_request_under_the_map_from_before_the_request() {
     client.reply(cookie, BLOCK).expect("the volume has its new size");
 }
 
+fn hang_first_shard(cluster: &Cluster) -> StoppedThread {
+    let paused = StoppedThread::named(cluster.pid(1), "data-0");
+    until("the shard counts as hung", LIMIT, || {
+        cluster.log_tail(1).contains("a data thread does not answer")
+    });
+    paused
+}
+
+#[test]
+fn a_volume_is_not_removed_while_the_shard_of_its_client_hangs() {
+    let cluster = node_with_two_shards();
+    let mut client = cluster.open(1, VOLUME);
+    let paused = hang_first_shard(&cluster);
+    let refusal = cluster.refused(1, &["volume", "rm", VOLUME, "--yes"]);
+    assert!(refusal.contains("may be in use"), "{refusal}");
+    drop(paused);
+    client.read(0, BLOCK).expect("the volume still exists");
+}
+
 #[test]
 fn logins_that_wait_for_a_hung_shard_do_not_pile_up() {
     let cluster = node_with_two_shards();
     let open_files =
         || std::fs::read_dir(format!("/proc/{}/fd", cluster.pid(1))).expect("the daemon runs").count();
-    let _paused = StoppedThread::named(cluster.pid(1), "data-0");
-    until("the shard counts as hung", LIMIT, || {
-        cluster.log_tail(1).contains("a data thread does not answer")
-    });
+    let _paused = hang_first_shard(&cluster);
     let before = open_files();
-    for _ in 0..200 {
-        assert!(Client::connect(cluster.address(1), VOLUME, Duration::from_millis(20)).is_err());
-    }
+    let login = |_| Client::begin_login(cluster.address(1), VOLUME, LIMIT).expect("the other shard greets");
+    let _waiting: Vec<Client> = (0..200).map(login).collect();
     until("most logins are closed", LIMIT, || open_files() < before + 100);
 }
