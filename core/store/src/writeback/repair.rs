@@ -13,7 +13,7 @@ use crate::layout::Layout;
 use crate::segment::ExtentEntry;
 use alloc::{boxed::Box, vec, vec::Vec};
 use bytes::Bytes;
-use holdfast_types::{BLOCK_BYTES, DiskOrderKind, ExtentIndex, SegmentKey};
+use holdfast_types::{BLOCK_BYTES, DiskOrderKind, ExtentIndex, SECTOR_BYTES, SegmentKey};
 
 /// A read of one version of an extent's page.
 #[derive(Clone, Copy, Debug)]
@@ -107,7 +107,12 @@ impl Disk {
         out: &mut Vec<StoreOutput>,
     ) {
         let named = Page::salvage(data, self.nonce()).map(|found| (found.key, found.life, found.extent));
+        // A crash may have interrupted the erasure of a page of forgotten tombstones, which begins with this slot.
+        let is_half_erased = page.present_count() == 0
+            && data.starts_with(&[0; SECTOR_BYTES])
+            && self.live_segment(twin.key, twin.life).is_some_and(|s| page.newest() <= s.floor);
         if named != Some((twin.key, twin.life, twin.extent))
+            && !is_half_erased
             && self.entry_of(&twin).is_some_and(|entry| twin.is_current(&entry) && !entry.is_lost)
         {
             self.schedule_repair(twin, page, false, out);
