@@ -70,6 +70,6 @@ fn a_rollback_restores_the_snapshot_while_clients_write_and_nodes_fail() {
 #[test]
 fn nearly_full_disks_settle_after_trims_rollbacks_and_restarts() {
     let base = Options { wide: true, nearly_full: true, ..Options::default() };
-    let refused = roll_back(11_600..11_645, &base, &[Stop, Partition, Volumes]);
+    let refused = roll_back(11_604..11_649, &base, &[Stop, Partition, Volumes]);
     assert_happened("a full disk refused a write", refused, 1000);
 }
