@@ -103,21 +103,9 @@ fn a_scrub_repairs_a_damaged_page_from_the_cache() {
 
 #[test]
 fn a_repair_never_replaces_a_newer_page() {
-    for steps in 0..8 {
+    for (slots, steps) in (0..8).flat_map(|steps| [(&[0, 1][..], steps), (&[1], steps)]) {
         let mut rig = with_extents(1);
-        damage(&mut rig, 0, &[0, 1]);
-        rig.order(key(0), DIGEST);
-        (0..steps).for_each(|_| _ = rig.step());
-        put(&mut rig, write(1, 2, 0, 1));
-        assert_recovered(rig, 2);
-    }
-}
-
-#[test]
-fn a_repair_of_the_older_slot_never_replaces_a_newer_page() {
-    for steps in 0..8 {
-        let mut rig = with_extents(1);
-        damage(&mut rig, 0, &[1]);
+        damage(&mut rig, 0, slots);
         rig.order(key(0), DIGEST);
         (0..steps).for_each(|_| _ = rig.step());
         put(&mut rig, write(1, 2, 0, 1));
