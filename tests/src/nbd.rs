@@ -99,6 +99,12 @@ impl Client {
         self.stream.write_all(&go)
     }
 
+    /// Returns true if the server has already accepted the login that [`Self::begin_login`] sent.
+    pub fn is_accepted(mut self) -> bool {
+        self.stream.set_nonblocking(true).expect("the socket is open");
+        self.finish_login().is_ok()
+    }
+
     fn finish_login(&mut self) -> io::Result<()> {
         loop {
             let mut head = [0; 20];

@@ -35,8 +35,10 @@ fn a_paused_shard_stops_only_its_own_volumes() {
 
     let (paused, began) = (StoppedThread::named(cluster.pid(2), "data-1"), Instant::now());
     let cookie = waiting.send(Command::Write, 0, BLOCK as u32, &new).expect("the request is sent");
-    cluster.open(2, "running").write(0, &new).expect("a write beside the paused shard");
-    assert_eq!(cluster.open(3, "running").read(0, BLOCK).expect("a read from another node"), new);
+    let login =
+        |node| Client::connect(cluster.address(node), "running", LIMIT).expect("the first login works");
+    login(2).write(0, &new).expect("a write beside the paused shard");
+    assert_eq!(login(3).read(0, BLOCK).expect("a read from another node"), new);
     record_measurement(
         "longest wait for a volume beside a paused shard",
         began.elapsed(),
@@ -125,6 +127,7 @@ fn logins_that_wait_for_a_hung_shard_do_not_pile_up() {
     let _paused = hang_first_shard(&cluster);
     let before = open_files();
     let login = |_| Client::begin_login(cluster.address(1), VOLUME, LIMIT).expect("the other shard greets");
-    let _waiting: Vec<Client> = (0..200).map(login).collect();
+    let waiting: Vec<Client> = (0..200).map(login).collect();
     until("most logins are closed", LIMIT, || open_files() < before + 100);
+    assert!(!waiting.into_iter().any(Client::is_accepted), "a hung shard accepts no login");
 }

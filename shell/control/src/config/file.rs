@@ -169,18 +169,19 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
             return Err(at(span, format!("reads {other:?} is neither \"lease\" nor \"quorum\"")));
         }
     };
-    let number = |key: &str, given: &Option<Spanned<i64>>, least: u64, most: u64| {
+    let number = |key: &str, given: &Option<Spanned<i64>>, least: u64, most: u64, unit: &str| {
         let Some(given) = given else { return Ok(None) };
         match u64::try_from(*given.as_ref()) {
             Ok(number) if (least..=most).contains(&number) => Ok(Some(number)),
-            _ => Err(at(given.span(), format!("{key} {} must be {least} to {most}", given.as_ref()))),
+            _ => Err(at(given.span(), format!("{key} {} must be {least} to {most}{unit}", given.as_ref()))),
         }
     };
-    let busy_poll = number("busy_poll_us", &file.busy_poll_us, 0, MAX_BUSY_POLL.as_micros())?
-        .map_or(BUSY_POLL, Duration::from_micros);
-    let shards = number("shards", &file.shards, 1, MAX_SHARDS.into())?.map(|count| count as u8);
+    let busy_poll =
+        number("busy_poll_us", &file.busy_poll_us, 0, MAX_BUSY_POLL.as_micros(), " microseconds")?
+            .map_or(BUSY_POLL, Duration::from_micros);
+    let shards = number("shards", &file.shards, 1, MAX_SHARDS.into(), "")?.map(|count| count as u8);
     let metadata_cache_percent =
-        number("metadata_cache_percent", &file.metadata_cache_percent, 1, MAX_CACHE_PER_CENT)?
+        number("metadata_cache_percent", &file.metadata_cache_percent, 1, MAX_CACHE_PER_CENT, "")?
             .unwrap_or(CACHE_PER_CENT);
     let listen = |key: &str, value: &Option<Spanned<String>>| match value {
         Some(value) => ip(key, value),
