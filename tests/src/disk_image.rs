@@ -82,6 +82,14 @@ impl DiskImage {
         }
     }
 
+    /// Overwrites both slots of the page of `extent` in the first segment with garbage.
+    pub fn destroy_page(&self, extent: u32) {
+        let slot = *self.newest_page(extent).first().expect("the extent has a page");
+        let offset = slot - (slot - self.journal_end()) % (2 * BLOCK as u64);
+        self.file.write_all_at(&[0x5a; 2 * BLOCK], offset).expect("the page can be written");
+        self.file.sync_data().expect("the disk can be flushed");
+    }
+
     /// Returns the byte offsets of the newest metadata page of `extent` in the first segment. Each page has
     /// two slots on disk, and a page that was never rewritten occupies both. The daemon may be running.
     pub fn newest_page(&self, extent: u32) -> Vec<u64> {

@@ -2,7 +2,7 @@
 
 use crate::layout::FormatError;
 use alloc::vec::Vec;
-use core::fmt;
+use core::{fmt, ops::Range};
 use holdfast_types::{
     BlockIndex, ClusterId, DiskFault, DiskId, DiskIncarnation, DiskOrder, Duration, ExtentIndex, Lsn, NodeId,
     OrderToken, SegmentKey, StoreOutcome, Time,
@@ -224,7 +224,7 @@ pub enum DiskActivity {
 }
 
 /// An event to report to the operator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreEvent {
     /// The disk has outstanding requests and has completed none for [`crate::SILENT_AFTER`]. It may recover.
     DiskSilent {
@@ -275,6 +275,8 @@ pub enum StoreEvent {
         segment: SegmentKey,
         extent: ExtentIndex,
     },
+    /// Opening the disk has found no trace of these extents' pages. The effect is that of [`Self::PageDamaged`].
+    PagesMissing { segment: SegmentKey, extents: Vec<Range<u32>> },
 }
 
 impl fmt::Display for DiskActivity {
@@ -335,6 +337,14 @@ impl fmt::Display for StoreEvent {
                     extent.0, segment.segment
                 )?;
                 f.write_str("this node has an intact duplicate and rewrites the page, so nothing is lost")
+            }
+            StoreEvent::PagesMissing { segment, extents } => {
+                write!(f, "metadata pages are missing (segment {}", segment.segment)?;
+                extents.iter().try_for_each(|run| match run.len() {
+                    0 | 1 => write!(f, ", extent {}", run.start),
+                    _ => write!(f, ", extents {} to {}", run.start, run.end - 1),
+                })?;
+                f.write_str("); the copy is incomplete until it is repaired from another copy")
             }
             StoreEvent::PageDamaged { page, segment, extent } => {
                 write!(

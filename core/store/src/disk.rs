@@ -107,7 +107,7 @@ impl Disk {
                 self.start_job(key, token, JobKind::Image { extent, since }, out);
             }
             StoreOrder::Digest { extent } => {
-                self.start_job(key, token, JobKind::Digest { extent, forced: false }, out);
+                self.start_job(key, token, JobKind::Digest { extent }, out);
             }
             StoreOrder::Heal { block } => {
                 self.start_job(key, token, JobKind::Heal { block, placed: false }, out)

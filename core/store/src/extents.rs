@@ -3,6 +3,7 @@
 //! Adjacent extents form a group, which has a row only for each extent that exists. Each column of a group is as
 //! wide as its largest value needs. The table therefore holds any value exactly, and a sparse copy stays small.
 
+use crate::format::runs::ExtentRuns;
 use crate::segment::ExtentEntry;
 use alloc::vec::Vec;
 use holdfast_types::{EXTENT_BLOCKS, Lsn};
@@ -145,6 +146,24 @@ impl ExtentTable {
         self.iter().map(|(_, entry)| entry)
     }
 
+    /// Returns the extents that have an entry.
+    pub(crate) fn runs(&self) -> ExtentRuns {
+        ExtentRuns::new(self.groups.iter().flat_map(|group| {
+            let mut end = 0;
+            core::iter::from_fn(move || {
+                let start = end + group.members.checked_shr(end)?.trailing_zeros();
+                end = start + group.members.checked_shr(start)?.trailing_ones();
+                Some(group.first + start..group.first + end)
+            })
+        }))
+    }
+    /// Returns those of the `wanted` extents that have no entry.
+    pub(crate) fn missing(&self, wanted: &ExtentRuns) -> impl Iterator<Item = u32> {
+        // Most copies are unchanged, which saves a lookup for each extent of a large disk.
+        let differs = self.runs() != *wanted;
+        wanted.ranges().filter(move |_| differs).flatten().filter(|extent| !self.contains(*extent))
+    }
+
     /// Sets an entry and returns the previous one.
     pub(crate) fn insert(&mut self, extent: u32, entry: ExtentEntry) -> Option<ExtentEntry> {
         let old = self.get(extent);
@@ -204,6 +223,7 @@ mod tests {
                     true => assert_eq!(table.remove(extent), map.remove(&extent)),
                     false => assert_eq!(table.insert(extent, entry), map.insert(extent, entry)),
                 }
+                assert!(table.runs().ranges().flatten().eq(map.keys().copied()));
                 assert!(table.iter_from(other).eq(map.range(other..).map(|(i, entry)| (*i, *entry))));
                 assert_eq!(
                     (table.contains(other), table.is_empty()),

@@ -183,6 +183,7 @@ impl Segment {
             repeats: self.repeats.clone(),
             boundaries: self.versions.boundaries.clone(),
             deleted_until: self.versions.deleted_until(),
+            pages: self.extents.runs(),
         }
     }
 

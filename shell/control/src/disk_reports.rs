@@ -121,6 +121,10 @@ pub fn note_damage(services: &Services, event: &EngineEvent) {
                 StoreEvent::PageDamaged { segment, extent, .. }
                 | StoreEvent::PageRecovered { segment, extent, .. },
         } => (*disk, segment, *extent),
+        EngineEvent::Store { disk, event: StoreEvent::PagesMissing { segment, extents } } => {
+            let Some(first) = extents.first() else { return };
+            (*disk, segment, ExtentIndex(first.start))
+        }
         _ => return,
     };
     let mut damage = services.disk_reports.damage.lock().unwrap_or_else(|e| e.into_inner());

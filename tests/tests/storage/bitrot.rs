@@ -225,6 +225,15 @@ fn flip_bit_in_page(disk: &Path, _: usize) {
 }
 
 #[test]
+fn a_page_that_has_left_no_trace_is_repaired() {
+    let cluster = Cluster::start(3);
+    // The snapshot's first version writes a state entry, after which replay no longer rebuilds the page.
+    cluster.fill(VOLUME, 0..64, 2);
+    cluster.cli(1, &["volume", "snapshot", VOLUME, "before"]);
+    check_page_damage(cluster, false, |disk, _| DiskImage::open(disk).destroy_page(0));
+}
+
+#[test]
 fn a_page_that_was_damaged_while_its_node_was_down_is_repaired() {
     check_page_damage(Cluster::start(3), false, flip_bit_in_page);
 }

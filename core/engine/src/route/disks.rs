@@ -161,7 +161,8 @@ impl Engine {
                 }
                 StoreOutput::Event(event) => {
                     match event {
-                        StoreEvent::PageDamaged { segment, .. } => {
+                        StoreEvent::PageDamaged { segment, .. }
+                        | StoreEvent::PagesMissing { segment, .. } => {
                             self.with_replica(now, (segment, disk), out, |replica, o| replica.lost_part(o));
                         }
                         StoreEvent::DiskSilent { .. } => self.disk_silent(now, disk, true, out),

@@ -5,6 +5,7 @@
 //! The header records the batch's own offset, so that a copy of a batch inside user data is not mistaken for
 //! a batch.
 
+use super::runs::ExtentRuns;
 use super::{Put, Reader, VERSION, has_magic, has_valid_checksum, write_checksum};
 use crate::journal::BatchPosition;
 use alloc::{sync::Arc, vec::Vec};
@@ -77,6 +78,8 @@ pub struct SegmentState {
     pub boundaries: Vec<Boundary>,
     /// All snapshots up to this one are deleted.
     pub deleted_until: SnapshotNumber,
+    /// The extents that have a durable page. A page is erased only after a later state has left it out.
+    pub pages: ExtentRuns,
 }
 
 const KIND_START: u8 = 1;
@@ -476,8 +479,8 @@ mod tests {
         assert_eq!(holdfast_checksum::block_checksum(&batch), GOLDEN_CHECKSUM);
     }
     const GOLDEN: &str = "\
-        48464a4f55524e4ce0901900070000005500000000000000140000000000000000000200000000001200000000000000\
-        000001000000000001000000010000000a000000a3020000070000000000000018000000010000000100000000000000\
+        48464a4f55524e4c5f212a60080000005500000000000000140000000000000000000200000000001200000000000000\
+        000001000000000001000000010000000a000000a4020000070000000000000018000000010000000100000000000000\
         02000000030000000e00000000000000010000000000000001000000000000004a000000020100000100000000000000\
         02000000030000000e000000000000000200000000000000010000000000000004000500000000000000060000000000\
         0000070000000000000008000000000000000a00000001000000000000005287b92c2000000003000000010000000000\

@@ -4,6 +4,7 @@
 
 pub mod journal;
 pub mod page;
+pub mod runs;
 pub mod superblock;
 
 use alloc::vec::Vec;
@@ -11,7 +12,7 @@ use holdfast_checksum::crc32c;
 use holdfast_types::{SegmentId, SegmentIncarnation, SegmentKey, VolumeId};
 
 /// The version of all structures on a disk. Lower versions were never released, and no build reads them any more.
-pub const VERSION: u16 = 7;
+pub const VERSION: u16 = 8;
 
 /// Offset of the checksum. The checksummed bytes start at `CRC_COVERS_FROM`.
 const CRC_AT: usize = 8;

@@ -23,7 +23,7 @@ use bytes::Bytes;
 use holdfast_checksum::block_checksum;
 use holdfast_types::{
     BLOCK_BYTES, BlockIndex, BlockRange, DiskFault, DiskOrderKind, EXTENT_BLOCKS, ExtentIndex, ImageBlock,
-    Lsn, OrderToken, Record, SegmentKey, StoreOutcome, StoreRefusal,
+    Lsn, OrderToken, Record, SEGMENT_EXTENTS, SegmentKey, StoreOutcome, StoreRefusal, VERSION_EXTENT,
 };
 use slot::{Slot, SlotState, Source, digests, image, pieces, runs, slots_above, view};
 
@@ -43,7 +43,6 @@ pub(crate) enum JobKind {
     },
     Digest {
         extent: ExtentIndex,
-        forced: bool,
     },
     Heal {
         block: ImageBlock,
@@ -103,10 +102,7 @@ pub(crate) struct Jobs {
 impl Jobs {
     fn is_scrub_waiting(&self, key: SegmentKey, extent: ExtentIndex) -> bool {
         let waiters = self.page_waiters.get(&(key, extent.0)).into_iter().flatten();
-        waiters.filter_map(|id| self.running.get(id)).any(|job| match &job.kind {
-            JobKind::Snapshot(job) => job.is_scrub(),
-            kind => matches!(kind, JobKind::Digest { .. }),
-        })
+        waiters.filter_map(|id| self.running.get(id)).any(|job| matches!(job.kind, JobKind::Digest { .. }))
     }
     pub(crate) fn get_mut(&mut self, id: &u64) -> Option<&mut Job> {
         self.running.get_mut(id)
@@ -160,7 +156,7 @@ impl Disk {
     ) {
         let range = match &kind {
             JobKind::Read { range } | JobKind::Status { range, .. } => *range,
-            JobKind::Image { extent, .. } | JobKind::Digest { extent, .. } => {
+            JobKind::Image { extent, .. } | JobKind::Digest { extent } => {
                 BlockRange::new(extent.first_block(), EXTENT_BLOCKS)
             }
             JobKind::Heal { block, .. } => BlockRange::new(block.block, 1),
@@ -179,7 +175,7 @@ impl Disk {
             return refuse(key, token, StoreRefusal::Incomplete, out);
         }
         let force = match &kind {
-            JobKind::Digest { extent, .. } => {
+            JobKind::Digest { extent } => {
                 self.segments.get(&key).and_then(|s| s.overlay.extent(*extent)).map(|_| extent.0)
             }
             _ => None,
@@ -194,16 +190,27 @@ impl Disk {
         if let Some(extent) = force {
             return self.writeback.wait_for(key, extent, id);
         }
-        let is_digest = matches!(job.kind, JobKind::Digest { .. });
-        for extent in range.extents() {
-            // A scrub must check the page on the disk too. The cache could hide its damage for months.
-            let entry = is_digest.then(|| self.segments[&key].extents.get(extent.0)).flatten();
-            match entry.filter(|entry| !self.cache.is_known_damaged(entry)) {
-                Some(entry) => self.wait_for_page(id, extent.0, entry, out),
-                None => self.resolve(id, extent, out),
-            }
+        match job.kind {
+            JobKind::Digest { extent } => self.begin_digest(id, extent, out),
+            _ => range.extents().for_each(|extent| self.resolve(id, extent, out)),
         }
         self.job_step(id, out);
+    }
+
+    /// Verifies pages on the disk before a digest, because the cache could hide their damage for months. Each extent
+    /// takes its share of the version extents, so that a scrub covers every page that a start needs.
+    fn begin_digest(&mut self, id: u64, extent: ExtentIndex, out: &mut Vec<StoreOutput>) {
+        let Some(job) = self.jobs.running.get(&id) else { return };
+        let Some(s) = self.segments.get(&job.key).filter(|s| s.life == job.life) else { return };
+        let unverified =
+            |at| Some((at, s.extents.get(at).filter(|entry| !self.cache.is_known_damaged(entry))?));
+        let share = (VERSION_EXTENT.0 + extent.0..).step_by(SEGMENT_EXTENTS as usize);
+        let share = share.take_while(|at| s.extents.iter_from(*at).next().is_some());
+        let (own, versions) = (unverified(extent.0), Vec::from_iter(share.filter_map(unverified)));
+        own.into_iter().chain(versions).for_each(|(at, entry)| self.wait_for_page(id, at, entry, out));
+        if own.is_none() {
+            self.resolve(id, extent, out);
+        }
     }
 
     /// Counts one dependency of a job as complete, and finishes the job after the last one.
@@ -218,10 +225,8 @@ impl Disk {
     /// Resumes a job after the extent that it waited for has been written back.
     pub(crate) fn extent_written(&mut self, id: u64, out: &mut Vec<StoreOutput>) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
-        if let JobKind::Digest { extent, forced } = &mut job.kind {
-            *forced = true;
-            let extent = *extent;
-            self.resolve(id, extent, out);
+        if let JobKind::Digest { extent } = job.kind {
+            self.begin_digest(id, extent, out);
         }
         self.job_step(id, out);
     }
@@ -348,10 +353,10 @@ impl Disk {
             }
         }
         for id in self.jobs.page_waiters.remove(&(key, extent.0)).unwrap_or_default() {
-            if damaged {
-                self.extent_unreadable(id, extent);
-            } else {
-                self.resolve(id, extent, out);
+            match self.jobs.running.get(&id).map(|job| &job.kind) {
+                Some(JobKind::Digest { extent: own }) if *own != extent => {}
+                _ if damaged => self.extent_unreadable(id, extent),
+                _ => self.resolve(id, extent, out),
             }
             self.job_step(id, out);
         }

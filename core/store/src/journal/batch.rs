@@ -265,7 +265,11 @@ impl Disk {
                 }
                 QueuedEntry::Seal(epoch) => Entry::Seal(epoch),
                 QueuedEntry::Cut(lsn) => Entry::Cut(lsn),
-                QueuedEntry::State(state) => Entry::State(state),
+                QueuedEntry::State(mut state) => {
+                    // Pages may have been added or erased since the entry was queued.
+                    state.pages = self.live_segment(key, life).map(|s| s.extents.runs()).unwrap_or_default();
+                    Entry::State(state)
+                }
             };
             if !builder.push(key, &entry, limit) {
                 let entry = match entry {

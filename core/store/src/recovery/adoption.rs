@@ -8,10 +8,11 @@
 use crate::api::StoreOutput;
 use crate::disk::Disk;
 use crate::format::page::{Page, PageSummary};
+use crate::format::runs::ExtentRuns;
 use crate::segment::{ExtentEntry, Segment};
 use crate::snapshots::PageIndex;
 use crate::space::Space;
-use alloc::{collections::BTreeSet, vec::Vec};
+use alloc::{collections::BTreeMap, collections::BTreeSet, vec::Vec};
 use holdfast_types::{ExtentIndex, SegmentKey};
 
 /// A valid page of a live copy.
@@ -33,6 +34,9 @@ impl FoundPage {
     }
     pub(crate) fn has_blocks(&self) -> bool {
         self.entry.present > 0
+    }
+    pub(crate) fn number(&self) -> u32 {
+        self.entry.page
     }
     pub(crate) fn sequence(&self) -> u64 {
         self.entry.sequence
@@ -64,18 +68,21 @@ impl FoundPage {
 }
 
 impl Disk {
-    /// Decides about the contested pages and the lost ones, after all pages have been read.
+    /// Decides about the contested, the lost and the missing pages, after all pages have been read.
     pub(super) fn settle_contests(
         &mut self,
         mut contested: Vec<FoundPage>,
         lost: Vec<(u32, PageSummary)>,
+        listed: &BTreeMap<SegmentKey, ExtentRuns>,
         out: &mut Vec<StoreOutput>,
     ) {
         let mut rivals: Vec<_> = contested.iter().map(|page| (page.key, page.extent)).collect();
         rivals.extend(lost.iter().map(|(_, page)| (page.key, page.extent.0)));
         contested.extend(rivals.drain(..).filter_map(|(key, extent)| self.withdraw_page(key, extent)));
+        let damaged = lost.iter().map(|(_, page)| (page.key, page.life, page.extent.0)).collect();
         for (page, remains) in lost {
-            self.page_lost_at_open(page, &remains, &mut contested, out);
+            let is_listed = listed.get(&remains.key).is_some_and(|pages| pages.contains(remains.extent.0));
+            self.page_lost_at_open(page, &remains, is_listed, &mut contested, out);
         }
         // This search visits every entry, but only damage lets two extents name one location.
         let taken: BTreeSet<u32> =
@@ -91,6 +98,7 @@ impl Disk {
                 page.adopt(s, &mut self.space);
             }
         }
+        listed.iter().for_each(|(key, pages)| self.expect_pages(*key, pages, &damaged, out));
     }
 
     /// Reverses [`FoundPage::adopt`].

@@ -6,6 +6,7 @@ use crate::device::Device;
 use crate::disk::Disk;
 use crate::format::journal::{Entry, SegmentState};
 use crate::format::page::{BlockSet, Page, PageSummary};
+use crate::format::runs::ExtentRuns;
 use crate::jobs::Jobs;
 use crate::journal::{BatchPosition, Journal};
 use crate::layout::Layout;
@@ -44,6 +45,7 @@ struct Replayed {
     segment: Segment,
     log: BTreeMap<Lsn, LogEntry>,
     commit: Lsn,
+    pages: ExtentRuns,
 }
 
 /// The state built by replaying journal entries in order.
@@ -94,6 +96,7 @@ impl Replay {
             r.commit = state.commit;
         }
         r.commit = r.commit.max(state.commit);
+        r.pages = state.pages;
         let s = &mut r.segment;
         s.life = state.life;
         s.state_batch = Some(batch.sequence);
@@ -109,7 +112,7 @@ impl Replay {
     /// Returns the segments, each with a contiguous log after its trim position. Returns `None` if a segment
     /// has a gap or no state entry, which means that the journal is corrupt.
     pub(crate) fn finish(self, layout: &Layout) -> Option<Recovered> {
-        let (mut segments, mut versioned) = (BTreeMap::new(), BTreeSet::new());
+        let (mut segments, mut listed, mut versioned) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
         for (key, mut r) in self.segments {
             r.segment.state_batch?;
             let mut s = r.segment;
@@ -138,10 +141,15 @@ impl Replay {
                 }
             }
             fences.into_iter().for_each(|(lsn, gateway)| s.versions.note_fence(lsn, gateway));
+            // A copy that needs a full resync anyway erases lost pages without a new state.
+            if s.incomplete_since != Some(Lsn(0)) {
+                listed.insert(key, r.pages);
+            }
             segments.insert(key, s);
         }
         Some(Recovered {
             segments,
+            listed,
             versioned,
             life: self.life,
             records: self.records,
@@ -157,6 +165,8 @@ pub(crate) struct Recovered {
     contested: Vec<FoundPage>,
     versioned_pages: Vec<VersionedPage>,
     segments: BTreeMap<SegmentKey, Segment>,
+    /// See [`SegmentState::pages`].
+    listed: BTreeMap<SegmentKey, ExtentRuns>,
     /// The extents whose records may need versions.
     versioned: BTreeSet<(SegmentKey, ExtentIndex)>,
     life: u64,
@@ -171,6 +181,7 @@ impl Recovered {
             contested: Vec::new(),
             versioned_pages: Vec::new(),
             segments: BTreeMap::new(),
+            listed: BTreeMap::new(),
             versioned: BTreeSet::new(),
             life: 0,
             records: 0,
@@ -234,7 +245,7 @@ impl Disk {
             log_memory: 0,
             refusing: BTreeMap::new(),
         };
-        disk.settle_contests(recovered.contested, lost, out);
+        disk.settle_contests(recovered.contested, lost, &recovered.listed, out);
         let keys: Vec<SegmentKey> = disk.segments.keys().copied().collect();
         for key in keys {
             let s = &disk.segments[&key];

@@ -37,10 +37,6 @@ pub(crate) struct SnapshotJob {
 }
 
 impl SnapshotJob {
-    pub(crate) fn is_scrub(&self) -> bool {
-        matches!(self.op, SnapshotOp::Missing { verify: true, .. })
-    }
-
     /// Returns true if the job reads the blocks that it finds.
     fn needs_data(&self) -> bool {
         !matches!(self.op, SnapshotOp::Status { .. } | SnapshotOp::Missing { verify: false, .. })
@@ -263,7 +259,6 @@ impl Disk {
                 search.resolve(slots, searched, cache)?;
                 if *verify {
                     ensure_read(slots)?;
-                    search.verify_pages(s, cache)?;
                 }
                 let all = slots.iter().zip(positions.iter().map(|position| versions[*position]));
                 let versions = all.filter(|(slot, version)| !holds(slot, version)).map(|(_, v)| v).collect();

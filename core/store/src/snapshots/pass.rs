@@ -323,6 +323,10 @@ impl Disk {
                 entry.location = entry.location.and(old_location);
             }
             s.set_extent(extent, entry);
+            // Replay cannot rebuild versions, so the state must list a new page at once.
+            if open.old.is_none() && !s.state_queued {
+                self.journal.queue_urgent_state(work.key, s, None);
+            }
             s.empty_extents.remove(&extent);
             s.versions.index.set(extent, PageIndex::of(&page), entry.location.is_some());
             self.space.retire(work.key, work.life, old_location.filter(|_| entry.present == 0), None);

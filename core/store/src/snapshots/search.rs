@@ -13,7 +13,7 @@ use crate::overlay::ExtentOverlay;
 use crate::pages::PageCache;
 use crate::segment::{ExtentEntry, Segment};
 use crate::writeback::Round;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use holdfast_types::{BlockIndex, Lsn, SegmentKey, SnapshotNumber, Version};
 
@@ -58,8 +58,6 @@ pub(super) struct Search {
     holders: BTreeMap<u32, Vec<usize>>,
     /// The number of changes of the copy's index for which `holders` is valid.
     indexed_at: Option<u64>,
-    /// The version extents whose pages [`Search::verify_pages`] has requested.
-    verified: BTreeSet<u32>,
 }
 
 /// A page that must be read before the search can continue.
@@ -96,18 +94,6 @@ impl Search {
                     Some(Fallback::InPlace) => target.has_survived_crash = true,
                     None => {}
                 }
-            }
-        }
-        Ok(())
-    }
-
-    /// Requests one read of each page in which a version was found. The cache could hide its damage for months.
-    pub fn verify_pages(&mut self, s: &Segment, cache: &PageCache) -> Result<(), MissingPage> {
-        for (extent, ..) in self.targets.iter().filter_map(|target| target.found) {
-            if self.verified.insert(extent)
-                && let Some(entry) = s.extents.get(extent).filter(|entry| !cache.is_known_damaged(entry))
-            {
-                return Err(MissingPage(extent, entry));
             }
         }
         Ok(())

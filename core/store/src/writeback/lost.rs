@@ -13,39 +13,56 @@
 use crate::api::{StoreEvent, StoreOutput};
 use crate::disk::Disk;
 use crate::format::page::{Page, PageSummary};
+use crate::format::runs::ExtentRuns;
 use crate::recovery::FoundPage;
 use crate::segment::{ExtentEntry, Segment};
-use alloc::{boxed::Box, vec::Vec};
+use alloc::{boxed::Box, collections::BTreeSet, vec::Vec};
 use holdfast_types::{ExtentIndex, Lsn, SegmentKey};
 
 impl Disk {
     /// Marks a copy as incomplete because one of its pages was found damaged while opening the disk. The
     /// damage is ignored in these cases:
     /// - The page belongs to no live copy.
-    /// - A newer page exists for the same extent.
-    /// - The page was being erased: it holds only tombstones, and none is newer than the segment's `floor`.
+    /// - Another page of the same extent is at least as new.
+    /// - The page was being erased: the copy's state does not list it, and it holds only tombstones up to the `floor`.
     pub(crate) fn page_lost_at_open(
         &mut self,
         page: u32,
         lost: &PageSummary,
+        is_listed: bool,
         found: &mut Vec<FoundPage>,
         out: &mut Vec<StoreOutput>,
     ) {
         let PageSummary { key, life, extent, sequence, .. } = *lost;
         let Some(s) = self.segments.get(&key).filter(|s| s.life == life) else { return };
-        let is_replaced = found.iter().any(|f| f.belongs_to(key, life, extent) && f.sequence() > sequence);
-        // The other slot may still hold the version from before the discard.
-        let has_blocks =
-            lost.has_blocks || found.iter().any(|f| f.belongs_to(key, life, extent) && f.has_blocks());
-        if is_replaced || (!has_blocks && lost.newest <= s.floor) {
-            return;
-        }
-        found.retain(|f| !f.belongs_to(key, life, extent));
-        self.make_incomplete(key, life);
         if self.space.adopt_page(page) {
             self.writeback.lost_pages.push(page);
         }
-        out.push(StoreOutput::Event(StoreEvent::PageDamaged { page, segment: key, extent }));
+        let is_own = |f: &FoundPage| f.belongs_to(key, life, extent);
+        // The other slot may still hold the version from before the discard.
+        let has_blocks = lost.has_blocks || found.iter().any(|f| is_own(f) && f.has_blocks());
+        found.retain(|f| !is_own(f) || (f.number() != page && f.sequence() >= sequence));
+        if !found.iter().any(is_own) && (is_listed || has_blocks || lost.newest > s.floor) {
+            self.make_incomplete(key, life);
+            out.push(StoreOutput::Event(StoreEvent::PageDamaged { page, segment: key, extent }));
+        }
+    }
+
+    /// Marks a copy as incomplete if its state lists pages that were neither adopted nor found `damaged`.
+    pub(crate) fn expect_pages(
+        &mut self,
+        key: SegmentKey,
+        listed: &ExtentRuns,
+        damaged: &BTreeSet<(SegmentKey, u64, u32)>,
+        out: &mut Vec<StoreOutput>,
+    ) {
+        let Some(s) = self.segments.get(&key) else { return };
+        let missing = s.extents.missing(listed).filter(|extent| !damaged.contains(&(key, s.life, *extent)));
+        let extents = Vec::from_iter(ExtentRuns::new(missing.map(|extent| extent..extent + 1)).ranges());
+        if !extents.is_empty() {
+            self.make_incomplete(key, s.life);
+            out.push(StoreOutput::Event(StoreEvent::PagesMissing { segment: key, extents }));
+        }
     }
 
     /// Handles a damaged or unreadable page. Returns an empty replacement page with the same disk extent,

@@ -13,7 +13,7 @@ use crate::layout::Layout;
 use crate::segment::ExtentEntry;
 use alloc::{boxed::Box, vec, vec::Vec};
 use bytes::Bytes;
-use holdfast_types::{BLOCK_BYTES, DiskOrderKind, ExtentIndex, SECTOR_BYTES, SegmentKey};
+use holdfast_types::{BLOCK_BYTES, DiskOrderKind, ExtentIndex, SegmentKey, VERSION_EXTENT};
 
 /// A read of one version of an extent's page.
 #[derive(Clone, Copy, Debug)]
@@ -44,6 +44,14 @@ impl PageRead {
     }
     fn is_own(&self, page: &Page) -> bool {
         (page.key, page.life, page.extent) == (self.key, self.life, self.extent)
+    }
+    /// Rebuilds the page of a version extent that is empty.
+    fn without_versions(&self, entry: ExtentEntry) -> Option<Box<Page>> {
+        (self.extent >= VERSION_EXTENT && entry.present == 0).then(|| {
+            let mut page = Page::empty(self.key, self.life, self.extent);
+            (page.sequence, page.location, page.applied) = (entry.sequence, entry.location, entry.applied);
+            page
+        })
     }
     fn is_wanted(&self, page: &Page) -> bool {
         self.is_own(page) && page.sequence == self.sequence
@@ -80,13 +88,13 @@ impl Disk {
         if !read.is_twin {
             return found.map_or(Loaded::Retry(PageRead { is_twin: true, ..read }), Loaded::Page);
         }
-        if self.entry_of(&read).is_none_or(|entry| entry.is_lost) {
-            return Loaded::Lost;
-        }
+        let Some(entry) = self.entry_of(&read).filter(|entry| !entry.is_lost) else { return Loaded::Lost };
         let cached =
             || self.cache.get(read.number).filter(|page| read.is_wanted(page)).cloned().map(Box::new);
-        let Some(page) = found.or_else(cached) else { return Loaded::Lost };
-        self.schedule_repair(read, page.clone(), is_twin_damaged, out);
+        let Some(page) = found.or_else(cached).or_else(|| read.without_versions(entry)) else {
+            return Loaded::Lost;
+        };
+        out.extend(self.schedule_repair(read, page.clone(), is_twin_damaged));
         Loaded::Page(page)
     }
 
@@ -98,7 +106,7 @@ impl Disk {
         }
     }
 
-    /// Completes [`Self::verify_twin`]. Only the header counts, because a power cut may have torn the rest.
+    /// Completes [`Self::verify_twin`].
     pub(crate) fn twin_read(
         &mut self,
         twin: PageRead,
@@ -106,33 +114,32 @@ impl Disk {
         data: &[u8],
         out: &mut Vec<StoreOutput>,
     ) {
-        let named = Page::salvage(data, self.nonce()).map(|found| (found.key, found.life, found.extent));
-        // A crash may have interrupted the erasure of a page of forgotten tombstones, which begins with this slot.
-        let is_half_erased = page.present_count() == 0
-            && data.starts_with(&[0; SECTOR_BYTES])
-            && self.live_segment(twin.key, twin.life).is_some_and(|s| page.newest() <= s.floor);
-        if named != Some((twin.key, twin.life, twin.extent))
-            && !is_half_erased
-            && self.entry_of(&twin).is_some_and(|entry| twin.is_current(&entry) && !entry.is_lost)
-        {
-            self.schedule_repair(twin, page, false, out);
+        let is_intact = Page::decode(data, self.nonce()).is_some_and(|found| twin.is_own(&found));
+        if is_intact || self.entry_of(&twin).is_none_or(|entry| !twin.is_current(&entry) || entry.is_lost) {
+            return;
         }
+        let named = Page::salvage(data, self.nonce()).map(|found| (found.key, found.life, found.extent));
+        let event = self.schedule_repair(twin, page, false);
+        // A power cut can tear all but the header, so only a bad header proves a fault of the disk.
+        out.extend(event.filter(|_| named != Some((twin.key, twin.life, twin.extent))));
     }
 
+    /// Returns the event that reports the damage, unless a repair was pending already.
     fn schedule_repair(
         &mut self,
         read: PageRead,
         page: Box<Page>,
         is_twin_damaged: bool,
-        out: &mut Vec<StoreOutput>,
-    ) {
+    ) -> Option<StoreOutput> {
         let content = page.encode(self.nonce()).into();
-        if self.cache.pin(read.number, page) {
+        self.cache.pin(read.number, page).then(|| {
             self.writeback.repairs.push(Repair { read, content, is_twin_damaged });
-            let event =
-                StoreEvent::PageRecovered { page: read.number, segment: read.key, extent: read.extent };
-            out.push(StoreOutput::Event(event));
-        }
+            StoreOutput::Event(StoreEvent::PageRecovered {
+                page: read.number,
+                segment: read.key,
+                extent: read.extent,
+            })
+        })
     }
 
     /// Adds the pending repairs to a round that has not begun to write pages.

@@ -71,6 +71,9 @@ fn a_power_cut_while_tombstone_pages_are_erased_damages_nothing() {
         rig.restart(Cut::Torn);
         assert_eq!(rig.events, [], "after {steps} steps");
         erased |= rig.store.usage().pages_used < u64::from(extents);
+        (0..extents).for_each(|n| _ = rig.run(key(0), StoreOrder::Digest { extent: ExtentIndex(n) }));
+        rig.restart(Cut::LoseAll);
+        assert_eq!(rig.events, [], "after {steps} steps, a scrub and another start");
     }
     assert!(erased, "no power cut came late enough");
 }

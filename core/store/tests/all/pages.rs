@@ -24,6 +24,13 @@ fn page_offset(rig: &Rig, number: u64) -> u64 {
     layout.metadata.start + number * 2 * BLOCK_BYTES as u64
 }
 
+fn overwrite(rig: &mut Rig, number: u64, slot: u64, block: &[u8]) {
+    let offset = page_offset(rig, number) + slot * BLOCK_BYTES as u64;
+    let kind = DiskOrderKind::Write { offset, data: vec![block.to_vec().into()], durable: true };
+    rig.disk.order(DiskOrder { token: DiskToken(0), kind });
+    rig.disk.step();
+}
+
 /// Opens a disk on which `forge` has changed the older of two pages. `numbers` are their new places.
 fn contested(numbers: [u64; 2], forge: fn(&mut Page, &Page)) -> Rig {
     let mut rig = with_extents(2);
@@ -31,12 +38,7 @@ fn contested(numbers: [u64; 2], forge: fn(&mut Page, &Page)) -> Rig {
     let [mut older, newer] = blocks.map(|block| Page::decode(&block, NONCE).expect("a page"));
     forge(&mut older, &newer);
     for (number, page) in numbers.into_iter().zip([older, newer]) {
-        let (offset, data) = (page_offset(&rig, number), vec![page.encode(NONCE).into(); 2]);
-        rig.disk.order(DiskOrder {
-            token: DiskToken(0),
-            kind: DiskOrderKind::Write { offset, data, durable: true },
-        });
-        rig.disk.step();
+        (0..2).for_each(|slot| overwrite(&mut rig, number, slot, &page.encode(NONCE)));
     }
     rig.restart(Cut::LoseAll);
     rig
@@ -102,6 +104,37 @@ fn a_scrub_repairs_a_damaged_page_from_the_cache() {
 }
 
 #[test]
+fn a_scrub_repairs_a_slot_that_is_blank_or_holds_another_page() {
+    for (slot, is_blank) in [(0, true), (1, true), (0, false), (1, false)] {
+        let mut rig = with_extents(2);
+        let other = rig.disk.peek(page_offset(&rig, 1) / BLOCK_BYTES as u64);
+        overwrite(&mut rig, 0, slot, if is_blank { &[0; BLOCK_BYTES] } else { &other });
+        rig.run(key(0), DIGEST);
+        assert_recovered(rig, 1);
+    }
+}
+
+#[test]
+fn a_scrub_repairs_the_page_of_a_dirty_extent() {
+    let mut rig = with_extents(1);
+    damage(&mut rig, 0, &[0]);
+    put(&mut rig, write(1, 2, 0, 1));
+    rig.run(key(0), DIGEST);
+    assert_recovered(rig, 2);
+}
+
+#[test]
+fn a_scrub_rewrites_an_older_slot_that_may_be_torn_and_blames_no_disk() {
+    let mut rig = with_extents(1);
+    let twin = page_offset(&rig, 0) + BLOCK_BYTES as u64;
+    rig.disk.flip_bit(twin + 3000, 1);
+    rig.run(key(0), DIGEST);
+    rig.idle();
+    assert!(Page::decode(&rig.disk.peek(twin / BLOCK_BYTES as u64), NONCE).is_some());
+    assert_eq!(rig.events, []);
+}
+
+#[test]
 fn a_repair_never_replaces_a_newer_page() {
     for (slots, steps) in (0..8).flat_map(|steps| [(&[0, 1][..], steps), (&[1], steps)]) {
         let mut rig = with_extents(1);
@@ -154,23 +187,99 @@ fn the_other_slot_replaces_an_uncached_page_only_if_it_has_the_same_version() {
     }
 }
 
+/// Takes a snapshot and overwrites the first block, whose old version is then described by page 1.
+fn keep_version(rig: &mut Rig, snapshot: u32) {
+    let lsn = 2 * u64::from(snapshot);
+    put(rig, boundary(lsn, snapshot));
+    rig.call(|store, _, _| store.keep_snapshots(key(0), &kept(snapshot, &[snapshot])));
+    put(rig, write(1, lsn + 1, 0, 1));
+    rig.idle();
+}
+
+/// Returns a disk whose page 1 held a version of a snapshot that is now deleted.
+fn with_emptied_page() -> Rig {
+    let mut rig = with_extents(1);
+    keep_version(&mut rig, 1);
+    rig.call(|store, _, _| store.keep_snapshots(key(0), &kept(1, &[])));
+    rig.idle();
+    let newer = rig.disk.peek(page_offset(&rig, 1) / BLOCK_BYTES as u64 + 1);
+    assert_eq!(Page::decode(&newer, NONCE).expect("a page").present_count(), 0);
+    rig
+}
+
 #[test]
 fn a_scrub_repairs_a_cached_page_of_versions() {
     let mut rig = with_extents(1);
-    put(&mut rig, boundary(2, 1));
-    rig.call(|store, _, _| store.keep_snapshots(key(0), &kept(1, &[1])));
-    put(&mut rig, write(1, 3, 0, 1));
-    rig.idle();
+    keep_version(&mut rig, 1);
+    let before = rig.run(key(0), DIGEST);
     damage(&mut rig, 1, &[0, 1]);
-    let listed = rig.run(key(0), StoreOrder::Snapshot(SnapshotOp::List { from: 0, after: Lsn(3) }));
-    let StoreOutcome::Snapshot(SnapshotAnswer::Listed { versions, .. }) = listed else {
-        panic!("{listed:?}")
-    };
-    let verify = StoreOrder::Snapshot(SnapshotOp::Missing { versions, verify: true });
-    let none = StoreOutcome::Snapshot(SnapshotAnswer::Versions { versions: vec![], data: vec![] });
-    assert_eq!(rig.run(key(0), verify.clone()), none);
+    assert_eq!(rig.run(key(0), DIGEST), before);
     rig.idle();
     rig.restart(Cut::LoseAll);
-    assert_eq!(rig.run(key(0), verify), none);
+    assert_eq!(snapshot_content(rig.run(key(0), read_snapshot(1, 0, 1))), content(0, 1, 1));
     assert_recovered(rig, 3);
+}
+
+#[test]
+fn a_scrub_repairs_an_emptied_page_of_versions_without_the_cache() {
+    for slots in [&[0][..], &[1], &[0, 1]] {
+        let mut rig = with_emptied_page();
+        rig.restart(Cut::LoseAll);
+        damage(&mut rig, 1, slots);
+        rig.run(key(0), DIGEST);
+        assert_recovered(rig, 3);
+    }
+}
+
+/// Checks that the next start reports the page of this extent, and that the copy stays incomplete.
+fn assert_lost(rig: &mut Rig, lost: ExtentIndex) {
+    for _ in 0..2 {
+        rig.restart(Cut::LoseAll);
+        rig.idle();
+        let is_reported = match &rig.events[..] {
+            [StoreEvent::PageDamaged { extent, .. }] => *extent == lost,
+            [StoreEvent::PagesMissing { extents, .. }] => extents.iter().cloned().flatten().eq([lost.0]),
+            _ => false,
+        };
+        assert!(is_reported, "{:?}", rig.events);
+        assert_eq!(rig.run(key(0), read(0, 1)), StoreOutcome::Refused(StoreRefusal::Incomplete));
+    }
+}
+
+#[test]
+fn a_start_notices_a_page_that_has_left_no_trace() {
+    for (number, extent) in [(0, ExtentIndex(0)), (1, VERSION_EXTENT)] {
+        for byte in [0, 0x5a] {
+            let mut rig = with_extents(1);
+            keep_version(&mut rig, 1);
+            (0..2).for_each(|slot| overwrite(&mut rig, number, slot, &[byte; BLOCK_BYTES]));
+            assert_lost(&mut rig, extent);
+        }
+    }
+}
+
+#[test]
+fn replay_rebuilds_a_missing_page_that_no_state_lists_yet() {
+    let mut rig = with_extents(1);
+    (0..2).for_each(|slot| overwrite(&mut rig, 0, slot, &[0; BLOCK_BYTES]));
+    rig.restart(Cut::LoseAll);
+    assert_eq!(joined(rig.run(key(0), read(0, 1))), content(0, 1, 1));
+}
+
+#[test]
+fn a_zeroed_slot_of_a_reused_page_is_not_taken_for_an_erasure() {
+    let mut rig = with_emptied_page();
+    keep_version(&mut rig, 2);
+    overwrite(&mut rig, 1, 0, &[0; BLOCK_BYTES]);
+    assert_lost(&mut rig, VERSION_EXTENT);
+}
+
+#[test]
+fn a_misdirected_page_costs_only_the_page_that_it_hit() {
+    let mut rig = with_extents(1);
+    keep_version(&mut rig, 1);
+    rig.run(key(0), StoreOrder::Seal { epoch: Epoch(2) });
+    let newest = rig.disk.peek(page_offset(&rig, 0) / BLOCK_BYTES as u64 + 1);
+    overwrite(&mut rig, 1, 0, &newest);
+    assert_lost(&mut rig, VERSION_EXTENT);
 }

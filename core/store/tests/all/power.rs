@@ -433,6 +433,6 @@ fn acknowledged_data_survives_power_cuts_at_any_moment() {
 
 #[test]
 fn snapshots_and_promises_of_space_survive_power_cuts_on_a_nearly_full_disk() {
-    // Seed 134 deletes a snapshot whose versions an interrupted round has stored.
-    assert!(play((0..11).chain([134]).collect(), true) > 0, "the disk was never full");
+    // Seed 29 fills the disk. Seed 134 deletes a snapshot whose versions an interrupted round has stored.
+    assert!(play((0..11).chain([29, 134]).collect(), true) > 0, "the disk was never full");
 }
