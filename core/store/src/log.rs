@@ -3,7 +3,7 @@
 
 use crate::api::{StoreEvent, StoreOutput};
 use crate::disk::Disk;
-use crate::format::journal::{SegmentState, is_intact};
+use crate::format::journal::is_intact;
 use crate::journal::{Completion, QueuedEntry};
 use crate::segment::{LogEntry, Segment};
 use alloc::vec::Vec;
@@ -248,9 +248,7 @@ impl Disk {
         s.extents.values().for_each(|entry| self.cache.remove(entry.page));
         self.fail_installs(s.versions.take_installs(), out);
         if s.state_batch.is_some() || s.state_queued {
-            let state = SegmentState { life: s.life, dropped: true, ..SegmentState::default() };
-            let done = Completion::Dropped { key, hold: oldest.map(|sequence| self.journal.hold(sequence)) };
-            self.journal.queue(key, s.life, QueuedEntry::State(state), Some(done));
+            self.journal.queue_drop(key, s.life, oldest);
         } else {
             assert!(s.extents.is_empty(), "a copy without a durable state has nothing in place");
             self.space.release_hold();

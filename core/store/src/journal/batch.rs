@@ -341,8 +341,13 @@ impl Disk {
             self.forget_pointers(key, life, |record| gone.contains(&record));
         }
         copied.into_iter().for_each(|key| self.retry_blocked_extents(key));
+        let dropping = self.journal.dropping.len();
         for completion in batch.completions {
             self.complete_entry(batch.place.sequence, completion, out);
+        }
+        // Freeing visits all retired space, and one batch can drop thousands of copies.
+        if self.journal.dropping.len() < dropping {
+            self.free_retired();
         }
         if self.journal.ring.used_with_direct() > self.ring_target() {
             self.journal.reclaim_due = true;
@@ -375,10 +380,10 @@ impl Disk {
                 }
                 self.round_mark_durable(key, out);
             }
-            Completion::Dropped { key, hold } => {
+            Completion::Dropped { key, life, hold } => {
+                self.journal.dropping.remove(&(key, life));
                 self.journal.release(hold);
                 self.space.release_hold();
-                self.free_retired();
                 out.push(StoreOutput::Dropped { segment: key });
             }
         }

@@ -18,7 +18,7 @@ use crate::format::journal::{MAX_BATCH_BYTES, SegmentState};
 use crate::format::superblock::Superblock;
 use crate::layout::{BLOCK, MIN_JOURNAL_BYTES};
 use crate::segment::Segment;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use batch::InFlight;
 use holdfast_types::{
@@ -115,6 +115,7 @@ pub(crate) enum Completion {
     },
     Dropped {
         key: SegmentKey,
+        life: u64,
         hold: Option<u64>,
     },
 }
@@ -134,6 +135,8 @@ pub(crate) struct Journal {
     /// Sequence numbers of batches that must be retained until a later entry is durable, by hold ID.
     holds: BTreeMap<u64, u64>,
     next_hold: u64,
+    /// The copies whose drop is not durable yet, with their lives.
+    dropping: BTreeSet<(SegmentKey, u64)>,
     /// True if an entry is waiting for space in the ring.
     blocked: bool,
     /// The value of `Ring::total` at the last attempt to reclaim journal space.
@@ -155,6 +158,7 @@ impl Journal {
             in_flight: None,
             holds: BTreeMap::new(),
             next_hold: 0,
+            dropping: BTreeSet::new(),
             blocked: false,
             reclaimed_at: 0,
             reclaim_due: false,
@@ -216,6 +220,13 @@ impl Journal {
         s.state_queued = true;
         self.urgent.push_back(Urgent::State { key, life: s.life, hold });
     }
+    /// Queues the drop of a copy. Batch `oldest` and later ones are retained until the drop is durable.
+    pub(crate) fn queue_drop(&mut self, key: SegmentKey, life: u64, oldest: Option<u64>) {
+        let state = SegmentState { life, dropped: true, ..SegmentState::default() };
+        let done = Completion::Dropped { key, life, hold: oldest.map(|sequence| self.hold(sequence)) };
+        self.dropping.insert((key, life));
+        self.queue(key, life, QueuedEntry::State(state), Some(done));
+    }
     /// Queues a copy's commit position ahead of all requests.
     pub(crate) fn queue_mark(&mut self, key: SegmentKey, life: u64) {
         self.urgent.push_back(Urgent::Mark { key, life });
@@ -255,7 +266,7 @@ impl Journal {
     }
     /// Returns true if the drop of a copy is not durable yet.
     pub(crate) fn is_dropping(&self, of: SegmentKey) -> bool {
-        self.completions().any(|done| matches!(done, Completion::Dropped { key, .. } if *key == of))
+        self.dropping.range((of, 0)..=(of, u64::MAX)).next().is_some()
     }
     /// Abandons all entries on a failed disk, and returns the requests that have not completed.
     pub(crate) fn abandon(&mut self) -> Vec<(SegmentKey, OrderToken)> {

@@ -311,3 +311,20 @@ fn busy_extents_do_not_starve_the_writeback_of_others() {
         assert!(round < 20, "it waits: {usage:?}");
     }
 }
+
+#[test]
+fn each_batch_frees_the_space_of_the_copies_that_it_drops() {
+    let mut rig = rig();
+    for n in 0..3 {
+        rig.call(|store, now, _| store.create_replica(now, key(n)));
+        rig.run(key(n), append(vec![write(1, 1, 0, 1)]));
+        rig.order(key(n), StoreOrder::Commit { lsn: Lsn(1) });
+    }
+    rig.idle();
+    // The first drop starts a batch, and the others share the next one.
+    rig.call(|store, now, out| (0..3).for_each(|n| store.drop_replica(now, key(n), out)));
+    for left in [3, 2, 0] {
+        assert_eq!((rig.store.usage().pages_used, rig.dropped.len() as u64), (left, 3 - left));
+        rig.step();
+    }
+}
