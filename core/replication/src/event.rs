@@ -27,6 +27,13 @@ pub enum ReplicationEvent {
         /// End of the local log.
         last: LogPosition,
     },
+    /// The sealed copies lack a record that they once held. The activation waits for a copy that has it.
+    CopiesOutdated {
+        /// End of the best log.
+        last: LogPosition,
+        /// Position of the last activation in the cluster map.
+        recorded: LogPosition,
+    },
     /// The local copy lost some of its data. This node cannot become the owner until another owner has
     /// repaired the copy.
     OwnCopyIncomplete,
@@ -149,6 +156,11 @@ impl fmt::Display for ReplicationEvent {
             }
             E::Superseded { epoch } => write!(f, "epoch {epoch} ended: replaced by a newer grant"),
             E::OwnCopyTooOld { last } => write!(f, "own copy ends at {last}, before the others' logs begin"),
+            E::CopiesOutdated { last, recorded } => write!(
+                f,
+                "the copies are older than the cluster map (they end at {last}, before {recorded}), so I/O waits; \
+                 if no other copy can return, restore the volume from a backup"
+            ),
             E::OwnCopyIncomplete => {
                 f.write_str("the local copy lost data: another node must take over and repair it")
             }

@@ -297,6 +297,7 @@ impl Events {
             | ReplicationEvent::Regressed { .. }
             | ReplicationEvent::Diverged { .. }
             | ReplicationEvent::DiskFull { .. }
+            | ReplicationEvent::CopiesOutdated { .. }
             | ReplicationEvent::OneCopyLeft { .. } => EventLevel::Error,
             ReplicationEvent::Activated { .. }
             | ReplicationEvent::Adding { .. }

@@ -50,6 +50,7 @@ impl Topic {
             E::ResyncDiffers { replica, .. } => Topic::ResyncDiffers(replica.disk),
             E::Superseded { .. } => Topic::Superseded,
             E::OwnCopyTooOld { .. }
+            | E::CopiesOutdated { .. }
             | E::OwnCopyIncomplete
             | E::BadBlock { .. }
             | E::Unreadable { .. }

@@ -196,6 +196,14 @@ impl Owner {
         if counted.len() < self.base_seal_quorum() {
             return;
         }
+        // A seal quorum holds the last START record, unless the map was recovered from a time before these copies were
+        // freed. New START records would let their empty logs pass for current.
+        if best_index.last().lsn < self.base.tail.lsn {
+            return self.event(
+                ReplicationEvent::CopiesOutdated { last: best_index.last(), recorded: self.base.tail },
+                out,
+            );
+        }
         let Some(common) = own.index.common(&best_index) else {
             let event = ReplicationEvent::OwnCopyTooOld { last: own.index.last() };
             return self.report_own_unusable(event, out);

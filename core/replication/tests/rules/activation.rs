@@ -18,6 +18,21 @@ fn a_takeover_asks_a_seal_quorum_of_the_active_set_whatever_the_granted_one_is()
     assert!(script.asks_for_activation(), "two of three are: {}", script.phase());
 }
 
+/// A recovered control plane can name copies that were freed meanwhile, and that their nodes create again empty.
+#[test]
+fn logs_that_end_before_the_last_activation_are_not_continued() {
+    let mut setting = Setting::new(&[1, 2, 3], &[1, 2, 3]);
+    setting.tail = at(8, 1);
+    setting.fake(3).silent = true;
+    setting.fake(3).index = log(&[(8, 1)]);
+    setting.fake(3).records = [(Lsn(1), empty_record(at(8, 1)))].into();
+    let mut script = setting.start();
+    script.advance(milliseconds(2000));
+    assert_eq!((script.phase(), script.fakes[&1].index.last()), ("sealing", LogPosition::ZERO));
+    script.unmute(3);
+    assert!(script.asks_for_activation() && script.fakes[&1].index.has(at(8, 1)), "{}", script.phase());
+}
+
 /// A new owner adopts the log that ends in the highest epoch, even if another log is longer. The record of
 /// that epoch may have been committed (replication.md H2).
 #[test]

@@ -100,6 +100,8 @@ pub struct Script {
 
 /// The initial configuration of a [`Script`]. The active and granted sets are given as node IDs.
 pub struct Setting {
+    /// The position of the last activation.
+    pub tail: LogPosition,
     pub active: Vec<u16>,
     pub granted: Vec<u16>,
     pub members: Vec<u16>,
@@ -114,7 +116,7 @@ impl Setting {
         let fakes = members.iter().map(|n| (*n, Fake::default())).collect();
         let config = OwnerConfig::default();
         let (active, granted) = (active.to_vec(), granted.to_vec());
-        Self { active, granted, members, min_copies: 1, config, fakes }
+        Self { tail: LogPosition::ZERO, active, granted, members, min_copies: 1, config, fakes }
     }
     pub fn fake(&mut self, node: u16) -> &mut Fake {
         self.fakes.entry(node).or_default()
@@ -128,7 +130,7 @@ impl Setting {
             owner_incarnation: ProcessIncarnation(1),
             set: refs(&self.granted),
         };
-        let active = ActiveConfig { epoch: Epoch(8), set: refs(&self.active), tail: LogPosition::ZERO };
+        let active = ActiveConfig { epoch: Epoch(8), set: refs(&self.active), tail: self.tail };
         let (members, min_copies) = (refs(&self.members), self.min_copies);
         let info = SegmentInfo { key: key(), active, granted, members, min_copies };
         let (now, mut out) = (Time(1_000_000_000), Vec::new());
