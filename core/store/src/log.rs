@@ -244,7 +244,9 @@ impl Disk {
         self.forget_entries(s.log.make_contiguous(), s.commit);
         self.dirty_bytes -= s.overlay.bytes;
         self.space.forget_copy(key, &s);
-        self.writeback.forget_copy(key);
+        for page in self.writeback.forget_copy(key) {
+            self.space.retire(key, s.life, None, Some(page));
+        }
         s.extents.values().for_each(|entry| self.cache.remove(entry.page));
         self.fail_installs(s.versions.take_installs(), out);
         if s.state_batch.is_some() || s.state_queued {

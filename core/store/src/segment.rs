@@ -107,6 +107,8 @@ pub(crate) struct Segment {
     pub state_batch: Option<u64>,
     /// True if a state entry is queued but not durable yet.
     pub state_queued: bool,
+    /// True if a page of versions needs a state entry that lists it, because replay cannot rebuild it.
+    pub has_unlisted_versions: bool,
 }
 
 impl Segment {

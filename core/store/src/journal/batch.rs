@@ -366,8 +366,9 @@ impl Disk {
                 self.forget_pointers(key, life, |record| gone.contains(&record));
             }
             Completion::State { key, life, trim, deleted_until, hold } => {
-                if let Some(s) = self.live_segment(key, life) {
+                if let Some(s) = self.segments.get_mut(&key).filter(|s| s.life == life) {
                     (s.state_batch, s.state_queued) = (Some(sequence), false);
+                    self.journal.list_versions(key, s);
                     self.deletions_recorded(key, deleted_until);
                 }
                 self.journal.release(hold);

@@ -220,6 +220,21 @@ impl Journal {
         s.state_queued = true;
         self.urgent.push_back(Urgent::State { key, life: s.life, hold });
     }
+    /// Queues the state of a copy that has lost a page. The states that it overtakes must not undo the loss.
+    pub(crate) fn queue_loss(&mut self, key: SegmentKey, s: &mut Segment) {
+        for queued in self.normal.iter_mut().filter(|queued| (queued.key, queued.life) == (key, s.life)) {
+            if let QueuedEntry::State(state) = &mut queued.entry {
+                state.incomplete_since = s.incomplete_since;
+            }
+        }
+        self.queue_urgent_state(key, s, None);
+    }
+    /// Queues a state that lists the copy's new pages of versions, unless another state is under way.
+    pub(crate) fn list_versions(&mut self, key: SegmentKey, s: &mut Segment) {
+        if !s.state_queued && core::mem::take(&mut s.has_unlisted_versions) {
+            self.queue_urgent_state(key, s, None);
+        }
+    }
     /// Queues the drop of a copy. Batch `oldest` and later ones are retained until the drop is durable.
     pub(crate) fn queue_drop(&mut self, key: SegmentKey, life: u64, oldest: Option<u64>) {
         let state = SegmentState { life, dropped: true, ..SegmentState::default() };

@@ -48,10 +48,10 @@ impl FoundPage {
         self.entry.location.filter(|location| !space.is_location_free(*location))
     }
 
-    /// Attaches the page to its copy. An obsolete page stays free.
+    /// Attaches the page to its copy, which must have no other page for the extent.
     pub(super) fn adopt(self, s: &mut Segment, space: &mut Space) {
         let FoundPage { extent, mut entry, versions, .. } = self;
-        if s.extents.contains(extent) || !space.adopt_page(entry.page) {
+        if !space.adopt_page(entry.page) {
             return;
         }
         // Drop a location that is invalid or already taken. The extent's blocks then read as bad and are
@@ -94,8 +94,9 @@ impl Disk {
         contested.extend(rivals.into_iter().filter_map(|(key, extent)| self.withdraw_page(key, extent)));
         contested.sort_by_key(|page| (core::cmp::Reverse(page.entry.sequence), page.entry.page));
         for page in contested {
-            if let Some(s) = self.segments.get_mut(&page.key) {
-                page.adopt(s, &mut self.space);
+            match self.segments.get_mut(&page.key).filter(|s| !s.extents.contains(page.extent)) {
+                Some(s) => page.adopt(s, &mut self.space),
+                None => self.erase_page(page.number()),
             }
         }
         listed.iter().for_each(|(key, pages)| self.expect_pages(*key, pages, &damaged, out));

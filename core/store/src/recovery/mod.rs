@@ -73,7 +73,7 @@ enum Stage {
     Pages {
         next: u32,
     },
-    /// Repairing page slots.
+    /// Flushing, and then repairing page slots.
     Repair,
     /// Writing an empty batch at the end of the log, to overwrite any torn batch.
     Batch,
@@ -513,7 +513,9 @@ impl Recovery {
     fn read_pages(&mut self, next: u32, out: &mut Vec<StoreOutput>) -> Result<(), OpenError> {
         let Some(superblock) = &self.superblock else { return Ok(()) };
         if next >= superblock.page_limit {
-            self.repair_next_slot(out);
+            // After a killed process, what was read may still be only in the drive's cache.
+            self.stage = Stage::Repair;
+            self.order(DiskOrderKind::Flush, out);
             return Ok(());
         }
         let (offset, run) = superblock.layout.page_run(next);

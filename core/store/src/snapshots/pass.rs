@@ -323,10 +323,7 @@ impl Disk {
                 entry.location = entry.location.and(old_location);
             }
             s.set_extent(extent, entry);
-            // Replay cannot rebuild versions, so the state must list a new page at once.
-            if open.old.is_none() && !s.state_queued {
-                self.journal.queue_urgent_state(work.key, s, None);
-            }
+            s.has_unlisted_versions |= open.old.is_none();
             s.empty_extents.remove(&extent);
             s.versions.index.set(extent, PageIndex::of(&page), entry.location.is_some());
             self.space.retire(work.key, work.life, old_location.filter(|_| entry.present == 0), None);
@@ -336,6 +333,7 @@ impl Disk {
             self.cache.put(open.number, page);
         }
         if let Some(s) = segment {
+            self.journal.list_versions(work.key, s);
             let versions = &mut s.versions;
             versions.moves += u64::from(work.vacated.is_some());
             let vacated =

@@ -17,7 +17,7 @@ use crate::format::runs::ExtentRuns;
 use crate::recovery::FoundPage;
 use crate::segment::{ExtentEntry, Segment};
 use alloc::{boxed::Box, collections::BTreeSet, vec::Vec};
-use holdfast_types::{ExtentIndex, Lsn, SegmentKey};
+use holdfast_types::{ExtentIndex, Lsn, SegmentKey, VERSION_EXTENT};
 
 impl Disk {
     /// Marks a copy as incomplete because one of its pages was found damaged while opening the disk. The
@@ -35,9 +35,6 @@ impl Disk {
     ) {
         let PageSummary { key, life, extent, sequence, .. } = *lost;
         let Some(s) = self.segments.get(&key).filter(|s| s.life == life) else { return };
-        if self.space.adopt_page(page) {
-            self.writeback.lost_pages.push(page);
-        }
         let is_own = |f: &FoundPage| f.belongs_to(key, life, extent);
         // The other slot may still hold the version from before the discard.
         let has_blocks = lost.has_blocks || found.iter().any(|f| is_own(f) && f.has_blocks());
@@ -46,9 +43,18 @@ impl Disk {
             self.make_incomplete(key, life);
             out.push(StoreOutput::Event(StoreEvent::PageDamaged { page, segment: key, extent }));
         }
+        self.erase_page(page);
+    }
+
+    /// Lets the next round erase a page that was not adopted, so that a later start cannot take it for current.
+    pub(crate) fn erase_page(&mut self, page: u32) {
+        if self.space.adopt_page(page) {
+            self.writeback.lost_pages.push(page);
+        }
     }
 
     /// Marks a copy as incomplete if its state lists pages that were neither adopted nor found `damaged`.
+    /// Queues a new state if a crash may have kept pages of versions out of the list.
     pub(crate) fn expect_pages(
         &mut self,
         key: SegmentKey,
@@ -56,11 +62,15 @@ impl Disk {
         damaged: &BTreeSet<(SegmentKey, u64, u32)>,
         out: &mut Vec<StoreOutput>,
     ) {
-        let Some(s) = self.segments.get(&key) else { return };
-        let missing = s.extents.missing(listed).filter(|extent| !damaged.contains(&(key, s.life, *extent)));
+        let Some(s) = self.segments.get_mut(&key) else { return };
+        s.has_unlisted_versions =
+            s.extents.iter_from(VERSION_EXTENT.0).next().is_some() && s.extents.runs() != *listed;
+        self.journal.list_versions(key, s);
+        let life = s.life;
+        let missing = s.extents.missing(listed).filter(|extent| !damaged.contains(&(key, life, *extent)));
         let extents = Vec::from_iter(ExtentRuns::new(missing.map(|extent| extent..extent + 1)).ranges());
         if !extents.is_empty() {
-            self.make_incomplete(key, s.life);
+            self.make_incomplete(key, life);
             out.push(StoreOutput::Event(StoreEvent::PagesMissing { segment: key, extents }));
         }
     }
@@ -92,7 +102,7 @@ impl Disk {
         let is_news = |s: &&mut Segment| s.life == life && s.incomplete_since != Some(Lsn(0));
         let Some(s) = self.segments.get_mut(&key).filter(is_news) else { return };
         s.incomplete_since = Some(Lsn(0));
-        self.journal.queue_urgent_state(key, s, None);
+        self.journal.queue_loss(key, s);
         self.writeback.unrecorded_losses.push((key, life, self.journal.next_sequence()));
     }
 }

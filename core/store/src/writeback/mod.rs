@@ -47,7 +47,7 @@ pub(crate) struct Writeback {
     /// item is (segment, life ID, first batch that can record it). No round starts until this list is empty,
     /// because a round could overwrite the damaged page, which is the only evidence of the loss.
     unrecorded_losses: Vec<(SegmentKey, u64, u64)>,
-    /// Pages that were found damaged when the disk was opened. The next round erases them.
+    /// Pages that were found damaged or obsolete when the disk was opened. The next round erases them.
     lost_pages: Vec<u32>,
     repairs: Vec<repair::Repair>,
     page_sequence: u64,
@@ -121,12 +121,13 @@ impl Writeback {
         extents.filter(|e| e.key == key).for_each(|e| e.is_withdrawn = true);
     }
 
-    pub(crate) fn forget_copy(&mut self, key: SegmentKey) {
+    /// Returns the pages that the round had taken from the dropped copy, and that the caller must retire.
+    pub(crate) fn forget_copy(&mut self, key: SegmentKey) -> Vec<u32> {
         self.dirty.remove(&key);
         self.unrecorded_losses.retain(|(of, ..)| *of != key);
         // The next round completes the jobs that wait for the copy's blocked extents.
         self.is_due |= self.blocked.keys().any(|(of, _)| *of == key);
-        self.round.iter_mut().for_each(|round| round.forget_copy(key));
+        self.round.iter_mut().flat_map(|round| round.forget_copy(key)).collect()
     }
 
     /// Returns the outcome of a request, or keeps it until the round has finished if it is a reset. A reset hides

@@ -125,7 +125,7 @@ pub(crate) struct Round {
     pub(super) erased: Vec<u32>,
     /// The older slots of the tombstone pages in `erased`. They are erased one flush earlier, so that a power
     /// cut cannot leave only the version from before the discard.
-    pub(super) outdated_slots: Vec<(u32, bool)>,
+    pub(super) outdated_slots: Vec<(SegmentKey, u32, bool)>,
     /// The jobs that wait for an extent of the round.
     pub(super) waiters: Waiters,
     /// The outcomes of log resets that wait for the round.
@@ -151,10 +151,17 @@ impl Round {
         let part = self.extents.iter().find(|e| e.key == key && e.life == life && e.extent == block.extent());
         part.and_then(|e| e.page.as_ref()).is_some_and(|page| page.lsns[block.in_extent() as usize] > lsn)
     }
-    /// Stops waiting for a dropped segment's commit position and state to become durable.
-    pub(super) fn forget_copy(&mut self, key: SegmentKey) {
+    /// Stops waiting for a dropped segment's commit position and state to become durable. Returns the pages that
+    /// must not be erased without that state.
+    pub(super) fn forget_copy(&mut self, key: SegmentKey) -> Vec<u32> {
         self.marks.remove(&key);
-        self.states.remove(&key);
+        if self.states.remove(&key).is_none() {
+            return Vec::new();
+        }
+        let spared: Vec<u32> =
+            self.outdated_slots.extract_if(.., |(of, ..)| *of == key).map(|(_, page, _)| page).collect();
+        self.erased.retain(|page| !spared.contains(page));
+        spared
     }
 }
 
@@ -446,7 +453,7 @@ impl Disk {
             }
         }
         self.journal.allow_pages(round.extents.iter().filter_map(|e| e.page_number).max());
-        for (page, slot) in &round.outdated_slots {
+        for (_, page, slot) in &round.outdated_slots {
             writes.push((
                 self.layout.page_offset(*page, *slot),
                 vec![Bytes::from_static(&ZEROS[..BLOCK_BYTES])],

@@ -60,7 +60,10 @@ impl Disk {
         marks.iter().for_each(|key| self.journal.queue_mark(*key, self.segments[key].life));
         writeback.round = Some(Round {
             states: folded.keys().map(|key| (*key, self.journal.next_sequence())).collect(),
-            outdated_slots: folded.values().flatten().map(|e| (e.page, !e.slot)).collect(),
+            outdated_slots: folded
+                .iter()
+                .flat_map(|(key, all)| all.iter().map(|e| (*key, e.page, !e.slot)))
+                .collect(),
             erased: folded
                 .into_values()
                 .flatten()

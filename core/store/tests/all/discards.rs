@@ -55,17 +55,46 @@ fn a_resynced_copy_reports_discards_that_it_never_received() {
     assert_discard_is_known(&mut rig, 0, 50);
 }
 
+/// Returns a disk whose next round erases pages of tombstones, and their number.
+fn before_erasure() -> (Rig, u32) {
+    let mut rig = rig();
+    let spare = holdfast_store::layout(rig.disk.size(), &rig.config).map(|l| l.pages() - l.extent_count());
+    let extents = spare.expect("a layout") / 2 + 2;
+    (0..extents).for_each(|extent| write_and_discard(&mut rig, extent));
+    assert_eq!(rig.store.usage().pages_used, u64::from(extents), "the next round erases them");
+    put(&mut rig, write(1, u64::from(2 * extents + 1), extents * EXTENT_BLOCKS, 1));
+    (rig, extents)
+}
+
+#[test]
+fn a_copy_keeps_its_listed_pages_until_its_drop_is_durable() {
+    for is_cut in [true, false] {
+        let (mut rig, _) = before_erasure();
+        rig.order(key(0), StoreOrder::Complete { dedup: DedupState::default() });
+        rig.settle();
+        rig.order(key(0), StoreOrder::Seal { epoch: Epoch(2) });
+        rig.call(|store, now, out| store.pump(now, out));
+        let sealed = rig.disk.step().expect("the batch is written");
+        rig.call(|store, now, out| store.checkpoint(now, out));
+        rig.settle();
+        rig.call(|store, now, out| store.drop_replica(now, key(0), out));
+        rig.settle();
+        if is_cut {
+            rig.restart(Cut::LoseAll);
+            assert_eq!(rig.events, []);
+        } else {
+            rig.call(|store, now, out| store.disk_done(now, sealed, out));
+            rig.idle();
+            assert_eq!(rig.store.usage().pages_used, 0);
+        }
+    }
+}
+
 #[test]
 fn a_power_cut_while_tombstone_pages_are_erased_damages_nothing() {
     let mut erased = false;
     for steps in (0..100).step_by(5) {
-        let mut rig = rig();
-        let spare =
-            holdfast_store::layout(rig.disk.size(), &rig.config).map(|l| l.pages() - l.extent_count());
-        let extents = spare.expect("a layout") / 2 + 2;
-        (0..extents).for_each(|extent| write_and_discard(&mut rig, extent));
-        assert_eq!(rig.store.usage().pages_used, u64::from(extents), "the next round erases them");
-        put(&mut rig, write(1, u64::from(2 * extents + 1), extents * EXTENT_BLOCKS, 1));
+        let (mut rig, extents) = before_erasure();
         rig.call(|store, now, out| store.checkpoint(now, out));
         (0..steps).for_each(|_| _ = rig.step());
         rig.restart(Cut::Torn);

@@ -47,12 +47,18 @@ fn contested(numbers: [u64; 2], forge: fn(&mut Page, &Page)) -> Rig {
 #[test]
 fn the_newer_page_wins_an_extent_or_a_location_wherever_it_lies() {
     for numbers in [[0, 1], [1, 0]] {
-        let same_extent = contested(numbers, |older, newer| older.extent = newer.extent);
+        let mut same_extent = contested(numbers, |older, newer| older.extent = newer.extent);
         let same_location = contested(numbers, |older, newer| older.location = newer.location);
-        for (mut rig, pages) in [(same_extent, 1), (same_location, 2)] {
+        // The round that erases the older page also rebuilds extent 0 from the log.
+        assert_eq!(joined(same_extent.run(key(0), read(0, 1))), content(0, 1, 1));
+        assert!(
+            same_extent.disk.peek(page_offset(&same_extent, numbers[0]) / BLOCK_BYTES as u64)
+                == [0; BLOCK_BYTES]
+        );
+        for (mut rig, extents) in [(same_extent, 2), (same_location, 1)] {
             assert_eq!(joined(rig.run(key(0), read(EXTENT_BLOCKS, 1))), content(EXTENT_BLOCKS, 1, 2));
             let usage = rig.store.usage();
-            assert_eq!((usage.pages_used, usage.extents_total - usage.extents_free), (pages, 1));
+            assert_eq!((usage.pages_used, usage.extents_total - usage.extents_free), (2, extents));
         }
     }
 }
@@ -282,4 +288,52 @@ fn a_misdirected_page_costs_only_the_page_that_it_hit() {
     let newest = rig.disk.peek(page_offset(&rig, 0) / BLOCK_BYTES as u64 + 1);
     overwrite(&mut rig, 1, 0, &newest);
     assert_lost(&mut rig, VERSION_EXTENT);
+}
+
+#[test]
+fn a_page_of_versions_is_listed_after_a_power_cut_at_any_step() {
+    for steps in 0..16 {
+        let mut rig = with_extents(1);
+        put(&mut rig, boundary(2, 1));
+        put(&mut rig, write(1, 3, 0, 1));
+        rig.call(|store, now, out| store.checkpoint(now, out));
+        (0..steps).for_each(|_| _ = rig.step());
+        rig.restart(Cut::LoseAll);
+        rig.order(key(0), StoreOrder::Commit { lsn: Lsn(3) });
+        rig.idle();
+        (0..2).for_each(|slot| overwrite(&mut rig, 1, slot, &[0; BLOCK_BYTES]));
+        assert_lost(&mut rig, VERSION_EXTENT);
+    }
+}
+
+#[test]
+fn a_page_that_a_start_has_read_survives_a_power_cut() {
+    for steps in 0..8 {
+        let mut rig = with_extents(1);
+        put(&mut rig, write(1, 2, 0, 1));
+        rig.call(|store, now, out| store.checkpoint(now, out));
+        (0..steps).for_each(|_| _ = rig.step());
+        while rig.disk.step().is_some() {}
+        rig.reopen();
+        let newer = page_offset(&rig, 0) / BLOCK_BYTES as u64 + 1;
+        let seen = rig.disk.peek(newer);
+        rig.disk.power_cut(Cut::LoseAll);
+        assert!(rig.disk.peek(newer) == seen, "after {steps} steps");
+    }
+}
+
+#[test]
+fn the_queued_end_of_a_resync_does_not_undo_a_later_loss() {
+    let mut rig = with_extents(1);
+    rig.run(key(0), StoreOrder::Reset { base: LogPosition::new(Epoch(1), Lsn(1)), sealed: Epoch(1) });
+    rig.restart(Cut::LoseAll);
+    damage(&mut rig, 0, &[0, 1]);
+    rig.order(key(0), StoreOrder::Seal { epoch: Epoch(2) });
+    rig.call(|store, now, out| store.pump(now, out));
+    let sealed = rig.disk.step().expect("the batch is written");
+    rig.order(key(0), StoreOrder::Complete { dedup: DedupState::default() });
+    rig.run(key(0), DIGEST);
+    rig.call(|store, now, out| store.disk_done(now, sealed, out));
+    rig.idle();
+    assert_lost(&mut rig, ExtentIndex(0));
 }
