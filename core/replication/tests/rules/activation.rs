@@ -28,7 +28,8 @@ fn logs_that_end_before_the_last_activation_are_not_continued() {
     setting.fake(3).records = [(Lsn(1), empty_record(at(8, 1)))].into();
     let mut script = setting.start();
     script.advance(milliseconds(2000));
-    assert_eq!((script.phase(), script.fakes[&1].index.last()), ("sealing", LogPosition::ZERO));
+    assert_eq!(script.phase(), "sealing");
+    assert_eq!(script.fakes[&1].index.last(), LogPosition::ZERO);
     script.unmute(3);
     assert!(script.asks_for_activation() && script.fakes[&1].index.has(at(8, 1)), "{}", script.phase());
 }

@@ -380,6 +380,14 @@ impl Run {
     fn finish(&mut self) {
         self.rig.settle();
         self.take_outcomes();
+        self.rig.call(|store, now, out| store.checkpoint(now, out));
+        self.rig.settle();
+        assert!(self.rig.store.is_settled(), "writeback does not wait for uncommitted records");
+        // On a full disk, compaction waits for the records that have claimed its room.
+        for (n, m) in (0..).zip(&mut self.models).filter(|_| self.is_crowded) {
+            m.commit = m.commit.max(m.durable);
+            self.rig.order(key(n), StoreOrder::Commit { lsn: Lsn(m.commit) });
+        }
         self.rig.idle();
         assert!(self.rig.store.is_settled(), "writeback finishes without any deletion");
         self.check_all();
