@@ -86,8 +86,7 @@ impl DiskImage {
     pub fn destroy_page(&self, extent: u32) {
         let slot = *self.newest_page(extent).first().expect("the extent has a page");
         let offset = slot - (slot - self.journal_end()) % (2 * BLOCK as u64);
-        self.file.write_all_at(&[0x5a; 2 * BLOCK], offset).expect("the page can be written");
-        self.file.sync_data().expect("the disk can be flushed");
+        self.write(offset, &[0x5a; 2 * BLOCK]);
     }
 
     /// Returns the byte offsets of the newest metadata page of `extent` in the first segment. Each page has

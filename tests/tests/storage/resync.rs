@@ -169,6 +169,12 @@ fn a_check_finds_a_block_with_a_wrong_checksum_on_one_disk() {
 fn a_check_finds_an_older_block_whose_checksum_matches() {
     let mut cluster = Cluster::start(3);
     let (node, block) = (3, 5);
+    // The old image must have a page for each extent. Otherwise the start would notice, and repair the copy.
+    let mut client = cluster.open(1, VOLUME);
+    for block in (FAR..FAR + ROUND_BLOCKS).step_by(256) {
+        client.write(block * BLOCK as u64, &content(block, 1)).expect("the write ends well");
+    }
+    drop(client);
     write_blocks(&cluster, node, 0..32, 1);
     stop_cleanly(&mut cluster, node);
     let before = DiskImage::open(cluster.disk(node)).snapshot();
@@ -188,7 +194,8 @@ fn a_check_finds_an_older_block_whose_checksum_matches() {
     DiskImage::open(cluster.disk(node)).restore_data_area(&before);
     cluster.start_node(node);
     cluster.wait_healthy();
-    finding_on(&cluster, node);
+    let found = finding_on(&cluster, node);
+    assert_eq!(found["offset"], block * BLOCK as u64, "{found:#}");
 }
 
 /// Runs a full check and returns the first finding for `node`.

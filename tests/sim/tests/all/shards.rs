@@ -1,6 +1,6 @@
 //! Nodes with several shards.
 
-use crate::common::{assert_happened, run, seeds};
+use crate::common::{assert_happened, run_until, seeds};
 use holdfast_cluster::{Command, DiskCommand};
 use holdfast_sim::FaultKind::{Crash, Link, ShardPause, Snapshots, Stop};
 use holdfast_sim::run::drive;
@@ -12,8 +12,8 @@ use holdfast_types::Duration;
 fn no_write_is_lost_while_single_shards_pause_and_lose_messages() {
     let faults = [ShardPause, Link, Crash, Stop, Snapshots].into();
     let options = Options { shards: 3, disks: 2, faults, ..Options::default() };
-    let counts = Vec::from_iter(seeds(3..53).map(|seed| run(&Options { seed, ..options.clone() }).shards));
-    let sum = |count: fn(&ShardCounts) -> u64| counts.iter().map(count).sum();
+    let runs = run_until(3..53, |seed| Options { seed, ..options.clone() }, |run| run.shards.dropped > 0);
+    let sum = |count: fn(&ShardCounts) -> u64| runs.iter().map(|run| count(&run.shards)).sum();
     assert_happened("a session went to another shard", sum(|c| c.transfers), 50);
     assert_happened("a message went to another shard", sum(|c| c.forwards), 50);
     assert_happened("a shard was paused", sum(|c| c.pauses), 25);

@@ -1,7 +1,7 @@
 //! Seeded runs in which an operator takes, reads, clones and deletes snapshots. See `seeds.rs` for how to
 //! reproduce a failing seed.
 
-use crate::common::{assert_happened, run, seeds};
+use crate::common::{assert_happened, run, run_until, seeds};
 use holdfast_sim::FaultKind::{self, *};
 use holdfast_sim::Options;
 use std::ops::Range;
@@ -52,14 +52,13 @@ fn snapshots_survive_full_disks() {
 
 /// Runs seeds with rollbacks, and returns the number of writes that were refused for lack of space.
 fn roll_back(all: Range<u64>, base: &Options, others: &[FaultKind]) -> u64 {
-    let (mut rollbacks, mut refused) = (0, 0);
-    for (seed, other) in seeds(all).zip(others.iter().cycle()) {
-        let faults = [Snapshots, Rollbacks, Crash, *other].into();
-        let summary = run(&Options { seed, faults, steps: 600, discards: true, ..base.clone() });
-        (rollbacks, refused) = (rollbacks + summary.rollbacks, refused + summary.refused);
-    }
-    assert_happened("a rollback succeeded", rollbacks, 20);
-    refused
+    let options = |seed: u64| {
+        let faults = [Snapshots, Rollbacks, Crash, others[(seed - all.start) as usize % others.len()]].into();
+        Options { seed, faults, steps: 600, discards: true, ..base.clone() }
+    };
+    let runs = run_until(all.clone(), options, |run| run.rollbacks > 0);
+    assert_happened("a rollback succeeded", runs.iter().map(|run| run.rollbacks).sum(), 20);
+    runs.iter().map(|run| run.refused).sum()
 }
 
 #[test]

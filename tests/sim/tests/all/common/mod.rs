@@ -19,6 +19,22 @@ pub fn seeds(all: Range<u64>) -> Range<u64> {
     if runs_all_seeds() { all } else { all.start..all.end.min(all.start + few) }
 }
 
+/// Runs the [`seeds`], and then more of `all` until a run has met a rare situation. Any change of the schedules moves
+/// that situation to other seeds.
+pub fn run_until(
+    all: Range<u64>,
+    options: impl Fn(u64) -> Options,
+    is_met: fn(&Summary) -> bool,
+) -> Vec<Summary> {
+    let (usual, mut summaries) = (seeds(all.clone()), Vec::new());
+    for seed in all {
+        if usual.contains(&seed) || !summaries.iter().any(is_met) {
+            summaries.push(run(&options(seed)));
+        }
+    }
+    summaries
+}
+
 /// Asserts that the tested situation occurred at least `least` times. With only a few seeds,
 /// it must occur at least once, so that a fault injection that stops working is noticed.
 pub fn assert_happened(what: &str, count: u64, least: u64) {
