@@ -563,7 +563,11 @@ impl Recovery {
 
     /// Repairs the next page slot. If none is left, moves on to `Stage::Batch`.
     fn repair_next_slot(&mut self, out: &mut Vec<StoreOutput>) {
-        let Some((offset, content)) = self.repairs.pop() else { return self.write_batch(out) };
+        let Some((offset, content)) = self.repairs.pop() else {
+            // States will rely on the pages that were read, so later damage to them is no torn write.
+            self.pages.durable = self.pages.durable.max(self.pages.newest);
+            return self.write_batch(out);
+        };
         self.stage = Stage::Repair;
         self.order(DiskOrderKind::Write { offset, data: vec![content], durable: true }, out);
     }

@@ -228,7 +228,7 @@ impl Disk {
         pages: FoundPages,
         out: &mut Vec<StoreOutput>,
     ) -> Disk {
-        let FoundPages { durable, newest, lost } = pages;
+        let FoundPages { durable, lost, .. } = pages;
         let mut disk = Disk {
             config,
             layout: journal.superblock().layout.clone(),
@@ -237,7 +237,7 @@ impl Disk {
             journal,
             cache: PageCache::new(config.page_cache_bytes),
             jobs: Jobs::default(),
-            writeback: Writeback::new(now, newest.max(durable), durable),
+            writeback: Writeback::new(now, durable),
             upkeep: Upkeep::default(),
             next_life: recovered.life + 1,
             segments: recovered.segments.into_iter().collect(),

@@ -4,7 +4,9 @@
 //! 1. read the pages of the version extents that it may change;
 //! 2. read the old blocks;
 //! 3. write them to free positions, and flush;
-//! 4. write the pages, and flush.
+//! 4. write the pages, and flush;
+//! 5. record in the journal that they are durable. A start would otherwise take damage to them for a torn write,
+//!    and replay cannot rebuild the versions of overwritten blocks.
 //!
 //! A version exists once its page is durable. After a power cut, the round is repeated. It then finds the version
 //! in its page, and does not read the live block again, which may be overwritten by then.
@@ -39,6 +41,7 @@ enum Step {
     FlushData,
     WritePages,
     FlushPages,
+    RecordPages,
     Finish,
     Done,
 }
@@ -132,7 +135,7 @@ impl Disk {
             }
             Step::FlushData | Step::FlushPages => {
                 round.queued.push_back((DiskOrderKind::Flush, RoundOrder::Flush));
-                if step == Step::FlushData { Step::WritePages } else { Step::Finish }
+                if step == Step::FlushData { Step::WritePages } else { Step::RecordPages }
             }
             Step::WritePages => {
                 for open in work.iter_mut().flat_map(|work| work.pages.values_mut()).filter(|o| o.is_changed)
@@ -143,8 +146,14 @@ impl Disk {
                 }
                 if has_pages { Step::FlushPages } else { Step::Finish }
             }
-            Step::Finish | Step::Done => {
+            Step::RecordPages => {
                 self.writeback.note_pages_flushed();
+                for work in work.iter().filter(|work| work.pages.values().any(|open| open.is_changed)) {
+                    self.await_mark(round, work.key, work.life);
+                }
+                Step::Finish
+            }
+            Step::Finish | Step::Done => {
                 work.drain(..).for_each(|work| self.finish_versions(work, out));
                 Step::Done
             }

@@ -56,8 +56,8 @@ pub(crate) struct Writeback {
 }
 
 impl Writeback {
-    pub(crate) fn new(now: Time, page_sequence: u64, pages_durable: u64) -> Self {
-        Self { last_commit: now, page_sequence, pages_durable, ..Self::default() }
+    pub(crate) fn new(now: Time, pages_durable: u64) -> Self {
+        Self { last_commit: now, page_sequence: pages_durable, pages_durable, ..Self::default() }
     }
 
     pub(crate) fn round(&self) -> Option<&Round> {

@@ -219,6 +219,14 @@ impl Disk {
         self.advance_round(out);
     }
 
+    /// Makes the round wait for a new batch with the copy's commit position, unless the copy was dropped.
+    pub(crate) fn await_mark(&mut self, round: &mut Round, key: SegmentKey, life: u64) {
+        if self.live_segment(key, life).is_some() {
+            round.marks.insert(key);
+            self.journal.queue_mark(key, life);
+        }
+    }
+
     /// Notifies the round that a segment's commit position is durable.
     pub(crate) fn round_mark_durable(&mut self, key: SegmentKey, out: &mut Vec<StoreOutput>) {
         if let Some(round) = &mut self.writeback.round {
@@ -352,6 +360,7 @@ impl Disk {
                     self.load_content(out);
                 }
                 Stage::LoadingContent if !round.marks.is_empty() || !round.states.is_empty() => return,
+                Stage::KeepingVersions if !round.marks.is_empty() => return,
                 Stage::LoadingContent => round.stage = Stage::KeepingVersions,
                 Stage::KeepingVersions if round.versions.is_done() => {
                     round.stage = Stage::WritingData;

@@ -337,3 +337,57 @@ fn the_queued_end_of_a_resync_does_not_undo_a_later_loss() {
     rig.idle();
     assert_lost(&mut rig, ExtentIndex(0));
 }
+
+/// Flips a bit in the body of a page's newer slot.
+fn damage_newer_body(rig: &mut Rig, number: u64) {
+    let slots = [0, 1].map(|slot| page_offset(rig, number) + slot * BLOCK_BYTES as u64);
+    let sequence =
+        |at: &u64| Page::decode(&rig.disk.peek(at / BLOCK_BYTES as u64), NONCE).map(|p| p.sequence);
+    let newer = slots.into_iter().max_by_key(sequence).expect("two slots");
+    rig.disk.flip_bit(newer + 3000, 1);
+}
+
+#[test]
+fn damage_to_a_page_that_a_start_has_read_is_not_taken_for_a_torn_write() {
+    let mut rig = with_extents(1);
+    put(&mut rig, write(1, 2, 1, 1));
+    rig.idle();
+    rig.restart(Cut::LoseAll);
+    rig.idle();
+    damage_newer_body(&mut rig, 0);
+    assert_lost(&mut rig, ExtentIndex(0));
+}
+
+#[test]
+fn damage_to_a_page_of_versions_never_costs_a_version_silently() {
+    let mut losses = 0;
+    for steps in 0..24 {
+        let mut rig = with_extents(1);
+        put(&mut rig, write(1, 2, 1, 1));
+        put(&mut rig, boundary(3, 1));
+        rig.call(|store, _, _| store.keep_snapshots(key(0), &kept(1, &[1])));
+        put(&mut rig, write(1, 4, 0, 1));
+        rig.idle();
+        let before = rig.disk.peek(page_offset(&rig, 1) / BLOCK_BYTES as u64 + 1);
+        put(&mut rig, write(1, 5, 1, 1));
+        rig.call(|store, now, out| store.checkpoint(now, out));
+        (0..steps).for_each(|_| _ = rig.step());
+        rig.disk.power_cut(Cut::LoseAll);
+        if rig.disk.peek(page_offset(&rig, 1) / BLOCK_BYTES as u64 + 1) == before {
+            continue;
+        }
+        damage_newer_body(&mut rig, 1);
+        rig.restart(Cut::LoseAll);
+        rig.call(|store, _, _| store.keep_snapshots(key(0), &kept(1, &[1])));
+        rig.order(key(0), StoreOrder::Commit { lsn: Lsn(5) });
+        rig.idle();
+        if rig.events.is_empty() {
+            let read = rig.run(key(0), read_snapshot(1, 1, 1));
+            assert!(snapshot_content(read) == content(1, 1, 2), "after {steps} steps");
+        } else {
+            losses += 1;
+            assert_lost(&mut rig, VERSION_EXTENT);
+        }
+    }
+    assert!(losses > 0, "no round got far enough");
+}
