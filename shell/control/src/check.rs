@@ -32,6 +32,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of attempts to reach a segment's owner while ownership is changing.
 const MAX_OWNER_ATTEMPTS: u32 = 5;
 const OWNER_RETRY_DELAY: Duration = Duration::from_millis(200);
+const NOT_CHECKED: &str = "no copy could be checked; see `holdfast status`";
+const NOT_ACTIVE: &str = "the segment serves no I/O, and this copy may be outdated; see `holdfast events`";
 
 /// The result of checking one segment.
 #[derive(Debug, Serialize, Deserialize)]
@@ -105,17 +107,21 @@ pub(super) async fn volume(services: &Arc<Services>, id: VolumeId, task: TaskId)
             true => services.map(),
             false => services.newest_map().await,
         };
+        let current = map.segments.get(&info.key.segment).unwrap_or(info);
+        // Equal copies prove nothing if they cannot be activated, because all of them may be outdated.
+        let is_stuck = checked.skipped.is_empty() && current.active.epoch < info.granted.epoch;
         let deadline = || Instant::now() + WAIT_FOR_COPIES;
-        let is_worth_waiting = !worth_waiting(&map, &checked.skipped).is_empty();
+        let is_worth_waiting = is_stuck || !worth_waiting(&map, &checked.skipped).is_empty();
         if is_worth_waiting && Instant::now() < *until.get_or_insert_with(deadline) {
             sleep(RETRY_DELAY).await;
             continue;
         }
-        let current = map.segments.get(&info.key.segment).unwrap_or(info);
-        let unchecked =
-            unchecked_copies(info.key.segment.index, &current.active.set, &checked.skipped, volume.size);
-        report.segments -= u32::from(!unchecked.is_empty());
-        checked.findings.splice(..0, unchecked);
+        let is_unchecked = current.active.set.iter().all(|copy| checked.skipped.contains(&copy.node));
+        if is_stuck || is_unchecked {
+            let problem = if is_stuck { NOT_ACTIVE } else { NOT_CHECKED };
+            report.segments -= 1;
+            checked.findings.splice(..0, segment_findings(current, volume.size, problem));
+        }
         segments.pop_front();
         report.bytes += checked.bytes;
         report.busy_blocks += checked.unsettled;
@@ -134,16 +140,9 @@ pub(super) async fn volume(services: &Arc<Services>, id: VolumeId, task: TaskId)
     Ok(json!(report).to_string())
 }
 
-/// Returns a finding for each in-sync copy of a segment if all of them were skipped, so that the check fails.
-fn unchecked_copies(
-    segment: u32,
-    set: &[ReplicaRef],
-    skipped: &BTreeSet<NodeId>,
-    volume_bytes: u64,
-) -> Vec<CheckFinding> {
-    if !set.iter().all(|copy| skipped.contains(&copy.node)) {
-        return Vec::new();
-    }
+/// Returns a finding for each in-sync copy of a whole segment, so that the check fails.
+fn segment_findings(info: &SegmentInfo, volume_bytes: u64, problem: &str) -> Vec<CheckFinding> {
+    let segment = info.key.segment.index;
     let offset = u64::from(segment) * SEGMENT_BYTES;
     let finding = |copy: &ReplicaRef| CheckFinding {
         segment,
@@ -151,10 +150,10 @@ fn unchecked_copies(
         len: volume_bytes.saturating_sub(offset).min(SEGMENT_BYTES),
         node: copy.node.0,
         disk: copy.disk.to_string(),
-        description: "no copy could be checked; see `holdfast status`".into(),
+        description: problem.into(),
         repaired: false,
     };
-    set.iter().map(finding).collect()
+    info.active.set.iter().map(finding).collect()
 }
 
 /// Checks one segment on its owner, retrying a few times if the owner changes.
