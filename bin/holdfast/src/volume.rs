@@ -122,7 +122,8 @@ lost nodes. The last writes may be missing afterwards: check the file systems, o
 backup. Holdfast keeps waiting for copies that are only unreachable; see `holdfast node lost`.
 
 If a segment has only copies with damaged metadata, it continues with the most recent of them. The
-damaged parts (1 MiB each) may then read as zeros.")]
+damaged parts (1 MiB each) may then read as zeros. If all its copies are older than the cluster
+map, it also continues with the most recent one, which may be empty.")]
     Salvage {
         /// Volume name
         #[arg(value_parser = value::stored_volume)]

@@ -17,7 +17,7 @@ use crate::segments::loss::{continue_with, disown, is_exchanging, too_few_surviv
 use crate::snapshots::mark_doubtful;
 use crate::{ClusterMap, DiskState, NodeState};
 use alloc::{collections::BTreeSet, vec::Vec};
-use holdfast_types::{Generation, NodeId, ProcessIncarnation, SnapshotNumber};
+use holdfast_types::{Generation, LogPosition, Lsn, NodeId, ProcessIncarnation, SnapshotNumber};
 
 /// Amount by which recovery raises epochs, daemon incarnations and the map version. No cluster assigns this
 /// many values, so none from the lost part of the log is reused.
@@ -44,7 +44,10 @@ pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<NodeId>) {
         let info = &map.segments[&segment];
         let before_exchange = is_exchanging(info).then(|| info.active.set.clone());
         if let Some(set) = too_few_survivors(map, info).or(before_exchange) {
+            // A survivor may lag. An empty one was freed in the lost part of the log, and must not serve zeros.
+            let first_record = LogPosition { lsn: info.active.tail.lsn.min(Lsn(1)), ..info.active.tail };
             continue_with(map, segment, set);
+            map.segments.update(segment, |info| info.active.tail = first_record);
         }
         disown(map, segment, LEAP);
     }

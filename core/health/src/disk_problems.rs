@@ -92,11 +92,18 @@ pub(crate) fn damaged_volumes(map: &ClusterMap) -> Vec<Problem> {
     for (volume, count) in segments_to_salvage(map) {
         let Some(name) = map.volumes.get(&volume).map(|v| &v.name) else { continue };
         let segments = if count == 1 { "segment has" } else { "segments have" };
-        let what = format!("volume {name}: {count} {segments} damaged metadata and no usable copy");
-        let next = format!(
-            "`holdfast volume salvage {name}` resumes I/O; the damaged parts (1 MiB each) may then read as zeros, \
-             and `holdfast events` lists them"
-        );
+        let (why, loss) = match map.segments_of(volume).any(|info| map.best_outdated_copy(info).is_some()) {
+            true => (
+                "no usable copy; some copies are older than the cluster map",
+                "later writes are then missing, and a copy that was freed reads as zeros, so prefer a backup",
+            ),
+            false => (
+                "damaged metadata and no usable copy",
+                "the damaged parts (1 MiB each) may then read as zeros, and `holdfast events` lists them",
+            ),
+        };
+        let what = format!("volume {name}: {count} {segments} {why}");
+        let next = format!("`holdfast volume salvage {name}` resumes I/O; {loss}");
         found.push(
             Problem::new(Code::CopiesDamaged, Subject::new(ObjectType::Volume, name), what).advice(next),
         );

@@ -159,7 +159,7 @@ impl fmt::Display for ReplicationEvent {
             E::CopiesOutdated { last, recorded } => write!(
                 f,
                 "the copies are older than the cluster map (they end at {last}, before {recorded}), so I/O waits; \
-                 if no other copy can return, restore the volume from a backup"
+                 if no other copy can return, restore a backup or run `holdfast volume salvage`"
             ),
             E::OwnCopyIncomplete => {
                 f.write_str("the local copy lost data: another node must take over and repair it")

@@ -5,8 +5,9 @@
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::nbd::Client;
 use holdfast_tests::pattern::{BLOCK, assert_version, content};
+use holdfast_tests::process::Signal;
 use holdfast_tests::until;
-use holdfast_tests::wait::LIMIT;
+use holdfast_tests::wait::{LIMIT, wait_for};
 use holdfast_tests::writer::{WritePlan, Writer};
 use serde_json::Value;
 use std::time::Instant;
@@ -199,4 +200,33 @@ fn recovery_warns_of_lost_writes_and_then_serves_the_remaining_data() {
     cluster.wait_healthy();
     cluster.assert_copies_equal();
     assert_version(0, &client.read(0, BLOCK).expect("a read"), 8);
+}
+
+#[test]
+fn copies_that_were_freed_after_the_recovered_map_fail_the_check_and_wait_for_a_salvage() {
+    let mut cluster = Cluster::start(2);
+    let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
+    let free = |cluster: &Cluster| cluster.metric(1, "holdfast_extents_for_new_data");
+    let empty = wait_for("the disk is reported", LIMIT, || Some(free(&cluster)).filter(|free| *free > 0.0));
+    (0..8).for_each(|mib| client.write(mib << 20, &[7; 1 << 20]).expect("a write"));
+    drop(client);
+    until("the data takes space", LIMIT, || free(&cluster) < empty - 4.0);
+    cluster.signal(1, Signal::Stop);
+    let files = ["control.redb", "control.copy.redb"].map(|file| cluster.dir(1).join("control").join(file));
+    let older = files.each_ref().map(|file| std::fs::read(file).expect("the database is readable"));
+    cluster.signal(1, Signal::Cont);
+    cluster.wait_healthy();
+    cluster.cli(1, &["volume", "rm", VOLUME, "--yes", "--now", "--disconnect"]);
+    until("the copy is freed", LIMIT, || free(&cluster) >= empty);
+    cluster.kill_all();
+    files.iter().zip(older).for_each(|(file, bytes)| std::fs::write(file, bytes).expect("it is writable"));
+    cluster.cli(1, &["recover", "--lost", "2", "--accept-loss"]);
+    cluster.start_node(1);
+    cluster.wait_event("replication", "older than the cluster map", "");
+    let report = cluster.check();
+    assert!(report["findings"].to_string().contains("may be outdated"), "{report}");
+    until("the status names the way out", LIMIT, || problems(&cluster, 1).contains("volume salvage"));
+    cluster.cli(1, &["volume", "salvage", VOLUME, "--yes"]);
+    let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
+    assert!(client.read(0, BLOCK).expect("a read") == [0; BLOCK]);
 }

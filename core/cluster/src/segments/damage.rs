@@ -3,6 +3,8 @@
 //! A copy that lost an extent page cannot serve reads, and only a complete copy can repair it. The state of its
 //! disk does not show this, so its node reports it. The other in-sync copies of the segment then report too. The
 //! control plane can thus tell a segment that will repair itself from a segment that needs an operator.
+//!
+//! A copy also reports if its log ends before the last activation. No owner continues a segment with only such copies.
 
 use crate::ClusterMap;
 use crate::segments::loss::{NO_DISKS, remaining};
@@ -36,10 +38,16 @@ impl ClusterMap {
         self.copy_reports.get(&segment)?.get(&disk).map(|report| &**report)
     }
 
-    /// Returns true if the control plane needs to know the state of this copy.
-    pub fn wants_report(&self, info: &SegmentInfo, copy: &ReplicaRef, is_damaged: bool) -> bool {
+    /// Returns true if the control plane needs to know the state of this copy, whose log ends at `last`.
+    pub fn wants_report(
+        &self,
+        info: &SegmentInfo,
+        copy: &ReplicaRef,
+        is_damaged: bool,
+        last: LogPosition,
+    ) -> bool {
         let segment = info.key.segment;
-        (is_damaged || self.copy_reports.contains_key(&segment))
+        (is_damaged || is_outdated(info, last) || self.copy_reports.contains_key(&segment))
             && info.active.set.contains(copy)
             && !self.has_condition(segment, copy.disk, CopyCondition::LossAccepted)
     }
@@ -49,16 +57,31 @@ impl ClusterMap {
         self.copy_report(segment, disk).is_some_and(|report| report.condition == condition)
     }
 
-    /// Returns true if the segment has no usable copy, and waits until an operator salvages a damaged one.
+    /// Returns true if the segment has no usable copy, and waits until an operator salvages a damaged or outdated one.
     pub fn needs_salvage(&self, info: &SegmentInfo) -> bool {
         self.salvage_source(info).is_some()
     }
 
-    /// Returns the damaged copy with which a salvage would continue. It must be reachable, because the salvage
-    /// frees all other copies.
+    /// Returns the copy with which a salvage would continue. It must be reachable, because the salvage frees all
+    /// other copies.
     pub(crate) fn salvage_source(&self, info: &SegmentInfo) -> Option<ReplicaRef> {
-        copy_to_salvage(self, info, &NO_DISKS).filter(|copy| self.reachable(copy))
+        let best = self.best_outdated_copy(info).or_else(|| copy_to_salvage(self, info, &NO_DISKS));
+        best.filter(|copy| self.reachable(copy))
     }
+
+    /// Returns the copy with the longest log, if all remaining in-sync copies are outdated.
+    pub fn best_outdated_copy(&self, info: &SegmentInfo) -> Option<ReplicaRef> {
+        let reports = self.copy_reports.get(&info.key.segment)?;
+        let last = |copy: &ReplicaRef| reports.get(&copy.disk).map(|report| report.last);
+        let left = || remaining(&self.disks, &info.active.set, &NO_DISKS);
+        let best = left().max_by_key(|copy| (last(copy), self.reachable(copy)))?;
+        left().all(|copy| last(&copy).is_some_and(|last| is_outdated(info, last))).then_some(best)
+    }
+}
+
+/// Returns true if an activation is pending, and a log that ends at `last` lacks the START record of the previous one.
+fn is_outdated(info: &SegmentInfo, last: LogPosition) -> bool {
+    info.active.epoch != info.granted.epoch && last.lsn < info.active.tail.lsn
 }
 
 /// Returns the damaged copy with the longest log, if the segment has no usable copy apart from the `lost` disks.
@@ -79,7 +102,7 @@ pub(crate) fn copy_to_salvage(
     left().all(|(_, report)| report.is_some_and(|report| !is_usable(report))).then_some(best)
 }
 
-/// Counts, per volume, the segments that wait until an operator salvages a damaged copy.
+/// Counts, per volume, the segments that wait until an operator salvages a damaged or outdated copy.
 pub fn segments_to_salvage(map: &ClusterMap) -> BTreeMap<VolumeId, usize> {
     let mut counts = BTreeMap::new();
     let reported = map.copy_reports.keys().filter_map(|segment| map.segments.get(segment));

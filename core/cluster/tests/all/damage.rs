@@ -156,3 +156,29 @@ fn a_copy_that_still_answers_is_not_added_while_its_node_is_down() {
     crate::common::down(&mut map, copies[2].node.0);
     assert_ne!(crate::common::add(&mut map, &dropped, copies[2]), DONE);
 }
+
+#[test]
+fn outdated_copies_need_a_salvage_only_if_all_have_reported_during_an_activation() {
+    let (mut map, copies) = current_cluster(3, 3);
+    assert_eq!(grant(&mut map, &copies, GrantReason::Takeover), DONE);
+    report(&mut map, copies[0], Complete, 0, 0);
+    assert!(map.copy_reports.is_empty(), "a copy of an active segment may lag");
+
+    let owner = info(&map, 0).granted.owner;
+    down(&mut map, owner.0);
+    let takeover = plan_grants(&map, &BTreeSet::new()).grants.remove(0);
+    assert_eq!(propose(&mut map, takeover), DONE);
+    let best = *copies.iter().find(|copy| map.reachable(copy)).expect("two nodes are up");
+    for copy in copies {
+        assert!(!needs_salvage(&map));
+        report(&mut map, copy, Complete, 0, u64::from(copy == best));
+    }
+    assert_eq!(segments_to_salvage(&map), [(VolumeId(1), 1)].into());
+    let mut caught_up = map.clone();
+    report(&mut caught_up, best, Complete, 0, 2);
+    assert!(!needs_salvage(&caught_up));
+
+    salvage(&mut map).expect("outdated copies are left");
+    assert_eq!((info(&map, 0).active.set, info(&map, 0).active.tail), (vec![best], LogPosition::ZERO));
+    assert!(!needs_salvage(&map));
+}

@@ -76,11 +76,17 @@ fn possible_data_loss_is_reported_beforehand_and_accepted_by_recovery() {
     assert_eq!(losses_without(&map, &lost([3])), [], "two of three have every acknowledged write");
     let loss = Loss { volume: "demo".into(), segments: 1, in_doubt: 1, gone: 0 };
     assert_eq!(losses_without(&map, &lost([2, 3])), [loss]);
-    // Assume that the surviving copy never received the START record at `tail`. After recovery, an activation
-    // that reuses this LSN must be accepted.
+    // Assume that the surviving copy never received the second START record, at `tail`. After recovery, an
+    // activation that reuses this LSN must be accepted.
+    recover(&mut map, &lost([]));
+    (1..=3).for_each(|node| _ = start(&mut map, node, 76));
+    let grant = plan_grants(&map, &BTreeSet::new()).grants[0].clone();
+    assert_eq!(propose(&mut map, grant), DONE);
+    activate(&mut map);
     let tail = info(&map, 0).active.tail;
-    assert!(tail.lsn > Lsn(0));
+    assert_eq!(tail.lsn, Lsn(2));
     recover(&mut map, &lost([2, 3]));
+    assert_eq!(info(&map, 0).active.tail.lsn, Lsn(1), "an empty survivor still counts as outdated");
     start(&mut map, 1, 77);
     assert_eq!(plan_grants(&map, &BTreeSet::new()).grants.len(), 1);
     let grant = plan_grants(&map, &BTreeSet::new()).grants[0].clone();

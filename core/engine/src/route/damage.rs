@@ -1,4 +1,4 @@
-//! Tells the control plane about damaged copies, and carries out an operator's decision to continue with one.
+//! Tells the control plane about damaged and outdated copies, and carries out an operator's decision to continue with one.
 
 use crate::Engine;
 use crate::io::Outputs;
@@ -16,8 +16,9 @@ impl Engine {
 
     fn copy_report(&self, segment: SegmentKey, replica: &Replica) -> Option<SingleCommand> {
         let (info, copy) = (self.map.segments.get(&segment.segment)?, replica.me());
-        let is_damaged = replica.status().incomplete_since.is_some();
-        if !self.map.wants_report(info, &copy, is_damaged) {
+        let status = replica.status();
+        let is_damaged = status.incomplete_since.is_some();
+        if !self.map.wants_report(info, &copy, is_damaged, status.last) {
             return None;
         }
         let state = self.disks.slots.get(&copy.disk)?.store.replica_state(segment)?;

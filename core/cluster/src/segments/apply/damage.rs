@@ -15,7 +15,7 @@ pub(crate) fn report_copy(
 ) -> Outcome {
     let info = map.segments.get(&segment.segment).filter(|s| s.key == segment && s.active.epoch == epoch);
     let is_damaged = report.condition == CopyCondition::Damaged;
-    if !info.is_some_and(|info| map.wants_report(info, &copy, is_damaged))
+    if !info.is_some_and(|info| map.wants_report(info, &copy, is_damaged, report.last))
         || map.copy_report(segment.segment, copy.disk) == Some(&report)
     {
         return Ok((SingleResult::Done, Changed::No));

@@ -51,7 +51,9 @@ pub(crate) fn salvage(map: &mut ClusterMap, volume: VolumeId) -> Outcome {
     for info in map.segments_of(volume).cloned().collect::<Vec<_>>() {
         let segment = info.key.segment;
         let set = if let Some(copy) = map.salvage_source(&info) {
-            accept_damage(map, segment, copy.disk);
+            if map.has_condition(segment, copy.disk, CopyCondition::Damaged) {
+                accept_damage(map, segment, copy.disk);
+            }
             vec![copy]
         } else if let Some(survivors) = too_few_survivors(map, &info) {
             survivors
