@@ -126,7 +126,7 @@ impl Disk {
         self.take_copies(&mut builder, copy_limit);
         // If space is short and a queued entry pins the ring's tail, let requests use part of the reserved
         // room. The tail cannot advance until that entry is durable, so space would otherwise never be freed.
-        let is_short = order_limit < self.journal.max_batch();
+        let is_short = self.journal.is_short();
         let is_pressed = is_short && self.journal.normal.iter().any(Queued::holds_the_tail);
         self.take_orders(&mut builder, if is_pressed { copy_limit } else { order_limit });
         let waiting = self.journal.urgent.len() + self.journal.copies.len() + self.journal.normal.len();

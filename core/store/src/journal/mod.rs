@@ -176,6 +176,13 @@ impl Journal {
     pub(crate) fn is_blocked(&self) -> bool {
         self.blocked
     }
+    /// Returns true if a batch of requests might not fit beside the reserve.
+    ///
+    /// Rounds must then add no entries about their versions. The tail may wait for more rounds than the reserve has
+    /// blocks, for example after a large discard.
+    pub(crate) fn is_short(&self) -> bool {
+        self.ring.contiguous_free() < (LEFT_BY_ORDERS + 1) * self.max_batch()
+    }
     /// Returns the sequence number of the next batch.
     pub(crate) fn next_sequence(&self) -> u64 {
         self.ring.next().sequence
@@ -229,9 +236,9 @@ impl Journal {
         }
         self.queue_urgent_state(key, s, None);
     }
-    /// Queues a state that lists the copy's new pages of versions, unless another state is under way.
+    /// Queues a state that lists the copy's new pages of versions, unless another state is under way or the ring is short.
     pub(crate) fn list_versions(&mut self, key: SegmentKey, s: &mut Segment) {
-        if !s.state_queued && core::mem::take(&mut s.has_unlisted_versions) {
+        if !s.state_queued && !self.is_short() && core::mem::take(&mut s.has_unlisted_versions) {
             self.queue_urgent_state(key, s, None);
         }
     }

@@ -40,8 +40,14 @@ impl Disk {
             // the disk.
             let keep_from = self.journal.ring.within_with_direct(target / 4 * 3);
             let keys: Vec<SegmentKey> = self.segments.keys().copied().collect();
+            let awaited = self.oldest_batch_to_write_back().filter(|batch| *batch < keep_from);
+            if awaited.is_some() {
+                self.writeback.request_round();
+            }
+            // In a short ring, a state must free a batch. Each round could otherwise spend a block of the reserve.
+            let release_before = awaited.filter(|_| self.journal.is_short()).unwrap_or(keep_from);
             for key in &keys {
-                self.release_old_batches(*key, keep_from);
+                self.release_old_batches(*key, release_before);
             }
             self.advance_tail();
             // If space is still short, rewrite the oldest uncommitted records at the head so that the tail
@@ -71,16 +77,18 @@ impl Disk {
         self.journal.ring.advance_tail(oldest.min(durable));
     }
 
+    /// Returns the oldest batch with a committed record that is not written back yet.
+    fn oldest_batch_to_write_back(&self) -> Option<u64> {
+        let entries = self.segments.values().flat_map(|s| {
+            s.log.iter().filter(|e| e.record.position.lsn > s.settled && e.record.position.lsn <= s.commit)
+        });
+        entries.filter_map(|e| Some(e.place?.batch.sequence)).min()
+    }
+
     /// Removes a segment's dependencies on batches before `keep_from`, as far as possible.
     fn release_old_batches(&mut self, key: SegmentKey, keep_from: u64) {
         let Some(s) = self.segments.get_mut(&key) else { return };
         let is_old = |e: &&LogEntry| e.place.is_some_and(|p| p.batch.sequence < keep_from);
-        if s.log
-            .iter()
-            .any(|e| is_old(&e) && e.record.position.lsn > s.settled && e.record.position.lsn <= s.commit)
-        {
-            self.writeback.request_round();
-        }
         if s.state_batch.is_none() || s.state_queued {
             return;
         }
@@ -90,6 +98,8 @@ impl Disk {
         let trim = settled.filter(is_old).map(|e| e.record.position.lsn).next();
         if trim.is_some() || s.state_batch.is_some_and(|b| b < keep_from) {
             self.rewrite_state(key, trim);
+        } else {
+            self.journal.list_versions(key, s);
         }
     }
 

@@ -219,9 +219,10 @@ impl Disk {
         self.advance_round(out);
     }
 
-    /// Makes the round wait for a new batch with the copy's commit position, unless the copy was dropped.
+    /// Makes the round wait for a new batch with the copy's commit position, unless the copy was dropped or the ring
+    /// is short.
     pub(crate) fn await_mark(&mut self, round: &mut Round, key: SegmentKey, life: u64) {
-        if self.live_segment(key, life).is_some() {
+        if self.live_segment(key, life).is_some() && !self.journal.is_short() {
             round.marks.insert(key);
             self.journal.queue_mark(key, life);
         }

@@ -415,3 +415,33 @@ fn a_copy_that_lacks_the_boundary_defers_a_large_discard_instead_of_failing_it()
     let mut w = Writer::new(128, small());
     assert_eq!(w.reserve(extents(0, 1000), 1), StoreOutcome::Refused(StoreRefusal::Later));
 }
+
+/// A backlog of discards can need more rounds than the reserve has blocks, and would then fill the ring for good.
+#[test]
+fn rounds_that_keep_versions_leave_the_reserve_of_a_full_journal_alone() {
+    let mut rig = rig();
+    rig.call(|store, now, _| store.create_replica(now, key(1)));
+    put(&mut rig, write(1, 1, 0, EXTENT_BLOCKS));
+    rig.idle();
+    let layer = |n: u32| [boundary(2 * u64::from(n), n), zero(1, 2 * u64::from(n) + 1, n, 1)];
+    rig.run(key(0), append((1..=250).flat_map(layer).collect()));
+    rig.order(key(0), StoreOrder::Commit { lsn: Lsn(501) });
+
+    let used = |rig: &Rig| rig.store.usage().journal_used;
+    let (mut lsn, mut peak) = (0, 0);
+    for _ in 0..20 {
+        let records = (1..=200).map(|n| write(1, lsn + u64::from(n), 2 * (n % 100), 1)).collect();
+        let number = rig.order(key(1), append(records));
+        while !rig.outcomes.contains_key(&number) {
+            assert!(rig.step(), "the journal is stuck");
+            peak = peak.max(used(&rig));
+        }
+        assert!(matches!(rig.outcomes[&number], StoreOutcome::Appended { .. }));
+        lsn += 200;
+        rig.order(key(1), StoreOrder::Commit { lsn: Lsn(lsn) });
+    }
+    let (ring, batch) = (16 * MIB, 16 * MIB / 14);
+    assert!(peak > ring - 4 * batch, "the ring never filled: {peak}");
+    assert!(peak < ring - 3 * batch + 16 * BLOCK_BYTES as u64, "{peak}");
+    assert_eq!(snapshot_content(rig.run(key(0), read_snapshot(250, 250, 1))), content(250, 1, 1));
+}
