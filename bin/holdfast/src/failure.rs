@@ -56,7 +56,9 @@ pub enum Failure {
     #[error("nothing was changed; add --yes to skip the confirmation")]
     NotConfirmed,
     /// A volume check found differences. The report has already been printed.
-    #[error("{count} findings in volume {volume}; a damaged block is repaired on read if a good copy exists")]
+    #[error(
+        "{count} findings in volume {volume}; `holdfast status` says what to do about those that were not repaired"
+    )]
     Findings { volume: String, count: u64 },
     /// The network check found faults. They have already been printed.
     #[error("the network check did not pass; follow its advice and check again")]

@@ -158,8 +158,8 @@ impl fmt::Display for ReplicationEvent {
             E::OwnCopyTooOld { last } => write!(f, "own copy ends at {last}, before the others' logs begin"),
             E::CopiesOutdated { last, recorded } => write!(
                 f,
-                "the copies are older than the cluster map (they end at {last}, before {recorded}), so I/O waits; \
-                 if no other copy can return, restore a backup or run `holdfast volume salvage`"
+                "the copies that answered are older than the cluster map (they end at {last}, before {recorded}), so I/O \
+                 waits for another; `holdfast status` says if there is none"
             ),
             E::OwnCopyIncomplete => {
                 f.write_str("the local copy lost data: another node must take over and repair it")
