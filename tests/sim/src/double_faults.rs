@@ -12,7 +12,7 @@ use holdfast_types::{BLOCK_BYTES, DiskId, Duration, EXTENT_BLOCKS, NodeId};
 const BURST_REQUESTS: u64 = 1200;
 /// Maximum number of bursts per run, because each takes longer to simulate than an ordinary run.
 const MAX_BURSTS: u64 = 2;
-/// Number of records that every store still has in its log.
+/// Number of small records that every store still has in its log.
 const MAX_LAG_RECORDS: u64 = 20;
 /// Downtime after which a node's copies have left their in-sync sets.
 const DROPPED_AFTER: Duration = Duration::from_secs(5);
@@ -85,6 +85,8 @@ impl World {
         {
             return true;
         }
+        // Clients that fill extents write records of 1 MiB, and a store may retain only one of them.
+        let max_lag = if self.options.nearly_full { 0 } else { MAX_LAG_RECORDS };
         let copies: Vec<_> = engines.flat_map(|engine| engine.status().replicas).collect();
         self.map().segments.values().any(|info| {
             let ends: Vec<u64> = copies
@@ -92,7 +94,7 @@ impl World {
                 .filter(|(key, ..)| *key == info.key)
                 .map(|(.., copy)| copy.committed.0)
                 .collect();
-            ends.len() < info.members.len() || ends.iter().any(|end| end.abs_diff(ends[0]) > MAX_LAG_RECORDS)
+            ends.len() < info.members.len() || ends.iter().any(|end| end.abs_diff(ends[0]) > max_lag)
         })
     }
 
