@@ -19,22 +19,34 @@ fn learns(script: &Script, node: u16) -> bool {
 fn a_learner_without_space_for_the_next_record_switches_to_images() {
     let mut setting = Setting::new(&[1, 2], &[1, 2]);
     setting.members.push(3);
+    setting.share_first_record();
     setting.fake(3).silent = true;
     let mut script = setting.active();
     let sealed = SealState {
-        index: log(&[]),
+        index: log(&[(8, 1)]),
         applied: Lsn(0),
         lease_left: Duration::ZERO,
         incomplete_since: None,
         dedup: None,
     };
     script.reply_from(3, Body::SealReply(sealed));
-    script.reply_from(3, Body::Appended { matched: Lsn(0), committed: Lsn(0) });
+    script.reply_from(3, Body::Appended { matched: Lsn(1), committed: Lsn(0) });
     for _ in 0..UNTIL_SINGLE {
         script.reply_from(3, FULL);
         assert!(!learns(&script, 3), "a discard among the records may make room yet");
     }
     script.reply_from(3, FULL);
+    assert!(learns(&script, 3), "{:?}", script.fakes[&3].received);
+}
+
+/// A replay could fill the learner's disk. The control plane would then cancel the copy, and plan it again without end.
+#[test]
+fn an_empty_learner_gets_images_although_the_log_is_complete() {
+    let mut setting = Setting::new(&[1, 2], &[1, 2]);
+    setting.members.push(3);
+    setting.fake(3);
+    let mut script = setting.active();
+    script.advance(milliseconds(1500));
     assert!(learns(&script, 3), "{:?}", script.fakes[&3].received);
 }
 

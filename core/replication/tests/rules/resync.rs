@@ -299,7 +299,7 @@ fn an_owner_that_lost_a_page_completes_no_resync_and_drops_no_copy() {
 fn comparing_after_catch_up() -> Script {
     let mut setting = Setting::new(&[1, 2], &[1, 2]);
     setting.members.push(3);
-    setting.fake(3);
+    setting.share_first_record();
     let mut script = setting.active();
     script.advance(milliseconds(1500));
     list(&mut script);

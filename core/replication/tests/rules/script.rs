@@ -118,6 +118,13 @@ impl Setting {
         let (active, granted) = (active.to_vec(), granted.to_vec());
         Self { tail: LogPosition::ZERO, active, granted, members, min_copies: 1, config, fakes }
     }
+    /// Gives every member a record of the previous epoch, so that a learner can catch up from the log.
+    pub fn share_first_record(&mut self) {
+        for node in self.members.clone() {
+            self.fake(node).index = log(&[(8, 1)]);
+            self.fake(node).records = [(Lsn(1), empty_record(at(8, 1)))].into();
+        }
+    }
     pub fn fake(&mut self, node: u16) -> &mut Fake {
         self.fakes.entry(node).or_default()
     }

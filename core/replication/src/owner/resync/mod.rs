@@ -1,8 +1,8 @@
 //! Resync of learners (replication.md §1, "resync").
 //!
 //! A learner is a copy that the control plane lists but that is not in the in-sync set S. The owner updates
-//! it while writes continue, compares it, and then proposes to add it to S. If log records alone are not
-//! enough, the owner also sends images. An image holds the changed blocks of one extent. Each block carries
+//! it while writes continue, compares it, and then proposes to add it to S. If the learner is empty or log
+//! records are not enough, the owner also sends images. An image holds the changed blocks of one extent. Each block carries
 //! the LSN of its last change and the highest LSN wins, so images and records may arrive in any order.
 //!
 //! ```text
@@ -220,7 +220,10 @@ impl Owner {
             return;
         }
         let common = self.log.index().common(&state.index).filter(|p| p.lsn <= self.commit);
-        let tail = common.filter(|p| state.incomplete_since.is_none() && p.lsn >= state.applied);
+        // An empty learner gets the current state. Replaying the history could need more space than the control plane
+        // has planned for, because of data that was discarded later.
+        let is_empty = state.index.last() == LogPosition::ZERO;
+        let tail = common.filter(|p| !is_empty && state.incomplete_since.is_none() && p.lsn >= state.applied);
         if let Some(position) = tail {
             let resync = Resync::new(now, Stage::Tail, position, state.applied);
             self.resyncs.insert(copy, resync);
@@ -232,7 +235,7 @@ impl Owner {
         }
         self.learn(now, copy, state.incomplete_since.is_some(), out);
         if let Some(resync) = self.resyncs.get_mut(&copy) {
-            resync.was_empty = state.index.last() == LogPosition::ZERO;
+            resync.was_empty = is_empty;
         }
     }
 
