@@ -515,13 +515,21 @@ fn act(context: &Context, name: &str, action: VmAction) -> Result<(), Failure> {
     print_state(&vm, context.json())
 }
 
-/// Polls until the VM runs or the timeout for its state elapses, and returns its latest state.
+/// Polls until the VM runs or the timeout for its state elapses, and returns its latest state. Fails if the hosts
+/// have tried to start the VM, and could not.
 async fn until_running(client: &Client, name: &str) -> Result<vms::Vm, ApiError> {
     let started = Instant::now();
     loop {
         let vm = client.ask(&VM, name).await?;
         let timeout = if vm.is_blocked() { BLOCKED_TIMEOUT } else { START_TIMEOUT };
-        if vm.state == VmState::Running || started.elapsed() >= timeout {
+        let is_late = started.elapsed() >= timeout;
+        if is_late && vm.has_failed_to_start() {
+            let message = format!("virtual machine {name} does not run: {}", vm.reason.unwrap_or_default());
+            let next =
+                format!("remove the cause while the cluster retries, or run `holdfast vm stop {name}`");
+            return Err(ApiError::new(holdfast_api::ErrorKind::Refused, message).hint(next));
+        }
+        if is_late || vm.state == VmState::Running {
             return Ok(vm);
         }
         sleep(POLL_INTERVAL).await;

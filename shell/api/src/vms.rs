@@ -85,6 +85,12 @@ impl Vm {
     pub fn is_blocked(&self) -> bool {
         self.state == VmState::Pending && self.starts_on.is_none()
     }
+
+    /// Returns true if the VM should run, but its last start has failed.
+    pub fn has_failed_to_start(&self) -> bool {
+        matches!(self.state, VmState::Pending | VmState::Starting)
+            && self.ended.as_ref().is_some_and(|ended| ended.cause == VmEnded::REFUSED)
+    }
 }
 
 /// A disk of a virtual machine.
@@ -155,6 +161,11 @@ pub struct VmEnded {
     pub node: u16,
     /// Time when the virtual machine stopped.
     pub at_ms: u64,
+}
+
+impl VmEnded {
+    /// The cause for a start that has failed.
+    pub const REFUSED: &str = "refused";
 }
 
 /// A request to create a virtual machine.

@@ -1,16 +1,18 @@
 //! Tests configuration changes on a running guest. Disks and interfaces can be hot-plugged, migrated and
 //! removed. Other changes apply at the next start.
 
-use holdfast_tests::cluster::Cluster;
+use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::nbd::Client;
 use holdfast_tests::process::{ChildGuard, binary, target_dir};
 use holdfast_tests::until;
 use holdfast_tests::vms::HeartbeatReader;
 use holdfast_tests::wait::LIMIT;
 use serde_json::{Value, json};
+use std::fs::Permissions;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::os::fd::AsRawFd;
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
 
@@ -99,6 +101,73 @@ fn disks_and_interfaces_are_hot_plugged() {
         let said = cluster.refused(1, &case);
         assert!(said.contains(reason), "{case:?}: {said}");
     }
+}
+
+#[test]
+fn a_vm_that_is_created_with_two_of_every_device_boots_and_so_does_its_clone() {
+    let cluster = Cluster::start(1);
+    cluster.add_image();
+    cluster.cli(1, &["image", "add", "installer", &make_cdrom(&cluster)]);
+    let disk = |bus| json!({ "size": 8 << 20, "bus": bus });
+    let interface = |model| json!({ "network": "user", "model": model });
+    let request = json!({
+        "name": "web", "image": "tiny", "memory": 128 << 20, "cpus": 2, "cdroms": ["tiny", "installer"],
+        "disks": (["virtio", "sata", "sata"].map(disk)),
+        "networks": ["user", "user"], "interfaces": (["e1000e", "e1000e"].map(interface)),
+    });
+    cluster.post(1, "/v1/vms", &request).expect("the VM is created");
+    let assert_has_all = |name: &str| {
+        cluster.wait_vm_runs(name, None);
+        // The guest has no drivers for SATA and e1000e, so it can only list that hardware.
+        let list = "ls /sys/block; cat /sys/class/net/*/address /sys/bus/pci/devices/*/device; nproc\n";
+        let seen = cluster.type_into(name, 1, list);
+        assert!(
+            seen.contains("vdb") && seen.matches("0x10d3").count() == 2 && seen.contains("\n2\r"),
+            "{seen}"
+        );
+        let vm = cluster.vm(name);
+        assert!(
+            (0..2).all(|n| seen.contains(vm["interfaces"][n]["mac"].as_str().expect("a text"))),
+            "{seen}"
+        );
+        let drives = ask_qemu(&cluster, 1, "query-block").to_string();
+        assert!(drives.contains("drive-disk2") && drives.contains("drive-disk3"), "{drives}");
+        assert!(has_cdrom(&cluster, 1, "tiny") && has_cdrom(&cluster, 1, "installer"), "{drives}");
+    };
+    assert_has_all("web");
+    cluster.run(1, "vm stop web");
+    until("it has ended", LIMIT, || cluster.vm("web")["state"] == "stopped");
+    cluster.run(1, "vm clone web copy");
+    cluster.run(1, "vm start copy");
+    assert_has_all("copy");
+}
+
+#[test]
+fn the_reason_why_qemu_refuses_its_command_line_is_shown_and_the_vm_starts_once_it_is_gone() {
+    // This wrapper gives the real QEMU the arguments in a file, too.
+    let folder = tempfile::tempdir().expect("a folder");
+    let (wrapper, arguments) = (folder.path().join("qemu-system-x86_64"), folder.path().join("arguments"));
+    let script =
+        format!("#!/bin/sh\nexec /usr/bin/qemu-system-x86_64 \"$@\" $(cat {})\n", arguments.display());
+    std::fs::write(&arguments, "").and_then(|()| std::fs::write(&wrapper, script)).expect("two files");
+    std::fs::set_permissions(&wrapper, Permissions::from_mode(0o755)).expect("it is ours");
+    let path = format!("{}:{}", folder.path().display(), std::env::var("PATH").expect("there is a path"));
+    let cluster = Cluster::with(Options { environment: vec![("PATH".into(), path)], ..Options::new(1) });
+    cluster.add_image();
+
+    std::fs::write(&arguments, "-device teleporter").expect("a file");
+    let reason = "'teleporter' is not a valid device model name";
+    let run = ["vm", "run", "tiny", "db", "--memory", "128M", "--network", "user", "--network", "user"];
+    for said in
+        [cluster.refused(1, &run), cluster.run(1, "vm ls"), cluster.refused(1, &["vm", "start", "db"])]
+    {
+        assert!(said.contains("its last start failed on node-1") && said.contains(reason), "{said}");
+    }
+    cluster.wait_alarm(1, "vm-crashing", reason);
+
+    std::fs::write(&arguments, "").expect("a file");
+    cluster.wait_vm_runs("db", None);
+    assert_eq!(cluster.vm("db")["reason"], Value::Null);
 }
 
 fn ask_qemu(cluster: &Cluster, node: usize, query: &str) -> Value {

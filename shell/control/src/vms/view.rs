@@ -89,7 +89,7 @@ pub fn vm(
                 VmExitKind::Stopped => "stopped",
                 VmExitKind::ShutDown => "shut-down",
                 VmExitKind::Crashed | VmExitKind::Panicked | VmExitKind::Lost => "crashed",
-                VmExitKind::Refused => "refused",
+                VmExitKind::Refused => VmEnded::REFUSED,
             }
             .into(),
             reason: ended.reason.clone(),
@@ -149,7 +149,8 @@ fn state(
             Some(Ok(node)) => format!("it is about to start on {}", map.host_name(node)),
             Some(Err(reason)) => reason.describe(map),
         };
-        return (VmState::Pending, Some(reason));
+        let failure = last_failure(map, vm).map(|failure| format!("{failure}; ")).unwrap_or_default();
+        return (VmState::Pending, Some(failure + &reason));
     };
     let node = run.node;
     let is_away = |node| map.nodes.get(&node).is_none_or(|n| !n.state.is_responsive());
@@ -191,13 +192,26 @@ fn state(
             )
         }
         Some(_) if vm.wanted_of_process() != DesiredState::Running => (VmState::ShuttingDown, None),
-        None | Some(ProcessState::Starting) => (VmState::Starting, None),
+        None | Some(ProcessState::Starting) => (VmState::Starting, last_failure(map, vm)),
         Some(ProcessState::Running) => (
             VmState::Running,
             vm.migration.map(|target| format!("migrating to {}", map.host_name(target.node))),
         ),
         Some(ProcessState::Paused(why)) => (VmState::Paused, Some(why.clone())),
         Some(ProcessState::Ending) => (VmState::ShuttingDown, None),
+    }
+}
+
+/// Describes the last exit of a VM that a host could not start, or that keeps crashing.
+fn last_failure(map: &ClusterMap, vm: &holdfast_cluster::Vm) -> Option<String> {
+    let ended = vm.ended.as_ref()?;
+    let (host, reason) = (map.host_name(ended.node), &ended.reason);
+    match ended.ending {
+        VmExitKind::Refused if ended.crashes > 0 => {
+            Some(format!("its last start failed on {host}: {reason}"))
+        }
+        _ if ended.crashes > 1 => Some(format!("it last exited on {host}: {reason}")),
+        _ => None,
     }
 }
 

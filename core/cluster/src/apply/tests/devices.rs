@@ -99,6 +99,19 @@ fn interfaces_are_added_and_removed_by_mac_address() {
 }
 
 #[test]
+fn each_interface_of_a_new_vm_gets_its_own_slot() {
+    for (given, assigned) in [([0, 0, 0], [0, 1, 2]), ([3, 0, 5], [3, 0, 5]), ([0, 0, 1], [0, 2, 1])] {
+        let mut map = cluster(2);
+        let Command::Vm(VmCommand::Create(mut new)) = new_vm("web", &["a"], false) else { unreachable!() };
+        let interface =
+            |slot| Interface { slot, network: USER_NETWORK.into(), ..Interface::default() }.into();
+        new.make_mut().spec.make_mut().interfaces = given.map(interface).into();
+        ok(&mut map, Command::Vm(VmCommand::Create(new)));
+        assert_eq!(Vec::from_iter(vm(&map).spec.interfaces.iter().map(|its| its.slot)), assigned);
+    }
+}
+
+#[test]
 fn cpu_and_memory_changes_take_effect_at_the_next_start() {
     let mut map = cluster(2);
     ok(&mut map, new_vm("web", &["a"], false));

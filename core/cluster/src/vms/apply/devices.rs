@@ -199,6 +199,17 @@ pub(crate) fn check_macs_are_free(map: &ClusterMap, new: &[Growing<Interface>]) 
     Ok(())
 }
 
+/// Gives each interface of a new VM its own slot. An interface keeps the slot that it has, unless an earlier one has it
+/// too. The guest of a clone or a restore thus finds its interfaces under their old names.
+pub(super) fn assign_slots(interfaces: &mut [Growing<Interface>]) {
+    for position in 1..interfaces.len() {
+        if interfaces[..position].iter().any(|earlier| earlier.slot == interfaces[position].slot) {
+            let slot = free_slot(interfaces.iter().map(|interface| interface.slot));
+            interfaces[position].make_mut().slot = slot;
+        }
+    }
+}
+
 /// Returns the first slot that is not taken. The caller limits the number of devices.
 pub(super) fn free_slot(taken: impl Iterator<Item = u8> + Clone) -> u8 {
     (0..u8::MAX).find(|slot| taken.clone().all(|other| other != *slot)).unwrap_or(u8::MAX)

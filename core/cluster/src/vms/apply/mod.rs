@@ -40,7 +40,8 @@ pub(crate) fn create(map: &mut ClusterMap, new: &NewVm) -> Outcome {
 
 fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
     let mut spec = new.spec.clone();
-    let VmSpec { settings, disks, uefi_variables, .. } = spec.make_mut();
+    let VmSpec { settings, disks, interfaces, uefi_variables, .. } = spec.make_mut();
+    devices::assign_slots(interfaces);
     for disk in &new.disks {
         let NewDisk { role, read_only, bus, slot, content, .. } = NewDisk::clone(disk);
         let origin = if let Some(DiskContent::Clone(origin)) = content { Some(origin) } else { None };
