@@ -161,7 +161,8 @@ impl Witness {
         if self.silence >= SILENCE_LIMIT && self.memory.stopped.is_none() {
             let since = UnixSeconds(at.0.saturating_sub(SILENCE_LIMIT.0 / 1_000_000_000));
             self.memory.stopped = Some(since);
-            self.announce(self.stopped(since));
+            // The key leaves out the last entry, which only one of the witnesses may have fetched before the stop.
+            self.announce(self.stopped(since), None);
         }
         Vec::new()
     }
@@ -189,7 +190,7 @@ impl Witness {
         }
         if !page.is_empty() && self.budget.is_spent(now) {
             if self.overrun.replace(now).is_none() {
-                self.announce(self.overrun());
+                self.announce(self.overrun(), self.head_hash());
             }
             return Vec::new();
         }
@@ -232,7 +233,7 @@ impl Witness {
         let is_due = self.rewrite_announced.is_none_or(|last| now.since(last) >= REWRITE_NOTICE_INTERVAL);
         if is_due || self.memory.rewritten.is_none() {
             self.rewrite_announced = Some(now);
-            self.announce(self.rewritten(at, &text));
+            self.announce(self.rewritten(at, &text), self.head_hash());
         }
         self.memory.rewritten = Some((at, text));
     }
@@ -256,12 +257,17 @@ impl Witness {
         self.queue(Notice { keys, problem });
     }
 
-    fn announce(&mut self, finding: GuardFinding) {
-        let head = self.memory.head.as_ref().map_or(&[][..], |head| head.hash().as_bytes());
+    fn head_hash(&self) -> Option<Fingerprint> {
+        self.memory.head.as_ref().map(|head| head.hash().clone())
+    }
+
+    /// Queues the notice of a finding. `place` is the hash of an entry, and tells two such findings apart.
+    fn announce(&mut self, finding: GuardFinding, place: Option<Fingerprint>) {
+        let place = place.as_ref().map_or(&[][..], Fingerprint::as_bytes);
         let summary = format!("node {}: {}", self.host, finding.text);
         let problem = Problem::new(finding.alarm, Subject::new(ObjectType::Finding, &finding.id), summary);
         self.queue(Notice {
-            keys: [Fingerprint::of(&[finding.id.as_bytes(), head])].into(),
+            keys: [Fingerprint::of(&[finding.id.as_bytes(), place])].into(),
             problem: Problem { since_ms: finding.since.map(UnixSeconds::as_millis), ..problem }
                 .advice(format!("on node {}: {}", self.host, finding.advice)),
         });
@@ -283,7 +289,7 @@ impl Witness {
     /// Notes that this witness or the other one has delivered a notice.
     pub fn delivered(&mut self, notice: &Notice) {
         self.memory.undelivered.retain(|other| other != notice);
-        // A guard can hang twice without a new entry. Both silences then have the same key.
+        // All silences of a guard have the same key.
         let may_recur = notice.problem.code == Code::GuardSilent;
         let until = if may_recur { self.last_reply + Duration(SILENCE_LIMIT.0 / 2) } else { Time::NEVER };
         self.delivered.extend(notice.keys.iter().map(|key| (key.clone(), until)));

@@ -56,6 +56,20 @@ fn a_guard_that_answers_only_now_and_then_counts_as_stopped() {
 }
 
 #[test]
+fn two_witnesses_agree_on_a_silence_although_only_one_has_the_last_entry() {
+    let mut journal = Vec::new();
+    extend(&mut journal, 2, &record(RecordKind::Change, "changed"));
+    let [first, second] = [2, 1].map(|known| {
+        let mut witness = new_witness();
+        fetch(&mut witness, 0, &journal[..known]);
+        (1..=25)
+            .for_each(|step| _ = witness.observe(at(5 * step), UnixSeconds(0), true, JournalReply::Silent));
+        witness.undelivered()[0].keys.clone()
+    });
+    assert_eq!(first, second);
+}
+
+#[test]
 fn each_silence_needs_its_own_notice() {
     let mut witness = new_witness();
     for start in [0, 130] {
