@@ -68,7 +68,9 @@ pub fn command_line(launch: &Launch) -> Vec<String> {
     line.sockets();
     line.fixed_devices();
     line.device(format!("vmgenid,id=vmgenid,guid={}", uuid_text(launch.generation_id)));
-    line.add("-object", format!("iothread,id={DISK_THREAD}"));
+    // The thread's busy polling saves microseconds. An emulated guest does not notice that, but it misses the CPU time.
+    let polling = if launch.kvm { "" } else { ",poll-max-ns=0" };
+    line.add("-object", format!("iothread,id={DISK_THREAD}{polling}"));
     for port in 0..DISK_PORTS {
         line.port("disk", port, port);
     }
