@@ -57,11 +57,16 @@ impl Options<'_> {
             .map(|age| UnixSeconds(now().0.saturating_sub(age.as_secs())))
     }
 
+    /// Returns the state folder that the operator has chosen. The environment chooses none for a given root.
+    fn chosen_state(&self) -> Option<PathBuf> {
+        let by_environment = || std::env::var_os(STATE_VARIABLE).filter(|_| self.path("root").is_none());
+        self.path("state").map(Path::to_owned).or_else(|| by_environment().map(PathBuf::from))
+    }
+
     /// Returns the state folder. Another tree than this host's has none by default.
     fn state(&self) -> Option<State> {
         let is_this_host = self.path("root").is_none_or(|root| root == Path::new("/"));
-        let own = || std::env::var_os(STATE_VARIABLE).map_or(PathBuf::from(DEFAULT_STATE), PathBuf::from);
-        self.path("state").map(Path::to_owned).or_else(|| is_this_host.then(own)).map(State::new)
+        self.chosen_state().or_else(|| is_this_host.then(|| DEFAULT_STATE.into())).map(State::new)
     }
 
     /// Returns a state folder that holds a history.
@@ -71,8 +76,8 @@ impl Options<'_> {
     }
 
     fn host(&self, state: Option<&State>) -> Result<Host, Error> {
-        // Without --state, the history is this host's.
-        let is_open = self.path("root").is_none() && self.path("state").is_some();
+        // The default history is this host's, even if it was begun on a mounted disk.
+        let is_open = self.path("root").is_none() && self.chosen_state().is_some();
         let recorded = state.filter(|_| is_open).map(State::root).transpose()?.flatten();
         Host::open(self.path("root").or(recorded.as_deref()).unwrap_or(Path::new("/")), state.cloned())
     }
