@@ -20,7 +20,7 @@ pub fn binary() -> &'static Path {
         }
         let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
         let mut build = Command::new(cargo);
-        build.args(["build", "--release", "-q", "-p", "holdfast"]);
+        build.args(["build", "--release", "-q", "-p", "holdfast", "-p", "holdfast-backup-worker"]);
         build.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
         // Remove the environment variables that cargo sets for this test's package. If the build inherited
         // them, build scripts that watch them would trigger a needless rebuild.

@@ -139,7 +139,7 @@ enum Command {
         /// Output directory
         folder: PathBuf,
     },
-    /// Move the data of one backup, restore or rollback; the daemon runs this
+    /// Move or measure the data of one rollback or flattening; the daemon runs this
     #[command(hide = true, after_help = "Examples:\n  holdfast worker < job.json")]
     Worker,
     /// Freeze the guests whose virtual machines another host may restart; the daemon runs this
@@ -230,7 +230,8 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
             let _log = log::start(log::LogFormat::Text)?;
             holdfast_control::watchdog::run(&folder).map_err(|error| Failure::Daemon(error.into()))
         }
-        Command::Worker => holdfast_node::worker::run().map_err(|error| Failure::Daemon(error.into())),
+        Command::Worker => holdfast_worker::run(holdfast_worker::execute_on_volumes)
+            .map_err(|error| Failure::Daemon(error.into())),
         Command::Completions { shell } => {
             let mut text = Vec::new();
             clap_complete::generate(shell, &mut grammar(), "holdfast", &mut text);

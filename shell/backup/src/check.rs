@@ -5,51 +5,13 @@
 use std::cell::Cell;
 use std::collections::BTreeSet;
 
+use holdfast_backup_core::{Error, Findings, Reading, Result};
 use rustic_core::repofile::SnapshotFile;
 use rustic_core::{FileType, Id};
-use serde::{Deserialize, Serialize};
 
-use crate::error::{Error, Result};
 use crate::storage::file_name;
 use crate::survey::{State, Survey};
 use crate::{Repository, layout};
-
-/// The packs that a check reads, besides those that are known to be bad.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Reading {
-    Nothing,
-    /// A slice out of `count`. A pack's ID decides its slice, so `count` consecutive numbers cover all packs.
-    Slice {
-        number: u64,
-        count: u64,
-    },
-    Everything,
-}
-
-impl Reading {
-    fn includes(self, pack: &Id) -> bool {
-        match self {
-            Self::Nothing => false,
-            Self::Slice { number, count } => {
-                u64::from(pack.as_u32()).checked_rem(count) == number.checked_rem(count)
-            }
-            Self::Everything => true,
-        }
-    }
-}
-
-/// The damage that a check has found.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Findings {
-    /// The packs and index files that are missing or wrong, as paths within the repository. They may affect no backup.
-    pub files: Vec<String>,
-    /// The paths of snapshot files that are wrong, or that another program has written and that lack data.
-    pub snapshots: Vec<String>,
-    /// The IDs of the backups that need data which no sound pack has.
-    pub backups: Vec<String>,
-    /// The IDs of all packs that are known to have wrong content.
-    pub bad_packs: BTreeSet<String>,
-}
 
 impl Repository {
     /// Checks that every backup is complete. `progress` receives the finished and the total bytes.
@@ -66,7 +28,7 @@ impl Repository {
             let mut survey = Survey::new(self, &tick)?.for_reading();
             survey.review_bad_packs()?;
             let mut packs = survey.present_packs();
-            packs.retain(|id, _| reading.includes(id) && !self.bad_packs.contains(id));
+            packs.retain(|id, _| reading.includes(id.as_u32()) && !self.bad_packs.contains(id));
             total.set(packs.values().copied().map(u64::from).sum());
             for (id, size) in packs {
                 done.set(done.get() + u64::from(size));

@@ -9,11 +9,11 @@ use std::sync::{PoisonError, RwLock};
 use aes256ctr_poly1305aes::Aes256CtrPoly1305Aes;
 use aes256ctr_poly1305aes::aead::Aead;
 use bytes::{Buf, Bytes};
+use holdfast_backup_core::{Error, ErrorKind, Result};
 use rustic_core::repofile::IndexBlob;
 use rustic_core::{FileType, Id};
 use serde::Deserialize;
 
-use crate::error::{Error, ErrorKind, Result};
 use crate::storage::file_name;
 use crate::{Repository, layout};
 

@@ -13,11 +13,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_backup_core::{Error, ErrorKind, Result};
 use rustic_core::{ALL_FILE_TYPES, FileType, Id};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 
-use crate::error::{Error, ErrorKind, Result};
 use crate::transport::{Kind, Transport};
 
 const FOLDER_MODE: u32 = 0o700;

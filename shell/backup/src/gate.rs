@@ -6,15 +6,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use holdfast_backup_core::{Error, ErrorKind, Location, Options, Result, Target};
 use rustic_core::{FileType, Id};
 
-use crate::error::{Error, ErrorKind, Result};
 use crate::folder::Folder;
 use crate::lock::Lock;
 use crate::rclone::Rclone;
 use crate::rest::Rest;
 use crate::storage::Files;
-use crate::target::{Location, Options, Target};
 use crate::transport::{Kind, Transport};
 
 /// Time for which one look at the locks permits deletions. Pruning may delete thousands of files.
@@ -36,7 +35,7 @@ impl Gate {
         // Restic's REST server stores only the kinds of files that it knows.
         let keeps_reserve = !options.is_append_only && !matches!(location, Location::Rest { .. });
         let transport: Arc<dyn Transport> = match location {
-            Location::Folder(path) => Arc::new(Folder(path)),
+            Location::Folder(path) => Arc::new(Folder(path.into())),
             Location::Rest { url } => Arc::new(Rest::new(target, url)?),
             Location::S3 { endpoint, path } => Arc::new(Rclone::s3(target, &endpoint, &path)?),
             Location::Sftp { user, host, port, path } => {

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use holdfast_backup_core::{Error, ErrorKind, Result};
 use rustic_core::{Credentials, FileType, Id, OpenStatus};
 
-use crate::error::{Error, ErrorKind, Result};
 use crate::gate::Gate;
 use crate::layout;
 use crate::repository::closed;

@@ -7,10 +7,8 @@ use rustic_core::{Id, StringList};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::{Backup, Manifest};
+use crate::{Backup, Manifest, PART_BYTES};
 
-/// Size of the files into which a disk is cut. A change anywhere in a part makes a backup read all of it.
-pub const PART_BYTES: u64 = 4 << 20;
 /// Number of parts in one folder, which is called a group.
 pub(crate) const GROUP_PARTS: u64 = 256;
 /// Limits that keep the numbers in names at a fixed width, so that names sort like numbers.

@@ -10,7 +10,6 @@
 
 mod check;
 mod chunks;
-mod error;
 mod folder;
 mod gate;
 mod keys;
@@ -26,7 +25,6 @@ mod rest;
 mod space;
 mod storage;
 mod survey;
-mod target;
 mod transport;
 mod write;
 
@@ -34,17 +32,15 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
-pub use check::{Findings, Reading};
-pub use error::{Error, ErrorKind};
-pub use layout::PART_BYTES;
+pub use holdfast_backup_core::{
+    Backup, Disk, Error, ErrorKind, Findings, Manifest, Options, PART_BYTES, Reading, Statistics, Target,
+    check_location,
+};
 pub use lock::Access;
 pub use random_access::RandomAccess;
 pub use reader::{Piece, Reader};
 pub use repository::{Repository, Settings};
 pub use survey::BadPacks;
-pub use target::{Options, Target, check_location};
 
 /// A disk that does not change while it is read. Several threads call it at the same time.
 pub trait DiskReader: Send + Sync {
@@ -90,52 +86,4 @@ pub struct NewDisk {
     pub reader: Arc<dyn DiskReader>,
     /// Byte ranges that may differ from the parent, in any order. `None` means all.
     pub changed: Option<Vec<Range<u64>>>,
-}
-
-/// A complete backup. The fields are those of its [`NewBackup`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Backup {
-    /// ID of the restic snapshot, as 64 hexadecimal digits.
-    pub id: String,
-    /// The ID that the snapshot had before `restic tag` rewrote it.
-    pub original: Option<String>,
-    pub name: String,
-    pub owner: String,
-    pub source: String,
-    pub created: u64,
-    pub sequence: u64,
-    /// Sum of the disks' sizes in bytes.
-    pub size: u64,
-    /// The names of the disks. The list is empty if restic has rewritten the snapshot.
-    #[serde(default)]
-    pub disks: Vec<String>,
-}
-
-impl Backup {
-    /// Returns the IDs under which the backup may be recorded.
-    pub fn ids(&self) -> impl Iterator<Item = &String> {
-        self.original.iter().chain([&self.id])
-    }
-}
-
-/// The cost of one call of [`Repository::backup`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Statistics {
-    pub read_bytes: u64,
-    /// Growth of the repository, after deduplication and compression.
-    pub added_bytes: u64,
-}
-
-/// The contents of a backup.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Manifest {
-    pub description: String,
-    pub disks: Vec<Disk>,
-}
-
-/// A disk in a backup.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Disk {
-    pub name: String,
-    pub size: u64,
 }

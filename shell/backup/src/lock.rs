@@ -9,12 +9,12 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
+use holdfast_backup_core::{Error, ErrorKind, Result};
 use rustic_core::Id;
 use rustic_core::repofile::MasterKey;
 use serde::{Deserialize, Serialize};
 
 use crate::Repository;
-use crate::error::{Error, ErrorKind, Result};
 use crate::transport::{Kind, Transport};
 pub(crate) use file::seal;
 use file::{LOCK_BYTES_MAX, Life, LockFile};

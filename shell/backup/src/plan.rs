@@ -5,11 +5,11 @@
 //! path and a stamp always identify one content. An unreadable parent or checkpoint causes more reading,
 //! and counts as bypassed damage.
 
+use holdfast_backup_core::{Error, PART_BYTES, Result};
 use rustic_core::jiff::Timestamp;
 use rustic_core::repofile::SnapshotFile;
 
-use crate::error::{Error, Result};
-use crate::layout::{self, GROUP_PARTS, PART_BYTES};
+use crate::layout::{self, GROUP_PARTS};
 use crate::read::{Entries, Trees};
 use crate::{NewBackup, NewDisk};
 

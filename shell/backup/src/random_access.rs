@@ -3,8 +3,9 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use crate::error::{Error, ErrorKind};
-use crate::layout::{GROUP_PARTS, PART_BYTES};
+use holdfast_backup_core::{Error, ErrorKind, PART_BYTES};
+
+use crate::layout::GROUP_PARTS;
 use crate::reader::{Piece, Reader, Stored};
 
 /// Number of parts, and of folders, that stay in memory. A file system reads its metadata in many small steps.

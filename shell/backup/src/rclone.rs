@@ -12,13 +12,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use h2::client::SendRequest;
+use holdfast_backup_core::{Error, ErrorKind, Result, Target};
 use http::{Method, StatusCode};
 use rustic_core::Id;
 use tokio::runtime::Runtime;
 
-use crate::error::{Error, ErrorKind, Result};
 use crate::rest::{MEDIA_TYPE, RETRY_PAUSES, parse_list};
-use crate::target::Target;
 use crate::transport::{Kind, Transport};
 
 /// Limit for one request. It lets a slow line upload a whole pack; rclone notices a dead line much earlier.

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 
 use std::sync::Arc;
 
+use holdfast_backup_core::{Error, ErrorKind, PART_BYTES, Result};
 use rustic_core::TreeId;
 use rustic_core::repofile::{BlobType, Node};
 
-use crate::error::{Error, ErrorKind, Result};
-use crate::layout::{self, ManifestFile, PART_BYTES};
+use crate::layout::{self, ManifestFile};
 use crate::repository::{Indexed, Repository};
 use crate::{DiskReader, DiskWriter, Manifest};
 

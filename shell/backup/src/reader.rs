@@ -5,12 +5,12 @@
 
 use std::ops::Range;
 
+use holdfast_backup_core::{Error, ErrorKind, PART_BYTES, Result};
 use rustic_core::Id;
 use rustic_core::repofile::{Node, Tree};
 
 use crate::chunks::{Chunks, in_order};
-use crate::error::{Error, ErrorKind, Result};
-use crate::layout::{self, GROUP_PARTS, PART_BYTES};
+use crate::layout::{self, GROUP_PARTS};
 use crate::read::{Entries, parse_manifest, write_sparse};
 use crate::{Disk, DiskWriter, Manifest, Repository};
 

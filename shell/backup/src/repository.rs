@@ -7,16 +7,15 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use holdfast_backup_core::{Error, ErrorKind, Result, Target};
 use rustic_core::repofile::{Chunker, SnapshotFile, SnapshotId};
 use rustic_core::{
     ConfigOptions, Credentials, FileType, Id, IndexedFullStatus, KeyOptions, OpenStatus, RepositoryBackends,
     RepositoryOptions, RusticResult,
 };
 
-use crate::error::{Error, ErrorKind, Result};
 use crate::gate::Gate;
 use crate::storage::{Files, Storage, file_name};
-use crate::target::Target;
 use crate::{Backup, layout};
 
 /// Default size of the unit of deduplication. Data on a disk does not shift, so fixed sizes suffice.

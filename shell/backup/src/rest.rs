@@ -10,13 +10,12 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_backup_core::{Error, ErrorKind, Result, Target};
 use http::{Method, StatusCode};
 use rustic_core::Id;
 use rustix::fs::{MemfdFlags, memfd_create};
 use serde::Deserialize;
 
-use crate::error::{Error, ErrorKind, Result};
-use crate::target::Target;
 use crate::transport::{Kind, Transport};
 
 /// The version of the protocol whose lists have sizes.

@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
+use holdfast_backup_core::{Error, ErrorKind, Result};
 use rustic_core::jiff::{Span, Timestamp};
 use rustic_core::{FileType, LimitOption, PruneOptions};
 
-use crate::error::{Error, ErrorKind, Result};
 use crate::lock::{Access, seal};
 use crate::transport::Kind;
 use crate::{Repository, layout};

@@ -6,9 +6,8 @@
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
+use holdfast_backup_core::{Error, ErrorKind, Result};
 use rustic_core::{BytesList, FileType, Id, ReadBackend, RusticError, RusticResult, WriteBackend};
-
-use crate::error::{Error, ErrorKind, Result};
 
 /// The files of a repository. Failures must be reported: pruning after a partial listing would lose data.
 pub(crate) trait Files: Send + Sync {

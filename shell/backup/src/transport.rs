@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_backup_core::Result;
 use rustic_core::{FileType, Id};
-
-use crate::error::Result;
 
 /// A kind of file in a repository.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
+use holdfast_backup_core::{Error, ErrorKind, PART_BYTES, Result};
 use rustic_core::jiff::Timestamp;
 use rustic_core::jiff::tz::TimeZone;
 use rustic_core::repofile::{Metadata, Node, NodeType, SnapshotFile, SnapshotId};
@@ -21,8 +22,7 @@ use rustic_core::{
     BackupOptions, Id, ReadSource, ReadSourceEntry, ReadSourceOpen, RusticError, RusticResult, StringList,
 };
 
-use crate::error::{Error, ErrorKind, Result};
-use crate::layout::{self, GROUP_PARTS, ManifestFile, PART_BYTES};
+use crate::layout::{self, GROUP_PARTS, ManifestFile};
 use crate::plan::{Part, plan};
 use crate::read::Trees;
 use crate::survey::{State, Survey};

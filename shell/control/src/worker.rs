@@ -1,55 +1,92 @@
-//! Runs a worker process (see shell/node), and names the exports that it uses.
+//! Runs a worker process (see shell/worker), and names the exports that it uses.
 
+use crate::diagnose::sibling_program;
 use crate::services::Services;
-use holdfast_api::tasks::Progress;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_backup::{Error, ErrorKind as BackupError, Target};
+use holdfast_backup_core::{Error, ErrorKind as BackupError};
 use holdfast_cluster::{ClusterMap, TaskId};
 use holdfast_engine::Input;
-use holdfast_types::{ExtentIndex, SnapshotId, VolumeId};
+use holdfast_types::{SnapshotId, VolumeId};
+use holdfast_worker::{Operation, Report, RepositoryJob, VolumeJob};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
-use std::collections::BTreeSet;
+use std::fs::File;
 use std::io;
-use std::ops::Range;
+use std::os::fd::AsRawFd;
 use std::process::Stdio;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
 /// The daemon's own program. This path still works after an upgrade has replaced the file.
-const PROGRAM: &str = "/proc/self/exe";
+const OWN_PROGRAM: &str = "/proc/self/exe";
+const BACKUP_PROGRAM: &str = "holdfast-backup-worker";
 /// Time without progress after which a worker is killed. Its target may be a share that never answers again.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The same for pruning, which reports no progress.
 const PRUNE_TIMEOUT: Duration = Duration::from_secs(12 * 3600);
 
-/// Runs a job and returns its result. Its progress becomes that of `task`. Dropping the future kills the process.
-pub(super) async fn run<T: DeserializeOwned>(
-    services: &Services,
-    job: &Job,
-    task: Option<TaskId>,
-) -> Result<T, ApiError> {
-    outcome(services, job, task).await?.map_err(api_error)
+/// The program that executes a [`RepositoryJob`].
+pub(crate) struct BackupProgram {
+    /// The file that lay beside the daemon when it started. An upgrade replaces that file before it restarts the
+    /// daemon, and the new program may not understand the old daemon's jobs.
+    at_start: Option<File>,
 }
 
-/// Works like [`run`], but keeps the job's own error apart from a failure of the process.
-pub(super) async fn outcome<T: DeserializeOwned>(
-    services: &Services,
-    job: &Job,
-    task: Option<TaskId>,
-) -> Result<Result<T, holdfast_backup::Error>, ApiError> {
-    // The engine must know the exports before the worker asks for them.
-    services.data.input(Input::Map(services.map()));
-    let failed = |e| ApiError::new(ErrorKind::Internal, format!("the worker process failed: {e}"));
-    match converse(services, job, task).await.map_err(failed)? {
-        Ok(result) => serde_json::from_value(result).map(Ok).map_err(|e| failed(e.into())),
-        Err(error) => Ok(Err(error)),
+impl BackupProgram {
+    pub(crate) fn open() -> Self {
+        let path = Some(sibling_program(BACKUP_PROGRAM)).filter(|path| path.is_absolute());
+        Self { at_start: path.and_then(|path| File::open(path).ok()) }
     }
 }
 
-pub(super) fn api_error(holdfast_backup::Error { kind, message }: holdfast_backup::Error) -> ApiError {
+/// Starts the backup worker, which reads its job from `input`.
+pub(super) fn start_backup_worker(services: &Services, input: impl Into<Stdio>) -> io::Result<Child> {
+    let program = match &services.backup_program.at_start {
+        Some(file) => format!("/proc/self/fd/{}", file.as_raw_fd()).into(),
+        None => sibling_program(BACKUP_PROGRAM),
+    };
+    start(services, Command::new(program).arg0(BACKUP_PROGRAM).stdin(input)).map_err(|error| {
+        io::Error::other(format!("cannot start {BACKUP_PROGRAM}: {error}; install it beside `holdfast`"))
+    })
+}
+
+fn start(services: &Services, command: &mut Command) -> io::Result<Child> {
+    command.current_dir(services.dir.vms()).kill_on_drop(true).stdout(Stdio::piped()).spawn()
+}
+
+/// Runs a job and returns its result. Its progress becomes that of `task`. Dropping the future kills the process.
+pub(super) async fn run<T: DeserializeOwned>(
+    services: &Services,
+    job: &VolumeJob,
+    task: Option<TaskId>,
+) -> Result<T, ApiError> {
+    let child =
+        start(services, Command::new(OWN_PROGRAM).arg0("holdfast").arg("worker").stdin(Stdio::piped()));
+    let result = converse(services, child.map_err(failed)?, job, STALL_TIMEOUT, task).await;
+    result.map_err(failed)?.map_err(api_error)
+}
+
+/// Works like [`run`] for a job on a repository, but keeps the job's own error apart from a failure of the process.
+pub(super) async fn outcome<T: DeserializeOwned>(
+    services: &Services,
+    job: &RepositoryJob,
+    task: Option<TaskId>,
+) -> Result<Result<T, Error>, ApiError> {
+    let limit = match job {
+        RepositoryJob::Run(_, Operation::Prune { .. }, _) => PRUNE_TIMEOUT,
+        _ => STALL_TIMEOUT,
+    };
+    let child = start_backup_worker(services, Stdio::piped()).map_err(failed)?;
+    converse(services, child, job, limit, task).await.map_err(failed)
+}
+
+fn failed(error: io::Error) -> ApiError {
+    ApiError::new(ErrorKind::Internal, format!("the worker process failed: {error}"))
+}
+
+pub(super) fn api_error(Error { kind, message }: Error) -> ApiError {
     match kind {
         BackupError::Invalid | BackupError::WrongPassword => ApiError::new(ErrorKind::Invalid, message),
         BackupError::Locked => ApiError::new(ErrorKind::Conflict, message),
@@ -64,32 +101,19 @@ pub(super) fn api_error(holdfast_backup::Error { kind, message }: holdfast_backu
     }
 }
 
-/// Returns the command that starts a worker, without its input.
-pub(super) fn command(services: &Services) -> tokio::process::Command {
-    let mut command = tokio::process::Command::new(PROGRAM);
-    command
-        .arg0("holdfast")
-        .arg("worker")
-        .current_dir(services.dir.vms())
-        .kill_on_drop(true)
-        .stdout(Stdio::piped());
-    command
-}
-
-async fn converse(
+/// Gives a worker its job, and follows its reports. `limit` is the longest time between two of them.
+async fn converse<T: DeserializeOwned>(
     services: &Services,
-    job: &Job,
+    mut child: Child,
+    job: &impl Serialize,
+    limit: Duration,
     task: Option<TaskId>,
-) -> io::Result<Result<serde_json::Value, holdfast_backup::Error>> {
-    let mut child = command(services).stdin(Stdio::piped()).spawn()?;
+) -> io::Result<Result<T, Error>> {
+    // The engine must know the exports before the worker asks for them.
+    services.data.input(Input::Map(services.map()));
     let (mut input, output) = child.stdin.take().zip(child.stdout.take()).ok_or(io::ErrorKind::BrokenPipe)?;
     input.write_all(format!("{}\n", serde_json::to_string(job)?).as_bytes()).await?;
     let mut lines = BufReader::new(output).lines();
-    let limit = if matches!(job, Job::Repository(_, Operation::Prune { .. }, _)) {
-        PRUNE_TIMEOUT
-    } else {
-        STALL_TIMEOUT
-    };
     let stalled = |_| io::Error::other(format!("it made no progress for {} minutes", limit.as_secs() / 60));
     while let Some(line) = timeout(limit, lines.next_line()).await.map_err(stalled)?? {
         match serde_json::from_str(&line)? {
@@ -97,7 +121,8 @@ async fn converse(
                 task.into_iter().for_each(|task| services.vms.set_progress(task, progress))
             }
             Report::Restored(point) => crate::backups::restore::advance(services, task, point).await,
-            Report::Done(result) => return Ok(result),
+            Report::Done(Ok(result)) => return Ok(Ok(serde_json::from_value(result)?)),
+            Report::Done(Err(error)) => return Ok(Err(error)),
         }
     }
     Err(io::Error::other(child.wait().await?.to_string()))
@@ -122,104 +147,4 @@ pub(super) fn task_export(map: &ClusterMap, volume: VolumeId) -> Result<String, 
 
 pub fn deleted() -> ApiError {
     ApiError::new(ErrorKind::NotFound, "the volume or the snapshot was deleted meanwhile")
-}
-
-/// The work of one process. Exports are NBD export names on the daemon's trusted socket.
-#[derive(Serialize, Deserialize)]
-pub enum Job {
-    /// Serves a backup on the standard input, a socket. Result: `()` when it is open, and later the first damage.
-    Serve { target: Target, backup: String, protocol: crate::backups::reading::Protocol },
-    /// Result: `()`.
-    Rollback(Vec<VolumeRollback>),
-    /// Compares like a rollback, but writes nothing. Result: for each volume, the bytes that the rollback would add
-    /// to a copy, by segment index, as `Vec<BTreeMap<u32, u64>>`.
-    MeasureRollback(Vec<VolumeRollback>),
-    /// Reads extents of one segment. Result: those that hold only zeros, in the same order, as `Vec<ExtentIndex>`.
-    FindZeros { export: String, segment: u32, extents: Vec<ExtentIndex> },
-    /// Runs an operation, given the packs that are known to be bad. Result: [`Ended`].
-    Repository(Target, Operation, BTreeSet<String>),
-}
-
-/// The end of an operation on a repository that could be opened.
-#[derive(Serialize, Deserialize)]
-pub struct Ended<T> {
-    pub result: Result<T, Error>,
-    /// Damage that the operation has met without failing.
-    pub bypassed: Option<String>,
-    /// True if several backups may share that damage.
-    pub is_shared: bool,
-    /// The packs that it has newly found to have wrong content.
-    pub bad_packs: BTreeSet<String>,
-}
-
-/// The return of one volume to a snapshot.
-#[derive(Clone, Serialize, Deserialize)]
-pub struct VolumeRollback {
-    /// The export to write.
-    pub volume: String,
-    /// The export with the volume's current content.
-    pub current: String,
-    /// The export with the wanted content. It reads as zeros after its end.
-    pub wanted: String,
-    /// The byte ranges in which the two may differ.
-    pub changed: Vec<Range<u64>>,
-}
-
-/// An operation on a backup repository. The docs name the result.
-#[derive(Serialize, Deserialize)]
-pub enum Operation {
-    /// Opens the repository, or creates it if `is_new`. Returns its ID and its backups: `(String, Vec<Backup>)`.
-    Connect { is_new: bool },
-    /// Only opens the repository. Returns its ID: `String`.
-    Open,
-    /// Restores the reserve, and returns the bytes that the repository uses: `u64`.
-    Measure,
-    /// `Vec<Backup>`.
-    List,
-    /// `Manifest`.
-    Manifest { backup: String },
-    /// The byte ranges of each disk that a restore may write: `Vec<Vec<Range<u64>>>`.
-    DataRanges { backup: String },
-    /// `(Backup, Statistics)`.
-    Store(Box<Source>),
-    /// Writes each disk, given by its position, to an export: `RestorePoint`.
-    Restore { backup: String, disks: Vec<(usize, String)>, state: Box<holdfast_cluster::RestoreState> },
-    /// Reads a backup back, and compares its disks with exports if there are any: `()`.
-    Verify { backup: String, expected: Option<Vec<String>> },
-    /// `()`.
-    Forget { backups: Vec<String> },
-    /// The bytes that the repository uses afterwards: `u64`.
-    Prune { is_now: bool },
-    /// `Findings`.
-    Check(holdfast_backup::Reading),
-}
-
-/// The content of a new backup. See [`holdfast_backup::NewBackup`].
-#[derive(Serialize, Deserialize)]
-pub struct Source {
-    pub name: String,
-    pub owner: String,
-    pub source: String,
-    pub created: u64,
-    pub sequence: u64,
-    pub description: String,
-    pub parent: Option<String>,
-    pub disks: Vec<SourceDisk>,
-}
-
-/// A disk of a new backup. See [`holdfast_backup::NewDisk`].
-#[derive(Serialize, Deserialize)]
-pub struct SourceDisk {
-    pub name: String,
-    pub export: String,
-    pub changed: Option<Vec<Range<u64>>>,
-}
-
-/// A line of the worker's output.
-#[derive(Serialize, Deserialize)]
-pub enum Report {
-    Progress(Progress),
-    /// A point from which a restore can continue.
-    Restored(holdfast_cluster::RestorePoint),
-    Done(Result<Value, Error>),
 }

@@ -10,7 +10,6 @@ pub mod recover;
 pub mod run;
 pub mod setup;
 mod stop;
-pub mod worker;
 
 pub use files::keep_files_private;
 pub use run::run;

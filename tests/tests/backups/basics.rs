@@ -2,7 +2,7 @@
 
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::pattern;
-use holdfast_tests::process::Signal;
+use holdfast_tests::process::{Signal, binary, target_dir};
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::{succeed, until, wait_for};
 use serde_json::{Value, json};
@@ -27,6 +27,25 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 
 fn backups(cluster: &Cluster) -> Vec<Value> {
     cluster.json(1, &["backup", "ls"]).as_array().cloned().unwrap_or_default()
+}
+
+#[test]
+fn a_daemon_keeps_its_backup_worker_through_an_upgrade_and_names_a_missing_one() {
+    // A hard link needs the file system of the build.
+    let installed = tempfile::tempdir_in(target_dir()).expect("a folder");
+    let [program, worker] = ["holdfast", "holdfast-backup-worker"].map(|name| {
+        std::fs::hard_link(binary().with_file_name(name), installed.path().join(name)).expect("a link");
+        installed.path().join(name)
+    });
+    let (mut cluster, ..) = start(Options { program, ..Options::new(1) });
+    std::fs::remove_file(&worker).and_then(|()| std::fs::write(&worker, "")).expect("an upgrade");
+    cluster.run(1, &format!("backup now {VOLUME}"));
+
+    std::fs::remove_file(&worker).expect("it is ours");
+    cluster.kill(1);
+    cluster.start_node(1);
+    let said = cluster.refused(1, &["backup", "verify"]);
+    assert!(said.contains("cannot start holdfast-backup-worker") && said.contains("install it"), "{said}");
 }
 
 #[test]

@@ -15,7 +15,7 @@ const SKIPPED_FOLDERS: &[&str] = &[".git", "target", ".holdfast", "node_modules"
 
 /// Dependency layers from the bottom up. A package may depend only on packages in lower layers.
 const LAYERS: &[&[&str]] = &[
-    &["holdfast-types", "holdfast-checksum", "holdfast-network", "holdfast-settings"],
+    &["holdfast-types", "holdfast-checksum", "holdfast-network", "holdfast-settings", "holdfast-backup-core"],
     &[
         "holdfast-alarm",
         "holdfast-liveness",
@@ -50,7 +50,8 @@ const LAYERS: &[&[&str]] = &[
         "holdfast-guard",
         "holdfast-recorder",
     ],
-    &["holdfast-control"],
+    &["holdfast-worker"],
+    &["holdfast-control", "holdfast-backup-worker"],
     &["holdfast-server"],
     &["holdfast-node"],
     &["holdfast", "holdfast-scale", "holdfast-sim", "holdfast-powercut", "holdfast-fuzz"],
@@ -59,8 +60,11 @@ const LAYERS: &[&[&str]] = &[
 ];
 
 /// Packages, each with the packages that it must not link, not even through others.
-const NEVER_LINKED: &[(&str, &[&str])] =
-    &[("holdfast-api", &["axum", "holdfast-cluster"]), ("holdfast-control", &["axum"])];
+const NEVER_LINKED: &[(&str, &[&str])] = &[
+    ("holdfast-api", &["axum", "holdfast-cluster"]),
+    ("holdfast-control", &["axum"]),
+    ("holdfast", &["rustic_core"]),
+];
 
 /// Maximum number of fields of a struct in the shell that other modules change.
 const CHANGED_FIELDS_MAX: usize = 8;
@@ -244,7 +248,7 @@ fn packages_depend_only_on_lower_layers() {
 
 /// `Cargo.lock` lists the dependencies of all features and tests, so this errs on the strict side.
 #[test]
-fn a_client_of_the_api_links_neither_the_server_nor_the_cluster_map() {
+fn no_package_links_what_it_must_do_without() {
     let lock = std::fs::read_to_string(root().join("Cargo.lock")).expect("Cargo.lock is there");
     let mut uses: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for package in lock.split("[[package]]").skip(1) {
@@ -357,7 +361,7 @@ fn has_word(line: &str, word: &str) -> bool {
 #[test]
 fn nothing_in_the_product_can_reset_a_host() {
     let is_product = |source: &&Source| {
-        let folders = ["core/", "shell/", "bin/holdfast/", "packaging/"];
+        let folders = ["core/", "shell/", "bin/", "packaging/"];
         folders.iter().any(|folder| source.path.starts_with(folder)) && !is_test(&source.path)
     };
     let mut broken = Vec::new();
@@ -538,7 +542,7 @@ fn every_dependency_may_be_shipped_and_comes_from_the_registry() {
         list.split(']').next().unwrap_or_default().split('"').skip(1).step_by(2).collect();
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut metadata = std::process::Command::new(cargo);
-    metadata.args(["metadata", "--format-version", "1", "--locked", "--offline"]);
+    metadata.args(["metadata", "--format-version", "1", "--locked"]);
     metadata.args(["--filter-platform", "x86_64-unknown-linux-gnu"]).current_dir(root());
     let output = metadata.output().expect("cargo runs");
     let metadata: serde_json::Value =

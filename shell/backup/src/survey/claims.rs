@@ -5,12 +5,12 @@
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
 
+use holdfast_backup_core::Result;
 use rustic_core::Id;
 use rustic_core::repofile::{IndexFile, IndexPack};
 
 use super::{Survey, view};
 use crate::chunks::Chunks;
-use crate::error::Result;
 
 impl Survey<'_> {
     /// Sets false entries aside, or their packs if those have a wrong hash. Returns true if it has found any.

@@ -12,10 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use holdfast_backup_core::{ErrorKind, Result};
 use rustic_core::repofile::{IndexFile, IndexPack};
 use rustic_core::{FileType, Id, TreeId};
 
-use crate::error::{ErrorKind, Result};
 use crate::repository::Indexed;
 use crate::storage::file_name;
 use crate::{Repository, layout};

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use holdfast_backup_core::{ErrorKind, Result};
 use rustic_core::{
     BytesList, FileType, Id, OpenStatus, ReadBackend, RepairIndexOptions, RepositoryBackends,
     RepositoryOptions, RusticResult, WriteBackend,
 };
 
 use crate::Repository;
-use crate::error::{ErrorKind, Result};
 use crate::storage::Storage;
 
 /// Encrypted index files by their IDs.

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_backup_core::Result;
 use rustic_core::repofile::BlobType;
 use rustic_core::{DataId, Id, PackedId, RusticResult, TreeId};
 
 use super::unless_damaged;
-use crate::error::Result;
 use crate::repository::Indexed;
 use crate::{Repository, layout};
 

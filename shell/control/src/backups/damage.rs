@@ -3,14 +3,15 @@
 use super::Repository;
 use super::store::{moment, owner};
 use crate::unix_seconds;
-use crate::worker::{self, Ended, Operation};
+use crate::worker;
 use holdfast_api::ApiError;
 use holdfast_api::backups::TargetReport;
-use holdfast_backup::{Backup, Error, ErrorKind, Findings, Reading};
+use holdfast_backup_core::{Backup, Error, ErrorKind, Findings, Reading};
 use holdfast_cluster::{
     BackupCommand, BackupKey, CheckResult, ClusterMap, Command, MAX_FINDINGS, MAX_VANISHED_BACKUPS,
     PassedBackup, Subject,
 };
+use holdfast_worker::{Ended, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of files, and of backups, that a message names.

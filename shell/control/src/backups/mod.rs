@@ -10,14 +10,15 @@ mod turns;
 use crate::services::Services;
 use crate::vms::blueprint::Blueprint;
 use crate::vms::tasks::local_task;
-use crate::worker::{self, Job, Operation, deleted, snapshot_export};
+use crate::worker::{self, deleted, snapshot_export};
 use crate::{Shared, unix_seconds};
 use holdfast_api::backups::{Backup, VerifyReport};
 use holdfast_api::snapshots::SubjectType;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_backup::{Error, ErrorKind as BackupError, Reading};
+use holdfast_backup_core::{Error, ErrorKind as BackupError, Reading};
 use holdfast_cluster::{BackupCommand, BackupJob, BackupWork, ClusterMap, ObjectType, StoredBackup, TaskId};
 use holdfast_types::SnapshotId;
+use holdfast_worker::{Operation, RepositoryJob};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -52,9 +53,12 @@ impl Repository<'_> {
     }
 
     /// Creates or opens the repository of a new target. Returns its ID and its backups.
-    pub async fn connect(&self, is_new: bool) -> Result<(String, Vec<holdfast_backup::Backup>), ApiError> {
+    pub async fn connect(
+        &self,
+        is_new: bool,
+    ) -> Result<(String, Vec<holdfast_backup_core::Backup>), ApiError> {
         self.in_time(self.outcome(Operation::Connect { is_new })).await?.map_err(|error| match error.kind {
-            holdfast_backup::ErrorKind::NoRepository => {
+            holdfast_backup_core::ErrorKind::NoRepository => {
                 worker::api_error(error).hint("only if you want a new, empty repository there, add --create")
             }
             _ => worker::api_error(error),
@@ -108,7 +112,7 @@ pub struct Description {
 pub struct Repository<'a> {
     services: &'a Arc<Services>,
     name: &'a str,
-    target: holdfast_backup::Target,
+    target: holdfast_backup_core::Target,
     /// The task that shows the worker's progress.
     task: Option<TaskId>,
 }
@@ -127,12 +131,12 @@ impl<'a> Repository<'a> {
             target.clone();
         // Only a target that is being added has no ID yet.
         let repository = Some(repository).filter(|id| !id.is_empty());
-        let options = holdfast_backup::Options {
+        let options = holdfast_backup_core::Options {
             is_append_only: target.is_append_only,
             bytes_per_second: target.bytes_per_second,
             chunk_bytes: None,
         };
-        let target = holdfast_backup::Target { location, password, credentials, repository, options };
+        let target = holdfast_backup_core::Target { location, password, credentials, repository, options };
         Self { services, name, target, task: None }
     }
 
@@ -153,17 +157,17 @@ impl<'a> Repository<'a> {
             | Operation::Verify { backup, .. } => Some(backup.clone()),
             _ => None,
         };
-        let job = Job::Repository(self.target.clone(), operation, self.bad_packs(&self.services.map()));
+        let job = RepositoryJob::Run(self.target.clone(), operation, self.bad_packs(&self.services.map()));
         let ended = worker::outcome(self.services, &job, self.task).await?;
         Ok(self.record_findings(ended, is_check, backup).await)
     }
 
     /// Returns the backups, oldest first. Records it as damage if a backup has vanished.
-    async fn list(&self) -> Result<Vec<holdfast_backup::Backup>, ApiError> {
+    async fn list(&self) -> Result<Vec<holdfast_backup_core::Backup>, ApiError> {
         Ok(self.list_with_vanished().await?.0)
     }
 
-    pub fn show(&self, backup: holdfast_backup::Backup) -> Backup {
+    pub fn show(&self, backup: holdfast_backup_core::Backup) -> Backup {
         Backup {
             warning: self.services.map().backup_warning(self.name, &backup.id).map(String::from),
             id: backup.id,

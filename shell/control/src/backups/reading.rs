@@ -1,11 +1,11 @@
 //! Connects a client to a worker that serves one backup. The worker ends with the connection (docs/decisions/0089).
 
 use super::{REQUEST_TIMEOUT, Repository};
-use crate::worker::{self, Job, Report};
+use crate::worker;
 use holdfast_api::console::Console;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_backup::{Error, ErrorKind as BackupError};
-use serde::{Deserialize, Serialize};
+use holdfast_backup_core::{Error, ErrorKind as BackupError};
+use holdfast_worker::{Protocol, Report, RepositoryJob};
 use std::io;
 use std::os::fd::OwnedFd;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -19,14 +19,6 @@ static NBD_CLIENTS: Semaphore = Semaphore::const_new(8);
 /// The limit on appliances, which take memory from the host's guests.
 static FILE_CLIENTS: Semaphore = Semaphore::const_new(2);
 const BUFFER_BYTES: usize = 256 << 10;
-
-/// The protocol that a worker speaks with its client.
-#[derive(Clone, Copy, Serialize, Deserialize)]
-pub enum Protocol {
-    Nbd,
-    /// See [`holdfast_api::backup_files`].
-    Files,
-}
 
 impl Repository<'_> {
     /// Opens a backup, and returns the connection for the client.
@@ -48,7 +40,7 @@ impl Repository<'_> {
             )
             .hint("check that this node's host reaches the target")
         };
-        let job = Job::Serve { target: self.target.clone(), backup: backup.into(), protocol };
+        let job = RepositoryJob::Serve { target: self.target.clone(), backup: backup.into(), protocol };
         let (child, mut socket, mut reports) = self.start_server(&job).await.map_err(failed)?;
         let opened = timeout(REQUEST_TIMEOUT, self.next_report(&mut reports)).await;
         opened.unwrap_or_else(|late| Err(late.into())).map_err(failed)?.map_err(worker::api_error)?;
@@ -74,11 +66,14 @@ impl Repository<'_> {
         Ok(Box::new(near))
     }
 
-    async fn start_server(&self, job: &Job) -> io::Result<(Child, UnixStream, BufReader<ChildStdout>)> {
+    async fn start_server(
+        &self,
+        job: &RepositoryJob,
+    ) -> io::Result<(Child, UnixStream, BufReader<ChildStdout>)> {
         let (near, far) = std::os::unix::net::UnixStream::pair()?;
         near.set_nonblocking(true)?;
         let mut socket = UnixStream::from_std(near)?;
-        let mut child = worker::command(self.services).stdin(OwnedFd::from(far)).spawn()?;
+        let mut child = worker::start_backup_worker(self.services, OwnedFd::from(far))?;
         socket.write_all((serde_json::to_string(job)? + "\n").as_bytes()).await?;
         let reports = child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
         Ok((child, socket, BufReader::new(reports)))

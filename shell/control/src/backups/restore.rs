@@ -5,15 +5,16 @@ use crate::services::Services;
 use crate::snapshots::{take, timed_name};
 use crate::space;
 use crate::vms::images;
-use crate::worker::{Operation, api_error, deleted, task_export};
+use crate::worker::{api_error, deleted, task_export};
 use holdfast_api::backups::{LostRange, RestoreReport};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_backup::ErrorKind as Kind;
+use holdfast_backup_core::ErrorKind as Kind;
 use holdfast_cluster::{
     BackupCommand, ClusterMap, Command, OWN_SCHEDULE, RestoreCommand, RestorePoint, RestoreState, SpaceNeed,
     Subject, TaskId,
 };
 use holdfast_types::{SnapshotKind, VolumeId};
+use holdfast_worker::Operation;
 use serde::de::DeserializeOwned;
 use std::ops::Range;
 use std::sync::Arc;
@@ -57,7 +58,7 @@ impl Repository<'_> {
         volumes: &[(VolumeId, u16)],
     ) -> Result<RestoreReport, ApiError> {
         let (map, state) = self.own_restore(task).await?;
-        let manifest: holdfast_backup::Manifest =
+        let manifest: holdfast_backup_core::Manifest =
             self.persist(task, |_, _| Ok(Operation::Manifest { backup: backup.into() })).await?;
         // A single disk can be restored even if the description is unreadable.
         let excluded_disks =

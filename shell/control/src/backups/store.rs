@@ -5,14 +5,15 @@
 use super::{Description, Repository, SCHEDULED_SOURCE, VM_OWNER};
 use crate::snapshots::{self, queries, timed_name};
 use crate::vms::blueprint::Blueprint;
-use crate::worker::{self, Operation, Source, SourceDisk, deleted, snapshot_export};
+use crate::worker::{self, deleted, snapshot_export};
 use holdfast_api::backups::BackupReport;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_backup::{Backup, Statistics};
+use holdfast_backup_core::{Backup, Statistics};
 use holdfast_cluster::{
     BackupCommand, ClusterMap, Command, Moment, SnapshotCommand, StoredBackup, Subject, UnixSeconds, Uptime,
 };
 use holdfast_types::{SnapshotId, SnapshotKind};
+use holdfast_worker::{Operation, Source, SourceDisk};
 use serde_json::json;
 
 /// The starts of the names of snapshots for manual and for scheduled backups.
@@ -59,7 +60,7 @@ impl Repository<'_> {
         let resumed = match interrupted(&map, subject, self.name) {
             Some(ids) => match self.store_snapshots(subject, ids, &existing).await? {
                 // A new snapshot helps only if the old one cannot be read.
-                Err(error) if error.kind == holdfast_backup::ErrorKind::Disk => BackupReport::default(),
+                Err(error) if error.kind == holdfast_backup_core::ErrorKind::Disk => BackupReport::default(),
                 other => other.map_err(worker::api_error)?,
             },
             None => BackupReport::default(),
@@ -110,7 +111,7 @@ impl Repository<'_> {
         subject: Subject,
         ids: Vec<SnapshotId>,
         existing: &[Backup],
-    ) -> Result<Result<BackupReport, holdfast_backup::Error>, ApiError> {
+    ) -> Result<Result<BackupReport, holdfast_backup_core::Error>, ApiError> {
         let source =
             self.source(&*self.services.wait_for_newest_map().await, subject, &ids, existing).await?;
         let (backup, Statistics { read_bytes, added_bytes }) =

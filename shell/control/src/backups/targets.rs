@@ -3,10 +3,10 @@
 use super::Repository;
 use crate::node_requests::{NodeAnswer, NodeRequest};
 use crate::services::Services;
-use crate::worker::Operation;
 use holdfast_api::backups::PruneReport;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{BackupCommand, Command, Subject};
+use holdfast_worker::Operation;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

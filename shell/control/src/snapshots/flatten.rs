@@ -5,7 +5,7 @@
 use super::queries::blocks;
 use crate::rejection::{rejected, unexpected_result};
 use crate::services::Services;
-use crate::worker::{self, Job, deleted, volume_export};
+use crate::worker::{self, deleted, volume_export};
 use crate::{Shared, space};
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_api::tasks::Progress;
@@ -13,6 +13,7 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{Command, FlattenPlan, SnapshotCommand, SpaceNeed, Subject, TaskId};
 use holdfast_engine::{Input, SnapshotQuery};
 use holdfast_types::{BlockRange, EXTENT_BYTES, ExtentIndex, SEGMENT_BYTES, SegmentId, VolumeId};
+use holdfast_worker::VolumeJob;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -58,7 +59,7 @@ async fn flatten(services: &Arc<Services>, volume: VolumeId, task: TaskId) -> Re
         need = SpaceNeed::default();
         for (segment, extents) in new_extents.into_iter().filter(|(_, extents)| !extents.is_empty()) {
             let (export, count) = (volume_export(&map, volume)?, extents.len());
-            let job = Job::FindZeros { export, segment: segment.index, extents };
+            let job = VolumeJob::FindZeros { export, segment: segment.index, extents };
             let zeros: Vec<ExtentIndex> = worker::run(services, &job, None).await?;
             need.add(segment, ((count - zeros.len()) * EXTENT_BYTES) as u64);
             zeroed.insert(segment, zeros);

@@ -5,13 +5,14 @@ use crate::Shared;
 use crate::procedures::drive;
 use crate::rejection::{api_error, rejected, unexpected_result};
 use crate::services::Services;
-use crate::worker::{self, Job, VolumeRollback, deleted, snapshot_export, task_export};
+use crate::worker::{self, deleted, snapshot_export, task_export};
 use holdfast_api::ApiError;
 use holdfast_cluster::{ClusterMap, Command, CommandError, SnapshotCommand, SpaceNeed, Subject, TaskId};
 use holdfast_engine::SnapshotQuery;
 use holdfast_procedures::Answer;
 use holdfast_procedures::rollback::{Difference, RollBack, RollbackAction, RollbackError};
 use holdfast_types::{BLOCK_BYTES, SEGMENT_BYTES, SegmentId, SnapshotId, SnapshotKind};
+use holdfast_worker::{VolumeJob, VolumeRollback};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
@@ -108,7 +109,7 @@ async fn act(
             queries::changed(services, &map, wanted, current).await.map(Answer::Ranges)
         }
         RollbackAction::Measure(volumes) => {
-            let job = Job::MeasureRollback(exports(&map, task, &volumes)?);
+            let job = VolumeJob::MeasureRollback(exports(&map, task, &volumes)?);
             let measured: Vec<BTreeMap<u32, u64>> = worker::run(services, &job, Some(task)).await?;
             let mut need = SpaceNeed::default();
             for (volume, segments) in volumes.iter().map(|it| it.wanted.volume).zip(measured) {
@@ -117,7 +118,7 @@ async fn act(
             Ok(Answer::Need(need))
         }
         RollbackAction::Overwrite(volumes) => {
-            let job = Job::Rollback(exports(&map, task, &volumes)?);
+            let job = VolumeJob::Rollback(exports(&map, task, &volumes)?);
             worker::run(services, &job, Some(task)).await.map(|()| Answer::Done)
         }
     }

@@ -6,8 +6,8 @@ use holdfast_api::ApiError;
 use holdfast_api::backup_files::{BACKUP_FILES, BACKUP_NBD};
 use holdfast_api::console::Console;
 use holdfast_control::backups::Repository;
-use holdfast_control::backups::reading::Protocol;
 use holdfast_events::BackupAction;
+use holdfast_worker::Protocol;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes

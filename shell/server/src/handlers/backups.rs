@@ -13,7 +13,7 @@ use holdfast_api::backups::{
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_backup::Manifest;
+use holdfast_backup_core::Manifest;
 use holdfast_cluster::{
     self as cluster, Attempt, BackupCommand, BackupJob, BackupWork, ClusterMap, Command, CommandResult,
     DEFAULT_POOL, NewDisk, ObjectType, Restored, Subject, USER_NETWORK,
@@ -23,8 +23,8 @@ use holdfast_control::events::object_of;
 use holdfast_control::rejection::{rejected, unexpected_result};
 use holdfast_control::unix_seconds;
 use holdfast_control::vms::blueprint::{DiskSource, Identity};
-use holdfast_control::worker::Operation;
 use holdfast_events::{BackupAction, Object};
+use holdfast_worker::Operation;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     targets::routes(routes)
@@ -250,7 +250,7 @@ impl Context {
     async fn backups(self, target: String, query: ListQuery) -> Result<List<Backup>, ApiError> {
         let map = self.newest_map().await;
         let repository = Repository::find(&self.services, &map, &target)?;
-        let all: Vec<holdfast_backup::Backup> = repository.ask(Operation::List).await?;
+        let all: Vec<holdfast_backup_core::Backup> = repository.ask(Operation::List).await?;
         let all = all.into_iter().map(|backup| repository.show(backup)).collect();
         query.page(all, map.version, |backup: &Backup| format!("{:020}{}", backup.sequence, backup.id))
     }
@@ -271,7 +271,7 @@ impl Context {
         let map = self.newest_map().await;
         let repository = Repository::find(&self.services, &map, &target)?;
         repository.check_may_delete()?;
-        let all: Vec<holdfast_backup::Backup> = repository.ask(Operation::List).await?;
+        let all: Vec<holdfast_backup_core::Backup> = repository.ask(Operation::List).await?;
         let Some(found) = all.into_iter().find(|other| other.id == backup) else {
             return Err(ApiError::not_found(ObjectType::Backup, &backup)
                 .see(format!("/v1/backup-targets/{target}/backups")));
@@ -299,7 +299,7 @@ impl Context {
         // Refuse a wrong request here. As a failed task, it would raise an alarm.
         let map = self.newest_map().await;
         let listed = Repository::find(&self.services, &map, &target)?
-            .ask::<Vec<holdfast_backup::Backup>>(Operation::List)
+            .ask::<Vec<holdfast_backup_core::Backup>>(Operation::List)
             .await;
         let is_recorded = map.last_backups(&target).next().is_some()
             || map

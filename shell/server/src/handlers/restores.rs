@@ -4,7 +4,7 @@ use crate::context::Context;
 use holdfast_api::backups::RestoreBackup;
 use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_backup::{Disk, Manifest};
+use holdfast_backup_core::{Disk, Manifest};
 use holdfast_cluster::{BackupCommand, ClusterMap, ObjectType, RestoreCommand, Subject};
 use holdfast_control::backups::Description;
 use holdfast_control::events::object_of;

@@ -1,9 +1,7 @@
 //! Connects a backup repository to the volumes of the cluster.
 
-use super::nbd::Nbd;
-use super::{report_progress, volume_error};
-use holdfast_backup::{DiskReader, DiskWriter, Error, NewBackup, NewDisk, Repository, Target};
-use holdfast_control::worker::{Ended, Operation, Source, SourceDisk};
+use holdfast_backup::{DiskReader, Error, NewBackup, NewDisk, Repository, Target};
+use holdfast_worker::{Ended, Nbd, Operation, Source, SourceDisk, report_progress, volume_error};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io;
@@ -39,12 +37,6 @@ impl DiskReader for PacedReader {
 
     fn has_data(&self, offset: u64, len: u64) -> io::Result<bool> {
         self.lock().has_data(offset, len)
-    }
-}
-
-impl DiskWriter for Nbd {
-    fn write_at(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.write(offset, data)
     }
 }
 

@@ -1,8 +1,6 @@
 //! Overwrites the blocks of a volume that differ from a snapshot, or measures the space that this takes.
 
-use super::nbd::Nbd;
-use super::report_progress;
-use holdfast_control::worker::VolumeRollback;
+use crate::{Nbd, VolumeRollback, report_progress};
 use holdfast_types::{BLOCK_BYTES, EXTENT_BYTES, SEGMENT_BYTES};
 use std::collections::BTreeMap;
 use std::io;
@@ -38,7 +36,7 @@ pub(super) fn measure(volumes: &[VolumeRollback]) -> io::Result<Vec<BTreeMap<u32
 }
 
 /// Writes those blocks of `wanted` that differ from the volume.
-pub(super) fn overwrite(volume: &mut Nbd, offset: u64, wanted: Vec<u8>) -> io::Result<()> {
+pub fn overwrite(volume: &mut Nbd, offset: u64, wanted: Vec<u8>) -> io::Result<()> {
     let mut current = vec![0; wanted.len()];
     volume.read(offset, &mut current)?;
     Extent { offset, current, wanted }.write(volume)

@@ -1,11 +1,8 @@
 //! Writes the disks of a backup to volumes, and reports the points from which another worker can continue.
 
-use super::nbd::Nbd;
-use super::rollback::overwrite;
-use super::{report_progress, send, volume_error};
-use holdfast_backup::{Error, PART_BYTES, Piece, Repository};
+use holdfast_backup::{DiskWriter, Error, PART_BYTES, Piece, Repository};
 use holdfast_cluster::{RestorePoint, RestoreState};
-use holdfast_control::worker::Report;
+use holdfast_worker::{Nbd, Report, overwrite, report_progress, send, volume_error};
 use std::io;
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -54,9 +51,18 @@ pub(super) fn run(
     Ok(point)
 }
 
+/// A volume that reads as zeros until it is written.
+struct NewVolume<'a>(&'a mut Nbd);
+
+impl DiskWriter for NewVolume<'_> {
+    fn write_at(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.0.write(offset, data)
+    }
+}
+
 fn write(volume: &mut Nbd, piece: Piece, is_in_place: bool) -> io::Result<()> {
     if !is_in_place {
-        return piece.write_to(volume);
+        return piece.write_to(&mut NewVolume(volume));
     }
     match piece.data {
         Some(data) => overwrite(volume, piece.range.start, data),

@@ -4,12 +4,10 @@ mod export;
 mod files;
 mod guestfish;
 
-use super::{send, volume_error};
 use bytes::Bytes;
 use holdfast_backup::{Error, ErrorKind, Manifest, RandomAccess, Repository, Target};
-use holdfast_control::backups::reading::Protocol;
-use holdfast_control::worker::Report;
 use holdfast_types::{BlockError, StatusRange};
+use holdfast_worker::{Protocol, Report, send, volume_error};
 use serde_json::Value;
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;

@@ -1,6 +1,8 @@
 //! The error of all operations: a kind to match on, and a message for an operator. No message has a secret.
 
-use std::fmt;
+use alloc::format;
+use alloc::string::String;
+use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -39,15 +41,15 @@ pub struct Error {
 }
 
 impl Error {
-    pub(crate) fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
+    pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         Self { kind, message: message.into() }
     }
 
-    pub(crate) fn damaged(detail: impl fmt::Display) -> Self {
+    pub fn damaged(detail: impl fmt::Display) -> Self {
         Self::new(ErrorKind::Damaged, format!("the repository is damaged: {detail}"))
     }
 
-    pub(crate) fn disk(action: &str, disk: &str, offset: u64, cause: &std::io::Error) -> Self {
+    pub fn disk(action: &str, disk: &str, offset: u64, cause: impl fmt::Display) -> Self {
         Self::new(ErrorKind::Disk, format!("cannot {action} disk {disk} at offset {offset}: {cause}"))
     }
 }
@@ -58,6 +60,6 @@ impl fmt::Display for Error {
     }
 }
 
-impl std::error::Error for Error {}
+impl core::error::Error for Error {}
 
-pub(crate) type Result<T> = std::result::Result<T, Error>;
+pub type Result<T> = core::result::Result<T, Error>;

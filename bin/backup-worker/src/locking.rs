@@ -1,8 +1,7 @@
 //! The lock, the patience and the bandwidth of each operation on a repository (docs/decisions/0086).
 
-use super::report_progress;
 use holdfast_backup::{Access, Error, ErrorKind, Repository, Target};
-use holdfast_control::worker::Operation;
+use holdfast_worker::{Operation, report_progress};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 

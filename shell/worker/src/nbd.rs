@@ -35,7 +35,7 @@ const STATE_ZERO: u32 = 2;
 const MAX_STATUS_BYTES: u64 = 32 << 20;
 
 /// A connection to one export.
-pub(super) struct Nbd {
+pub struct Nbd {
     stream: UnixStream,
     /// The export's name without IDs, for messages.
     name: String,

@@ -1,8 +1,10 @@
 //! The place of a repository and the secrets that open it. This module parses, and does no I/O.
 
-use std::collections::BTreeMap;
-use std::fmt;
-use std::path::PathBuf;
+use alloc::borrow::ToOwned;
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -42,7 +44,8 @@ pub struct Options {
 }
 
 impl Options {
-    pub(crate) fn check(&self) -> Result<()> {
+    /// Refuses a chunk size or a bandwidth that cannot work.
+    pub fn check(&self) -> Result<()> {
         let is_chunk =
             |bytes: &u64| bytes.is_power_of_two() && (CHUNK_BYTES_MIN..=PART_BYTES).contains(bytes);
         let message = if let Some(bytes) = self.chunk_bytes.filter(|bytes| !is_chunk(bytes)) {
@@ -76,13 +79,14 @@ impl fmt::Debug for Target {
 }
 
 /// Checks the syntax of a location, without contacting it.
-pub fn check_location(location: &str) -> std::result::Result<(), Error> {
+pub fn check_location(location: &str) -> Result<()> {
     Location::parse(location).map(drop)
 }
 
+/// The parsed location of a repository.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Location {
-    Folder(PathBuf),
+pub enum Location {
+    Folder(String),
     Rest { url: String },
     S3 { endpoint: String, path: String },
     Sftp { user: String, host: String, port: u16, path: String },
@@ -90,7 +94,7 @@ pub(crate) enum Location {
 
 impl Location {
     /// Parses a location. The error does not repeat it, because a wrong location may contain a password.
-    pub(crate) fn parse(text: &str) -> Result<Self> {
+    pub fn parse(text: &str) -> Result<Self> {
         let (location, form) = if let Some(rest) = text.strip_prefix("s3:") {
             (Self::s3(rest), "s3:https://HOST[:PORT]/BUCKET[/PATH], without keys")
         } else if let Some(rest) = text.strip_prefix("sftp:") {
@@ -146,7 +150,7 @@ fn host_and_port(text: &str) -> Option<(&str, Option<u16>)> {
         _ => (text, None),
     };
     let valid = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
-        Some(address) => address.parse::<std::net::Ipv6Addr>().is_ok(),
+        Some(address) => address.parse::<core::net::Ipv6Addr>().is_ok(),
         None => !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c)),
     };
     valid.then_some((host, port))

@@ -1,59 +1,66 @@
-//! The worker: a child process of the daemon that moves bulk data for one backup, restore or rollback, or counts it.
+//! Workers: child processes of the daemon that move bulk data for one backup, restore or rollback, or count it.
 //!
 //! A worker may need much memory, and may hang on a dead share. As a process, it can be killed, and cannot harm the
-//! daemon. It reads one [`Job`] from its standard input, and writes [`Report`]s as JSON lines. It exits when its
+//! daemon. It reads one job from its standard input, and writes [`Report`]s as JSON lines. It exits when its
 //! input closes, so it never outlives the daemon. It reaches volumes over NBD, like any other client.
+//!
+//! This crate executes a [`VolumeJob`]. The program in `bin/backup-worker` executes a [`RepositoryJob`].
+#![forbid(unsafe_code)]
 
-mod locking;
+mod jobs;
 mod nbd;
-mod reading;
-mod repository;
-mod restore;
 mod rollback;
 
+pub use jobs::{
+    Ended, Operation, Protocol, Report, RepositoryJob, Source, SourceDisk, VolumeJob, VolumeRollback,
+};
+pub use nbd::Nbd;
+pub use rollback::overwrite;
+
 use holdfast_api::tasks::Progress;
-use holdfast_backup::{Error, ErrorKind};
-use holdfast_control::worker::{Job, Report};
+use holdfast_backup_core::{Error, ErrorKind};
 use holdfast_types::{EXTENT_BYTES, ExtentIndex, SEGMENT_BYTES};
 use rustix::event::{PollFd, PollFlags, poll};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::io::{self, Write};
 
 /// The worker's scheduling priority, below that of the daemon and the guests.
 const NICENESS: i32 = 10;
 
-/// Runs the job on the standard input. The working directory must be that of the VMs.
-pub fn run() -> io::Result<()> {
+/// Executes the job on the standard input, and reports its result. The working directory must be that of the VMs.
+pub fn run<J: DeserializeOwned>(execute: impl FnOnce(J) -> Result<Value, Error>) -> io::Result<()> {
     let mut line = String::new();
     io::stdin().read_line(&mut line)?;
     // Do not show the parser's message, because it may quote a secret.
-    let job: Job =
+    let job =
         serde_json::from_str(&line).map_err(|_| io::Error::other("only the daemon runs this command"))?;
     // Give up the daemon's privileges, as far as the host permits.
     let _ = rustix::process::setpriority_process(None, NICENESS);
     let _ = std::fs::write("/proc/self/oom_score_adj", "500");
     std::thread::spawn(|| {
-        // Wait for the end without reading, because the input of `Job::Serve` has a client's requests.
+        // Wait for the end without reading, because the input of `RepositoryJob::Serve` has a client's requests.
         let input = io::stdin();
         let _ = rustix::io::retry_on_intr(|| poll(&mut [PollFd::new(&input, PollFlags::HUP)], None));
         std::process::exit(1);
     });
-    let done = match job {
-        Job::Serve { target, backup, protocol } => reading::run(&target, &backup, protocol),
-        Job::Rollback(volumes) => rollback::run(&volumes).map(|()| Value::Null).map_err(volume_error),
-        Job::MeasureRollback(volumes) => {
-            rollback::measure(&volumes).map(|bytes| json!(bytes)).map_err(volume_error)
+    send(&Report::Done(execute(job)))
+}
+
+/// Executes a job on volumes.
+pub fn execute_on_volumes(job: VolumeJob) -> Result<Value, Error> {
+    let result = match job {
+        VolumeJob::Rollback(volumes) => rollback::run(&volumes).map(|()| Value::Null),
+        VolumeJob::MeasureRollback(volumes) => rollback::measure(&volumes).map(|bytes| json!(bytes)),
+        VolumeJob::FindZeros { export, segment, extents } => {
+            find_zeros(&export, segment, &extents).map(|found| json!(found))
         }
-        Job::FindZeros { export, segment, extents } => {
-            find_zeros(&export, segment, &extents).map(|found| json!(found)).map_err(volume_error)
-        }
-        Job::Repository(target, operation, bad_packs) => repository::run(&target, operation, &bad_packs),
     };
-    send(&Report::Done(done))
+    result.map_err(volume_error)
 }
 
 fn find_zeros(export: &str, segment: u32, extents: &[ExtentIndex]) -> io::Result<Vec<ExtentIndex>> {
-    let (mut volume, mut found) = (nbd::Nbd::connect(export)?, Vec::new());
+    let (mut volume, mut found) = (Nbd::connect(export)?, Vec::new());
     let (mut data, zeros) = (vec![0; EXTENT_BYTES], vec![0; EXTENT_BYTES]);
     for extent in extents {
         volume.read(
@@ -65,15 +72,15 @@ fn find_zeros(export: &str, segment: u32, extents: &[ExtentIndex]) -> io::Result
     Ok(found)
 }
 
-fn send(report: &Report) -> io::Result<()> {
+pub fn send(report: &Report) -> io::Result<()> {
     writeln!(io::stdout(), "{}", serde_json::to_string(report)?)
 }
 
-fn report_progress(done_bytes: u64, total_bytes: u64) {
+pub fn report_progress(done_bytes: u64, total_bytes: u64) {
     // If the daemon is gone, the closed input ends this process.
     let _ = send(&Report::Progress(Progress { done_bytes, total_bytes }));
 }
 
-fn volume_error(error: io::Error) -> Error {
+pub fn volume_error(error: io::Error) -> Error {
     Error { kind: ErrorKind::Disk, message: error.to_string() }
 }

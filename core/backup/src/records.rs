@@ -1,0 +1,91 @@
+//! The backups of a repository, their contents, and the findings of a check.
+
+use alloc::collections::BTreeSet;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+/// A complete backup. `NewBackup` in `shell/backup` explains its fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backup {
+    /// ID of the restic snapshot, as 64 hexadecimal digits.
+    pub id: String,
+    /// The ID that the snapshot had before `restic tag` rewrote it.
+    pub original: Option<String>,
+    pub name: String,
+    pub owner: String,
+    pub source: String,
+    pub created: u64,
+    pub sequence: u64,
+    /// Sum of the disks' sizes in bytes.
+    pub size: u64,
+    /// The names of the disks. The list is empty if restic has rewritten the snapshot.
+    #[serde(default)]
+    pub disks: Vec<String>,
+}
+
+impl Backup {
+    /// Returns the IDs under which the backup may be recorded.
+    pub fn ids(&self) -> impl Iterator<Item = &String> {
+        self.original.iter().chain([&self.id])
+    }
+}
+
+/// The cost of one backup.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Statistics {
+    pub read_bytes: u64,
+    /// Growth of the repository, after deduplication and compression.
+    pub added_bytes: u64,
+}
+
+/// The contents of a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Manifest {
+    pub description: String,
+    pub disks: Vec<Disk>,
+}
+
+/// A disk in a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Disk {
+    pub name: String,
+    pub size: u64,
+}
+
+/// The packs that a check reads, besides those that are known to be bad.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reading {
+    Nothing,
+    /// A slice out of `count`. A pack's ID decides its slice, so `count` consecutive numbers cover all packs.
+    Slice {
+        number: u64,
+        count: u64,
+    },
+    Everything,
+}
+
+impl Reading {
+    /// Returns true if the check reads the pack whose ID begins with these four bytes.
+    pub fn includes(self, pack: u32) -> bool {
+        match self {
+            Self::Nothing => false,
+            Self::Slice { number, count } => u64::from(pack).checked_rem(count) == number.checked_rem(count),
+            Self::Everything => true,
+        }
+    }
+}
+
+/// The damage that a check has found.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Findings {
+    /// The packs and index files that are missing or wrong, as paths within the repository. They may affect no backup.
+    pub files: Vec<String>,
+    /// The paths of snapshot files that are wrong, or that another program has written and that lack data.
+    pub snapshots: Vec<String>,
+    /// The IDs of the backups that need data which no sound pack has.
+    pub backups: Vec<String>,
+    /// The IDs of all packs that are known to have wrong content.
+    pub bad_packs: BTreeSet<String>,
+}

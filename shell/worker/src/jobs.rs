@@ -1,0 +1,124 @@
+//! The jobs that the daemon gives to a worker, and the worker's reports. Exports are NBD export names on the daemon's
+//! trusted socket.
+
+use holdfast_api::tasks::Progress;
+use holdfast_backup_core::{Error, Reading, Target};
+use holdfast_cluster::{RestorePoint, RestoreState};
+use holdfast_types::ExtentIndex;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+/// The work of one `holdfast worker`.
+#[derive(Serialize, Deserialize)]
+pub enum VolumeJob {
+    /// Result: `()`.
+    Rollback(Vec<VolumeRollback>),
+    /// Compares like a rollback, but writes nothing. Result: for each volume, the bytes that the rollback would add
+    /// to a copy, by segment index, as `Vec<BTreeMap<u32, u64>>`.
+    MeasureRollback(Vec<VolumeRollback>),
+    /// Reads extents of one segment. Result: those that hold only zeros, in the same order, as `Vec<ExtentIndex>`.
+    FindZeros { export: String, segment: u32, extents: Vec<ExtentIndex> },
+}
+
+/// The work of one `holdfast-backup-worker`.
+#[derive(Serialize, Deserialize)]
+pub enum RepositoryJob {
+    /// Serves a backup on the standard input, a socket. Result: `()` when it is open, and later the first damage.
+    Serve { target: Target, backup: String, protocol: Protocol },
+    /// Runs an operation, given the packs that are known to be bad. Result: [`Ended`].
+    Run(Target, Operation, BTreeSet<String>),
+}
+
+/// The protocol that a worker speaks with its client.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub enum Protocol {
+    Nbd,
+    /// See [`holdfast_api::backup_files`].
+    Files,
+}
+
+/// The end of an operation on a repository that could be opened.
+#[derive(Serialize, Deserialize)]
+pub struct Ended<T> {
+    pub result: Result<T, Error>,
+    /// Damage that the operation has met without failing.
+    pub bypassed: Option<String>,
+    /// True if several backups may share that damage.
+    pub is_shared: bool,
+    /// The packs that it has newly found to have wrong content.
+    pub bad_packs: BTreeSet<String>,
+}
+
+/// The return of one volume to a snapshot.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct VolumeRollback {
+    /// The export to write.
+    pub volume: String,
+    /// The export with the volume's current content.
+    pub current: String,
+    /// The export with the wanted content. It reads as zeros after its end.
+    pub wanted: String,
+    /// The byte ranges in which the two may differ.
+    pub changed: Vec<Range<u64>>,
+}
+
+/// An operation on a backup repository. The docs name the result.
+#[derive(Serialize, Deserialize)]
+pub enum Operation {
+    /// Opens the repository, or creates it if `is_new`. Returns its ID and its backups: `(String, Vec<Backup>)`.
+    Connect { is_new: bool },
+    /// Only opens the repository. Returns its ID: `String`.
+    Open,
+    /// Restores the reserve, and returns the bytes that the repository uses: `u64`.
+    Measure,
+    /// `Vec<Backup>`.
+    List,
+    /// `Manifest`.
+    Manifest { backup: String },
+    /// The byte ranges of each disk that a restore may write: `Vec<Vec<Range<u64>>>`.
+    DataRanges { backup: String },
+    /// `(Backup, Statistics)`.
+    Store(Box<Source>),
+    /// Writes each disk, given by its position, to an export: `RestorePoint`.
+    Restore { backup: String, disks: Vec<(usize, String)>, state: Box<RestoreState> },
+    /// Reads a backup back, and compares its disks with exports if there are any: `()`.
+    Verify { backup: String, expected: Option<Vec<String>> },
+    /// `()`.
+    Forget { backups: Vec<String> },
+    /// The bytes that the repository uses afterwards: `u64`.
+    Prune { is_now: bool },
+    /// `Findings`.
+    Check(Reading),
+}
+
+/// The content of a new backup. See `NewBackup` in `shell/backup`.
+#[derive(Serialize, Deserialize)]
+pub struct Source {
+    pub name: String,
+    pub owner: String,
+    pub source: String,
+    pub created: u64,
+    pub sequence: u64,
+    pub description: String,
+    pub parent: Option<String>,
+    pub disks: Vec<SourceDisk>,
+}
+
+/// A disk of a new backup. See `NewDisk` in `shell/backup`.
+#[derive(Serialize, Deserialize)]
+pub struct SourceDisk {
+    pub name: String,
+    pub export: String,
+    pub changed: Option<Vec<Range<u64>>>,
+}
+
+/// A line of the worker's output.
+#[derive(Serialize, Deserialize)]
+pub enum Report {
+    Progress(Progress),
+    /// A point from which a restore can continue.
+    Restored(RestorePoint),
+    Done(Result<Value, Error>),
+}
