@@ -4,11 +4,12 @@
 # usage: build.sh TARGET_DIR
 # The result is TARGET_DIR/package/holdfast_VERSION_ARCHITECTURE.deb.
 #
-# The package contains the three programs, the files of this directory, the documentation, completions and manual pages.
+# The package contains the programs, the files of this directory, the documentation, completions and manual pages.
 set -euo pipefail
 umask 022
 cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/.."
 release=${1:?the folder of the build}/release out=$1/package
+readonly PROGRAMS=(holdfast holdfast-backup-worker holdfast-diagnose holdfast-guard)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 tree=$work/tree doc=$work/tree/usr/share/doc/holdfast
@@ -54,11 +55,12 @@ changelog() {
 notices() {
     local name folder file sum
     declare -A text=() of=()
-    cargo tree --locked --offline -q -e normal --prefix none -p holdfast -p holdfast-diagnose -p holdfast-guard --format '{p}: {l}' |
+    cargo tree --locked -q -e normal --prefix none "${PROGRAMS[@]/#/--package=}" --format '{p}: {l}' |
         grep -v -e '(/' -e '^$' | sed 's/ (\*)$//' | sort -u >"$work/linked"
-    cargo metadata --locked --offline -q --format-version 1 --filter-platform "$(rustc -vV | sed -n 's/^host: //p')" |
+    # This also downloads the crates that only tests use.
+    cargo metadata --locked -q --format-version 1 --filter-platform "$(rustc -vV | sed -n 's/^host: //p')" |
         grep -o '"manifest_path":"[^"]*"' | cut -d'"' -f4 | sed 's:/Cargo.toml$::' >"$work/folders"
-    echo "Linked into holdfast, holdfast-diagnose and holdfast-guard:"
+    echo "Linked into ${PROGRAMS[*]}:"
     echo
     cat "$work/linked"
     while read -r name; do
@@ -93,7 +95,7 @@ maintainer="${DEBFULLNAME:-Holdfast} <${DEBEMAIL:-holdfast@localhost}>"
 
 mkdir -p "$tree"/{DEBIAN,usr/bin,usr/lib/systemd/system,usr/lib/udev/rules.d,usr/share/man/man1} "$doc" \
     "$tree"/usr/share/{bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d}
-for program in holdfast holdfast-diagnose holdfast-guard; do
+for program in "${PROGRAMS[@]}"; do
     # Keep function names for backtraces. Strip file names and line numbers, which are three quarters of the size.
     strip --strip-debug -o "$tree/usr/bin/$program" "$release/$program"
 done
@@ -108,7 +110,7 @@ echo /etc/needrestart/conf.d/holdfast.conf >"$tree/DEBIAN/conffiles"
 install -m 644 packaging/debian/copyright "$doc/"
 install -m 644 -D -t "$doc/monitoring" packaging/monitoring/*
 # Keep the layout of the source tree, and do not compress, so that relative links between the documents work.
-find README.md CHANGELOG.md CONTRIBUTING.md LICENSE docs -type f -exec install -m 644 -D {} "$doc/{}" \;
+find README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md LICENSE docs -type f -exec install -m 644 -D {} "$doc/{}" \;
 mkdir "$doc/packaging"
 ln -s ../monitoring "$doc/packaging/monitoring"
 changelog >"$doc/changelog"
@@ -118,7 +120,7 @@ gzip -9n "$tree"/usr/share/man/man1/* "$doc/changelog" "$doc/third-party"
 install -m 755 packaging/debian/{postinst,prerm,postrm} "$tree/DEBIAN/"
 depends=$(depends)
 sed -e "s|@VERSION@|$version|; s|@ARCHITECTURE@|$architecture|; s|@MAINTAINER@|$maintainer|; s|@DEPENDS@|$depends|" \
-    -e "s|@HOMEPAGE@|$(manifest repository)|; s|@SIZE@|$(du -ks --apparent-size "$tree/usr" | cut -f1)|" \
+    -e "s|@SIZE@|$(du -ks --apparent-size "$tree/usr" | cut -f1)|" \
     packaging/debian/control >"$tree/DEBIAN/control"
 (cd "$tree" && find usr -type f -print0 | sort -z | xargs -0 md5sum) >"$tree/DEBIAN/md5sums"
 
