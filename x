@@ -2,7 +2,7 @@
 # Task runner for this project; `./x help` lists its commands.
 #
 # `up` only calls the commands that a real host uses: holdfast init, join, node run, volume create and status. Its only
-# state is a marker file, and a PID file and a log in each node's directory.
+# state is in the cluster's directory.
 set -euo pipefail
 called_from=$PWD
 root=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")
@@ -21,15 +21,39 @@ readonly BUILD_PACKAGES="gcc libc6-dev libcrypt-dev pkg-config ca-certificates c
 readonly CLIENT_PACKAGES="qemu-utils qemu-block-extra libnbd-bin libiscsi-bin fio"
 readonly VM_PACKAGES="qemu-system-x86 ovmf syslinux syslinux-common syslinux-efi mtools dosfstools busybox-static cpio kmod"
 readonly IMAGE=tiny
+readonly BACKUP_WORKER=holdfast-backup-worker
+# Time for which a request of the web console waits for the backup worker's build. The daemon gives it 50 s in all.
+readonly WORKER_WAIT_SECONDS=40
 readonly BROWSER=chromium-headless-shell # the name of both the Debian package and the program
-readonly TEST_PACKAGES="qemu-system-x86 libiscsi-dev fuse3 systemd systemd-container iproute2 nftables openssl ethtool openvswitch-switch procps libxml2-utils kmod cpio busybox-static isolinux genisoimage qemu-guest-agent python3-aiosmtpd prometheus faketime restic rclone openssh-server cron"
+readonly TEST_PACKAGES="libiscsi-dev fuse3 systemd iproute2 nftables openssl ethtool procps libxml2-utils cron"
+readonly SCENARIO_PACKAGES="systemd-container openvswitch-switch isolinux genisoimage guestfish python3-aiosmtpd prometheus faketime restic rclone openssh-server"
 readonly INCIDENT_PACKAGES="qemu-utils libiscsi-dev fuse3 e2fsprogs iproute2 nftables ethtool openvswitch-switch procps cron"
 readonly PACKAGE_TEST_PACKAGES="mmdebstrap debian-archive-keyring systemd-container procps"
 
+# The suites of `./x test SUITE`, which are too long for CI. The columns are the name, the options with their defaults, the
+# module of the tests that only this suite runs, the changes after which it must run, and what it checks. The function
+# suite_NAME runs it.
+readonly SUITES='
+stalls       |                            |                 |failover, timeouts or the data path |how long I/O and VMs wait after a failure, against the goals
+disasters    |                            |disasters        |high availability or fencing        |how VMs survive ten failures of hosts, disks and networks (15 minutes)
+soak         |--nodes 20 --minutes 60     |soak             |heartbeats or the control thread    |that no running node is declared dead; each node needs 1 GiB of disk
+snapshots    |                            |snapshot_figures |snapshots, clones or the store      |snapshots under faults, a random history, and their cost (over 10 minutes)
+backups      |--histories 200 --seed 1    |                 |the backup repository               |that every backup without a warning restores, after random damage
+alarms       |                            |alarm_faults     |alarms or notifications             |which notifications real faults cause, and when
+networks     |--minutes 60                |network_faults   |the network checks                  |the alarm of each network fault, then the silence of a healthy network
+guard        |                            |                 |the sensors of the guard            |200 replays of the incident with real cron, and the time to notify (15 minutes)
+guard-debian |                            |                 |the verdicts of the guard           |that Debian 12 and 13 cause no finding, and the time for 200,000 files
+guard-soak   |                            |guard_soak       |the surveys of the guard            |the cost of a guard during an hour of migrations and backups
+console      |                            |console_rules    |the web console                     |the design rules of the console with 1,000 volumes (needs Node.js)
+upgrade      |--from BINARY               |upgrade          |a format on the wire or in the map  |a rolling upgrade from an earlier version while a client writes
+package      |                            |                 |the package, its units or programs  |installing, using, upgrading and removing the package on Debian 12 and 13
+services     |                            |                 |the packages that ./x installs      |that ./x starts and enables no service on a clean Debian
+'
+
 # Incremental data makes the first build slower, and a checkout is often built only once. Set this to 1 if you edit.
 export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
-# Compiles the workspace's crates with clippy, so that one pass lints and builds for both `up` and `test`.
-WITH_CLIPPY=(--config 'build.rustc-workspace-wrapper="clippy-driver"')
+# The compiler of the workspace's crates for `up` and `test`, which share one build.
+WITH_CLIPPY=(--config "build.rustc-workspace-wrapper='$root/tests/rustc.sh'")
 
 fail() { printf 'x: %s\n' "$1" >&2; exit "${2:-1}"; }
 bad() { fail "$1" 2; }
@@ -45,10 +69,12 @@ Demo cluster:
     --nodes N        number of nodes, 1 to 7 (default: 3)
     --size S         size of each node's disk, at least 1G (default: 6G)
     --detach         return when the cluster is up
+    --guard-machine  let the guard of a new cluster watch this machine, instead of a small tree of its own
   status           show the cluster's status and which daemons are running
   kill N           simulate a power cut: kill node N's daemon and VMs
     --daemon         kill only the daemon and restart it, as systemd would
   start N          start node N again
+  intrude          plant a cron job in the guard's tree, where nothing runs it, and show what the guard says
   down, clean      stop the cluster; clean also deletes its data
   These commands accept --dir D, the cluster's directory (default: $HOLDFAST_DEMO_DIR, or ./.holdfast).
   holdfast ARGS    run the holdfast command on a running node; ./holdfast ARGS is the same
@@ -60,44 +86,37 @@ The incident:
     --logs FILE      save the logs of all hosts in this tar.gz file
 
 Development:
-  test             check formatting, clippy and project conventions, then run the tests; lists those that it skips
-    --all            also run the long scenarios in tests/long.txt
+  test             lint, and run the unit tests, the simulator and the scenarios for the README's promises
+    --all            run all other scenarios too, as CI does
+  test SUITE       run one of the suites below
   lint             check formatting, clippy, project conventions and dependencies
   sim              run the simulator's tests with all fixed seeds, and then new seeds
     --minutes N      time for the new seeds, which use one core (default: 2); taskset -c 0 ./x sim confines the rest too
   fuzz [TARGET]    fuzz the parsers that face a network, and store the corpus: iscsi, nbd, frames, http (default: all)
     --minutes N      time for each target (default: 20)
-  stalls           measure how long I/O and VMs stall after failures, and check that against the goals
-  snapshots        test snapshots, clones and backups under faults, and measure their cost (over 10 minutes)
-  backups          damage a backup target at random, and restore every backup that has no warning
-    --histories N    number of histories (default: 200)
-    --seed N         seed of the first one (default: 1)
-  disasters        test how VMs survive host, disk and network failures (about 15 minutes)
   scale [HOSTS]    measure the control plane's work for clusters of 5 to HOSTS hosts (default: 100; about 8 minutes)
-  soak             test that no running node is declared dead, with many daemons and killed leaders
-    --nodes N        number of daemons; each needs 1 GiB of disk space (default: 20)
-    --minutes N      duration (default: 60)
-  alarms           test which notifications real faults cause, and when (several minutes)
-  networks         time the alarm of each network fault, then check that a healthy network stays silent
-    --minutes N      duration of the silence (default: 60)
-  guard            replay the incident 200 times with real cron, stop guards, flood, and time the notifications (15 minutes)
-    --soak           instead migrate and back up for an hour under a guard, and measure its cost
-    --bench          instead compare the benchmark with and without a guard (about 15 minutes)
-    --debian         instead check that Debian 12 and 13 cause no finding, and time 200,000 files (about 10 minutes)
-  console          test the web console's design rules in a browser with 1,000 volumes (needs Node.js)
-  upgrade BINARY   test a rolling upgrade from an earlier version while a client writes
   bench            compare performance with the raw disk or an older build (see ./x bench --help)
   bench backup [MIB]    compare backup and restore with plain restic on MIB of data (default: 1024)
   bench diagnose [MIB]  compare holdfast diagnose with grep, zgrep and lnav on MIB of logs (default: 1024);
                    above 2048 only gzip files are used; 10240 needs 1.7 GB of space and several minutes
+  bench guard      compare the benchmark with and without a guard (about 15 minutes)
   package          build target/package/holdfast_VERSION_ARCHITECTURE.deb
-    --test           then install, use, upgrade and remove it in clean Debian 12 and 13 containers
+  dependencies     only install the Debian packages that the tests need; no command starts or enables their services
+
+Suites, which CI does not run:
 USAGE
+    local name options when what
+    while IFS='|' read -r name options _ when what; do
+        printf '  %-16s %s\n%19srun it after a change of %s\n' "$name" "$what" '' "$when"
+        [ -z "$options" ] || printf '%19soptions and their defaults: %s\n' '' "$options"
+    done < <(suites)
 }
+
+suites() { sed '/^$/d; s/ *|/|/g' <<<"$SUITES"; }
 
 # ---- arguments -------------------------------------------------------------------------------------------
 
-dir=$root/.holdfast nodes= size= detach=no node= only_daemon=no
+dir=$root/.holdfast nodes= size= detach=no node= only_daemon=no guards_machine=no
 [ -z "${HOLDFAST_DEMO_DIR:-}" ] || dir=$(cd "$called_from" && realpath -m -- "$HOLDFAST_DEMO_DIR")
 parse_cluster_arguments() {
     local verb=$1 wanted=$2
@@ -111,6 +130,7 @@ parse_cluster_arguments() {
             if [ "$1" = --nodes ]; then nodes=$2; else size=$2; fi
             shift ;;
         --detach) [ "$verb" = up ] || bad "--detach applies only to up"; detach=yes ;;
+        --guard-machine) [ "$verb" = up ] || bad "--guard-machine applies only to up"; guards_machine=yes ;;
         --daemon) [ "$verb" = kill ] || bad "--daemon applies only to kill"; only_daemon=yes ;;
         -h | --help) usage; exit 0 ;;
         -*) bad "$verb has no option $1; ./x help lists them" ;;
@@ -155,19 +175,17 @@ install_missing() {
     done
     [ ${#missing[@]} -gt 0 ] || return 0
     [ "$(id -u)" = 0 ] || command -v sudo >/dev/null || fail "missing: ${missing[*]}; as root: apt-get install ${missing[*]}"
-    say "Installing ${missing[*]}"
+    say "Installing, without starting or enabling a service: ${missing[*]}"
     local log; log=$(mktemp)
-    if ! { as_root apt-get update -q && as_root env DEBIAN_FRONTEND=noninteractive \
-        apt-get install -q -y --no-install-recommends "${missing[@]}"; } >"$log" 2>&1 </dev/null; then
+    # Debian starts and enables the services of a new package, and needrestart restarts others. Both are kept from that.
+    if ! { as_root apt-get update -q && as_root env DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1 \
+        apt-get install -q -y --no-install-recommends \
+        -o "DPkg::Path=$root/packaging/no-services:/usr/sbin:/usr/bin:/sbin:/bin" "${missing[@]}"; } >"$log" 2>&1 </dev/null; then
         tail -n 5 "$log" >&2
         rm -f "$log"
         fail "missing: ${missing[*]}; get them with: apt-get install ${missing[*]}"
     fi
     rm -f "$log"
-    # Debian starts a new service at once. The tests start their own Open vSwitch, so this machine needs none.
-    if [[ " ${missing[*]} " == *" openvswitch-switch "* && -d /run/systemd/system ]]; then
-        as_root systemctl disable --quiet --now openvswitch-switch
-    fi
 }
 
 toolchain() { sed -n 's/^channel *= *"\(.*\)"/\1/p' rust-toolchain.toml; }
@@ -240,15 +258,53 @@ show_progress() {
     [ $((SECONDS - began)) -lt $PROGRESS_SECONDS ] || say "  $(elapsed)  ended"
 }
 
-# Builds program $1 for the demo. Selecting the whole workspace gives each library the features that it has in the
+# Builds these programs for the demo. Selecting the whole workspace gives each library the features that it has in the
 # tests, so `./x test` reuses all of this work.
-build_program() { [ -n "${HOLDFAST_BIN:-}" ] || build "$1" --workspace --bin "$1" "${WITH_CLIPPY[@]}"; }
+build_programs() { [ -n "${HOLDFAST_BIN:-}" ] || build "$*" --workspace "${@/#/--bin=}" "${WITH_CLIPPY[@]}"; }
 
-# Builds the fully optimised daemon, and makes it the one that tests and benchmarks run.
+# Builds these programs fully optimised. Each is built alone, because a joint build would unify their features, and a
+# command that needs only one of them would then build it again.
+build_release() { local program; for program; do build "$program (release)" --release -p "$program"; done; }
+
+# Builds the fully optimised daemon and these other programs, and makes them the ones that tests and benchmarks run.
 use_release_build() {
-    build "holdfast (release)" --release -p holdfast
+    build_release holdfast "$@"
     export HOLDFAST_BIN
     HOLDFAST_BIN=$(target_dir)/release/holdfast
+}
+
+# Prints the path of one of the demo's other programs.
+program_path() { echo "$(dirname "$(binary)")/$1"; }
+
+# Builds one of the demo's programs, unless it exists.
+build_if_missing() {
+    [ ! -x "$(program_path "$1")" ] || return 0
+    # shellcheck disable=SC2086 # a list of words
+    install_packages $BUILD_PACKAGES
+    install_toolchain
+    build_programs "$1"
+}
+
+# The backup worker takes a tenth of the build, so the demo builds it at its first use. Until then, the daemons find a
+# stand-in on their PATH, which calls `run_backup_worker`.
+prepare_backup_worker() {
+    [ ! -x "$(program_path $BACKUP_WORKER)" ] || build_programs $BACKUP_WORKER
+    mkdir -p "$dir/bin"
+    printf '#!/usr/bin/env bash\nexec %q backup-worker\n' "$root/x" >"$dir/bin/$BACKUP_WORKER"
+    chmod +x "$dir/bin/$BACKUP_WORKER"
+}
+
+# Builds the backup worker, and becomes it. If that takes too long, it answers the daemon while the build goes on.
+run_backup_worker() {
+    local worker deadline=$((SECONDS + WORKER_WAIT_SECONDS)) why="is still building its backup worker; try again in a minute"
+    worker=$(program_path $BACKUP_WORKER)
+    (umask 022 && build_if_missing $BACKUP_WORKER) >&2 </dev/null &
+    while kill -0 $! 2>/dev/null && [ $SECONDS -lt $deadline ]; do sleep 0.2; done
+    if ! kill -0 $! 2>/dev/null; then
+        if wait $!; then cd "$called_from" && exec "$worker"; fi
+        why="cannot build its backup worker; see daemon.log in the node's directory"
+    fi
+    printf '{"Done":{"Err":{"kind":"storage","message":"the demo %s"}}}\n' "$why"
 }
 
 # ---- one node --------------------------------------------------------------------------------------------
@@ -266,27 +322,47 @@ running_pid() {
 }
 daemon_pid() { running_pid "$(node_dir "$1")/daemon.pid" "node run --dir $(node_dir "$1")"; }
 guard_pid() { running_pid "$dir/guard.pid" "guard watch --state $dir/guard"; }
+may_be_root() { [ "$(id -u)" = 0 ] || { command -v sudo >/dev/null && { sudo -n true 2>/dev/null || { [ -t 0 ] && sudo -v; }; }; }; }
+# Prints the words that give a command a network of its own, so that it sees no port and no traffic of this machine.
+apart() { if as_root unshare --net true 2>/dev/null; then echo unshare --net; fi; }
 
-# Starts a guard that watches this machine as node 1's host. It changes nothing outside the cluster's directory.
+# Makes the tree that stands for node 1's host. Like a real one it belongs to root, or the guard would report that.
+make_host_tree() {
+    as_root sh -ec 'umask 022; mkdir -p "$0/etc/cron.d" "$0/var/lib/dpkg"; cd "$0"
+        echo node-1 >etc/hostname
+        echo root:x:0:0::/:/bin/sh >etc/passwd
+        echo "17 * * * * root cd / && run-parts --report /etc/cron.hourly" >etc/crontab
+        : >var/lib/dpkg/status' "$dir/host"
+}
+
+# Starts the guard of node 1. It changes nothing outside the cluster's directory.
 start_guard() {
-    [ "$(id -u)" = 0 ] || { say "The guard was not started, because it needs root's rights."; return 0; }
-    build_program holdfast-guard
     ! guard_pid >/dev/null || return 0
-    setsid "$(binary)" guard watch --state "$dir/guard" --socket "$(node_dir 1)/guard.sock" >>"$dir/guard.log" 2>&1 </dev/null &
-    echo $! >"$dir/guard.pid"
+    [ "$(id -u)" = 0 ] || say "The guard needs root's rights, because only then does the kernel name the author of a change."
+    may_be_root || { say "The guard was not started."; return 0; }
+    local tree=/ wrapper= socket deadline=$((SECONDS + READY_SECONDS))
+    socket=$(node_dir 1)/guard.sock
+    [ -d "$dir/guard" ] || [ $guards_machine = yes ] || make_host_tree
+    if [ -d "$dir/host" ]; then tree=$dir/host wrapper=$(apart); fi
+    rm -f "$socket"
+    touch "$dir/guard.pid" "$dir/guard.log"
+    # shellcheck disable=SC2016,SC2086 # the inner shell expands these; a list of words
+    as_root sh -c 'setsid "$@" >>"$0.log" 2>&1 </dev/null & echo $! >"$0.pid"' "$dir/guard" \
+        $wrapper "$(binary)" guard watch --state "$dir/guard" --socket "$socket" "$tree"
     # The guard serves its socket as soon as it has recorded the files.
-    local deadline=$((SECONDS + READY_SECONDS))
-    until [ -S "$(node_dir 1)/guard.sock" ] && guard_pid >/dev/null; do
-        kill -0 "$!" 2>/dev/null && [ $SECONDS -lt $deadline ] || { say "The guard did not start; see $dir/guard.log"; return 0; }
+    until [ -S "$socket" ] && guard_pid >/dev/null; do
+        [ -e "/proc/$(cat "$dir/guard.pid")" ] && [ $SECONDS -lt $deadline ] ||
+            { say "The guard did not start; see $dir/guard.log"; return 0; }
         sleep 0.05
     done
-    say "The guard watches this machine as node 1: ./holdfast guard check"
+    as_root chown -h "$(id -u)" "$socket"
 }
 
 stop_guard() {
     local pid deadline=$((SECONDS + STOP_SECONDS))
     while pid=$(guard_pid); do
-        kill "-$([ $SECONDS -lt $deadline ] && echo TERM || echo KILL)" "$pid" 2>/dev/null || true
+        may_be_root || fail "the guard runs as root, and was not stopped; as root: kill $pid"
+        as_root kill "-$([ $SECONDS -lt $deadline ] && echo TERM || echo KILL)" "$pid" 2>/dev/null || true
         sleep 0.05
     done
 }
@@ -299,7 +375,7 @@ start_daemon() {
     for port in $PORTS; do
         port_in_use "127.0.0.$n" "$port" && fail "127.0.0.$n:$port is in use by another process (another cluster? ./x down --dir DIR)"
     done
-    setsid "$(binary)" node run --dir "$d" --guard-socket "$d/guard.sock" >>"$d/daemon.log" 2>&1 </dev/null &
+    PATH=$PATH:$dir/bin setsid "$(binary)" node run --dir "$d" --guard-socket "$d/guard.sock" >>"$d/daemon.log" 2>&1 </dev/null &
     echo $! >"$d/daemon.pid"
     # Wait for the exec. Before it, the child has this script's command line and would count as dead.
     until daemon_pid "$n" >/dev/null || ! kill -0 "$!" 2>/dev/null; do sleep 0.01; done
@@ -394,6 +470,7 @@ up() {
     [ "${have:-0}" -ge "$existing" ] || [ -n "$nodes" ] || have=$existing
     [ "${have:-0}" -gt 0 ] || have=$DEFAULT_NODES
     [ "$have" -ge "$existing" ] || bad "the cluster in $dir has $existing nodes; --nodes can only add to them (./x clean removes it)"
+    [ $guards_machine = no ] || [ ! -d "$dir/host" ] || bad "the guard in $dir has a tree of its own; run ./x clean first"
     size=${size:-$DEFAULT_DISK_SIZE}
     for ((n = 1; n <= have; n++)); do set_up "$n" || fresh=$((fresh + 1)); done
     check_room "$fresh"
@@ -402,7 +479,8 @@ up() {
     # shellcheck disable=SC2086 # lists of words
     install_packages $BUILD_PACKAGES $CLIENT_PACKAGES $VM_PACKAGES
     install_toolchain
-    build_program holdfast
+    build_programs holdfast{,-guard,-diagnose}
+    prepare_backup_worker
     make_image
 
     say "Starting $have node$([ "$have" = 1 ] || echo s)"
@@ -414,11 +492,9 @@ up() {
     done
     create_volume $((have < 3 ? have : 3))
     add_image
+    start_guard
     wait_healthy
     how_to_use "$have"
-    # The cluster does not need these programs, so they are built last.
-    start_guard
-    build_program holdfast-diagnose
     if [ "$detach" = yes ] || [ ! -t 1 ]; then status_text; else watch_status; fi
 }
 
@@ -483,6 +559,11 @@ Test a failure while a client writes:
   ./x kill 2$at     cut node 2's power: its VMs restart elsewhere         ./x start 2$at    bring it back
 EOT
     fi
+    if guard_pid >/dev/null && [ -d "$dir/host" ]; then
+        say "" "The guard of node 1 watches $dir/host, and not this machine. Plant a cron job there:" "  ./x intrude$at"
+    elif guard_pid >/dev/null; then
+        say "" "The guard of node 1 watches this machine:" "  $cli guard check"
+    fi
     cat <<EOT
 
   ./x status$at     ./x down$at  (keeps the data)     ./x clean$at  (removes it)
@@ -537,26 +618,62 @@ status() {
     answering_node >/dev/null
 }
 
+# Plants a job in the guard's tree, and shows the alarm.
+intrude() {
+    parse_cluster_arguments intrude none "$@"
+    require_ours
+    [ -d "$dir/host" ] || fail "the guard in $dir has no tree of its own; ./x clean and ./x up make one"
+    guard_pid >/dev/null && daemon_pid 1 >/dev/null || fail "node 1 or its guard is not running; ./x up starts them"
+    # Each job is new, because the guard does not report one that the visitor has accepted.
+    local miner=/tmp/.miner-$$ deadline=$((SECONDS + READY_SECONDS))
+    say "Adding this line to $dir/host/etc/crontab, which no cron reads:"
+    printf '    '
+    echo "* * * * * root $miner" | as_root tee -a "$dir/host/etc/crontab"
+    until holdfast 1 status 2>/dev/null | grep -F "$miner" >/dev/null; do
+        [ $SECONDS -lt $deadline ] || fail "the cluster raised no alarm within $READY_SECONDS s; see ./x status and $dir/guard.log"
+        sleep 0.2
+    done
+    say "" "The cluster has raised an alarm. This is what ./holdfast guard check says:" ""
+    (run_holdfast guard check) || [ $? = 1 ]
+}
+
+# Succeeds if the arguments of `holdfast guard` name a tree or a history, and so are not about the demo's guard.
+names_another_host() {
+    local argument takes_root=no
+    for argument; do
+        case $argument in
+        --root* | --state* | --host* | --help | -h) return 0 ;;
+        -*) ;;
+        check | baseline | watch | repair) takes_root=yes ;;
+        *) [ $takes_root = no ] || return 0 ;;
+        esac
+    done
+    return 1
+}
+
 # Runs the command line. Without HOLDFAST_DIR or --dir, it talks to the first node whose daemon is running.
 run_holdfast() {
-    local n running= needs_cluster=yes
+    local n running= needs_cluster=yes wrapper=()
     case ${1:-} in
     help | completions | manual | config | recording) needs_cluster=no ;;
     diagnose | collect | guard)
         needs_cluster=no
         [ ! -d "$dir/guard" ] || export HOLDFAST_GUARD_STATE=${HOLDFAST_GUARD_STATE:-$dir/guard}
-        if [ ! -x "$(binary)" ] || [ ! -x "$(binary)-${1/collect/diagnose}" ]; then
-            # shellcheck disable=SC2086 # a list of words
-            { install_packages $BUILD_PACKAGES; install_toolchain; build_program holdfast; build_program "holdfast-${1/collect/diagnose}"; } >&2
-        fi ;;
+        { build_if_missing holdfast; build_if_missing "holdfast-${1/collect/diagnose}"; } >&2 ;;
     esac
     [ -x "$(binary)" ] || fail "holdfast is not built; ./x up builds it"
     case " $* " in *" --dir"* | *" --node"* | *" --help "* | *" -h "* | *" --version "* | "  ") needs_cluster=no ;; esac
     for n in $(node_numbers); do if daemon_pid "$n" >/dev/null; then running=${running:-$n}; fi; done
+    [ -n "$running${HOLDFAST_DIR:-}" ] || [ $needs_cluster = no ] || fail "no node of the demo cluster is running; ./x up starts it"
+    if [ "${1:-}" = backup ] && [ $needs_cluster = yes ] && [ -n "$running" ]; then build_if_missing $BACKUP_WORKER >&2 </dev/null; fi
+    if [ "${1:-}" = guard ] && [ "${HOLDFAST_GUARD_STATE:-}" = "$dir/guard" ] && ! names_another_host "${@:2}"; then
+        [ "$(id -u)" = 0 ] || wrapper=(sudo env "HOLDFAST_GUARD_STATE=$dir/guard")
+        # shellcheck disable=SC2207 # a list of words
+        [ ! -d "$dir/host" ] || wrapper+=($(apart))
+    fi
     local program; program=$(binary)
     cd "$called_from"
-    [ -n "$running${HOLDFAST_DIR:-}" ] || [ $needs_cluster = no ] || fail "no node of the demo cluster is running; ./x up starts it"
-    HOLDFAST_DIR=${HOLDFAST_DIR:-$(node_dir "${running:-1}")} exec "$program" "$@"
+    HOLDFAST_DIR=${HOLDFAST_DIR:-$(node_dir "${running:-1}")} exec "${wrapper[@]}" "$program" "$@"
 }
 
 kill_node() {
@@ -604,7 +721,8 @@ clean() {
     # shellcheck disable=SC2046 # a list of numbers
     kill_vms $(node_numbers)
     stop_guard
-    rm -rf "$dir"/node[1-9] "$dir"/guard{,.pid,.log} "${dir:?}/$MARKER"
+    if [ -e "$dir/guard" ] || [ -e "$dir/host" ]; then as_root rm -rf "${dir:?}"/{guard,host}; fi
+    rm -rf "$dir"/node[1-9] "$dir"/guard.{pid,log} "${dir:?}"/{bin,"$MARKER"}
     rmdir "$dir" 2>/dev/null || say "Other files in $dir were kept."
     say "Removed the cluster in $dir."
 }
@@ -684,33 +802,41 @@ deny() {
     cargo deny --log-level error --all-features check --hide-inclusion-graph bans licenses sources || fail "a dependency breaks deny.toml"
 }
 
-# Reads nextest's output; prints its totals as "passed failed".
+# Reads nextest's output; prints its totals as "passed failed skipped".
 totals_of() {
     sed 's/\x1b\[[0-9;]*m//g' "$1" | awk '
         /^ *Summary \[/ { for (i = 2; i <= NF; i++) { if ($i ~ /^passed/) p += $(i - 1); if ($i ~ /^failed/) f += $(i - 1)
-                          if ($i ~ /^timed/) f += $(i - 1) } }
-        END { print p + 0, f + 0 }'
+                          if ($i ~ /^timed/) f += $(i - 1); if ($i ~ /^skipped/) s += $(i - 1) } }
+        END { print p + 0, f + 0, s + 0 }'
 }
 
-# Builds all tests and their dependencies. The daemon under test comes from the same build.
-build_tests() {
+install_all_packages() {
     # shellcheck disable=SC2086 # lists of words
-    install_packages $BUILD_PACKAGES $CLIENT_PACKAGES $TEST_PACKAGES
+    install_packages $BUILD_PACKAGES $CLIENT_PACKAGES $VM_PACKAGES $TEST_PACKAGES $SCENARIO_PACKAGES
     # libvirt's schema has a package of its own since Debian 13.
     if [ -n "$(apt-cache madison libvirt-common)" ]; then install_packages libvirt-common; else install_packages libvirt0; fi
-    install_toolchain
-    install_nextest
+}
+
+# Builds all tests, and everything that they need.
+build_tests() {
+    install_all_packages
     install_s3_server
-    check_format
-    build_and_lint
-    # shellcheck disable=SC2086 # a list of words
-    install_packages $VM_PACKAGES
-    install_packages guestfish
+    build_quick_tests
     # supermin needs this folder even with another kernel, and a container lacks it.
     [ -d /lib/modules ] || as_root mkdir /lib/modules
-    say "guest images"
-    make_image
+    say "the test guest"
     tests/guest/make.sh "$(target_dir)/guest" || fail "the guests' initramfs could not be built; see the output above"
+}
+
+# Builds all tests, and what those of `./x test` need. The daemon under test comes from the same build.
+build_quick_tests() {
+    # shellcheck disable=SC2086 # lists of words
+    install_packages $BUILD_PACKAGES $CLIENT_PACKAGES $VM_PACKAGES $TEST_PACKAGES
+    install_toolchain
+    install_nextest
+    check_format
+    build_and_lint
+    make_image
     export HOLDFAST_BIN HOLDFAST_RECORD
     HOLDFAST_BIN=$(target_dir)/debug/holdfast
     # Tests record measurements and wrong results in this directory.
@@ -761,54 +887,66 @@ try_new_seeds() {
     return 1
 }
 
-# Prints each test that `./x test` did not run, with the way to run it. The filter $1 selects the long ones.
-skipped_tests() {
-    local program name
-    cargo nextest list --workspace --locked "${WITH_CLIPPY[@]}" --cargo-quiet --message-format oneline -E "$1" |
-        sed 's|$|: ./x test --all|'
+# Prints each ignored test, with the way to run it. Fails if no suite runs one of them.
+ignored_tests() {
+    local program name suite
     cargo nextest list --workspace --locked "${WITH_CLIPPY[@]}" --cargo-quiet --run-ignored only --message-format oneline |
         while read -r program name; do
-            case ${name%%::*} in
-            upgrade) say "$program $name: ./x upgrade BINARY" ;;
-            soak) say "$program $name: ./x soak" ;;
-            disasters) say "$program $name: ./x disasters" ;;
-            alarm_faults) say "$program $name: ./x alarms" ;;
-            network_faults) say "$program $name: ./x networks" ;;
-            console_rules) say "$program $name: ./x console" ;;
-            snapshot_figures) say "$program $name: ./x snapshots" ;;
-            *) [ -n "${HOLDFAST_BROWSER:-}" ] || say "$program $name: HOLDFAST_BROWSER=PATH_OF_CHROMIUM ./x test" ;;
-            esac
+            if [ "$program" = holdfast-tests::scenarios ]; then
+                suite=$(suites | awk -F '|' -v module="${name%%::*}" '$3 == module { print $1 }')
+                [ -n "$suite" ] || fail "no suite runs $name; name its module in the table SUITES"
+                say "$program $name: ./x test $suite"
+            elif [ -z "${HOLDFAST_BROWSER:-}" ]; then
+                say "$program $name: HOLDFAST_BROWSER=PATH_OF_CHROMIUM ./x test --all"
+            fi
         done
 }
 
+# Prints the filter for `./x test`. Of the test programs that start other programs, it has only the promises' scenarios.
+quick_tests() {
+    local slow='package(holdfast-tests) & kind(test) - binary_id(holdfast-tests::repository)'
+    slow+=' | binary_id(holdfast-backup::repository) | binary_id(holdfast-qemu::real) | binary_id(holdfast-recorder::host)'
+    echo "not ($slow) | $(sed -n 's/^[^#].*/test(=&)/p' tests/promises.txt | paste -sd '|')"
+}
+
 run_tests() {
-    [ "$*" = "" ] || [ "$*" = --all ] || bad "test takes only --all; cargo nextest run --workspace NAME runs a part"
-    local log failed=0 passed broken skipped flaky all=() long='none()'
-    [ $# = 1 ] || long=$(sed -n 's/^[^#].*/test(=&)/p' tests/long.txt | paste -sd '|')
-    if [ -z "${HOLDFAST_BROWSER:-}" ] && [ -n "$(apt-cache madison $BROWSER)" ]; then
-        install_packages $BROWSER
-        export HOLDFAST_BROWSER=$BROWSER
+    case ${1:-} in
+    "" | --all) [ $# -le 1 ] || bad "test $1 takes no further arguments" ;;
+    *) run_suite "$@"; return ;;
+    esac
+    local log failed=0 passed broken left_out skipped flaky ignored=() filter
+    if [ "${1:-}" = --all ]; then
+        filter='not binary(scenarios)'
+        if [ -z "${HOLDFAST_BROWSER:-}" ] && [ -n "$(apt-cache madison $BROWSER)" ]; then
+            install_packages $BROWSER
+            export HOLDFAST_BROWSER=$BROWSER
+        fi
+        # The tests that need a browser are marked as ignored.
+        [ -z "${HOLDFAST_BROWSER:-}" ] || ignored=(--run-ignored all)
+        build_tests
+    else
+        filter=$(quick_tests)
+        build_quick_tests
     fi
-    # The tests that need a browser are marked as ignored.
-    [ -z "${HOLDFAST_BROWSER:-}" ] || all=(--run-ignored all)
-    build_tests
     check_habits
     clusters_in_memory
     log=$(mktemp)
     # Without a seed, property tests would try other inputs in each run.
     PROPTEST_RNG_SEED=1 cargo nextest run --workspace --locked --no-fail-fast "${WITH_CLIPPY[@]}" \
-        --test-threads $(($(nproc) * 3)) "${all[@]}" -E "not binary(scenarios) and not ($long)" 2>&1 | tee "$log" || failed=1
-    skipped_tests "$long" >>"$HOLDFAST_RECORD/skipped" || failed=1
+        --test-threads $(($(nproc) * 3)) "${ignored[@]}" -E "$filter" 2>&1 | tee "$log" || failed=1
+    touch "$HOLDFAST_RECORD/skipped"
+    [ "${1:-}" != --all ] || ignored_tests >>"$HOLDFAST_RECORD/skipped" || failed=1
     keep_what_failed
-    read -r passed broken < <(totals_of "$log")
+    read -r passed broken left_out < <(totals_of "$log")
     skipped=$(sort -u "$HOLDFAST_RECORD/skipped")
     flaky=$(sed 's/\x1b\[[0-9;]*m//g' "$log" | grep -E '^ *FLAKY ' | sort -u || true)
     rm -f "$log"
     # A failed build or a crashed runner reports no failed test, so count it as one.
     if [ $failed = 1 ] && [ "$broken" = 0 ]; then broken=1; fi
-    say "" "Skipped tests, each with the way to run it:" "$skipped" \
-        "Also not run: the package's tests (./x package --test) and most of the simulator's seeds (./x sim)."
-    say "" "Measurements taken while other tests ran (./x stalls measures in isolation and enforces the goals):"
+    [ -z "$skipped" ] || say "" "Skipped tests, each with the way to run it:" "$skipped"
+    [ "${1:-}" = --all ] || say "" "Most scenarios did not run; ./x test --all runs them."
+    say "" "./x help says which suite to run after which change. ./x sim runs all of the simulator's seeds."
+    say "" "Measurements taken while other tests ran (./x test stalls measures in isolation and enforces the goals):"
     sort -u "$HOLDFAST_RECORD/figures" 2>/dev/null || true
     if [ -s "$HOLDFAST_RECORD/wrong" ]; then
         say "" "Wrong results:"
@@ -817,25 +955,154 @@ run_tests() {
     fi
     [ -z "$flaky" ] || say "" "Flaky tests that passed only after a timeout; fix them:" "$flaky"
     say ""
-    say "$passed passed, $broken failed, $(grep -c . <<<"$skipped" || true) skipped, $(printf '%s' "$flaky" | grep -c . || true) flaky"
+    say "$passed passed, $broken failed, $left_out skipped, $(printf '%s' "$flaky" | grep -c . || true) flaky"
     [ "$broken" = 0 ] && [ "$passed" -gt 0 ]
 }
 
-# Measures how long requests and VMs stall during failures. Runs one test at a time against the release build.
-stalls() {
-    [ $# = 0 ] || bad "stalls takes no arguments"
+# ---- suites ----------------------------------------------------------------------------------------------
+
+# The options of the running suite, by their names.
+declare -A option=()
+
+run_suite() {
+    local name=$1 row words=() i
+    shift
+    row=$(suites | awk -F '|' -v name="$name" '$1 == name')
+    [ -n "$row" ] || bad "there is no suite '$name'; ./x help lists them, and cargo nextest run --workspace NAME runs single tests"
+    read -ra words <<<"$(cut -d '|' -f 2 <<<"$row")"
+    for ((i = 0; i < ${#words[@]}; i += 2)); do option[${words[i]}]=${words[i + 1]}; done
+    while [ $# -gt 0 ]; do
+        [ -n "$1" ] && [ -n "${option[$1]:-}" ] || bad "the suite $name does not take '$1'; ./x help shows what it takes"
+        [ -n "${2:-}" ] || bad "$1 needs a value"
+        [[ ${option[$1]} != [0-9]* || $2 =~ ^[1-9][0-9]{0,5}$ ]] || bad "$1 takes 1 to 999999, not '$2'"
+        option[$1]=$2
+        shift 2
+    done
+    "suite_${name//-/_}"
+}
+
+# Runs the tests that the arguments select, without a retry.
+run_selected() { cargo nextest run --workspace --locked "${WITH_CLIPPY[@]}" --retries 0 "$@"; }
+# Runs tests of the program $1 without nextest, whose time limits are too short for them.
+run_unlimited() { cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test "$1" -- --nocapture "${@:2}"; }
+show_figures() { sed -un 's/.*figure: //p; /FAILED/p'; }
+
+# Runs one test at a time against the release build.
+suite_stalls() {
     build_tests
-    use_release_build
+    use_release_build $BACKUP_WORKER
     local modules failed=0
-    # Run every test module that measures something. Ignored tests, such as those of `./x console`, stay out.
+    # Run every test module that measures something. Ignored tests, such as those of the suite `console`, stay out.
     modules=$(grep -l record_measurement tests/tests/*/*.rs | xargs basename -s .rs | paste -sd '|')
-    cargo nextest run --workspace --locked --no-fail-fast "${WITH_CLIPPY[@]}" --test-threads 1 --retries 0 \
-        -E "package(holdfast-tests) and test(/^($modules)::/)" || failed=1
+    run_selected --test-threads 1 -E "package(holdfast-tests) and test(/^($modules)::/)" || failed=1
     say "" "Measurements:"
     sort -u "$HOLDFAST_RECORD/figures" || fail "nothing was measured; see the output above"
     [ $failed = 0 ] && [ ! -s "$HOLDFAST_RECORD/wrong" ] || fail "a test failed, so measurements may be missing; see the output above"
     ! grep -q '^over' "$HOLDFAST_RECORD/figures" || fail "the measurements marked 'over' missed their goals"
 }
+
+suite_disasters() {
+    build_tests
+    use_release_build
+    run_selected --run-ignored only --no-capture -E 'test(/^disasters::/)'
+}
+
+suite_soak() {
+    [[ ${option[--nodes]} =~ ^([3-9]|[1-9][0-9])$ ]] || bad "--nodes takes 3 to 99"
+    build_tests
+    use_release_build $BACKUP_WORKER
+    HOLDFAST_SOAK_NODES=${option[--nodes]} HOLDFAST_SOAK_MINUTES=${option[--minutes]} \
+        run_unlimited scenarios --ignored --exact soak::no_running_node_is_declared_dead
+}
+
+suite_snapshots() {
+    build_tests
+    use_release_build $BACKUP_WORKER
+    export HOLDFAST_SNAPSHOT_ROUNDS=8
+    run_selected -E 'package(holdfast-tests) and test(/^(snapshots|vm_snapshots|basics)::/)'
+    local seed=${HOLDFAST_HISTORY_SEED:-$(date +%s)}
+    say "" "Running random histories; HOLDFAST_HISTORY_SEED=$seed ./x test snapshots repeats them"
+    HOLDFAST_HISTORY_SEED=$seed HOLDFAST_HISTORY_ROUNDS=15 HOLDFAST_HISTORY_MIB=64 run_unlimited storage random_histories::
+    run_unlimited scenarios snapshot_figures:: --ignored --test-threads 1 | show_figures
+    grep 'with snapshots' "$HOLDFAST_RECORD/figures"
+}
+
+suite_backups() {
+    build_tests
+    HOLDFAST_BACKUP_HISTORIES=${option[--histories]} HOLDFAST_BACKUP_SEED=${option[--seed]} run_unlimited backups histories::
+}
+
+suite_alarms() {
+    build_tests
+    run_selected --test-threads $(($(nproc) * 3)) --run-ignored only --success-output final -E 'test(/^alarm_faults::/)'
+}
+
+suite_networks() {
+    local silence=network_faults::a_healthy_network_stays_silent
+    build_tests
+    run_selected --test-threads $(($(nproc) * 2)) --run-ignored only -E "test(/^network_faults::/) and not test(=$silence)"
+    cat "$HOLDFAST_RECORD/figures"
+    ! grep -qv '^ok' "$HOLDFAST_RECORD/figures" || fail "a fault was not named within a minute"
+    HOLDFAST_SILENT_MINUTES=${option[--minutes]} run_unlimited scenarios --ignored $silence
+}
+
+suite_guard() {
+    build_tests
+    HOLDFAST_GUARD_TRIES=200 run_unlimited operator --test-threads 1 guard::incident:: guard::cluster::each_finding \
+        guard::witnesses:: guard::processes:: guard::watch::a_guard_that_has_lost | show_figures
+    cat "$HOLDFAST_RECORD/figures"
+    ! grep -qv '^ok' "$HOLDFAST_RECORD/figures" || fail "a notification missed its goal"
+}
+
+suite_guard_debian() {
+    # shellcheck disable=SC2086 # lists of words
+    install_packages $BUILD_PACKAGES $PACKAGE_TEST_PACKAGES
+    install_toolchain
+    build holdfast-guard --workspace --bin holdfast-guard "${WITH_CLIPPY[@]}"
+    tests/debian/guard.sh "$(target_dir)"
+}
+
+suite_guard_soak() {
+    build_tests
+    use_release_build holdfast-guard $BACKUP_WORKER
+    # The shell stays as the namespace's first process, which must collect the orphans.
+    unshare --pid --fork --mount-proc --kill-child bash -c '"$@"; exit' soak cargo test --workspace --locked "${WITH_CLIPPY[@]}" \
+        --test scenarios guard_soak:: -- --ignored --nocapture
+    ! grep -v '^ok' "$HOLDFAST_RECORD/figures" || fail "the guard took more than 1 % of a core"
+}
+
+suite_console() {
+    command -v npm >/dev/null || fail "missing: npm, which installs the accessibility checker (axe-core); install Node 18 or later"
+    install_packages $BROWSER
+    (cd console && npm ci --no-audit --no-fund --silent) || fail "npm cannot install the packages in console/package-lock.json"
+    build_tests
+    use_release_build $BACKUP_WORKER
+    HOLDFAST_BROWSER=$BROWSER HOLDFAST_AXE=$PWD/console/node_modules/axe-core/axe.min.js \
+        run_selected --run-ignored only --no-capture -E 'test(/^console_rules::/)'
+}
+
+suite_upgrade() {
+    local earlier; earlier=$(cd "$called_from" && realpath -m -- "${option[--from]}")
+    [ -f "$earlier" ] && [ -x "$earlier" ] || bad "--from needs the program of an earlier version, as in ./x test upgrade --from /usr/bin/holdfast"
+    build_tests
+    HOLDFAST_EARLIER=$earlier run_selected --run-ignored only --no-capture -E 'test(/^upgrade::/)'
+}
+
+suite_package() {
+    make_package
+    # shellcheck disable=SC2086 # lists of words
+    install_packages $PACKAGE_TEST_PACKAGES $VM_PACKAGES
+    make_image
+    as_root packaging/test.sh "$(target_dir)" "$(target_dir)"/package/holdfast_*.deb
+}
+
+suite_services() {
+    # shellcheck disable=SC2086 # a list of words
+    install_packages $PACKAGE_TEST_PACKAGES
+    as_root tests/debian/services.sh "$(target_dir)"
+}
+
+# ---- other commands for the source tree ------------------------------------------------------------------
 
 # Replays the incident on simulated hosts.
 incident() {
@@ -863,156 +1130,27 @@ incident() {
     exec "${sudo[@]}" env HOLDFAST_BIN="$(binary)" "$(target_dir)/debug/holdfast-incident" "${options[@]}"
 }
 
-# Reports how VMs survive host, disk and network failures, using the release build.
-disasters() {
-    [ $# = 0 ] || bad "disasters takes no arguments"
-    build_tests
-    use_release_build
-    cargo nextest run --workspace --locked "${WITH_CLIPPY[@]}" --retries 0 --run-ignored only --no-capture -E 'test(/^disasters::/)'
-}
-
-# Tests snapshots, clones and backups with the release build, and then prints what they cost.
-snapshots() {
-    [ $# = 0 ] || bad "snapshots takes no arguments"
-    build_tests
-    use_release_build
-    export HOLDFAST_SNAPSHOT_ROUNDS=8
-    cargo nextest run --workspace --locked "${WITH_CLIPPY[@]}" --retries 0 \
-        -E 'package(holdfast-tests) and test(/^(snapshots|vm_snapshots|basics)::/)'
-    local seed=${HOLDFAST_HISTORY_SEED:-$(date +%s)}
-    say "" "Running random histories; HOLDFAST_HISTORY_SEED=$seed ./x snapshots repeats them"
-    # The histories and the measurements run without nextest, whose time limits are too short for them.
-    HOLDFAST_HISTORY_SEED=$seed HOLDFAST_HISTORY_ROUNDS=15 HOLDFAST_HISTORY_MIB=64 \
-        cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test storage random_histories::
-    cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test scenarios snapshot_figures:: -- --ignored --nocapture --test-threads 1 |
-        sed -un 's/.*figure: //p; /FAILED/p'
-    grep 'with snapshots' "$HOLDFAST_RECORD/figures"
-}
-
-# Checks the alarms that real faults raise, each in its own cluster.
-alarms() {
-    [ $# = 0 ] || bad "alarms takes no arguments"
-    build_tests
-    cargo nextest run --workspace --locked --no-fail-fast "${WITH_CLIPPY[@]}" --test-threads $(($(nproc) * 3)) --retries 0 \
-        --run-ignored only --success-output final -E 'test(/^alarm_faults::/)'
-}
-
-# Breaks the networks in each way that Holdfast names, and then leaves a healthy one alone.
-networks() {
-    [[ $# = 0 || $* =~ ^--minutes\ [1-9][0-9]{0,2}$ ]] || bad "networks takes only --minutes, from 1 to 999"
-    local silence=network_faults::a_healthy_network_stays_silent
-    build_tests
-    cargo nextest run --workspace --locked --no-fail-fast "${WITH_CLIPPY[@]}" --test-threads $(($(nproc) * 2)) --retries 0 \
-        --run-ignored only -E "test(/^network_faults::/) and not test(=$silence)"
-    cat "$HOLDFAST_RECORD/figures"
-    ! grep -qv '^ok' "$HOLDFAST_RECORD/figures" || fail "a fault was not named within a minute"
-    # The test runs without nextest, whose time limits are too short for it.
-    HOLDFAST_SILENT_MINUTES=${2:-60} cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test scenarios $silence -- --ignored --nocapture
-}
-
-# Runs the guard's long scenarios, and measures the time until their notifications arrive.
-guard() {
-    if [ "$*" = --debian ]; then
-        # shellcheck disable=SC2086 # lists of words
-        install_packages $BUILD_PACKAGES $PACKAGE_TEST_PACKAGES
-        install_toolchain
-        build holdfast-guard --workspace --bin holdfast-guard "${WITH_CLIPPY[@]}"
-        exec tests/debian/guard.sh "$(target_dir)"
-    fi
-    if [ "$*" = --bench ]; then
-        # shellcheck disable=SC2086 # lists of words
-        install_packages $BUILD_PACKAGES $CLIENT_PACKAGES libiscsi-dev python3
-        install_toolchain
-        use_release_build
-        for program in holdfast-guard holdfast-bench; do build "$program (release)" --release -p $program; done
-        exec bench/guard.sh "$(target_dir)/release"
-    fi
-    [ $# = 0 ] || [ "$*" = --soak ] || bad "guard takes only --debian, --soak or --bench"
-    build_tests
-    if [ $# = 1 ]; then
-        use_release_build
-        build "holdfast-guard (release)" --release -p holdfast-guard
-        # The shell stays as the namespace's first process, which must collect the orphans.
-        unshare --pid --fork --mount-proc --kill-child bash -c '"$@"; exit' soak cargo test --workspace --locked "${WITH_CLIPPY[@]}" \
-            --test scenarios guard_soak:: -- --ignored --nocapture
-        ! grep -v '^ok' "$HOLDFAST_RECORD/figures" || fail "the guard took more than 1 % of a core"
-        return
-    fi
-    # The replay runs without nextest, whose time limits are too short for it.
-    HOLDFAST_GUARD_TRIES=200 cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test operator -- --nocapture --test-threads 1 \
-        --include-ignored guard::incident:: guard::cluster::each_finding guard::witnesses:: guard::processes:: \
-        guard::watch::a_guard_that_has_lost | sed -un 's/.*figure: //p; /FAILED/p'
-    cat "$HOLDFAST_RECORD/figures"
-    ! grep -qv '^ok' "$HOLDFAST_RECORD/figures" || fail "a notification missed its goal"
-}
-
-console() {
-    [ $# = 0 ] || bad "console takes no arguments"
-    command -v npm >/dev/null || fail "missing: npm, which installs the accessibility checker (axe-core); install Node 18 or later"
-    install_packages $BROWSER
-    (cd console && npm ci --no-audit --no-fund --silent) || fail "npm cannot install the packages in console/package-lock.json"
-    build_tests
-    use_release_build
-    HOLDFAST_BROWSER=$BROWSER HOLDFAST_AXE=$PWD/console/node_modules/axe-core/axe.min.js \
-        cargo nextest run --workspace --locked "${WITH_CLIPPY[@]}" --retries 0 --run-ignored only --no-capture -E 'test(/^console_rules::/)'
-}
-
-upgrade() {
-    [ $# = 1 ] || bad "upgrade takes the binary of an earlier version, as in ./x upgrade /usr/bin/holdfast"
-    local earlier; earlier=$(cd "$called_from" && realpath -m -- "$1")
-    [ -x "$earlier" ] || bad "$earlier is not a program"
-    build_tests
-    HOLDFAST_EARLIER=$earlier cargo nextest run --workspace --locked "${WITH_CLIPPY[@]}" --retries 0 --run-ignored only \
-        --no-capture -E 'test(/^upgrade::/)'
-}
-
-backups() {
-    export HOLDFAST_BACKUP_HISTORIES=200 HOLDFAST_BACKUP_SEED=1
-    while [ $# -gt 0 ]; do
-        case $1 in
-        --histories) HOLDFAST_BACKUP_HISTORIES=${2:-} ;;
-        --seed) HOLDFAST_BACKUP_SEED=${2:-} ;;
-        *) bad "backups does not take '$1'; ./x help shows what it takes" ;;
-        esac
-        [[ ${2:-} =~ ^[1-9][0-9]{0,5}$ ]] || bad "$1 takes 1 to 999999"
-        shift 2
-    done
-    build_tests
-    # The test runs without nextest, whose time limits are too short for it.
-    cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test backups -- --nocapture histories::
-}
-
-soak() {
-    export HOLDFAST_SOAK_NODES=20 HOLDFAST_SOAK_MINUTES=60
-    while [ $# -gt 0 ]; do
-        case $1 in
-        --nodes) [[ ${2:-} =~ ^([3-9]|[1-9][0-9])$ ]] || bad "--nodes takes 3 to 99"; HOLDFAST_SOAK_NODES=$2; shift ;;
-        --minutes) [[ ${2:-} =~ ^[1-9][0-9]{0,2}$ ]] || bad "--minutes takes 1 to 999"; HOLDFAST_SOAK_MINUTES=$2; shift ;;
-        *) bad "soak does not take '$1'; ./x help shows what it takes" ;;
-        esac
-        shift
-    done
-    build_tests
-    use_release_build
-    # The test runs without nextest, whose time limits are too short for it.
-    cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test scenarios -- --ignored --nocapture \
-        --exact soak::no_running_node_is_declared_dead
-}
-
 scale() {
     # shellcheck disable=SC2086 # a list of words
     install_packages $BUILD_PACKAGES >&2
     install_toolchain
-    build "holdfast-scale (release)" --release -p holdfast-scale >&2
+    build_release holdfast-scale >&2
     exec "$(target_dir)/release/holdfast-scale" "$@"
 }
 
 bench() {
     if [ "${1:-}" = diagnose ]; then shift; bench_diagnose "$@"; fi
+    if [ "$*" = guard ]; then
+        # shellcheck disable=SC2086 # lists of words
+        install_packages $BUILD_PACKAGES $CLIENT_PACKAGES libiscsi-dev python3
+        install_toolchain
+        use_release_build holdfast-guard holdfast-bench
+        exec bench/guard.sh "$(target_dir)/release"
+    fi
     if [ "${1:-}" = backup ]; then
         # shellcheck disable=SC2086 # a list of words
         install_packages $BUILD_PACKAGES restic qemu-utils python3 >&2
-        [ -n "${HOLDFAST_BIN:-}" ] || { install_toolchain; use_release_build; }
+        [ -n "${HOLDFAST_BIN:-}" ] || { install_toolchain; use_release_build $BACKUP_WORKER; }
         exec bench/backup.py "${@:2}"
     fi
     # shellcheck disable=SC2086 # lists of words
@@ -1022,35 +1160,21 @@ bench() {
     exec cargo run --release --locked -q -p holdfast-bench -- "$@"
 }
 
-build_diagnose() {
-    install_toolchain
-    build "holdfast-diagnose (release)" --release -p holdfast-diagnose >&2
-}
-
 make_package() {
-    local package
-    if [ $# -gt 1 ] || { [ $# = 1 ] && [ "$1" != --test ]; }; then bad "package takes --test or nothing, not '$*'"; fi
+    [ $# = 0 ] || bad "package takes no arguments; ./x test package tests it"
     # shellcheck disable=SC2086 # a list of words
     install_packages $BUILD_PACKAGES dpkg-dev
     install_toolchain
-    # Build separately, as the other commands do. A joint build would unify features and force them to rebuild.
-    use_release_build
-    build_diagnose
-    build "holdfast-guard (release)" --release -p holdfast-guard
+    build_release holdfast{,-diagnose,-guard} $BACKUP_WORKER
     say "Packing"
-    package=$(packaging/build.sh "$(target_dir)") || fail "the package could not be built; see the output above"
-    say "$package"
-    [ $# = 1 ] || return 0
-    # shellcheck disable=SC2086 # a list of words
-    install_packages $PACKAGE_TEST_PACKAGES $VM_PACKAGES
-    make_image
-    as_root packaging/test.sh "$(target_dir)" "$package"
+    packaging/build.sh "$(target_dir)" || fail "the package could not be built; see the output above"
 }
 
 bench_diagnose() {
     # shellcheck disable=SC2086 # a list of words
     install_packages $BUILD_PACKAGES gzip lnav >&2
-    build_diagnose
+    install_toolchain
+    build_release holdfast-diagnose >&2
     exec tools/diagnose/bench.sh "$(target_dir)" "$@"
 }
 
@@ -1093,9 +1217,10 @@ fuzz() {
 verb=${1:-help}
 [ $# = 0 ] || shift
 case $verb in
-up | down | clean | status | lint | bench | sim | stalls | snapshots | backups | scale | soak | disasters | alarms | networks | guard | console | upgrade) "$verb" "$@" ;;
-fuzz | incident) "$verb" "$@" ;;
+up | down | clean | status | intrude | lint | bench | sim | scale | fuzz | incident) "$verb" "$@" ;;
 package) make_package "$@" ;;
+dependencies) [ $# = 0 ] || bad "dependencies takes no arguments"; install_all_packages ;;
+backup-worker) run_backup_worker ;;
 holdfast) run_holdfast "$@" ;;
 kill) kill_node "$@" ;;
 start) start_node "$@" ;;

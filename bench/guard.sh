@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Compares the benchmark with and without a guard that watches this machine. `./x guard --bench` calls this.
+# Compares the benchmark with and without a guard that watches this machine. `./x bench guard` calls this.
 # usage: guard.sh FOLDER_OF_PROGRAMS [PAIRS]
 #
 # The runs alternate in the order off, on, on, off, so that a machine that speeds up or slows down favours neither side.

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs, uses, upgrades and removes the package on a clean Debian 12 and 13. `./x package --test` calls this script
+# Installs, uses, upgrades and removes the package on a clean Debian 12 and 13. `./x test package` calls this script
 # as root.
 #
 # usage: test.sh TARGET_DIR PACKAGE
@@ -11,62 +11,14 @@
 # processes that it starts exit with it.
 set -euo pipefail
 target=${1:?the folder of the build} package=$(readlink -f "${2:?the package}")
-readonly RELEASES="12:bookworm 13:trixie"
 # Packages added to the base system: init, tools that read our files, an initiator, and our recommended packages.
 readonly INCLUDED=systemd,systemd-sysv,udev,man-db,needrestart,libnbd-bin,qemu-system-x86,qemu-utils
-readonly WAIT_SECONDS=120
 readonly DATA=/var/lib/holdfast WRITTEN_BYTES=4194304
-work=$(mktemp -d "$target/package/test.XXXXXX") container=""
-root=$work/root log=$work/log image=$target/images/tiny.img
-
-clean_up() {
-    if [ -n "$container" ]; then
-        kill -TERM "$container" && sleep 1 && kill -TERM "$container" || true # the second signal skips the clean shutdown
-        wait "$container" || true
-    fi 2>/dev/null
-    rm -rf --one-file-system "$work"
-}
-trap clean_up EXIT
-trap 'exit 130' INT TERM
-
-fail() { printf 'package: %s\n' "$1" >&2; exit 1; }
-# Runs a command that must succeed. The first argument describes the property that it checks.
-check() {
-    local sentence=$1
-    shift
-    if "$@" >"$log" 2>&1 </dev/null; then echo "  ok  $sentence"; return; fi
-    tail -n 30 "$log" >&2
-    fail "Debian $number: it does not hold that $sentence"
-}
-not() { ! "$@"; }
-until_it_does() {
-    local deadline=$((SECONDS + WAIT_SECONDS))
-    until "$@"; do [ $SECONDS -lt $deadline ] || return 1; sleep 0.2; done
-}
-
-# ---- a clean Debian --------------------------------------------------------------------------------------
+work=$(mktemp -d "$target/package/test.XXXXXX") image=$target/images/tiny.img
+# shellcheck source=../tests/debian/container.sh
+. "$(dirname "$0")/../tests/debian/container.sh"
 
 base() { echo "$target/package/base-$1-$(cksum <<<"$INCLUDED" | cut -d ' ' -f 1).tar"; }
-
-offline() { env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C.UTF-8 DEBIAN_FRONTEND=noninteractive chroot "$root" "$@"; }
-
-boot() {
-    # --register=no and --keep-unit make this work without systemd-machined.
-    SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1 systemd-nspawn -q --register=no --keep-unit --private-network --console=pipe \
-        --machine="holdfast-$1" -D "$root" -b >"$work/console" 2>&1 </dev/null &
-    container=$!
-    until_it_does booted || { cat "$work/console" >&2; fail "Debian $number does not boot in systemd-nspawn"; }
-}
-booted() { [[ $(inside systemctl is-system-running 2>/dev/null) =~ ^(running|degraded)$ ]]; }
-inside() {
-    local init; init=$(pgrep -P "$container" -x systemd) || return 1
-    nsenter --all --target "$init" env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C.UTF-8 DEBIAN_FRONTEND=noninteractive "$@"
-}
-shut_down() {
-    inside systemctl poweroff >"$log" 2>&1 || true
-    wait "$container" || true
-    container=""
-}
 
 # ---- checks ----------------------------------------------------------------------------------------------
 
@@ -163,6 +115,8 @@ test_release() {
     head -c $WRITTEN_BYTES /dev/urandom >"$root/var/tmp/written"
     check "it is written" inside nbdcopy /var/tmp/written nbd://127.0.0.1/demo
     check "it is read" volume_has_it
+    check "a backup target is added" inside holdfast backup target add $DATA/backups
+    check "the volume is backed up" inside holdfast backup now demo
 
     check "an image is made" inside holdfast image add tiny /var/tmp/tiny.img
     check "a virtual machine is made of it" inside holdfast vm run tiny web --memory 128M

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Checks that the guard is silent on fresh Debian 12 and 13, during ordinary administration, and during the upgrade from
-# one to the other. Then times a tree of 200,000 files. `./x guard --debian` calls this script as root.
+# one to the other. Then times a tree of 200,000 files. `./x test guard-debian` calls this script as root.
 #
 # usage: guard.sh TARGET_DIR
 #

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the test guests' boot files: the distribution's kernel, and an initramfs with an iSCSI initiator, OCFS2 and
-# the network drivers that a build machine may lack.
+# the network drivers that a build machine may lack. Also unpacks the guest agent.
 # Packages are only unpacked in the given directory, so none of their services start on this host.
 set -euo pipefail
 here=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")
@@ -17,7 +17,10 @@ as_root=()
 # Let apt resolve the dependencies. Files of packages that are already installed are copied from this host.
 "${as_root[@]}" apt-get install -q -y --no-install-recommends --download-only \
     -o Dir::Cache::archives="$out/packages" "$kernel" open-iscsi ocfs2-tools udev >/dev/null
+# udev would start an installed agent, if this host is itself a guest.
+(cd packages && apt-get download -q -o APT::Sandbox::User=root qemu-guest-agent >/dev/null)
 for package in packages/*.deb; do dpkg -x "$package" unpacked; done
+cp unpacked/usr/sbin/qemu-ga .
 
 find_newest() { find "$@" 2>/dev/null | sort -V | tail -n 1; }
 vmlinuz=$(find_newest unpacked/boot /boot -name 'vmlinuz-*')

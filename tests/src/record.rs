@@ -1,7 +1,7 @@
 //! Records measurements and correctness violations for the summary of a test run.
 //!
 //! A measurement (request latency, idle CPU usage) is printed next to its goal. It never fails a test,
-//! because a busy host can miss any goal. `./x stalls` runs the measuring tests one at a time and enforces
+//! because a busy host can miss any goal. `./x test stalls` runs the measuring tests one at a time and enforces
 //! the goals.
 //!
 //! A violation (lost or stale data, an error seen by an initiator) fails the run like any assertion. It is

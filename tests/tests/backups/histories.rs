@@ -336,7 +336,7 @@ fn every_backup_without_a_warning_restores_to_its_snapshot() {
         let cluster = Cluster::start(1);
         cluster.wait_for_snapshots();
         for seed in batch {
-            println!("to repeat this history: ./x backups --seed {seed} --histories 1");
+            println!("to repeat this history: ./x test backups --seed {seed} --histories 1");
             println!("history {seed} has passed, with {} restores", History::new(&cluster, *seed).run());
         }
     }

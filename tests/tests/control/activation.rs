@@ -120,7 +120,7 @@ fn is_restarted(service: &str, ended: ExitStatus) -> bool {
     }
 }
 
-/// Compares the daemon's exit statuses with the unit's `Restart=`. systemd itself runs in `./x package --test`.
+/// Compares the daemon's exit statuses with the unit's `Restart=`. systemd itself runs in `./x test package`.
 #[test]
 fn the_units_restart_rule_covers_a_killed_or_failed_daemon_but_not_a_stopped_one() {
     let service = std::fs::read_to_string(format!("{UNITS}/holdfast.service")).expect("the unit is there");

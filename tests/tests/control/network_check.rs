@@ -1,4 +1,4 @@
-//! Tests the network checks with three faults at once. `./x networks` has the other faults.
+//! Tests the network checks with three faults at once. `./x test networks` has the other faults.
 
 use holdfast_tests::hosts::isolated;
 use holdfast_tests::until;

@@ -7,6 +7,7 @@ use holdfast_tests::process::clusters_dir;
 use holdfast_tests::record::record_if_corrupt;
 use holdfast_tests::wait::{LIMIT, assert_in_time};
 use holdfast_tests::{succeed, until, wait_for};
+use serde_json::json;
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
 
@@ -73,10 +74,15 @@ fn bad_input_is_one_line_and_exit_code_2() {
         &["lint", "surplus"],
         &["test", "surplus"],
         &["sim", "surplus"],
-        &["upgrade"],
-        &["upgrade", "nothing-there"],
+        &["test", "--all", "surplus"],
+        &["test", "upgrade"],
+        &["test", "upgrade", "--from", "nothing-there"],
+        &["test", "soak", "--nodes", "2"],
+        &["test", "soak", "--minutes", "many"],
+        &["test", "soak", "--minutes"],
+        &["test", "package", "surplus"],
         &["package", "surplus"],
-        &["package", "--test", "surplus"],
+        &["intrude", "--dir", &empty],
     ];
     for case in cases {
         let output = x(case);
@@ -172,10 +178,11 @@ fn first_minutes() {
     assert!(!std::path::Path::new(&dir).exists(), "./x clean left something in {dir}");
 }
 
-/// Returns the commands in a section of the README.
-fn readme_commands(heading: &str) -> Vec<&'static str> {
-    let mut sections = include_str!("../../../README.md").split("\n## ");
-    let section = sections.find(|section| section.starts_with(heading)).expect("the README has the section");
+/// Returns the commands in a section of a document.
+fn commands_in(document: &'static str, heading: &str) -> Vec<&'static str> {
+    let mut sections = document.split("\n## ");
+    let section =
+        sections.find(|section| section.starts_with(heading)).expect("the document has the section");
     section.lines().filter_map(|line| line.strip_prefix("    ")).collect()
 }
 
@@ -185,10 +192,14 @@ fn the_commands_of_the_readme_work_as_printed() {
         let folder = tempfile::TempDir::with_prefix_in("x", clusters_dir()).expect("a folder");
         let dir = folder.path().join("cluster").to_string_lossy().into_owned();
         let _cleaned = CleanupGuard(dir.clone());
-        for program in ["x", "holdfast"] {
-            let original = std::path::Path::new(X).with_file_name(program);
-            std::os::unix::fs::symlink(original, folder.path().join(program)).expect("a link");
+        for name in ["x", "holdfast", "examples"] {
+            let original = std::path::Path::new(X).with_file_name(name);
+            std::os::unix::fs::symlink(original, folder.path().join(name)).expect("a link");
         }
+        // The demo must not report the machine's own jobs.
+        let crontab = folder.path().join("crontab");
+        std::fs::write(&crontab, "* * * * * root /tmp/the-visitors-job\n").expect("a file");
+        succeed("mount", &["--bind", &crontab.to_string_lossy(), "/etc/crontab"]);
         // The result must not depend on this host's logs.
         let logs = folder.path().join("logs");
         std::fs::create_dir(&logs).expect("a folder");
@@ -204,18 +215,36 @@ fn the_commands_of_the_readme_work_as_printed() {
             let said =
                 mark_if_late(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned());
             // `diagnose` exits with 1 if the logs show no cause.
-            assert_eq!(output.status.code(), Some(line.contains(" diagnose ").into()), "{line}\n{said}");
+            assert_eq!(output.status.code(), Some(line.contains(" /var/log ").into()), "{line}\n{said}");
+            said
         };
-        let mut commands = [readme_commands("Try it"), readme_commands("Diagnose an incident")].concat();
+        let mut commands = [
+            commands_in(include_str!("../../../README.md"), "Try it"),
+            commands_in(include_str!("../../../docs/manual/diagnose.md"), "See an example"),
+        ]
+        .concat();
         // The sample report has indented rows too.
         commands.retain(|line| !line.starts_with(' '));
-        assert_eq!(commands.len(), 9, "{commands:?}");
+        assert_eq!(commands.len(), 11, "{commands:?}");
         for line in commands {
             if line.starts_with("./x down") {
                 run("./x kill 1");
                 run("./holdfast node ls");
             }
-            run(line);
+            let said = run(line);
+            if line.starts_with("./x up") {
+                assert_eq!(
+                    json(&["status", "--dir", &format!("{dir}/node1")])["problems"],
+                    json!([]),
+                    "{said}"
+                );
+                assert!(run("./holdfast guard check").starts_with("node-1: no findings"));
+                run(&format!("./holdfast backup target add {}/backups", folder.path().display()));
+                run("./holdfast backup now demo");
+            }
+            if line.starts_with("./x intrude") {
+                assert!(said.contains("cron runs /tmp/.miner") && said.contains("by tee < "), "{said}");
+            }
         }
         assert!(folder.path().join("host1.tar.gz").exists());
     });

@@ -1,5 +1,5 @@
 //! Tests alarm notifications for real faults, each in its own cluster. A fault must produce one message when
-//! it starts and one when it ends. `./x alarms` runs these tests and prints each message with its delay.
+//! it starts and one when it ends. `./x test alarms` runs these tests and prints each message with its delay.
 
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::hosts::{self, Cut, isolated};
@@ -59,7 +59,7 @@ impl Listener {
 }
 
 #[test]
-#[ignore = "takes minutes: ./x alarms"]
+#[ignore = "takes minutes: ./x test alarms"]
 fn a_silent_disk_raises_an_alarm() {
     let powered = FaultyDisks::new();
     let cluster = Cluster::with(powered.options());
@@ -73,7 +73,7 @@ fn a_silent_disk_raises_an_alarm() {
 }
 
 #[test]
-#[ignore = "takes minutes: ./x alarms"]
+#[ignore = "takes minutes: ./x test alarms"]
 fn a_slow_disk_raises_an_alarm() {
     let powered = FaultyDisks::new();
     let cluster = Cluster::with(powered.options());
@@ -88,7 +88,7 @@ fn a_slow_disk_raises_an_alarm() {
 }
 
 #[test]
-#[ignore = "takes minutes: ./x alarms"]
+#[ignore = "takes minutes: ./x test alarms"]
 fn a_missing_disk_without_a_replacement_raises_an_alarm() {
     let mut cluster = Cluster::start(3);
     let listener = Listener::start(&cluster, cluster.address(1));
@@ -118,7 +118,7 @@ fn write(client: &mut Client, mut mib: Range<u64>) -> bool {
 }
 
 #[test]
-#[ignore = "takes minutes: ./x alarms"]
+#[ignore = "takes minutes: ./x test alarms"]
 fn a_full_disk_raises_an_alarm() {
     let cluster = Cluster::with(Options { volume: "2G".to_owned(), ..Options::new(1) });
     let listener = Listener::start(&cluster, cluster.address(1));
@@ -133,7 +133,7 @@ fn a_full_disk_raises_an_alarm() {
 }
 
 #[test]
-#[ignore = "takes minutes: ./x alarms"]
+#[ignore = "takes minutes: ./x test alarms"]
 fn a_disk_that_will_be_full_within_a_week_raises_an_alarm() {
     let cluster = Cluster::with(Options { clocks: true, ..Options::new(3) });
     let listener = Listener::start(&cluster, cluster.address(1));
@@ -160,7 +160,7 @@ fn a_disk_that_will_be_full_within_a_week_raises_an_alarm() {
 }
 
 #[test]
-#[ignore = "takes minutes: ./x alarms"]
+#[ignore = "takes minutes: ./x test alarms"]
 fn a_wrong_clock_raises_an_alarm() {
     let cluster = Cluster::with(Options { clocks: true, ..Options::new(3) });
     let listener = Listener::start(&cluster, cluster.address(1));
@@ -176,7 +176,7 @@ fn a_wrong_clock_raises_an_alarm() {
 }
 
 #[test]
-#[ignore = "takes minutes: ./x alarms"]
+#[ignore = "takes minutes: ./x test alarms"]
 fn a_certificate_that_cannot_be_renewed_raises_an_alarm() {
     let mut cluster = Cluster::with(Options { clocks: true, ..Options::new(3) });
     let listener = Listener::start(&cluster, cluster.address(1));
@@ -204,7 +204,7 @@ fn on_hosts() -> (Cluster, Listener) {
 }
 
 #[test]
-#[ignore = "takes minutes: ./x alarms"]
+#[ignore = "takes minutes: ./x test alarms"]
 fn a_partition_between_two_hosts_raises_an_alarm() {
     isolated(|| {
         let (cluster, listener) = on_hosts();
@@ -217,7 +217,7 @@ fn a_partition_between_two_hosts_raises_an_alarm() {
 }
 
 #[test]
-#[ignore = "takes minutes: ./x alarms"]
+#[ignore = "takes minutes: ./x test alarms"]
 fn packet_loss_raises_an_alarm() {
     isolated(|| {
         let (cluster, listener) = on_hosts();
@@ -230,7 +230,7 @@ fn packet_loss_raises_an_alarm() {
 }
 
 #[test]
-#[ignore = "takes minutes: ./x alarms"]
+#[ignore = "takes minutes: ./x test alarms"]
 fn a_vm_in_a_crash_loop_raises_an_alarm() {
     let cluster = Cluster::start(3);
     cluster.add_image();
@@ -253,7 +253,7 @@ fn a_vm_in_a_crash_loop_raises_an_alarm() {
 }
 
 #[test]
-#[ignore = "takes minutes: ./x alarms"]
+#[ignore = "takes minutes: ./x test alarms"]
 fn a_vm_that_no_host_can_run_raises_an_alarm() {
     let cluster = Cluster::start(3);
     cluster.add_image();
@@ -269,7 +269,7 @@ fn a_vm_that_no_host_can_run_raises_an_alarm() {
 }
 
 #[test]
-#[ignore = "takes minutes: ./x alarms"]
+#[ignore = "takes minutes: ./x test alarms"]
 fn writes_that_wait_for_two_dead_hosts_raise_an_alarm() {
     let mut cluster = Cluster::start(5);
     let (carriers, _) = cluster.copies();
@@ -285,7 +285,7 @@ fn writes_that_wait_for_two_dead_hosts_raise_an_alarm() {
 }
 
 #[test]
-#[ignore = "takes minutes: ./x alarms"]
+#[ignore = "takes minutes: ./x test alarms"]
 fn a_failing_notification_target_raises_an_alarm() {
     let mut cluster = Cluster::start(3);
     let listener = Listener::start(&cluster, cluster.address(1));
@@ -300,7 +300,7 @@ fn a_failing_notification_target_raises_an_alarm() {
 /// A normal workload with rolling restarts must cause no notification. The test restarts each node once, and
 /// repeats this for `HOLDFAST_MINUTES` minutes if that variable is set.
 #[test]
-#[ignore = "takes minutes: ./x alarms"]
+#[ignore = "takes minutes: ./x test alarms"]
 fn normal_operation_sends_no_notifications() {
     let minutes =
         std::env::var("HOLDFAST_MINUTES").map_or(0, |text| text.parse().expect("a number of minutes"));

@@ -1,5 +1,5 @@
 //! Checks the web console's acceptance rules in a real browser, against real daemons with 1,000 volumes.
-//! `./x console` runs this with an optimised daemon and prints the result for each rule. Functional rules are
+//! `./x test console` runs this with an optimised daemon and prints the result for each rule. Functional rules are
 //! asserted. Speed and size are only recorded next to their goals.
 
 use holdfast_tests::browser::Browser;
@@ -89,9 +89,9 @@ fn accessibility_violations(browser: &mut Browser, axe: &str) -> Vec<Value> {
 }
 
 #[test]
-#[ignore = "needs a browser and some minutes: ./x console"]
+#[ignore = "needs a browser and some minutes: ./x test console"]
 fn the_console_keeps_its_rules() {
-    let axe = std::env::var("HOLDFAST_AXE").expect("HOLDFAST_AXE names axe.min.js; ./x console sets it");
+    let axe = std::env::var("HOLDFAST_AXE").expect("HOLDFAST_AXE names axe.min.js; ./x test console sets it");
     let axe = std::fs::read_to_string(axe).expect("axe-core is there");
     let mut cluster = Cluster::start(3);
     let mut browser = Browser::start();

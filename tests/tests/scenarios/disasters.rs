@@ -129,7 +129,7 @@ fn others(host: usize) -> Vec<usize> {
 }
 
 #[test]
-#[ignore = "takes a quarter of an hour: ./x disasters"]
+#[ignore = "takes a quarter of an hour: ./x test disasters"]
 fn disasters() {
     isolated(|| {
         let powered = FaultyDisks::new();

@@ -1,5 +1,5 @@
 //! Tests that a busy cluster gives its guard nothing to report, and measures the guard's cost. The guard watches this
-//! machine's real files. `./x guard --soak` gives the test a PID namespace, so that it sees only the cluster's processes.
+//! machine's real files. `./x test guard-soak` gives the test a PID namespace, so that it sees only the cluster's processes.
 
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::guard::GuardedTree;
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 const MAX_BYTES: u64 = 60_000_000;
 
 #[test]
-#[ignore = "takes an hour: ./x guard --soak"]
+#[ignore = "takes an hour: ./x test guard-soak"]
 fn migrations_and_backups_cause_no_finding() {
     let minutes: u64 =
         std::env::var("HOLDFAST_SOAK_MINUTES").map_or(60, |text| text.parse().expect("a number"));

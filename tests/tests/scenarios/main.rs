@@ -1,4 +1,4 @@
-//! Long scenarios. `./x test` leaves them out, and each has its own command in `./x help`.
+//! The long scenarios of the suites. `./x help` says which suite runs each, and after which changes.
 
 mod alarm_faults;
 mod console_rules;

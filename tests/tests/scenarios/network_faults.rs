@@ -1,4 +1,4 @@
-//! Tests that each network fault becomes one alarm with a name, and that nothing else does. `./x networks` runs these
+//! Tests that each network fault becomes one alarm with a name, and that nothing else does. `./x test networks` runs these
 //! tests and prints the time until each alarm.
 
 use holdfast_tests::cluster::{Cluster, Options};
@@ -80,7 +80,7 @@ fn replay_probes(host: usize, is_done: impl Fn() -> bool) -> usize {
 }
 
 #[test]
-#[ignore = "takes minutes: ./x networks"]
+#[ignore = "takes minutes: ./x test networks"]
 fn a_storage_port_with_a_small_mtu_is_named() {
     isolated(|| {
         let (cluster, began) = (tested_hosts(), Instant::now());
@@ -98,7 +98,7 @@ fn a_storage_port_with_a_small_mtu_is_named() {
 }
 
 #[test]
-#[ignore = "takes minutes: ./x networks"]
+#[ignore = "takes minutes: ./x test networks"]
 fn partial_loss_towards_a_host_is_named() {
     isolated(|| {
         let (cluster, began) = (tested_hosts(), Instant::now());
@@ -109,7 +109,7 @@ fn partial_loss_towards_a_host_is_named() {
 }
 
 #[test]
-#[ignore = "takes minutes: ./x networks"]
+#[ignore = "takes minutes: ./x test networks"]
 fn total_loss_in_one_direction_is_named() {
     isolated(|| {
         let (cluster, began) = (tested_hosts(), Instant::now());
@@ -125,7 +125,7 @@ fn total_loss_in_one_direction_is_named() {
 }
 
 #[test]
-#[ignore = "takes minutes: ./x networks"]
+#[ignore = "takes minutes: ./x test networks"]
 fn a_second_machine_with_the_address_of_a_host_is_named() {
     isolated(|| {
         let (cluster, began) = (tested_hosts(), Instant::now());
@@ -146,7 +146,7 @@ fn a_second_machine_with_the_address_of_a_host_is_named() {
 }
 
 #[test]
-#[ignore = "takes minutes: ./x networks"]
+#[ignore = "takes minutes: ./x test networks"]
 fn a_storage_link_that_flaps_sends_one_message() {
     isolated(|| {
         let cluster = tested_hosts();
@@ -166,7 +166,7 @@ fn a_storage_link_that_flaps_sends_one_message() {
 }
 
 #[test]
-#[ignore = "takes minutes: ./x networks"]
+#[ignore = "takes minutes: ./x test networks"]
 fn the_members_of_an_open_vswitch_bond_are_named() {
     isolated(|| {
         let cluster = host_for_bond(Options::new(1));
@@ -180,7 +180,7 @@ fn the_members_of_an_open_vswitch_bond_are_named() {
 }
 
 #[test]
-#[ignore = "takes minutes: ./x networks"]
+#[ignore = "takes minutes: ./x test networks"]
 fn the_members_of_a_kernel_bond_are_named() {
     in_debian_kernel(|| {
         // This kernel's tmpfs has no O_DIRECT.
@@ -196,7 +196,7 @@ fn the_members_of_a_kernel_bond_are_named() {
 }
 
 #[test]
-#[ignore = "takes minutes: ./x networks"]
+#[ignore = "takes minutes: ./x test networks"]
 fn a_raised_port_a_dead_uplink_and_a_hanging_switch_are_named() {
     isolated(|| {
         let mut cluster = three_hosts();
@@ -241,7 +241,7 @@ fn a_raised_port_a_dead_uplink_and_a_hanging_switch_are_named() {
 }
 
 #[test]
-#[ignore = "takes minutes: ./x networks"]
+#[ignore = "takes minutes: ./x test networks"]
 fn a_hostile_guest_neither_causes_nor_hides_an_alarm() {
     isolated(|| {
         let cluster = three_hosts();
@@ -260,7 +260,7 @@ fn a_hostile_guest_neither_causes_nor_hides_an_alarm() {
 }
 
 #[test]
-#[ignore = "takes minutes: ./x networks"]
+#[ignore = "takes minutes: ./x test networks"]
 fn a_stalling_stopped_or_dead_host_raises_no_network_alarm() {
     isolated(|| {
         let mut cluster = three_hosts();
@@ -284,7 +284,7 @@ fn a_stalling_stopped_or_dead_host_raises_no_network_alarm() {
 }
 
 #[test]
-#[ignore = "takes minutes: ./x networks"]
+#[ignore = "takes minutes: ./x test networks"]
 fn a_healthy_network_stays_silent() {
     isolated(|| {
         let minutes =
@@ -307,7 +307,7 @@ fn a_healthy_network_stays_silent() {
 }
 
 #[test]
-#[ignore = "takes minutes: ./x networks"]
+#[ignore = "takes minutes: ./x test networks"]
 fn a_duplicate_ipv6_address_is_named() {
     isolated(|| {
         let mut cluster = Cluster::with(Options { hosts: true, ..Options::new(1) });
@@ -327,7 +327,7 @@ fn a_duplicate_ipv6_address_is_named() {
 }
 
 #[test]
-#[ignore = "takes minutes: ./x networks"]
+#[ignore = "takes minutes: ./x test networks"]
 fn a_bridge_that_is_down_and_an_uplink_without_carrier_are_both_named() {
     isolated(|| {
         let cluster = tested_hosts();

@@ -1,4 +1,4 @@
-//! Measures the cost of snapshots, clones and backups. `./x snapshots` runs this with the release build.
+//! Measures the cost of snapshots, clones and backups. `./x test snapshots` runs this with the release build.
 
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::pattern::{BLOCK, content, next};
@@ -99,7 +99,7 @@ fn compare_speed(cluster: &Cluster, what: &str, is_fresh: bool) {
 }
 
 #[test]
-#[ignore = "measures: ./x snapshots"]
+#[ignore = "measures: ./x test snapshots"]
 fn space_and_write_speed() {
     let cluster = start();
     cluster.run(1, &format!("volume create plain --size {MIB}M"));
@@ -130,7 +130,7 @@ fn space_and_write_speed() {
 }
 
 #[test]
-#[ignore = "measures: ./x snapshots"]
+#[ignore = "measures: ./x test snapshots"]
 fn vm_run_and_backup() {
     let cluster = start();
     fill(&cluster, VOLUME);

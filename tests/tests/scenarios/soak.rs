@@ -1,4 +1,4 @@
-//! `./x soak`: runs many daemons for a long time with ordinary work, and fails if a running node is declared
+//! `./x test soak`: runs many daemons for a long time with ordinary work, and fails if a running node is declared
 //! dead. In each round, the leader is killed and restarted, and a data directory hangs under a restarting VM.
 //!
 //! A silence that a lack of CPU time explains is counted separately, and is no failure.
@@ -39,7 +39,7 @@ struct Soak {
 }
 
 fn setting(name: &str) -> u64 {
-    std::env::var(name).ok().and_then(|value| value.parse().ok()).expect("./x soak sets the variable")
+    std::env::var(name).ok().and_then(|value| value.parse().ok()).expect("./x test soak sets the variable")
 }
 
 impl Soak {
@@ -127,7 +127,7 @@ impl Soak {
 }
 
 #[test]
-#[ignore = "takes an hour: ./x soak"]
+#[ignore = "takes an hour: ./x test soak"]
 fn no_running_node_is_declared_dead() {
     let (nodes, minutes) = (setting("HOLDFAST_SOAK_NODES") as usize, setting("HOLDFAST_SOAK_MINUTES"));
     let folder = tempfile::tempdir().expect("a temporary directory");

@@ -13,7 +13,7 @@ use holdfast_types::NodeId;
 use std::path::PathBuf;
 
 #[test]
-#[ignore = "needs the program of an earlier version: ./x upgrade PROGRAM"]
+#[ignore = "needs the program of an earlier version: ./x test upgrade --from PROGRAM"]
 fn hosts_are_upgraded_one_by_one_under_a_writer_and_only_a_raised_format_prevents_a_downgrade() {
     let earlier = std::env::var_os("HOLDFAST_EARLIER").map(PathBuf::from);
     let earlier = earlier.expect("HOLDFAST_EARLIER names the program of an earlier version");

@@ -84,7 +84,7 @@ fn link_changes(tree: &GuardedTree) -> (Vec<Value>, u64) {
     (changes, count)
 }
 
-/// `./x guard` sets the number of tries to 200.
+/// `./x test guard` sets the number of tries to 200.
 #[test]
 fn both_writers_and_the_raiser_are_named_with_their_parents() {
     isolated(|| {

@@ -156,7 +156,6 @@ os.execv('usr/bin/sh', ['sh', script])")),
 }
 
 #[test]
-#[ignore = "a flood must last a minute: ./x guard"]
 fn a_flood_is_reported_with_its_sender() {
     isolated(|| {
         // The packets end at an interface that has no peer's address.

@@ -199,7 +199,6 @@ fn a_frozen_state_disk_delays_no_finding_and_shows_as_silence() {
 }
 
 #[test]
-#[ignore = "the guard tests its sensors twice a minute: ./x guard"]
 fn a_guard_that_has_lost_its_marks_says_so_and_renews_them() {
     let mut tree = GuardedTree::new();
     tree.watch();

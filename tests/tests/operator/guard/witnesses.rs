@@ -167,7 +167,6 @@ fn a_power_cut_is_no_rewrite() {
 }
 
 #[test]
-#[ignore = "a silence must last 2 minutes: ./x guard"]
 fn a_stopped_guard_is_reported_also_on_the_leader_and_a_host_without_power_is_not() {
     let mut cluster = Cluster::start(5);
     let web = WebServer::start(cluster.address(1));

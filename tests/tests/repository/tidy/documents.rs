@@ -162,3 +162,30 @@ fn each_row_of_the_threat_model_names_a_test() {
         rows.into_iter().filter(lacks_test).map(Into::into).collect(),
     );
 }
+
+#[test]
+fn each_promise_of_the_readme_has_a_scenario_in_the_short_run() {
+    let read = |path| std::fs::read_to_string(root().join(path)).expect("the file is there");
+    let (readme, list, sources) = (read("README.md"), read("tests/promises.txt"), files(&[".rs"]));
+    let section = readme.split("\n## ").find(|section| section.starts_with("What it promises"));
+    let promises = section.expect("the README has promises").split("\n- **").skip(1);
+    let promises = Vec::from_iter(promises.filter_map(|promise| promise.split("**").next()));
+    assert!(promises.len() > 5, "the promises were not found");
+    let has_scenario = |promise: &&str| {
+        let mut from_heading = list.lines().skip_while(|line| line.strip_prefix("# ") != Some(promise));
+        from_heading.nth(1).is_some_and(|line| !line.is_empty() && !line.starts_with('#'))
+    };
+    let exists = |scenario: &&str| {
+        let (module, name) = scenario.rsplit_once("::").unwrap_or_default();
+        let (file, definition) =
+            (format!("/{}.rs", module.replace("::", "/")), format!("#[test]\nfn {name}()"));
+        sources.iter().any(|source| source.path.ends_with(&file) && source.text.contains(&definition))
+    };
+    let scenarios = list.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let broken =
+        promises.into_iter().filter(|it| !has_scenario(it)).chain(scenarios.filter(|it| !exists(it)));
+    assert_no_violations(
+        "tests/promises.txt lacks a promise, or names no test",
+        broken.map(Into::into).collect(),
+    );
+}
