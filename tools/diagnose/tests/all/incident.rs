@@ -18,6 +18,6 @@ fn the_first_screen_tells_the_story_as_the_readme_shows_it() {
     ] {
         assert!(text.contains(words), "{words}: {text}");
     }
-    let readme = std::fs::read_to_string(root.join("README.md")).expect("the README");
-    assert!(readme.contains(&text), "the README shows another screen than this one:\n{text}");
+    let manual = std::fs::read_to_string(root.join("docs/manual/diagnose.md")).expect("the manual");
+    assert!(manual.contains(&text), "the manual shows another screen than this one:\n{text}");
 }
