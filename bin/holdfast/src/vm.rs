@@ -523,7 +523,7 @@ async fn until_running(client: &Client, name: &str) -> Result<vms::Vm, ApiError>
         let vm = client.ask(&VM, name).await?;
         let timeout = if vm.is_blocked() { BLOCKED_TIMEOUT } else { START_TIMEOUT };
         let is_late = started.elapsed() >= timeout;
-        if is_late && vm.has_failed_to_start() {
+        if is_late && vm.start_failed {
             let message = format!("virtual machine {name} does not run: {}", vm.reason.unwrap_or_default());
             let next =
                 format!("remove the cause while the cluster retries, or run `holdfast vm stop {name}`");

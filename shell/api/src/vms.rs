@@ -70,6 +70,9 @@ pub struct Vm {
     pub task: Option<u64>,
     /// The node on which a pending virtual machine is about to start; null if it cannot start yet.
     pub starts_on: Option<u16>,
+    /// True if a host has failed to start the virtual machine since it was last asked to run. `reason` says why.
+    #[serde(default)]
+    pub start_failed: bool,
     /// Destination node of a migration in progress.
     pub migration_target: Option<u16>,
     /// Details of the most recent stop.
@@ -84,12 +87,6 @@ impl Vm {
     /// Returns true if the VM is pending because of an obstacle, such as a lack of memory.
     pub fn is_blocked(&self) -> bool {
         self.state == VmState::Pending && self.starts_on.is_none()
-    }
-
-    /// Returns true if the VM should run, but its last start has failed.
-    pub fn has_failed_to_start(&self) -> bool {
-        matches!(self.state, VmState::Pending | VmState::Starting)
-            && self.ended.as_ref().is_some_and(|ended| ended.cause == VmEnded::REFUSED)
     }
 }
 
@@ -161,11 +158,6 @@ pub struct VmEnded {
     pub node: u16,
     /// Time when the virtual machine stopped.
     pub at_ms: u64,
-}
-
-impl VmEnded {
-    /// The cause for a start that has failed.
-    pub const REFUSED: &str = "refused";
 }
 
 /// A request to create a virtual machine.

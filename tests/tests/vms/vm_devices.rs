@@ -165,7 +165,14 @@ fn the_reason_why_qemu_refuses_its_command_line_is_shown_and_the_vm_starts_once_
     }
     cluster.wait_alarm(1, "vm-crashing", reason);
 
+    // The refusal does not count against a later start, which only waits.
+    cluster.run(1, "vm stop db");
+    until("it has ended", LIMIT, || cluster.vm("db")["state"] == "stopped");
     std::fs::write(&arguments, "").expect("a file");
+    cluster.run(1, "node maintenance on node-1");
+    let said = cluster.run(1, "vm start db");
+    assert!(said.contains("is pending") && !said.contains(reason), "{said}");
+    cluster.run(1, "node maintenance off node-1");
     cluster.wait_vm_runs("db", None);
     assert_eq!(cluster.vm("db")["reason"], Value::Null);
 }

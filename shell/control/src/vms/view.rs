@@ -80,6 +80,7 @@ pub fn vm(
             .then(|| hosts.place(vm, clock).ok())
             .flatten()
             .map(|node| node.0),
+        start_failed: matches!(state, VmState::Pending | VmState::Starting) && has_failed_to_start(vm),
         migration_target: vm
             .migration
             .filter(|_| vm.run.is_some_and(|run| !run.loading_memory))
@@ -89,7 +90,7 @@ pub fn vm(
                 VmExitKind::Stopped => "stopped",
                 VmExitKind::ShutDown => "shut-down",
                 VmExitKind::Crashed | VmExitKind::Panicked | VmExitKind::Lost => "crashed",
-                VmExitKind::Refused => VmEnded::REFUSED,
+                VmExitKind::Refused => "refused",
             }
             .into(),
             reason: ended.reason.clone(),
@@ -206,13 +207,15 @@ fn state(
 fn last_failure(map: &ClusterMap, vm: &holdfast_cluster::Vm) -> Option<String> {
     let ended = vm.ended.as_ref()?;
     let (host, reason) = (map.host_name(ended.node), &ended.reason);
-    match ended.ending {
-        VmExitKind::Refused if ended.crashes > 0 => {
-            Some(format!("its last start failed on {host}: {reason}"))
-        }
-        _ if ended.crashes > 1 => Some(format!("it last exited on {host}: {reason}")),
-        _ => None,
+    match has_failed_to_start(vm) {
+        true => Some(format!("its last start failed on {host}: {reason}")),
+        false => (ended.crashes > 1).then(|| format!("it last exited on {host}: {reason}")),
     }
+}
+
+/// Returns true if the VM's last process could not be started. A stop or a start by an operator ends that.
+fn has_failed_to_start(vm: &holdfast_cluster::Vm) -> bool {
+    vm.ended.as_ref().is_some_and(|ended| ended.ending == VmExitKind::Refused && ended.crashes > 0)
 }
 
 pub fn image(map: &ClusterMap, image: &holdfast_cluster::Image) -> Image {
