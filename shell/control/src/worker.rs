@@ -79,7 +79,10 @@ pub(super) async fn outcome<T: DeserializeOwned>(
         _ => STALL_TIMEOUT,
     };
     let child = start_backup_worker(services, Stdio::piped()).map_err(failed)?;
-    converse(services, child, job, limit, task).await.map_err(failed)
+    converse(services, child, job, limit, task).await.map_err(|error| {
+        failed(error)
+            .hint(format!("see this node's log; if you have replaced {BACKUP_PROGRAM}, restart the daemon"))
+    })
 }
 
 fn failed(error: io::Error) -> ApiError {
@@ -112,7 +115,8 @@ async fn converse<T: DeserializeOwned>(
     // The engine must know the exports before the worker asks for them.
     services.data.input(Input::Map(services.map()));
     let (mut input, output) = child.stdin.take().zip(child.stdout.take()).ok_or(io::ErrorKind::BrokenPipe)?;
-    input.write_all(format!("{}\n", serde_json::to_string(job)?).as_bytes()).await?;
+    // A worker that has exited reads nothing. Its exit status says more than this error.
+    let _ = input.write_all(format!("{}\n", serde_json::to_string(job)?).as_bytes()).await;
     let mut lines = BufReader::new(output).lines();
     let stalled = |_| io::Error::other(format!("it made no progress for {} minutes", limit.as_secs() / 60));
     while let Some(line) = timeout(limit, lines.next_line()).await.map_err(stalled)?? {

@@ -41,10 +41,16 @@ fn a_daemon_keeps_its_backup_worker_through_an_upgrade_and_names_a_missing_one()
     std::fs::remove_file(&worker).and_then(|()| std::fs::write(&worker, "")).expect("an upgrade");
     cluster.run(1, &format!("backup now {VOLUME}"));
 
+    let mut refusal_after_restart = || {
+        cluster.kill(1);
+        cluster.start_node(1);
+        cluster.refused(1, &["backup", "verify"])
+    };
+    std::fs::copy("/bin/false", &worker).expect("a worker that fails");
+    let said = refusal_after_restart();
+    assert!(said.contains("exit status: 1") && said.contains("restart the daemon"), "{said}");
     std::fs::remove_file(&worker).expect("it is ours");
-    cluster.kill(1);
-    cluster.start_node(1);
-    let said = cluster.refused(1, &["backup", "verify"]);
+    let said = refusal_after_restart();
     assert!(said.contains("cannot start holdfast-backup-worker") && said.contains("install it"), "{said}");
 }
 

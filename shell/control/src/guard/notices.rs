@@ -7,7 +7,7 @@ use crate::services::Services;
 use crate::{Shared, alarms};
 use holdfast_alarm::NotificationTarget;
 use holdfast_events::AlarmEvent;
-use holdfast_guard_core::{Fingerprint, Notice, WITNESSES, overrulings};
+use holdfast_guard_core::{Notice, WITNESSES, overrulings};
 use holdfast_types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,15 +30,17 @@ struct Delivery {
 }
 
 pub(super) async fn deliver(services: &Arc<Services>) {
-    let mut deliveries: BTreeMap<Vec<Fingerprint>, Delivery> = BTreeMap::new();
+    // All silences of a guard have the same keys, and two of them may wait for a target that is down.
+    let identity = |notice: &Notice| (notice.keys.clone(), notice.problem.since_ms);
+    let mut deliveries: BTreeMap<_, Delivery> = BTreeMap::new();
     loop {
         sleep(TICK_INTERVAL).await;
         let notices = services.witnesses.undelivered();
-        deliveries.retain(|keys, _| notices.iter().any(|(_, notice)| notice.keys == *keys));
+        deliveries.retain(|known, _| notices.iter().any(|(_, notice)| identity(notice) == *known));
         for (host, notice) in notices {
             let map = services.map();
             let witnesses = running_witnesses(&map, host);
-            let delivery = deliveries.entry(notice.keys.clone()).or_insert_with(|| {
+            let delivery = deliveries.entry(identity(&notice)).or_insert_with(|| {
                 services.events.record(AlarmEvent::Witnessed { host, problem: notice.problem.clone() });
                 let delay = if witnesses.first() == Some(&services.node) {
                     Duration::ZERO
