@@ -26,7 +26,7 @@ readonly BACKUP_WORKER=holdfast-backup-worker
 readonly WORKER_WAIT_SECONDS=40
 readonly BROWSER=chromium-headless-shell # the name of both the Debian package and the program
 readonly TEST_PACKAGES="libiscsi-dev fuse3 systemd iproute2 nftables openssl ethtool procps libxml2-utils cron"
-readonly SCENARIO_PACKAGES="systemd-container openvswitch-switch isolinux genisoimage guestfish python3-aiosmtpd prometheus faketime restic rclone openssh-server"
+readonly SCENARIO_PACKAGES="systemd-container openvswitch-switch isolinux genisoimage python3-aiosmtpd prometheus faketime restic rclone openssh-server"
 readonly INCIDENT_PACKAGES="qemu-utils libiscsi-dev fuse3 e2fsprogs iproute2 nftables ethtool openvswitch-switch procps cron"
 readonly PACKAGE_TEST_PACKAGES="mmdebstrap debian-archive-keyring systemd-container procps"
 
@@ -139,6 +139,10 @@ parse_cluster_arguments() {
         shift
     done
     case $dir in *[[:space:]]*) bad "the cluster's path must not contain spaces: $dir" ;; esac
+    # The daemons of another account would write files that the owner can neither read nor remove.
+    if [ -e "$dir/$MARKER" ] && [ ! -O "$dir/$MARKER" ] && [[ "$(id -u) $verb" != "0 "@(status|down|clean) ]]; then
+        bad "the cluster in $dir belongs to $(stat -c %U "$dir/$MARKER"); use that account, or remove it with ./x clean as root"
+    fi
     if [ -n "$nodes" ]; then
         [[ $nodes =~ ^[1-9][0-9]?$ ]] && [ "$nodes" -le $MAX_NODES ] || bad "--nodes takes 1 to $MAX_NODES, not '$nodes'"
     fi
@@ -149,7 +153,7 @@ parse_cluster_arguments() {
     fi
     if [ "$wanted" = node ]; then
         [[ $node =~ ^[1-9]$ ]] || bad "$verb takes a node's number, as in ./x $verb 2"
-        [ -d "$(node_dir "$node")" ] || bad "no node $node in $dir; ./x up starts a cluster"
+        [ -d "$(node_dir "$node")" ] || bad "no node $node in $dir; ./x status lists the nodes"
     fi
 }
 
@@ -181,11 +185,25 @@ install_missing() {
     if ! { as_root apt-get update -q && as_root env DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1 \
         apt-get install -q -y --no-install-recommends \
         -o "DPkg::Path=$root/packaging/no-services:/usr/sbin:/usr/bin:/sbin:/bin" "${missing[@]}"; } >"$log" 2>&1 </dev/null; then
-        tail -n 5 "$log" >&2
+        grep -m 1 -B 8 -A 1 '^dpkg: error' "$log" >&2 || tail -n 5 "$log" >&2
         rm -f "$log"
         fail "missing: ${missing[*]}; get them with: apt-get install ${missing[*]}"
     fi
     rm -f "$log"
+    # Since Debian 13, systemd starts these sockets at boot although nobody has enabled them.
+    local sockets=()
+    [[ " ${missing[*]} " != *" openssh-server "* ]] || sockets+=(sshd-{unix-local,vsock}.socket)
+    [[ " ${missing[*]} " != *" systemd-container "* ]] || sockets+=(systemd-importd.socket)
+    [ ${#sockets[@]} -gt 0 ] && [ -d /run/systemd/system ] || return 0
+    say "Masking ${sockets[*]}"
+    as_root systemctl mask --quiet "${sockets[@]}"
+}
+
+# Succeeds if apt has this package. A fresh system has no package lists, so they are fetched before the answer is no.
+is_available() {
+    [ -z "$(apt-cache madison "$1")" ] || return 0
+    [ -n "$(apt-cache madison dpkg)" ] || as_root apt-get update -q >/dev/null
+    [ -n "$(apt-cache madison "$1")" ]
 }
 
 toolchain() { sed -n 's/^channel *= *"\(.*\)"/\1/p' rust-toolchain.toml; }
@@ -262,9 +280,9 @@ show_progress() {
 # tests, so `./x test` reuses all of this work.
 build_programs() { [ -n "${HOLDFAST_BIN:-}" ] || build "$*" --workspace "${@/#/--bin=}" "${WITH_CLIPPY[@]}"; }
 
-# Builds these programs fully optimised. Each is built alone, because a joint build would unify their features, and a
-# command that needs only one of them would then build it again.
-build_release() { local program; for program; do build "$program (release)" --release -p "$program"; done; }
+# Builds these of the package's programs, fully optimised. Selecting all of them gives each library the same features in
+# every command, so none is built twice. The whole workspace would add the features that only tests need.
+build_release() { build "$* (release)" --release --package=holdfast{,-backup-worker,-diagnose,-guard} "${@/#/--bin=}"; }
 
 # Builds the fully optimised daemon and these other programs, and makes them the ones that tests and benchmarks run.
 use_release_build() {
@@ -301,7 +319,7 @@ run_backup_worker() {
     (umask 022 && build_if_missing $BACKUP_WORKER) >&2 </dev/null &
     while kill -0 $! 2>/dev/null && [ $SECONDS -lt $deadline ]; do sleep 0.2; done
     if ! kill -0 $! 2>/dev/null; then
-        if wait $!; then cd "$called_from" && exec "$worker"; fi
+        if wait $! && [ -x "$worker" ]; then cd "$called_from" && exec "$worker"; fi
         why="cannot build its backup worker; see daemon.log in the node's directory"
     fi
     printf '{"Done":{"Err":{"kind":"storage","message":"the demo %s"}}}\n' "$why"
@@ -342,7 +360,7 @@ start_guard() {
     may_be_root || { say "The guard was not started."; return 0; }
     local tree=/ wrapper= socket deadline=$((SECONDS + READY_SECONDS))
     socket=$(node_dir 1)/guard.sock
-    [ -d "$dir/guard" ] || [ $guards_machine = yes ] || make_host_tree
+    [ -d "$dir/host" ] || [ $guards_machine = yes ] || make_host_tree
     if [ -d "$dir/host" ]; then tree=$dir/host wrapper=$(apart); fi
     rm -f "$socket"
     touch "$dir/guard.pid" "$dir/guard.log"
@@ -375,7 +393,7 @@ start_daemon() {
     for port in $PORTS; do
         port_in_use "127.0.0.$n" "$port" && fail "127.0.0.$n:$port is in use by another process (another cluster? ./x down --dir DIR)"
     done
-    PATH=$PATH:$dir/bin setsid "$(binary)" node run --dir "$d" --guard-socket "$d/guard.sock" >>"$d/daemon.log" 2>&1 </dev/null &
+    PATH=$PATH:/usr/sbin:$dir/bin setsid "$(binary)" node run --dir "$d" --guard-socket "$d/guard.sock" >>"$d/daemon.log" 2>&1 </dev/null &
     echo $! >"$d/daemon.pid"
     # Wait for the exec. Before it, the child has this script's command line and would count as dead.
     until daemon_pid "$n" >/dev/null || ! kill -0 "$!" 2>/dev/null; do sleep 0.01; done
@@ -470,7 +488,11 @@ up() {
     [ "${have:-0}" -ge "$existing" ] || [ -n "$nodes" ] || have=$existing
     [ "${have:-0}" -gt 0 ] || have=$DEFAULT_NODES
     [ "$have" -ge "$existing" ] || bad "the cluster in $dir has $existing nodes; --nodes can only add to them (./x clean removes it)"
-    [ $guards_machine = no ] || [ ! -d "$dir/host" ] || bad "the guard in $dir has a tree of its own; run ./x clean first"
+    if [ -d "$dir/host" ]; then
+        [ $guards_machine = no ] || bad "the guard in $dir has a tree of its own; --guard-machine needs ./x clean first"
+    elif [ -d "$dir/guard" ] && [ $guards_machine = no ]; then
+        bad "the guard in $dir watches this machine; give --guard-machine to go on with that, or run ./x clean"
+    fi
     size=${size:-$DEFAULT_DISK_SIZE}
     for ((n = 1; n <= have; n++)); do set_up "$n" || fresh=$((fresh + 1)); done
     check_room "$fresh"
@@ -556,7 +578,7 @@ EOT
         cat <<EOT
 
 Test a failure while a client writes:
-  ./x kill 2$at     cut node 2's power: its VMs restart elsewhere         ./x start 2$at    bring it back
+  ./x kill $last$at     cut node $last's power: its VMs restart elsewhere         ./x start $last$at    bring it back
 EOT
     fi
     if guard_pid >/dev/null && [ -d "$dir/host" ]; then
@@ -622,8 +644,8 @@ status() {
 intrude() {
     parse_cluster_arguments intrude none "$@"
     require_ours
-    [ -d "$dir/host" ] || fail "the guard in $dir has no tree of its own; ./x clean and ./x up make one"
-    guard_pid >/dev/null && daemon_pid 1 >/dev/null || fail "node 1 or its guard is not running; ./x up starts them"
+    guard_pid >/dev/null && daemon_pid 1 >/dev/null || fail "node 1 or its guard is not running; ./x up starts them, the guard with root's rights"
+    [ -d "$dir/host" ] || fail "the guard in $dir watches this machine, where ./x plants nothing; ./x clean and ./x up give it a tree"
     # Each job is new, because the guard does not report one that the visitor has accepted.
     local miner=/tmp/.miner-$$ deadline=$((SECONDS + READY_SECONDS))
     say "Adding this line to $dir/host/etc/crontab, which no cron reads:"
@@ -637,40 +659,52 @@ intrude() {
     (run_holdfast guard check) || [ $? = 1 ]
 }
 
-# Succeeds if the arguments of `holdfast guard` name a tree or a history, and so are not about the demo's guard.
-names_another_host() {
-    local argument takes_root=no
-    for argument; do
-        case $argument in
-        --root* | --state* | --host* | --help | -h) return 0 ;;
+# Prints the words of a command line that are neither options nor the values of global options, one per line.
+words_of() {
+    while [ $# -gt 0 ]; do
+        case $1 in
+        --dir | --node | --token-file) [ $# = 1 ] || shift ;;
         -*) ;;
-        check | baseline | watch | repair) takes_root=yes ;;
-        *) [ $takes_root = no ] || return 0 ;;
+        *) say "$1" ;;
         esac
+        shift
     done
-    return 1
+}
+
+# Succeeds if a command line of `holdfast guard` is about the demo's guard, because it names no tree, history or host.
+is_for_demo_guard() {
+    local words
+    case " $* " in *" --root"* | *" --state"* | *" --host"* | *" --help "* | *" -h "*) return 1 ;; esac
+    mapfile -t words < <(words_of "$@")
+    case ${words[1]:-help} in
+    help) return 1 ;;
+    check | baseline | watch | repair) [ ${#words[@]} = 2 ] ;;
+    esac
 }
 
 # Runs the command line. Without HOLDFAST_DIR or --dir, it talks to the first node whose daemon is running.
 run_holdfast() {
-    local n running= needs_cluster=yes wrapper=()
-    case ${1:-} in
+    local n running= needs_cluster=yes wrapper=() noun
+    noun=$(words_of "$@" | sed -n 1p)
+    # The guard's own default is this machine, which a visitor must name.
+    if [ "$noun" = guard ] && [ "${HOLDFAST_GUARD_STATE:-$dir/guard}" = "$dir/guard" ] && is_for_demo_guard "$@"; then
+        [ -d "$dir/guard" ] || fail "the demo has no guard, and ./x up starts one; to check this machine, run ./holdfast guard check /"
+        [ "$(id -u)" = 0 ] || wrapper=(sudo env "HOLDFAST_GUARD_STATE=$dir/guard")
+        # shellcheck disable=SC2207 # a list of words
+        [ ! -d "$dir/host" ] || wrapper+=($(apart))
+    fi
+    case $noun in
     help | completions | manual | config | recording) needs_cluster=no ;;
     diagnose | collect | guard)
         needs_cluster=no
         [ ! -d "$dir/guard" ] || export HOLDFAST_GUARD_STATE=${HOLDFAST_GUARD_STATE:-$dir/guard}
-        { build_if_missing holdfast; build_if_missing "holdfast-${1/collect/diagnose}"; } >&2 ;;
+        { build_if_missing holdfast; build_if_missing "holdfast-${noun/collect/diagnose}"; } >&2 ;;
     esac
     [ -x "$(binary)" ] || fail "holdfast is not built; ./x up builds it"
     case " $* " in *" --dir"* | *" --node"* | *" --help "* | *" -h "* | *" --version "* | "  ") needs_cluster=no ;; esac
     for n in $(node_numbers); do if daemon_pid "$n" >/dev/null; then running=${running:-$n}; fi; done
     [ -n "$running${HOLDFAST_DIR:-}" ] || [ $needs_cluster = no ] || fail "no node of the demo cluster is running; ./x up starts it"
-    if [ "${1:-}" = backup ] && [ $needs_cluster = yes ] && [ -n "$running" ]; then build_if_missing $BACKUP_WORKER >&2 </dev/null; fi
-    if [ "${1:-}" = guard ] && [ "${HOLDFAST_GUARD_STATE:-}" = "$dir/guard" ] && ! names_another_host "${@:2}"; then
-        [ "$(id -u)" = 0 ] || wrapper=(sudo env "HOLDFAST_GUARD_STATE=$dir/guard")
-        # shellcheck disable=SC2207 # a list of words
-        [ ! -d "$dir/host" ] || wrapper+=($(apart))
-    fi
+    if [ "$noun" = backup ] && [ $needs_cluster = yes ] && [ -n "$running" ]; then build_if_missing $BACKUP_WORKER >&2 </dev/null; fi
     local program; program=$(binary)
     cd "$called_from"
     HOLDFAST_DIR=${HOLDFAST_DIR:-$(node_dir "${running:-1}")} exec "${wrapper[@]}" "$program" "$@"
@@ -701,28 +735,54 @@ start_node() {
     say "Node $node is up."
 }
 
-down() {
-    parse_cluster_arguments down none "$@"
+# Succeeds if another node may use this machine's network: an installed one, or a running daemon of another demo.
+has_other_node() {
+    local process
+    [ ! -e /var/lib/holdfast ] || return 0
+    for process in /proc/[0-9]*; do
+        [ "$process/ns/net" -ef /proc/self/ns/net ] && grep -qsaP '\0node\0run\0' "$process/cmdline" && return 0
+    done
+    return 1
+}
+
+# Removes the taps, bridges and filters of bridged networks. A daemon leaves them for its guests, and makes them again.
+remove_network_devices() {
+    local devices name
+    [ "$(id -u)" = 0 ] || return 0
+    devices=$(sed -nE 's/^ *(hf[bvp]-[0-9a-f-]+|hft[0-9a-f]+-[0-9a-f]):.*/\1/p' /proc/self/net/dev)
+    [ -n "$devices" ] || return 0
+    if has_other_node; then say "These network devices were kept, because another node may use them: ${devices//$'\n'/ }"; return; fi
+    for name in $devices; do
+        if command -v ovs-vsctl >/dev/null; then ovs-vsctl --timeout=5 --if-exists del-port "$name" 2>/dev/null || true; fi
+        ip link delete "$name"
+    done
+    for name in $(nft list tables 2>/dev/null | sed -n 's/^table netdev \(holdfast-hf.*\)/\1/p'); do nft delete table netdev "$name"; done
+}
+
+stop_cluster() {
     require_ours
     # shellcheck disable=SC2046 # a list of numbers
     stop_daemons $(node_numbers)
     # shellcheck disable=SC2046 # a list of numbers
     kill_vms $(node_numbers)
     stop_guard
+    remove_network_devices
+}
+
+down() {
+    parse_cluster_arguments down none "$@"
+    stop_cluster
     say "Stopped; the data stays in $dir."
 }
 
 clean() {
     parse_cluster_arguments clean none "$@"
     [ -e "$dir" ] || { say "Nothing to remove in $dir."; return 0; }
-    require_ours
-    # shellcheck disable=SC2046 # a list of numbers
-    stop_daemons $(node_numbers)
-    # shellcheck disable=SC2046 # a list of numbers
-    kill_vms $(node_numbers)
-    stop_guard
+    stop_cluster
     if [ -e "$dir/guard" ] || [ -e "$dir/host" ]; then as_root rm -rf "${dir:?}"/{guard,host}; fi
-    rm -rf "$dir"/node[1-9] "$dir"/guard.{pid,log} "${dir:?}"/{bin,"$MARKER"}
+    rm -rf "$dir"/node[1-9] "$dir"/guard.{pid,log} "${dir:?}/bin"
+    # The marker goes last, so that a failed attempt can be repeated.
+    rm "$dir/$MARKER"
     rmdir "$dir" 2>/dev/null || say "Other files in $dir were kept."
     say "Removed the cluster in $dir."
 }
@@ -814,7 +874,10 @@ install_all_packages() {
     # shellcheck disable=SC2086 # lists of words
     install_packages $BUILD_PACKAGES $CLIENT_PACKAGES $VM_PACKAGES $TEST_PACKAGES $SCENARIO_PACKAGES
     # libvirt's schema has a package of its own since Debian 13.
-    if [ -n "$(apt-cache madison libvirt-common)" ]; then install_packages libvirt-common; else install_packages libvirt0; fi
+    if is_available libvirt-common; then install_packages libvirt-common; else install_packages libvirt0; fi
+    # guestfish needs mdadm and lvm2, whose udev rules and cron jobs start by themselves, and which rewrite the boot files.
+    # A machine that boots gets it only from its user or from CI. Without it, one test is listed as skipped.
+    [ -d /run/systemd/system ] && [ -z "${CI:-}" ] || install_packages guestfish
 }
 
 # Builds all tests, and everything that they need.
@@ -917,7 +980,7 @@ run_tests() {
     local log failed=0 passed broken left_out skipped flaky ignored=() filter
     if [ "${1:-}" = --all ]; then
         filter='not binary(scenarios)'
-        if [ -z "${HOLDFAST_BROWSER:-}" ] && [ -n "$(apt-cache madison $BROWSER)" ]; then
+        if [ -z "${HOLDFAST_BROWSER:-}" ] && is_available $BROWSER; then
             install_packages $BROWSER
             export HOLDFAST_BROWSER=$BROWSER
         fi
@@ -1134,7 +1197,7 @@ scale() {
     # shellcheck disable=SC2086 # a list of words
     install_packages $BUILD_PACKAGES >&2
     install_toolchain
-    build_release holdfast-scale >&2
+    build "holdfast-scale (release)" --release -p holdfast-scale >&2
     exec "$(target_dir)/release/holdfast-scale" "$@"
 }
 
@@ -1144,7 +1207,8 @@ bench() {
         # shellcheck disable=SC2086 # lists of words
         install_packages $BUILD_PACKAGES $CLIENT_PACKAGES libiscsi-dev python3
         install_toolchain
-        use_release_build holdfast-guard holdfast-bench
+        use_release_build holdfast-guard
+        build "holdfast-bench (release)" --release -p holdfast-bench
         exec bench/guard.sh "$(target_dir)/release"
     fi
     if [ "${1:-}" = backup ]; then

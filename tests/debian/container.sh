@@ -34,7 +34,7 @@ offline() { env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C.UTF-8 DEBIAN_FRON
 
 boot() {
     # --register=no and --keep-unit make this work without systemd-machined.
-    SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1 systemd-nspawn -q --register=no --keep-unit --private-network --console=pipe \
+    SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1 systemd-nspawn -q --register=no --keep-unit --private-network --timezone=off --console=pipe \
         --machine="holdfast-$1" -D "$root" -b >"$work/console" 2>&1 </dev/null &
     container=$!
     until_it_does booted || { cat "$work/console" >&2; fail "Debian $number does not boot in systemd-nspawn"; }

@@ -13,12 +13,12 @@ work=$(mktemp -d "$target/services/test.XXXXXX")
 # shellcheck source=container.sh
 . "$here/container.sh"
 
-# Prints the enabled units, the started ones, and the init scripts that a boot would start.
+# Prints the enabled units, the started ones, the init scripts that a boot would start, and the cron jobs.
 services() {
     inside systemctl list-unit-files --no-legend --state=enabled | awk '{ print "enabled", $1 }'
     inside systemctl list-units --no-legend --plain --state=active,activating,failed --type=service,socket,timer,path |
         awk '{ print "started", $1 }'
-    (cd "$root/etc" && find rc?.d -name 'S*' | sort)
+    (cd "$root/etc" && find rc?.d -name 'S*' && find cron.* -type f) | sort
 }
 is_unchanged() { diff "$work/before" <(services); }
 cron_process() { inside systemctl show -P MainPID cron.service; }

@@ -58,6 +58,10 @@ fn a_backup_over_nbd_is_private_and_read_only_and_damage_is_an_error() {
 
 #[test]
 fn the_files_of_a_hostile_guest_are_copied_without_harm() {
+    if shell(Path::new("/"), "command -v guestfish").is_err() {
+        let how = "apt-get install guestfish, which brings the services of mdadm and lvm2";
+        return holdfast_tests::record::record_skipped("files from a backup", how);
+    }
     // The appliance's user may be unable to enter the build directory.
     let kernel = tempfile::tempdir_in("/tmp").expect("a folder");
     let copy = format!(

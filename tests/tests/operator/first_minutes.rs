@@ -3,7 +3,7 @@
 
 use holdfast_tests::command::{json, mark_if_late};
 use holdfast_tests::hosts::isolated;
-use holdfast_tests::process::clusters_dir;
+use holdfast_tests::process::{binary, clusters_dir, target_dir};
 use holdfast_tests::record::record_if_corrupt;
 use holdfast_tests::wait::{LIMIT, assert_in_time};
 use holdfast_tests::{succeed, until, wait_for};
@@ -239,6 +239,7 @@ fn the_commands_of_the_readme_work_as_printed() {
                     "{said}"
                 );
                 assert!(run("./holdfast guard check").starts_with("node-1: no findings"));
+                assert!(run("./holdfast --json guard check").contains(r#""findings": []"#));
                 run(&format!("./holdfast backup target add {}/backups", folder.path().display()));
                 run("./holdfast backup now demo");
             }
@@ -247,6 +248,79 @@ fn the_commands_of_the_readme_work_as_printed() {
             }
         }
         assert!(folder.path().join("host1.tar.gz").exists());
+    });
+}
+
+#[test]
+fn the_demo_needs_its_backup_worker_only_at_the_first_backup_and_guards_no_machine_unasked() {
+    isolated(|| {
+        let folder = tempfile::TempDir::with_prefix_in("x", clusters_dir()).expect("a folder");
+        let dir = folder.path().join("cluster").to_string_lossy().into_owned();
+        let _cleaned = CleanupGuard(dir.clone());
+        // `./x` builds nothing for HOLDFAST_BIN, so this test takes the place of the worker's build.
+        let programs = tempfile::tempdir_in(target_dir()).expect("a folder");
+        let build = |name| {
+            std::fs::hard_link(binary().with_file_name(name), programs.path().join(name)).expect("a link")
+        };
+        ["holdfast", "holdfast-guard"].into_iter().for_each(build);
+        let run = |line: &str| {
+            let mut command = from_shell(X);
+            command.args(line.split(' ')).env("HOLDFAST_DEMO_DIR", &dir);
+            let output =
+                command.env("HOLDFAST_BIN", programs.path().join("holdfast")).output().expect("./x runs");
+            (output.status.success(), mark_if_late(String::from_utf8_lossy(&output.stderr).into_owned()))
+        };
+        let (is_done, said) = run("holdfast --json guard check");
+        assert!(!is_done && said.contains("the demo has no guard"), "{said}");
+
+        let (is_done, said) = run("up --detach --nodes 1 --size 1G");
+        assert!(is_done, "{said}");
+        let add = format!("holdfast backup target add {}/backups", folder.path().display());
+        let (is_done, said) = run(&add);
+        assert!(!is_done && said.contains("the demo cannot build its backup worker"), "{said}");
+        build("holdfast-backup-worker");
+        let (is_done, said) = run(&add);
+        assert!(is_done, "{said}");
+    });
+}
+
+#[test]
+fn the_demo_stays_with_its_owner_and_gives_the_machines_network_back() {
+    isolated(|| {
+        let folder = tempfile::TempDir::with_prefix_in("x", clusters_dir()).expect("a folder");
+        let dir = folder.path().join("cluster").to_string_lossy().into_owned();
+        let _cleaned = CleanupGuard(dir.clone());
+        shell(
+            "ip link add card type veth peer name switch && ip link set card up && ip link set switch up",
+            folder.path(),
+        );
+        let network = || succeed("sh", &["-c", "ip -o link | cut -d: -f2; bridge link; nft list tables"]);
+        let before = network();
+        works(&["up", "--detach", "--nodes", "1", "--size", "1G", "--dir", &dir]);
+        let node = format!("{dir}/node1");
+        json(&["network", "add", "lan", "--uplink", "card", "--dir", &node]);
+        json(&[
+            "vm",
+            "run",
+            "tiny",
+            "web",
+            "--memory",
+            "128M",
+            "--network",
+            "user",
+            "--network",
+            "lan",
+            "--dir",
+            &node,
+        ]);
+        wait_vm_running(&dir, None);
+        assert!(network().contains("master hfb-") && network().contains("table netdev"), "{}", network());
+
+        succeed("chown", &["nobody", &format!("{dir}/.holdfast-demo")]);
+        let said = String::from_utf8_lossy(&x(&["up", "--dir", &dir]).stderr).into_owned();
+        assert!(said.contains("belongs to nobody"), "{said}");
+        works(&["down", "--dir", &dir]);
+        assert_eq!(network(), before);
     });
 }
 

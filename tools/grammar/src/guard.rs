@@ -24,7 +24,7 @@ pub fn command() -> Command {
         .subcommand_required(true)
         .arg_required_else_help(true)
         .arg(state.help(format!(
-            "The guard's history [default: ${STATE_VARIABLE} or {DEFAULT_STATE}; none with a ROOT]"
+            "The guard's history [default: {DEFAULT_STATE} for this host, and none for another ROOT; without a ROOT, ${STATE_VARIABLE} comes first]"
         )))
         .args(NODE_OPTIONS.map(|(id, long)| path(id, "VALUE").long(long).global(true).hide(true)))
         .subcommands([check(), changes(), restore(), accept(), quarantine(), baseline(), watch(), repair()])

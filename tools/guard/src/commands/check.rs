@@ -18,7 +18,7 @@ pub fn run(options: &Options<'_>) -> Result<ExitCode, Error> {
     let (state, limits) = match options.history() {
         Ok(state) => (Some(state.clone()), limits(&state)),
         // A tree without a history still has findings, unless the operator has asked for that history.
-        Err(error) if options.path("state").is_some() => return Err(error),
+        Err(error) if options.chosen_state().is_some() => return Err(error),
         Err(Error::StateNeeded) => (None, Vec::new()),
         Err(error) => (None, vec![format!("authors and accepted findings: {error}")]),
     };
