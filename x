@@ -1248,6 +1248,8 @@ sim() {
         [ $# = 2 ] && [ "$1" = --minutes ] && [[ $2 =~ ^[1-9][0-9]{0,4}$ ]] || bad "sim takes --minutes and a number, such as --minutes 60"
         minutes=$2
     fi
+    # shellcheck disable=SC2086 # a list of words
+    install_packages $BUILD_PACKAGES
     install_toolchain
     # This also builds the simulator's program.
     cargo test --release --locked -p holdfast-sim -p holdfast-cluster --no-run
