@@ -1002,6 +1002,8 @@ run_tests() {
     keep_what_failed
     read -r passed broken left_out < <(totals_of "$log")
     skipped=$(sort -u "$HOLDFAST_RECORD/skipped")
+    # nextest does not count the tests of a program that its filter leaves out.
+    [ "${1:-}" != --all ] || left_out=$(grep -c . <<<"$skipped" || true)
     flaky=$(sed 's/\x1b\[[0-9;]*m//g' "$log" | grep -E '^ *FLAKY ' | sort -u || true)
     rm -f "$log"
     # A failed build or a crashed runner reports no failed test, so count it as one.
