@@ -13,6 +13,7 @@ use std::ops::Range;
 
 /// Magic bytes at the start of an extent page.
 const PAGE_MAGIC: &[u8] = b"HFEXTENT";
+const FLASH_PAGE_BLOCKS: u64 = 4;
 
 /// Returns the ID of the disk with the given index on a node.
 pub fn disk_id(node: NodeId, number: u16) -> DiskId {
@@ -29,8 +30,7 @@ pub fn node_of(disk: DiskId) -> NodeId {
 pub struct Disk {
     disk: SimDisk,
     lies: bool,
-    /// Completions still to be delivered for flushes that the disk only pretended to execute (see
-    /// `fake_flushes`).
+    /// Completions still to be delivered for requests that the disk only pretended to execute.
     ignored: VecDeque<DiskDone>,
     pub nonces: OpenNonces,
     /// The identity with which the operator formats the disk. It stays set until formatting completes, so that
@@ -40,6 +40,8 @@ pub struct Disk {
     pub hung: Option<Vec<Event>>,
     /// True if every operation has added latency.
     pub slow: bool,
+    /// True if the next write of an extent page has no effect.
+    pub drops_page_write: bool,
 }
 
 impl Disk {
@@ -53,6 +55,7 @@ impl Disk {
             format: Some(format),
             hung: None,
             slow: false,
+            drops_page_write: false,
         }
     }
 
@@ -64,6 +67,9 @@ impl Disk {
     /// Queues a disk order. Each call to `step` executes one.
     pub fn order(&mut self, mut order: DiskOrder) {
         if let DiskOrderKind::Write { offset, data, .. } = &order.kind {
+            if data[0].starts_with(PAGE_MAGIC) && core::mem::take(&mut self.drops_page_write) {
+                return self.ignored.push_back(DiskDone { token: order.token, result: Ok(Bytes::new()) });
+            }
             // A write makes unreadable blocks readable again, like sector remapping on a real disk.
             let bytes = data.iter().map(Bytes::len).sum::<usize>() as u64;
             let written = offset / BLOCK_BYTES as u64..(offset + bytes) / BLOCK_BYTES as u64;
@@ -110,11 +116,30 @@ impl Disk {
         Some(block)
     }
 
-    /// Makes a random non-zero block unreadable until it is rewritten, and returns the block number.
+    /// Makes a random non-zero block unreadable until it is rewritten, and returns the block number. Its neighbours
+    /// sometimes share its fate, as those in one page of flash memory do.
     pub fn lose_block(&mut self, rng: &mut Rng) -> Option<u64> {
         let block = self.some_block(rng)?;
-        self.disk.faults.reads.insert(block);
+        let count = if block.is_multiple_of(3) { FLASH_PAGE_BLOCKS } else { 1 };
+        let first = block - block % count;
+        self.disk.faults.reads.extend(first..first + count);
         Some(block)
+    }
+
+    /// Makes the disk acknowledge and drop its next write of an extent page. Returns the number of some block in use.
+    pub fn drop_page_write(&mut self, rng: &mut Rng) -> Option<u64> {
+        self.drops_page_write = true;
+        self.some_block(rng)
+    }
+
+    /// Holds back the requests from byte `offset` onwards.
+    pub fn stall_from(&mut self, offset: u64) {
+        self.disk.faults.held = offset..self.size();
+    }
+
+    /// Ends a stall, and returns the number of requests that need a further call to `step`.
+    pub fn end_stall(&mut self) -> usize {
+        if core::mem::take(&mut self.disk.faults.held).is_empty() { 0 } else { self.disk.waiting() }
     }
 
     /// Like [`Disk::lose_block`], but picks the block from a byte range.

@@ -101,6 +101,8 @@ pub enum Event {
     },
     /// The operator continues to take or read a snapshot, or begins something new.
     SnapshotTurn,
+    /// The guests of a flood send their next requests.
+    FloodTurn,
     /// A daemon tries again to open a disk.
     Attach {
         disk: DiskId,

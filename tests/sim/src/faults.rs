@@ -44,6 +44,8 @@ pub enum Healing {
     ResumeShard(ShardRef),
     /// The hanging disk responds again.
     ResumeDisk(DiskId),
+    /// The disk serves its pages and extents again.
+    ResumeWriteback(DiskId),
     /// The slow disk returns to normal speed.
     RestoreDiskSpeed(DiskId),
     /// The file system under the disk has free space again.
@@ -107,7 +109,7 @@ impl World {
 
     /// Starts injecting random faults.
     pub fn inject_faults(&mut self) {
-        if self.options.has_any(&[FaultKind::BitFlip, FaultKind::Unreadable]) {
+        if self.options.has_any(&[FaultKind::BitFlip, FaultKind::Unreadable, FaultKind::DroppedWrite]) {
             self.faults.victim = Some(NodeId(1 + self.rng.below(self.nodes.len() as u64) as u16));
         }
         self.faults.active = !self.options.faults.is_empty();
@@ -184,6 +186,8 @@ impl World {
             FaultKind::Partition => self.partition(lasts),
             FaultKind::BitFlip => self.damage(Disk::flip_bit, "has a bit that flips"),
             FaultKind::Unreadable => self.damage(Disk::lose_block, "cannot be read"),
+            FaultKind::DroppedWrite => self.damage(Disk::drop_page_write, "or a later page drops a write"),
+            FaultKind::Flood => self.begin_flood(),
             FaultKind::Control => {
                 let away = self.rng.one_in(2);
                 self.note(|| format!("fault: control is {}", if away { "away" } else { "unsure" }));
@@ -322,6 +326,7 @@ impl World {
             Healing::Resume(node) => self.resume(node),
             Healing::ResumeShard(at) => self.resume_shard(at),
             Healing::ResumeDisk(disk) => self.resume_disk(disk),
+            Healing::ResumeWriteback(disk) => self.resume_writeback(disk),
             Healing::RestoreDiskSpeed(disk) => self.disk(disk).slow = false,
             Healing::FreeSpace(disk) => self.disk(disk).refuse_writes(0..0),
             Healing::RestorePath(a, b) => self.restore_path(a, b),
@@ -349,6 +354,8 @@ impl World {
             let disks: Vec<DiskId> = self.nodes[&node].disks.keys().copied().collect();
             for disk in disks {
                 self.resume_disk(disk);
+                self.resume_writeback(disk);
+                self.disk(disk).drops_page_write = false;
                 self.disk(disk).slow = false;
                 self.disk(disk).fail(false, false);
                 self.heal(Healing::FreeSpace(disk));

@@ -39,6 +39,7 @@ impl World {
     pub fn finish(&mut self) -> Result<(), Failure> {
         self.watch.requests_left = 0;
         self.heal_all();
+        self.end_flood()?;
         self.recover_vm();
         let idle =
             |w: &World| w.clients.iter().all(|c| c.is_ready() && c.outstanding() == 0 || !w.has_volume(c));

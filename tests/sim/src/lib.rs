@@ -24,6 +24,7 @@ pub mod event;
 pub mod failure;
 pub mod faults;
 pub mod finish;
+mod flood;
 pub mod history;
 pub mod iscsi;
 pub mod layout;

@@ -148,6 +148,7 @@ impl World {
             FaultKind::Fail,
             FaultKind::BitFlip,
             FaultKind::Unreadable,
+            FaultKind::DroppedWrite,
             FaultKind::Blackout,
         ]);
         let most = self.options.nodes.min(3) as u8;

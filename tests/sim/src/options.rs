@@ -68,10 +68,14 @@ pub enum FaultKind {
     ShardPause,
     /// A shard's link breaks, while the path and the links of the other shards work.
     Link,
+    /// Guests write faster than the disks write back, and some of their volumes are deleted meanwhile.
+    Flood,
+    /// A disk acknowledges a write of an extent page, and drops it.
+    DroppedWrite,
 }
 
 impl FaultKind {
-    pub const ALL: [FaultKind; 28] = [
+    pub const ALL: [FaultKind; 30] = [
         FaultKind::Crash,
         FaultKind::Partition,
         FaultKind::Pause,
@@ -100,6 +104,8 @@ impl FaultKind {
         FaultKind::Rollbacks,
         FaultKind::ShardPause,
         FaultKind::Link,
+        FaultKind::Flood,
+        FaultKind::DroppedWrite,
     ];
 
     /// Returns the name used in `--faults`.
@@ -133,6 +139,8 @@ impl FaultKind {
             FaultKind::Rollbacks => "rollbacks",
             FaultKind::ShardPause => "shardpause",
             FaultKind::Link => "link",
+            FaultKind::Flood => "flood",
+            FaultKind::DroppedWrite => "droppedwrite",
         }
     }
 }
@@ -186,6 +194,12 @@ impl Options {
     /// Testing", 2012).
     pub fn mixed(seed: u64) -> Self {
         let (mut options, mut rng) = (Self::mixed_without_shards(seed), Rng(!seed));
+        let mut later = Rng(seed.rotate_left(32));
+        let may_lose_data = options.has_any(&[FaultKind::Blackout, FaultKind::LastCopy]);
+        let takes_flood = !options.may_lack_space() && !options.one_checksum && !may_lose_data;
+        options.faults.extend((takes_flood && later.one_in(2)).then_some(FaultKind::Flood));
+        let is_damaged = options.faults.contains(&FaultKind::BitFlip) && !options.one_checksum;
+        options.faults.extend((is_damaged && later.one_in(2)).then_some(FaultKind::DroppedWrite));
         if rng.one_in(5) {
             return options;
         }
@@ -216,6 +230,8 @@ impl Options {
             Rollbacks,
             FaultKind::ShardPause,
             FaultKind::Link,
+            FaultKind::Flood,
+            FaultKind::DroppedWrite,
         ];
         let harmless = harmless.filter(|kind| !undrawn.contains(kind));
         let mut faults: BTreeSet<FaultKind> = harmless.filter(|_| rng.one_in(4)).collect();

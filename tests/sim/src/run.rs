@@ -42,6 +42,8 @@ pub struct Summary {
     pub added: u64,
     /// Volumes created during the fault phase.
     pub volumes: u64,
+    /// Volumes that were deleted while their writes waited for a full journal.
+    pub deleted_in_flood: u64,
     /// Snapshots that were read completely.
     pub snapshots_read: u64,
     /// Clones created during the fault phase.
@@ -162,6 +164,7 @@ impl World {
             added: self.operator.added.into(),
             stopped: self.watch.stopped,
             volumes: self.watch.volumes,
+            deleted_in_flood: self.flood.deleted,
             snapshots_read: self.watch.snapshots_read,
             clones: self.watch.clones,
             rollbacks: self.watch.rollbacks,

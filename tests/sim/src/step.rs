@@ -77,11 +77,15 @@ impl World {
             Event::ToClient { connection, bytes } if self.rollbacks.is_writing_to(connection) => {
                 self.rollback_bytes(&bytes)
             }
-            Event::ToClient { connection, bytes } => self.client_bytes(connection, &bytes),
+            Event::ToClient { connection, bytes } => match self.flood.guest_of(connection) {
+                Some(guest) => self.flood_bytes(guest, Some(&bytes)),
+                None => self.client_bytes(connection, &bytes),
+            },
             Event::Hangup(connection) => {
                 self.client_hangup(connection);
-                Ok(())
+                self.flood.guest_of(connection).map_or(Ok(()), |guest| self.flood_bytes(guest, None))
             }
+            Event::FloodTurn => self.step_flood(),
             Event::ClientGone(connection) => match self.connections.remove(&connection) {
                 Some((_, node)) => self.socket_input(node, connection, Input::SessionClosed(connection)),
                 None => Ok(()),

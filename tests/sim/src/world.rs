@@ -6,6 +6,7 @@ use crate::disk::{Disk, disk_id, node_of};
 use crate::event::{Event, Queue};
 use crate::failure::{Checker, Failure, Trace};
 use crate::faults::{Faults, PermanentLoss};
+use crate::flood::Flood;
 use crate::history::History;
 use crate::layout::Layout;
 use crate::machine::SimVm;
@@ -35,6 +36,7 @@ const CLUSTER: ClusterId = ClusterId(0x51);
 const DISK_BYTES: u64 = 64 << 20;
 /// Size of a disk that also has room for snapshots and for chains of clones.
 const SNAPSHOT_DISK_BYTES: u64 = 256 << 20;
+pub(crate) const JOURNAL_BYTES: u64 = 16 << 20;
 pub(crate) const POOL: &str = "default";
 /// Share of iSCSI clients: one in this many. With the `move` fault, all of the ordinary clients use iSCSI.
 const ISCSI_ONE_IN: usize = 4;
@@ -74,6 +76,7 @@ pub struct World {
     pub(crate) machine: SimVm,
     pub(crate) snapshots: Snapshots,
     pub(crate) rollbacks: Rollbacks,
+    pub(crate) flood: Flood,
     pub(crate) next_connection: u64,
     pub(crate) timers: u64,
 }
@@ -105,6 +108,7 @@ impl World {
             machine: SimVm::default(),
             snapshots: Snapshots::default(),
             rollbacks: Rollbacks::default(),
+            flood: Flood::default(),
             next_connection: 1,
             timers: 0,
             options: options.clone(),
@@ -142,8 +146,9 @@ impl World {
         for n in 1..=self.options.nodes {
             let node = NodeId(n);
             let small = self.extents_of_small_disk(n).and_then(holding);
-            let has_clones = self.options.has_any(&[FaultKind::Snapshots]) && !self.options.wide;
-            let disk_bytes = small.unwrap_or(if has_clones { SNAPSHOT_DISK_BYTES } else { DISK_BYTES });
+            let is_roomy =
+                self.options.has_any(&[FaultKind::Snapshots, FaultKind::Flood]) && !self.options.wide;
+            let disk_bytes = small.unwrap_or(if is_roomy { SNAPSHOT_DISK_BYTES } else { DISK_BYTES });
             let size = u64::from(extents(&disk_bytes)) * self.claimed_extent_bytes();
             let (name, address) = (format!("node{n}"), format!("10.0.0.{n}:1"));
             let admitted = NewNode { name, address, key: KeyHash::default() };
@@ -189,16 +194,17 @@ impl World {
     /// Returns a configuration with small limits, so that a short run reaches them. Some limits vary with the
     /// seed.
     fn engine_config(&mut self) -> EngineConfig {
+        let depth = if self.options.faults.contains(&FaultKind::Flood) { 8 } else { 1 };
         let owner = OwnerConfig {
-            in_flight_bytes: 256 << 10,
+            in_flight_bytes: depth * (256 << 10),
             in_flight_records: 32,
-            copy_in_flight_bytes: 128 << 10,
+            copy_in_flight_bytes: depth * (128 << 10),
             retained_bytes: if self.rng.one_in(2) { 64 << 10 } else { 1 << 20 },
             drop_after: Duration::from_secs(1 + self.rng.below(4)),
             ..OwnerConfig::default()
         };
         let store = StoreConfig {
-            journal_bytes: Some(16 << 20),
+            journal_bytes: Some(JOURNAL_BYTES),
             dirty_limit_bytes: 256 << 10,
             page_cache_bytes: 1 << 20,
             log_memory_bytes: 256 << 10,
