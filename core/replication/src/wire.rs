@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 /// Version of this format. Frames with any other version are rejected.
-pub const VERSION: u8 = 3;
+pub const VERSION: u8 = 4;
 /// A capacity that is enough for the header of a request, an acknowledgement or a short append.
 const USUAL_HEADER_BYTES: usize = 256;
 /// Maximum number of records per message.

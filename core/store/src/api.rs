@@ -156,7 +156,7 @@ pub enum OpenError {
     },
     /// The device holds a different disk of this node.
     #[error(
-        "this is disk {found}, not {expected}: devices changed their names; use stable paths (/dev/disk/by-id)"
+        "the device now holds disk {found}, not {expected}: name the right device with `holdfast disk add PATH`"
     )]
     OtherDisk { expected: DiskId, found: DiskId },
     /// The device has shrunk.
@@ -186,9 +186,9 @@ pub enum OpenError {
         /// The newest format version that this build supports.
         known: u16,
     },
-    /// A journal batch is invalid but later batches are valid, so the cause is not a torn write.
+    /// A durable journal batch is invalid, and so are all its echoes.
     #[error(
-        "journal batch {sequence} at byte {offset} is damaged and later ones exist: replace the disk; to \
+        "journal batch {sequence} at byte {offset} and its duplicates are damaged: replace the disk; to \
          reuse it, run `holdfast disk lost ID`, then `holdfast disk add PATH --wipe-disk`"
     )]
     JournalCorrupt {
@@ -267,7 +267,7 @@ pub enum StoreEvent {
     /// An extent's page is damaged or unreadable, but the cache or its other slot has the content. The store
     /// rewrites the page, and the copy stays complete.
     PageRecovered { page: u32, segment: SegmentKey, extent: ExtentIndex },
-    /// An extent's page is damaged or unreadable. The copy is incomplete until an owner on another node
+    /// An extent's page is damaged, unreadable or outdated. The copy is incomplete until an owner on another node
     /// repairs it.
     PageDamaged {
         /// The page's number on the disk.
@@ -275,6 +275,12 @@ pub enum StoreEvent {
         segment: SegmentKey,
         extent: ExtentIndex,
     },
+    /// A superblock or the header of a journal batch is damaged at this byte offset. It has a duplicate, so nothing is
+    /// lost, and the store replaces it.
+    JournalRecovered { offset: u64 },
+    /// Opening the disk has found the data of a record damaged that is not known to be committed. The effect is that
+    /// of [`Self::PageDamaged`].
+    RecordLost { segment: SegmentKey, lsn: Lsn },
     /// Opening the disk has found no trace of these extents' pages. The effect is that of [`Self::PageDamaged`].
     PagesMissing { segment: SegmentKey, extents: Vec<Range<u32>> },
 }
@@ -338,6 +344,14 @@ impl fmt::Display for StoreEvent {
                 )?;
                 f.write_str("this node has an intact duplicate and rewrites the page, so nothing is lost")
             }
+            StoreEvent::JournalRecovered { offset } => {
+                write!(f, "the journal's metadata at byte {offset} is damaged; ")?;
+                f.write_str("this disk has an intact duplicate and replaces it, so nothing is lost")
+            }
+            StoreEvent::RecordLost { segment, lsn } => {
+                write!(f, "record {lsn} of segment {} is damaged in the journal; ", segment.segment)?;
+                f.write_str("the copy is incomplete until it is repaired from another copy")
+            }
             StoreEvent::PagesMissing { segment, extents } => {
                 write!(f, "metadata pages are missing (segment {}", segment.segment)?;
                 extents.iter().try_for_each(|run| match run.len() {
@@ -349,7 +363,7 @@ impl fmt::Display for StoreEvent {
             StoreEvent::PageDamaged { page, segment, extent } => {
                 write!(
                     f,
-                    "metadata page {page} is damaged (extent {} of segment {}); ",
+                    "metadata page {page} is damaged or outdated (extent {} of segment {}); ",
                     extent.0, segment.segment
                 )?;
                 f.write_str("the copy is incomplete until it is repaired from another copy")

@@ -1,9 +1,11 @@
 //! An open disk: its copies, and the parts that own the rest of its state. Requests and completions enter here.
 //!
-//! A request changes the in-memory log immediately and queues its journal entries. The request completes when
-//! these entries are durable. Requests for one segment therefore take effect in submission order.
+//! A request that changes the log first waits for room in the journal. It then changes the in-memory log and queues
+//! its journal entries, and completes when these are durable. Such requests for one segment take effect in
+//! submission order.
 
 use crate::api::{DiskActivity, StoreConfig, StoreEvent, StoreOutput, Usage};
+use crate::closing::Closing;
 use crate::device::{Device, Purpose};
 use crate::hinted_map::HintedMap;
 use crate::jobs::{JobKind, Jobs};
@@ -17,8 +19,8 @@ use crate::writeback::Writeback;
 use alloc::{collections::BTreeMap, vec::Vec};
 use holdfast_checksum::block_checksum;
 use holdfast_types::{
-    BLOCK_BYTES, BlockIndex, DiskDone, DiskFault, ImageBlock, OrderToken, SegmentKey, StoreOrder,
-    StoreOutcome, StoreRefusal, Time,
+    BLOCK_BYTES, BlockIndex, DiskDone, DiskFault, ExtentIndex, ImageBlock, OrderToken, SegmentKey,
+    StoreOrder, StoreOutcome, StoreRefusal, Time,
 };
 
 /// An open disk. The fields of each part are private to that part's folder.
@@ -42,6 +44,8 @@ pub(crate) struct Disk {
     /// Copies that had an append refused since the last `Store::pump`, with the reason. Their further appends
     /// are refused too, until the next `pump`.
     pub refusing: BTreeMap<SegmentKey, StoreRefusal>,
+    /// The progress of a clean stop, once it has begun.
+    pub closing: Option<Closing>,
 }
 
 impl Disk {
@@ -79,21 +83,19 @@ impl Disk {
             return;
         }
         match order {
-            StoreOrder::Seal { epoch } => self.seal(key, token, epoch),
-            StoreOrder::Append { cut_after, records, sealed } => {
-                if let Err(refusal) = self.append(key, token, cut_after, records, sealed, out) {
-                    refuse(key, token, refusal, out);
-                }
+            // An image writes to the journal only if its copy has no state entry yet.
+            StoreOrder::InstallImage { blocks } if self.segments[&key].account.state_batch.is_some() => {
+                self.install(key, token, blocks, out);
             }
+            StoreOrder::Seal { .. }
+            | StoreOrder::Append { .. }
+            | StoreOrder::Reset { .. }
+            | StoreOrder::Complete { .. }
+            | StoreOrder::InstallImage { .. } => self.submit_to_journal(key, token, order, out),
             StoreOrder::Commit { lsn } => self.commit(now, key, lsn),
-            StoreOrder::Reset { base, sealed } => self.reset(key, token, base, sealed),
-            StoreOrder::Complete { dedup } => {
-                self.complete(key, token, dedup).unwrap_or_else(|refusal| refuse(key, token, refusal, out));
-            }
             StoreOrder::Changed { since } => {
                 out.push(StoreOutput::Done { segment: key, token, outcome: self.changed(key, since) });
             }
-            StoreOrder::InstallImage { blocks } => self.install(key, token, blocks, out),
             StoreOrder::ReserveSpace { wanted, after } => {
                 let outcome =
                     self.reserve_space(now, key, wanted, after).unwrap_or_else(StoreOutcome::Refused);
@@ -107,6 +109,10 @@ impl Disk {
                 self.start_job(key, token, JobKind::Image { extent, since }, out);
             }
             StoreOrder::Digest { extent } => {
+                // Every check of a copy begins with this extent.
+                if extent == ExtentIndex(0) {
+                    self.scrub_journal(now, out);
+                }
                 self.start_job(key, token, JobKind::Digest { extent }, out);
             }
             StoreOrder::Heal { block } => {
@@ -131,6 +137,14 @@ impl Disk {
                 }
                 Err(fault) => self.fail(DiskActivity::Superblock, Some(fault), out),
             },
+            Purpose::Scrub(read, offset) => {
+                self.scrub_read(
+                    now,
+                    (read, offset),
+                    (!is_overtaken).then(|| done.result.unwrap_or_default()),
+                    out,
+                );
+            }
             Purpose::Page(read) => self.page_read(read, &done.result.unwrap_or_default(), out),
             Purpose::Twin(read, page) => self.twin_read(read, page, &done.result.unwrap_or_default(), out),
             Purpose::Blocks { job, read } if is_overtaken => self.repeat_read(job, read, out),
@@ -163,8 +177,11 @@ impl Disk {
         self.expire_reservations(now);
         self.resume_round(now, out);
         self.unpin_retired_locations(out);
+        self.queue_deferred_entries();
+        self.admit_waiting(out);
         self.reclaim_journal(out);
         self.resume_settled_jobs(out);
+        self.advance_closing(now);
         self.start_round(now, out);
         self.write_batch(now, out);
         self.journal.write_superblock(now, &mut self.device, out);
@@ -193,6 +210,8 @@ impl Disk {
             self.idle_until(),
             self.throttled_until(),
             self.upkeep_at(),
+            self.echo_at(),
+            self.freeze_at(),
             self.device.probe_at(),
             self.space.next_expiry(),
         ];

@@ -3,7 +3,7 @@
 //! Adjacent extents form a group, which has a row only for each extent that exists. Each column of a group is as
 //! wide as its largest value needs. The table therefore holds any value exactly, and a sparse copy stays small.
 
-use crate::format::runs::ExtentRuns;
+use crate::format::runs::{ExtentRuns, PageList};
 use crate::segment::ExtentEntry;
 use alloc::vec::Vec;
 use holdfast_types::{EXTENT_BLOCKS, Lsn};
@@ -156,6 +156,10 @@ impl ExtentTable {
                 Some(group.first + start..group.first + end)
             })
         }))
+    }
+    /// Returns the pages of all entries, for a state entry.
+    pub(crate) fn list(&self) -> PageList {
+        PageList::new(self.runs(), self.values().map(|entry| entry.sequence))
     }
     /// Returns those of the `wanted` extents that have no entry.
     pub(crate) fn missing(&self, wanted: &ExtentRuns) -> impl Iterator<Item = u32> {

@@ -19,6 +19,9 @@ pub const MIN_JOURNAL_BYTES: u64 = 16 << 20;
 const DEFAULT_JOURNAL_MIN: u64 = 64 << 20;
 /// Upper bound of the default ring size.
 const DEFAULT_JOURNAL_MAX: u64 = 4 << 30;
+/// Maximum ratio of a disk's used size to its ring. The ring must have room to list all pages twice over
+/// (`journal/ledger.rs`).
+const MAX_BYTES_PER_JOURNAL_BYTE: u64 = 16384;
 /// Maximum number of bytes of extent pages that [`Layout::prewrite`] includes.
 const MAX_PREWRITTEN_PAGE_BYTES: u64 = 1 << 30;
 /// Disk space for one extent page, which has two slots of one block each.
@@ -118,12 +121,13 @@ impl Layout {
     }
     /// Extends the layout to a device that has grown to `size`. Returns true if a region was added.
     pub fn grow(&mut self, size: u64) -> bool {
-        let size = size.min(MAX_DEVICE_BYTES) / BLOCK * BLOCK;
+        let most = (self.journal.end - self.journal.start) * MAX_BYTES_PER_JOURNAL_BYTE;
+        let size = size.min(MAX_DEVICE_BYTES).min(most) / BLOCK * BLOCK;
         if size < self.size + GROWTH_MIN_BYTES || self.grown.len() == GROWTHS_MAX {
             return false;
         }
         let begin = self.extent_parts().last().map_or(0, |part| part.end);
-        self.grown.push(Region::filling(begin, size, 0));
+        self.grown.push(Region::filling(begin, data_end(size), 0));
         self.size = size;
         true
     }
@@ -202,6 +206,12 @@ fn locate<'a>(parts: impl Iterator<Item = &'a Range<u64>>, bytes: u64, number: u
     None
 }
 
+/// Returns the offset before which the extents of a device end. RAID controllers and mdadm look for their signatures
+/// in its last 2 MiB, so a guest must not be able to write one there. Smaller devices than 1 GiB serve only in tests.
+const fn data_end(size: u64) -> u64 {
+    size - if size < 1 << 30 { 0 } else { 2 * EXTENT }
+}
+
 /// Maximum usable device size.
 const MAX_DEVICE_BYTES: u64 = 1 << 51;
 
@@ -215,15 +225,17 @@ pub fn layout(size: u64, config: &StoreConfig) -> Result<Layout, FormatError> {
         Some(asked) if asked < MIN_JOURNAL_BYTES => {
             return Err(FormatError::JournalTooSmall { asked, needed: MIN_JOURNAL_BYTES });
         }
-        Some(asked) => asked / BLOCK * BLOCK,
-        None => (usable / 16).clamp(DEFAULT_JOURNAL_MIN, DEFAULT_JOURNAL_MAX) / BLOCK * BLOCK,
+        Some(asked) => asked,
+        None => (usable / 16).clamp(DEFAULT_JOURNAL_MIN, DEFAULT_JOURNAL_MAX),
     };
+    let journal = journal.max(usable / MAX_BYTES_PER_JOURNAL_BYTE) / BLOCK * BLOCK;
     let metadata_start = HEADER_BYTES + journal;
     let needed = Region::with_extents(metadata_start, 1, SPARE_PAGES_MIN).extents.end;
     if usable < needed {
         return Err(FormatError::TooSmall { size, needed });
     }
-    let Region { metadata, extents } = Region::filling(metadata_start, usable, SPARE_PAGES_MIN);
+    let Region { metadata, extents } =
+        Region::filling(metadata_start, data_end(usable).max(needed), SPARE_PAGES_MIN);
     Ok(Layout { size: usable, journal: HEADER_BYTES..metadata_start, metadata, extents, grown: Vec::new() })
 }
 
@@ -239,7 +251,7 @@ mod tests {
             assert!(l.metadata.end <= l.extents.start && l.extents.end <= size);
             assert!(l.extents.start.is_multiple_of(EXTENT));
             assert!(u64::from(l.pages()) > u64::from(l.extent_count()));
-            assert!(size - l.extents.end < 3 * EXTENT + l.metadata.end / 8, "space is wasted");
+            assert!(size - l.extents.end < 5 * EXTENT + l.metadata.end / 8, "space is wasted");
         }
     }
 
@@ -253,7 +265,10 @@ mod tests {
             assert!(l.grow(size) && l.is_sound() && l.grown.len() == n + 1);
             assert!(l.pages() - pages >= l.extent_count() - extents, "a page for each extent");
             let last = l.extent_offset(l.extent_count() - 1) + EXTENT;
-            assert!(last <= size && size - last < 2 * EXTENT, "space is wasted");
+            assert!(
+                (2 * EXTENT..4 * EXTENT).contains(&(size - last)),
+                "only the place of signatures is left"
+            );
             // Existing pages and extents keep their offsets, and the new ones follow them.
             assert_eq!(
                 l.extent_offset(before.extent_count() - 1),

@@ -7,6 +7,8 @@
 //!   cut.
 //! - Only committed records are written in place.
 //! - A record that was appended can be written back, also after a restart (`space/mod.rs`).
+//! - The journal always has room to move its tail, so no request waits for ever (`journal/ledger.rs`).
+//! - Damage to four adjacent blocks costs at most the copies whose data they held (`recovery/mod.rs`).
 //! - Every block that the store returns has passed its checksum.
 //! - A failed write or flush fails the disk permanently, unless the write only lacked space (`no_space.rs`).
 //!
@@ -23,6 +25,7 @@ extern crate alloc;
 extern crate std;
 
 pub mod api;
+mod closing;
 mod device;
 mod disk;
 mod extents;
@@ -198,10 +201,10 @@ impl Store {
     }
 
     /// Creates an empty copy of a segment unless one exists. The copy becomes durable together with its first
-    /// durable request.
-    pub fn create_replica(&mut self, _now: Time, key: SegmentKey) {
+    /// durable request. Requests for an existing copy that still wait for the journal are refused.
+    pub fn create_replica(&mut self, key: SegmentKey, out: &mut Vec<StoreOutput>) {
         if let Some(disk) = self.disk_mut() {
-            disk.create(key);
+            disk.create(key, out);
         }
     }
 
@@ -252,7 +255,7 @@ impl Store {
     pub fn identity(&self) -> Option<DiskIdentity> {
         match &self.phase {
             Phase::Open(disk) => Some(disk.journal.superblock().identity),
-            Phase::Opening(recovery) => recovery.identity(),
+            Phase::Opening(recovery) => recovery.identity,
             Phase::Refused => None,
         }
     }
@@ -272,29 +275,37 @@ impl Store {
         copy.map_or(0, segment::Segment::located_extents)
     }
 
-    /// Starts writing back all currently committed data, for a clean shutdown. [`Store::is_checkpointed`]
-    /// reports completion.
-    pub fn checkpoint(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
+    /// Begins a clean stop: writes back the committed data, and saves the extent table for a fast start.
+    /// [`Store::is_closed`] reports completion. Nothing is written back afterwards, so the process must end soon.
+    pub fn close(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
         if let Some(disk) = self.disk_mut() {
-            disk.begin_checkpoint();
+            disk.begin_closing(now);
             disk.pump(now, out);
         }
     }
 
-    /// Returns true if all data committed before the call to [`Store::checkpoint`] has been written back,
-    /// or cannot be. The journal holds the data in either case.
-    pub fn is_checkpointed(&self) -> bool {
-        self.disk().is_none_or(|d| {
-            d.device.has_failed() || d.device.is_backing_full() || d.writeback.is_checkpointed()
-        })
+    /// Returns true if [`Store::close`] has finished, or cannot. The journal holds the data in either case.
+    pub fn is_closed(&self) -> bool {
+        self.disk().is_none_or(|d| d.device.has_failed() || d.device.is_backing_full() || d.is_closed())
     }
 }
 
 #[cfg(any(test, feature = "testing"))]
 impl Store {
-    /// Checks from scratch that the free space covers the worst-case need of all unapplied records.
+    /// Checks from scratch that the free space covers the worst-case need of all unapplied records, and that the
+    /// journal has room for its queue and its reserve.
     pub fn check_space(&self) -> Result<(), SpaceError> {
-        self.disk().filter(|d| !d.device.has_failed()).map_or(Ok(()), Disk::check_space)
+        self.disk()
+            .filter(|d| !d.device.has_failed())
+            .map_or(Ok(()), |d| d.check_space().and_then(|()| d.check_journal()))
+    }
+
+    /// Starts writing back all currently committed data.
+    pub fn checkpoint(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
+        if let Some(disk) = self.disk_mut() {
+            disk.begin_checkpoint();
+            disk.pump(now, out);
+        }
     }
 
     /// Returns true if no committed record waits for writeback.

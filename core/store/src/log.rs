@@ -2,27 +2,48 @@
 //! A record is charged for its space when it enters the log, so a commit never runs out of space.
 
 use crate::api::{StoreEvent, StoreOutput};
-use crate::disk::Disk;
-use crate::format::journal::is_intact;
-use crate::journal::{Completion, QueuedEntry};
+use crate::disk::{Disk, refuse};
+use crate::format::journal::{Entry, is_intact};
+use crate::journal::{Account, Completion};
 use crate::segment::{LogEntry, Segment};
 use alloc::vec::Vec;
 use holdfast_types::{
     DedupState, Epoch, ExtentIndex, LogPosition, Lsn, MAX_RECORD_BYTES, OrderToken, Record, RecordBody,
-    SegmentKey, StoreOutcome, StoreRefusal, Time,
+    SegmentKey, StoreOrder, StoreOutcome, StoreRefusal, Time,
 };
 
 impl Disk {
-    pub(crate) fn seal(&mut self, key: SegmentKey, token: OrderToken, epoch: Epoch) {
+    /// Executes a request for which the journal has room. Returns its refusal, if any, after reporting it.
+    pub(crate) fn execute_logged(
+        &mut self,
+        key: SegmentKey,
+        token: OrderToken,
+        order: StoreOrder,
+        out: &mut Vec<StoreOutput>,
+    ) -> Option<StoreRefusal> {
+        let mut result = Ok(());
+        match order {
+            StoreOrder::Seal { epoch } => self.seal(key, token, epoch),
+            StoreOrder::Append { cut_after, records, sealed } => {
+                result = self.append(key, token, cut_after, records, sealed, out);
+            }
+            StoreOrder::Reset { base, sealed } => self.reset(key, token, base, sealed),
+            StoreOrder::Complete { dedup } => result = self.complete(key, token, dedup),
+            StoreOrder::InstallImage { blocks } => self.install(key, token, blocks, out),
+            _ => unreachable!("no other request writes to the journal"),
+        }
+        result.err().inspect(|refusal| refuse(key, token, *refusal, out))
+    }
+
+    fn seal(&mut self, key: SegmentKey, token: OrderToken, epoch: Epoch) {
         self.ensure_state_entry(key);
         let Some(s) = self.segments.get_mut(&key) else { return };
         s.sealed = s.sealed.max(epoch);
-        let (life, epoch) = (s.life, s.sealed);
         let done = Completion::Order { key, token, outcome: StoreOutcome::Sealed };
-        self.journal.queue(key, life, QueuedEntry::Seal(epoch), Some(done));
+        self.journal.queue(key, &Entry::Seal(s.sealed), Some(done));
     }
 
-    pub(crate) fn append(
+    fn append(
         &mut self,
         key: SegmentKey,
         token: OrderToken,
@@ -31,15 +52,9 @@ impl Disk {
         sealed: Epoch,
         out: &mut Vec<StoreOutput>,
     ) -> Result<(), StoreRefusal> {
-        // Refuse this append if an earlier one was just refused (`self.refusing`). The caller submitted it
-        // before seeing that refusal, so its predecessors are missing. The `follows` check is not enough,
-        // because the LSNs could line up by chance.
         let Some(s) = self.segments.get(&key) else { return Err(StoreRefusal::Unknown) };
         let end = cut_after.map_or(s.last().lsn, |after| after.min(s.last().lsn));
         let follows = (end.0 + 1..).zip(&records).all(|(lsn, r)| r.position.lsn.0 == lsn);
-        if let Some(refusal) = self.refusing.get(&key) {
-            return Err(*refusal);
-        }
         if !follows {
             return Err(StoreRefusal::Later);
         }
@@ -51,21 +66,21 @@ impl Disk {
         self.ensure_state_entry(key);
         cut.into_iter().for_each(|after| self.cut(key, after));
         let Some(s) = self.segments.get_mut(&key) else { return Ok(()) };
-        let (life, last) = (s.life, records.last().map_or(s.last(), |record| record.position));
+        let last = records.last().map_or(s.last(), |record| record.position);
         let mut done = Some(Completion::Order { key, token, outcome: StoreOutcome::Appended { last } });
         if sealed > s.sealed || records.is_empty() {
             s.sealed = s.sealed.max(sealed);
-            self.journal.queue(key, life, QueuedEntry::Seal(s.sealed), done.take_if(|_| records.is_empty()));
+            self.journal.queue(key, &Entry::Seal(s.sealed), done.take_if(|_| records.is_empty()));
         }
         for record in records {
             let done = done.take_if(|_| record.position == last);
-            self.log_record(key, life, record, done);
+            self.log_record(key, record, done);
         }
         self.release_unclaimed(key);
         Ok(())
     }
 
-    /// Checks that the journal, the memory and the disk can take `records`, and charges them for their space.
+    /// Checks that the memory and the disk can take `records`, and charges them for their space.
     fn accept(
         &mut self,
         key: SegmentKey,
@@ -77,68 +92,50 @@ impl Disk {
             out.push(StoreOutput::Event(StoreEvent::DamagedRecord { segment: key, lsn }));
             return Err(StoreRefusal::Later);
         }
-        // Refuse records that would only queue up, so that the owner learns why this copy lags.
-        if self.device.retries_batch() || self.device.is_backing_full() && self.journal.is_blocked() {
-            return Err(StoreRefusal::Full);
-        }
         // Data beyond its memory limit is evicted, but tombstones cannot be. Discards must wait for writeback.
         let memory_limit = (self.config.log_memory_bytes + self.config.dirty_limit_bytes) as u64;
         let has_discard = records.iter().any(|record| matches!(record.body, RecordBody::Zero(_)));
-        if has_discard && self.dirty_bytes > memory_limit || !self.journal.has_room_for(records) {
+        if has_discard && self.dirty_bytes > memory_limit {
             return Err(StoreRefusal::Later);
         }
         self.admit_records(key, cut, records)
     }
 
     /// Adds a record to the log and queues it for the journal.
-    fn log_record(&mut self, key: SegmentKey, life: u64, record: Record, done: Option<Completion>) {
+    fn log_record(&mut self, key: SegmentKey, record: Record, done: Option<Completion>) {
         assert!(record.data_bytes() <= MAX_RECORD_BYTES, "a longer request is split by the gateway");
         assert!(record.range().is_none_or(|r| r.in_segment()), "a record lies in its segment");
         let direct = self.place_directly(key, &record);
         let Some(s) = self.segments.get_mut(&key) else { return };
         assert_eq!(record.position.lsn, s.last().lsn.next(), "records follow each other");
         self.log_memory += record.data_bytes() as u64;
-        self.journal.add_uncommitted(&record);
-        s.log.push_back(LogEntry { record: record.clone(), place: None, direct });
-        self.journal.queue(key, life, QueuedEntry::Record { record, direct }, done);
+        self.journal.queue_record(key, s, LogEntry { record, place: None, direct }, done);
     }
 
     /// Removes records after `after` from the log.
     fn cut(&mut self, key: SegmentKey, after: Lsn) {
         let Some(s) = self.segments.get_mut(&key) else { return };
         assert!(after >= s.commit, "a committed record is never cut");
-        let life = s.life;
+        let (life, marked) = (s.life, s.marked);
         s.durable = s.durable.min(after);
         let keep = (after.0 - s.trim.lsn.0) as usize;
         let gone: Vec<LogEntry> = s.log.drain(keep..).collect();
-        let oldest = gone.iter().filter_map(|e| e.place).map(|p| p.batch.sequence).min();
-        let hold = oldest.map(|sequence| self.journal.hold(sequence));
-        let pointing = direct_positions(&gone);
-        self.journal.queue(
-            key,
-            life,
-            QueuedEntry::Cut(after),
-            Some(Completion::Cut { key, life, gone: pointing, hold }),
-        );
-        self.forget_entries(&gone, Lsn(0));
+        let done = Completion::Cut { key, life, gone: direct_positions(&gone) };
+        self.journal.queue(key, &Entry::Cut(after), Some(done));
+        self.forget_entries(&gone, marked);
     }
 
-    /// Updates the memory and journal accounting for entries that were removed from the log.
-    fn forget_entries(&mut self, gone: &[LogEntry], commit: Lsn) {
-        for entry in gone {
-            self.log_memory -= entry.record.data_bytes() as u64;
-            if entry.record.position.lsn > commit {
-                self.journal.remove_uncommitted(&entry.record);
-            }
-        }
+    /// Updates the memory and journal accounting for entries that were removed from the log. `marked` is the copy's
+    /// durable commit position.
+    fn forget_entries(&mut self, gone: &[LogEntry], marked: Lsn) {
+        self.log_memory -= gone.iter().map(|entry| entry.record.data_bytes() as u64).sum::<u64>();
+        self.journal.forget_records(gone, marked);
     }
 
     pub(crate) fn commit(&mut self, now: Time, key: SegmentKey, lsn: Lsn) {
         let Some(s) = self.segments.get_mut(&key) else { return };
-        for entry in (s.commit.0 + 1..=lsn.0).map_while(|lsn| s.entry(Lsn(lsn))) {
-            self.journal.remove_uncommitted(&entry.record);
-        }
         s.counting_dirty(&mut self.dirty_bytes, |s| s.commit_up_to(lsn));
+        self.journal.note_commit(key, s);
         if s.overlay.is_empty() {
             self.settle(key);
         } else {
@@ -158,13 +155,13 @@ impl Disk {
             if let RecordBody::Write(w) = &mut entry.record.body {
                 self.log_memory -= core::mem::take(&mut w.data).len() as u64;
             }
+            s.account.backlog -= Account::backlog_of(&entry.record);
         }
     }
 
-    pub(crate) fn reset(&mut self, key: SegmentKey, token: OrderToken, base: LogPosition, sealed: Epoch) {
+    fn reset(&mut self, key: SegmentKey, token: OrderToken, base: LogPosition, sealed: Epoch) {
         let Some(s) = self.segments.get_mut(&key) else { return };
-        let (life, commit, settled) = (s.life, s.commit, s.settled);
-        let oldest = s.oldest_batch().into_iter().chain(s.state_batch).min();
+        let (life, marked, settled) = (s.life, s.marked, s.settled);
         self.space.forget_log(key, s);
         self.writeback.forget_log(key);
         let gone: Vec<LogEntry> = s.log.drain(..).collect();
@@ -183,17 +180,17 @@ impl Disk {
                 s.overlay.remove(extent, Lsn(u64::MAX), Lsn(u64::MAX), |_, b| !b.image)
             });
         }
-        let hold = oldest.map(|sequence| self.journal.hold(sequence));
-        self.journal.queue_state(key, s, true, hold);
-        let done = Completion::Cut { key, life, gone: direct_positions(&gone), hold: None };
-        self.journal.queue(key, life, QueuedEntry::Seal(sealed), Some(done));
-        self.forget_entries(&gone, commit);
+        self.journal.note_reset(key, s);
+        self.journal.queue_state(key, s, true);
+        let done = Completion::Cut { key, life, gone: direct_positions(&gone) };
+        self.journal.queue(key, &Entry::Seal(sealed), Some(done));
+        self.forget_entries(&gone, marked);
         self.release_unclaimed(key);
         let done = Completion::Order { key, token, outcome: StoreOutcome::Reset { since } };
-        self.journal.queue(key, life, QueuedEntry::Seal(sealed), Some(done));
+        self.journal.queue(key, &Entry::Seal(sealed), Some(done));
     }
 
-    pub(crate) fn complete(
+    fn complete(
         &mut self,
         key: SegmentKey,
         token: OrderToken,
@@ -209,22 +206,24 @@ impl Disk {
         s.floor = s.floor.max(s.commit);
         let since_base = core::mem::replace(&mut s.repeats, repeats);
         merge_dedup_state(&mut s.repeats, since_base);
-        self.journal.queue_state(key, s, false, None);
+        self.journal.queue_state(key, s, false);
         let done = Completion::Order { key, token, outcome: StoreOutcome::Completed };
-        self.journal.queue(key, s.life, QueuedEntry::Seal(s.sealed), Some(done));
+        self.journal.queue(key, &Entry::Seal(s.sealed), Some(done));
         Ok(())
     }
 
     /// Queues the copy's first state entry if necessary. The state must precede all other journal entries of
     /// the copy.
     pub(crate) fn ensure_state_entry(&mut self, key: SegmentKey) {
-        if let Some(s) = self.segments.get_mut(&key).filter(|s| s.state_batch.is_none() && !s.state_queued) {
-            self.journal.queue_state(key, s, false, None);
+        if let Some(s) = self.segments.get_mut(&key).filter(|s| s.account.state_batch.is_none()) {
+            self.journal.queue_state(key, s, false);
         }
     }
 
-    /// Creates an empty copy unless one exists.
-    pub(crate) fn create(&mut self, key: SegmentKey) {
+    /// Creates an empty copy unless one exists. Waiting requests are refused, because the caller starts from the
+    /// copy's present state.
+    pub(crate) fn create(&mut self, key: SegmentKey, out: &mut Vec<StoreOutput>) {
+        self.refuse_waiting(key, |_| true, StoreRefusal::Later, out);
         if !self.segments.contains_key(&key) {
             self.segments.insert(key, Segment::new(self.next_life));
             self.next_life += 1;
@@ -239,9 +238,8 @@ impl Disk {
             }
             return;
         };
-        let oldest =
-            [s.oldest_batch(), s.state_batch, self.journal.cancel_states(key)].into_iter().flatten().min();
-        self.forget_entries(s.log.make_contiguous(), s.commit);
+        self.refuse_waiting(key, |_| true, StoreRefusal::Unknown, out);
+        self.forget_entries(s.log.make_contiguous(), s.marked);
         self.dirty_bytes -= s.overlay.bytes;
         self.space.forget_copy(key, &s);
         for page in self.writeback.forget_copy(key) {
@@ -249,8 +247,8 @@ impl Disk {
         }
         s.extents.values().for_each(|entry| self.cache.remove(entry.page));
         self.fail_installs(s.versions.take_installs(), out);
-        if s.state_batch.is_some() || s.state_queued {
-            self.journal.queue_drop(key, s.life, oldest);
+        if s.account.state_batch.is_some() {
+            self.journal.queue_drop(key, &s);
         } else {
             assert!(s.extents.is_empty(), "a copy without a durable state has nothing in place");
             self.space.release_hold();

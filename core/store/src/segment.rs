@@ -5,7 +5,7 @@
 use crate::extents::ExtentTable;
 use crate::format::journal::SegmentState;
 use crate::format::page::{BlockSet, Page};
-use crate::journal::BatchPosition;
+use crate::journal::{Account, BatchPosition};
 use crate::overlay::{Content, Overlay, OverlayBlock};
 use crate::snapshots::Versions;
 use crate::space::Shadows;
@@ -14,6 +14,7 @@ use holdfast_types::{
     BLOCK_BYTES, BlockRange, DedupState, EXTENT_BLOCKS, Epoch, ExtentIndex, Generation, LogPosition, Lsn,
     Record, RecordBody, ReplicaState, WriteData,
 };
+use serde::{Deserialize, Serialize};
 
 /// The location of a record in the journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +36,7 @@ pub(crate) struct LogEntry {
 }
 
 /// The location and summary of an extent, available without reading its page.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ExtentEntry {
     /// The number of the extent's page.
     pub page: u32,
@@ -55,6 +56,7 @@ pub(crate) struct ExtentEntry {
     pub sequence: u64,
     /// True if the page was found damaged or unreadable since the disk was opened. Its replacement is written
     /// to both slots, because the version in the other slot must not be used either.
+    #[serde(skip)]
     pub is_lost: bool,
 }
 
@@ -103,12 +105,7 @@ pub(crate) struct Segment {
     /// Allocated extents without any present block. The next writeback round frees them.
     pub empty_extents: BTreeSet<u32>,
     pub versions: Versions,
-    /// The batch with the copy's latest durable state entry, or `None` if there is none yet.
-    pub state_batch: Option<u64>,
-    /// True if a state entry is queued but not durable yet.
-    pub state_queued: bool,
-    /// True if a page of versions needs a state entry that lists it, because replay cannot rebuild it.
-    pub has_unlisted_versions: bool,
+    pub account: Account,
 }
 
 impl Segment {
@@ -128,6 +125,10 @@ impl Segment {
     pub(crate) fn entry_mut(&mut self, lsn: Lsn) -> Option<&mut LogEntry> {
         let index = self.index(lsn)?;
         self.log.get_mut(index)
+    }
+    /// Returns the log's records from `lsn` onwards.
+    pub(crate) fn entries_from(&self, lsn: Lsn) -> impl Iterator<Item = &LogEntry> {
+        self.log.range(self.index(lsn).unwrap_or(0).min(self.log.len())..)
     }
     fn index(&self, lsn: Lsn) -> Option<usize> {
         usize::try_from(lsn.0.checked_sub(self.trim.lsn.0 + 1)?).ok()
@@ -179,13 +180,13 @@ impl Segment {
             sealed: self.sealed,
             trim: self.trim,
             applied: self.settled,
-            commit: self.commit.min(self.last().lsn),
+            commit: self.commit.max(self.marked).min(self.last().lsn),
             incomplete_since: self.incomplete_since,
             floor: self.floor,
             repeats: self.repeats.clone(),
             boundaries: self.versions.boundaries.clone(),
             deleted_until: self.versions.deleted_until(),
-            pages: self.extents.runs(),
+            pages: self.extents.list(),
         }
     }
 
@@ -230,6 +231,7 @@ impl Segment {
         let lsn = lsn.min(self.last().lsn);
         while self.commit < lsn {
             let next = self.commit.next();
+            self.account.backlog += self.entry(next).map_or(0, |e| Account::backlog_of(&e.record));
             let entry = self.entry(next).map(|e| (e.record.body.clone(), e.place, e.direct));
             match entry {
                 Some((RecordBody::Write(w), place, direct)) => {
@@ -346,19 +348,14 @@ impl Segment {
         }
     }
 
-    /// Removes records up to `lsn` from the log. They must have been written back.
-    pub(crate) fn trim_to(&mut self, lsn: Lsn) {
+    /// Removes records up to `lsn` from the log, and passes each to `removed`. They must have been written back.
+    pub(crate) fn trim_to(&mut self, lsn: Lsn, mut removed: impl FnMut(&LogEntry)) {
         debug_assert!(lsn <= self.settled);
         while self.trim.lsn < lsn {
             let Some(entry) = self.log.pop_front() else { break };
             Self::absorb(&mut self.repeats, &entry.record);
             self.trim = entry.record.position;
+            removed(&entry);
         }
-    }
-
-    /// Returns the oldest batch that holds a record of the log. This is not always the batch of the first
-    /// record, which may have been copied forward.
-    pub(crate) fn oldest_batch(&self) -> Option<u64> {
-        self.log.iter().filter_map(|e| e.place).map(|p| p.batch.sequence).min()
     }
 }

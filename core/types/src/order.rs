@@ -44,13 +44,16 @@ pub enum WantedSpace {
         snapshot: SnapshotNumber,
         /// The blocks of one waiting request, if any. The copy knows how many of them can need a version.
         range: BlockRange,
+        /// True if that request is a discard. Its record is small, but copying its blocks may take long.
+        is_discard: bool,
         /// The least number of blocks that other requests may change.
         blocks: u32,
     },
 }
 
 /// An operation that a store executes on a segment's copy. Every operation except `Commit` has exactly one
-/// outcome. Operations on the same segment take effect in submission order.
+/// outcome. Operations that change a segment's log take effect in submission order. They may wait for room in the
+/// journal, and other operations overtake them meanwhile.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreOrder {
     /// Persists the promise to reject epochs older than `epoch`. Outcome: `Sealed`.
@@ -76,8 +79,8 @@ pub enum StoreOrder {
     /// Reserves disk space for records whose LSN is above `after`. The reservation is held in
     /// memory only, and expires within seconds if unused.
     ///
-    /// Outcome: `SpaceReserved` or `Refused`. The refusal is `Full` if there is no space, or `Later` if space
-    /// is about to be freed.
+    /// Outcome: `SpaceReserved` or `Refused`. The refusal is `Full` if there is no space, `Later` if space
+    /// is about to be freed, or `Backlog`.
     ReserveSpace {
         wanted: WantedSpace,
         /// The last LSN in the owner's log when it requested the space. Records up to this LSN do not consume
@@ -221,6 +224,9 @@ pub enum StoreRefusal {
     /// The copy lost some of its data and must be repaired by an owner on another node.
     #[error("the copy lost part of its data")]
     Incomplete,
+    /// A discard must wait, because the disk is still copying blocks for the volume's earlier discards.
+    #[error("earlier discards are still being written back")]
+    Backlog,
 }
 
 /// A block in transfer from one copy to another.

@@ -50,6 +50,8 @@ pub struct Watch {
     pub replaced: u64,
     /// The part of `replaced` that was caused by an evacuation.
     pub evacuated: u64,
+    /// Changes of a volume's number of copies.
+    pub copies_set: u64,
     /// The part of `replaced` that was caused by balancing.
     pub balanced: u64,
     /// The part of `replaced` that was caused by a lack of space.
@@ -140,9 +142,11 @@ impl World {
                     _ => {}
                 }
             }
-            EngineEvent::Store { disk, event: StoreEvent::DiskFailed { .. } }
-                if self.faults.declared_lost.contains(disk) =>
-            {
+            // An interrupted reformatting has overwritten the first batch of the old journal.
+            EngineEvent::Store {
+                disk,
+                event: StoreEvent::DiskFailed { .. } | StoreEvent::JournalRecovered { .. },
+            } if self.faults.declared_lost.contains(disk) => {
                 self.note(|| format!("node {node}: {event:?}"));
                 let known = self.control.map.disks.get(disk).map(|d| d.incarnation);
                 let failed =

@@ -3,8 +3,8 @@
 
 use holdfast_store::format::VERSION;
 use holdfast_store::format::journal::{
-    BATCH_HEADER_BYTES, BatchHeader, ENTRY_HEADER_BYTES, Entry, MAX_BATCH_BYTES, MAX_ENTRIES_BYTES,
-    SegmentState, encode_batch, encode_entry,
+    BATCH_HEADER_BYTES, BatchHeader, ENTRY_HEADER_BYTES, Entry, MAX_BATCH_BYTES, MAX_ENTRIES_BYTES, NewBatch,
+    SegmentState, encode_entry,
 };
 use holdfast_store::format::page::Page;
 use holdfast_store::format::superblock::Superblock;
@@ -128,7 +128,7 @@ fn every_structure_on_a_disk_begins_as_documented() {
     assert_eq!(drawn, [(0, 8), (8, 4), (12, 2)]);
     let zero = BatchPosition { sequence: 0, offset: 0 };
     let page = Page::empty(KEY, 0, ExtentIndex(0)).encode(0);
-    let batch = encode_batch(0, zero, zero, 0, &[], 0, 0);
+    let batch = NewBatch::default().encode(zero, [].into_iter()).1.to_vec();
     assert!(document().contains(&format!("| format version: {VERSION} |")));
     for bytes in [superblock().encode(), batch, page] {
         assert_eq!(bytes[8..12], holdfast_checksum::crc32c(&bytes[12..]).to_le_bytes());
@@ -185,26 +185,28 @@ fn the_journal_batch_is_as_documented() {
     const ALL: u64 = u64::MAX;
     let place = |sequence, offset| BatchPosition { sequence, offset };
     let zero = place(0, 0);
-    let batch = |nonce, at, tail, count, data| encode_batch(nonce, at, tail, 0, &[], count, data);
-    let base = batch(0, zero, zero, 0, 0);
+    let batch = |batch: NewBatch, at| batch.encode(at, [].into_iter()).1.to_vec();
+    let empty = NewBatch::default;
+    let base = batch(empty(), zero);
     let cases = vec![
-        ("format", batch(ALL, zero, zero, 0, 0)),
-        ("number", batch(0, place(ALL, 0), zero, 0, 0)),
-        ("offset", batch(0, place(0, ALL), zero, 0, 0)),
-        ("tail", batch(0, zero, place(ALL, ALL), 0, 0)),
-        ("data", batch(0, zero, zero, 0, u32::MAX)),
-        ("entries", batch(0, zero, zero, u32::MAX, 0)),
-        ("pages", encode_batch(0, zero, zero, ALL, &[], 0, 0)),
+        ("format", batch(NewBatch { nonce: ALL, ..empty() }, zero)),
+        ("number", batch(empty(), place(ALL, 0))),
+        ("offset", batch(empty(), place(0, ALL))),
+        ("opening", batch(NewBatch { opening: ALL, ..empty() }, zero)),
+        ("data", batch(NewBatch { data_blocks: u32::MAX, ..empty() }, zero)),
+        ("entries", batch(NewBatch { count: u32::MAX, ..empty() }, zero)),
+        ("pages", batch(NewBatch { pages: ALL, ..empty() }, zero)),
     ];
     let text = section(&document(), "### Journal batch");
     let mut drawn = fields(&text, 0);
-    // Leave the fields `end` and `header` out of `compare`. They are derived from the batch's entries, so
-    // they are checked separately below.
-    assert_eq!(drawn.remove(7), (68, 4, "end".to_owned()));
-    assert_eq!(drawn.remove(4), (56, 4, "header".to_owned()));
+    // These fields are derived from the batch's entries, so they are checked separately below.
+    assert_eq!(drawn.remove(8), (68, 4, "end".to_owned()));
+    assert_eq!(drawn.remove(5), (56, 4, "header".to_owned()));
+    assert_eq!(drawn.remove(4), (48, 4, "end".to_owned()));
     compare(&drawn, &base, cases);
     assert!(text.contains(&format!("At {BATCH_HEADER_BYTES} the entries begin")));
-    let long = encode_batch(0, zero, zero, 0, &[7; BLOCK_BYTES], 0, 0);
+    let long = batch(NewBatch { entries: vec![7; BLOCK_BYTES], ..empty() }, zero);
+    assert_eq!(long[48..52], long[68..72], "the batch has no echoes");
     assert_eq!((&long[56..60], long.len()), (&[2, 0, 0, 0][..], 2 * BLOCK_BYTES));
     assert_eq!(long[68..72], ((BATCH_HEADER_BYTES + BLOCK_BYTES) as u32).to_le_bytes());
     assert_eq!(BatchHeader::peek(&long, 0).map(|h| h.header_blocks), Some(2));
@@ -220,15 +222,15 @@ fn encoded(entry: &Entry) -> Vec<u8> {
 
 fn record(body: RecordBody, request: Option<RequestTag>) -> Entry {
     let position = LogPosition::new(Epoch(1), Lsn(2));
-    Entry::Record { record: Record { position, body, request }, commit: Lsn(1), data_block: 0, direct: None }
+    Entry::Record { record: Record { position, body, request }, data_block: 0, direct: None }
 }
 
 /// Returns a write entry whose data is stored outside the journal batch.
 fn direct_write() -> Entry {
-    let Entry::Record { record, commit, data_block, .. } = record(write_of_one_block(), None) else {
+    let Entry::Record { record, data_block, .. } = record(write_of_one_block(), None) else {
         unreachable!("it is a record")
     };
-    Entry::Record { record, commit, data_block, direct: Some(1 << 20) }
+    Entry::Record { record, data_block, direct: Some(1 << 20) }
 }
 
 fn gateway() -> GatewayId {
@@ -270,15 +272,15 @@ fn the_journals_entries_are_as_documented() {
     let zero = RecordBody::Zero(BlockRange::new(BlockIndex(0), 1));
     let session = Some(SessionId(3));
     // Each sample is (kind, entry, expected flags, expected length without the entry header). A record's
-    // common fields take 24 bytes and a request tag takes 34.
+    // common fields take 16 bytes and a request tag takes 34.
     let samples = [
-        ("start", record(RecordBody::Start, None), 0, 24),
-        ("start", record(RecordBody::Start, Some(tag())), 1, 24 + 34),
-        ("write", record(write_of_one_block(), Some(tag())), 1, 24 + 34 + 12 + 4),
-        ("write", direct_write(), 4, 24 + 16 + 4),
-        ("zero", record(zero, None), 0, 24 + 8),
-        ("fence", record(fence(None), None), 0, 24 + 10),
-        ("fence", record(fence(session), Some(tag())), 3, 24 + 34 + 10 + 8),
+        ("start", record(RecordBody::Start, None), 0, 16),
+        ("start", record(RecordBody::Start, Some(tag())), 1, 16 + 34),
+        ("write", record(write_of_one_block(), Some(tag())), 1, 16 + 34 + 12 + 4),
+        ("write", direct_write(), 4, 16 + 16 + 4),
+        ("zero", record(zero, None), 0, 16 + 8),
+        ("fence", record(fence(None), None), 0, 16 + 10),
+        ("fence", record(fence(session), Some(tag())), 3, 16 + 34 + 10 + 8),
         ("seal", Entry::Seal(Epoch(1)), 0, 8),
         ("cut", Entry::Cut(Lsn(1)), 0, 8),
         ("mark", Entry::Mark(Lsn(1)), 0, 8),
@@ -292,17 +294,16 @@ fn the_journals_entries_are_as_documented() {
         assert_eq!(bytes[..4], (len as u32).to_le_bytes(), "{name}");
     }
     assert_eq!(encoded(&Entry::State(SegmentState::default()))[4].to_string(), kind("state"));
-    assert_eq!(kinds.len(), 8);
+    assert_eq!(kinds.len(), 9);
 }
 
 #[test]
 fn the_cost_of_a_write_is_as_documented() {
     let entry = encoded(&record(write_of_one_block(), Some(tag()))).len();
     let share = (BLOCK_BYTES - BATCH_HEADER_BYTES) / entry;
-    let zero = BatchPosition { sequence: 0, offset: 0 };
     let blocks = |writes: usize| {
         let entries = vec![0; entry * writes];
-        encode_batch(0, zero, zero, 0, &entries, writes as u32, writes as u32).len() / BLOCK_BYTES + writes
+        NewBatch { entries, data_blocks: writes as u32, ..NewBatch::default() }.len(0) as usize / BLOCK_BYTES
     };
     let text = section(&document(), "### What a 4 KiB write costs");
     for said in [

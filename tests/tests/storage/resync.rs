@@ -156,7 +156,7 @@ fn a_check_finds_a_block_with_a_wrong_checksum_on_one_disk() {
     let mut cluster = Cluster::start(3);
     let (node, block) = (2, 11);
     write_blocks(&cluster, node, 0..32, 1);
-    stop_cleanly(&mut cluster, node);
+    cluster.stop_node(node);
     DiskImage::open(cluster.disk(node)).flip_bit_of(&content(block, 1));
     cluster.start_node(node);
     cluster.wait_healthy();
@@ -166,17 +166,17 @@ fn a_check_finds_a_block_with_a_wrong_checksum_on_one_disk() {
 }
 
 #[test]
-fn a_check_finds_an_older_block_whose_checksum_matches() {
+fn an_older_page_whose_checksum_matches_is_noticed_and_repaired() {
     let mut cluster = Cluster::start(3);
     let (node, block) = (3, 5);
-    // The old image must have a page for each extent. Otherwise the start would notice, and repair the copy.
+    // The old image must have a page for each extent. Otherwise the start would notice that one is missing.
     let mut client = cluster.open(1, VOLUME);
     for block in (FAR..FAR + ROUND_BLOCKS).step_by(256) {
         client.write(block * BLOCK as u64, &content(block, 1)).expect("the write ends well");
     }
     drop(client);
     write_blocks(&cluster, node, 0..32, 1);
-    stop_cleanly(&mut cluster, node);
+    cluster.stop_node(node);
     let before = DiskImage::open(cluster.disk(node)).snapshot();
     cluster.start_node(node);
     cluster.wait_healthy();
@@ -189,13 +189,16 @@ fn a_check_finds_an_older_block_whose_checksum_matches() {
     }
     drop(client);
     write_blocks(&cluster, node, FAR..FAR + 1, 2);
-    stop_cleanly(&mut cluster, node);
+    cluster.stop_node(node);
     // Restore the extent's old data and metadata. All checksums are valid, but the content is stale.
     DiskImage::open(cluster.disk(node)).restore_data_area(&before);
     cluster.start_node(node);
     cluster.wait_healthy();
-    let found = finding_on(&cluster, node);
-    assert_eq!(found["offset"], block * BLOCK as u64, "{found:#}");
+    assert_eq!(cluster.full_check()["findings"], serde_json::json!([]));
+    cluster.wait_event("store", "is damaged or outdated (extent 0", "");
+    cluster.wait_healthy();
+    cluster.make_owner(node);
+    cluster.assert_content(node, VOLUME, &[(block..block + 1, 2)]);
 }
 
 /// Runs a full check and returns the first finding for `node`.
@@ -213,11 +216,6 @@ fn write_blocks(cluster: &Cluster, node: usize, blocks: std::ops::Range<u64>, ve
     }
     let last = content(blocks.end - 1, version);
     until("the disk holds what was written", LIMIT, || DiskImage::open(cluster.disk(node)).holds(&last));
-}
-
-fn stop_cleanly(cluster: &mut Cluster, node: usize) {
-    cluster.cli(node, &["node", "stop"]);
-    cluster.wait_exit(node);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::powered::FaultyDisks;
 use holdfast_tests::preload::FlushFaults;
 use holdfast_tests::wait::{LIMIT, assert_in_time};
-use holdfast_tests::writer::Writer;
+use holdfast_tests::writer::{WritePlan, Writer};
 use holdfast_tests::{record_measurement, until};
 use std::time::{Duration, Instant};
 
@@ -130,4 +130,32 @@ fn a_leader_whose_data_folder_is_on_a_slow_disk_hands_over_leadership() {
         cluster.json(asked, &["status"])["problems"] == serde_json::json!([])
     });
     cluster.wait_event("leadership-transferred", "transferred leadership", "slow");
+}
+
+#[test]
+fn a_large_trim_under_a_snapshot_waits_instead_of_other_volumes() {
+    const TRIMMED: u32 = 200 << 20;
+    let powered = FaultyDisks::new();
+    let cluster = Cluster::with(Options { nodes: 1, ..powered.options() });
+    cluster.run(1, "volume create trimmed --size 256M");
+    let (mut client, mebibyte) = (cluster.open(1, "trimmed"), vec![7; 1 << 20]);
+    (0..TRIMMED).step_by(1 << 20).for_each(|offset| client.write(offset.into(), &mebibyte).expect("a write"));
+    cluster.run(1, "volume snapshot trimmed before");
+    let plan = WritePlan { blocks_per_write: 8, pause: Duration::ZERO, ..WritePlan::through(&cluster, 1) };
+    let writer = Writer::start(plan);
+    powered.slow_down(1, Duration::from_millis(20));
+    let began = Instant::now();
+    client.trim(0, TRIMMED).expect("a discard");
+    let trimming = began.elapsed();
+    // These writes fill the ring, so the discard must have left it.
+    writer.wait_more((64 << 20) / (8 * 4096), LIMIT);
+    let report = writer.stop();
+    let what = format!("longest write to another volume beside a trim, which took {trimming:.1?}");
+    record_measurement(what, report.longest_wait_since(began), Duration::from_secs(2));
+    powered.slow_down(1, Duration::ZERO);
+    report.assert_intact(&cluster, &[1]);
+    assert!(
+        cluster.open(1, "trimmed@before").read(u64::from(TRIMMED) - (1 << 20), 1 << 20).expect("a read")
+            == mebibyte
+    );
 }

@@ -292,7 +292,8 @@ impl Gateway {
         let flush = request == BlockRequest::Flush;
         let io = Io::from_request(&request);
         let write = io.is_some_and(|io| !io.is_read);
-        let pieces = match volume.1.ok_or(BlockError::Gone).and_then(|size| split::split(request, size)) {
+        let split = |size| split::split(request, size, generation.snapshot().0 > 0);
+        let pieces = match volume.1.ok_or(BlockError::Gone).and_then(split) {
             Ok(pieces) => pieces,
             Err(error) => return out.push(GatewayOutput::Complete { session, tag, result: Err(error) }),
         };

@@ -12,6 +12,10 @@ use holdfast_types::{
     SEGMENT_BYTES, StatusRange,
 };
 
+/// Maximum length of a part that discards blocks of a volume with snapshots. The disks copy these blocks for the
+/// snapshots, and admit such work a part at a time (docs/decisions/0094).
+const DISCARD_PART_BYTES: u64 = 8 << 20;
+
 /// The part of a request that addresses a single segment.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Piece {
@@ -22,7 +26,7 @@ pub struct Piece {
 }
 
 /// Validates `request` against the volume size and splits it. A flush has no pieces.
-pub fn split(request: BlockRequest, volume_size: u64) -> Result<Vec<Piece>, BlockError> {
+pub fn split(request: BlockRequest, volume_size: u64, had_snapshots: bool) -> Result<Vec<Piece>, BlockError> {
     let (offset, len) = extent_of(&request);
     let sector = SECTOR_BYTES as u64;
     if !offset.is_multiple_of(sector) || !len.is_multiple_of(sector) {
@@ -44,9 +48,11 @@ pub fn split(request: BlockRequest, volume_size: u64) -> Result<Vec<Piece>, Bloc
                 })
                 .collect()
         }
-        BlockRequest::Zero { offset, len } => spans(offset, len, SEGMENT_BYTES)
-            .map(|(segment, offset, len)| Piece { segment, op: SegmentOp::Zero { offset, len } })
-            .collect(),
+        BlockRequest::Zero { offset, len } => {
+            spans(offset, len, if had_snapshots { DISCARD_PART_BYTES } else { SEGMENT_BYTES })
+                .map(|(segment, offset, len)| Piece { segment, op: SegmentOp::Zero { offset, len } })
+                .collect()
+        }
         BlockRequest::Status { offset, len } => spans(offset, len, SEGMENT_BYTES)
             .map(|(segment, offset, len)| Piece { segment, op: SegmentOp::Status { offset, len } })
             .collect(),
@@ -144,6 +150,18 @@ pub fn join(results: Vec<BlockResult>) -> BlockResult {
 mod tests {
     use super::*;
     use alloc::vec;
+
+    fn split(request: BlockRequest, volume_size: u64) -> Result<Vec<Piece>, BlockError> {
+        super::split(request, volume_size, false)
+    }
+
+    #[test]
+    fn a_discard_is_cut_small_only_if_snapshots_may_need_its_blocks() {
+        let discard = || BlockRequest::Zero { offset: 0, len: SEGMENT_BYTES };
+        let parts =
+            |had_snapshots| super::split(discard(), SEGMENT_BYTES, had_snapshots).unwrap().len() as u64;
+        assert_eq!((parts(false), parts(true)), (1, SEGMENT_BYTES / DISCARD_PART_BYTES));
+    }
 
     #[test]
     fn a_write_over_two_segments_becomes_two_without_copying() {

@@ -95,7 +95,7 @@ impl Engine {
         out: &mut Outputs,
     ) {
         let size = self.map.snapshot(snapshot).map(|snapshot| snapshot.size).ok_or(BlockError::Gone);
-        let pieces = match size.and_then(|size| split::split(request, size)) {
+        let pieces = match size.and_then(|size| split::split(request, size, true)) {
             Ok(pieces) if pieces.iter().any(|piece| !piece.op.is_read()) => Err(BlockError::InUse),
             other => other,
         };

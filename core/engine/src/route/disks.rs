@@ -162,6 +162,7 @@ impl Engine {
                 StoreOutput::Event(event) => {
                     match event {
                         StoreEvent::PageDamaged { segment, .. }
+                        | StoreEvent::RecordLost { segment, .. }
                         | StoreEvent::PagesMissing { segment, .. } => {
                             self.with_replica(now, (segment, disk), out, |replica, o| replica.lost_part(o));
                         }
@@ -202,18 +203,17 @@ impl Engine {
         }
     }
 
-    /// Starts to write back all committed data, for a clean shutdown.
+    /// Starts to write back all committed data and to save the extent tables, for a clean shutdown.
     pub(crate) fn checkpoint(&mut self, now: Time, out: &mut Outputs) {
         let disks: Vec<DiskId> = self.disks.slots.keys().copied().collect();
         for disk in disks {
-            self.with_store(now, disk, out, |store, o| store.checkpoint(now, o));
+            self.with_store(now, disk, out, |store, o| store.close(now, o));
         }
     }
 
-    /// Returns true if every store has written back the data that was committed when
-    /// [`crate::Input::Checkpoint`] arrived.
+    /// Returns true if every store has finished what [`crate::Input::Checkpoint`] began.
     pub fn is_checkpointed(&self) -> bool {
-        self.disks.slots.values().all(|s| s.phase == DiskPhase::Refused || s.store.is_checkpointed())
+        self.disks.slots.values().all(|s| s.phase == DiskPhase::Refused || s.store.is_closed())
     }
 
     /// Returns the disk's incarnation if its copies may be used. The disk must be open, and the cluster map

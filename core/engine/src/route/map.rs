@@ -120,8 +120,8 @@ impl Engine {
                 continue;
             }
             let mut state = None;
-            self.with_store(now, me.disk, out, |store, _| {
-                store.create_replica(now, key);
+            self.with_store(now, me.disk, out, |store, o| {
+                store.create_replica(key, o);
                 state = store.replica_state(key);
             });
             if let Some(state) = state {

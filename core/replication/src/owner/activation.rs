@@ -294,6 +294,8 @@ impl Owner {
             self.log.push(now, record);
         }
         if empty {
+            // The copy cannot read its next record, for example because the data is damaged.
+            self.activation.failed_sources.insert(copy);
             return self.reseal(now, out);
         }
         self.activation.stuck_check_at = now + self.config.activation_timeout;

@@ -7,7 +7,7 @@
 use super::writers::Admission;
 use super::{Owner, OwnerOutput};
 use crate::dedup::WINDOW;
-use crate::message::{SegmentReply, SegmentRequest, SegmentResult};
+use crate::message::{SegmentOp, SegmentReply, SegmentRequest, SegmentResult};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use holdfast_types::{
@@ -298,13 +298,14 @@ impl Owner {
             }
             let needed = super::space::needed_extents(&front.request.op, self.has_origin);
             let changed = super::space::changed_blocks(&front.request.op);
+            let is_discard = matches!(front.request.op, SegmentOp::Zero { .. });
             let Some(is_admitted) = self.admit_front(now, out) else { break };
             if !is_admitted {
                 continue;
             }
             // Ask for credit last. Requests that cannot use it yet would take it from each other without end.
             let is_ready = self.ensure_space(now, needed, out) && !self.requests.front_would_overtake();
-            if !is_ready || self.had_snapshots() && !self.ensure_credit(now, changed, out) {
+            if !is_ready || self.had_snapshots() && !self.ensure_credit(now, changed, is_discard, out) {
                 self.requests.set_aside();
                 continue;
             }

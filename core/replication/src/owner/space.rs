@@ -15,7 +15,8 @@
 //! unresponsive copies.
 //!
 //! With snapshots, any write or discard may need space for the old versions of its blocks. The copies then grant
-//! a [`Credit`] in blocks, which the owner renews before it is used up.
+//! a [`Credit`] in blocks, which the owner renews before it is used up. A discard always asks for its own, because a
+//! copy lets it wait while earlier discards keep its disk busy (docs/decisions/0094).
 
 use super::requests::QueuedRequest;
 use super::{Owner, OwnerOutput};
@@ -33,6 +34,8 @@ const GRACE: Duration = Duration::from_millis(50);
 /// Maximum time that a write waits for space that a copy is about to free. After that, the write fails with
 /// `NoSpace`.
 pub(crate) const WAIT_FOR_SPACE: Duration = Duration::from_secs(2);
+/// Pause before a discard asks again that a copy has told to wait.
+const BACKLOG_PAUSE: Duration = Duration::from_millis(20);
 /// Time after which an unused reservation must be requested again. The copies release it after twice this
 /// time.
 const RESERVATION_TTL: Duration = Duration::from_secs(5);
@@ -66,6 +69,8 @@ struct ReservationRequest {
     /// For a credit, the blocks of the request that waits for it, and `Reservations::changed_blocks` at the start.
     range: Option<BlockRange>,
     changed_blocks: u64,
+    /// True if that request is a discard.
+    is_discard: bool,
     /// The credits that copies have granted, or their refusals.
     answers: BTreeMap<ReplicaRef, Result<u32, StoreRefusal>>,
     /// Deadline after which unresponsive copies are ignored. `None` once it has passed.
@@ -84,7 +89,7 @@ pub(crate) struct Reservations {
     /// True if a pending request was resolved, so that writes waiting for space should be requeued.
     decided: bool,
     credit: Credit,
-    /// Number of blocks that this owner's records have written or discarded.
+    /// Number of blocks that this owner's records have written.
     changed_blocks: u64,
 }
 
@@ -110,11 +115,11 @@ impl Reservations {
     /// Updates the reservations for a record that is appended to the log.
     pub(crate) fn note_appended(&mut self, now: Time, body: &RecordBody) {
         if let RecordBody::Write(WriteData { range, .. }) | RecordBody::Zero(range) = body {
-            self.changed_blocks += u64::from(range.count);
             self.credit.range.take_if(|granted| granted.overlaps(*range));
         }
         match body {
             RecordBody::Write(w) => {
+                self.changed_blocks += u64::from(w.range.count);
                 for extent in w.range.extents() {
                     if self.open.get(&extent) != Some(&Reservation::Used) {
                         self.opened(extent, Reservation::Used);
@@ -168,14 +173,21 @@ pub(super) fn changed_blocks(op: &SegmentOp) -> BlockRange {
 
 impl Owner {
     /// Returns true if the copies have space for the versions of `range`. Otherwise asks them for it.
-    pub(super) fn ensure_credit(&mut self, now: Time, range: BlockRange, out: &mut Vec<OwnerOutput>) -> bool {
+    pub(super) fn ensure_credit(
+        &mut self,
+        now: Time,
+        range: BlockRange,
+        is_discard: bool,
+        out: &mut Vec<OwnerOutput>,
+    ) -> bool {
         let Reservations { credit, changed_blocks, .. } = &mut self.reservations;
-        let fits = *changed_blocks + u64::from(range.count) <= credit.limit || credit.range == Some(range);
+        let fits = !is_discard && *changed_blocks + u64::from(range.count) <= credit.limit
+            || credit.range == Some(range);
         let is_covered = fits && now < credit.until;
         let is_aging = now + Duration(RESERVATION_TTL.0 / 2) >= credit.until;
         let is_due = |from: &mut u64| credit.range != Some(range) && (is_aging || changed_blocks >= from);
         if !is_covered {
-            self.request_reservation(now, VERSION_EXTENT, Some(range), out);
+            self.request_reservation(now, VERSION_EXTENT, Some((range, is_discard)), out);
         } else if credit.renew_from.take_if(is_due).is_some() {
             // Renew early, so that writes need not wait for the slowest copy.
             self.request_reservation(now, VERSION_EXTENT, None, out);
@@ -220,11 +232,13 @@ impl Owner {
         }
     }
 
+    /// Asks the copies for space in an extent, or for a credit. `request` has the blocks of the request that waits for
+    /// a credit, and true if it is a discard.
     fn request_reservation(
         &mut self,
         now: Time,
         extent: ExtentIndex,
-        range: Option<BlockRange>,
+        request: Option<(BlockRange, bool)>,
         out: &mut Vec<OwnerOutput>,
     ) {
         if self.reservations.pending.contains_key(&extent) {
@@ -232,7 +246,8 @@ impl Owner {
         }
         let ask = ReservationRequest {
             number: 0,
-            range,
+            range: request.map(|(range, _)| range),
+            is_discard: request.is_some_and(|(_, is_discard)| is_discard),
             changed_blocks: self.reservations.changed_blocks,
             answers: BTreeMap::new(),
             grace: Some(now + GRACE),
@@ -255,10 +270,15 @@ impl Owner {
             let left = credit.limit.saturating_sub(*changed_blocks);
             let blocks = if now < credit.until { left as u32 } else { 0 };
             credit.range = None;
-            WantedSpace::Versions { snapshot, range: ask.range.unwrap_or(BlockRange::covering(0, 0)), blocks }
+            let range = ask.range.unwrap_or(BlockRange::covering(0, 0));
+            WantedSpace::Versions { snapshot, range, is_discard: ask.is_discard, blocks }
         } else {
             WantedSpace::Extent(extent)
         };
+        // A copy that has fallen silent since must not keep the discard waiting.
+        if ask.answers.extract_if(.., |_, answer| *answer == Err(StoreRefusal::Backlog)).count() > 0 {
+            (ask.grace, ask.step, ask.later_since) = (Some(now + GRACE), self.config.resend, None);
+        }
         ask.number = number;
         ask.resend_at = now + ask.step;
         if ask.later_since.is_none() {
@@ -296,6 +316,9 @@ impl Owner {
             return;
         };
         ask.answers.insert(copy, answer);
+        if answer == Err(StoreRefusal::Backlog) {
+            ask.resend_at = ask.resend_at.min(now + BACKLOG_PAUSE);
+        }
         let extent = *extent;
         self.resolve_reservation(now, extent, out);
         self.advance(now, out);
@@ -320,6 +343,9 @@ impl Owner {
             counted.clone().filter(|c| c.up).filter_map(|c| ask.answers.get(&c.replica)?.err()).collect();
         if answers.contains(&StoreRefusal::Full) {
             return self.fail_reservation(extent, out);
+        }
+        if answers.contains(&StoreRefusal::Backlog) {
+            return;
         }
         if answers.contains(&StoreRefusal::Later) {
             let since = *ask.later_since.get_or_insert(now);

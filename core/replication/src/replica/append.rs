@@ -30,7 +30,7 @@ enum LogOrderKind {
         records: u64,
         since: Time,
     },
-    /// An append that was rolled back because an earlier append was refused. The store will refuse it too.
+    /// An append whose records have left the index, because an earlier append was refused or the log was restarted.
     Undone,
     Reset,
     Complete,
@@ -199,6 +199,8 @@ impl Replica {
             }
             let since = self.incomplete_since.unwrap_or(self.committed);
             self.incomplete_since = Some(since);
+            // An append that still waits in the store may be refused, and must not roll back the new log then.
+            self.undo_appends_after(0);
             self.index = LogIndex::starting_at(base);
             self.restarted_at = base.lsn;
             self.dedup = DedupTable::default();
@@ -292,11 +294,7 @@ impl Replica {
                     }
                     Rollback::All(index, repeats) => (self.index, self.dedup) = (index, repeats),
                 }
-                for later in self.log_orders.values_mut() {
-                    if let LogOrderKind::Append { .. } = later.kind {
-                        later.kind = LogOrderKind::Undone;
-                    }
-                }
+                self.undo_appends_after(number);
                 self.acks.retain(|(after, ack)| *after < number || !matches!(ack, Ack::Append { .. }));
             }
             LogOrderKind::Undone => {}
@@ -309,6 +307,15 @@ impl Replica {
             self.send(order.peer, Body::Refused { reason }, out);
         }
         self.send_ready_acks(now, out);
+    }
+
+    /// Notes that the index no longer has the records of the pending appends after operation `number`.
+    fn undo_appends_after(&mut self, number: u64) {
+        for (_, order) in self.log_orders.range_mut(number..) {
+            if let LogOrderKind::Append { .. } = order.kind {
+                order.kind = LogOrderKind::Undone;
+            }
+        }
     }
 
     /// Sends the replies whose store operations have completed. Several append acknowledgements to the same

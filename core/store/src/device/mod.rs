@@ -10,10 +10,11 @@ pub(crate) use no_space::WriteRetries;
 pub use pace::{CLEAN_PERIODS, SLOW_FROM};
 pub use silence::SILENT_AFTER;
 pub(crate) use silence::SilenceDetector;
-pub(crate) use unreadable::{MAX_UNREADABLE_PAGES, ReadStep, RecoveryReads, UNREADABLE};
+pub(crate) use unreadable::{UNREADABLE, is_medium_error};
 
 use crate::api::StoreOutput;
 use crate::format::page::Page;
+use crate::journal::ScrubRead;
 use crate::writeback::{PageRead, RoundOrder};
 use alloc::boxed::Box;
 use alloc::{collections::BTreeMap, vec::Vec};
@@ -30,6 +31,8 @@ pub(crate) enum Purpose {
     Superblock {
         ordered: Time,
     },
+    /// A scrub's read of the journal, at this disk offset.
+    Scrub(ScrubRead, u64),
     /// A read of an extent page that jobs wait for.
     Page(PageRead),
     /// A scrub's read of the other slot of this valid page.
@@ -124,7 +127,7 @@ impl Device {
     /// Returns true if a failed read of `blocks` blocks counts as damage to blocks, not as a failure of the disk.
     pub(crate) fn tolerates(&mut self, fault: DiskFault, blocks: usize) -> bool {
         self.unreadable_blocks += u32::from(blocks == 1);
-        unreadable::is_medium_error(fault) && self.unreadable_blocks <= unreadable::MAX_UNREADABLE_BLOCKS
+        is_medium_error(fault) && self.unreadable_blocks <= unreadable::MAX_UNREADABLE_BLOCKS
     }
 
     /// Marks the device as permanently failed. Returns false if it had failed before.

@@ -1,18 +1,20 @@
 //! The format of a journal batch, which is made durable with one write and one flush. Header blocks with the
-//! entries come first. The data blocks of the write entries follow in the same order.
+//! entries come first. The data blocks of the write entries follow in the same order. After its own entries, a header
+//! repeats the heads of the batches just before it (`journal/echo.rs`).
 //!
 //! A batch is intact if its header passes its checksum and each data block matches the checksum in its entry.
 //! The header records the batch's own offset, so that a copy of a batch inside user data is not mistaken for
 //! a batch.
 
-use super::runs::ExtentRuns;
+use super::runs::PageList;
+use super::table::TablePart;
 use super::{Put, Reader, VERSION, has_magic, has_valid_checksum, write_checksum};
 use crate::journal::BatchPosition;
 use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
 use holdfast_types::{
-    BLOCK_BYTES, BlockIndex, BlockRange, Boundary, DedupState, Epoch, GatewayId, LogPosition, Lsn,
-    MAX_RECORD_BYTES, NodeId, ProcessIncarnation, Record, RecordBody, RequestTag, SegmentKey, SessionId,
+    BLOCK_BYTES, BlockIndex, BlockRange, Boundary, DedupState, Epoch, GatewayId, LOST_BLOCK, LogPosition,
+    Lsn, MAX_RECORD_BYTES, NodeId, ProcessIncarnation, Record, RecordBody, RequestTag, SegmentKey, SessionId,
     SnapshotNumber, WriteData,
 };
 use serde::{Deserialize, Serialize};
@@ -22,8 +24,8 @@ const MAGIC: &[u8; 8] = b"HFJOURNL";
 pub const BATCH_HEADER_BYTES: usize = 80;
 /// Bytes before an entry's own fields.
 pub const ENTRY_HEADER_BYTES: usize = 24;
-/// Maximum total size of the entries in one batch.
-pub const MAX_ENTRIES_BYTES: usize = 256 << 10;
+/// Maximum total size of the entries in one batch, unless it has only one.
+pub const MAX_ENTRIES_BYTES: usize = 64 << 10;
 /// Maximum size of a batch, regardless of the ring size.
 pub const MAX_BATCH_BYTES: u64 = 4 << 20;
 const MAX_RECORD_BLOCKS: u32 = (MAX_RECORD_BYTES / BLOCK_BYTES) as u32;
@@ -34,8 +36,6 @@ pub enum Entry {
     /// A record of the segment's log. After decoding, the record's data is empty.
     Record {
         record: Record,
-        /// The commit position known when the entry was written.
-        commit: Lsn,
         /// Index of the record's first block within the batch's data.
         data_block: u32,
         /// Disk offset of the record's data, if the data is outside the batch.
@@ -49,6 +49,8 @@ pub enum Entry {
     Mark(Lsn),
     /// The copy's state outside its log.
     State(SegmentState),
+    /// A part of the disk's extent table. It belongs to no segment.
+    Table(TablePart),
 }
 
 /// The persistent state of a copy, other than its log and its extents.
@@ -79,7 +81,7 @@ pub struct SegmentState {
     /// All snapshots up to this one are deleted.
     pub deleted_until: SnapshotNumber,
     /// The extents that have a durable page. A page is erased only after a later state has left it out.
-    pub pages: ExtentRuns,
+    pub pages: PageList,
 }
 
 const KIND_START: u8 = 1;
@@ -90,6 +92,7 @@ const KIND_SEAL: u8 = 16;
 const KIND_CUT: u8 = 17;
 const KIND_MARK: u8 = 18;
 const KIND_STATE: u8 = 19;
+const KIND_TABLE: u8 = 20;
 const FLAG_TAGGED: u8 = 1;
 const FLAG_SESSION: u8 = 2;
 const FLAG_DIRECT: u8 = 4;
@@ -104,12 +107,11 @@ pub fn encode_entry(out: &mut Vec<u8>, key: SegmentKey, entry: &Entry) {
     out.u16(0);
     out.key(key);
     match entry {
-        Entry::Record { record, commit, data_block, direct } => {
-            encode_record(out, record, *commit, *data_block, *direct);
-        }
+        Entry::Record { record, data_block, direct } => encode_record(out, record, *data_block, *direct),
         Entry::Seal(epoch) => out.u64(epoch.0),
         Entry::Cut(lsn) | Entry::Mark(lsn) => out.u64(lsn.0),
         Entry::State(state) => put_postcard(out, state),
+        Entry::Table(part) => put_postcard(out, part),
     }
     let len = (out.len() - start - ENTRY_HEADER_BYTES) as u32;
     out[start..start + 4].copy_from_slice(&len.to_le_bytes());
@@ -119,7 +121,7 @@ fn put_postcard(out: &mut Vec<u8>, value: &impl Serialize) {
     match postcard::to_allocvec(value) {
         Ok(bytes) => out.bytes(&bytes),
         // Serialising plain numbers and maps into a vector cannot fail.
-        Err(_) => unreachable!("a segment's state has no part that cannot be encoded"),
+        Err(_) => unreachable!("an entry has no part that cannot be encoded"),
     }
 }
 
@@ -129,6 +131,7 @@ fn kind_and_flags(entry: &Entry) -> (u8, u8) {
             Entry::Seal(_) => KIND_SEAL,
             Entry::Cut(_) => KIND_CUT,
             Entry::Mark(_) => KIND_MARK,
+            Entry::Table(_) => KIND_TABLE,
             Entry::State(_) | Entry::Record { .. } => KIND_STATE,
         };
         return (kind, 0);
@@ -144,10 +147,9 @@ fn kind_and_flags(entry: &Entry) -> (u8, u8) {
     }
 }
 
-fn encode_record(out: &mut Vec<u8>, record: &Record, commit: Lsn, data_block: u32, direct: Option<u64>) {
+fn encode_record(out: &mut Vec<u8>, record: &Record, data_block: u32, direct: Option<u64>) {
     out.u64(record.position.epoch.0);
     out.u64(record.position.lsn.0);
-    out.u64(commit.0);
     if let Some(tag) = &record.request {
         put_gateway(out, tag.gateway);
         out.u64(tag.session.0);
@@ -200,6 +202,7 @@ fn decode_entry(r: &mut Reader<'_>) -> Option<(SegmentKey, Entry)> {
         KIND_CUT => Entry::Cut(Lsn(r.u64()?)),
         KIND_MARK => Entry::Mark(Lsn(r.u64()?)),
         KIND_STATE => return Some((key, Entry::State(postcard::from_bytes(body).ok()?))),
+        KIND_TABLE => return Some((key, Entry::Table(postcard::from_bytes(body).ok()?))),
         _ => return None,
     };
     r.is_empty().then_some((key, entry))
@@ -207,7 +210,6 @@ fn decode_entry(r: &mut Reader<'_>) -> Option<(SegmentKey, Entry)> {
 
 fn decode_record(r: &mut Reader<'_>, kind: u8, flags: u8) -> Option<Entry> {
     let position = LogPosition::new(Epoch(r.u64()?), Lsn(r.u64()?));
-    let commit = Lsn(r.u64()?);
     let request = if flags & FLAG_TAGGED != 0 {
         let gateway = gateway(r)?;
         Some(RequestTag { gateway, session: SessionId(r.u64()?), seq: r.u64()?, low: r.u64()? })
@@ -237,7 +239,7 @@ fn decode_record(r: &mut Reader<'_>, kind: u8, flags: u8) -> Option<Entry> {
             RecordBody::Fence { gateway, session }
         }
     };
-    Some(Entry::Record { record: Record { position, body, request }, commit, data_block, direct })
+    Some(Entry::Record { record: Record { position, body, request }, data_block, direct })
 }
 
 fn range(r: &mut Reader<'_>) -> Option<BlockRange> {
@@ -251,9 +253,12 @@ pub struct BatchHeader {
     pub sequence: u64,
     /// Byte offset of the batch on the disk.
     pub offset: u64,
-    /// The oldest batch still needed when this batch was written.
-    pub tail: BatchPosition,
-    /// Number of blocks occupied by the header and the entries.
+    /// A number that grows with each opening of the disk. An opening may reuse the sequence numbers of batches that
+    /// it took for torn, so this tells the batches apart.
+    pub opening: u64,
+    /// Size of the fixed header, the entries and the echoes, in bytes.
+    echoes_end: u32,
+    /// Number of blocks occupied by the header, the entries and the echoes.
     pub header_blocks: u32,
     /// Number of data blocks after the header blocks.
     pub data_blocks: u32,
@@ -269,6 +274,18 @@ impl BatchHeader {
     /// Returns the length of the whole batch.
     pub fn bytes(&self) -> u64 {
         (u64::from(self.header_blocks) + u64::from(self.data_blocks)) * BLOCK_BYTES as u64
+    }
+
+    /// Returns the length of the header blocks.
+    pub fn header_bytes(&self) -> u64 {
+        u64::from(self.header_blocks) * BLOCK_BYTES as u64
+    }
+    /// Returns the disk offset of the data blocks.
+    pub fn data_offset(&self) -> u64 {
+        self.offset + self.header_bytes()
+    }
+    pub fn position(&self) -> BatchPosition {
+        BatchPosition { sequence: self.sequence, offset: self.offset }
     }
 
     /// Parses the header if `block` looks like the start of a batch with this format nonce. Checks that the
@@ -288,57 +305,141 @@ impl BatchHeader {
         let header = Self {
             sequence: r.u64()?,
             offset: r.u64()?,
-            tail: BatchPosition { sequence: r.u64()?, offset: r.u64()? },
+            opening: r.u64()?,
+            echoes_end: r.u32().filter(|_| r.u32().is_some())?,
             header_blocks: r.u32()?,
             data_blocks: r.u32()?,
             entries: r.u32()?,
             entries_end: r.u32()?,
             pages: r.u64()?,
         };
-        let header_bytes = u64::from(header.header_blocks) * BLOCK_BYTES as u64;
-        let sound = header.bytes() <= MAX_BATCH_BYTES
-            && (BATCH_HEADER_BYTES as u64..=header_bytes).contains(&u64::from(header.entries_end));
-        sound.then_some(header)
-    }
-
-    /// Returns true if the header blocks pass their checksum.
-    pub fn header_is_valid(&self, batch: &[u8]) -> bool {
-        batch.get(..self.header_blocks as usize * BLOCK_BYTES).is_some_and(has_valid_checksum)
+        let ends = [
+            BATCH_HEADER_BYTES as u64,
+            header.entries_end.into(),
+            header.echoes_end.into(),
+            header.header_bytes(),
+        ];
+        (header.bytes() <= MAX_BATCH_BYTES && ends.is_sorted()).then_some(header)
     }
 }
 
-/// Builds the header blocks of a batch from its encoded entries.
-pub fn encode_batch(
-    format_nonce: u64,
-    place: BatchPosition,
-    tail: BatchPosition,
-    pages: u64,
-    entries: &[u8],
-    count: u32,
-    data_blocks: u32,
-) -> Vec<u8> {
-    let end = BATCH_HEADER_BYTES + entries.len();
-    let blocks = end.div_ceil(BLOCK_BYTES);
-    let mut b = Vec::with_capacity(blocks * BLOCK_BYTES);
-    b.bytes(MAGIC);
-    b.u32(0);
-    b.u16(VERSION);
-    b.u16(0);
-    b.u64(format_nonce);
-    for p in [place, tail] {
-        b.u64(p.sequence);
-        b.u64(p.offset);
+/// A batch's fixed header and its own entries. An echo repeats exactly these bytes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Head {
+    pub header: BatchHeader,
+    pub bytes: Bytes,
+}
+
+impl Head {
+    /// Takes the head from the start of `bytes`.
+    fn parse(bytes: &Bytes, format_nonce: u64) -> Option<Self> {
+        let header =
+            BatchHeader::peek(bytes, format_nonce).filter(|h| h.entries_end as usize <= bytes.len())?;
+        Some(Self { header, bytes: bytes.slice(..header.entries_end as usize) })
     }
-    b.u32(blocks as u32);
-    b.u32(data_blocks);
-    b.u32(count);
-    b.u32(end as u32);
-    b.u64(pages);
-    debug_assert_eq!(b.len(), BATCH_HEADER_BYTES);
-    b.bytes(entries);
-    b.resize(blocks * BLOCK_BYTES, 0);
-    write_checksum(&mut b);
-    b
+
+    /// Returns the head and the echoes in a batch's header blocks, or `None` if these are not intact.
+    pub fn decode(blocks: &Bytes, format_nonce: u64) -> Option<(Self, Vec<Self>)> {
+        let head = Self::parse(blocks, format_nonce)
+            .filter(|head| head.header.header_bytes() == blocks.len() as u64)?;
+        has_valid_checksum(blocks).then_some(())?;
+        let (mut rest, mut echoes) =
+            (blocks.slice(head.bytes.len()..head.header.echoes_end as usize), Vec::new());
+        while !rest.is_empty() {
+            let echo = Self::parse(&rest, format_nonce)?;
+            rest = rest.slice(echo.bytes.len()..);
+            echoes.push(echo);
+        }
+        Some((head, echoes))
+    }
+
+    /// Decodes the entries, and verifies them against the batch's data blocks. Returns `None` if the entries are
+    /// invalid.
+    pub fn batch(&self, data: Bytes) -> Option<Batch> {
+        let mut r = Reader::new(self.bytes.get(BATCH_HEADER_BYTES..)?);
+        let (mut entries, mut damaged, mut may_be_torn) = (Vec::new(), Vec::new(), false);
+        for _ in 0..self.header.entries {
+            let (key, entry) = decode_entry(&mut r)?;
+            if let Entry::Record { record, data_block, direct: None } = &entry
+                && let RecordBody::Write(w) = &record.body
+            {
+                let start = *data_block as usize * BLOCK_BYTES;
+                let mut bad = bad_blocks(w, data.get(start..start + w.range.bytes())?).peekable();
+                damaged.extend(bad.peek().map(|_| (key, record.position)));
+                may_be_torn |= bad.any(|block| *block != LOST_BLOCK);
+            }
+            entries.push((key, entry));
+        }
+        r.is_empty().then_some(Batch { entries, damaged, may_be_torn, data })
+    }
+}
+
+/// The content of a batch that is about to be written.
+#[derive(Clone, Debug, Default)]
+pub struct NewBatch {
+    /// The disk's format nonce.
+    pub nonce: u64,
+    /// See [`BatchHeader`] for these two.
+    pub opening: u64,
+    pub pages: u64,
+    /// The encoded entries, and their number.
+    pub entries: Vec<u8>,
+    pub count: u32,
+    pub data_blocks: u32,
+}
+
+impl NewBatch {
+    /// Returns the length of the whole batch, if it has `echoes` bytes of echoes.
+    pub fn len(&self, echoes: usize) -> u64 {
+        let header = (BATCH_HEADER_BYTES + self.entries.len() + echoes).div_ceil(BLOCK_BYTES);
+        (header as u64 + u64::from(self.data_blocks)) * BLOCK_BYTES as u64
+    }
+
+    /// Returns the batch's head, and its header blocks.
+    pub fn encode<'a>(
+        &self,
+        place: BatchPosition,
+        echoes: impl Iterator<Item = &'a Bytes> + Clone,
+    ) -> (Head, Bytes) {
+        let entries_end = BATCH_HEADER_BYTES + self.entries.len();
+        let echoes_end = entries_end + echoes.clone().map(Bytes::len).sum::<usize>();
+        let header = BatchHeader {
+            sequence: place.sequence,
+            offset: place.offset,
+            opening: self.opening,
+            echoes_end: echoes_end as u32,
+            header_blocks: echoes_end.div_ceil(BLOCK_BYTES) as u32,
+            data_blocks: self.data_blocks,
+            entries: self.count,
+            entries_end: entries_end as u32,
+            pages: self.pages,
+        };
+        let mut b = Vec::with_capacity(header.header_bytes() as usize);
+        b.bytes(MAGIC);
+        b.u32(0);
+        b.u16(VERSION);
+        b.u16(0);
+        [self.nonce, header.sequence, header.offset, header.opening]
+            .into_iter()
+            .for_each(|field| b.u64(field));
+        let sizes = [
+            header.echoes_end,
+            0,
+            header.header_blocks,
+            header.data_blocks,
+            header.entries,
+            header.entries_end,
+        ];
+        sizes.into_iter().for_each(|field| b.u32(field));
+        b.u64(header.pages);
+        debug_assert_eq!(b.len(), BATCH_HEADER_BYTES);
+        b.bytes(&self.entries);
+        echoes.for_each(|echo| b.bytes(echo));
+        b.resize(header.header_bytes() as usize, 0);
+        write_checksum(&mut b);
+        let blocks = Bytes::from(b);
+        (Head { header, bytes: blocks.slice(..entries_end) }, blocks)
+    }
 }
 
 /// A decoded journal batch.
@@ -347,6 +448,11 @@ pub struct Batch {
     pub entries: Vec<(SegmentKey, Entry)>,
     /// The records whose data fails its checksums. Empty if the batch is intact.
     pub damaged: Vec<(SegmentKey, LogPosition)>,
+    /// True if an interrupted write may explain that damage. It does not explain placeholders, which stand for data
+    /// that was damaged before its record was copied forward.
+    pub may_be_torn: bool,
+    /// The data blocks.
+    pub data: Bytes,
 }
 
 impl Batch {
@@ -361,36 +467,17 @@ impl Batch {
     }
 }
 
-/// Returns true if `data` has the full length of the write and matches its checksums.
-pub fn is_intact(w: &WriteData, data: &[u8]) -> bool {
-    let mut blocks = data.chunks_exact(BLOCK_BYTES).zip(w.checksums.iter());
-    data.len() == w.range.bytes()
-        && blocks.all(|(block, checksum)| holdfast_checksum::block_checksum(block) == *checksum)
+/// Returns the blocks of `data` that do not match the write's checksums.
+fn bad_blocks<'a>(w: &'a WriteData, data: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
+    let blocks = data.chunks_exact(BLOCK_BYTES).zip(w.checksums.iter());
+    blocks
+        .filter(|(block, checksum)| holdfast_checksum::block_checksum(block) != **checksum)
+        .map(|(block, _)| block)
 }
 
-/// Decodes the entries of a completely read batch and verifies its data. Returns `None` if the entries are
-/// invalid.
-pub fn decode_batch(header: &BatchHeader, batch: &[u8]) -> Option<Batch> {
-    if batch.len() as u64 != header.bytes() || !header.header_is_valid(batch) {
-        return None;
-    }
-    let (head, data) = batch.split_at_checked(header.header_blocks as usize * BLOCK_BYTES)?;
-    let mut r = Reader::new(head.get(BATCH_HEADER_BYTES..header.entries_end as usize)?);
-    let (mut entries, mut damaged) = (Vec::new(), Vec::new());
-    for _ in 0..header.entries {
-        let (key, entry) = decode_entry(&mut r)?;
-        if let Entry::Record { record, data_block, direct: None, .. } = &entry
-            && let RecordBody::Write(w) = &record.body
-        {
-            let start = *data_block as usize * BLOCK_BYTES;
-            let data = data.get(start..start + w.range.bytes())?;
-            if !is_intact(w, data) {
-                damaged.push((key, record.position));
-            }
-        }
-        entries.push((key, entry));
-    }
-    r.is_empty().then_some(Batch { entries, damaged })
+/// Returns true if `data` has the full length of the write and matches its checksums.
+pub fn is_intact(w: &WriteData, data: &[u8]) -> bool {
+    data.len() == w.range.bytes() && bad_blocks(w, data).next().is_none()
 }
 
 #[cfg(test)]
@@ -434,59 +521,71 @@ mod tests {
         records().swap_remove(1)
     }
 
+    /// Returns the head of an earlier batch.
+    fn earlier() -> Head {
+        let batch = NewBatch { nonce: 0x55, opening: 3, ..NewBatch::default() };
+        batch.encode(BatchPosition { sequence: 19, offset: 0x1f000 }, [].iter()).0
+    }
+
     /// Returns an encoded batch with every kind of entry, and the expected decoded entries.
     fn known() -> (Vec<u8>, Vec<(SegmentKey, Entry)>) {
         let state = SegmentState { life: 1, sealed: Epoch(2), commit: Lsn(3), ..SegmentState::default() };
+        let table = Entry::Table(TablePart::new(4, 5, true, 6, Vec::new()).0);
         let control =
-            [Entry::Seal(Epoch(15)), Entry::Cut(Lsn(16)), Entry::Mark(Lsn(17)), Entry::State(state)];
-        let records = records().into_iter().map(|record| Entry::Record {
-            record,
-            commit: Lsn(1),
-            data_block: 0,
-            direct: None,
-        });
-        let elsewhere =
-            [Entry::Record { record: write(), commit: Lsn(1), data_block: 0, direct: Some(0x77_0000) }];
-        let mut bytes = Vec::new();
+            [Entry::Seal(Epoch(15)), Entry::Cut(Lsn(16)), Entry::Mark(Lsn(17)), Entry::State(state), table];
+        let records =
+            records().into_iter().map(|record| Entry::Record { record, data_block: 0, direct: None });
+        let elsewhere = [Entry::Record { record: write(), data_block: 0, direct: Some(0x77_0000) }];
         let mut entries: Vec<_> = records.chain(control).chain(elsewhere).map(|e| (key(), e)).collect();
-        entries.iter().for_each(|(k, e)| encode_entry(&mut bytes, *k, e));
-        let place = BatchPosition { sequence: 20, offset: 0x20000 };
-        let tail = BatchPosition { sequence: 18, offset: 0x10000 };
-        let mut batch = encode_batch(0x55, place, tail, 7, &bytes, entries.len() as u32, 1);
-        batch.extend_from_slice(&[9; BLOCK_BYTES]);
+        let count = entries.len() as u32;
+        let mut batch =
+            NewBatch { nonce: 0x55, opening: 3, pages: 7, entries: Vec::new(), count, data_blocks: 1 };
+        entries.iter().for_each(|(k, e)| encode_entry(&mut batch.entries, *k, e));
+        let (_, blocks) =
+            batch.encode(BatchPosition { sequence: 20, offset: 0x20000 }, [earlier().bytes].iter());
         for (_, entry) in &mut entries {
             if let Entry::Record { record: Record { body: RecordBody::Write(w), .. }, .. } = entry {
                 w.data = Bytes::new();
             }
         }
-        (batch, entries)
+        ([&blocks[..], &[9; BLOCK_BYTES]].concat(), entries)
+    }
+
+    /// Decodes a batch with one header block.
+    fn decode(batch: &[u8], nonce: u64) -> Option<Batch> {
+        let (head, _) = Head::decode(&Bytes::copy_from_slice(&batch[..BLOCK_BYTES]), nonce)?;
+        head.batch(Bytes::copy_from_slice(&batch[BLOCK_BYTES..]))
     }
 
     #[test]
     fn every_kind_of_entry_round_trips() {
         let (batch, entries) = known();
-        let header = BatchHeader::peek(&batch[..BLOCK_BYTES], 0x55).expect("it is a batch");
-        assert_eq!((header.sequence, header.tail.sequence, header.pages), (20, 18, 7));
+        let (Head { header, .. }, echoes) =
+            Head::decode(&Bytes::copy_from_slice(&batch[..BLOCK_BYTES]), 0x55).expect("it is a batch");
+        assert_eq!((header.sequence, header.opening, header.pages, echoes), (20, 3, 7, vec![earlier()]));
         assert_eq!(header.bytes(), 2 * BLOCK_BYTES as u64);
-        assert_eq!(decode_batch(&header, &batch), Some(Batch { entries, damaged: Vec::new() }));
-        assert_eq!(BatchHeader::peek(&batch[..BLOCK_BYTES], 0x56), None, "another formatting's");
+        assert_eq!(
+            decode(&batch, 0x55).map(|batch| (batch.entries, batch.damaged)),
+            Some((entries, Vec::new()))
+        );
+        assert_eq!(decode(&batch, 0x56), None, "another formatting's");
     }
 
     #[test]
     fn the_bytes_of_a_known_batch_do_not_change() {
         let (batch, _) = known();
-        assert_eq!(crate::format::testing::hex(&batch[..272]), GOLDEN);
-        assert_eq!(holdfast_checksum::block_checksum(&batch), GOLDEN_CHECKSUM);
+        let found = (crate::format::testing::hex(&batch[..272]), holdfast_checksum::block_checksum(&batch));
+        assert_eq!(found, (GOLDEN.into(), GOLDEN_CHECKSUM));
     }
     const GOLDEN: &str = "\
-        48464a4f55524e4c5f212a60080000005500000000000000140000000000000000000200000000001200000000000000\
-        000001000000000001000000010000000a000000a4020000070000000000000018000000010000000100000000000000\
-        02000000030000000e00000000000000010000000000000001000000000000004a000000020100000100000000000000\
-        02000000030000000e000000000000000200000000000000010000000000000004000500000000000000060000000000\
-        0000070000000000000008000000000000000a00000001000000000000005287b92c2000000003000000010000000000\
-        000002000000030000000e000000000000000300000000000000010000000000\
+        48464a4f55524e4c83454914090000005500000000000000140000000000000000000200000000000300000000000000\
+        e40200000000000001000000010000000b00000094020000070000000000000010000000010000000100000000000000\
+        02000000030000000e000000000000000100000000000000420000000201000001000000000000000200000003000000\
+        0e0000000000000002000000000000000400050000000000000006000000000000000700000000000000080000000000\
+        00000a00000001000000000000005287b92c1800000003000000010000000000000002000000030000000e0000000000\
+        000003000000000000000b0000000c0000003c00000004010000010000000000\
         ";
-    const GOLDEN_CHECKSUM: u32 = 1644439348;
+    const GOLDEN_CHECKSUM: u32 = 3058759986;
 
     #[test]
     fn a_flipped_bit_invalidates_all_entries_or_damages_one_records_data() {
@@ -495,8 +594,8 @@ mod tests {
         for bit in (0..batch.len() * 8).step_by(101) {
             let mut bad = batch.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
-            let found = BatchHeader::peek(&bad[..BLOCK_BYTES], 0x55).and_then(|h| decode_batch(&h, &bad));
-            let of_data = Batch { entries: entries.clone(), damaged: damaged.clone() };
+            let found = decode(&bad, 0x55).map(|batch| (batch.entries, batch.damaged, batch.may_be_torn));
+            let of_data = (entries.clone(), damaged.clone(), true);
             assert_eq!(found, (bit / 8 >= batch.len() - BLOCK_BYTES).then_some(of_data), "bit {bit}");
         }
     }
@@ -508,12 +607,15 @@ mod tests {
             // Build a batch with a valid header checksum but random entries, so that the noise reaches the
             // entry decoder.
             let noise: Vec<u8> = (0..rng.below(400)).map(|_| (rng.draw() % 24) as u8).collect();
-            let place = BatchPosition { sequence: 1, offset: 0 };
-            let mut batch = encode_batch(1, place, place, 0, &noise, rng.below(9) as u32, 1);
-            batch.resize(batch.len() + BLOCK_BYTES, 0);
-            if let Some(header) = BatchHeader::peek(&batch[..BLOCK_BYTES], 1) {
-                decode_batch(&header, &batch);
-            }
+            let batch = NewBatch {
+                entries: noise,
+                count: rng.below(9) as u32,
+                data_blocks: 1,
+                ..NewBatch::default()
+            };
+            let echo = earlier().bytes.slice(..rng.below(2) as usize * rng.below(80) as usize);
+            let (_, blocks) = batch.encode(BatchPosition { sequence: 1, offset: 0 }, [echo].iter());
+            decode(&[&blocks[..], &[0; BLOCK_BYTES]].concat(), 0);
         }
     }
 }

@@ -6,13 +6,14 @@ pub mod journal;
 pub mod page;
 pub mod runs;
 pub mod superblock;
+pub mod table;
 
 use alloc::vec::Vec;
 use holdfast_checksum::crc32c;
 use holdfast_types::{SegmentId, SegmentIncarnation, SegmentKey, VolumeId};
 
 /// The version of all structures on a disk. Lower versions were never released, and no build reads them any more.
-pub const VERSION: u16 = 8;
+pub const VERSION: u16 = 9;
 
 /// Offset of the checksum. The checksummed bytes start at `CRC_COVERS_FROM`.
 const CRC_AT: usize = 8;

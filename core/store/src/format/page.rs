@@ -66,7 +66,8 @@ pub struct Page {
     pub life: u64,
     /// Index of the extent within its segment.
     pub extent: ExtentIndex,
-    /// Disk-wide sequence number of page writes. The slot with the higher number is current.
+    /// Disk-wide sequence number of page writes. The slot with the higher number is current. The number also holds
+    /// the page's generation (`runs.rs`).
     pub sequence: u64,
     /// The disk extent that holds the present blocks.
     pub location: Option<u32>,
@@ -300,8 +301,8 @@ mod tests {
         assert_eq!(Page::decode(&bytes, 0x55), Some(known()));
     }
     const GOLDEN: &str = "\
-        4846455854454e54d9c979ef0800000055000000000000000a0000000000000005000000000000000600000007000000\
-        0800000000000000090000000b000000010000000000000000000000768009e50f000000000000000000000000000000\
+        4846455854454e54d9c979ef0900000055000000000000000a0000000000000005000000000000000600000007000000\
+        0800000000000000090000000b000000010000000000000000000000746f07910f000000000000000000000000000000\
         000000000000000000000000000000000000000000000000000000000000000001000000000000000000000000000000\
         00000000000000000000000000000080efbeadde00000000\
         ";

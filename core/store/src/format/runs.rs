@@ -1,13 +1,26 @@
-//! A run-length encoded set of extents.
+//! The list of a copy's pages in its state entry (docs/decisions/0092).
+//!
+//! The list names each extent that has a page, and that page's *generation*: the number of its writes, modulo
+//! [`GENERATIONS`]. A start can thus tell that a page is missing, or that the disk has dropped its last writes.
 
 use alloc::vec::Vec;
 use core::ops::Range;
 use serde::{Deserialize, Serialize};
 
-/// Later runs are left out, so that a state entry stays small. A segment's live extents need at most 513.
+/// Later runs and generations are left out, so that a state entry stays small. A segment's live extents need at most
+/// 513 runs.
 const MAX_RUNS: usize = 2048;
+const MAX_GENERATIONS: usize = 1 << 16;
+/// The remainder of a page's sequence number by this is its generation.
+const GENERATIONS: u64 = 16;
 
-/// Pairs of the number of extents that are skipped, and the number of members that follow them.
+/// Returns the sequence number for a page write. `last` is that of the disk's last one, and `previous` that of the
+/// version which the write replaces.
+pub(crate) fn next_sequence(last: u64, previous: u64) -> u64 {
+    (last / GENERATIONS + 1) * GENERATIONS + (previous + 1) % GENERATIONS
+}
+
+/// A set of extents, as pairs of the number of extents that are skipped and the number of members that follow them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExtentRuns(Vec<(u32, u32)>);
 
@@ -34,7 +47,53 @@ impl ExtentRuns {
         })
     }
 
-    pub(crate) fn contains(&self, extent: u32) -> bool {
-        self.ranges().any(|range| range.contains(&extent))
+    /// Returns the number of members before `extent`, if it is a member itself.
+    pub(crate) fn position(&self, extent: u32) -> Option<usize> {
+        let mut before = 0;
+        for range in self.ranges() {
+            if range.contains(&extent) {
+                return Some(before + (extent - range.start) as usize);
+            }
+            before += range.len();
+        }
+        None
+    }
+}
+
+/// The durable pages of a copy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PageList {
+    pub(crate) extents: ExtentRuns,
+    /// The highest sequence number among the pages. A page with a higher one was written after this list.
+    pub(crate) newest: u64,
+    /// The generation of each page in four bits, the first in the low half of a byte.
+    generations: Vec<u8>,
+}
+
+impl PageList {
+    /// Lists the pages of `extents`, which have these sequence numbers.
+    pub(crate) fn new(extents: ExtentRuns, sequences: impl Iterator<Item = u64>) -> Self {
+        let mut list = Self { extents, ..Self::default() };
+        for (position, sequence) in sequences.enumerate() {
+            list.newest = list.newest.max(sequence);
+            let generation = (sequence % GENERATIONS) as u8;
+            match list.generations.get_mut(position / 2) {
+                Some(pair) => *pair |= generation << 4,
+                None if position < MAX_GENERATIONS => list.generations.push(generation),
+                None => {}
+            }
+        }
+        list
+    }
+
+    /// Returns true if the extent's page with this sequence number is older than the listed one.
+    pub(crate) fn is_outdated(&self, extent: u32, sequence: u64) -> bool {
+        let listed = |position: usize| Some(self.generations.get(position / 2)? >> (position % 2 * 4) & 0xf);
+        sequence <= self.newest
+            && self
+                .extents
+                .position(extent)
+                .and_then(listed)
+                .is_some_and(|listed| u64::from(listed) != sequence % GENERATIONS)
     }
 }

@@ -13,6 +13,8 @@ use alloc::vec::Vec;
 use holdfast_types::{BLOCK_BYTES, ClusterId, DiskId, DiskIncarnation, NodeId};
 
 const MAGIC: &[u8; 8] = b"HOLDFAST";
+/// The disk offsets of the two superblocks. They lie apart, so that they share no page of flash memory.
+pub const SUPERBLOCK_OFFSETS: [u64; 2] = [0, 32 << 10];
 
 /// A decoded superblock.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,6 +74,25 @@ impl Superblock {
         b.resize(BLOCK_BYTES, 0);
         write_checksum(&mut b);
         b
+    }
+
+    /// Returns the disk offset for this generation.
+    pub(crate) fn offset(&self) -> u64 {
+        SUPERBLOCK_OFFSETS[(self.generation % 2) as usize]
+    }
+
+    /// Returns the current superblock among the blocks at [`SUPERBLOCK_OFFSETS`].
+    ///
+    /// Reports another version even if only one block has it, because another build has written to the disk.
+    pub fn newest(blocks: &[impl AsRef<[u8]>]) -> Result<Self, SuperblockError> {
+        let decoded = blocks.iter().map(|block| Self::decode(block.as_ref()));
+        let rank = |decoded: &Result<Self, SuperblockError>| match decoded {
+            Err(SuperblockError::Blank) => (0, 0),
+            Err(SuperblockError::Damaged) => (1, 0),
+            Ok(superblock) => (2, superblock.generation),
+            Err(SuperblockError::Version(_)) => (3, 0),
+        };
+        decoded.max_by_key(rank).unwrap_or(Err(SuperblockError::Blank))
     }
 
     /// Decodes and validates a superblock.
@@ -157,7 +178,7 @@ mod tests {
         assert_eq!(Superblock::decode(&bytes), Ok(known()));
     }
     const GOLDEN: &str = "\
-        484f4c4446415354d3dd62f3080003000700000000000000040302010000000000000000000000000d0c0b0a00000000\
+        484f4c44464153547039ab7c090003000700000000000000040302010000000000000000000000000d0c0b0a00000000\
         000000000000000002000000400000001111000000000000222200000000000000000008000000000000010000000000\
         0000010400000000000001040000000000a0110400000000000020040000000000000008000000000900000000000000\
         000002000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000\

@@ -5,9 +5,11 @@ use crate::api::StoreOutput;
 use crate::device::Purpose;
 use crate::disk::Disk;
 use crate::format::journal::is_intact;
+use crate::segment::LogEntry;
 use alloc::{vec, vec::Vec};
 use bytes::Bytes;
-use holdfast_types::{DiskFault, DiskOrderKind, Lsn, OrderToken, Record, RecordBody, SegmentKey};
+use holdfast_checksum::block_checksum;
+use holdfast_types::{DiskFault, DiskOrderKind, LOST_BLOCK, Lsn, OrderToken, Record, RecordBody, SegmentKey};
 
 /// Maximum number of records per log read. A message holds a limited number of records. The byte limit does
 /// not ensure this, because records without data do not count against it.
@@ -23,46 +25,32 @@ impl Disk {
         max_bytes: usize,
         out: &mut Vec<StoreOutput>,
     ) {
-        let records = self.collect_records(key, after, max_bytes);
+        let copy = self.segments.get(&key).filter(|s| s.entry(after.next()).is_some());
+        let records = portion(copy.into_iter().flat_map(|s| s.entries_from(after.next())), max_bytes);
         let Some(id) = self.new_job(key, Some(token), JobKind::Log { records }) else { return };
         self.submit_record_reads(id, out);
         self.job_step(id, out);
     }
 
-    /// Starts reading records in order to rewrite them at the head of the journal. These are uncommitted
-    /// records whose data is no longer in memory, or records that pin blocks outside the journal
-    /// (`shadow.rs`).
-    pub(crate) fn start_copy(&mut self, key: SegmentKey, first: Lsn, out: &mut Vec<StoreOutput>) {
-        let records = self.collect_records(key, Lsn(first.0 - 1), self.journal.max_batch() as usize);
-        let Some(id) = self.new_job(key, None, JobKind::Copy { first, records }) else {
+    /// Returns the first of these records, about as many as fit into a batch.
+    pub(crate) fn copy_portion<'a>(&self, entries: impl Iterator<Item = &'a LogEntry>) -> Vec<Record> {
+        portion(entries, self.journal.max_batch() as usize)
+    }
+
+    /// Starts writing records again at the head of the journal, after reading the data that is no longer in memory.
+    /// These are uncommitted records, or records that pin blocks outside the journal (`shadow.rs`).
+    pub(crate) fn start_copy(&mut self, key: SegmentKey, records: Vec<Record>, out: &mut Vec<StoreOutput>) {
+        if records.is_empty() {
             return;
-        };
+        }
+        let Some(id) = self.new_job(key, None, JobKind::Copy { records }) else { return };
         self.submit_record_reads(id, out);
         self.job_step(id, out);
     }
 
-    pub(crate) fn collect_records(&self, key: SegmentKey, after: Lsn, max_bytes: usize) -> Vec<Record> {
-        let mut records = Vec::new();
-        let Some(s) = self.segments.get(&key) else { return records };
-        let (mut at, mut bytes) = (after.next(), 0);
-        while let Some(entry) = s.entry(at) {
-            let size = match &entry.record.body {
-                RecordBody::Write(w) => w.range.bytes(),
-                _ => 0,
-            };
-            if records.len() == MAX_RECORDS_PER_READ || !records.is_empty() && bytes + size > max_bytes {
-                break;
-            }
-            bytes += size;
-            records.push(entry.record.clone());
-            at = at.next();
-        }
-        records
-    }
-
     pub(crate) fn submit_record_reads(&mut self, id: u64, out: &mut Vec<StoreOutput>) {
         let Some(job) = self.jobs.running.get(&id) else { return };
-        let (JobKind::Log { records } | JobKind::Copy { records, .. }) = &job.kind else { return };
+        let (JobKind::Log { records } | JobKind::Copy { records }) = &job.kind else { return };
         let missing: Vec<usize> = (0..records.len()).filter(|i| needs_data_read(&records[*i])).collect();
         for index in missing {
             self.submit_record_read(id, index, out);
@@ -73,7 +61,7 @@ impl Disk {
     /// list before it.
     pub(crate) fn submit_record_read(&mut self, id: u64, index: usize, out: &mut Vec<StoreOutput>) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
-        let (JobKind::Log { records } | JobKind::Copy { records, .. }) = &mut job.kind else { return };
+        let (JobKind::Log { records } | JobKind::Copy { records }) = &mut job.kind else { return };
         let Some(record) = records.get(index) else { return };
         let segment = self.segments.get(&job.key).filter(|s| s.life == job.life);
         let entry = segment.and_then(|s| s.entry(record.position.lsn));
@@ -92,16 +80,37 @@ impl Disk {
 
     pub(crate) fn record_read(&mut self, id: u64, index: usize, result: Result<Bytes, DiskFault>) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
-        let (JobKind::Log { records } | JobKind::Copy { records, .. }) = &mut job.kind else { return };
+        let is_copy = matches!(job.kind, JobKind::Copy { .. });
+        let (JobKind::Log { records } | JobKind::Copy { records }) = &mut job.kind else { return };
         let Some(Record { body: RecordBody::Write(w), .. }) = records.get_mut(index) else { return };
         let data = result.unwrap_or_default();
         if is_intact(w, &data) {
             w.data = data;
+        } else if is_copy {
+            // The record must leave its place in any case. Its blocks stay damaged until another copy repairs them.
+            let found = data.chunks_exact(LOST_BLOCK.len()).map(Some).chain(core::iter::repeat(None));
+            let blocks = w.checksums.iter().zip(found).map(|(checksum, block)| {
+                block.filter(|block| block_checksum(block) == *checksum).unwrap_or(&LOST_BLOCK)
+            });
+            w.data = Vec::from_iter(blocks).concat().into();
         } else {
             // End the list before this record. Its data is damaged, so the log can no longer supply it.
             records.truncate(index);
         }
     }
+}
+
+/// Returns the first of these records: at least one, and up to about `max_bytes` of data.
+fn portion<'a>(entries: impl Iterator<Item = &'a LogEntry>, max_bytes: usize) -> Vec<Record> {
+    let (mut records, mut bytes) = (Vec::new(), 0);
+    for LogEntry { record, .. } in entries.take(MAX_RECORDS_PER_READ) {
+        bytes += if let RecordBody::Write(w) = &record.body { w.range.bytes() } else { 0 };
+        if !records.is_empty() && bytes > max_bytes {
+            break;
+        }
+        records.push(record.clone());
+    }
+    records
 }
 
 /// Returns true if a write's data must be read from the disk.

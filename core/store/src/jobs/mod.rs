@@ -56,7 +56,6 @@ pub(crate) enum JobKind {
     },
     /// Records that are to be copied forward in the journal.
     Copy {
-        first: Lsn,
         records: Vec<Record>,
     },
     Snapshot(Box<SnapshotJob>),
@@ -441,10 +440,8 @@ impl Disk {
         let of_owner = job.kind.is_owner_read();
         let lost_part = self.live_segment(key, life).is_some_and(|s| s.incomplete_since.is_some());
         let outcome = match job.kind {
-            JobKind::Copy { first, records } => {
-                if records.is_empty() && alive {
-                    self.copy_forward_failed(key, first);
-                }
+            JobKind::Copy { records } => {
+                self.journal.request_reclaim();
                 for record in records {
                     self.journal.queue_copy(key, life, record);
                 }

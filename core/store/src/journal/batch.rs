@@ -1,23 +1,19 @@
-//! Group commit. Journal entries wait in two queues: entries of requests, in submission order, and the
-//! store's internal entries. Internal entries go first because they free space. Only one batch is in flight
-//! at a time, and the next batch takes all entries queued in the meantime. An isolated one-block write
-//! therefore costs two journal blocks: one for the header and one for the data.
+//! Group commit. Only one batch is in flight at a time, and the next batch takes the entries queued in the meantime.
+//! An isolated one-block write therefore costs two journal blocks: one for the header and one for the data.
+//!
+//! Each batch begins with the commit positions that have advanced. They get a batch of their own only if something
+//! waits for them.
 
-use super::{
-    BatchPosition, Completion, LEFT_BY_COPIES, LEFT_BY_ORDERS, Queued, QueuedEntry, RecordCopy, Urgent,
-};
+use super::{BatchPosition, Completion, Queued, QueuedEntry};
 use crate::api::StoreOutput;
 use crate::device::Purpose;
 use crate::disk::Disk;
-use crate::format::journal::{
-    BATCH_HEADER_BYTES, Entry, MAX_BATCH_BYTES, MAX_ENTRIES_BYTES, encode_batch, encode_entry,
-};
+use crate::format::journal::{Entry, MAX_BATCH_BYTES, MAX_ENTRIES_BYTES, NewBatch, encode_entry};
 use crate::jobs::needs_data_read;
-use crate::layout::BLOCK;
 use crate::segment::RecordLocation;
 use alloc::{collections::BTreeMap, collections::BTreeSet, vec, vec::Vec};
 use bytes::Bytes;
-use holdfast_types::{BLOCK_BYTES, DiskOrderKind, LogPosition, Lsn, Record, RecordBody, SegmentKey, Time};
+use holdfast_types::{BLOCK_BYTES, DiskOrderKind, LogPosition, Record, RecordBody, SegmentKey, Time};
 
 /// Bytes to reserve for an entry, so that encoding a typical one allocates at most once.
 const TYPICAL_ENTRY_BYTES: usize = 512;
@@ -44,52 +40,64 @@ pub(super) struct InFlight {
     outstanding: usize,
     flush: bool,
     /// Length of the batch in the journal.
-    bytes: u64,
+    pub bytes: u64,
+    has_entries: bool,
 }
 
 /// A batch under construction.
 #[derive(Default)]
 struct Builder {
-    entries: Vec<u8>,
+    batch: NewBatch,
+    /// The size of the batch's echoes, and the limit on its whole length, in bytes.
+    echoes: usize,
+    limit: u64,
     data: Vec<Bytes>,
     /// Data that bypasses the journal, as (disk offset, buffers). Contiguous writes are merged.
     /// `direct_bytes` is the total size.
     direct: Vec<(u64, Vec<Bytes>)>,
     direct_bytes: u64,
-    data_blocks: u32,
-    count: u32,
     records: Vec<InFlightRecord>,
     completions: Vec<Completion>,
 }
 
 impl Builder {
-    fn len(&self) -> u64 {
-        let header = (BATCH_HEADER_BYTES + self.entries.len()).div_ceil(BLOCK_BYTES);
-        (header as u64 + u64::from(self.data_blocks)) * BLOCK_BYTES as u64
-    }
-
-    /// Adds an entry if the batch stays within `limit` bytes. Returns true if the entry was added.
-    fn push(&mut self, key: SegmentKey, entry: &Entry, limit: u64) -> bool {
-        let before = self.entries.len();
-        self.entries.reserve(TYPICAL_ENTRY_BYTES);
-        encode_entry(&mut self.entries, key, entry);
-        let data = match entry {
-            Entry::Record { record: Record { body: RecordBody::Write(w), .. }, direct: None, .. } => Some(w),
-            _ => None,
-        };
-        let blocks = data.map_or(0, |w| w.range.count);
-        self.data_blocks += blocks;
-        let too_many_entries = before > 0 && self.entries.len() > MAX_ENTRIES_BYTES;
-        if too_many_entries || self.len() > limit {
-            self.data_blocks -= blocks;
-            self.entries.truncate(before);
+    /// Adds the entry that `encode` appends, and its data, if the batch stays within its limits. Returns true if the
+    /// entry was added.
+    fn push(&mut self, encode: impl FnOnce(&mut Vec<u8>), data: Option<&Bytes>) -> bool {
+        let (batch, blocks) = (&mut self.batch, data.map_or(0, |data| (data.len() / BLOCK_BYTES) as u32));
+        let before = batch.entries.len();
+        batch.entries.reserve(TYPICAL_ENTRY_BYTES);
+        encode(&mut batch.entries);
+        batch.data_blocks += blocks;
+        if before > 0 && batch.entries.len() > MAX_ENTRIES_BYTES || batch.len(self.echoes) > self.limit {
+            batch.data_blocks -= blocks;
+            batch.entries.truncate(before);
             return false;
         }
-        if let Some(w) = data {
-            self.data.push(w.data.clone());
-        }
-        self.count += 1;
+        self.data.extend(data.filter(|_| blocks > 0).cloned());
+        batch.count += u32::from(batch.entries.len() > before);
         true
+    }
+
+    /// Adds a record. `copy` is true if the record has been written before.
+    fn push_record(
+        &mut self,
+        (key, life): (SegmentKey, u64),
+        record: &Record,
+        direct: Option<u64>,
+        copy: bool,
+    ) -> bool {
+        let data = if let RecordBody::Write(w) = &record.body { Some(&w.data) } else { None };
+        let new_direct = direct.zip(data).filter(|_| !copy);
+        let (position, data_block) = (record.position, self.batch.data_blocks);
+        let entry = Entry::Record { record: record.clone(), data_block, direct };
+        let fits = new_direct.is_none_or(|(_, data)| self.has_space_for_direct(data.len()))
+            && self.push(|out| encode_entry(out, key, &entry), data.filter(|_| direct.is_none()));
+        if fits {
+            new_direct.into_iter().for_each(|(at, data)| self.write_directly(at, data.clone()));
+            self.records.push(InFlightRecord { key, life, position, data_block, direct, copy });
+        }
+        fits
     }
 
     /// Returns true if this batch can take another `bytes` bytes of data that bypasses the journal.
@@ -110,53 +118,38 @@ impl Builder {
 }
 
 impl Disk {
-    /// Writes the next batch if entries are queued and no batch is in flight.
+    /// Returns the time at which the journal has been idle long enough to write empty batches for the last echoes.
+    pub(crate) fn echo_at(&self) -> Option<Time> {
+        let journal = &self.journal;
+        let at = if self.is_frozen() { Time(0) } else { journal.last_entry + self.config.idle_writeback };
+        (journal.in_flight.is_none() && journal.lacks_echo()).then_some(at)
+    }
+
+    /// Writes the next batch if one is needed and none is in flight.
     pub(crate) fn write_batch(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
-        if self.journal.in_flight.is_some() {
+        let journal = &self.journal;
+        let is_idle = self.echo_at().is_some_and(|at| at <= now);
+        let needs_marks = self.writeback.awaits_marks() || !journal.waiting.is_empty();
+        if journal.in_flight.is_some() || journal.queue.is_empty() && !needs_marks && !is_idle {
             return;
         }
-        let room = self.journal.ring.contiguous_free();
-        let limit = self.journal.max_batch().min(room);
-        // Fill the batch by priority: internal entries, then records copied forward, then requests. The first
-        // two kinds free ring space but need space themselves, so each lower priority must leave some room.
-        let left_by = |batches: u64| limit.min(room.saturating_sub(batches * self.journal.max_batch()));
-        let (copy_limit, order_limit) = (left_by(LEFT_BY_COPIES), left_by(LEFT_BY_ORDERS));
-        let mut builder = Builder::default();
-        self.take_urgent(&mut builder, limit);
-        self.take_copies(&mut builder, copy_limit);
-        // If space is short and a queued entry pins the ring's tail, let requests use part of the reserved
-        // room. The tail cannot advance until that entry is durable, so space would otherwise never be freed.
-        let is_short = self.journal.is_short();
-        let is_pressed = is_short && self.journal.normal.iter().any(Queued::holds_the_tail);
-        self.take_orders(&mut builder, if is_pressed { copy_limit } else { order_limit });
-        let waiting = self.journal.urgent.len() + self.journal.copies.len() + self.journal.normal.len();
-        // The journal counts as blocked only if ring space is short. Otherwise, the remaining entries just go
-        // into the next batch.
-        self.journal.blocked = waiting > 0 && is_short;
-        if builder.count == 0 {
-            return;
-        }
-        let len = builder.len();
-        let Some(place) = self.journal.ring.place(len) else {
-            unreachable!("a batch is made for the room there is")
-        };
-        let nonce = self.nonce();
-        let tail = self.journal.ring.tail();
-        let header = Bytes::from(encode_batch(
-            nonce,
-            place,
-            tail,
-            self.writeback.pages_durable(),
-            &builder.entries,
-            builder.count,
-            builder.data_blocks,
-        ));
-        self.journal.ring.take(place, len);
-        // Count at least one block for each record. Dozens of discards fit into a block, and the retained log
-        // would otherwise hold millions of them in memory.
-        let least = builder.records.len() as u64 * BLOCK;
-        self.journal.ring.add_direct_bytes(builder.direct_bytes.max(least.saturating_sub(len)));
-        self.journal.in_flight = Some(InFlight {
+        let (echoes, limit) = (journal.echoes.len(), journal.max_batch().min(journal.ring.contiguous_free()));
+        let (nonce, opening, pages) = (self.nonce(), journal.opening, self.writeback.pages_durable());
+        let batch = NewBatch { nonce, opening, pages, ..NewBatch::default() };
+        let mut builder = Builder { batch, echoes, limit, ..Builder::default() };
+        self.take_marks(&mut builder);
+        self.take_queued(&mut builder);
+        let journal = &mut self.journal;
+        // An entry that does not fit beside large echoes does so after an empty batch.
+        let makes_room = !journal.queue.is_empty() && journal.echoes.has_entries();
+        let is_needed = builder.batch.count > 0 || !builder.completions.is_empty() || is_idle || makes_room;
+        let len = builder.batch.len(echoes);
+        let Some(place) = journal.ring.place(len).filter(|_| is_needed) else { return };
+        let (head, header) = builder.batch.encode(place, journal.echoes.iter());
+        journal.ring.take(&head.header);
+        journal.echoes.note(head);
+        journal.ring.weigh_last(builder.direct_bytes, builder.records.len());
+        journal.in_flight = Some(InFlight {
             place,
             data_offset: place.offset + header.len() as u64,
             records: builder.records,
@@ -165,7 +158,9 @@ impl Disk {
             outstanding: 1 + builder.direct.len(),
             flush: !builder.direct.is_empty(),
             bytes: len,
+            has_entries: builder.batch.count > 0,
         });
+        debug_assert!(journal.keeps_invariant(), "a batch takes no more room than its entries were charged");
         let mut data = builder.data;
         data.insert(0, header);
         // If all data is inside the batch, use a single durable write. Otherwise, use ordinary writes for the
@@ -191,105 +186,55 @@ impl Disk {
         self.batch_done(now, out);
     }
 
-    fn take_urgent(&mut self, builder: &mut Builder, limit: u64) {
-        while let Some(urgent) = self.journal.urgent.front().cloned() {
-            let added = match urgent {
-                Urgent::State { key, life, hold } => self.live_segment(key, life).is_none_or(|s| {
-                    let (state, trim) = (s.state(false), s.trim.lsn);
-                    let deleted_until = state.deleted_until;
-                    builder.push(key, &Entry::State(state), limit) && {
-                        builder.completions.push(Completion::State { key, life, trim, deleted_until, hold });
-                        true
-                    }
-                }),
-                Urgent::Mark { key, life } => self.live_segment(key, life).is_none_or(|s| {
-                    let lsn = s.commit.min(s.durable);
-                    builder.push(key, &Entry::Mark(lsn), limit) && {
-                        builder.completions.push(Completion::Mark { key, life, lsn });
-                        true
-                    }
-                }),
-            };
-            if !added {
-                break;
+    fn take_marks(&mut self, builder: &mut Builder) {
+        self.journal.unmarked.retain(|key| {
+            let Some(s) = self.segments.get(key).filter(|s| s.commit > s.marked) else { return false };
+            let (key, life, lsn) = (*key, s.life, s.commit.min(s.durable));
+            if lsn > s.marked && builder.push(|out| encode_entry(out, key, &Entry::Mark(lsn)), None) {
+                builder.completions.push(Completion::Mark { key, life, lsn });
             }
-            self.journal.urgent.pop_front();
-        }
+            true
+        });
     }
 
-    /// Adds records that are being copied forward. Skips records that no longer need copying because they
-    /// were committed or have left the log.
-    fn take_copies(&mut self, builder: &mut Builder, limit: u64) {
-        while let Some(RecordCopy { key, life, record }) = self.journal.copies.pop_front() {
-            let position = record.position;
-            let data_block = builder.data_blocks;
-            let Some(s) = self.live_segment(key, life) else { continue };
-            let Some(current) = s.entry(position.lsn).filter(|e| e.record.position == position) else {
-                self.retry_blocked_extents(key);
-                continue;
-            };
-            let direct = match current.direct {
-                direct if position.lsn > s.commit => direct,
-                // Move the data of this written-back record into the journal (`direct` becomes `None`), so
-                // that the record stops pinning blocks in its extent.
-                Some(_) if position.lsn <= s.settled && !needs_data_read(&record) => None,
-                _ => {
-                    self.retry_blocked_extents(key);
-                    continue;
-                }
-            };
-            let entry = Entry::Record { record, commit: s.commit, data_block, direct };
-            if builder.push(key, &entry, limit) {
-                builder.records.push(InFlightRecord { key, life, position, data_block, direct, copy: true });
-            } else if let Entry::Record { record, .. } = entry {
-                self.journal.copies.push_front(RecordCopy { key, life, record });
-                return;
-            }
-        }
-    }
-
-    fn take_orders(&mut self, builder: &mut Builder, limit: u64) {
-        while let Some(queued) = self.journal.normal.pop_front() {
-            if let QueuedEntry::Record { record, direct: Some(_) } = &queued.entry
-                && !builder.has_space_for_direct(record.data_bytes())
-            {
-                self.journal.normal.push_front(queued);
-                return;
-            }
-            let Queued { key, life, entry, done } = queued;
-            let data_block = builder.data_blocks;
-            let entry = match entry {
+    fn take_queued(&mut self, builder: &mut Builder) {
+        while let Some(queued) = self.journal.queue.pop_front() {
+            let Queued { key, life, entry, .. } = &queued;
+            let is_taken = match entry {
                 QueuedEntry::Record { record, direct } => {
-                    let commit = self.live_segment(key, life).map_or(Lsn(0), |s| s.commit);
-                    Entry::Record { record, commit, data_block, direct }
+                    builder.push_record((*key, *life), record, *direct, false)
                 }
-                QueuedEntry::Seal(epoch) => Entry::Seal(epoch),
-                QueuedEntry::Cut(lsn) => Entry::Cut(lsn),
-                QueuedEntry::State(mut state) => {
-                    // Pages may have been added or erased since the entry was queued.
-                    state.pages = self.live_segment(key, life).map(|s| s.extents.runs()).unwrap_or_default();
-                    Entry::State(state)
-                }
+                QueuedEntry::Copy(record) => self.take_copy(builder, (*key, *life), record),
+                // The data of such an entry has no position of its own.
+                QueuedEntry::Encoded { data, .. } if !data.is_empty() && !builder.data.is_empty() => false,
+                QueuedEntry::Encoded { entry, data } => builder.push(|out| out.extend(entry), Some(data)),
             };
-            if !builder.push(key, &entry, limit) {
-                let entry = match entry {
-                    Entry::Record { record, direct, .. } => QueuedEntry::Record { record, direct },
-                    Entry::Seal(epoch) => QueuedEntry::Seal(epoch),
-                    Entry::Cut(lsn) | Entry::Mark(lsn) => QueuedEntry::Cut(lsn),
-                    Entry::State(state) => QueuedEntry::State(state),
-                };
-                self.journal.normal.push_front(Queued { key, life, entry, done });
-                return;
+            if !is_taken {
+                return self.journal.queue.push_front(queued);
             }
-            if let Entry::Record { record, direct, .. } = &entry {
-                let (position, direct) = (record.position, *direct);
-                if let (Some(at), RecordBody::Write(w)) = (direct, &record.body) {
-                    builder.write_directly(at, w.data.clone());
-                }
-                builder.records.push(InFlightRecord { key, life, position, data_block, direct, copy: false });
-            }
-            builder.completions.extend(done);
+            self.journal.ledger.queued -= queued.cost;
+            builder.completions.extend(queued.done);
         }
+    }
+
+    /// Adds a record that is written again, or skips it if it was committed or has left the log. Returns false if it
+    /// must wait for the next batch.
+    fn take_copy(&mut self, builder: &mut Builder, (key, life): (SegmentKey, u64), record: &Record) -> bool {
+        let lsn = record.position.lsn;
+        let direct = self.live_segment(key, life).and_then(|s| {
+            match s.entry(lsn).filter(|entry| entry.record.position == record.position)?.direct {
+                direct if lsn > s.commit => Some(direct),
+                // Move the data of this written-back record into the journal, so that the record stops pinning
+                // blocks in its extent.
+                Some(_) if lsn <= s.settled && !needs_data_read(record) => Some(None),
+                _ => None,
+            }
+        });
+        if direct.is_none() {
+            self.journal.copy_ended(key);
+            self.retry_blocked_extents(key);
+        }
+        direct.is_none_or(|direct| builder.push_record((key, life), record, direct, true))
     }
 
     /// Completes the batch in flight, which has become durable.
@@ -301,6 +246,9 @@ impl Disk {
         let took = now.since(batch.ordered);
         times.flush = times.flush + took;
         self.device.note_write(now, took, out);
+        if batch.has_entries {
+            self.journal.last_entry = now;
+        }
         if !batch.records.is_empty() {
             self.writeback.note_batch(now, batch.bytes);
         }
@@ -309,10 +257,11 @@ impl Disk {
         let excess = self.log_memory.saturating_sub(self.config.log_memory_bytes as u64);
         let (mut freed, mut home, mut copied) = (0, BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
         for r in batch.records {
+            r.copy.then(|| self.journal.copy_ended(r.key));
             let in_batch = batch.data_offset + u64::from(r.data_block) * BLOCK_BYTES as u64;
             let data = r.direct.unwrap_or(in_batch);
             let Some(s) = self.segments.get_mut(&r.key).filter(|s| s.life == r.life) else { continue };
-            let committed = r.position.lsn <= s.commit;
+            let (committed, marked) = (r.position.lsn <= s.commit, s.marked);
             let Some(entry) = s.entry_mut(r.position.lsn).filter(|e| e.record.position == r.position) else {
                 continue;
             };
@@ -323,8 +272,12 @@ impl Disk {
                 // so reads may already refer to that location.
                 continue;
             }
-            entry.place = Some(RecordLocation { batch: batch.place, data });
-            entry.direct = r.direct;
+            self.journal.ledger.release(entry, marked);
+            (entry.place, entry.direct) = (Some(RecordLocation { batch: batch.place, data }), r.direct);
+            self.journal.ledger.charge(entry, marked);
+            if r.copy {
+                s.account.moved_until = s.account.moved_until.max(r.position.lsn);
+            }
             if comes_home {
                 home.entry((r.key, r.life)).or_default().push(r.position);
                 continue;
@@ -343,50 +296,55 @@ impl Disk {
         copied.into_iter().for_each(|key| self.retry_blocked_extents(key));
         let dropping = self.journal.dropping.len();
         for completion in batch.completions {
-            self.complete_entry(batch.place.sequence, completion, out);
+            self.complete_entry(completion, out);
         }
         // Freeing visits all retired space, and one batch can drop thousands of copies.
         if self.journal.dropping.len() < dropping {
             self.free_retired();
         }
-        if self.journal.ring.used_with_direct() > self.ring_target() {
-            self.journal.reclaim_due = true;
+        // Requests that wait for room see the last of it only when the queue has drained.
+        if self.journal.is_short() && self.journal.queue.is_empty() {
+            self.journal.request_reclaim();
         }
+        self.journal.waiting.is_due = true;
     }
 
-    fn complete_entry(&mut self, sequence: u64, completion: Completion, out: &mut Vec<StoreOutput>) {
+    fn complete_entry(&mut self, completion: Completion, out: &mut Vec<StoreOutput>) {
         match completion {
             Completion::Order { key, token, outcome } => {
                 let outcome = self.writeback.pass_outcome(key, token, outcome);
                 out.extend(outcome.map(|outcome| StoreOutput::Done { segment: key, token, outcome }));
             }
-            Completion::Cut { key, life, gone, hold } => {
-                self.journal.release(hold);
+            Completion::Cut { key, life, gone } => {
                 self.space.release_hold();
                 self.forget_pointers(key, life, |record| gone.contains(&record));
+                self.journal.request_reclaim();
             }
-            Completion::State { key, life, trim, deleted_until, hold } => {
-                if let Some(s) = self.segments.get_mut(&key).filter(|s| s.life == life) {
-                    (s.state_batch, s.state_queued) = (Some(sequence), false);
-                    self.journal.list_versions(key, s);
+            Completion::State { key, life, number, trim, deleted_until } => {
+                if self.live_segment(key, life).is_some() {
                     self.deletions_recorded(key, deleted_until);
                 }
-                self.journal.release(hold);
                 self.forget_pointers(key, life, |record| record.lsn <= trim);
-                self.round_state_durable(key, life, sequence, out);
+                self.round_state_durable(key, number, out);
             }
             Completion::Mark { key, life, lsn } => {
-                if let Some(s) = self.live_segment(key, life) {
-                    s.marked = s.marked.max(lsn);
+                let Some(s) = self.segments.get_mut(&key).filter(|s| s.life == life) else { return };
+                self.journal.ledger.mark(s, lsn);
+                if s.marked >= s.commit {
+                    self.journal.unmarked.remove(&key);
                 }
                 self.round_mark_durable(key, out);
             }
-            Completion::Dropped { key, life, hold } => {
+            Completion::Dropped { key, life } => {
                 self.journal.dropping.remove(&(key, life));
-                self.journal.release(hold);
                 self.space.release_hold();
                 out.push(StoreOutput::Dropped { segment: key });
             }
+            Completion::Superseded { before } => {
+                self.journal.ring.advance_tail(before);
+                self.journal.renew_superblocks();
+            }
+            Completion::TablePart => self.table_part_saved(),
         }
     }
 }

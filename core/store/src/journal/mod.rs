@@ -1,54 +1,64 @@
 //! The journal, which holds the logs of all copies on a disk.
 //!
+//! - [`ledger`] keeps the ring from running out of room.
+//! - [`admission`] lets requests wait until the ledger has room for them.
 //! - [`ring`] places the batches.
 //! - [`batch`] builds and completes them.
+//! - [`echo`] repeats their entries, so that one damaged place loses none.
 //! - [`reclaim`] advances the ring's tail.
 //! - [`superblocks`] records the tail.
+//! - [`scrub`] verifies what a start needs.
+//!
+//! Entries are written in the order in which they are queued. Only commit positions overtake them.
 
+mod admission;
 mod batch;
+mod echo;
+mod ledger;
 mod reclaim;
 mod ring;
+mod scrub;
 mod superblocks;
 
+pub(crate) use echo::{BURST_BLOCKS, Echoes};
+pub(crate) use ledger::Account;
 pub use ring::BatchPosition;
 pub(crate) use ring::Ring;
+pub(crate) use scrub::ScrubRead;
 
 use crate::api::JournalTimes;
-use crate::format::journal::{MAX_BATCH_BYTES, SegmentState};
+use crate::format::journal::{Entry, MAX_BATCH_BYTES, MAX_ENTRIES_BYTES, SegmentState, encode_entry};
 use crate::format::superblock::Superblock;
+use crate::format::table::TablePart;
 use crate::layout::{BLOCK, MIN_JOURNAL_BYTES};
-use crate::segment::Segment;
+use crate::segment::{LogEntry, Segment};
+use admission::Waiting;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use batch::InFlight;
+use bytes::Bytes;
 use holdfast_types::{
-    Epoch, LogPosition, Lsn, MAX_RECORD_BYTES, OrderToken, Record, RecordBody, SegmentKey, SnapshotNumber,
-    StoreOutcome,
+    LogPosition, Lsn, MAX_RECORD_BYTES, OrderToken, Record, SegmentKey, SnapshotNumber, StoreOutcome, Time,
 };
-use reclaim::WASTE_SHARE;
+use ledger::{Ledger, SMALL_ENTRY_COST, entry_cost, record_cost, shared_cost};
+use reclaim::Reclaim;
+use scrub::Scrub;
 use superblocks::Superblocks;
 
 /// Minimum number of maximum-size batches that fit in a ring.
-const MIN_BATCHES: u64 = 14;
-/// Ring space, in maximum-size batches, that requests must leave free for the store's internal entries.
-/// Likewise, records that are copied forward in the ring must leave `LEFT_BY_COPIES` batches free for
-/// `Urgent` entries.
-const LEFT_BY_ORDERS: u64 = 3;
-const LEFT_BY_COPIES: u64 = 1;
-const _: () = assert!(MIN_JOURNAL_BYTES / MIN_BATCHES > MAX_RECORD_BYTES as u64 + 4 * BLOCK);
-const _: () = assert!(MIN_BATCHES > MIN_BATCHES / WASTE_SHARE + 2 * (LEFT_BY_ORDERS + 1) + 2);
+const MIN_BATCHES: u64 = 12;
+// The largest record fits into a batch beside the echoes of two full headers.
+const _: () = assert!(MIN_JOURNAL_BYTES / MIN_BATCHES > (MAX_RECORD_BYTES + 3 * MAX_ENTRIES_BYTES) as u64);
 
-/// A journal entry that a request needs to make durable.
+/// A journal entry that waits for its batch.
 #[derive(Debug)]
-pub(crate) enum QueuedEntry {
-    /// A record. `direct` is the disk offset for its data if the data bypasses the journal.
-    Record {
-        record: Record,
-        direct: Option<u64>,
-    },
-    Seal(Epoch),
-    Cut(Lsn),
-    State(SegmentState),
+enum QueuedEntry {
+    /// A new record. `direct` is the disk offset for its data if the data bypasses the journal.
+    Record { record: Record, direct: Option<u64> },
+    /// A record to write again, unless that is no longer needed when its turn comes.
+    Copy(Record),
+    /// Any other entry, and the blocks that belong to it.
+    Encoded { entry: Vec<u8>, data: Bytes },
 }
 
 #[derive(Debug)]
@@ -56,33 +66,14 @@ struct Queued {
     key: SegmentKey,
     life: u64,
     entry: QueuedEntry,
+    /// The ring bytes that the ledger counts for the entry until it is in a batch.
+    cost: u64,
     done: Option<Completion>,
 }
 
-impl Queued {
-    fn holds_the_tail(&self) -> bool {
-        use Completion::{Cut, Dropped, State};
-        matches!(&self.done, Some(Cut { hold, .. } | State { hold, .. } | Dropped { hold, .. }) if hold.is_some())
-    }
-}
-
-/// An internal journal entry. The content is determined when the batch is built.
-#[derive(Clone, Debug)]
-enum Urgent {
-    /// A segment's state. `hold` is an ID from [`Journal::hold`], which is released once the entry is
-    /// durable.
-    State { key: SegmentKey, life: u64, hold: Option<u64> },
-    /// A segment's commit position.
-    Mark { key: SegmentKey, life: u64 },
-}
-
-/// A record to copy forward in the journal, so that it does not pin the tail of the ring.
-#[derive(Debug)]
-struct RecordCopy {
-    key: SegmentKey,
-    life: u64,
-    record: Record,
-}
+/// The number of a queued state entry. Later entries have higher numbers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct StateNumber(u64);
 
 /// An action to perform when a batch becomes durable.
 #[derive(Debug)]
@@ -98,15 +89,14 @@ pub(crate) enum Completion {
         key: SegmentKey,
         life: u64,
         gone: Vec<LogPosition>,
-        hold: Option<u64>,
     },
     /// Completion of a state entry. Records up to `trim` can no longer reappear after a crash.
     State {
         key: SegmentKey,
         life: u64,
+        number: StateNumber,
         trim: Lsn,
         deleted_until: SnapshotNumber,
-        hold: Option<u64>,
     },
     Mark {
         key: SegmentKey,
@@ -116,52 +106,65 @@ pub(crate) enum Completion {
     Dropped {
         key: SegmentKey,
         life: u64,
-        hold: Option<u64>,
     },
+    /// Nothing in the batches before this one is needed any more.
+    Superseded {
+        before: u64,
+    },
+    /// A part of the extent table is durable.
+    TablePart,
 }
 
-/// The journal's ring, its queued entries, its batch in flight, and the holds that keep old batches from being
-/// overwritten.
+/// The journal's ring, its queued entries and its batch in flight.
 #[derive(Debug)]
 pub(crate) struct Journal {
     ring: Ring,
+    echoes: Echoes,
     superblocks: Superblocks,
-    /// Ring bytes of records that are not committed.
-    uncommitted: u64,
-    urgent: VecDeque<Urgent>,
-    copies: VecDeque<RecordCopy>,
-    normal: VecDeque<Queued>,
+    /// See [`crate::format::journal::BatchHeader::opening`].
+    opening: u64,
+    ledger: Ledger,
+    waiting: Waiting,
+    reclaim: Reclaim,
+    scrub: Scrub,
+    queue: VecDeque<Queued>,
     in_flight: Option<InFlight>,
-    /// Sequence numbers of batches that must be retained until a later entry is durable, by hold ID.
-    holds: BTreeMap<u64, u64>,
-    next_hold: u64,
+    /// The time at which the last batch with entries became durable.
+    last_entry: Time,
+    last_state: StateNumber,
+    /// The copies whose commit position is not durable.
+    unmarked: BTreeSet<SegmentKey>,
+    /// The copies that want a new state entry as soon as the ledger has room.
+    outdated: BTreeSet<SegmentKey>,
+    /// The drops that wait for room, as (segment, life, charge of the copy).
+    deferred_drops: VecDeque<(SegmentKey, u64, u64)>,
     /// The copies whose drop is not durable yet, with their lives.
     dropping: BTreeSet<(SegmentKey, u64)>,
-    /// True if an entry is waiting for space in the ring.
-    blocked: bool,
-    /// The value of `Ring::total` at the last attempt to reclaim journal space.
-    reclaimed_at: u64,
-    /// True if an attempt to reclaim journal space is due, because old batches may no longer be needed.
-    reclaim_due: bool,
+    /// Number of each segment's records that are being written again.
+    copying: BTreeMap<SegmentKey, u32>,
     times: JournalTimes,
 }
 
 impl Journal {
-    pub(crate) fn new(ring: Ring, superblock: Superblock) -> Self {
+    pub(crate) fn new(now: Time, ring: Ring, echoes: Echoes, superblock: Superblock, opening: u64) -> Self {
         Self {
             ring,
+            echoes,
+            ledger: Ledger::new(&superblock.layout),
             superblocks: Superblocks::new(superblock),
-            uncommitted: 0,
-            urgent: VecDeque::new(),
-            copies: VecDeque::new(),
-            normal: VecDeque::new(),
+            opening,
+            waiting: Waiting::default(),
+            reclaim: Reclaim::default(),
+            scrub: Scrub::default(),
+            queue: VecDeque::new(),
             in_flight: None,
-            holds: BTreeMap::new(),
-            next_hold: 0,
+            last_entry: now,
+            last_state: StateNumber::default(),
+            unmarked: BTreeSet::new(),
+            outdated: BTreeSet::new(),
+            deferred_drops: VecDeque::new(),
             dropping: BTreeSet::new(),
-            blocked: false,
-            reclaimed_at: 0,
-            reclaim_due: false,
+            copying: BTreeMap::new(),
             times: JournalTimes::default(),
         }
     }
@@ -170,18 +173,13 @@ impl Journal {
     pub(crate) fn usage(&self) -> (u64, u64, JournalTimes) {
         (self.ring.capacity(), self.ring.used(), self.times)
     }
-    pub(crate) fn is_half_full(&self) -> bool {
-        self.ring.used() > self.ring.capacity() / 2
+    /// Returns true if the ring needs writeback to hurry.
+    pub(crate) fn awaits_writeback(&self) -> bool {
+        self.ring.used() > self.ring.capacity() / 2 || self.is_short() || self.waiting.is_crowded
     }
-    pub(crate) fn is_blocked(&self) -> bool {
-        self.blocked
-    }
-    /// Returns true if a batch of requests might not fit beside the reserve.
-    ///
-    /// Rounds must then add no entries about their versions. The tail may wait for more rounds than the reserve has
-    /// blocks, for example after a large discard.
-    pub(crate) fn is_short(&self) -> bool {
-        self.ring.contiguous_free() < (LEFT_BY_ORDERS + 1) * self.max_batch()
+    /// Returns true if an entry waits for room in the ring.
+    fn is_short(&self) -> bool {
+        self.waiting.is_short || self.spare() < SMALL_ENTRY_COST
     }
     /// Returns the sequence number of the next batch.
     pub(crate) fn next_sequence(&self) -> u64 {
@@ -192,121 +190,168 @@ impl Journal {
         MAX_BATCH_BYTES.min(self.ring.capacity() / MIN_BATCHES)
     }
 
-    /// Returns true if `records` stay within the ring space that uncommitted records may occupy.
-    ///
-    /// The limit leaves contiguous room for one batch plus the reserve for internal entries, because reclaiming a
-    /// full ring must copy such records forward. This room is counted twice, because the free space may be split
-    /// in two where the ring wraps. Records without data get a higher limit, because they free space.
-    pub(crate) fn has_room_for(&self, records: &[Record]) -> bool {
-        let capacity = self.ring.capacity();
-        let limit = capacity - capacity / WASTE_SHARE - 2 * (LEFT_BY_ORDERS + 1) * self.max_batch();
-        let extra = if records.iter().all(|r| r.data_bytes() == 0) { capacity / 16 } else { 0 };
-        self.uncommitted + records.iter().map(ring_cost).sum::<u64>() <= limit + extra
-    }
-    pub(crate) fn add_uncommitted(&mut self, record: &Record) {
-        self.uncommitted += ring_cost(record);
-    }
-    pub(crate) fn remove_uncommitted(&mut self, record: &Record) {
-        self.uncommitted -= ring_cost(record);
+    fn push(&mut self, key: SegmentKey, life: u64, entry: QueuedEntry, cost: u64, done: Option<Completion>) {
+        self.ledger.queued += cost;
+        self.queue.push_back(Queued { key, life, entry, cost, done });
     }
 
-    /// Queues the entry of a request. `done` runs when it is durable.
-    pub(crate) fn queue(&mut self, key: SegmentKey, life: u64, entry: QueuedEntry, done: Option<Completion>) {
-        self.normal.push_back(Queued { key, life, entry, done });
+    /// Queues an entry without data, and returns its size. `cost` computes its cost from that size.
+    fn push_entry(
+        &mut self,
+        key: SegmentKey,
+        entry: &Entry,
+        cost: fn(u64) -> u64,
+        done: Option<Completion>,
+    ) -> u64 {
+        let mut bytes = Vec::new();
+        encode_entry(&mut bytes, key, entry);
+        let size = bytes.len() as u64;
+        self.push(key, 0, QueuedEntry::Encoded { entry: bytes, data: Bytes::new() }, cost(size), done);
+        size
     }
-    /// Queues a copy's state, in order with the entries of requests.
-    pub(crate) fn queue_state(&mut self, key: SegmentKey, s: &mut Segment, reset: bool, hold: Option<u64>) {
-        s.state_queued = true;
-        let state = s.state(reset);
-        let done =
-            Completion::State { key, life: s.life, trim: Lsn(0), deleted_until: state.deleted_until, hold };
-        self.queue(key, s.life, QueuedEntry::State(state), Some(done));
+
+    /// Queues a seal or a truncation. `done` runs when it is durable.
+    pub(crate) fn queue(&mut self, key: SegmentKey, entry: &Entry, done: Option<Completion>) {
+        self.push_entry(key, entry, entry_cost, done);
     }
-    /// Queues a copy's state ahead of all requests. Its content is determined when the batch is built.
-    pub(crate) fn queue_urgent_state(&mut self, key: SegmentKey, s: &mut Segment, hold: Option<u64>) {
-        s.state_queued = true;
-        self.urgent.push_back(Urgent::State { key, life: s.life, hold });
+
+    /// Adds a record to the copy's log, and queues it.
+    pub(crate) fn queue_record(
+        &mut self,
+        key: SegmentKey,
+        s: &mut Segment,
+        entry: LogEntry,
+        done: Option<Completion>,
+    ) {
+        let (record, direct) = (entry.record.clone(), entry.direct);
+        self.ledger.add_record(s, &entry);
+        s.log.push_back(entry);
+        let cost = record_cost(&record);
+        self.push(key, s.life, QueuedEntry::Record { record, direct }, cost, done);
     }
-    /// Queues the state of a copy that has lost a page. The states that it overtakes must not undo the loss.
-    pub(crate) fn queue_loss(&mut self, key: SegmentKey, s: &mut Segment) {
-        for queued in self.normal.iter_mut().filter(|queued| (queued.key, queued.life) == (key, s.life)) {
-            if let QueuedEntry::State(state) = &mut queued.entry {
-                state.incomplete_since = s.incomplete_since;
-            }
-        }
-        self.queue_urgent_state(key, s, None);
-    }
-    /// Queues a state that lists the copy's new pages of versions, unless another state is under way or the ring is short.
-    pub(crate) fn list_versions(&mut self, key: SegmentKey, s: &mut Segment) {
-        if !s.state_queued && !self.is_short() && core::mem::take(&mut s.has_unlisted_versions) {
-            self.queue_urgent_state(key, s, None);
-        }
-    }
-    /// Queues the drop of a copy. Batch `oldest` and later ones are retained until the drop is durable.
-    pub(crate) fn queue_drop(&mut self, key: SegmentKey, life: u64, oldest: Option<u64>) {
-        let state = SegmentState { life, dropped: true, ..SegmentState::default() };
-        let done = Completion::Dropped { key, life, hold: oldest.map(|sequence| self.hold(sequence)) };
-        self.dropping.insert((key, life));
-        self.queue(key, life, QueuedEntry::State(state), Some(done));
-    }
-    /// Queues a copy's commit position ahead of all requests.
-    pub(crate) fn queue_mark(&mut self, key: SegmentKey, life: u64) {
-        self.urgent.push_back(Urgent::Mark { key, life });
-    }
-    /// Queues a record to be written again at the head of the ring.
+
+    /// Queues a record to be written again at the head of the ring. The record's charge pays for that.
     pub(crate) fn queue_copy(&mut self, key: SegmentKey, life: u64, record: Record) {
-        self.copies.push_back(RecordCopy { key, life, record });
+        *self.copying.entry(key).or_default() += 1;
+        self.push(key, life, QueuedEntry::Copy(record), 0, None);
     }
-    /// Notes that old batches may no longer be needed.
-    pub(crate) fn request_reclaim(&mut self) {
-        self.reclaim_due = true;
+    fn copy_ended(&mut self, key: SegmentKey) {
+        self.copying.entry(key).and_modify(|count| *count -= 1);
+        self.copying.extract_if(key..=key, |_, count| *count == 0).for_each(drop);
+        self.request_reclaim();
     }
 
-    /// Keeps batch `sequence` and all later batches from being reclaimed. Returns the hold ID to pass to
-    /// `release`.
-    pub(crate) fn hold(&mut self, sequence: u64) -> u64 {
-        self.next_hold += 1;
-        self.holds.insert(self.next_hold, sequence);
-        self.next_hold
+    fn push_state(&mut self, key: SegmentKey, s: &mut Segment, reset: bool, cost: fn(u64) -> u64) -> u64 {
+        let state = s.state(reset);
+        self.last_state.0 += 1;
+        self.outdated.remove(&key);
+        self.ledger.recharge(s);
+        s.account.state_batch = Some(self.next_sequence());
+        s.account.deleted_until = state.deleted_until;
+        let (life, number, trim, deleted_until) = (s.life, self.last_state, s.trim.lsn, state.deleted_until);
+        let done = Completion::State { key, life, number, trim, deleted_until };
+        self.push_entry(key, &Entry::State(state), cost, Some(done))
     }
-    /// Releases a hold on the tail, once the entry that required it is durable.
-    fn release(&mut self, hold: Option<u64>) {
-        hold.map(|h| self.holds.remove(&h));
+    /// Queues the state entry of a request that the ledger has admitted.
+    pub(crate) fn queue_state(&mut self, key: SegmentKey, s: &mut Segment, reset: bool) -> StateNumber {
+        self.push_state(key, s, reset, entry_cost);
+        self.last_state
     }
-    /// Releases the holds of the queued state entries of a dropped copy, which will never be written. Returns
-    /// the oldest batch that they held.
-    pub(crate) fn cancel_states(&mut self, of: SegmentKey) -> Option<u64> {
-        let held = |urgent: &Urgent| match urgent {
-            Urgent::State { key, hold: Some(hold), .. } if *key == of => self.holds.remove(hold),
-            _ => None,
-        };
-        self.urgent.iter().filter_map(held).min()
+    /// Queues the state of a copy that has lost data. Writeback waits for it, so it may draw on the reserve.
+    pub(crate) fn queue_loss(&mut self, key: SegmentKey, s: &mut Segment) -> StateNumber {
+        let number = self.queue_state(key, s, false);
+        self.accept_shortfall();
+        number
     }
-    fn completions(&self) -> impl Iterator<Item = &Completion> {
-        let in_flight = self.in_flight.iter().flat_map(|b| &b.completions);
-        in_flight.chain(self.normal.iter().filter_map(|q| q.done.as_ref()))
+    /// Queues a copy's state if the ledger has room, and otherwise requests it for later.
+    pub(crate) fn try_queue_state(&mut self, key: SegmentKey, s: &mut Segment) -> Option<StateNumber> {
+        self.request_state(key);
+        self.has_room_for_state(s).then(|| self.queue_state(key, s, false))
     }
+    /// Requests a new state entry for a copy that has one.
+    pub(crate) fn request_state(&mut self, key: SegmentKey) {
+        self.outdated.insert(key);
+    }
+
+    /// Queues the drop of a copy, whose log has been forgotten. Until the ledger has room, the drop takes the place
+    /// of the copy's state in the reserve.
+    pub(crate) fn queue_drop(&mut self, key: SegmentKey, s: &Segment) {
+        self.unmarked.remove(&key);
+        self.request_reclaim();
+        self.dropping.insert((key, s.life));
+        self.deferred_drops.push_back((key, s.life, s.account.charge));
+        self.queue_deferred_drops();
+    }
+    fn queue_deferred_drops(&mut self) {
+        while self.spare() >= SMALL_ENTRY_COST && self.queue_next_drop(entry_cost) {}
+    }
+    fn queue_next_drop(&mut self, cost: fn(u64) -> u64) -> bool {
+        let Some((key, life, charge)) = self.deferred_drops.pop_front() else { return false };
+        self.ledger.states -= charge;
+        let state = SegmentState { life, dropped: true, ..SegmentState::default() };
+        self.push_entry(key, &Entry::State(state), cost, Some(Completion::Dropped { key, life }));
+        true
+    }
+
+    /// Queues a part of the extent table. Returns false if the ledger lacks room for it.
+    pub(crate) fn queue_table_part(&mut self, part: TablePart, data: Bytes) -> bool {
+        let mut entry = Vec::new();
+        encode_entry(&mut entry, SegmentKey::default(), &Entry::Table(part));
+        let cost = entry_cost(entry.len() as u64) + data.len() as u64;
+        self.spare() >= cost && {
+            self.push(
+                SegmentKey::default(),
+                0,
+                QueuedEntry::Encoded { entry, data },
+                cost,
+                Some(Completion::TablePart),
+            );
+            true
+        }
+    }
+
+    /// Notes that a copy's commit position has advanced. The next batch records it.
+    pub(crate) fn note_commit(&mut self, key: SegmentKey, s: &Segment) {
+        if s.commit > s.marked {
+            self.unmarked.insert(key);
+        }
+        // A step may have waited for these records as uncommitted ones.
+        self.reclaim.is_due |= self.reclaim.moves_records();
+    }
+
+    /// Notes that a copy's log has restarted, with a commit position that its state entry records.
+    pub(crate) fn note_reset(&mut self, key: SegmentKey, s: &mut Segment) {
+        self.unmarked.remove(&key);
+        (s.account.backlog, s.account.moved_until) = (0, Lsn(0));
+    }
+
+    /// Releases the charges of records that have left the log. `marked` is the copy's durable commit position.
+    pub(crate) fn forget_records<'a>(&mut self, gone: impl IntoIterator<Item = &'a LogEntry>, marked: Lsn) {
+        gone.into_iter().for_each(|entry| self.ledger.release(entry, marked));
+    }
+
     /// Returns true if the drop of a copy is not durable yet.
     pub(crate) fn is_dropping(&self, of: SegmentKey) -> bool {
         self.dropping.range((of, 0)..=(of, u64::MAX)).next().is_some()
     }
+
+    /// Returns true if an empty batch should follow, because some entries lack their last echo.
+    fn lacks_echo(&self) -> bool {
+        self.echoes.has_entries() && self.spare() >= shared_cost(self.echoes.len() as u64) + BLOCK
+    }
+    /// Returns true if no batch is in flight or due, not even one for the echoes.
+    pub(crate) fn is_at_rest(&self) -> bool {
+        self.in_flight.is_none() && self.queue.is_empty() && !self.lacks_echo()
+    }
+
     /// Abandons all entries on a failed disk, and returns the requests that have not completed.
     pub(crate) fn abandon(&mut self) -> Vec<(SegmentKey, OrderToken)> {
-        let order = |c: &Completion| match c {
-            Completion::Order { key, token, .. } => Some((*key, *token)),
+        let in_flight = self.in_flight.take().into_iter().flat_map(|batch| batch.completions);
+        let all = in_flight.chain(self.queue.drain(..).filter_map(|queued| queued.done));
+        let order = |completion| match completion {
+            Completion::Order { key, token, .. } => Some((key, token)),
             _ => None,
         };
-        let orders = self.completions().filter_map(order).collect();
-        (self.urgent, self.copies, self.normal, self.in_flight) = Default::default();
-        orders
-    }
-}
-
-/// Returns the ring bytes that a record needs in the worst case, when it is alone in its batch: its data plus a
-/// header block.
-fn ring_cost(record: &Record) -> u64 {
-    match &record.body {
-        RecordBody::Write(w) => w.range.bytes() as u64 + BLOCK,
-        _ => BLOCK,
+        all.filter_map(order).chain(self.waiting.abandon()).collect()
     }
 }

@@ -1,139 +1,281 @@
-//! Reclaiming journal space by advancing the ring's tail. When the ring exceeds its target size, written-back
-//! records are trimmed and segment states are rewritten. If that is not enough, old uncommitted records are
-//! *copied forward*: written again at the head of the ring.
+//! Reclaiming journal space by advancing the ring's tail, in steps. A step frees the batches before a chosen one:
+//!
+//! 1. Uncommitted records in these batches are *copied forward*: written again at the head of the ring
+//!    (replication.md H14). Committed ones are written back.
+//! 2. Each copy that depends on these batches trims its log, and gets a new state entry.
+//! 3. When all that is durable, both superblocks record the new tail.
+//!
+//! A step normally takes spare room. If requests wait for room, it may spend the ledger's reserve, but only if it
+//! frees enough to restore it.
 
+use super::ledger::{record_cost, reserved_state_cost, shared_cost};
+use super::{Completion, Journal, QueuedEntry, SMALL_ENTRY_COST};
 use crate::api::StoreOutput;
 use crate::disk::Disk;
-use crate::jobs::needs_data_read;
-use crate::segment::LogEntry;
+use crate::format::journal::MAX_ENTRIES_BYTES;
+use crate::segment::{LogEntry, Segment};
 use alloc::vec::Vec;
+use bytes::Bytes;
 use holdfast_types::{Lsn, SegmentKey};
 
-/// Divisor for the tolerated waste: ring space that is neither free nor used by uncommitted records. Copying
-/// forward stops once waste is at most `1 / WASTE_SHARE` of the ring.
-pub(super) const WASTE_SHARE: u64 = 8;
+/// The state of reclaiming.
+#[derive(Debug, Default)]
+pub(super) struct Reclaim {
+    step: Option<Step>,
+    /// True if something has happened that may let a step begin or continue.
+    pub is_due: bool,
+    /// The value of `Ring::total` when a step was last considered.
+    considered_at: u64,
+    /// The value of `Ring::total` after a step that has freed all that it could.
+    emptied_at: Option<u64>,
+    /// The batch that the tail should reach soon, whatever the ring's size allows.
+    pub urged_before: u64,
+}
+
+#[derive(Debug)]
+struct Step {
+    /// The new tail.
+    before: u64,
+    /// Upper bound of the ring bytes that the step writes.
+    cost: u64,
+    /// True if the step leaves nothing that a later one could free.
+    is_final: bool,
+    stage: Stage,
+}
+
+#[derive(Debug)]
+enum Stage {
+    Records,
+    /// The listed copies may still need a new state entry.
+    States(Vec<SegmentKey>),
+    Superblocks,
+}
+
+impl Reclaim {
+    /// Returns the ring bytes that the current step may write.
+    pub(super) fn cost(&self) -> u64 {
+        self.step.as_ref().map_or(0, |step| step.cost)
+    }
+
+    pub(super) fn moves_records(&self) -> bool {
+        self.step.as_ref().is_some_and(|step| matches!(step.stage, Stage::Records))
+    }
+}
+
+impl Journal {
+    /// Notes that old batches may no longer be needed, or that waiting requests may have room.
+    pub(crate) fn request_reclaim(&mut self) {
+        (self.reclaim.is_due, self.waiting.is_due) = (true, true);
+    }
+
+    /// Moves the tail past a batch soon.
+    pub(crate) fn leave_behind(&mut self, sequence: u64) {
+        self.reclaim.urged_before = self.reclaim.urged_before.max(sequence + 1);
+        self.request_reclaim();
+    }
+
+    /// Ends the current step if both superblocks have recorded its tail.
+    pub(super) fn end_step(&mut self) {
+        let is_over =
+            |step: &mut Step| self.ring.tail().sequence >= step.before && self.ring.reclaimable() == 0;
+        if let Some(step) = self.reclaim.step.take_if(is_over) {
+            self.reclaim.emptied_at = step.is_final.then(|| self.ring.total());
+            self.settle_debt();
+            self.request_reclaim();
+        }
+    }
+}
+
+impl Segment {
+    /// Returns the records from `lsn` onwards that are in batches before `before`.
+    fn records_before(&self, lsn: Lsn, before: u64) -> impl Iterator<Item = &LogEntry> {
+        let is_old = move |entry: &&LogEntry| entry.place.is_some_and(|place| place.batch.sequence < before);
+        let may_precede_old = |entry: &&LogEntry| entry.record.position.lsn <= self.account.moved_until;
+        self.entries_from(lsn).take_while(move |entry| is_old(entry) || may_precede_old(entry)).filter(is_old)
+    }
+
+    /// Returns the oldest batch that holds a record after `after`, up to `until`.
+    fn oldest_batch(&self, after: Lsn, until: Lsn) -> Option<u64> {
+        let until = until.min(self.account.moved_until.max(after).next());
+        let entries = self.entries_from(after.next()).take_while(|entry| entry.record.position.lsn <= until);
+        entries.filter_map(|entry| Some(entry.place?.batch.sequence)).min()
+    }
+
+    /// Returns the oldest batch that the copy needs.
+    fn first_batch(&self) -> Option<u64> {
+        self.oldest_batch(self.trim.lsn, self.last().lsn).into_iter().chain(self.account.state_batch).min()
+    }
+}
 
 impl Disk {
-    /// Returns the number of ring bytes to retain when there is no space pressure.
-    pub(super) fn ring_target(&self) -> u64 {
-        // Retain at least an eighth of the ring. Reclaiming old batches requires rewriting the segment states
-        // in them, which should be rare.
-        self.config.log_retain_bytes.clamp(self.journal.ring.capacity() / 8, self.journal.ring.capacity() / 2)
+    /// Queues the drops and the states that have waited for room. Limits the work of one call, because the deletion of
+    /// a snapshot changes thousands of copies.
+    pub(crate) fn queue_deferred_entries(&mut self) {
+        let journal = &mut self.journal;
+        journal.queue_deferred_drops();
+        let mut bytes = 0;
+        while let Some(&key) = journal.outdated.first().filter(|_| journal.in_flight.is_none()) {
+            match self.segments.get_mut(&key) {
+                Some(s) if bytes >= MAX_ENTRIES_BYTES as u64 || !journal.has_room_for_state(s) => return,
+                Some(s) => bytes += journal.push_state(key, s, false, super::entry_cost),
+                None => drop(journal.outdated.remove(&key)),
+            }
+        }
     }
 
-    /// Advances the tail if the ring is too full, and schedules the matching superblock update.
+    /// Begins a step if the ring is too full, and continues the current one.
     pub(crate) fn reclaim_journal(&mut self, out: &mut Vec<StoreOutput>) {
-        // If a request is waiting for ring space, lower the target. This gives up records that are retained
-        // only so that lagging copies can catch up.
-        let blocked = self.journal.blocked;
-        let target = if blocked { self.journal.ring.capacity() / 8 } else { self.ring_target() };
-        let written = self.journal.ring.total() - self.journal.reclaimed_at;
-        let due = blocked || (self.journal.reclaim_due && written >= target / 16);
-        if !due {
-            return;
+        let is_due = core::mem::take(&mut self.journal.reclaim.is_due);
+        let is_new = self.journal.reclaim.step.is_none() && !self.is_frozen();
+        if is_new {
+            self.journal.reclaim.step = self.plan_step(is_due);
         }
-        self.journal.reclaim_due = false;
-        self.journal.reclaimed_at = self.journal.ring.total();
-        if self.journal.ring.used_with_direct() > target {
-            // Keep the newest batches, up to three quarters of the target. Also count data that bypassed the
-            // journal, so that bypassing changes neither the length of the retained log nor the time to open
-            // the disk.
-            let keep_from = self.journal.ring.within_with_direct(target / 4 * 3);
-            let keys: Vec<SegmentKey> = self.segments.keys().copied().collect();
-            let awaited = self.oldest_batch_to_write_back().filter(|batch| *batch < keep_from);
-            if awaited.is_some() {
+        let Some(Step { before, .. }) = self.journal.reclaim.step else { return };
+        if self.journal.reclaim.moves_records() && (is_due || is_new) && self.move_records(before, out) {
+            let depends = |s: &Segment| s.first_batch().is_some_and(|first| first < before);
+            let copies = self.segments.iter().filter(|(_, s)| depends(s)).map(|(key, _)| *key).collect();
+            let step = &mut self.journal.reclaim.step;
+            *step = step.take().map(|step| Step { stage: Stage::States(copies), ..step });
+        }
+        if self.journal.in_flight.is_none() {
+            self.queue_step_states();
+        }
+    }
+
+    /// Returns the number of ring bytes to retain, so that lagging copies can catch up.
+    fn ring_target(&self) -> u64 {
+        let capacity = self.journal.ring.capacity();
+        match (self.journal.is_short(), self.journal.waiting.is_crowded) {
+            (true, _) => 0,
+            (false, true) => capacity / 8,
+            // Retain at least an eighth of the ring, because each step rewrites states.
+            (false, false) => self.config.log_retain_bytes.clamp(capacity / 8, capacity / 2),
+        }
+    }
+
+    fn plan_step(&mut self, is_due: bool) -> Option<Step> {
+        let (target, is_short) = (self.ring_target(), self.journal.is_short());
+        let Journal { ring, reclaim, in_flight, .. } = &mut self.journal;
+        let (tail, is_urged) = (ring.tail().sequence, reclaim.urged_before > ring.tail().sequence);
+        // Considering a step visits every copy, so it must not happen for every batch.
+        let has_grown = ring.total() - reclaim.considered_at > (target / 16).max(ring.capacity() / 128);
+        if !(is_due || has_grown) || ring.used_with_direct() <= target && !is_urged {
+            return None;
+        }
+        reclaim.considered_at = ring.total();
+        // Count the data that bypassed the journal too, so that bypassing changes neither the length of the retained
+        // log nor the time to open the disk.
+        let wanted = ring.within_with_direct(target / 4 * 3).max(reclaim.urged_before);
+        let wanted = wanted.min(in_flight.as_ref().map_or(u64::MAX, |batch| batch.place.sequence));
+        let unwritten = self.segments.values().filter_map(|s| s.oldest_batch(s.settled, s.commit)).min();
+        if unwritten.is_some_and(|batch| batch < wanted || self.journal.waiting.is_crowded) {
+            self.writeback.request_round();
+        }
+        let (before, cost) = self.affordable_step(wanted.min(unwritten.unwrap_or(u64::MAX)));
+        let Journal { ring, reclaim, .. } = &self.journal;
+        let (freed, freed_with_direct) = ring.bytes_before(before);
+        let is_spare = cost <= self.journal.spare();
+        let is_last_resort = is_short && unwritten.is_none() && reclaim.emptied_at != Some(ring.total());
+        let is_worthwhile = match is_short {
+            true => freed >= cost || is_spare || is_last_resort,
+            false => is_spare && (freed_with_direct >= 2 * cost || is_urged),
+        };
+        let is_final = is_last_resort && before == wanted;
+        let is_repeat = is_short && reclaim.emptied_at == Some(ring.total());
+        (before > tail && is_worthwhile && !is_repeat).then_some(Step {
+            before,
+            cost,
+            is_final,
+            stage: Stage::Records,
+        })
+    }
+
+    /// Returns the tail and the cost of the largest step up to `wanted` that fits into the ring. That is `wanted`
+    /// itself, unless a restart has interrupted a step that was spending the reserve.
+    fn affordable_step(&self, wanted: u64) -> (u64, u64) {
+        let mut items: Vec<(u64, u64)> = Vec::new();
+        for s in self.segments.values() {
+            items.extend(
+                s.first_batch().filter(|first| *first < wanted).map(|first| (first, reserved_state_cost(s))),
+            );
+            let uncommitted = s.records_before(s.commit.next(), wanted);
+            items.extend(
+                uncommitted
+                    .filter_map(|entry| Some((entry.place?.batch.sequence, record_cost(&entry.record)))),
+            );
+        }
+        items.sort_unstable();
+        let journal = &self.journal;
+        let room = journal.room().saturating_sub(journal.ledger.queued + journal.ledger.direct);
+        let mut cost = journal.deferred_drops.iter().map(|(.., charge)| charge).sum::<u64>();
+        for (batch, more) in items {
+            if cost + more > room {
+                return (batch, cost + SMALL_ENTRY_COST);
+            }
+            cost += more;
+        }
+        (wanted, cost + SMALL_ENTRY_COST)
+    }
+
+    /// Starts to clear the batches before `before` of records that are not written back. Returns true if none is left.
+    fn move_records(&mut self, before: u64, out: &mut Vec<StoreOutput>) -> bool {
+        let has_old = |s: &Segment| s.records_before(s.settled.next(), before).next().is_some();
+        let keys: Vec<SegmentKey> =
+            self.segments.iter().filter(|(_, s)| has_old(s)).map(|(key, _)| *key).collect();
+        for &key in &keys {
+            let s = &self.segments[&key];
+            if s.oldest_batch(s.settled, s.commit).is_some_and(|batch| batch < before) {
                 self.writeback.request_round();
             }
-            // In a short ring, a state must free a batch. Each round could otherwise spend a block of the reserve.
-            let release_before = awaited.filter(|_| self.journal.is_short()).unwrap_or(keep_from);
-            for key in &keys {
-                self.release_old_batches(*key, release_before);
-            }
-            self.advance_tail();
-            // If space is still short, rewrite the oldest uncommitted records at the head so that the tail
-            // can advance. This can free only `waste`, so skip it if there is little waste.
-            let pressed = blocked || self.journal.ring.used() > self.journal.ring.capacity() / 4 * 3;
-            let waste = self.journal.ring.used().saturating_sub(self.journal.uncommitted);
-            if pressed && waste > self.journal.ring.capacity() / WASTE_SHARE && self.journal.copies.is_empty()
-            {
-                let oldest = self.journal.ring.used().saturating_sub(self.journal.max_batch());
-                let before = self.journal.ring.within(oldest);
-                keys.into_iter().for_each(|key| self.copy_forward(key, before, out));
+            if !self.is_copying(key) {
+                let records = self.copy_portion(s.records_before(s.commit.next(), before));
+                self.start_copy(key, records, out);
             }
         }
-        let reclaimable = self.journal.ring.reclaimable();
-        if reclaimable > 0 && (blocked || reclaimable > self.journal.ring.capacity() / 8) {
-            self.journal.request_superblock();
-        }
+        keys.is_empty()
     }
 
-    fn advance_tail(&mut self) {
-        let of_segments = self.segments.values().flat_map(|s| [s.state_batch, s.oldest_batch()]);
-        let holds = self.journal.holds.values().copied().map(Some);
-        let oldest = of_segments.chain(holds).flatten().min().unwrap_or(u64::MAX);
-        // Keep the tail before the batch in flight. The tail may be written to the superblock, so it must be
-        // a durable batch.
-        let durable = self.journal.in_flight.as_ref().map_or(u64::MAX, |batch| batch.place.sequence - 1);
-        self.journal.ring.advance_tail(oldest.min(durable));
-    }
-
-    /// Returns the oldest batch with a committed record that is not written back yet.
-    fn oldest_batch_to_write_back(&self) -> Option<u64> {
-        let entries = self.segments.values().flat_map(|s| {
-            s.log.iter().filter(|e| e.record.position.lsn > s.settled && e.record.position.lsn <= s.commit)
-        });
-        entries.filter_map(|e| Some(e.place?.batch.sequence)).min()
-    }
-
-    /// Removes a segment's dependencies on batches before `keep_from`, as far as possible.
-    fn release_old_batches(&mut self, key: SegmentKey, keep_from: u64) {
-        let Some(s) = self.segments.get_mut(&key) else { return };
-        let is_old = |e: &&LogEntry| e.place.is_some_and(|p| p.batch.sequence < keep_from);
-        if s.state_batch.is_none() || s.state_queued {
+    /// Queues the next header's worth of the step's states, and after the last one the end of the step.
+    fn queue_step_states(&mut self) {
+        let journal = &mut self.journal;
+        let Some(mut step) = journal.reclaim.step.take_if(|step| matches!(step.stage, Stage::States(_)))
+        else {
             return;
+        };
+        let mut bytes = 0;
+        while let Stage::States(copies) = &mut step.stage
+            && bytes < MAX_ENTRIES_BYTES as u64
+        {
+            let Some(key) = copies.pop() else {
+                while journal.queue_next_drop(shared_cost) {}
+                let nothing = QueuedEntry::Encoded { entry: Vec::new(), data: Bytes::new() };
+                journal.push(
+                    SegmentKey::default(),
+                    0,
+                    nothing,
+                    0,
+                    Some(Completion::Superseded { before: step.before }),
+                );
+                step.stage = Stage::Superblocks;
+                break;
+            };
+            let Some(s) = self.segments.get_mut(&key).filter(|s| s.account.state_batch.is_some()) else {
+                continue;
+            };
+            // This also trims earlier records that were copied forward into newer batches.
+            let trim = s
+                .records_before(s.trim.lsn.next(), step.before)
+                .last()
+                .map(|entry| entry.record.position.lsn);
+            let marked = s.marked;
+            s.trim_to(trim.unwrap_or_default(), |entry| journal.ledger.release(entry, marked));
+            bytes += journal.push_state(key, s, false, shared_cost);
         }
-        // Trim up to the last written-back record that is in an old batch. This also trims earlier records
-        // that were copied forward into newer batches.
-        let settled = s.log.iter().rev().skip_while(|e| e.record.position.lsn > s.settled);
-        let trim = settled.filter(is_old).map(|e| e.record.position.lsn).next();
-        if trim.is_some() || s.state_batch.is_some_and(|b| b < keep_from) {
-            self.rewrite_state(key, trim);
-        } else {
-            self.journal.list_versions(key, s);
-        }
+        journal.reclaim.step = Some(step);
     }
 
-    /// Trims a segment's log up to `trim` and queues a new state entry. The old batches are retained until
-    /// that entry is durable.
-    pub(crate) fn rewrite_state(&mut self, key: SegmentKey, trim: Option<Lsn>) {
-        let Some(s) = self.segments.get_mut(&key) else { return };
-        let oldest = [s.oldest_batch(), s.state_batch].into_iter().flatten().min();
-        trim.into_iter().for_each(|lsn| s.trim_to(lsn));
-        let hold = oldest.map(|b| self.journal.hold(b));
-        self.journal.queue_urgent_state(key, s, hold);
-    }
-
-    /// Copies a segment's uncommitted records from batches before `before` to the head of the journal, so
-    /// that the tail can advance (replication.md H14).
-    fn copy_forward(&mut self, key: SegmentKey, before: u64, out: &mut Vec<StoreOutput>) {
-        let Some(s) = self.segments.get(&key) else { return };
-        let life = s.life;
-        let is_old = |e: &&LogEntry| e.place.is_some_and(|p| p.batch.sequence < before);
-        let mut missing = None;
-        for entry in s.log.iter().filter(|e| e.record.position.lsn > s.commit).filter(is_old) {
-            if needs_data_read(&entry.record) && entry.direct.is_none() {
-                missing = missing.or(Some(entry.record.position.lsn));
-            } else {
-                self.journal.queue_copy(key, life, entry.record.clone());
-            }
-        }
-        if let Some(lsn) = missing.filter(|_| !self.jobs.reads_copies(key)) {
-            self.start_copy(key, lsn, out);
-        }
-    }
-
-    /// Returns true if records of the segment are about to be copied forward.
+    /// Returns true if records of the segment are about to be written again.
     pub(crate) fn is_copying(&self, key: SegmentKey) -> bool {
-        self.jobs.reads_copies(key) || self.journal.copies.iter().any(|c| c.key == key)
+        self.journal.copying.contains_key(&key) || self.jobs.reads_copies(key)
     }
 }

@@ -4,6 +4,7 @@
 //! The *tail* is the oldest batch that is still needed. The *hint* is the batch at which the older superblock
 //! starts replay, at or before the tail. Only batches before the hint may be overwritten.
 
+use crate::format::journal::BatchHeader;
 use crate::layout::BLOCK;
 use alloc::collections::VecDeque;
 use core::ops::Range;
@@ -20,9 +21,9 @@ pub struct BatchPosition {
 #[derive(Clone, Copy, Debug)]
 struct Span {
     place: BatchPosition,
-    len: u64,
-    /// Ring bytes consumed up to the end of this batch, counted since the ring was created or opened.
-    end_total: u64,
+    header_blocks: u32,
+    /// Bytes of all earlier batches, counted since the ring was created or opened.
+    bytes_before: u64,
     /// Bytes that all earlier batches stored outside the ring, counted since the ring was created or opened.
     direct_bytes_before: u64,
 }
@@ -57,7 +58,7 @@ impl Ring {
     pub(crate) fn tail(&self) -> BatchPosition {
         self.span(self.tail).map_or(self.next, |s| s.place)
     }
-    /// Returns the bytes written since the ring was created or opened, including padding and the data that
+    /// Returns the bytes written since the ring was created or opened, including the data that
     /// batches stored outside the ring.
     pub(crate) fn total(&self) -> u64 {
         self.total + self.direct_bytes
@@ -67,26 +68,41 @@ impl Ring {
         let first = self.spans.front()?.place.sequence;
         self.spans.get(sequence.checked_sub(first)? as usize)
     }
-    fn start_total(&self, sequence: u64) -> u64 {
-        self.span(sequence).map_or(self.total, |s| s.end_total - s.len)
+    /// Returns the bytes of all batches before `sequence`, in the ring and outside it.
+    fn totals_before(&self, sequence: u64) -> (u64, u64) {
+        self.span(sequence)
+            .map_or((self.total, self.direct_bytes), |s| (s.bytes_before, s.direct_bytes_before))
     }
 
+    /// Returns the disk offset and the length of a batch's header blocks.
+    pub(crate) fn header(&self, sequence: u64) -> Option<(u64, usize)> {
+        self.span(sequence).map(|s| (s.place.offset, (u64::from(s.header_blocks) * BLOCK) as usize))
+    }
+
+    /// Returns the bytes of the batches from the tail to before `sequence`, without and with the data that they stored
+    /// outside the ring.
+    pub(crate) fn bytes_before(&self, sequence: u64) -> (u64, u64) {
+        let (start, end) = (self.totals_before(self.tail), self.totals_before(sequence.max(self.tail)));
+        (end.0 - start.0, end.0 - start.0 + end.1 - start.1)
+    }
     /// Returns the number of ring bytes in use, from the tail onwards.
     pub(crate) fn used(&self) -> u64 {
-        self.total - self.start_total(self.tail)
+        self.bytes_before(self.next.sequence).0
     }
     /// Returns [`Ring::used`] plus the bytes of data that the same batches stored outside the ring.
     pub(crate) fn used_with_direct(&self) -> u64 {
-        let before = self.span(self.tail).map_or(self.direct_bytes, |s| s.direct_bytes_before);
-        self.used() + self.direct_bytes - before
+        self.bytes_before(self.next.sequence).1
     }
     /// Returns the size in bytes of the batches before the tail. They are no longer needed, but become free
     /// only when both superblocks have been updated.
     pub(crate) fn reclaimable(&self) -> u64 {
-        match self.spans.front() {
-            Some(first) => self.start_total(self.tail) - (first.end_total - first.len),
-            None => 0,
-        }
+        self.spans.front().map_or(0, |first| self.totals_before(self.tail).0 - first.bytes_before)
+    }
+    /// Returns the bytes that no batch occupies. They include the gap before the end that a batch has skipped or will
+    /// skip.
+    pub(crate) fn free(&self) -> u64 {
+        let occupied = self.spans.front().map_or(0, |first| self.total - first.bytes_before);
+        self.capacity().saturating_sub(occupied + BLOCK)
     }
 
     /// Returns the contiguous free space after the last batch and at the start of the ring.
@@ -120,66 +136,37 @@ impl Ring {
         }
     }
 
-    /// Returns the bytes skipped at the end of the ring if a batch goes to `place` and its predecessor ended
-    /// at `end`.
-    fn padding(&self, end: BatchPosition, place: BatchPosition) -> u64 {
-        if place.offset == end.offset { 0 } else { self.area.end - end.offset }
-    }
-
     /// Allocates the space that [`Ring::place`] returned. Recovery also uses this to register the batches
     /// found on the disk.
-    pub(crate) fn take(&mut self, place: BatchPosition, len: u64) {
+    pub(crate) fn take(&mut self, header: &BatchHeader) {
+        let (place, len, header_blocks) = (header.position(), header.bytes(), header.header_blocks);
         assert_eq!(place.sequence, self.next.sequence, "batches follow each other");
-        let padding = self.padding(self.next, place);
-        if let (true, Some(last)) = (padding > 0, self.spans.back_mut()) {
-            last.len += padding;
-            last.end_total += padding;
-        }
-        self.total += padding + len;
         self.spans.push_back(Span {
             place,
-            len,
-            end_total: self.total,
+            header_blocks,
+            bytes_before: self.total,
             direct_bytes_before: self.direct_bytes,
         });
+        self.total += len;
         let end = place.offset + len;
         let offset = if end == self.area.end { self.area.start } else { end };
         self.next = BatchPosition { sequence: place.sequence + 1, offset };
     }
 
-    /// Records that the last batch stored `elsewhere` bytes of data outside the ring.
-    pub(crate) fn add_direct_bytes(&mut self, elsewhere: u64) {
-        self.direct_bytes += elsewhere;
+    /// Records that the last batch has `records` records, and stored `elsewhere` bytes of data outside the ring.
+    ///
+    /// Each record counts as at least one block. Dozens of discards fit into a block, and the retained log would
+    /// otherwise hold millions of them in memory.
+    pub(crate) fn weigh_last(&mut self, elsewhere: u64, records: usize) {
+        let len = self.spans.back().map_or(0, |last| self.total - last.bytes_before);
+        self.direct_bytes += elsewhere.max((records as u64 * BLOCK).saturating_sub(len));
     }
 
-    /// Undoes the last [`Ring::take`], before which the next batch was `next`.
-    pub(crate) fn undo_take(&mut self, next: BatchPosition) {
-        let Some(span) = self.spans.pop_back() else { return };
-        let padding = self.padding(next, span.place);
-        if let (true, Some(last)) = (padding > 0, self.spans.back_mut()) {
-            last.len -= padding;
-            last.end_total -= padding;
-        }
-        self.total -= padding + span.len;
-        self.direct_bytes = span.direct_bytes_before;
-        self.next = next;
-    }
-
-    /// Returns the oldest batch that, together with all later batches, occupies at most `bytes` of the ring.
-    pub(crate) fn within(&self, bytes: u64) -> u64 {
-        self.first(|s| self.total - (s.end_total - s.len) <= bytes)
-    }
-
-    /// Returns the oldest batch that, together with all later batches, amounts to at most `bytes`. Unlike
-    /// [`Ring::within`], also counts the data that the batches stored outside the ring.
+    /// Returns the oldest batch that, together with all later batches, amounts to at most `bytes`. This also counts
+    /// the data that the batches stored outside the ring.
     pub(crate) fn within_with_direct(&self, bytes: u64) -> u64 {
-        let from = |s: &Span| self.total - (s.end_total - s.len) + self.direct_bytes - s.direct_bytes_before;
-        self.first(|s| from(s) <= bytes)
-    }
-
-    /// Returns the first batch that satisfies `holds`. The predicate must also be true for all later batches.
-    fn first(&self, holds: impl Fn(&Span) -> bool) -> u64 {
-        let at = self.spans.partition_point(|s| !holds(s));
+        let at =
+            self.spans.partition_point(|s| self.total() - s.bytes_before - s.direct_bytes_before > bytes);
         self.spans.get(at).map_or(self.next.sequence, |s| s.place.sequence)
     }
 
@@ -202,14 +189,15 @@ impl Ring {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::format;
+    use crate::format::journal::NewBatch;
 
     fn ring() -> Ring {
         Ring::new(0x10000..0x20000, BatchPosition { sequence: 1, offset: 0x10000 })
     }
     fn put(ring: &mut Ring, len: u64) -> Option<u64> {
         let place = ring.place(len)?;
-        ring.take(place, len);
+        let batch = NewBatch { data_blocks: (len / BLOCK - 1) as u32, ..NewBatch::default() };
+        ring.take(&batch.encode(place, [].iter()).0.header);
         Some(place.offset)
     }
 
@@ -225,29 +213,11 @@ mod tests {
     }
 
     #[test]
-    fn undo_take_restores_the_previous_state() {
-        let mut r = ring();
-        // The third batch does not fit before the end of the ring, so the test also covers undoing a
-        // wrap-around.
-        for len in [0x6000, 0x9000, 0x3000] {
-            let (before, next) = (format!("{r:?}"), r.next());
-            put(&mut r, len).expect("there is room");
-            r.add_direct_bytes(0x20000);
-            r.undo_take(next);
-            assert_eq!(format!("{r:?}"), before);
-            put(&mut r, len);
-            r.advance_tail(2);
-            r.advance_hint(r.tail());
-        }
-        assert_eq!(r.next().offset, 0x13000);
-    }
-
-    #[test]
     fn direct_data_is_counted_but_takes_no_ring_space() {
         let mut r = ring();
         for _ in 0..4 {
             put(&mut r, 0x1000);
-            r.add_direct_bytes(0x20000);
+            r.weigh_last(0x20000, 1);
         }
         assert_eq!((r.used(), r.used_with_direct(), r.total()), (0x4000, 0x84000, 0x84000));
         assert_eq!([0x84000, 0x83fff, 0x42000, 0x21000, 0].map(|b| r.within_with_direct(b)), [1, 2, 3, 4, 5]);
@@ -266,7 +236,7 @@ mod tests {
         r.advance_hint(r.tail());
         assert_eq!((r.tail(), r.reclaimable()), (BatchPosition { sequence: 2, offset: 0x16000 }, 0));
         assert_eq!(put(&mut r, 0x5000), Some(0x10000));
-        assert_eq!(r.used(), 0x6000 + 0x4000 + 0x5000, "what was skipped is used, too");
+        assert_eq!((r.used(), r.free()), (0x6000 + 0x5000, 0x4000), "only the skipped gap is free");
         assert_eq!(put(&mut r, 0x1000), None, "a block stays free");
     }
 
@@ -279,14 +249,5 @@ mod tests {
         assert_eq!(r.tail().sequence, 2);
         r.advance_hint(r.tail());
         assert_eq!(r.used(), 0x2000);
-    }
-
-    #[test]
-    fn the_batches_of_the_last_bytes_are_found() {
-        let mut r = ring();
-        for _ in 0..5 {
-            put(&mut r, 0x1000);
-        }
-        assert_eq!((r.within(0), r.within(0x1000), r.within(0x2fff), r.within(0x100000)), (6, 5, 4, 1));
     }
 }

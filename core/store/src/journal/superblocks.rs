@@ -5,7 +5,6 @@ use super::{BatchPosition, Journal};
 use crate::api::StoreOutput;
 use crate::device::{Device, Purpose};
 use crate::format::superblock::Superblock;
-use crate::layout::BLOCK;
 use alloc::{vec, vec::Vec};
 use bytes::Bytes;
 use holdfast_types::{DiskOrderKind, Time};
@@ -31,14 +30,19 @@ pub(super) struct Superblocks {
     newer: WriteLimits,
     /// Pages below this number may be written according to both durable superblocks.
     page_limit: u32,
-    is_wanted: bool,
+    /// Number of further writes that are wanted.
+    wanted: u8,
 }
 
 impl Superblocks {
     /// Starts from `superblock`, whose limits recovery has written to both places.
     pub(super) fn new(superblock: Superblock) -> Self {
         let newer = WriteLimits { hint: superblock.tail, page_limit: superblock.page_limit };
-        Self { next: superblock, in_flight: None, newer, page_limit: newer.page_limit, is_wanted: false }
+        Self { next: superblock, in_flight: None, newer, page_limit: newer.page_limit, wanted: 0 }
+    }
+
+    pub(super) fn is_writing(&self) -> bool {
+        self.in_flight.is_some()
     }
 }
 
@@ -48,30 +52,35 @@ impl Journal {
     }
 
     pub(crate) fn request_superblock(&mut self) {
-        self.superblocks.is_wanted = true;
+        self.superblocks.wanted = self.superblocks.wanted.max(1);
+    }
+
+    /// Requests writes of both superblocks.
+    pub(super) fn renew_superblocks(&mut self) {
+        self.superblocks.wanted = 2;
     }
 
     /// Returns true if the pages up to `highest` may be written. Otherwise requests superblocks that allow it.
     pub(crate) fn allow_pages(&mut self, highest: Option<u32>) -> bool {
-        let Superblocks { next, page_limit, is_wanted, .. } = &mut self.superblocks;
+        let Superblocks { next, page_limit, wanted, .. } = &mut self.superblocks;
         if let Some(highest) = highest.filter(|page| *page >= next.page_limit) {
             next.page_limit = (highest + 1).next_multiple_of(PAGE_LIMIT_STEP).min(next.layout.pages());
-            *is_wanted = true;
+            *wanted = 2;
         }
         highest < Some(*page_limit)
     }
 
     /// Overwrites the older superblock, if that was requested and no such write is in flight.
     pub(crate) fn write_superblock(&mut self, now: Time, device: &mut Device, out: &mut Vec<StoreOutput>) {
-        let Superblocks { next, in_flight: in_flight @ None, is_wanted: is_wanted @ true, .. } =
+        let Superblocks { next, in_flight: in_flight @ None, wanted: wanted @ 1.., .. } =
             &mut self.superblocks
         else {
             return;
         };
         (next.generation, next.tail) = (next.generation + 1, self.ring.tail());
-        (*is_wanted, *in_flight) =
-            (false, Some(WriteLimits { hint: next.tail, page_limit: next.page_limit }));
-        let (offset, data) = (next.generation % 2 * BLOCK, vec![Bytes::from(next.encode())]);
+        (*wanted, *in_flight) =
+            (*wanted - 1, Some(WriteLimits { hint: next.tail, page_limit: next.page_limit }));
+        let (offset, data) = (next.offset(), vec![Bytes::from(next.encode())]);
         device.submit(
             DiskOrderKind::Write { offset, data, durable: true },
             Purpose::Superblock { ordered: now },
@@ -86,6 +95,6 @@ impl Journal {
         let older = core::mem::replace(&mut superblocks.newer, written);
         self.ring.advance_hint(older.hint);
         superblocks.page_limit = older.page_limit;
-        superblocks.is_wanted |= older.page_limit < superblocks.next.page_limit;
+        self.end_step();
     }
 }

@@ -7,8 +7,8 @@
 
 use crate::api::StoreOutput;
 use crate::disk::Disk;
-use crate::format::page::{Page, PageSummary};
-use crate::format::runs::ExtentRuns;
+use crate::format::page::PageSummary;
+use crate::format::runs::PageList;
 use crate::segment::{ExtentEntry, Segment};
 use crate::snapshots::PageIndex;
 use crate::space::Space;
@@ -26,8 +26,13 @@ pub(crate) struct FoundPage {
 }
 
 impl FoundPage {
-    pub(super) fn new(page: &Page, entry: ExtentEntry) -> Self {
-        Self { key: page.key, life: page.life, extent: page.extent.0, entry, versions: PageIndex::of(page) }
+    pub(super) fn new(
+        (key, life): (SegmentKey, u64),
+        extent: u32,
+        entry: ExtentEntry,
+        versions: Option<PageIndex>,
+    ) -> Self {
+        Self { key, life, extent, entry, versions }
     }
     pub(crate) fn belongs_to(&self, key: SegmentKey, life: u64, extent: ExtentIndex) -> bool {
         (self.key, self.life, self.extent) == (key, life, extent.0)
@@ -73,7 +78,7 @@ impl Disk {
         &mut self,
         mut contested: Vec<FoundPage>,
         lost: Vec<(u32, PageSummary)>,
-        listed: &BTreeMap<SegmentKey, ExtentRuns>,
+        listed: &BTreeMap<SegmentKey, PageList>,
         out: &mut Vec<StoreOutput>,
     ) {
         let mut rivals: Vec<_> = contested.iter().map(|page| (page.key, page.extent)).collect();
@@ -81,7 +86,9 @@ impl Disk {
         contested.extend(rivals.drain(..).filter_map(|(key, extent)| self.withdraw_page(key, extent)));
         let damaged = lost.iter().map(|(_, page)| (page.key, page.life, page.extent.0)).collect();
         for (page, remains) in lost {
-            let is_listed = listed.get(&remains.key).is_some_and(|pages| pages.contains(remains.extent.0));
+            let is_listed = listed
+                .get(&remains.key)
+                .is_some_and(|pages| pages.extents.position(remains.extent.0).is_some());
             self.page_lost_at_open(page, &remains, is_listed, &mut contested, out);
         }
         // This search visits every entry, but only damage lets two extents name one location.

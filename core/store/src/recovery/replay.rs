@@ -1,21 +1,23 @@
 //! Reconstruction of the segments from journal entries and extent pages. This module performs no I/O.
 
 use super::FoundPage;
-use crate::api::{StoreConfig, StoreOutput};
+use super::twins::PageVerdict;
+use crate::api::{StoreConfig, StoreEvent, StoreOutput};
 use crate::device::Device;
 use crate::disk::Disk;
-use crate::format::journal::{Entry, SegmentState};
-use crate::format::page::{BlockSet, Page, PageSummary};
-use crate::format::runs::ExtentRuns;
+use crate::format::journal::{Batch, BatchHeader, Entry, SegmentState};
+use crate::format::page::{BlockSet, PageSummary};
+use crate::format::runs::PageList;
+use crate::format::table::{TablePart, TableRow};
 use crate::jobs::Jobs;
 use crate::journal::{BatchPosition, Journal};
 use crate::layout::Layout;
 use crate::pages::PageCache;
 use crate::segment::{ExtentEntry, LogEntry, RecordLocation, Segment};
-use crate::snapshots::Upkeep;
+use crate::snapshots::{PageIndex, Upkeep};
 use crate::space::Space;
 use crate::writeback::Writeback;
-use alloc::{collections::BTreeMap, collections::BTreeSet, vec::Vec};
+use alloc::{collections::BTreeMap, vec::Vec};
 use holdfast_types::{BLOCK_BYTES, Boundary, ExtentIndex, LogPosition, Lsn, RecordBody, SegmentKey, Time};
 
 /// The page of an extent whose records may need versions.
@@ -29,55 +31,73 @@ struct VersionedPage {
     older: BlockSet,
 }
 
-/// The result of scanning all pages while opening the disk.
-#[derive(Debug, Default)]
-pub(crate) struct FoundPages {
-    /// Pages up to this sequence were durable.
-    pub durable: u64,
-    /// The highest sequence number of any page, valid or not.
-    pub newest: u64,
-    /// Pages that were durable and are damaged, with their numbers.
-    pub lost: Vec<(u32, PageSummary)>,
-}
-
 #[derive(Debug, Default)]
 struct Replayed {
     segment: Segment,
     log: BTreeMap<Lsn, LogEntry>,
     commit: Lsn,
-    pages: ExtentRuns,
+    /// The batch of the last entry with only a commit position.
+    mark_batch: u64,
+    pages: PageList,
 }
 
 /// The state built by replaying journal entries in order.
 #[derive(Debug, Default)]
 pub(crate) struct Replay {
+    /// The boot nonce of the disk's previous opening.
+    boot_nonce: u64,
     segments: BTreeMap<SegmentKey, Replayed>,
     life: u64,
     records: u64,
+    /// The records whose data is damaged, each with its batch.
+    damaged: Vec<(SegmentKey, LogPosition, BatchPosition)>,
+    /// The rows of the parts that the previous opening's table begins with, as long as all are intact.
+    table: Vec<Vec<u8>>,
+    is_table_whole: bool,
 }
 
 impl Replay {
-    /// Adds a batch whose data starts at byte `data` of the disk.
-    pub(crate) fn batch(&mut self, batch: BatchPosition, data: u64, entries: Vec<(SegmentKey, Entry)>) {
+    pub(crate) fn new(boot_nonce: u64) -> Self {
+        Self { boot_nonce, ..Self::default() }
+    }
+
+    /// Adds the next batch.
+    pub(crate) fn batch(&mut self, header: &BatchHeader, Batch { entries, damaged, data, .. }: Batch) {
+        let batch = header.position();
+        self.damaged.extend(damaged.into_iter().map(|(key, position)| (key, position, batch)));
         for (key, entry) in entries {
-            if let Entry::State(state) = entry {
-                self.state(key, batch, state);
-                continue;
-            }
-            let r = self.segments.entry(key).or_default();
             match entry {
-                Entry::Record { record, commit, data_block, direct } => {
+                Entry::Record { record, data_block, direct } => {
                     self.records += 1;
-                    r.commit = r.commit.max(commit);
-                    let in_batch = data + u64::from(data_block) * BLOCK_BYTES as u64;
-                    let place = RecordLocation { batch, data: direct.unwrap_or(in_batch) };
-                    r.log.insert(record.position.lsn, LogEntry { record, place: Some(place), direct });
+                    let in_batch = header.data_offset() + u64::from(data_block) * BLOCK_BYTES as u64;
+                    let place = Some(RecordLocation { batch, data: direct.unwrap_or(in_batch) });
+                    self.copy(key).log.insert(record.position.lsn, LogEntry { record, place, direct });
                 }
-                Entry::Seal(epoch) => r.segment.sealed = r.segment.sealed.max(epoch),
-                Entry::Cut(after) => drop(r.log.split_off(&after.next())),
-                Entry::Mark(lsn) => r.commit = r.commit.max(lsn),
-                Entry::State(_) => {}
+                Entry::Seal(epoch) => {
+                    let s = &mut self.copy(key).segment;
+                    s.sealed = s.sealed.max(epoch);
+                }
+                Entry::Cut(after) => drop(self.copy(key).log.split_off(&after.next())),
+                Entry::Mark(lsn) => {
+                    let r = self.copy(key);
+                    (r.commit, r.mark_batch) = (r.commit.max(lsn), batch.sequence);
+                }
+                Entry::State(state) => self.state(key, batch, state),
+                Entry::Table(part) => self.table_part(part, &data),
             }
+        }
+    }
+
+    fn copy(&mut self, key: SegmentKey) -> &mut Replayed {
+        self.segments.entry(key).or_default()
+    }
+
+    fn table_part(&mut self, part: TablePart, data: &[u8]) {
+        let is_next = part.boot_nonce == self.boot_nonce && part.number as usize == self.table.len();
+        if let Some(rows) = is_next.then(|| part.rows(data)).flatten() {
+            self.table.push(rows.to_vec());
+            (self.is_table_whole, self.life) =
+                (part.is_last, self.life.max(part.next_life.saturating_sub(1)));
         }
     }
 
@@ -88,18 +108,20 @@ impl Replay {
             return;
         }
         let r = self.segments.entry(key).or_default();
-        if r.segment.state_batch.is_some() && r.segment.life != state.life {
+        if r.segment.account.state_batch.is_some() && r.segment.life != state.life {
             *r = Replayed::default();
         }
         if state.reset {
             r.log.clear();
             r.commit = state.commit;
         }
+        // A later commit position may have overtaken the state on its way to the journal.
+        let state_batch = if r.commit > state.commit { r.mark_batch } else { batch.sequence };
         r.commit = r.commit.max(state.commit);
         r.pages = state.pages;
         let s = &mut r.segment;
         s.life = state.life;
-        s.state_batch = Some(batch.sequence);
+        (s.account.state_batch, s.account.deleted_until) = (Some(state_batch), state.deleted_until);
         s.sealed = s.sealed.max(state.sealed);
         (s.trim, s.settled) = (state.trim, state.applied);
         s.versions.note_deleted(state.deleted_until);
@@ -111,17 +133,18 @@ impl Replay {
 
     /// Returns the segments, each with a contiguous log after its trim position. Returns `None` if a segment
     /// has a gap or no state entry, which means that the journal is corrupt.
-    pub(crate) fn finish(self, layout: &Layout) -> Option<Recovered> {
-        let (mut segments, mut listed, mut versioned) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
+    pub(crate) fn finish(self, layout: &Layout, pages_durable: u64) -> Option<Recovered> {
+        let (mut segments, mut listed, mut versioned) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         for (key, mut r) in self.segments {
-            r.segment.state_batch?;
+            r.segment.account.state_batch?;
             let mut s = r.segment;
-            let log = r.log.split_off(&s.trim.lsn.next());
-            let mut expected = s.trim.lsn;
-            for (lsn, entry) in log {
-                expected = expected.next();
-                if lsn != expected {
+            for (lsn, entry) in r.log.split_off(&s.trim.lsn.next()) {
+                if lsn != s.last().lsn.next() {
                     return None;
+                }
+                let batch = |entry: &LogEntry| entry.place.map(|place| place.batch);
+                if s.log.back().is_some_and(|previous| batch(previous) > batch(&entry)) {
+                    s.account.moved_until = s.last().lsn;
                 }
                 s.log.push_back(entry);
             }
@@ -132,7 +155,9 @@ impl Replay {
             let (mut logged, mut fences) = (Boundary::default(), Vec::new());
             for record in s.unsettled() {
                 if s.versions.may_keep(s.versions.follow(&mut logged, record).snapshot) {
-                    versioned.extend(s.unapplied_parts(record).map(|(extent, _)| (key, extent)));
+                    versioned.extend(
+                        s.unapplied_parts(record).map(|(extent, _)| ((key, extent), record.position.lsn)),
+                    );
                 }
                 if let (RecordBody::Fence { gateway, .. }, true) =
                     (&record.body, record.position.lsn <= s.marked)
@@ -147,13 +172,27 @@ impl Replay {
             }
             segments.insert(key, s);
         }
+        // This copy may be part of the quorum that acknowledged a record which is not known to be committed.
+        let is_needed = |(key, position, batch): &(SegmentKey, LogPosition, BatchPosition)| {
+            let entry =
+                segments.get(key).filter(|s| position.lsn > s.marked).and_then(|s| s.entry(position.lsn));
+            entry
+                .is_some_and(|e| e.record.position == *position && e.place.is_some_and(|p| p.batch == *batch))
+        };
         Some(Recovered {
+            damaged: self.damaged.into_iter().filter(is_needed).map(|(key, at, _)| (key, at.lsn)).collect(),
+            table: if self.is_table_whole { self.table } else { Vec::new() },
+            space: Space::new(layout),
+            contested: Vec::new(),
+            versioned_pages: Vec::new(),
+            lost: Vec::new(),
             segments,
             listed,
             versioned,
             life: self.life,
             records: self.records,
-            ..Recovered::empty(layout)
+            pages_durable,
+            newest_page: 0,
         })
     }
 }
@@ -164,41 +203,79 @@ pub(crate) struct Recovered {
     space: Space,
     contested: Vec<FoundPage>,
     versioned_pages: Vec<VersionedPage>,
+    /// Pages that were durable and cannot be used, with their numbers.
+    lost: Vec<(u32, PageSummary)>,
     segments: BTreeMap<SegmentKey, Segment>,
     /// See [`SegmentState::pages`].
-    listed: BTreeMap<SegmentKey, ExtentRuns>,
-    /// The extents whose records may need versions.
-    versioned: BTreeSet<(SegmentKey, ExtentIndex)>,
+    listed: BTreeMap<SegmentKey, PageList>,
+    /// The extents whose records may need versions, each with the LSN of the last such record.
+    versioned: BTreeMap<(SegmentKey, ExtentIndex), Lsn>,
+    /// The copies that need a record whose data is damaged, each with the LSN of one such record.
+    damaged: BTreeMap<SegmentKey, Lsn>,
+    /// The rows of the table's parts that have not been adopted yet.
+    table: Vec<Vec<u8>>,
     life: u64,
     /// Number of records that were read back.
     pub records: u64,
+    /// Pages up to this sequence were durable.
+    pub pages_durable: u64,
+    /// The highest sequence number of any page that was read, valid or not.
+    newest_page: u64,
 }
 
 impl Recovered {
-    pub(crate) fn empty(layout: &Layout) -> Self {
-        Self {
-            space: Space::new(layout),
-            contested: Vec::new(),
-            versioned_pages: Vec::new(),
-            segments: BTreeMap::new(),
-            listed: BTreeMap::new(),
-            versioned: BTreeSet::new(),
-            life: 0,
-            records: 0,
+    /// Returns true if the previous opening has ended with an extent table, so that few pages need to be read.
+    pub(crate) fn has_table(&self) -> bool {
+        !self.table.is_empty()
+    }
+
+    /// Adopts the rows of one part of the table. Returns the numbers of the pages that must be read all the same, or
+    /// `None` if no part is left.
+    pub(crate) fn adopt_table_part(&mut self) -> Option<Vec<u32>> {
+        let (rows, mut copy, mut needed) = (self.table.pop()?, Default::default(), Vec::new());
+        for row in TableRow::decode_all(&rows) {
+            copy = row.copy.unwrap_or(copy);
+            match self.awaits_versions(copy.0, ExtentIndex(row.extent), row.entry.applied) {
+                true => needed.push(row.entry.page),
+                false => self.adopt(copy, FoundPage::new(copy, row.extent, row.entry, row.versions), false),
+            }
         }
+        Some(needed)
+    }
+
+    /// Returns true if an extent has records after `applied` that may need versions.
+    fn awaits_versions(&self, key: SegmentKey, extent: ExtentIndex, applied: Lsn) -> bool {
+        self.versioned.get(&(key, extent)).is_some_and(|last| *last > applied)
+    }
+
+    /// Takes the result of reading the page with this number.
+    pub(crate) fn add_page(&mut self, number: u32, PageVerdict { found, lost, newest, .. }: PageVerdict) {
+        self.newest_page = self.newest_page.max(newest);
+        let has_lost_slot = !lost.is_empty();
+        self.lost.extend(lost.into_iter().map(|lost| (number, lost)));
+        let Some((slot, page)) = found else { return };
+        self.life = self.life.max(page.life);
+        let Some(s) = self.segments.get(&page.key).filter(|s| s.life == page.life) else { return };
+        let (key, extent) = (page.key, page.extent.0);
+        // A page that is ahead of the log has outlasted the journal's last batches. It would hide the next records.
+        let is_outdated =
+            self.listed.get(&key).is_some_and(|listed| listed.is_outdated(extent, page.sequence));
+        if is_outdated || page.applied > s.last().lsn {
+            return self.lost.extend((!has_lost_slot).then(|| (number, PageSummary::from_page(&page))));
+        }
+        let older = s.older_blocks(&page, s.marked);
+        if self.awaits_versions(key, page.extent, page.applied) {
+            let present = page.blocks_before(Lsn(u64::MAX));
+            self.versioned_pages.push(VersionedPage { key, extent, number, present, older });
+        }
+        let entry = ExtentEntry { older: older.count() as u16, ..ExtentEntry::new(number, slot, &page) };
+        let copy = (key, page.life);
+        self.adopt(copy, FoundPage::new(copy, extent, entry, PageIndex::of(&page)), has_lost_slot);
     }
 
     /// Adopts a valid page, unless it is contested or its copy was dropped.
-    pub(crate) fn add_page(&mut self, number: u32, slot: bool, page: &Page, has_lost_slot: bool) {
-        self.life = self.life.max(page.life);
-        let Some(s) = self.segments.get_mut(&page.key).filter(|s| s.life == page.life) else { return };
-        let older = s.older_blocks(page, s.marked);
-        if self.versioned.contains(&(page.key, page.extent)) {
-            let (key, extent, present) = (page.key, page.extent.0, page.blocks_before(Lsn(u64::MAX)));
-            self.versioned_pages.push(VersionedPage { key, extent, number, present, older });
-        }
-        let entry = ExtentEntry { older: older.count() as u16, ..ExtentEntry::new(number, slot, page) };
-        let found = FoundPage::new(page, entry);
+    fn adopt(&mut self, (key, life): (SegmentKey, u64), found: FoundPage, has_lost_slot: bool) {
+        let Some(s) = self.segments.get_mut(&key).filter(|s| s.life == life) else { return };
         if has_lost_slot || found.has_rival(s, &self.space) {
             self.contested.push(found);
         } else {
@@ -206,14 +283,10 @@ impl Recovered {
         }
     }
 
-    /// Returns true if recovery cannot tolerate damage to this record's data in `batch`. This is the case if
-    /// the log stores the record there and it is not known to be committed. This copy may be part of the
-    /// quorum that acknowledged the record.
-    pub(crate) fn needs(&self, key: SegmentKey, position: LogPosition, batch: BatchPosition) -> bool {
-        let Some(s) = self.segments.get(&key) else { return false };
-        let lies_there =
-            |e: &&LogEntry| e.record.position == position && e.place.is_some_and(|p| p.batch == batch);
-        position.lsn > s.marked && s.entry(position.lsn).filter(lies_there).is_some()
+    /// Notes that all pages that were read are durable, and returns the sequence number that covers them.
+    pub(crate) fn note_pages_flushed(&mut self) -> u64 {
+        self.pages_durable = self.pages_durable.max(self.newest_page);
+        self.pages_durable
     }
 }
 
@@ -225,10 +298,8 @@ impl Disk {
         device: Device,
         journal: Journal,
         recovered: Recovered,
-        pages: FoundPages,
         out: &mut Vec<StoreOutput>,
     ) -> Disk {
-        let FoundPages { durable, lost, .. } = pages;
         let mut disk = Disk {
             config,
             layout: journal.superblock().layout.clone(),
@@ -237,22 +308,28 @@ impl Disk {
             journal,
             cache: PageCache::new(config.page_cache_bytes),
             jobs: Jobs::default(),
-            writeback: Writeback::new(now, durable),
+            writeback: Writeback::new(now, recovered.pages_durable),
             upkeep: Upkeep::default(),
             next_life: recovered.life + 1,
             segments: recovered.segments.into_iter().collect(),
             dirty_bytes: 0,
             log_memory: 0,
             refusing: BTreeMap::new(),
+            closing: None,
         };
-        disk.settle_contests(recovered.contested, lost, &recovered.listed, out);
+        disk.segments.iter_mut().for_each(|(_, s)| disk.journal.adopt(s));
+        disk.journal.accept_shortfall();
+        disk.settle_contests(recovered.contested, recovered.lost, &recovered.listed, out);
+        for (segment, lsn) in recovered.damaged {
+            disk.make_incomplete(segment, disk.segments[&segment].life);
+            out.push(StoreOutput::Event(StoreEvent::RecordLost { segment, lsn }));
+        }
         let keys: Vec<SegmentKey> = disk.segments.keys().copied().collect();
         for key in keys {
             let s = &disk.segments[&key];
             if !s.empty_extents.is_empty() {
                 disk.writeback.note_dirty(key);
             }
-            s.unsettled().for_each(|record| disk.journal.add_uncommitted(record));
             disk.space.adopt_log(key, s);
             disk.commit(now, key, s.marked);
         }

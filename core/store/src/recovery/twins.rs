@@ -2,14 +2,15 @@
 //! slots, and later writes alternate. Both slots of a page in use therefore belong to the same extent.
 //!
 //! A slot is unidentifiable if it is unreadable or its header is damaged. It belonged to the extent that the
-//! other slot names and may have been the newer version, so the page is lost. If the other slot is blank, the
-//! page was unused.
+//! other slot names and may have been the newer version, so the page is lost. If the other slot names no extent, the
+//! page was unused, or its copy finds it missing (`writeback/lost.rs`).
 //!
 //! Each batch records which pages were durable, so the sequence number reveals an interrupted page write. A
 //! valid page is always accepted, because its blocks were durable before it was written. A torn page contains
 //! nothing that the log lacks. In both cases the slots are repaired before the disk is used, so that they
 //! belong to the same extent again.
 
+use crate::device::UNREADABLE;
 use crate::format::page::{Page, PageSummary};
 use alloc::{boxed::Box, vec::Vec};
 use holdfast_types::{ExtentIndex, SECTOR_BYTES, SegmentKey};
@@ -65,19 +66,16 @@ pub(crate) struct PageVerdict {
     pub repairs: Vec<(bool, SlotRepair)>,
     /// The highest sequence of either slot.
     pub newest: u64,
-    /// True if a slot is unreadable and it is unknown whether any extent was using it, or which.
-    pub is_in_doubt: bool,
 }
 
 /// Decides from its two on-disk slots whether an extent page is valid, lost or in need of repair.
 ///
-/// - `slots`: the bytes of each slot, and true if reading it failed.
+/// - `slots`: the bytes of each slot, or [`UNREADABLE`].
 /// - `nonce`: the disk's nonce, which is needed to decode a slot.
 /// - `durable`: the highest page sequence number that the journal records as flushed. A damaged page above it
 ///   is an interrupted write, not lost data.
-pub(crate) fn evaluate_slots(slots: [(&[u8], bool); 2], nonce: u64, durable: u64) -> PageVerdict {
-    let [a, b] = slots.map(|(block, _)| SlotContent::decode(block, nonce));
-    let is_unreadable = slots.map(|(_, is_unreadable)| is_unreadable);
+pub(crate) fn evaluate_slots(slots: [&[u8]; 2], nonce: u64, durable: u64) -> PageVerdict {
+    let [a, b] = slots.map(|block| SlotContent::decode(block, nonce));
     let mut judged = PageVerdict::default();
     let sequence = |said: &SlotContent| if let SlotContent::Page(page) = said { page.sequence } else { 0 };
     let counts = sequence(&a).max(sequence(&b));
@@ -112,10 +110,12 @@ pub(crate) fn evaluate_slots(slots: [(&[u8], bool); 2], nonce: u64, durable: u64
                     judged.lost.push(PageSummary { has_blocks: own.has_blocks || is_in_use, ..own });
                 }
             }
-            SlotContent::Unidentifiable if is_unreadable[usize::from(slot)] => match other {
-                SlotContent::Blank => judged.repairs.push((slot, SlotRepair::Erase)),
-                _ => judged.is_in_doubt |= other.identity().is_none(),
-            },
+            // The slot could become readable again, with a page that is obsolete by then.
+            SlotContent::Unidentifiable
+                if other.identity().is_none() && *slots[usize::from(slot)] == UNREADABLE =>
+            {
+                judged.repairs.push((slot, SlotRepair::Erase));
+            }
             SlotContent::Page(_) | SlotContent::Blank | SlotContent::Unidentifiable => {}
         }
     }
@@ -159,7 +159,7 @@ mod tests {
         alloc::vec![0; BLOCK_BYTES]
     }
     fn nothing() -> Vec<u8> {
-        alloc::vec![0xff; BLOCK_BYTES]
+        alloc::vec![0xee; BLOCK_BYTES]
     }
 
     /// The result of `evaluate_slots` as (current page, lost pages, repairs). Each page is given as (extent,
@@ -167,8 +167,7 @@ mod tests {
     type Outcome = (Option<(u32, u64)>, Vec<(u32, u64)>, Vec<(bool, SlotRepair)>);
     fn outcome(a: &[u8], b: &[u8]) -> Outcome {
         let [one, other] = [(a, b, false), (b, a, true)].map(|(a, b, turned)| {
-            let judged = evaluate_slots([(a, false), (b, false)], NONCE, DURABLE);
-            assert!(!judged.is_in_doubt);
+            let judged = evaluate_slots([a, b], NONCE, DURABLE);
             let mut mends: Vec<(bool, SlotRepair)> =
                 judged.repairs.into_iter().map(|(slot, mend)| (slot ^ turned, mend)).collect();
             mends.sort_by_key(|m| m.0);
@@ -256,13 +255,12 @@ mod tests {
 
     #[test]
     fn an_unreadable_slot_belongs_to_the_extent_that_its_twin_names() {
-        let judged = |other: &[u8]| evaluate_slots([(&nothing(), true), (other, false)], NONCE, DURABLE);
+        let judged = |other: &[u8]| evaluate_slots([&UNREADABLE, other], NONCE, DURABLE);
         let lost: Vec<ExtentIndex> = judged(&sound(1, 5)).lost.iter().map(|r| r.extent).collect();
         assert_eq!(lost, [ExtentIndex(1)]);
         assert_eq!(judged(&sound(1, 11)).repairs, [(false, SlotRepair::Copy)]);
-        let unused = judged(&blank());
-        assert_eq!((unused.is_in_doubt, unused.repairs), (false, Vec::from([(false, SlotRepair::Erase)])));
-        assert!(judged(&nothing()).is_in_doubt);
+        assert_eq!(judged(&blank()).repairs, [(false, SlotRepair::Erase)]);
+        assert_eq!(judged(&UNREADABLE).repairs, [(false, SlotRepair::Erase), (true, SlotRepair::Erase)]);
     }
 
     #[test]
@@ -270,7 +268,7 @@ mod tests {
         let mut page = Page::empty(SegmentKey::default(), 1, ExtentIndex(1));
         page.sequence = 6;
         page.set(0, Lsn(3), None);
-        let judged = evaluate_slots([(&blank(), false), (&page.encode(NONCE), false)], NONCE, DURABLE);
+        let judged = evaluate_slots([&blank(), &page.encode(NONCE)], NONCE, DURABLE);
         assert_eq!(judged.lost, [PageSummary::from_page(&page)]);
         assert!(!judged.lost[0].has_blocks);
     }

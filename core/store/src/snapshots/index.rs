@@ -9,13 +9,14 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{boxed::Box, vec::Vec};
 use core::ops::Range;
 use holdfast_types::{BlockIndex, EXTENT_BLOCKS, STORED_BLOCKS, SnapshotNumber, VERSION_EXTENT};
+use serde::{Deserialize, Serialize};
 
 /// Bits of a [`Run`] that hold its length minus one. The others hold its first block.
 const LENGTH_BITS: u32 = 5;
 const _: () = assert!(STORED_BLOCKS < 1 << (24 - LENGTH_BITS));
 
 /// Adjacent blocks.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Run([u8; 3]);
 
 impl Run {
@@ -37,7 +38,7 @@ fn overlapping(runs: &[Run], blocks: Range<u32>) -> impl Iterator<Item = Range<u
 }
 
 /// The versions of one page, in the index's form.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct PageIndex {
     first: SnapshotNumber,
     /// The blocks in ascending order, for each last snapshot.
@@ -114,14 +115,17 @@ impl Index {
         }
     }
 
-    /// Removes a version extent and returns its versions.
-    pub fn take(&mut self, extent: u32) -> Option<PageIndex> {
+    /// Returns the versions of a version extent.
+    pub fn get(&self, extent: u32) -> Option<PageIndex> {
         let Summary { first, lasts, present } = self.extents.get(&extent)?;
         let runs =
-            lasts.iter().filter_map(|last| Some((*last, self.runs.remove(&(*last, extent))?))).collect();
-        let page = PageIndex { first: *first, runs, present: *present };
-        self.set(extent, None, false);
-        Some(page)
+            lasts.iter().filter_map(|last| Some((*last, self.runs.get(&(*last, extent))?.clone()))).collect();
+        Some(PageIndex { first: *first, runs, present: *present })
+    }
+
+    /// Removes a version extent and returns its versions.
+    pub fn take(&mut self, extent: u32) -> Option<PageIndex> {
+        self.get(extent).inspect(|_| self.set(extent, None, false))
     }
 
     /// Stops adding versions to a version extent.

@@ -93,6 +93,11 @@ impl Versions {
         self.is_fragmented = true;
     }
 
+    /// Returns what [`Versions::adopt_extent`] needs to know about a version extent.
+    pub(crate) fn of_extent(&self, extent: u32) -> Option<PageIndex> {
+        self.index.get(extent)
+    }
+
     /// Reverses [`Versions::adopt_extent`].
     pub(crate) fn withdraw_extent(&mut self, extent: u32) -> Option<PageIndex> {
         self.index.take(extent)
@@ -280,19 +285,17 @@ impl Disk {
         if versions.upkeep_from().is_some() {
             self.upkeep.segments.insert(key);
         }
-        self.deletions_recorded(key, SnapshotNumber::NONE);
+        if s.account.state_batch.is_some() && s.versions.deleted_until > s.account.deleted_until {
+            self.journal.request_state(key);
+        }
     }
 
-    /// Notes that a copy's state has durably recorded the deletion of all snapshots up to `until`, and queues
-    /// another state entry if more are deleted.
+    /// Notes that a copy's state has durably recorded the deletion of all snapshots up to `until`.
     pub(crate) fn deletions_recorded(&mut self, key: SegmentKey, until: SnapshotNumber) {
         let Some(s) = self.segments.get_mut(&key) else { return };
         if !s.versions.has_deleted(until) {
             s.versions.note_deleted(until);
             self.space.note_deletions(key, s);
-        }
-        if !s.versions.has_deleted(s.versions.deleted_until) && s.state_batch.is_some() && !s.state_queued {
-            self.rewrite_state(key, None);
         }
     }
 

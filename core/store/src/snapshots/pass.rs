@@ -5,8 +5,8 @@
 //! 2. read the old blocks;
 //! 3. write them to free positions, and flush;
 //! 4. write the pages, and flush;
-//! 5. record in the journal that they are durable. A start would otherwise take damage to them for a torn write,
-//!    and replay cannot rebuild the versions of overwritten blocks.
+//! 5. list them in a state entry, unless the journal has no room to spare. A start would otherwise not notice that
+//!    one is torn, outdated or missing, and replay cannot rebuild the versions of overwritten blocks.
 //!
 //! A version exists once its page is durable. After a power cut, the round is repeated. It then finds the version
 //! in its page, and does not read the live block again, which may be overwritten by then.
@@ -41,7 +41,6 @@ enum Step {
     FlushData,
     WritePages,
     FlushPages,
-    RecordPages,
     Finish,
     Done,
 }
@@ -135,26 +134,25 @@ impl Disk {
             }
             Step::FlushData | Step::FlushPages => {
                 round.queued.push_back((DiskOrderKind::Flush, RoundOrder::Flush));
-                if step == Step::FlushData { Step::WritePages } else { Step::RecordPages }
+                if step == Step::FlushData { Step::WritePages } else { Step::Finish }
             }
             Step::WritePages => {
                 for open in work.iter_mut().flat_map(|work| work.pages.values_mut()).filter(|o| o.is_changed)
                 {
                     let Some(page) = &mut open.page else { continue };
-                    let kind = self.page_write(page, open.number, open.old.map(|old| !old.slot));
+                    let kind = self.page_write(page, open.number, open.old);
                     round.queued.push_back((kind, RoundOrder::Write(DiskActivity::Metadata)));
                 }
                 if has_pages { Step::FlushPages } else { Step::Finish }
             }
-            Step::RecordPages => {
-                self.writeback.note_pages_flushed();
-                for work in work.iter().filter(|work| work.pages.values().any(|open| open.is_changed)) {
-                    self.await_mark(round, work.key, work.life);
-                }
-                Step::Finish
-            }
             Step::Finish | Step::Done => {
-                work.drain(..).for_each(|work| self.finish_versions(work, out));
+                self.writeback.note_pages_flushed();
+                for work in work.drain(..) {
+                    let changed =
+                        work.pages.values().any(|open| open.is_changed).then_some((work.key, work.life));
+                    self.finish_versions(work, out);
+                    changed.into_iter().for_each(|(key, life)| self.await_state(round, key, life));
+                }
                 Step::Done
             }
         };
@@ -332,7 +330,6 @@ impl Disk {
                 entry.location = entry.location.and(old_location);
             }
             s.set_extent(extent, entry);
-            s.has_unlisted_versions |= open.old.is_none();
             s.empty_extents.remove(&extent);
             s.versions.index.set(extent, PageIndex::of(&page), entry.location.is_some());
             self.space.retire(work.key, work.life, old_location.filter(|_| entry.present == 0), None);
@@ -342,7 +339,6 @@ impl Disk {
             self.cache.put(open.number, page);
         }
         if let Some(s) = segment {
-            self.journal.list_versions(work.key, s);
             let versions = &mut s.versions;
             versions.moves += u64::from(work.vacated.is_some());
             let vacated =

@@ -57,12 +57,16 @@ impl Disk {
         let spared = if is_learner { self.space.reserve() } else { 0 };
         let most =
             records.iter().filter_map(Record::range).map(|range| 2 * range.extents().count() as u64).sum();
-        let before = self.space.promised;
+        let (before, versions) = (self.space.promised, self.space.versions_of(key));
         self.admit(key, most, spared, |claims, s| {
             cut.into_iter().for_each(|after| claims.cut(s, after));
             records.iter().for_each(|record| claims.charge(s, record));
         })?;
         cut.into_iter().for_each(|_| self.space.hold(before));
+        if let Some(discard) = records.iter().rfind(|record| matches!(record.body, RecordBody::Zero(_))) {
+            let blocks = self.space.versions_of(key).saturating_sub(versions);
+            self.space.discards.note_logged(key, discard.position.lsn, blocks);
+        }
         Ok(())
     }
 
@@ -113,6 +117,8 @@ impl Disk {
     ) -> Result<StoreOutcome, StoreRefusal> {
         self.expire_reservations(now);
         let (until, spared) = (now + RESERVATION_TIMEOUT, self.spared_extents());
+        let must_wait = matches!(wanted, WantedSpace::Versions { is_discard: true, .. })
+            && self.must_discard_wait(now, key, after);
         let credit = match wanted {
             WantedSpace::Extent(extent) => {
                 // A clone needs its discard bits in order to free space.
@@ -125,7 +131,11 @@ impl Disk {
                 MAX_CREDIT_BLOCKS
             }
             WantedSpace::Versions { .. } if self.device.is_backing_full() => return Err(StoreRefusal::Full),
-            WantedSpace::Versions { snapshot, range, blocks } => {
+            WantedSpace::Versions { .. } if must_wait => {
+                self.writeback.request_round();
+                return Err(StoreRefusal::Backlog);
+            }
+            WantedSpace::Versions { snapshot, range, is_discard, blocks } => {
                 let own = self.space.copies.get(&key);
                 // A copy that lacks the boundary counts even the holes of `range`, so it may have the space after all.
                 let lags =
@@ -137,16 +147,16 @@ impl Disk {
                 let share = (extents * u64::from(EXTENT_BLOCKS)).max(room.saturating_sub(range.count.into()));
                 let credit = share.min(MAX_CREDIT_BLOCKS).max(blocks.into());
                 let most = (credit + u64::from(range.count)).div_ceil(EXTENT_BLOCKS.into());
+                let (s, none) = (&self.segments[&key], Claims::default());
+                let versions = self.space.copies.get(&key).unwrap_or(&none).versions_for(s, range, snapshot);
                 self.admit(key, most, spared, |claims, s| {
-                    claims.reserve_versions(
-                        s,
-                        credit + claims.versions_for(s, range, snapshot),
-                        after,
-                        until,
-                    );
+                    claims.reserve_versions(s, credit + versions, after, until)
                 })
                 .map_err(|refusal| if lags { StoreRefusal::Later } else { refusal })?;
                 self.space.expiries.push_back((until, key, VERSION_EXTENT.0));
+                if is_discard {
+                    self.expect_discard(key, after, versions, until);
+                }
                 credit
             }
         };

@@ -17,6 +17,8 @@ pub enum SpaceError {
     UnchargedWrite { segment: SegmentKey, lsn: Lsn },
     #[error("{segment:?} needs at least {needed} versions, but is charged for {charged}")]
     UnchargedVersions { segment: SegmentKey, needed: u64, charged: u64 },
+    #[error("the journal needs {needed} bytes for its queue and its reserve, but has room for {room}")]
+    RingOverdrawn { needed: u64, room: u64 },
     #[error("a running total of {0} is wrong")]
     WrongTotal(&'static str),
 }

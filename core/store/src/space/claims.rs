@@ -134,6 +134,9 @@ impl Claims {
     pub(super) fn wants_location(&self, extent: u32) -> bool {
         self.extents.get(&extent).is_some_and(Claim::wants_location)
     }
+    pub(super) fn versions(&self) -> u64 {
+        self.versions
+    }
     /// Returns true if writeback may show that fewer versions are needed.
     pub(super) fn may_shrink(&self) -> bool {
         self.versions > 0
@@ -326,9 +329,5 @@ impl Claims {
     pub(super) fn includes(&self, extent: u32, record: &Record) -> bool {
         let mut groups = self.extents.get(&extent).into_iter().flat_map(|claim| &claim.groups);
         groups.any(|group| group.last_write >= record.position.lsn)
-    }
-
-    pub(super) fn versions(&self) -> u64 {
-        self.versions
     }
 }

@@ -14,6 +14,7 @@ mod admission;
 #[cfg(any(test, feature = "testing"))]
 mod check;
 mod claims;
+mod discards;
 mod shadow;
 mod slots;
 
@@ -63,6 +64,7 @@ pub(crate) struct Space {
     /// The times at which reservations may expire, in ascending order, as (time, segment, extent).
     expiries: VecDeque<(Time, SegmentKey, u32)>,
     retired: Vec<Retired>,
+    discards: discards::Discards,
     /// Number of shadows of all copies.
     shadows: usize,
     /// Number of spare extents that a refused request may need, or zero once that request no longer matters.
@@ -81,6 +83,7 @@ impl Space {
             holds: 0,
             expiries: VecDeque::new(),
             retired: Vec::new(),
+            discards: Default::default(),
             shadows: 0,
             wanted: 0,
         }
@@ -204,6 +207,11 @@ impl Space {
     pub(crate) fn adopt_log(&mut self, key: SegmentKey, s: &Segment) {
         self.edit(key, |claims| claims.charge_log(s));
         self.note_versions(key, s, 0);
+    }
+
+    /// Returns the number of versions that a copy's unapplied records may need.
+    fn versions_of(&self, key: SegmentKey) -> u64 {
+        self.copies.get(&key).map_or(0, Claims::versions)
     }
 
     /// Returns true if a record, an image or a reservation needs the extent's page.

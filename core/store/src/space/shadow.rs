@@ -159,19 +159,13 @@ impl Disk {
     /// Starts copying the data of the written-back record `lsn` and some of its successors into the journal.
     /// The extent blocks that hold this data may then be overwritten.
     pub(crate) fn unpin_records(&mut self, key: SegmentKey, lsn: Lsn, out: &mut Vec<StoreOutput>) {
-        if !self.is_copying(key) {
-            self.start_copy(key, lsn, out);
-        }
-    }
-
-    /// Handles a failure to read the data of record `lsn` for copying into the journal. If the record is a
-    /// direct write and has been written back, trims the log up to it. The damaged data is useless, and
-    /// trimming unpins its blocks too.
-    pub(crate) fn copy_forward_failed(&mut self, key: SegmentKey, lsn: Lsn) {
-        let Some(s) = self.segments.get(&key).filter(|s| lsn <= s.settled) else { return };
-        if s.entry(lsn).is_some_and(|e| e.direct.is_some()) {
-            self.rewrite_state(key, Some(lsn));
-        }
+        let Some(s) = self.segments.get(&key).filter(|s| s.entry(lsn).is_some() && !self.is_copying(key))
+        else {
+            return;
+        };
+        let settled = s.entries_from(lsn).take_while(|entry| entry.record.position.lsn <= s.settled);
+        let records = self.copy_portion(settled.filter(|entry| entry.direct.is_some()));
+        self.start_copy(key, records, out);
     }
 
     /// Starts copying record data from retired disk extents into the journal, so that these extents can be

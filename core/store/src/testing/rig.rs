@@ -27,6 +27,7 @@ pub struct Rig {
     /// The result of the last attempt to open the disk.
     pub opened: Option<Result<OpenReport, OpenError>>,
     next: u64,
+    checks_space: bool,
 }
 
 /// Returns the identity of the rig's disk.
@@ -55,6 +56,7 @@ impl Rig {
             dropped: Vec::new(),
             opened: None,
             next: 0,
+            checks_space: true,
         };
         rig.take(out);
         rig.settle();
@@ -81,8 +83,15 @@ impl Rig {
     pub fn call(&mut self, f: impl FnOnce(&mut Store, Time, &mut Vec<StoreOutput>)) {
         let mut out = Vec::new();
         f(&mut self.store, self.now, &mut out);
-        assert_eq!(self.store.check_space(), Ok(()));
+        if self.checks_space {
+            assert_eq!(self.store.check_space(), Ok(()));
+        }
         self.take(out);
+    }
+
+    /// Stops checking the ledgers after each call, which is too slow for a large disk.
+    pub fn unchecked(&mut self) {
+        self.checks_space = false;
     }
 
     /// Submits a request and returns its number.
@@ -136,6 +145,13 @@ impl Rig {
             self.call(|s, now, out| s.timer(now, out));
         }
         panic!("timers do not come to an end");
+    }
+
+    /// Stops the store cleanly.
+    pub fn close(&mut self) {
+        self.call(|s, now, out| s.close(now, out));
+        self.idle();
+        assert!(self.store.is_closed());
     }
 
     /// Cuts the power and opens the disk again.

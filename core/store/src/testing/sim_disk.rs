@@ -75,6 +75,8 @@ pub struct SimDisk {
     pub faults: Faults,
     /// Bytes written so far.
     pub bytes_written: u64,
+    /// Bytes read so far.
+    pub bytes_read: u64,
     /// Flushes and durable writes so far.
     pub flushes: u64,
 }
@@ -91,6 +93,7 @@ impl SimDisk {
             rng: Rng(seed),
             faults: Faults::default(),
             bytes_written: 0,
+            bytes_read: 0,
             flushes: 0,
         }
     }
@@ -134,7 +137,9 @@ impl SimDisk {
 
     fn execute(&mut self, kind: DiskOrderKind) -> Result<Bytes, DiskFault> {
         match kind {
-            DiskOrderKind::Read { offset, len } => self.read(offset, len),
+            DiskOrderKind::Read { offset, len } => {
+                self.read(offset, len).inspect(|_| self.bytes_read += len as u64)
+            }
             DiskOrderKind::Write { offset, data, durable } => {
                 if self.faults.writes || (durable && self.faults.flushes) {
                     return Err(DiskFault::Io(5));
@@ -174,14 +179,13 @@ impl SimDisk {
             return Err(DiskFault::Short);
         }
         let first = offset / BLOCK_BYTES as u64;
+        let blocks = first..first + (len / BLOCK_BYTES) as u64;
+        if self.faults.reads.range(blocks.clone()).next().is_some() {
+            return Err(DiskFault::Io(61));
+        }
         let mut data = vec![0; len];
-        for (n, block) in data.chunks_exact_mut(BLOCK_BYTES).enumerate() {
-            if self.faults.reads.contains(&(first + n as u64)) {
-                return Err(DiskFault::Io(61));
-            }
-            if let Some(content) = self.current.get(&(first + n as u64)) {
-                block.copy_from_slice(content);
-            }
+        for (n, content) in self.current.range(blocks) {
+            data[(n - first) as usize * BLOCK_BYTES..][..BLOCK_BYTES].copy_from_slice(content);
         }
         Ok(Bytes::from(data))
     }
@@ -248,6 +252,12 @@ impl SimDisk {
         for content in [&mut self.current, &mut self.durable] {
             content.entry(byte / BLOCK_BYTES as u64).or_insert([0; BLOCK_BYTES])[at] ^= 1 << bit;
         }
+    }
+
+    /// Replaces a block, durably.
+    pub fn overwrite(&mut self, block: u64, content: [u8; BLOCK_BYTES]) {
+        self.current.insert(block, content);
+        self.durable.insert(block, content);
     }
 
     /// Returns the content of a block as a read would see it.

@@ -13,15 +13,15 @@
 use crate::api::{StoreEvent, StoreOutput};
 use crate::disk::Disk;
 use crate::format::page::{Page, PageSummary};
-use crate::format::runs::ExtentRuns;
+use crate::format::runs::{ExtentRuns, PageList};
 use crate::recovery::FoundPage;
 use crate::segment::{ExtentEntry, Segment};
 use alloc::{boxed::Box, collections::BTreeSet, vec::Vec};
-use holdfast_types::{ExtentIndex, Lsn, SegmentKey, VERSION_EXTENT};
+use holdfast_types::{ExtentIndex, Lsn, SegmentKey, StoreOrder, StoreRefusal, VERSION_EXTENT};
 
 impl Disk {
-    /// Marks a copy as incomplete because one of its pages was found damaged while opening the disk. The
-    /// damage is ignored in these cases:
+    /// Marks a copy as incomplete because one of its pages was found damaged or outdated while opening the disk.
+    /// The damage is ignored in these cases:
     /// - The page belongs to no live copy.
     /// - Another page of the same extent is at least as new.
     /// - The page was being erased: the copy's state does not list it, and it holds only tombstones up to the `floor`.
@@ -58,20 +58,22 @@ impl Disk {
     pub(crate) fn expect_pages(
         &mut self,
         key: SegmentKey,
-        listed: &ExtentRuns,
+        listed: &PageList,
         damaged: &BTreeSet<(SegmentKey, u64, u32)>,
         out: &mut Vec<StoreOutput>,
     ) {
         let Some(s) = self.segments.get_mut(&key) else { return };
-        s.has_unlisted_versions =
-            s.extents.iter_from(VERSION_EXTENT.0).next().is_some() && s.extents.runs() != *listed;
-        self.journal.list_versions(key, s);
         let life = s.life;
-        let missing = s.extents.missing(listed).filter(|extent| !damaged.contains(&(key, life, *extent)));
+        let missing =
+            s.extents.missing(&listed.extents).filter(|extent| !damaged.contains(&(key, life, *extent)));
         let extents = Vec::from_iter(ExtentRuns::new(missing.map(|extent| extent..extent + 1)).ranges());
         if !extents.is_empty() {
             self.make_incomplete(key, life);
             out.push(StoreOutput::Event(StoreEvent::PagesMissing { segment: key, extents }));
+        } else if s.extents.iter_from(VERSION_EXTENT.0).any(|(_, entry)| entry.sequence > listed.newest) {
+            self.writeback
+                .awaited_states
+                .extend(self.journal.try_queue_state(key, s).map(|number| (key, number)));
         }
     }
 
@@ -94,15 +96,21 @@ impl Disk {
         self.cache.put(entry.page, empty.clone());
         self.writeback.note_dirty(key);
         self.make_incomplete(key, life);
+        // The owner has compared the copy before this loss.
+        self.refuse_waiting(
+            key,
+            |order| matches!(order, StoreOrder::Complete { .. }),
+            StoreRefusal::Incomplete,
+            out,
+        );
         out.push(StoreOutput::Event(StoreEvent::PageDamaged { page: entry.page, segment: key, extent }));
         Some(empty)
     }
 
-    fn make_incomplete(&mut self, key: SegmentKey, life: u64) {
+    pub(crate) fn make_incomplete(&mut self, key: SegmentKey, life: u64) {
         let is_news = |s: &&mut Segment| s.life == life && s.incomplete_since != Some(Lsn(0));
         let Some(s) = self.segments.get_mut(&key).filter(is_news) else { return };
         s.incomplete_since = Some(Lsn(0));
-        self.journal.queue_loss(key, s);
-        self.writeback.unrecorded_losses.push((key, life, self.journal.next_sequence()));
+        self.writeback.awaited_states.insert(key, self.journal.queue_loss(key, s));
     }
 }

@@ -17,9 +17,10 @@ pub(crate) use round::{Round, RoundExtent, RoundOrder, WRITE_BLOCKS};
 pub(crate) use select::ROUND_EXTENTS;
 
 use crate::disk::Disk;
+use crate::journal::StateNumber;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use holdfast_types::{Lsn, OrderToken, SegmentKey, StoreOutcome, Time};
+use holdfast_types::{Lsn, OrderToken, SegmentId, SegmentKey, StoreOutcome, Time, VolumeId};
 use round::Stage;
 use throttle::Throttle;
 
@@ -43,10 +44,11 @@ pub(crate) struct Writeback {
     waiters: Waiters,
     /// Jobs that wait for an extent in which records pin blocks (`shadow.rs`). They start no round of their own.
     blocked: Waiters,
-    /// Copies that became incomplete by losing an extent page, until the journal records this durably. Each
-    /// item is (segment, life ID, first batch that can record it). No round starts until this list is empty,
-    /// because a round could overwrite the damaged page, which is the only evidence of the loss.
-    unrecorded_losses: Vec<(SegmentKey, u64, u64)>,
+    /// The state entries that must be durable before the next round. Most record that a copy has lost a page. A round
+    /// could overwrite that page, which is the only evidence of the loss.
+    awaited_states: BTreeMap<SegmentKey, StateNumber>,
+    /// True if no further round may start, because the disk is being closed.
+    is_frozen: bool,
     /// Pages that were found damaged or obsolete when the disk was opened. The next round erases them.
     lost_pages: Vec<u32>,
     repairs: Vec<repair::Repair>,
@@ -68,24 +70,33 @@ impl Writeback {
     }
     /// Returns true if a round can start now.
     pub(crate) fn is_idle(&self) -> bool {
-        self.round.is_none() && self.unrecorded_losses.is_empty()
+        self.round.is_none() && self.awaited_states.is_empty() && !self.is_frozen
     }
     /// Returns true if a round is running or requested.
     pub(crate) fn is_busy(&self) -> bool {
         self.round.is_some() || self.is_due
     }
-    pub(crate) fn is_checkpointed(&self) -> bool {
-        self.checkpoint.is_empty()
+    /// Returns true if the round waits for a commit position to become durable.
+    pub(crate) fn awaits_marks(&self) -> bool {
+        self.round.as_ref().is_some_and(|round| !round.marks.is_empty())
+    }
+    /// Returns the volume's copies that may have data to write back.
+    pub(crate) fn dirty_copies(&self, volume: VolumeId) -> impl Iterator<Item = &SegmentKey> {
+        let first = SegmentKey { segment: SegmentId { volume, index: 0 }, ..SegmentKey::default() };
+        self.dirty.range(first..).take_while(move |key| key.segment.volume == volume)
     }
     /// Returns true if the current round may have writes to disk extents of this segment.
     pub(crate) fn may_write_to(&self, key: SegmentKey) -> bool {
         self.round.as_ref().is_some_and(|round| round.may_write_to(key))
     }
-    #[cfg(any(test, feature = "testing"))]
+    /// Returns true if pages that were not adopted still wait to be erased.
     pub(crate) fn has_lost_pages(&self) -> bool {
         !self.lost_pages.is_empty() || self.round.as_ref().is_some_and(|round| round.erases_lost_pages())
     }
 
+    pub(crate) fn freeze(&mut self) {
+        self.is_frozen = true;
+    }
     /// Requests a round over all dirty extents.
     pub(crate) fn request_round(&mut self) {
         self.is_due = true;
@@ -117,14 +128,15 @@ impl Writeback {
 
     /// Withdraws a copy's extents from the current round, unless the round has begun to write them.
     pub(crate) fn forget_log(&mut self, key: SegmentKey) {
-        let extents = self.round.iter_mut().flat_map(|round| &mut round.extents);
-        extents.filter(|e| e.key == key).for_each(|e| e.is_withdrawn = true);
+        let Some(round) = &mut self.round else { return };
+        round.marks.remove(&key);
+        round.extents.iter_mut().filter(|e| e.key == key).for_each(|e| e.is_withdrawn = true);
     }
 
     /// Returns the pages that the round had taken from the dropped copy, and that the caller must retire.
     pub(crate) fn forget_copy(&mut self, key: SegmentKey) -> Vec<u32> {
         self.dirty.remove(&key);
-        self.unrecorded_losses.retain(|(of, ..)| *of != key);
+        self.awaited_states.remove(&key);
         // The next round completes the jobs that wait for the copy's blocked extents.
         self.is_due |= self.blocked.keys().any(|(of, _)| *of == key);
         self.round.iter_mut().flat_map(|round| round.forget_copy(key)).collect()
@@ -174,17 +186,24 @@ impl Disk {
     /// space that writeback frees.
     fn round_is_awaited(&self) -> bool {
         let Writeback { round, checkpoint, waiters, .. } = &self.writeback;
-        self.journal.is_half_full()
-            || self.journal.is_blocked()
+        self.journal.awaits_writeback()
             || self.space.is_wanted()
             || !checkpoint.is_empty()
             || !waiters.is_empty()
             || round.as_ref().is_some_and(|round| !round.waiters.is_empty())
     }
 
+    /// Returns true if every copy has been written back as far as the checkpoint asks.
+    pub(crate) fn is_checkpointed(&self) -> bool {
+        let is_behind = |(key, life, lsn): &(SegmentKey, u64, Lsn)| {
+            self.segments.get(key).is_some_and(|s| s.life == *life && s.settled < *lsn)
+        };
+        !self.writeback.checkpoint.iter().any(is_behind)
+    }
+
     /// Starts a checkpoint at the current commit positions. Later writes do not extend the checkpoint.
     pub(crate) fn begin_checkpoint(&mut self) {
         let dirty = self.writeback.dirty.iter().filter_map(|key| Some((*key, self.segments.get(key)?)));
-        self.writeback.checkpoint = dirty.map(|(key, s)| (key, s.life, s.commit.min(s.durable))).collect();
+        self.writeback.checkpoint.extend(dirty.map(|(key, s)| (key, s.life, s.commit.min(s.durable))));
     }
 }

@@ -19,7 +19,9 @@ use crate::api::{DiskActivity, StoreEvent, StoreOutput};
 use crate::device::{Purpose, UNREADABLE, bytes_of};
 use crate::disk::Disk;
 use crate::format::page::Page;
+use crate::format::runs::next_sequence;
 use crate::jobs::slot::ZEROS;
+use crate::journal::StateNumber;
 use crate::overlay::{Content, OverlayBlock};
 use crate::segment::{ExtentEntry, Segment};
 use crate::snapshots::{VersionPass, VersionRead};
@@ -100,11 +102,9 @@ pub(crate) struct RoundExtent {
     pub has_later_layers: bool,
 }
 
-impl RoundExtent {
-    /// Returns the slot to write the page to. `None` means both slots, because the page is new or was lost.
-    fn next_slot(&self) -> Option<bool> {
-        self.old.filter(|old| !old.is_lost).map(|old| !old.slot)
-    }
+/// Returns the slot for the page that replaces `old`. `None` means both slots, because the page is new or was lost.
+fn next_slot(old: Option<ExtentEntry>) -> Option<bool> {
+    old.filter(|old| !old.is_lost).map(|old| !old.slot)
 }
 
 /// A writeback round.
@@ -116,11 +116,10 @@ pub(crate) struct Round {
     pub queued: VecDeque<(DiskOrderKind, RoundOrder)>,
     /// Total cost of the requests in flight.
     pub(super) outstanding: usize,
-    /// Segments whose commit position must be durable before blocks are written.
-    pub(super) marks: BTreeSet<SegmentKey>,
-    /// Segments whose new state must be durable before pages are written or erased, with the first batch that
-    /// can hold it.
-    pub(super) states: BTreeMap<SegmentKey, u64>,
+    /// The commit positions that must be durable before blocks are written.
+    pub(super) marks: BTreeMap<SegmentKey, Lsn>,
+    /// The state entries that must be durable before the next stage writes or erases anything.
+    pub(super) states: BTreeMap<SegmentKey, StateNumber>,
     /// Pages to erase: damaged pages, and pages with only tombstones that `fold_tombstones` removed.
     pub(super) erased: Vec<u32>,
     /// The older slots of the tombstone pages in `erased`. They are erased one flush earlier, so that a power
@@ -141,7 +140,6 @@ impl Round {
         is_written
             && (self.versions.has(key) || self.extents.iter().any(|e| e.key == key && e.page.is_some()))
     }
-    #[cfg(any(test, feature = "testing"))]
     pub(super) fn erases_lost_pages(&self) -> bool {
         self.erased.len() > self.outdated_slots.len()
     }
@@ -219,36 +217,30 @@ impl Disk {
         self.advance_round(out);
     }
 
-    /// Makes the round wait for a new batch with the copy's commit position, unless the copy was dropped or the ring
-    /// is short.
-    pub(crate) fn await_mark(&mut self, round: &mut Round, key: SegmentKey, life: u64) {
-        if self.live_segment(key, life).is_some() && !self.journal.is_short() {
-            round.marks.insert(key);
-            self.journal.queue_mark(key, life);
-        }
+    /// Makes the round wait for a new state of the copy, unless the copy was dropped or the journal has no room.
+    pub(crate) fn await_state(&mut self, round: &mut Round, key: SegmentKey, life: u64) {
+        let copy = self.segments.get_mut(&key).filter(|s| s.life == life);
+        round.states.extend(copy.and_then(|s| Some((key, self.journal.try_queue_state(key, s)?))));
     }
 
-    /// Notifies the round that a segment's commit position is durable.
+    /// Notifies the round that a segment's durable commit position has advanced.
     pub(crate) fn round_mark_durable(&mut self, key: SegmentKey, out: &mut Vec<StoreOutput>) {
-        if let Some(round) = &mut self.writeback.round {
-            round.marks.remove(&key);
+        let Some((round, s)) = self.writeback.round.as_mut().zip(self.segments.get(&key)) else { return };
+        if round.marks.extract_if(key..=key, |_, needed| *needed <= s.marked).count() > 0 {
+            self.advance_round(out);
         }
-        self.advance_round(out);
     }
 
-    /// Notifies the round that a segment's state is durable.
+    /// Notifies writeback that a state entry is durable.
     pub(crate) fn round_state_durable(
         &mut self,
         key: SegmentKey,
-        life: u64,
-        batch: u64,
+        number: StateNumber,
         out: &mut Vec<StoreOutput>,
     ) {
-        self.writeback.unrecorded_losses.retain(|of| (of.0, of.1) != (key, life) || of.2 > batch);
-        if let Some(round) = &mut self.writeback.round
-            && round.states.get(&key).is_some_and(|first| *first <= batch)
-        {
-            round.states.remove(&key);
+        let of_round = self.writeback.round.as_mut().map(|round| &mut round.states);
+        for states in of_round.into_iter().chain([&mut self.writeback.awaited_states]) {
+            states.extract_if(key..=key, |_, awaited| *awaited <= number).for_each(drop);
         }
         self.advance_round(out);
     }
@@ -311,8 +303,7 @@ impl Disk {
             Loaded::Lost => {
                 e.page = self.page_lost(e.key, e.life, e.extent, out);
                 e.old = e.old.map(|old| ExtentEntry { is_lost: true, ..old });
-                let loss = self.writeback.unrecorded_losses.iter().find(|of| (of.0, of.1) == (e.key, e.life));
-                round.states.extend(loss.map(|(key, _, first)| (*key, *first)));
+                round.states.extend(self.writeback.awaited_states.get(&e.key).map(|number| (e.key, *number)));
             }
         }
     }
@@ -360,8 +351,11 @@ impl Disk {
                     round.stage = Stage::LoadingContent;
                     self.load_content(out);
                 }
-                Stage::LoadingContent if !round.marks.is_empty() || !round.states.is_empty() => return,
-                Stage::KeepingVersions if !round.marks.is_empty() => return,
+                Stage::LoadingContent | Stage::KeepingVersions
+                    if !round.marks.is_empty() || !round.states.is_empty() =>
+                {
+                    return;
+                }
                 Stage::LoadingContent => round.stage = Stage::KeepingVersions,
                 Stage::KeepingVersions if round.versions.is_done() => {
                     round.stage = Stage::WritingData;
@@ -513,10 +507,16 @@ impl Disk {
         Some(())
     }
 
-    /// Assigns the next sequence number to `page`, and returns the request that writes it to `slot`. `None`
-    /// selects both slots.
-    pub(crate) fn page_write(&mut self, page: &mut Page, number: u32, slot: Option<bool>) -> DiskOrderKind {
-        self.writeback.page_sequence += 1;
+    /// Assigns the next sequence number to `page`, and returns the request that writes it as the successor of `old`.
+    pub(crate) fn page_write(
+        &mut self,
+        page: &mut Page,
+        number: u32,
+        old: Option<ExtentEntry>,
+    ) -> DiskOrderKind {
+        let slot = next_slot(old);
+        self.writeback.page_sequence =
+            next_sequence(self.writeback.page_sequence, old.map_or(0, |old| old.sequence));
         page.sequence = self.writeback.page_sequence;
         let encoded = Bytes::from(page.encode(self.nonce()));
         let data = vec![encoded; if slot.is_some() { 1 } else { 2 }];
@@ -527,9 +527,8 @@ impl Disk {
     fn write_pages(&mut self) {
         let Some(mut round) = self.writeback.round.take() else { return };
         for e in &mut round.extents {
-            let slot = e.next_slot();
             let (Some(page), Some(number)) = (&mut e.page, e.page_number) else { continue };
-            let kind = self.page_write(page, number, slot);
+            let kind = self.page_write(page, number, e.old);
             round.queued.push_back((kind, RoundOrder::Write(DiskActivity::Metadata)));
         }
         for page in &round.erased {
@@ -572,6 +571,7 @@ impl Disk {
         let has_advanced = !progress.is_empty() || !round.erased.is_empty();
         progress.into_iter().for_each(|key| self.retry_blocked_extents(key));
         self.free_retired();
+        self.forget_finished_discards();
         // New data lacks pages until a round has freed those of tombstones.
         self.writeback.is_due |= has_advanced && self.space.page_shortage() == Some(true);
         self.journal.request_reclaim();
@@ -596,7 +596,7 @@ impl Disk {
     }
 
     fn finish_extent(&mut self, e: RoundExtent) {
-        let slot = e.next_slot().unwrap_or(false);
+        let slot = next_slot(e.old).unwrap_or(false);
         let Some(page) = e.page else { return };
         let Some(s) = self.segments.get_mut(&e.key).filter(|s| s.life == e.life) else {
             // The copy was dropped during the round. The drop has retired only what its entries named.

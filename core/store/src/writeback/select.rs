@@ -3,6 +3,7 @@
 use super::{Round, RoundExtent, Writeback};
 use crate::api::StoreOutput;
 use crate::disk::Disk;
+use crate::journal::StateNumber;
 use crate::overlay::OverlayBlock;
 use crate::segment::{ExtentEntry, Segment};
 use crate::snapshots::VersionPass;
@@ -28,7 +29,7 @@ impl Disk {
             self.segments.get(key).is_some_and(|s| s.life == *life && s.settled < *lsn)
         });
         let half = self.config.dirty_limit_bytes as u64 / 2;
-        let is_pressed = self.journal.is_half_full() || self.dirty_bytes > half || self.log_memory > half;
+        let is_pressed = self.journal.awaits_writeback() || self.dirty_bytes > half || self.log_memory > half;
         let all =
             *is_due || !checkpoint.is_empty() || !lost_pages.is_empty() || !dirty.is_empty() && is_pressed;
         if !all && waiters.is_empty() && !has_upkeep {
@@ -43,7 +44,7 @@ impl Disk {
             }
         }
         let extents = if all { self.select_all() } else { self.select_waited_for() };
-        let folded = self.fold_tombstones();
+        let (folded, states) = self.fold_tombstones();
         let writeback = &mut self.writeback;
         writeback.is_due &= !all;
         if extents.is_empty() && folded.is_empty() && writeback.lost_pages.is_empty() && !has_upkeep {
@@ -56,10 +57,13 @@ impl Disk {
             return;
         }
         let is_unmarked = |e: &&RoundExtent| e.applied > self.segments[&e.key].marked;
-        let marks: BTreeSet<SegmentKey> = extents.iter().filter(is_unmarked).map(|e| e.key).collect();
-        marks.iter().for_each(|key| self.journal.queue_mark(*key, self.segments[key].life));
+        let mut marks = BTreeMap::<SegmentKey, Lsn>::new();
+        for e in extents.iter().filter(is_unmarked) {
+            let needed = marks.entry(e.key).or_default();
+            *needed = e.applied.max(*needed);
+        }
         writeback.round = Some(Round {
-            states: folded.keys().map(|key| (*key, self.journal.next_sequence())).collect(),
+            states,
             outdated_slots: folded
                 .iter()
                 .flat_map(|(key, all)| all.iter().map(|e| (*key, e.page, !e.slot)))
@@ -166,22 +170,21 @@ impl Disk {
     }
 
     /// Removes pages that hold only tombstones when free pages run short, and returns their entries by
-    /// segment. The segment's `floor` is raised to their newest LSN and stands in for them.
+    /// segment, and the state entries that record this. The segment's `floor` is raised to their newest LSN and stands in for them.
     ///
     /// An incomplete copy needs its tombstones to reject outdated resync data. Its pages are therefore
     /// removed only if new data would otherwise get no page. If the copy then accepts outdated data, the
     /// comparison at the end of the resync detects it.
-    fn fold_tombstones(&mut self) -> BTreeMap<SegmentKey, Vec<ExtentEntry>> {
-        let mut folded: BTreeMap<SegmentKey, Vec<ExtentEntry>> = BTreeMap::new();
-        let Some(is_urgent) = self.space.page_shortage() else { return folded };
+    fn fold_tombstones(
+        &mut self,
+    ) -> (BTreeMap<SegmentKey, Vec<ExtentEntry>>, BTreeMap<SegmentKey, StateNumber>) {
+        let (mut folded, mut states) = (BTreeMap::<SegmentKey, Vec<ExtentEntry>>::new(), BTreeMap::new());
+        let Some(is_urgent) = self.space.page_shortage() else { return (folded, states) };
         let mut left = ROUND_EXTENTS;
-        // A state entry that is queued already could overwrite the new `floor` with its own.
-        let folding = |(_, s): &(&SegmentKey, &mut Segment)| {
-            !s.state_queued && (is_urgent || s.incomplete_since.is_none())
-        };
+        let folding = |(_, s): &(&SegmentKey, &mut Segment)| is_urgent || s.incomplete_since.is_none();
         for (key, s) in self.segments.iter_mut().filter(folding) {
             // Only extents without a location can be folded. A large disk has millions of others.
-            if left == 0 || s.extents.len() == s.located_extents() {
+            if left == 0 || s.extents.len() == s.located_extents() || !self.journal.has_room_for_state(s) {
                 continue;
             }
             let (settled, overlay, emptied) = (s.settled, &s.overlay, &s.empty_extents);
@@ -203,10 +206,10 @@ impl Disk {
                 !folds
             });
             if folded.contains_key(key) {
-                self.journal.queue_urgent_state(*key, s, None);
+                states.insert(*key, self.journal.queue_state(*key, s, false));
             }
         }
         folded.values().flatten().for_each(|entry| self.cache.remove(entry.page));
-        folded
+        (folded, states)
     }
 }

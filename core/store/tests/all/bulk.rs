@@ -66,7 +66,7 @@ fn an_unaligned_stream_is_written_once_and_survives_a_power_cut() {
     for (offset, count) in [(1, STEP), (25, STEP), (8, 16), (1, EXTENT_BLOCKS)] {
         // A shorter log would force the writeback of extents that are still being filled.
         let mut rig = Rig::format(64 * MIB, StoreConfig { log_retain_bytes: 8 * MIB, ..small() }, 1);
-        rig.call(|s, now, _| s.create_replica(now, key(0)));
+        rig.call(|s, _, out| s.create_replica(key(0), out));
         for pass in ["new data", "an overwrite"] {
             let (from, to) = (offset + 3 * EXTENT_BLOCKS, offset + 9 * EXTENT_BLOCKS);
             put_stream(&mut rig, offset..from, count);
@@ -214,7 +214,7 @@ fn truncated_records_free_their_space() {
 fn a_disk_that_is_nearly_full_keeps_its_space_for_data() {
     let config = StoreConfig { journal_bytes: Some(64 * MIB), ..small() };
     let mut rig = Rig::format(96 * MIB, config, 1);
-    rig.call(|s, now, _| s.create_replica(now, key(0)));
+    rig.call(|s, _, out| s.create_replica(key(0), out));
     let total = rig.store.usage().extents_total;
     let spare = rig.store.usage().extents_for_new_data;
     // Write one block to each extent until no extent is available.
@@ -234,7 +234,7 @@ fn a_disk_that_is_nearly_full_keeps_its_space_for_data() {
 fn a_shadow_extent_delays_new_data_but_does_not_report_a_full_disk() {
     let config = StoreConfig { journal_bytes: Some(64 * MIB), dirty_limit_bytes: 8 << 20, ..small() };
     let mut rig = Rig::format(96 * MIB, config, 1);
-    rig.call(|s, now, _| s.create_replica(now, key(0)));
+    rig.call(|s, _, out| s.create_replica(key(0), out));
     put_extent(&mut rig);
     put(&mut rig, write(1, EXTENT_STEPS + 1, 0, STEP));
     let mut lsn = EXTENT_STEPS + 2;
@@ -265,7 +265,7 @@ fn log(rig: &mut Rig, last: u64) -> Vec<Record> {
 fn the_log_keeps_direct_data_that_was_overwritten_in_place() {
     // Retain enough log that nothing is trimmed, regardless of the order of disk completions.
     let mut rig = Rig::format(48 * MIB, StoreConfig { log_retain_bytes: 4 * MIB, ..small() }, 1);
-    rig.call(|s, now, _| s.create_replica(now, key(0)));
+    rig.call(|s, _, out| s.create_replica(key(0), out));
     let mut records: Vec<Record> = (1..=EXTENT_STEPS).map(step).collect();
     put_extent(&mut rig);
     let first = places(&rig, 5, 1);
@@ -309,8 +309,7 @@ fn pinned_data_is_overwritten_only_after_its_journal_copy_is_durable() {
         }
         _ => false,
     };
-    rig.now = rig.store.next_timer().expect("there is something to write");
-    rig.call(|s, now, out| s.timer(now, out));
+    begin_writeback(&mut rig);
     loop {
         rig.call(|s, now, out| s.pump(now, out));
         if rig.disk.orders().iter().any(is_copy) {
@@ -331,7 +330,7 @@ fn pinned_data_is_overwritten_only_after_its_journal_copy_is_durable() {
 }
 
 #[test]
-fn damaged_direct_data_that_blocks_writeback_is_trimmed_from_the_log() {
+fn damaged_direct_data_that_blocks_writeback_is_given_up() {
     let mut rig = rig();
     put_extent(&mut rig);
     let place = places(&rig, 7, 1)[0];
@@ -339,8 +338,8 @@ fn damaged_direct_data_that_blocks_writeback_is_trimmed_from_the_log() {
     put(&mut rig, write(1, EXTENT_STEPS + 1, 7, 1));
     rig.idle();
     assert_eq!(places(&rig, 7, EXTENT_STEPS + 1).iter().filter(|at| **at == place).count(), 1, "in place");
-    let trim = rig.store.replica_state(key(0)).map(|s| s.trim.lsn);
-    assert_eq!(trim, Some(Lsn(1)));
+    let log = rig.run(key(0), StoreOrder::ReadLog { after: Lsn(0), max_bytes: 1 << 20 });
+    assert_eq!(log, StoreOutcome::Log { records: Vec::new() }, "the damaged record is not passed on");
     assert_eq!(joined(rig.run(key(0), read(7, 1))), content(7, 1, EXTENT_STEPS + 1));
 }
 
@@ -364,7 +363,7 @@ fn the_log_retains_as_much_direct_data_as_the_ring_would_hold() {
 fn extents_pinned_only_by_the_log_are_freed_on_demand() {
     let config = StoreConfig { journal_bytes: Some(64 * MIB), log_retain_bytes: 32 * MIB, ..small() };
     let mut rig = Rig::format(96 * MIB, config, 1);
-    rig.call(|s, now, _| s.create_replica(now, key(0)));
+    rig.call(|s, _, out| s.create_replica(key(0), out));
     let mut lsn = 0;
     let mut one = |rig: &mut Rig, block: u32, count: u32| {
         let record = write(1, lsn + 1, block, count);

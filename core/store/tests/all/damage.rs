@@ -223,7 +223,7 @@ fn a_page_that_is_found_damaged_later_costs_its_copy_and_not_the_disk() {
     // discovers this.
     for (by_read, unreadable) in [(true, false), (false, false), (true, true), (false, true)] {
         let mut rig = rig();
-        rig.call(|s, now, _| s.create_replica(now, key(1)));
+        rig.call(|s, _, out| s.create_replica(key(1), out));
         put(&mut rig, write(1, 1, 0, 4));
         rig.idle();
         // Restart to empty the page cache.
@@ -286,7 +286,7 @@ fn an_unreadable_slot_beside_a_blank_one_costs_nothing() {
 
 #[test]
 fn a_disk_with_too_many_unreadable_slots_is_refused() {
-    for (count, opens) in [(16, true), (17, false)] {
+    for (count, opens) in [(64, true), (65, false)] {
         let mut rig = rig();
         put(&mut rig, write(1, 1, 0, 4));
         rig.idle();
@@ -310,7 +310,7 @@ fn an_unreadable_block_is_a_bad_block() {
 }
 
 #[test]
-fn a_torn_tail_is_cut_and_damage_in_the_middle_is_refused() {
+fn a_torn_tail_is_cut_and_a_damaged_header_in_the_middle_is_recovered() {
     let mut rig = rig();
     for lsn in 1..=5 {
         put(&mut rig, write(1, lsn, 0, 1));
@@ -320,19 +320,17 @@ fn a_torn_tail_is_cut_and_damage_in_the_middle_is_refused() {
     // followed by a two-block batch for each record.
     let third = ring.start + 4096 + 2 * 8192;
     rig.disk.flip_bit(third + 100, 0);
-    rig.restart(Cut::LoseAll);
-    assert_eq!(rig.opened, Some(Err(OpenError::JournalCorrupt { sequence: 4, offset: third })));
-    rig.disk.flip_bit(third + 100, 0);
     let last = ring.start + 4096 + 4 * 8192;
     rig.disk.flip_bit(last + 4096 + 5, 0);
-    rig.reopen();
+    rig.restart(Cut::LoseAll);
     let report = rig.opened.clone().expect("it came to an end").expect("it opened");
     assert!(report.torn_tail_cut);
+    assert_eq!(rig.events, [StoreEvent::JournalRecovered { offset: third }]);
     assert_eq!(rig.store.replica_state(key(0)).map(|s| s.last.lsn), Some(Lsn(4)));
 }
 
 #[test]
-fn damage_to_the_data_of_a_record_is_refused_unless_it_is_known_to_be_committed() {
+fn damage_to_the_data_of_a_record_costs_its_blocks_if_it_is_committed_and_otherwise_its_copy() {
     for committed in [true, false] {
         let mut rig = rig();
         for lsn in 1..=4 {
@@ -347,14 +345,14 @@ fn damage_to_the_data_of_a_record_is_refused_unless_it_is_known_to_be_committed(
         let third = ring.start + 4096 + 2 * 8192;
         rig.disk.flip_bit(third + 4096 + 5, 0);
         rig.restart(Cut::LoseAll);
-        if !committed {
-            // The disk must be refused, because this copy may have been part of the quorum that acknowledged
-            // the damaged record.
-            assert_eq!(rig.opened, Some(Err(OpenError::JournalCorrupt { sequence: 4, offset: third })));
-            continue;
-        }
         let report = rig.opened.clone().expect("it came to an end").expect("it opened");
         assert_eq!((report.records_replayed, report.torn_tail_cut), (4, false));
+        if !committed {
+            // This copy may have been part of the quorum that acknowledged the damaged record.
+            assert_eq!(rig.events, [StoreEvent::RecordLost { segment: key(0), lsn: Lsn(3) }]);
+            assert_eq!(rig.run(key(0), read(0, 1)), StoreOutcome::Refused(StoreRefusal::Incomplete));
+            continue;
+        }
         let log = rig.run(key(0), StoreOrder::ReadLog { after: Lsn(0), max_bytes: 1 << 20 });
         assert_eq!(log, StoreOutcome::Log { records: (1..=2).map(|l| write(1, l, 0, 1)).collect() });
         rig.order(key(0), StoreOrder::Commit { lsn: Lsn(3) });
@@ -374,17 +372,21 @@ fn a_block_that_cannot_be_read_while_a_disk_is_opened_is_a_damaged_block() {
     // one-block batch from formatting, followed by a two-block batch for each record.
     let (third, last) = (start + 1 + 4, start + 1 + 6);
     let lost = OpenError::Io(DiskFault::Io(61));
-    let corrupt = OpenError::JournalCorrupt { sequence: 4, offset: third * block };
-    let cases: [(&str, &[u64], Result<u64, OpenError>); 10] = [
+    let cases: [(&str, &[u64], Result<u64, OpenError>); 11] = [
         ("a superblock", &[0], Ok(4)),
-        ("the other one", &[1], Ok(4)),
-        ("both superblocks", &[0, 1], Err(lost)),
+        ("the other one", &[8], Ok(4)),
+        ("both superblocks", &[0, 8], Err(lost)),
         ("the header of the last batch", &[last], Ok(3)),
         ("its data", &[last + 1], Ok(3)),
         ("what a next batch was torn to", &[last + 2], Ok(4)),
-        ("what two next batches may be in", &[last + 2, last + 3], Err(lost)),
+        ("a page of flash memory there", &[last + 2, last + 3, last + 4, last + 5], Ok(4)),
+        (
+            "what several next batches may be in",
+            &[last + 2, last + 3, last + 4, last + 5, last + 6],
+            Err(lost),
+        ),
         ("a place behind the log's end", &[last + 500], Ok(4)),
-        ("the header of a batch before the last", &[third], Err(corrupt)),
+        ("the header of a batch before the last", &[third], Ok(4)),
         ("the data of a record that is committed", &[third + 1], Ok(4)),
     ];
     for (what, unreadable, expected) in cases {
@@ -405,7 +407,7 @@ fn a_block_that_cannot_be_read_while_a_disk_is_opened_is_a_damaged_block() {
             }
             (opened, Ok(last)) => {
                 let found = opened.map(|report| report.unreadable);
-                assert_eq!(found, Ok(vec![unreadable[0] * block]), "{what}");
+                assert_eq!(found, Ok(unreadable.iter().map(|at| at * block).collect()), "{what}");
                 last
             }
         };
@@ -430,7 +432,7 @@ fn a_superblock_that_is_lost_costs_nothing() {
         let mut rig = rig();
         rig.restart(Cut::LoseAll);
         let nonce = rig.store.identity().map(|i| i.boot_nonce);
-        rig.call(|s, now, _| s.create_replica(now, key(0)));
+        rig.call(|s, _, out| s.create_replica(key(0), out));
         let block = |lsn: u64| (lsn % EXTENTS) as u32 * EXTENT_BLOCKS;
         (1..=count).for_each(|lsn| put(&mut rig, write(1, lsn, block(lsn), 64)));
         // Cut the power in the middle of writeback.

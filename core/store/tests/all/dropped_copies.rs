@@ -17,7 +17,7 @@ const SEEDS: u64 = 20;
 /// Creates a copy with one block in place and a newer version of that block awaiting writeback.
 fn dirty_copy(seed: u64) -> (Rig, Layout) {
     let mut rig = Rig::format(48 * MIB, small(), seed);
-    rig.call(|s, now, _| s.create_replica(now, key(0)));
+    rig.call(|s, _, out| s.create_replica(key(0), out));
     put(&mut rig, write(1, 1, 0, 1));
     rig.idle();
     // Reopen the disk to evict the page from the cache.
@@ -27,16 +27,10 @@ fn dirty_copy(seed: u64) -> (Rig, Layout) {
     (rig, layout)
 }
 
-/// Runs until the only disk requests left are those that `faults.held` stalls.
-fn run_until_blocked(rig: &mut Rig) {
-    while rig.step() {}
-}
-
 /// Starts a writeback round. The disk stalls all requests to the byte range `held`.
 fn begin_round(rig: &mut Rig, held: Range<u64>) {
     rig.disk.faults.held = held;
-    rig.now = rig.store.next_timer().expect("it writes back after a while").max(rig.now);
-    rig.call(|s, now, out| s.timer(now, out));
+    begin_writeback(rig);
     run_until_blocked(rig);
     assert!(rig.disk.waiting() > 0, "the round waits for the disk");
 }
@@ -46,7 +40,7 @@ fn drop_and_write_another(rig: &mut Rig) {
     rig.call(|s, now, out| s.drop_replica(now, key(0), out));
     run_until_blocked(rig);
     assert_eq!(rig.dropped, [key(0)], "the copy is gone");
-    rig.call(|s, now, _| s.create_replica(now, key(1)));
+    rig.call(|s, _, out| s.create_replica(key(1), out));
     for lsn in 1..=EXTENTS {
         rig.order(key(1), append(vec![second_copy_write(lsn)]));
         rig.order(key(1), StoreOrder::Commit { lsn: Lsn(lsn) });
@@ -111,7 +105,7 @@ fn a_round_that_has_not_begun_to_write_leaves_out_a_copy_that_is_gone() {
 fn reuse_of_a_dropped_copys_shadow_is_not_reported_as_damage() {
     for seed in 1..=SEEDS {
         let mut rig = Rig::format(48 * MIB, small(), seed);
-        rig.call(|s, now, _| s.create_replica(now, key(0)));
+        rig.call(|s, _, out| s.create_replica(key(0), out));
         (0..4).for_each(|n| put(&mut rig, write(1, n + 1, n as u32 * BULK, BULK)));
         rig.idle();
         // Exceed the log's memory limit, so that the data of the last record is only on disk.

@@ -5,6 +5,8 @@ mod common;
 mod damage;
 mod discards;
 mod dropped_copies;
+mod exhaustion;
+mod journal;
 mod one_checksum;
 mod pages;
 mod power;

@@ -28,7 +28,7 @@ fn with_overwritten_snapshot() -> Rig {
     rig.idle();
     // Trim record 1, so that a restart does not serve it from the journal.
     let mut filler = (1..=40).map(|lsn| write(1, lsn, 0, 15));
-    rig.call(|store, now, _| store.create_replica(now, key(1)));
+    rig.call(|store, _, out| store.create_replica(key(1), out));
     while rig.store.replica_state(key(0)).is_some_and(|state| state.trim.lsn < Lsn(2)) {
         let record = filler.next().expect("the log is trimmed before the journal is full");
         let lsn = record.position.lsn;
@@ -157,7 +157,7 @@ fn a_read_never_returns_the_data_of_the_next_user_of_its_extent() {
 fn without_log_memory() -> Rig {
     let config = StoreConfig { log_memory_bytes: 0, direct_from_blocks: u32::MAX, ..small() };
     let mut rig = Rig::format(48 * MIB, config, 1);
-    rig.call(|store, now, _| store.create_replica(now, key(0)));
+    rig.call(|store, _, out| store.create_replica(key(0), out));
     rig
 }
 

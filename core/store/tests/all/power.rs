@@ -25,7 +25,8 @@ struct Model {
     sealed: u64,
     durable: u64,
     commit: u64,
-    appends: BTreeMap<u64, u64>,
+    /// The LSNs of each append that has no outcome yet.
+    appends: BTreeMap<u64, RangeInclusive<u64>>,
     reads: BTreeMap<u64, (BlockRange, u64)>,
     /// The block at which the sequential write stream continues.
     stream: u32,
@@ -87,7 +88,7 @@ impl Run {
         let size = if is_crowded { 30 + rng.below(12) } else { 48 };
         let mut rig = Rig::format(size * MIB, config, seed);
         for n in 0..SEGMENTS {
-            rig.call(|s, now, _| s.create_replica(now, key(n)));
+            rig.call(|s, _, out| s.create_replica(key(n), out));
         }
         let models = (0..SEGMENTS).map(|_| Model { epoch: 1, ..Model::default() }).collect();
         Self { rig, rng, models, is_crowded, full_refusals: 0 }
@@ -156,19 +157,7 @@ impl Run {
         let order = StoreOrder::Append { cut_after, records, sealed: Epoch(m.epoch) };
         let number = self.rig.order(key(n as u32), order);
         let last = self.models[n].log.len() as u64;
-        self.models[n].appends.insert(number, last);
-        if let Some(StoreOutcome::Refused(refusal)) = self.rig.outcomes.get(&number) {
-            // A refused append leaves the log unchanged.
-            assert!(*refusal == StoreRefusal::Later || self.is_crowded && *refusal == StoreRefusal::Full);
-            self.full_refusals += u32::from(*refusal == StoreRefusal::Full);
-            self.rig.outcomes.remove(&number);
-            let m = &mut self.models[n];
-            m.appends.remove(&number);
-            match m.before_cut.take() {
-                Some(log) => (m.durable, m.log) = (log.len() as u64, log),
-                None => m.log.truncate(from as usize),
-            }
-        }
+        self.models[n].appends.insert(number, from + 1..=last);
     }
 
     fn take_outcomes(&mut self) {
@@ -176,8 +165,20 @@ impl Run {
             let done = |number: &u64| self.rig.outcomes.contains_key(number);
             let appended: Vec<u64> = m.appends.keys().copied().filter(done).collect();
             for number in appended {
-                let last = m.appends.remove(&number).expect("listed just now");
+                let (first, last) = m.appends.remove(&number).expect("listed just now").into_inner();
                 let outcome = self.rig.outcomes.remove(&number).expect("filtered just now");
+                if let StoreOutcome::Refused(refusal) = outcome {
+                    // A refused append leaves the log unchanged.
+                    assert!(
+                        refusal == StoreRefusal::Later || self.is_crowded && refusal == StoreRefusal::Full
+                    );
+                    self.full_refusals += u32::from(refusal == StoreRefusal::Full);
+                    match m.before_cut.take() {
+                        Some(log) => (m.durable, m.log) = (log.len() as u64, log),
+                        None => m.log.truncate(first as usize - 1),
+                    }
+                    continue;
+                }
                 assert!(
                     matches!(outcome, StoreOutcome::Appended { last: l } if l.lsn.0 == last),
                     "{outcome:?}"
@@ -199,10 +200,11 @@ impl Run {
                 m.sealed = m.sealed.max(epoch);
                 m.sealed_order = None;
             }
-            assert_eq!(
-                self.rig.store.replica_state(key(n as u32)).map(|s| s.last.lsn.0),
-                Some(m.log.len() as u64)
-            );
+            // An append may wait for room in the journal.
+            if m.appends.is_empty() {
+                let last = self.rig.store.replica_state(key(n as u32)).map(|s| s.last.lsn.0);
+                assert_eq!(last, Some(m.log.len() as u64));
+            }
         }
     }
 
@@ -290,7 +292,7 @@ impl Run {
             let Some(state) = self.rig.store.replica_state(k) else {
                 assert!(m.durable == 0 && m.sealed == 0, "segment {n} is gone");
                 *m = Model { epoch: m.epoch, ..Model::default() };
-                self.rig.call(|s, now, _| s.create_replica(now, k));
+                self.rig.call(|s, _, out| s.create_replica(k, out));
                 continue;
             };
             assert!(state.sealed.0 >= m.sealed, "a promise is gone");
@@ -368,8 +370,12 @@ impl Run {
             }
             (Some(snapshot), 1) => self.check_snapshot(n, snapshot, range),
             _ => {
-                let wanted =
-                    WantedSpace::Versions { snapshot: SnapshotNumber(m.last_snapshot), range, blocks: 0 };
+                let wanted = WantedSpace::Versions {
+                    snapshot: SnapshotNumber(m.last_snapshot),
+                    range,
+                    is_discard: false,
+                    blocks: 0,
+                };
                 let order = StoreOrder::ReserveSpace { wanted, after: Lsn(m.log.len() as u64) };
                 let number = self.rig.order(key(n as u32), order);
                 self.rig.outcomes.remove(&number);

@@ -14,7 +14,7 @@ struct Writer {
 impl Writer {
     fn new(mib: u64, config: StoreConfig) -> Self {
         let mut rig = Rig::format(mib * MIB, config, 1);
-        (0..2).for_each(|n| rig.call(|s, now, _| s.create_replica(now, key(n))));
+        (0..2).for_each(|n| rig.call(|s, _, out| s.create_replica(key(n), out)));
         Self { rig, lsn: 0 }
     }
 
@@ -60,7 +60,8 @@ impl Writer {
     }
 
     fn reserve(&mut self, range: BlockRange, after: u64) -> StoreOutcome {
-        let wanted = WantedSpace::Versions { snapshot: SnapshotNumber(1), range, blocks: 0 };
+        let wanted =
+            WantedSpace::Versions { snapshot: SnapshotNumber(1), range, is_discard: false, blocks: 0 };
         self.rig.run(key(0), StoreOrder::ReserveSpace { wanted, after: Lsn(after) })
     }
 }
@@ -226,8 +227,13 @@ fn all_credits_together_take_an_eighth_of_the_space_and_expire_on_an_idle_disk()
     let mut w = Writer::new(128, small());
     let before = w.spare();
     for n in 0..40 {
-        w.rig.call(|s, now, _| s.create_replica(now, key(n)));
-        let wanted = WantedSpace::Versions { snapshot: SnapshotNumber(1), range: extents(0, 0), blocks: 0 };
+        w.rig.call(|s, _, out| s.create_replica(key(n), out));
+        let wanted = WantedSpace::Versions {
+            snapshot: SnapshotNumber(1),
+            range: extents(0, 0),
+            is_discard: false,
+            blocks: 0,
+        };
         w.rig.run(key(n), StoreOrder::ReserveSpace { wanted, after: Lsn(0) });
     }
     assert_eq!(w.spare(), before - before / 8);
@@ -416,11 +422,11 @@ fn a_copy_that_lacks_the_boundary_defers_a_large_discard_instead_of_failing_it()
     assert_eq!(w.reserve(extents(0, 1000), 1), StoreOutcome::Refused(StoreRefusal::Later));
 }
 
-/// A backlog of discards can need more rounds than the reserve has blocks, and would then fill the ring for good.
+/// Each round writes a state entry, and a backlog of discards can need hundreds of rounds.
 #[test]
-fn rounds_that_keep_versions_leave_the_reserve_of_a_full_journal_alone() {
+fn rounds_that_keep_versions_do_not_stop_a_crowded_journal() {
     let mut rig = rig();
-    rig.call(|store, now, _| store.create_replica(now, key(1)));
+    rig.call(|store, _, out| store.create_replica(key(1), out));
     put(&mut rig, write(1, 1, 0, EXTENT_BLOCKS));
     rig.idle();
     let layer = |n: u32| [boundary(2 * u64::from(n), n), zero(1, 2 * u64::from(n) + 1, n, 1)];
@@ -440,8 +446,6 @@ fn rounds_that_keep_versions_leave_the_reserve_of_a_full_journal_alone() {
         lsn += 200;
         rig.order(key(1), StoreOrder::Commit { lsn: Lsn(lsn) });
     }
-    let (ring, batch) = (16 * MIB, 16 * MIB / 14);
-    assert!(peak > ring - 4 * batch, "the ring never filled: {peak}");
-    assert!(peak < ring - 3 * batch + 16 * BLOCK_BYTES as u64, "{peak}");
+    assert!(peak > 8 * MIB, "the ring was never crowded: {peak}");
     assert_eq!(snapshot_content(rig.run(key(0), read_snapshot(250, 250, 1))), content(250, 1, 1));
 }

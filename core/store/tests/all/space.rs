@@ -27,7 +27,7 @@ fn fill(rig: &mut Rig, left: u32) -> u64 {
 #[test]
 fn reserved_space_is_available_only_to_its_record() {
     let mut rig = rig();
-    rig.call(|s, now, _| s.create_replica(now, key(1)));
+    rig.call(|s, _, out| s.create_replica(key(1), out));
     let lsn = fill(&mut rig, 1);
     assert_eq!(rig.store.usage().extents_for_new_data, 1);
     assert_eq!(rig.run(key(0), reserve(100, lsn)), RESERVED);
@@ -47,7 +47,7 @@ fn reserved_space_is_available_only_to_its_record() {
 #[test]
 fn an_unused_reservation_is_released() {
     let mut rig = rig();
-    rig.call(|s, now, _| s.create_replica(now, key(1)));
+    rig.call(|s, _, out| s.create_replica(key(1), out));
     let lsn = fill(&mut rig, 1);
     assert_eq!(rig.run(key(0), reserve(100, lsn)), RESERVED);
     rig.now += Duration::from_secs(9);
@@ -63,7 +63,7 @@ fn an_unused_reservation_is_released() {
 #[test]
 fn an_older_record_does_not_use_the_reservation_of_a_newer_one() {
     let mut rig = rig();
-    rig.call(|s, now, _| s.create_replica(now, key(1)));
+    rig.call(|s, _, out| s.create_replica(key(1), out));
     let lsn = fill(&mut rig, 1);
     // Simulate a lagging copy: the reservation for a write arrives before an older write and a discard of the
     // same extent. These two records must not use up the reservation.
@@ -140,7 +140,7 @@ fn a_log_reset_during_writeback_takes_no_space_from_other_copies() {
     // Another copy then claims all free space, which it gets only when no crash can bring the records back.
     let base = LogPosition::new(Epoch(1), Lsn(4));
     rig.order(key(0), StoreOrder::Reset { base, sealed: Epoch(2) });
-    rig.call(|s, now, _| s.create_replica(now, key(1)));
+    rig.call(|s, _, out| s.create_replica(key(1), out));
     let all = rig.store.usage().extents_free as u32;
     let records: Vec<Record> = (0..all).map(|n| write(1, u64::from(n) + 1, n * EXTENT_BLOCKS, 1)).collect();
     let early = rig.order(key(1), append(records.clone()));
@@ -167,7 +167,7 @@ fn image_block(block: u32, lsn: u64) -> ImageBlock {
 #[test]
 fn a_write_that_was_applied_and_discarded_claims_nothing_after_a_restart() {
     let mut rig = rig();
-    rig.call(|s, now, _| s.create_replica(now, key(1)));
+    rig.call(|s, _, out| s.create_replica(key(1), out));
     let lsn = fill(&mut rig, 1);
     let block = 100 * EXTENT_BLOCKS;
     put(&mut rig, write(1, lsn + 1, block, 1));
@@ -233,7 +233,7 @@ fn an_incomplete_copy_whose_discards_hold_all_pages_continues() {
 #[test]
 fn empty_copies_agree_even_if_only_one_saw_the_discard() {
     let mut rig = rig();
-    rig.call(|s, now, _| s.create_replica(now, key(1)));
+    rig.call(|s, _, out| s.create_replica(key(1), out));
     // Discard a never-written block on a complete copy (segment 0) and on a learner (segment 1). Only the
     // learner records a tombstone, but their digests must still agree.
     let base = LogPosition::new(Epoch(1), Lsn(1));
@@ -293,7 +293,7 @@ fn a_writer_that_outruns_the_disk_does_not_fill_the_memory() {
 fn busy_extents_do_not_starve_the_writeback_of_others() {
     let config = StoreConfig { journal_bytes: Some(64 * MIB), direct_from_blocks: u32::MAX, ..small() };
     let mut rig = Rig::format(128 * MIB, config, 1);
-    rig.call(|s, now, _| s.create_replica(now, key(0)));
+    rig.call(|s, _, out| s.create_replica(key(0), out));
     // Keep rewriting thirty extents, which is more than one writeback round can take. Each of them must still
     // be written back soon.
     for round in 0.. {
@@ -316,7 +316,7 @@ fn busy_extents_do_not_starve_the_writeback_of_others() {
 fn each_batch_frees_the_space_of_the_copies_that_it_drops() {
     let mut rig = rig();
     for n in 0..3 {
-        rig.call(|store, now, _| store.create_replica(now, key(n)));
+        rig.call(|store, _, out| store.create_replica(key(n), out));
         rig.run(key(n), append(vec![write(1, 1, 0, 1)]));
         rig.order(key(n), StoreOrder::Commit { lsn: Lsn(1) });
     }

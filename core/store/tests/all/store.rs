@@ -54,8 +54,8 @@ fn a_lone_block_costs_two_blocks_in_the_journal_and_one_flush() {
     rig.order(key(0), StoreOrder::Commit { lsn: Lsn(2) });
     rig.idle();
     // Writeback adds three blocks (commit position, data, page) and two flushes. The commit position's
-    // durable write counts as a third flush.
-    assert_eq!((rig.disk.bytes_written - bytes, rig.disk.flushes - flushes), (8192 + 3 * 4096, 4));
+    // durable write counts as a third flush. The idle journal then writes four empty batches for its echoes.
+    assert_eq!((rig.disk.bytes_written - bytes, rig.disk.flushes - flushes), (8192 + (3 + 4) * 4096, 4 + 4));
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn a_write_with_a_wrong_checksum_never_reaches_the_journal() {
 #[test]
 fn a_failed_flush_fails_the_whole_disk_permanently() {
     let mut rig = rig();
-    rig.call(|s, now, _| s.create_replica(now, key(1)));
+    rig.call(|s, _, out| s.create_replica(key(1), out));
     rig.run(key(1), StoreOrder::Seal { epoch: Epoch(1) });
     rig.disk.faults.flushes = true;
     let refused = StoreOutcome::Refused(StoreRefusal::Failed);
@@ -139,7 +139,7 @@ fn a_failed_flush_fails_the_whole_disk_permanently() {
     assert_eq!(rig.run(key(1), read(0, 1)), refused);
     let activity = DiskActivity::Journal;
     assert_eq!(rig.events, [StoreEvent::DiskFailed { activity, fault: Some(DiskFault::Io(5)) }]);
-    assert!(!rig.store.is_open() && rig.store.is_checkpointed());
+    assert!(!rig.store.is_open() && rig.store.is_closed());
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn a_dropped_copy_is_gone_for_good_and_its_space_is_free() {
     assert_eq!(rig.store.segments(), []);
     assert_eq!(usage(rig.store.usage()), usage(before));
     // A recreated copy is empty, even after a restart reads the pages that the dropped copy left on the disk.
-    rig.call(|s, now, _| s.create_replica(now, key(0)));
+    rig.call(|s, _, out| s.create_replica(key(0), out));
     put(&mut rig, write(1, 1, 512, 1));
     rig.idle();
     rig.restart(Cut::LoseAll);
@@ -293,7 +293,7 @@ fn the_ring_wraps_around_many_times() {
 #[test]
 fn uncommitted_records_do_not_pin_the_ring() {
     let mut rig = rig();
-    rig.call(|s, now, _| s.create_replica(now, key(1)));
+    rig.call(|s, _, out| s.create_replica(key(1), out));
     // Leave the records of segment 1 uncommitted, as if it had lost its owner. They must survive while the
     // writes of segment 0 wrap the ring.
     assert!(matches!(
@@ -355,7 +355,7 @@ fn a_disk_that_is_not_ours_is_refused_by_name() {
     assert!(open(&mut rig, 7, 1).is_ok(), "one superblock is enough");
     rig.disk.flip_bit(300, 1);
     rig.disk.flip_bit(100, 1);
-    rig.disk.flip_bit(4096 + 100, 1);
+    rig.disk.flip_bit(8 * 4096 + 100, 1);
     assert_eq!(open(&mut rig, 7, 1), Err(OpenError::NotHoldfast { damaged: true }));
     rig.disk = holdfast_store::testing::SimDisk::new(48 * MIB, 1);
     assert_eq!(open(&mut rig, 7, 1), Err(OpenError::NotHoldfast { damaged: false }));
@@ -452,33 +452,31 @@ fn only_the_last_incarnation_of_a_gateway_is_remembered() {
 }
 
 #[test]
-fn nothing_is_left_to_do_after_a_checkpoint() {
+fn nothing_is_left_to_do_after_a_clean_stop() {
     let mut rig = rig();
     for lsn in 1..=10 {
         put(&mut rig, write(1, lsn, lsn as u32 * 300, 2));
     }
-    rig.call(|s, now, out| s.checkpoint(now, out));
-    rig.settle();
-    assert!(rig.store.is_checkpointed());
+    rig.close();
     assert_eq!((rig.store.usage().dirty_bytes, rig.store.next_timer()), (0, None));
 }
 
 #[test]
-fn a_checkpoint_ends_although_its_owner_keeps_writing() {
+fn a_clean_stop_ends_although_its_owner_keeps_writing() {
     let mut rig = rig();
     for lsn in 1..=10 {
         put(&mut rig, write(1, lsn, lsn as u32 * 300, 2));
     }
-    rig.call(|s, now, out| s.checkpoint(now, out));
-    assert!(!rig.store.is_checkpointed());
+    rig.call(|s, now, out| s.close(now, out));
+    assert!(!rig.store.is_closed());
     let mut lsn = 10;
-    while !rig.store.is_checkpointed() {
+    while !rig.store.is_closed() {
         // Append and commit a record between every two disk completions.
         lsn += 1;
         rig.order(key(0), append(vec![write(1, lsn, lsn as u32 % 8 * 300, 1)]));
         rig.order(key(0), StoreOrder::Commit { lsn: Lsn(lsn - 1) });
         rig.step();
-        assert!(lsn < 200, "the checkpoint goes on for ever");
+        assert!(lsn < 200, "the stop goes on for ever");
     }
     let usage = rig.store.usage();
     assert!(usage.extents_total - usage.extents_free >= 10, "each of ten records has its extent");
@@ -491,9 +489,7 @@ fn writeback_limits_its_requests_in_flight() {
     for lsn in 1..=60 {
         put(&mut rig, write(1, lsn, lsn as u32 * 2, 1));
     }
-    let time = rig.store.next_timer().expect("there is something to write back");
-    rig.now = time;
-    rig.call(|s, now, out| s.timer(now, out));
+    begin_writeback(&mut rig);
     let (mut most, mut steps) = (0, 0);
     while rig.step() {
         most = most.max(rig.disk.waiting());
@@ -509,8 +505,7 @@ fn while_clients_write_a_round_writes_little_more_than_they_do() {
     (1..=60).for_each(|lsn| put(&mut rig, write(1, lsn, lsn as u32 * 2, 1)));
     // Append a client write just as the writeback round starts. The round must then be throttled, so most
     // data stays dirty.
-    rig.now = rig.store.next_timer().expect("there is something to write back");
-    rig.call(|s, now, out| s.timer(now, out));
+    begin_writeback(&mut rig);
     rig.order(key(0), append(vec![write(1, 61, 500, 1)]));
     rig.settle();
     let dirty = rig.store.usage().dirty_bytes;
@@ -547,7 +542,7 @@ fn a_disk_of_another_format_version_is_refused_and_left_unchanged() {
     for (version, error) in
         obsolete.chain([(known + 1, OpenError::UnknownVersion { found: known + 1, known })])
     {
-        for superblocks in [&[0, 1][..], &[0], &[1]] {
+        for superblocks in [&[0, 8][..], &[0], &[8]] {
             let mut rig = rig();
             put(&mut rig, write(1, 1, 0, 1));
             rig.idle();
@@ -565,8 +560,8 @@ fn a_device_that_hangs_while_it_is_opened_is_silent_until_it_answers() {
     let mut out = Vec::new();
     let mut store = Store::open(Time(0), 1 << 30, expect, 7, StoreConfig::default(), &mut out);
     store.pump(Time(0), &mut out);
-    let [StoreOutput::Disk(order)] = &out[..] else { panic!("{out:?}") };
-    let token = order.token;
+    let [StoreOutput::Disk(first), StoreOutput::Disk(second)] = &out[..] else { panic!("{out:?}") };
+    let tokens = [first.token, second.token];
     assert_eq!(store.next_timer(), Some(Time(0) + SILENT_AFTER));
     out.clear();
     let late = Time(SILENT_AFTER.0);
@@ -574,7 +569,9 @@ fn a_device_that_hangs_while_it_is_opened_is_silent_until_it_answers() {
     assert_eq!(out, [StoreOutput::Event(StoreEvent::DiskSilent { since: Time(0) })]);
     assert!(store.usage().is_silent && !store.is_open());
     out.clear();
-    store.disk_done(late, DiskDone { token, result: Err(DiskFault::Short) }, &mut out);
+    for token in tokens {
+        store.disk_done(late, DiskDone { token, result: Err(DiskFault::Short) }, &mut out);
+    }
     let answers = StoreOutput::Event(StoreEvent::DiskAnswers { after: SILENT_AFTER });
     assert!(matches!(&out[..], [first, StoreOutput::OpenFailed(_)] if *first == answers), "{out:?}");
     assert_eq!((store.next_timer(), store.usage().is_silent), (None, false));

@@ -82,7 +82,7 @@ pub fn joined(outcome: StoreOutcome) -> Vec<u8> {
 pub fn rig() -> Rig {
     let mut rig = Rig::format(48 * MIB, small(), 1);
     assert!(matches!(rig.opened, Some(Ok(_))), "{:?}", rig.opened);
-    rig.call(|s, now, _| s.create_replica(now, key(0)));
+    rig.call(|s, _, out| s.create_replica(key(0), out));
     rig
 }
 
@@ -131,4 +131,15 @@ pub fn snapshot_content(outcome: StoreOutcome) -> Vec<u8> {
         all.extend_from_slice(if is_present { blocks.next().expect("a block") } else { &[0; BLOCK_BYTES] });
     }
     all
+}
+
+/// Lets the disk be idle for so long that writeback begins.
+pub fn begin_writeback(rig: &mut Rig) {
+    rig.now += rig.config.idle_writeback;
+    rig.call(|s, now, out| s.timer(now, out));
+}
+
+/// Runs until the only disk requests left are those that `faults.held` stalls.
+pub fn run_until_blocked(rig: &mut Rig) {
+    while rig.step() {}
 }

@@ -1,0 +1,246 @@
+//! Admission of the requests that write to the journal. A request that the ledger cannot take waits here, before it
+//! has changed its copy. The copies take turns, and the requests of one copy keep their order.
+//!
+//! A volume may have only as much data waiting for writeback as the ring has spare. A guest that writes faster than
+//! the disk therefore waits while there is still room for the others (Choudhury and Hahne, "Dynamic queue length
+//! thresholds for shared-memory packet switches", 1998).
+
+use super::ledger::{SMALL_ENTRY_COST, dedup_bytes, entry_cost, record_charge, record_cost, shared_cost};
+use super::ledger::{state_bytes, state_charge};
+use crate::api::StoreOutput;
+use crate::disk::{Disk, refuse};
+use crate::segment::Segment;
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+use holdfast_types::{OrderToken, Record, SegmentKey, StoreOrder, StoreRefusal, VolumeId};
+
+/// Maximum bytes of data in waiting requests. Further appends are refused, and their owners retry.
+const MAX_WAITING_BYTES: usize = 64 << 20;
+
+/// The requests that wait for admission.
+#[derive(Debug, Default)]
+pub(super) struct Waiting {
+    orders: BTreeMap<SegmentKey, VecDeque<(OrderToken, StoreOrder)>>,
+    /// The keys of `orders`, in the order of their turns.
+    turns: VecDeque<SegmentKey>,
+    bytes: usize,
+    /// True if a request waits for room in the ring. Appends with data then wait behind it.
+    pub is_short: bool,
+    /// True if a volume waits because it has more than its share.
+    pub is_crowded: bool,
+    /// These two before the current attempt to admit the waiting requests. Only a new reason needs the ring's
+    /// attention, which costs a visit to every copy.
+    were: (bool, bool),
+    /// True if room may have become free since the last attempt.
+    pub is_due: bool,
+}
+
+impl Waiting {
+    pub(super) fn is_empty(&self) -> bool {
+        self.orders.is_empty()
+    }
+
+    fn push(&mut self, key: SegmentKey, token: OrderToken, order: StoreOrder) {
+        self.bytes += data_bytes(&order);
+        let queue = self.orders.entry(key).or_default();
+        self.turns.extend(queue.is_empty().then_some(key));
+        queue.push_back((token, order));
+    }
+
+    /// Removes the copy's requests for which `which` is true.
+    fn take(
+        &mut self,
+        key: SegmentKey,
+        mut which: impl FnMut(&StoreOrder) -> bool,
+    ) -> Vec<(OrderToken, StoreOrder)> {
+        let Some(queue) = self.orders.remove(&key) else { return Vec::new() };
+        let (taken, kept): (Vec<_>, Vec<_>) = queue.into_iter().partition(|(_, order)| which(order));
+        self.bytes -= taken.iter().map(|(_, order)| data_bytes(order)).sum::<usize>();
+        if kept.is_empty() {
+            self.turns.retain(|turn| *turn != key);
+        } else {
+            self.orders.insert(key, kept.into());
+        }
+        self.is_due = true;
+        taken
+    }
+
+    pub(super) fn abandon(&mut self) -> impl Iterator<Item = (SegmentKey, OrderToken)> {
+        let orders = core::mem::take(self).orders.into_iter();
+        orders.flat_map(|(key, queue)| queue.into_iter().map(move |(token, _)| (key, token)))
+    }
+}
+
+fn records(order: &StoreOrder) -> &[Record] {
+    if let StoreOrder::Append { records, .. } = order { records } else { &[] }
+}
+
+fn data_bytes(order: &StoreOrder) -> usize {
+    records(order).iter().map(Record::data_bytes).sum()
+}
+
+fn is_append(order: &StoreOrder) -> bool {
+    matches!(order, StoreOrder::Append { .. })
+}
+
+/// Returns upper bounds of the cost of a request's entries, and of the bytes that it adds to the reserve.
+fn cost_of(s: &Segment, order: &StoreOrder) -> (u64, u64) {
+    let is_new = s.account.state_batch.is_none();
+    let (states, growth) = match order {
+        StoreOrder::Complete { dedup } => (1, dedup_bytes(dedup)),
+        StoreOrder::Reset { .. } => (1, 0),
+        _ => (u64::from(is_new), 0),
+    };
+    let state = if states > 0 { entry_cost(state_bytes(s) + growth) } else { 0 };
+    let cost = 2 * SMALL_ENTRY_COST + state + records(order).iter().map(record_cost).sum::<u64>();
+    let charge = if is_new { state_charge(s) } else { 0 } + shared_cost(growth);
+    (cost, charge + records(order).iter().map(record_charge).sum::<u64>())
+}
+
+/// The decision about a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verdict {
+    Accept,
+    Wait,
+    Refuse(StoreRefusal),
+}
+
+impl Disk {
+    /// Executes a request that may write to the journal, or lets it wait.
+    pub(crate) fn submit_to_journal(
+        &mut self,
+        key: SegmentKey,
+        token: OrderToken,
+        order: StoreOrder,
+        out: &mut Vec<StoreOutput>,
+    ) {
+        // The caller submitted this append before it saw the refusal of an earlier one. The LSNs could line up by
+        // chance, so they do not show that records are missing.
+        let verdict = match self.refusing.get(&key).filter(|_| is_append(&order)) {
+            Some(refusal) => Verdict::Refuse(*refusal),
+            None if self.journal.waiting.orders.contains_key(&key) => Verdict::Wait,
+            None => self.judge(key, &order),
+        };
+        let bytes = data_bytes(&order);
+        let refusal = match verdict {
+            Verdict::Accept => {
+                self.execute_logged(key, token, order, out);
+                return;
+            }
+            Verdict::Wait if bytes == 0 || self.journal.waiting.bytes + bytes <= MAX_WAITING_BYTES => {
+                return self.journal.waiting.push(key, token, order);
+            }
+            Verdict::Wait => StoreRefusal::Later,
+            Verdict::Refuse(refusal) => refusal,
+        };
+        self.refusing.extend(is_append(&order).then_some((key, refusal)));
+        refuse(key, token, refusal, out);
+    }
+
+    fn judge(&mut self, key: SegmentKey, order: &StoreOrder) -> Verdict {
+        let Some(s) = self.segments.get(&key) else { return Verdict::Refuse(StoreRefusal::Unknown) };
+        let ((cost, charge), has_data) = (cost_of(s, order), data_bytes(order) > 0);
+        let (journal, spare) = (&self.journal, self.journal.spare());
+        if !journal.may_reserve(charge, has_data) {
+            // Recording the commit positions releases charges, and so does trimming the logs. Other charges may last as
+            // long as an owner is away.
+            if !journal.unmarked.is_empty() {
+                return Verdict::Wait;
+            }
+            if self.segments.values().any(|s| s.commit > s.trim.lsn) {
+                self.journal.leave_behind(self.journal.next_sequence() - 1);
+            }
+            return Verdict::Refuse(StoreRefusal::Later);
+        }
+        let is_short = spare < cost + charge + if has_data { journal.slack() } else { 0 }
+            || has_data && journal.waiting.is_short
+            || !journal.deferred_drops.is_empty();
+        let is_crowded =
+            has_data && journal.ring.used_with_direct() > spare && self.backlog(key.segment.volume) > spare;
+        // Refuse records that would only queue up, so that the owner learns why this copy lags.
+        let cannot_write =
+            self.device.retries_batch() || self.device.is_backing_full() && (is_short || is_crowded);
+        if cannot_write && is_append(order) {
+            return Verdict::Refuse(StoreRefusal::Full);
+        }
+        // A volume that has more than its share must not make the others queue behind it.
+        let waiting = &mut self.journal.waiting;
+        let (reason, had_reason) = match (is_crowded, is_short) {
+            (true, _) => (&mut waiting.is_crowded, waiting.were.1),
+            (false, true) => (&mut waiting.is_short, waiting.were.0),
+            (false, false) => return Verdict::Accept,
+        };
+        let is_new = !core::mem::replace(reason, true) && !had_reason;
+        self.journal.reclaim.is_due |= is_new;
+        Verdict::Wait
+    }
+
+    /// Returns the bytes of a volume's committed records that wait for writeback.
+    fn backlog(&self, volume: VolumeId) -> u64 {
+        self.writeback
+            .dirty_copies(volume)
+            .filter_map(|key| self.segments.get(key))
+            .map(|s| s.account.backlog)
+            .sum()
+    }
+
+    /// Executes the waiting requests for which there is room now.
+    pub(crate) fn admit_waiting(&mut self, out: &mut Vec<StoreOutput>) {
+        let waiting = &mut self.journal.waiting;
+        if !core::mem::take(&mut waiting.is_due) && !self.device.is_backing_full() {
+            return;
+        }
+        waiting.were = (core::mem::take(&mut waiting.is_short), core::mem::take(&mut waiting.is_crowded));
+        let mut passed = VecDeque::new();
+        while let Some(key) = self.journal.waiting.turns.pop_front() {
+            let Some(mut queue) = self.journal.waiting.orders.remove(&key) else { continue };
+            let is_admitted = self.admit_first(key, &mut queue, out);
+            if !queue.is_empty() {
+                self.journal.waiting.orders.insert(key, queue);
+                if is_admitted { &mut self.journal.waiting.turns } else { &mut passed }.push_back(key);
+            }
+        }
+        (self.journal.waiting.turns, self.journal.waiting.were) = (passed, (false, false));
+    }
+
+    /// Executes or refuses the first of a copy's waiting requests. Returns false if it must go on waiting.
+    fn admit_first(
+        &mut self,
+        key: SegmentKey,
+        queue: &mut VecDeque<(OrderToken, StoreOrder)>,
+        out: &mut Vec<StoreOutput>,
+    ) -> bool {
+        let verdict = queue.front().map_or(Verdict::Wait, |(_, order)| self.judge(key, order));
+        let Some((token, order)) = queue.pop_front_if(|_| verdict != Verdict::Wait) else { return false };
+        self.journal.waiting.bytes -= data_bytes(&order);
+        let was_append = is_append(&order);
+        let refusal = match verdict {
+            Verdict::Refuse(refusal) => {
+                refuse(key, token, refusal, out);
+                Some(refusal)
+            }
+            Verdict::Accept | Verdict::Wait => self.execute_logged(key, token, order, out),
+        };
+        if let Some(refusal) = refusal.filter(|_| was_append) {
+            self.refusing.insert(key, refusal);
+            queue.retain(|(token, order)| {
+                self.journal.waiting.bytes -= data_bytes(order);
+                is_append(order).then(|| refuse(key, *token, refusal, out)).is_none()
+            });
+        }
+        true
+    }
+
+    /// Refuses the copy's waiting requests for which `which` is true.
+    pub(crate) fn refuse_waiting(
+        &mut self,
+        key: SegmentKey,
+        which: impl FnMut(&StoreOrder) -> bool,
+        refusal: StoreRefusal,
+        out: &mut Vec<StoreOutput>,
+    ) {
+        for (token, _) in self.journal.waiting.take(key, which) {
+            refuse(key, token, refusal, out);
+        }
+    }
+}

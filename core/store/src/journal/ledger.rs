@@ -1,0 +1,257 @@
+//! The ledger of the journal's ring (docs/decisions/0094). It keeps one invariant:
+//!
+//! **The ring has room for all queued entries, and for everything that must be written before its tail can move.**
+//!
+//! The second part is the *reserve*:
+//!
+//! - a state entry for each copy, or its drop;
+//! - for each record that is not durably committed, a commit position and a second copy of the record;
+//! - for each other record whose data is outside the ring, a copy with that data. Writeback may need its blocks.
+//!
+//! Every other entry takes *spare* room or waits, and an entry that waits has not changed its copy yet. Nothing that
+//! holds the tail can therefore wait behind something that needs space.
+//!
+//! The reserve is limited to half of the ring. Spending it to move the tail thus frees enough room to restore it.
+
+use super::{BURST_BLOCKS, Journal};
+use crate::format::journal::{BATCH_HEADER_BYTES, MAX_ENTRIES_BYTES};
+use crate::layout::{BLOCK, Layout};
+use crate::segment::{LogEntry, Segment};
+use holdfast_types::{DedupState, Lsn, Record, RecordBody, SnapshotNumber};
+
+/// Upper bounds of encoded sizes in bytes: of a record's entry without its checksums, and of the parts of a state.
+const RECORD_BYTES: u64 = 128;
+const STATE_BYTES: u64 = 192;
+const GATEWAY_BYTES: u64 = 40;
+const NUMBER_PAIR_BYTES: u64 = 20;
+const PAGE_BYTES: u64 = 3;
+/// The charge by which each record in the log may enlarge its copy's state, with a request, a fence or a boundary.
+const GROWTH_COST: u64 = shared_cost(GATEWAY_BYTES + NUMBER_PAIR_BYTES);
+/// The cost of a seal, a truncation, a commit position or a drop.
+pub(super) const SMALL_ENTRY_COST: u64 = entry_cost(RECORD_BYTES);
+/// Room for the echoes that earlier batches still need, and for the batches of restarts.
+const MARGIN_BYTES: u64 = 8 * MAX_ENTRIES_BYTES as u64;
+/// Divisor for the share of the ring that only records without data may add to the reserve. Such records commit or
+/// discard the others.
+const DATALESS_DIVISOR: u64 = 16;
+
+/// Returns the most ring bytes that an entry of this size takes: a batch of its own, and all its echoes.
+pub(super) const fn entry_cost(bytes: u64) -> u64 {
+    BLOCK + (1 + BURST_BLOCKS) * (BATCH_HEADER_BYTES as u64 + bytes)
+}
+
+/// Works like [`entry_cost`] for an entry that shares a large header with others. Such a header has two echoes.
+pub(super) const fn shared_cost(bytes: u64) -> u64 {
+    4 * bytes
+}
+
+pub(super) fn record_cost(record: &Record) -> u64 {
+    match &record.body {
+        RecordBody::Write(w) => {
+            entry_cost(RECORD_BYTES + 4 * u64::from(w.range.count)) + w.range.bytes() as u64
+        }
+        _ => entry_cost(RECORD_BYTES),
+    }
+}
+
+/// Returns the bytes that a new record adds to the reserve.
+pub(super) fn record_charge(record: &Record) -> u64 {
+    record_cost(record) + SMALL_ENTRY_COST + GROWTH_COST
+}
+
+/// Returns an upper bound of the encoded size of a deduplication state.
+pub(super) fn dedup_bytes(dedup: &DedupState) -> u64 {
+    let numbers = dedup.gateways.values().map(|of| (of.done.len() + of.fenced_sessions.len()) as u64);
+    numbers.map(|count| GATEWAY_BYTES + count * NUMBER_PAIR_BYTES).sum()
+}
+
+/// Returns an upper bound of the size of a copy's state, without its list of pages.
+fn unpaged_bytes(s: &Segment) -> u64 {
+    STATE_BYTES + dedup_bytes(&s.repeats) + s.versions.boundaries.len() as u64 * NUMBER_PAIR_BYTES
+}
+
+/// Returns an upper bound of the size of a copy's state.
+pub(super) fn state_bytes(s: &Segment) -> u64 {
+    unpaged_bytes(s) + s.extents.len() * PAGE_BYTES
+}
+
+/// Returns the part of the reserve that a copy's state needs after any trimming of its log. The lists of pages are
+/// reserved for the whole disk, because they grow without a request.
+pub(super) fn state_charge(s: &Segment) -> u64 {
+    shared_cost(unpaged_bytes(s)) + s.log.len() as u64 * GROWTH_COST
+}
+
+/// Returns the part of the reserve that a copy's next state takes.
+pub(super) fn reserved_state_cost(s: &Segment) -> u64 {
+    s.account.charge + shared_cost(s.extents.len() * PAGE_BYTES)
+}
+
+/// The journal's facts about one copy.
+#[derive(Debug, Default)]
+pub(crate) struct Account {
+    /// The first batch whose entries the copy's latest state may not reflect. `None` if the copy has no state entry.
+    pub state_batch: Option<u64>,
+    /// See [`state_charge`].
+    pub(super) charge: u64,
+    /// The `deleted_until` of the latest state entry, durable or not.
+    pub deleted_until: SnapshotNumber,
+    /// The highest LSN whose record may be in a later batch than its successors, because it was written again.
+    pub moved_until: Lsn,
+    /// The sum of [`Account::backlog_of`] over the committed records that are not written back.
+    pub backlog: u64,
+}
+
+impl Account {
+    /// Returns the bytes by which a committed record counts as work for writeback.
+    pub(crate) fn backlog_of(record: &Record) -> u64 {
+        record_cost(record)
+    }
+}
+
+/// The sums of ring bytes that are spoken for.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Ledger {
+    /// The cost of the queued entries.
+    pub queued: u64,
+    /// The three parts of the reserve.
+    pub states: u64,
+    unmarked: u64,
+    pub direct: u64,
+    /// The bytes that the reserve may lack, because a restart or the loss of a page has drawn on it.
+    debt: u64,
+}
+
+impl Ledger {
+    pub(super) fn new(layout: &Layout) -> Self {
+        Self { states: shared_cost(u64::from(layout.pages()) * PAGE_BYTES), ..Self::default() }
+    }
+
+    /// Returns the sum that counts a record, and its amount. `marked` is the copy's durable commit position.
+    fn post(&mut self, entry: &LogEntry, marked: Lsn) -> (&mut u64, u64) {
+        match entry.record.position.lsn > marked {
+            true => (&mut self.unmarked, record_cost(&entry.record) + SMALL_ENTRY_COST),
+            false => (&mut self.direct, entry.direct.map_or(0, |_| record_cost(&entry.record))),
+        }
+    }
+    pub(super) fn charge(&mut self, entry: &LogEntry, marked: Lsn) {
+        let (sum, amount) = self.post(entry, marked);
+        *sum += amount;
+    }
+    pub(super) fn release(&mut self, entry: &LogEntry, marked: Lsn) {
+        let (sum, amount) = self.post(entry, marked);
+        *sum -= amount;
+    }
+
+    /// Charges a record that enters the copy's log.
+    pub(super) fn add_record(&mut self, s: &mut Segment, entry: &LogEntry) {
+        self.charge(entry, s.marked);
+        s.account.charge += GROWTH_COST;
+        self.states += GROWTH_COST;
+    }
+
+    /// Computes the charge for a copy's state anew.
+    pub(super) fn recharge(&mut self, s: &mut Segment) {
+        let charge = state_charge(s);
+        self.states = self.states - s.account.charge + charge;
+        s.account.charge = charge;
+    }
+
+    /// Raises a copy's durable commit position.
+    pub(super) fn mark(&mut self, s: &mut Segment, lsn: Lsn) {
+        for entry in (s.marked.0 + 1..=lsn.0).filter_map(|lsn| s.entry(Lsn(lsn))) {
+            self.release(entry, s.marked);
+            self.charge(entry, lsn);
+        }
+        s.marked = s.marked.max(lsn);
+    }
+
+    fn total(&self) -> u64 {
+        self.queued + self.states + self.unmarked + self.direct
+    }
+}
+
+impl Journal {
+    /// Returns the bytes that batches of any size can take, wherever the ring wraps.
+    pub(super) fn room(&self) -> u64 {
+        self.ring.free().saturating_sub(self.max_batch())
+    }
+
+    /// Returns the room that is neither spoken for nor about to be spent on moving the tail.
+    pub(super) fn spare(&self) -> u64 {
+        self.room().saturating_sub(self.ledger.total() + self.reclaim.cost() + MARGIN_BYTES)
+    }
+
+    /// Returns the spare room that records with data must leave to the states of writeback and to other requests.
+    pub(super) fn slack(&self) -> u64 {
+        self.max_batch()
+    }
+
+    /// Returns true if the reserve may grow by `charge`. The room for direct writes does not count, because moving
+    /// the tail releases it.
+    pub(super) fn may_reserve(&self, charge: u64, has_data: bool) -> bool {
+        let capacity = self.ring.capacity();
+        let half = (capacity - self.max_batch() - self.slack() - 2 * MARGIN_BYTES) / 2;
+        let limit = if has_data { half - capacity / DATALESS_DIVISOR } else { half };
+        charge == 0 || self.ledger.states + self.ledger.unmarked + charge <= limit
+    }
+
+    pub(crate) fn has_room_for_state(&self, s: &Segment) -> bool {
+        self.spare() >= entry_cost(state_bytes(s))
+    }
+
+    fn shortfall(&self) -> u64 {
+        self.ledger.total().saturating_sub(self.room())
+    }
+
+    /// Records that the reserve is incomplete for a known reason. No request is admitted until it is restored.
+    pub(crate) fn accept_shortfall(&mut self) {
+        self.ledger.debt =
+            (self.ledger.total() + MARGIN_BYTES).saturating_sub(self.room()).max(self.ledger.debt);
+    }
+
+    /// Notes that the tail has moved, which restores the reserve unless it was incomplete before.
+    pub(super) fn settle_debt(&mut self) {
+        if core::mem::take(&mut self.ledger.debt) > 0 {
+            self.accept_shortfall();
+        }
+        debug_assert!(self.keeps_invariant(), "moving the tail restores the reserve");
+    }
+
+    /// Returns true if the ledger's invariant holds. A batch in flight has taken its room, but not released its
+    /// charges yet.
+    pub(super) fn keeps_invariant(&self) -> bool {
+        let in_flight = self.in_flight.as_ref().map_or(0, |batch| batch.bytes);
+        self.shortfall() <= self.ledger.debt + self.reclaim.cost() + in_flight
+    }
+
+    /// Charges the log and the state of a copy that was found on the disk.
+    pub(crate) fn adopt(&mut self, s: &mut Segment) {
+        s.log.iter().for_each(|entry| self.ledger.charge(entry, s.marked));
+        self.ledger.recharge(s);
+    }
+}
+
+#[cfg(any(test, feature = "testing"))]
+impl crate::disk::Disk {
+    /// Computes the ledger from scratch, and checks its invariant.
+    pub(crate) fn check_journal(&self) -> Result<(), crate::SpaceError> {
+        let journal = &self.journal;
+        let mut ledger = Ledger { debt: journal.ledger.debt, ..Ledger::new(&self.layout) };
+        ledger.queued = journal.queue.iter().map(|queued| queued.cost).sum();
+        ledger.states += journal.deferred_drops.iter().map(|(.., charge)| charge).sum::<u64>();
+        let mut are_backlogs_right = true;
+        for s in self.segments.values() {
+            ledger.states += s.account.charge;
+            s.log.iter().for_each(|entry| ledger.charge(entry, s.marked));
+            let committed = s.unsettled().take_while(|record| record.position.lsn <= s.commit);
+            are_backlogs_right &= committed.map(Account::backlog_of).sum::<u64>() == s.account.backlog;
+        }
+        if ledger != journal.ledger || !are_backlogs_right {
+            return Err(crate::SpaceError::WrongTotal("the journal's ledger"));
+        }
+        match journal.keeps_invariant() && ledger.queued <= journal.ring.free() {
+            true => Ok(()),
+            false => Err(crate::SpaceError::RingOverdrawn { needed: ledger.total(), room: journal.room() }),
+        }
+    }
+}

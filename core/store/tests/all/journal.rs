@@ -1,0 +1,257 @@
+//! Tests of the journal's ledger, of fairness between volumes, and of the clean stop.
+
+use crate::common::*;
+use holdfast_store::testing::{Cut, Rig, Rng};
+use holdfast_store::{StoreConfig, layout};
+use holdfast_types::*;
+
+fn of_volume(volume: u64) -> SegmentKey {
+    SegmentKey { segment: SegmentId { volume: VolumeId(volume), index: 0 }, ..key(0) }
+}
+
+/// A disk whose writeback stalls, and volumes that write until they have to wait.
+struct Flood {
+    rig: Rig,
+    /// For each volume, the LSN of its last append, and the requests for those that have no outcome.
+    volumes: Vec<(u64, Vec<u64>)>,
+}
+
+impl Flood {
+    fn new(volumes: u64, seed: u64) -> Self {
+        let mut rig = Rig::format(64 * MIB, small(), seed);
+        (0..volumes).for_each(|n| rig.call(|store, _, out| store.create_replica(of_volume(n), out)));
+        rig.disk.faults.held = layout(64 * MIB, &small()).expect("it fits").metadata.start..u64::MAX;
+        Self { rig, volumes: vec![Default::default(); volumes as usize] }
+    }
+
+    /// Commits what a volume's appends have made durable, and submits more until `depth` are outstanding.
+    fn write(&mut self, volume: usize, depth: usize, blocks: u32) {
+        let (key, (last, pending)) = (of_volume(volume as u64), &mut self.volumes[volume]);
+        while let Some(outcome) = pending.first().and_then(|number| self.rig.outcomes.remove(number)) {
+            pending.remove(0);
+            match outcome {
+                StoreOutcome::Appended { last } => {
+                    _ = self.rig.order(key, StoreOrder::Commit { lsn: last.lsn })
+                }
+                _ => *last -= 1,
+            }
+        }
+        while pending.len() < depth {
+            *last += 1;
+            pending.push(self.rig.order(key, append(vec![write(1, *last, 1, blocks)])));
+        }
+    }
+
+    /// Writes to all volumes until none gets an answer.
+    fn fill(&mut self, depth: usize) {
+        for _ in 0..100 {
+            (0..self.volumes.len()).for_each(|volume| self.write(volume, depth, 32));
+            run_until_blocked(&mut self.rig);
+        }
+        assert!(self.volumes.iter().all(|(_, pending)| !self.rig.outcomes.contains_key(&pending[0])));
+    }
+
+    /// Ends the stall, and checks that the ring goes round several times.
+    fn assert_recovers(&mut self, volume: usize) {
+        self.rig.disk.faults.held = 0..0;
+        let end = self.volumes[volume].0 + 200;
+        for _ in 0..400 {
+            self.write(volume, 1, 64);
+            self.rig.settle();
+        }
+        assert!(self.volumes[volume].0 >= end, "writes go on: {:?}", self.rig.store.usage());
+    }
+}
+
+#[test]
+fn a_drop_a_reset_and_a_truncation_behind_a_full_ring_do_not_stop_the_disk() {
+    let mut flood = Flood::new(8, 1);
+    flood.fill(4);
+    let rig = &mut flood.rig;
+    assert!(rig.store.usage().journal_used > 8 * MIB);
+    rig.call(|store, now, out| store.drop_replica(now, of_volume(1), out));
+    let base = LogPosition::new(Epoch(2), Lsn(1000));
+    let reset = rig.order(of_volume(2), StoreOrder::Reset { base, sealed: Epoch(2) });
+    let after = Lsn(flood.volumes[3].0 - 2);
+    let records = vec![record(2, after.0 + 1, RecordBody::Start)];
+    let cut =
+        rig.order(of_volume(3), StoreOrder::Append { cut_after: Some(after), records, sealed: Epoch(2) });
+    run_until_blocked(rig);
+    assert_eq!(rig.dropped, [of_volume(1)], "a drop waits for no record");
+    flood.assert_recovers(0);
+    assert!(matches!(flood.rig.outcomes[&reset], StoreOutcome::Reset { .. }));
+    assert!(matches!(flood.rig.outcomes[&cut], StoreOutcome::Appended { .. }));
+}
+
+/// No owner returns for most copies, so their last records stay uncommitted.
+#[test]
+fn a_start_frees_a_full_ring_wherever_the_power_was_cut() {
+    for seed in 1..=6 {
+        let (mut flood, mut rng) = (Flood::new(8, seed), Rng(seed));
+        flood.fill(3);
+        flood.rig.disk.faults.held = 0..0;
+        for _ in 0..4 {
+            (0..rng.below(60)).for_each(|_| _ = flood.rig.step());
+            flood.rig.restart(Cut::Torn);
+        }
+        let last = flood.rig.store.replica_state(of_volume(0)).expect("the copy is there").last;
+        flood.volumes[0] = (last.lsn.0, Vec::new());
+        flood.assert_recovers(0);
+    }
+}
+
+#[test]
+fn a_volume_that_writes_faster_than_the_disk_leaves_room_for_the_others() {
+    let mut flood = Flood::new(1, 1);
+    flood.fill(4);
+    let rig = &mut flood.rig;
+    rig.call(|store, _, out| store.create_replica(of_volume(9), out));
+    for lsn in 1..=100 {
+        let number = rig.order(of_volume(9), append(vec![write(1, lsn, 1, 1)]));
+        run_until_blocked(rig);
+        assert!(matches!(rig.outcomes.get(&number), Some(StoreOutcome::Appended { .. })), "write {lsn}");
+        rig.order(of_volume(9), StoreOrder::Commit { lsn: Lsn(lsn) });
+    }
+    flood.assert_recovers(0);
+}
+
+#[test]
+fn an_uncommitted_record_with_damaged_data_does_not_hold_the_tail() {
+    let mut flood = Flood::new(2, 1);
+    let rig = &mut flood.rig;
+    rig.disk.faults.held = 0..0;
+    rig.run(of_volume(1), append(vec![write(1, 1, 7000, 2)]));
+    rig.idle();
+    rig.restart(Cut::LoseAll);
+    rig.call(|store, _, out| store.create_replica(of_volume(0), out));
+    let places = places_of(rig, &content(7001, 1, 1));
+    rig.disk.flip_bit(places[0] * BLOCK_BYTES as u64, 0);
+    flood.assert_recovers(0);
+    let rig = &mut flood.rig;
+    rig.order(of_volume(1), StoreOrder::Commit { lsn: Lsn(1) });
+    assert_eq!(
+        rig.run(of_volume(1), read(7000, 2)),
+        StoreOutcome::BadBlocks { blocks: vec![BlockIndex(7001)] }
+    );
+}
+
+/// Each retained record has a charge in the reserve, although it takes little of the ring.
+#[test]
+fn small_records_between_restarts_do_not_use_up_the_reserve() {
+    let mut rig = Rig::format(48 * MIB, StoreConfig { log_retain_bytes: 8 * MIB, ..small() }, 1);
+    rig.call(|store, _, out| store.create_replica(key(0), out));
+    rig.unchecked();
+    for first in (1..40_000).step_by(100) {
+        let outcome = rig.run(key(0), append((first..first + 100).map(|lsn| zero(1, lsn, 0, 1)).collect()));
+        assert!(matches!(outcome, StoreOutcome::Appended { .. }), "{outcome:?} after {first} records");
+        rig.order(key(0), StoreOrder::Commit { lsn: Lsn(first + 99) });
+        if first % 1000 == 1 {
+            rig.idle();
+            rig.restart(Cut::KeepAll);
+        }
+    }
+}
+
+#[test]
+fn a_discard_waits_while_earlier_ones_of_its_volume_are_copied_for_a_snapshot() {
+    let mut rig = Rig::format(96 * MIB, small(), 1);
+    rig.call(|store, _, out| store.create_replica(key(0), out));
+    (1..=20).for_each(|lsn| put(&mut rig, write(1, lsn, lsn as u32 * EXTENT_BLOCKS, EXTENT_BLOCKS)));
+    put(&mut rig, boundary(21, 1));
+    rig.idle();
+    let reserve = |rig: &mut Rig, is_discard| {
+        let range = BlockRange::new(BlockIndex(20 * EXTENT_BLOCKS), 1);
+        let wanted = WantedSpace::Versions { snapshot: SnapshotNumber(1), range, is_discard, blocks: 0 };
+        let number = rig.order(key(0), StoreOrder::ReserveSpace { wanted, after: Lsn(22) });
+        rig.outcomes[&number].clone()
+    };
+    put(&mut rig, zero(1, 22, 0, 20 * EXTENT_BLOCKS));
+    assert!(matches!(reserve(&mut rig, false), StoreOutcome::SpaceReserved { .. }), "writes do not wait");
+    assert_eq!(reserve(&mut rig, true), StoreOutcome::Refused(StoreRefusal::Backlog));
+    rig.idle();
+    assert!(matches!(reserve(&mut rig, true), StoreOutcome::SpaceReserved { .. }));
+}
+
+/// An owner asks for the next credit before it sends its records, and the owners of several segments ask at once.
+#[test]
+fn a_discard_waits_for_those_that_have_their_credit_and_are_on_their_way() {
+    let mut rig = Rig::format(160 * MIB, small(), 1);
+    for segment in 0..2 {
+        rig.call(|store, _, out| store.create_replica(key(segment), out));
+        let fill = (1..=20).map(|lsn| write(1, lsn, lsn as u32 * EXTENT_BLOCKS, EXTENT_BLOCKS));
+        for record in fill.chain([boundary(21, 1)]) {
+            let lsn = record.position.lsn;
+            rig.run(key(segment), append(vec![record]));
+            rig.order(key(segment), StoreOrder::Commit { lsn });
+        }
+    }
+    rig.idle();
+    let mut is_granted = |segment, after| {
+        let range = BlockRange::new(BlockIndex(0), 20 * EXTENT_BLOCKS);
+        let wanted =
+            WantedSpace::Versions { snapshot: SnapshotNumber(1), range, is_discard: true, blocks: 0 };
+        let outcome = rig.run(key(segment), StoreOrder::ReserveSpace { wanted, after: Lsn(after) });
+        outcome != StoreOutcome::Refused(StoreRefusal::Backlog)
+    };
+    assert!(is_granted(1, 21) && is_granted(0, 21), "an earlier segment never waits for a later one");
+    assert!(is_granted(0, 21), "a repeated request replaces the first");
+    assert!(!is_granted(0, 22) && !is_granted(1, 21));
+}
+
+/// Returns a disk with one block in each of 60,000 extents. The table then has several parts.
+fn disk_with_many_pages() -> Rig {
+    let config = StoreConfig { journal_bytes: Some(16 * MIB), ..StoreConfig::default() };
+    let mut rig = Rig::format(64 << 30, config, 1);
+    rig.unchecked();
+    for segment in 0..60 {
+        rig.call(|store, _, out| store.create_replica(key(segment), out));
+        let block = |extent| ImageBlock {
+            block: BlockIndex(extent * EXTENT_BLOCKS),
+            lsn: Lsn(1),
+            checksum: 0,
+            data: None,
+        };
+        rig.run(key(segment), StoreOrder::InstallImage { blocks: (0..1000).map(block).collect() });
+    }
+    rig.idle();
+    rig
+}
+
+#[test]
+fn a_start_reads_the_pages_only_after_a_crash_and_then_many_at_a_time() {
+    let mut rig = disk_with_many_pages();
+    let (usage, metadata) =
+        (rig.store.usage(), layout(rig.disk.size(), &rig.config).expect("it fits").metadata);
+    let reads_pages =
+        |o: &&DiskOrder| matches!(o.kind, DiskOrderKind::Read { offset, .. } if metadata.contains(&offset));
+    let depth_of_opening = |rig: &mut Rig| {
+        let mut depth = 0;
+        rig.begin_opening();
+        while rig.opened.is_none() {
+            depth = depth.max(rig.disk.orders().iter().filter(reads_pages).count());
+            rig.step();
+        }
+        assert_eq!(rig.store.usage().pages_used, usage.pages_used);
+        depth
+    };
+    rig.close();
+    assert_eq!(depth_of_opening(&mut rig), 0, "after a clean stop");
+    assert_eq!(depth_of_opening(&mut rig), 16, "after a crash");
+}
+
+#[test]
+fn records_that_arrive_during_a_clean_stop_are_kept() {
+    let mut rig = rig();
+    put(&mut rig, write(1, 1, 0, 4));
+    put(&mut rig, boundary(2, 1));
+    rig.close();
+    put(&mut rig, write(1, 3, 1, 1));
+    rig.idle();
+    for _ in 0..2 {
+        rig.restart(Cut::LoseAll);
+        rig.order(key(0), StoreOrder::Commit { lsn: Lsn(3) });
+        rig.idle();
+        assert_eq!(joined(rig.run(key(0), read(1, 1))), content(1, 1, 3));
+        assert_eq!(snapshot_content(rig.run(key(0), read_snapshot(1, 0, 4))), content(0, 4, 1));
+    }
+}
