@@ -26,6 +26,6 @@ pub use message::{
 };
 pub use owner::{
     CheckDifference, CheckReport, CopyRole, CopyStatus, DifferenceKind, Owner, OwnerOutput, OwnerStatus,
-    RecordTimes, ResyncStatus, WriteTimes, data_reply, status_reply,
+    RecordTimes, ResyncStatus, Verdict, WriteTimes, data_reply, status_reply,
 };
 pub use replica::{Replica, ReplicaOutput, ReplicaStatus};

@@ -2,7 +2,8 @@
 //!
 //! Each copy reports a digest: the LSN and checksum of every block in the extent. If a block was written
 //! after any copy took its digest, the block is compared again in a later round. All other blocks must be
-//! equal. A block with a wrong checksum is healed, and a difference with valid checksums is reported.
+//! equal. A block with a wrong checksum is healed, and a difference with valid checksums is reported,
+//! with the wrong copies if they can be proved (docs/decisions/0098).
 //!
 //! The versions that snapshots read are checked last.
 //!
@@ -10,14 +11,14 @@
 //! of the time that the extent took. The caller can also set a minimum pause, which scrubs use.
 
 use super::repair::FoundBy;
-use super::versions::{Finding, VersionSync};
+use super::versions::{Finding, Supply, VersionSync};
 use super::{Owner, OwnerOutput, requests::is_recent};
 use crate::event::ReplicationEvent;
 use crate::message::Body;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use holdfast_types::{
-    BLOCK_BYTES, BlockContent, BlockDigest, BlockIndex, Duration, ExtentIndex, Lsn, ReplicaRef,
+    BLOCK_BYTES, BlockContent, BlockDigest, BlockIndex, Duration, Epoch, ExtentIndex, Lsn, ReplicaRef,
     SEGMENT_EXTENTS, SnapshotAnswer, Time,
 };
 
@@ -58,17 +59,60 @@ pub struct CheckDifference {
 }
 
 impl CheckDifference {
-    /// Returns the undamaged digest on which more than half of the copies agree, if any.
-    pub fn majority(&self) -> Option<BlockDigest> {
-        let votes = |d: &BlockDigest| self.copies.iter().filter(|(_, other)| other.agrees(d)).count();
-        let good = self.copies.iter().map(|(_, d)| *d).filter(|d| !matches!(d.content, BlockContent::Bad(_)));
-        good.into_iter().find(|d| votes(d) * 2 > self.copies.len())
+    /// Returns the copies that pass their checksum.
+    fn intact(&self) -> impl Iterator<Item = &(ReplicaRef, BlockDigest)> + Clone {
+        self.copies.iter().filter(|(_, digest)| !matches!(digest.content, BlockContent::Bad(_)))
+    }
+
+    /// Returns the intact copies that hold wrong data, or `None` if the right data cannot be proved.
+    ///
+    /// Only an older write beside a newer one is a proof. A majority is none, because a new copy is built from a
+    /// single other one, and inherits its faults.
+    pub fn wrong_copies(&self) -> Option<Vec<ReplicaRef>> {
+        let written = self.intact().map(|(_, digest)| digest).filter(|d| d.content != BlockContent::Absent);
+        let Some(newest) = written.max_by_key(|digest| digest.lsn) else { return Some(Vec::new()) };
+        let is_older =
+            |digest: &BlockDigest| digest.content != BlockContent::Absent && digest.lsn < newest.lsn;
+        let others = self.intact().filter(|(_, digest)| !digest.agrees(newest));
+        others.map(|(copy, digest)| is_older(digest).then_some(*copy)).collect()
+    }
+
+    /// Returns true if more than half of the intact copies hold what this digest shows.
+    pub fn has_majority(&self, digest: &BlockDigest) -> bool {
+        self.intact().filter(|(_, other)| other.agrees(digest)).count() * 2 > self.intact().count()
+    }
+}
+
+/// The result of a check for the data that passes its checksums.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Verdict {
+    #[default]
+    Equal,
+    /// These copies hold wrong data, and another copy holds only right data.
+    Wrong(BTreeSet<ReplicaRef>),
+    /// The copies differ, and none is proved to be right.
+    InDoubt,
+}
+
+impl Verdict {
+    fn add(&mut self, difference: &CheckDifference) {
+        *self = match (core::mem::take(self), difference.wrong_copies()) {
+            (Self::InDoubt, _) | (_, None) => Self::InDoubt,
+            (before, Some(more)) if more.is_empty() => before,
+            (Self::Equal, Some(more)) => Self::Wrong(more.into_iter().collect()),
+            (Self::Wrong(wrong), Some(more)) => Self::Wrong(wrong.into_iter().chain(more).collect()),
+        };
     }
 }
 
 /// The result of a check.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct CheckReport {
+    /// The epoch in which the check began.
+    pub epoch: Epoch,
+    /// The copies that were compared to the end.
+    pub compared: Vec<ReplicaRef>,
+    pub verdict: Verdict,
     /// Bytes compared per copy.
     pub bytes: u64,
     /// Number of blocks that could not be compared because writes kept changing them.
@@ -89,26 +133,30 @@ impl CheckReport {
         (self.skipped.is_empty() && (found || self.unlisted() == 0)).then_some(found)
     }
 
-    /// Adds a damaged version as a difference in its block.
-    fn add_finding(&mut self, &Finding { copy, version, source }: &Finding, out: &mut Vec<OwnerOutput>) {
-        let block = version.block;
-        let digest = |content| BlockDigest { block, lsn: Lsn(0), content };
-        let mut copies = alloc::vec![(copy, digest(BlockContent::Bad(0)))];
-        copies.extend(source.map(|source| (source, digest(BlockContent::Good(version.checksum)))));
+    fn add(&mut self, difference: CheckDifference) {
+        self.verdict.add(&difference);
         self.differing += 1;
         if self.differences.len() < MAX_DIFFERENCES {
-            let healed = source.map(|_| copy).into_iter().collect();
-            self.differences.push(CheckDifference {
-                block,
-                kind: DifferenceKind::WrongChecksum,
-                copies,
-                healed,
-            });
+            self.differences.push(difference);
         }
-        let outcome = source.map_or(ReplicationEvent::Unreadable { block }, |from| {
-            ReplicationEvent::Healed { replica: copy, block, from }
-        });
-        out.extend([ReplicationEvent::BadBlock { replica: copy, block }, outcome].map(OwnerOutput::Event));
+    }
+
+    /// Adds a damaged version as a difference in its block.
+    fn add_finding(&mut self, &Finding { copy, version, supply }: &Finding, out: &mut Vec<OwnerOutput>) {
+        let block = version.block;
+        let digest = |content| BlockDigest { block, lsn: Lsn(0), content };
+        let (mut copies, mut healed) = (alloc::vec![(copy, digest(BlockContent::Bad(0)))], Vec::new());
+        out.push(OwnerOutput::Event(ReplicationEvent::BadBlock { replica: copy, block }));
+        match supply {
+            Supply::From(from) => {
+                copies.push((from, digest(BlockContent::Good(version.checksum))));
+                healed.push(copy);
+                out.push(OwnerOutput::Event(ReplicationEvent::Healed { replica: copy, block, from }));
+            }
+            Supply::Nowhere => out.push(OwnerOutput::Event(ReplicationEvent::Unreadable { block })),
+            Supply::Unknown => {}
+        }
+        self.add(CheckDifference { block, kind: DifferenceKind::WrongChecksum, copies, healed });
     }
 
     /// Returns the number of differing blocks that did not fit into `differences`.
@@ -193,7 +241,7 @@ impl Owner {
             pace,
             repairing: 0,
             versions: None,
-            report: CheckReport::default(),
+            report: CheckReport { epoch: self.epoch, ..CheckReport::default() },
         });
         self.ask_digests(now, out);
     }
@@ -286,10 +334,7 @@ impl Owner {
             }
             let kind =
                 if damaged.is_empty() { DifferenceKind::Content } else { DifferenceKind::WrongChecksum };
-            check.report.differing += 1;
-            if check.report.differences.len() < MAX_DIFFERENCES {
-                check.report.differences.push(CheckDifference { block, kind, copies, healed: Vec::new() });
-            }
+            check.report.add(CheckDifference { block, kind, copies, healed: Vec::new() });
             bad.extend(damaged.into_iter().map(|r| (r, block)));
         }
         if !moving.is_empty() && check.rounds < MAX_ROUNDS {
@@ -318,7 +363,13 @@ impl Owner {
         // A clone's discard bits follow its data.
         if done == SEGMENT_EXTENTS + u32::from(self.has_origin) || check.copies.is_empty() {
             let copies = check.copies.iter().copied().collect();
-            let sync = self.had_snapshots().then(|| VersionSync::for_check(now, self, copies));
+            // The other copies would receive the versions of an owner that may be wrong.
+            let is_right = match &check.report.verdict {
+                Verdict::Equal => true,
+                Verdict::Wrong(wrong) => !wrong.contains(&self.own),
+                Verdict::InDoubt => false,
+            };
+            let sync = (is_right && self.had_snapshots()).then(|| VersionSync::for_check(now, self, copies));
             return self.check_versions(now, sync, out);
         }
         let read = check.replies.values().any(|(_, blocks)| !blocks.is_empty());
@@ -350,6 +401,12 @@ impl Owner {
             sync.skipped.retain(|copy| !check.report.skipped.contains(copy));
             check.report.skipped.append(&mut sync.skipped);
         }
+        if let Verdict::Wrong(wrong) = &check.report.verdict
+            && check.copies.is_subset(wrong)
+        {
+            check.report.verdict = Verdict::InDoubt;
+        }
+        check.report.compared = check.copies.into_iter().collect();
         out.push(OwnerOutput::CheckDone(check.report));
     }
 

@@ -47,7 +47,7 @@ use crate::message::{Body, Envelope, SegmentReply, SegmentRequest};
 use activation::{Activation, Phase};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-pub use check::{CheckDifference, CheckReport, DifferenceKind};
+pub use check::{CheckDifference, CheckReport, DifferenceKind, Verdict};
 use copy::Copy;
 use holdfast_types::{
     ActiveConfig, Epoch, Lsn, NodeId, ProcessIncarnation, ReplicaRef, SegmentCommand, SegmentCommandResult,

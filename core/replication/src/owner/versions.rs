@@ -30,8 +30,17 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(30);
 pub(super) struct Finding {
     pub copy: ReplicaRef,
     pub version: Version,
-    /// The copy that supplied the version, or `None` if no copy could.
-    pub source: Option<ReplicaRef>,
+    pub supply: Supply,
+}
+
+/// The result of the search for an intact version.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Supply {
+    From(ReplicaRef),
+    /// Every other in-sync copy has answered that it cannot read the version.
+    Nowhere,
+    /// A copy that may have the version did not answer.
+    Unknown,
 }
 
 /// The comparison of the owner's versions with those of some copies.
@@ -62,7 +71,7 @@ pub(super) struct VersionSync {
     give_up_at: Time,
     /// Findings of a check that the caller has not taken yet.
     pub findings: Vec<Finding>,
-    /// Copies that did not answer.
+    /// Copies that did not answer, or could not be completed because of one that did not.
     pub skipped: Vec<ReplicaRef>,
     /// Number of versions that were listed.
     pub listed: u64,
@@ -193,12 +202,18 @@ impl VersionSync {
             return self.ask(now, source, SnapshotOp::Fetch { versions: self.lacking.clone() });
         }
         let versions = core::mem::take(&mut self.lacking);
+        let supply = if self.skipped.is_empty() { Supply::Nowhere } else { Supply::Unknown };
         if self.base.is_some() && !versions.is_empty() {
+            if let Supply::Unknown = supply {
+                // The resync starts again, until that copy answers or leaves the in-sync set.
+                self.skipped.push(copy);
+                return self.request = None;
+            }
             // The learner must report these versions as damaged, instead of reading zeros.
             let data = vec![Bytes::from_static(&LOST_BLOCK); versions.len()];
             return self.ask(now, copy, SnapshotOp::Install { versions, data });
         }
-        self.findings.extend(versions.into_iter().map(|version| Finding { copy, version, source: None }));
+        self.findings.extend(versions.into_iter().map(|version| Finding { copy, version, supply }));
         self.waiting.pop();
         self.compare_next(now);
     }
@@ -217,7 +232,7 @@ impl VersionSync {
             self.findings.extend(versions.iter().map(|&version| Finding {
                 copy,
                 version,
-                source: Some(source),
+                supply: Supply::From(source),
             }));
         }
         self.ask(now, copy, SnapshotOp::Install { versions, data });

@@ -62,8 +62,12 @@ impl Replica {
                 (Service::Fetch { peer, number }, order)
             }
             Body::Read { number, block, min_lsn } => {
-                if self.committed < min_lsn || self.incomplete_since.is_some() {
+                if self.incomplete_since.is_some() {
                     return self.send(peer, Body::ReadReply { number, block: None }, out);
+                }
+                if self.committed < min_lsn {
+                    // A copy that lags is not damaged. Without a reply the owner asks again.
+                    return;
                 }
                 // An image has the content and the LSN of the same instant, even if the block keeps changing.
                 let order = StoreOrder::ReadImage { extent: block.extent(), since: Lsn(0) };

@@ -1,7 +1,7 @@
-//! Tests the pacing of checks: full speed for an interactive check on idle disks, and slow for a scrub.
+//! Tests the pacing and the verdicts of checks.
 
 use crate::script::*;
-use holdfast_replication::{Body, Owner, OwnerOutput};
+use holdfast_replication::{Body, Owner, OwnerOutput, ReplicationEvent, Verdict};
 use holdfast_types::*;
 
 const PACE: Duration = Duration::from_millis(50);
@@ -177,4 +177,60 @@ fn a_check_skips_a_copy_that_is_known_to_lack_data() {
         Vec::from_iter(script.checks.iter().map(|c| (c.differing, c.skipped.clone()))),
         [(0, vec![copy(2)])]
     );
+}
+
+#[test]
+fn a_copy_is_called_wrong_only_if_the_right_data_is_proved() {
+    let (absent, data) = ((0, BlockContent::Absent), |lsn, checksum| (lsn, BlockContent::Good(checksum)));
+    let wrong = |nodes: &[u16]| Verdict::Wrong(nodes.iter().copied().map(copy).collect());
+    let cases = [
+        (vec![[data(5, 1), data(5, 1), data(5, 1)]], Verdict::Equal),
+        (vec![[data(5, 1), data(4, 2), data(5, 1)]], wrong(&[2])),
+        (vec![[data(5, 1), data(5, 2), data(5, 1)]], Verdict::InDoubt),
+        (vec![[absent, data(5, 1), data(5, 1)]], Verdict::InDoubt),
+        (vec![[data(4, 2), data(4, 2), data(5, 1)]], wrong(&[1, 2])),
+        (vec![[absent, absent, data(5, 1)]], Verdict::InDoubt),
+        (vec![[data(4, 2), data(4, 2), data(5, 1)], [data(7, 1), data(7, 1), data(6, 1)]], Verdict::InDoubt),
+    ];
+    for (blocks, verdict) in cases {
+        let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
+        start(&mut script, Duration::ZERO);
+        answer_with(&mut script, 0, |node| {
+            let own = blocks.iter().map(|copies| copies[usize::from(node) - 1]);
+            let digest = |(n, (lsn, content))| BlockDigest { block: BlockIndex(n), lsn: Lsn(lsn), content };
+            (0..).zip(own).map(digest).collect()
+        });
+        script.advance(milliseconds(200));
+        (1..SEGMENT_EXTENTS).for_each(|extent| answer(&mut script, extent, false));
+        assert_eq!(script.checks[0].verdict, verdict, "{blocks:?}");
+    }
+}
+
+#[test]
+fn a_damaged_version_is_not_called_unreadable_while_other_copies_are_out_of_reach() {
+    let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
+    let mut request = write(1, 1);
+    request.generation = Generation::new(1, SnapshotNumber(1));
+    script.request(request);
+    start(&mut script, Duration::ZERO);
+    (0..SEGMENT_EXTENTS).for_each(|extent| answer(&mut script, extent, false));
+    for node in [2, 3] {
+        script.call(|o: &mut Owner, now, out: &mut Vec<OwnerOutput>| o.link(now, NodeId(node), false, out));
+    }
+    let version =
+        Version { block: BlockIndex(7), first: SnapshotNumber(1), last: SnapshotNumber(1), checksum: 1 };
+    for answer in [
+        SnapshotAnswer::Listed { versions: vec![version], next: 1, moves: 0 },
+        SnapshotAnswer::Versions { versions: vec![version], data: Vec::new() },
+        SnapshotAnswer::Listed { versions: Vec::new(), next: 1, moves: 0 },
+    ] {
+        script.advance(milliseconds(50));
+        let asked = script.fakes[&1].received.iter().rev().find_map(|body| match body {
+            Body::Snapshot { number, .. } => Some(*number),
+            _ => None,
+        });
+        script.reply_from(1, Body::SnapshotReply { number: asked.expect("the own copy is asked"), answer });
+    }
+    assert_eq!((script.checks[0].differing, script.checks[0].has_unreadable_block()), (1, None));
+    assert!(!script.events.iter().any(|event| matches!(event, ReplicationEvent::Unreadable { .. })));
 }
