@@ -119,8 +119,8 @@ codes! {
         title: "A disk is missing",
         impact: "Its copies are rebuilt on other disks if there is space. I/O continues where enough copies \
             are left.",
-        advice: "a disk that reappears is reopened automatically; if it is present but refused, `holdfast \
-            events` shows the reason; once it has no copies, `holdfast disk rm DISK` removes it",
+        advice: "a disk that reappears is reopened automatically, and `holdfast disk add PATH` takes back a \
+            moved file; `holdfast events` shows why a disk is refused; once it has no copies, `holdfast disk rm DISK` removes it",
         explains: [DISK_EFFECTS],
     }
     DiskSilent = "disk-silent", Warning after 10 s {
@@ -151,8 +151,8 @@ codes! {
     CopiesMissing = "copies-missing", Warning after 120 s {
         title: "Some data has fewer copies than it should",
         impact: "The data is available, but another fault may block writes.",
-        advice: "repair is automatic once the missing hosts and disks are back, or other disks can take \
-            their copies",
+        advice: "copies are built automatically; lost ones need their hosts and disks back, or space on other \
+            disks",
     }
     // Wait longer than the detector remembers a single burst of losses.
     PacketsLost = "packets-lost", Warning after 35 s {
@@ -245,6 +245,13 @@ codes! {
         impact: "Reads of these blocks fail until the blocks are overwritten. The rest of the volume is not \
             affected.",
         advice: "`holdfast volume check VOLUME` lists the blocks; restore the affected files from a backup",
+    }
+    CopiesDiffer = "copies-differ", Critical after 5 s {
+        title: "The copies of a volume hold different data",
+        impact: "Reads of some blocks may return wrong data. Lost copies of that part are not rebuilt, \
+            because they could inherit it.",
+        advice: "`holdfast volume check VOLUME` lists the blocks; choose the copy to keep with `holdfast \
+            volume resolve VOLUME --keep NODE`",
     }
     DiskFailing = "disk-failing", Warning after 0 s {
         title: "A disk seems about to fail",

@@ -193,6 +193,22 @@ pub enum CommandError {
     RejoinNeedsMajority { node: NodeId },
     #[error("task {} is restoring this backup", .0.0)]
     BackupIsRead(crate::TaskId),
+    #[error("volume '{name}' has {}, and would be less safe with fewer", copies_text(*.copies))]
+    WouldLower { name: String, copies: u8 },
+    #[error("volume '{name}' is the origin of clone '{clone}', which has {}", copies_text(*.copies))]
+    CloneHasMoreCopies { name: String, clone: String, copies: u8 },
+    #[error("in {segments} of the segments of volume '{name}', too few copies are in sync and undamaged")]
+    TooFewInSync { name: String, segments: usize },
+    #[error("earlier copies of volume '{name}' are still being freed")]
+    CopiesAreFreed { name: String },
+    #[error("the copies of volume '{name}' differ")]
+    CopiesDiffer { name: String },
+    #[error(
+        "node {node} is down, or has no in-sync copy of a segment of volume '{name}' whose copies differ"
+    )]
+    NothingToResolve { name: String, node: NodeId },
+    #[error("the copies of volume '{name}' are not known to differ")]
+    CopiesAreEqual { name: String },
 }
 
 /// A part of a VM whose amount is limited.

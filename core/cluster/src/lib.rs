@@ -84,6 +84,7 @@ pub use recover::recover;
 pub use segments::command::*;
 pub use segments::copies::Tombstone;
 pub use segments::damage::{CopyCondition, CopyReport, segments_to_salvage};
+pub use segments::differences::Difference;
 pub use segments::loss::{Loss, losses, losses_without, segments_needing_disk};
 pub use segments::outages::{CopyKey, ExpiredOutages, OutageTracker};
 pub use segments::plan::{BlockedSegment, ControlPlan, plan_grants};

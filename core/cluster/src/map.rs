@@ -110,6 +110,8 @@ pub struct ClusterMap {
     pub console_certificate: Option<Growing<crate::ConsoleCertificate>>,
     pub logouts: crate::Logouts,
     pub trust: Growing<crate::Trust>,
+    /// Segments whose copies hold different data, although each passes its checksums.
+    pub differences: BTreeMap<SegmentId, Growing<crate::Difference>>,
 }
 
 /// Encodes each record of a table as a [`Growing`] one, so that it can gain fields.

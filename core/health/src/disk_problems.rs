@@ -119,6 +119,19 @@ pub(crate) fn damaged_volumes(map: &ClusterMap) -> Vec<Problem> {
             Problem::new(Code::BlocksUnreadable, Subject::new(ObjectType::Volume, name), what).advice(next),
         );
     }
+    let volumes: BTreeSet<_> = map.differences.keys().map(|segment| segment.volume).collect();
+    for name in volumes.iter().filter_map(|volume| map.volumes.get(volume)).map(|v| &v.name) {
+        let what = format!(
+            "volume {name} has copies that hold different data, and these are neither rebuilt nor evacuated"
+        );
+        let next = format!(
+            "`holdfast volume check {name}` lists the blocks; choose the copy to keep with `holdfast volume resolve \
+             {name} --keep NODE`"
+        );
+        found.push(
+            Problem::new(Code::CopiesDiffer, Subject::new(ObjectType::Volume, name), what).advice(next),
+        );
+    }
     found
 }
 

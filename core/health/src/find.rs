@@ -47,6 +47,7 @@ pub fn health(problems: &[Problem]) -> Health {
         | Code::DiskSlow
         | Code::CopiesMissing
         | Code::BlocksUnreadable
+        | Code::CopiesDiffer
         // Report network faults as degraded, so that a rolling restart waits. The next host to restart may be
         // relaying traffic around the faulty path.
         | Code::PacketsLost

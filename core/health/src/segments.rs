@@ -25,6 +25,8 @@ pub struct UnhealthySegments {
     pub stalled: u64,
     /// Number of stalled segments that wait for a salvage.
     to_salvage: u64,
+    /// Number of segments whose copies differ.
+    differing: u64,
     /// Number of segments, healthy or not, with a reachable copy outside the in-sync set S.
     pub resyncing: u64,
 }
@@ -40,7 +42,7 @@ impl UnhealthySegments {
 
     /// Returns the health of the worst segment.
     pub fn health(&self) -> Health {
-        match (self.stalled, self.degraded) {
+        match (self.stalled, self.degraded + self.differing) {
             (0, 0) => Health::Healthy,
             (0, _) => Health::Degraded,
             _ => Health::Stalled,
@@ -59,6 +61,7 @@ impl UnhealthySegments {
             || needs_salvage;
         self.stalled += u64::from(is_stalled);
         self.degraded += u64::from(!is_stalled && reachable < usize::from(copies));
+        self.differing += u64::from(map.differences.contains_key(&info.key.segment));
         self.to_salvage += u64::from(needs_salvage);
         self.resyncing += u64::from(info.members.iter().any(|r| !set.contains(r) && map.reachable(r)));
     }
@@ -89,6 +92,7 @@ impl SegmentHealth {
             degraded: sum.degraded + counts.degraded,
             stalled: sum.stalled + counts.stalled,
             to_salvage: sum.to_salvage + counts.to_salvage,
+            differing: sum.differing + counts.differing,
             resyncing: sum.resyncing + counts.resyncing,
         })
     }

@@ -205,6 +205,7 @@ impl World {
             FaultKind::Fail => self.fail_some_disk(),
             FaultKind::Add => self.add_disk()?,
             FaultKind::Evacuate => self.evacuate(),
+            FaultKind::Copies => self.set_copies(),
             FaultKind::Balance => {
                 let paused = self.rng.one_in(4);
                 self.pause_balancing(paused);

@@ -9,7 +9,7 @@ use crate::failure::Failure;
 use crate::options::FaultKind;
 use crate::world::{POOL, VOLUME, VOLUME_BYTES, World};
 use holdfast_cluster::{
-    Command, CommandResult, DiskCommand, NodeCommand, PoolCommand, SnapshotCommand, UnixSeconds,
+    Command, CommandResult, DiskCommand, NodeCommand, PoolCommand, SnapshotCommand, Subject, UnixSeconds,
     VolumeCommand,
 };
 use holdfast_types::{DiskId, Duration, NodeId, VolumeId};
@@ -138,10 +138,23 @@ impl World {
         self.note(|| format!("operator: {command:?} -> {result:?}"));
     }
 
-    /// Creates a volume if there is enough space.
-    fn make_volume(&mut self) {
-        // Use the maximum number of copies if the enabled faults can destroy a disk or a block, which a
-        // single copy cannot survive. Otherwise choose the number at random.
+    /// Gives a random volume a random number of copies.
+    pub(crate) fn set_copies(&mut self) {
+        let volumes: Vec<_> = self.map().volumes.keys().copied().collect();
+        if self.control.unavailable || volumes.is_empty() {
+            return;
+        }
+        let subject = Subject::Volume(volumes[self.rng.below(volumes.len() as u64) as usize]);
+        let copies = self.some_copies(self.options.nodes as u8);
+        let command = Command::Volume(VolumeCommand::SetCopies { subject, copies, may_lower: true });
+        let before = self.map().version;
+        let result = self.control.apply(command.clone());
+        self.watch.copies_set += u64::from(self.map().version > before);
+        self.note(|| format!("operator: {command:?} -> {result:?}"));
+    }
+
+    /// Draws a number of copies up to `most`. It is at least three if the enabled faults can destroy a disk or a block.
+    fn some_copies(&mut self, most: u8) -> u8 {
         let fragile = self.options.has_any(&[
             FaultKind::Gone,
             FaultKind::Lost,
@@ -151,8 +164,16 @@ impl World {
             FaultKind::DroppedWrite,
             FaultKind::Blackout,
         ]);
-        let most = self.options.nodes.min(3) as u8;
-        let copies = if fragile { most } else { 1 + self.rng.below(most.into()) as u8 };
+        match fragile {
+            true if most <= 3 => most,
+            true => 3 + self.rng.below(u64::from(most) - 2) as u8,
+            false => 1 + self.rng.below(most.into()) as u8,
+        }
+    }
+
+    /// Creates a volume if there is enough space.
+    fn make_volume(&mut self) {
+        let copies = self.some_copies(self.options.nodes.min(3) as u8);
         let number = self.operator.created + 1;
         let (name, pool) = (name(number), POOL.to_owned());
         let command = Command::Volume(VolumeCommand::Create {

@@ -72,10 +72,12 @@ pub enum FaultKind {
     Flood,
     /// A disk acknowledges a write of an extent page, and drops it.
     DroppedWrite,
+    /// An operator raises or lowers the number of copies of a volume.
+    Copies,
 }
 
 impl FaultKind {
-    pub const ALL: [FaultKind; 30] = [
+    pub const ALL: [FaultKind; 31] = [
         FaultKind::Crash,
         FaultKind::Partition,
         FaultKind::Pause,
@@ -106,6 +108,7 @@ impl FaultKind {
         FaultKind::Link,
         FaultKind::Flood,
         FaultKind::DroppedWrite,
+        FaultKind::Copies,
     ];
 
     /// Returns the name used in `--faults`.
@@ -141,6 +144,7 @@ impl FaultKind {
             FaultKind::Link => "link",
             FaultKind::Flood => "flood",
             FaultKind::DroppedWrite => "droppedwrite",
+            FaultKind::Copies => "copies",
         }
     }
 }
@@ -200,6 +204,10 @@ impl Options {
         options.faults.extend((takes_flood && later.one_in(2)).then_some(FaultKind::Flood));
         let is_damaged = options.faults.contains(&FaultKind::BitFlip) && !options.one_checksum;
         options.faults.extend((is_damaged && later.one_in(2)).then_some(FaultKind::DroppedWrite));
+        let loses_a_disk = options.has_any(&[FaultKind::Gone, FaultKind::Lost, FaultKind::Fail]);
+        options
+            .faults
+            .extend((!may_lose_data && !loses_a_disk && later.one_in(3)).then_some(FaultKind::Copies));
         if rng.one_in(5) {
             return options;
         }
@@ -232,6 +240,7 @@ impl Options {
             FaultKind::Link,
             FaultKind::Flood,
             FaultKind::DroppedWrite,
+            FaultKind::Copies,
         ];
         let harmless = harmless.filter(|kind| !undrawn.contains(kind));
         let mut faults: BTreeSet<FaultKind> = harmless.filter(|_| rng.one_in(4)).collect();

@@ -71,6 +71,8 @@ pub struct Summary {
     pub replaced: u64,
     /// The part of `replaced` that was caused by an evacuation.
     pub evacuated: u64,
+    /// Changes of a volume's number of copies.
+    pub copies_set: u64,
     /// The part of `replaced` that was caused by balancing.
     pub balanced: u64,
     /// The part of `replaced` that was caused by a lack of space.
@@ -171,6 +173,7 @@ impl World {
             waited_for_space: self.watch.waited_for_space,
             replaced: self.watch.replaced,
             evacuated: self.watch.evacuated,
+            copies_set: self.watch.copies_set,
             balanced: self.watch.balanced,
             moved_for_room: self.watch.moved_for_room,
             without_room: self.count_unplaceable_copies() as u64,

@@ -11,10 +11,10 @@ pub(crate) fn check(map: &ClusterMap) {
         let id = info.key.segment;
         let volume = map.volumes.get(&id.volume);
         let volume = volume.unwrap_or_else(|| panic!("segment {id} belongs to a volume"));
-        let extra = info.members.len().saturating_sub(volume.copies.into());
-        assert!(extra <= 1, "{id}: only one copy moves at a time");
         let nodes: BTreeSet<_> = info.members.iter().map(|m| m.node).collect();
-        assert!(nodes.len() + extra >= info.members.len(), "{id}: only an extra member shares a node");
+        assert!(nodes.len() >= volume.copies.into(), "{id}: only an extra member shares a node");
+        assert!(info.members.len() <= nodes.len() + 1, "{id}: only one copy moves at a time");
+        assert!(info.members.len() <= usize::from(crate::MAX_COPIES) + 1, "{id}: the members are limited");
         check_segment(map, info);
     }
     for (key, tombstone) in &map.tombstones {
@@ -24,7 +24,7 @@ pub(crate) fn check(map: &ClusterMap) {
             assert!(!tombstone.copies.contains(copy), "an in-sync copy is never freed");
         }
     }
-    for id in map.copy_reports.keys().chain(&map.unreadable_segments) {
+    for id in map.copy_reports.keys().chain(&map.unreadable_segments).chain(map.differences.keys()) {
         assert!(map.segments.contains_key(id), "reports are deleted with their segment");
     }
     for disk in map.disks.values() {

@@ -44,6 +44,8 @@ pub enum DiskCommand {
     Lost { disk: DiskId, accept_loss: bool },
     /// Removes a disk permanently. Fails while the disk holds copies, or serves I/O and is not evacuating.
     Remove { disk: DiskId },
+    /// Reports the path at which a node has found its disk. A missing disk is being opened now, and keeps its copies.
+    Found { disk: DiskId, path: String },
 }
 
 impl DiskCommand {
@@ -75,6 +77,7 @@ impl DiskCommand {
             Self::EvacuateFailing { disk } => wear::evacuate(map, disk),
             Self::Lost { disk, accept_loss } => lost::disk(map, disk, accept_loss),
             Self::Remove { disk } => disks::remove(map, disk),
+            Self::Found { disk, path } => disks::found(map, disk, path),
         }
     }
 }

@@ -17,7 +17,7 @@ pub struct Disk {
     pub size: u64,
     /// Free space in bytes, as last reported.
     pub free: u64,
-    /// Path of the device or file on the disk's node.
+    /// The path at which the disk's node last found the device or file.
     pub path: String,
     /// Random value chosen when the disk was last opened. An outdated image of the disk has a different value
     /// (replication.md H20).

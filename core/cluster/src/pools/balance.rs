@@ -122,6 +122,7 @@ pub(crate) fn may_balance(map: &ClusterMap, info: &SegmentInfo) -> bool {
         && !crate::segments::evacuate::has_extra_member(map, info)
         && !map.tombstones.contains_key(&info.key)
         && !map.unreadable_segments.contains(&info.key.segment)
+        && !map.differences.contains_key(&info.key.segment)
 }
 
 fn usages(map: &ClusterMap, pool: &str, room: impl Fn(&Disk) -> u64) -> Vec<DiskUsage> {

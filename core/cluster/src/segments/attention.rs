@@ -32,7 +32,7 @@ impl Faults {
 }
 
 impl ClusterMap {
-    /// Returns the segments that are not settled or have a damaged copy.
+    /// Returns the segments that are not settled, or have a damaged copy or copies that differ.
     pub fn unsettled_segments(&self) -> impl Iterator<Item = &Arc<SegmentInfo>> {
         self.select(Faults::default())
     }
@@ -55,7 +55,7 @@ impl ClusterMap {
         self.segments.volumes().flat_map(move |(id, segments)| {
             while volumes.next_if(|volume| volume.id < id).is_some() {}
             let copies = volumes.next_if(|volume| volume.id == id).map(|volume| volume.copies);
-            let copies = copies.filter(|_| !self.has_copy_reports(id));
+            let copies = copies.filter(|_| !self.has_copy_reports(id) && !self.has_difference(id));
             let is_fine = faults.is_empty() && copies.is_some_and(|copies| segments.is_settled(copies));
             let selected = (!is_fine).then(|| {
                 let faults = faults.clone();

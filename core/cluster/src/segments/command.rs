@@ -1,8 +1,9 @@
 //! The commands for the copies of segments.
 
 use crate::apply::Outcome;
-use crate::segments::apply::{damage, members};
-use crate::{ClusterMap, CopyReport, volumes};
+use crate::segments::apply::{damage, differences, members};
+use crate::{ClusterMap, CopyReport, Difference, volumes};
+use alloc::vec::Vec;
 use holdfast_types::{DiskId, Epoch, Growing, ReplicaRef, SegmentId, SegmentKey};
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +29,11 @@ pub enum CopyCommand {
     Report { segment: SegmentKey, epoch: Epoch, copy: ReplicaRef, report: Growing<CopyReport> },
     /// Reports whether a segment has a block that no copy can read.
     ReportUnreadable { segment: SegmentId, unreadable: bool },
+    /// Reports that a check has found different data in the copies. This is a compare-and-set on the epoch in which
+    /// the check began, because a later copy may have been built from a wrong one. Returns `Segment`.
+    ReportDifference { segment: SegmentKey, expect: Epoch, difference: Growing<Difference> },
+    /// Reports that a check has found these copies equal. This ends a doubt about them.
+    ReportEqual { segment: SegmentId, copies: Vec<ReplicaRef> },
 }
 
 impl CopyCommand {
@@ -52,6 +58,10 @@ impl CopyCommand {
             Self::ReportUnreadable { segment, unreadable } => {
                 damage::report_unreadable(map, segment, unreadable)
             }
+            Self::ReportDifference { segment, expect, difference } => {
+                Ok(differences::report(map, segment, expect, difference))
+            }
+            Self::ReportEqual { segment, copies } => differences::report_equal(map, segment, &copies),
         }
     }
 }

@@ -3,14 +3,15 @@
 //! A moving segment has one member more than its volume has copies. The extra member is resynced like any
 //! learner, while the old copy stays in the in-sync set S. On the same node, the new copy then takes the old
 //! one's place in a single grant. On another node, it is added first, and a second grant drops the old copy.
-//! S therefore never shrinks below the volume's number of copies, and never lists a node twice.
+//! S therefore never shrinks below the volume's number of copies, and never lists a node twice. The same steps
+//! remove the surplus members of a volume whose number of copies was lowered.
 //!
 //! The map records only which disks are evacuating, and which copies move for balance. Every step follows from
 //! the segment's current state, so a move survives faults, a new leader and a cancellation.
 
-use crate::{ClusterMap, CopyCommand, DiskState, NodeState, SingleCommand};
+use crate::{ClusterMap, CopyCommand, CopyCondition, DiskState, NodeState, SingleCommand};
 use alloc::vec::Vec;
-use holdfast_types::{GrantReason, ReplicaRef, SegmentCommand, SegmentInfo};
+use holdfast_types::{GrantReason, ReplicaRef, SegmentCommand, SegmentInfo, seal_quorum};
 
 /// Returns the number of copies that the segment's volume should have.
 pub(crate) fn wanted_copies(map: &ClusterMap, info: &SegmentInfo) -> usize {
@@ -26,8 +27,13 @@ fn is_leaving(map: &ClusterMap, info: &SegmentInfo, copy: &ReplicaRef) -> bool {
     map.is_evacuating(copy.disk) || map.balancing.get(&info.key.segment) == Some(&copy.disk)
 }
 
-/// Returns true if the in-sync set lacks a copy, or if `learner` relieves a copy that is leaving the set.
+/// Returns true if the in-sync set lacks a copy, or if `learner` relieves a copy that is leaving the set. A learner
+/// that may hold wrong data never joins.
 pub(crate) fn may_join(map: &ClusterMap, info: &SegmentInfo, learner: &ReplicaRef) -> bool {
+    if map.differences.get(&info.key.segment).is_some_and(|difference| difference.taints(map, info, learner))
+    {
+        return false;
+    }
     let set = &info.active.set;
     let relieves = |copy: &ReplicaRef| is_leaving(map, info, copy) && !is_leaving(map, info, learner);
     match set.iter().find(|copy| copy.node == learner.node) {
@@ -70,18 +76,38 @@ pub(crate) fn finish_move(
             expect: info.granted.epoch,
             copy: *copy,
         })),
-        None => drop_extra_copy(map, info),
+        None => drop_extra_copies(map, info),
     }
 }
 
-/// Returns a grant that shrinks an oversized in-sync set, provided that all remaining copies are available.
-/// It drops the copy that is leaving or, after a cancellation, the copy that was added last.
-fn drop_extra_copy(map: &ClusterMap, info: &SegmentInfo) -> Option<SingleCommand> {
+/// Returns a grant that shrinks an oversized in-sync set. It drops the copies that are leaving, then those that are
+/// not available, those on hosts in maintenance, and then those that were added last.
+fn drop_extra_copies(map: &ClusterMap, info: &SegmentInfo) -> Option<SingleCommand> {
+    let (active, wanted) = (&info.active.set, wanted_copies(map, info));
+    let mut ranked = active.clone();
+    ranked.sort_by_key(|copy| {
+        (is_leaving(map, info, copy), !is_available(map, info, copy), map.is_in_maintenance(copy.node))
+    });
+    let dropped = ranked.get(wanted..).filter(|dropped| !dropped.is_empty())?;
+    shrink_set(map, info, active.iter().filter(|copy| !dropped.contains(copy)).copied().collect())
+}
+
+/// Returns true if the segment can rely on this in-sync copy.
+pub(crate) fn is_available(map: &ClusterMap, info: &SegmentInfo, copy: &ReplicaRef) -> bool {
+    map.nodes.get(&copy.node).is_some_and(|node| node.state == NodeState::Up)
+        && map.reachable(copy)
+        && !map.has_condition(info.key.segment, copy.disk, CopyCondition::Damaged)
+}
+
+/// Returns a grant for a part of the in-sync set, provided that all of its copies are available.
+pub(crate) fn shrink_set(
+    map: &ClusterMap,
+    info: &SegmentInfo,
+    set: Vec<ReplicaRef>,
+) -> Option<SingleCommand> {
     let active = &info.active.set;
-    let leaving = active.iter().find(|r| is_leaving(map, info, r)).or(active.last())?;
-    let set: Vec<ReplicaRef> = active.iter().filter(|r| *r != leaving).copied().collect();
-    let is_up = |r: &ReplicaRef| map.nodes.get(&r.node).is_some_and(|n| n.state == NodeState::Up);
-    if set.len() < wanted_copies(map, info) || !set.iter().all(|r| is_up(r) && map.reachable(r)) {
+    let can_seal = active.iter().filter(|r| map.reachable(r)).count() >= seal_quorum(active.len());
+    if !can_seal || !set.iter().all(|copy| is_available(map, info, copy)) {
         return None;
     }
     // The newest copy inherits the ownership, which keeps the number of segments per owner balanced.

@@ -5,6 +5,7 @@ pub(crate) mod attention;
 pub(crate) mod command;
 pub(crate) mod copies;
 pub(crate) mod damage;
+pub(crate) mod differences;
 pub(crate) mod evacuate;
 pub(crate) mod loss;
 pub(crate) mod outages;

@@ -138,6 +138,10 @@ pub fn plan_replacements(map: &ClusterMap, given_up: &ExpiredOutages) -> Replace
     'segments: for info in map.segments_to_repair().filter(|info| is_served(map, info)) {
         let may_drop = plan.drops.len() < MAX_DROPS;
         let drop = if may_drop { drop_of_lost(map, info, given_up) } else { None };
+        if let Some(difference) = map.differences.get(&info.key.segment) {
+            plan.drops.extend(drop.or_else(|| difference.drop_wrong_copies(map, info).filter(|_| may_drop)));
+            continue;
+        }
         let is_lost = |copy: &ReplicaRef| reason(map, info.key, copy, given_up).is_some();
         if drop.is_none()
             && let Some(command) = finish_move(map, info, is_lost)

@@ -72,6 +72,18 @@ impl TaskWork {
     }
 }
 
+/// Time in seconds for which a check of a volume vouches for its copies.
+const CHECK_VALID_SECONDS: u64 = 24 * 3600;
+
+impl crate::ClusterMap {
+    /// Returns true if a recent check has read all copies of the volume, and so repaired what it could.
+    pub fn was_checked(&self, volume: VolumeId, now: UnixSeconds) -> bool {
+        let checks =
+            self.tasks.values().filter(|task| task.work == TaskWork::Check(volume) && task.error.is_none());
+        checks.filter_map(|task| task.ended).any(|ended| now.0.saturating_sub(ended.0) < CHECK_VALID_SECONDS)
+    }
+}
+
 /// A task to be started. The command that starts it determines its work.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewTask {

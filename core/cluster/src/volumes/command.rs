@@ -1,11 +1,11 @@
 //! The commands for volumes.
 
 use crate::apply::Outcome;
-use crate::segments::apply::lost;
-use crate::volumes::apply::space;
-use crate::{ClusterMap, volumes};
+use crate::segments::apply::{differences, lost};
+use crate::volumes::apply::{copies, space};
+use crate::{ClusterMap, Subject, volumes};
 use alloc::{string::String, vec::Vec};
-use holdfast_types::{SegmentId, UnixSeconds, VolumeId};
+use holdfast_types::{NodeId, SegmentId, UnixSeconds, VolumeId};
 use serde::{Deserialize, Serialize};
 
 /// A change to volumes. The order of variants is part of the log format.
@@ -22,11 +22,18 @@ pub enum VolumeCommand {
     Salvage { volume: VolumeId },
     /// Deletes a volume and leaves tombstones for its segments.
     Delete { volume: VolumeId },
+    /// Changes the number of copies of a volume, or of all volumes of a VM. Origins with fewer copies get as many.
+    SetCopies { subject: Subject, copies: u8, may_lower: bool },
+    /// Decides the volume's segments whose copies differ: the copy on `node` stays, and the others are rebuilt.
+    Resolve { volume: VolumeId, node: NodeId },
 }
 
 impl VolumeCommand {
     pub(crate) fn is_idempotent(&self) -> bool {
-        !matches!(self, Self::Create { .. } | Self::Salvage { .. } | Self::Delete { .. })
+        !matches!(
+            self,
+            Self::Create { .. } | Self::Salvage { .. } | Self::Delete { .. } | Self::Resolve { .. }
+        )
     }
 
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
@@ -38,6 +45,10 @@ impl VolumeCommand {
             Self::ReportSizes(sizes) => space::report_sizes(map, sizes),
             Self::Salvage { volume } => lost::salvage(map, volume),
             Self::Delete { volume } => volumes::delete(map, volume),
+            Self::SetCopies { subject, copies, may_lower } => {
+                copies::set_copies(map, subject, copies, may_lower)
+            }
+            Self::Resolve { volume, node } => differences::resolve(map, volume, node),
         }
     }
 }

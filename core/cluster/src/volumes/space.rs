@@ -221,13 +221,18 @@ impl ClusterMap {
         remaining.find_map(short).map_or(Ok(()), Err)
     }
 
+    /// Returns true if the segment's copy on `disk` is being built from nothing.
+    pub(crate) fn is_new_copy(&self, segment: SegmentId, disk: DiskId) -> bool {
+        let volume = self.volumes.get(&segment.volume);
+        volume.is_some_and(|volume| volume.space.new_copies.contains(&(segment.index, disk)))
+    }
+
     /// Returns true if the copy is being built from nothing on a disk that is nearly full. Its node takes no data
     /// for it then, so that the rest of the disk is left to clients.
     pub fn is_paused_copy(&self, segment: SegmentId, disk: DiskId) -> bool {
-        let is_new = |volume: &Volume| volume.space.new_copies.contains(&(segment.index, disk));
         let is_joining = |info: &Arc<SegmentInfo>| info.granted.set.iter().any(|copy| copy.disk == disk);
         self.disks.get(&disk).is_some_and(|d| d.state == DiskState::Full)
-            && self.volumes.get(&segment.volume).is_some_and(is_new)
+            && self.is_new_copy(segment, disk)
             && !self.segments.get(&segment).is_some_and(is_joining)
     }
 

@@ -9,50 +9,6 @@ fn evacuate(map: &mut ClusterMap, disk: DiskId, on: bool) {
     apply(map, Command::Disk(DiskCommand::Evacuate { disk, on })).expect("the disk exists");
 }
 
-fn plan(map: &ClusterMap) -> ReplacementPlan {
-    plan_replacements(map, &ExpiredOutages::default())
-}
-
-/// Applies the leader's plan, and returns false if it is empty.
-fn lead(map: &mut ClusterMap) -> bool {
-    let plan = plan(map);
-    let commands = [plan.drops, plan.replacements.into_iter().map(|r| r.command).collect()].concat();
-    for command in &commands {
-        assert_eq!(propose(map, command.clone()), DONE, "{command:?}");
-        let applied = map.clone();
-        assert_eq!((propose(map, command.clone()), &*map), (DONE, &applied), "a retry changes nothing");
-    }
-    !commands.is_empty()
-}
-
-/// Lets the leader and the owners work until nothing changes. Asserts that no in-sync set shrinks below
-/// `least` copies, and that the leader does not interrupt an activation.
-fn settle(map: &mut ClusterMap, least: usize) {
-    let check = |map: &ClusterMap| {
-        assert_eq!(plan_grants(map, &BTreeSet::new()), ControlPlan::default());
-        for info in map.segments.values() {
-            assert!(info.active.set.len() >= least && info.granted.set.len() >= least, "{info:?}");
-        }
-    };
-    for _ in 0..50 {
-        let version = map.version;
-        lead(map);
-        check(map);
-        activate(map);
-        for info in map.segments.clone().values() {
-            if let Some(copy) = learner(info).filter(|copy| map.reachable(copy)) {
-                assert_eq!(add(map, info, copy), DONE);
-            }
-        }
-        check(map);
-        activate(map);
-        if map.version == version {
-            return;
-        }
-    }
-    panic!("copies keep moving");
-}
-
 fn copies_on(map: &ClusterMap, disk: DiskId) -> usize {
     map.segments.values().flat_map(|s| &s.members).filter(|m| m.disk == disk).count()
 }

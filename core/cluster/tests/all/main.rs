@@ -2,7 +2,9 @@
 
 mod balance;
 mod common;
+mod copies;
 mod damage;
+mod differences;
 mod evacuate;
 mod lost;
 mod random;

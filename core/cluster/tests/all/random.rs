@@ -53,6 +53,10 @@ enum Step {
     Balance(u8, u16),
     /// Proposes the automatic evacuation of a disk.
     Failing(u16),
+    Copies(u8, u8),
+    /// Reports that the copies of a segment differ, and perhaps which one is wrong.
+    Differ(u8, Option<u8>),
+    Resolve(u8, u16),
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -88,6 +92,9 @@ fn step() -> impl Strategy<Value = Step> {
         4 => any::<u8>().prop_map(Step::Resynced),
         6 => (any::<u8>(), any::<u16>()).prop_map(|(s, d)| Step::Balance(s, d)),
         1 => node.clone().prop_map(Step::Failing),
+        3 => (0..8u8, 0..7u8).prop_map(|(v, copies)| Step::Copies(v, copies)),
+        1 => (any::<u8>(), any::<Option<u8>>()).prop_map(|(s, wrong)| Step::Differ(s, wrong)),
+        1 => (0..8u8, node.clone()).prop_map(|(v, n)| Step::Resolve(v, n)),
         1 => (node, any::<bool>()).prop_map(|(n, accept)| Step::LostDisk(n, accept)),
         1 => (0..8u8).prop_map(Step::Salvage),
     ]
@@ -266,6 +273,23 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
         Step::LostDisk(n, accept_loss) => {
             SingleCommand::Disk(DiskCommand::Lost { disk: disk(n), accept_loss })
         }
+        Step::Copies(n, copies) => {
+            let subject = Subject::Volume(volume(map, n));
+            SingleCommand::Volume(VolumeCommand::SetCopies { subject, copies, may_lower: true })
+        }
+        Step::Differ(n, wrong) => {
+            let Some(SegmentInfo { key, active, .. }) = pick(map, n) else { return vec![] };
+            let wrong = wrong.map(|n| vec![active.set[usize::from(n) % active.set.len()].disk]);
+            let difference = Difference { copies: active.set, wrong }.into();
+            SingleCommand::Copy(CopyCommand::ReportDifference {
+                segment: key,
+                expect: active.epoch,
+                difference,
+            })
+        }
+        Step::Resolve(v, n) => {
+            SingleCommand::Volume(VolumeCommand::Resolve { volume: volume(map, v), node: NodeId(n) })
+        }
         Step::Salvage(n) => SingleCommand::Volume(VolumeCommand::Salvage { volume: volume(map, n) }),
         Step::Session(nexus, n, session) if session % 4 == 3 => {
             let (session, was) = (session - 1, GatewayId { node: NodeId(n), incarnation: run(n) });
@@ -386,7 +410,8 @@ fn check_index(map: &ClusterMap) {
         let in_sync = members.iter().filter(|copy| active.set.contains(copy)).count();
         let is_settled =
             active.epoch == granted.epoch && [members.len(), active.set.len(), in_sync] == [copies; 3];
-        assert_eq!(unsettled.contains(key), !is_settled, "{info:?}");
+        let differs = map.differences.keys().any(|segment| segment.volume == key.segment.volume);
+        assert_eq!(unsettled.contains(key), !is_settled || differs, "{info:?}");
         let is_faulty = |copy: &ReplicaRef| !map.reachable(copy) || map.is_evacuating(copy.disk);
         assert!(to_repair.contains(key) || !members.iter().any(is_faulty), "{info:?}");
         assert!(to_check.contains(key) || map.nodes[&granted.owner].incarnation == granted.owner_incarnation);

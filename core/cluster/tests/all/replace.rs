@@ -498,3 +498,14 @@ fn one_copy_at_a_time_leaves_a_full_disk_and_a_target_is_not_promised_twice() {
     }
     assert!(taken.len() > 1, "{taken:?}");
 }
+
+#[test]
+fn a_missing_disk_keeps_its_copies_from_the_moment_it_is_found() {
+    let mut map = cluster(4, 3, 1);
+    let ReplicaRef { disk, incarnation, .. } = info(&map, 0).members[1];
+    apply(&mut map, Command::Disk(DiskCommand::Missing { disk, incarnation })).expect("the disk exists");
+    assert!(lead(&mut map), "the copy leaves the in-sync set");
+    activate(&mut map);
+    apply(&mut map, Command::Disk(DiskCommand::Found { disk, path: "/dev/sdz".into() })).expect("it exists");
+    assert!(!lead(&mut map), "no copy is replaced while its disk opens");
+}

@@ -102,3 +102,34 @@ fn disks_are_balanced_under_random_faults() {
         assert_happened("a copy was moved", moved, 30);
     }
 }
+
+/// Without the journal's ledger, a quarter of these seeds stop a disk for good.
+#[test]
+fn copies_are_deleted_moved_and_resynced_behind_a_full_journal() {
+    let mut deleted = 0;
+    for seed in seeds(1..50) {
+        let more = [FaultKind::Crash, FaultKind::Evacuate, FaultKind::Away];
+        let faults = [&[FaultKind::Flood], &more[..(seed as usize - 1) % 4]].concat();
+        deleted += run(
+            &Options { seed, steps: 150, disks: 1 + (faults.len() / 3) as u16, ..Options::default() },
+            &faults,
+        )
+        .deleted_in_flood;
+    }
+    assert_happened("a volume was deleted in a flood", deleted, 25);
+}
+
+#[test]
+fn a_dropped_write_of_a_page_never_reads_as_old_data() {
+    let faults = [FaultKind::DroppedWrite, FaultKind::Crash, FaultKind::Stop];
+    let damaged = seeds(300..375).map(|seed| run(&Options { seed, ..Options::default() }, &faults).damaged);
+    assert_happened("a write was dropped", damaged.sum(), 50);
+}
+
+#[test]
+fn the_number_of_copies_changes_under_faults_and_snapshots() {
+    let faults = [FaultKind::Copies, FaultKind::Crash, FaultKind::Partition, FaultKind::Snapshots];
+    let changes = seeds(400..475)
+        .map(|seed| run(&Options { seed, nodes: 5, ..Options::default() }, &faults).copies_set);
+    assert_happened("the number of copies changed", changes.sum(), 75);
+}

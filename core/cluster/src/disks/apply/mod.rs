@@ -118,6 +118,14 @@ pub(crate) fn missing(map: &mut ClusterMap, disk: DiskId, incarnation: DiskIncar
     set_state(map, disk, incarnation, DiskState::Missing)
 }
 
+pub(crate) fn found(map: &mut ClusterMap, disk: DiskId, path: String) -> Outcome {
+    check_path("path", &path)?;
+    let d = find_of_member(map, disk)?;
+    let state = if d.state == DiskState::Missing { state_by_free_space(d) } else { d.state };
+    let found = Disk { path, state, ..d.clone() };
+    set(d, found)
+}
+
 pub(crate) fn silent(
     map: &mut ClusterMap,
     disk: DiskId,

@@ -13,9 +13,11 @@ use crate::volumes::apply::space;
 use crate::{ClusterMap, DiskState, NodeState, SingleResult};
 use holdfast_types::{Epoch, ReplicaRef, SegmentCommandResult, SegmentInfo, SegmentKey};
 
-const DONE: (SingleResult, Changed) = (SingleResult::Segment(SegmentCommandResult::Done), Changed::Yes);
+pub(super) const DONE: (SingleResult, Changed) =
+    (SingleResult::Segment(SegmentCommandResult::Done), Changed::Yes);
 /// The result of retrying a command that was already applied.
-const REPEATED: (SingleResult, Changed) = (SingleResult::Segment(SegmentCommandResult::Done), Changed::No);
+pub(super) const REPEATED: (SingleResult, Changed) =
+    (SingleResult::Segment(SegmentCommandResult::Done), Changed::No);
 const REFUSED: (SingleResult, Changed) = (SingleResult::Segment(SegmentCommandResult::Refused), Changed::No);
 
 pub(crate) fn replace(
@@ -119,7 +121,7 @@ pub(crate) fn release(map: &mut ClusterMap, segment: SegmentKey, copy: ReplicaRe
     map.add_tombstone(segment, copy);
 }
 
-fn at_epoch(
+pub(super) fn at_epoch(
     map: &ClusterMap,
     segment: SegmentKey,
     expect: Epoch,
@@ -140,7 +142,8 @@ fn may_leave(info: &SegmentInfo, from: &ReplicaRef) -> bool {
 /// Returns true if the copy `to` may replace `from` as a member of the segment.
 ///
 /// The disk of `to` must be healthy, in the volume's pool, and neither full nor evacuating. It must hold no
-/// unfreed copy of this segment. Its node must be up and have no copy of the segment other than `from`.
+/// unfreed copy of this segment. Its node must be up and have no copy of the segment other than `from`. The
+/// segment's copies must not differ.
 fn may_enter(map: &ClusterMap, info: &SegmentInfo, from: &ReplicaRef, to: &ReplicaRef) -> bool {
     let Some(volume) = map.volumes.get(&info.key.segment.volume) else { return false };
     let disk = map.disks.get(&to.disk);
@@ -155,5 +158,10 @@ fn may_enter(map: &ClusterMap, info: &SegmentInfo, from: &ReplicaRef, to: &Repli
     // The in-sync sets need no check, because they list only disks of members.
     let apart = info.members.iter().all(|m| m == from || m.node != to.node);
     let unfreed = map.tombstones.get(&info.key).is_some_and(|t| t.copies.iter().any(|c| c.disk == to.disk));
-    serves && up && apart && to.disk != from.disk && !unfreed
+    serves
+        && up
+        && apart
+        && to.disk != from.disk
+        && !unfreed
+        && !map.differences.contains_key(&info.key.segment)
 }

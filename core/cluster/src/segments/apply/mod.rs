@@ -3,11 +3,13 @@
 //! `Refused` always means a rule violation.
 
 pub(crate) mod damage;
+pub(crate) mod differences;
 pub(crate) mod lost;
 pub(crate) mod members;
 
 use crate::apply::Changed;
 use crate::segments::evacuate::{is_dispensable, may_join, wanted_copies};
+use crate::volumes::apply::copies::update_min_copies;
 use crate::{ClusterMap, SingleResult};
 use alloc::vec::Vec;
 use holdfast_types::{
@@ -131,22 +133,26 @@ fn execute(map: &mut ClusterMap, command: SegmentCommand) {
             });
         }
         SegmentCommand::Activated { segment, epoch, tail } => {
+            let copies = wanted_copies(map, &map.segments[&segment.segment]) as u8;
             let before = map.segments.update(segment.segment, |info| {
                 assert_eq!(info.granted.epoch, epoch, "only the granted configuration is activated");
                 let active = ActiveConfig { epoch, set: info.granted.set.clone(), tail };
-                core::mem::replace(&mut info.active, active)
+                let before = core::mem::replace(&mut info.active, active);
+                update_min_copies(info, copies);
+                before
             });
             let before = before.expect("`decide` found the segment");
-            if let Some(copy) = superseded(map, &map.segments[&segment.segment], &before.set) {
+            while let Some(copy) = superseded(map, &map.segments[&segment.segment], &before.set) {
                 members::release(map, segment, copy);
             }
             damage::activated(map, segment.segment);
             crate::volumes::apply::space::members_changed(map, segment.segment);
+            differences::settle(map, segment.segment);
         }
     }
 }
 
-/// Returns the copy that has left the in-sync set `before`, if the new set is complete without it. The copy is
+/// Returns a copy that has left the in-sync set `before`, if the new set is complete without it. The copy is
 /// freed at once, because the owner would otherwise start to resync it.
 fn superseded(map: &ClusterMap, info: &SegmentInfo, before: &[ReplicaRef]) -> Option<ReplicaRef> {
     let copy = before.iter().find(|copy| is_dispensable(map, info, copy))?;

@@ -1,6 +1,7 @@
 //! Command handlers for volumes. Copies are placed when the command is applied, using only the map,
 //! so every node computes the same placement.
 
+pub(crate) mod copies;
 pub(crate) mod space;
 
 use crate::apply::{Changed, Outcome, check_name};
@@ -32,9 +33,7 @@ pub(crate) fn create(map: &mut ClusterMap, new: NewVolume) -> Outcome {
     check_name("volume", &new.name)?;
     check_blocks(new.size)?;
     crate::apply::check_limit("volumes", map.volumes.len(), crate::MAX_VOLUME_COUNT)?;
-    if new.copies == 0 || new.copies > MAX_COPIES {
-        return Err(CommandError::BadCopies { copies: new.copies, max: MAX_COPIES });
-    }
+    check_copies(new.copies)?;
     if map.volume_named(&new.name).is_some() {
         return Err(CommandError::NameTaken { what: ObjectType::Volume, name: new.name });
     }
@@ -141,6 +140,7 @@ pub(crate) fn drop_if_unneeded(map: &mut ClusterMap, volume: VolumeId) {
         map.copy_reports.remove(&info.key.segment);
         map.unreadable_segments.remove(&info.key.segment);
         map.balancing.remove(&info.key.segment);
+        map.differences.remove(&info.key.segment);
         // List only the segment's members in the tombstone, because no other live copy exists. A copy that
         // appears only in the in-sync set S was lost with an earlier incarnation of its disk.
         info.members.iter().for_each(|copy| map.add_tombstone(info.key, *copy));
@@ -184,6 +184,13 @@ pub(crate) fn segment_freed(
     Ok((SingleResult::Done, changed))
 }
 
+fn check_copies(copies: u8) -> Result<(), CommandError> {
+    match copies {
+        1..=MAX_COPIES => Ok(()),
+        _ => Err(CommandError::BadCopies { copies, max: MAX_COPIES }),
+    }
+}
+
 fn check_blocks(size: u64) -> Result<(), CommandError> {
     match size != 0 && size.is_multiple_of(BLOCK_BYTES as u64) {
         true => Ok(()),
@@ -198,12 +205,6 @@ fn bad_size(size: u64) -> CommandError {
 fn segment_count(size: u64) -> u32 {
     // The cast cannot truncate: `MAX_VOLUME_BYTES` keeps the count far below `u32::MAX`.
     size.div_ceil(SEGMENT_BYTES) as u32
-}
-
-/// Returns the minimum size of the in-sync set S: 2 of 3 copies, 1 of 2, 1 of 1. Below this size, writes wait
-/// (replication.md H22).
-const fn min_copies(copies: u8) -> u8 {
-    copies.div_ceil(2)
 }
 
 /// Checks a volume size against the pool's overcommit limit and against `MAX_VOLUME_BYTES`. Volumes are
@@ -280,7 +281,7 @@ fn add_segments(map: &mut ClusterMap, volume: VolumeId, copies: u8, first: u32, 
             active: ActiveConfig { epoch: Epoch(0), set: members.clone(), tail: LogPosition::ZERO },
             granted: Grant { epoch: Epoch(1), owner, owner_incarnation, set: members.clone() },
             members,
-            min_copies: min_copies(copies),
+            min_copies: copies::min_copies(copies),
         };
         map.segments.insert(info);
     }

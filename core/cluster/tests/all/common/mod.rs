@@ -144,3 +144,47 @@ pub fn free_tombstones(map: &mut ClusterMap) {
         }
     }
 }
+
+pub fn plan(map: &ClusterMap) -> ReplacementPlan {
+    plan_replacements(map, &ExpiredOutages::default())
+}
+
+/// Applies the leader's plan, and returns false if it is empty.
+pub fn lead(map: &mut ClusterMap) -> bool {
+    let plan = plan(map);
+    let commands = [plan.drops, plan.replacements.into_iter().map(|r| r.command).collect()].concat();
+    for command in &commands {
+        assert_eq!(propose(map, command.clone()), DONE, "{command:?}");
+        let applied = map.clone();
+        assert_eq!((propose(map, command.clone()), &*map), (DONE, &applied), "a retry changes nothing");
+    }
+    !commands.is_empty()
+}
+
+/// Lets the leader and the owners work until nothing changes. Asserts that no in-sync set shrinks below
+/// `least` copies, and that the leader does not interrupt an activation.
+pub fn settle(map: &mut ClusterMap, least: usize) {
+    let check = |map: &ClusterMap| {
+        assert_eq!(plan_grants(map, &Default::default()), ControlPlan::default());
+        for info in map.segments.values() {
+            assert!(info.active.set.len() >= least && info.granted.set.len() >= least, "{info:?}");
+        }
+    };
+    for _ in 0..50 {
+        let version = map.version;
+        lead(map);
+        check(map);
+        activate(map);
+        for info in map.segments.clone().values() {
+            if let Some(copy) = learner(info).filter(|copy| map.reachable(copy)) {
+                assert_eq!(add(map, info, copy), DONE);
+            }
+        }
+        check(map);
+        activate(map);
+        if map.version == version {
+            return;
+        }
+    }
+    panic!("copies keep moving");
+}

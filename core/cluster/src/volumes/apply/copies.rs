@@ -1,0 +1,152 @@
+//! The command handler that changes the number of copies (docs/decisions/0097).
+//!
+//! New copies are placed at once, as learners that the owners resync. Surplus copies leave like the old copy of a move
+//! ([`crate::segments::evacuate`]).
+
+use super::{check_capacity, check_copies, inherited_bytes, space};
+use crate::apply::{Changed, Outcome};
+use crate::pools::candidates::candidates;
+use crate::segments::evacuate::is_available;
+use crate::volumes::space::Room;
+use crate::{ClusterMap, CommandError, SingleResult, Subject, Volume, snapshots};
+use alloc::{collections::BTreeSet, vec, vec::Vec};
+use holdfast_placement::{Candidate, replacement};
+use holdfast_types::{NodeId, ReplicaRef, SegmentInfo, VolumeId, seal_quorum};
+
+pub(crate) fn set_copies(map: &mut ClusterMap, subject: Subject, copies: u8, may_lower: bool) -> Outcome {
+    check_copies(copies)?;
+    // A deleted volume may still be the origin of clones.
+    let own = match subject {
+        Subject::Volume(volume) if map.volumes.contains_key(&volume) => vec![volume],
+        _ => snapshots::check_exists(map, subject).map(|()| map.volumes_of(subject))?,
+    };
+    let inherited = own.iter().flat_map(|volume| origins(map, *volume));
+    let weaker = inherited.filter(|origin| map.volumes[origin].copies < copies);
+    let changing: BTreeSet<_> = own.iter().copied().chain(weaker).collect();
+    let (mut next, mut changed) = (map.clone(), Changed::No);
+    let mut room = Room::new(map);
+    for volume in changing.iter().map(|id| &map.volumes[id]).filter(|volume| volume.copies != copies) {
+        if map.has_difference(volume.id) {
+            return Err(CommandError::CopiesDiffer { name: volume.name.clone() });
+        }
+        if copies > volume.copies {
+            add_members(&mut next, &mut room, volume, copies)?;
+        } else {
+            check_lowering(map, volume, copies, &changing)?;
+            if !may_lower {
+                return Err(CommandError::WouldLower { name: volume.name.clone(), copies: volume.copies });
+            }
+        }
+        next.volumes.entry(volume.id).and_modify(|volume| volume.copies = copies);
+        next.balancing.retain(|segment, _| segment.volume != volume.id);
+        for info in map.segments_of(volume.id) {
+            next.segments.update(info.key.segment, |info| update_min_copies(info, copies));
+        }
+        changed = Changed::Yes;
+    }
+    *map = next;
+    Ok((SingleResult::Done, changed))
+}
+
+/// Returns the minimum size of the in-sync set S: 2 of 3 copies, 1 of 2, 1 of 1. Below this size, writes wait
+/// (replication.md H22).
+pub(super) const fn min_copies(copies: u8) -> u8 {
+    copies.div_ceil(2)
+}
+
+/// Adapts a segment's minimum to its volume's number of copies. The minimum rises only as new copies come into sync,
+/// so that no write waits for them.
+pub(crate) fn update_min_copies(info: &mut SegmentInfo, copies: u8) {
+    let reached = min_copies(copies.min(info.active.set.len() as u8));
+    info.min_copies = info.min_copies.clamp(reached, min_copies(copies));
+}
+
+/// Returns the volumes from which a clone or its snapshots inherit blocks, the nearest first.
+fn origins(map: &ClusterMap, clone: VolumeId) -> impl Iterator<Item = VolumeId> {
+    let origin = |volume: &VolumeId| Some(map.lineages.get(volume)?.origin?.volume);
+    core::iter::successors(origin(&clone), origin)
+}
+
+fn check_lowering(
+    map: &ClusterMap,
+    volume: &Volume,
+    copies: u8,
+    changing: &BTreeSet<VolumeId>,
+) -> Result<(), CommandError> {
+    let name = volume.name.clone();
+    let clones = map.clones().map(|(clone, _)| &map.volumes[&clone]);
+    let mut stronger = clones.filter(|clone| clone.copies > copies && !changing.contains(&clone.id));
+    if let Some(clone) = stronger.find(|clone| origins(map, clone.id).any(|o| o == volume.id)) {
+        return Err(CommandError::CloneHasMoreCopies {
+            name,
+            clone: clone.name.clone(),
+            copies: clone.copies,
+        });
+    }
+    let is_ready = |info: &SegmentInfo| {
+        let (segment, set) = (info.key.segment, &info.active.set);
+        let available = set.iter().filter(|copy| is_available(map, info, copy)).count();
+        available >= seal_quorum(set.len()).max(copies.into()) && !map.unreadable_segments.contains(&segment)
+    };
+    match map.segments_of(volume.id).filter(|info| !is_ready(info)).count() {
+        0 => Ok(()),
+        segments => Err(CommandError::TooFewInSync { name, segments }),
+    }
+}
+
+/// Adds learners until each segment of the volume has members on `copies` nodes.
+fn add_members(
+    map: &mut ClusterMap,
+    room: &mut Room,
+    volume: &Volume,
+    copies: u8,
+) -> Result<(), CommandError> {
+    let mut disks = candidates(map, &volume.pool);
+    for info in map.segments_of(volume.id).cloned().collect::<Vec<_>>() {
+        let segment = info.key.segment;
+        let mut nodes: Vec<_> =
+            BTreeSet::from_iter(info.members.iter().map(|m| m.node)).into_iter().collect();
+        while nodes.len() < copies.into() {
+            let to = place(map, room, volume, &info, &disks, &nodes, copies)?;
+            disks.iter_mut().filter(|disk| disk.replica == to).for_each(|disk| disk.copies += 1);
+            room.promise(to.disk, map.max_copy_bytes(segment));
+            map.segments.update(segment, |info| info.members.push(to));
+            space::copy_begun(map, segment, to.disk);
+            nodes.push(to.node);
+        }
+    }
+    let sizes = (volume.size, inherited_bytes(map, volume.id));
+    if volume.is_hidden() {
+        Ok(())
+    } else {
+        check_capacity(map, &volume.pool, copies, sizes, Some(volume.id))
+    }
+}
+
+/// Chooses the disk for a further copy of a segment that has members on `nodes`.
+fn place(
+    map: &ClusterMap,
+    room: &Room,
+    volume: &Volume,
+    info: &SegmentInfo,
+    disks: &[Candidate],
+    nodes: &[NodeId],
+    copies: u8,
+) -> Result<ReplicaRef, CommandError> {
+    let bytes = map.max_copy_bytes(info.key.segment);
+    let apart = || disks.iter().filter(|disk| !nodes.contains(&disk.replica.node));
+    let free = || apart().filter(|disk| disk.up && !map.has_tombstone(info.key, &disk.replica));
+    let roomy = free().filter(|disk| room.on(disk.replica.disk) >= bytes);
+    replacement(roomy, &info.members[0], nodes).ok_or_else(|| {
+        let roomiest = free().map(|disk| disk.replica.disk).max_by_key(|disk| room.on(*disk));
+        if let Some(shortage) = roomiest.and_then(|disk| room.shortage(disk, bytes)) {
+            return CommandError::NoSpace(shortage.into());
+        }
+        if apart().any(|disk| disk.up) {
+            return CommandError::CopiesAreFreed { name: volume.name.clone() };
+        }
+        let down = BTreeSet::from_iter(apart().map(|disk| disk.replica.node)).len();
+        let (pool, need, up) = (volume.pool.clone(), copies.into(), nodes.len());
+        CommandError::NotEnoughDisks { pool, copies, need, have: up + down, up, need_up: need }
+    })
+}
