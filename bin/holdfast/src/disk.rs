@@ -17,7 +17,9 @@ pub enum Disk {
     /// Add a disk to the local node, or to the node selected with --node
     #[command(after_help = "Examples:
   holdfast disk add /dev/sdc
-  holdfast disk add /srv/disk1:100G --pool default")]
+  holdfast disk add /srv/disk1:100G --pool default
+
+If the device or file is a missing disk of this node, the node takes it back with its data.")]
     Add {
         /// A block device, or a file and the size to create it with
         #[arg(value_name = "PATH[:SIZE]", value_parser = disk)]
@@ -112,8 +114,13 @@ impl Disk {
                     return output::json(&disk);
                 }
                 output::line(&format!(
-                    "Disk {} is added: {} in pool {}.",
+                    "Disk {} {}: {} in pool {}.",
                     disk.id,
+                    if disk.free < disk.size && disk.copies > 0 {
+                        "is back with its data"
+                    } else {
+                        "is added"
+                    },
                     show(disk.size),
                     disk.pool
                 ))

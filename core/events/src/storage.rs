@@ -95,6 +95,7 @@ pub enum DiskEvent {
     Opened { disk: DiskId, recovery: DiskRecovery },
     Refused { disk: DiskId, reason: String },
     Skipped { disk: DiskId, path: String },
+    Moved { disk: DiskId, from: String, to: String },
     Full { path: String },
     NearlyFull { path: String, free: String },
     SpaceRecovered { path: String, free: String },
@@ -115,9 +116,12 @@ impl DiskEvent {
             }
             Self::Skipped { disk, path } => {
                 info("disk-skipped", format!("disk {disk} at {path} is not opened")).by("disk").because(
-                    "it was removed from the cluster; `holdfast disk add PATH --wipe-disk` erases it and \
-                     adds it as a new disk",
+                    "it was removed from the cluster; `holdfast disk add PATH` tells what a device holds now, and how \
+                     to reuse it",
                 )
+            }
+            Self::Moved { disk, from, to } => {
+                info("disk-moved", format!("disk {disk} is now {to}; it was {from}")).by("disk")
             }
             Self::Full { path } => error("disk-full", "full: it accepts no new data")
                 .by(format!("disk {path}"))

@@ -51,10 +51,9 @@ impl OpenNonces {
         Ok(())
     }
 
-    /// Forgets the last attempt, which never reached the disk. The list is bounded, and repeated failures would
-    /// otherwise evict a nonce that is on the disk.
-    pub fn cancel_opening(&mut self) {
-        self.tried.pop();
+    /// Returns true if a device with this identity holds an older state of its disk than the map knows.
+    pub fn is_old_image(&self, map: &ClusterMap, found: &DiskIdentity) -> bool {
+        map.disks.get(&found.disk).is_some_and(|known| self.is_outdated(found.boot_nonce, known.boot_nonce))
     }
 
     /// Returns true if the disk was rolled back: its nonce differs from the control plane's, and this node's own

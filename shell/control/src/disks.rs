@@ -11,7 +11,8 @@ use crate::procedures::drive;
 use crate::services::Services;
 use anyhow::Context;
 use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, Disk, DiskCommand, DiskState};
-use holdfast_data::{DataHandle, boot_time};
+use holdfast_data::boot_time;
+use holdfast_disk::OpenDisk;
 use holdfast_engine::{DiskOpen, EngineEvent};
 use holdfast_events::DiskEvent;
 use holdfast_procedures::Answer;
@@ -19,13 +20,15 @@ use holdfast_procedures::disk::{
     AcceptDisk, DiskAction, OPEN_RETRY_DELAY, Obstacle, OpenNonces, OpenOutcome,
 };
 use holdfast_store::{DiskIdentity, OpenError, OpenReport, SILENT_AFTER, StoreEvent};
-use holdfast_types::{DiskId, Time};
-use std::collections::BTreeMap;
+use holdfast_types::DiskId;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Seek;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 /// Number of retries to open a disk before the failure is reported.
@@ -35,7 +38,8 @@ const ATTACH_RETRY_DELAY: Duration = Duration::from_millis(300);
 /// The control thread's state for this node's disks.
 #[derive(Default)]
 pub struct LocalDisks {
-    disks: BTreeMap<DiskId, PathBuf>,
+    /// The disks that a task keeps trying to open.
+    wanted: BTreeSet<DiskId>,
     openings: BTreeMap<String, OpenNonces>,
 }
 
@@ -74,7 +78,7 @@ impl LocalDisks {
             Err(holdfast_atomic::CheckedError::Missing { .. }) => BTreeMap::new(),
             Err(error) => return Err(error.into()),
         };
-        Ok(Self { disks: BTreeMap::new(), openings })
+        Ok(Self { wanted: BTreeSet::new(), openings })
     }
 
     /// Persists a disk's nonces. Updates the in-memory state only on success, so that a retry writes the file
@@ -94,40 +98,45 @@ impl LocalDisks {
         self.openings.get(&disk.to_string()).cloned().unwrap_or_default()
     }
 
-    /// Opens an already formatted disk. If the disk hangs, a background task waits for it, so that it blocks
-    /// neither other disks nor the node.
-    pub async fn attach(&mut self, services: &Arc<Services>, disk: &LocalDisk) -> anyhow::Result<()> {
-        let nonce = fresh_nonce();
-        let mut openings = self.nonces(disk.id);
-        openings.begin_opening(&services.map(), disk.id, nonce)?;
-        self.save_nonces(services, disk.id, openings)?;
-        self.disks.insert(disk.id, disk.path.clone());
-        let open = DiskOpen::Existing { boot_nonce: nonce };
-        let (data, id, path) = (services.data.clone(), disk.id, disk.path.clone());
-        let since = boot_time();
-        let mut opening = tokio::spawn(async move { data.attach(id, path, open).await });
-        match timeout(Duration::from_nanos(SILENT_AFTER.0), &mut opening).await {
-            Ok(opened) => {
-                let opened = opened.map_err(anyhow::Error::from).flatten();
-                if opened.is_err()
-                    && let Some(openings) = self.openings.get_mut(&id.to_string())
-                {
-                    openings.cancel_opening();
-                }
-                opened
-            }
-            Err(_) => {
-                tokio::spawn(await_hung_open(services.clone(), disk.clone(), since, opening));
-                Ok(())
-            }
+    /// Starts a task that opens a listed disk, unless one is trying already. `hold` is dropped when the disk is
+    /// attached, hangs or was reported as missing.
+    fn start_opening(&mut self, services: &Arc<Services>, disk: DiskId, hold: Option<mpsc::Sender<()>>) {
+        if self.wanted.insert(disk) {
+            tokio::spawn(keep_opening(services.clone(), disk, hold));
         }
     }
 
-    /// Closes a disk's old incarnation, and formats the new one.
-    async fn reformat(&self, data: &DataHandle, identity: DiskIdentity) -> anyhow::Result<()> {
-        let path = self.disks.get(&identity.disk).cloned().context("an unknown disk was opened")?;
-        data.detach(identity.disk).await;
-        data.attach(identity.disk, path, DiskOpen::Format(identity)).await
+    /// Lists one of this node's disks at the path that an operator has named, and tries to open it there.
+    pub async fn adopt(
+        &mut self,
+        services: &Arc<Services>,
+        found: &DiskIdentity,
+        path: &Path,
+    ) -> anyhow::Result<()> {
+        let (map, disk) = (services.map(), LocalDisk { path: path.into(), id: found.disk });
+        map.check_may_open(disk.id)?;
+        anyhow::ensure!(
+            !self.nonces(disk.id).is_old_image(&map, found),
+            "{} holds an older state of disk {}, and was left unchanged; name the disk itself",
+            path.display(),
+            disk.id
+        );
+        self.list(services, &disk)?;
+        if !self.wanted.contains(&disk.id) {
+            services.data.detach(disk.id).await;
+        }
+        self.start_opening(services, disk.id, None);
+        Ok(())
+    }
+
+    /// Records a disk and its path in `disks.json`.
+    fn list(&mut self, services: &Services, disk: &LocalDisk) -> anyhow::Result<()> {
+        let mut listed = services.dir.load_disks()?;
+        match listed.iter_mut().find(|known| known.id == disk.id) {
+            Some(known) => known.path.clone_from(&disk.path),
+            None => listed.push(disk.clone()),
+        }
+        Ok(services.dir.save_disks(&listed)?)
     }
 
     /// Fills parts of a new file-backed disk with zeros, so that later writes there change no file system
@@ -140,14 +149,8 @@ impl LocalDisks {
             .await??)
     }
 
-    /// Registers a new disk with the control plane and formats it with the assigned incarnation.
-    pub async fn add(
-        &mut self,
-        services: &Services,
-        data: &DataHandle,
-        disk: &LocalDisk,
-        pool: &str,
-    ) -> anyhow::Result<()> {
+    /// Registers a new disk with the control plane, formats it with the assigned incarnation, and lists it.
+    pub async fn add(&mut self, services: &Services, disk: &LocalDisk, pool: &str) -> anyhow::Result<()> {
         let nonce = fresh_nonce();
         let size = disk_size(&disk.path)?;
         let path = disk.path.display().to_string();
@@ -171,14 +174,13 @@ impl LocalDisks {
             .and_then(|m| m.disks.get(&disk.id).map(|d| d.boot_nonce));
         let (cluster, node, boot_nonce) = (services.map().cluster, services.node, known.unwrap_or(nonce));
         self.save_nonces(services, disk.id, OpenNonces::accepted(boot_nonce))?;
-        self.disks.insert(disk.id, disk.path.clone());
         let identity = DiskIdentity { cluster, node, disk: disk.id, incarnation, boot_nonce };
-        data.attach(disk.id, disk.path.clone(), DiskOpen::Format(identity)).await
+        services.data.attach(disk.id, open_exclusively(&disk.path).await?, DiskOpen::Format(identity));
+        self.list(services, disk)
     }
 
     /// Detaches and unregisters a disk after adding it has failed.
     pub async fn abort_add(&mut self, services: &Services, disk: &LocalDisk, why: &str) {
-        self.disks.remove(&disk.id);
         services.data.detach(disk.id).await;
         if !services.wait_for_newest_map().await.disks.contains_key(&disk.id) {
             return;
@@ -193,32 +195,104 @@ impl LocalDisks {
         }
     }
 
-    /// Reports this node's earlier disks at the path of `new` as missing.
+    /// Reports as missing the disks that seem to serve at the path of `new`. Their files have been deleted.
     pub async fn supersede(&mut self, services: &Services, new: &LocalDisk) {
         let path = new.path.display().to_string();
         let map = services.map();
-        let lost = map.disks_of(services.node).filter(|d| d.path == path && d.id != new.id);
-        for disk in lost {
-            self.disks.remove(&disk.id);
+        for disk in map.disks_of(services.node).filter(|d| d.path == path && d.id != new.id && d.serves()) {
             refuse_disk(services, disk.id, &format!("disk {} was added at its path", new.id)).await;
         }
     }
 }
 
-/// Reports a disk that hangs during opening as unresponsive (`DiskSilent`), and waits for the opening to
-/// finish.
-async fn await_hung_open(
-    services: Arc<Services>,
-    disk: LocalDisk,
-    since: Time,
-    opening: JoinHandle<anyhow::Result<()>>,
-) {
-    let event = StoreEvent::DiskSilent { since };
-    services.events.engine(&EngineEvent::Store { disk: disk.id, event });
-    let ((), opened) = tokio::join!(report_silent(&services, disk.id), opening);
-    if let Err(error) = opened.map_err(anyhow::Error::from).flatten() {
-        open_later(services, disk, error);
+async fn open_exclusively(path: &Path) -> anyhow::Result<OpenDisk> {
+    let path = path.to_owned();
+    Ok(spawn_blocking(move || OpenDisk::open(&path)).await??)
+}
+
+/// Finds a listed disk, and takes it. Returns its former path too, if it has moved.
+async fn find(
+    services: &Services,
+    id: DiskId,
+    nonces: &OpenNonces,
+) -> anyhow::Result<(LocalDisk, Option<PathBuf>, OpenDisk)> {
+    let listed = services.with_dir(DataDir::load_disks).await?;
+    let hint = listed.iter().find(|disk| disk.id == id).context("the disk is not listed in disks.json")?;
+    let path = services.disk_search.find(&services.map(), hint, nonces, &listed).await?;
+    let file = open_exclusively(&path).await?;
+    let former = (path != hint.path).then(|| hint.path.clone());
+    Ok((LocalDisk { path, id }, former, file))
+}
+
+/// Makes one attempt to open a listed disk. If the disk hangs, reports it as silent and drops `hold`.
+async fn open(services: &Services, id: DiskId, hold: &mut Option<mpsc::Sender<()>>) -> anyhow::Result<()> {
+    services.map().check_may_open(id)?;
+    let nonces = services.disks.lock().await.nonces(id);
+    let (since, mut finding) = (boot_time(), pin!(find(services, id, &nonces)));
+    let (disk, former, file) = match timeout(Duration::from_nanos(SILENT_AFTER.0), &mut finding).await {
+        Ok(found) => found,
+        Err(_) => {
+            *hold = None;
+            services.events.engine(&EngineEvent::Store { disk: id, event: StoreEvent::DiskSilent { since } });
+            tokio::join!(report_silent(services, id), finding).1
+        }
+    }?;
+    let (boot_nonce, path) = (fresh_nonce(), disk.path.display().to_string());
+    let mut disks = services.disks.lock().await;
+    let mut openings = disks.nonces(id);
+    openings.begin_opening(&services.map(), id, boot_nonce)?;
+    disks.save_nonces(services, id, openings)?;
+    if let Some(former) = former {
+        disks.list(services, &disk)?;
+        services.events.record(DiskEvent::Moved {
+            disk: id,
+            from: former.display().to_string(),
+            to: path.clone(),
+        });
     }
+    drop(disks);
+    if services
+        .map()
+        .disks
+        .get(&id)
+        .is_some_and(|known| known.path != path || known.state == DiskState::Missing)
+    {
+        services.propose_until_done(Command::Disk(DiskCommand::Found { disk: id, path })).await?;
+    }
+    services.data.attach(id, file, DiskOpen::Existing { boot_nonce });
+    Ok(())
+}
+
+/// Tries to open a disk until it is attached or removed, and reports why it cannot be opened.
+async fn keep_opening(services: Arc<Services>, disk: DiskId, mut hold: Option<mpsc::Sender<()>>) {
+    let (mut tries, mut said) = (0, String::new());
+    while services.map().disks.contains_key(&disk)
+        && let Err(error) = open(&services, disk, &mut hold).await
+    {
+        tries += 1;
+        // A daemon that was just killed may still hold the disk's lock, and a device may be about to appear.
+        if tries <= ATTACH_TRIES && !would_lose_data(&error) {
+            sleep(ATTACH_RETRY_DELAY).await;
+            continue;
+        }
+        let why = describe_open_failure(&error);
+        if why != said {
+            report_open_failure(&services, disk, &error, &why).await;
+            said = why;
+        }
+        hold = None;
+        sleep(Duration::from_nanos(OPEN_RETRY_DELAY.0)).await;
+    }
+    services.disks.lock().await.wanted.remove(&disk);
+}
+
+/// Closes a disk's old incarnation, and formats the new one.
+async fn reformat(services: &Services, identity: DiskIdentity) -> anyhow::Result<()> {
+    services.data.detach(identity.disk).await;
+    let nonces = services.disks.lock().await.nonces(identity.disk);
+    let (.., file) = find(services, identity.disk, &nonces).await?;
+    services.data.attach(identity.disk, file, DiskOpen::Format(identity));
+    Ok(())
 }
 
 async fn report_silent(shared: &Shared, disk: DiskId) {
@@ -227,40 +301,6 @@ async fn report_silent(shared: &Shared, disk: DiskId) {
     if let Err(error) = shared.propose_until_done(command).await {
         tracing::warn!(%error, "cannot report a silent disk to the control plane");
     }
-}
-
-/// Reports that a disk cannot be opened, and retries in the background until the disk opens or is removed.
-pub(super) fn open_later(services: Arc<Services>, disk: LocalDisk, mut error: anyhow::Error) {
-    tokio::spawn(async move {
-        let mut said = String::new();
-        loop {
-            let why = describe_open_failure(&error);
-            if why != said {
-                report_open_failure(&services, disk.id, &error, &why).await;
-                said = why;
-            }
-            sleep(Duration::from_nanos(OPEN_RETRY_DELAY.0)).await;
-            if !services.map().disks.contains_key(&disk.id) {
-                return;
-            }
-            // Probe the disk before locking `shared.disks`. If this disk hung while the lock is held, no
-            // other disk could be opened.
-            let path = disk.path.clone();
-            if !matches!(spawn_blocking(move || disk_size(&path)).await, Ok(Ok(_))) {
-                continue;
-            }
-            let mut disks = services.disks.lock().await;
-            // Give up if `disks.json` no longer lists this disk, which happens when another disk is added at
-            // the same path.
-            if services.dir.load_disks().is_ok_and(|listed| listed.iter().all(|d| d.id != disk.id)) {
-                return;
-            }
-            match disks.attach(&services, &disk).await {
-                Ok(()) => return,
-                Err(again) => error = again,
-            }
-        }
-    });
 }
 
 async fn report_open_failure(shared: &Shared, disk: DiskId, error: &anyhow::Error, why: &str) {
@@ -310,9 +350,7 @@ async fn act(services: &Services, disk: DiskId, action: DiskAction) -> Answer {
         DiskAction::SaveNonces(disk, nonces) => {
             services.disks.lock().await.save_nonces(services, disk, nonces).into()
         }
-        DiskAction::Format(identity) => {
-            services.disks.lock().await.reformat(&services.data, identity).await.into()
-        }
+        DiskAction::Format(identity) => reformat(services, identity).await.into(),
         DiskAction::Report(Obstacle::StillNeeded(error)) => {
             refuse_disk(services, disk, &describe_open_failure(&error.into())).await;
             Answer::Done
@@ -334,8 +372,7 @@ pub async fn open_disks(
     bootstrap: Option<&Bootstrap>,
     map: &ClusterMap,
 ) -> anyhow::Result<()> {
-    let mut disks = services.disks.lock().await;
-    let (mut listed, removed): (Vec<_>, Vec<_>) = services
+    let (listed, removed): (Vec<_>, Vec<_>) = services
         .with_dir(DataDir::load_disks)
         .await?
         .into_iter()
@@ -343,30 +380,19 @@ pub async fn open_disks(
     removed.iter().for_each(|disk| {
         services.events.record(DiskEvent::Skipped { disk: disk.id, path: disk.path.display().to_string() })
     });
-    // If several disks were added at the same path, only the last one still exists.
-    let superseded = |n: usize| listed[n + 1..].iter().any(|later| later.path == listed[n].path);
-    listed = (0..listed.len()).filter(|n| !superseded(*n)).map(|n| listed[n].clone()).collect();
-    for disk in listed.clone() {
-        // Retry a few times, because a daemon that was just killed may still hold the disk's lock.
-        let mut tries = 0;
-        while let Err(error) = disks.attach(services, &disk).await {
-            tries += 1;
-            if tries > ATTACH_TRIES || would_lose_data(&error) {
-                open_later(services.clone(), disk, error);
-                break;
-            }
-            tokio::time::sleep(ATTACH_RETRY_DELAY).await;
-        }
-    }
-    // Report this node's disks as missing if they are in the cluster map but not in `disks.json`. Either the
-    // daemon exited while adding the disk, or another disk took its path.
+    let (hold, mut holds) = mpsc::channel(1);
+    let mut disks = services.disks.lock().await;
+    listed.iter().for_each(|disk| disks.start_opening(services, disk.id, Some(hold.clone())));
+    drop((disks, hold));
+    holds.recv().await;
+    // Report this node's disks as missing if they are in the cluster map but not in `disks.json`.
     let first = bootstrap.map_or(&[][..], |b| &b.disks);
     let is_unknown = |d: &&Disk| !listed.iter().chain(first).any(|of| of.id == d.id);
     let serves = |d: &&Disk| !matches!(d.state, DiskState::Failed | DiskState::Missing);
     for disk in map.disks_of(services.node).filter(is_unknown).filter(serves) {
         let why = format!(
             "{} is not listed in this node's disks.json: `holdfast disk add` was \
-            interrupted, another disk was added at its path, or disks.json was lost",
+            interrupted, or disks.json was lost; `holdfast disk add PATH` takes the disk back",
             disk.path
         );
         refuse_disk(services, disk.id, &why).await;
@@ -378,7 +404,7 @@ pub async fn open_disks(
 pub async fn add_first_disks(services: &Services, bootstrap: Option<&Bootstrap>) -> anyhow::Result<()> {
     let Some(bootstrap) = bootstrap else { return Ok(()) };
     let mut disks = services.disks.lock().await;
-    let mut listed = services.with_dir(DataDir::load_disks).await?;
+    let listed = services.with_dir(DataDir::load_disks).await?;
     for disk in &bootstrap.disks {
         if listed.iter().any(|d| d.id == disk.id) {
             continue;
@@ -386,9 +412,7 @@ pub async fn add_first_disks(services: &Services, bootstrap: Option<&Bootstrap>)
         let (first, resumes) = (disk.clone(), services.map().disks.contains_key(&disk.id));
         tokio::task::spawn_blocking(move || check_still_unused(&first, resumes)).await??;
         disks.prewrite(services, disk).await?;
-        disks.add(services, &services.data, disk, &bootstrap.pool).await?;
-        listed.push(disk.clone());
-        services.dir.save_disks(&listed)?;
+        disks.add(services, disk, &bootstrap.pool).await?;
     }
     Ok(services.dir.remove_bootstrap()?)
 }

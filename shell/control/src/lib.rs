@@ -15,6 +15,7 @@ pub mod data_thread;
 pub mod diagnose;
 pub mod diagnosis;
 pub mod disk_reports;
+mod disk_search;
 pub mod disks;
 pub mod event_log;
 pub mod events;

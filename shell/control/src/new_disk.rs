@@ -8,15 +8,14 @@ use holdfast_api::size::{self, SizeError};
 use holdfast_disk::{DiskError, DiskErrorKind, OpenDisk};
 use holdfast_net::pin;
 use holdfast_store::DiskIdentity;
-use holdfast_store::format::superblock::{Superblock, SuperblockError};
+use holdfast_store::format::superblock::{SUPERBLOCK_OFFSETS, Superblock, SuperblockError};
 use holdfast_types::{BLOCK_BYTES, DiskId};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::{fs, io};
 use thiserror::Error;
 
-/// Number of bytes at the start of a disk that are checked for data and cleared by a wipe. This range covers
-/// partition tables, file system signatures and Holdfast's superblocks.
+/// Number of bytes at the start of a disk that must be blank, and that a wipe clears besides all signatures.
 const HEAD_BYTES: usize = 1 << 20;
 /// Minimum disk size, enough for the journal, metadata and some data.
 pub const MIN_DISK_BYTES: u64 = 1 << 30;
@@ -97,9 +96,12 @@ pub enum RefusedReason {
     /// The path is neither a block device nor a regular file.
     #[error("is neither a block device nor a file; check the path")]
     WrongType,
-    /// The disk holds unrecognised data.
-    #[error("holds data already; use another disk, or add --wipe-disk to destroy that data")]
-    HoldsData,
+    /// The disk holds foreign data, with these types of signatures.
+    #[error(
+        "holds data already{}; use another disk, or add --wipe-disk to destroy that data",
+        if .0.is_empty() { String::new() } else { format!(" ({})", .0.join(", ")) }
+    )]
+    HoldsData(Vec<String>),
     /// A Holdfast node has formatted the disk.
     #[error(
         "holds data already, as disk {} of node {} in cluster {}; use another disk, or add --wipe-disk to \
@@ -143,14 +145,14 @@ pub enum RefusedReason {
     Io(#[from] io::Error),
 }
 
-/// The kind of data on a disk, judged by its first `HEAD_BYTES` bytes.
+/// The kind of data on a disk, judged by its signatures and its first `HEAD_BYTES` bytes.
 #[derive(Debug)]
 enum Content {
     Blank,
     Holdfast(DiskIdentity),
     /// A Holdfast disk with this format version, which this build does not read.
     OtherFormat(u16),
-    Other,
+    Other(Vec<String>),
 }
 
 /// A disk that [`DiskSpec::claim`] found suitable. An existing device or file stays locked until this value
@@ -191,10 +193,12 @@ impl DiskSpec {
         if have < MIN_DISK_BYTES {
             return Err(RefusedReason::TooSmall(size::show(have)));
         }
-        match content(&disk.read_head(HEAD_BYTES)?) {
+        let signatures =
+            holdfast_disk::signatures(&self.path).map_err(|e| RefusedReason::Unusable(e.kind))?;
+        match content(&disk.read_head(HEAD_BYTES)?, signatures) {
             Content::Holdfast(owner) if !wipe => Err(RefusedReason::Owned(Box::new(owner))),
             Content::OtherFormat(version) if !wipe => Err(RefusedReason::OtherFormat(version)),
-            Content::Other if !wipe => Err(RefusedReason::HoldsData),
+            Content::Other(signatures) if !wipe => Err(RefusedReason::HoldsData(signatures)),
             content => Ok(Some((disk, content))),
         }
     }
@@ -235,7 +239,11 @@ impl ClaimedDisk {
     pub fn wipe(self) -> Result<(), DiskRefused> {
         match &self.existing {
             None | Some((_, Content::Blank)) => Ok(()),
-            Some((disk, _)) => disk.clear_head(HEAD_BYTES).map_err(|e| self.spec.refused(e)),
+            Some((disk, _)) => {
+                let erased = holdfast_disk::erase_signatures(&self.spec.path);
+                erased.map_err(|error| self.spec.refused(RefusedReason::Unusable(error.kind)))?;
+                disk.clear_head(HEAD_BYTES).map_err(|e| self.spec.refused(e))
+            }
         }
     }
 }
@@ -257,21 +265,16 @@ pub(crate) fn check_still_unused(disk: &LocalDisk, resumes: bool) -> Result<(), 
     match spec.claim(true)?.existing.map(|(_, content)| content) {
         Some(Content::Blank) => Ok(()),
         Some(Content::Holdfast(identity)) if identity.disk == disk.id => Ok(()),
-        Some(Content::Other) if resumes => Ok(()),
+        Some(Content::Other(_)) if resumes => Ok(()),
         _ => Err(spec.refused(RefusedReason::UsedSinceSetup)),
     }
 }
 
-fn content(head: &[u8]) -> Content {
-    // The first two blocks each hold a copy of the superblock.
-    let recognise = |block| match Superblock::decode(block) {
-        Ok(superblock) => Some(Content::Holdfast(superblock.identity)),
-        Err(SuperblockError::Version(version)) => Some(Content::OtherFormat(version)),
-        Err(SuperblockError::Blank | SuperblockError::Damaged) => None,
-    };
-    match head.chunks(BLOCK_BYTES).take(2).find_map(recognise) {
-        Some(content) => content,
-        None if head.iter().all(|byte| *byte == 0) => Content::Blank,
-        None => Content::Other,
+fn content(head: &[u8], signatures: Vec<String>) -> Content {
+    match Superblock::newest(&SUPERBLOCK_OFFSETS.map(|offset| &head[offset as usize..][..BLOCK_BYTES])) {
+        Ok(superblock) => Content::Holdfast(superblock.identity),
+        Err(SuperblockError::Version(version)) => Content::OtherFormat(version),
+        Err(_) if signatures.is_empty() && head.iter().all(|byte| *byte == 0) => Content::Blank,
+        Err(_) => Content::Other(signatures),
     }
 }

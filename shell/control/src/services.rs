@@ -5,7 +5,9 @@ use crate::disks::LocalDisks;
 use crate::guard::witness::Witnesses;
 use crate::login_links::Links;
 use crate::management::ManagementListeners;
-use crate::{Shared, alarms, disk_reports, guard, health, network_check, preparing, scrub, vms, worker};
+use crate::{
+    Shared, alarms, disk_reports, disk_search, guard, health, network_check, preparing, scrub, vms, worker,
+};
 use std::sync::Arc;
 use tokio::sync::Notify;
 
@@ -38,6 +40,7 @@ pub struct Services {
     pub adding: preparing::AddedDisk,
     pub guard: guard::LocalGuard,
     pub(crate) disk_reports: disk_reports::DiskReports,
+    pub(crate) disk_search: disk_search::DiskSearch,
     pub(crate) backup_program: worker::BackupProgram,
 }
 
@@ -65,6 +68,7 @@ impl Services {
             adding: Default::default(),
             guard: Default::default(),
             disk_reports: Default::default(),
+            disk_search: Default::default(),
             backup_program: worker::BackupProgram::open(),
         })
     }

@@ -1,7 +1,6 @@
 //! The control plane's view of the data threads, as if they were one.
 
 use crate::mail::{Mail, Mailboxes};
-use anyhow::Context;
 use holdfast_cluster::ClusterMap;
 use holdfast_disk::OpenDisk;
 use holdfast_engine::shards::{Dispatcher, Layout};
@@ -11,7 +10,6 @@ use holdfast_types::{ConnectionId, DiskId, NodeId, ProcessId, ProcessIncarnation
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::os::unix::net::UnixListener;
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -166,14 +164,11 @@ impl DataHandle {
         answers.recv().await
     }
 
-    /// Opens a disk on a blocking thread and attaches it to its shard.
-    pub async fn attach(&self, disk: DiskId, path: PathBuf, open: DiskOpen) -> anyhow::Result<()> {
-        let open_it = move || OpenDisk::open(&path).with_context(|| format!("disk {}", path.display()));
-        let file = tokio::task::spawn_blocking(open_it).await??;
+    /// Attaches a disk to its shard.
+    pub fn attach(&self, disk: DiskId, file: OpenDisk, open: DiskOpen) {
         let shard = self.dispatcher().assign_disk(disk);
         tracing::info!(%disk, shard = shard.0, "disk attached");
         self.0.mailboxes.post(shard, Mail::Attach { disk, file, open });
-        Ok(())
     }
 
     /// Closes a disk and waits until it can be opened again.

@@ -29,6 +29,10 @@ pub enum DiskErrorKind {
          disk"
     )]
     Busy,
+    #[error("is one path of a multipath device; use that device, which `multipath -ll` names")]
+    MultipathPath,
+    #[error("cannot be examined or wiped with wipefs ({0}); check that util-linux is installed")]
+    Wipefs(String),
     /// The file system does not support O_DIRECT.
     #[error(
         "is on a file system without O_DIRECT (tmpfs, some network file systems); use ext4, xfs or a block \
@@ -111,6 +115,14 @@ impl fmt::Display for DiskError {
 impl DiskError {
     pub(crate) fn new(path: &Path, kind: DiskErrorKind) -> Self {
         Self { path: path.to_path_buf(), kind }
+    }
+
+    /// Converts the error of an open(2) with O_DIRECT.
+    pub(crate) fn opening(path: &Path, source: io::Error) -> Self {
+        match source.raw_os_error() {
+            Some(libc::EINVAL) => Self::new(path, DiskErrorKind::NoDirect),
+            _ => Self::os(path, "open it", source),
+        }
     }
 
     /// Converts an operating system error, using a specific error kind where one applies.

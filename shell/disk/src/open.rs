@@ -2,12 +2,13 @@
 
 use crate::{
     buffer::{ALIGN, BufferPool},
+    devices::check_not_multipath,
     error::{DiskError, DiskErrorKind},
 };
 use holdfast_types::BLOCK_BYTES;
 use std::{
     ffi::CString,
-    fs::{File, OpenOptions, TryLockError},
+    fs::{File, Metadata, OpenOptions, TryLockError},
     io::{self, Seek, SeekFrom},
     mem::MaybeUninit,
     os::{
@@ -42,9 +43,9 @@ impl OpenDisk {
     pub fn open(path: &Path) -> Result<OpenDisk, DiskError> {
         let fail = |kind| DiskError::new(path, kind);
         let meta = std::fs::metadata(path).map_err(|e| DiskError::os(path, "read its metadata", e))?;
-        let device = meta.file_type().is_block_device();
-        if !device && !meta.is_file() {
-            return Err(fail(DiskErrorKind::WrongType));
+        let device = is_device(path, &meta)?;
+        if device {
+            check_not_multipath(path, &meta)?;
         }
         // Refuse a file without write permission, even though root could write to it. The permission was
         // removed deliberately.
@@ -59,17 +60,13 @@ impl OpenDisk {
         }
         // The metadata of a block device does not contain its size, so seek to the end.
         let size = (&file).seek(SeekFrom::End(0)).map_err(|e| DiskError::os(path, "find its size", e))?;
-        if size == 0 || !size.is_multiple_of(BLOCK_BYTES as u64) {
-            return Err(fail(DiskErrorKind::BadSize { size }));
-        }
+        let size = size - size % BLOCK_BYTES as u64;
         Ok(OpenDisk { file, size, memory_align: memory_align(path) })
     }
 
     /// Reads the first `len` bytes, a multiple of the block size.
     pub fn read_head(&self, len: usize) -> io::Result<Vec<u8>> {
-        let mut head = BufferPool::default().take(len);
-        self.file.read_exact_at(head.as_mut_slice(), 0)?;
-        Ok(head.as_ref().to_vec())
+        read_at(&self.file, 0, len)
     }
 
     /// Durably overwrites the first `len` bytes, a multiple of the block size, with zeros.
@@ -88,7 +85,7 @@ impl OpenDisk {
         &self.file
     }
 
-    /// Returns the size in bytes.
+    /// Returns the size in bytes, without a last block that is incomplete.
     pub fn size(&self) -> u64 {
         self.size
     }
@@ -105,6 +102,21 @@ impl Drop for OpenDisk {
         // would delay the next opener. If unlocking fails, closing the file releases the lock.
         let _ = self.file.unlock();
     }
+}
+
+/// Returns true for a block device, and false for a regular file.
+pub(crate) fn is_device(path: &Path, meta: &Metadata) -> Result<bool, DiskError> {
+    match meta.file_type().is_block_device() {
+        false if !meta.is_file() => Err(DiskError::new(path, DiskErrorKind::WrongType)),
+        is_device => Ok(is_device),
+    }
+}
+
+/// Reads whole blocks from a file that was opened with O_DIRECT.
+pub(crate) fn read_at(file: &File, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+    let mut blocks = BufferPool::default().take(len);
+    file.read_exact_at(blocks.as_mut_slice(), offset)?;
+    Ok(blocks.as_ref().to_vec())
 }
 
 /// Locks the disk. udev briefly locks a device whenever a writer has closed it, so a device is tried several
@@ -130,11 +142,10 @@ fn open_file(path: &Path, device: bool) -> Result<File, DiskError> {
         .custom_flags(libc::O_DIRECT | libc::O_CLOEXEC | exclusive)
         .open(path);
     opened.map_err(|e| match e.raw_os_error() {
-        Some(libc::EINVAL) => DiskError::new(path, DiskErrorKind::NoDirect),
         // Report a device as read-only rather than as a permission problem. A write-protected device returns
         // these errors even to root.
         Some(libc::EACCES | libc::EPERM) if device => DiskError::new(path, DiskErrorKind::ReadOnly),
-        _ => DiskError::os(path, "open it", e),
+        _ => DiskError::opening(path, e),
     })
 }
 

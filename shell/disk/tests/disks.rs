@@ -304,12 +304,6 @@ fn disks_that_cannot_serve_are_refused_by_name() {
     assert!(matches!(refuse(&folder.path().join("none")).kind, DiskErrorKind::Missing));
     assert!(matches!(refuse(folder.path()).kind, DiskErrorKind::WrongType));
     assert!(matches!(refuse(Path::new("/dev/null")).kind, DiskErrorKind::WrongType));
-    let odd = folder.path().join("odd");
-    std::fs::write(&odd, vec![1; 5000]).unwrap();
-    assert!(matches!(refuse(&odd).kind, DiskErrorKind::BadSize { size: 5000 }));
-    let empty = folder.path().join("empty");
-    std::fs::write(&empty, []).unwrap();
-    assert!(matches!(refuse(&empty).kind, DiskErrorKind::BadSize { size: 0 }));
     let path = new_disk(folder.path(), "locked", 8);
     let mut permissions = path.metadata().unwrap().permissions();
     permissions.set_readonly(true);
@@ -355,4 +349,12 @@ fn a_file_that_exists_or_does_not_fit_is_not_made() {
     let error = create_file(&folder.path().join("no/such/folder"), BLOCK, &mut |_| {}).unwrap_err();
     assert!(matches!(error.kind, DiskErrorKind::Missing));
     assert!(matches!(create_file(&big, 5000, &mut |_| {}).unwrap_err().kind, DiskErrorKind::BadSize { .. }));
+}
+
+#[test]
+fn the_last_sectors_of_a_disk_with_an_odd_size_are_left_unused() {
+    let folder = folder();
+    let path = folder.path().join("odd");
+    std::fs::write(&path, vec![1; 4096 + 33 * 512]).unwrap();
+    assert_eq!(holdfast_disk::OpenDisk::open(&path).unwrap().size(), 5 * 4096);
 }

@@ -2,6 +2,7 @@
 
 use crate::context::Context;
 use crate::routes::Routes;
+use futures::FutureExt;
 use holdfast_api::disks::{
     ADD_DISK, AddDisk, DISK, DISKS, Disk, EVACUATE_DISK, LOSE_DISK, REMOVE_DISK, SetEvacuation,
 };
@@ -12,14 +13,20 @@ use holdfast_cluster::{
     ClusterMap, Command, DEFAULT_POOL, DiskCommand, DiskState, ObjectType, segments_needing_disk,
 };
 use holdfast_control::config::LocalDisk;
-use holdfast_control::new_disk::{DiskRefused, DiskSpec, new_disk_id};
+use holdfast_control::new_disk::{DiskRefused, DiskSpec, RefusedReason, new_disk_id};
 use holdfast_control::preparing::PreparingDisk;
 use holdfast_control::rejection::unexpected_result;
 use holdfast_control::view;
 use holdfast_events::ClusterAction;
+use holdfast_store::DiskIdentity;
 use holdfast_types::DiskId;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Time for which `disk add` waits until a disk that it takes back has opened.
+const OPEN_WAIT: Duration = Duration::from_secs(20);
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
@@ -71,6 +78,11 @@ impl Context {
         services.config.paths.check_disk(self.caller(), &request.path, request.wipe).await?;
         // Another node may have created the pool a moment ago.
         let map = self.confirmed_map().await?;
+        let (spec, wipe) =
+            (DiskSpec { path: PathBuf::from(&request.path), size: request.size }, request.wipe);
+        if !wipe && let Some((known, found)) = known_disk(&map, &spec).await {
+            return self.take_disk_back(known, &found, &spec.path).await;
+        }
         if request.pool.is_none() && map.pools.len() > 1 {
             let pools = Vec::from_iter(map.pools.keys().map(String::as_str)).join(", ");
             return Err(ApiError::new(ErrorKind::Invalid, format!("the cluster has several pools: {pools}")).hint("choose one with --pool; `holdfast disk ls` shows the pool of a disk that this one replaces").field("pool"));
@@ -79,10 +91,6 @@ impl Context {
         if !map.pools.contains_key(&pool) {
             return Err(ApiError::not_found(ObjectType::Pool, &pool));
         }
-        let spec = DiskSpec { path: PathBuf::from(&request.path), size: request.size };
-        let wipe = request.wipe;
-        // Lock the disks before creating a file at this path. If a missing disk had the same path, the task
-        // that keeps trying to open it could otherwise open the new file.
         let mut disks = services.disks.lock().await;
         let adding =
             Arc::new(PreparingDisk { node: services.node, path: spec.path.clone(), pool: pool.clone() });
@@ -99,15 +107,7 @@ impl Context {
         let path = path.await?;
         let disk = LocalDisk { path, id: new_disk_id() };
         disks.prewrite(services, &disk).await.map_err(|e| refused(format!("{e:#}")))?;
-        let added = async {
-            disks.add(services, &services.data, &disk, &pool).await?;
-            let mut listed = services.dir.load_disks()?;
-            // The new disk replaces any earlier disk at this path.
-            listed.retain(|d| d.path != disk.path);
-            listed.push(disk.clone());
-            anyhow::Ok(services.dir.save_disks(&listed)?)
-        };
-        if let Err(error) = added.await {
+        if let Err(error) = disks.add(services, &disk, &pool).await {
             let why = format!("{error:#}");
             disks.abort_add(services, &disk, &why).await;
             return Err(refused(why));
@@ -116,6 +116,42 @@ impl Context {
         self.audit(ClusterAction::DiskAdded { disk: disk.id, path: disk.path.display().to_string() });
         let map = self.newest_map().await;
         map.disks.get(&disk.id).map(|d| view::disk(&map, d)).ok_or_else(unexpected_result)
+    }
+
+    /// Opens a disk of this cluster at a path where its node has not looked for it.
+    async fn take_disk_back(
+        self,
+        known: &holdfast_cluster::Disk,
+        found: &DiskIdentity,
+        path: &Path,
+    ) -> Result<Disk, ApiError> {
+        let (services, id) = (&self.services, known.id);
+        let what = format!("{} holds disk {id}", path.display());
+        if known.node != services.node {
+            return Err(refused(format!("{what}, which belongs to node {}", known.node)).hint(format!(
+                "return it to that node, or give up its content with `holdfast disk lost {id}`"
+            )));
+        }
+        if known.serves() {
+            return Err(refused(format!("{what}, which already serves as {}", known.path))
+                .hint("this is a copy of that disk or a second path to it; use another disk"));
+        }
+        services
+            .disks
+            .lock()
+            .await
+            .adopt(services, found, path)
+            .await
+            .map_err(|e| refused(format!("{e:#}")))?;
+        self.audit(ClusterAction::DiskAdded { disk: id, path: path.display().to_string() });
+        let is_opened = |map: &Arc<ClusterMap>| {
+            map.disks.get(&id).is_some_and(|now| now.serves() && now.boot_nonce != known.boot_nonce)
+        };
+        if timeout(OPEN_WAIT, services.control.map().wait_for(is_opened).map(drop)).await.is_err() {
+            return Err(ApiError::new(ErrorKind::Unavailable, format!("{what}, which has not opened yet"))
+                .hint("the node keeps trying; see `holdfast disk ls` and `holdfast events`"));
+        }
+        self.disk(id.to_string()).await
     }
 
     async fn disks(self, query: ListQuery) -> Result<List<Disk>, ApiError> {
@@ -153,6 +189,20 @@ impl Context {
     }
 }
 
+/// Returns the disk of this cluster that the path holds, unless that disk has failed and is no longer needed.
+async fn known_disk<'a>(
+    map: &'a ClusterMap,
+    spec: &DiskSpec,
+) -> Option<(&'a holdfast_cluster::Disk, DiskIdentity)> {
+    let spec = spec.clone();
+    let refusal = tokio::task::spawn_blocking(move || spec.claim(false).err()).await.ok()??;
+    let RefusedReason::Owned(identity) = refusal.reason else { return None };
+    map.disks
+        .get(&identity.disk)
+        .filter(|disk| check_may_wipe(map, disk.id).is_err())
+        .map(|disk| (disk, *identity))
+}
+
 fn refused(why: impl ToString) -> ApiError {
     ApiError::new(ErrorKind::Refused, why.to_string())
 }
@@ -173,6 +223,12 @@ pub(super) fn check_may_wipe(map: &ClusterMap, id: DiskId) -> Result<(), ApiErro
         DiskState::Failed => (
             "may hold the only copy of acknowledged writes",
             "`holdfast status` names the volumes and the next step".to_owned(),
+        ),
+        DiskState::Missing => (
+            "is still part of this cluster",
+            format!(
+                "on its node, `holdfast disk add PATH` takes it back with its data; `holdfast disk lost {id}` gives it up"
+            ),
         ),
         _ => (
             "is still part of this cluster",

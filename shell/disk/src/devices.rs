@@ -1,0 +1,56 @@
+//! The block devices of this host, and a look at their content that does not take them from other programs.
+
+use crate::error::{DiskError, DiskErrorKind};
+use crate::open::{is_device, read_at};
+use holdfast_types::{BLOCK_BYTES, SECTOR_BYTES};
+use std::fs::{self, Metadata, OpenOptions};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+/// The folder in which udev keeps the properties of each device.
+const UDEV_DATA: &str = "/run/udev/data";
+
+/// Returns the block devices and partitions that have at least `min_bytes`.
+pub fn block_devices(min_bytes: u64) -> Vec<PathBuf> {
+    let path_of = |entry: fs::DirEntry| {
+        let read = |name| fs::read_to_string(entry.path().join(name)).ok();
+        let sectors: u64 = read("size")?.trim().parse().ok()?;
+        // The number of a device-mapper device changes at boot, but its name does not.
+        let path = match read("dm/name") {
+            Some(name) => Path::new("/dev/mapper").join(name.trim()),
+            None => Path::new("/dev").join(entry.file_name().to_string_lossy().replace('!', "/")),
+        };
+        (sectors >= min_bytes / SECTOR_BYTES as u64).then_some(path)
+    };
+    fs::read_dir("/sys/class/block").into_iter().flatten().flatten().filter_map(path_of).collect()
+}
+
+/// Refuses one path of a multipath device. udev marks it even before multipathd has claimed it.
+pub(crate) fn check_not_multipath(path: &Path, device: &Metadata) -> Result<(), DiskError> {
+    let name = format!("b{}:{}", libc::major(device.rdev()), libc::minor(device.rdev()));
+    let properties = fs::read_to_string(Path::new(UDEV_DATA).join(name)).unwrap_or_default();
+    match properties.lines().any(|line| line == "E:DM_MULTIPATH_DEVICE_PATH=1") {
+        true => Err(DiskError::new(path, DiskErrorKind::MultipathPath)),
+        false => Ok(()),
+    }
+}
+
+/// Returns those of the blocks at `offsets` that can be read, and fails if none can. Refuses a device that is mounted
+/// or claimed otherwise. Blocks for as long as the device hangs.
+pub fn peek(path: &Path, offsets: &[u64]) -> Result<Vec<Vec<u8>>, DiskError> {
+    let meta = fs::metadata(path).map_err(|e| DiskError::os(path, "read its metadata", e))?;
+    let open = |flags| {
+        let opened = OpenOptions::new().read(true).custom_flags(flags | libc::O_NONBLOCK).open(path);
+        opened.map_err(|e| DiskError::opening(path, e))
+    };
+    if is_device(path, &meta)? {
+        check_not_multipath(path, &meta)?;
+        // Only the kernel knows every kind of claim. Ours ends at once, so that it keeps nobody from the device.
+        drop(open(libc::O_EXCL)?);
+    }
+    let file = open(libc::O_DIRECT)?;
+    let (read, failed): (Vec<_>, Vec<_>) =
+        offsets.iter().map(|offset| read_at(&file, *offset, BLOCK_BYTES)).partition(Result::is_ok);
+    let blocks = if read.is_empty() { failed } else { read };
+    blocks.into_iter().collect::<Result<_, _>>().map_err(|e| DiskError::os(path, "read it", e))
+}
