@@ -104,6 +104,19 @@ pub(super) fn api_error(Error { kind, message }: Error) -> ApiError {
     }
 }
 
+/// Writes a job to a worker's input.
+pub(super) async fn send_job(
+    services: &Services,
+    input: &mut (impl AsyncWriteExt + Unpin),
+    job: &impl Serialize,
+) -> io::Result<()> {
+    // The engine must know the exports before the worker asks for them.
+    services.data.input(Input::Map(services.map()));
+    // A worker that has exited reads nothing. The end of its reports says more than this error.
+    let _ = input.write_all(format!("{}\n", serde_json::to_string(job)?).as_bytes()).await;
+    Ok(())
+}
+
 /// Gives a worker its job, and follows its reports. `limit` is the longest time between two of them.
 async fn converse<T: DeserializeOwned>(
     services: &Services,
@@ -112,11 +125,8 @@ async fn converse<T: DeserializeOwned>(
     limit: Duration,
     task: Option<TaskId>,
 ) -> io::Result<Result<T, Error>> {
-    // The engine must know the exports before the worker asks for them.
-    services.data.input(Input::Map(services.map()));
     let (mut input, output) = child.stdin.take().zip(child.stdout.take()).ok_or(io::ErrorKind::BrokenPipe)?;
-    // A worker that has exited reads nothing. Its exit status says more than this error.
-    let _ = input.write_all(format!("{}\n", serde_json::to_string(job)?).as_bytes()).await;
+    send_job(services, &mut input, job).await?;
     let mut lines = BufReader::new(output).lines();
     let stalled = |_| io::Error::other(format!("it made no progress for {} minutes", limit.as_secs() / 60));
     while let Some(line) = timeout(limit, lines.next_line()).await.map_err(stalled)?? {

@@ -8,7 +8,7 @@ use holdfast_backup_core::{Error, ErrorKind as BackupError};
 use holdfast_worker::{Protocol, Report, RepositoryJob};
 use std::io;
 use std::os::fd::OwnedFd;
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::process::{Child, ChildStdout};
 use tokio::sync::Semaphore;
@@ -74,7 +74,7 @@ impl Repository<'_> {
         near.set_nonblocking(true)?;
         let mut socket = UnixStream::from_std(near)?;
         let mut child = worker::start_backup_worker(self.services, OwnedFd::from(far))?;
-        socket.write_all((serde_json::to_string(job)? + "\n").as_bytes()).await?;
+        worker::send_job(self.services, &mut socket, job).await?;
         let reports = child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
         Ok((child, socket, BufReader::new(reports)))
     }
