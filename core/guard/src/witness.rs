@@ -31,6 +31,7 @@ const MAX_NOTICES: usize = 100;
 const MAX_DELIVERED_KEYS: usize = 1000;
 const MAX_KNOWN_ACCEPTANCES: usize = 10_000;
 const MAX_NAMED_ACCEPTANCES: usize = 10;
+const STOPPED: &str = "guard-stopped";
 const REWRITTEN: &str = "journal-rewritten";
 
 /// Returns the witnesses of a host, from the cluster's nodes in the order of their IDs, each with a flag that is true
@@ -161,8 +162,7 @@ impl Witness {
         if self.silence >= SILENCE_LIMIT && self.memory.stopped.is_none() {
             let since = UnixSeconds(at.0.saturating_sub(SILENCE_LIMIT.0 / 1_000_000_000));
             self.memory.stopped = Some(since);
-            // The key leaves out the last entry, which only one of the witnesses may have fetched before the stop.
-            self.announce(self.stopped(since), None);
+            self.announce(self.stopped(since));
         }
         Vec::new()
     }
@@ -190,7 +190,7 @@ impl Witness {
         }
         if !page.is_empty() && self.budget.is_spent(now) {
             if self.overrun.replace(now).is_none() {
-                self.announce(self.overrun(), self.head_hash());
+                self.announce(self.overrun());
             }
             return Vec::new();
         }
@@ -233,7 +233,7 @@ impl Witness {
         let is_due = self.rewrite_announced.is_none_or(|last| now.since(last) >= REWRITE_NOTICE_INTERVAL);
         if is_due || self.memory.rewritten.is_none() {
             self.rewrite_announced = Some(now);
-            self.announce(self.rewritten(at, &text), self.head_hash());
+            self.announce(self.rewritten(at, &text));
         }
         self.memory.rewritten = Some((at, text));
     }
@@ -257,13 +257,11 @@ impl Witness {
         self.queue(Notice { keys, problem });
     }
 
-    fn head_hash(&self) -> Option<Fingerprint> {
-        self.memory.head.as_ref().map(|head| head.hash().clone())
-    }
-
-    /// Queues the notice of a finding. `place` is the hash of an entry, and tells two such findings apart.
-    fn announce(&mut self, finding: GuardFinding, place: Option<Fingerprint>) {
-        let place = place.as_ref().map_or(&[][..], Fingerprint::as_bytes);
+    /// Queues the notice of a finding.
+    fn announce(&mut self, finding: GuardFinding) {
+        // The last entry tells two findings with one ID apart. Only one witness may have fetched it before a stop.
+        let head = self.memory.head.as_ref().filter(|_| finding.id != self.id(STOPPED));
+        let place = head.map_or(&[][..], |head| head.hash().as_bytes());
         let summary = format!("node {}: {}", self.host, finding.text);
         let problem = Problem::new(finding.alarm, Subject::new(ObjectType::Finding, &finding.id), summary);
         self.queue(Notice {
@@ -325,7 +323,7 @@ impl Witness {
         let advice =
             "see `journalctl -u holdfast-guard`; the guard must run, and must be able to write its journal";
         self.finding(
-            "guard-stopped",
+            STOPPED,
             "the guard has not answered for 2 minutes, although the node is up",
             advice,
             Some(since),
