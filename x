@@ -282,7 +282,10 @@ build_programs() { [ -n "${HOLDFAST_BIN:-}" ] || build "$*" --workspace "${@/#/-
 
 # Builds these of the package's programs, fully optimised. Selecting all of them gives each library the same features in
 # every command, so none is built twice. The whole workspace would add the features that only tests need.
-build_release() { build "$* (release)" --release --package=holdfast{,-backup-worker,-diagnose,-guard} "${@/#/--bin=}"; }
+build_release() {
+    local programs; mapfile -t programs <"$root/packaging/programs"
+    build "$* (release)" --release "${programs[@]/#/--package=}" "${@/#/--bin=}"
+}
 
 # Builds the fully optimised daemon and these other programs, and makes them the ones that tests and benchmarks run.
 use_release_build() {
@@ -672,10 +675,9 @@ words_of() {
 }
 
 # Succeeds if a command line of `holdfast guard` is about the demo's guard, because it names no tree, history or host.
+# The caller's array `words` has the result of words_of.
 is_for_demo_guard() {
-    local words
     case " $* " in *" --root"* | *" --state"* | *" --host"* | *" --help "* | *" -h "*) return 1 ;; esac
-    mapfile -t words < <(words_of "$@")
     case ${words[1]:-help} in
     help) return 1 ;;
     check | baseline | watch | repair) [ ${#words[@]} = 2 ] ;;
@@ -684,8 +686,9 @@ is_for_demo_guard() {
 
 # Runs the command line. Without HOLDFAST_DIR or --dir, it talks to the first node whose daemon is running.
 run_holdfast() {
-    local n running= needs_cluster=yes wrapper=() noun
-    noun=$(words_of "$@" | sed -n 1p)
+    local n running= needs_cluster=yes wrapper=() words noun
+    mapfile -t words < <(words_of "$@")
+    noun=${words[0]:-}
     # The guard's own default is this machine, which a visitor must name.
     if [ "$noun" = guard ] && [ "${HOLDFAST_GUARD_STATE:-$dir/guard}" = "$dir/guard" ] && is_for_demo_guard "$@"; then
         [ -d "$dir/guard" ] || fail "the demo has no guard, and ./x up starts one; to check this machine, run ./holdfast guard check /"
@@ -735,12 +738,14 @@ start_node() {
     say "Node $node is up."
 }
 
-# Succeeds if another node may use this machine's network: an installed one, or a running daemon of another demo.
+# Succeeds if another node may use this machine's network: an installed one, or a daemon or a guest of another demo.
 has_other_node() {
-    local process
+    local process at
     [ ! -e /var/lib/holdfast ] || return 0
     for process in /proc/[0-9]*; do
-        [ "$process/ns/net" -ef /proc/self/ns/net ] && grep -qsaP '\0node\0run\0' "$process/cmdline" && return 0
+        [ "$process/ns/net" -ef /proc/self/ns/net ] || continue
+        at=$(readlink "$process/cwd" 2>/dev/null) || continue
+        if [[ $at/ == */node[1-9]/vms/* && $at != "$dir"/* ]] || grep -qsaP '\0node\0run\0' "$process/cmdline"; then return 0; fi
     done
     return 1
 }

@@ -9,7 +9,7 @@ set -euo pipefail
 umask 022
 cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/.."
 release=${1:?the folder of the build}/release out=$1/package
-readonly PROGRAMS=(holdfast holdfast-backup-worker holdfast-diagnose holdfast-guard)
+mapfile -t PROGRAMS <packaging/programs
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 tree=$work/tree doc=$work/tree/usr/share/doc/holdfast

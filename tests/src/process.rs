@@ -22,9 +22,7 @@ pub fn binary() -> &'static Path {
         let mut build = Command::new(cargo);
         build.args(["build", "--release", "-q", "--bin=holdfast", "--bin=holdfast-backup-worker"]);
         // `./x` selects the same packages, so the two share one build.
-        build.args(
-            ["", "-backup-worker", "-diagnose", "-guard"].map(|end| format!("--package=holdfast{end}")),
-        );
+        build.args(include_str!("../../packaging/programs").lines().map(|name| format!("--package={name}")));
         build.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
         // Remove the environment variables that cargo sets for this test's package. If the build inherited
         // them, build scripts that watch them would trigger a needless rebuild.
