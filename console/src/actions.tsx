@@ -208,6 +208,18 @@ const volumeActions: Action<Volume>[] = [
       }),
   },
   {
+    label: "Choose a copy…", role: "admin", isDangerous: true,
+    fits: (volume) => all("alarm").some(({ code, subject }) => code === "copies-differ" && subject.id === volume.name),
+    run: (volume) =>
+      openDialog({
+        title: `Choose a copy of ${volume.name}`,
+        about: "Where the copies differ, the chosen host's copy stays. The others are discarded and rebuilt from it. A check lists the blocks that differ.",
+        fields: [{ name: "keep", label: "Keep the copy on", kind: "choice", options: nodeChoices() }],
+        typed: volume.name, verb: "Discard the others", isDangerous: true,
+        act: async (values) => void (await callApi("POST", `${volumePath(volume)}/resolve`, values)),
+      }),
+  },
+  {
     label: "Salvage…", role: "admin", isDangerous: true, fits: (volume) => volume.health === "stalled",
     run: (volume) =>
       openDialog({

@@ -6,7 +6,7 @@ import { count, time } from "./format.js";
 import { go } from "./place.js";
 import { readSchedule, scheduleFields } from "./schedule.js";
 import { one } from "./store.js";
-import type { BackupStatus, BackupTarget, ChangedBackupTarget, Deleted, Holder, NewBackupTarget, Snapshot, SnapshotList, SubjectType } from "./types.js";
+import type { BackupStatus, BackupTarget, ChangedBackupTarget, ChangedCopies, Deleted, Holder, NewBackupTarget, Snapshot, SnapshotList, SubjectType } from "./types.js";
 
 /** A volume or a VM, by its name. */
 export interface Named {
@@ -136,11 +136,27 @@ const unschedule = <T extends Named>(what: string, path: (of: T) => string): Act
 export const unscheduleSnapshots = unschedule("snapshots", (of) => `${pathOf(of)}/snapshot-schedule`);
 export const unscheduleBackups = unschedule<BackupStatus>("backups", (of) => backupSchedulePath(of, of.target));
 
+const setCopies = (of: Named, current?: number) =>
+  openDialog({
+    title: `Change the copies of ${of.name}`,
+    about: `Each copy is on another host. The ${noun(of.type)} stays in use while new copies are built. The origins of a clone get as many copies as the clone.`,
+    fields: [
+      { name: "copies", label: "Copies", kind: "choice", value: String(current ?? 3), options: [["1", "1 – lost with its disk"], "2", "3", "4", "5"] },
+      { name: "lower", label: "Even if that means fewer copies than now", kind: "check" },
+    ],
+    verb: "Change",
+    act: async ({ copies, lower }) => {
+      const { volumes } = await callApi<ChangedCopies>("PUT", `${pathOf(of)}/copies`, { copies: Number(copies), lower });
+      return volumes.length ? `Changing the copies of ${volumes.join(", ")}` : "The number of copies is unchanged";
+    },
+  });
+
 /** Returns the actions that protect the data of a volume or a VM. */
 export const protections = <T extends { name: string }>(type: SubjectType, fits?: (it: T) => boolean): Action<T>[] => [
   { label: "Take snapshot…", role: "operator", part: "snapshots", fits, run: ({ name }) => takeSnapshot({ type, name }) },
   { label: "Schedule snapshots…", role: "admin", part: "snapshots", fits, run: ({ name }) => void scheduleSnapshots({ type, name }).catch(showError) },
   { label: "Clone…", role: "admin", fits, run: ({ name }) => clone({ type, name }) },
+  { label: "Change copies…", role: "admin", fits, run: ({ name }) => setCopies({ type, name }, one("volume", type === "vm" ? one("vm", name)?.disks[0]?.volume ?? "" : name)?.copies) },
   { label: "Back up now…", role: "operator", part: "backups", fits, run: ({ name }) => void backUp({ type, name }).catch(showError) },
   { label: "Schedule backups…", role: "admin", part: "backups", fits, run: ({ name }) => void scheduleBackups({ type, name }).catch(showError) },
 ];

@@ -105,6 +105,9 @@ export type ChangeVmDisk = { boot_first?: boolean; bus?: DiskBus | null; };
 /** A changed backup target. */
 export type ChangedBackupTarget = { append_only: boolean; bytes_per_second?: number | null; damage?: string | null; failed_nodes: Record<string, string>; location: string; name: string; pruned?: BackupAttempt | null; repository: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
 
+/** The result of [`SetCopies`]. Copies are built and freed in the background. */
+export type ChangedCopies = { volumes: (string)[]; };
+
 /** A chart. */
 export type Chart = { lines: (Line)[]; title: string; unit: Unit; };
 
@@ -115,7 +118,7 @@ export type Claim = { at_ms: number; evidence: (Evidence)[]; text: string; };
 export type CloudInit = { password_hash?: string | null; ssh_keys?: (string)[]; user?: string | null; user_data?: string | null; };
 
 /** The type of a problem. Scripts, mutes and rules can rely on these codes: new codes may be added, but existing ones never change their meaning. */
-export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-missing" | "backup-unverified" | "backup-prune-failed" | "vm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "node-stuck" | "node-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "management-address-unusable" | "node-expelled";
+export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "copies-differ" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-missing" | "backup-unverified" | "backup-prune-failed" | "vm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "node-stuck" | "node-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "management-address-unusable" | "node-expelled";
 
 /** The move of a segment's copy to an emptier disk. */
 export type CopyMove = { from: DiskFill; max_bytes: number; running: boolean; segment: number; to: DiskFill; volume: string; };
@@ -390,6 +393,9 @@ export type ResetTrust = { since_ms?: number | null; };
 /** A request to resize a volume. */
 export type ResizeVolume = { size: number; };
 
+/** A request to choose between copies that differ. */
+export type ResolveVolume = { keep: string; };
+
 /** A request to restore a backup. */
 export type RestoreBackup = { accept_loss?: boolean; copies?: number | null; disk?: string | null; force?: boolean; in_place?: boolean; name?: string | null; network?: string | null; new_identity?: boolean; pool?: string | null; };
 
@@ -434,6 +440,9 @@ export type SetCertificate = { chain: string; key: string; name: string; };
 
 /** A request to require CHAP for iSCSI logins. The API never returns the secret. */
 export type SetChap = { disconnect?: boolean; secret: string; user: string; };
+
+/** A request to change the number of copies. */
+export type SetCopies = { copies: number; lower?: boolean; };
 
 /** A request to start or cancel the evacuation of a disk. */
 export type SetEvacuation = { on: boolean; };

@@ -349,6 +349,12 @@ impl Cluster {
         self.nodes[n - 1].daemon.as_mut().expect("the daemon was started").signal(signal);
     }
 
+    /// Stops a node in good order, and waits until its daemon has ended.
+    pub fn stop_node(&mut self, node: usize) {
+        self.cli(node, &["node", "stop"]);
+        self.wait_exit(node);
+    }
+
     pub fn pid(&self, n: usize) -> u32 {
         self.node(n).daemon.as_ref().expect("the daemon was started").pid()
     }
@@ -573,12 +579,16 @@ impl Cluster {
         report
     }
 
-    /// Retries `volume check` until no copy is skipped. A node that has just restarted may not respond at
+    /// Retries `volume check` until no in-sync copy is skipped. A node that has just restarted may not respond at
     /// first.
     pub fn full_check(&self) -> Value {
         wait_for("a check that leaves no copy out", LIMIT, || {
             let report = self.check();
-            report["skipped"].as_array().is_some_and(Vec::is_empty).then_some(report)
+            let is_behind = |why: &Value| why.as_str().is_some_and(|why| why.ends_with("is not in sync"));
+            report["skipped"]
+                .as_array()
+                .is_some_and(|skipped| skipped.iter().all(is_behind))
+                .then_some(report)
         })
     }
 

@@ -3,6 +3,7 @@
 //! metadata page.
 
 use crate::pattern::BLOCK;
+use holdfast_checksum::{block_checksum, crc32c};
 use rustix::fs::{Advice, SeekFrom, fadvise, seek};
 use rustix::io::Errno;
 use std::collections::BTreeMap;
@@ -79,6 +80,24 @@ impl DiskImage {
             let mut block = [0; BLOCK];
             self.file.read_exact_at(&mut block, offset).expect("the page can be read");
             self.flip_bit_at(offset, &block);
+        }
+    }
+
+    /// Flips a bit of a block in the first segment, and gives its page the matching checksums. The copy then differs
+    /// from the others, and its own disk cannot tell. If `is_older` is true, the block also gets a lower LSN.
+    pub fn falsify(&self, block: u64, content: &[u8], is_older: bool) {
+        self.flip_bit_of(content);
+        let mut changed = content.to_vec();
+        changed[100] ^= 1;
+        for offset in self.newest_page((block / 256) as u32) {
+            let mut page = [0; BLOCK];
+            self.file.read_exact_at(&mut page, offset).expect("the page can be read");
+            page[160 + 4 * (block % 256) as usize..][..4]
+                .copy_from_slice(&block_checksum(&changed).to_le_bytes());
+            page[1184 + 8 * (block % 256) as usize] -= u8::from(is_older);
+            let checksum = crc32c(&page[12..]);
+            page[8..12].copy_from_slice(&checksum.to_le_bytes());
+            self.write(offset, &page);
         }
     }
 

@@ -140,7 +140,8 @@ the migration.")]
     #[command(after_help = "Examples:
   holdfast vm set web --cpus 4 --memory 8G
   holdfast vm set web --cdrom rescue --boot cdrom,disk
-  holdfast vm set web --no-cdrom --priority 10")]
+  holdfast vm set web --no-cdrom --priority 10
+  holdfast vm set web --copies 3")]
     Set(devices::Set),
     /// Attach, change or detach disks, even while the virtual machine is running
     #[command(subcommand)]

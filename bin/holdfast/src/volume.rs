@@ -9,8 +9,9 @@ use clap::Subcommand;
 use holdfast_api::size::show;
 use holdfast_api::snapshots::{CLONE_VOLUME, SubjectType};
 use holdfast_api::volumes::{
-    self, CREATE_VOLUME, CreateVolume, DELETE_VOLUME, DeleteVolume, RESIZE_VOLUME, ResizeVolume,
-    SALVAGE_VOLUME, VOLUME, VOLUMES,
+    self, CREATE_VOLUME, ChangedCopies, CreateVolume, DELETE_VOLUME, DeleteVolume, RESIZE_VOLUME,
+    RESOLVE_VOLUME, ResizeVolume, ResolveVolume, SALVAGE_VOLUME, SET_VM_COPIES, SET_VOLUME_COPIES, SetCopies,
+    VOLUME, VOLUMES,
 };
 use std::io::{self, BufRead, IsTerminal, Write};
 
@@ -59,6 +60,25 @@ pub enum Volume {
         /// New size of the volume; a volume can only grow
         #[arg(long, value_parser = value::volume_size)]
         size: u64,
+    },
+    /// Change the number of copies of a volume; it may be in use
+    #[command(after_help = "Examples:
+  holdfast volume set demo --copies 3
+  holdfast volume set scratch --copies 1 --yes
+
+New copies are built in the background, with all snapshots. The origins of a clone get as many
+copies as the clone. Lowering the number needs that many in-sync copies of every segment, and
+first checks them, which reads the whole volume.")]
+    Set {
+        /// Volume name
+        #[arg(value_parser = value::stored_volume)]
+        name: String,
+        /// Number of copies, on separate nodes
+        #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
+        copies: u8,
+        /// Lower the number without the confirmation prompt; required without a terminal
+        #[arg(long, short)]
+        yes: bool,
     },
     /// Take a snapshot of a volume without stopping its writes, or delete one
     #[command(after_help = "Examples:
@@ -110,6 +130,24 @@ Exit code 1 when copies differ or a checksum is wrong.")]
         /// Volume name
         #[arg(value_parser = value::stored_volume)]
         name: String,
+    },
+    /// Choose between copies that hold different data; the other copies are discarded and rebuilt
+    #[command(after_help = "Examples:
+  holdfast volume resolve demo --keep node-2
+
+Use this when the alarm copies-differ is open. It affects only the segments (1 GiB each) whose
+copies differ. `holdfast volume check` lists their blocks. Afterwards, check the guest's file
+systems, or restore a backup.")]
+    Resolve {
+        /// Volume name
+        #[arg(value_parser = value::stored_volume)]
+        name: String,
+        /// The node whose copies stay, by ID or name
+        #[arg(long, value_name = "NODE")]
+        keep: String,
+        /// Skip the confirmation prompt; required without a terminal
+        #[arg(long, short)]
+        yes: bool,
     },
     /// Resume I/O on a volume that lost too many in-sync copies, using the remaining copies; recent writes
     /// may be lost
@@ -183,6 +221,10 @@ impl Volume {
                 let volume = context.send(&RESIZE_VOLUME, &name, &ResizeVolume { size })?;
                 changed(context, &volume, "is resized")
             }
+            Volume::Set { name, copies, yes } => {
+                let changed = set_copies(context, SubjectType::Volume, &name, copies, yes)?;
+                output::done(context.json(), &changed, &copies_text(&changed, copies))
+            }
             Volume::Snapshot(take) => take.run(context, SubjectType::Volume),
             Volume::Snapshots(list) => list.run(context, SubjectType::Volume),
             Volume::Rollback(rollback) => rollback.run(context, SubjectType::Volume, (false, false)),
@@ -194,6 +236,15 @@ impl Volume {
             }
             Volume::Flatten { name } => snapshot::flatten(context, &name),
             Volume::Check { name } => check::run(context, &name),
+            Volume::Resolve { name, keep, yes } => {
+                let what =
+                    format!("This discards the copies of volume {name} that differ from those on {keep}.");
+                require_confirmation(yes, &name, &what)?;
+                let text =
+                    format!("The other copies of volume {name} are being rebuilt from those on {keep}.");
+                let done = context.send(&RESOLVE_VOLUME, &name, &ResolveVolume { keep })?;
+                output::done(context.json(), &done, &text)
+            }
             Volume::Salvage { name, yes } => {
                 require_confirmation(
                     yes,
@@ -225,6 +276,39 @@ fn changed(context: &Context, volume: &volumes::Volume, what: &str) -> Result<()
     output::line(&format!(
         "Volume {name} {what}: {size}, {copies} copies. `holdfast volume show {name}` lists its URLs."
     ))
+}
+
+/// Changes the number of copies of a volume or of a VM's disks. If that lowers it, asks for confirmation,
+/// and checks the volumes first.
+pub fn set_copies(
+    context: &Context,
+    of: SubjectType,
+    name: &str,
+    copies: u8,
+    yes: bool,
+) -> Result<ChangedCopies, Failure> {
+    let endpoint = if of == SubjectType::Vm { &SET_VM_COPIES } else { &SET_VOLUME_COPIES };
+    let request = |lower| SetCopies { copies, lower };
+    match context.send(endpoint, name, &request(false)) {
+        Err(Failure::Api(refusal)) if refusal.field.as_deref() == Some("lower") => {
+            require_confirmation(yes, name, &format!("The {}.", refusal.message))?;
+            for volume in context.dry_run(true).send(endpoint, name, &request(true))?.volumes {
+                check::report(context, &volume)?;
+            }
+            context.send(endpoint, name, &request(true))
+        }
+        result => result,
+    }
+}
+
+pub fn copies_text(changed: &ChangedCopies, copies: u8) -> String {
+    match &changed.volumes[..] {
+        [] => format!("The number of copies is {copies} already."),
+        volumes @ [first, ..] => format!(
+            "The number of copies is now {copies} for {}. `holdfast volume show {first}` shows the progress.",
+            volumes.join(", ")
+        ),
+    }
 }
 
 /// Requires confirmation, either by `--yes` or by typing `name` at a prompt.

@@ -107,6 +107,8 @@ pub enum VolumeAction {
     Resized { name: String, size: u64 },
     Deleted { name: String, held_by: Option<String> },
     Salvaged { name: String },
+    CopiesSet { name: String, copies: u8 },
+    Resolved { name: String, node: NodeId },
     Flattening { name: String },
     ImageAdded { name: String, source: String },
     ImageDeleted { name: String, held_by: Option<String> },
@@ -133,6 +135,16 @@ impl VolumeAction {
                 info("volume-salvaged", format!("volume {name} was salvaged from its remaining copies"))
                     .about("volume", name)
             }
+            Self::CopiesSet { name, copies } => info(
+                "volume-copies-set",
+                format!("the number of copies of volume {name} was set to {copies}"),
+            )
+            .about("volume", name),
+            Self::Resolved { name, node } => info(
+                "volume-resolved",
+                format!("where the copies of volume {name} differ, the one on node {node} was chosen"),
+            )
+            .about("volume", name),
             Self::Flattening { name } => info(
                 "volume-flattened",
                 format!("volume {name} was requested to become independent of its origin"),

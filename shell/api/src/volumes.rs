@@ -157,6 +157,33 @@ pub struct ResizeVolume {
     pub size: u64,
 }
 
+/// A request to change the number of copies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetCopies {
+    /// Number of copies, from 1 to 5, each on another node.
+    pub copies: u8,
+    /// Confirms that a volume may get fewer copies than it has. Without it, such a request is refused. It is also
+    /// refused unless the volume was checked in the last 24 hours, except in a dry run.
+    #[serde(default)]
+    pub lower: bool,
+}
+
+/// The result of [`SetCopies`]. Copies are built and freed in the background.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ChangedCopies {
+    /// The names of the volumes whose number of copies has changed. They include the origins of clones.
+    pub volumes: Vec<String>,
+}
+
+/// A request to choose between copies that differ.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ResolveVolume {
+    /// ID or name of the node whose copies stay.
+    pub keep: String,
+}
+
 /// Options for deleting a volume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -191,6 +218,20 @@ pub const SALVAGE_VOLUME: Endpoint<String, Empty, Empty, Empty> = Endpoint::post
     "/v1/volumes/{volume}/salvage",
     Role::Admin,
     "Resume segments that have too few in-sync copies; acknowledged writes may be lost",
+)
+.dry_run();
+pub const SET_VOLUME_COPIES: Endpoint<String, Empty, SetCopies, ChangedCopies> =
+    Endpoint::put("/v1/volumes/{volume}/copies", Role::Admin, "Change a volume's number of copies").dry_run();
+pub const SET_VM_COPIES: Endpoint<String, Empty, SetCopies, ChangedCopies> = Endpoint::put(
+    "/v1/vms/{vm}/copies",
+    Role::Admin,
+    "Change the number of copies of a virtual machine's disks",
+)
+.dry_run();
+pub const RESOLVE_VOLUME: Endpoint<String, Empty, ResolveVolume, Empty> = Endpoint::post(
+    "/v1/volumes/{volume}/resolve",
+    Role::Admin,
+    "Keep one node's copy of each segment whose copies differ, and rebuild the others from it",
 )
 .dry_run();
 pub const CHECK_VOLUME: Endpoint<String, Empty, Empty, Task> = Endpoint::post(

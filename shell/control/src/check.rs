@@ -9,11 +9,12 @@ use crate::{Shared, disk_reports};
 use holdfast_api::checks::{CheckFinding, CheckReport};
 use holdfast_api::tasks::Progress;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, NodeState, TaskId};
+use holdfast_cluster::{ClusterMap, Command, CommandResult, CopyCommand, Difference, NodeState, TaskId};
 use holdfast_engine::Input;
+use holdfast_replication::{CheckReport as Comparison, Verdict};
 use holdfast_types::{
-    BLOCK_BYTES, BlockContent, Duration as Pace, NodeId, ReplicaRef, SEGMENT_BYTES, SegmentInfo, SegmentKey,
-    VolumeId,
+    BLOCK_BYTES, BlockContent, Duration as Pace, NodeId, ReplicaRef, SEGMENT_BYTES, SegmentCommandResult,
+    SegmentInfo, SegmentKey, VolumeId,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -33,6 +34,10 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_OWNER_ATTEMPTS: u32 = 5;
 const OWNER_RETRY_DELAY: Duration = Duration::from_millis(200);
 const NOT_CHECKED: &str = "no copy could be checked; see `holdfast status`";
+const IN_DOUBT: &str =
+    "differs from the other copies, and none is proved right; see `holdfast volume resolve --help`";
+const STILL_IN_DOUBT: &str =
+    "an earlier check found that this copy differs from one that could not be compared now";
 const NOT_ACTIVE: &str = "the segment serves no I/O, and this copy may be outdated; see `holdfast events`";
 
 /// The result of checking one segment.
@@ -55,22 +60,36 @@ pub(super) async fn check_local(
     segment: SegmentKey,
     pace: Pace,
 ) -> Option<SegmentCheckResult> {
-    let (number, wait) = shared.replies.checks.expect();
-    shared.data.input(Input::Check { number, segment, pace });
-    let report = wait.await.ok()??;
+    let report = loop {
+        let (number, wait) = shared.replies.checks.expect();
+        shared.data.input(Input::Check { number, segment, pace });
+        let report = wait.await.ok()??;
+        let Some(command) = verdict_command(&shared.map(), segment, &report) else { break report };
+        // The in-sync set has changed during the check, so a copy that was not compared may be wrong too.
+        let result = shared.propose_until_done(Command::Copy(command)).await;
+        if !matches!(result, Ok(CommandResult::Segment(SegmentCommandResult::Stale { .. }))) {
+            break report;
+        }
+        sleep(RETRY_DELAY).await;
+    };
     if let Some(unreadable) = report.has_unreadable_block() {
         disk_reports::report_unreadable(shared, segment.segment, unreadable).await;
     }
     let start = u64::from(segment.segment.index) * SEGMENT_BYTES;
     let mut findings = Vec::new();
     for difference in &report.differences {
-        let majority = difference.majority();
+        let wrong = difference.wrong_copies();
         for (replica, digest) in &difference.copies {
             let what = match digest.content {
                 BlockContent::Bad(_) => "wrong checksum",
-                _ if majority.is_some_and(|m| m != *digest) => "differs from the other copies",
-                _ if majority.is_none() => "copies differ and none has a majority",
-                _ => continue,
+                _ if wrong
+                    .as_ref()
+                    .map_or(difference.has_majority(digest), |wrong| !wrong.contains(replica)) =>
+                {
+                    continue;
+                }
+                _ if report.verdict == Verdict::InDoubt => IN_DOUBT,
+                _ => "holds an older write than the other copies, and is being rebuilt from them",
             };
             findings.push(CheckFinding {
                 segment: segment.segment.index,
@@ -88,6 +107,24 @@ pub(super) async fn check_local(
     Some(SegmentCheckResult { bytes: report.bytes, skipped, unsettled, findings, unlisted })
 }
 
+/// Returns the command that tells the control plane whether the copies differ, unless that changes nothing.
+fn verdict_command(map: &ClusterMap, segment: SegmentKey, report: &Comparison) -> Option<CopyCommand> {
+    let copies = report.compared.clone();
+    let wrong = match &report.verdict {
+        Verdict::Equal => {
+            let ends_doubt = report.unsettled == 0 && map.differences.contains_key(&segment.segment);
+            return ends_doubt.then_some(CopyCommand::ReportEqual { segment: segment.segment, copies });
+        }
+        Verdict::Wrong(wrong) => Some(wrong.iter().map(|copy| copy.disk).collect()),
+        Verdict::InDoubt => None,
+    };
+    // A copy that fell silent later may be the one that differs.
+    let seen = report.differences.iter().flat_map(|difference| &difference.copies).map(|(copy, _)| *copy);
+    let copies = BTreeSet::from_iter(seen.chain(copies)).into_iter().collect();
+    let difference = Difference { copies, wrong }.into();
+    Some(CopyCommand::ReportDifference { segment, expect: report.epoch, difference })
+}
+
 /// Checks all segments of a volume sequentially. Returns the report as JSON, or an error message.
 pub(super) async fn volume(services: &Arc<Services>, id: VolumeId, task: TaskId) -> Result<String, String> {
     let map = services.map();
@@ -95,7 +132,7 @@ pub(super) async fn volume(services: &Arc<Services>, id: VolumeId, task: TaskId)
     let mut segments: VecDeque<_> = map.segments_of(id).cloned().collect();
     let total = segments.len() as u32;
     let mut report = CheckReport { volume: volume.name.clone(), segments: total, ..Default::default() };
-    let (mut skipped, mut until) = (BTreeSet::new(), None);
+    let (mut skipped, mut behind, mut until) = (BTreeSet::new(), BTreeSet::new(), None);
     while let Some(info) = segments.front() {
         if services.map().tasks.get(&task).is_none_or(|task| task.ended.is_some()) {
             return Err("cancelled".into());
@@ -122,6 +159,11 @@ pub(super) async fn volume(services: &Arc<Services>, id: VolumeId, task: TaskId)
             report.segments -= 1;
             checked.findings.splice(..0, segment_findings(current, volume.size, problem));
         }
+        let is_in_doubt = |map: &ClusterMap| map.differences.contains_key(&info.key.segment);
+        if checked.findings.is_empty() && is_in_doubt(&map) && is_in_doubt(&*services.newest_map().await) {
+            checked.findings = segment_findings(current, volume.size, STILL_IN_DOUBT);
+        }
+        behind.extend(current.members.iter().filter(|m| !current.active.set.contains(m)).map(|m| m.node));
         segments.pop_front();
         report.bytes += checked.bytes;
         report.busy_blocks += checked.unsettled;
@@ -137,6 +179,9 @@ pub(super) async fn volume(services: &Arc<Services>, id: VolumeId, task: TaskId)
     }
     let map = services.map();
     report.skipped = skipped.iter().map(|node| why_skipped(&map, *node)).collect();
+    report
+        .skipped
+        .extend(behind.difference(&skipped).map(|node| format!("a copy on node {node} is not in sync")));
     Ok(json!(report).to_string())
 }
 

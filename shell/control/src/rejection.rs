@@ -23,6 +23,8 @@ fn field(error: &CommandError) -> Option<&'static str> {
         E::BadName { .. } | E::NameTaken { .. } => "name",
         E::BadSize { .. } | E::PoolTooSmall { .. } | E::CannotShrink { .. } => "size",
         E::BadCopies { .. } | E::NotEnoughDisks { .. } => "copies",
+        E::WouldLower { .. } => "lower",
+        E::NothingToResolve { .. } => "keep",
         E::BadChapSecret { .. } => "secret",
         E::BadDevice(_) | E::UplinkTaken { .. } => "uplink",
         E::BadVlan(_) => "vlan",
@@ -115,8 +117,19 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
             "if possible, bring back its host, or move its disks and data directory to another host; \
              otherwise add --accept-loss",
         ),
-        E::NothingToSalvage { name, .. } => {
+        E::NothingToSalvage { name, .. } | E::TooFewInSync { name, .. } => {
             return (Refused, format!("`holdfast volume show {name}` lists its copies"));
+        }
+        E::WouldLower { .. } => (Refused, "confirm that you want fewer copies"),
+        E::CloneHasMoreCopies { .. } => {
+            (Refused, "lower the copies of the clone first, or flatten it and delete its older snapshots")
+        }
+        E::CopiesAreFreed { .. } => (Refused, "try again in a moment"),
+        E::CopiesDiffer { name } => {
+            return (Refused, format!("choose one first with `holdfast volume resolve {name} --keep NODE`"));
+        }
+        E::NothingToResolve { name, .. } | E::CopiesAreEqual { name } => {
+            return (Refused, format!("`holdfast volume check {name}` compares them"));
         }
         E::NoSuchToken => (Unauthorized, another_token),
         E::TokenUsed { .. } => (TokenUsed, another_token),

@@ -17,11 +17,6 @@ use std::time::Duration;
 /// NBD error code for "No space left on device".
 const ENOSPC: u32 = 28;
 
-fn stop_cleanly(cluster: &mut Cluster, node: usize) {
-    cluster.cli(node, &["node", "stop"]);
-    cluster.wait_exit(node);
-}
-
 /// Asserts that the first 64 blocks are readable and contain version 1.
 fn assert_blocks_intact(client: &mut Client) {
     for b in 0..64 {
@@ -48,7 +43,7 @@ fn a_read_heals_and_reports_a_flipped_bit_on_the_owners_disk() {
     until("the owner's disk holds what was written", LIMIT, || {
         DiskImage::open(cluster.disk(node)).holds(&last)
     });
-    stop_cleanly(&mut cluster, node);
+    cluster.stop_node(node);
     DiskImage::open(cluster.disk(node)).flip_bit_of(&content(block, 1));
     cluster.start_node(node);
     cluster.wait_healthy();
@@ -62,7 +57,7 @@ fn a_read_heals_and_reports_a_flipped_bit_on_the_owners_disk() {
     println!("{}", repair_events(&cluster).join("; "));
     assert_in_time(cluster.owner(0) == node, "another node owns by now: who read?");
     cluster.assert_copies_equal();
-    stop_cleanly(&mut cluster, node);
+    cluster.stop_node(node);
     let healed = DiskImage::open(cluster.disk(node)).holds(&content(block, 1));
     assert!(healed, "the disk still holds the flipped bit");
 }
@@ -83,7 +78,7 @@ fn a_flipped_bit_that_nobody_reads_is_found_by_the_scrub_healed_and_reported() {
     until("the copy's disk holds what was written", LIMIT, || {
         DiskImage::open(cluster.disk(node)).holds(&last)
     });
-    stop_cleanly(&mut cluster, node);
+    cluster.stop_node(node);
     DiskImage::open(cluster.disk(node)).flip_bit_of(&content(block, 1));
     cluster.start_node(node);
     cluster.wait_event("scrub-errors", &format!("node {node}"), "");
@@ -98,7 +93,7 @@ fn a_flipped_bit_that_nobody_reads_is_found_by_the_scrub_healed_and_reported() {
     assert!(metrics.iter().sum::<f64>() >= 1.0, "{metrics:?}");
     cluster.wait_healthy();
     cluster.assert_copies_equal();
-    stop_cleanly(&mut cluster, node);
+    cluster.stop_node(node);
     let healed = DiskImage::open(cluster.disk(node)).holds(&content(block, 1));
     assert!(healed, "the disk still holds the flipped bit");
 }
@@ -176,7 +171,7 @@ fn damage_until_detected(cluster: &mut Cluster, node: usize, damage: impl Fn(&Pa
         // The damage went unnoticed, so restart the node and try again. Calling `damage` a second time flips
         // the bit back. On a busy host, the copy may have needed a resync, which cached the metadata page
         // before it was damaged.
-        stop_cleanly(cluster, node);
+        cluster.stop_node(node);
         damage(cluster.disk(node), node);
         cluster.start_node(node);
     }
@@ -184,7 +179,8 @@ fn damage_until_detected(cluster: &mut Cluster, node: usize, damage: impl Fn(&Pa
 
 /// Damages the first extent's metadata page on the owner's disk while the page is not cached. Checks that
 /// reads through that node succeed, and that the damage is reported and repaired. If `running` is true, the
-/// damage happens after the daemon has opened the disk.
+/// damage happens after the daemon has opened the disk. Otherwise it follows a crash, after which a start reads all
+/// pages.
 fn check_page_damage(mut cluster: Cluster, running: bool, damage: impl Fn(&Path, usize)) -> Cluster {
     let node = cluster.owner(0);
     let mut client = Client::connect(cluster.address(node), VOLUME, LIMIT).expect("the export opens");
@@ -195,8 +191,10 @@ fn check_page_damage(mut cluster: Cluster, running: bool, damage: impl Fn(&Path,
     client.write(1000 * BLOCK as u64, &content(1000, 1)).expect("a write");
     until("the next round is done", LIMIT, || !DiskImage::open(cluster.disk(node)).newest_page(3).is_empty());
     drop(client);
-    stop_cleanly(&mut cluster, node);
-    if !running {
+    if running {
+        cluster.stop_node(node);
+    } else {
+        cluster.kill(node);
         damage(cluster.disk(node), node);
     }
     cluster.start_node(node);
@@ -271,7 +269,7 @@ fn check_disk_refused(damage: impl Fn(&mut Cluster, usize), words: &[&str]) {
     let node = 3;
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     client.write(0, &content(0, 1)).expect("a write");
-    stop_cleanly(&mut cluster, node);
+    cluster.stop_node(node);
     damage(&mut cluster, node);
     let said = start_and_read_log(&mut cluster, node);
     cluster.wait_responsive(node);
@@ -307,8 +305,8 @@ fn a_truncated_disk_is_refused_by_name() {
 #[test]
 fn a_disk_with_two_bad_superblocks_is_refused_by_name() {
     check_disk_refused(
-        |c, n| DiskImage::open(c.disk(n)).write(0, &[0xa5; 2 * BLOCK]),
-        &["both superblocks are damaged", "replace the disk; to reuse it"],
+        |c, n| DiskImage::open(c.disk(n)).write(0, &[0xa5; 16 * BLOCK]),
+        &["holds other data or is damaged", "if it is gone, run `holdfast disk lost"],
     );
 }
 
@@ -316,7 +314,7 @@ fn a_disk_with_two_bad_superblocks_is_refused_by_name() {
 fn a_disk_of_another_cluster_is_refused_by_name() {
     let other = {
         let mut other = Cluster::start(1);
-        stop_cleanly(&mut other, 1);
+        other.stop_node(1);
         let kept = holdfast_tests::process::target_dir().join("clusters/other-disk");
         std::fs::copy(other.disk(1), &kept).expect("the disk can be copied");
         kept
@@ -325,7 +323,7 @@ fn a_disk_of_another_cluster_is_refused_by_name() {
         |c, n| {
             std::fs::copy(&other, c.disk(n)).expect("the disk can be copied");
         },
-        &["belongs to cluster", "return the disk to that cluster"],
+        &["of node 1 in cluster", "connect the disk"],
     );
     std::fs::remove_file(&other).expect("the copy is ours");
 }

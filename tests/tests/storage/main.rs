@@ -3,7 +3,10 @@
 mod balance;
 mod bitrot;
 mod conformance;
+mod copies;
+mod differences;
 mod disk_files;
+mod disk_names;
 mod evacuate;
 mod failover;
 mod flatten;

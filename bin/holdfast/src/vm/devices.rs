@@ -3,8 +3,9 @@
 use super::settings::SettingFlags;
 use crate::failure::Failure;
 use crate::global::Context;
-use crate::{output, value};
+use crate::{output, value, volume};
 use clap::{Args, Subcommand};
+use holdfast_api::snapshots::SubjectType;
 use holdfast_api::vm_devices::{
     ADD_VM_DISK, ADD_VM_INTERFACE, AddVmDisk, CHANGE_VM, CHANGE_VM_DISK, CHANGE_VM_INTERFACE,
     ChangeInterface, ChangeVm, ChangeVmDisk, REMOVE_VM_DISK, REMOVE_VM_INTERFACE, RemoveVmDisk,
@@ -24,18 +25,32 @@ pub struct Set {
     /// Give a Windows guest its host's newest virtual hardware at the next start
     #[arg(long)]
     upgrade_hardware: bool,
+    /// Number of copies of each disk, on separate nodes; see `holdfast volume set`
+    #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
+    copies: Option<u8>,
+    /// Lower the number of copies without the confirmation prompt; required without a terminal
+    #[arg(long, short, requires = "copies")]
+    yes: bool,
 }
 
 impl Set {
     pub(super) fn run(self, context: &Context) -> Result<(), Failure> {
         let request = ChangeVm { settings: self.settings.patch(), upgrade_hardware: self.upgrade_hardware };
-        if request == ChangeVm::default() {
-            return Err(ApiError::new(ErrorKind::Invalid, "no setting was given")
-                .hint("`holdfast vm set --help` lists them")
-                .into());
-        }
         let name = self.name;
-        show(context, &context.send(&CHANGE_VM, &name, &request)?)
+        // The settings go first, because dropped copies cannot be brought back if one of them is refused.
+        let vm = (request != ChangeVm::default())
+            .then(|| context.send(&CHANGE_VM, &name, &request))
+            .transpose()?;
+        let set = |copies| volume::set_copies(context, SubjectType::Vm, &name, copies, self.yes);
+        match (vm, self.copies.map(set).transpose()?.zip(self.copies)) {
+            (Some(vm), _) => show(context, &vm),
+            (None, Some((changed, copies))) => {
+                output::done(context.json(), &changed, &volume::copies_text(&changed, copies))
+            }
+            (None, None) => Err(ApiError::new(ErrorKind::Invalid, "no setting was given")
+                .hint("`holdfast vm set --help` lists them")
+                .into()),
+        }
     }
 }
 

@@ -10,14 +10,19 @@ use holdfast_api::volumes::CHECK_VOLUME;
 /// Message for blocks that changed during every attempt to compare their copies.
 const TOO_BUSY: &str = "written too often to be compared: run it again when the volume is quieter.";
 
-pub fn run(context: &Context, name: &str) -> Result<(), Failure> {
+/// Runs a check, and returns its report.
+pub fn report(context: &Context, name: &str) -> Result<CheckReport, Failure> {
     let client = context.client()?;
     let task = context.block_on(async {
         let task = client.ask(&CHECK_VOLUME, name).await?;
         task::follow(&client, task.id, context.json()).await
     })?;
     let report = task.result.and_then(|result| serde_json::from_value::<CheckReport>(result).ok());
-    let report = report.ok_or(Failure::NoReport)?;
+    report.ok_or(Failure::NoReport)
+}
+
+pub fn run(context: &Context, name: &str) -> Result<(), Failure> {
+    let report = report(context, name)?;
     match context.json() {
         true => output::json(&report)?,
         false => output::line(&text(&report))?,

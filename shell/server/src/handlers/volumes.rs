@@ -1,13 +1,16 @@
 //! API handlers for volumes.
 
+use super::snapshots::find_subject;
 use crate::context::{Context, default_copies};
 use crate::routes::Routes;
 use holdfast_api::bin::Deleted;
 use holdfast_api::list::{List, ListQuery};
+use holdfast_api::snapshots::SubjectType;
 use holdfast_api::tasks::Task;
 use holdfast_api::volumes::{
-    CHECK_VOLUME, CREATE_VOLUME, CreateVolume, DELETE_VOLUME, DeleteVolume, RESIZE_VOLUME, ResizeVolume,
-    SALVAGE_VOLUME, Session, VOLUME, VOLUMES, Volume, VolumeDetail,
+    CHECK_VOLUME, CREATE_VOLUME, ChangedCopies, CreateVolume, DELETE_VOLUME, DeleteVolume, RESIZE_VOLUME,
+    RESOLVE_VOLUME, ResizeVolume, ResolveVolume, SALVAGE_VOLUME, SET_VM_COPIES, SET_VOLUME_COPIES, Session,
+    SetCopies, VOLUME, VOLUMES, Volume, VolumeDetail,
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
@@ -31,6 +34,9 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&RESIZE_VOLUME, |ask| ask.node.resize_volume(ask.path, ask.body))
         .on(&DELETE_VOLUME, |ask| ask.node.delete_volume(ask.path, ask.query))
         .on(&SALVAGE_VOLUME, |ask| ask.node.salvage_volume(ask.path))
+        .on(&SET_VOLUME_COPIES, |ask| ask.node.set_copies(SubjectType::Volume, ask.path, ask.body))
+        .on(&SET_VM_COPIES, |ask| ask.node.set_copies(SubjectType::Vm, ask.path, ask.body))
+        .on(&RESOLVE_VOLUME, |ask| ask.node.resolve_volume(ask.path, ask.body))
         .on(&CHECK_VOLUME, |ask| ask.node.check_volume(ask.path))
 }
 
@@ -159,6 +165,51 @@ impl Context {
         self.audit(VolumeAction::Resized { name, size: request.size });
         let map = self.newest_map().await;
         map.volumes.get(&volume).map(|v| view::volume(&map, v)).ok_or_else(unexpected_result)
+    }
+
+    async fn set_copies(
+        self,
+        of: SubjectType,
+        name: String,
+        request: SetCopies,
+    ) -> Result<ChangedCopies, ApiError> {
+        let (before, SetCopies { copies, lower }) = (self.newest_map().await, request);
+        let subject = match of {
+            SubjectType::Volume => Subject::Volume(self.find_stored_volume(&name)?.id),
+            SubjectType::Vm => find_subject(&before, of, &name)?,
+        };
+        let command = Command::Volume(VolumeCommand::SetCopies { subject, copies, may_lower: lower });
+        let mut planned = ClusterMap::clone(&before);
+        holdfast_cluster::apply(&mut planned, command.clone()).map_err(rejected)?;
+        // Only a check shows that the remaining copies can be read, while the others can still repair them.
+        let mut lowered = before.volumes.values().filter(|v| planned.volumes[&v.id].copies < v.copies);
+        let unchecked =
+            lowered.find(|volume| !self.caller().dry_run && !before.was_checked(volume.id, unix_seconds()));
+        if let Some(name) = unchecked.map(|volume| &volume.name) {
+            return Err(ApiError::new(
+                ErrorKind::Refused,
+                format!("volume {name} was not checked in the last 24 hours"),
+            )
+            .hint(format!(
+                "check it first with `holdfast volume check {name}`, which repairs damaged copies"
+            )));
+        }
+        self.propose(command).await?;
+        let after = self.newest_map().await;
+        let changed = after
+            .volumes
+            .values()
+            .filter(|v| before.volumes.get(&v.id).is_some_and(|b| b.copies != v.copies));
+        let volumes: Vec<_> = changed.map(|volume| volume.name.clone()).collect();
+        volumes.iter().for_each(|name| self.audit(VolumeAction::CopiesSet { name: name.clone(), copies }));
+        Ok(ChangedCopies { volumes })
+    }
+
+    async fn resolve_volume(self, name: String, request: ResolveVolume) -> Result<(), ApiError> {
+        let (volume, node) = (self.find_stored_volume(&name)?.id, self.find_node(&request.keep)?);
+        self.propose(Command::Volume(VolumeCommand::Resolve { volume, node })).await?;
+        self.audit(VolumeAction::Resolved { name, node });
+        Ok(())
     }
 
     /// Moves a volume to the bin, or deletes it permanently.

@@ -1,0 +1,47 @@
+//! Tests changes of a volume's number of copies.
+
+use holdfast_tests::cluster::{Cluster, VOLUME};
+use holdfast_tests::until;
+use holdfast_tests::wait::LIMIT;
+use holdfast_tests::writer::{WritePlan, Writer};
+
+#[test]
+fn a_volume_that_began_on_one_host_becomes_safe_under_writes_and_can_give_its_copies_up_again() {
+    let mut cluster = Cluster::start(1);
+    cluster.run(1, "volume create base --size 64M");
+    cluster.fill("base", 0..300, 1);
+    cluster.run(1, "volume snapshot base old");
+    cluster.run(1, "volume clone base@old clone");
+    cluster.fill("base", 100..200, 2);
+    cluster.fill("clone", 0..10, 3);
+    let refusal = cluster.refused(1, &["volume", "set", VOLUME, "--copies", "3"]);
+    assert!(refusal.contains("too few nodes"), "{refusal}");
+    (0..2).for_each(|_| _ = cluster.add_node("1G", None));
+    until("all disks serve", LIMIT, || cluster.run(1, "disk ls").matches(" ok ").count() == 3);
+
+    let writer = Writer::start(WritePlan::through(&cluster, 2));
+    writer.wait_more(200, LIMIT);
+    cluster.run(1, "volume set demo --copies 3");
+    assert!(cluster.run(1, "volume set clone --copies 3").contains("for base, clone"));
+    cluster.wait_healthy();
+    cluster.assert_copies_equal();
+
+    cluster.kill(1);
+    cluster.wait_down(2, 1);
+    cluster.assert_content(2, "clone", &[(0..10, 3), (10..300, 1)]);
+    cluster.assert_content(3, "base@old", &[(0..300, 1)]);
+    writer.wait_more(200, LIMIT);
+
+    let refusal = |line: &str| cluster.refused(2, &line.split(' ').collect::<Vec<_>>());
+    assert!(refusal("volume set demo --copies 1").contains("--yes"));
+    cluster.run(2, "volume rm clone --yes --disconnect");
+    assert!(refusal("volume set base --copies 2 --yes").contains("is the origin of clone 'clone~"));
+    cluster.run(2, "volume set demo --copies 1 --yes");
+    until(
+        "one copy is left",
+        LIMIT,
+        || matches!(cluster.copies(), (nodes, true) if nodes == [2] || nodes == [3]),
+    );
+    writer.wait_more(200, LIMIT);
+    writer.stop().assert_intact(&cluster, &[2, 3]);
+}

@@ -1,0 +1,128 @@
+//! Tests disks as servers have them: with names that change, odd sizes, old signatures and other users.
+
+use holdfast_tests::cluster::{Cluster, Options, VOLUME};
+use holdfast_tests::wait::LIMIT;
+use holdfast_tests::{succeed, until};
+use serde_json::Value;
+use std::fs::{File, OpenOptions, rename};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::path::Path;
+
+/// A block device on a file, which ends with this value.
+struct LoopDevice(String);
+
+impl LoopDevice {
+    fn on(file: &Path) -> Self {
+        Self(succeed("losetup", &["--find", "--show", &file.to_string_lossy()]).trim().into())
+    }
+}
+
+impl Drop for LoopDevice {
+    fn drop(&mut self) {
+        succeed("losetup", &["--detach", &self.0]);
+    }
+}
+
+fn wait_for_disk(cluster: &Cluster, id: &str, path: &str, state: &str) {
+    until(&format!("the disk is {state} at {path}"), LIMIT, || {
+        cluster.try_json(1, &["disk", "show", id]).is_some_and(|d| d["path"] == path && d["state"] == state)
+    });
+}
+
+fn id(disk: &Value) -> String {
+    disk["id"].as_str().expect("an ID is text").into()
+}
+
+#[test]
+fn disks_that_swap_their_names_are_found() {
+    let mut cluster = Cluster::with(Options { volume: "8M".into(), ..Options::new(1) });
+    cluster.fill(VOLUME, 0..100, 1);
+    let (first, second) = (cluster.disk(1).to_owned(), cluster.folder().join("second"));
+    let added = cluster.json(1, &["disk", "add", &format!("{}:1G", second.display())]);
+    cluster.stop_node(1);
+    let aside = cluster.folder().join("aside");
+    for (from, to) in [(&first, &aside), (&second, &first), (&aside, &second)] {
+        rename(from, to).expect("the folder is writable");
+    }
+    cluster.start_node(1);
+    cluster.assert_content(1, VOLUME, &[(0..100, 1)]);
+    wait_for_disk(&cluster, &id(&added), &first.to_string_lossy(), "ok");
+    assert_eq!((cluster.events("disk-moved").len(), cluster.events("disk-refused").len()), (2, 0));
+}
+
+#[test]
+fn a_missing_disk_is_taken_back_from_a_file_and_found_on_any_device_that_is_not_claimed() {
+    let mut cluster = Cluster::start(1);
+    cluster.fill(VOLUME, 0..100, 1);
+    let (disk, home) = (id(&cluster.json(1, &["disk", "ls"])[0]), cluster.disk(1).to_owned());
+    let moved = cluster.folder().join("moved");
+    cluster.stop_node(1);
+    rename(&home, &moved).expect("the folder is writable");
+    cluster.start_node(1);
+    wait_for_disk(&cluster, &disk, &home.to_string_lossy(), "missing");
+    assert!(!cluster.run(1, "events").contains("wipe"));
+    assert_eq!(id(&cluster.json(1, &["disk", "add", &moved.to_string_lossy()])), disk);
+    cluster.assert_content(1, VOLUME, &[(0..100, 1)]);
+
+    cluster.stop_node(1);
+    rename(&moved, &home).expect("the folder is writable");
+    let device = LoopDevice::on(&home);
+    let claim = OpenOptions::new().read(true).custom_flags(libc::O_EXCL).open(&device.0).expect("it is free");
+    cluster.start_node(1);
+    wait_for_disk(&cluster, &disk, &moved.to_string_lossy(), "missing");
+    drop(claim);
+    wait_for_disk(&cluster, &disk, &device.0, "ok");
+    cluster.assert_content(1, VOLUME, &[(0..100, 1)]);
+    cluster.kill(1);
+}
+
+#[test]
+fn an_old_image_of_the_only_copy_is_left_unchanged_until_the_disk_itself_appears() {
+    let mut cluster = Cluster::start(1);
+    let (disk, home) = (id(&cluster.json(1, &["disk", "ls"])[0]), cluster.disk(1).to_owned());
+    let [image, real] = ["image", "real"].map(|name| cluster.folder().join(name));
+    cluster.stop_node(1);
+    succeed("cp", &["--sparse=always", &home.to_string_lossy(), &image.to_string_lossy()]);
+    cluster.start_node(1);
+    cluster.fill(VOLUME, 0..100, 1);
+    cluster.stop_node(1);
+    rename(&home, &real).and_then(|()| rename(&image, &home)).expect("the folder is writable");
+    let written = || home.metadata().and_then(|file| file.modified()).expect("the image exists");
+    let before = written();
+    cluster.start_node(1);
+    cluster.wait_event("disk-refused", &disk, "holds an older state of it");
+    assert!(cluster.refused(1, &["disk", "add", &home.to_string_lossy()]).contains("holds an older state"));
+    let device = LoopDevice::on(&real);
+    wait_for_disk(&cluster, &disk, &device.0, "ok");
+    cluster.assert_content(1, VOLUME, &[(0..100, 1)]);
+    assert_eq!(written(), before);
+    cluster.kill(1);
+}
+
+#[test]
+fn a_disk_of_any_size_is_accepted_and_a_wipe_clears_the_signature_at_its_end() {
+    let cluster = Cluster::start(1);
+    let (path, size) = (cluster.folder().join("old"), (1100 << 20) - 33 * 512);
+    let file = File::create(&path).expect("the folder is writable");
+    file.set_len(size)
+        .and_then(|()| file.write_all_at(b"Intel Raid ISM Cfg Sig. 1.0.00", size - 1024))
+        .expect("it fits");
+    let device = LoopDevice::on(&path);
+    let refusal = cluster.refused(1, &["disk", "add", &device.0]);
+    assert!(refusal.contains("holds data already (isw_raid_member)"), "{refusal}");
+
+    // udev marks a path of a multipath device like this.
+    let number = Path::new(&device.0).metadata().expect("the device exists").rdev();
+    let properties = format!("/run/udev/data/b{}:{}", libc::major(number), libc::minor(number));
+    std::fs::create_dir_all("/run/udev/data").expect("the tests run as root");
+    std::fs::write(&properties, "E:DM_MULTIPATH_DEVICE_PATH=1\n").expect("the tests run as root");
+    let refusal = cluster.try_cli(1, &["disk", "add", &device.0, "--wipe-disk"]);
+    std::fs::remove_file(&properties).expect("the file is ours");
+    assert!(
+        refusal.as_ref().is_err_and(|said| said.contains("one path of a multipath device")),
+        "{refusal:?}"
+    );
+
+    cluster.cli(1, &["disk", "add", &device.0, "--wipe-disk"]);
+    assert_eq!(succeed("wipefs", &[&path.to_string_lossy()]), "");
+}
