@@ -51,6 +51,7 @@ pub(crate) struct ExtentEntry {
     /// Number of blocks that hold data.
     pub present: u32,
     /// Upper bound of the number of present blocks that precede the last boundary before `newest`.
+    /// All present blocks precede a boundary at `newest`, which only a tombstone from an image can share with it.
     pub older: u16,
     /// The page's sequence number. A page that is read back with a different number is stale.
     pub sequence: u64,

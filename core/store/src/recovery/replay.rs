@@ -341,7 +341,7 @@ impl Disk {
                 s.versions.without_version(
                     extent,
                     boundary,
-                    if boundary.lsn > entry.newest { present } else { older },
+                    if boundary.lsn >= entry.newest { present } else { older },
                 )
             });
         }

@@ -174,7 +174,7 @@ impl Claims {
             None => s
                 .extents
                 .get(extent)
-                .map_or(0, |e| if after.lsn > e.newest { e.present } else { e.older.into() }),
+                .map_or(0, |e| if after.lsn >= e.newest { e.present } else { e.older.into() }),
         }
     }
 
