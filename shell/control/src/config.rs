@@ -427,6 +427,15 @@ pub struct LocalDisk {
     /// The disk ID, which is also stored in the disk's superblocks.
     #[serde(with = "hex_disk")]
     pub id: DiskId,
+    /// The marks of the device or file that held the disk last ([`holdfast_disk::medium_ids`]). `None` until it is opened.
+    #[serde(default)]
+    pub medium: Option<Vec<String>>,
+}
+
+impl LocalDisk {
+    pub fn new(path: PathBuf, id: DiskId) -> Self {
+        Self { path, id, medium: None }
+    }
 }
 
 /// Instructions that `init` or `join` leaves for the daemon's first start.

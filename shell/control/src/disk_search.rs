@@ -8,6 +8,7 @@ use holdfast_cluster::{ClusterMap, segments_needing_disk};
 use holdfast_procedures::disk::OpenNonces;
 use holdfast_store::DiskIdentity;
 use holdfast_store::format::superblock::{SUPERBLOCK_OFFSETS, Superblock, SuperblockError};
+use holdfast_types::BLOCK_BYTES;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -21,9 +22,10 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The content of a device or file.
 #[derive(Clone, Debug)]
 enum Content {
-    Disk(DiskIdentity),
+    /// A disk, with the marks of its medium.
+    Disk(DiskIdentity, Vec<String>),
     NoSuperblock(SuperblockError),
-    /// The device cannot be read, for this reason.
+    /// The device cannot be used, for this reason.
     Unknown(String),
 }
 
@@ -38,7 +40,8 @@ impl DiskSearch {
     /// block devices. Waits for as long as the hint's device hangs, unless the disk appears elsewhere.
     ///
     /// An old image of the disk is emptied when it is opened, and the real disk is then outdated. It is therefore
-    /// taken only at the hint, and only if the other disks have all data.
+    /// taken only at the hint, and only if the other disks have all data. An image that was made since the last opening
+    /// differs from the disk only by its medium, and is never taken.
     pub(crate) async fn find(
         &self,
         map: &ClusterMap,
@@ -46,7 +49,12 @@ impl DiskSearch {
         nonces: &OpenNonces,
         listed: &[LocalDisk],
     ) -> anyhow::Result<PathBuf> {
-        let is_current = |content: &Content| matches!(content, Content::Disk(found) if found.disk == disk.id && !nonces.is_old_image(map, found));
+        let is_current = |content: &Content| match content {
+            Content::Disk(found, medium) => {
+                found.disk == disk.id && !nonces.is_old_image(map, found) && is_same_medium(disk, medium)
+            }
+            _ => false,
+        };
         loop {
             let (_, hint) = self.probe(&disk.path);
             let at_hint = timeout_at(Instant::now() + PROBE_TIMEOUT, hint).await.ok();
@@ -66,11 +74,17 @@ impl DiskSearch {
                 ([], Some(content)) => content,
             };
             let there = match at_hint {
-                Content::Disk(old) if old.disk == disk.id => match segments_needing_disk(map, disk.id) {
+                Content::Disk(copy, _) if copy.disk == disk.id && !nonces.is_old_image(map, &copy) => {
+                    anyhow::bail!(
+                        "{path} is not the device or file that held this disk, and may lack its last writes; connect the \
+                     disk itself, or run `holdfast disk add {path}` if this is a complete copy of it"
+                    )
+                }
+                Content::Disk(old, _) if old.disk == disk.id => match segments_needing_disk(map, disk.id) {
                     0 => return Ok(disk.path.clone()),
                     _ => format!("{path} holds an older state of it, which is left unchanged"),
                 },
-                Content::Disk(DiskIdentity { disk, node, cluster, .. }) => {
+                Content::Disk(DiskIdentity { disk, node, cluster, .. }, _) => {
                     format!("{path} holds disk {disk} of node {node} in cluster {cluster}")
                 }
                 // The store explains what to do with a disk of another format.
@@ -82,7 +96,7 @@ impl DiskSearch {
                 Content::Unknown(why) => why,
             };
             anyhow::bail!(
-                "no device holds this disk, and {there}; connect the disk, or name its file with `holdfast disk add \
+                "no device holds this disk, and {there}; connect the disk, or name its new place with `holdfast disk add \
                  PATH`; if it is gone, run `holdfast disk lost {}`",
                 disk.id
             );
@@ -128,10 +142,30 @@ impl DiskSearch {
     }
 }
 
+/// Returns true if the marks belong to the medium that held the disk last. A single match is enough, because a new
+/// kernel or controller may change one kind of mark on all hosts.
+fn is_same_medium(disk: &LocalDisk, marks: &[String]) -> bool {
+    disk.medium.as_ref().is_none_or(|known| known == marks || known.iter().any(|mark| marks.contains(mark)))
+}
+
 fn read_content(path: &Path) -> Content {
     match holdfast_disk::peek(path, &SUPERBLOCK_OFFSETS).map(|blocks| Superblock::newest(&blocks)) {
-        Ok(Ok(superblock)) => Content::Disk(superblock.identity),
+        Ok(Ok(superblock)) => match foreign_signature(path) {
+            Some(kind) => {
+                Content::Unknown(format!("{} has been given to another use ({kind})", path.display()))
+            }
+            None => Content::Disk(superblock.identity, holdfast_disk::medium_ids(path)),
+        },
         Ok(Err(error)) => Content::NoSuperblock(error),
         Err(error) => Content::Unknown(error.to_string()),
     }
+}
+
+/// Returns the type of a partition table or a similar label that was written over a disk, and has spared a superblock.
+///
+/// A guest's data can look like a signature too. Signatures therefore count only if the first two blocks have changed.
+fn foreign_signature(path: &Path) -> Option<String> {
+    let [first, second] = &holdfast_disk::peek(path, &[0, BLOCK_BYTES as u64]).ok()?[..] else { return None };
+    let is_untouched = Superblock::decode(first).is_ok() && second.iter().all(|byte| *byte == 0);
+    if is_untouched { None } else { holdfast_disk::signatures(path).ok()?.into_iter().next() }
 }

@@ -19,8 +19,9 @@ use holdfast_procedures::Answer;
 use holdfast_procedures::disk::{
     AcceptDisk, DiskAction, OPEN_RETRY_DELAY, Obstacle, OpenNonces, OpenOutcome,
 };
+use holdfast_store::format::superblock::{SUPERBLOCK_OFFSETS, Superblock};
 use holdfast_store::{DiskIdentity, OpenError, OpenReport, SILENT_AFTER, StoreEvent};
-use holdfast_types::DiskId;
+use holdfast_types::{BLOCK_BYTES, DiskId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Seek;
 use std::path::{Path, PathBuf};
@@ -113,7 +114,7 @@ impl LocalDisks {
         found: &DiskIdentity,
         path: &Path,
     ) -> anyhow::Result<()> {
-        let (map, disk) = (services.map(), LocalDisk { path: path.into(), id: found.disk });
+        let (map, disk) = (services.map(), locate(found.disk, path.into()).await?);
         map.check_may_open(disk.id)?;
         anyhow::ensure!(
             !self.nonces(disk.id).is_old_image(&map, found),
@@ -133,7 +134,7 @@ impl LocalDisks {
     fn list(&mut self, services: &Services, disk: &LocalDisk) -> anyhow::Result<()> {
         let mut listed = services.dir.load_disks()?;
         match listed.iter_mut().find(|known| known.id == disk.id) {
-            Some(known) => known.path.clone_from(&disk.path),
+            Some(known) => known.clone_from(disk),
             None => listed.push(disk.clone()),
         }
         Ok(services.dir.save_disks(&listed)?)
@@ -176,7 +177,7 @@ impl LocalDisks {
         self.save_nonces(services, disk.id, OpenNonces::accepted(boot_nonce))?;
         let identity = DiskIdentity { cluster, node, disk: disk.id, incarnation, boot_nonce };
         services.data.attach(disk.id, open_exclusively(&disk.path).await?, DiskOpen::Format(identity));
-        self.list(services, disk)
+        self.list(services, &locate(disk.id, disk.path.clone()).await?)
     }
 
     /// Detaches and unregisters a disk after adding it has failed.
@@ -210,18 +211,22 @@ async fn open_exclusively(path: &Path) -> anyhow::Result<OpenDisk> {
     Ok(spawn_blocking(move || OpenDisk::open(&path)).await??)
 }
 
-/// Finds a listed disk, and takes it. Returns its former path too, if it has moved.
+/// Returns the entry of `disks.json` for a disk that is at `path` now.
+async fn locate(id: DiskId, path: PathBuf) -> anyhow::Result<LocalDisk> {
+    Ok(spawn_blocking(move || LocalDisk { id, medium: Some(holdfast_disk::medium_ids(&path)), path }).await?)
+}
+
+/// Finds a listed disk, and takes it. Returns its new entry in `disks.json`, and the former one.
 async fn find(
     services: &Services,
     id: DiskId,
     nonces: &OpenNonces,
-) -> anyhow::Result<(LocalDisk, Option<PathBuf>, OpenDisk)> {
+) -> anyhow::Result<(LocalDisk, LocalDisk, OpenDisk)> {
     let listed = services.with_dir(DataDir::load_disks).await?;
     let hint = listed.iter().find(|disk| disk.id == id).context("the disk is not listed in disks.json")?;
     let path = services.disk_search.find(&services.map(), hint, nonces, &listed).await?;
     let file = open_exclusively(&path).await?;
-    let former = (path != hint.path).then(|| hint.path.clone());
-    Ok((LocalDisk { path, id }, former, file))
+    Ok((locate(id, path).await?, hint.clone(), file))
 }
 
 /// Makes one attempt to open a listed disk. If the disk hangs, reports it as silent and drops `hold`.
@@ -242,11 +247,13 @@ async fn open(services: &Services, id: DiskId, hold: &mut Option<mpsc::Sender<()
     let mut openings = disks.nonces(id);
     openings.begin_opening(&services.map(), id, boot_nonce)?;
     disks.save_nonces(services, id, openings)?;
-    if let Some(former) = former {
+    if disk != former {
         disks.list(services, &disk)?;
+    }
+    if disk.path != former.path {
         services.events.record(DiskEvent::Moved {
             disk: id,
-            from: former.display().to_string(),
+            from: former.path.display().to_string(),
             to: path.clone(),
         });
     }
@@ -291,6 +298,15 @@ async fn reformat(services: &Services, identity: DiskIdentity) -> anyhow::Result
     services.data.detach(identity.disk).await;
     let nonces = services.disks.lock().await.nonces(identity.disk);
     let (.., file) = find(services, identity.disk, &nonces).await?;
+    // The path may have passed to another device since the search.
+    let (head, file) =
+        spawn_blocking(move || (file.read_head(SUPERBLOCK_OFFSETS[1] as usize + BLOCK_BYTES), file)).await?;
+    let head = head?;
+    let found = Superblock::newest(&SUPERBLOCK_OFFSETS.map(|at| &head[at as usize..][..BLOCK_BYTES]));
+    anyhow::ensure!(
+        found.is_ok_and(|it| it.identity.disk == identity.disk),
+        "its device was exchanged, and is left unchanged"
+    );
     services.data.attach(identity.disk, file, DiskOpen::Format(identity));
     Ok(())
 }

@@ -4,8 +4,9 @@ use crate::error::{DiskError, DiskErrorKind};
 use crate::open::{is_device, read_at};
 use holdfast_types::{BLOCK_BYTES, SECTOR_BYTES};
 use std::fs::{self, Metadata, OpenOptions};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 /// The folder in which udev keeps the properties of each device.
 const UDEV_DATA: &str = "/run/udev/data";
@@ -23,6 +24,38 @@ pub fn block_devices(min_bytes: u64) -> Vec<PathBuf> {
         (sectors >= min_bytes / SECTOR_BYTES as u64).then_some(path)
     };
     fs::read_dir("/sys/class/block").into_iter().flatten().flatten().filter_map(path_of).collect()
+}
+
+/// Returns the marks that tell a device or file from its copies, and that survive a change of its name: world wide
+/// names, serial numbers and UUIDs, or the time of a file's creation. Some devices and file systems have none.
+pub fn medium_ids(path: &Path) -> Vec<String> {
+    let Ok(meta) = fs::metadata(path) else { return Vec::new() };
+    if meta.file_type().is_block_device() {
+        return device_ids(Path::new(&format!(
+            "/sys/dev/block/{}:{}",
+            libc::major(meta.rdev()),
+            libc::minor(meta.rdev())
+        )));
+    }
+    let created = meta.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    Vec::from_iter(created.map(|time| format!("file created at {}", time.as_nanos())))
+}
+
+/// Returns the marks of the device with this folder in sysfs.
+fn device_ids(folder: &Path) -> Vec<String> {
+    let read = |name| {
+        Some(fs::read_to_string(folder.join(name)).ok()?.trim().to_owned()).filter(|id| !id.is_empty())
+    };
+    if let Some(number) = read("partition") {
+        return device_ids(&folder.join("..")).iter().map(|id| format!("{id}, partition {number}")).collect();
+    }
+    match read("loop/backing_file") {
+        Some(file) => medium_ids(Path::new(&file)),
+        None => ["wwid", "device/wwid", "serial", "device/serial", "dm/uuid", "md/uuid"]
+            .into_iter()
+            .filter_map(read)
+            .collect(),
+    }
 }
 
 /// Refuses one path of a multipath device. udev marks it even before multipathd has claimed it.

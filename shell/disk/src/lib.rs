@@ -30,7 +30,7 @@ mod uring;
 
 pub use backend::Backend;
 pub use create::{create_file, fill_holes, prewrite};
-pub use devices::{block_devices, peek};
+pub use devices::{block_devices, medium_ids, peek};
 pub use disks::{DiskSlot, Disks};
 pub use error::{DiskError, DiskErrorKind};
 pub use open::OpenDisk;

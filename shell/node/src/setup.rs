@@ -382,7 +382,7 @@ fn prepare(
     for (spec, disk) in options.disks.iter().zip(claimed) {
         let path = disk.allocate(&mut |bytes| progress(done + bytes, total))?;
         done += spec.size.unwrap_or(0);
-        disks.push(LocalDisk { path, id: new_disk_id() });
+        disks.push(LocalDisk::new(path, new_disk_id()));
     }
     Ok(disks)
 }

@@ -1,6 +1,7 @@
 //! Tests disks as servers have them: with names that change, odd sizes, old signatures and other users.
 
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
+use holdfast_tests::disk_image::DiskImage;
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::{succeed, until};
 use serde_json::Value;
@@ -125,4 +126,37 @@ fn a_disk_of_any_size_is_accepted_and_a_wipe_clears_the_signature_at_its_end() {
 
     cluster.cli(1, &["disk", "add", &device.0, "--wipe-disk"]);
     assert_eq!(succeed("wipefs", &[&path.to_string_lossy()]), "");
+}
+
+#[test]
+fn an_image_that_was_made_while_the_disk_served_is_taken_only_when_an_operator_names_it() {
+    let mut cluster = Cluster::start(1);
+    let (disk, home) = (id(&cluster.json(1, &["disk", "ls"])[0]), cluster.disk(1).to_owned());
+    let [image, real, complete] = ["image", "real", "complete"].map(|name| cluster.folder().join(name));
+    let copy_to =
+        |to: &Path| succeed("cp", &["--sparse=always", &home.to_string_lossy(), &to.to_string_lossy()]);
+    copy_to(&image);
+    cluster.fill(VOLUME, 0..100, 1);
+    cluster.kill(1);
+    copy_to(&complete);
+    rename(&home, &real).and_then(|()| rename(&image, &home)).expect("the folder is writable");
+    cluster.start_node(1);
+    cluster.wait_event("disk-refused", &disk, "may lack its last writes");
+    wait_for_disk(&cluster, &disk, &home.to_string_lossy(), "missing");
+    cluster.cli(1, &["disk", "add", &complete.to_string_lossy()]);
+    cluster.assert_content(1, VOLUME, &[(0..100, 1)]);
+}
+
+#[test]
+fn a_disk_that_somebody_has_partitioned_is_left_alone() {
+    let mut cluster = Cluster::start(1);
+    let disk = id(&cluster.json(1, &["disk", "ls"])[0]);
+    cluster.stop_node(1);
+    let mut table = [0; 512];
+    table[446..462].copy_from_slice(&[0, 0, 0, 0, 0x83, 0, 0, 0, 0, 8, 0, 0, 0, 0, 1, 0]);
+    table[510..].copy_from_slice(&[0x55, 0xaa]);
+    DiskImage::open(cluster.disk(1)).write(0, &table);
+    cluster.start_node(1);
+    cluster.wait_event("disk-refused", &disk, "has been given to another use (dos)");
+    assert!(succeed("wipefs", &[&cluster.disk(1).to_string_lossy()]).contains("dos"));
 }

@@ -97,8 +97,8 @@ fn a_damaged_disks_file_falls_back_to_its_previous_version() {
     let folder = tempfile::tempdir().unwrap();
     let dir = DataDir::new(folder.path());
     assert_eq!(dir.load_disks().unwrap(), []);
-    let one = LocalDisk { path: "/dev/one".into(), id: DiskId(1) };
-    let two = LocalDisk { path: "/dev/two".into(), id: DiskId(u128::MAX) };
+    let one = LocalDisk::new("/dev/one".into(), DiskId(1));
+    let two = LocalDisk::new("/dev/two".into(), DiskId(u128::MAX));
     dir.save_disks(std::slice::from_ref(&one)).unwrap();
     dir.save_disks(&[one.clone(), two.clone()]).unwrap();
     assert_eq!(dir.load_disks().unwrap(), [one.clone(), two]);
@@ -117,7 +117,7 @@ fn bootstrap_reads_back_and_is_gone_once_done() {
         cluster: ClusterId(77),
         cluster_name: "c".into(),
         node: NodeId(2),
-        disks: vec![LocalDisk { path: "/d".into(), id: DiskId(3) }],
+        disks: vec![LocalDisk::new("/d".into(), DiskId(3))],
         pool: DEFAULT_POOL.into(),
         start: BootstrapMode::Join,
     };

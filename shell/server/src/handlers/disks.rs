@@ -105,7 +105,7 @@ impl Context {
             claimed.wipe().map(|()| path)
         });
         let path = path.await?;
-        let disk = LocalDisk { path, id: new_disk_id() };
+        let disk = LocalDisk::new(path, new_disk_id());
         disks.prewrite(services, &disk).await.map_err(|e| refused(format!("{e:#}")))?;
         if let Err(error) = disks.add(services, &disk, &pool).await {
             let why = format!("{error:#}");
