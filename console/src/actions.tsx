@@ -213,7 +213,7 @@ const volumeActions: Action<Volume>[] = [
     run: (volume) =>
       openDialog({
         title: `Choose a copy of ${volume.name}`,
-        about: "Where the copies differ, the chosen host's copy stays. The others are discarded and rebuilt from it. A check lists the blocks that differ.",
+        about: "Where the copies differ, the chosen host's copy stays. The others are discarded and rebuilt from it. Check the volume first: that lists the blocks, and repairs the copy that stays.",
         fields: [{ name: "keep", label: "Keep the copy on", kind: "choice", options: nodeChoices() }],
         typed: volume.name, verb: "Discard the others", isDangerous: true,
         act: async (values) => void (await callApi("POST", `${volumePath(volume)}/resolve`, values)),

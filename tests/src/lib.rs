@@ -25,7 +25,7 @@ pub mod qemu_io;
 pub mod record;
 pub mod small_fs;
 pub mod snapshots;
-mod socket;
+pub mod socket;
 pub mod systemd;
 pub mod tap;
 pub mod vms;

@@ -20,7 +20,7 @@ pub(crate) fn path_of(arguments: &[&str]) -> Option<String> {
 }
 
 /// Sends a request to the daemon with the data directory `dir`. Returns `None` on any failure.
-pub(crate) fn request(dir: &Path, method: &str, path: &str, body: &str) -> Option<Value> {
+pub fn request(dir: &Path, method: &str, path: &str, body: &str) -> Option<Value> {
     let mut socket = UnixStream::connect(dir.join("run/api.sock")).ok()?;
     socket.set_read_timeout(Some(TIMEOUT)).ok()?;
     // Use HTTP/1.0 to keep parsing simple: the response body is never chunked, and it ends when the

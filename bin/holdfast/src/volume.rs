@@ -137,7 +137,8 @@ Exit code 1 when copies differ or a checksum is wrong.")]
 
 Use this when the alarm copies-differ is open. It affects only the segments (1 GiB each) whose
 copies differ. `holdfast volume check` lists their blocks. Afterwards, check the guest's file
-systems, or restore a backup.")]
+systems, or restore a backup. The command checks the volume first, so that the other copies can
+repair the one that stays.")]
     Resolve {
         /// Volume name
         #[arg(value_parser = value::stored_volume)]
@@ -237,12 +238,16 @@ impl Volume {
             Volume::Flatten { name } => snapshot::flatten(context, &name),
             Volume::Check { name } => check::run(context, &name),
             Volume::Resolve { name, keep, yes } => {
-                let what =
-                    format!("This discards the copies of volume {name} that differ from those on {keep}.");
+                let what = format!(
+                    "Where the copies of volume {name} differ, this discards all but those on {keep}."
+                );
                 require_confirmation(yes, &name, &what)?;
                 let text =
                     format!("The other copies of volume {name} are being rebuilt from those on {keep}.");
-                let done = context.send(&RESOLVE_VOLUME, &name, &ResolveVolume { keep })?;
+                let request = ResolveVolume { keep };
+                context.dry_run(true).send(&RESOLVE_VOLUME, &name, &request)?;
+                check::report(context, &name)?;
+                let done = context.send(&RESOLVE_VOLUME, &name, &request)?;
                 output::done(context.json(), &done, &text)
             }
             Volume::Salvage { name, yes } => {
@@ -293,7 +298,7 @@ pub fn set_copies(
         Err(Failure::Api(refusal)) if refusal.field.as_deref() == Some("lower") => {
             require_confirmation(yes, name, &format!("The {}.", refusal.message))?;
             for volume in context.dry_run(true).send(endpoint, name, &request(true))?.volumes {
-                check::report(context, &volume)?;
+                check::require_intact(context, &volume)?;
             }
             context.send(endpoint, name, &request(true))
         }

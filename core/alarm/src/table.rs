@@ -244,7 +244,8 @@ codes! {
         title: "Some blocks are damaged on every copy",
         impact: "Reads of these blocks fail until the blocks are overwritten. The rest of the volume is not \
             affected.",
-        advice: "`holdfast volume check VOLUME` lists the blocks; restore the affected files from a backup",
+        advice: "`holdfast volume check VOLUME` lists the blocks; restore the affected files from a backup, \
+            and delete the snapshots that it names",
     }
     CopiesDiffer = "copies-differ", Critical after 5 s {
         title: "The copies of a volume hold different data",

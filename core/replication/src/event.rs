@@ -70,6 +70,8 @@ pub enum ReplicationEvent {
         /// Number of differing blocks.
         blocks: u32,
     },
+    /// A learner holds other data than the owner for the same write. A resync cannot mend that.
+    ResyncConflicts { replica: ReplicaRef },
     /// A block failed its checksum.
     BadBlock { replica: ReplicaRef, block: BlockIndex },
     /// A damaged block was replaced by a good copy.
@@ -180,6 +182,9 @@ impl fmt::Display for ReplicationEvent {
             ),
             E::ResyncDiffers { replica, blocks } => {
                 write!(f, "{blocks} blocks on node {} differ; copied again", on(replica))
+            }
+            E::ResyncConflicts { replica } => {
+                write!(f, "the copy on node {} holds other data than the owner's", on(replica))
             }
             E::BadBlock { replica, block } => {
                 write!(f, "block {} on node {} is damaged", block.0, on(replica))

@@ -14,11 +14,14 @@ pub struct CheckReport {
     pub bytes: u64,
     /// Copies that could not be compared, and why.
     pub skipped: Vec<String>,
+    /// The nodes of those copies.
+    #[serde(default)]
+    pub skipped_nodes: Vec<u16>,
     /// Number of blocks that could not be compared, because they changed during every attempt.
     pub busy_blocks: u64,
     /// The differences found.
     pub findings: Vec<CheckFinding>,
-    /// Number of differing blocks omitted from `findings`, which lists only the first thousand per segment.
+    /// Number of differing blocks omitted from `findings`, which lists only the first ones.
     pub omitted_blocks: u64,
 }
 

@@ -14,17 +14,19 @@ use holdfast_engine::Input;
 use holdfast_replication::{CheckReport as Comparison, Verdict};
 use holdfast_types::{
     BLOCK_BYTES, BlockContent, Duration as Pace, NodeId, ReplicaRef, SEGMENT_BYTES, SegmentCommandResult,
-    SegmentInfo, SegmentKey, VolumeId,
+    SegmentInfo, SegmentKey, SnapshotNumber, VolumeId,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::{BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Maximum number of findings listed in a report. Further findings are only counted.
-const MAX_FINDINGS: usize = 200;
+/// Maximum number of findings listed in a report. Further findings are only counted. The longest report must fit
+/// into a task's result.
+const MAX_FINDINGS: usize = 150;
 /// Total time that a volume check spends retrying copies that could not be compared although their nodes are
 /// up.
 const WAIT_FOR_COPIES: Duration = Duration::from_secs(30);
@@ -37,7 +39,7 @@ const NOT_CHECKED: &str = "no copy could be checked; see `holdfast status`";
 const IN_DOUBT: &str =
     "differs from the other copies, and none is proved right; see `holdfast volume resolve --help`";
 const STILL_IN_DOUBT: &str =
-    "an earlier check found that this copy differs from one that could not be compared now";
+    "a check or a resync found that this copy differs from one that could not be compared now";
 const NOT_ACTIVE: &str = "the segment serves no I/O, and this copy may be outdated; see `holdfast events`";
 
 /// The result of checking one segment.
@@ -79,6 +81,11 @@ pub(super) async fn check_local(
     let mut findings = Vec::new();
     for difference in &report.differences {
         let wrong = difference.wrong_copies();
+        let place = difference
+            .snapshots
+            .as_ref()
+            .map(|range| in_snapshots(&shared.map(), segment.segment.volume, range))
+            .unwrap_or_default();
         for (replica, digest) in &difference.copies {
             let what = match digest.content {
                 BlockContent::Bad(_) => "wrong checksum",
@@ -97,7 +104,7 @@ pub(super) async fn check_local(
                 len: BLOCK_BYTES as u64,
                 node: replica.node.0,
                 disk: replica.disk.to_string(),
-                description: what.into(),
+                description: format!("{what}{place}"),
                 repaired: difference.healed.contains(replica),
             });
         }
@@ -123,6 +130,34 @@ fn verdict_command(map: &ClusterMap, segment: SegmentKey, report: &Comparison) -
     let copies = BTreeSet::from_iter(seen.chain(copies)).into_iter().collect();
     let difference = Difference { copies, wrong }.into();
     Some(CopyCommand::ReportDifference { segment, expect: report.epoch, difference })
+}
+
+/// Records that a learner differs from the in-sync copies. It may join them meanwhile, which changes the epoch.
+pub(super) async fn report_conflict(shared: Arc<Shared>, segment: SegmentKey, learner: ReplicaRef) {
+    for _ in 0..MAX_OWNER_ATTEMPTS {
+        let map = shared.map();
+        let is_new = !map.differences.contains_key(&segment.segment) && !map.has_tombstone(segment, &learner);
+        let Some(info) = map.segments.get(&segment.segment).filter(|_| is_new) else { return };
+        let copies = info.active.set.iter().copied().chain([learner]).collect();
+        let (expect, difference) = (info.granted.epoch, Difference { copies, wrong: None }.into());
+        let command = Command::Copy(CopyCommand::ReportDifference { segment, expect, difference });
+        if let Ok(CommandResult::Segment(SegmentCommandResult::Done)) = shared.control.propose(command).await
+        {
+            return;
+        }
+        sleep(OWNER_RETRY_DELAY).await;
+    }
+}
+
+/// Names the snapshots that read a version, as a suffix of a finding.
+fn in_snapshots(map: &ClusterMap, volume: VolumeId, range: &RangeInclusive<SnapshotNumber>) -> String {
+    let all = map.lineages.get(&volume).into_iter().flat_map(|lineage| &lineage.snapshots);
+    let mut names = all.filter(|snapshot| range.contains(&snapshot.number)).map(|snapshot| &snapshot.name);
+    match (names.next(), names.next_back()) {
+        (Some(first), Some(last)) => format!(" (in snapshots {first} to {last})"),
+        (Some(only), None) => format!(" (in snapshot {only})"),
+        (None, _) => " (in a deleted snapshot)".into(),
+    }
 }
 
 /// Checks all segments of a volume sequentially. Returns the report as JSON, or an error message.
@@ -182,6 +217,7 @@ pub(super) async fn volume(services: &Arc<Services>, id: VolumeId, task: TaskId)
     report
         .skipped
         .extend(behind.difference(&skipped).map(|node| format!("a copy on node {node} is not in sync")));
+    report.skipped_nodes = skipped.union(&behind).map(|node| node.0).collect();
     Ok(json!(report).to_string())
 }
 

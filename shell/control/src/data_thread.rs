@@ -2,7 +2,7 @@
 
 use crate::disks::{self, disk_failed};
 use crate::services::Services;
-use crate::{RETRY_DELAY, Shared, disk_reports, proposals, sessions};
+use crate::{RETRY_DELAY, Shared, check, disk_reports, proposals, sessions};
 use anyhow::Context;
 use holdfast_cluster::{ClusterMap, Command, CommandResult, CopyCommand, NodeCommand};
 use holdfast_data::Report;
@@ -98,6 +98,12 @@ pub async fn handle_reports(
                     } => services.disk_reports.note_health_change(),
                     EngineEvent::Replication { segment, event: ReplicationEvent::Unreadable { .. } } => {
                         services.disk_reports.note_unreadable(segment.segment);
+                    }
+                    EngineEvent::Replication {
+                        segment,
+                        event: ReplicationEvent::ResyncConflicts { replica },
+                    } => {
+                        tokio::spawn(check::report_conflict(services.shared(), segment, replica));
                     }
                     _ => {}
                 }

@@ -52,6 +52,7 @@ impl Topic {
             E::OwnCopyTooOld { .. }
             | E::CopiesOutdated { .. }
             | E::OwnCopyIncomplete
+            | E::ResyncConflicts { .. }
             | E::BadBlock { .. }
             | E::Unreadable { .. }
             | E::StoreRefused { .. } => Topic::Identical(event.to_string()),

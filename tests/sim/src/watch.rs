@@ -134,7 +134,9 @@ impl World {
                         return fail(Checker::NoError, event.to_string());
                     }
                     ReplicationEvent::Unreadable { block } if self.may_have_lost(block.in_extent()) => {}
-                    ReplicationEvent::Unreadable { .. } => return fail(Checker::NoError, event.to_string()),
+                    ReplicationEvent::Unreadable { .. } | ReplicationEvent::ResyncConflicts { .. } => {
+                        return fail(Checker::NoError, event.to_string());
+                    }
                     ReplicationEvent::StoreRefused { .. } if !self.faults.declared_lost.is_empty() => {}
                     ReplicationEvent::BadBlock { .. } | ReplicationEvent::StoreRefused { .. } if !damaged => {
                         return fail(Checker::NoError, event.to_string());

@@ -6,6 +6,9 @@ use holdfast_tests::pattern::content;
 use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
 
+/// The position at which a segment's pages list its first version (docs/formats.md).
+const FIRST_VERSION: u64 = 1025 * 256;
+
 /// Writes some blocks, changes one of them in the owner's copy, and returns that node.
 fn falsify_owner(cluster: &mut Cluster, is_older: bool) -> usize {
     cluster.fill(VOLUME, 0..8, 1);
@@ -65,4 +68,67 @@ fn lowering_repairs_the_remaining_copy_before_it_drops_the_good_one() {
     cluster.run(node, "volume set demo --copies 1 --yes");
     until("one copy is left", LIMIT, || cluster.copies() == (vec![node], true));
     cluster.assert_content(node, VOLUME, &[(0..8, 1)]);
+}
+
+#[test]
+fn a_wrong_version_on_the_owner_replaces_no_right_one_and_the_chosen_copy_is_repaired_first() {
+    let mut cluster = Cluster::start(3);
+    cluster.fill(VOLUME, 5..6, 1);
+    cluster.run(1, "volume snapshot demo before");
+    cluster.fill(VOLUME, 5..6, 2);
+    let (wrong, right) = (cluster.owner(0), cluster.owner(0) % 3 + 1);
+    until("the block is written back", LIMIT, || {
+        [wrong, right].iter().all(|node| DiskImage::open(cluster.disk(*node)).holds(&content(5, 2)))
+    });
+    cluster.stop_node(wrong);
+    DiskImage::open(cluster.disk(wrong)).falsify(FIRST_VERSION, &content(5, 1), false);
+    cluster.start_node(wrong);
+    cluster.wait_healthy();
+    cluster.make_owner(wrong);
+    let report = cluster.full_check();
+    let findings = report["findings"].as_array().expect("findings are a list");
+    assert!(
+        matches!(&findings[..], [only] if only["node"] == wrong && only["repaired"] == false),
+        "{report}"
+    );
+    assert!(report.to_string().contains("(in snapshot before)"), "{report}");
+
+    DiskImage::open(cluster.disk(right)).flip_bit_of(&content(5, 1));
+    cluster.run(right, &format!("volume resolve {VOLUME} --keep node-{right} --yes"));
+    cluster.wait_healthy();
+    cluster.assert_content(right, "demo@before", &[(5..6, 1)]);
+}
+
+#[test]
+fn a_difference_that_a_resync_finds_is_an_alarm() {
+    let mut cluster = Cluster::with(Options { copies: Some(2), ..Options::new(3) });
+    let wrong = falsify_owner(&mut cluster, false);
+    let right = cluster.copies().0.into_iter().find(|node| *node != wrong).expect("there are two copies");
+    cluster.stop_node(wrong);
+    cluster.open(right, VOLUME).write(6 * 4096, &content(6, 1)).expect("one copy takes writes");
+    cluster.start_node(wrong);
+    cluster.wait_alarm(right, "copies-differ", "holdfast volume resolve demo --keep");
+    cluster.run(right, &format!("volume resolve {VOLUME} --keep node-{right} --yes"));
+    assert_rebuilt(&cluster, wrong);
+}
+
+#[test]
+fn a_check_that_left_out_a_copy_does_not_allow_lowering_to_it() {
+    let mut cluster = Cluster::start(3);
+    cluster.stop_node(3);
+    assert_eq!(cluster.check()["skipped_nodes"], serde_json::json!([3]));
+    cluster.start_node(3);
+    cluster.wait_healthy();
+    let lower = || {
+        holdfast_tests::socket::request(
+            cluster.dir(1),
+            "PUT",
+            "/v1/volumes/demo/copies",
+            r#"{"copies":1,"lower":true}"#,
+        );
+        cluster.json(1, &["volume", "show", VOLUME])["copies"].clone()
+    };
+    assert_eq!(lower(), 3);
+    cluster.full_check();
+    assert_eq!(lower(), 1);
 }

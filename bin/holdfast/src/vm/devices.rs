@@ -11,6 +11,7 @@ use holdfast_api::vm_devices::{
     ChangeInterface, ChangeVm, ChangeVmDisk, REMOVE_VM_DISK, REMOVE_VM_INTERFACE, RemoveVmDisk,
 };
 use holdfast_api::vms::{CreateInterface, DiskBus, InterfaceModel, Vm};
+use holdfast_api::volumes::{SET_VM_COPIES, SetCopies};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_network::{Allowance, Rate};
 
@@ -37,6 +38,9 @@ impl Set {
     pub(super) fn run(self, context: &Context) -> Result<(), Failure> {
         let request = ChangeVm { settings: self.settings.patch(), upgrade_hardware: self.upgrade_hardware };
         let name = self.name;
+        if let Some(copies) = self.copies.filter(|_| request != ChangeVm::default()) {
+            context.dry_run(true).send(&SET_VM_COPIES, &name, &SetCopies { copies, lower: true })?;
+        }
         // The settings go first, because dropped copies cannot be brought back if one of them is refused.
         let vm = (request != ChangeVm::default())
             .then(|| context.send(&CHANGE_VM, &name, &request))

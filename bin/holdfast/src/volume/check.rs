@@ -21,6 +21,18 @@ pub fn report(context: &Context, name: &str) -> Result<CheckReport, Failure> {
     report.ok_or(Failure::NoReport)
 }
 
+/// Runs a check, and shows its findings. Fails if one was not repaired.
+pub fn require_intact(context: &Context, name: &str) -> Result<(), Failure> {
+    let report = report(context, name)?;
+    if !report.findings.is_empty() && !context.json() {
+        output::line(&text(&report))?;
+    }
+    match report.findings.iter().filter(|finding| !finding.repaired).count() as u64 + report.omitted_blocks {
+        0 => Ok(()),
+        count => Err(Failure::Findings { volume: report.volume, count }),
+    }
+}
+
 pub fn run(context: &Context, name: &str) -> Result<(), Failure> {
     let report = report(context, name)?;
     match context.json() {

@@ -76,11 +76,15 @@ impl TaskWork {
 const CHECK_VALID_SECONDS: u64 = 24 * 3600;
 
 impl crate::ClusterMap {
-    /// Returns true if a recent check has read all copies of the volume, and so repaired what it could.
-    pub fn was_checked(&self, volume: VolumeId, now: UnixSeconds) -> bool {
-        let checks =
-            self.tasks.values().filter(|task| task.work == TaskWork::Check(volume) && task.error.is_none());
-        checks.filter_map(|task| task.ended).any(|ended| now.0.saturating_sub(ended.0) < CHECK_VALID_SECONDS)
+    /// Returns the result of the volume's last check, if that is recent.
+    pub fn recent_check(&self, volume: VolumeId, now: UnixSeconds) -> Option<&str> {
+        let last = self
+            .tasks
+            .values()
+            .rfind(|task| task.work == TaskWork::Check(volume) && task.result.is_some())?;
+        last.result
+            .as_deref()
+            .filter(|_| last.ended.is_some_and(|ended| now.0.saturating_sub(ended.0) < CHECK_VALID_SECONDS))
     }
 }
 

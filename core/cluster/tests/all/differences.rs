@@ -22,6 +22,11 @@ fn a_wrong_owner_leaves_the_set_and_returns_only_after_it_was_emptied() {
     assert!(dropped.granted.owner != wrong.node && map.differences.is_empty());
     assert_eq!(add(&mut map, &dropped, wrong), REFUSED);
     free_tombstones(&mut map);
+    let late = add(&mut map, &dropped, wrong);
+    assert!(
+        matches!(late, SegmentCommandResult::Stale { .. }),
+        "a resync from before the emptying: {late:?}"
+    );
     settle(&mut map, 2);
     assert_eq!(map.unsettled_segments().count(), 0);
 }

@@ -17,9 +17,10 @@ use crate::event::ReplicationEvent;
 use crate::message::Body;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use core::ops::RangeInclusive;
 use holdfast_types::{
     BLOCK_BYTES, BlockContent, BlockDigest, BlockIndex, Duration, Epoch, ExtentIndex, Lsn, ReplicaRef,
-    SEGMENT_EXTENTS, SnapshotAnswer, Time,
+    SEGMENT_EXTENTS, SnapshotAnswer, SnapshotNumber, Time, Version,
 };
 
 /// Maximum number of comparison rounds for blocks that concurrent writes keep changing.
@@ -51,6 +52,8 @@ pub enum DifferenceKind {
 #[derive(Clone, Debug, PartialEq)]
 pub struct CheckDifference {
     pub block: BlockIndex,
+    /// The snapshots that read this version of the block, or `None` for its current content.
+    pub snapshots: Option<RangeInclusive<SnapshotNumber>>,
     pub kind: DifferenceKind,
     /// The block's digest on each copy.
     pub copies: Vec<(ReplicaRef, BlockDigest)>,
@@ -154,9 +157,44 @@ impl CheckReport {
                 out.push(OwnerOutput::Event(ReplicationEvent::Healed { replica: copy, block, from }));
             }
             Supply::Nowhere => out.push(OwnerOutput::Event(ReplicationEvent::Unreadable { block })),
-            Supply::Unknown => {}
+            Supply::Unknown | Supply::Differs(_) => {}
         }
-        self.add(CheckDifference { block, kind: DifferenceKind::WrongChecksum, copies, healed });
+        let snapshots = Some(version.first..=version.last);
+        self.add(CheckDifference { block, snapshots, kind: DifferenceKind::WrongChecksum, copies, healed });
+    }
+
+    /// Records that one of the `compared` copies holds intact data with `checksum` in place of a version.
+    fn add_other_version(
+        &mut self,
+        compared: &BTreeSet<ReplicaRef>,
+        copy: ReplicaRef,
+        version: Version,
+        checksum: u32,
+    ) {
+        let (block, kind) = (version.block, DifferenceKind::Content);
+        let digest = |sum| BlockDigest { block, lsn: Lsn(0), content: BlockContent::Good(sum) };
+        let is_same = |known: &&mut CheckDifference| {
+            (known.block, known.kind) == (block, kind)
+                && known.snapshots.as_ref().is_some_and(|range| range.contains(&version.last))
+        };
+        if let Some(known) = self.differences.iter_mut().find(is_same) {
+            return known
+                .copies
+                .iter_mut()
+                .filter(|(it, _)| *it == copy)
+                .for_each(|(_, it)| *it = digest(checksum));
+        }
+        let copies = compared
+            .iter()
+            .map(|it| (*it, digest(if *it == copy { checksum } else { version.checksum })))
+            .collect();
+        self.add(CheckDifference {
+            block,
+            snapshots: Some(version.first..=version.last),
+            kind,
+            copies,
+            healed: Vec::new(),
+        });
     }
 
     /// Returns the number of differing blocks that did not fit into `differences`.
@@ -334,7 +372,7 @@ impl Owner {
             }
             let kind =
                 if damaged.is_empty() { DifferenceKind::Content } else { DifferenceKind::WrongChecksum };
-            check.report.add(CheckDifference { block, kind, copies, healed: Vec::new() });
+            check.report.add(CheckDifference { block, snapshots: None, kind, copies, healed: Vec::new() });
             bad.extend(damaged.into_iter().map(|r| (r, block)));
         }
         if !moving.is_empty() && check.rounds < MAX_ROUNDS {
@@ -363,13 +401,7 @@ impl Owner {
         // A clone's discard bits follow its data.
         if done == SEGMENT_EXTENTS + u32::from(self.has_origin) || check.copies.is_empty() {
             let copies = check.copies.iter().copied().collect();
-            // The other copies would receive the versions of an owner that may be wrong.
-            let is_right = match &check.report.verdict {
-                Verdict::Equal => true,
-                Verdict::Wrong(wrong) => !wrong.contains(&self.own),
-                Verdict::InDoubt => false,
-            };
-            let sync = (is_right && self.had_snapshots()).then(|| VersionSync::for_check(now, self, copies));
+            let sync = self.had_snapshots().then(|| VersionSync::for_check(now, self, copies));
             return self.check_versions(now, sync, out);
         }
         let read = check.replies.values().any(|(_, blocks)| !blocks.is_empty());
@@ -392,7 +424,14 @@ impl Owner {
         sync.iter_mut().for_each(|sync| sync.send(now, self, out));
         let Some(mut check) = self.check.take() else { return };
         if let Some(mut sync) = sync {
-            sync.findings.drain(..).for_each(|finding| check.report.add_finding(&finding, out));
+            for finding in sync.findings.drain(..) {
+                match finding.supply {
+                    Supply::Differs(checksum) => {
+                        check.report.add_other_version(&check.copies, finding.copy, finding.version, checksum)
+                    }
+                    _ => check.report.add_finding(&finding, out),
+                }
+            }
             if !sync.has_ended() {
                 self.check = Some(Check { versions: Some(sync), ..check });
                 return;
@@ -406,7 +445,8 @@ impl Owner {
         {
             check.report.verdict = Verdict::InDoubt;
         }
-        check.report.compared = check.copies.into_iter().collect();
+        check.report.compared =
+            check.copies.into_iter().filter(|copy| !check.report.skipped.contains(copy)).collect();
         out.push(OwnerOutput::CheckDone(check.report));
     }
 

@@ -8,6 +8,9 @@
 //!    └─some──> Fetch from a source ──> Install ──> next source, while some are unreadable
 //! ```
 //!
+//! A check trusts no copy's list. Each copy first verifies the versions that it lists itself, and is then compared with
+//! the list of every other copy. A missing version is first fetched from the copy itself, so that no intact data is replaced.
+//!
 //! A resync first gives the learner the boundaries. From then on the learner keeps new versions itself, so the
 //! list of missing versions does not grow.
 
@@ -25,7 +28,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// Time without an answer after which a copy is given up.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(30);
 
-/// A damaged or missing version on a copy.
+/// A damaged, missing or different version on a copy.
 #[derive(Debug)]
 pub(super) struct Finding {
     pub copy: ReplicaRef,
@@ -41,18 +44,31 @@ pub(super) enum Supply {
     Nowhere,
     /// A copy that may have the version did not answer.
     Unknown,
+    /// The copy holds other intact data, with this checksum, and was left unchanged.
+    Differs(u32),
 }
 
-/// The comparison of the owner's versions with those of some copies.
+/// The use of a copy's list of versions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Pass {
+    /// The copy itself reads the versions.
+    Verify,
+    /// The other copies look them up.
+    Compare,
+}
+
+/// The comparison of the versions of some copies.
 #[derive(Debug)]
 pub(super) struct VersionSync {
     own: ReplicaRef,
     /// The in-sync set S.
     set: Vec<ReplicaRef>,
     targets: Vec<ReplicaRef>,
+    /// The copies that have yet to list their versions. The last one is doing so.
+    listers: Vec<(ReplicaRef, Pass)>,
     /// The LSN at which a resync began. `None` for a check, which also reads and verifies every version.
     base: Option<Lsn>,
-    /// The LSN up to which the owner's copy must have written back before it lists its versions.
+    /// The LSN up to which a copy must have written back before it lists its versions.
     after: Lsn,
     /// The position of the next group, and the store's count of moves when the listing began.
     next: u32,
@@ -73,23 +89,32 @@ pub(super) struct VersionSync {
     pub findings: Vec<Finding>,
     /// Copies that did not answer, or could not be completed because of one that did not.
     pub skipped: Vec<ReplicaRef>,
-    /// Number of versions that were listed.
+    /// Number of versions that the owner has listed.
     pub listed: u64,
 }
 
 impl VersionSync {
     /// Starts to supply the versions of a learner whose live blocks are current.
     pub fn for_learner(now: Time, owner: &Owner, learner: ReplicaRef, base: Lsn) -> Self {
-        let mut sync = Self { base: Some(base), ..Self::for_check(now, owner, vec![learner]) };
+        let mut sync = Self {
+            base: Some(base),
+            listers: vec![(owner.own, Pass::Compare)],
+            ..Self::for_check(now, owner, vec![learner])
+        };
         sync.ask(now, owner.own, SnapshotOp::Boundaries);
         sync
     }
 
     /// Starts to verify and repair the versions of in-sync copies.
     pub fn for_check(now: Time, owner: &Owner, targets: Vec<ReplicaRef>) -> Self {
+        let copies = targets.iter().copied().filter(|copy| *copy != owner.own).chain([owner.own]);
         Self {
             own: owner.own,
             set: owner.set.clone(),
+            listers: [Pass::Compare, Pass::Verify]
+                .into_iter()
+                .flat_map(|pass| copies.clone().map(move |copy| (copy, pass)))
+                .collect(),
             targets,
             base: None,
             after: owner.commit,
@@ -124,7 +149,10 @@ impl VersionSync {
     /// Sends the current request if it is due. Gives up a copy that is unreachable or does not answer.
     pub fn send(&mut self, now: Time, owner: &mut Owner, out: &mut Vec<OwnerOutput>) {
         while let Some((copy, op)) = self.request.as_ref().filter(|_| self.send_at <= now) {
-            if now >= self.give_up_at || owner.copies.get(copy).is_none_or(|c| !c.up) {
+            if now >= self.give_up_at
+                || self.skipped.contains(copy)
+                || owner.copies.get(copy).is_none_or(|c| !c.up)
+            {
                 self.give_up(now);
                 continue;
             }
@@ -153,21 +181,29 @@ impl VersionSync {
                 self.compare_next(now);
             }
             (SnapshotOp::List { .. }, SnapshotAnswer::Listed { versions, next, moves }) => {
+                let is_own = *copy == self.own && self.verifies();
                 if self.moves.replace(*moves).is_some_and(|before| before != *moves) {
-                    (self.next, self.listed) = (0, 0);
+                    (self.next, self.listed) = (0, if is_own { 0 } else { self.listed });
                     return self.compare_next(now);
                 }
                 if versions.is_empty() {
-                    return self.request = None;
+                    return self.next_lister(now);
                 }
-                self.listed += versions.len() as u64;
-                (self.group, self.next, self.waiting) = (versions.clone(), *next, self.targets.clone());
+                self.listed += if is_own { versions.len() as u64 } else { 0 };
+                self.waiting = self
+                    .targets
+                    .iter()
+                    .copied()
+                    .filter(|target| (target == copy) == self.verifies())
+                    .collect();
+                (self.group, self.next) = (versions.clone(), *next);
                 self.compare_next(now + pause);
             }
             (SnapshotOp::Missing { .. }, SnapshotAnswer::Versions { versions, .. }) => {
                 self.lacking = versions.clone();
                 self.sources = self.set.iter().copied().filter(|source| source != copy).collect();
                 self.sources.sort_by_key(|source| *source == self.own);
+                self.sources.extend((self.base.is_none() && !self.verifies()).then_some(*copy));
                 self.fetch_next(now);
             }
             (SnapshotOp::Fetch { .. }, SnapshotAnswer::Versions { versions, data }) => {
@@ -183,14 +219,27 @@ impl VersionSync {
             (Some((copy, op)), 0, at, at + GIVE_UP_AFTER);
     }
 
+    fn next_lister(&mut self, now: Time) {
+        self.listers.pop();
+        (self.next, self.moves) = (0, None);
+        self.compare_next(now);
+    }
+
+    fn verifies(&self) -> bool {
+        matches!(self.listers.last(), Some((_, Pass::Verify)))
+    }
+
     fn compare_next(&mut self, at: Time) {
-        match self.waiting.last() {
-            Some(copy) => self.ask(
+        match (self.waiting.last(), self.listers.last()) {
+            (Some(copy), _) => self.ask(
                 at,
                 *copy,
-                SnapshotOp::Missing { versions: self.group.clone(), verify: self.base.is_none() },
+                SnapshotOp::Missing { versions: self.group.clone(), verify: self.verifies() },
             ),
-            None => self.ask(at, self.own, SnapshotOp::List { from: self.next, after: self.after }),
+            (None, Some((lister, _))) => {
+                self.ask(at, *lister, SnapshotOp::List { from: self.next, after: self.after })
+            }
+            (None, None) => self.request = None,
         }
     }
 
@@ -221,11 +270,17 @@ impl VersionSync {
     fn fetched(&mut self, now: Time, source: ReplicaRef, versions: &[Version], data: &[Bytes]) {
         let Some(&copy) = self.waiting.last().filter(|_| versions.len() == data.len()) else { return };
         let all = versions.iter().copied().zip(data.iter().cloned());
-        let (intact, unreadable): (Vec<_>, Vec<_>) =
+        let (intact, mut unreadable): (Vec<_>, Vec<_>) =
             all.partition(|(version, data)| block_checksum(data) == version.checksum);
+        let different = unreadable.extract_if(.., |(_, data)| source == copy && data[..] != LOST_BLOCK);
+        self.findings.extend(different.map(|(version, data)| Finding {
+            copy,
+            version,
+            supply: Supply::Differs(block_checksum(&data)),
+        }));
         self.lacking = unreadable.into_iter().map(|(version, _)| version).collect();
         let (versions, data): (Vec<Version>, Vec<Bytes>) = intact.into_iter().unzip();
-        if versions.is_empty() {
+        if versions.is_empty() || source == copy {
             return self.fetch_next(now);
         }
         if self.base.is_none() {
@@ -246,7 +301,8 @@ impl VersionSync {
         self.set.retain(|source| *source != copy);
         match op {
             _ if copy == self.own => {}
-            SnapshotOp::Fetch { .. } => self.fetch_next(now),
+            SnapshotOp::Fetch { .. } if self.waiting.last() != Some(&copy) => self.fetch_next(now),
+            SnapshotOp::List { .. } => self.next_lister(now),
             _ if self.base.is_some() => {}
             _ => {
                 self.findings.retain(|finding| finding.copy != copy);

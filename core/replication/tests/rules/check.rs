@@ -223,6 +223,8 @@ fn a_damaged_version_is_not_called_unreadable_while_other_copies_are_out_of_reac
         SnapshotAnswer::Listed { versions: vec![version], next: 1, moves: 0 },
         SnapshotAnswer::Versions { versions: vec![version], data: Vec::new() },
         SnapshotAnswer::Listed { versions: Vec::new(), next: 1, moves: 0 },
+        // The second listing is for the comparison with the other copies.
+        SnapshotAnswer::Listed { versions: Vec::new(), next: 1, moves: 0 },
     ] {
         script.advance(milliseconds(50));
         let asked = script.fakes[&1].received.iter().rev().find_map(|body| match body {

@@ -4,6 +4,7 @@ use super::snapshots::find_subject;
 use crate::context::{Context, default_copies};
 use crate::routes::Routes;
 use holdfast_api::bin::Deleted;
+use holdfast_api::checks::CheckReport;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::snapshots::SubjectType;
 use holdfast_api::tasks::Task;
@@ -24,7 +25,7 @@ use holdfast_control::{snapshots, unix_seconds, view};
 use holdfast_events::VolumeAction;
 use holdfast_health::SegmentHealth;
 use holdfast_types::{NodeId, VolumeId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
@@ -181,18 +182,10 @@ impl Context {
         let command = Command::Volume(VolumeCommand::SetCopies { subject, copies, may_lower: lower });
         let mut planned = ClusterMap::clone(&before);
         holdfast_cluster::apply(&mut planned, command.clone()).map_err(rejected)?;
-        // Only a check shows that the remaining copies can be read, while the others can still repair them.
-        let mut lowered = before.volumes.values().filter(|v| planned.volumes[&v.id].copies < v.copies);
-        let unchecked =
-            lowered.find(|volume| !self.caller().dry_run && !before.was_checked(volume.id, unix_seconds()));
-        if let Some(name) = unchecked.map(|volume| &volume.name) {
-            return Err(ApiError::new(
-                ErrorKind::Refused,
-                format!("volume {name} was not checked in the last 24 hours"),
-            )
-            .hint(format!(
-                "check it first with `holdfast volume check {name}`, which repairs damaged copies"
-            )));
+        for volume in before.volumes.values().filter(|v| planned.volumes[&v.id].copies < v.copies) {
+            let in_sync = before.segments_of(volume.id).flat_map(|info| &info.active.set);
+            let may_stay = in_sync.filter(|copy| before.reachable(copy)).map(|copy| copy.node);
+            self.require_check(&before, volume, may_stay)?;
         }
         self.propose(command).await?;
         let after = self.newest_map().await;
@@ -205,9 +198,45 @@ impl Context {
         Ok(ChangedCopies { volumes })
     }
 
+    /// Refuses to drop copies unless a recent check has read those on the `staying` nodes, while the others could
+    /// still repair them. A dry run passes, so that a client learns what to check.
+    fn require_check(
+        &self,
+        map: &ClusterMap,
+        holdfast_cluster::Volume { id, name, .. }: &holdfast_cluster::Volume,
+        staying: impl Iterator<Item = NodeId>,
+    ) -> Result<(), ApiError> {
+        let report = map
+            .recent_check(*id, unix_seconds())
+            .and_then(|text| serde_json::from_str::<CheckReport>(text).ok());
+        // No check can read all copies of a node that still lags in some segment.
+        let lags = |node: &NodeId| {
+            map.segments_of(*id)
+                .any(|info| info.members.iter().any(|m| m.node == *node && !info.active.set.contains(m)))
+        };
+        let staying = BTreeSet::from_iter(staying);
+        let problem = match report.map(|report| {
+            report.skipped_nodes.into_iter().map(NodeId).find(|node| staying.contains(node) && !lags(node))
+        }) {
+            _ if self.caller().dry_run => return Ok(()),
+            None => format!("volume {name} was not checked in the last 24 hours"),
+            Some(Some(node)) => {
+                format!("the last check of volume {name} left out a copy on {}", map.host_name(node))
+            }
+            Some(None) => return Ok(()),
+        };
+        Err(ApiError::new(ErrorKind::Refused, problem).hint(format!(
+            "check it first with `holdfast volume check {name}`, which repairs damaged copies"
+        )))
+    }
+
     async fn resolve_volume(self, name: String, request: ResolveVolume) -> Result<(), ApiError> {
-        let (volume, node) = (self.find_stored_volume(&name)?.id, self.find_node(&request.keep)?);
-        self.propose(Command::Volume(VolumeCommand::Resolve { volume, node })).await?;
+        let map = self.newest_map().await;
+        let (volume, node) = (self.find_stored_volume(&name)?, self.find_node(&request.keep)?);
+        if map.has_difference(volume.id) {
+            self.require_check(&map, &volume, [node].into_iter())?;
+        }
+        self.propose(Command::Volume(VolumeCommand::Resolve { volume: volume.id, node })).await?;
         self.audit(VolumeAction::Resolved { name, node });
         Ok(())
     }

@@ -6,7 +6,10 @@ use crate::segments::evacuate::is_available;
 use crate::volumes::apply::space;
 use crate::{ClusterMap, CommandError, Difference, SingleResult};
 use alloc::vec::Vec;
-use holdfast_types::{Epoch, Growing, NodeId, ReplicaRef, SegmentId, SegmentKey, VolumeId};
+use holdfast_types::{
+    DiskId, Epoch, Grant, GrantReason, Growing, NodeId, ReplicaRef, SegmentCommand, SegmentId, SegmentKey,
+    VolumeId,
+};
 
 pub(crate) fn report(
     map: &mut ClusterMap,
@@ -75,4 +78,17 @@ pub(crate) fn settle(map: &mut ClusterMap, segment: SegmentId) {
         space::copy_begun(map, segment, copy.disk);
     }
     map.differences.remove(&segment);
+}
+
+/// Starts a new epoch if a member was emptied. The owner may have resynced that member just before, and would add it
+/// to the in-sync set without its data.
+pub(crate) fn copy_emptied(map: &mut ClusterMap, segment: SegmentKey, disk: DiskId) {
+    let Some(info) = map.segments.get(&segment.segment) else { return };
+    // An owner begins no resync before its activation.
+    if info.granted.epoch == info.active.epoch && info.members.iter().any(|member| member.disk == disk) {
+        let Grant { epoch: expect, owner, owner_incarnation, set } = info.granted.clone();
+        let reason = GrantReason::Takeover;
+        // This is refused only for an owner that can add no copy either.
+        super::apply(map, SegmentCommand::Grant { segment, expect, owner, owner_incarnation, set, reason });
+    }
 }

@@ -181,6 +181,9 @@ pub(crate) fn segment_freed(
     if tombstone.copies.is_empty() {
         map.tombstones.remove(&segment);
     }
+    if matches!(changed, Changed::Yes) {
+        crate::segments::apply::differences::copy_emptied(map, segment, disk);
+    }
     Ok((SingleResult::Done, changed))
 }
 

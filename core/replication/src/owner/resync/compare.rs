@@ -84,14 +84,17 @@ impl Owner {
             // No disk was read, so the next comparison need not wait.
             resync.not_before = now;
         }
-        let Differences { to_copy, undiscarded, own_bad, their_bad } = differences(&own, &theirs);
+        let Differences { to_copy, has_conflict, undiscarded, own_bad, their_bad } =
+            differences(&own, &theirs);
         if to_copy + undiscarded == 0 {
             resync.done += u32::from(resync.resumed);
         } else {
             resync.to_copy.push_back(extent);
         }
-        // In a resumed resync, extents that were not copied yet are expected to differ.
-        if to_copy > 0 && !resync.resumed {
+        if has_conflict {
+            self.event(ReplicationEvent::ResyncConflicts { replica: copy }, out);
+        } else if to_copy > 0 && !resync.resumed {
+            // In a resumed resync, extents that were not copied yet are expected to differ.
             self.event(ReplicationEvent::ResyncDiffers { replica: copy, blocks: to_copy }, out);
         }
         for (bad, blocks) in [(self.own, own_bad), (copy, their_bad)] {

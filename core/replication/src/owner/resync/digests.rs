@@ -9,6 +9,8 @@ use holdfast_types::{BlockContent, BlockDigest, BlockIndex, Lsn};
 pub(super) struct Differences {
     /// Number of blocks whose data the learner lacks.
     pub to_copy: u32,
+    /// True if the learner holds other intact data that is not older. No image replaces such data.
+    pub has_conflict: bool,
     /// Number of blocks that the learner holds although they were discarded.
     pub undiscarded: u32,
     /// Damaged blocks of the owner. They do not keep the learner out, because no copy may be able to repair them.
@@ -34,6 +36,8 @@ pub(super) fn differences(own: &(Lsn, Vec<BlockDigest>), theirs: &(Lsn, Vec<Bloc
         let is_current = own.lsn == theirs.lsn;
         found.own_bad.extend(is_bad(own).then_some(own.block));
         found.their_bad.extend((is_bad(theirs) && is_current).then_some(own.block));
+        let are_intact = [own, theirs].iter().all(|digest| matches!(digest.content, BlockContent::Good(_)));
+        found.has_conflict |= are_intact && theirs.lsn >= own.lsn && !own.agrees(theirs);
         match own.content {
             _ if own.agrees(theirs) => {}
             BlockContent::Bad(_) if is_current => {}
