@@ -104,7 +104,8 @@ impl Agent {
                 role,
                 life: process.map(|process| &process.life),
                 wanted: vm.map_or(DesiredState::Stopped, Vm::wanted_of_process),
-                is_cut_off: vm.is_some_and(|vm| self.isolation.is_cut_off(now, vm.id)),
+                is_cut_off: vm
+                    .is_some_and(|vm| self.isolation.is_cut_off(now, vm.id, map.takeover_time_of(self.node))),
                 is_unresponsive: process.is_some_and(|process| process.is_unresponsive),
             };
             let history = self.histories.entry(id).or_default();

@@ -85,6 +85,7 @@ fn exit_kind(reason: &ExitReason) -> VmExitKind {
         ExitReason::Stopped => VmExitKind::Stopped,
         ExitReason::ShutDownByGuest => VmExitKind::ShutDown,
         ExitReason::GuestPanicked => VmExitKind::Panicked,
+        ExitReason::HostRestarted => VmExitKind::Lost,
         ExitReason::Crashed { .. } => VmExitKind::Crashed,
     }
 }

@@ -6,13 +6,12 @@
 
 use crate::PLAN_INTERVAL;
 use alloc::collections::BTreeMap;
-use holdfast_director::vms::TAKEOVER_AFTER;
 use holdfast_types::{Duration, Time, VmId};
 
 /// Time without a heartbeat after which a node counts as unreachable.
 pub const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Grace period before a VM is paused, so that short outages have no effect.
-const PAUSE_GRACE: Duration = Duration::from_secs(3);
+/// Time before the takeover at which a guest is paused. Shorter outages have no effect.
+const PAUSE_AHEAD: Duration = Duration::from_secs(7);
 
 /// The time since which each local VM is at risk of being restarted elsewhere.
 #[derive(Debug, Default)]
@@ -23,12 +22,12 @@ impl Isolation {
         self.0 = at_risk.map(|vm| (vm, self.0.get(&vm).copied().unwrap_or(now))).collect();
     }
 
-    pub fn is_cut_off(&self, now: Time, vm: VmId) -> bool {
-        self.0.get(&vm).is_some_and(|since| now.since(*since) >= PAUSE_GRACE)
+    pub fn is_cut_off(&self, now: Time, vm: VmId, takeover_time: Duration) -> bool {
+        self.0.get(&vm).is_some_and(|since| now + PAUSE_AHEAD >= *since + takeover_time)
     }
 }
 
 const _: () = assert!(
-    HEARTBEAT_TIMEOUT.0 + PAUSE_GRACE.0 + 2 * PLAN_INTERVAL.0 < TAKEOVER_AFTER.0,
+    HEARTBEAT_TIMEOUT.0 + 2 * PLAN_INTERVAL.0 < PAUSE_AHEAD.0,
     "a guest is paused before another host starts it"
 );

@@ -2,35 +2,37 @@
 //!
 //! The daemon renews each process's lease while no other host can be about to restart its VM. The watchdog, a process
 //! that outlives the daemon, freezes a guest whose lease has ended. Only the leader's newest map begins a lease.
+//! A lease has no end if nobody could start the VM elsewhere (docs/decisions/0100).
 
 use crate::HEARTBEAT_TIMEOUT;
 use crate::agent::assigned_processes;
 use alloc::collections::BTreeMap;
-use holdfast_cluster::{ClusterMap, Vm};
-use holdfast_director::ha::{Contact, can_fail_over, may_run_elsewhere};
-use holdfast_director::vms::{RESTART_WITHIN, TAKEOVER_AFTER};
+use holdfast_cluster::{ClusterMap, Command, NodeCommand, NodeState, RESTART_WITHIN, Vm};
+use holdfast_director::ha::{Contact, may_run_elsewhere};
 use holdfast_types::{Duration, NodeId, ProcessId, Time};
 
 /// Interval between calls of [`Leases::renew`].
 pub const RENEW_INTERVAL: Duration = Duration::from_millis(500);
 /// Time by which a lease ends before a successor may start. It covers an old heartbeat and a late watchdog.
 const MARGIN: Duration = Duration(HEARTBEAT_TIMEOUT.0 + Duration::from_secs(1).0);
-/// The length of a lease.
-pub const LEASE: Duration = Duration(TAKEOVER_AFTER.0 - MARGIN.0);
-const LEASE_AFTER_STOP: Duration = Duration(RESTART_WITHIN.0 - MARGIN.0);
-/// The end of a lease on a cluster's only node. A pinned VM does not get it, because an operator can release the pin.
-const NEVER: Time = Time::NEVER;
+
+/// Returns the length of a finite lease.
+pub fn lease_length(takeover_time: Duration) -> Duration {
+    Duration(takeover_time.0 - MARGIN.0)
+}
 
 /// The daemon's record of the leases that have not ended.
 #[derive(Debug)]
 pub struct Leases {
     node: NodeId,
     ends: BTreeMap<ProcessId, Time>,
+    /// The time until which a planned stop has extended the leases.
+    extended_until: Time,
 }
 
 impl Leases {
     pub fn new(node: NodeId) -> Self {
-        Self { node, ends: BTreeMap::new() }
+        Self { node, ends: BTreeMap::new(), extended_until: Time(0) }
     }
 
     /// Returns the end of a process's lease, or `None` if this daemon has none for it.
@@ -47,13 +49,13 @@ impl Leases {
     pub fn renew(&mut self, now: Time, map: &ClusterMap, contact: &Contact) -> bool {
         let assigned = assigned_processes(map, self.node);
         self.ends.retain(|_, end| now < *end);
+        let longest = (now + lease_length(map.takeover_time())).max(self.extended_until);
         for (process, end) in &mut self.ends {
-            if *end == NEVER {
-                *end = now + LEASE;
-            }
-            if assigned.get(process).is_some_and(|(_, vm)| !may_run_elsewhere(map, self.node, contact, vm)) {
-                *end = (*end).max(if map.nodes.len() > 1 { now + LEASE } else { NEVER });
-            }
+            *end = match assigned.get(process) {
+                Some((_, vm)) if map.allows_endless_lease(self.node, vm) => Time::NEVER,
+                Some((_, vm)) if !may_run_elsewhere(map, self.node, contact, vm) => longest,
+                _ => longest.min(*end),
+            };
         }
         assigned.iter().any(|(process, (_, vm))| !self.ends.contains_key(process) && self.may_grant(map, vm))
     }
@@ -62,18 +64,34 @@ impl Leases {
     pub fn grant(&mut self, asked_at: Time, newest: &ClusterMap) {
         for (process, (_, vm)) in assigned_processes(newest, self.node) {
             if self.may_grant(newest, vm) {
-                self.ends.entry(process).or_insert(asked_at + LEASE);
+                self.ends.entry(process).or_insert(asked_at + lease_length(newest.takeover_time()));
             }
         }
     }
 
     /// Extends the leases for a planned stop, which the control plane has recorded after `asked_at`.
     pub fn extend_for_stop(&mut self, asked_at: Time) {
-        self.ends.values_mut().for_each(|end| *end = (*end).max(asked_at + LEASE_AFTER_STOP));
+        self.extended_until = asked_at + lease_length(RESTART_WITHIN);
+        self.ends.values_mut().for_each(|end| *end = (*end).max(self.extended_until));
+    }
+
+    /// Returns the report that the former leases have ended, if the map waits for it. The watchdog must have the result
+    /// of a renewal with this map. It keeps an earlier daemon's lease for each process that has none here.
+    pub fn confirmation(&self, map: &ClusterMap) -> Option<Command> {
+        map.nodes
+            .get(&self.node)
+            .filter(|node| node.former_leases.is_some() && node.state == NodeState::Up)?;
+        let has_all =
+            assigned_processes(map, self.node).keys().all(|process| self.ends.contains_key(process));
+        has_all.then_some(Command::Node(NodeCommand::ConfirmLeases {
+            node: self.node,
+            map_version: map.version,
+        }))
     }
 
     fn may_grant(&self, map: &ClusterMap, vm: &Vm) -> bool {
-        !can_fail_over(map, vm) || map.nodes.get(&self.node).is_some_and(|node| node.state.is_responsive())
+        map.allows_endless_lease(self.node, vm)
+            || map.nodes.get(&self.node).is_some_and(|node| node.state.is_responsive())
     }
 }
 
@@ -88,11 +106,6 @@ impl Deadline {
     /// Takes the result of [`Leases::end`].
     pub fn update(&mut self, end: Option<Time>) {
         self.0 = end.unwrap_or(self.0);
-    }
-
-    /// Ends the extension for a planned stop. The leader does not wait that long for a daemon that fails after its start.
-    pub fn daemon_started(&mut self, now: Time) {
-        self.0 = if self.0 == NEVER { NEVER } else { self.0.min(now + LEASE) };
     }
 
     /// Returns true if the guest must not run.

@@ -27,5 +27,5 @@ pub use cases::{Case, Role};
 pub use devices::{has_cdroms, has_interface};
 pub use isolation::HEARTBEAT_TIMEOUT;
 pub use launch::{HostFeatures, launch};
-pub use lease::{Deadline, LEASE, Leases, RENEW_INTERVAL};
+pub use lease::{Deadline, Leases, RENEW_INTERVAL, lease_length};
 pub use migration::{MigrationState, OutgoingMigration};

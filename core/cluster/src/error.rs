@@ -60,6 +60,12 @@ pub enum CommandError {
     NodeInUse { node: NodeId, copies: usize },
     #[error("node {node} is still running")]
     NodeAnswers { node: NodeId },
+    #[error("node {node} answers, so its host is not off")]
+    HostIsOn { node: NodeId },
+    #[error("virtual machine {name} may still run on node {node}")]
+    GuestMayRun { name: String, node: NodeId },
+    #[error("a takeover time of {seconds} s is not possible: {} to {} s are allowed", crate::TAKEOVER_SECONDS.start(), crate::TAKEOVER_SECONDS.end())]
+    BadTakeoverTime { seconds: u64 },
     #[error("disk {disk} still holds {copies} copies of segments")]
     DiskInUse { disk: DiskId, copies: usize },
     #[error("disk {disk} is still in service")]

@@ -75,8 +75,11 @@ pub use map::ClusterMap;
 pub use networks::command::*;
 pub use networks::record::{MAX_DEVICE_BYTES, Network, USER_NETWORK};
 pub use nodes::command::*;
+pub use nodes::leases::{FormerLeases, RESTART_WITHIN, TAKEOVER_SECONDS};
 pub use nodes::record::*;
-pub use nodes::service::{CRASH_LOOP_STARTS, NodeFault, NodeService, ServicePhase, ServiceReport};
+pub use nodes::service::{
+    CRASH_LOOP_STARTS, ClientReport, NodeFault, NodeService, ServicePhase, ServiceReport,
+};
 pub use pools::balance::{MoveObstacle, plan_balance, start_balancing};
 pub use pools::command::*;
 pub use pools::record::*;

@@ -112,6 +112,8 @@ pub struct ClusterMap {
     pub trust: Growing<crate::Trust>,
     /// Segments whose copies hold different data, although each passes its checksums.
     pub differences: BTreeMap<SegmentId, Growing<crate::Difference>>,
+    /// The takeover time, if an operator has set it. See [`ClusterMap::takeover_time`].
+    pub takeover_seconds: Option<u64>,
 }
 
 /// Encodes each record of a table as a [`Growing`] one, so that it can gain fields.

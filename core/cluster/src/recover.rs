@@ -13,6 +13,7 @@
 //! beforehand. A segment with no surviving copy of S keeps its set and waits, because its other copies were
 //! not in sync.
 
+use crate::nodes::leases;
 use crate::segments::loss::{continue_with, disown, is_exchanging, too_few_survivors};
 use crate::snapshots::mark_doubtful;
 use crate::{ClusterMap, DiskState, NodeState};
@@ -33,6 +34,8 @@ const SNAPSHOT_LEAP: u32 = 4096;
 /// Rewrites the map so that the cluster continues without the `lost` nodes and reuses no epoch, incarnation,
 /// node ID or volume ID.
 pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<NodeId>) {
+    // The lost part of the log may have made any lease endless.
+    leases::remember_endless(map, leases::guests(map, |_, _| true));
     map.version += LEAP;
     map.next_volume += VOLUME_LEAP;
     map.next_node = map.next_node.saturating_add(NODE_LEAP);

@@ -7,13 +7,27 @@
 use alloc::collections::BTreeSet;
 use holdfast_types::{Duration, NodeId, Time};
 
+/// Number of flushes for which a leader may be silent, and that an election takes.
+const PATIENCE_FLUSHES: u64 = 4;
+/// Number of votes that a node stores in an election without a retry.
+const VOTES_PER_ELECTION: u64 = 3;
+/// Pause that each further vote adds before the next attempt, and its limit. The other voters may have slow disks.
+const BACKOFF_STEP: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(3);
+
 /// A voter's knowledge of whether the group needs an election.
 #[derive(Clone, Debug, Default)]
 pub struct Candidacy {
     /// The time until which this node counts on its leader.
     led_until: Time,
-    /// The time until which this node waits for the next chunk of a snapshot.
-    receives_until: Time,
+    /// The time until which the leader may be silent because it waits for its disk, if that is as slow as this node's.
+    leader_flushes_until: Time,
+    /// The time until which this node does not stand: it receives a snapshot, or an election may be under way.
+    waits_until: Time,
+    /// Number of votes that this node has stored since it last had a leader.
+    votes: u64,
+    /// True if the leader is alive, and this node has not measured its own disk since it heard the leader.
+    must_probe_disk: bool,
     /// True if a majority had no leader in the latest pre-vote.
     has_won_pre_vote: bool,
     /// True if the failure detector has declared the leader dead.
@@ -25,18 +39,52 @@ pub struct Candidacy {
 impl Candidacy {
     /// Records a message from a leader, whose next message is due within `lease`.
     pub fn leader_heard(&mut self, now: Time, lease: Duration) {
-        *self = Self { led_until: now + lease, abstains: self.abstains, ..Self::default() };
+        *self = Self {
+            led_until: now + lease,
+            must_probe_disk: true,
+            abstains: self.abstains,
+            ..Self::default()
+        };
+    }
+
+    /// Gives the leader that was just heard the time for a few flushes more.
+    pub fn allow_for_flushes(&mut self, flush: Duration) {
+        self.leader_flushes_until = self.led_until + Duration(PATIENCE_FLUSHES * flush.0);
+    }
+
+    /// Returns true if this node must measure its disk before it stands. All disks may have just become slow.
+    pub fn must_probe_disk(&self) -> bool {
+        self.must_probe_disk
+    }
+
+    pub fn disk_probed(&mut self, flush: Duration) {
+        if core::mem::take(&mut self.must_probe_disk) {
+            self.allow_for_flushes(flush);
+        }
+    }
+
+    /// Records that this node is storing a vote, and gives that election the time for its flushes. `is_new` is false
+    /// when the same vote is reported again.
+    pub fn voted(&mut self, now: Time, flush: Duration, is_new: bool) {
+        self.votes += u64::from(is_new);
+        let backoff = (BACKOFF_STEP.0 * self.votes.saturating_sub(VOTES_PER_ELECTION)).min(MAX_BACKOFF.0);
+        let election = Duration(PATIENCE_FLUSHES * flush.0);
+        self.led_until = self.led_until.max(now + election);
+        // A pause of varying length keeps the voters from standing all at once.
+        let jitter = now.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) % (election.0 / 2 + backoff + 1);
+        self.waits_until = now + election + Duration(backoff + jitter);
+        self.has_won_pre_vote = false;
     }
 
     /// Records that the leader sends nothing but the chunks of a snapshot, the next one within `timeout`. This node
     /// does not stand meanwhile, but it lets others replace a leader that has died.
     pub fn chunk_expected(&mut self, now: Time, timeout: Duration) {
-        self.receives_until = now + timeout;
+        self.waits_until = now + timeout;
     }
 
-    /// Records that the leader is dead, so the election need not wait for its random timeout.
-    pub fn leader_died(&mut self) {
-        self.is_urgent = true;
+    /// Records that the leader is dead. The node that `is_first` in line need not wait for its random timeout.
+    pub fn leader_died(&mut self, is_first: bool) {
+        (self.is_urgent, self.leader_flushes_until, self.must_probe_disk) = (is_first, Time(0), false);
     }
 
     pub fn set_abstains(&mut self, abstains: bool) {
@@ -46,12 +94,13 @@ impl Candidacy {
     /// Returns the time for which this node still counts on its leader. `None` means that it has none: it then
     /// agrees to the pre-votes of others, and holds its own.
     pub fn remaining_lease(&self, now: Time) -> Option<Duration> {
-        (now < self.led_until).then(|| self.led_until.since(now))
+        let until = if now < self.led_until { self.led_until } else { self.leader_flushes_until };
+        (now < until).then(|| until.since(now))
     }
 
     /// Records the result of a pre-vote. Returns true if the election must start at once.
     pub fn pre_vote_ended(&mut self, now: Time, is_won: bool) -> bool {
-        self.has_won_pre_vote = is_won && now >= self.led_until.max(self.receives_until);
+        self.has_won_pre_vote = is_won && self.remaining_lease(now).is_none() && now >= self.waits_until;
         self.may_stand() && core::mem::take(&mut self.is_urgent)
     }
 
@@ -104,7 +153,7 @@ mod tests {
     #[test]
     fn a_dead_leader_causes_one_early_election_after_a_won_pre_vote() {
         let mut node = Candidacy::default();
-        node.leader_died();
+        node.leader_died(true);
         assert_eq!(
             [false, true, true].map(|is_won| node.pre_vote_ended(ms(0), is_won)),
             [false, true, false]

@@ -12,7 +12,7 @@ use core::cmp::Reverse;
 use holdfast_cluster::{
     ClusterMap, Command, CommandResult, DesiredState, NewVm, UnixSeconds, Vm, VmCommand, VmRun, apply,
 };
-use holdfast_types::{NodeId, SegmentInfo, write_quorum};
+use holdfast_types::NodeId;
 
 /// Predicts where the VMs of `node` would restart if it died now. None restarts unless the other `voters`
 /// keep a majority.
@@ -148,7 +148,7 @@ pub struct Contact {
 /// A restart needs a majority of the voters that takes this node for down. The leader also leaves a VM alone
 /// whose disks have their write quorums on this node's side of a partition.
 pub fn may_run_elsewhere(map: &ClusterMap, me: NodeId, contact: &Contact, vm: &Vm) -> bool {
-    if !can_fail_over(map, vm) {
+    if map.allows_endless_lease(me, vm) {
         return false;
     }
     if !map.nodes.get(&me).is_some_and(|node| node.state.is_responsive()) {
@@ -164,7 +164,7 @@ pub fn may_run_elsewhere(map: &ClusterMap, me: NodeId, contact: &Contact, vm: &V
     let mut segments = vm.spec.disks.iter().flat_map(|disk| map.segments_of(disk.volume));
     !is_partition
         || vm.spec.disks.is_empty()
-        || !segments.all(|segment| has_write_quorum(map, segment, is_near))
+        || !segments.all(|segment| map.has_write_quorum_among(segment, is_near))
 }
 
 /// Returns true for a node that is down and not heard. A node with a fault is heard.
@@ -172,21 +172,12 @@ pub fn is_silent(map: &ClusterMap, node: NodeId) -> bool {
     map.nodes.get(&node).is_some_and(|node| !node.state.is_responsive() && node.service.fault.is_none())
 }
 
-/// Returns true if a VM may still run on its silent host, with its disks, among the nodes that are away.
-///
-/// Only the first segment of the oldest disk counts, because those nodes may not know of later ones.
-pub fn may_run_beyond_partition(map: &ClusterMap, vm: &Vm, is_away: impl Fn(NodeId) -> bool) -> bool {
-    let first =
-        vm.spec.disks.iter().map(|disk| disk.volume).min().and_then(|volume| map.segments_of(volume).next());
-    can_fail_over(map, vm) && first.is_some_and(|segment| has_write_quorum(map, segment, is_away))
-}
-
-fn has_write_quorum(map: &ClusterMap, segment: &SegmentInfo, is_on_side: impl Fn(NodeId) -> bool) -> bool {
-    let set = &segment.active.set;
-    set.iter().filter(|copy| is_on_side(copy.node) && map.intact(copy)).count() >= write_quorum(set.len())
-}
-
-/// Returns false for a VM that never restarts on another host.
-pub fn can_fail_over(map: &ClusterMap, vm: &Vm) -> bool {
-    vm.spec.settings.high_availability && map.nodes.len() > 1
+/// Returns true if the guest may still run on its absent host, so that its VM waits until that host returns or an
+/// operator confirms that it is off.
+pub fn needs_confirmation(map: &ClusterMap, node: NodeId, vm: &Vm) -> bool {
+    let is_away = |node| map.nodes.get(&node).is_none_or(|node| !node.state.is_responsive());
+    map.may_hold_endless_lease(node, vm)
+        || is_silent(map, node)
+            && !map.nodes[&node].is_confirmed_off
+            && map.may_run_beyond_partition(vm, is_away)
 }

@@ -38,6 +38,7 @@ pub(crate) struct HostLoad<'a> {
     pub capabilities: &'a HostCapabilities,
     /// True if the node is up and not in maintenance.
     is_available: bool,
+    is_quarantined: bool,
     /// Memory of the VMs that run on this host or are migrating to it.
     assigned_mib: u64,
 }
@@ -61,11 +62,12 @@ impl<'a> HostIndex<'a> {
             node: *node,
             capabilities,
             is_available: index.is_available(*node),
+            is_quarantined: map.quarantine_reason(*node).is_some(),
             assigned_mib: 0,
         });
         index.hosts = hosts.collect();
         for vm in map.vms.values() {
-            nodes_of(vm).for_each(|node| index.assign(node, vm.spec.settings.memory_mib()));
+            vm.nodes().for_each(|node| index.assign(node, vm.spec.settings.memory_mib()));
         }
         index
     }
@@ -102,7 +104,8 @@ impl<'a> HostIndex<'a> {
     }
 
     /// Returns the best of the `candidates` that is eligible. Avoids the host on which the last start was
-    /// `refused`. Then prefers a sound network, then the most copies of the VM's disks, then the most free memory.
+    /// `refused`. Then prefers a sound network, a host that is not quarantined, the most copies of the VM's disks, and
+    /// the most free memory.
     pub(crate) fn best<'b>(
         &self,
         vm: &Vm,
@@ -115,8 +118,14 @@ impl<'a> HostIndex<'a> {
         let network = self.network_faults.ranking(self.map, vm);
         for host in candidates {
             let copies = copies.get_or_insert_with(|| self.copies_by_node(vm))[usize::from(host.node.0)];
-            let rank =
-                Some((Some(host.node) != refused, network(host.node), copies, host.free_mib(), host.node));
+            let rank = Some((
+                Some(host.node) != refused,
+                network(host.node),
+                !host.is_quarantined,
+                copies,
+                host.free_mib(),
+                host.node,
+            ));
             // Eligibility is the expensive check, so only a host that would win gets it.
             if rank > best && is_eligible(host) {
                 best = rank;
@@ -182,7 +191,7 @@ impl<'a> HostIndex<'a> {
 
     /// Records that the VM starts on `node`, which frees the memory of its earlier processes.
     pub(crate) fn start(&mut self, vm: &Vm, node: NodeId) {
-        for earlier in nodes_of(vm) {
+        for earlier in vm.nodes() {
             if let Some(host) = self.host_mut(earlier) {
                 host.assigned_mib -= needed_mib(vm.spec.settings.memory_mib());
             }
@@ -229,11 +238,6 @@ impl<'a> HostIndex<'a> {
             self.map.nodes.get(&node).is_some_and(|n| n.state == NodeState::Up && n.service.fault.is_none());
         is_up && self.failed != Some(node) && !self.map.is_in_maintenance(node)
     }
-}
-
-/// Returns the nodes on which the VM has a process.
-fn nodes_of(vm: &Vm) -> impl Iterator<Item = NodeId> {
-    vm.run.map(|run| run.node).into_iter().chain(vm.migration.map(|other| other.node))
 }
 
 /// Returns the total memory that VMs may use on the host.

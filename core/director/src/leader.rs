@@ -34,6 +34,7 @@ pub struct LeaderTimeouts {
 #[derive(Clone, Debug, Default)]
 pub struct Leader {
     terms: LeaderTimeouts,
+    proposal_delay: Duration,
     /// The epoch of each unactivated grant, and the time when it was first seen.
     unactivated: BTreeMap<SegmentId, (Epoch, Time)>,
     nodes: NodeJudge,
@@ -56,6 +57,11 @@ impl Leader {
         self.nodes.restart_timers();
     }
 
+    /// Records how much longer than usual a proposal may take, because the control plane's disks are slow.
+    pub fn observe_proposal_delay(&mut self, delay: Duration) {
+        self.proposal_delay = delay;
+    }
+
     /// Updates the timers from `map`. Call for every new map, on every node.
     pub fn observe_map(&mut self, now: Time, map: &ClusterMap) {
         self.outages.observe_map(now, map);
@@ -65,7 +71,7 @@ impl Leader {
         self.uptime.observe_map(now, map);
     }
 
-    /// Returns the commands to propose now. `now` comes from a clock that stops while the host is suspended;
+    /// Returns the commands to propose now. `now` comes from a [`crate::MajorityClock`];
     /// `clock` is wall-clock time.
     pub fn decide(
         &mut self,
@@ -75,6 +81,7 @@ impl Leader {
         seen: &BTreeMap<NodeId, NodeObservation>,
     ) -> Decision {
         let mut decision = self.nodes.judge(now, clock, map, seen);
+        self.hosts.observe_nodes(seen);
         let mut next = Cow::Borrowed(map);
         for command in &decision.commands {
             // The commands were derived from this map, so they cannot fail.
@@ -136,7 +143,7 @@ impl Leader {
             still.insert(*id, (info.granted.epoch, since));
         }
         self.unactivated = still;
-        let is_late = |since: &Time| now.since(*since) >= self.terms.stuck_after;
+        let is_late = |since: &Time| now >= *since + self.terms.stuck_after + self.proposal_delay;
         self.unactivated.iter().filter(|(_, (_, since))| is_late(since)).map(|(id, _)| *id).collect()
     }
 }

@@ -25,13 +25,15 @@ pub struct NodeObservation {
     pub service: ServiceReport,
     /// The version of the node's map.
     pub map_version: u64,
+    /// See [`crate::MajorityClock::awaited_since`].
+    pub awaited_since: Option<Time>,
 }
 
 impl NodeObservation {
     /// Returns the observation of a daemon of this build that has no fault.
     pub fn new(liveness: Liveness, run: ProcessIncarnation) -> Self {
         let service = ServiceReport { fault: None, phase: ServicePhase::Stable };
-        Self { liveness, run, max_format: Format::KNOWN, service, map_version: u64::MAX }
+        Self { liveness, run, max_format: Format::KNOWN, service, map_version: u64::MAX, awaited_since: None }
     }
 }
 

@@ -20,6 +20,8 @@ const STABLE_ROUNDS: u32 = 240;
 pub struct Probes {
     /// True once the daemon has a current map and has opened its disks.
     pub has_started: bool,
+    /// True if the previous daemon stopped on request. Without a majority, it could not tell the control plane.
+    pub follows_clean_stop: bool,
     pub data_thread_answered: bool,
     pub control_thread_answered: bool,
     pub lease_thread_answered: bool,
@@ -31,6 +33,7 @@ impl Probes {
     /// A round in which everything works.
     pub const PASSED: Self = Self {
         has_started: true,
+        follows_clean_stop: false,
         data_thread_answered: true,
         control_thread_answered: true,
         lease_thread_answered: true,
@@ -81,6 +84,7 @@ impl ServiceMonitor {
         });
         self.served = self.served.saturating_add((probes.has_started && probes.data_thread_answered).into());
         let phase = match self.served {
+            _ if probes.follows_clean_stop => ServicePhase::Stable,
             STABLE_ROUNDS.. => ServicePhase::Stable,
             SERVING_ROUNDS.. => ServicePhase::Serving,
             _ => ServicePhase::Starting,

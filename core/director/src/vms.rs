@@ -3,7 +3,8 @@
 //!
 //! [`HostIndex::place`] also explains to users why a VM is pending.
 
-use crate::ha::{is_silent, may_run_beyond_partition};
+use crate::NodeObservation;
+use crate::ha::is_silent;
 use crate::hosts::{HostIndex, HostLoad};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -11,16 +12,14 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use holdfast_cluster::{
-    BackupCommand, CRASH_RESET_SECONDS, ClusterMap, DesiredState, NodeState, RestoreCommand, SingleCommand,
-    Task, TaskCommand, TaskId, UnixSeconds, Vm, VmCommand, VmExit, VmExitKind, VmRun,
+    BackupCommand, CRASH_RESET_SECONDS, ClusterMap, DesiredState, RestoreCommand, SingleCommand, Task,
+    TaskCommand, TaskId, UnixSeconds, Vm, VmCommand, VmExit, VmExitKind, VmRun,
 };
 use holdfast_types::{Duration, Growing, NodeId, Time, VmId};
 
-/// Time that a host may be down before its VMs are restarted elsewhere.
-pub const TAKEOVER_AFTER: Duration = Duration::from_secs(10);
-/// Time that a deliberately stopped daemon may stay down before its host's VMs are restarted elsewhere. It is
-/// long enough for an upgrade, during which the VMs keep running.
-pub const RESTART_WITHIN: Duration = Duration::from_secs(60);
+/// The least time that a host gets to return after an outage of the whole cluster. Switch ports and servers do not all
+/// come back at once.
+const GRACE_AFTER_OUTAGE: Duration = Duration::from_secs(60);
 /// Restart delay after the second consecutive crash. It doubles with each further crash.
 const BACKOFF_SECONDS: u64 = 5;
 const MAX_BACKOFF_SECONDS: u64 = 300;
@@ -148,11 +147,22 @@ pub struct PlannedStart {
     pub command: SingleCommand,
 }
 
+/// The time for which a host is down.
+#[derive(Clone, Copy, Debug)]
+struct Absence {
+    /// The number of the outage, which tells it from the host's earlier ones.
+    outage: u64,
+    since: Time,
+    /// The time at which the finite leases of its guests have certainly ended.
+    lost_at: Time,
+}
+
 /// The VM scheduler, which tracks how long each host has been down.
 #[derive(Clone, Debug, Default)]
 pub struct VmScheduler {
-    /// The number of each host's current outage, and the time at which its guests' leases have certainly ended.
-    lost_at: BTreeMap<NodeId, (u64, Time)>,
+    absences: BTreeMap<NodeId, Absence>,
+    /// See [`NodeObservation::awaited_since`].
+    awaited_since: BTreeMap<NodeId, Time>,
     /// The time at which each host last became responsive again.
     returned_at: BTreeMap<NodeId, Time>,
     /// The time until which each node may hold a lease from beyond a partition. It may return with a fault, and stay down.
@@ -163,21 +173,31 @@ impl VmScheduler {
     /// Records which hosts are down. Call for every new map, on every node.
     pub fn observe_map(&mut self, now: Time, map: &ClusterMap) {
         let has_returned = |id: &&NodeId| map.nodes.get(id).is_some_and(|node| node.state.is_responsive());
-        self.returned_at.extend(self.lost_at.keys().filter(has_returned).map(|id| (*id, now)));
-        self.silent_until.retain(|_, until| {
-            *until = (*until).min(now + TAKEOVER_AFTER);
+        self.returned_at.extend(self.absences.keys().filter(has_returned).map(|id| (*id, now)));
+        self.silent_until.retain(|id, until| {
+            *until = (*until).min(now + map.takeover_time_of(*id));
             now < *until
         });
         self.silent_until
             .extend(map.nodes.keys().filter(|id| is_silent(map, **id)).map(|id| (*id, Time::NEVER)));
         // A removed node keeps its time, because its guests may still run.
-        self.lost_at.retain(|id, (outage, at)| {
-            map.nodes.get(id).map_or(now < *at, |node| !node.state.is_responsive() && node.outages == *outage)
+        self.absences.retain(|id, absence| {
+            map.nodes.get(id).map_or(now < absence.lost_at, |node| {
+                !node.state.is_responsive() && node.outages == absence.outage
+            })
         });
         for node in map.nodes.values().filter(|node| !node.state.is_responsive()) {
-            let patience = if node.state == NodeState::Stopped { RESTART_WITHIN } else { TAKEOVER_AFTER };
-            self.lost_at.entry(node.id).or_insert((node.outages, now + patience));
+            let absence = self.absences.entry(node.id).or_insert(Absence {
+                outage: node.outages,
+                since: now,
+                lost_at: now,
+            });
+            absence.lost_at = absence.since + map.takeover_time_of(node.id);
         }
+    }
+
+    pub(crate) fn observe_nodes(&mut self, seen: &BTreeMap<NodeId, NodeObservation>) {
+        self.awaited_since = seen.iter().filter_map(|(node, it)| Some((*node, it.awaited_since?))).collect();
     }
 
     /// Returns the VMs to start now. `now` must use the same clock as [`VmScheduler::observe_map`].
@@ -268,19 +288,26 @@ impl VmScheduler {
     /// while its disks work there. A successor could not use them anyway.
     pub(crate) fn is_guest_lost(&self, now: Time, map: &ClusterMap, vm: &Vm, node: NodeId) -> bool {
         let was_away = |id| {
-            self.lost_at.contains_key(&id)
-                || self.returned_at.get(&id).is_some_and(|at| now.since(*at) < TAKEOVER_AFTER)
+            self.absences.contains_key(&id)
+                || self.returned_at.get(&id).is_some_and(|at| now.since(*at) < map.takeover_time_of(node))
         };
         let was_silent =
             is_silent(map, node) || self.silent_until.get(&node).is_some_and(|until| now < *until);
-        self.is_lost(now, map, node) && !(was_silent && may_run_beyond_partition(map, vm, was_away))
+        let may_run_on =
+            map.may_hold_endless_lease(node, vm) || was_silent && map.may_run_beyond_partition(vm, was_away);
+        let is_off = map.nodes.get(&node).is_some_and(|node| node.is_confirmed_off);
+        self.is_lost(now, map, node) && (is_off || !may_run_on)
     }
 
-    pub(crate) fn is_lost(&self, now: Time, map: &ClusterMap, node: NodeId) -> bool {
-        match (map.nodes.get(&node), self.lost_at.get(&node)) {
-            // `lost_at` still lists a node that the current decision marks as up.
+    pub(crate) fn is_lost(&self, now: Time, map: &ClusterMap, id: NodeId) -> bool {
+        let grace = GRACE_AFTER_OUTAGE.max(map.takeover_time());
+        let has_grace = self.awaited_since.get(&id).is_some_and(|since| now < *since + grace);
+        match (map.nodes.get(&id), self.absences.get(&id)) {
+            // `absences` still lists a node that the current decision marks as up.
             (Some(node), _) if node.state.is_responsive() => false,
-            (_, Some((_, at))) => now >= *at,
+            (Some(node), _) if node.is_confirmed_off => true,
+            (Some(node), _) if has_grace && !node.is_expelled => false,
+            (_, Some(absence)) => now >= absence.lost_at,
             (node, None) => node.is_none(),
         }
     }

@@ -55,6 +55,8 @@ pub enum ExitReason {
     /// Holdfast stopped the process.
     Stopped,
     GuestPanicked,
+    /// The process ended with its host, as in a power cut.
+    HostRestarted,
     /// Neither the guest nor Holdfast requested the exit.
     Crashed {
         /// A human-readable description of the crash.
@@ -204,6 +206,7 @@ impl fmt::Display for ExitReason {
             Self::ShutDownByGuest => f.write_str("the guest powered off"),
             Self::Stopped => f.write_str("stopped"),
             Self::GuestPanicked => f.write_str("the guest kernel panicked"),
+            Self::HostRestarted => f.write_str("its host was reset or lost power"),
             Self::Crashed { how } => f.write_str(how),
         }
     }

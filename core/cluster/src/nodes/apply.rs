@@ -1,6 +1,7 @@
 //! Command handlers for the life cycle of nodes, from admission to removal.
 
 use super::expel::{check_not_expelled, yielding_name};
+use super::leases;
 use crate::apply::{Changed, Outcome, check_limit, check_name, check_path, set};
 use crate::{
     ClusterMap, CommandError, DEFAULT_POOL, Format, MAX_NODES, NameFault, NewNode, Node, NodeService,
@@ -91,7 +92,7 @@ pub(crate) fn started(map: &mut ClusterMap, node: NodeId, boot_nonce: u64, addre
     n.boot_nonce = boot_nonce;
     // A daemon in a crash loop must serve first. Otherwise each start would put off the failover.
     enter(n, if n.service.fault.is_some() { NodeState::Down } else { NodeState::Up });
-    n.address = address;
+    (n.address, n.is_confirmed_off) = (address, false);
     Ok((SingleResult::Incarnation(n.incarnation), Changed::Yes))
 }
 
@@ -129,7 +130,12 @@ pub(crate) fn up(map: &mut ClusterMap, node: NodeId, incarnation: ProcessIncarna
 }
 
 pub(crate) fn stopping(map: &mut ClusterMap, node: NodeId, incarnation: ProcessIncarnation) -> Outcome {
-    set_state(map, node, incarnation, NodeState::Stopping)
+    let (result, changed) = set_state(map, node, incarnation, NodeState::Stopping)?;
+    if changed == Changed::Yes {
+        // The daemon extends its leases now. They hold until the next daemon has replaced them.
+        leases::remember_takeover_time(map, node, leases::RESTART_WITHIN);
+    }
+    Ok((result, changed))
 }
 
 /// Removes a node. A responsive node must be stopped first, because it may own segments and take part in
@@ -146,6 +152,7 @@ pub(crate) fn remove(map: &mut ClusterMap, node: NodeId) -> Outcome {
         0 => {}
         copies => return Err(CommandError::NodeInUse { node, copies }),
     }
+    leases::check_no_endless_lease(map, node)?;
     map.nodes.remove(&node);
     map.disks.retain(|_, d| d.node != node);
     forget_tombstones(map, |copy| copy.node == node);
@@ -237,6 +244,7 @@ fn set_state(
 
 fn enter(node: &mut Node, state: NodeState) {
     node.outages += u64::from(node.state.is_responsive() && !state.is_responsive());
+    node.is_confirmed_off &= !state.is_responsive();
     node.state = state;
 }
 

@@ -1,5 +1,6 @@
 //! The commands for nodes.
 
+use super::leases;
 use crate::access::apply::tokens;
 use crate::apply::{Outcome, set};
 use crate::segments::apply::lost;
@@ -60,6 +61,12 @@ pub enum NodeCommand {
     /// Revokes a node's key, whether it responds or not, and fails its disks as `Lost` does. Also revokes every token
     /// that can change the cluster. A retry succeeds.
     Expel { node: NodeId, accept_loss: bool, now: UnixSeconds },
+    /// Reports that the node's watchdog has no longer leases than this version of the map allows.
+    ConfirmLeases { node: NodeId, map_version: u64 },
+    /// Records an operator's word that the host is off, so that its VMs need not wait. Fails while the node responds.
+    ConfirmOff { node: NodeId },
+    /// Lets the host's resets so far count no more.
+    EndQuarantine { node: NodeId },
 }
 
 impl NodeCommand {
@@ -67,7 +74,11 @@ impl NodeCommand {
         match self {
             Self::Add(node) => nodes::add(map, node),
             Self::Join { hash, now, node } => tokens::spend(map, hash, now, node),
-            Self::Started { node, boot_nonce, address } => nodes::started(map, node, boot_nonce, address),
+            Self::Started { node, boot_nonce, address } => {
+                leases::shortening(map, ClusterMap::allows_endless_lease, |map| {
+                    nodes::started(map, node, boot_nonce, address)
+                })
+            }
             Self::GatewayRenewed { node, incarnation } => nodes::gateway_renewed(map, node, incarnation),
             Self::Down { node, incarnation } => nodes::down(map, node, incarnation),
             Self::Up { node, incarnation } => nodes::up(map, node, incarnation),
@@ -83,8 +94,18 @@ impl NodeCommand {
             Self::SetMaintenance { node, on, now } => nodes::maintain(map, node, on, now),
             Self::ReportGuard { node, summary } => set(&mut nodes::find(map, node)?.guard, Some(summary)),
             Self::ReportWitness { node, report } => set(&mut nodes::find(map, node)?.witness, report),
-            Self::Lost { node, accept_loss } => lost::node(map, node, accept_loss),
-            Self::Expel { node, accept_loss, now } => nodes::expel::expel(map, node, accept_loss, now),
+            Self::Lost { node, accept_loss } => {
+                leases::shortening(map, leases::may_run_on, |map| lost::node(map, node, accept_loss))
+            }
+            Self::Expel { node, accept_loss, now } => leases::shortening(map, leases::may_run_on, |map| {
+                nodes::expel::expel(map, node, accept_loss, now)
+            }),
+            Self::ConfirmLeases { node, map_version } => leases::confirm(map, node, map_version),
+            Self::ConfirmOff { node } => leases::confirm_off(map, node),
+            Self::EndQuarantine { node } => {
+                let resets = map.host(node).map(|host| host.resets.clone()).unwrap_or_default();
+                set(&mut nodes::find(map, node)?.forgiven_resets, resets)
+            }
             Self::Remove { node } => nodes::remove(map, node),
         }
     }

@@ -7,6 +7,10 @@ use holdfast_alarm::{GuardSummary, WitnessReport};
 use holdfast_types::{Growing, KeyHash, NodeId, ProcessIncarnation, UnixSeconds, write_quorum};
 use serde::{Deserialize, Serialize};
 
+/// Number of unexpected reboots within [`QUARANTINE_SECONDS`] that make a host the last choice for VMs.
+pub const QUARANTINE_RESETS: usize = 3;
+pub const QUARANTINE_SECONDS: u64 = 30 * 60;
+
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
@@ -39,6 +43,12 @@ pub struct Node {
     pub witness: Growing<WitnessReport>,
     /// True if the node was expelled. It never becomes responsive again, and only its copies keep it in the map.
     pub is_expelled: bool,
+    /// `None` if the host's leases are no longer than the map allows.
+    pub former_leases: Option<crate::FormerLeases>,
+    /// True from an operator's word that the host is off until the node is heard again.
+    pub is_confirmed_off: bool,
+    /// The resets that no longer count, because an operator has ended the quarantine.
+    pub forgiven_resets: Vec<UnixSeconds>,
 }
 
 impl Node {
@@ -58,6 +68,9 @@ impl Node {
             failure_domain: None,
             maintenance_since: None,
             is_expelled: false,
+            former_leases: None,
+            is_confirmed_off: false,
+            forgiven_resets: Vec::new(),
             capabilities: None,
             guard: None,
             witness: Growing::default(),
@@ -99,8 +112,8 @@ pub struct HostCapabilities {
     pub kvm: bool,
     /// The reason why the host cannot run VMs. Empty if it can.
     pub lacks: String,
-    /// True if `lacks` describes a quarantine after repeated resets.
-    pub is_quarantined: bool,
+    /// The times of the host's unexpected reboots within the last [`QUARANTINE_SECONDS`].
+    pub resets: Vec<UnixSeconds>,
     /// The CPU model. A KVM guest cannot migrate to a different model.
     pub processor: String,
     /// The IDs of the networks that guests can connect to on this host.
@@ -175,10 +188,13 @@ impl ClusterMap {
         self.nodes.get(&node).map_or_else(|| alloc::format!("node {node}"), |node| node.name.clone())
     }
 
-    /// Returns the reason why a running node receives no VMs after repeated resets of its host.
-    pub fn quarantine_reason(&self, node: NodeId) -> Option<&str> {
-        self.nodes.get(&node).filter(|n| n.state.is_responsive())?;
-        self.host(node).filter(|host| host.is_quarantined).map(|host| host.lacks.as_str())
+    /// Returns the reason why a running node is the last choice for VMs after repeated resets of its host.
+    pub fn quarantine_reason(&self, node: NodeId) -> Option<String> {
+        let node = self.nodes.get(&node).filter(|n| n.state.is_responsive())?;
+        let resets =
+            node.capabilities.as_ref()?.resets.iter().filter(|at| !node.forgiven_resets.contains(at)).count();
+        (resets >= QUARANTINE_RESETS)
+            .then(|| alloc::format!("it was reset {resets} times within {} minutes", QUARANTINE_SECONDS / 60))
     }
 
     /// Returns true if this ID belonged to a removed node. The ID never becomes valid again.

@@ -1,7 +1,9 @@
 //! The record of whether a node serves. A heartbeat alone proves only that one of its threads runs
 //! (docs/decisions/0072).
 
+use alloc::vec::Vec;
 use core::fmt;
+use holdfast_types::{VmId, VolumeId};
 use serde::{Deserialize, Serialize};
 
 /// Number of unplanned restarts in a row that make a crash loop.
@@ -52,7 +54,7 @@ pub enum ServicePhase {
     Starting,
     /// The daemon has served for some seconds.
     Serving,
-    /// The daemon has served for some minutes.
+    /// The daemon has served for some minutes, or its start followed a clean stop.
     Stable,
 }
 
@@ -61,6 +63,17 @@ pub enum ServicePhase {
 pub struct ServiceReport {
     pub fault: Option<NodeFault>,
     pub phase: ServicePhase,
+}
+
+/// A node's report on its guests and clients that are not served, whatever the cause. It is part of each heartbeat.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClientReport {
+    /// The volumes with a request that has waited for long.
+    pub waiting: Vec<VolumeId>,
+    /// The VMs whose guests are held, because another host may start them.
+    pub frozen: Vec<VmId>,
+    /// The other VMs that should have been running for long.
+    pub down: Vec<VmId>,
 }
 
 /// The leader's verdict on a node's daemon.

@@ -1,6 +1,7 @@
 //! The commands for VMs.
 
 use crate::apply::Outcome;
+use crate::nodes::leases;
 use crate::vms::apply::devices;
 use crate::vms::apply::migration;
 use crate::{
@@ -49,6 +50,8 @@ pub enum VmCommand {
     Delete { vm: VmId },
     /// Suspends HA until the given time: the VMs of an unresponsive host are not restarted elsewhere.
     DisarmHa { until: UnixSeconds },
+    /// Sets the time for which a host may be down before its VMs restart elsewhere.
+    SetTakeoverTime { seconds: u64 },
 }
 
 impl VmCommand {
@@ -72,7 +75,10 @@ impl VmCommand {
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
         match self {
             Self::Create(new) => vms::create(map, &new),
-            Self::Change { vm, change } => devices::change(map, vm, &change),
+            Self::Change { vm, change } => leases::shortening(map, ClusterMap::allows_endless_lease, |map| {
+                devices::change(map, vm, &change)
+            }),
+            Self::SetTakeoverTime { seconds } => leases::set_takeover_time(map, seconds),
             Self::SetDesiredState { vm, wanted, now } => vms::set_desired_state(map, vm, wanted, now),
             Self::Start { vm, expect, node, now } => vms::start(map, vm, expect, node, now),
             Self::Stalled { vm, process, stall } => Ok(vms::stalled(map, vm, process, stall)),

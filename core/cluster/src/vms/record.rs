@@ -81,6 +81,10 @@ impl Vm {
     pub fn wanted_of_process(&self) -> DesiredState {
         if self.is_stopping { DesiredState::Stopped } else { self.wanted }
     }
+    /// Returns the nodes on which the VM has a process.
+    pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.run.map(|run| run.node).into_iter().chain(self.migration.map(|other| other.node))
+    }
     /// Returns the virtual hardware that the VM must get at its next start, if it keeps its hardware.
     pub fn kept_hardware(&self) -> Option<&str> {
         self.hardware.as_deref().filter(|_| self.settings_at_start().windows && !self.upgrades_hardware)

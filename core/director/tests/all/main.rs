@@ -6,6 +6,7 @@ mod damage;
 mod disks;
 mod ha;
 mod leader;
+mod majority;
 mod migration;
 mod policies;
 mod protection;

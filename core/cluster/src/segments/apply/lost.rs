@@ -2,6 +2,7 @@
 //! afterwards.
 
 use crate::apply::{Changed, Outcome};
+use crate::nodes::leases;
 use crate::segments::damage::copy_to_salvage;
 use crate::segments::loss::{NO_DISKS, Survivors, continue_with, disown, survivors, too_few_survivors};
 use crate::{ClusterMap, CommandError, CopyCondition, DiskState, SingleResult};
@@ -24,7 +25,7 @@ pub(crate) fn disk(map: &mut ClusterMap, disk: DiskId, accept_loss: bool) -> Out
     {
         return Err(CommandError::DiskServes { disk });
     }
-    declare_lost(map, &BTreeSet::from([disk]), accept_loss)
+    leases::shortening(map, leases::may_run_on, |map| declare_lost(map, &BTreeSet::from([disk]), accept_loss))
 }
 
 /// Marks the disks as failed. Requires `accept_loss` if this may lose acknowledged writes in any segment.

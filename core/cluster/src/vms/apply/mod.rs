@@ -200,6 +200,15 @@ pub(crate) fn start(
     if !map.nodes.contains_key(&node) {
         return Err(CommandError::NoSuchNode(node));
     }
+    // An operator may have pinned the VM since the leader planned this start. A leader does not decide without an
+    // indispensable node.
+    if let Some(node) = vm
+        .run
+        .map(|run| run.node)
+        .filter(|old| !map.is_indispensable(*old) && map.may_hold_endless_lease(*old, vm))
+    {
+        return Err(CommandError::GuestMayRun { name: vm.name.clone(), node });
+    }
     migration::abort(map, id, "the machine was started anew meanwhile", now);
     devices::apply_pending_changes(map, id);
     let process = ProcessId(map.version + 1);
@@ -236,15 +245,9 @@ pub(crate) fn ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &
         let was_calm = ended.at.0.saturating_sub(run.since.0) >= CRASH_RESET_SECONDS;
         let mut ended = ended.clone();
         ended.crashes = match ended.ending {
-            VmExitKind::Crashed | VmExitKind::Refused | VmExitKind::Panicked | VmExitKind::Lost
-                if was_calm =>
-            {
-                1
-            }
-            VmExitKind::Crashed | VmExitKind::Refused | VmExitKind::Panicked | VmExitKind::Lost => {
-                crashes_before + 1
-            }
-            VmExitKind::Stopped | VmExitKind::ShutDown => 0,
+            VmExitKind::Stopped | VmExitKind::ShutDown | VmExitKind::Lost => 0,
+            VmExitKind::Crashed | VmExitKind::Refused | VmExitKind::Panicked if was_calm => 1,
+            VmExitKind::Crashed | VmExitKind::Refused | VmExitKind::Panicked => crashes_before + 1,
         };
         let is_restart = vm.restart.is_some_and(|asked| ended.at.0 <= asked.0 + RESTART_WINDOW_SECONDS);
         if vm.wanted == DesiredState::ShutDown || ended.ending == VmExitKind::ShutDown && !is_restart {

@@ -1,0 +1,50 @@
+//! The clock of the leader's timers. It runs only while the control plane works, because no absent host can report
+//! back at other times (docs/decisions/0100).
+
+use alloc::collections::BTreeSet;
+use holdfast_cluster::ClusterMap;
+use holdfast_types::{Duration, NodeId, Time};
+
+/// The shortest time without a majority that counts as an outage of the cluster. A few late heartbeats do not.
+const OUTAGE: Duration = Duration::from_secs(2);
+
+/// A node's count of the time with a majority. Its start counts as the end of an outage.
+#[derive(Clone, Debug, Default)]
+pub struct MajorityClock {
+    counted: Time,
+    /// The real times of the last tick, and of the last one with a majority.
+    ticked: Time,
+    had_majority: Time,
+    /// The counted time at which the last outage ended, and the nodes that were heard since.
+    outage_ended: Time,
+    heard: BTreeSet<NodeId>,
+}
+
+impl MajorityClock {
+    /// Advances the clock to the real time `now`, and returns its reading. Call this with every round of heartbeats.
+    pub fn tick(&mut self, now: Time, hears_majority: bool, has_leader: bool) -> Time {
+        if now.since(self.had_majority) >= OUTAGE {
+            self.outage_ended = self.counted;
+            self.heard.clear();
+        } else if hears_majority && has_leader {
+            self.counted += now.since(self.ticked);
+        }
+        self.ticked = now;
+        if hears_majority {
+            self.had_majority = now;
+        }
+        self.counted
+    }
+
+    /// Records a heartbeat. A node that is still down stays awaited, because its takeover time may have passed.
+    pub fn note_heartbeat(&mut self, from: NodeId, map: &ClusterMap) {
+        if map.nodes.get(&from).is_some_and(|node| node.state.is_responsive()) {
+            self.heard.insert(from);
+        }
+    }
+
+    /// Returns the reading at the end of the last outage, if the node has not been heard since.
+    pub fn awaited_since(&self, node: NodeId) -> Option<Time> {
+        (!self.heard.contains(&node)).then_some(self.outage_ended)
+    }
+}
