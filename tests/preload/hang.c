@@ -1,7 +1,8 @@
 /*
  * LD_PRELOAD library that simulates a hung disk under the daemon's data directory. While the file $HOLDFAST_HANG.PID
  * exists, the C library's flush calls do not return. If the file contains a number, each flush is instead delayed by
- * that many milliseconds. Data disks are flushed by other calls and are not affected.
+ * that many milliseconds. Data disks are flushed by other calls and are not affected. The file $HOLDFAST_HANG
+ * applies to all processes.
  */
 #define _GNU_SOURCE
 #include <stdio.h>
@@ -16,6 +17,8 @@ static void hang(void)
     FILE *file;
     int delay;
     snprintf(name, sizeof name, "%s.%d", flag ? flag : "", (int)getpid());
+    if (flag && access(flag, F_OK) == 0)
+        snprintf(name, sizeof name, "%s", flag);
     while (flag && (file = fopen(name, "r"))) {
         delay = 0;
         if (fscanf(file, "%d", &delay) != 1)

@@ -14,7 +14,9 @@ use core::task::{Poll, ready};
 use holdfast_cluster::{ClusterMap, Command, NodeCommand, NodeState};
 use holdfast_types::{Duration, NodeId, ProcessIncarnation, Time};
 
-/// Timeout for the whole graceful shutdown, after which the daemon exits anyway.
+/// Timeout for announcing the stop, on which the guests' leases depend. Only slow system disks make it take so long.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout for the rest of the graceful shutdown, after which the daemon exits anyway.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for handing over segment ownership.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -42,7 +44,7 @@ pub enum StopAction {
     HandOverLead,
     /// Writes all committed data back to the extents.
     WriteBack,
-    /// Records the clean stop, and shuts down consensus.
+    /// Logs the stop, and shuts down consensus.
     Close,
 }
 
@@ -57,6 +59,7 @@ pub enum StopOutcome {
 pub struct PlannedStop {
     node: NodeId,
     began: Time,
+    deadline: Time,
     state: State,
 }
 
@@ -92,7 +95,8 @@ impl PlannedStop {
             Some(known) if has_peer => State::Announcing(known.incarnation),
             _ => State::HandingOverLead { is_announced: false },
         };
-        Self { node, began: now, state }
+        let timeout = if matches!(state, State::Announcing(_)) { ANNOUNCE_TIMEOUT } else { STOP_TIMEOUT };
+        Self { node, began: now, deadline: now + timeout, state }
     }
 }
 
@@ -102,11 +106,13 @@ impl Procedure for PlannedStop {
 
     fn advance(&mut self, cx: &mut Context<'_, StopAction>) -> Poll<StopOutcome> {
         let (node, now) = (self.node, cx.now);
-        while !cx.has_passed(self.began + STOP_TIMEOUT) {
+        while !cx.has_passed(self.deadline) {
             self.state = match &mut self.state {
                 &mut State::Announcing(incarnation) => {
-                    match ready!(cx.propose_once(Command::Node(NodeCommand::Stopping { node, incarnation })))
-                    {
+                    let announced =
+                        ready!(cx.propose_once(Command::Node(NodeCommand::Stopping { node, incarnation })));
+                    self.deadline = now + STOP_TIMEOUT;
+                    match announced {
                         Ok(_) => {
                             let segments = Some(Handover::Counting { at: now, before: 0 });
                             State::HandingOver { since: now, segments, has_reports: false, has_leases: false }

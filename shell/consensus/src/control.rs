@@ -3,6 +3,7 @@
 use crate::codec;
 use crate::group::Group;
 use crate::network::{Peers, Transport};
+use crate::pace::Pace;
 use crate::pre_vote::PreVotes;
 use crate::raft_types::{Raft, node_id, raft_id};
 use crate::recover::GroupGeneration;
@@ -50,7 +51,7 @@ pub struct Timings {
     pub election_min: Duration,
     /// Maximum election timeout, and the duration of the leader's lease.
     pub election_max: Duration,
-    /// Timeout for a proposal, including retries.
+    /// Timeout for a proposal, including retries. Slow disks extend it.
     pub propose: Duration,
     /// Maximum number of log entries between snapshots. Half as many entries are retained for lagging nodes.
     pub snapshot_every: u64,
@@ -83,6 +84,9 @@ const SEARCH_AFTER_ATTEMPTS: usize = 10;
 /// Maximum number of requests from other nodes that wait for Raft while its database cannot be written. Raft
 /// handles none in that time, and the leader repeats its request several times a second.
 const MAX_QUEUED_REQUESTS: usize = 16;
+/// Maximum number of proposals that a leader has handed to openraft. It flushes them one by one, and commits none while
+/// more are queued. Retries would keep that queue full on a slow disk.
+const MAX_PROPOSALS: usize = 3;
 
 /// The reason why the control plane could not start.
 #[derive(Debug, Error)]
@@ -133,6 +137,7 @@ pub struct Control {
     pub(crate) writing: WriteMonitor,
     /// A counter of other nodes' requests that wait for Raft. Each holds a permit.
     queue: Arc<Semaphore>,
+    proposals: Arc<Semaphore>,
     pub(crate) pre_votes: Arc<PreVotes>,
     pub(crate) following: Arc<crate::stalled::Following>,
     /// The sender that publishes new cluster maps to the watch channel `peers.map`.
@@ -160,13 +165,13 @@ impl Control {
                 .map_err(|e| StoreError::Corrupt { path: dir, what: format!("snapshot: {e}") })?;
             let map = shown.subscribe();
             let group = Group::new(loaded.generation, forgot, writer.clone());
-            let peers = Peers { transport, map, group };
+            let peers = Peers { transport, map, group, pace: Pace::new(writer.monitor()) };
             let writing = writer.monitor();
             let log = LogStore::new(writer, loaded);
             let raft_config = Arc::new(raft_config(&timings, node).validate()?);
-            let raft = Raft::new(raft_id(node), raft_config, peers.clone(), log, machine).await?;
+            let raft = Raft::new(raft_id(node), raft_config, peers.clone(), log.clone(), machine).await?;
             let queue = Arc::new(Semaphore::new(Semaphore::MAX_PERMITS));
-            let pre_votes = Arc::new(PreVotes::new());
+            let pre_votes = Arc::new(PreVotes::new(log));
             let control = Self {
                 node,
                 raft,
@@ -175,6 +180,7 @@ impl Control {
                 damage,
                 writing,
                 queue,
+                proposals: Arc::new(Semaphore::new(MAX_PROPOSALS)),
                 pre_votes,
                 following: Arc::default(),
                 map_sender: shown,
@@ -265,6 +271,15 @@ impl Control {
         &self.timings
     }
 
+    /// Returns the time that the system disks may add to a proposal at present.
+    pub fn proposal_delay(&self) -> Duration {
+        self.peers.pace.proposal_delay()
+    }
+
+    pub(crate) fn proposal_timeout(&self) -> Duration {
+        self.timings.propose + self.proposal_delay()
+    }
+
     pub fn node(&self) -> NodeId {
         self.node
     }
@@ -310,7 +325,7 @@ impl Control {
             let mut maybe_done = false;
             let answer =
                 self.with_leader(
-                    self.timings.propose,
+                    self.proposal_timeout(),
                     Request::Propose(command),
                     |response| match response {
                         Some(Response::Proposed(result)) => {
@@ -333,14 +348,14 @@ impl Control {
     /// Returns a map that includes every command acknowledged before this call. Returns `None` if the leader
     /// is unreachable or has no majority.
     pub fn linearizable_map(&self) -> BoxFuture<'_, Option<Arc<ClusterMap>>> {
-        self.linearizable_map_within(self.timings.propose)
+        self.linearizable_map_within(self.proposal_timeout())
     }
 
     /// Like [`Control::linearizable_map`], but waits up to `transfer` for the map that the leader has named. A retry would ask
     /// for a later one, so it is no substitute while a large map keeps changing.
     pub fn linearizable_map_within(&self, transfer: Duration) -> BoxFuture<'_, Option<Arc<ClusterMap>>> {
         async move {
-            let wait = self.timings.propose;
+            let wait = self.proposal_timeout();
             let version = self.with_leader(wait, Request::ReadIndex, |response| match response {
                 Some(Response::ReadIndex(version)) => ResponseAction::Return(version),
                 _ => ResponseAction::Retry,
@@ -361,35 +376,37 @@ impl Control {
         request: Request,
         mut judge: impl FnMut(Option<Response>) -> ResponseAction<T>,
     ) -> Option<T> {
-        let deadline = Instant::now() + wait;
+        // Disks that turn out to be slow meanwhile extend the wait.
+        let (end, delay) = (Instant::now() + wait, self.proposal_delay());
+        let deadline = || end + self.proposal_delay().saturating_sub(delay);
         let mut request = request;
         let mut found = None;
         for turn in 0.. {
             if let Some(leader) = found.take().or_else(|| self.presumed_leader(turn)) {
-                let left = deadline.saturating_duration_since(Instant::now());
                 let response = if leader == self.node {
                     let copy = copy_of(&request);
-                    let served = timeout_at(deadline, self.serve_as_leader(request)).await;
+                    let served = before(deadline, self.serve_as_leader(request)).await;
                     request = copy;
-                    served.ok()
+                    served
                 } else {
                     let listed = self.listed_address(leader);
                     let address = self.peers.address(leader, &listed);
-                    match self.peers.call(leader, address, &request, left).await {
-                        Ok(response) => Some(response),
-                        Err(e) if e.not_sent() => Some(Response::NotLeader),
-                        Err(_) => None,
+                    match before(deadline, self.peers.call(leader, address, &request, Duration::MAX)).await {
+                        Some(Ok(response)) => Some(response),
+                        Some(Err(e)) if e.not_sent() => Some(Response::NotLeader),
+                        _ => None,
                     }
                 };
                 if let ResponseAction::Return(answer) = judge(response) {
                     return Some(answer);
                 }
             }
-            self.leader_change(deadline).await?;
+            self.leader_change(deadline()).await?;
             // After repeated failures, ask the voters for the leader. The leader's own messages may not reach
             // this node, for example because this node has a new address.
             if (turn + 1) % SEARCH_AFTER_ATTEMPTS == 0
-                && let LeaderSearch::Found(leader) = timeout_at(deadline, self.search_leader()).await.ok()?
+                && let LeaderSearch::Found(leader) =
+                    timeout_at(deadline(), self.search_leader()).await.ok()?
             {
                 found = Some(leader);
             }
@@ -500,12 +517,21 @@ impl Control {
 
     async fn dispatch_leader_request(&self, request: Request) -> Response {
         match request {
-            Request::Propose(command) => match self.raft.client_write(command).await {
-                Ok(written) => Response::Proposed(written.data),
-                // Report the outcome as unknown. This node accepted the command as the leader, so the log
-                // entry may still be committed.
-                Err(_) => Response::Unknown,
-            },
+            Request::Propose(command) => {
+                let turn = self.proposals.clone().acquire_owned();
+                let Ok(turn) = timeout(self.proposal_timeout(), turn).await else {
+                    return Response::Fault(Fault::Busy);
+                };
+                // The task keeps the turn if the caller gives up, because openraft still has the command.
+                let (raft, limit) = (self.raft.clone(), self.proposal_timeout());
+                let write =
+                    tokio::spawn(async move { (timeout(limit, raft.client_write(command)).await, turn).0 });
+                match write.await {
+                    Ok(Ok(Ok(written))) => Response::Proposed(written.data),
+                    // This node accepted the command as the leader, so the log entry may still be committed.
+                    _ => Response::Unknown,
+                }
+            }
             Request::ReadIndex => match self.raft.ensure_linearizable().await {
                 Ok(_) => Response::ReadIndex(self.peers.map.borrow().version),
                 Err(_) => Response::NotLeader,
@@ -520,6 +546,17 @@ impl Control {
             | Request::Elect
             | Request::PreVote
             | Request::Readmit { .. } => Response::Fault(Fault::Malformed),
+        }
+    }
+}
+
+/// Awaits `future` until a deadline that may move.
+async fn before<T>(deadline: impl Fn() -> Instant, future: impl Future<Output = T>) -> Option<T> {
+    let mut future = Box::pin(future);
+    loop {
+        match timeout_at(deadline(), &mut future).await {
+            Err(_) if Instant::now() < deadline() => {}
+            result => return result.ok(),
         }
     }
 }

@@ -5,15 +5,17 @@
 use crate::codec;
 use crate::heartbeat::{Beat, HeartbeatEvent, HeartbeatNetwork, HeartbeatStatus, filler};
 use crate::planner::{Planner, PlanningJob};
+use crate::pre_vote::core;
 use crate::{Control, ProposeError};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use holdfast_cluster::{
-    BlockedSegment, ClusterMap, Command, CommandResult, Format, Replacement, ServiceReport, Unplaced,
+    BlockedSegment, ClientReport, ClusterMap, Command, CommandResult, Format, Replacement, ServiceReport,
+    Unplaced,
 };
 use holdfast_director::vms::PlannedStart;
 use holdfast_director::{
-    DeafnessTracker, Decision, DecisionOutcome, LeaderSearch, LeaderTimeouts, NodeObservation,
+    DeafnessTracker, Decision, DecisionOutcome, LeaderSearch, LeaderTimeouts, MajorityClock, NodeObservation,
 };
 use holdfast_liveness::{
     Detector, DetectorConfig, Liveness, LivenessChange, PathChange, PathConfig, PathEvent, Paths,
@@ -37,6 +39,8 @@ pub struct DirectorConfig {
     pub terms: LeaderTimeouts,
     /// This daemon's check of itself, sent with each heartbeat.
     pub service: watch::Receiver<ServiceReport>,
+    /// The guests and clients that this node does not serve, sent with each heartbeat.
+    pub clients: watch::Receiver<ClientReport>,
     /// The clock for failure detection and path selection. It counts from boot, like the engine's clock.
     pub now: fn() -> Time,
 }
@@ -119,6 +123,7 @@ pub struct Director {
     /// Peers that report slow or stalled database writes, or a fault.
     slow: BTreeSet<NodeId>,
     hearing: DeafnessTracker,
+    majority: MajorityClock,
     /// The leader search in progress, while this node is deaf.
     search: Option<BoxFuture<'static, LeaderSearch>>,
     /// The earliest time for the next attempt to transfer leadership.
@@ -176,6 +181,7 @@ impl Director {
             last_heartbeats: BTreeMap::new(),
             slow: BTreeSet::new(),
             hearing: DeafnessTracker::default(),
+            majority: MajorityClock::default(),
             search: None,
             next_transfer_at: now,
             transfer_event: None,
@@ -269,6 +275,12 @@ impl Director {
         Time(self.started.elapsed().as_nanos() as u64)
     }
 
+    /// Advances the clock of the planner's timers, and returns its reading.
+    fn majority_time(&mut self) -> Time {
+        let has_leader = self.control.leader().is_some_and(|leader| self.liveness(leader) != Liveness::Dead);
+        self.majority.tick(self.uptime(), !self.hearing.is_deaf(), has_leader)
+    }
+
     fn on_heartbeat_event(&mut self, fact: HeartbeatEvent) {
         let now = (self.config.now)();
         match fact {
@@ -278,6 +290,8 @@ impl Director {
                 // Ignore delayed heartbeats from an earlier daemon incarnation.
                 if known.is_some_and(|current| beat.incarnation >= current) {
                     self.detector.heartbeat(now, from);
+                    self.majority.note_heartbeat(from, &self.map.borrow());
+                    self.control.peers.pace.note(from, beat.status.flush_time);
                     let lossy = beat.status.lossy.iter().map(|(node, _)| *node);
                     let poor = lossy.chain(beat.status.broken.iter().copied()).collect();
                     self.paths.record_heartbeat(now, from, path, beat.deaf, poor);
@@ -291,8 +305,17 @@ impl Director {
                         .for_each(|(term, voters)| self.control.following.note_leader(*term, from, voters));
                     self.network.record_status(from, beat.status);
                     let (liveness, run, max_format) = (Liveness::Alive, beat.incarnation, beat.max_format);
-                    self.last_heartbeats
-                        .insert(from, NodeObservation { liveness, run, max_format, service, map_version });
+                    self.last_heartbeats.insert(
+                        from,
+                        NodeObservation {
+                            liveness,
+                            run,
+                            max_format,
+                            service,
+                            map_version,
+                            awaited_since: None,
+                        },
+                    );
                 }
             }
             HeartbeatEvent::Sent { to, packets, is_acknowledged } => {
@@ -323,18 +346,26 @@ impl Director {
         }
         let verdicts = self.detector.tick((self.config.now)());
         self.check_hearing();
+        self.majority_time();
         for verdict in verdicts {
             self.on_liveness_change(verdict);
             let dead_leader = self.control.leader() == Some(verdict.node);
-            if verdict.liveness == Liveness::Dead && dead_leader && self.first_in_line() {
-                self.control.with_candidacy(|candidacy, _| candidacy.leader_died());
+            if verdict.liveness == Liveness::Dead && dead_leader {
+                let is_first = self.first_in_line();
+                self.control.with_candidacy(|candidacy, _| candidacy.leader_died(is_first));
             }
         }
         let leads = self.control.is_leader();
         if leads && self.hearing.should_resign(self.uptime()) {
             self.pass_lead(BTreeSet::new(), DirectorEvent::PassedLeadDeaf);
         } else if leads && let Some(event) = self.reason_not_to_lead() {
-            let is_unfit = |n: &NodeId| self.liveness(*n) != Liveness::Alive || self.slow.contains(n);
+            let is_better = |n: &NodeId| match event {
+                DirectorEvent::PassedLeadSlow => {
+                    !self.slow.contains(n) && self.control.peers.pace.has_proved_fast(*n)
+                }
+                _ => self.last_heartbeats.get(n).is_some_and(|last| last.service.fault.is_none()),
+            };
+            let is_unfit = |n: &NodeId| self.liveness(*n) != Liveness::Alive || !is_better(n);
             let unfit = self.control.metrics().voters.into_iter().filter(is_unfit).collect();
             self.pass_lead(unfit, event);
         }
@@ -358,6 +389,9 @@ impl Director {
 
     fn on_liveness_change(&mut self, LivenessChange { node, liveness }: LivenessChange) {
         tracing::info!(node = node.0, ?liveness, "failure detector");
+        if liveness == Liveness::Dead {
+            self.control.peers.pace.note(node, None);
+        }
         self.emit(DirectorEvent::Liveness { node, liveness });
         self.dirty = true;
         (self.liveness_changed, self.idle_until) = (Instant::now(), Instant::now());
@@ -421,6 +455,8 @@ impl Director {
             lossy,
             write_stalled: self.control.write_stall_reason().is_some(),
             slow: self.control.writes_slowly(),
+            flush_time: self.control.writing.proved_flush_time(),
+            clients: self.config.clients.borrow().clone(),
             service: *self.config.service.borrow(),
             map_version: map.version,
             down: map.nodes.values().filter(|node| !node.state.is_responsive()).map(|node| node.id).collect(),
@@ -450,9 +486,10 @@ impl Director {
         // A map that `watch_nodes` has not seen yet is observed too, so that no decision uses outdated timers.
         let is_new_map = std::mem::take(&mut self.is_new_map) || self.map.has_changed().unwrap_or(false);
         let map = self.map.borrow().clone();
+        let (now, proposal_delay) = (self.majority_time(), core(self.control.proposal_delay()));
         let decide_on = wants_decision.then(|| self.observations(&map));
         let (proposal_failed, began) = (std::mem::take(&mut self.proposal_failed), Instant::now());
-        let job = PlanningJob { now: self.uptime(), map, is_new_map, proposal_failed, decide_on };
+        let job = PlanningJob { now, map, is_new_map, proposal_failed, proposal_delay, decide_on };
         self.planning = Some(planner.run(job).map(move |done| (done, began.elapsed())).boxed());
     }
 
@@ -500,11 +537,13 @@ impl Director {
                 max_format: self.config.max_format,
                 service: *self.config.service.borrow(),
                 map_version: map.version,
+                awaited_since: None,
             },
             false => {
                 let liveness = self.hearing.verdict(self.uptime(), self.liveness(*node));
                 let unheard = NodeObservation::new(liveness, ProcessIncarnation(0));
-                self.last_heartbeats.get(node).map_or(unheard, |last| NodeObservation { liveness, ..*last })
+                let last = self.last_heartbeats.get(node).copied().unwrap_or(unheard);
+                NodeObservation { liveness, awaited_since: self.majority.awaited_since(*node), ..last }
             }
         };
         map.nodes.keys().map(|node| (*node, seen(node))).collect()

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use holdfast_cluster::{Format, ServiceReport};
+use holdfast_cluster::{ClientReport, Format, ServiceReport};
 use holdfast_types::{NodeId, Packets, PeerPath, ProcessIncarnation};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -35,7 +35,10 @@ pub struct HeartbeatStatus {
     pub write_stalled: bool,
     /// True if the sender's control plane database writes are slow.
     pub slow: bool,
+    /// The time that such a write takes. `None` until the sender has measured it.
+    pub flush_time: Option<std::time::Duration>,
     pub service: ServiceReport,
+    pub clients: ClientReport,
     /// The version of the sender's map.
     pub map_version: u64,
     /// The nodes that are down or stopped in the sender's map.

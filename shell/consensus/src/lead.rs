@@ -10,7 +10,7 @@
 //! would instead cost the lease plus a random delay.
 
 use crate::Control;
-use crate::raft_types::node_id;
+use crate::raft_types::{node_id, raft_id};
 use crate::wire::Request;
 use futures::future::{BoxFuture, FutureExt};
 use holdfast_cluster::NodeState;
@@ -65,6 +65,17 @@ impl Control {
 
     async fn elect_successor(&self, not_to: &BTreeSet<NodeId>) -> bool {
         let Some(successor) = self.successor(not_to) else { return false };
+        // A successor with a slow disk may still lack entries. It would depose this node, and lose the election.
+        let stored = self
+            .raft
+            .metrics()
+            .borrow()
+            .replication
+            .as_ref()
+            .and_then(|all| *all.get(&raft_id(successor))?);
+        if stored < self.pre_votes.log.last_log_id() && !self.peers.pace.has_proved_fast(successor) {
+            return false;
+        }
         let address = self.peers.address(successor, &self.listed_address(successor));
         let asked = self.peers.call(successor, address, &Request::Elect, ELECTED_WITHIN).await;
         let me = self.node();
@@ -73,7 +84,7 @@ impl Control {
         asked.is_ok() && timeout(ELECTED_WITHIN, other).await.is_ok_and(|known| known.is_ok())
     }
 
-    /// Returns the reachable voter with the longest log, skipping this node and `not_to`.
+    /// Returns a reachable voter other than this node and `not_to`. Prefers a fast disk, then the longest log.
     fn successor(&self, not_to: &BTreeSet<NodeId>) -> Option<NodeId> {
         let map = self.map().borrow().clone();
         let up = |n: &NodeId| map.nodes.get(n).is_some_and(|node| node.state == NodeState::Up);
@@ -84,6 +95,8 @@ impl Control {
             .map(|id| (id, node_id(id)))
             .filter(|(_, n)| *n != self.node() && up(n) && !not_to.contains(n));
         let log = |id: &u64| metrics.replication.as_ref().and_then(|r| r.get(id).copied().flatten());
-        others.max_by_key(|(id, _)| log(id).map(|end| end.index)).map(|(_, node)| node)
+        others
+            .max_by_key(|(id, node)| (self.peers.pace.has_proved_fast(*node), log(id).map(|end| end.index)))
+            .map(|(_, node)| node)
     }
 }

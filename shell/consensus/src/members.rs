@@ -92,7 +92,7 @@ impl Control {
                 .into_iter()
                 .map(|node| raft_id(if node == swap.from { swap.to } else { node }));
             let change = self.raft.change_membership(ChangeMembers::ReplaceAllVoters(voters.collect()), true);
-            matches!(timeout(self.timings().propose, change).await, Ok(Ok(_)))
+            matches!(timeout(self.proposal_timeout(), change).await, Ok(Ok(_)))
         }
         .boxed()
     }
@@ -100,7 +100,7 @@ impl Control {
     async fn change_members(&self, node: NodeId, request: Request) -> Result<(), MembershipError> {
         let mut tried = false;
         let answer =
-            self.with_leader(JOIN_TIMEOUT + self.timings().propose, request, |response| match response {
+            self.with_leader(JOIN_TIMEOUT + self.proposal_timeout(), request, |response| match response {
                 Some(Response::MemberChanged) => ResponseAction::Return(Ok(())),
                 Some(Response::Fault(Fault::OtherGroup { .. })) => {
                     ResponseAction::Return(Err(MembershipError::OtherGroup { node }))
@@ -122,7 +122,7 @@ impl Control {
     /// the leader. Returns false if the change is still incomplete.
     pub fn end_joint(&self) -> BoxFuture<'_, bool> {
         async move {
-            let ended = timeout(self.timings().propose, self.lead_end_joint()).await;
+            let ended = timeout(self.proposal_timeout(), self.lead_end_joint()).await;
             matches!(ended, Ok(Response::MemberChanged))
         }
         .boxed()
@@ -152,7 +152,7 @@ impl Control {
             let address = self.peers.address(to, &listed);
             // Ignore the result. `Peers::call` itself updates the membership status if the peer responds with
             // `Fault::Removed`.
-            let _ = self.peers.call(to, address, &Request::ReadIndex, self.timings().propose).await;
+            let _ = self.peers.call(to, address, &Request::ReadIndex, self.proposal_timeout()).await;
         }
         .boxed()
     }
@@ -216,7 +216,7 @@ impl Control {
         // Probe the node with a harmless request before adding it. The response reveals whether it belongs to
         // another Raft group or has lost its Raft state.
         let asked =
-            self.peers.call(node_id(node), address.clone(), &Request::ReadIndex, self.timings().propose);
+            self.peers.call(node_id(node), address.clone(), &Request::ReadIndex, self.proposal_timeout());
         match asked.await {
             Ok(Response::Fault(other @ Fault::OtherGroup { .. })) => return Response::Fault(other),
             Ok(Response::Fault(Fault::Forgot { nonce })) => {
@@ -264,7 +264,7 @@ impl Control {
         }
         let vote = self.raft.metrics().borrow().vote;
         let request = Request::Readmit { nonce, vote };
-        match self.peers.call(node_id(node), address, &request, self.timings().propose).await {
+        match self.peers.call(node_id(node), address, &request, self.proposal_timeout()).await {
             Ok(Response::MemberChanged) => {
                 self.peers.group.clear_lost_state(node_id(node));
                 Response::MemberChanged

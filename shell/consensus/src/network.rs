@@ -2,7 +2,9 @@
 
 use crate::codec;
 use crate::group::Group;
+use crate::pace::Pace;
 use crate::raft_types::{LogId, TypeConfig, node_id};
+use crate::runtime::MAX_RPC_TIME;
 use crate::wire::{Fault, MAX_MESSAGE_BYTES, Request, Response};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -91,6 +93,7 @@ pub(crate) struct Peers {
     /// This node's Raft group state, which records the error responses of peers. A removed node receives no
     /// more log entries, so it learns of its removal only from these responses.
     pub(crate) group: Group,
+    pub(crate) pace: Pace,
 }
 
 impl Peers {
@@ -161,7 +164,12 @@ impl Peer {
     ) -> Result<Response, RPCError<u64, BasicNode, E>> {
         let to = node_id(self.target);
         let address = self.peers.address(to, &self.listed);
-        let answer = self.peers.call(to, address, &request, option.hard_ttl()).await;
+        // A late vote still counts. An append must end soon, because openraft waits for it when the members change.
+        let limit = match request {
+            Request::Vote(_) => MAX_RPC_TIME,
+            _ => option.hard_ttl() + self.peers.pace.request_delay(to),
+        };
+        let answer = self.peers.call(to, address, &request, limit).await;
         answer.map_err(|e| RPCError::Unreachable(Unreachable::new(&e)))
     }
 }

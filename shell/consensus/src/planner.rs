@@ -5,7 +5,7 @@ use crate::blocking::blocking;
 use crate::director::DirectorEvent;
 use holdfast_cluster::{BlockedSegment, ClusterMap, UnixSeconds, Unplaced};
 use holdfast_director::{Decision, Leader, LeaderTimeouts, NodeObservation};
-use holdfast_types::{NodeId, Time};
+use holdfast_types::{Duration, NodeId, Time};
 use std::collections::BTreeMap;
 use std::mem::take;
 use std::sync::Arc;
@@ -28,6 +28,8 @@ pub(crate) struct PlanningJob {
     pub is_new_map: bool,
     /// True if a proposal has failed since the last job.
     pub proposal_failed: bool,
+    /// See [`Leader::observe_proposal_delay`].
+    pub proposal_delay: Duration,
     /// The observed state of every node, if a decision is wanted.
     pub decide_on: Option<BTreeMap<NodeId, NodeObservation>>,
 }
@@ -46,6 +48,7 @@ impl Planner {
             if job.proposal_failed {
                 self.leader.observe_failed_proposal();
             }
+            self.leader.observe_proposal_delay(job.proposal_delay);
             let decision = job.decide_on.map(|seen| self.decide(job.now, &job.map, &seen));
             (self, decision)
         })

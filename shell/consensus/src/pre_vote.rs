@@ -2,7 +2,7 @@
 
 use crate::Control;
 use crate::control::SNAPSHOT_CHUNK_TIMEOUT;
-
+use crate::store::LogStore;
 use crate::wire::{Request, Response};
 use futures::stream::{FuturesUnordered, StreamExt};
 use holdfast_director::{Candidacy, is_majority};
@@ -16,14 +16,19 @@ use tokio::time::{Instant, sleep};
 /// The state of a node's pre-votes.
 pub(crate) struct PreVotes {
     started: Instant,
+    pub(crate) log: LogStore,
     candidacy: Mutex<Candidacy>,
     task: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl PreVotes {
-    pub(crate) fn new() -> Self {
-        Self { started: Instant::now(), candidacy: Mutex::default(), task: Mutex::default() }
+    pub(crate) fn new(log: LogStore) -> Self {
+        Self { started: Instant::now(), log, candidacy: Mutex::default(), task: Mutex::default() }
     }
+}
+
+pub(crate) fn core(duration: Duration) -> holdfast_types::Duration {
+    holdfast_types::Duration(duration.as_nanos() as u64)
 }
 
 impl Control {
@@ -45,20 +50,24 @@ impl Control {
     /// Reads or changes the candidacy, and passes its verdict on to openraft.
     pub(crate) fn with_candidacy<T>(&self, change: impl FnOnce(&mut Candidacy, Time) -> T) -> T {
         let mut candidacy = self.pre_votes.candidacy.lock().unwrap_or_else(|e| e.into_inner());
-        let result = change(&mut candidacy, Time(self.pre_votes.started.elapsed().as_nanos() as u64));
+        let now = Time(self.pre_votes.started.elapsed().as_nanos() as u64);
+        if let Some((flush, is_new)) = self.writing.take_vote() {
+            candidacy.voted(now, core(flush), is_new);
+        }
+        let result = change(&mut candidacy, now);
         self.raft.runtime_config().elect(candidacy.may_stand());
         result
     }
 
     /// Records the request if it is a current leader's.
     pub(crate) fn note_leader(&self, request: &Request) {
-        let core = |duration: Duration| holdfast_types::Duration(duration.as_nanos() as u64);
         // A deposed leader may not have learnt of the new term, and must not hold up the next election.
         let term = self.raft.metrics().borrow().current_term;
         let is_current = request.vote().is_some_and(|vote| vote.leader_id.term >= term);
         if is_current && matches!(request, Request::Append(_) | Request::Snapshot(_)) {
             self.with_candidacy(|candidacy, now| {
                 candidacy.leader_heard(now, core(self.timings().election_max));
+                candidacy.allow_for_flushes(core(self.writing.flush_time()));
                 if matches!(request, Request::Snapshot(chunk) if !chunk.done) {
                     candidacy.chunk_expected(now, core(SNAPSHOT_CHUNK_TIMEOUT));
                 }
@@ -69,16 +78,26 @@ impl Control {
     /// Answers the pre-vote of another node.
     pub(crate) fn answer_pre_vote(&self) -> Response {
         let since_majority = self.raft.metrics().borrow().millis_since_quorum_ack.map(Duration::from_millis);
-        let leads =
-            self.is_leader() && since_majority.is_some_and(|since| since < self.timings().election_max);
+        let leads = self.is_leader()
+            && since_majority.is_some_and(|since| {
+                since < self.timings().election_max + self.peers.pace.request_delay(self.node())
+            });
         let follows = self.with_candidacy(|candidacy, now| candidacy.remaining_lease(now)).is_some();
-        Response::PreVote { has_leader: leads || follows }
+        Response::PreVote { has_leader: leads || follows, last_log: self.pre_votes.log.last_log_id() }
     }
 
     async fn hold_pre_votes(self) {
         loop {
             if let Some(lease) = self.with_candidacy(|candidacy, now| candidacy.remaining_lease(now)) {
-                sleep(Duration::from_nanos(lease.0)).await;
+                // The leader's death can end a long lease early.
+                sleep(Duration::from_nanos(lease.0).min(self.timings().election_max)).await;
+                continue;
+            }
+            if self.with_candidacy(|candidacy, _| candidacy.must_probe_disk()) {
+                self.pre_votes.log.probe().await;
+                self.with_candidacy(|candidacy, _| {
+                    candidacy.disk_probed(core(self.writing.last_flush_time()))
+                });
                 continue;
             }
             let is_won = !self.is_leader() && self.pre_vote().await;
@@ -90,7 +109,7 @@ impl Control {
         }
     }
 
-    /// Returns true if this node is a voter, and a majority of the voters has no leader.
+    /// Returns true if this node is a voter, and a majority of the voters has no leader and would vote for it.
     async fn pre_vote(&self) -> bool {
         let sets = self.logged_voter_sets();
         let mut others: BTreeSet<NodeId> = sets.iter().flatten().copied().collect();
@@ -105,7 +124,11 @@ impl Control {
         let mut agreeing = BTreeSet::from([self.node()]);
         while !is_majority(&agreeing, &sets) {
             match answers.next().await {
-                Some((node, Ok(Response::PreVote { has_leader: false }))) => drop(agreeing.insert(node)),
+                Some((node, Ok(Response::PreVote { has_leader: false, last_log })))
+                    if last_log <= self.pre_votes.log.last_log_id() =>
+                {
+                    agreeing.insert(node);
+                }
                 Some(_) => {}
                 None => return false,
             }

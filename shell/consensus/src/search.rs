@@ -9,14 +9,15 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use holdfast_director::LeaderSearch;
 
 impl Control {
-    /// Queries all other voters concurrently for the leader. Uses the same timeout as a vote request.
+    /// Queries all other voters concurrently for the leader.
     pub(crate) async fn search_leader(&self) -> LeaderSearch {
         let voters = self.metrics().voters;
         let ask = |node| async move {
             let address = self.peers.address(node, &self.listed_address(node));
             // Use `ReadIndex` as the probe, because only a leader that has a majority answers it with an
             // index.
-            (node, self.peers.call(node, address, &Request::ReadIndex, self.timings().election_min).await)
+            let limit = self.timings().election_min + self.peers.pace.request_delay(node);
+            (node, self.peers.call(node, address, &Request::ReadIndex, limit).await)
         };
         let mut answers: FuturesUnordered<_> =
             voters.iter().copied().filter(|node| *node != self.node()).map(ask).collect();

@@ -186,7 +186,7 @@ impl Control {
     async fn fetch_map(&self) -> Option<ClusterMap> {
         let (mut request, mut bytes) = (Request::Map { than: self.map_sender.borrow().version }, Vec::new());
         loop {
-            let answer = self.with_leader(self.timings().propose, request, |response| match response {
+            let answer = self.with_leader(self.proposal_timeout(), request, |response| match response {
                 Some(Response::Map(chunk)) => ResponseAction::Return(chunk),
                 _ => ResponseAction::Retry,
             });

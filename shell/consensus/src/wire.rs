@@ -1,7 +1,7 @@
 //! Messages between control plane nodes: openraft's RPCs, and requests forwarded to the leader. Each exchange
 //! is one request and one response, encoded by codec.rs.
 
-use crate::raft_types::{TypeConfig, Vote};
+use crate::raft_types::{LogId, TypeConfig, Vote};
 use holdfast_cluster::{Command, CommandError, CommandResult};
 use openraft::error::SnapshotMismatch;
 use openraft::raft::{
@@ -98,6 +98,8 @@ pub(crate) enum Response {
     Map(Option<MapChunk>),
     PreVote {
         has_leader: bool,
+        /// The end of the voter's log. It votes for no candidate with a shorter one.
+        last_log: Option<LogId>,
     },
 }
 

@@ -26,8 +26,9 @@ pub async fn run(
 ) -> anyhow::Result<()> {
     let mut together = Vec::new();
     while proposals.recv_many(&mut together, MAX_BATCH).await > 0 {
-        let (batch, shared) = (std::mem::take(&mut together), shared.clone());
-        tokio::spawn(async move {
+        let (batch, shared, delay) =
+            (std::mem::take(&mut together), shared.clone(), shared.control.proposal_delay());
+        let answered = tokio::spawn(async move {
             let control = shared.control.clone();
             let propose = move |command| -> BoxFuture<'static, Result<CommandResult, ProposeError>> {
                 let control = control.clone();
@@ -37,6 +38,8 @@ pub async fn run(
                 shared.data.input(Input::Proposed { number, result });
             }
         });
+        // Owners repeat their commands. On slow system disks, a batch for each repetition would crowd out all others.
+        _ = tokio::time::timeout(delay, answered).await;
     }
     Ok(())
 }

@@ -34,6 +34,17 @@ impl LogStore {
         Self { writer, memory: Arc::new(Mutex::new(Memory { log, purged, vote, committed })) }
     }
 
+    pub(crate) fn last_log_id(&self) -> Option<LogId> {
+        let memory = self.memory();
+        memory.log.last_key_value().map(|(_, e)| e.log_id).or(memory.purged)
+    }
+
+    /// Flushes the database, so that its monitor knows how fast the disk is now.
+    pub(crate) async fn probe(&self) {
+        // This fails only if the database is closed.
+        _ = self.writer.flush().await;
+    }
+
     fn memory(&self) -> MutexGuard<'_, Memory> {
         // Ignore poisoning. No code panics while holding this lock, and the in-memory log would stay valid
         // even after a panic.
@@ -68,9 +79,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
-        let memory = self.memory();
-        let last = memory.log.last_key_value().map(|(_, e)| e.log_id);
-        Ok(LogState { last_purged_log_id: memory.purged, last_log_id: last.or(memory.purged) })
+        let last_log_id = self.last_log_id();
+        Ok(LogState { last_purged_log_id: self.memory().purged, last_log_id })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -97,9 +107,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
-        let memory = self.memory();
-        let last = memory.log.last_key_value().map(|(_, e)| e.log_id).or(memory.purged);
-        Ok(memory.committed.min(last))
+        let last = self.last_log_id();
+        Ok(self.memory().committed.min(last))
     }
 
     async fn append<I>(&mut self, entries: I, callback: LogFlushed<TypeConfig>) -> Result<(), StorageError>

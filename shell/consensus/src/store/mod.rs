@@ -5,14 +5,16 @@
 //! disk, and an entry is readable before it is flushed, as openraft requires.
 
 mod log;
+mod monitor;
 mod pair;
 mod rewrite;
 mod writer;
 
 pub(crate) use log::LogStore;
+pub(crate) use monitor::{SLOW_WRITE, WriteMonitor};
 pub(crate) use pair::{Pair, open, put_both_aside};
 pub(crate) use rewrite::{Rewritten, rewrite};
-pub(crate) use writer::{Loaded, StoredSnapshot, WriteMonitor, Writer};
+pub(crate) use writer::{Loaded, StoredSnapshot, Writer};
 
 use holdfast_types::NodeId;
 use std::path::PathBuf;

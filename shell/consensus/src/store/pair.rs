@@ -52,7 +52,7 @@ pub(crate) fn open(dir: &Path, node: NodeId) -> Result<Opened, StoreError> {
     std::fs::create_dir_all(dir).map_err(|source| StoreError::Io { path: dir.into(), source })?;
     let mut mended = None;
     // Choose the file to recreate (`to`) and its source (`from`).
-    let (from, to) = match (inspect_file(&main, node)?, inspect_file(&copy, node)?) {
+    let (from, to) = match for_both(&main, &copy, |path| inspect_file(path, node))? {
         (FileState::Good(a), FileState::Good(b)) if a.number == b.number => return Ok(opened(*a, *b, None)),
         (FileState::Good(a), FileState::Good(b)) if a.number < b.number => (&copy, &main),
         (FileState::Good(_), FileState::Damaged(what)) => {
@@ -90,7 +90,22 @@ pub(crate) fn open(dir: &Path, node: NodeId) -> Result<Opened, StoreError> {
     // A new file survives a power cut only after its directory is flushed.
     let flushed = File::open(dir).and_then(|d| d.sync_all());
     flushed.map_err(|source| StoreError::Io { path: dir.into(), source })?;
-    Ok(opened(read_file(&main, node)?, read_file(&copy, node)?, mended))
+    let (main, copy) = for_both(&main, &copy, |path| read_file(path, node))?;
+    Ok(opened(main, copy, mended))
+}
+
+/// Works on both files in parallel, so that their flushes overlap.
+pub(super) fn for_both<F: Sync, T: Send, E: Send>(
+    main: &F,
+    copy: &F,
+    work: impl Fn(&F) -> Result<T, E> + Sync,
+) -> Result<(T, T), E> {
+    std::thread::scope(|threads| {
+        let other = threads.spawn(|| work(copy));
+        let (main, copy) =
+            (work(main), other.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
+        Ok((main?, copy?))
+    })
 }
 
 /// Reopens the database after a failed write or flush.

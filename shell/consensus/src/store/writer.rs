@@ -10,7 +10,8 @@
 //! After a failed write or flush, the kernel may have marked unwritten pages as clean. Both files are
 //! therefore rewritten before the retry.
 
-use super::pair::{Pair, open, reopen_after_failure};
+use super::monitor::WriteMonitor;
+use super::pair::{Pair, for_both, open, reopen_after_failure};
 use super::{DatabaseDamage, StoreError};
 use crate::raft_types::{Entry, LogId, SnapshotMeta, TypeConfig, Vote};
 use crate::{codec, recover::GroupGeneration};
@@ -25,9 +26,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::{Duration, Instant};
-use tokio::sync::{Notify, oneshot};
-use tokio::time::timeout;
+use std::time::Duration;
+use tokio::sync::oneshot;
 
 pub(super) const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
 pub(super) const LOG: TableDefinition<u64, &[u8]> = TableDefinition::new("log");
@@ -44,14 +44,6 @@ const LAYOUT_VERSION: u32 = 2;
 /// Capacity of the job queue. A small queue suffices, because openraft waits for each flush before it submits
 /// more writes.
 const QUEUE: usize = 64;
-
-/// Duration from which a write counts as slow, about ten times the flush time of an idle hard disk. The disk
-/// is slow if half of the last ten writes were.
-const SLOW_WRITE: Duration = Duration::from_millis(200);
-const SLOW_WRITES: u32 = 5;
-const WRITE_WINDOW: u32 = 10;
-/// Idle time after which the writer flushes a slow disk, to measure whether it is still slow.
-const PROBE_AFTER: Duration = Duration::from_secs(2);
 
 /// Delay before retrying a failed write.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -125,77 +117,6 @@ pub(crate) struct Writer {
     snapshot: Arc<Mutex<Option<LogId>>>,
 }
 
-/// A monitor of the latency and failures of database writes. Clones share the same state.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct WriteMonitor {
-    progress: Arc<Mutex<Progress>>,
-    fails: Arc<Notify>,
-}
-
-#[derive(Debug, Default)]
-struct Progress {
-    /// Start time of the write in progress.
-    since: Option<Instant>,
-    /// The latest error of the write in progress.
-    failed: Option<String>,
-    /// Bitmap of recent flushed writes, with the newest in the lowest bit. A set bit marks a slow write.
-    slow: u32,
-}
-
-impl WriteMonitor {
-    fn lock(&self) -> MutexGuard<'_, Progress> {
-        // Ignore poisoning, because no code panics while holding this lock.
-        self.progress.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
-    }
-
-    fn begins(&self) {
-        self.lock().since = Some(Instant::now());
-    }
-
-    fn ends(&self, is_flushed: bool) {
-        let mut progress = self.lock();
-        let took = progress.since.take().map_or(Duration::ZERO, |since| since.elapsed());
-        progress.failed = None;
-        if is_flushed {
-            progress.slow = (progress.slow << 1 | u32::from(took >= SLOW_WRITE)) & ((1 << WRITE_WINDOW) - 1);
-        }
-    }
-
-    /// Returns true if at least half of the recent writes were slow.
-    pub(crate) fn is_slow(&self) -> bool {
-        self.lock().slow.count_ones() >= SLOW_WRITES
-    }
-
-    /// Returns a description of the problem if the current write has failed or has taken at least `patience`.
-    pub(crate) fn stall_reason(&self, patience: Duration) -> Option<String> {
-        let progress = self.lock();
-        let is_slow = progress.since.is_some_and(|since| since.elapsed() >= patience);
-        let silent = || is_slow.then(|| "its disk does not answer".to_owned());
-        progress.failed.clone().or_else(silent)
-    }
-
-    /// Waits until `stall_reason` reports a problem. While no write is in progress, checks only once per
-    /// `patience`, because a new write cannot time out sooner.
-    pub(crate) async fn until_stalled(&self, patience: Duration) {
-        loop {
-            let fails = self.fails.notified();
-            let since = self.lock().since;
-            let left = patience.saturating_sub(since.map_or(Duration::ZERO, |since| since.elapsed()));
-            if self.stall_reason(patience).is_some() {
-                return;
-            }
-            let _ = timeout(left, fails).await;
-        }
-    }
-
-    /// Records a write failure. Returns true if the error differs from the previous one.
-    fn failed(&self, error: &str) -> bool {
-        let before = self.lock().failed.replace(error.to_owned());
-        self.fails.notify_waiters();
-        before.as_deref() != Some(error)
-    }
-}
-
 impl Writer {
     /// Opens or creates the node's database in `dir` and starts the writer thread. Also returns any repaired
     /// damage.
@@ -244,7 +165,10 @@ impl Writer {
     }
 
     pub(crate) async fn put_vote(&self, bytes: Vec<u8>) -> io::Result<()> {
-        self.wait(WriteOp::Put(VOTE, bytes)).await
+        self.progress.vote_begins();
+        let stored = self.wait(WriteOp::Put(VOTE, bytes)).await;
+        self.progress.vote_ends();
+        stored
     }
 
     /// Stores a snapshot that covers the log up to `last`, unless a newer snapshot was already submitted. A
@@ -303,6 +227,10 @@ impl Writer {
     pub(crate) async fn purge(&self, upto: LogId, purged: Vec<u8>) -> io::Result<()> {
         let is_covered = *self.newest_snapshot() >= Some(upto);
         self.wait(if is_covered { WriteOp::Purge(upto.index, purged, None) } else { WriteOp::Flush }).await
+    }
+
+    pub(super) async fn flush(&self) -> io::Result<()> {
+        self.wait(WriteOp::Flush).await
     }
 
     async fn wait(&self, change: WriteOp) -> io::Result<()> {
@@ -368,10 +296,8 @@ fn run(mut files: Files, queue: &Receiver<Job>, progress: &WriteMonitor) {
 ///
 /// A slow disk is probed periodically, because it would otherwise stay marked as slow on an idle cluster.
 fn next(queue: &Receiver<Job>, progress: &WriteMonitor) -> Option<Job> {
-    if !progress.is_slow() {
-        return queue.recv().ok();
-    }
-    match queue.recv_timeout(PROBE_AFTER) {
+    let Some(idle) = progress.probe_after() else { return queue.recv().ok() };
+    match queue.recv_timeout(idle) {
         Ok(job) => Some(job),
         Err(RecvTimeoutError::Timeout) => Some(Job { change: WriteOp::Flush, done: JobCallback::Nobody }),
         Err(RecvTimeoutError::Disconnected) => None,
@@ -454,13 +380,9 @@ fn needs_flush(jobs: &[Job]) -> bool {
 
 /// Commits the jobs to both files in parallel.
 fn commit_to_both(pair: &mut Pair, jobs: &[Job]) -> Result<(), Failure> {
-    pair.number += 1;
-    let (main, copy, number) = (&pair.main, &pair.copy, pair.number);
-    std::thread::scope(|threads| {
-        let other = threads.spawn(move || commit(copy, jobs, number));
-        let result = commit(main, jobs, number);
-        result.and(other.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-    })
+    // A file may lack a transaction that was not flushed, and needs no repair for that.
+    pair.number += u64::from(needs_flush(jobs));
+    for_both(&pair.main, &pair.copy, |database| commit(database, jobs, pair.number)).map(drop)
 }
 
 fn commit(database: &Database, jobs: &[Job], number: u64) -> Result<(), Failure> {

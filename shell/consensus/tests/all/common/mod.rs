@@ -295,6 +295,7 @@ impl Cluster {
         let (events, taken) = mpsc::channel(1024);
         let running = &self.nodes[&node];
         let config = DirectorConfig {
+            clients: tokio::sync::watch::channel(Default::default()).1,
             detector: DetectorConfig::default(),
             paths: PathConfig::default(),
             incarnation,

@@ -1,0 +1,54 @@
+//! The speed of the control plane's disks, from which its time limits follow (docs/decisions/0101).
+
+use crate::store::{SLOW_WRITE, WriteMonitor};
+use holdfast_types::NodeId;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+/// Number of flushes for which a request to a peer may wait: one in progress, a vote, and its own entries.
+const FLUSHES_PER_REQUEST: u32 = 3;
+/// Number of flushes for which a proposal may wait. It takes two itself, behind those of other proposals.
+const FLUSHES_PER_PROPOSAL: u32 = 10;
+
+/// The flush times of this node and of the peers that it hears. Clones share the same state.
+#[derive(Clone)]
+pub(crate) struct Pace {
+    own: WriteMonitor,
+    peers: Arc<Mutex<BTreeMap<NodeId, Duration>>>,
+}
+
+impl Pace {
+    pub(crate) fn new(own: WriteMonitor) -> Self {
+        Self { own, peers: Arc::default() }
+    }
+
+    fn peers(&self) -> MutexGuard<'_, BTreeMap<NodeId, Duration>> {
+        self.peers.lock().unwrap_or_else(|e| e.into_inner())
+    }
+
+    /// Records a peer's flush time. `None` means that the peer has not measured it yet, or is dead.
+    pub(crate) fn note(&self, node: NodeId, flush: Option<Duration>) {
+        match flush {
+            Some(flush) => self.peers().insert(node, flush),
+            None => self.peers().remove(&node),
+        };
+    }
+
+    pub(crate) fn has_proved_fast(&self, node: NodeId) -> bool {
+        self.peers().get(&node).is_some_and(|flush| *flush < SLOW_WRITE)
+    }
+
+    /// Returns the time that disks may add to a request to this peer. An unknown disk is taken to be like this node's.
+    pub(crate) fn request_delay(&self, node: NodeId) -> Duration {
+        FLUSHES_PER_REQUEST * self.own.flush_time().max(self.peers().get(&node).copied().unwrap_or_default())
+    }
+
+    /// Returns the time that disks may add to a proposal. Slow disks of a minority of the peers add nothing.
+    pub(crate) fn proposal_delay(&self) -> Duration {
+        let mut peers = Vec::from_iter(self.peers().values().copied());
+        peers.sort_unstable();
+        let median = peers.get(peers.len().saturating_sub(1) / 2).copied().unwrap_or_default();
+        FLUSHES_PER_PROPOSAL * self.own.flush_time().max(self.own.last_flush_time()).max(median)
+    }
+}
