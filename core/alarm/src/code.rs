@@ -2,6 +2,18 @@
 
 use crate::{Code, Severity};
 
+/// The overall health of a cluster or volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub enum Health {
+    /// Everything works, with full redundancy.
+    #[default]
+    Healthy,
+    /// All data is available, but redundancy or performance is reduced, or another problem is critical.
+    Degraded,
+    /// Some I/O is blocked, or a guest stands still.
+    Stalled,
+}
+
 /// The description and defaults of a problem code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CodeInfo<'a> {
@@ -18,6 +30,10 @@ pub struct CodeInfo<'a> {
     /// Time that the problem must last before it becomes an alarm. A problem that ends sooner causes no
     /// notification.
     pub hold_seconds: u64,
+    /// The best health that a cluster with this problem can have.
+    pub health: Health,
+    /// True if only the leader detects the problem. Other nodes take it from the active alarms.
+    pub is_leader_only: bool,
     pub(crate) family: Option<Family>,
     /// Lists of the codes that this problem alone can cause. They must form no cycle.
     pub(crate) explains: &'static [&'static [Code]],
@@ -38,10 +54,11 @@ pub(crate) enum Family {
 
 /// Defines `Code`, `Code::ALL` and `Code::entry` from the rows of the table.
 macro_rules! codes {
-    ($($code:ident = $word:literal, $severity:ident after $hold:literal s {
+    ($($code:ident = $word:literal, $severity:ident after $hold:literal s, $health:ident {
         title: $title:literal,
         impact: $impact:literal,
         advice: $advice:literal,
+        $(is_leader_only: $leader:literal,)?
         $(family: $family:ident,)?
         $(explains: [$($effects:expr),+],)?
     })*) => {
@@ -70,6 +87,8 @@ macro_rules! codes {
                         impact: $impact,
                         advice: $advice,
                         hold_seconds: $hold,
+                        health: Health::$health,
+                        is_leader_only: false $(|| $leader)?,
                         family: None$(.or(Some(Family::$family)))?,
                         explains: &[$($($effects),+)?],
                     },)*
@@ -89,6 +108,8 @@ impl<'a> CodeInfo<'a> {
             impact: "This version of Holdfast does not know the problem. Ask an upgraded node.",
             advice: "",
             hold_seconds: 0,
+            health: Health::Healthy,
+            is_leader_only: true,
             family: None,
             explains: &[],
         }
@@ -121,10 +142,9 @@ impl Code {
         self.entry().family == Some(Family::Guard)
     }
 
-    /// Returns true if a problem with this code can be the sole cause of `effect`. The effect then gets no
-    /// notification of its own.
+    /// Returns true if a problem with this code can be the sole cause of `effect`, also through other problems.
     pub fn explains(self, effect: Code) -> bool {
-        self.entry().explains.iter().any(|effects| effects.contains(&effect))
+        self.entry().explains.iter().copied().flatten().any(|code| *code == effect || code.explains(effect))
     }
 }
 
@@ -133,10 +153,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_code_has_a_unique_name() {
+    fn each_code_has_a_unique_name_and_no_critical_one_is_healthy() {
         for code in Code::ALL {
             // The API's schema derives its names from the variants, so they must match the table.
             assert_eq!(code.entry().word.replace('-', ""), std::format!("{code:?}").to_lowercase());
+            assert!(
+                code.entry().severity < Severity::Critical || code.entry().health > Health::Healthy,
+                "{code:?}"
+            );
             assert_eq!(Code::named(code.entry().word), Some(code));
         }
     }

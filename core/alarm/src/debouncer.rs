@@ -12,6 +12,9 @@ const CLEAR_SECONDS: u64 = 20;
 /// that change constantly.
 const SUMMARY_UPDATE_SECONDS: u64 = 60;
 
+/// Maximum number of new and of changed alarms in one change, which must fit into a log entry. The others follow.
+const MAX_PER_CHANGE: usize = 100;
+
 /// Timers that turn lasting problems into alarms, and end alarms whose problem has cleared.
 #[derive(Clone, Debug, Default)]
 pub struct Debouncer {
@@ -61,7 +64,7 @@ impl Debouncer {
             let is_worse = problem.severity > alarm.severity;
             let said = *self.last_updated.entry(alarm.id).or_insert(now);
             let is_due = now.0 >= said.0 + SUMMARY_UPDATE_SECONDS && problem.summary != alarm.summary;
-            if is_worse || is_due {
+            if (is_worse || is_due) && changed.len() < MAX_PER_CHANGE {
                 self.last_updated.insert(alarm.id, now);
                 changed.push((alarm.id, problem.clone()));
             }
@@ -73,7 +76,7 @@ impl Debouncer {
         for problem in new {
             let key = (problem.code, problem.subject.clone());
             let begun = before.get(&key).copied().unwrap_or(now);
-            if now.0 >= begun.0 + problem.code.entry().hold_seconds {
+            if now.0 >= begun.0 + problem.code.entry().hold_seconds && raised.len() < MAX_PER_CHANGE {
                 let since_ms = problem.since_ms.unwrap_or(begun.as_millis()).min(begun.as_millis());
                 raised.push(Problem { since_ms: Some(since_ms), ..problem.clone() });
             }

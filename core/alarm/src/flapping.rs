@@ -3,7 +3,7 @@
 //! The alarms still begin and end with their problem. Only the message about the end waits. While it waits, the
 //! operators believe that the fault lasts, so its return is no news.
 
-use crate::{Alarm, AlarmRegistry, Code};
+use crate::{Alarm, AlarmRegistry, Severity};
 use holdfast_types::UnixSeconds;
 
 /// Time for which a fault must stay away before its end is sent.
@@ -22,14 +22,14 @@ fn repetitions<'a>(book: &'a AlarmRegistry, alarm: &'a Alarm) -> impl Iterator<I
 /// Returns true if the operators have not been told that this active alarm's predecessor has ended.
 pub(crate) fn is_known_relapse(book: &AlarmRegistry, alarm: &Alarm, now: UnixSeconds) -> bool {
     let is_open = |earlier: &Alarm| {
-        earlier.notified.0 > 0
+        earlier.was_sent()
             && !earlier.end_notified
             && earlier.severity >= alarm.severity
             && earlier.acknowledged_by.is_empty()
     };
     // An effect gets no message of its own, so its cause must be sent.
     let stops_vms = |effect: &Alarm| {
-        matches!(effect.code, Code::WritesBlocked | Code::VmPending) && alarm.code.explains(effect.code)
+        effect.severity == Severity::Critical && !effect.code.may_flap() && alarm.code.explains(effect.code)
     };
     alarm.code.may_flap()
         && now.0.abs_diff(alarm.raised.0) < RELAPSE_SECONDS

@@ -27,7 +27,7 @@ mod registry;
 mod table;
 
 pub use causes::Causes;
-pub use code::CodeInfo;
+pub use code::{CodeInfo, Health};
 pub use code_name::UnknownCode;
 pub use debouncer::Debouncer;
 pub use guard::{GuardFinding, GuardSummary, MAX_GUARD_FINDINGS, MAX_UNLISTED_FINDINGS, WitnessReport};

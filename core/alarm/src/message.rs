@@ -1,10 +1,10 @@
 //! Decides which alarm notifications to send, and when.
 //!
 //! Alarms raised close together share one message. An alarm that is only an effect of another alarm gets no
-//! message of its own.
+//! message of its own, provided that the other one is sent (docs/decisions/0102).
 
 use crate::flapping::{is_calm, is_known_relapse};
-use crate::{Alarm, AlarmRegistry, Severity};
+use crate::{Alarm, AlarmRegistry, Code, Severity};
 use alloc::vec::Vec;
 use holdfast_types::UnixSeconds;
 
@@ -15,6 +15,8 @@ const GUARD_COLLECT_SECONDS: u64 = 2;
 /// Time for which an ended alarm still suppresses notifications for the alarms that it caused. For example,
 /// copies still need to resync after their node is back.
 const EFFECT_GRACE_SECONDS: u64 = 600;
+/// Time for which a message covers the critical effects that follow it. Later ones mean that things have become worse.
+const INCIDENT_SECONDS: u64 = 60;
 /// Interval between reminders for an unacknowledged critical alarm.
 const REMIND_SECONDS: u64 = 86_400;
 
@@ -43,14 +45,52 @@ pub struct Message {
     pub effects: Vec<Alarm>,
 }
 
+/// The alarms that operators know of, and that can explain others.
+pub(crate) struct KnownCauses<'a>(Vec<&'a Alarm>, UnixSeconds);
+
+impl<'a> KnownCauses<'a> {
+    /// An informational alarm stands for something that an operator has done. It becomes more severe if it lasts.
+    pub(crate) fn new(book: &'a AlarmRegistry, now: UnixSeconds) -> Self {
+        let is_known = |cause: &&Alarm| {
+            cause.was_sent() || cause.severity == Severity::Info || is_known_relapse(book, cause, now)
+        };
+        let is_recent = |cause: &&Alarm| has_lasted_until(cause, now, EFFECT_GRACE_SECONDS);
+        let all = book.alarms.values().map(|alarm| &**alarm);
+        Self(all.filter(can_explain).filter(is_recent).filter(is_known).collect(), now)
+    }
+
+    /// Returns true if this alarm needs no message, because its cause is known.
+    pub(crate) fn cover(&self, effect: &Alarm) -> bool {
+        let is_same_incident = |cause: &Alarm| {
+            let told = cause.notified.max(cause.raised);
+            effect.worsened.unwrap_or(effect.raised).0 <= told.0 + INCIDENT_SECONDS
+                && has_lasted_until(cause, self.1, INCIDENT_SECONDS)
+        };
+        let covers = |cause: &&Alarm| {
+            stands_for(cause, effect) && (effect.severity < Severity::Critical || is_same_incident(cause))
+        };
+        !effect.was_sent() && self.0.iter().any(covers)
+    }
+}
+
+fn can_explain(alarm: &&Alarm) -> bool {
+    !alarm.code.entry().explains.is_empty()
+}
+
+fn stands_for(cause: &Alarm, effect: &Alarm) -> bool {
+    let is_on_other_host = matches!(effect.code, Code::VmDown | Code::VmFrozen)
+        && cause.subject.object_type == effect.subject.object_type
+        && cause.subject != effect.subject;
+    cause.severity.may_stand_for(effect.severity) && cause.code.explains(effect.code) && !is_on_other_host
+}
+
+/// Returns true if the alarm is active, or ended less than `seconds` before `now`.
+fn has_lasted_until(alarm: &Alarm, now: UnixSeconds, seconds: u64) -> bool {
+    alarm.ended.is_none_or(|ended| now.0.abs_diff(ended.0) < seconds)
+}
+
 /// Returns the notifications that are due at `now`.
 pub fn due_messages(book: &AlarmRegistry, now: UnixSeconds) -> Vec<Message> {
-    let is_explained = |effect: &Alarm| {
-        let may_be_behind =
-            |cause: &Alarm| cause.ended.is_none_or(|ended| now.0.abs_diff(ended.0) < EFFECT_GRACE_SECONDS);
-        let all = book.alarms.values().map(|alarm| &**alarm);
-        all.into_iter().any(|cause| cause.code.explains(effect.code) && may_be_behind(cause))
-    };
     let may_be_told = |alarm: &&Alarm| {
         alarm.severity >= Severity::Warning
             && alarm.acknowledged_by.is_empty()
@@ -59,17 +99,21 @@ pub fn due_messages(book: &AlarmRegistry, now: UnixSeconds) -> Vec<Message> {
     };
     // Use the absolute difference, because a wrong clock may have left a timestamp in the future.
     let is_collected = |since: UnixSeconds| now.0.abs_diff(since.0) >= COLLECT_SECONDS;
-    let never = UnixSeconds(0);
-    let candidates: Vec<&Alarm> = book.active().filter(may_be_told).collect();
-    let (effects, causes): (Vec<&Alarm>, Vec<&Alarm>) =
-        candidates.into_iter().partition(|alarm| is_explained(alarm));
-    let (new, known): (Vec<&Alarm>, Vec<&Alarm>) =
-        causes.into_iter().partition(|alarm| alarm.notified == never);
+    let causes = KnownCauses::new(book, now);
+    let (mut effects, uncovered): (Vec<&Alarm>, Vec<&Alarm>) =
+        book.active().filter(may_be_told).partition(|alarm| causes.cover(alarm));
+    let (known, mut new): (Vec<&Alarm>, Vec<&Alarm>) =
+        uncovered.into_iter().partition(|alarm| alarm.was_sent() && alarm.worsened.is_none());
+    let new_causes = Vec::from_iter(new.iter().copied().filter(can_explain));
+    effects.extend(new.extract_if(.., |alarm| {
+        !alarm.was_sent() && new_causes.iter().any(|cause| stands_for(cause, alarm))
+    }));
     let mut messages = Vec::new();
     let mut add = |about, alarms: Vec<&Alarm>, effects: &[&Alarm]| {
         let mut alarms: Vec<Alarm> = alarms.into_iter().cloned().collect();
         alarms.sort_by_key(|alarm| (core::cmp::Reverse(alarm.severity), alarm.id));
-        let effects = effects.iter().map(|alarm| (*alarm).clone()).collect();
+        let follows = |effect: &&Alarm| alarms.iter().any(|cause| stands_for(cause, effect));
+        let effects = effects.iter().copied().filter(follows).cloned().collect();
         messages.push(Message { kind: about, alarms, effects });
     };
     let is_urgent =
@@ -87,7 +131,7 @@ pub fn due_messages(book: &AlarmRegistry, now: UnixSeconds) -> Vec<Message> {
     }
     let ended = book.alarms.values().map(|alarm| &**alarm);
     let ended: Vec<&Alarm> = ended
-        .filter(|a| a.ended.is_some() && a.notified != never && !a.end_notified && is_calm(book, a, now))
+        .filter(|a| a.ended.is_some() && a.was_sent() && !a.end_notified && is_calm(book, a, now))
         .collect();
     let last = ended.iter().filter_map(|alarm| alarm.ended).max();
     if last.is_some_and(is_collected) {
@@ -99,7 +143,7 @@ pub fn due_messages(book: &AlarmRegistry, now: UnixSeconds) -> Vec<Message> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{AlarmChange, Code, Mute, ObjectType, Problem, Subject};
+    use crate::{AlarmChange, Mute, ObjectType, Problem, Subject};
     use std::string::ToString;
 
     fn problem(code: Code, id: &str) -> Problem {
@@ -239,6 +283,61 @@ mod tests {
             deliver(&mut book, 900..1100),
             [(MessageKind::Raised, Vec::from([Code::CopiesMissing]), 0)]
         );
+    }
+
+    #[test]
+    fn only_a_critical_alarm_that_was_sent_stands_for_a_critical_one() {
+        for cause in Code::ALL {
+            for effect in Code::ALL
+                .into_iter()
+                .filter(|it| cause.explains(*it) && it.entry().severity == Severity::Critical)
+            {
+                for is_acknowledged in [false, true] {
+                    let mut book = AlarmRegistry::default();
+                    raise(&mut book, 100, &[problem(cause, "2"), problem(effect, "")]);
+                    if is_acknowledged {
+                        book.apply(AlarmChange::Acknowledge {
+                            alarm: 1,
+                            who: "ops".into(),
+                            now: UnixSeconds(100),
+                        })
+                        .unwrap();
+                    }
+                    let told = deliver(&mut book, 100..120);
+                    assert!(
+                        told.len() == 1 && told[0].1[0].entry().severity == Severity::Critical,
+                        "{cause:?}, {effect:?}: {told:?}"
+                    );
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_host_does_not_stand_for_the_guests_of_another() {
+        let mut book = AlarmRegistry::default();
+        raise(&mut book, 100, &[problem(Code::NodeDown, "2"), problem(Code::VmDown, "2")]);
+        assert_eq!(deliver(&mut book, 100..120), [(MessageKind::Raised, Vec::from([Code::NodeDown]), 1)]);
+        raise(&mut book, 120, &[problem(Code::VmFrozen, "4")]);
+        assert_eq!(deliver(&mut book, 120..140), [(MessageKind::Raised, Vec::from([Code::VmFrozen]), 0)]);
+    }
+
+    #[test]
+    fn a_late_critical_effect_and_its_spread_are_sent() {
+        let mut book = AlarmRegistry::default();
+        raise(&mut book, 100, &[problem(Code::NodeDown, "2")]);
+        assert_eq!(deliver(&mut book, 100..400).len(), 1);
+        let blocked = |volumes| problem(Code::WritesBlocked, "").affecting(volumes);
+        raise(&mut book, 400, &[blocked(2)]);
+        assert_eq!(
+            deliver(&mut book, 400..500),
+            [(MessageKind::Raised, Vec::from([Code::WritesBlocked]), 0)]
+        );
+        for (at, volumes, messages) in [(500, 1, 0), (600, 2, 0), (700, 3, 1)] {
+            let (raised, changed, ended) = (Vec::new(), [(2, blocked(volumes))].into(), Vec::new());
+            book.apply(AlarmChange::Evaluated { raised, changed, ended, now: UnixSeconds(at) }).unwrap();
+            assert_eq!(deliver(&mut book, at..at + 100).len(), messages, "{volumes} volumes");
+        }
     }
 
     #[test]

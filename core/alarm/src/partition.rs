@@ -2,7 +2,8 @@
 //!
 //! The node sees too little to end an alarm of the leader, so it tells only of its own.
 
-use crate::{Alarm, AlarmChange, AlarmRegistry, Causes, Debouncer, Problem};
+use crate::message::KnownCauses;
+use crate::{Alarm, AlarmChange, AlarmRegistry, Debouncer, Problem};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use holdfast_types::UnixSeconds;
@@ -24,7 +25,7 @@ impl PartitionAlarms {
         self.registry
             .alarms
             .values()
-            .any(|alarm| alarm.is_active() || alarm.notified.0 > 0 && !alarm.end_notified)
+            .any(|alarm| alarm.is_active() || alarm.was_sent() && !alarm.end_notified)
     }
 
     /// Compares the problems with this node's alarms, and returns the change that it has applied. With a quorum,
@@ -39,15 +40,14 @@ impl PartitionAlarms {
         let own = &mut self.registry;
         (own.targets, own.mutes) = (cluster.targets.clone(), cluster.mutes.clone());
         own.last_id = own.last_id.max(cluster.last_id);
-        let told = BTreeSet::from_iter(cluster.active().filter(|alarm| alarm.notified.0 > 0).map(Alarm::key));
+        let told = BTreeSet::from_iter(cluster.active().filter(|alarm| alarm.was_sent()).map(Alarm::key));
         own.alarms.retain(|_, alarm| !told.contains(&alarm.key()));
-        let causes = Causes::new(cluster);
-        let is_handled = |alarm: &&Alarm| {
-            alarm.notified.0 > 0 || !alarm.acknowledged_by.is_empty() || causes.of(alarm).is_some()
-        };
+        let causes = KnownCauses::new(cluster, now);
+        let is_handled =
+            |alarm: &&Alarm| alarm.was_sent() || !alarm.acknowledged_by.is_empty() || causes.cover(alarm);
         let handled = BTreeSet::from_iter(cluster.active().filter(is_handled).map(Alarm::key));
         if has_quorum {
-            own.alarms.retain(|_, alarm| alarm.notified.0 > 0 || alarm.code.may_flap());
+            own.alarms.retain(|_, alarm| alarm.was_sent() || alarm.code.may_flap());
         }
         let active = BTreeSet::from_iter(own.active().map(Alarm::key));
         problems.retain(|problem| {

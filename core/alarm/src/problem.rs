@@ -135,6 +135,13 @@ impl fmt::Display for ObjectType {
     }
 }
 
+impl Severity {
+    /// Returns false if a cause of this severity would hide a critical effect from those who see only critical ones.
+    pub(crate) fn may_stand_for(self, effect: Severity) -> bool {
+        self == Severity::Critical || effect < Severity::Critical
+    }
+}
+
 /// The object that a problem affects.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -201,19 +208,42 @@ pub struct Problem {
     pub advice: String,
     /// The time when the problem began according to the responding node, in milliseconds since 1970.
     pub since_ms: Option<u64>,
+    /// The number of volumes or VMs that the problem covers, or 0 if it counts none.
+    #[serde(default)]
+    pub affected: u32,
 }
 
 impl Problem {
     /// Creates a problem with the default severity and advice of `code`.
     pub fn new(code: Code, subject: Subject, summary: String) -> Self {
         let entry = code.entry();
-        Self { code, severity: entry.severity, subject, summary, advice: entry.advice.into(), since_ms: None }
+        Self {
+            code,
+            severity: entry.severity,
+            subject,
+            summary,
+            advice: entry.advice.into(),
+            since_ms: None,
+            affected: 0,
+        }
     }
     /// Replaces the default advice.
     #[must_use]
     pub fn advice(mut self, advice: impl Into<String>) -> Self {
         self.advice = advice.into();
         self
+    }
+    /// Sets the number of affected objects. An alarm notifies again when it rises.
+    #[must_use]
+    pub fn affecting(self, count: usize) -> Self {
+        Self { affected: count as u32, ..self }
+    }
+    /// Returns the problem among `all` from which this one follows, and which follows from no other.
+    pub fn cause_in<'a>(&self, all: &'a [Problem]) -> Option<&'a Problem> {
+        let cause = all
+            .iter()
+            .find(|cause| cause.code.explains(self.code) && cause.severity.may_stand_for(self.severity))?;
+        cause.cause_in(all).or(Some(cause))
     }
     /// Returns the key that identifies the same problem over time.
     pub fn key(&self) -> (Code, &Subject) {

@@ -41,6 +41,10 @@ pub struct Alarm {
     pub acknowledged_by: String,
     /// Time of the acknowledgement.
     pub acknowledged: UnixSeconds,
+    /// The highest value of [`Problem::affected`] so far.
+    pub affected: u32,
+    /// The time when the alarm became more severe or spread, until that is sent.
+    pub worsened: Option<UnixSeconds>,
 }
 
 impl Alarm {
@@ -60,11 +64,20 @@ impl Alarm {
             end_notified: false,
             acknowledged_by: String::new(),
             acknowledged: UnixSeconds(0),
+            affected: problem.affected,
+            worsened: None,
         }
     }
 
     pub fn is_active(&self) -> bool {
         self.ended.is_none()
+    }
+    pub(crate) fn was_sent(&self) -> bool {
+        self.notified.0 > 0
+    }
+    /// Returns true if the problem is more severe than this alarm, or has spread.
+    pub(crate) fn is_exceeded_by(&self, problem: &Problem) -> bool {
+        problem.severity > self.severity || problem.affected > self.affected
     }
     /// Returns the key that matches this alarm to its problem; see [`Problem::key`].
     pub fn key(&self) -> (Code, &Subject) {
@@ -243,13 +256,17 @@ impl AlarmRegistry {
                     // Accept the notification if it is newer than the last one, or if it is the first to
                     // report the alarm's end. Without the second test, the end would be reported repeatedly
                     // after the clock is set back.
-                    let is_new =
-                        |alarm: &Alarm| alarm.notified < now || alarm.end_notified == alarm.is_active();
+                    let is_new = |alarm: &Alarm| {
+                        alarm.notified < now
+                            || alarm.worsened.is_some()
+                            || alarm.end_notified == alarm.is_active()
+                    };
                     let Some(alarm) = self.alarms.get_mut(&id).filter(|alarm| is_new(alarm)) else {
                         continue;
                     };
                     let alarm = alarm.make_mut();
                     (alarm.notified, alarm.end_notified, is_news) = (now, alarm.ended.is_some(), true);
+                    alarm.worsened = None;
                 }
                 Ok(is_news)
             }
@@ -307,9 +324,10 @@ impl AlarmRegistry {
         for (id, problem) in changed {
             let Some(alarm) = self.alarms.get_mut(&id).filter(|alarm| alarm.is_active()) else { continue };
             let alarm = alarm.make_mut();
-            if alarm.code.is_from_guard() && problem.severity > alarm.severity {
-                // A job that has begun to change its host is news, also to whoever has acknowledged it.
-                (alarm.notified, alarm.acknowledged_by) = (UnixSeconds(0), String::new());
+            if alarm.is_exceeded_by(&problem) {
+                // This is news also to whoever has acknowledged the alarm.
+                (alarm.worsened, alarm.acknowledged_by) = (Some(now), String::new());
+                alarm.affected = alarm.affected.max(problem.affected);
             }
             (alarm.severity, alarm.summary, alarm.advice) =
                 (problem.severity, problem.summary, problem.advice);

@@ -2,7 +2,7 @@
 //!
 //! Codes are stored and sent by name, so a new code needs no new format. A name must never change.
 
-use crate::code::{CodeInfo, Family, codes};
+use crate::code::{CodeInfo, Family, Health, codes};
 use crate::{Severity, UnknownCode};
 use Code::*;
 
@@ -12,6 +12,8 @@ const HOST_EFFECTS: &[Code] = &[
     WritesBlocked,
     HaNoCapacity,
     VmPending,
+    VmDown,
+    VmFrozen,
     PathBroken,
     PacketsLost,
     ControlSlow,
@@ -19,7 +21,7 @@ const HOST_EFFECTS: &[Code] = &[
 const DISK_EFFECTS: &[Code] = &[CopiesMissing, CopiesUnplaceable, WritesBlocked];
 
 codes! {
-    NoQuorum = "no-quorum", Critical after 15 s {
+    NoQuorum = "no-quorum", Critical after 15 s, Degraded {
         title: "The control plane has no majority",
         impact: "Reads and writes continue where enough copies are reachable. The configuration cannot be \
             changed, and neither segment owners nor VMs fail over.",
@@ -28,43 +30,45 @@ codes! {
         family: Presence,
         explains: [&[NodeDown], HOST_EFFECTS],
     }
-    ControlSlow = "control-slow", Warning after 60 s {
+    ControlSlow = "control-slow", Warning after 60 s, Degraded {
         title: "The control plane did not answer in time",
         impact: "The status may be several seconds old. Changes are slow or fail.",
         advice: "this status may be out of date; check the network and the disks that hold the data \
             directories",
     }
-    NodeRejected = "node-rejected", Critical after 0 s {
+    NodeRejected = "node-rejected", Critical after 0 s, Degraded {
         title: "This node is no longer a member of the cluster",
         impact: "The node serves no I/O. Clients that are connected to it are blocked.",
         advice: "",
     }
-    ControlStateLost = "control-state-lost", Critical after 10 s {
+    ControlStateLost = "control-state-lost", Critical after 10 s, Degraded {
         title: "This node has lost its control plane state",
         impact: "The node cannot vote until the other nodes readmit it. Its disks and their copies are not \
             affected.",
         advice: "",
     }
-    WritesBlocked = "writes-blocked", Critical after 15 s {
+    WritesBlocked = "writes-blocked", Critical after 15 s, Stalled {
         title: "Some I/O is blocked",
         impact: "Requests to some segments wait without an error. VMs that use them hang, and resume as soon \
             as enough copies are back.",
         advice: "bring back the hosts and disks that hold their copies",
-        explains: [&[VmUnresponsive]],
+        explains: [&[IoWaiting]],
     }
-    WritesInDoubt = "writes-in-doubt", Critical after 5 s {
+    WritesInDoubt = "writes-in-doubt", Critical after 5 s, Stalled {
         title: "Acknowledged writes may be lost",
         impact: "Part of a volume is blocked: too few copies are left, and the latest writes may exist only \
             on the lost copies.",
         advice: "if possible, bring back a disk that holds these writes",
+        explains: [&[IoWaiting]],
     }
-    DataLost = "data-lost", Critical after 5 s {
+    DataLost = "data-lost", Critical after 5 s, Stalled {
         title: "Part of a volume is lost",
         impact: "No in-sync copy is left. Requests to that part are blocked indefinitely.",
         advice: "restore the volume from a backup",
+        explains: [&[IoWaiting]],
     }
     // Wait longer than a daemon restart takes, so that a restart raises no alarm.
-    NodeDown = "node-down", Critical after 20 s {
+    NodeDown = "node-down", Critical after 20 s, Degraded {
         title: "A node does not answer",
         impact: "Its segments and VMs fail over to other nodes. Its copies are unavailable, so another fault \
             may block writes.",
@@ -73,24 +77,24 @@ codes! {
         family: Presence,
         explains: [HOST_EFFECTS],
     }
-    NodeStopping = "node-stopping", Info after 0 s {
+    NodeStopping = "node-stopping", Info after 0 s, Degraded {
         title: "A node is stopping",
         impact: "The node is handing its segments over to other owners.",
         advice: "",
         explains: [HOST_EFFECTS],
     }
-    NodeStopped = "node-stopped", Info after 0 s {
+    NodeStopped = "node-stopped", Info after 0 s, Degraded {
         title: "A node is stopped",
         impact: "The node was stopped on request. Its copies are unavailable until its daemon runs again.",
         advice: "start its daemon when its host is ready",
         explains: [HOST_EFFECTS],
     }
-    NodeRemoved = "node-removed", Info after 300 s {
+    NodeRemoved = "node-removed", Info after 300 s, Healthy {
         title: "A removed node is still a voter",
         impact: "None. The leader removes the vote as soon as it can.",
         advice: "",
     }
-    DiskFull = "disk-full", Critical after 5 s {
+    DiskFull = "disk-full", Critical after 5 s, Degraded {
         title: "A disk is full",
         impact: "Writes of new data to volumes with copies on this disk fail with \"no space\". Reads \
             continue. Overwrites and discards continue only in volumes without snapshots or clones.",
@@ -100,14 +104,14 @@ codes! {
             disk is full, free space there instead",
         explains: [DISK_EFFECTS],
     }
-    DiskNearlyFull = "disk-nearly-full", Warning after 60 s {
+    DiskNearlyFull = "disk-nearly-full", Warning after 60 s, Healthy {
         title: "A disk is nearly full",
         impact: "No new volumes are placed on the disk. Once it is full, writes of new data fail.",
         advice: "before writes fail, add a disk, or delete snapshots, entries of the bin or volumes; fstrim \
             in a guest helps only if its volume has no snapshots or clones",
         explains: [&[DiskFilling]],
     }
-    DiskFailed = "disk-failed", Warning after 5 s {
+    DiskFailed = "disk-failed", Warning after 5 s, Healthy {
         title: "A disk has failed",
         impact: "Its copies are rebuilt on other disks if there is space. I/O continues where enough copies \
             are left.",
@@ -115,7 +119,7 @@ codes! {
             rm`",
         explains: [DISK_EFFECTS],
     }
-    DiskMissing = "disk-missing", Warning after 30 s {
+    DiskMissing = "disk-missing", Warning after 30 s, Healthy {
         title: "A disk is missing",
         impact: "Its copies are rebuilt on other disks if there is space. I/O continues where enough copies \
             are left.",
@@ -123,104 +127,108 @@ codes! {
             moved file; `holdfast events` shows why a disk is refused; once it has no copies, `holdfast disk rm DISK` removes it",
         explains: [DISK_EFFECTS],
     }
-    DiskSilent = "disk-silent", Warning after 10 s {
+    DiskSilent = "disk-silent", Warning after 10 s, Healthy {
         title: "A disk does not answer",
         impact: "I/O continues where enough other copies are available.",
         advice: "check its host's kernel log; if the disk is permanently lost, `holdfast disk lost DISK` \
             starts rebuilding its copies immediately",
         explains: [DISK_EFFECTS],
     }
-    DiskSlow = "disk-slow", Warning after 60 s {
+    DiskSlow = "disk-slow", Warning after 60 s, Degraded {
         title: "A disk is slow",
         impact: "Its segments move to other owners where possible. Writes that need this disk take longer.",
         advice: "check its SMART data and its host's kernel log; to stop using the disk and rebuild its \
             copies elsewhere, run `holdfast disk lost DISK`",
         explains: [&[ControlWritesSlow]],
     }
-    DiskPreparing = "disk-preparing", Info after 0 s {
+    DiskPreparing = "disk-preparing", Info after 0 s, Healthy {
         title: "A disk is being prepared",
         impact: "The disk is not used until it has been written once in full.",
         advice: "",
     }
-    CopiesUnplaceable = "copies-unplaceable", Warning after 60 s {
+    CopiesUnplaceable = "copies-unplaceable", Warning after 60 s, Healthy {
         title: "Copies cannot be rebuilt or moved",
         impact: "Lost copies stay missing, and evacuations wait, until a suitable disk is available.",
         advice: "add a disk",
     }
     // Allow time for the resync that follows every restart.
-    CopiesMissing = "copies-missing", Warning after 120 s {
+    CopiesMissing = "copies-missing", Warning after 120 s, Degraded {
         title: "Some data has fewer copies than it should",
         impact: "The data is available, but another fault may block writes.",
         advice: "copies are built automatically; lost ones need their hosts and disks back, or space on other \
             disks",
     }
     // Wait longer than the detector remembers a single burst of losses.
-    PacketsLost = "packets-lost", Warning after 35 s {
+    PacketsLost = "packets-lost", Warning after 35 s, Degraded {
         title: "Packet loss between two nodes",
         impact: "Each lost packet can delay a request by 200 ms or more. Traffic takes a better path if \
             there is one.",
         advice: "check the cables, transceivers and switch ports on this path",
         family: Path,
     }
-    PathBroken = "path-broken", Warning after 60 s {
+    // A rolling restart must wait, because the next host may be relaying the traffic.
+    PathBroken = "path-broken", Warning after 60 s, Degraded {
         title: "Two nodes cannot reach each other",
         impact: "Their traffic is relayed through another node. If that node stops, one of the two is cut \
             off.",
         advice: "check the network between these two nodes",
         family: Path,
     }
-    ControlWriteFailed = "control-write-failed", Warning after 30 s {
+    ControlWriteFailed = "control-write-failed", Warning after 30 s, Degraded {
         title: "A node cannot write its control plane state",
         impact: "The node still follows the leader, but does not count towards the control plane majority.",
         advice: "check whether its data directory is full, read-only or unresponsive; until it can write, \
             the node does not count towards the majority",
     }
     // Allow time for the resync that follows every restart.
-    ControlWritesSlow = "control-writes-slow", Warning after 120 s {
+    ControlWritesSlow = "control-writes-slow", Warning after 120 s, Degraded {
         title: "A node is slow to write its control plane state",
         impact: "Another node becomes the leader if possible. Changes may take longer.",
         advice: "check the disk that holds its data directory",
     }
-    VmCrashing = "vm-crashing", Critical after 0 s {
+    VmCrashing = "vm-crashing", Critical after 0 s, Degraded {
         title: "A virtual machine crashes repeatedly",
         impact: "The VM is restarted with increasing delays.",
         advice: "check `holdfast why VM` and its serial console; `holdfast vm stop VM` ends the retries",
     }
-    VmPending = "vm-pending", Critical after 60 s {
+    VmPending = "vm-pending", Critical after 60 s, Degraded {
         title: "A virtual machine cannot be started",
         impact: "The VM should be running, but is pending.",
         advice: "`holdfast vm show VM` shows the reason",
     }
     // Allow time for the resync that follows every restart.
-    HaNoCapacity = "ha-no-capacity", Warning after 120 s {
+    HaNoCapacity = "ha-no-capacity", Warning after 120 s, Healthy {
         title: "Failover capacity is reduced",
         impact: "After a host failure, the VMs with the lowest priority may stay pending.",
         advice: "add a host or memory, or stop unneeded VMs; `holdfast ha status` lists the affected VMs",
     }
-    HaDisarmed = "ha-disarmed", Info after 0 s {
+    HaDisarmed = "ha-disarmed", Info after 0 s, Healthy {
         title: "High availability is disarmed",
         impact: "If a host fails, its VMs are not restarted on other hosts.",
         advice: "run `holdfast ha arm` to arm it now",
     }
-    ClockSkew = "clock-skew", Warning after 60 s {
+    ClockSkew = "clock-skew", Warning after 60 s, Healthy {
         title: "A host's clock is out of sync",
         impact: "Events from different hosts appear in the wrong order, certificates and tokens may be \
             treated as expired, and guests get the wrong time.",
         advice: "run chrony or systemd-timesyncd on every host",
+        is_leader_only: true,
     }
-    CertificateExpiring = "certificate-expiring", Critical after 0 s {
+    CertificateExpiring = "certificate-expiring", Critical after 0 s, Degraded {
         title: "A node's certificate expires soon",
         impact: "After it expires, the other nodes reject this node and its copies are unavailable.",
         advice: "a running node renews it automatically if its data directory is writable; check the node's \
             log for the error",
+        is_leader_only: true,
     }
-    DiskFilling = "disk-filling", Warning after 0 s {
+    DiskFilling = "disk-filling", Warning after 0 s, Healthy {
         title: "A disk will be full within a week at the current rate",
         impact: "Once it is full, writes of new data fail.",
         advice: "add a disk, or delete snapshots, entries of the bin or volumes; fstrim in a guest helps \
             only if its volume has no snapshots or clones",
+        is_leader_only: true,
     }
-    SpaceReclaimable = "space-reclaimable", Warning after 0 s {
+    SpaceReclaimable = "space-reclaimable", Warning after 0 s, Healthy {
         title: "A disk is short of space, and snapshots or the bin hold some of it",
         impact: "Once the disk is full, writes of new data fail, and so do all writes to volumes with \
             snapshots.",
@@ -228,125 +236,127 @@ codes! {
             snapshot VOLUME NAME --rm`; if a guest suddenly rewrites its whole disk, examine it before you \
             delete its snapshots",
     }
-    NotificationsFailing = "notifications-failing", Warning after 0 s {
+    NotificationsFailing = "notifications-failing", Warning after 0 s, Healthy {
         title: "Alarm notifications are failing",
         impact: "Notifications cannot be delivered to an alarm target. Delivery is retried.",
         advice: "run `holdfast alarm test` to see the error",
+        is_leader_only: true,
     }
-    CopiesDamaged = "copies-damaged", Critical after 10 s {
+    CopiesDamaged = "copies-damaged", Critical after 10 s, Stalled {
         title: "Part of a volume has only damaged copies",
         impact: "Requests to that part wait. No usable copy is left from which the damage could be \
             repaired.",
         advice: "`holdfast volume salvage VOLUME` resumes I/O, and the damaged parts may then read as \
             zeros",
+        explains: [&[IoWaiting]],
     }
-    BlocksUnreadable = "blocks-unreadable", Critical after 5 s {
+    BlocksUnreadable = "blocks-unreadable", Critical after 5 s, Degraded {
         title: "Some blocks are damaged on every copy",
         impact: "Reads of these blocks fail until the blocks are overwritten. The rest of the volume is not \
             affected.",
         advice: "`holdfast volume check VOLUME` lists the blocks; restore the affected files from a backup, \
             and delete the snapshots that it names",
     }
-    CopiesDiffer = "copies-differ", Critical after 5 s {
+    CopiesDiffer = "copies-differ", Critical after 5 s, Degraded {
         title: "The copies of a volume hold different data",
         impact: "Reads of some blocks may return wrong data. Lost copies of that part are not rebuilt, \
             because they could inherit it.",
         advice: "`holdfast volume check VOLUME` lists the blocks; choose the copy to keep with `holdfast \
             volume resolve VOLUME --keep NODE`",
     }
-    DiskFailing = "disk-failing", Warning after 0 s {
+    DiskFailing = "disk-failing", Warning after 0 s, Healthy {
         title: "A disk seems about to fail",
         impact: "The disk is evacuated automatically when that is safe. It serves its copies until then.",
         advice: "replace the disk, or keep using it with `holdfast disk evacuate DISK --cancel`",
     }
-    SnapshotOverdue = "snapshot-overdue", Warning after 60 s {
+    SnapshotOverdue = "snapshot-overdue", Warning after 60 s, Healthy {
         title: "A scheduled snapshot is overdue",
         impact: "Recent changes cannot be undone by a rollback.",
         advice: "`holdfast events` shows why the snapshot failed",
     }
-    RollbackUnfinished = "rollback-unfinished", Critical after 0 s {
+    RollbackUnfinished = "rollback-unfinished", Critical after 0 s, Degraded {
         title: "A rollback was interrupted",
         impact: "The volume mixes two states. It is read-only, and its VM does not start.",
         advice: "run the rollback, or the restore in place, again",
     }
-    BackupOverdue = "backup-overdue", Warning after 0 s {
+    BackupOverdue = "backup-overdue", Warning after 0 s, Healthy {
         title: "A scheduled backup is overdue",
         impact: "Recent changes exist only in this cluster.",
         advice: "`holdfast backup status` shows why the last attempt failed",
     }
-    BackupMissing = "backup-missing", Warning after 0 s {
+    BackupMissing = "backup-missing", Warning after 0 s, Healthy {
         title: "Virtual machines have no verified backup",
         impact: "Their data may exist only in this cluster.",
         advice: "see `holdfast backup status`; cover them with `holdfast backup policy add NAME --all`, and name \
             those that need no backup with --except",
     }
-    BackupUnverified = "backup-unverified", Critical after 0 s {
+    BackupUnverified = "backup-unverified", Critical after 0 s, Degraded {
         title: "A backup could not be read back",
         impact: "The backups of this target may be impossible to restore.",
         advice: "remove the cause, then run `holdfast backup verify`",
     }
-    BackupPruneFailed = "backup-prune-failed", Warning after 0 s {
+    BackupPruneFailed = "backup-prune-failed", Warning after 0 s, Healthy {
         title: "A backup target could not be pruned",
         impact: "Deleted backups keep their space, so the target fills up.",
         advice: "remove the cause, then run `holdfast backup prune`; add --now if the target is full",
     }
     // Wait longer than a daemon restart takes, so that a restart raises no alarm.
-    VmUnresponsive = "vm-unresponsive", Critical after 20 s {
+    VmUnresponsive = "vm-unresponsive", Critical after 20 s, Stalled {
         title: "The QEMU of a virtual machine does not answer",
         impact: "The guest has probably stopped. The VM cannot migrate, and is not restarted \
             automatically.",
         advice: "QEMU may be waiting for a disk, so check `holdfast status` first; `holdfast vm reset VM` \
             restarts the VM like a power cut",
     }
-    VmPaused = "vm-paused", Critical after 5 s {
+    VmPaused = "vm-paused", Critical after 5 s, Stalled {
         title: "A virtual machine is paused by a disk error",
         impact: "The guest does not run, and sees no error. Its request is retried every 10 s.",
         advice: "free space or add a disk if one is full; the VM then continues by itself",
     }
-    HostWithoutKvm = "host-without-kvm", Warning after 60 s {
+    HostWithoutKvm = "host-without-kvm", Warning after 60 s, Healthy {
         title: "A host has no KVM",
         impact: "The host starts no VMs, because it would emulate them, which is many times slower.",
         advice: "enable VT-x or AMD-V in the host's firmware, check that /dev/kvm exists, and restart its \
             daemon",
     }
-    HostFileDamaged = "host-file-damaged", Critical after 0 s {
+    HostFileDamaged = "host-file-damaged", Critical after 0 s, Degraded {
         title: "A configuration file of a host is damaged",
         impact: "The program that reads the file may ignore it or fail, at the latest after a reboot.",
         advice: "run `holdfast guard check` on that host, and then `holdfast guard restore PATH`",
         family: Guard,
     }
-    HostChanged = "host-changed", Warning after 0 s {
+    HostChanged = "host-changed", Warning after 0 s, Healthy {
         title: "A host has an unexplained change",
         impact: "No package explains the change, and nobody has accepted it. An intruder may have made it.",
         advice: "run `holdfast guard check` on that host, and restore the file or accept the change",
         family: Guard,
     }
-    HostSuspicious = "host-suspicious", Critical after 0 s {
+    HostSuspicious = "host-suspicious", Critical after 0 s, Degraded {
         title: "A host shows signs of a break-in",
         impact: "An intruder with root's rights on one host can read and change every volume.",
         advice: "run `holdfast guard check` on that host; if you cannot explain it, run `holdfast node expel \
             NODE` on another host, and follow \"After a break-in\" in the manual",
         family: Guard,
     }
-    HostExposed = "host-exposed", Warning after 0 s {
+    HostExposed = "host-exposed", Warning after 0 s, Healthy {
         title: "A host is easy to break into",
         impact: "A password can be guessed, or a storage port can be reached from the internet.",
         advice: "run `holdfast guard check` on that host, and follow its advice",
         family: Guard,
     }
-    GuardSilent = "guard-silent", Critical after 0 s {
+    GuardSilent = "guard-silent", Critical after 0 s, Degraded {
         title: "A host's guard is stopped, blind or tampered with",
         impact: "Changes of that host may go unnoticed. An intruder silences the guard first.",
         advice: "run `systemctl status holdfast-guard` on that host, and `holdfast guard changes --host \
             NAME` on a witness",
         family: Guard,
     }
-    GuardOverruled = "guard-overruled", Warning after 0 s {
+    GuardOverruled = "guard-overruled", Warning after 0 s, Healthy {
         title: "Somebody has accepted a finding, or has reduced notifications",
         impact: "You are no longer told about it. This is a notice, and never an open alarm.",
         advice: "if none of your operators did this, treat it as a break-in",
     }
-    NodeStuck = "node-stuck", Critical after 5 s {
+    NodeStuck = "node-stuck", Critical after 5 s, Degraded {
         title: "A node answers but does not serve",
         impact: "Its segments and VMs fail over to other nodes, unless too few others are left.",
         advice: "look for a hanging disk in `dmesg` on its host, keep `holdfast collect -o FILE`, and \
@@ -354,46 +364,46 @@ codes! {
         family: Presence,
         explains: [HOST_EFFECTS],
     }
-    NodeCrashing = "node-crashing", Critical after 5 s {
+    NodeCrashing = "node-crashing", Critical after 5 s, Degraded {
         title: "A node's daemon keeps restarting",
         impact: "Its VMs stall at each restart. They fail over if the daemon never gets to serve.",
         advice: "`journalctl -u holdfast` on its host shows why the daemon exits",
         explains: [HOST_EFFECTS],
     }
-    MtuMismatch = "mtu-mismatch", Warning after 5 s {
+    MtuMismatch = "mtu-mismatch", Warning after 5 s, Healthy {
         title: "A network path drops large packets",
         impact: "Small packets pass, so ping works, but large transfers hang. New VMs avoid the affected \
             host.",
         advice: "give every device and switch port of this network the same MTU",
         family: NetworkCheck,
     }
-    PathOneWay = "path-one-way", Warning after 5 s {
+    PathOneWay = "path-one-way", Warning after 5 s, Degraded {
         title: "A network path works in only one direction",
         impact: "The traffic is relayed if a third node reaches both ends. Otherwise a node counts as \
             down.",
         advice: "check the firewalls, fibres and switch ports on this path",
         family: NetworkCheck,
     }
-    AddressDuplicate = "address-duplicate", Critical after 5 s {
+    AddressDuplicate = "address-duplicate", Critical after 5 s, Degraded {
         title: "Another machine uses a host's address",
         impact: "Traffic for the node reaches the other machine at times. The node may then count as down.",
         advice: "find the MAC address in the switch's table, and give that machine another address",
         family: NetworkCheck,
     }
-    LinkFlapping = "link-flapping", Warning after 5 s {
+    LinkFlapping = "link-flapping", Warning after 5 s, Healthy {
         title: "A network link keeps going down",
         impact: "Each change loses packets. New VMs avoid the host.",
         advice: "check the cable, the transceiver and the switch port; in a bond, keep the member down until \
             then",
         family: NetworkCheck,
     }
-    BondDegraded = "bond-degraded", Warning after 5 s {
+    BondDegraded = "bond-degraded", Warning after 5 s, Healthy {
         title: "A bond has lost its redundancy",
         impact: "The networks on this bond fail with its last member.",
         advice: "check the cables and switch ports of the failed members",
         family: NetworkCheck,
     }
-    NetworkUnreachable = "network-unreachable", Warning after 5 s {
+    NetworkUnreachable = "network-unreachable", Warning after 5 s, Healthy {
         title: "A guest network does not reach the other hosts",
         impact: "VMs on the affected host cannot reach VMs on other hosts. New VMs of this network avoid the \
             host.",
@@ -401,7 +411,7 @@ codes! {
             again",
         family: NetworkCheck,
     }
-    SwitchPortRaised = "switch-port-raised", Warning after 5 s {
+    SwitchPortRaised = "switch-port-raised", Warning after 5 s, Healthy {
         title: "An internal port of Open vSwitch was raised",
         impact: "The host now takes part in the traffic of this switch, which can disturb it and exposes the \
             host.",
@@ -410,7 +420,7 @@ codes! {
         family: NetworkCheck,
     }
     // Wait longer than a restart of Open vSwitch takes.
-    SwitchUnresponsive = "switch-unresponsive", Critical after 15 s {
+    SwitchUnresponsive = "switch-unresponsive", Critical after 15 s, Degraded {
         title: "Open vSwitch does not answer",
         impact: "VMs cannot be connected to this host's Open vSwitch bridges, and running VMs may lose their \
             network.",
@@ -418,21 +428,47 @@ codes! {
             openvswitch-switch`",
         family: NetworkCheck,
     }
-    ConsoleCertificateExpiring = "console-certificate-expiring", Warning after 0 s {
+    ConsoleCertificateExpiring = "console-certificate-expiring", Warning after 0 s, Healthy {
         title: "The console's certificate needs renewal",
         impact: "Browsers and scripts reject an expired certificate. Storage and VMs are not affected.",
         advice: "install a renewed certificate with `holdfast certificate set`",
     }
-    ManagementAddressUnusable = "management-address-unusable", Warning after 60 s {
+    ManagementAddressUnusable = "management-address-unusable", Warning after 60 s, Healthy {
         title: "A node cannot listen on its API or metrics port",
         impact: "The node's remote API and console, or its metrics, are unavailable. Storage and VMs are not affected.",
         advice: "free the port, give the host this address, or correct `[listen]` in holdfast.toml",
+        is_leader_only: true,
     }
-    NodeExpelled = "node-expelled", Warning after 0 s {
+    NodeExpelled = "node-expelled", Warning after 0 s, Healthy {
         title: "A node was expelled",
         impact: "Its copies are rebuilt on other nodes, and its VMs restart there. Its host knows every \
             secret that the cluster had at that time.",
         advice: "follow \"After a break-in\" in the manual",
         explains: [&[CopiesMissing, PathBroken, PacketsLost]],
+    }
+    IoWaiting = "io-waiting", Critical after 0 s, Stalled {
+        title: "Requests have waited for 30 s",
+        impact: "The VMs and clients of these volumes hang, and their own timeouts may expire.",
+        advice: "look for the cause in the other problems and in `holdfast why volume:NAME`; if there is none \
+            and the wait lasts, keep `holdfast collect -o FILE`, and restart the daemons one at a time",
+        explains: [&[VmUnresponsive]],
+    }
+    VmFrozen = "vm-frozen", Critical after 15 s, Stalled {
+        title: "Guests are frozen",
+        impact: "The guests stand still, because their host cannot rule out that they are started elsewhere.",
+        advice: "they continue when their node reaches a majority; check the network and the other hosts",
+        explains: [&[VmUnresponsive]],
+    }
+    // Wait longer than a failover takes by default.
+    VmDown = "vm-down", Critical after 25 s, Degraded {
+        title: "Virtual machines should run, but do not",
+        impact: "The guests are off, or cannot use their disks.",
+        advice: "`holdfast vm ls` shows what each one waits for",
+    }
+    HostQuarantined = "host-quarantined", Warning after 60 s, Healthy {
+        title: "A host was reset repeatedly",
+        impact: "For 30 minutes, the host gets only the VMs that no other host can take.",
+        advice: "find the cause with `holdfast why node:NODE`; `holdfast node end-quarantine NODE` ends the \
+            quarantine early",
     }
 }

@@ -9,7 +9,9 @@ use alloc::vec::Vec;
 use holdfast_cluster::SingleCommand;
 use holdfast_replication::{OwnerStatus, ReplicaStatus};
 use holdfast_store::Usage;
-use holdfast_types::{DiskId, EXTENT_BYTES, NodeId, ProcessIncarnation, SegmentId, SegmentKey, VolumeId};
+use holdfast_types::{
+    DiskId, EXTENT_BYTES, NodeId, ProcessIncarnation, SegmentId, SegmentKey, Time, VolumeId,
+};
 
 /// A snapshot of the engine's state.
 #[derive(Clone, Debug)]
@@ -82,6 +84,11 @@ fn merge_sorted<T, K: Ord>(list: &mut Vec<T>, more: Vec<T>, key: impl Fn(&T) -> 
 }
 
 impl Engine {
+    /// Returns the start of each volume's oldest request that this node's gateway has not answered.
+    pub fn oldest_requests(&self) -> Vec<(VolumeId, Time)> {
+        self.gateway.oldest_requests().into_iter().collect()
+    }
+
     /// Returns the state of the disks. Unlike [`Engine::status`], it builds no entry for each segment.
     pub fn disk_status(&self) -> DiskStatus {
         let sizes = self.owned_extents().map(|(segment, extents)| (segment, extents * EXTENT_BYTES as u64));

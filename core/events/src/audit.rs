@@ -25,6 +25,9 @@ pub enum ClusterAction {
     NetworkAdded { name: String, device: String },
     NetworkDeleted { name: String },
     HaDisarmed { seconds: u64 },
+    TakeoverTimeSet { seconds: u64 },
+    HostConfirmedOff { node: NodeId },
+    QuarantineEnded { node: NodeId },
     TaskCancelled { task: u64 },
 }
 
@@ -94,6 +97,16 @@ impl ClusterAction {
                 0 => info("ha-disarmed", "high availability is armed"),
                 _ => info("ha-disarmed", format!("high availability is disarmed for {seconds} s")),
             },
+            Self::TakeoverTimeSet { seconds } => {
+                info("ha-changed", format!("the takeover time is now {seconds} s"))
+            }
+            Self::HostConfirmedOff { node } => {
+                info("node-confirmed-off", format!("the host of node {node} was confirmed to be off"))
+                    .about("node", node)
+            }
+            Self::QuarantineEnded { node } => {
+                info("node-changed", format!("the quarantine of node {node} was ended")).about("node", node)
+            }
             Self::TaskCancelled { task } => info("task-cancelled", format!("task {task} was cancelled")),
         }
     }

@@ -80,6 +80,13 @@ pub enum VmEvent {
     },
     Paused,
     Frozen,
+    /// A port's filter has dropped frames by this rule. `can_be_allowed` is true if the rule is named after an allowance.
+    FramesDropped {
+        mac: String,
+        rule: String,
+        frames: u64,
+        can_be_allowed: bool,
+    },
     MigrationRequested {
         to: NodeId,
     },
@@ -164,6 +171,15 @@ impl VmEvent {
                 warning("vm-paused", format!("virtual machine {vm} is paused on {host}"))
                     .by("agent")
                     .because(format!("{host} cannot reach a majority, so another host may start the VM"))
+            }
+            Self::FramesDropped { mac, rule, frames, can_be_allowed } => {
+                let what = format!(
+                    "the filter of virtual machine {vm} has dropped {frames} frames from {mac} ({rule})"
+                );
+                warning("vm-frames-dropped", what).by("agent").because(match can_be_allowed {
+                    true => format!("they need `holdfast vm interface set {vm} {mac} --allow {rule}`"),
+                    false => "the interface's network does not carry such frames".into(),
+                })
             }
             Self::Frozen => {
                 warning("vm-frozen", format!("virtual machine {vm} is frozen on {}", hosts.own_name()))

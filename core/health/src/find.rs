@@ -1,6 +1,7 @@
 //! Collects all problems from a node's view of the cluster.
 
 use crate::backup_problems::check_backups;
+use crate::clients::client_problems;
 use crate::disk_problems::{blocked_evacuations, damaged_volumes, disks, unplaceable_copies};
 use crate::guard_problems::guard_findings;
 use crate::host_problems::{HostFacts, SpaceHistory, console_certificate, hosts};
@@ -12,52 +13,22 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use holdfast_alarm::{Code, ObjectType, Problem, Severity, Subject};
+use holdfast_alarm::{Code, Health, ObjectType, Problem, Severity, Subject};
 use holdfast_cluster::{
-    CRASH_LOOP_STARTS, ClusterMap, Loss, NodeFault, NodeService, NodeState, UnixSeconds, losses,
+    CRASH_LOOP_STARTS, ClientReport, ClusterMap, Loss, NodeFault, NodeService, NodeState, UnixSeconds, losses,
 };
 use holdfast_types::{NodeId, Packets};
-use serde::{Deserialize, Serialize};
 
-/// Overall storage health of a cluster or volume.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Health {
-    /// All data is available with full redundancy.
-    #[default]
-    Healthy,
-    /// All data is available, but redundancy or performance is reduced.
-    Degraded,
-    /// Some I/O is blocked.
-    Stalled,
-}
+/// Time for which a node may be stopped on request, or away in maintenance, before somebody is told.
+const PLANNED_STOP_SECONDS: u64 = 15 * 60;
+const MAINTENANCE_SECONDS: u64 = 4 * 3600;
 
-/// Returns the overall storage health that follows from `problems`.
+/// Returns the overall health that follows from `problems`. It is never `Healthy` beside a critical one.
 pub fn health(problems: &[Problem]) -> Health {
-    let by = |problem: &Problem| match problem.code {
-        Code::WritesBlocked | Code::WritesInDoubt | Code::DataLost | Code::CopiesDamaged => Health::Stalled,
-        Code::NoQuorum
-        | Code::ControlSlow
-        | Code::NodeRejected
-        | Code::ControlStateLost
-        | Code::NodeDown
-        | Code::NodeStuck
-        | Code::NodeStopping
-        | Code::NodeStopped
-        | Code::DiskSlow
-        | Code::CopiesMissing
-        | Code::BlocksUnreadable
-        | Code::CopiesDiffer
-        // Report network faults as degraded, so that a rolling restart waits. The next host to restart may be
-        // relaying traffic around the faulty path.
-        | Code::PacketsLost
-        | Code::PathBroken
-        | Code::ControlWriteFailed
-        | Code::PathOneWay
-        | Code::AddressDuplicate
-        | Code::ControlWritesSlow => Health::Degraded,
-        Code::MtuMismatch if is_of_storage(&problem.subject) => Health::Degraded,
-        _ => Health::Healthy,
+    let by = |problem: &Problem| {
+        let hinders_storage = problem.code == Code::MtuMismatch && is_of_storage(&problem.subject);
+        let is_serious = problem.severity == Severity::Critical || hinders_storage;
+        problem.code.entry().health.max(if is_serious { Health::Degraded } else { Health::Healthy })
     };
     problems.iter().map(by).max().unwrap_or_default()
 }
@@ -116,6 +87,8 @@ pub struct HealthFacts<'a> {
     pub preparing: Vec<(NodeId, String)>,
     /// Clock and certificate data of the hosts. Empty if this node has not queried them.
     pub hosts: &'a [HostFacts],
+    /// The report of each node that is heard.
+    pub clients: BTreeMap<NodeId, ClientReport>,
     /// History of the free space on each disk.
     pub space_history: &'a SpaceHistory,
 }
@@ -137,6 +110,7 @@ impl<'a> HealthFacts<'a> {
             devices: BTreeMap::new(),
             preparing: Vec::new(),
             hosts: &[],
+            clients: BTreeMap::new(),
             space_history: &EMPTY_HISTORY,
         }
     }
@@ -156,12 +130,13 @@ pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
     found.extend(facts.segments.blocked_problem(map));
     found.extend(losses(map).iter().flat_map(lost));
     found.extend(damaged_volumes(map));
-    found.extend(map.nodes.values().filter_map(|n| node(map, n)));
+    found.extend(map.nodes.values().filter_map(|n| node(map, n)).map(|it| limit_quiet(facts, it)));
     found.extend(disks(map));
     found.extend(unplaceable_copies(map));
     found.extend(blocked_evacuations(map));
     found.extend(facts.segments.degraded_problem(map));
     found.extend(check_vms(map, facts.now));
+    found.extend(client_problems(facts, &found));
     found.extend(check_backups(map, facts.now));
     found.extend(raft_write_problems(facts));
     found.extend(hosts(facts.hosts, facts.now));
@@ -173,6 +148,13 @@ pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
         let what = format!("disk {path} of node {node} is being prepared and is not in use yet");
         Problem::new(Code::DiskPreparing, Subject::new(ObjectType::Disk, path), what)
     }));
+    if map.members().any(|node| !node.state.is_responsive() && !map.is_lost(node.id)) {
+        for problem in
+            found.iter_mut().filter(|it| matches!(it.code, Code::CopiesUnplaceable | Code::HaNoCapacity))
+        {
+            problem.advice = format!("bring back the absent host; if that does not help, {}", problem.advice);
+        }
+    }
     // The sort is stable, so problems of equal severity keep their order.
     found.sort_by_key(|problem| core::cmp::Reverse(problem.severity));
     found
@@ -230,8 +212,11 @@ fn node(map: &ClusterMap, node: &holdfast_cluster::Node) -> Option<Problem> {
     let mut problem = Problem::new(code, Subject::new(ObjectType::Node, node.id), what);
     if map.is_lost(node.id) {
         problem.advice = lost_node_advice(map, node.id);
+    } else if code == Code::NodeDown && map.volume_needing_node(node.id).is_some() {
+        problem.advice = "check its host; if it is permanently lost, add a replacement host and run `holdfast node lost NODE`".into();
     }
     if map.is_locked_out(node.id) && !map.is_lost(node.id) {
+        problem.severity = Severity::Critical;
         problem.advice = "it has missed a trust reset: run `holdfast token create` here, and \
             `holdfast trust rejoin TOKEN` on its host while its daemon is stopped"
             .into();
@@ -245,6 +230,23 @@ fn node(map: &ClusterMap, node: &holdfast_cluster::Node) -> Option<Problem> {
         },
         false => problem,
     })
+}
+
+/// Raises the severity of a node's planned absence once it has lasted too long.
+fn limit_quiet(facts: &HealthFacts<'_>, mut problem: Problem) -> Problem {
+    let mut alarms = facts.map.alarms.iter().flat_map(|registry| registry.active());
+    let lasted = alarms
+        .find(|alarm| alarm.key() == problem.key())
+        .map_or(0, |alarm| facts.now.0.abs_diff(alarm.raised.0));
+    let (limit, severity) = match problem.subject.nodes().any(|node| facts.map.is_in_maintenance(node)) {
+        true => (MAINTENANCE_SECONDS, Severity::Warning),
+        false => (PLANNED_STOP_SECONDS, Severity::Critical),
+    };
+    if problem.severity == Severity::Info && lasted >= limit {
+        problem.severity = severity;
+        problem.summary += &format!(", and has not returned within {} minutes", limit / 60);
+    }
+    problem
 }
 
 fn expelled(map: &ClusterMap, holdfast_cluster::Node { id, name, .. }: &holdfast_cluster::Node) -> Problem {
@@ -334,6 +336,9 @@ mod tests {
                 key,
                 maintenance_since: None,
                 is_expelled: false,
+                former_leases: None,
+                is_confirmed_off: false,
+                forgiven_resets: Vec::new(),
                 capabilities: None,
                 guard: None,
                 witness: Default::default(),
@@ -445,17 +450,41 @@ mod tests {
     #[test]
     fn a_quarantined_node_is_reported_and_a_node_without_qemu_is_not() {
         let mut map = map(&[NodeState::Up, NodeState::Up]);
-        for (node, reason) in [(1, "QEMU is not installed"), (2, "it was reset 3 times")] {
+        for (node, reason) in [(1, "QEMU is not installed"), (2, "")] {
             let host = HostCapabilities {
                 lacks: reason.into(),
-                is_quarantined: node == 2,
+                resets: (0..=node).map(|n| UnixSeconds(n.into())).collect(),
                 ..HostCapabilities::default()
             };
             map.nodes.get_mut(&NodeId(node)).unwrap().capabilities = Some(host.into());
         }
         let found = problems(&HealthFacts::from_map(&map, NodeId(1)));
         assert_eq!(found.len(), 1, "{found:?}");
-        assert_eq!(found[0].summary, "node 2 (n2) is quarantined: it was reset 3 times");
+        assert_eq!(found[0].summary, "node 2 (n2) is quarantined: it was reset 3 times within 30 minutes");
         assert!(found[0].advice.contains("holdfast why node:2"), "{found:?}");
+        map.cluster = holdfast_types::ClusterId(1);
+        apply(&mut map, Command::Node(NodeCommand::EndQuarantine { node: NodeId(2) }))
+            .expect("the node exists");
+        assert_eq!(problems(&HealthFacts::from_map(&map, NodeId(1))), []);
+    }
+
+    #[test]
+    fn a_planned_absence_is_quiet_only_for_a_while() {
+        let mut map = map(&[NodeState::Up, NodeState::Stopped]);
+        let at = |map: &ClusterMap, now| {
+            problems(&HealthFacts { now: UnixSeconds(now), ..HealthFacts::from_map(map, NodeId(1)) })
+                .remove(0)
+        };
+        let alarm = holdfast_alarm::Alarm::new(1, at(&map, 0), UnixSeconds(0));
+        map.alarms.get_or_insert_default().make_mut().alarms.insert(1, alarm.into());
+        assert_eq!(
+            [PLANNED_STOP_SECONDS - 1, PLANNED_STOP_SECONDS].map(|now| at(&map, now).severity),
+            [Severity::Info, Severity::Critical]
+        );
+        map.nodes.get_mut(&NodeId(2)).unwrap().maintenance_since = Some(UnixSeconds(0));
+        assert_eq!(
+            [MAINTENANCE_SECONDS - 1, MAINTENANCE_SECONDS].map(|now| at(&map, now).severity),
+            [Severity::Info, Severity::Warning]
+        );
     }
 }

@@ -9,6 +9,7 @@ extern crate alloc;
 extern crate std;
 
 mod backup_problems;
+mod clients;
 mod coverage_problems;
 mod disk_problems;
 mod find;
@@ -18,9 +19,11 @@ mod path_problems;
 mod segments;
 mod vm_problems;
 
+pub use clients::{ClientWatch, GuestState};
 pub use disk_problems::unplaced_problems;
-pub use find::{Health, HealthFacts, Isolation, health, problems};
+pub use find::{HealthFacts, Isolation, health, problems};
 pub use guard_problems::witness_findings;
+pub use holdfast_alarm::Health;
 pub use host_problems::{HostFacts, SpaceHistory};
 pub use path_problems::format_packet_loss;
 pub use segments::{SegmentHealth, UnhealthySegments};

@@ -10,7 +10,7 @@ use holdfast_cluster::ClusterMap;
 use holdfast_types::{SegmentInfo, VolumeId, write_quorum};
 
 /// Maximum number of volumes named in one problem summary.
-const MAX_LISTED_VOLUMES: usize = 5;
+const MAX_LISTED_NAMES: usize = 5;
 
 /// The segments that are not healthy, counted by volume.
 #[derive(Clone, Debug, Default)]
@@ -105,7 +105,8 @@ impl SegmentHealth {
             _ => "segments are blocked: too few of their copies are",
         };
         let what = format!("{count} {what} reachable ({volumes})");
-        Some(Problem::new(Code::WritesBlocked, Subject::cluster(), what))
+        let affected = self.by_volume.values().filter(|counts| counts.stalled > counts.to_salvage).count();
+        Some(Problem::new(Code::WritesBlocked, Subject::cluster(), what).affecting(affected))
     }
 
     pub(crate) fn degraded_problem(&self, map: &ClusterMap) -> Option<Problem> {
@@ -121,21 +122,21 @@ impl SegmentHealth {
     fn describe(&self, map: &ClusterMap, count: impl Fn(&UnhealthySegments) -> u64) -> Option<(u64, String)> {
         let affected = self.by_volume.iter().filter(|(_, counts)| count(counts) > 0);
         let names = affected.filter_map(|(id, _)| Some(map.volumes.get(id)?.name.as_str())).collect();
-        Some(count(&self.total())).filter(|total| *total > 0).map(|total| (total, volume_list(names)))
+        Some(count(&self.total())).filter(|total| *total > 0).map(|total| (total, name_list("volume", names)))
     }
 }
 
-/// Formats volume names in alphabetical order, abbreviating a long list.
-fn volume_list(mut names: Vec<&str>) -> String {
-    let noun = if names.len() == 1 { "volume" } else { "volumes" };
+/// Formats names in alphabetical order after their noun, abbreviating a long list.
+pub(crate) fn name_list(noun: &str, mut names: Vec<&str>) -> String {
+    let plural = if names.len() == 1 { "" } else { "s" };
     let mut more = String::new();
-    if names.len() > MAX_LISTED_VOLUMES {
-        more = format!(" and {} more", names.len() - MAX_LISTED_VOLUMES);
-        names.select_nth_unstable(MAX_LISTED_VOLUMES);
-        names.truncate(MAX_LISTED_VOLUMES);
+    if names.len() > MAX_LISTED_NAMES {
+        more = format!(" and {} more", names.len() - MAX_LISTED_NAMES);
+        names.select_nth_unstable(MAX_LISTED_NAMES);
+        names.truncate(MAX_LISTED_NAMES);
     }
     names.sort_unstable();
-    format!("{noun} {}{more}", names.join(", "))
+    format!("{noun}{plural} {}{more}", names.join(", "))
 }
 
 #[cfg(test)]
@@ -145,7 +146,7 @@ mod tests {
     #[test]
     fn a_line_names_some_of_the_volumes_and_counts_the_others() {
         let names = Vec::from(["v6", "v5", "v0", "v3", "v2", "v1", "v4"]);
-        assert_eq!(volume_list(names), "volumes v0, v1, v2, v3, v4 and 2 more");
-        assert_eq!(volume_list(Vec::from(["web"])), "volume web");
+        assert_eq!(name_list("volume", names), "volumes v0, v1, v2, v3, v4 and 2 more");
+        assert_eq!(name_list("volume", Vec::from(["web"])), "volume web");
     }
 }

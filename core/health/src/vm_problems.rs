@@ -17,20 +17,16 @@ pub(crate) fn check_vms(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> {
         let what = format!("high availability is disarmed for another {} s", map.disarmed_until.0 - now.0);
         found.push(Problem::new(Code::HaDisarmed, Subject::cluster(), what));
     }
-    let quarantined: Vec<Problem> = map.nodes.values().filter_map(|node| quarantine(map, node)).collect();
-    let capacity = failover_capacity_problem(map, now).map(|problem| match quarantined.is_empty() {
-        true => problem,
-        false => problem.advice("a node is quarantined; check `holdfast ha status` when the quarantine ends"),
-    });
-    found.extend(quarantined.into_iter().chain(capacity));
+    found.extend(map.nodes.values().filter_map(|node| quarantine(map, node)));
+    found.extend(failover_capacity_problem(map, now));
     found
 }
 
-/// Returns a problem if the node receives no VMs because its host was reset repeatedly.
+/// Returns a problem if the node's host was reset repeatedly.
 fn quarantine(map: &ClusterMap, Node { id, name, .. }: &Node) -> Option<Problem> {
     let summary = format!("node {id} ({name}) is quarantined: {}", map.quarantine_reason(*id)?);
-    let advice = format!("find the cause with `holdfast why node:{id}`; the quarantine ends automatically");
-    Some(Problem::new(Code::HaNoCapacity, Subject::new(ObjectType::Node, id), summary).advice(advice))
+    let advice = Code::HostQuarantined.entry().advice.replace("NODE", &format!("{id}"));
+    Some(Problem::new(Code::HostQuarantined, Subject::new(ObjectType::Node, id), summary).advice(advice))
 }
 
 /// Returns a problem for each host that has QEMU but no KVM, if other hosts have KVM.

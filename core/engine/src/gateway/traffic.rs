@@ -1,7 +1,7 @@
 //! Monotonic per-volume counters of the initiator I/O through this node. Failed requests are not counted.
 
 use alloc::collections::BTreeMap;
-use holdfast_types::{BlockRequest, Duration, VolumeId};
+use holdfast_types::{BlockRequest, Duration, Time, VolumeId};
 
 /// Counters for one kind of request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,5 +53,13 @@ impl Io {
         traffic.requests += 1;
         traffic.bytes += self.bytes;
         traffic.time = traffic.time + took;
+    }
+}
+
+impl super::Gateway {
+    /// Returns the start of each volume's oldest unanswered request.
+    pub fn oldest_requests(&self) -> BTreeMap<VolumeId, Time> {
+        // Requests are numbered in their order of arrival, and the last entry for a key stays.
+        self.requests.values().rev().map(|request| (request.volume, request.began)).collect()
     }
 }

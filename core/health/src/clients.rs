@@ -1,0 +1,140 @@
+//! The problems that guests and clients experience. They are found without a known cause (docs/decisions/0102).
+
+use crate::HealthFacts;
+use crate::segments::name_list;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::{format, string::String, vec::Vec};
+use holdfast_alarm::{Code, ObjectType, Problem, Subject};
+use holdfast_cluster::{ClientReport, ClusterMap, DesiredState, Vm};
+use holdfast_director::ha::needs_confirmation;
+use holdfast_types::{Duration, NodeId, ProcessId, Time, VmId, VolumeId};
+
+/// Time for which a request or a VM may wait before that is a problem.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// Maximum length of each list in a report, which keeps heartbeats small.
+const MAX_REPORTED: usize = 256;
+
+/// The state of a guest, as its host sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GuestState {
+    /// The guest runs, or has suspended itself.
+    Running,
+    /// The guest is held, because another host may start its VM.
+    Frozen,
+    Down,
+}
+
+/// The time since which each VM that a node watches does not run.
+#[derive(Debug, Default)]
+pub struct ClientWatch(BTreeMap<VmId, Time>);
+
+impl ClientWatch {
+    /// Returns this node's report. `requests` has the start of each volume's oldest unanswered request. The node that
+    /// `leads` also watches the VMs that have no host.
+    pub fn report(
+        &mut self,
+        now: Time,
+        map: &ClusterMap,
+        (me, leads): (NodeId, bool),
+        requests: &[(VolumeId, Time)],
+        guest: impl Fn(ProcessId) -> GuestState,
+    ) -> ClientReport {
+        let (before, mut frozen) = (core::mem::take(&mut self.0), Vec::new());
+        for vm in map.vms.values().filter(|vm| vm.run.map_or(leads, |run| run.node == me)) {
+            match vm.run.map_or(GuestState::Down, |run| guest(run.process)) {
+                GuestState::Frozen => frozen.push(vm.id),
+                GuestState::Down if should_run(map, vm) => {
+                    _ = self.0.insert(vm.id, before.get(&vm.id).copied().unwrap_or(now))
+                }
+                GuestState::Down | GuestState::Running => {}
+            }
+        }
+        frozen.truncate(MAX_REPORTED);
+        ClientReport {
+            waiting: overdue(now, requests.iter().copied()),
+            frozen,
+            down: overdue(now, self.0.clone()),
+        }
+    }
+}
+
+fn overdue<T>(now: Time, waiting: impl IntoIterator<Item = (T, Time)>) -> Vec<T> {
+    waiting
+        .into_iter()
+        .filter(|(_, since)| now >= *since + PATIENCE)
+        .map(|(it, _)| it)
+        .take(MAX_REPORTED)
+        .collect()
+}
+
+fn should_run(map: &ClusterMap, vm: &Vm) -> bool {
+    vm.wanted == DesiredState::Running && vm.creation_task.is_none() && map.rollback_of(vm).is_none()
+}
+
+/// Returns the problems of guests and clients. A VM that has one of the `known` problems gets no second one.
+pub(crate) fn client_problems(facts: &HealthFacts<'_>, known: &[Problem]) -> Vec<Problem> {
+    let (map, mut found) = (facts.map, Vec::new());
+    let waiting = facts.clients.values().flat_map(|report| &report.waiting);
+    let volumes = BTreeSet::from_iter(waiting.filter_map(|volume| map.export_name(*volume)));
+    if !volumes.is_empty() {
+        let names = name_list("volume", volumes.iter().map(String::as_str).collect());
+        let what = format!("requests to {names} have waited for more than {} s", PATIENCE.as_millis() / 1000);
+        found.push(Problem::new(Code::IoWaiting, Subject::cluster(), what).affecting(volumes.len()));
+    }
+    let explained = BTreeSet::from_iter(
+        known.iter().filter(|it| it.subject.object_type == ObjectType::Vm).map(|it| &it.subject.id),
+    );
+    let mut groups: BTreeMap<(Code, Option<NodeId>), Vec<&Vm>> = BTreeMap::new();
+    for vm in map.vms.values() {
+        let host = vm.run.map(|run| run.node);
+        let mut reports = facts
+            .clients
+            .range(host.unwrap_or(NodeId(0))..=host.unwrap_or(NodeId(u16::MAX)))
+            .map(|(_, report)| report);
+        // A node without a majority does not know what has become of the other hosts' VMs.
+        let is_away = facts.isolation.is_none() && host.is_some_and(|node| is_away(map, node));
+        if reports.clone().any(|report| report.frozen.contains(&vm.id)) {
+            groups.entry((Code::VmFrozen, host)).or_default().push(vm);
+        } else if (is_away || reports.any(|report| report.down.contains(&vm.id)))
+            && should_run(map, vm)
+            && !explained.contains(&vm.name)
+        {
+            groups.entry((Code::VmDown, host)).or_default().push(vm);
+        }
+    }
+    found.extend(groups.iter().map(|((code, host), vms)| describe(map, *code, *host, vms)));
+    found
+}
+
+fn is_away(map: &ClusterMap, node: NodeId) -> bool {
+    map.nodes.get(&node).is_none_or(|node| !node.state.is_responsive())
+}
+
+fn describe(map: &ClusterMap, code: Code, host: Option<NodeId>, vms: &[&Vm]) -> Problem {
+    let names = name_list("virtual machine", vms.iter().map(|vm| vm.name.as_str()).collect());
+    let is = if vms.len() == 1 { "is" } else { "are" };
+    let could_move = |node, vm: &Vm| {
+        (vm.spec.settings.high_availability || map.is_expelled(node)) && needs_confirmation(map, node, vm)
+    };
+    let unconfirmed = host.filter(|node| {
+        code == Code::VmDown && is_away(map, *node) && vms.iter().any(|vm| could_move(*node, vm))
+    });
+    let what = match host.map(|node| (node, map.host_name(node))) {
+        None => format!("{names} {is} still waiting to be started"),
+        Some((_, host)) if code == Code::VmFrozen => format!("{names} {is} frozen on {host}"),
+        Some((node, host)) if !is_away(map, node) => {
+            format!("{names} should run on {host}, but {is} not running")
+        }
+        Some((_, host)) if unconfirmed.is_some() => {
+            format!("{names} {is} waiting for {host}, or for an operator")
+        }
+        Some((_, host)) => format!("{names} {is} waiting for {host}"),
+    };
+    let subject = host.map_or_else(Subject::cluster, |node| Subject::new(ObjectType::Node, node));
+    let problem = Problem::new(code, subject, what);
+    let Some(host) = unconfirmed.map(|node| map.host_name(node)) else { return problem.affecting(vms.len()) };
+    // The need for an operator makes the alarm worse, so that it is sent again.
+    problem.affecting(vms.len() + 1).advice(format!(
+        "restart that host's daemon, or power the host off and run `holdfast node confirm-off {host}`"
+    ))
+}
