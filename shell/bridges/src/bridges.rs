@@ -2,7 +2,7 @@
 //!
 //! A lock orders all changes. Surveys run outside it, so a hanging Open vSwitch does not hold up other bridges.
 
-use crate::filter::{Filters, Tables};
+use crate::filter::{Drops, Filters, Tables};
 use crate::ports::{self, Relay};
 use crate::survey::{Survey, Unusable};
 use crate::{links, ovs, uplinks};
@@ -48,6 +48,7 @@ pub struct SwitchFault {
 pub struct Bridges {
     state: Mutex<State>,
     status: watch::Sender<Option<BridgeStatus>>,
+    drops: watch::Sender<BTreeMap<String, Drops>>,
     /// Signals that a port has left its bridge, which may still have a record of it.
     departure: Notify,
 }
@@ -68,6 +69,11 @@ impl Bridges {
     /// Returns the result of the last reconciliation, or `None` before the first.
     pub fn status(&self) -> Option<BridgeStatus> {
         self.status.borrow().clone()
+    }
+
+    /// Returns the frames that a tap's filter had dropped at the last reconciliation.
+    pub fn drops(&self, tap: &str) -> Drops {
+        self.drops.borrow().get(tap).cloned().unwrap_or_default()
     }
 
     /// Connects a tap, or changes its port. Creates a missing tap for `group`, or else for this process's user.
@@ -140,7 +146,11 @@ impl Bridges {
     async fn try_reconcile(&self, owner: &str, needed: &[HostNetwork]) -> io::Result<BridgeStatus> {
         let mut state = self.state.lock().await;
         state.touched.clear();
-        let (links, missing) = state.provide_bridges(owner, needed).await?;
+        let tables = Tables::list()
+            .await
+            .map_err(|e| io::Error::other(format!("guests' frames cannot be filtered with nftables: {e}")))?;
+        self.drops.send_replace(state.filters.count(&tables));
+        let (links, missing) = state.provide_bridges(&tables, owner, needed).await?;
         let (ports, uses_open_vswitch) = (state.ports.clone(), state.uses_open_vswitch);
         // A port that times out ends the pass, so it must not come first again.
         let mut names = Vec::from_iter(ports.keys());
@@ -173,14 +183,12 @@ impl State {
     /// Returns the host's devices afterwards, and the reason for each bridge that could not be created.
     async fn provide_bridges(
         &mut self,
+        tables: &Tables,
         owner: &str,
         needed: &[HostNetwork],
     ) -> io::Result<(Vec<links::Link>, BTreeMap<u64, String>)> {
-        let tables = Tables::list()
-            .await
-            .map_err(|e| io::Error::other(format!("guests' frames cannot be filtered with nftables: {e}")))?;
         let mut links = links::all().await?;
-        self.filters.restore(&tables, &links).await;
+        self.filters.restore(tables, &links).await;
         if let Err(error) = uplinks::remove_obsolete(&links, &mut self.filters, owner, needed).await {
             tracing::warn!(%error, "cannot delete the bridge of a former network");
         }

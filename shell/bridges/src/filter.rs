@@ -4,6 +4,7 @@
 use crate::links::Link;
 use crate::ports::Relay;
 use crate::program::run;
+use crate::survey::Survey;
 use holdfast_network::{Allowance, CREATED_BRIDGE_PREFIX, Port, Vlans, mac_text};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -17,9 +18,17 @@ const TAGS: &str = "{ 0x8100, 0x88a8, 0x9100, 0x9200 }";
 /// Allowance on top of a rate. A frame with segmentation offload has up to 64 KiB, and must fit.
 const BURST_BYTES: u32 = 128 << 10;
 
-/// The chains that this daemon has loaded, by device.
+/// The numbers of dropped frames, by the name of the rule. A rule that an allowance lifts has that allowance's name.
+pub type Drops = BTreeMap<String, u64>;
+
+/// The filters of this daemon, by device.
 #[derive(Debug, Default)]
-pub(crate) struct Filters(BTreeMap<String, String>);
+pub(crate) struct Filters {
+    loaded: BTreeMap<String, String>,
+    /// The kernel's counters when they were last read. They start from zero with each load.
+    counted: BTreeMap<String, Drops>,
+    totals: BTreeMap<String, Drops>,
+}
 
 impl Filters {
     /// Replaces a device's chains in one transaction.
@@ -27,18 +36,19 @@ impl Filters {
         self.forget(device);
         let table = format!("table netdev {TABLE_PREFIX}{device}");
         run("nft", &[&format!("add {table}\ndelete {table}\n{table} {{\n{chains}}}\n")]).await?;
-        self.0.insert(device.into(), chains);
+        self.loaded.insert(device.into(), chains);
+        self.counted.remove(device);
         Ok(())
     }
 
     /// Loads a device's chains unless they are loaded.
     pub(crate) async fn keep(&mut self, device: &str, chains: String) -> io::Result<()> {
-        if self.0.get(device) == Some(&chains) { Ok(()) } else { self.load(device, chains).await }
+        if self.loaded.get(device) == Some(&chains) { Ok(()) } else { self.load(device, chains).await }
     }
 
     /// Notes that the kernel may lack a device's chains.
     pub(crate) fn forget(&mut self, device: &str) {
-        self.0.remove(device);
+        self.loaded.remove(device);
     }
 
     /// Loads each table again that has lost or gained rules, and deletes the tables of devices that are gone.
@@ -48,39 +58,76 @@ impl Filters {
                 self.remove(device).await;
             }
         }
-        for (device, chains) in self.0.clone() {
-            if tables.0.get(&device) != Some(&chains.matches(RULE_END).count()) {
+        for (device, chains) in self.loaded.clone() {
+            if tables.0.get(&device).map(|table| table.rules) != Some(chains.matches(RULE_END).count()) {
                 // The device's repair tries again, and reports the error.
                 let _ = self.load(&device, chains).await;
             }
         }
     }
 
+    /// Adds the kernel's counters to the totals of each device, and returns these.
+    pub(crate) fn count(&mut self, tables: &Tables) -> BTreeMap<String, Drops> {
+        for (device, table) in &tables.0 {
+            let before = self.counted.insert(device.clone(), table.drops.clone()).unwrap_or_default();
+            for (rule, frames) in &table.drops {
+                let new = frames.saturating_sub(before.get(rule).copied().unwrap_or(0));
+                *self.totals.entry(device.clone()).or_default().entry(rule.clone()).or_default() += new;
+            }
+        }
+        self.totals.clone()
+    }
+
     /// Deletes the table of a deleted device.
     pub(crate) async fn remove(&mut self, device: &str) {
+        self.counted.remove(device);
+        self.totals.remove(device);
         self.forget(device);
         // The table may not exist. One that stays is harmless, and the next reconciliation finds it.
         let _ = run("nft", &[&format!("delete table netdev {TABLE_PREFIX}{device}")]).await;
     }
 }
 
-/// The number of rules in the kernel for each device that has a table.
-pub(crate) struct Tables(BTreeMap<String, usize>);
+/// The kernel's table for each device that has one.
+pub(crate) struct Tables(BTreeMap<String, Table>);
+
+#[derive(Default)]
+struct Table {
+    rules: usize,
+    drops: Drops,
+}
+
+impl Table {
+    fn add(&mut self, rule: &Value) {
+        self.rules += 1;
+        let frames = rule["expr"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .find_map(|part| part["counter"]["packets"].as_u64());
+        // A bridge floods the frames of other VLANs to the port. The guest loses nothing with these.
+        let name = rule["comment"].as_str().filter(|name| rule["chain"] == "from-guest" || *name == "rate");
+        if let (Some(name), Some(frames @ 1..)) = (name, frames) {
+            *self.drops.entry(name.into()).or_default() += frames;
+        }
+    }
+}
 
 impl Tables {
     pub(crate) async fn list() -> io::Result<Self> {
         let listed: Value =
             serde_json::from_slice(&run("nft", &["--json", "--terse", "list ruleset netdev"]).await?)?;
-        let mut rules = BTreeMap::new();
+        let mut tables = BTreeMap::<String, Table>::new();
         for object in listed["nftables"].as_array().into_iter().flatten() {
             let of_rule = object["rule"]["table"].as_str();
             if let Some(device) =
                 of_rule.or(object["table"]["name"].as_str()).and_then(|name| name.strip_prefix(TABLE_PREFIX))
             {
-                *rules.entry(device.to_owned()).or_default() += usize::from(of_rule.is_some());
+                let table = tables.entry(device.to_owned()).or_default();
+                object.get("rule").into_iter().for_each(|rule| table.add(rule));
             }
         }
-        Ok(Self(rules))
+        Ok(Self(tables))
     }
 }
 
@@ -90,10 +137,10 @@ pub(crate) fn closed(device: &str) -> String {
 }
 
 /// Returns the chains of a port.
-pub(crate) fn of_port(port: &Port, relay: Option<&Relay>) -> String {
+pub(crate) fn of_port(port: &Port, relay: Option<&Relay>, survey: &Survey) -> String {
     let (tap, settings) = (&port.name, &port.settings);
-    let (mut sent, mut received) = (wrong_vlan(&port.vlans), wrong_vlan(&port.vlans));
-    sent.extend(forbidden(port));
+    let (mut sent, mut received) = (wrong_vlan(&port.vlans), wrong_vlan_received(&port.vlans));
+    sent.extend(forbidden(port, survey));
     if let Some(rate) = settings.rate {
         let over =
             format!("limit rate over {} bytes/second burst {BURST_BYTES} bytes", rate.bits_per_second() / 8);
@@ -137,7 +184,17 @@ fn wrong_vlan(vlans: &Vlans) -> Vec<Rule> {
     conditions.into_iter().map(|when| (when, "vlan")).collect()
 }
 
-fn forbidden(port: &Port) -> Vec<Rule> {
+/// A tag with VLAN 0 only gives an untagged frame a priority (IEEE 802.1Q, table 9-2).
+fn wrong_vlan_received(vlans: &Vlans) -> Vec<Rule> {
+    if matches!(vlans, Vlans::Trunk(_)) {
+        return wrong_vlan(vlans);
+    }
+    let not_priority =
+        ["@ll,96,16 != 0x8100".into(), "@ll,112,16 & 0xfff != 0".into(), format!("@ll,128,16 {TAGS}")];
+    not_priority.map(|when| (format!("@ll,96,16 {TAGS} {when}"), "vlan")).into()
+}
+
+fn forbidden(port: &Port, survey: &Survey) -> Vec<Rule> {
     let (mac, at) = (mac_text(port.mac), type_position(&port.vlans));
     let (payload, llc) = (format!("@ll,{at},16"), at + 16);
     // A bridge hands frames for these addresses to the host, whatever they contain (IEEE 802.1Q, table 8-1).
@@ -151,7 +208,10 @@ fn forbidden(port: &Port) -> Vec<Rule> {
     ));
     if port.bridge.starts_with(CREATED_BRIDGE_PREFIX) {
         // The bridge is closed to the host, but a frame could leave by the uplink and return through another card.
-        rules.push(("fib daddr type local".into(), "host"));
+        // The IP address alone proves nothing, because the guest's network may use it for another machine.
+        let cards = Vec::from_iter(survey.host_macs().into_iter().map(mac_text)).join(", ");
+        rules.push((format!("ether daddr {{ {cards} }} fib daddr type local"), "host"));
+        rules.push(("@ll,0,8 & 1 == 1 fib daddr type local".into(), "host"));
     }
     for allowance in Allowance::ALL.into_iter().filter(|allowance| !port.settings.allowed.contains(allowance))
     {

@@ -18,3 +18,4 @@ mod uplinks;
 mod vlan_aware;
 
 pub use bridges::{BridgeStatus, Bridges, HostNetwork, SwitchFault};
+pub use filter::Drops;

@@ -47,12 +47,12 @@ pub(crate) async fn repair(port: &Port, survey: &Survey, filters: &mut Filters) 
         Ok(switch) if !tap.is_up() || !is_attached(port, tap, switch, survey) => {
             attach(port, tap, switch, survey, filters).await
         }
-        Ok(_) => filters.keep(name, filter::of_port(port, relay.as_ref())).await,
+        Ok(_) => filters.keep(name, filter::of_port(port, relay.as_ref(), survey)).await,
         Err(unusable) => {
             if tap.is_up() && !unusable.is_silent {
                 links::set(name, &["down"]).await?;
             }
-            filters.keep(name, filter::of_port(port, relay.as_ref())).await?;
+            filters.keep(name, filter::of_port(port, relay.as_ref(), survey)).await?;
             // A port that is down needs no bridge.
             if port.settings.is_down { Ok(()) } else { Err(io::Error::other(unusable.reason)) }
         }
@@ -101,7 +101,7 @@ async fn attach(
     if let Some(relay) = relay {
         relay.create(&mac, &mtu).await?;
     }
-    filters.load(name, filter::of_port(port, relay)).await?;
+    filters.load(name, filter::of_port(port, relay, survey)).await?;
     match switch {
         Switch::Linux => links::set(name, &["master", &port.bridge]).await?,
         Switch::VlanAware { default } => {

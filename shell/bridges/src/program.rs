@@ -2,13 +2,25 @@
 //! elsewhere.
 
 use std::io;
-use std::process::Output;
-use tokio::process::Command;
+use std::process::{Output, Stdio};
+use tokio::process::{Child, Command};
 use tokio::time::{Duration, timeout};
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// Length of the longest command line that an error repeats.
 const MAX_QUOTED_BYTES: usize = 80;
+
+/// Starts a program from a blocking thread, because loading it waits for a disk that may hang. This uses up `command`.
+/// Dropping the future or the child kills the program.
+pub async fn spawn(command: &mut Command) -> io::Result<Child> {
+    let mut command = std::mem::replace(command, Command::new(""));
+    tokio::task::spawn_blocking(move || command.kill_on_drop(true).spawn()).await?
+}
+
+/// Runs a program to its end, however long it takes.
+pub async fn unlimited_output(command: &mut Command) -> io::Result<Output> {
+    spawn(command.stdout(Stdio::piped()).stderr(Stdio::piped())).await?.wait_with_output().await
+}
 
 /// Runs a program to its end. Kills it and fails if it takes too long.
 pub async fn output(command: &mut Command) -> io::Result<Output> {
@@ -17,7 +29,7 @@ pub async fn output(command: &mut Command) -> io::Result<Output> {
 
 async fn output_within(limit: Duration, command: &mut Command) -> io::Result<Output> {
     let program = command.as_std().get_program().display().to_string();
-    match timeout(limit, command.kill_on_drop(true).output()).await {
+    match timeout(limit, unlimited_output(command)).await {
         Ok(output) => output.map_err(|e| io::Error::new(e.kind(), format!("cannot run {program}: {e}"))),
         Err(_) => {
             let text = format!("{program} did not finish within {} s", limit.as_secs());

@@ -40,6 +40,17 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
+    /// Returns the MAC addresses at which the host receives frames. The ports of guests and containers come and go, and
+    /// would change every filter.
+    pub(crate) fn host_macs(&self) -> BTreeSet<[u8; 6]> {
+        let is_for_guests = |link: &Link| {
+            link.kind() == "tun"
+                || link.kind() == "veth" && link.master.is_some()
+                || link.name.starts_with(holdfast_network::CREATED_BRIDGE_PREFIX)
+        };
+        self.links.iter().filter(|link| !is_for_guests(link)).filter_map(Link::mac).collect()
+    }
+
     /// Looks at `bridges`. Asks Open vSwitch only if it is expected, or if one of them is no Linux bridge.
     pub(crate) async fn take(
         links: Vec<Link>,
