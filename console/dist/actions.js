@@ -171,7 +171,7 @@ const volumeActions = [
         fits: (volume) => all("alarm").some(({ code, subject }) => code === "copies-differ" && subject.id === volume.name),
         run: (volume) => openDialog({
             title: `Choose a copy of ${volume.name}`,
-            about: "Where the copies differ, the chosen host's copy stays. The others are discarded and rebuilt from it. A check lists the blocks that differ.",
+            about: "Where the copies differ, the chosen host's copy stays. The others are discarded and rebuilt from it. Check the volume first: that lists the blocks, and repairs the copy that stays.",
             fields: [{ name: "keep", label: "Keep the copy on", kind: "choice", options: nodeChoices() }],
             typed: volume.name, verb: "Discard the others", isDangerous: true,
             act: async (values) => void (await callApi("POST", `${volumePath(volume)}/resolve`, values)),
@@ -269,6 +269,22 @@ export const actions = {
                 title: `Stop the daemon of ${node.name}?`,
                 about: "The daemon hands over its segments first. Its VMs restart elsewhere unless it returns soon. You can start it again only on its host.",
                 verb: "Stop", isDangerous: true, act: async () => void (await callApi("POST", `/nodes/${node.id}/stop`)),
+            }),
+        },
+        {
+            label: "End quarantine…", role: "operator", fits: (node) => Boolean(node.quarantine_reason),
+            run: (node) => openDialog({
+                title: `End the quarantine of ${node.name}?`, about: `The host is the last choice for VMs, because ${node.quarantine_reason}.`,
+                verb: "End quarantine", act: async () => void (await callApi("POST", `/nodes/${node.id}/end-quarantine`)),
+            }),
+        },
+        {
+            label: "Confirm power off…", role: "admin", isDangerous: true, fits: (node) => ["down", "stopped", "expelled"].includes(node.state),
+            run: (node) => openDialog({
+                title: `Is ${node.name} powered off?`,
+                about: "Its VMs may then start elsewhere at once. Look at the host or its BMC first: a guest that still runs there would be on the network twice.",
+                typed: node.name, verb: "It is off", isDangerous: true,
+                act: async () => void (await callApi("POST", `/nodes/${node.id}/confirm-off`)),
             }),
         },
         {
@@ -542,6 +558,17 @@ export const creations = [
             title: "Disarm high availability", about: "During this time, VMs of a failed host are not restarted on other hosts.",
             fields: [{ name: "seconds", label: "Duration", kind: "choice", options: [["3600", "1 hour"], ["7200", "2 hours"], ["28800", "8 hours"], ["0", "none (arm now)"]] }],
             verb: "Apply", act: async (values) => void (await callApi("PUT", "/ha/disarmed", withNumbers(values, "seconds"))),
+        }),
+    },
+    {
+        type: "ha", label: "Set takeover time…", role: "admin",
+        run: async () => openDialog({
+            title: "Set the takeover time", about: "The VMs of a host restart elsewhere once it has been down for this long.",
+            fields: [{
+                    name: "takeover_seconds", label: "Seconds", required: true, hint: "longer than your network takes to recover",
+                    value: String((await callApi("GET", "/ha")).takeover_seconds),
+                }],
+            verb: "Apply", act: async (values) => void (await callApi("PATCH", "/ha", withNumbers(values, "takeover_seconds"))),
         }),
     },
 ];

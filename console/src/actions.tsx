@@ -360,6 +360,24 @@ export const actions: { [N in ObjectType]?: Action<Objects[N]>[] } = {
         }),
     },
     {
+      label: "End quarantine…", role: "operator", fits: (node) => Boolean(node.quarantine_reason),
+      run: (node) =>
+        openDialog({
+          title: `End the quarantine of ${node.name}?`, about: `The host is the last choice for VMs, because ${node.quarantine_reason}.`,
+          verb: "End quarantine", act: async () => void (await callApi("POST", `/nodes/${node.id}/end-quarantine`)),
+        }),
+    },
+    {
+      label: "Confirm power off…", role: "admin", isDangerous: true, fits: (node) => ["down", "stopped", "expelled"].includes(node.state),
+      run: (node) =>
+        openDialog({
+          title: `Is ${node.name} powered off?`,
+          about: "Its VMs may then start elsewhere at once. Look at the host or its BMC first: a guest that still runs there would be on the network twice.",
+          typed: node.name, verb: "It is off", isDangerous: true,
+          act: async () => void (await callApi("POST", `/nodes/${node.id}/confirm-off`)),
+        }),
+    },
+    {
       label: "Mark as lost…", role: "admin", isDangerous: true, fits: (node) => node.state === "down",
       run: (node) => openDialog(giveUp(`${node.name} and its disks`, `/nodes/${node.id}`, node.name)),
     },
@@ -651,6 +669,18 @@ export const creations: (Action<void> & { type: string })[] = [
         title: "Disarm high availability", about: "During this time, VMs of a failed host are not restarted on other hosts.",
         fields: [{ name: "seconds", label: "Duration", kind: "choice", options: [["3600", "1 hour"], ["7200", "2 hours"], ["28800", "8 hours"], ["0", "none (arm now)"]] }],
         verb: "Apply", act: async (values) => void (await callApi<HaStatus>("PUT", "/ha/disarmed", withNumbers(values, "seconds"))),
+      }),
+  },
+  {
+    type: "ha", label: "Set takeover time…", role: "admin",
+    run: async () =>
+      openDialog({
+        title: "Set the takeover time", about: "The VMs of a host restart elsewhere once it has been down for this long.",
+        fields: [{
+          name: "takeover_seconds", label: "Seconds", required: true, hint: "longer than your network takes to recover",
+          value: String((await callApi<HaStatus>("GET", "/ha")).takeover_seconds),
+        }],
+        verb: "Apply", act: async (values) => void (await callApi<HaStatus>("PATCH", "/ha", withNumbers(values, "takeover_seconds"))),
       }),
   },
 ];

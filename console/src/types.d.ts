@@ -90,6 +90,9 @@ export type CertificateStatus = { certificate?: Certificate | null; url: string;
 /** A request to change a backup target. Omitted fields keep their values. */
 export type ChangeBackupTarget = { append_only?: boolean | null; bytes_per_second?: number | null; credentials?: Record<string, string>; location?: string | null; password?: string | null; };
 
+/** A request to change the settings of high availability. */
+export type ChangeHa = { takeover_seconds: number; };
+
 /** A request to change a network interface. Omitted fields stay unchanged. */
 export type ChangeInterface = { allow?: (Allowance)[]; deny?: (Allowance)[]; down?: boolean | null; model?: InterfaceModel | null; network?: string | null; rate?: number | null; };
 
@@ -118,7 +121,7 @@ export type Claim = { at_ms: number; evidence: (Evidence)[]; text: string; };
 export type CloudInit = { password_hash?: string | null; ssh_keys?: (string)[]; user?: string | null; user_data?: string | null; };
 
 /** The type of a problem. Scripts, mutes and rules can rely on these codes: new codes may be added, but existing ones never change their meaning. */
-export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "copies-differ" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-missing" | "backup-unverified" | "backup-prune-failed" | "vm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "node-stuck" | "node-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "management-address-unusable" | "node-expelled";
+export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "copies-differ" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-missing" | "backup-unverified" | "backup-prune-failed" | "vm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "node-stuck" | "node-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "management-address-unusable" | "node-expelled" | "io-waiting" | "vm-frozen" | "vm-down" | "host-quarantined";
 
 /** The move of a segment's copy to an emptier disk. */
 export type CopyMove = { from: DiskFill; max_bytes: number; running: boolean; segment: number; to: DiskFill; volume: string; };
@@ -232,7 +235,7 @@ export type Frozen = { file_systems: number; };
 export type Guard = { findings: (HostFinding)[]; not_checked: (string)[]; running: boolean; total: number; witnesses: (number)[]; };
 
 /** The current state of high availability. */
-export type HaStatus = { disarmed_until_ms?: number | null; failure_loses_majority: boolean; unprotected_vms: (HostLoss)[]; };
+export type HaStatus = { disarmed_until_ms?: number | null; failure_loses_majority: boolean; takeover_seconds: number; unprotected_vms: (HostLoss)[]; };
 
 /** Overall storage health of a cluster or volume. */
 export type Health = "healthy" | "degraded" | "stalled";
@@ -364,7 +367,7 @@ export type Pool = { balance: BalanceState; disks: number; free: number; full_ms
 export type PoolList = { items: (Pool)[]; next?: string | null; revision: number; total: number; };
 
 /** A current problem in the cluster. */
-export type Problem = { advice: string; code: Code; severity: Severity; since_ms?: number | null; subject: Subject; summary: string; };
+export type Problem = { advice: string; affected?: number; code: Code; severity: Severity; since_ms?: number | null; subject: Subject; summary: string; };
 
 /** The progress of a task. */
 export type Progress = { done_bytes: number; total_bytes: number; };
@@ -388,7 +391,7 @@ export type Rejoin = { cluster: string; node: number; past?: NodePast | null; };
 export type RenameNode = { name: string; };
 
 /** A request to reset the cluster's trust. */
-export type ResetTrust = { since_ms?: number | null; };
+export type ResetTrust = { lock_out?: (string)[]; since_ms?: number | null; };
 
 /** A request to resize a volume. */
 export type ResizeVolume = { size: number; };
@@ -508,7 +511,7 @@ export type Token = { command: string; expires_ms: number; token: string; };
 export type TrustPhase = "creating-keys" | "learning-keys" | "switching-keys" | "replacing-authority";
 
 /** The state of a reset, and the work that it leaves to the operator. */
-export type TrustReport = { review: (ReviewItem)[]; secrets: (ExposedSecret)[]; status: TrustStatus; waiting_volumes: (string)[]; };
+export type TrustReport = { absent_nodes?: (string)[]; review: (ReviewItem)[]; secrets: (ExposedSecret)[]; status: TrustStatus; waiting_volumes: (string)[]; };
 
 /** A node's standing with the other nodes. */
 export type TrustState = "trusted" | "awaited" | "locked-out" | "expelled";
@@ -541,7 +544,7 @@ export type VmDisk = { attaching: boolean; bus: DiskBus; detaching: boolean; out
 export type VmEnded = { at_ms: number; cause: string; node: number; reason: string; };
 
 /** A network interface of a virtual machine. */
-export type VmInterface = { addresses: (string)[]; allowed: (Allowance)[]; attaching: boolean; detaching: boolean; down: boolean; mac: string; model: InterfaceModel; network: string; pending_model?: InterfaceModel | null; rate?: number | null; };
+export type VmInterface = { addresses: (string)[]; allowed: (Allowance)[]; attaching: boolean; detaching: boolean; down: boolean; dropped_frames?: Record<string, number>; mac: string; model: InterfaceModel; network: string; pending_model?: InterfaceModel | null; rate?: number | null; };
 
 /** A page of a list. */
 export type VmList = { items: (Vm)[]; next?: string | null; revision: number; total: number; };
@@ -553,7 +556,7 @@ export type VmRelocation = { reason?: string | null; task?: number | null; to?: 
 export type VmSettings = { boot: (BootDevice)[]; cdroms: (string)[]; cpus: number; high_availability: boolean; memory: number; priority: number; uefi: boolean; windows: boolean; };
 
 /** The current state of a virtual machine. */
-export type VmState = "creating" | "stopped" | "pending" | "starting" | "running" | "paused" | "shutting-down" | "unknown";
+export type VmState = "creating" | "stopped" | "pending" | "starting" | "running" | "paused" | "frozen" | "shutting-down" | "unknown";
 
 /** A volume. */
 export type Volume = { copies: number; created_ms: number; health: Health; id: number; iqn: string; name: string; origin?: string | null; pool: string; revision: string; size: number; snapshots: number; };

@@ -45,6 +45,7 @@ pub fn console_update(cluster: &Cluster) -> Duration {
             process: run.process.0,
             state: ProcessState::Running,
             interfaces: Vec::new(),
+            drops: Vec::new(),
         };
         reports.entry(run.node).or_default().push(report);
     }

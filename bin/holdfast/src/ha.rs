@@ -4,7 +4,7 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, value};
 use clap::Subcommand;
-use holdfast_api::ha::{DISARM, Disarm, HA, HaStatus, WHAT_IF};
+use holdfast_api::ha::{CHANGE_HA, ChangeHa, DISARM, Disarm, HA, HaStatus, WHAT_IF};
 use holdfast_api::maintenance::VmRelocation;
 use std::time::Duration;
 
@@ -22,6 +22,17 @@ pub enum Ha {
     WhatIf {
         /// Node ID or name
         name: String,
+    },
+    /// Set how long a host may be down before its virtual machines restart elsewhere
+    #[command(after_help = "Examples:
+  holdfast ha set --takeover 45s
+
+Choose a time that is longer than your network takes to recover, as after a change of the spanning
+tree. It may be changed while VMs run. A shorter time applies to each host once it has confirmed it.")]
+    Set {
+        /// The takeover time, from 10s to 10m; a new cluster has 10s
+        #[arg(long, value_name = "TIME", value_parser = value::duration)]
+        takeover: Duration,
     },
     /// Temporarily stop restarting the virtual machines of failed hosts, for example during work on the
     /// network or power supply
@@ -58,6 +69,9 @@ impl Ha {
             }
             Ha::Status => context.ask(&HA, ())?,
             Ha::Disarm { time } => disarm(time.as_secs())?,
+            Ha::Set { takeover } => {
+                context.send(&CHANGE_HA, (), &ChangeHa { takeover_seconds: takeover.as_secs() })?
+            }
             Ha::Arm => disarm(0)?,
         };
         if context.json() { output::json(&status) } else { output::line(&text(&status)) }
@@ -79,6 +93,7 @@ fn text(status: &HaStatus) -> String {
         None => "Armed: VMs of a failed node restart on other nodes while the control plane has a majority."
             .into(),
     }];
+    lines.push(format!("The takeover time is {} s.", status.takeover_seconds));
     if status.failure_loses_majority {
         lines.push("If a node fails now, the control plane has no majority, and no VM restarts.".into());
     } else if status.unprotected_vms.is_empty() {

@@ -5,9 +5,17 @@
 
 use crate::failure::Failure;
 use clap::ValueEnum;
+use std::collections::HashMap;
+use std::fmt::Debug;
 use std::io::{self, IsTerminal};
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+use tracing::field::Field;
+use tracing::{Event, Level, Subscriber};
 use tracing_appender::non_blocking::{NonBlockingBuilder, WorkerGuard};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
+use tracing_subscriber::util::SubscriberInitExt;
 
 /// Environment variable with the log filter.
 const FILTER_VARIABLE: &str = "HOLDFAST_LOG";
@@ -18,6 +26,39 @@ const DEFAULT_FILTER: &str = "info,openraft=error,openraft::replication=off";
 
 /// Maximum number of lines that wait to be written. Further lines are dropped.
 const MAX_QUEUED_LINES: usize = 16_384;
+/// Number of times that the same warning or error is written within `REPEAT_WINDOW`.
+const MAX_REPEATS: u32 = 3;
+const REPEAT_WINDOW: Duration = Duration::from_secs(60);
+/// Maximum number of different lines whose repeats are counted.
+const MAX_COUNTED_LINES: usize = 1024;
+
+/// A filter that keeps a lasting fault from flooding the log. It holds each line's first time and its count since.
+#[derive(Default)]
+struct RepeatLimit(Mutex<HashMap<String, (Instant, u32)>>);
+
+impl RepeatLimit {
+    fn admits(&self, now: Instant, line: String) -> bool {
+        let mut lines = self.0.lock().unwrap_or_else(|e| e.into_inner());
+        lines.retain(|_, (first, _)| now - *first < REPEAT_WINDOW);
+        if lines.len() >= MAX_COUNTED_LINES && !lines.contains_key(&line) {
+            return true;
+        }
+        let (_, count) = lines.entry(line).or_insert((now, 0));
+        *count += 1;
+        *count <= MAX_REPEATS
+    }
+}
+
+impl<S: Subscriber> Layer<S> for RepeatLimit {
+    fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
+        if *event.metadata().level() > Level::WARN {
+            return true;
+        }
+        let mut line = String::new();
+        event.record(&mut |_: &Field, value: &dyn Debug| line += &format!("{value:?} "));
+        self.admits(Instant::now(), line)
+    }
+}
 
 /// The output format of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -36,8 +77,23 @@ pub fn start(format: LogFormat) -> Result<WorkerGuard, Failure> {
     let (writer, guard) = queue.finish(io::stderr());
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer);
     match format {
-        LogFormat::Text => lines.with_ansi(io::stderr().is_terminal()).init(),
-        LogFormat::Json => lines.json().init(),
+        LogFormat::Text => {
+            lines.with_ansi(io::stderr().is_terminal()).finish().with(RepeatLimit::default()).init()
+        }
+        LogFormat::Json => lines.json().finish().with(RepeatLimit::default()).init(),
     }
     Ok(guard)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lasting_fault_is_logged_a_few_times_a_minute_and_hides_no_other() {
+        let (limit, began) = (RepeatLimit::default(), Instant::now());
+        let times = (0..120).map(|second| began + Duration::from_secs(second));
+        assert_eq!(times.filter(|now| limit.admits(*now, "no majority".into())).count(), 6);
+        assert!(limit.admits(began + Duration::from_secs(119), "another".into()));
+    }
 }

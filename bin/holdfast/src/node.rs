@@ -88,6 +88,30 @@ majority of the nodes is lost, see `holdfast recover`.")]
         #[arg(long)]
         dry_run: bool,
     },
+    /// Confirm that a node's host is powered off, so that its virtual machines may start elsewhere at once
+    #[command(after_help = "Examples:
+  holdfast node confirm-off beta
+
+A host that is cut off does not freeze a guest that nobody could start elsewhere, such as one with
+--no-ha. If that has changed since, its VM waits for this command. Look at the host or its BMC first:
+a guest that still runs there would be on the network twice. Its disks are safe in any case.")]
+    ConfirmOff {
+        /// Node ID or name
+        name: String,
+        /// Skip the confirmation prompt; required without a terminal
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// End the quarantine of a host that was reset repeatedly
+    #[command(after_help = "Examples:
+  holdfast node end-quarantine beta
+
+A quarantined host gets only the VMs that no other host can take. Three further resets within
+30 minutes quarantine it again.")]
+    EndQuarantine {
+        /// Node ID or name
+        name: String,
+    },
     /// Expel a compromised node at once, whether it answers or not; its virtual machines restart elsewhere
     #[command(after_help = "Examples:
   holdfast node expel beta --dry-run
@@ -207,6 +231,11 @@ impl Node {
                 };
                 output::done(context.json(), &done, &format!("Node {name} {what}."))
             }
+            Node::ConfirmOff { name, yes } => confirm_off(context, &name, yes),
+            Node::EndQuarantine { name } => {
+                let done = context.ask(&nodes::END_QUARANTINE, &name)?;
+                output::done(context.json(), &done, &format!("Node {name} is no longer quarantined."))
+            }
             Node::Expel(expel) => expel.run(context),
             Node::Maintenance { switch, name, dry_run } => {
                 maintenance::run(context, &name_or_connected_node(context, name)?, switch, dry_run)
@@ -248,6 +277,19 @@ impl Node {
             }
         }
     }
+}
+
+fn confirm_off(context: &Context, name: &str, yes: bool) -> Result<(), Failure> {
+    let risk = format!("If the host of node {name} still runs, its VMs may be on the network twice.");
+    crate::volume::require_confirmation(yes, name, &risk)?;
+    let done = context.ask(&nodes::CONFIRM_OFF, name)?;
+    output::done(
+        context.json(),
+        &done,
+        &format!(
+            "The host of node {name} counts as off until its daemon is heard again. `holdfast vm ls` shows which VMs still wait."
+        ),
+    )
 }
 
 fn name_or_connected_node(context: &Context, name: Option<String>) -> Result<String, Failure> {

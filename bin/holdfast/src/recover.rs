@@ -90,6 +90,9 @@ impl Recover {
             start_advice(context),
             ticket = done.ticket
         );
+        if !report.lost.is_empty() {
+            text += "The VMs of a lost node wait until you run `holdfast node confirm-off NODE`.\n";
+        }
         text += &format!("Backup of the previous control plane database: {}", done.kept.display());
         print(context, &report, &text)
     }

@@ -17,6 +17,7 @@ Problems are listed with advice, most severe first:
     !!  I/O or machines have stopped, or one more fault will stop them
     !   act within days
     -   intended, or ends without help
+    so  follows from the problem above it
 
 The exit code is 0 if a node answered, even with problems, and 1 if none did. Without a control
 plane majority, the node reports its last known state, the age of that state (map_age_ms), and the
@@ -53,13 +54,18 @@ fn text(status: &cluster::Status) -> String {
         s.resyncing,
         s.stalled,
     );
-    for problem in &whole.problems {
+    let causes =
+        Vec::from_iter(whole.problems.iter().map(|problem| (problem, problem.cause_in(&whole.problems))));
+    for (problem, _) in causes.iter().filter(|(_, cause)| cause.is_none()) {
         let mark = match problem.severity {
             Severity::Critical => "!!",
             Severity::Warning => " !",
             Severity::Info => " -",
         };
         text.push_str(&format!(" {mark} {}\n", output::printable(&problem.to_string())));
+        for (effect, _) in causes.iter().filter(|(_, cause)| *cause == Some(problem)) {
+            text.push_str(&format!("      so {}\n", output::printable(&effect.summary)));
+        }
     }
     text.push_str(&format!("\n{}\n", output::table_text(node::COLUMNS, node::rows(&status.nodes))));
     text.push_str(&format!("\n{}\n", output::table_text(pool::COLUMNS, pool::rows(&status.pools))));

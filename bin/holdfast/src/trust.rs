@@ -34,13 +34,18 @@ pub enum Trust {
     #[command(after_help = "Examples:
   holdfast trust reset --dry-run
   holdfast trust reset --since 3d --yes
+  holdfast trust reset --lock-out gamma
 
 Run it on a host that you trust, after `holdfast node expel` for every compromised one. VMs keep
-running. Nodes that are down are locked out until `holdfast trust rejoin`.")]
+running. A node that does not answer has ten minutes, during which the old keys stay valid. It is
+then locked out until `holdfast trust rejoin`.")]
     Reset {
         /// List what was added since this time: 2h, 3d or '2026-12-20 03:12' in UTC [default: everything]
         #[arg(long, value_name = "TIME", value_parser = value::since)]
         since: Option<u64>,
+        /// Lock out these nodes, which must be down, instead of waiting for them
+        #[arg(long, value_name = "NODE", value_delimiter = ',')]
+        lock_out: Vec<String>,
         /// Only list what to review and which secrets to change
         #[arg(long)]
         dry_run: bool,
@@ -71,8 +76,8 @@ impl Trust {
                 let status = context.ask(&TRUST, ())?;
                 output::done(context.json(), &status, &status_text(&status))
             }
-            Trust::Reset { since, dry_run, yes } => {
-                let request = ResetTrust { since_ms: since };
+            Trust::Reset { since, lock_out, dry_run, yes } => {
+                let request = ResetTrust { since_ms: since, lock_out };
                 let plan = context.dry_run(true).send(&RESET_TRUST, (), &request)?;
                 let effect = effect_text(&plan);
                 if dry_run {
@@ -160,9 +165,15 @@ fn effect_text(report: &TrustReport) -> String {
     if let Some(names) = locked_out(&report.status) {
         text += &format!("\nThe reset locks out the nodes that are down: {names}.");
     }
+    if !report.absent_nodes.is_empty() {
+        let names = output::printable(&report.absent_nodes.join(", "));
+        text += &format!(
+            "\nThe reset waits up to ten minutes for: {names}. --lock-out NODE gives a node up at once."
+        );
+    }
     if !report.waiting_volumes.is_empty() {
         let volumes = output::printable(&report.waiting_volumes.join(", "));
-        text += &format!("\nThese volumes wait for those nodes to rejoin: {volumes}.");
+        text += &format!("\nThese volumes wait for the locked-out nodes to rejoin: {volumes}.");
     }
     text
 }

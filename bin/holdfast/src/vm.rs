@@ -640,7 +640,11 @@ fn text(context: &Context, vm: &vms::Vm) -> String {
                 "{}, {}{e1000e}{pending}{addresses}{}{}",
                 i.network,
                 i.mac,
-                i.settings_text(),
+                i.settings_text()
+                    + &String::from_iter(i.dropped_frames.iter().map(|(rule, frames)| format!(
+                        ", {frames} frames dropped ({})",
+                        output::printable(rule)
+                    ))),
                 change(i.attaching, i.detaching)
             ),
         )

@@ -63,7 +63,8 @@ const ChangeInterface = ({ vm, it }) => may("admin") && (_jsx("button", { class:
             await callApi("PATCH", `/vms/${encodeURIComponent(vm.name)}/interfaces/${it.mac}`, { network: network === it.network ? undefined : network, model, rate, allow, deny, down });
         },
     }), children: _jsx(Icon, { of: "settings" }) }));
-const interfaceNotes = (it) => [it.attaching && "changing", it.model !== "virtio" && it.model, it.pending_model && `${it.pending_model} at next start`, it.down && "link down", it.rate && `${it.rate / 1e6} Mbit/s`, it.allowed.length > 0 && `allows ${it.allowed.join(", ")}`].filter(Boolean);
+const interfaceNotes = (it) => [it.attaching && "changing", it.model !== "virtio" && it.model, it.pending_model && `${it.pending_model} at next start`, it.down && "link down", it.rate && `${it.rate / 1e6} Mbit/s`, it.allowed.length > 0 && `allows ${it.allowed.join(", ")}`,
+    ...Object.entries(it.dropped_frames ?? {}).map(([rule, frames]) => `${frames} frames dropped (${rule})`)].filter(Boolean);
 export function Machine({ name }) {
     const vm = one("vm", name);
     if (!vm)

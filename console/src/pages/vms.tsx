@@ -101,7 +101,8 @@ const ChangeInterface = ({ vm, it }: { vm: Vm; it: VmInterface }) =>
   );
 
 const interfaceNotes = (it: VmInterface) =>
-  [it.attaching && "changing", it.model !== "virtio" && it.model, it.pending_model && `${it.pending_model} at next start`, it.down && "link down", it.rate && `${it.rate / 1e6} Mbit/s`, it.allowed.length > 0 && `allows ${it.allowed.join(", ")}`].filter(Boolean);
+  [it.attaching && "changing", it.model !== "virtio" && it.model, it.pending_model && `${it.pending_model} at next start`, it.down && "link down", it.rate && `${it.rate / 1e6} Mbit/s`, it.allowed.length > 0 && `allows ${it.allowed.join(", ")}`,
+    ...Object.entries(it.dropped_frames ?? {}).map(([rule, frames]) => `${frames} frames dropped (${rule})`)].filter(Boolean);
 
 export function Machine({ name }: { name: string }) {
   const vm = one("vm", name);

@@ -77,11 +77,11 @@ pub const STATUS: Endpoint<(), Empty, Empty, Status> =
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Health {
-    /// All data is available with full redundancy.
+    /// Everything works, with full redundancy.
     #[default]
     Healthy,
-    /// All data is available, but redundancy or performance is reduced.
+    /// All data is available, but redundancy or performance is reduced, or another problem is critical.
     Degraded,
-    /// Some I/O is blocked.
+    /// Some I/O is blocked, or a guest stands still.
     Stalled,
 }

@@ -11,6 +11,8 @@ pub struct HaStatus {
     /// Time until which high availability is disarmed; null if it is armed. While it is disarmed, the virtual
     /// machines of a failed host are not restarted elsewhere.
     pub disarmed_until_ms: Option<u64>,
+    /// Time for which a host may be down before its virtual machines restart elsewhere.
+    pub takeover_seconds: u64,
     /// Virtual machines that could not be restarted elsewhere if their host failed, grouped by host.
     pub unprotected_vms: Vec<HostLoss>,
     /// True if the control plane has no majority, or would lose it with one more node. No virtual machine
@@ -34,6 +36,16 @@ pub struct Disarm {
     pub seconds: u64,
 }
 
+/// A request to change the settings of high availability.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ChangeHa {
+    /// Time for which a host may be down before its virtual machines restart elsewhere: 10 to 600.
+    pub takeover_seconds: u64,
+}
+
+pub const CHANGE_HA: Endpoint<(), Empty, ChangeHa, HaStatus> =
+    Endpoint::patch("/v1/ha", Role::Admin, "Set the takeover time");
 pub const HA: Endpoint<(), Empty, Empty, HaStatus> =
     Endpoint::get("/v1/ha", "Check whether all virtual machines could restart after a host failure");
 pub const WHAT_IF: Endpoint<String, Empty, Empty, HostLoss> = Endpoint::get(

@@ -57,7 +57,7 @@ pub struct Node {
     pub copies: u64,
     /// True if the node is in maintenance mode and should run no virtual machines.
     pub maintenance: bool,
-    /// The reason why the node temporarily receives no virtual machines; absent if it is not quarantined.
+    /// The reason why the node is temporarily the last choice for virtual machines; absent if it is not quarantined.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quarantine_reason: Option<String>,
     /// The state of the host's guard; absent if it has never run.
@@ -175,6 +175,16 @@ pub const NODE: Endpoint<String, Empty, Empty, NodeDetail> =
     Endpoint::get("/v1/nodes/{node}", "Get a node by ID or name, with its disks and sessions");
 pub const STOP_NODE: Endpoint<String, Empty, Empty, Empty> =
     Endpoint::post("/v1/nodes/{node}/stop", Role::Admin, "Hand over a node's segments, then stop its daemon");
+pub const CONFIRM_OFF: Endpoint<String, Empty, Empty, Empty> = Endpoint::post(
+    "/v1/nodes/{node}/confirm-off",
+    Role::Admin,
+    "Confirm that a node's host is powered off, so that its virtual machines may start elsewhere",
+);
+pub const END_QUARANTINE: Endpoint<String, Empty, Empty, Empty> = Endpoint::post(
+    "/v1/nodes/{node}/end-quarantine",
+    Role::Operator,
+    "End the quarantine of a host that was reset repeatedly",
+);
 pub const LOSE_NODE: Endpoint<String, Empty, DeclareLost, Empty> = Endpoint::post(
     "/v1/nodes/{node}/lost",
     Role::Admin,

@@ -67,6 +67,9 @@ pub struct ResetTrust {
     /// Earliest time of the break-in. If omitted, objects of any age are listed for review.
     #[serde(default)]
     pub since_ms: Option<u64>,
+    /// IDs or names of nodes that are down, and that lose their keys at once. Every other node has ten minutes.
+    #[serde(default)]
+    pub lock_out: Vec<String>,
 }
 
 /// The state of a reset, and the work that it leaves to the operator.
@@ -80,6 +83,9 @@ pub struct TrustReport {
     pub secrets: Vec<ExposedSecret>,
     /// Volumes whose I/O waits for a node that the reset locks out.
     pub waiting_volumes: Vec<String>,
+    /// Nodes that do not answer. The reset waits ten minutes for them, and then locks them out.
+    #[serde(default)]
+    pub absent_nodes: Vec<String>,
 }
 
 /// An object that an intruder may have added.

@@ -27,6 +27,8 @@ pub enum VmState {
     Running,
     /// The virtual CPUs are paused; the virtual machine's `reason` field gives the cause.
     Paused,
+    /// The guest stands still, because its host cannot rule out that another one starts the virtual machine.
+    Frozen,
     /// The guest has been asked to shut down.
     ShuttingDown,
     /// The host or QEMU does not respond, so the state is unknown. The virtual machine's `reason` field describes
@@ -130,6 +132,10 @@ pub struct VmInterface {
     pub rate: Option<u64>,
     /// Kinds of frames that this guest may send, and others may not.
     pub allowed: Vec<Allowance>,
+    /// Number of frames that the port's filter has dropped on the current host, by rule. A rule that can be lifted
+    /// has the name of its allowance.
+    #[serde(default)]
+    pub dropped_frames: std::collections::BTreeMap<String, u64>,
     /// True if the running guest does not have the interface yet, or not with these settings.
     pub attaching: bool,
     /// True if removal is pending. The interface is detached when the guest releases it or stops.
@@ -150,7 +156,7 @@ impl VmInterface {
 /// Details of how a virtual machine stopped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VmEnded {
-    /// Cause: `stopped`, `shut-down` (by the guest), `crashed`, or `refused` (failed to start).
+    /// Cause: `stopped`, `shut-down` (by the guest), `crashed`, `lost` (with its host), or `refused` (failed to start).
     pub cause: String,
     /// Further details of the cause.
     pub reason: String,

@@ -27,8 +27,8 @@ const FETCH_RETRY_DELAY: Duration = Duration::from_secs(1);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the admin token stored on this node, unless it is outdated or unreadable.
-pub fn current(shared: &Shared) -> Option<AdminToken> {
-    let token = shared.dir.load_admin_token().ok()?;
+pub async fn current(shared: &Shared) -> Option<AdminToken> {
+    let token = shared.with_dir(|dir| dir.load_admin_token()).await.ok()?;
     let counts = shared.map().admin_token;
     counts.is_none_or(|hash| TokenHash(token.secret.hash()) == hash).then_some(token)
 }
@@ -82,7 +82,7 @@ pub async fn sync_admin_token(services: Arc<Services>) -> anyhow::Result<()> {
         } else if let Some(hash) = counts {
             services.accepted.set_admin_hash(hash.0);
         }
-        if settled != counts && (current(&services).is_some() || fetch(&services).await) {
+        if settled != counts && (current(&services).await.is_some() || fetch(&services).await) {
             settled = counts;
         }
         if settled == counts {

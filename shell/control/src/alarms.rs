@@ -80,6 +80,10 @@ struct Notifier {
     debouncer: Debouncer,
     undelivered: Vec<Undelivered>,
     own: PartitionAlarms,
+    /// The last time at which a leader could record alarms, as far as this node knows.
+    registry_worked_at: Instant,
+    /// True if the last tick could not update the registry.
+    has_failed: bool,
     hosts_polled_at: Option<Instant>,
     /// Cached problems, with the map they were computed from and the time of computation.
     cached_problems: Option<(Arc<ClusterMap>, Instant, Vec<Problem>)>,
@@ -92,6 +96,8 @@ pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
         debouncer: Debouncer::default(),
         undelivered: Vec::new(),
         own: PartitionAlarms::default(),
+        registry_worked_at: Instant::now(),
+        has_failed: false,
         hosts_polled_at: None,
         cached_problems: None,
     };
@@ -105,24 +111,33 @@ impl Notifier {
     async fn tick(&mut self) {
         let services = self.services.clone();
         let (alone, now) = (view::Connectivity::now(&services), unix_seconds());
-        let map = view::observed_map(&services);
-        if alone.lost_majority() {
+        let (map, said) = (services.map(), services.peers.heartbeats().statuses());
+        let has_leader =
+            services.control.is_leader() || said.values().any(|it| it.lead.is_some() && !it.write_stalled);
+        let is_overdue = self.registry_worked_at.elapsed() >= NO_QUORUM_GRACE;
+        // After a power cut, a node may never have had a majority.
+        if alone.lost_majority() || !has_leader {
             self.debouncer = Debouncer::default();
-            let said = services.peers.heartbeats().statuses();
             let is_stuck = |node| {
                 said.get(node).is_some_and(|it| it.service.fault == Some(NodeFault::ControlThreadStuck))
             };
             let heard = map.nodes.keys().find(|node| !alone.silent.contains(node) && !is_stuck(*node));
-            let speaks = heard == Some(&services.node) && alone.age.is_some_and(|age| age >= NO_QUORUM_GRACE);
+            let speaks = heard == Some(&services.node) && is_overdue;
             if speaks || self.own.registry().active().next().is_some() {
+                let map = view::map_with_silent_down(&services, &alone);
                 let problems =
                     health::problems(&services, &map, &SegmentHealth::new(&map), Some(&alone), Vec::new());
                 self.tick_own(problems, false, now).await;
             }
             return;
         }
-        let problems = if self.own.is_busy() { self.problems(&map) } else { Vec::new() };
-        self.tick_own(problems, true, now).await;
+        // A leader cannot commit while most data directories are full, although it hears their nodes.
+        let cannot_commit = is_overdue && self.has_failed && services.control.is_leader();
+        let problems = if cannot_commit || self.own.is_busy() { self.problems(&map) } else { Vec::new() };
+        self.tick_own(problems, !cannot_commit, now).await;
+        if !std::mem::take(&mut self.has_failed) {
+            self.registry_worked_at = Instant::now();
+        }
         services.alarms.space_history.lock().unwrap_or_else(|e| e.into_inner()).sample(now, &map);
         if !services.control.is_leader() {
             self.debouncer = Debouncer::default();
@@ -132,9 +147,13 @@ impl Notifier {
         let problems = self.problems(&map);
         let book = map.alarms.clone().unwrap_or_default();
         if let Some(change) = self.debouncer.evaluate(now, &problems, &book) {
+            self.has_failed = !self.propose(change.clone()).await;
+            if self.has_failed {
+                return;
+            }
             log(&services, &book, &change);
-            self.propose(change).await;
         }
+        let book = services.map().alarms.clone().unwrap_or_default();
         for message in due_messages(&book, now) {
             if let Some(told) = self.notify_targets(&book, &message).await {
                 self.propose(told).await;
@@ -172,11 +191,12 @@ impl Notifier {
         }
     }
 
-    async fn propose(&self, change: AlarmChange) {
-        // Do not retry a failed proposal here, because the next tick produces the same change.
-        if let Err(error) = self.services.control.propose(Command::Alarm(change.into())).await {
-            tracing::debug!(%error, "cannot update the alarm registry; will retry");
-        }
+    /// Returns false on failure. The next tick then produces the same change.
+    async fn propose(&self, change: AlarmChange) -> bool {
+        let result = self.services.control.propose(Command::Alarm(change.into())).await;
+        result
+            .inspect_err(|error| tracing::debug!(%error, "cannot update the alarm registry; will retry"))
+            .is_ok()
     }
 
     /// Sends `message` to all matching targets. Returns the change that records the delivery, or `None` if no

@@ -3,6 +3,7 @@
 //! URLs can contain passwords and signatures, and every user of the host can read a command line. curl therefore
 //! reads its options from a pipe.
 
+use holdfast_bridges::program;
 use std::io;
 use std::process::Stdio;
 use tokio::io::AsyncWriteExt;
@@ -32,7 +33,7 @@ impl Curl {
             .stdin(Stdio::piped())
             .stdout(stdout)
             .stderr(Stdio::piped());
-        let mut child = curl.kill_on_drop(true).spawn()?;
+        let mut child = program::spawn(&mut curl).await?;
         if let Some(mut stdin) = child.stdin.take() {
             // Ignore write errors. If curl has already exited, its stderr gives the reason.
             let _ = stdin.write_all(self.0.as_bytes()).await;

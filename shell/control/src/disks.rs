@@ -23,11 +23,11 @@ use holdfast_store::format::superblock::{SUPERBLOCK_OFFSETS, Superblock};
 use holdfast_store::{DiskIdentity, OpenError, OpenReport, SILENT_AFTER, StoreEvent};
 use holdfast_types::{BLOCK_BYTES, DiskId};
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Seek;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::io::AsyncSeekExt;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -52,9 +52,9 @@ pub fn fresh_nonce() -> u64 {
     u64::from_le_bytes(bytes).max(1)
 }
 
-fn disk_size(path: &Path) -> anyhow::Result<u64> {
-    let mut file = std::fs::File::open(path).with_context(|| format!("disk {}", path.display()))?;
-    Ok(file.seek(std::io::SeekFrom::End(0))?)
+async fn disk_size(path: &Path) -> anyhow::Result<u64> {
+    let mut file = tokio::fs::File::open(path).await.with_context(|| format!("disk {}", path.display()))?;
+    Ok(file.seek(std::io::SeekFrom::End(0)).await?)
 }
 
 /// Failure to write `openings.json`. The disk itself may be healthy.
@@ -84,13 +84,21 @@ impl LocalDisks {
 
     /// Persists a disk's nonces. Updates the in-memory state only on success, so that a retry writes the file
     /// again.
-    fn save_nonces(&mut self, services: &Services, disk: DiskId, openings: OpenNonces) -> anyhow::Result<()> {
+    async fn save_nonces(
+        &mut self,
+        services: &Services,
+        disk: DiskId,
+        openings: OpenNonces,
+    ) -> anyhow::Result<()> {
         let mut all = self.openings.clone();
         all.insert(disk.to_string(), openings);
         let text = serde_json::to_string_pretty(&all)?;
         let file = openings_file(services);
-        holdfast_atomic::write_checked(&file, &text, holdfast_atomic::PRIVATE)
-            .with_context(|| NonceFileError(file))?;
+        spawn_blocking(move || {
+            holdfast_atomic::write_checked(&file, &text, holdfast_atomic::PRIVATE)
+                .with_context(|| NonceFileError(file))
+        })
+        .await??;
         self.openings = all;
         Ok(())
     }
@@ -122,7 +130,7 @@ impl LocalDisks {
             path.display(),
             disk.id
         );
-        self.list(services, &disk)?;
+        self.list(services, &disk).await?;
         if !self.wanted.contains(&disk.id) {
             services.data.detach(disk.id).await;
         }
@@ -131,20 +139,20 @@ impl LocalDisks {
     }
 
     /// Records a disk and its path in `disks.json`.
-    fn list(&mut self, services: &Services, disk: &LocalDisk) -> anyhow::Result<()> {
-        let mut listed = services.dir.load_disks()?;
+    async fn list(&mut self, services: &Services, disk: &LocalDisk) -> anyhow::Result<()> {
+        let mut listed = services.with_dir(DataDir::load_disks).await?;
         match listed.iter_mut().find(|known| known.id == disk.id) {
             Some(known) => known.clone_from(disk),
             None => listed.push(disk.clone()),
         }
-        Ok(services.dir.save_disks(&listed)?)
+        Ok(services.with_dir(move |dir| dir.save_disks(&listed)).await?)
     }
 
     /// Fills parts of a new file-backed disk with zeros, so that later writes there change no file system
     /// metadata. This step is slow and can run out of space, so call it before registering the disk with the
     /// control plane.
     pub async fn prewrite(&self, services: &Services, disk: &LocalDisk) -> anyhow::Result<()> {
-        let layout = holdfast_store::layout(disk_size(&disk.path)?, &services.engine.store)?;
+        let layout = holdfast_store::layout(disk_size(&disk.path).await?, &services.engine.store)?;
         let (path, ranges) = (disk.path.clone(), layout.prewrite());
         Ok(tokio::task::spawn_blocking(move || holdfast_disk::prewrite(&path, &ranges, &mut |_| {}))
             .await??)
@@ -153,7 +161,7 @@ impl LocalDisks {
     /// Registers a new disk with the control plane, formats it with the assigned incarnation, and lists it.
     pub async fn add(&mut self, services: &Services, disk: &LocalDisk, pool: &str) -> anyhow::Result<()> {
         let nonce = fresh_nonce();
-        let size = disk_size(&disk.path)?;
+        let size = disk_size(&disk.path).await?;
         let path = disk.path.display().to_string();
         let command = Command::Disk(DiskCommand::Add {
             disk: disk.id,
@@ -174,10 +182,10 @@ impl LocalDisks {
             .await
             .and_then(|m| m.disks.get(&disk.id).map(|d| d.boot_nonce));
         let (cluster, node, boot_nonce) = (services.map().cluster, services.node, known.unwrap_or(nonce));
-        self.save_nonces(services, disk.id, OpenNonces::accepted(boot_nonce))?;
+        self.save_nonces(services, disk.id, OpenNonces::accepted(boot_nonce)).await?;
         let identity = DiskIdentity { cluster, node, disk: disk.id, incarnation, boot_nonce };
         services.data.attach(disk.id, open_exclusively(&disk.path).await?, DiskOpen::Format(identity));
-        self.list(services, &locate(disk.id, disk.path.clone()).await?)
+        self.list(services, &locate(disk.id, disk.path.clone()).await?).await
     }
 
     /// Detaches and unregisters a disk after adding it has failed.
@@ -246,9 +254,9 @@ async fn open(services: &Services, id: DiskId, hold: &mut Option<mpsc::Sender<()
     let mut disks = services.disks.lock().await;
     let mut openings = disks.nonces(id);
     openings.begin_opening(&services.map(), id, boot_nonce)?;
-    disks.save_nonces(services, id, openings)?;
+    disks.save_nonces(services, id, openings).await?;
     if disk != former {
-        disks.list(services, &disk)?;
+        disks.list(services, &disk).await?;
     }
     if disk.path != former.path {
         services.events.record(DiskEvent::Moved {
@@ -364,7 +372,7 @@ pub(super) async fn disk_refused(services: Arc<Services>, disk: DiskId, error: O
 async fn act(services: &Services, disk: DiskId, action: DiskAction) -> Answer {
     match action {
         DiskAction::SaveNonces(disk, nonces) => {
-            services.disks.lock().await.save_nonces(services, disk, nonces).into()
+            services.disks.lock().await.save_nonces(services, disk, nonces).await.into()
         }
         DiskAction::Format(identity) => reformat(services, identity).await.into(),
         DiskAction::Report(Obstacle::StillNeeded(error)) => {
@@ -430,7 +438,7 @@ pub async fn add_first_disks(services: &Services, bootstrap: Option<&Bootstrap>)
         disks.prewrite(services, disk).await?;
         disks.add(services, disk, &bootstrap.pool).await?;
     }
-    Ok(services.dir.remove_bootstrap()?)
+    Ok(services.with_dir(DataDir::remove_bootstrap).await?)
 }
 
 pub(super) async fn refuse_disk(shared: &Shared, disk: DiskId, why: &str) {

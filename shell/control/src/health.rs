@@ -5,11 +5,15 @@ use crate::view::Connectivity;
 use crate::{Shared, group, unix_seconds};
 use holdfast_alarm::{Alarm, Code, ObjectType, Problem, Subject};
 use holdfast_cluster::ClusterMap;
-use holdfast_health::{self as health, HealthFacts, SegmentHealth};
+use holdfast_health::{self as health, ClientWatch, HealthFacts, SegmentHealth};
 use holdfast_types::NodeId;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// Interval between two looks at this node's guests and clients.
+const CLIENT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The time when each current problem was first seen, in Unix milliseconds.
 #[derive(Default)]
@@ -61,6 +65,12 @@ pub fn problems(
         lossy: services.peers.heartbeats().lossy_paths(),
         devices: services.network_check.storage_devices(),
         preparing,
+        // A daemon sends no heartbeats until it has reached a majority.
+        clients: said
+            .iter()
+            .map(|(node, said)| (*node, said.clients.clone()))
+            .chain([(services.node, services.clients.borrow().clone())])
+            .collect(),
         hosts: &hosts,
         space_history: &room,
     });
@@ -79,25 +89,32 @@ pub fn problems(
         let since = by_key.get(&problem.key()).map(|alarm| alarm.since.as_millis());
         problem.since_ms = since.or(problem.since_ms);
     }
+    // If the leader took problems from the alarms too, each alarm would keep itself active.
     if !services.control.is_leader() {
         let found: BTreeSet<Code> = problems.iter().map(|problem| problem.code).collect();
-        let missing = alarms().filter(|alarm| is_leader_only(alarm.code) && !found.contains(&alarm.code));
+        let missing =
+            alarms().filter(|alarm| alarm.code.entry().is_leader_only && !found.contains(&alarm.code));
         problems.extend(missing.map(Alarm::last_problem));
     }
     problems
 }
 
-/// Returns true for problems that only the leader detects. Other nodes derive these problems from the active
-/// alarms. If the leader did that too, each alarm would keep itself active forever.
-const fn is_leader_only(code: Code) -> bool {
-    matches!(
-        code,
-        Code::ClockSkew
-            | Code::CertificateExpiring
-            | Code::ManagementAddressUnusable
-            | Code::DiskFilling
-            | Code::NotificationsFailing
-    )
+/// Keeps this node's report on its guests and clients current, until the node stops.
+pub async fn watch_clients(services: Arc<Services>) -> anyhow::Result<()> {
+    let mut watch = ClientWatch::default();
+    loop {
+        tokio::time::sleep(CLIENT_INTERVAL).await;
+        let (requests, me) =
+            (services.data.oldest_requests().await, (services.node, services.control.is_leader()));
+        let guest = |process| services.vms.guest_state(process);
+        services.clients.send_replace(watch.report(
+            holdfast_data::boot_time(),
+            &services.map(),
+            me,
+            &requests,
+            guest,
+        ));
+    }
 }
 
 fn isolation_reason(shared: &Shared, alone: &Connectivity) -> health::Isolation {

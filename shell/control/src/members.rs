@@ -70,9 +70,9 @@ fn is_outdated(map: &ClusterMap, saved: &Roster, me: NodeId) -> bool {
 }
 
 /// Sets the initial roster from the cluster map, or from `members.json` if that is newer.
-pub fn init_roster(shared: &Shared) -> anyhow::Result<()> {
+pub async fn init_roster(shared: &Shared) -> anyhow::Result<()> {
     let map = shared.map();
-    let known = match shared.dir.load_members() {
+    let known = match shared.with_dir(|dir| dir.load_members()).await {
         Ok(Some(saved)) if is_outdated(&map, &saved, shared.node) => saved,
         Err(error) if map.nodes.is_empty() => return Err(error.into()),
         _ => roster(&map),
@@ -89,7 +89,7 @@ pub fn init_roster(shared: &Shared) -> anyhow::Result<()> {
 /// Waits until this node's map is no longer outdated, and returns the maps from then on. Older maps may list tokens
 /// that have since been revoked.
 pub(crate) async fn recent_maps(shared: &Shared) -> anyhow::Result<watch::Receiver<Arc<ClusterMap>>> {
-    let saved = shared.dir.load_members().ok().flatten().unwrap_or_default();
+    let saved = shared.with_dir(|dir| dir.load_members()).await.ok().flatten().unwrap_or_default();
     let mut maps = shared.control.map();
     while is_outdated(&maps.borrow_and_update(), &saved, shared.node) {
         // A single node whose database was restored from a backup has no newer map to wait for.
@@ -112,7 +112,7 @@ pub(crate) fn has_current_keys(shared: &Shared) -> bool {
 pub async fn follow_map(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut maps = recent_maps(&shared).await?;
     // Treat an unreadable file as empty, so that it is rewritten.
-    let mut saved = shared.dir.load_members().ok().flatten().unwrap_or_default();
+    let mut saved = shared.with_dir(|dir| dir.load_members()).await.ok().flatten().unwrap_or_default();
     loop {
         let map = maps.borrow_and_update().clone();
         let known = roster(&map);

@@ -187,7 +187,10 @@ pub async fn handle_request(services: &Arc<Services>, request: Bytes) -> Bytes {
             NodeAnswer::Stopping
         }
         Ok(NodeRequest::AdminToken) => NodeAnswer::AdminToken(
-            admin::current(services).filter(|_| members::has_current_keys(services)).map(|t| t.to_string()),
+            admin::current(services)
+                .await
+                .filter(|_| members::has_current_keys(services))
+                .map(|t| t.to_string()),
         ),
         Ok(NodeRequest::Authority) => NodeAnswer::Authority(crate::trust::share_authority(services).await),
         Ok(NodeRequest::ResetVm { process }) => NodeAnswer::VmReset(services.vms.reset(process).await.err()),
@@ -244,7 +247,7 @@ pub fn refusal_reply() -> Bytes {
 }
 
 async fn report(services: &Services) -> NodeReport {
-    let (preparing, vms) = (preparing::local_disks(services), services.vms.report().await);
+    let (preparing, vms) = (preparing::local_disks(services).await, services.vms.report().await);
     let tasks = services.vms.task_progress();
     let api = Some(services.config.api_address());
     let Some(status) = services.data.status().await else {

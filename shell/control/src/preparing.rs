@@ -32,10 +32,14 @@ impl AddedDisk {
 }
 
 /// Returns the disks that this node is preparing, for `disk add` or for its first start.
-pub(super) fn local_disks(services: &Services) -> Vec<PreparingDisk> {
+pub(super) async fn local_disks(services: &Services) -> Vec<PreparingDisk> {
     let added = services.adding.0.lock().unwrap_or_else(|e| e.into_inner()).upgrade();
     let map = services.map();
-    let first = services.dir.load_bootstrap().ok().flatten();
+    // A report must not wait for a disk that hangs, so a node looks only while it may be adding its first disks.
+    let first = match map.disks_of(services.node).next().is_none() || services.disks.try_lock().is_err() {
+        true => services.with_dir(|dir| dir.load_bootstrap()).await.ok().flatten(),
+        false => None,
+    };
     let of_first = first.iter().flat_map(|first| {
         let disks = first.disks.iter().filter(|d| !map.disks.contains_key(&d.id));
         disks.map(|d| PreparingDisk { node: services.node, path: d.path.clone(), pool: first.pool.clone() })

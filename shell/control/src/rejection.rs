@@ -97,6 +97,15 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         E::NodeAnswers { node } => {
             return (Refused, format!("stop it first: `holdfast node stop {node}`"));
         }
+        E::HostIsOn { .. } => {
+            (Refused, "power the host off, and wait until `holdfast node ls` shows it as down")
+        }
+        E::GuestMayRun { node, .. } => {
+            return (Refused, format!("power its host off, then run `holdfast node confirm-off {node}`"));
+        }
+        E::BadTakeoverTime { .. } => {
+            (Invalid, "choose a time that is longer than your network takes to recover")
+        }
         E::NodeExpelled(_) => (Refused, "reinstall its host, and join it as a new node"),
         E::NodeInUse { .. } => (
             Refused,

@@ -58,7 +58,7 @@ pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
         std::future::pending::<()>().await;
     }
     let look_every = (services.options.scrub_every / 10).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
-    let mut through = match services.dir.load_scrub() {
+    let mut through = match services.with_dir(|dir| dir.load_scrub()).await {
         Ok(kept) => kept.map_or_else(unix_seconds, |kept| UnixSeconds(kept.through_unix_seconds)),
         Err(error) => {
             tracing::warn!(%error, "cannot load the scrub progress; tracking restarts now");

@@ -34,6 +34,8 @@ pub struct Services {
     pub(crate) disk_sockets: Arc<holdfast_qemu::DiskSockets>,
     /// The time when each current problem was first seen.
     pub(crate) problems_since: health::FirstSeen,
+    /// The guests and clients that this node does not serve.
+    pub clients: tokio::sync::watch::Sender<holdfast_cluster::ClientReport>,
     /// Alarm state that is not in the cluster map.
     pub alarms: alarms::LocalAlarmState,
     pub network_check: network_check::NetworkChecker,
@@ -63,6 +65,7 @@ impl Services {
             offers: Default::default(),
             disk_sockets,
             problems_since: Default::default(),
+            clients: Default::default(),
             alarms: Default::default(),
             network_check: Default::default(),
             adding: Default::default(),

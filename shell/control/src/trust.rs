@@ -81,19 +81,23 @@ pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
     }
 }
 
-fn read_facts(shared: &Shared, map: &ClusterMap, waited: Duration) -> anyhow::Result<TrustFacts> {
+async fn read_facts(shared: &Shared, map: &ClusterMap, waited: Duration) -> anyhow::Result<TrustFacts> {
     let next_key = match &map.trust.reset {
-        Some(reset) => replacement::next_key(&shared.dir.identity(), reset.stage.reset)?,
+        Some(reset) => {
+            let reset = reset.stage.reset;
+            shared.with_dir(move |dir| replacement::next_key(&dir.identity(), reset)).await?
+        }
         None => None,
     };
-    let (stored, group) = (shared.dir.load_members().ok().flatten(), shared.control.metrics());
+    let (stored, group) =
+        (shared.with_dir(|dir| dir.load_members()).await.ok().flatten(), shared.control.metrics());
     Ok(TrustFacts {
         node: shared.node,
         key: shared.identity.key(),
         next_key: next_key.map(|key| key.hash()),
         has_stored_roster: stored.is_some_and(|stored| stored.members == members::roster(map).members),
         authority: shared.identity.pin().0,
-        has_admin_token: admin::current(shared).is_some(),
+        has_admin_token: admin::current(shared).await.is_some(),
         leads: (group.is_leader && !group.joint).then_some(group.voters),
         waited_seconds: waited.as_secs(),
     })
@@ -101,8 +105,7 @@ fn read_facts(shared: &Shared, map: &ClusterMap, waited: Duration) -> anyhow::Re
 
 /// Executes the next step. Returns false if the node has to wait.
 async fn step(services: &Services, map: Arc<ClusterMap>, waited: Duration) -> anyhow::Result<bool> {
-    let (shared, seen) = (services.shared(), map.clone());
-    let Some(step) = blocking(move || read_facts(&shared, &seen, waited)).await?.next_step(&map) else {
+    let Some(step) = read_facts(services, &map, waited).await?.next_step(&map) else {
         return Ok(false);
     };
     tracing::debug!(?step, "trust reset");

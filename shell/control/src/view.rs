@@ -90,7 +90,7 @@ pub fn node(
         owned_segments: owned.get(&node.id).copied().unwrap_or(0),
         copies: map.disks_of(node.id).map(|disk| map.copies_on_disk(disk)).sum(),
         maintenance: map.is_in_maintenance(node.id),
-        quarantine_reason: map.quarantine_reason(node.id).map(str::to_owned),
+        quarantine_reason: map.quarantine_reason(node.id),
         guard: map.guard(node.id).map(|summary| guard(map, node.id, summary)),
     }
 }

@@ -4,6 +4,7 @@ use crate::diagnose::sibling_program;
 use crate::services::Services;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::{Error, ErrorKind as BackupError};
+use holdfast_bridges::program;
 use holdfast_cluster::{ClusterMap, TaskId};
 use holdfast_engine::Input;
 use holdfast_types::{SnapshotId, VolumeId};
@@ -42,18 +43,18 @@ impl BackupProgram {
 }
 
 /// Starts the backup worker, which reads its job from `input`.
-pub(super) fn start_backup_worker(services: &Services, input: impl Into<Stdio>) -> io::Result<Child> {
+pub(super) async fn start_backup_worker(services: &Services, input: impl Into<Stdio>) -> io::Result<Child> {
     let program = match &services.backup_program.at_start {
         Some(file) => format!("/proc/self/fd/{}", file.as_raw_fd()).into(),
         None => sibling_program(BACKUP_PROGRAM),
     };
-    start(services, Command::new(program).arg0(BACKUP_PROGRAM).stdin(input)).map_err(|error| {
+    start(services, Command::new(program).arg0(BACKUP_PROGRAM).stdin(input)).await.map_err(|error| {
         io::Error::other(format!("cannot start {BACKUP_PROGRAM}: {error}; install it beside `holdfast`"))
     })
 }
 
-fn start(services: &Services, command: &mut Command) -> io::Result<Child> {
-    command.current_dir(services.dir.vms()).kill_on_drop(true).stdout(Stdio::piped()).spawn()
+async fn start(services: &Services, command: &mut Command) -> io::Result<Child> {
+    program::spawn(command.current_dir(services.dir.vms()).stdout(Stdio::piped())).await
 }
 
 /// Runs a job and returns its result. Its progress becomes that of `task`. Dropping the future kills the process.
@@ -63,7 +64,7 @@ pub(super) async fn run<T: DeserializeOwned>(
     task: Option<TaskId>,
 ) -> Result<T, ApiError> {
     let child =
-        start(services, Command::new(OWN_PROGRAM).arg0("holdfast").arg("worker").stdin(Stdio::piped()));
+        start(services, Command::new(OWN_PROGRAM).arg0("holdfast").arg("worker").stdin(Stdio::piped())).await;
     let result = converse(services, child.map_err(failed)?, job, STALL_TIMEOUT, task).await;
     result.map_err(failed)?.map_err(api_error)
 }
@@ -78,7 +79,7 @@ pub(super) async fn outcome<T: DeserializeOwned>(
         RepositoryJob::Run(_, Operation::Prune { .. }, _) => PRUNE_TIMEOUT,
         _ => STALL_TIMEOUT,
     };
-    let child = start_backup_worker(services, Stdio::piped()).map_err(failed)?;
+    let child = start_backup_worker(services, Stdio::piped()).await.map_err(failed)?;
     converse(services, child, job, limit, task).await.map_err(|error| {
         failed(error)
             .hint(format!("see this node's log; if you have replaced {BACKUP_PROGRAM}, restart the daemon"))

@@ -6,7 +6,9 @@ use holdfast_disk::OpenDisk;
 use holdfast_engine::shards::{Dispatcher, Layout};
 use holdfast_engine::status::{DiskStatus, EngineStatus};
 use holdfast_engine::{DiskOpen, Engine, Input};
-use holdfast_types::{ConnectionId, DiskId, NodeId, ProcessId, ProcessIncarnation, SessionId};
+use holdfast_types::{
+    ConnectionId, DiskId, NodeId, ProcessId, ProcessIncarnation, SessionId, Time, VolumeId,
+};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::os::unix::net::UnixListener;
@@ -134,6 +136,13 @@ impl DataHandle {
     /// Returns the state of the disks whose shards do not hang.
     pub async fn partial_disk_status(&self) -> Option<DiskStatus> {
         self.query_working(Engine::disk_status, DiskStatus::merge).await
+    }
+
+    /// Returns the start of each volume's oldest unanswered request, from the shards that do not hang.
+    pub async fn oldest_requests(&self) -> Vec<(VolumeId, Time)> {
+        self.query_working(Engine::oldest_requests, |one, other| [one, other].concat())
+            .await
+            .unwrap_or_default()
     }
 
     /// Returns the status of all engines, or `None` if a data thread has exited.

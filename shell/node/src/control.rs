@@ -73,6 +73,7 @@ pub async fn run(
     tasks.spawn(admin::sync_named_tokens(services.clone()));
     tasks.spawn(holdfast_control::trust::run(services.clone()));
     tasks.spawn(alarms::run(services.clone()));
+    tasks.spawn(holdfast_control::health::watch_clients(services.clone()));
     tasks.spawn(guard::run(services.clone()));
     tasks.spawn(network_check::run(services.clone()));
     tasks.spawn(members::follow_map(services.shared()));
@@ -129,7 +130,7 @@ pub async fn run(
 
 /// Registers this daemon incarnation, and then takes part in failure detection and opens the disks.
 async fn start_up(services: Arc<Services>, liveness: Liveness, had_forgotten: bool) -> anyhow::Result<()> {
-    let bootstrap = services.dir.load_bootstrap()?;
+    let bootstrap = services.with_dir(|dir| dir.load_bootstrap()).await?;
     match &bootstrap {
         Some(bootstrap) if matches!(bootstrap.start, BootstrapMode::Init { .. }) => {
             first_run(&services, bootstrap).await?
@@ -219,7 +220,9 @@ async fn direct(
             control: services.control.clone(),
             renewals: services.vms.renewals(),
             has_started,
+            follows_clean_stop: services.vms.follows_clean_stop(),
         }),
+        clients: services.clients.subscribe(),
         now: boot_time,
     };
     let director =

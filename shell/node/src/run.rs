@@ -35,6 +35,9 @@ use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::sync::Arc;
 
+/// Time for which an ending daemon waits for its blocking tasks, whose disk may hang.
+const EXIT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
+
 /// Runs a node until it receives a stop request or a termination signal.
 pub fn run(options: &RunOptions) -> anyhow::Result<()> {
     files::keep_files_private();
@@ -42,7 +45,9 @@ pub fn run(options: &RunOptions) -> anyhow::Result<()> {
     let mut activated = ActivatedSockets::take();
     let liveness = LivenessThread::start()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(run_node(options, &mut activated, liveness.handle()))
+    let result = runtime.block_on(run_node(options, &mut activated, liveness.handle()));
+    runtime.shutdown_timeout(EXIT_TIMEOUT);
+    result
 }
 
 async fn run_node(
@@ -125,7 +130,7 @@ async fn run_node(
     } else if let Some(damage) = services.control.damage() {
         services.events.raft_state_repaired(damage);
     }
-    members::init_roster(&services)?;
+    members::init_roster(&services).await?;
     *services.disks.lock().await = LocalDisks::load(&services)?;
     control::run(services, reports, own_requests, listener, liveness).await
 }

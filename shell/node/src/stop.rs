@@ -11,11 +11,18 @@ use holdfast_procedures::stop::{PlannedStop, StopAction, StopOutcome};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+/// Time for which a stop waits to be recorded on a disk that hangs.
+const RECORD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
+
 /// Hands over this node's segments, writes back all data, and shuts down consensus.
 pub async fn stop(services: &Arc<Services>, leases: &vms::leases::LeaseThread) {
     let began = boot_time();
     let procedure = PlannedStop::new(began, &services.map(), services.node);
-    match drive(services, procedure, |action| Box::pin(act(services, leases, action))).await {
+    // The stop was requested even if its steps time out, as they do without a majority.
+    let recorded = tokio::time::timeout(RECORD_TIMEOUT, vms::boots::record_clean_stop(services));
+    match tokio::join!(drive(services, procedure, |action| Box::pin(act(services, leases, action))), recorded)
+        .0
+    {
         StopOutcome::Clean => tracing::info!(ms = boot_time().since(began).as_millis(), "handed over"),
         StopOutcome::TimedOut => tracing::warn!("the clean shutdown timed out; stopping anyway"),
     }
@@ -40,7 +47,6 @@ async fn act(services: &Services, leases: &vms::leases::LeaseThread, action: Sto
         StopAction::WriteBack => services.data.checkpoint().await,
         StopAction::Close => {
             services.events.stopped();
-            vms::boots::record_clean_stop(services);
             services.control.stop().await;
         }
     }

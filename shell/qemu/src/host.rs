@@ -119,6 +119,11 @@ fn total_kib(meminfo: &str) -> u64 {
     line.and_then(|l| l.split_whitespace().next()).and_then(|n| n.parse().ok()).unwrap_or(0)
 }
 
+/// Returns the kernel's unique ID for the current boot.
+pub fn boot_id() -> String {
+    std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().into()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -35,7 +35,7 @@ mod variables;
 pub use agent::{AgentError, GuestInterface};
 pub use console::Console;
 pub use disk_sockets::{DiskSockets, TRUSTED_SOCKET};
-pub use host::{Hypervisor, PROGRAM, UEFI_CODE, UEFI_VARIABLES, has_kvm, host_memory_mib};
+pub use host::{Hypervisor, PROGRAM, UEFI_CODE, UEFI_VARIABLES, boot_id, has_kvm, host_memory_mib};
 pub use load::Load;
 pub use monitor::CommandError;
 pub use power_button::shut_down_guest;

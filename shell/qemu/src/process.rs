@@ -127,6 +127,12 @@ impl Process {
         self.pid.is_none_or(|pid| !std::path::Path::new(&format!("/proc/{pid}")).exists())
     }
 
+    /// Returns true if a signal has stopped the process (proc_pid_status(5)).
+    pub fn is_stopped(&self) -> bool {
+        let status = self.pid.and_then(|pid| std::fs::read_to_string(format!("/proc/{pid}/status")).ok());
+        status.is_some_and(|status| status.lines().any(|line| line.starts_with("State:\tT")))
+    }
+
     /// Returns a receiver for the current state and its changes.
     pub fn state(&self) -> watch::Receiver<Lifecycle> {
         self.life.clone()

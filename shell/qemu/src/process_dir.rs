@@ -24,6 +24,8 @@ use tokio::net::UnixStream;
 const LAUNCH: &str = "launch.json";
 /// The file that stores the exit reason.
 const EXIT_REASON: &str = "ending.json";
+/// The file that stores the kernel's ID of the boot in which the process started.
+const BOOT: &str = "boot-id";
 /// QEMU's stdout and stderr.
 pub(crate) const QEMU_LOG: &str = "qemu.log";
 /// The latest screenshot.
@@ -51,6 +53,8 @@ impl ProcessDir {
     pub(crate) fn create(path: &Path, launch: &Launch) -> io::Result<Self> {
         DirBuilder::new().mode(0o700).create(path)?;
         let folder = Self::open(path)?;
+        // This needs no flush, because a file that a power cut has lost differs too.
+        std::fs::write(path.join(BOOT), crate::boot_id())?;
         folder.save_launch(launch)?;
         Ok(folder)
     }
@@ -85,6 +89,17 @@ impl ProcessDir {
     pub(crate) fn is_forgotten(path: &Path) -> bool {
         // An I/O error is no proof that the file is gone.
         path.join(LAUNCH).try_exists().is_ok_and(|exists| !exists)
+    }
+
+    /// Returns the reason why a process has ended while no daemon ran.
+    pub(crate) fn unobserved_exit(&self) -> ExitReason {
+        self.exit_reason().ok().flatten().unwrap_or_else(|| {
+            if self.read(BOOT).unwrap_or_default() != crate::boot_id().as_bytes() {
+                return ExitReason::HostRestarted;
+            }
+            let words = self.last_error().map(|w| format!(": {w}")).unwrap_or_default();
+            ExitReason::Crashed { how: format!("exit status unknown{words}") }
+        })
     }
 
     /// Reads the exit reason, if a daemon recorded one.

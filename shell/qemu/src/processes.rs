@@ -194,8 +194,12 @@ impl Processes {
     /// again while the first guest still runs.
     pub async fn adopt(&self) -> io::Result<Vec<Arc<Process>>> {
         let mut found = Vec::new();
-        for number in process_ids(&self.dir)? {
-            if self.get(number).is_some() || ProcessDir::is_forgotten(&self.path(number)) {
+        let dir = self.dir.clone();
+        for number in blocking(move || process_ids(&dir)).await? {
+            let path = self.path(number);
+            if self.get(number).is_some()
+                || blocking(move || io::Result::Ok(ProcessDir::is_forgotten(&path))).await?
+            {
                 continue;
             }
             // An unusable directory must not hide the other processes.
@@ -223,16 +227,17 @@ impl Processes {
 
     /// Returns the live or exited process of a directory that is not forgotten.
     async fn find(&self, number: u64) -> io::Result<Arc<Process>> {
-        let folder = Arc::new(ProcessDir::open(&self.path(number))?);
-        let launch = match folder.launch() {
+        let path = self.path(number);
+        let (launch, folder) =
+            blocking(move || ProcessDir::open(&path).map(|folder| (folder.launch(), Arc::new(folder))))
+                .await?;
+        let launch = match launch {
             Ok(launch) => launch,
             Err(error) => return kill_unidentified(number, &folder, &error).await,
         };
         let Some(system) = SystemProcess::find(&folder, &uuid_text(launch.uuid))? else {
-            let ending = folder.exit_reason().ok().flatten().unwrap_or_else(|| {
-                let words = folder.last_error().map(|w| format!(": {w}")).unwrap_or_default();
-                ExitReason::Crashed { how: format!("exit status unknown{words}") }
-            });
+            let (ending, folder) =
+                blocking(move || io::Result::Ok((folder.unobserved_exit(), folder))).await?;
             return Ok(Process::exited(launch, folder, ending));
         };
         for port in launch.interfaces.iter().filter_map(LaunchInterface::port) {

@@ -214,8 +214,8 @@ fn image(export: &str) -> String {
 
 async fn run(folder: &ProcessDir, program: &str, arguments: &[&str]) -> io::Result<()> {
     let mut command = Command::new(program);
-    command.args(arguments).current_dir(folder.path()).kill_on_drop(true).stdin(Stdio::null());
-    let output = command.output().await?;
+    command.args(arguments).current_dir(folder.path()).stdin(Stdio::null());
+    let output = holdfast_bridges::program::unlimited_output(&mut command).await?;
     match output.status.success() {
         true => Ok(()),
         false => Err(io::Error::other(String::from_utf8_lossy(&output.stderr).trim().to_owned())),

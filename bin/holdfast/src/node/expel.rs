@@ -47,7 +47,10 @@ fn effects(of: &Expulsion) -> String {
     let mut text = String::from("The admin token is replaced. Join tokens and console sessions end.\n");
     for (heading, names) in [
         ("Named tokens that end", &of.revoked_tokens),
-        ("VMs that restart elsewhere, if there is capacity", &of.vms),
+        (
+            "VMs that restart elsewhere, if there is capacity (those with --no-ha after `holdfast node confirm-off`)",
+            &of.vms,
+        ),
         ("Volumes that may LOSE acknowledged writes", &of.lost_volumes),
         ("Volumes whose I/O waits for another copy", &of.waiting_volumes),
         ("Nodes that have not confirmed it (check `holdfast node ls` there)", &of.unconfirmed_nodes),

@@ -238,6 +238,10 @@ fn preparations(devices: Node<'_, '_>, vm: &CreateVm) -> Vec<String> {
             "Its network adapters count as new: note their static addresses, and set them again afterwards.",
         ),
         (
+            has_network,
+            "Its frames are filtered: for VRRP, nested guests or a DHCP server, see --allow in `holdfast vm interface set --help`.",
+        ),
+        (
             changes_bus && linux,
             "Its disks become SATA: add the driver ahci to its initramfs (`dracut --force --no-hostonly`, or `MODULES=most`).",
         ),

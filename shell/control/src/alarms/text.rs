@@ -183,6 +183,8 @@ mod tests {
             end_notified: false,
             acknowledged_by: String::new(),
             acknowledged: UnixSeconds(0),
+            affected: 0,
+            worsened: None,
         };
         Message {
             kind: about,

@@ -73,7 +73,7 @@ impl Repository<'_> {
         let (near, far) = std::os::unix::net::UnixStream::pair()?;
         near.set_nonblocking(true)?;
         let mut socket = UnixStream::from_std(near)?;
-        let mut child = worker::start_backup_worker(self.services, OwnedFd::from(far))?;
+        let mut child = worker::start_backup_worker(self.services, OwnedFd::from(far)).await?;
         worker::send_job(self.services, &mut socket, job).await?;
         let reports = child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
         Ok((child, socket, BufReader::new(reports)))

@@ -17,6 +17,7 @@ pub struct Probed {
     pub renewals: watch::Receiver<bool>,
     /// See [`Probes::has_started`].
     pub has_started: watch::Receiver<bool>,
+    pub follows_clean_stop: watch::Receiver<bool>,
 }
 
 /// Publishes a report after each round, until nobody reads them. Each thread has at most one probe waiting.
@@ -28,6 +29,7 @@ pub(super) async fn run(mut probed: Probed, reports: watch::Sender<ServiceReport
         tokio::time::sleep(Duration::from_nanos(PROBE_INTERVAL.0)).await;
         let report = monitor.record(Probes {
             has_started: *probed.has_started.borrow(),
+            follows_clean_stop: *probed.follows_clean_stop.borrow(),
             data_thread_answered: probed.data.probe(),
             control_thread_answered: control.take_if(|task| task.is_finished()).is_some(),
             lease_thread_answered: probed.renewals.has_changed().unwrap_or(false),

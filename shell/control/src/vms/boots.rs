@@ -1,44 +1,42 @@
 //! Detects a host that repeatedly reboots unexpectedly, whether due to its own fault or triggered by a guest.
 //!
-//! The host still serves storage, but receives no VMs for a while. If a guest triggers the reboots, the host
-//! then stays up long enough for diagnosis.
+//! The host still serves storage, but is the last choice for VMs for a while. If a guest triggers the reboots, the
+//! host then stays up long enough for diagnosis.
 
-use crate::config::Boot;
+use crate::config::{Boot, DataDir};
 use crate::{Shared, unix_seconds};
+use holdfast_cluster::{QUARANTINE_RESETS, QUARANTINE_SECONDS, UnixSeconds};
 
-/// Number of unexpected reboots within `RESET_WINDOW_SECONDS` at which a host stops receiving VMs.
-const RESET_LIMIT: usize = 3;
-const RESET_WINDOW_SECONDS: u64 = 30 * 60;
-/// File that holds the kernel's unique ID for the current boot.
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
-
-/// Records the daemon's start. Returns the times of recent unexpected reboots.
-pub(super) fn record_start(shared: &Shared) -> Vec<u64> {
-    let id = std::fs::read_to_string(BOOT_ID).unwrap_or_default();
-    let boots = boots_with(load(shared), id.trim(), unix_seconds().0);
-    save(shared, &boots);
-    resets(&boots)
+/// Records the daemon's start. Returns the times of the last unexpected reboots, and whether the previous daemon
+/// stopped on request.
+pub(super) fn record_start(dir: &DataDir) -> (Vec<u64>, bool) {
+    let before = load(dir);
+    let has_ended_well = before.last().is_some_and(|boot| boot.ended_well);
+    let boots = boots_with(before, &holdfast_qemu::boot_id(), unix_seconds().0);
+    // A mark that cannot be cleared would hide every later crash.
+    (resets(&boots), save(dir, &boots) && has_ended_well)
 }
 
 /// Records a clean daemon shutdown, so that a following reboot does not count as unexpected.
-pub fn record_clean_stop(shared: &Shared) {
-    let mut boots = load(shared);
-    boots.last_mut().into_iter().for_each(|boot| boot.ended_well = true);
-    save(shared, &boots);
+pub async fn record_clean_stop(shared: &Shared) {
+    let mark = |dir: &DataDir| {
+        let mut boots = load(dir);
+        boots.last_mut().into_iter().for_each(|boot| boot.ended_well = true);
+        save(dir, &boots);
+    };
+    shared.with_dir(mark).await;
 }
 
-fn load(shared: &Shared) -> Vec<Boot> {
-    let boots = shared.dir.load_boots();
-    boots.unwrap_or_else(|error| {
-        tracing::warn!(%error, "cannot load this host's boot history");
-        Vec::new()
-    })
+fn load(dir: &DataDir) -> Vec<Boot> {
+    dir.load_boots()
+        .inspect_err(|error| tracing::warn!(%error, "cannot load this host's boot history"))
+        .unwrap_or_default()
 }
 
-fn save(shared: &Shared, boots: &[Boot]) {
-    if let Err(error) = shared.dir.save_boots(boots) {
-        tracing::warn!(%error, "cannot save this host's boot history");
-    }
+fn save(dir: &DataDir, boots: &[Boot]) -> bool {
+    dir.save_boots(boots)
+        .inspect_err(|error| tracing::warn!(%error, "cannot save this host's boot history"))
+        .is_ok()
 }
 
 fn boots_with(mut boots: Vec<Boot>, id: &str, now: u64) -> Vec<Boot> {
@@ -46,9 +44,9 @@ fn boots_with(mut boots: Vec<Boot>, id: &str, now: u64) -> Vec<Boot> {
         Some(boot) => boot.ended_well = false,
         None => boots.push(Boot { id: id.to_owned(), began: now, ended_well: false }),
     }
-    // Keep one boot more than `RESET_LIMIT`, because a boot counts as a reset only if the previous boot did not
+    // Keep one boot more than `QUARANTINE_RESETS`, because a boot counts as a reset only if the previous boot did not
     // end cleanly.
-    let old = boots.len().saturating_sub(RESET_LIMIT + 1);
+    let old = boots.len().saturating_sub(QUARANTINE_RESETS + 1);
     boots.split_off(old)
 }
 
@@ -57,16 +55,9 @@ fn resets(boots: &[Boot]) -> Vec<u64> {
     boots.windows(2).filter(|pair| !pair[0].ended_well).map(|pair| pair[1].began).collect()
 }
 
-/// Returns the reason why the host must not receive VMs, or `None` if it may.
-pub(super) fn quarantine_reason(resets: &[u64], now: u64) -> Option<String> {
-    let recent = resets.iter().filter(|at| now < **at + RESET_WINDOW_SECONDS).count();
-    (recent >= RESET_LIMIT).then(|| {
-        let minutes = RESET_WINDOW_SECONDS / 60;
-        format!(
-            "it was reset {recent} times within {minutes} minutes; it accepts VMs again {minutes} minutes after \
-             the first reset"
-        )
-    })
+/// Returns the resets that count towards a quarantine at `now`.
+pub(super) fn recent(resets: &[u64], now: u64) -> Vec<UnixSeconds> {
+    resets.iter().copied().filter(|at| now.abs_diff(*at) < QUARANTINE_SECONDS).map(UnixSeconds).collect()
 }
 
 #[cfg(test)]
@@ -74,23 +65,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_that_is_reset_repeatedly_gets_no_vms_for_a_while() {
+    fn only_unexpected_reboots_count_and_only_for_a_while() {
         let mut boots = Vec::new();
         for (id, now) in [("a", 1000), ("b", 1300), ("c", 1600)] {
             boots = boots_with(boots, id, now);
         }
         // A daemon restart within the same boot must not count as a reset.
         boots = boots_with(boots, "c", 1700);
-        assert_eq!((resets(&boots), quarantine_reason(&resets(&boots), 1700)), (vec![1300, 1600], None));
+        assert_eq!(resets(&boots), [1300, 1600]);
         boots = boots_with(boots, "d", 1900);
-        let why = quarantine_reason(&resets(&boots), 1900).expect("the third");
-        assert_eq!(
-            why,
-            "it was reset 3 times within 30 minutes; it accepts VMs again \
-             30 minutes after the first reset"
-        );
-        assert_eq!(quarantine_reason(&resets(&boots), 1300 + 1799), Some(why));
-        assert_eq!(quarantine_reason(&resets(&boots), 1300 + 1800), None, "the first reset has expired");
+        assert_eq!([1799, 1800].map(|later| recent(&resets(&boots), 1300 + later).len()), [3, 2]);
         boots.last_mut().unwrap().ended_well = true;
         boots = boots_with(boots, "e", 2000);
         assert_eq!(resets(&boots), [1600, 1900], "a reboot that somebody asked for does not count");

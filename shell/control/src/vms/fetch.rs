@@ -313,8 +313,9 @@ pub(super) async fn verify(file: std::fs::File, checksum: Option<&str>) -> Resul
         "sha512" => "sha512sum",
         _ => return Err(format!("unknown kind of checksum {kind:?}; use sha256 or sha512")),
     };
-    let output =
-        Command::new(program).stdin(file).kill_on_drop(true).output().await.map_err(|e| e.to_string())?;
+    let output = holdfast_bridges::program::unlimited_output(Command::new(program).stdin(file))
+        .await
+        .map_err(|e| e.to_string())?;
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     let found = said.split_whitespace().next().unwrap_or_default();
     match found == wanted {

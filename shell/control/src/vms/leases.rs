@@ -5,19 +5,21 @@
 use crate::Shared;
 use crate::services::Services;
 use crate::watchdog::{Guest, Watchdog};
-use holdfast_agent::{LEASE, Leases, RENEW_INTERVAL};
+use holdfast_agent::{Leases, RENEW_INTERVAL, lease_length};
 use holdfast_data::boot_time;
 use holdfast_director::ha::Contact;
 use holdfast_events::VmEvent;
 use holdfast_types::{ProcessId, Time};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 /// Pause after a new map, which limits the work while the map changes fast.
 const MAP_DELAY: Duration = Duration::from_millis(10);
+/// Time for which a new process may be stopped before it counts as frozen. It waits for its first lease.
+const FIRST_LEASE_WITHIN: Duration = Duration::from_secs(3);
 
 /// The time before a planned stop was proposed, and a channel that closes when the watchdog has the longer leases.
 type Stop = (Time, oneshot::Sender<()>);
@@ -60,19 +62,32 @@ async fn renew(services: Arc<Services>, mut stops: mpsc::Receiver<Stop>) {
     let (mut leases, mut watchdog) =
         (Leases::new(services.node), Watchdog::new(services.dir.vms(), services.node));
     let (mut grants, mut stopping, mut maps) = (JoinSet::new(), None, services.control.map());
-    watchdog.connect().await;
+    let (mut confirmations, mut freezes) =
+        (JoinSet::new(), Freezes { earlier: watchdog.frozen_guests().await, ..Freezes::default() });
     loop {
-        let before = Vec::from_iter(leases.processes());
-        if leases.renew(boot_time(), &services.map(), &contact(&services)) && grants.is_empty() {
-            let control = services.control.clone();
-            grants.spawn(async move {
-                (boot_time(), control.linearizable_map_within(Duration::from_nanos(LEASE.0)).await)
-            });
+        let (before, map) = (Vec::from_iter(leases.processes()), services.map());
+        if leases.renew(boot_time(), &map, &contact(&services)) && grants.is_empty() {
+            let (control, lease) =
+                (services.control.clone(), Duration::from_nanos(lease_length(map.takeover_time()).0));
+            grants.spawn(async move { (boot_time(), control.linearizable_map_within(lease).await) });
         }
         let as_unit = services.vms.driver.get().is_some_and(|driver| driver.processes.host().systemd);
         let is_told = watchdog.tell(&guests(&services, &leases), as_unit).await;
         services.vms.renewals.send_replace(is_told);
-        note_frozen(&services, &leases, &before);
+        freezes.update(&services, &leases, &before);
+        // The watchdog may be left out until the running processes are adopted. A failed proposal is repeated.
+        confirmations.try_join_next();
+        if is_told
+            && services.vms.driver.get().is_some()
+            && confirmations.is_empty()
+            && let Some(command) = leases.confirmation(&map)
+        {
+            let control = services.control.clone();
+            confirmations.spawn(async move {
+                _ = control.propose(command).await;
+                control.linearizable_map().await;
+            });
+        }
         drop(stopping.take());
         tokio::select! {
             Some(Ok((asked_at, Some(map)))) = grants.join_next() => leases.grant(asked_at, &map),
@@ -103,18 +118,38 @@ fn guests(services: &Services, leases: &Leases) -> Vec<Guest> {
         .collect()
 }
 
-/// Records the guests whose leases have ended since they were among `before`.
-fn note_frozen(services: &Services, leases: &Leases, before: &[ProcessId]) {
-    let frozen = |id: &ProcessId| {
-        services.vms.process(*id).filter(|it| leases.end(*id).is_none() && it.state().borrow().is_alive())
-    };
-    before
-        .iter()
-        .filter_map(frozen)
-        .for_each(|process| services.events.record(VmEvent::Frozen.of(&process.launch().name)));
-    let known = services.vms.frozen.borrow().clone();
-    services
-        .vms
-        .frozen
-        .send_replace(known.iter().chain(before).copied().filter(|id| frozen(id).is_some()).collect());
+/// The knowledge from which this daemon tells which guests are frozen.
+#[derive(Default)]
+struct Freezes {
+    /// The processes that the watchdog had frozen when this daemon started, until they are adopted.
+    earlier: BTreeSet<ProcessId>,
+    /// The time since which each process has no lease from this daemon.
+    without_lease: BTreeMap<ProcessId, Instant>,
+}
+
+impl Freezes {
+    /// Publishes the frozen guests, and logs the new ones. `before` has the processes that had a lease a moment ago.
+    fn update(&mut self, services: &Services, leases: &Leases, before: &[ProcessId]) {
+        let (known, mut frozen) = (services.vms.frozen.borrow().clone(), BTreeSet::new());
+        let without_lease = std::mem::take(&mut self.without_lease);
+        for process in services.vms.all().into_iter().flatten().filter(|it| it.state().borrow().is_alive()) {
+            let id = ProcessId(process.launch().process);
+            let was_frozen = self.earlier.remove(&id);
+            if leases.end(id).is_none() {
+                let since = *self
+                    .without_lease
+                    .entry(id)
+                    .or_insert(without_lease.get(&id).copied().unwrap_or_else(Instant::now));
+                let has_lost_lease = was_frozen || known.contains(&id) || before.contains(&id);
+                frozen.extend(
+                    (has_lost_lease || since.elapsed() >= FIRST_LEASE_WITHIN && process.is_stopped())
+                        .then_some(id),
+                );
+            }
+            if was_frozen || frozen.contains(&id) && !known.contains(&id) {
+                services.events.record(VmEvent::Frozen.of(&process.launch().name));
+            }
+        }
+        services.vms.frozen.send_replace(frozen);
+    }
 }

@@ -27,8 +27,10 @@ use crate::services::Services;
 use crate::{RETRY_DELAY, unix_seconds};
 use holdfast_agent::{Agent, HostFeatures, LocalProcess, PLAN_INTERVAL};
 use holdfast_api::tasks::Progress;
-use holdfast_bridges::{BridgeStatus, Bridges};
+use holdfast_bridges::{BridgeStatus, Bridges, Drops};
 use holdfast_cluster::{ClusterMap, Command, HostCapabilities as Facts, NodeCommand, TaskId};
+use holdfast_consensus::blocking;
+use holdfast_health::GuestState;
 use holdfast_qemu::{GuestInterface, Hypervisor, Process, Processes, UEFI_CODE};
 use holdfast_types::{ProcessId, Time};
 use holdfast_vm::{Launch, LaunchInterface, Lifecycle, Medium, PauseReason};
@@ -61,7 +63,8 @@ pub struct LocalVms {
     thaws: Mutex<BTreeMap<u64, AbortHandle>>,
     bridges: Arc<Bridges>,
     renewals: watch::Sender<bool>,
-    /// The processes whose leases have ended under this daemon.
+    follows_clean_stop: watch::Sender<bool>,
+    /// The processes that the watchdog has frozen.
     frozen: watch::Sender<BTreeSet<ProcessId>>,
 }
 
@@ -129,6 +132,23 @@ impl LocalVms {
         self.renewals.subscribe()
     }
 
+    /// See [`holdfast_director::Probes::follows_clean_stop`].
+    pub fn follows_clean_stop(&self) -> watch::Receiver<bool> {
+        self.follows_clean_stop.subscribe()
+    }
+
+    pub(crate) fn guest_state(&self, id: ProcessId) -> GuestState {
+        let Some(process) = self.process(id) else { return GuestState::Down };
+        let life = process.state().borrow().clone();
+        match life {
+            _ if life.is_alive() && self.holds_paused(id) => GuestState::Frozen,
+            Lifecycle::Running | Lifecycle::Paused(PauseReason::Asleep) if !process.is_unresponsive() => {
+                GuestState::Running
+            }
+            _ => GuestState::Down,
+        }
+    }
+
     /// Returns true if the guest is paused or frozen, because another host may restart its VM.
     fn holds_paused(&self, process: ProcessId) -> bool {
         let is_frozen = self.frozen.borrow().contains(&process);
@@ -160,6 +180,15 @@ impl LocalVms {
         self.progress.lock().unwrap_or_else(|e| e.into_inner()).insert(task.0, Some(progress));
     }
 
+    fn drops(&self, launch: &Launch) -> Vec<([u8; 6], Drops)> {
+        launch
+            .interfaces
+            .iter()
+            .filter_map(LaunchInterface::port)
+            .map(|port| (port.mac, self.bridges.drops(&port.name)))
+            .collect()
+    }
+
     /// Returns the state and guest addresses of every process.
     pub async fn report(&self) -> Vec<ProcessReport> {
         // An async closure here crashes incremental builds with Rust 1.95.
@@ -172,7 +201,13 @@ impl LocalVms {
             let said = tokio::spawn(async move { process.addresses().await });
             let said = timeout(ADDRESS_TIMEOUT, said).await.ok().and_then(Result::ok);
             let plugged = Plugged::of(&launch);
-            ProcessReport { process: launch.process, state, interfaces: said.unwrap_or_default(), plugged }
+            ProcessReport {
+                process: launch.process,
+                state,
+                interfaces: said.unwrap_or_default(),
+                plugged,
+                drops: self.drops(&launch),
+            }
         };
         futures::future::join_all(self.all().into_iter().flatten().map(report)).await
     }
@@ -186,6 +221,8 @@ pub struct ProcessReport {
     /// The network addresses that the guest reports.
     pub interfaces: Vec<GuestInterface>,
     pub plugged: Plugged,
+    /// The dropped frames of each interface on a bridge, with its MAC address.
+    pub drops: Vec<([u8; 6], Drops)>,
 }
 
 /// The devices that a process has.
@@ -209,6 +246,8 @@ impl Plugged {
 pub enum ProcessState {
     Starting,
     Running,
+    /// Paused or stopped, because another host may restart the VM.
+    Frozen,
     /// Paused for the given reason.
     Paused(String),
     Ending,
@@ -219,8 +258,8 @@ impl ProcessState {
     fn from_life(life: &Lifecycle, is_held: bool) -> Self {
         use PauseReason as Why;
         match life {
-            Lifecycle::Running | Lifecycle::Paused(_) if is_held => {
-                ProcessState::Paused("its node cannot reach a majority, so another node may start it".into())
+            Lifecycle::Starting | Lifecycle::Running | Lifecycle::Paused(_) if is_held => {
+                ProcessState::Frozen
             }
             Lifecycle::Starting => ProcessState::Starting,
             Lifecycle::Running => ProcessState::Running,
@@ -244,8 +283,9 @@ impl ProcessState {
 
 /// Reconciles this host's VM processes with the cluster map until the node stops.
 pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
-    let host = tokio::task::spawn_blocking(Hypervisor::detect).await?;
-    let resets = boots::record_start(&services);
+    let (host, (resets, follows_clean_stop)) =
+        tokio::join!(blocking(Hypervisor::detect), services.with_dir(boots::record_start));
+    services.vms.follows_clean_stop.send_replace(follows_clean_stop);
     let processes = loop {
         match find_processes(&services, &host).await {
             Ok(processes) => break processes,
@@ -323,14 +363,13 @@ fn host_capabilities(
         let known = map.host(services.node).map(|known| Facts::clone(known)).unwrap_or_default();
         BridgeStatus { networks: known.networks, missing: known.network_errors, switch_fault: None }
     });
-    let quarantine = boots::quarantine_reason(resets, unix_seconds().0);
     Facts {
         cpus: host.cpus,
         memory_mib: u32::try_from(host.memory_mib).unwrap_or(u32::MAX),
         qemu: host.qemu.map(|version| version.to_string()).unwrap_or_default(),
         kvm: host.kvm,
-        is_quarantined: quarantine.is_some() && host.unavailable_reason().is_none(),
-        lacks: host.unavailable_reason().or(quarantine).unwrap_or_default(),
+        resets: boots::recent(resets, unix_seconds().0),
+        lacks: host.unavailable_reason().unwrap_or_default(),
         processor: host.processor.clone(),
         networks,
         network_errors: missing,

@@ -2,19 +2,32 @@
 
 use crate::services::Services;
 use holdfast_bridges::HostNetwork;
+use holdfast_events::VmEvent;
+use holdfast_network::{Allowance, mac_text};
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Minimum interval between two events about the same rule of the same port.
+const DROP_EVENT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+/// The rules whose drops are expected: the operator has asked for them, or every bridge keeps such frames back.
+const QUIET_RULES: [&str; 3] = ["down", "rate", "link-local"];
+
+/// The count and the time of the last event, by MAC address and rule.
+type LoggedDrops = BTreeMap<([u8; 6], String), (u64, Instant)>;
 
 /// Keeps this host's bridges in sync with the cluster map, and reports them to the VM agent.
 pub async fn maintain_bridges(services: Arc<Services>) -> anyhow::Result<()> {
     // Wait for the latest map, so that no bridges are created for deleted networks.
     services.wait_for_newest_map().await;
-    let mut maps = services.control.map();
+    let (mut maps, mut logged) = (services.control.map(), LoggedDrops::new());
     loop {
         let map = maps.borrow_and_update().clone();
         let needed: Vec<HostNetwork> = map.networks.values().map(|network| host_network(network)).collect();
         if services.vms.bridges.reconcile(&format!("holdfast {}", map.cluster), &needed).await {
             services.vms.changed.notify_one();
         }
+        logged = log_drops(&services, logged);
         tokio::select! {
             changed = maps.wait_for(|newer| newer.networks != map.networks) => drop(changed?),
             () = services.vms.bridges.due() => {}
@@ -25,4 +38,28 @@ pub async fn maintain_bridges(services: Arc<Services>) -> anyhow::Result<()> {
 fn host_network(network: &holdfast_cluster::Network) -> HostNetwork {
     let holdfast_cluster::Network { id, bridge, uplink, vlans, .. } = network.clone();
     HostNetwork { id, bridge, uplink, vlans }
+}
+
+fn log_drops(services: &Services, mut before: LoggedDrops) -> LoggedDrops {
+    let mut logged = LoggedDrops::new();
+    for launch in services.vms.all().into_iter().flatten().map(|process| process.launch()) {
+        for (mac, drops) in services.vms.drops(&launch) {
+            for (rule, frames) in drops.into_iter().filter(|(rule, _)| !QUIET_RULES.contains(&rule.as_str()))
+            {
+                let key = (mac, rule.clone());
+                let known = before
+                    .remove(&key)
+                    .filter(|(told, at)| *told == frames || at.elapsed() < DROP_EVENT_INTERVAL);
+                if known.is_none() {
+                    let can_be_allowed = Allowance::ALL.iter().any(|allowance| allowance.name() == rule);
+                    services.events.record(
+                        VmEvent::FramesDropped { mac: mac_text(mac), rule, frames, can_be_allowed }
+                            .of(&launch.name),
+                    );
+                }
+                logged.insert(key, known.unwrap_or((frames, Instant::now())));
+            }
+        }
+    }
+    logged
 }

@@ -7,6 +7,7 @@ use super::images::{last_line, last_stderr_line};
 use crate::Shared;
 use crate::host_paths::descriptor_path;
 use crate::new_disk::random_u128;
+use holdfast_bridges::program;
 use holdfast_consensus::blocking;
 use holdfast_disk::confine;
 use holdfast_qemu::TRUSTED_SOCKET;
@@ -126,7 +127,7 @@ pub(super) async fn query(
         .args([action, "--output=json"])
         .args(format.into_iter().flat_map(|format| ["-f", format]))
         .arg(argument);
-    let mut child = spawn(command)?;
+    let mut child = spawn(command).await?;
     let answer = read_limited(child.stdout.take(), ANSWER_BYTES);
     let messages = read_limited(child.stderr.take(), MESSAGE_BYTES);
     let exit = async { child.wait().await.map_err(|e| e.to_string()) };
@@ -161,7 +162,7 @@ pub(super) async fn convert(
         }
     };
     command.args(["convert", "-p", "-n", "--target-is-zero", "-W", "-O", RAW, "-f", format]).args(arguments);
-    let (mut child, mut complaint) = (spawn(command)?, None);
+    let (mut child, mut complaint) = (spawn(command).await?, None);
     if let Some(stdout) = child.stdout.take() {
         let mut parts = BufReader::new(stdout.take(MESSAGE_BYTES)).split(b'\r');
         while let Ok(Some(part)) = in_time(STEP_TIMEOUT, parts.next_segment()).await? {
@@ -182,7 +183,7 @@ pub(super) async fn convert(
 
 fn piped(program: &str) -> Command {
     let mut command = Command::new(program);
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }
 
@@ -199,7 +200,10 @@ async fn confined() -> Result<Command, String> {
     let mut command = piped("setpriv");
     if rustix::process::geteuid().is_root() {
         // Root in a container may lack the right to create namespaces.
-        if piped("unshare").args(NAMESPACES).arg("true").status().await.is_ok_and(|status| status.success()) {
+        if program::unlimited_output(piped("unshare").args(NAMESPACES).arg("true"))
+            .await
+            .is_ok_and(|it| it.status.success())
+        {
             command = piped("unshare");
             command.args(NAMESPACES).arg("setpriv");
         }
@@ -259,10 +263,9 @@ fn has_parser_id(uid_map: &str) -> bool {
 }
 
 /// Starts a command, and closes the daemon's copies of its connections.
-fn spawn(mut command: Command) -> Result<Child, String> {
-    command
-        .spawn()
-        .map_err(|error| not_installed(&format!("{}: {error}", command.as_std().get_program().display())))
+async fn spawn(mut command: Command) -> Result<Child, String> {
+    let name = command.as_std().get_program().display().to_string();
+    program::spawn(&mut command).await.map_err(|error| not_installed(&format!("{name}: {error}")))
 }
 
 fn not_installed(why: &str) -> String {
@@ -285,7 +288,7 @@ async fn serve(shared: &Shared, medium: &Medium, option: &str) -> Result<(Child,
     let mut command = trusted(shared, "sh");
     command.args(["-c", LISTEN_ON_STDIN, "sh", "qemu-nbd", "-f", RAW, option, &medium.argument()]);
     command.stdin(OwnedFd::from(listener));
-    Ok((spawn(command)?, connection.into()))
+    Ok((spawn(command).await?, connection.into()))
 }
 
 /// Returns the message of a server that has failed. Its client has only seen the connection close.

@@ -11,8 +11,7 @@ use holdfast_cluster::{
     ClusterMap, DesiredState, Interface, NodeState, UnixSeconds, VmExitKind, VmSettings, VmStall,
 };
 use holdfast_director::HostIndex;
-use holdfast_director::ha::{is_silent, may_run_beyond_partition};
-use holdfast_director::vms::TAKEOVER_AFTER;
+use holdfast_director::ha::needs_confirmation;
 use holdfast_network::{Rate, Vlans};
 use holdfast_qemu::GuestInterface;
 use holdfast_types::{NodeId, ProcessId};
@@ -71,6 +70,12 @@ pub fn vm(
             .iter()
             .map(|i| VmInterface {
                 attaching: !i.detaching && lacks_interface(i),
+                dropped_frames: process
+                    .iter()
+                    .flat_map(|it| &it.drops)
+                    .filter(|(mac, _)| *mac == i.mac)
+                    .flat_map(|(_, drops)| drops.clone())
+                    .collect(),
                 ..interface(i, process.map_or(&[], |process| &process.interfaces))
             })
             .collect(),
@@ -89,7 +94,8 @@ pub fn vm(
             cause: match ended.ending {
                 VmExitKind::Stopped => "stopped",
                 VmExitKind::ShutDown => "shut-down",
-                VmExitKind::Crashed | VmExitKind::Panicked | VmExitKind::Lost => "crashed",
+                VmExitKind::Crashed | VmExitKind::Panicked => "crashed",
+                VmExitKind::Lost => "lost",
                 VmExitKind::Refused => "refused",
             }
             .into(),
@@ -127,6 +133,7 @@ fn interface(interface: &Interface, said: &[GuestInterface]) -> VmInterface {
         allowed: interface.settings.allowed.iter().copied().collect(),
         detaching: interface.detaching,
         attaching: false,
+        dropped_frames: BTreeMap::new(),
     }
 }
 
@@ -154,27 +161,36 @@ fn state(
         return (VmState::Pending, Some(failure + &reason));
     };
     let node = run.node;
-    let is_away = |node| map.nodes.get(&node).is_none_or(|n| !n.state.is_responsive());
-    if is_away(node) {
-        let next = match (map.nodes.get(&node).map(|n| n.state), vm.spec.settings.high_availability) {
-            _ if has_majority && is_silent(map, node) && may_run_beyond_partition(map, vm, is_away) => {
-                "the VM may still run there; it waits until the hosts with its disk return or are declared lost"
-            }
+    let is_frozen = report_of(vm, reports).is_some_and(|report| report.state == ProcessState::Frozen);
+    if !is_frozen && map.nodes.get(&node).is_none_or(|n| !n.state.is_responsive()) {
+        let stays = !vm.spec.settings.high_availability
+            && vm.wanted == DesiredState::Running
+            && !map.is_expelled(node);
+        let (host, takeover) = (map.host_name(node), map.takeover_time_of(node).as_millis() / 1000);
+        let next: &str = match (map.nodes.get(&node).map(|n| n.state), vm.spec.settings.high_availability) {
+            _ if has_majority && !stays && needs_confirmation(map, node, vm) => &format!(
+                "the VM may still run there; if that host is powered off, run `holdfast node confirm-off {host}`"
+            ),
             _ if vm.wanted != DesiredState::Running => {
                 "the VM was requested to stop, and will be marked as stopped"
             }
             _ if has_majority && map.is_expelled(node) => {
-                "it was expelled; the VM will restart on another node that has capacity"
+                "it was expelled; after the takeover time, the VM will restart on another node that has capacity"
             }
-            (_, false) => "the VM has no high availability and waits for that node",
+            (_, false) => &format!(
+                "the VM has no high availability and waits for that node; `holdfast vm set {} --ha` lets it move",
+                vm.name
+            ),
             (Some(NodeState::Stopped), _) => {
-                "its daemon was stopped; the VM continues when the daemon is back"
+                "its daemon was stopped; the VM continues when the daemon is back, or restarts elsewhere if that takes long"
             }
             _ if !has_majority => "the VM cannot restart elsewhere until the control plane has a majority",
             _ if clock < map.disarmed_until => "the VM waits, because high availability is disarmed",
-            _ => "the VM will restart on another node that has capacity",
+            _ => &format!(
+                "after the takeover time of {takeover} s, the VM will restart on another node that has capacity"
+            ),
         };
-        return (VmState::Unknown, Some(format!("{} does not answer: {next}", map.host_name(node))));
+        return (VmState::Unknown, Some(format!("{host} does not answer: {next}")));
     }
     if !reports.contains_key(&node) {
         return (
@@ -183,6 +199,9 @@ fn state(
         );
     }
     match report_of(vm, reports).map(|report| &report.state) {
+        Some(ProcessState::Frozen) => {
+            (VmState::Frozen, Some("its node cannot reach a majority, so another node may start it".into()))
+        }
         Some(_) if vm.stall == Some(VmStall::Unresponsive) && !vm.is_stopping => {
             let name = &vm.name;
             (
@@ -283,5 +302,3 @@ pub fn task(task: &holdfast_cluster::Task, progress: Option<Progress>) -> Task {
         result: task.result.as_ref().and_then(|result| serde_json::from_str(result).ok()),
     }
 }
-
-const _: () = assert!(TAKEOVER_AFTER.0 <= 60_000_000_000, "the takeover must be short enough to wait for");

@@ -2,17 +2,19 @@
 //! (docs/decisions/0073). This file is the daemon's side.
 //!
 //! The daemon sends one line of JSON with all its guests after each renewal. An upgraded daemon talks to the watchdog
-//! of an earlier version, so a field of that line must never change.
+//! of an earlier version, so a field of that line must never change. The watchdog greets each daemon with a line that
+//! lists the frozen processes.
 
 mod program;
 
 use holdfast_types::{NodeId, ProcessId};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout};
@@ -50,8 +52,18 @@ impl Watchdog {
         Self { folder, node, stream: None, logged_at: None }
     }
 
-    /// Connects to the watchdog if it runs. This tells it that a daemon has started.
-    pub async fn connect(&mut self) {
+    /// Connects to the watchdog if it runs, and returns the guests that it has frozen.
+    pub async fn frozen_guests(&mut self) -> BTreeSet<ProcessId> {
+        self.connect().await;
+        let mut line = String::new();
+        if let Some(stream) = &mut self.stream {
+            // Without the greeting, only an event is missing.
+            _ = timeout(TIMEOUT, BufReader::new(stream).read_line(&mut line)).await;
+        }
+        serde_json::from_str(&line).unwrap_or_default()
+    }
+
+    async fn connect(&mut self) {
         self.stream = UnixStream::connect(self.folder.join(SOCKET)).await.ok();
     }
 
@@ -110,13 +122,8 @@ impl Watchdog {
         let program = std::env::current_exe().ok().filter(|own| own.exists());
         command.arg(program.unwrap_or_else(|| crate::diagnose::sibling_program("holdfast")));
         command.arg("watchdog").arg(std::path::absolute(&self.folder)?).current_dir("/");
-        let status = command
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .kill_on_drop(true)
-            .status()
-            .await?;
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        let status = holdfast_bridges::program::spawn(&mut command).await?.wait().await?;
         if status.success() { Ok(()) } else { Err(io::Error::other(format!("it does not start ({status})"))) }
     }
 }

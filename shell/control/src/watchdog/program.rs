@@ -1,6 +1,6 @@
 //! The watchdog's own process. It ends when it has neither guests nor a daemon.
 //!
-//! The main thread needs only the clock and signals, so it works while the host's disks hang.
+//! The main thread needs only the clock, signals and locked memory, so it works while the host's disks hang.
 
 use super::{Guest, SOCKET};
 use holdfast_agent::Deadline;
@@ -11,7 +11,7 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader};
+use std::io::{self, BufRead, BufReader, Write};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::net::UnixListener;
 use std::path::Path;
@@ -23,7 +23,8 @@ const TICK: Duration = Duration::from_millis(100);
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 enum Message {
-    Connected,
+    /// A daemon has connected. The channel takes the frozen processes.
+    Connected(SyncSender<Vec<ProcessId>>),
     Leases(Vec<Guest>),
     Disconnected,
 }
@@ -43,12 +44,16 @@ pub fn run(folder: &Path) -> io::Result<()> {
     _ = std::fs::write("/proc/self/comm", "hf-watchdog");
     let (sender, messages) = sync_channel(1);
     std::thread::Builder::new().spawn(move || listen(&lock, &sender))?;
+    if let Err(error) = holdfast_disk::lock_memory() {
+        tracing::warn!(%error, "cannot lock the memory of the watchdog, so a disk that hangs may delay it");
+    }
     let (mut guests, mut is_connected, began) = (BTreeMap::<ProcessId, Watched>::new(), None, Instant::now());
     while !guests.is_empty() || is_connected.unwrap_or(began.elapsed() < START_TIMEOUT) {
         match messages.recv_timeout(TICK) {
-            Ok(Message::Connected) => {
+            Ok(Message::Connected(greeting)) => {
                 is_connected = Some(true);
-                guests.values_mut().for_each(|guest| guest.deadline.daemon_started(boot_time()));
+                let frozen = guests.iter().filter(|(_, guest)| guest.is_frozen == Some(true));
+                _ = greeting.try_send(frozen.map(|(process, _)| *process).collect());
             }
             Ok(Message::Leases(leases)) => leases.into_iter().for_each(|lease| update(&mut guests, lease)),
             Ok(Message::Disconnected) => is_connected = Some(false),
@@ -113,7 +118,10 @@ fn listen(folder: &File, messages: &SyncSender<Message>) -> Option<()> {
             let Some(Ok((stream, _))) = is_readable(&listener, 1).then(|| listener.accept()) else {
                 continue;
             };
-            messages.send(Message::Connected).ok()?;
+            let (greeting, frozen) = sync_channel(1);
+            messages.send(Message::Connected(greeting)).ok()?;
+            // The daemon may be gone already.
+            _ = writeln!(&stream, "{}", serde_json::to_string(&frozen.recv().ok()?).ok()?);
             for leases in
                 BufReader::new(stream).lines().map_while(|line| serde_json::from_str(&line.ok()?).ok())
             {

@@ -100,7 +100,7 @@ impl Context {
         if map.admin_token != Some(TokenHash(token.secret.hash())) {
             return Ok(rotation);
         }
-        let saved = services.dir.save_admin_token(&token);
+        let saved = services.with_dir(move |dir| dir.save_admin_token(&token)).await;
         saved.map(|()| rotation).map_err(|e| {
             ApiError::new(ErrorKind::Internal, e.to_string())
                 .hint("no node has saved the new token: repeat the command on another node")

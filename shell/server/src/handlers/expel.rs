@@ -133,7 +133,7 @@ impl Context {
         let services = &self.services;
         while !services.map().is_former_member(node)
             || services.control.metrics().voters.contains(&node)
-            || admin::current(services).is_none()
+            || admin::current(services).await.is_none()
         {
             if Instant::now() >= deadline {
                 let what = format!(

@@ -4,7 +4,7 @@ use super::maintenance::leaving;
 use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::ApiError;
-use holdfast_api::ha::{DISARM, Disarm, HA, HaStatus, HostLoss, WHAT_IF};
+use holdfast_api::ha::{CHANGE_HA, ChangeHa, DISARM, Disarm, HA, HaStatus, HostLoss, WHAT_IF};
 use holdfast_cluster::{ClusterMap, Command, UnixSeconds, VmCommand};
 use holdfast_control::{unix_seconds, view};
 use holdfast_director::ha;
@@ -15,6 +15,7 @@ use holdfast_types::NodeId;
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
         .on(&HA, |ask| ask.node.ha())
+        .on(&CHANGE_HA, |ask| ask.node.change_ha(ask.body))
         .on(&WHAT_IF, |ask| ask.node.what_if(ask.path))
         .on(&DISARM, |ask| ask.node.disarm(ask.body))
 }
@@ -30,6 +31,7 @@ fn status(map: &ClusterMap, voters: &[NodeId]) -> HaStatus {
     }
     HaStatus {
         disarmed_until_ms: Some(map.disarmed_until.as_millis()).filter(|_| map.disarmed_until > now),
+        takeover_seconds: map.takeover_time().as_millis() / 1000,
         unprotected_vms: losses,
         failure_loses_majority: voters.iter().any(|node| !has_majority_without(map, voters, *node)),
     }
@@ -46,6 +48,12 @@ impl Context {
         let (map, node) = (view::observed_map(&self.services), self.find_node(&node)?);
         let vms = ha::predict_failover(&map, &self.services.control.metrics().voters, node, unix_seconds());
         Ok(HostLoss { node: node.0, vms: vms.into_iter().map(leaving).collect() })
+    }
+
+    async fn change_ha(self, ChangeHa { takeover_seconds: seconds }: ChangeHa) -> Result<HaStatus, ApiError> {
+        self.propose(Command::Vm(VmCommand::SetTakeoverTime { seconds })).await?;
+        self.audit(ClusterAction::TakeoverTimeSet { seconds });
+        Ok(status(&*self.newest_map().await, &self.services.control.metrics().voters))
     }
 
     /// Disarms high availability temporarily, or arms it again.

@@ -101,7 +101,7 @@ impl Context {
         })?;
         let hash = TokenHash(secret.hash());
         let before = self.check_token(hash).await?;
-        let admin = admin::current(services).ok_or_else(|| {
+        let admin = admin::current(services).await.ok_or_else(|| {
             let what = "this node does not have the cluster's admin token yet, which was just replaced";
             ApiError::new(ErrorKind::Unavailable, what).hint("try again in a moment")
         })?;

@@ -4,8 +4,8 @@ use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::nodes::{
-    CHANGE_NODE, ChangeNode, DeclareLost, LOSE_NODE, NODE, NODES, Node, NodeDetail, REMOVE_NODE, RENAME_NODE,
-    STOP_NODE,
+    CHANGE_NODE, CONFIRM_OFF, ChangeNode, DeclareLost, END_QUARANTINE, LOSE_NODE, NODE, NODES, Node,
+    NodeDetail, REMOVE_NODE, RENAME_NODE, STOP_NODE,
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{Command, NodeCommand, ObjectType};
@@ -25,6 +25,8 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&STOP_NODE, |ask| ask.node.stop_node(ask.path))
         .on(&CHANGE_NODE, |ask| ask.node.change_node(ask.path, ask.body))
         .on(&RENAME_NODE, |ask| ask.node.rename_node(ask.path, ask.body.name))
+        .on(&CONFIRM_OFF, |ask| ask.node.confirm_off(ask.path))
+        .on(&END_QUARANTINE, |ask| ask.node.end_quarantine(ask.path))
         .on(&LOSE_NODE, |ask| ask.node.lose_node(ask.path, ask.body))
         .on(&REMOVE_NODE, |ask| ask.node.remove_node(ask.path))
 }
@@ -104,6 +106,25 @@ impl Context {
         }))
         .await?;
         self.audit(ClusterAction::FailureDomainSet { node, name });
+        Ok(())
+    }
+
+    async fn confirm_off(self, node: String) -> Result<(), ApiError> {
+        let node = self.find_node(&node)?;
+        self.propose(Command::Node(NodeCommand::ConfirmOff { node })).await?;
+        self.audit(ClusterAction::HostConfirmedOff { node });
+        Ok(())
+    }
+
+    async fn end_quarantine(self, name: String) -> Result<(), ApiError> {
+        let (map, node) = (self.confirmed_map().await?, self.find_node(&name)?);
+        if map.quarantine_reason(node).is_none() {
+            return Err(ApiError::new(ErrorKind::Refused, format!("node {name} is not quarantined"))
+                .hint("`holdfast node ls` shows the state of each node"));
+        }
+        self.propose(Command::Node(NodeCommand::EndQuarantine { node })).await?;
+        self.audit(ClusterAction::QuarantineEnded { node });
+        self.newest_map().await;
         Ok(())
     }
 

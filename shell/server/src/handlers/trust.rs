@@ -47,13 +47,22 @@ impl Context {
                 .hint("run `holdfast trust reset` on a host that you trust, without --node"));
         }
         let before = self.confirmed_map().await?;
+        let without =
+            request.lock_out.iter().map(|name| self.find_node(name)).collect::<Result<BTreeSet<_>, _>>()?;
+        if let Some(node) =
+            before.nodes.values().find(|node| without.contains(&node.id) && node.state.is_responsive())
+        {
+            return Err(ApiError::new(
+                ErrorKind::Refused,
+                format!("node {} answers, so it is not locked out", node.name),
+            )
+            .hint("leave it out; if you do not trust it, run `holdfast node expel` first")
+            .field("lock_out"));
+        }
         let begin = TrustCommand::Begin {
             now: unix_seconds(),
             no_token: TokenHash(Secret::generate().hash()),
-            without: before
-                .trusted_nodes()
-                .filter(|node| !before.nodes[node].state.is_responsive())
-                .collect(),
+            without,
             voters: self.settled_voters().await?,
         };
         self.propose(Command::Access(AccessCommand::Trust(begin))).await?;
@@ -68,6 +77,11 @@ impl Context {
             review: tokens.chain(joins).chain(added_since(&map, request.since_ms.unwrap_or(0))).collect(),
             secrets: exposed_secrets(&map),
             waiting_volumes: waiting_volumes(&map),
+            absent_nodes: map
+                .trusted_nodes()
+                .filter(|node| !map.nodes[node].state.is_responsive())
+                .map(|node| map.host_name(node))
+                .collect(),
         })
     }
 
