@@ -72,7 +72,8 @@ pub fn prepare_namespaces() {
 /// are unaffected.
 pub fn simulate_reboot(folder: &Path) {
     let id = folder.join("boot_id");
-    std::fs::write(&id, "0f0f0f0f-0000-4000-8000-000000000000\n").expect("the folder can be written");
+    let new = std::fs::read("/proc/sys/kernel/random/uuid").expect("the kernel makes UUIDs");
+    std::fs::write(&id, new).expect("the folder can be written");
     succeed("mount", &["--bind", &id.to_string_lossy(), "/proc/sys/kernel/random/boot_id"]);
 }
 

@@ -58,6 +58,11 @@ impl FlushFaults {
         self.set(pid, &by.as_millis().to_string());
     }
 
+    /// Adds latency to every flush of all daemons, also of those that start later.
+    pub fn slow_down_all(&self, by: Duration) {
+        fs::write(&self.0, by.as_millis().to_string()).expect("the flag can be set");
+    }
+
     /// Restores normal flushes for the given process.
     pub fn restore(&self, pid: u32) {
         fs::remove_file(self.flag(pid)).expect("the flag is set");

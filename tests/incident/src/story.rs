@@ -12,6 +12,9 @@ use std::fs;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+/// Time between the returns of two switch ports. The last of five comes more than a takeover time after the majority.
+const PORT_DELAY: Duration = Duration::from_secs(6);
+
 const STEPS: &[fn(&mut Story)] = &[
     Story::break_in,
     Story::let_cron_run_the_job,
@@ -152,8 +155,14 @@ impl Story {
         self.damage_the_crontab();
         std::thread::sleep(self.outage.saturating_sub(began.elapsed()));
 
-        self.narrator.announce(format!("The storage network returns after {} s.", began.elapsed().as_secs()));
-        site.hosts().for_each(|host| cluster.hosts().heal(host));
+        self.narrator.announce(format!(
+            "The storage network returns after {} s, one port after the other.",
+            began.elapsed().as_secs()
+        ));
+        for host in site.hosts() {
+            std::thread::sleep(PORT_DELAY);
+            cluster.hosts().heal(host);
+        }
         guests::wait_writing(&mut self.guests);
         // reboot(2) ends the first process of a host, which then has no boot ID.
         let resets = site

@@ -24,6 +24,10 @@ pub enum Checker {
     OneOwner,
     /// A segment that has served a newer process of a VM no longer serves that VM's older processes.
     OneProcess,
+    /// No guest on a running host is restarted, unless a standing majority had that host as down for the takeover time.
+    Patience,
+    /// A guest that stands still changes the cluster's health, and each critical alarm leads to a message.
+    Told,
     /// No request fails and no error is reported, unless an injected fault explains it.
     NoError,
     /// A snapshot never changes, and its space is freed when it is deleted.
@@ -52,6 +56,8 @@ impl fmt::Display for Checker {
             Checker::BoundedMemory => "bounded memory",
             Checker::OneOwner => "one owner",
             Checker::OneProcess => "one process",
+            Checker::Patience => "patience",
+            Checker::Told => "told",
             Checker::NoError => "no error",
             Checker::NoPanic => "no panic",
         })

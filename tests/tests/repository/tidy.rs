@@ -346,6 +346,22 @@ fn nothing_slow_runs_on_the_liveness_thread() {
     assert_no_violations("this would delay heartbeats (docs/decisions/0053)", broken);
 }
 
+#[test]
+fn the_control_thread_starts_no_program_and_uses_no_data_file_itself() {
+    let banned =
+        [".spawn()", ".output()", ".status().await.is_ok", ".dir.load_", ".dir.save_", ".dir.remove_"];
+    let mut broken = Vec::new();
+    for source in files(&[".rs"])
+        .iter()
+        .filter(|it| ["shell/control/", "shell/server/"].iter().any(|start| it.path.starts_with(start)))
+    {
+        let lines =
+            code(source).into_iter().filter(|(_, line)| banned.iter().any(|call| line.contains(call)));
+        broken.extend(lines.map(|(number, _)| format!("{}:{number}", source.path)));
+    }
+    assert_no_violations("the system disk may hang; use program::spawn or with_dir", broken);
+}
+
 /// Returns true if the line contains `word` other than as part of a longer identifier.
 fn has_word(line: &str, word: &str) -> bool {
     let name = |c: char| c.is_alphanumeric() || c == '_';

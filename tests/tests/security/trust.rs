@@ -217,7 +217,7 @@ async fn a_node_that_was_down_loses_its_key_and_rejoins_with_its_data() {
         (incarnation(&cluster), Identity::load(&steal(&cluster, 3).join("identity")).expect("it loads"));
     cluster.kill(3);
     cluster.wait_down(1, 3);
-    assert!(cluster.cli(1, &["trust", "reset", "--yes"]).contains("Locked out: node-3"));
+    assert!(cluster.cli(1, &["trust", "reset", "--lock-out", "3", "--yes"]).contains("Locked out: node-3"));
     assert_refused(&cluster, &old, 1).await;
     assert!(cluster.cli(1, &["status"]).contains("holdfast trust rejoin"));
     cluster.start_node(3);
@@ -261,8 +261,8 @@ fn a_node_that_ran_in_a_fork_rejoins_only_without_its_copies() {
     }
     cluster.kill(3);
     cluster.wait_down(1, 3);
-    assert!(cluster.cli(1, &["trust", "reset", "--dry-run"]).contains("to rejoin: one-"));
-    cluster.cli(1, &["trust", "reset", "--yes"]);
+    assert!(cluster.cli(1, &["trust", "reset", "--lock-out", "3", "--dry-run"]).contains("to rejoin: one-"));
+    cluster.cli(1, &["trust", "reset", "--lock-out", "3", "--yes"]);
     cluster.cli(3, &["recover", "--lost", "1", "--lost", "2", "--accept-loss"]);
     cluster.start_node(3);
     until("the fork runs", LIMIT, || cluster.try_cli(3, &["token", "create"]).is_ok());
@@ -304,4 +304,18 @@ fn a_new_chap_secret_ends_the_iscsi_sessions_on_all_nodes_on_request() {
     for mut stream in sessions {
         stream.read_to_end(&mut Vec::new()).expect("[timeout] the session ends");
     }
+}
+
+#[test]
+fn a_node_that_is_late_and_was_not_named_keeps_its_place() {
+    let mut cluster = Cluster::start(3);
+    cluster.kill(3);
+    cluster.wait_down(1, 3);
+    let report = cluster.post(1, "/v1/trust/reset", &json!({})).expect("the reset begins");
+    assert_eq!(report["absent_nodes"], json!(["node-3"]));
+    cluster.start_node(3);
+    until("the reset has finished", LIMIT, || {
+        cluster.try_json(1, &["trust", "status"]).is_some_and(|it| it["phase"].is_null())
+    });
+    assert_trusted(&cluster, &[1, 2, 3]);
 }

@@ -6,6 +6,7 @@ mod migration;
 mod networks;
 mod one_guest;
 mod ports;
+mod shared_faults;
 mod vm_agent;
 mod vm_devices;
 mod vm_disks;

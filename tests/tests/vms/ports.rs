@@ -192,6 +192,8 @@ impl Host {
         assert_eq!(self.sent(1, &in_all_vlans(GUEST)), [frame(ALL, GUEST, &outside, PLAIN)]);
         let mut received = passing(&self.wire, &self.guest, (OTHER, &outside), 1, &in_all_vlans(OTHER));
         // VLAN 0 gives an untagged frame a priority, and some bridges remove that tag.
+        assert!(self.port.vlans != Vlans::Untagged || received.len() == 2, "a frame with a priority is lost");
+        received.retain(|it| !inside.is_empty() || *it != frame(ALL, OTHER, &[0], PLAIN));
         received.dedup();
         assert_eq!(received, [frame(ALL, OTHER, &inside, PLAIN)]);
         for allowance in Allowance::ALL {
@@ -226,6 +228,8 @@ impl Host {
         );
         if self.networks[0].uplink.is_some() {
             assert!(left.is_empty(), "another card of the host could receive these frames");
+            let to_namesake = frame(OTHER, GUEST, &self.tags().0, &ipv4(&udp(9, 9)));
+            assert_eq!(self.sent(1, &[to_namesake]).len(), 1, "another machine may have the host's address");
             let tags = self.tags().1;
             passing(
                 &self.wire,

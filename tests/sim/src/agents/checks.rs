@@ -19,6 +19,7 @@ pub(super) struct Checks {
     started: BTreeSet<ProcessId>,
     /// The memory of each VM's guest after its last write.
     written: BTreeMap<VmId, Memory>,
+    written_at: BTreeMap<VmId, Time>,
     /// The processes that an operator has stopped, and the time for which their daemon has been able to end them.
     doomed: BTreeMap<ProcessId, Duration>,
     /// The time for which each node has served nothing while the leader could have noticed it.
@@ -65,8 +66,13 @@ impl Checks {
         self.failures.clear();
     }
 
+    pub fn written_at(&self, vm: VmId) -> Option<Time> {
+        self.written_at.get(&vm).copied()
+    }
+
     pub fn write(
         &mut self,
+        now: Time,
         vm: VmId,
         process: ProcessId,
         memory: Option<&mut Memory>,
@@ -81,6 +87,7 @@ impl Checks {
             );
         };
         memory.writes += 1;
+        self.written_at.insert(vm, now);
         self.written.insert(vm, *memory);
         Ok(())
     }

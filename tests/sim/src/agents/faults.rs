@@ -1,6 +1,5 @@
 //! The faults, and the operator's commands.
 
-use super::host::Qemu;
 use super::procedures::Driven;
 use super::{Simulation, VMS};
 use holdfast_cluster::{Command, DesiredState, NodeCommand, NodeFault, VmCommand};
@@ -13,7 +12,11 @@ impl Simulation {
     pub(super) fn inject_faults(&mut self) {
         let cluster = &mut self.cluster;
         // Migrations are short, so faults are more frequent during them.
-        if !cluster.rng.one_in(if self.transfers.is_empty() { 40 } else { 15 }) {
+        if !cluster.rng.one_in(if self.transfers.is_empty() {
+            if self.is_calm { 200 } else { 40 }
+        } else {
+            15
+        }) {
             return;
         }
         let node = NodeId(1 + cluster.rng.below(self.hosts.len() as u64) as u16);
@@ -24,8 +27,7 @@ impl Simulation {
         let want = |wanted| Command::Vm(VmCommand::SetDesiredState { vm, wanted, now: clock });
         let what = match (choice, qemu) {
             (0, _) => {
-                host.processes.values_mut().for_each(Qemu::crash);
-                (host.daemon, host.down_until) = (None, cluster.within(30));
+                host.lose_power(cluster.within(30));
                 "loses power"
             }
             (1, _) => {

@@ -1,18 +1,21 @@
 //! A simulated host: its daemon with the real agent, and its QEMU processes.
 
-use super::{Cluster, VOTERS};
+use super::Cluster;
 use crate::failure::Failure;
 use holdfast_agent::{
     Action, Agent, Deadline, HEARTBEAT_TIMEOUT, HostFeatures, Leases, LocalProcess, Outcome, PLAN_INTERVAL,
     RENEW_INTERVAL, Step, launch, may_resume,
 };
-use holdfast_cluster::{ClusterMap, Command, NodeCommand, NodeFault, ServiceReport};
+use holdfast_cluster::{
+    ClientReport, ClusterMap, Command, HostCapabilities, NodeCommand, NodeFault, ServiceReport, UnixSeconds,
+};
 use holdfast_director::ha::Contact;
 use holdfast_director::{NodeObservation, PROBE_INTERVAL, Probes, ServiceMonitor};
+use holdfast_health::{ClientWatch, GuestState};
 use holdfast_liveness::Liveness;
 use holdfast_types::{Duration, NodeId, ProcessId, ProcessIncarnation, Time, VmId};
 use holdfast_vm::{ExitReason, Launch, Lifecycle, PauseReason};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Time after which a QEMU that hangs counts as unresponsive.
@@ -84,6 +87,11 @@ pub(super) struct Daemon {
     /// The last heartbeat of each node, and whether that node took this one for responsive.
     pub heard: BTreeMap<NodeId, (Time, bool)>,
     pub leases: Leases,
+    voters: BTreeSet<NodeId>,
+    watch: ClientWatch,
+    pub clients: ClientReport,
+    /// A confirmation of the leases that is on its way.
+    confirmation: Option<(Time, Command)>,
     monitor: ServiceMonitor,
     report: ServiceReport,
     /// A stuck thread, and the time at which it continues.
@@ -106,7 +114,7 @@ impl Daemon {
     fn contact(&self, now: Time) -> Contact {
         let recent = self.heard.iter().filter(|(_, (at, _))| now.since(*at) < HEARTBEAT_TIMEOUT);
         Contact {
-            voter_sets: vec![VOTERS.into()],
+            voter_sets: vec![self.voters.clone()],
             heard: recent.map(|(node, (_, is_up))| (*node, *is_up)).collect(),
         }
     }
@@ -127,6 +135,10 @@ pub(super) struct Host {
     pub last_heartbeat: (Time, NodeObservation),
     /// True if the host can reach a majority.
     pub has_control: bool,
+    /// True if an operator has given the host up. It may still run, but reaches nobody.
+    pub is_gone: bool,
+    /// The times of the host's power cuts.
+    resets: Vec<UnixSeconds>,
 }
 
 impl Host {
@@ -142,12 +154,24 @@ impl Host {
             crashes_until: zero,
             last_heartbeat: (zero, NodeObservation::new(Liveness::Alive, ProcessIncarnation(0))),
             has_control: false,
+            is_gone: false,
+            resets: Vec::new(),
         }
     }
 
     /// Returns a value that is equal for hosts that reach each other, or `None` if this one reaches nobody.
     pub fn side(&self, now: Time) -> Option<bool> {
-        (now >= self.down_until && now >= self.cut_until).then_some(now < self.split_until)
+        (!self.is_gone && now >= self.down_until && now >= self.cut_until).then_some(now < self.split_until)
+    }
+
+    pub fn lose_power(&mut self, until: Time) {
+        self.processes.values_mut().for_each(|qemu| qemu.end(ExitReason::HostRestarted));
+        (self.daemon, self.down_until) = (None, until);
+        self.resets.push(UnixSeconds(until.0 / 1_000_000_000));
+    }
+
+    pub fn is_off(&self) -> bool {
+        self.daemon.is_none() && self.processes.values().all(|qemu| !qemu.life.is_alive())
     }
 
     pub fn tick(&mut self, cluster: &mut Cluster) -> Result<(), Failure> {
@@ -181,7 +205,11 @@ impl Host {
 
     fn start_daemon(&mut self, cluster: &mut Cluster) {
         let (now, node) = (cluster.now, self.node);
-        self.processes.values_mut().for_each(|qemu| qemu.deadline.daemon_started(now));
+        if let Some(known) = cluster.map.host(node) {
+            let facts =
+                HostCapabilities { resets: self.resets.clone(), ..HostCapabilities::clone(known) }.into();
+            cluster.propose(Command::Node(NodeCommand::SetCapabilities { node, facts }));
+        }
         cluster.propose(Command::Node(NodeCommand::Started {
             node,
             boot_nonce: now.0,
@@ -197,6 +225,10 @@ impl Host {
             incarnation: cluster.map.nodes[&node].incarnation,
             heard: BTreeMap::new(),
             leases: Leases::new(node),
+            voters: cluster.voters.clone(),
+            watch: ClientWatch::default(),
+            clients: ClientReport::default(),
+            confirmation: None,
             monitor: ServiceMonitor::default(),
             report: ServiceReport::default(),
             stuck: None,
@@ -221,7 +253,7 @@ impl Host {
     }
 
     /// Does the work of the liveness thread and of the thread for the leases.
-    fn probe_and_renew(&mut self, cluster: &Cluster, daemon: &mut Daemon) {
+    fn probe_and_renew(&mut self, cluster: &mut Cluster, daemon: &mut Daemon) {
         let (now, age) = (cluster.now, cluster.now.since(daemon.since).0);
         if age.is_multiple_of(PROBE_INTERVAL.0) {
             daemon.report = daemon.monitor.record(Probes {
@@ -230,12 +262,23 @@ impl Host {
                 ..Probes::PASSED
             });
         }
+        if self.has_control {
+            daemon.voters.clone_from(&cluster.voters);
+            if let Some((_, command)) = daemon.confirmation.take_if(|(at, _)| *at <= now) {
+                cluster.propose(command);
+            }
+        }
         if age.is_multiple_of(RENEW_INTERVAL.0) {
             if daemon.leases.renew(now, &daemon.map, &daemon.contact(now)) && self.has_control {
                 (daemon.map, daemon.plan_at) = (cluster.map.clone(), now);
                 daemon.leases.grant(now, &daemon.map);
+                daemon.leases.renew(now, &daemon.map, &daemon.contact(now));
             }
             self.tell_watchdog(&daemon.leases);
+            if daemon.confirmation.is_none() {
+                daemon.confirmation =
+                    daemon.leases.confirmation(&daemon.map).map(|command| (cluster.within(3), command));
+            }
         }
     }
 
@@ -268,6 +311,15 @@ impl Host {
                 daemon.steps.push((at, step, daemon.map.clone()));
             }
             daemon.plan_at = now + PLAN_INTERVAL;
+            let guest = |id| match self.processes.get(&id).filter(|qemu| qemu.life.is_alive()) {
+                Some(qemu) if qemu.is_frozen || daemon.agent.holds_paused(id) => GuestState::Frozen,
+                Some(qemu) if qemu.life == Lifecycle::Running && !qemu.is_unresponsive(now) => {
+                    GuestState::Running
+                }
+                _ => GuestState::Down,
+            };
+            // Any node may be the leader here.
+            daemon.clients = daemon.watch.report(now, &daemon.map, (node, true), &[], guest);
         }
         Ok(())
     }
@@ -284,7 +336,7 @@ impl Host {
             if cluster.now < cluster.full_until {
                 (qemu.life, has_changed) = (Lifecycle::Paused(PauseReason::IoError), true);
             } else {
-                cluster.checks.write(qemu.vm, *id, qemu.memory.as_mut())?;
+                cluster.checks.write(cluster.now, qemu.vm, *id, qemu.memory.as_mut())?;
             }
         }
         Ok(has_changed)

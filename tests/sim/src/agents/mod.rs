@@ -1,6 +1,6 @@
 //! Simulates the life of VMs: the real leader, cluster map and agents, with a model of QEMU. Hosts lose power, are cut
 //! off or split, daemons die, stop, loop or get stuck, QEMU crashes or hangs, disks fill up, and an operator starts, stops
-//! and migrates. Only the first three nodes vote.
+//! and migrates. Some faults hit all hosts a few seconds apart, and repeat. Only the first three nodes vote.
 //!
 //! The storage is reduced to its promise, which the main simulation checks: only the process that the map names can
 //! write. The checks here are:
@@ -10,6 +10,8 @@
 //! - a host that serves nothing is marked as down;
 //! - a stop request ends the process, whatever is requested next;
 //! - no action is repeated in a tight loop;
+//! - a running host keeps its guests until a standing majority has had it as down for the takeover time;
+//! - a guest that stands still changes the cluster's health, and each critical alarm leads to a message;
 //! - after the faults, each VM is in its desired state, and no other process is left.
 
 mod checks;
@@ -17,19 +19,21 @@ mod faults;
 mod host;
 mod migration;
 mod procedures;
+mod promises;
+mod shared_faults;
 
 use crate::failure::{Failure, Report, Trace};
 use holdfast_cluster::{
     ClusterMap, Command, CommandError, CommandResult, DesiredState, DiskCommand, HostCapabilities, NewDisk,
     NewNode, NewVm, NodeCommand, UnixSeconds, VmCommand, VmSpec, apply,
 };
-use holdfast_director::{Leader, LeaderTimeouts, NodeObservation};
+use holdfast_director::{Leader, LeaderTimeouts, MajorityClock, NodeObservation};
 use holdfast_liveness::Liveness;
 use holdfast_procedures::stop::PlannedStop;
 use holdfast_store::testing::Rng;
 use holdfast_types::{ClusterId, DiskId, Duration, KeyHash, NodeId, Time};
 use host::Host;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const TICK: Duration = Duration::from_millis(100);
 const FAULTS_FOR: Duration = Duration::from_secs(600);
@@ -38,7 +42,7 @@ const SETTLED_WITHIN: Duration = Duration::from_secs(400);
 /// Time without heartbeats after which the leader takes a node for dead.
 const DEAD_AFTER: Duration = Duration::from_secs(1);
 const VMS: u8 = 3;
-const VOTERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+const MAX_VOTERS: usize = 3;
 
 /// The number of times that something happened in a run.
 #[derive(Clone, Copy, Debug, Default)]
@@ -54,6 +58,12 @@ pub struct Counts {
     pub freezes: u64,
     /// Nodes that were marked as down although they answered.
     pub faulty_nodes: u64,
+    /// Faults that hit all hosts.
+    pub shared_faults: u64,
+    /// Commands of the operator that concern the length of leases.
+    pub lease_changes: u64,
+    /// Notifications that were sent.
+    pub messages: u64,
 }
 
 /// The state outside the hosts.
@@ -61,6 +71,7 @@ struct Cluster {
     now: Time,
     rng: Rng,
     map: ClusterMap,
+    voters: BTreeSet<NodeId>,
     /// The time until which writes fail for lack of space.
     full_until: Time,
     /// True while steps may fail at random.
@@ -75,6 +86,12 @@ struct Cluster {
 struct Simulation {
     cluster: Cluster,
     leader: Leader,
+    majority: MajorityClock,
+    patience: promises::Patience,
+    operators: promises::Operators,
+    blows: Vec<shared_faults::Blow>,
+    /// True if single hosts fail seldom, so that a fault can last undisturbed.
+    is_calm: bool,
     hosts: BTreeMap<NodeId, Host>,
     transfers: Vec<migration::Transfer>,
     stops: Vec<procedures::Driven<PlannedStop>>,
@@ -124,6 +141,7 @@ impl Simulation {
             now: Time(1),
             rng: Rng(seed),
             map: ClusterMap::default(),
+            voters: BTreeSet::new(),
             full_until: Time(0),
             has_faults: true,
             late_proposals: Vec::new(),
@@ -131,10 +149,14 @@ impl Simulation {
             counts: Counts::default(),
             trace: Trace::new(echo),
         };
-        let nodes = (1..=[3, 3, 5, 7][seed as usize % 4]).map(NodeId);
-        nodes.clone().flat_map(add_host).chain((1..=VMS).map(create_vm)).for_each(|command| {
-            assert!(cluster.propose(command), "the set-up is valid");
-        });
+        let nodes = (1..=[3, 3, 5, 7, 2][seed as usize % 5]).map(NodeId);
+        cluster.voters = nodes.clone().take(MAX_VOTERS).collect();
+        let copies = cluster.voters.len() as u8;
+        nodes.clone().flat_map(add_host).chain((1..=VMS).map(|number| create_vm(number, copies))).for_each(
+            |command| {
+                assert!(cluster.propose(command), "the set-up is valid");
+            },
+        );
         let never = Duration::from_secs(86_400);
         let leader = Leader::new(LeaderTimeouts {
             stuck_after: never,
@@ -144,6 +166,11 @@ impl Simulation {
         Self {
             cluster,
             leader,
+            majority: MajorityClock::default(),
+            patience: Default::default(),
+            operators: Default::default(),
+            blows: Vec::new(),
+            is_calm: seed.is_multiple_of(3),
             hosts: nodes.map(|node| (node, Host::new(node))).collect(),
             transfers: Vec::new(),
             stops: Vec::new(),
@@ -153,9 +180,12 @@ impl Simulation {
     fn run(&mut self) -> Result<(), Failure> {
         while self.cluster.now < Time(FAULTS_FOR.0) {
             self.inject_faults();
+            self.inject_shared_faults();
+            self.change_leases();
             self.tick()?;
         }
         self.heal();
+        self.retire_gone_hosts();
         let until = self.cluster.now + SETTLED_WITHIN;
         loop {
             self.tick()?;
@@ -170,8 +200,11 @@ impl Simulation {
         self.cluster.now += TICK;
         let now = self.cluster.now;
         let sides = BTreeMap::from_iter(self.hosts.iter().map(|(node, host)| (*node, host.side(now))));
+        let voters = &self.cluster.voters;
         let leads =
-            |side| 2 * VOTERS.iter().filter(|voter| sides[voter] == Some(side)).count() > VOTERS.len();
+            |side| 2 * voters.iter().filter(|voter| sides[voter] == Some(side)).count() > voters.len();
+        let has_majority = leads(true) || leads(false);
+        let counted = self.majority.tick(now, has_majority, has_majority);
         let maps = self.hosts.iter().filter_map(|(node, host)| Some((*node, &host.daemon.as_ref()?.map)));
         let down = |map: &ClusterMap| {
             Vec::from_iter(map.nodes.values().filter(|it| !it.state.is_responsive()).map(|it| it.id))
@@ -184,19 +217,25 @@ impl Simulation {
             daemon.heard.extend(near.map(|(other, down)| (*other, (now, !down.contains(node)))));
             if host.has_control {
                 host.last_heartbeat = (now, daemon.observation());
+                self.majority.note_heartbeat(*node, &self.cluster.map);
             }
         }
-        if self.hosts.values().any(|host| host.has_control) {
-            self.lead();
+        if has_majority {
+            self.lead(counted)?;
         }
         self.hosts.values_mut().try_for_each(|host| host.tick(&mut self.cluster))?;
         self.apply_late_proposals();
         self.drive_transfers();
         self.drive_stops();
+        self.operators.observe(&self.cluster, &self.hosts);
+        if has_majority && now.0 % promises::HEALTH_INTERVAL.0 < TICK.0 {
+            self.operators.evaluate(&mut self.cluster, &self.hosts)?;
+        }
         self.cluster.checks.check(now, &self.cluster.map, &self.hosts)
     }
 
-    fn lead(&mut self) {
+    /// `counted` is the reading of the majority's clock.
+    fn lead(&mut self, counted: Time) -> Result<(), Failure> {
         let Cluster { now, map, .. } = &self.cluster;
         let observe = |(node, host): (&NodeId, &Host)| {
             let (at, last) = host.last_heartbeat;
@@ -204,13 +243,16 @@ impl Simulation {
                 *node,
                 NodeObservation {
                     liveness: if now.since(at) < DEAD_AFTER { Liveness::Alive } else { Liveness::Dead },
+                    awaited_since: self.majority.awaited_since(*node),
                     ..last
                 },
             )
         };
-        self.leader.observe_map(*now, map);
+        self.leader.observe_map(counted, map);
+        self.patience.tick(*now, map, &self.hosts);
         let decision =
-            self.leader.decide(*now, self.cluster.clock(), map, &self.hosts.iter().map(observe).collect());
+            self.leader.decide(counted, self.cluster.clock(), map, &self.hosts.iter().map(observe).collect());
+        decision.starts.iter().try_for_each(|start| self.patience.check(start, map, &self.hosts))?;
         self.cluster.counts.faulty_nodes += (decision.down.len() - decision.silent.len()) as u64;
         // Leave out the grants, because no segment has an owner that would activate them.
         let commands = decision
@@ -220,6 +262,7 @@ impl Simulation {
         for command in commands {
             self.cluster.propose(Command::Batch(vec![command]));
         }
+        Ok(())
     }
 }
 
@@ -247,15 +290,10 @@ fn add_host(node: NodeId) -> Vec<Command> {
     ]
 }
 
-fn create_vm(number: u8) -> Command {
+fn create_vm(number: u8, copies: u8) -> Command {
     let name = format!("vm{number}");
-    let disk = NewDisk {
-        name: name.clone(),
-        size: 1 << 20,
-        copies: 3,
-        pool: "default".into(),
-        ..NewDisk::default()
-    };
+    let disk =
+        NewDisk { name: name.clone(), size: 1 << 20, copies, pool: "default".into(), ..NewDisk::default() };
     let spec = VmSpec::sized(1, 512).into();
     let (disks, wanted) = (vec![disk.into()], DesiredState::Running);
     Command::Vm(VmCommand::Create(

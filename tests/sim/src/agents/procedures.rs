@@ -113,7 +113,8 @@ impl Simulation {
                 return false;
             };
             if stop.tick(&mut self.cluster, host, |_, host, action| act_for_stop(host, *action)).is_some() {
-                (host.daemon, host.down_until) = (None, self.cluster.within(90));
+                (host.daemon, host.down_until) =
+                    (None, self.cluster.within(if self.is_calm { 300 } else { 90 }));
             }
             host.daemon.is_some()
         });

@@ -1,0 +1,231 @@
+//! Tests that a fault which the hosts share stops no guest, and that a guest which stands still is reported.
+
+use holdfast_tests::cluster::{Cluster, Options};
+use holdfast_tests::hosts::{Cut, isolated, simulate_reboot};
+use holdfast_tests::post::WebServer;
+use holdfast_tests::preload::FlushFaults;
+use holdfast_tests::process::Signal;
+use holdfast_tests::wait::{LIMIT, assert_in_time, holds_within};
+use holdfast_tests::{succeed, until};
+use std::time::{Duration, Instant};
+
+/// A time that exceeds the default takeover time, and so a lease.
+const PAST_TAKEOVER: Duration = Duration::from_secs(13);
+
+/// A boot sector that writes a counter to the next sector five times a second. It needs almost no processor time.
+const COUNTER: [&[u8]; 6] = [
+    &[0x31, 0xc0, 0x8e, 0xc0, 0xbb, 0x00, 0x7e], // es:bx = 0:7e00
+    &[0x26, 0xff, 0x07],                         // inc word [es:bx]
+    &[0xb8, 0x01, 0x03, 0xb9, 0x02, 0x00, 0xba, 0x80, 0x00], // write 1 sector, number 2 of the first disk
+    &[0xcd, 0x13],                               // int 13h
+    &[0xfb, 0xf4, 0xf4, 0xf4, 0xf4],             // wait for four ticks of the timer
+    &[0xeb, 0xe4],                               // jump to the start
+];
+
+/// The VM `web`, with the guest that it first had.
+struct Guest {
+    home: usize,
+    /// The other nodes of a cluster of three.
+    others: [usize; 2],
+    pids: Vec<String>,
+}
+
+impl Guest {
+    fn boot(cluster: &Cluster, options: &str) -> Guest {
+        let (file, mut disk) = (cluster.folder().join("counter.img"), COUNTER.concat());
+        disk.resize(1 << 20, 0);
+        disk[510..512].copy_from_slice(&[0x55, 0xaa]);
+        std::fs::write(&file, disk).expect("the folder is writable");
+        until("the image is made", LIMIT, || {
+            let added = cluster.try_cli(1, &["image", "add", "counter", &file.to_string_lossy()]);
+            added.err().is_none_or(|said| said.contains("there is an image named"))
+        });
+        cluster.run(1, format!("vm run counter web --memory 128M {options}").trim());
+        let home = cluster.wait_vm_runs("web", None);
+        wait_for_writes(cluster, home);
+        Guest { home, others: [home % 3 + 1, (home + 1) % 3 + 1], pids: cluster.vm_pids(home) }
+    }
+
+    fn has_moved(&self, cluster: &Cluster) -> bool {
+        cluster.try_json(self.others[0], &["vm", "show", "web"]).is_some_and(|vm| vm["node"] != self.home)
+    }
+
+    fn assert_continues(&self, cluster: &Cluster) {
+        wait_for_writes(cluster, self.home);
+        assert_eq!(cluster.vm_pids(self.home), self.pids, "the guest was restarted");
+        assert!(!self.has_moved(cluster));
+    }
+}
+
+fn wait_for_writes(cluster: &Cluster, node: usize) {
+    let mut disk = cluster.open(node, "web");
+    let mut counter = || disk.read(512, 512).expect("a read");
+    let before = counter();
+    until("the guest writes", LIMIT, || counter() != before);
+}
+
+fn wait_for_majority(cluster: &Cluster, node: usize, is_there: bool) {
+    until("the majority changes", LIMIT, || cluster.json(node, &["status"])["control_quorum"] == is_there);
+}
+
+fn stop_daemon(cluster: &mut Cluster, node: usize) {
+    cluster.signal(node, Signal::Term);
+    cluster.wait_exit(node);
+}
+
+#[test]
+fn a_guest_outlasts_a_switch_whose_port_returns_late_and_is_shown_as_frozen_meanwhile() {
+    isolated(|| {
+        let cluster = Cluster::with(Options { hosts: true, ..Options::new(3) });
+        let guest @ Guest { home, others: [second, third], .. } = Guest::boot(&cluster, "");
+        let began = Instant::now();
+        cluster.hosts().cut(home, &guest.others, Cut::All);
+        cluster.wait_down(second, home);
+        cluster.hosts().cut(second, &[third], Cut::All);
+        assert_in_time(
+            began.elapsed() < Duration::from_secs(10),
+            "the switch failed within the takeover time",
+        );
+        until("the freeze and the waiting requests are shown", LIMIT, || {
+            let problems = cluster.json(home, &["status"])["problems"].to_string();
+            problems.contains("vm-frozen") && problems.contains("io-waiting")
+        });
+        assert_eq!(cluster.json(home, &["vm", "show", "web"])["state"], "frozen");
+
+        cluster.hosts().heal(second);
+        wait_for_majority(&cluster, second, true);
+        assert!(!holds_within(PAST_TAKEOVER, || guest.has_moved(&cluster)));
+        cluster.hosts().heal(home);
+        guest.assert_continues(&cluster);
+    });
+}
+
+#[test]
+fn a_guest_outlasts_the_stop_of_all_daemons_although_its_own_starts_last() {
+    let mut cluster = Cluster::start(3);
+    let guest @ Guest { home, others, .. } = Guest::boot(&cluster, "");
+    others.into_iter().chain([home]).for_each(|node| stop_daemon(&mut cluster, node));
+    others.into_iter().for_each(|node| cluster.start_node(node));
+    cluster.wait_down(others[0], home);
+    assert!(!holds_within(PAST_TAKEOVER, || guest.has_moved(&cluster)));
+    cluster.start_node(home);
+    guest.assert_continues(&cluster);
+    cluster.wait_event("vm-frozen", "web", "");
+}
+
+fn restart_with_slow_system_disks(flush_ms: u64) {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (flushes, environment) = FlushFaults::new(folder.path());
+    let mut cluster = Cluster::with(Options { environment, ..Options::new(3) });
+    let guest = Guest::boot(&cluster, "");
+    flushes.slow_down_all(Duration::from_millis(flush_ms));
+    for node in 1..=3 {
+        stop_daemon(&mut cluster, node);
+        cluster.start_node(node);
+        wait_for_writes(&cluster, node);
+    }
+    guest.assert_continues(&cluster);
+}
+
+#[test]
+fn a_guest_outlasts_a_rolling_restart_with_flushes_of_200_ms() {
+    restart_with_slow_system_disks(200);
+}
+
+#[test]
+fn a_guest_outlasts_a_rolling_restart_with_flushes_of_500_ms() {
+    restart_with_slow_system_disks(500);
+}
+
+#[test]
+fn a_guest_outlasts_a_rolling_restart_with_flushes_of_1500_ms() {
+    restart_with_slow_system_disks(1500);
+}
+
+#[test]
+fn a_vm_returns_after_three_power_cuts_and_prefers_a_host_without_quarantine() {
+    isolated(|| {
+        let mut cluster = Cluster::start(3);
+        Guest::boot(&cluster, "");
+        for _ in 0..3 {
+            cluster.kill_all();
+            (1..=3).for_each(|node| cluster.signal_vms(node, Signal::Kill));
+            simulate_reboot(cluster.folder());
+            (1..=3).for_each(|node| cluster.start_node(node));
+            wait_for_writes(&cluster, 1);
+            cluster.wait_healthy();
+        }
+        until("all hosts are quarantined", LIMIT, || {
+            cluster.run(1, "node ls").matches("quarantined").count() == 3
+        });
+        assert_eq!(cluster.vm("web")["ended"]["cause"], "lost");
+        let spared = cluster.wait_vm_runs("web", None) % 3 + 1;
+        for line in [&format!("node end-quarantine {spared}"), "vm stop web", "vm start web"] {
+            cluster.run(1, line);
+        }
+        assert_eq!(cluster.wait_vm_runs("web", None), spared);
+    });
+}
+
+#[test]
+fn a_guest_of_two_hosts_is_frozen_only_once_a_third_has_joined() {
+    let mut cluster = Cluster::start(2);
+    let guest @ Guest { home, .. } = Guest::boot(&cluster, "");
+    let watchdog = succeed("pgrep", &["-f", &format!("[w]atchdog {}/", cluster.dir(home).display())]);
+    let status = std::fs::read_to_string(format!("/proc/{}/status", watchdog.trim())).expect("it runs");
+    assert!(status.lines().any(|line| line.starts_with("VmLck:") && !line.ends_with(" 0 kB")), "{status}");
+    cluster.kill_all();
+    cluster.start_node(home);
+    assert!(!holds_within(PAST_TAKEOVER, || !cluster.has_running_qemu(home)));
+    cluster.start_node(3 - home);
+    cluster.wait_healthy();
+    cluster.add_node("1G", None);
+    cluster.wait_healthy();
+    guest.assert_continues(&cluster);
+    cluster.kill(home);
+    until("the guest is frozen", LIMIT, || !cluster.has_running_qemu(home));
+}
+
+#[test]
+fn a_guest_without_ha_is_not_frozen_and_leaves_its_absent_host_only_on_an_operators_word() {
+    let mut cluster = Cluster::start(3);
+    let guest @ Guest { home, others: [other, _], .. } = Guest::boot(&cluster, "--no-ha");
+    assert!(cluster.refused(other, &["node", "confirm-off", &home.to_string(), "--yes"]).contains("answers"));
+    cluster.kill(home);
+    cluster.wait_down(other, home);
+    cluster.run(other, "vm set web --ha");
+    cluster.wait_alarm(other, "vm-down", "holdfast node confirm-off");
+    assert!(cluster.has_running_qemu(home) && !guest.has_moved(&cluster));
+    assert!(cluster.run(other, "status").contains("so virtual machine web is waiting"));
+    cluster.signal_vms(home, Signal::Kill);
+    cluster.run(other, &format!("node confirm-off {home} --yes"));
+    wait_for_writes(&cluster, other);
+}
+
+#[test]
+fn a_host_that_has_missed_a_shorter_takeover_time_keeps_the_longer_one() {
+    let mut cluster = Cluster::start(3);
+    cluster.run(1, "ha set --takeover 30s");
+    let guest @ Guest { home, others: [other, _], .. } = Guest::boot(&cluster, "");
+    let began = Instant::now();
+    cluster.kill(home);
+    cluster.wait_down(other, home);
+    cluster.run(other, "ha set --takeover 10s");
+    until("the guest is frozen", LIMIT, || !cluster.has_running_qemu(home));
+    assert!(began.elapsed() > PAST_TAKEOVER);
+    until("the VM fails over", LIMIT, || guest.has_moved(&cluster));
+    assert!(began.elapsed() >= Duration::from_secs(30));
+}
+
+#[test]
+fn blocked_writes_behind_a_planned_stop_are_sent_and_so_is_a_start_without_a_majority() {
+    let mut cluster = Cluster::with(Options { copies: Some(1), ..Options::new(3) });
+    let (web, holder) = (WebServer::start(cluster.address(1)), cluster.owner(0));
+    cluster.run(1, &format!("alarm target webhook pager {}", web.url()));
+    let wait_for_post = |code| until(code, LIMIT, || web.posts().iter().any(|post| post.body.contains(code)));
+    cluster.stop_node(holder);
+    wait_for_post("writes-blocked");
+    (1..=3).filter(|node| *node != holder).for_each(|node| cluster.kill(node));
+    cluster.start_node(holder % 3 + 1);
+    wait_for_post("no-quorum");
+}
