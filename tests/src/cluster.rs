@@ -503,14 +503,25 @@ impl Cluster {
     }
 
     /// Returns true if every node is up and every copy is in sync, according to the first node that responds.
+    /// A problem of something else, such as a pending VM or a full disk, may still lower the cluster's health.
     pub fn is_healthy(&self) -> bool {
-        self.has_health("healthy")
+        const FAULTS: &str = "address- blocks- control- copies-d copies-missing data- disk-slow io- mtu- node-down \
+            node-rejected node-st packets- path- writes-";
+        let is_fault = |code: &str| FAULTS.split(' ').any(|prefix| code.starts_with(prefix));
+        let status = self.query_any(&["status"]);
+        let mut codes =
+            status["problems"].as_array().into_iter().flatten().filter_map(|it| it["code"].as_str());
+        (status["health"] == "healthy" || !codes.any(is_fault)) && self.is_in_sync(&status)
     }
 
     /// Returns true if the cluster reports the given health, has a quorum, and has every copy in sync.
     pub fn has_health(&self, health: &str) -> bool {
         let status = self.query_any(&["status"]);
-        if status["health"] != health || status["control_quorum"] != true {
+        status["health"] == health && self.is_in_sync(&status)
+    }
+
+    fn is_in_sync(&self, status: &Value) -> bool {
+        if status["control_quorum"] != true {
             return false;
         }
         let detail = self.query_any(&["volume", "show", VOLUME]);

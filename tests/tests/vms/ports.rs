@@ -125,6 +125,7 @@ impl Host {
     fn new() -> Host {
         let (guest, wire) = (Tap::open(TAP), Tap::open("wire"));
         shell("sysctl -qw net.ipv4.conf.all.rp_filter=0");
+        shell("ip link add card address 02:00:00:00:00:ca type veth peer name cable");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let port = Port {
             name: TAP.into(),
@@ -221,15 +222,17 @@ impl Host {
         shell("ip address add 192.0.2.1/32 dev lo");
         let socket = UdpSocket::bind("192.0.2.1:9").unwrap();
         let lldp = [1, 0x80, 0xc2, 0, 0, 0x0e];
-        let left = self.sent(
-            0,
-            &[ALL, lldp, [0xfe, 0x54, 0, 0, 0, 1]]
-                .map(|to| frame(to, GUEST, &self.tags().0, &ipv4(&udp(9, 9)))),
-        );
+        let to_host = |mac| frame(mac, GUEST, &self.tags().0, &ipv4(&udp(9, 9)));
+        self.sent(0, &[to_host([0xfe, 0x54, 0, 0, 0, 1])]);
+        let left = self.sent(0, &[ALL, lldp, [2, 0, 0, 0, 0, 0xca]].map(to_host));
         if self.networks[0].uplink.is_some() {
             assert!(left.is_empty(), "another card of the host could receive these frames");
-            let to_namesake = frame(OTHER, GUEST, &self.tags().0, &ipv4(&udp(9, 9)));
-            assert_eq!(self.sent(1, &[to_namesake]).len(), 1, "another machine may have the host's address");
+
+            assert_eq!(
+                self.sent(1, &[to_host(OTHER)]).len(),
+                1,
+                "another machine may have the host's address"
+            );
             let tags = self.tags().1;
             passing(
                 &self.wire,
