@@ -301,8 +301,9 @@ impl Filesystem for PowerFs {
         _lock_owner: LockOwner,
         reply: ReplyEmpty,
     ) {
-        // FUSE sends `flush` for close(2), which makes nothing durable.
-        reply.ok();
+        // FUSE sends `flush` for close(2), which makes nothing durable. After this answer the kernel sends no more. A process
+        // that serves this file system and exits with an open file would otherwise wait for itself, beyond SIGKILL.
+        reply.error(Errno::ENOSYS);
     }
 
     fn fsync(&self, _req: &Request, ino: INodeNo, fh: FileHandle, _datasync: bool, reply: ReplyEmpty) {
