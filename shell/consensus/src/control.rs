@@ -414,17 +414,17 @@ impl Control {
         None
     }
 
-    /// Waits briefly, or until a different leader is known. Returns `None` if the deadline has passed.
+    /// Waits briefly, or until a different leader is known. Returns `None` if the deadline is too close for another attempt.
     async fn leader_change(&self, deadline: Instant) -> Option<()> {
-        let now = Instant::now();
-        if now >= deadline {
+        // An attempt that has no time for its answer would turn a certain failure into an unknown outcome.
+        if Instant::now() + 3 * LEADER_RETRY_DELAY >= deadline {
             return None;
         }
         let mut metrics = self.raft.metrics();
         let before = metrics.borrow().current_leader;
         let other = metrics.wait_for(|m| m.current_leader != before && m.current_leader.is_some());
         // A re-elected leader does not show up as a change, so always retry after a short delay.
-        let _ = timeout(LEADER_RETRY_DELAY.min(deadline - now), other).await;
+        let _ = timeout(LEADER_RETRY_DELAY, other).await;
         Some(())
     }
 
