@@ -162,12 +162,14 @@ fn a_vm_with_large_disks_gets_more_time_for_their_handover() {
 }
 
 #[test]
-fn a_lease_ends_without_its_daemon_also_for_a_pinned_vm_and_heartbeats_do_not_revive_it() {
+fn a_lease_ends_without_its_daemon_unless_its_vm_is_pinned_and_heartbeats_do_not_revive_it() {
     let Host { mut map, .. } = Host::new();
-    map.vms.get_mut(&VM).expect("the VM").make_mut().settings_mut().high_availability = false;
     let (mut leases, contact) = (holdfast_agent::Leases::new(NODE), common::contact(3, 1..=3));
     let process = map.vms[&VM].run.expect("it runs").process;
     leases.grant(at(0), &map);
     assert_eq!((leases.renew(at(1), &map, &contact), leases.end(process)), (false, Some(at(8))));
     assert_eq!((leases.renew(at(8), &map, &contact), leases.end(process)), (true, None));
+    map.vms.get_mut(&VM).expect("the VM").make_mut().settings_mut().high_availability = false;
+    leases.grant(at(9), &map);
+    assert!(leases.end(process) > Some(at(1_000_000)));
 }

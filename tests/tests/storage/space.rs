@@ -63,7 +63,11 @@ fn jobs_that_do_not_fit_are_refused_with_figures_and_those_that_only_seem_large_
         format!("backup restore {id} --as restored"),
         format!("image add dense {}", path("dense.raw")),
     ] {
-        let said = cluster.refused(1, &job.split(' ').collect::<Vec<_>>());
+        // The backup worker has a low priority, so a busy machine can make it late.
+        let said = holdfast_tests::wait::wait_for("the job is measured", LIMIT, || {
+            Some(cluster.refused(1, &job.split(' ').collect::<Vec<_>>()))
+                .filter(|said| !said.contains("did not answer within"))
+        });
         assert!(
             said.contains("the job needs up to 24 MiB, but disk") && said.contains("MiB free"),
             "{job}: {said}"

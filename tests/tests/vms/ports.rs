@@ -191,9 +191,9 @@ impl Host {
             [&[][..], &[0], &[20], &[30], &[20, 30], &[0, 30]].map(|tags| frame(ALL, from, tags, PLAIN))
         };
         assert_eq!(self.sent(1, &in_all_vlans(GUEST)), [frame(ALL, GUEST, &outside, PLAIN)]);
-        let mut received = passing(&self.wire, &self.guest, (OTHER, &outside), 1, &in_all_vlans(OTHER));
-        // VLAN 0 gives an untagged frame a priority, and some bridges remove that tag.
-        assert!(self.port.vlans != Vlans::Untagged || received.len() == 2, "a frame with a priority is lost");
+        // VLAN 0 gives an untagged frame a priority, so it must arrive too. Some bridges remove that tag.
+        let least = 1 + usize::from(self.port.vlans == Vlans::Untagged);
+        let mut received = passing(&self.wire, &self.guest, (OTHER, &outside), least, &in_all_vlans(OTHER));
         received.retain(|it| !inside.is_empty() || *it != frame(ALL, OTHER, &[0], PLAIN));
         received.dedup();
         assert_eq!(received, [frame(ALL, OTHER, &inside, PLAIN)]);

@@ -72,7 +72,7 @@ fn a_guest_that_a_full_disk_has_paused_raises_an_alarm_and_continues_by_itself()
 }
 
 #[test]
-fn the_last_host_shows_its_guest_as_paused_and_says_why_once() {
+fn the_last_host_shows_its_guest_as_frozen_and_says_why_once() {
     let mut cluster = Cluster::start(3);
     cluster.add_image();
     cluster.run_vm("web", &[]);
@@ -82,7 +82,7 @@ fn the_last_host_shows_its_guest_as_paused_and_says_why_once() {
     let others: Vec<usize> = (1..=3).filter(|node| *node != home).collect();
     let earlier = cluster.events("vm-paused").len();
     others.iter().for_each(|node| cluster.kill(*node));
-    until("the guest is shown as paused", LIMIT, || cluster.vm("web")["state"] == "paused");
+    until("the guest is shown as frozen", LIMIT, || cluster.vm("web")["state"] == "frozen");
     until("the status has lost its majority", LIMIT, || {
         cluster.query_any(&["status"])["control_quorum"] == false
     });

@@ -144,6 +144,8 @@ fn a_member_outside_the_set_starts_empty_after_a_salvage() {
     let map_version = map.version;
     apply(&mut map, Command::Copy(CopyCommand::Freed { segment, disk: copies[3].disk, map_version }))
         .expect("it is freed");
+    // The emptied member has started a new epoch.
+    activate(&mut map);
     assert_eq!(grant(&mut map, &[copies[0], copies[3]], GrantReason::Add), DONE);
 }
 
