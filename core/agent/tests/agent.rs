@@ -171,5 +171,6 @@ fn a_lease_ends_without_its_daemon_unless_its_vm_is_pinned_and_heartbeats_do_not
     assert_eq!((leases.renew(at(8), &map, &contact), leases.end(process)), (true, None));
     map.vms.get_mut(&VM).expect("the VM").make_mut().settings_mut().high_availability = false;
     leases.grant(at(9), &map);
+    leases.renew(at(9), &map, &contact);
     assert!(leases.end(process) > Some(at(1_000_000)));
 }
