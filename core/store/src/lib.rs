@@ -297,7 +297,7 @@ impl Store {
     pub fn check_space(&self) -> Result<(), SpaceError> {
         self.disk()
             .filter(|d| !d.device.has_failed())
-            .map_or(Ok(()), |d| d.check_space().and_then(|()| d.check_journal()))
+            .map_or(Ok(()), |d| d.check_journal().and_then(|()| d.check_space()))
     }
 
     /// Starts writing back all currently committed data.

@@ -42,6 +42,8 @@ pub struct Disk {
     pub slow: bool,
     /// True if the next write of an extent page has no effect.
     pub drops_page_write: bool,
+    /// Number of page writes that have had no effect.
+    pub dropped_page_writes: u64,
 }
 
 impl Disk {
@@ -56,6 +58,7 @@ impl Disk {
             hung: None,
             slow: false,
             drops_page_write: false,
+            dropped_page_writes: 0,
         }
     }
 
@@ -68,6 +71,7 @@ impl Disk {
     pub fn order(&mut self, mut order: DiskOrder) {
         if let DiskOrderKind::Write { offset, data, .. } = &order.kind {
             if data[0].starts_with(PAGE_MAGIC) && core::mem::take(&mut self.drops_page_write) {
+                self.dropped_page_writes += 1;
                 return self.ignored.push_back(DiskDone { token: order.token, result: Ok(Bytes::new()) });
             }
             // A write makes unreadable blocks readable again, like sector remapping on a real disk.

@@ -6,12 +6,13 @@
 use crate::disk::node_of;
 use crate::failure::{Checker, Failure};
 use crate::options::FaultKind;
+use crate::shards::ShardRef;
 use crate::world::World;
 use holdfast_cluster::{Command, DiskCommand, DiskState};
 use holdfast_engine::Engine;
 use holdfast_engine::route::disks::DiskPhase;
 use holdfast_store::testing::Rng;
-use holdfast_store::{Store, Usage};
+use holdfast_store::{SpaceError, Store, Usage};
 use holdfast_types::{DiskId, Duration, NodeId, ReplicaRef, SEGMENT_BYTES, SegmentInfo, SegmentKey};
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -56,10 +57,24 @@ impl World {
         self.options.small_disks.then_some(extents)
     }
 
-    /// Checks that the free space of an engine's disks covers their records. An opening ends with an input too.
-    pub(crate) fn check_space(engine: &Engine) -> Result<(), Failure> {
-        engine.stores().try_for_each(|(disk, store)| {
-            store.check_space().map_err(|error| Failure::new(Checker::Space, format!("disk {disk}: {error}")))
+    /// Checks that the free space of a shard's disks covers their records. An opening ends with an input too.
+    ///
+    /// Each dropped page write may cost a replay one extent. Most simulated disks are too small to have a margin for that, so
+    /// they may be that much short. They must still write everything back.
+    pub(crate) fn check_space(&mut self, at: ShardRef) -> Result<(), Failure> {
+        let stores = self.shard(at).into_iter().flat_map(|shard| shard.engine.stores());
+        let errors: Vec<_> =
+            stores.filter_map(|(disk, store)| Some((disk, store.check_space().err()?))).collect();
+        errors.into_iter().try_for_each(|(disk, error)| {
+            let dropped = self.nodes[&at.node].disks.get(&disk).map_or(0, |disk| disk.dropped_page_writes);
+            match error {
+                SpaceError::Overdrawn { promised, free }
+                    if promised.0 <= free.0 + dropped && promised.1 <= free.1 =>
+                {
+                    Ok(())
+                }
+                _ => Err(Failure::new(Checker::Space, format!("disk {disk}: {error}"))),
+            }
         })
     }
 

@@ -193,7 +193,7 @@ impl World {
         let mut outputs = Vec::new();
         shard.engine.handle(local, input, &mut outputs);
         shard.engine.pump(local, &mut outputs);
-        Self::check_space(&shard.engine)?;
+        self.check_space(at)?;
         for output in outputs {
             self.execute_output(at, output)?;
         }

@@ -6,6 +6,9 @@
 //! has freed becomes reusable, when a durable page or state entry says that it is applied. Replay skips such
 //! records, so it never needs more than the first execution had, and writeback never lacks space.
 //!
+//! A disk that acknowledges a page write and drops it takes that back: after a crash, replay needs up to one extent
+//! more for each such write. A part of the emergency reserve is therefore never promised.
+//!
 //! - [`claims`] computes one copy's need.
 //! - [`admission`] accepts or refuses what adds to it.
 //! - [`shadow`] lends free extents to bulk writes.
@@ -37,6 +40,8 @@ use slots::Slots;
 /// Divisor for the share of a disk's extents that forms the emergency reserve, up to `MAX_RESERVE_EXTENTS`.
 const RESERVE_DIVISOR: u64 = 64;
 const MAX_RESERVE_EXTENTS: u64 = 16;
+/// Divisor for the share of the emergency reserve that only a replay after dropped page writes may use.
+const REPLAY_MARGIN_DIVISOR: u64 = 4;
 
 /// A disk extent or a page that its copy no longer uses, but that a crash or a write in flight could still touch.
 #[derive(Clone, Copy, Debug)]
@@ -137,6 +142,7 @@ impl Space {
     /// Changes a copy's claims if they need no more afterwards, or leave `spared` extents available. `most` is an
     /// upper bound of the further extents that they need.
     fn try_edit(&mut self, key: SegmentKey, most: u64, spared: u64, change: impl Fn(&mut Claims)) -> bool {
+        let spared = spared.max(self.reserve() / REPLAY_MARGIN_DIVISOR);
         if self.available() < most.saturating_add(spared) {
             let mut trial = self.copies.get(&key).cloned().unwrap_or_default();
             let before = trial.need();

@@ -284,9 +284,11 @@ impl RoundExtent {
     /// must be loaded.
     pub(crate) fn choose(&mut self, s: &mut Segment, layout: &Layout) -> ExtentPlan {
         let Some(page) = &self.page else { return ExtentPlan::default() };
-        // Leave the shadow to the last layer. Its records could otherwise pin blocks that this layer must write.
-        let is_last = s.overlay.extent(self.extent).is_none_or(|part| part.layers.len() == 1);
-        let shadow = s.shadow_of(self.extent).filter(|location| is_last && s.is_committed(*location));
+        // Leave the shadow to a later layer whose records point to it. They could pin blocks that this layer must write.
+        let later = s.overlay.extent(self.extent).and_then(|part| part.layers.get(1));
+        let is_own = |location| later.is_none_or(|later| s.pointed_to_by(location) < Some(later.first));
+        let shadow =
+            s.shadow_of(self.extent).filter(|location| is_own(*location) && s.is_committed(*location));
         let shadow = shadow.map(|location| WritebackTarget::new(location, layout));
         let moves = |t: &WritebackTarget| {
             page.location.is_none() || t.can_replace_location(s, page, self.zeroed_at, &self.blocks)

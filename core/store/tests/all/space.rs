@@ -328,3 +328,54 @@ fn each_batch_frees_the_space_of_the_copies_that_it_drops() {
         rig.step();
     }
 }
+
+/// Lets the disk drop the page write that makes a shadow its extent's location, and the next one. Records then take
+/// all space that they can get, and the power fails. All of them must be written back afterwards.
+fn replay_after_a_dropped_page(mut rig: Rig) {
+    let mut lsn = fill(&mut rig, 28);
+    let mut next = || {
+        lsn += 1;
+        lsn
+    };
+    let (start, first, before) = (500 * EXTENT_BLOCKS, next(), rig.disk.clone());
+    put(&mut rig, write(1, first, start, 64));
+    rig.idle();
+    put(&mut rig, boundary(next(), 1));
+    let second = next();
+    put(&mut rig, write(1, second, start + 100, 1));
+    // Replay writes these extents first, because their numbers are lower.
+    let free = rig.store.usage().extents_free as u32;
+    let records = |count: u32| {
+        (0..count).map(|n| write(1, second + 1 + u64::from(n), (400 + n) * EXTENT_BLOCKS, 1)).collect()
+    };
+    let fits =
+        |count: &u32| matches!(rig.run(key(0), append(records(*count))), StoreOutcome::Appended { .. });
+    let last = second + u64::from((1..=free).rev().find(fits).expect("some records fit"));
+    for block in rig.disk.used_blocks(0..rig.disk.size()) {
+        if rig.disk.peek(block).starts_with(b"HFEXTENT") {
+            rig.disk.overwrite(block, before.peek(block));
+        }
+    }
+    rig.restart(Cut::LoseAll);
+    rig.order(key(0), StoreOrder::Commit { lsn: Lsn(last) });
+    rig.idle();
+    assert!(rig.store.is_settled());
+    assert_eq!(rig.store.check_space(), Ok(()));
+    assert_eq!(joined(rig.run(key(0), read(start, 64))), content(start, 64, first));
+    assert_eq!(joined(rig.run(key(0), read(start + 100, 1))), content(start + 100, 1, second));
+}
+
+#[test]
+fn a_full_disk_has_the_space_to_repeat_a_dropped_page_write() {
+    // This size gives a margin of two extents, one for each dropped write.
+    let mut rig = Rig::format(600 * MIB, small(), 1);
+    rig.call(|s, _, out| s.create_replica(key(0), out));
+    replay_after_a_dropped_page(rig);
+}
+
+#[test]
+fn a_full_disk_without_a_reserve_repeats_a_dropped_page_write_in_its_shadow() {
+    let mut rig = rig();
+    rig.unchecked();
+    replay_after_a_dropped_page(rig);
+}
