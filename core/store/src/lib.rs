@@ -293,7 +293,8 @@ impl Store {
 #[cfg(any(test, feature = "testing"))]
 impl Store {
     /// Checks from scratch that the free space covers the worst-case need of all unapplied records, and that the
-    /// journal has room for its queue and its reserve.
+    /// journal has room for its queue and its reserve. A shortage of space is reported last, so that a caller who
+    /// tolerates it misses no other error.
     pub fn check_space(&self) -> Result<(), SpaceError> {
         self.disk()
             .filter(|d| !d.device.has_failed())

@@ -43,7 +43,9 @@ pub struct Disk {
     /// True if the next write of an extent page has no effect.
     pub drops_page_write: bool,
     /// Number of page writes that have had no effect.
-    pub dropped_page_writes: u64,
+    dropped_page_writes: u64,
+    /// Number of those that came before the last crash, and that a replay may therefore have to repeat.
+    pub dropped_before_crash: u64,
 }
 
 impl Disk {
@@ -59,6 +61,7 @@ impl Disk {
             slow: false,
             drops_page_write: false,
             dropped_page_writes: 0,
+            dropped_before_crash: 0,
         }
     }
 
@@ -99,6 +102,7 @@ impl Disk {
     /// Simulates a power cut, or only a daemon crash with `Cut::KeepAll`.
     pub fn power_cut(&mut self, cut: Cut) {
         self.ignored.clear();
+        self.dropped_before_crash = self.dropped_page_writes;
         self.disk.power_cut(cut);
     }
 

@@ -16,8 +16,8 @@ use std::ops::Range;
 pub type Value = u64;
 
 /// Maximum number of candidate states (`Explanation`s) that the linearizability check tracks before it gives
-/// up.
-const MAX_EXPLANATIONS: usize = 1_000_000;
+/// up. Unit tests are not optimised, and need minutes to reach the real limit.
+const MAX_EXPLANATIONS: usize = if cfg!(test) { 20_000 } else { 1_000_000 };
 /// Placeholder for every written value that no read returned and no COMPARE AND WRITE expected. No reply
 /// distinguishes these values, so merging them shrinks the search.
 const UNOBSERVED: Value = Value::MAX;

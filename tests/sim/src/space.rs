@@ -59,14 +59,14 @@ impl World {
 
     /// Checks that the free space of a shard's disks covers their records. An opening ends with an input too.
     ///
-    /// Each dropped page write may cost a replay one extent. Most simulated disks are too small to have a margin for that, so
-    /// they may be that much short. They must still write everything back.
+    /// Each dropped page write may cost a replay one extent. Simulated disks are too small to have a margin for that, so
+    /// they may be that much short after a crash. They must still write everything back.
     pub(crate) fn check_space(&mut self, at: ShardRef) -> Result<(), Failure> {
         let stores = self.shard(at).into_iter().flat_map(|shard| shard.engine.stores());
         let errors: Vec<_> =
             stores.filter_map(|(disk, store)| Some((disk, store.check_space().err()?))).collect();
         errors.into_iter().try_for_each(|(disk, error)| {
-            let dropped = self.nodes[&at.node].disks.get(&disk).map_or(0, |disk| disk.dropped_page_writes);
+            let dropped = self.nodes[&at.node].disks.get(&disk).map_or(0, |disk| disk.dropped_before_crash);
             match error {
                 SpaceError::Overdrawn { promised, free }
                     if promised.0 <= free.0 + dropped && promised.1 <= free.1 =>

@@ -263,6 +263,9 @@ impl Space {
 
     /// Allocates a version extent, and a page for it if one is asked for. Returns `None` if the copy has no claim
     /// to one and none is available.
+    ///
+    /// The margin for replay limits only promises. Writeback lacks a claim if damage has taken the room that it counted
+    /// on, and would stall without the margin.
     pub(crate) fn allocate_version_extent(
         &mut self,
         key: SegmentKey,

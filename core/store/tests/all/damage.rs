@@ -104,9 +104,8 @@ fn many_unreadable_journal_blocks_fail_the_disk() {
 
 /// Returns the disk blocks of both slots of the only page in use, newer slot first.
 fn slots(rig: &Rig) -> [u64; 2] {
-    let blocks = rig.disk.size() / BLOCK_BYTES as u64;
     let sequence = |n: &u64| u64::from_le_bytes(rig.disk.peek(*n)[24..32].try_into().expect("eight bytes"));
-    let mut slots: Vec<u64> = (0..blocks).filter(|n| rig.disk.peek(*n).starts_with(b"HFEXTENT")).collect();
+    let mut slots = page_blocks(rig);
     slots.sort_by_key(|n| std::cmp::Reverse(sequence(n)));
     slots.try_into().expect("one page was written")
 }

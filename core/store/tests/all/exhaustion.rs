@@ -221,9 +221,7 @@ fn a_dropped_page_write_never_yields_old_data() {
             sample.rig.close();
         }
         let after = sample.rig.disk.clone();
-        let is_page =
-            |block: &u64| after.peek(*block).starts_with(b"HFEXTENT") && copy_in(&after, *block) < Some(2);
-        let written = after.used_blocks(0..after.size()).into_iter().filter(is_page);
+        let written = page_blocks(&sample.rig).into_iter().filter(|block| copy_in(&after, *block) < Some(2));
         let mut noticed = 0;
         for block in written.filter(|block| before.peek(*block) != after.peek(*block)) {
             let mut disk = after.clone();

@@ -332,16 +332,11 @@ fn each_batch_frees_the_space_of_the_copies_that_it_drops() {
 /// Lets the disk drop the page write that makes a shadow its extent's location, and the next one. Records then take
 /// all space that they can get, and the power fails. All of them must be written back afterwards.
 fn replay_after_a_dropped_page(mut rig: Rig) {
-    let mut lsn = fill(&mut rig, 28);
-    let mut next = || {
-        lsn += 1;
-        lsn
-    };
-    let (start, first, before) = (500 * EXTENT_BLOCKS, next(), rig.disk.clone());
+    let first = fill(&mut rig, 28) + 1;
+    let (start, second, before) = (500 * EXTENT_BLOCKS, first + 2, rig.disk.clone());
     put(&mut rig, write(1, first, start, 64));
     rig.idle();
-    put(&mut rig, boundary(next(), 1));
-    let second = next();
+    put(&mut rig, boundary(first + 1, 1));
     put(&mut rig, write(1, second, start + 100, 1));
     // Replay writes these extents first, because their numbers are lower.
     let free = rig.store.usage().extents_free as u32;
@@ -351,11 +346,7 @@ fn replay_after_a_dropped_page(mut rig: Rig) {
     let fits =
         |count: &u32| matches!(rig.run(key(0), append(records(*count))), StoreOutcome::Appended { .. });
     let last = second + u64::from((1..=free).rev().find(fits).expect("some records fit"));
-    for block in rig.disk.used_blocks(0..rig.disk.size()) {
-        if rig.disk.peek(block).starts_with(b"HFEXTENT") {
-            rig.disk.overwrite(block, before.peek(block));
-        }
-    }
+    page_blocks(&rig).into_iter().for_each(|block| rig.disk.overwrite(block, before.peek(block)));
     rig.restart(Cut::LoseAll);
     rig.order(key(0), StoreOrder::Commit { lsn: Lsn(last) });
     rig.idle();

@@ -98,6 +98,12 @@ pub fn places_of(rig: &Rig, content: &[u8]) -> Vec<u64> {
     (0..rig.disk.size() / BLOCK_BYTES as u64).filter(|n| rig.disk.peek(*n)[..] == *content).collect()
 }
 
+/// Returns the numbers of the disk blocks that hold an extent page.
+pub fn page_blocks(rig: &Rig) -> Vec<u64> {
+    let used = rig.disk.used_blocks(0..rig.disk.size());
+    used.into_iter().filter(|block| rig.disk.peek(*block).starts_with(b"HFEXTENT")).collect()
+}
+
 /// Rewrites a superblock with a different format version and a valid checksum.
 pub fn as_version(rig: &mut Rig, superblock: u64, version: u8) {
     let mut block = rig.disk.peek(superblock);
