@@ -90,8 +90,7 @@ impl Leases {
     }
 
     fn may_grant(&self, map: &ClusterMap, vm: &Vm) -> bool {
-        map.allows_endless_lease(self.node, vm)
-            || map.nodes.get(&self.node).is_some_and(|node| node.state.is_responsive())
+        map.allows_endless_lease(self.node, vm) || map.is_responsive(self.node)
     }
 }
 

@@ -1,38 +1,78 @@
 //! Finds the alarm from which another one follows. A dead host also causes missing copies and a lack of failover
 //! capacity, but it is one incident.
 
-use crate::{Alarm, AlarmRegistry, Code, Severity};
-use alloc::collections::BTreeMap;
+use crate::{Alarm, AlarmRegistry, Code, Problem, Severity, Subject};
+use alloc::vec::Vec;
 
-/// The active alarm that explains each code.
+/// The parts of an alarm or a problem that decide whether it follows from another one.
+pub(crate) struct Fault<'a>(Code, Severity, &'a Subject);
+
+impl<'a> From<&'a Alarm> for Fault<'a> {
+    fn from(alarm: &'a Alarm) -> Self {
+        Self(alarm.code, alarm.severity, &alarm.subject)
+    }
+}
+
+impl<'a> From<&'a Problem> for Fault<'a> {
+    fn from(problem: &'a Problem) -> Self {
+        Self(problem.code, problem.severity, &problem.subject)
+    }
+}
+
+/// Returns true if `effect` may be listed under `cause`. Only a critical cause stands for a critical effect, because
+/// some operators see no others.
+pub(crate) fn stands_for<'a>(cause: impl Into<Fault<'a>>, effect: impl Into<Fault<'a>>) -> bool {
+    let (Fault(cause, cause_severity, cause_subject), Fault(effect, severity, subject)) =
+        (cause.into(), effect.into());
+    let is_on_other_host = matches!(effect, Code::VmDown | Code::VmFrozen)
+        && cause_subject.object_type == subject.object_type
+        && cause_subject != subject;
+    (cause_severity == Severity::Critical || severity < Severity::Critical)
+        && cause.explains(effect)
+        && !is_on_other_host
+}
+
+/// Returns the start of the chain of causes that leads to `effect`.
+pub(crate) fn first_cause<'a, T>(effect: &'a T, all: impl Iterator<Item = &'a T> + Clone) -> Option<&'a T>
+where
+    &'a T: Into<Fault<'a>>,
+{
+    let cause_of = |effect: &&'a T| all.clone().find(|cause| stands_for(*cause, *effect));
+    // `Code::explains` has no cycles.
+    core::iter::successors(cause_of(&effect), cause_of).last()
+}
+
+pub(crate) fn can_explain(alarm: &&Alarm) -> bool {
+    !alarm.code.entry().explains.is_empty()
+}
+
+/// The active alarms that may explain others.
 #[derive(Clone, Debug, Default)]
-pub struct Causes(BTreeMap<Code, (u64, Code)>);
+pub struct Causes<'a>(Vec<&'a Alarm>);
 
-impl Causes {
+impl<'a> Causes<'a> {
     /// Examines the active alarms. An informational one is never a cause, because it would hide its effects.
-    pub fn new(registry: &AlarmRegistry) -> Self {
-        let mut causes = BTreeMap::new();
-        for cause in registry.active().filter(|alarm| alarm.severity >= Severity::Warning) {
-            for effect in Code::ALL.into_iter().filter(|effect| cause.code.explains(*effect)) {
-                causes.entry(effect).or_insert((cause.id, cause.code));
-            }
-        }
-        Self(causes)
+    pub fn new(registry: &'a AlarmRegistry) -> Self {
+        Self(
+            registry
+                .active()
+                .filter(can_explain)
+                .filter(|alarm| alarm.severity >= Severity::Warning)
+                .collect(),
+        )
     }
 
     /// Returns the ID of the alarm at the start of the chain that leads to this active alarm.
     pub fn of(&self, effect: &Alarm) -> Option<u64> {
-        let first = self.0.get(&effect.code).filter(|_| effect.is_active());
-        // `Code::explains` has no cycles.
-        core::iter::successors(first, |(_, code)| self.0.get(code)).last().map(|(id, _)| *id)
+        first_cause(effect, self.0.iter().copied()).filter(|_| effect.is_active()).map(|cause| cause.id)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{AlarmChange, Problem, Subject};
-    use alloc::{string::String, vec::Vec};
+    use crate::{AlarmChange, ObjectType};
+    use alloc::string::String;
     use holdfast_types::UnixSeconds;
 
     fn causes(codes: &[Code]) -> Vec<Option<u64>> {
@@ -56,5 +96,14 @@ mod tests {
         assert_eq!(causes(&[NodeDown, WritesBlocked, VmUnresponsive]), [None, Some(1), Some(1)]);
         assert_eq!(causes(&[NodeStopped, WritesBlocked]), [None, None]);
         assert!(causes(&Code::ALL).contains(&None), "every chain ends");
+    }
+
+    #[test]
+    fn a_dead_host_explains_only_its_own_guests() {
+        let all = [(Code::NodeDown, 2), (Code::VmDown, 2), (Code::VmFrozen, 3)].map(|(code, node)| Problem {
+            severity: Severity::Critical,
+            ..Problem::new(code, Subject::new(ObjectType::Node, node), String::new())
+        });
+        assert_eq!([all[1].cause_in(&all), all[2].cause_in(&all)], [Some(&all[0]), None]);
     }
 }

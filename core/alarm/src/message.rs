@@ -3,8 +3,9 @@
 //! Alarms raised close together share one message. An alarm that is only an effect of another alarm gets no
 //! message of its own, provided that the other one is sent (docs/decisions/0102).
 
+use crate::causes::{can_explain, stands_for};
 use crate::flapping::{is_calm, is_known_relapse};
-use crate::{Alarm, AlarmRegistry, Code, Severity};
+use crate::{Alarm, AlarmRegistry, Severity};
 use alloc::vec::Vec;
 use holdfast_types::UnixSeconds;
 
@@ -67,21 +68,10 @@ impl<'a> KnownCauses<'a> {
                 && has_lasted_until(cause, self.1, INCIDENT_SECONDS)
         };
         let covers = |cause: &&Alarm| {
-            stands_for(cause, effect) && (effect.severity < Severity::Critical || is_same_incident(cause))
+            stands_for(*cause, effect) && (effect.severity < Severity::Critical || is_same_incident(cause))
         };
         !effect.was_sent() && self.0.iter().any(covers)
     }
-}
-
-fn can_explain(alarm: &&Alarm) -> bool {
-    !alarm.code.entry().explains.is_empty()
-}
-
-fn stands_for(cause: &Alarm, effect: &Alarm) -> bool {
-    let is_on_other_host = matches!(effect.code, Code::VmDown | Code::VmFrozen)
-        && cause.subject.object_type == effect.subject.object_type
-        && cause.subject != effect.subject;
-    cause.severity.may_stand_for(effect.severity) && cause.code.explains(effect.code) && !is_on_other_host
 }
 
 /// Returns true if the alarm is active, or ended less than `seconds` before `now`.
@@ -106,13 +96,13 @@ pub fn due_messages(book: &AlarmRegistry, now: UnixSeconds) -> Vec<Message> {
         uncovered.into_iter().partition(|alarm| alarm.was_sent() && alarm.worsened.is_none());
     let new_causes = Vec::from_iter(new.iter().copied().filter(can_explain));
     effects.extend(new.extract_if(.., |alarm| {
-        !alarm.was_sent() && new_causes.iter().any(|cause| stands_for(cause, alarm))
+        !alarm.was_sent() && new_causes.iter().any(|cause| stands_for(*cause, *alarm))
     }));
     let mut messages = Vec::new();
     let mut add = |about, alarms: Vec<&Alarm>, effects: &[&Alarm]| {
         let mut alarms: Vec<Alarm> = alarms.into_iter().cloned().collect();
         alarms.sort_by_key(|alarm| (core::cmp::Reverse(alarm.severity), alarm.id));
-        let follows = |effect: &&Alarm| alarms.iter().any(|cause| stands_for(cause, effect));
+        let follows = |effect: &&Alarm| alarms.iter().any(|cause| stands_for(cause, *effect));
         let effects = effects.iter().copied().filter(follows).cloned().collect();
         messages.push(Message { kind: about, alarms, effects });
     };
@@ -143,6 +133,7 @@ pub fn due_messages(book: &AlarmRegistry, now: UnixSeconds) -> Vec<Message> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Code;
     use crate::{AlarmChange, Mute, ObjectType, Problem, Subject};
     use std::string::ToString;
 

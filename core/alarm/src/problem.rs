@@ -135,13 +135,6 @@ impl fmt::Display for ObjectType {
     }
 }
 
-impl Severity {
-    /// Returns false if a cause of this severity would hide a critical effect from those who see only critical ones.
-    pub(crate) fn may_stand_for(self, effect: Severity) -> bool {
-        self == Severity::Critical || effect < Severity::Critical
-    }
-}
-
 /// The object that a problem affects.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -239,11 +232,8 @@ impl Problem {
         Self { affected: count as u32, ..self }
     }
     /// Returns the problem among `all` from which this one follows, and which follows from no other.
-    pub fn cause_in<'a>(&self, all: &'a [Problem]) -> Option<&'a Problem> {
-        let cause = all
-            .iter()
-            .find(|cause| cause.code.explains(self.code) && cause.severity.may_stand_for(self.severity))?;
-        cause.cause_in(all).or(Some(cause))
+    pub fn cause_in<'a>(&'a self, all: &'a [Problem]) -> Option<&'a Problem> {
+        crate::causes::first_cause(self, all.iter())
     }
     /// Returns the key that identifies the same problem over time.
     pub fn key(&self) -> (Code, &Subject) {

@@ -465,6 +465,11 @@ codes! {
         impact: "The guests are off, or cannot use their disks.",
         advice: "`holdfast vm ls` shows what each one waits for",
     }
+    FailoverUnconfirmed = "failover-unconfirmed", Critical after 25 s, Degraded {
+        title: "A failover waits for an operator",
+        impact: "The guests may still run on their silent host, so they are not started elsewhere.",
+        advice: "restart that host's daemon, or power the host off and run `holdfast node confirm-off NODE`",
+    }
     HostQuarantined = "host-quarantined", Warning after 60 s, Healthy {
         title: "A host was reset repeatedly",
         impact: "For 30 minutes, the host gets only the VMs that no other host can take.",

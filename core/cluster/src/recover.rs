@@ -35,7 +35,7 @@ const SNAPSHOT_LEAP: u32 = 4096;
 /// node ID or volume ID.
 pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<NodeId>) {
     // The lost part of the log may have made any lease endless.
-    leases::remember_endless(map, leases::guests(map, |_, _| true));
+    leases::remember_endless(map, leases::guests(map, .., |_, _| true));
     map.version += LEAP;
     map.next_volume += VOLUME_LEAP;
     map.next_node = map.next_node.saturating_add(NODE_LEAP);

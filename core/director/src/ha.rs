@@ -51,9 +51,7 @@ fn left_behind(
     clock: UnixSeconds,
 ) -> impl Iterator<Item = (NodeId, PlannedMigration)> {
     let hosts = HostIndex::new(map);
-    let is_running = |node: &NodeId| {
-        map.host(*node).is_some() && map.nodes.get(node).is_some_and(|n| n.state.is_responsive())
-    };
+    let is_running = |node: &NodeId| map.host(*node).is_some() && map.is_responsive(*node);
     vms_by_host(map).into_iter().filter(move |(node, _)| is_running(node)).flat_map(move |(node, vms)| {
         let restarts = restart(hosts.without(node), &vms, has_majority_without(node), clock);
         let left = restarts.filter(|(vm, to)| to.is_err() && vm.spec.settings.high_availability);
@@ -151,7 +149,7 @@ pub fn may_run_elsewhere(map: &ClusterMap, me: NodeId, contact: &Contact, vm: &V
     if map.allows_endless_lease(me, vm) {
         return false;
     }
-    if !map.nodes.get(&me).is_some_and(|node| node.state.is_responsive()) {
+    if !map.is_responsive(me) {
         return true;
     }
     let is_near = |node: NodeId| node == me || contact.heard.get(&node) == Some(&true);
@@ -175,7 +173,7 @@ pub fn is_silent(map: &ClusterMap, node: NodeId) -> bool {
 /// Returns true if the guest may still run on its absent host, so that its VM waits until that host returns or an
 /// operator confirms that it is off.
 pub fn needs_confirmation(map: &ClusterMap, node: NodeId, vm: &Vm) -> bool {
-    let is_away = |node| map.nodes.get(&node).is_none_or(|node| !node.state.is_responsive());
+    let is_away = |node| !map.is_responsive(node);
     map.may_hold_endless_lease(node, vm)
         || is_silent(map, node)
             && !map.nodes[&node].is_confirmed_off

@@ -38,7 +38,7 @@ impl MajorityClock {
 
     /// Records a heartbeat. A node that is still down stays awaited, because its takeover time may have passed.
     pub fn note_heartbeat(&mut self, from: NodeId, map: &ClusterMap) {
-        if map.nodes.get(&from).is_some_and(|node| node.state.is_responsive()) {
+        if map.is_responsive(from) {
             self.heard.insert(from);
         }
     }

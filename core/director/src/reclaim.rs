@@ -27,7 +27,7 @@ impl Reclaimer {
         let before = core::mem::take(&mut self.waits);
         let mut chosen: BTreeMap<&RecoveryPoint, &Disk> = BTreeMap::new();
         for disk in map.disks.values().filter(|disk| !disk.reclaimable.is_empty()) {
-            let is_current = map.nodes.get(&disk.node).is_some_and(|node| node.state.is_responsive());
+            let is_current = map.is_responsive(disk.node);
             let Some(seconds) = reclaim_after(map, &disk.pool).filter(|_| is_current) else { continue };
             let points = choose(map, disk);
             if points.is_empty() {

@@ -172,7 +172,7 @@ pub struct VmScheduler {
 impl VmScheduler {
     /// Records which hosts are down. Call for every new map, on every node.
     pub fn observe_map(&mut self, now: Time, map: &ClusterMap) {
-        let has_returned = |id: &&NodeId| map.nodes.get(id).is_some_and(|node| node.state.is_responsive());
+        let has_returned = |id: &&NodeId| map.is_responsive(**id);
         self.returned_at.extend(self.absences.keys().filter(has_returned).map(|id| (*id, now)));
         self.silent_until.retain(|id, until| {
             *until = (*until).min(now + map.takeover_time_of(*id));

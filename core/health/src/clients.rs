@@ -8,6 +8,7 @@ use holdfast_alarm::{Code, ObjectType, Problem, Subject};
 use holdfast_cluster::{ClientReport, ClusterMap, DesiredState, Vm};
 use holdfast_director::ha::needs_confirmation;
 use holdfast_types::{Duration, NodeId, ProcessId, Time, VmId, VolumeId};
+use holdfast_vm::{Lifecycle, PauseReason};
 
 /// Time for which a request or a VM may wait before that is a problem.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -22,6 +23,17 @@ pub enum GuestState {
     /// The guest is held, because another host may start its VM.
     Frozen,
     Down,
+}
+
+impl GuestState {
+    /// Returns the state of a process's guest. `is_held` is true if the agent or the watchdog keeps it still.
+    pub fn of(life: &Lifecycle, is_held: bool, is_unresponsive: bool) -> Self {
+        match life {
+            _ if life.is_alive() && is_held => Self::Frozen,
+            Lifecycle::Running | Lifecycle::Paused(PauseReason::Asleep) if !is_unresponsive => Self::Running,
+            _ => Self::Down,
+        }
+    }
 }
 
 /// The time since which each VM that a node watches does not run.
@@ -92,7 +104,7 @@ pub(crate) fn client_problems(facts: &HealthFacts<'_>, known: &[Problem]) -> Vec
             .range(host.unwrap_or(NodeId(0))..=host.unwrap_or(NodeId(u16::MAX)))
             .map(|(_, report)| report);
         // A node without a majority does not know what has become of the other hosts' VMs.
-        let is_away = facts.isolation.is_none() && host.is_some_and(|node| is_away(map, node));
+        let is_away = facts.isolation.is_none() && host.is_some_and(|node| !map.is_responsive(node));
         if reports.clone().any(|report| report.frozen.contains(&vm.id)) {
             groups.entry((Code::VmFrozen, host)).or_default().push(vm);
         } else if (is_away || reports.any(|report| report.down.contains(&vm.id)))
@@ -106,10 +118,6 @@ pub(crate) fn client_problems(facts: &HealthFacts<'_>, known: &[Problem]) -> Vec
     found
 }
 
-fn is_away(map: &ClusterMap, node: NodeId) -> bool {
-    map.nodes.get(&node).is_none_or(|node| !node.state.is_responsive())
-}
-
 fn describe(map: &ClusterMap, code: Code, host: Option<NodeId>, vms: &[&Vm]) -> Problem {
     let names = name_list("virtual machine", vms.iter().map(|vm| vm.name.as_str()).collect());
     let is = if vms.len() == 1 { "is" } else { "are" };
@@ -117,12 +125,12 @@ fn describe(map: &ClusterMap, code: Code, host: Option<NodeId>, vms: &[&Vm]) -> 
         (vm.spec.settings.high_availability || map.is_expelled(node)) && needs_confirmation(map, node, vm)
     };
     let unconfirmed = host.filter(|node| {
-        code == Code::VmDown && is_away(map, *node) && vms.iter().any(|vm| could_move(*node, vm))
+        code == Code::VmDown && !map.is_responsive(*node) && vms.iter().any(|vm| could_move(*node, vm))
     });
     let what = match host.map(|node| (node, map.host_name(node))) {
         None => format!("{names} {is} still waiting to be started"),
         Some((_, host)) if code == Code::VmFrozen => format!("{names} {is} frozen on {host}"),
-        Some((node, host)) if !is_away(map, node) => {
+        Some((node, host)) if map.is_responsive(node) => {
             format!("{names} should run on {host}, but {is} not running")
         }
         Some((_, host)) if unconfirmed.is_some() => {
@@ -131,10 +139,10 @@ fn describe(map: &ClusterMap, code: Code, host: Option<NodeId>, vms: &[&Vm]) -> 
         Some((_, host)) => format!("{names} {is} waiting for {host}"),
     };
     let subject = host.map_or_else(Subject::cluster, |node| Subject::new(ObjectType::Node, node));
-    let problem = Problem::new(code, subject, what);
-    let Some(host) = unconfirmed.map(|node| map.host_name(node)) else { return problem.affecting(vms.len()) };
-    // The need for an operator makes the alarm worse, so that it is sent again.
-    problem.affecting(vms.len() + 1).advice(format!(
+    let code = if unconfirmed.is_some() { Code::FailoverUnconfirmed } else { code };
+    let problem = Problem::new(code, subject, what).affecting(vms.len());
+    let Some(host) = unconfirmed.map(|node| map.host_name(node)) else { return problem };
+    problem.advice(format!(
         "restart that host's daemon, or power the host off and run `holdfast node confirm-off {host}`"
     ))
 }

@@ -57,7 +57,7 @@ impl UnhealthySegments {
         let is_stalled = reachable < write_quorum(set.len())
             || set.len() < usize::from(info.min_copies)
             || info.active.epoch != info.granted.epoch
-            || map.nodes.get(&info.granted.owner).is_none_or(|owner| !owner.state.is_responsive())
+            || !map.is_responsive(info.granted.owner)
             || needs_salvage;
         self.stalled += u64::from(is_stalled);
         self.degraded += u64::from(!is_stalled && reachable < usize::from(copies));

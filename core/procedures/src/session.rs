@@ -219,7 +219,7 @@ struct Probe {
 
 impl Probe {
     fn is_in_use(&mut self, cx: &mut Context<'_, SessionAction>) -> Poll<bool> {
-        while cx.map.nodes.get(&self.session.gateway.node).is_some_and(|node| node.state.is_responsive()) {
+        while cx.map.is_responsive(self.session.gateway.node) {
             ready!(cx.wait_until(self.ask_at));
             if !cx.has_passed(self.ask_at + QUERY_TIMEOUT)
                 && let Answer::Is(is_alive) = ready!(cx.act(SessionAction::IsInitiatorAlive(self.session)))

@@ -209,7 +209,7 @@ fn forbidden(port: &Port, survey: &Survey) -> Vec<Rule> {
     if port.bridge.starts_with(CREATED_BRIDGE_PREFIX) {
         // The bridge is closed to the host, but a frame could leave by the uplink and return through another card.
         // The IP address alone proves nothing, because the guest's network may use it for another machine.
-        let cards = Vec::from_iter(survey.host_macs().into_iter().map(mac_text)).join(", ");
+        let cards = Vec::from_iter(survey.host_macs.iter().copied().map(mac_text)).join(", ");
         rules.push((format!("ether daddr {{ {cards} }} fib daddr type local"), "host"));
         rules.push(("@ll,0,8 & 1 == 1 fib daddr type local".into(), "host"));
     }

@@ -31,6 +31,8 @@ pub(crate) struct Unusable {
 /// The host's devices and bridges at one moment.
 pub(crate) struct Survey {
     links: Vec<Link>,
+    /// See [`Survey::host_macs`].
+    pub(crate) host_macs: BTreeSet<[u8; 6]>,
     memberships: Memberships,
     database: io::Result<Database>,
     /// The error for each bridge that Open vSwitch has, but does not serve.
@@ -42,13 +44,13 @@ pub(crate) struct Survey {
 impl Survey {
     /// Returns the MAC addresses at which the host receives frames. The ports of guests and containers come and go, and
     /// would change every filter.
-    pub(crate) fn host_macs(&self) -> BTreeSet<[u8; 6]> {
+    fn host_macs(links: &[Link]) -> BTreeSet<[u8; 6]> {
         let is_for_guests = |link: &Link| {
             link.kind() == "tun"
                 || link.kind() == "veth" && link.master.is_some()
                 || link.name.starts_with(holdfast_network::CREATED_BRIDGE_PREFIX)
         };
-        self.links.iter().filter(|link| !is_for_guests(link)).filter_map(Link::mac).collect()
+        links.iter().filter(|link| !is_for_guests(link)).filter_map(Link::mac).collect()
     }
 
     /// Looks at `bridges`. Asks Open vSwitch only if it is expected, or if one of them is no Linux bridge.
@@ -70,7 +72,14 @@ impl Survey {
             }
         }
         let unserved = futures::future::join_all(probes).await.into_iter().flatten().collect();
-        Ok(Self { links, memberships, database, unserved, expects_open_vswitch })
+        Ok(Self {
+            host_macs: Self::host_macs(&links),
+            links,
+            memberships,
+            database,
+            unserved,
+            expects_open_vswitch,
+        })
     }
 
     pub(crate) fn link(&self, name: &str) -> Option<&Link> {

@@ -66,14 +66,9 @@ impl Control {
     async fn elect_successor(&self, not_to: &BTreeSet<NodeId>) -> bool {
         let Some(successor) = self.successor(not_to) else { return false };
         // A successor with a slow disk may still lack entries. It would depose this node, and lose the election.
-        let stored = self
-            .raft
-            .metrics()
-            .borrow()
-            .replication
-            .as_ref()
-            .and_then(|all| *all.get(&raft_id(successor))?);
-        if stored < self.pre_votes.log.last_log_id() && !self.peers.pace.has_proved_fast(successor) {
+        if self.stored_log(successor) < self.pre_votes.log.last_log_id()
+            && !self.peers.pace.has_proved_fast(successor)
+        {
             return false;
         }
         let address = self.peers.address(successor, &self.listed_address(successor));
@@ -88,15 +83,13 @@ impl Control {
     fn successor(&self, not_to: &BTreeSet<NodeId>) -> Option<NodeId> {
         let map = self.map().borrow().clone();
         let up = |n: &NodeId| map.nodes.get(n).is_some_and(|node| node.state == NodeState::Up);
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
-        let voters = metrics.membership_config.membership().voter_ids();
-        let others = voters
-            .map(|id| (id, node_id(id)))
-            .filter(|(_, n)| *n != self.node() && up(n) && !not_to.contains(n));
-        let log = |id: &u64| metrics.replication.as_ref().and_then(|r| r.get(id).copied().flatten());
-        others
-            .max_by_key(|(id, node)| (self.peers.pace.has_proved_fast(*node), log(id).map(|end| end.index)))
-            .map(|(_, node)| node)
+        let others =
+            self.metrics().voters.into_iter().filter(|n| *n != self.node() && up(n) && !not_to.contains(n));
+        others.max_by_key(|node| (self.peers.pace.has_proved_fast(*node), self.stored_log(*node)))
+    }
+
+    /// Returns the last entry that a follower has stored, as far as this leader knows.
+    fn stored_log(&self, follower: NodeId) -> Option<openraft::LogId<u64>> {
+        *self.raft.metrics().borrow().replication.as_ref()?.get(&raft_id(follower))?
     }
 }

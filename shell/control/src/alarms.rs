@@ -268,7 +268,7 @@ impl Notifier {
         let asked =
             self.services.peers.ask_nodes(&map, nodes, HOST_POLL_TIMEOUT, |_| NodeRequest::Host, read).await;
         // Keep the last facts about a host that is up but late. Its alarms would otherwise end and begin again.
-        let is_up = |node| map.nodes.get(node).is_some_and(|node| node.state.is_responsive());
+        let is_up = |node: &NodeId| map.is_responsive(*node);
         let mut hosts = self.services.alarms.hosts.lock().unwrap_or_else(|e| e.into_inner());
         hosts.retain(|host| asked.silent.get(&host.node).is_some_and(is_up));
         hosts.extend(asked.answered.into_values());

@@ -194,7 +194,7 @@ fn a_guest_without_ha_is_not_frozen_and_leaves_its_absent_host_only_on_an_operat
     cluster.kill(home);
     cluster.wait_down(other, home);
     cluster.run(other, "vm set web --ha");
-    cluster.wait_alarm(other, "vm-down", "holdfast node confirm-off");
+    cluster.wait_alarm(other, "failover-unconfirmed", "holdfast node confirm-off");
     assert!(cluster.has_running_qemu(home) && !guest.has_moved(&cluster));
     assert!(cluster.run(other, "status").contains("so virtual machine web is waiting"));
     cluster.signal_vms(home, Signal::Kill);

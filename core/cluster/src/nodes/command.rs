@@ -75,7 +75,7 @@ impl NodeCommand {
             Self::Add(node) => nodes::add(map, node),
             Self::Join { hash, now, node } => tokens::spend(map, hash, now, node),
             Self::Started { node, boot_nonce, address } => {
-                leases::shortening(map, ClusterMap::allows_endless_lease, |map| {
+                leases::shortening(map, .., ClusterMap::allows_endless_lease, |map| {
                     nodes::started(map, node, boot_nonce, address)
                 })
             }
@@ -95,11 +95,13 @@ impl NodeCommand {
             Self::ReportGuard { node, summary } => set(&mut nodes::find(map, node)?.guard, Some(summary)),
             Self::ReportWitness { node, report } => set(&mut nodes::find(map, node)?.witness, report),
             Self::Lost { node, accept_loss } => {
-                leases::shortening(map, leases::may_run_on, |map| lost::node(map, node, accept_loss))
+                leases::shortening(map, .., leases::may_run_on, |map| lost::node(map, node, accept_loss))
             }
-            Self::Expel { node, accept_loss, now } => leases::shortening(map, leases::may_run_on, |map| {
-                nodes::expel::expel(map, node, accept_loss, now)
-            }),
+            Self::Expel { node, accept_loss, now } => {
+                leases::shortening(map, .., leases::may_run_on, |map| {
+                    nodes::expel::expel(map, node, accept_loss, now)
+                })
+            }
             Self::ConfirmLeases { node, map_version } => leases::confirm(map, node, map_version),
             Self::ConfirmOff { node } => leases::confirm_off(map, node),
             Self::EndQuarantine { node } => {

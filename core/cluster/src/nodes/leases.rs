@@ -8,6 +8,7 @@ use crate::apply::{Changed, Outcome, set};
 use crate::{ClusterMap, CommandError, NodeFault, NodeState, SingleResult, Vm};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use core::ops::RangeBounds;
 use core::ops::RangeInclusive;
 use holdfast_types::{Duration, NodeId, SegmentInfo, VmId, write_quorum};
 use serde::{Deserialize, Serialize};
@@ -77,9 +78,13 @@ impl ClusterMap {
     }
 }
 
-/// Returns the host and the VM of each process that is selected.
-pub(crate) fn guests(map: &ClusterMap, is_selected: impl Fn(NodeId, &Vm) -> bool) -> Vec<(NodeId, VmId)> {
-    let all = map.vms.values().flat_map(|vm| vm.nodes().map(move |node| (node, vm)));
+/// Returns the host and the VM of each selected process of `vms`.
+pub(crate) fn guests(
+    map: &ClusterMap,
+    vms: impl RangeBounds<VmId>,
+    is_selected: impl Fn(NodeId, &Vm) -> bool,
+) -> Vec<(NodeId, VmId)> {
+    let all = map.vms.range(vms).flat_map(|(_, vm)| vm.nodes().map(move |node| (node, vm)));
     all.filter(|(node, vm)| is_selected(*node, vm)).map(|(node, vm)| (node, vm.id)).collect()
 }
 
@@ -102,13 +107,14 @@ pub(crate) fn remember_endless(map: &mut ClusterMap, guests: Vec<(NodeId, VmId)>
     }
 }
 
-/// Applies a change, and records the guests for which it ends the condition `is_endless`.
+/// Applies a change, and records the guests of `vms` for which it ends the condition `is_endless`.
 pub(crate) fn shortening(
     map: &mut ClusterMap,
+    vms: impl RangeBounds<VmId>,
     is_endless: impl Fn(&ClusterMap, NodeId, &Vm) -> bool,
     change: impl FnOnce(&mut ClusterMap) -> Outcome,
 ) -> Outcome {
-    let mut ended = guests(map, |node, vm| is_endless(map, node, vm));
+    let mut ended = guests(map, vms, |node, vm| is_endless(map, node, vm));
     let outcome = change(map)?;
     ended.retain(|(node, vm)| map.vms.get(vm).is_some_and(|vm| !is_endless(map, *node, vm)));
     remember_endless(map, ended);
@@ -155,7 +161,7 @@ pub(crate) fn confirm_off(map: &mut ClusterMap, id: NodeId) -> Outcome {
 
 /// Refuses to forget a node on which a guest may still run.
 pub(crate) fn check_no_endless_lease(map: &ClusterMap, node: NodeId) -> Result<(), CommandError> {
-    match guests(map, |host, vm| host == node && map.may_hold_endless_lease(node, vm)).first() {
+    match guests(map, .., |host, vm| host == node && map.may_hold_endless_lease(node, vm)).first() {
         Some((_, vm)) => Err(CommandError::GuestMayRun { name: map.vms[vm].name.clone(), node }),
         None => Ok(()),
     }

@@ -146,6 +146,11 @@ impl ClusterMap {
         self.nodes.iter().filter_map(|(id, node)| Some((id, node.guard.as_ref()?)))
     }
 
+    /// Returns true if the node exists, and the control plane considers it responsive.
+    pub fn is_responsive(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|node| node.state.is_responsive())
+    }
+
     pub fn maintenance_since(&self, node: NodeId) -> Option<UnixSeconds> {
         self.nodes.get(&node)?.maintenance_since
     }

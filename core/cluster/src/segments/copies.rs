@@ -28,7 +28,7 @@ impl ClusterMap {
     /// Returns true if, according to the map, the copy is intact, its node responds, and its disk is not
     /// silent.
     pub fn reachable(&self, copy: &ReplicaRef) -> bool {
-        let node_up = self.nodes.get(&copy.node).is_some_and(|n| n.state.is_responsive());
+        let node_up = self.is_responsive(copy.node);
         let answers = self.disks.get(&copy.disk).is_some_and(|d| d.state != DiskState::Silent);
         node_up && answers && self.intact(copy)
     }

@@ -75,9 +75,11 @@ impl VmCommand {
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
         match self {
             Self::Create(new) => vms::create(map, &new),
-            Self::Change { vm, change } => leases::shortening(map, ClusterMap::allows_endless_lease, |map| {
-                devices::change(map, vm, &change)
-            }),
+            Self::Change { vm, change } => {
+                leases::shortening(map, vm..=vm, ClusterMap::allows_endless_lease, |map| {
+                    devices::change(map, vm, &change)
+                })
+            }
             Self::SetTakeoverTime { seconds } => leases::set_takeover_time(map, seconds),
             Self::SetDesiredState { vm, wanted, now } => vms::set_desired_state(map, vm, wanted, now),
             Self::Start { vm, expect, node, now } => vms::start(map, vm, expect, node, now),

@@ -191,3 +191,18 @@ fn the_safety_of_a_partition_depends_on_its_voters_and_not_its_nodes() {
     assert!(may_run_elsewhere(&map, NodeId(9), &contact(7, 5..=8), &map.vms[&VmId(1)]));
     assert!(!may_run_elsewhere(&map, NodeId(1), &contact(7, 2..=4), &map.vms[&VmId(1)]));
 }
+
+#[test]
+fn a_host_that_returns_from_a_partition_with_a_stuck_thread_keeps_its_vm_until_the_lease_ends() {
+    let mut map = cluster(3, 3, 3);
+    vms(&mut map, &["a"], 400);
+    // The host has the disk's only copy, so it renews its guest's lease beyond the partition.
+    let node = map.segments.values().next().unwrap().members[0].node;
+    start(&mut map, 1, node.0);
+    down(&mut map, node);
+    let mut scheduler = holdfast_director::vms::VmScheduler::default();
+    scheduler.observe_map(at(0), &map);
+    map.nodes.get_mut(&node).unwrap().service.fault = Some(NodeFault::DataThreadStuck);
+    scheduler.observe_map(at(100), &map);
+    assert_eq!([109, 110].map(|second| scheduler.plan(at(second), CLOCK, &map).len()), [0, 1]);
+}

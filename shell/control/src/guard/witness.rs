@@ -88,7 +88,7 @@ pub(super) async fn fetch(services: &Arc<Services>) {
         let mut pages = services.peers.ask_nodes(&map, hosts, FETCH_TIMEOUT, request, read).await.answered;
         let has_majority = !view::Connectivity::now(services).lost_majority();
         for (host, it) in services.witnesses.lock().iter_mut() {
-            let is_up = has_majority && map.nodes.get(host).is_some_and(|node| node.state.is_responsive());
+            let is_up = has_majority && map.is_responsive(*host);
             let reply = match pages.remove(host) {
                 Some(Some(page)) => JournalReply::Page(page),
                 None if !is_up => JournalReply::NodeAway,

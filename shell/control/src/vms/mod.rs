@@ -140,13 +140,7 @@ impl LocalVms {
     pub(crate) fn guest_state(&self, id: ProcessId) -> GuestState {
         let Some(process) = self.process(id) else { return GuestState::Down };
         let life = process.state().borrow().clone();
-        match life {
-            _ if life.is_alive() && self.holds_paused(id) => GuestState::Frozen,
-            Lifecycle::Running | Lifecycle::Paused(PauseReason::Asleep) if !process.is_unresponsive() => {
-                GuestState::Running
-            }
-            _ => GuestState::Down,
-        }
+        GuestState::of(&life, self.holds_paused(id), process.is_unresponsive())
     }
 
     /// Returns true if the guest is paused or frozen, because another host may restart its VM.

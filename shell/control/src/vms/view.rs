@@ -162,7 +162,7 @@ fn state(
     };
     let node = run.node;
     let is_frozen = report_of(vm, reports).is_some_and(|report| report.state == ProcessState::Frozen);
-    if !is_frozen && map.nodes.get(&node).is_none_or(|n| !n.state.is_responsive()) {
+    if !is_frozen && !map.is_responsive(node) {
         let stays = !vm.spec.settings.high_availability
             && vm.wanted == DesiredState::Running
             && !map.is_expelled(node);

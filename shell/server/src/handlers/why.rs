@@ -97,7 +97,7 @@ impl Context {
                 Ok(Object::Vm(VmNow { name: vm.name, state, is_settled, reason: vm.reason }))
             }
             Named::Node(node) => {
-                let is_up = map.nodes.get(&node).is_some_and(|n| n.state.is_responsive());
+                let is_up = map.is_responsive(node);
                 let findings = map.guard(node).into_iter().flat_map(|guard| &guard.findings);
                 let findings = findings
                     .chain(holdfast_health::witness_findings(&map, node))

@@ -311,12 +311,11 @@ impl Host {
                 daemon.steps.push((at, step, daemon.map.clone()));
             }
             daemon.plan_at = now + PLAN_INTERVAL;
-            let guest = |id| match self.processes.get(&id).filter(|qemu| qemu.life.is_alive()) {
-                Some(qemu) if qemu.is_frozen || daemon.agent.holds_paused(id) => GuestState::Frozen,
-                Some(qemu) if qemu.life == Lifecycle::Running && !qemu.is_unresponsive(now) => {
-                    GuestState::Running
-                }
-                _ => GuestState::Down,
+            let guest = |id| {
+                self.processes.get(&id).map_or(GuestState::Down, |qemu| {
+                    let is_held = qemu.is_frozen || daemon.agent.holds_paused(id);
+                    GuestState::of(&qemu.life, is_held, qemu.is_unresponsive(now))
+                })
             };
             // Any node may be the leader here.
             daemon.clients = daemon.watch.report(now, &daemon.map, (node, true), &[], guest);

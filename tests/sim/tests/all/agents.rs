@@ -19,10 +19,3 @@ fn each_vm_has_one_guest_through_failures_and_migrations() {
     assert_happened("a message was sent", sum(|counts| counts.messages), 1000);
     assert_happened("a stall was reported", sum(|counts| counts.stalls), 1000);
 }
-
-#[test]
-fn a_host_that_returns_from_a_partition_with_a_stuck_thread_keeps_its_vm_until_the_lease_ends() {
-    for seed in [1_798_460_266_011, 1_798_460_266_026, 1_798_460_266_191] {
-        run(seed, false).unwrap_or_else(|report| panic!("{report}"));
-    }
-}

@@ -179,7 +179,7 @@ pub(crate) fn evacuate(map: &mut ClusterMap, disk: DiskId, on: bool) -> Outcome 
 pub(crate) fn remove(map: &mut ClusterMap, disk: DiskId) -> Outcome {
     let d = map.disks.get(&disk).ok_or(CommandError::NoSuchDisk(disk))?;
     let is_out = matches!(d.state, DiskState::Failed | DiskState::Missing) || d.is_evacuating;
-    if !is_out && map.nodes.get(&d.node).is_some_and(|n| n.state.is_responsive()) {
+    if !is_out && map.is_responsive(d.node) {
         return Err(CommandError::DiskServes { disk });
     }
     match count_segments_with_copy(map, |copy| copy.disk == disk) {

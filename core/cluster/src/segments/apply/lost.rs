@@ -21,11 +21,12 @@ pub(crate) fn node(map: &mut ClusterMap, node: NodeId, accept_loss: bool) -> Out
 pub(crate) fn disk(map: &mut ClusterMap, disk: DiskId, accept_loss: bool) -> Outcome {
     let d = map.disks.get(&disk).ok_or(CommandError::NoSuchDisk(disk))?;
     let is_damaged = map.copy_reports.keys().any(|s| map.has_condition(*s, disk, CopyCondition::Damaged));
-    if d.serves() && !d.slow && !is_damaged && map.nodes.get(&d.node).is_some_and(|n| n.state.is_responsive())
-    {
+    if d.serves() && !d.slow && !is_damaged && map.is_responsive(d.node) {
         return Err(CommandError::DiskServes { disk });
     }
-    leases::shortening(map, leases::may_run_on, |map| declare_lost(map, &BTreeSet::from([disk]), accept_loss))
+    leases::shortening(map, .., leases::may_run_on, |map| {
+        declare_lost(map, &BTreeSet::from([disk]), accept_loss)
+    })
 }
 
 /// Marks the disks as failed. Requires `accept_loss` if this may lose acknowledged writes in any segment.
