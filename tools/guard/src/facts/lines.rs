@@ -157,7 +157,15 @@ pub fn tmpfiles(line: &str) -> bool {
         .is_some_and(|mode| mode & 0o4000 != 0);
     let is_roots_folder = kind.starts_with(['d', 'D'])
         && matches!(rest, [] | ["0755" | "755" | "0750" | "0700" | "-", "root" | "-", ..]);
-    !is_roots_folder && !kind.starts_with(['x', 'X', 'r', 'R']) && (is_set_id || !is_data && !is_setting)
+    // kmod lists the devices of the kernel's modules in this way at every boot.
+    let is_roots_device = *kind == "c!"
+        && path.starts_with("/dev/")
+        && !path.contains("..")
+        && matches!(rest, ["0600", "-", "-", "-", _]);
+    !is_roots_folder
+        && !is_roots_device
+        && !kind.starts_with(['x', 'X', 'r', 'R'])
+        && (is_set_id || !is_data && !is_setting)
 }
 
 /// sysusers.d(5)

@@ -29,6 +29,7 @@ const PLANTED: &[(&str, &str)] = &[
     ("/etc/systemd/system.conf", "[Manager]\nDefaultEnvironment=LD_AUDIT=/opt/inert"),
     ("/usr/lib/systemd/system-generators/a", SCRIPT),
     ("/etc/tmpfiles.d/a.conf", "f /etc/cron.d/b 644 - - - inert"),
+    ("/run/tmpfiles.d/static-nodes.conf", "c! /dev/fuse 0666 - - - 1:1"),
     ("/etc/sysusers.d/a.conf", "m alice sudo"),
     ("/usr/share/dbus-1/system-services/a.service", "[D-BUS Service]\nExec=/opt/inert"),
     ("/etc/inetd.conf", "echo stream tcp nowait root /opt/inert"),
@@ -152,6 +153,7 @@ const ORDINARY: &[(&str, &str)] = &[
     ("/etc/sudoers", "Defaults !setenv\nDefaults editor=/usr/bin/vim"),
     ("/etc/network/interfaces", "post-up echo 1 > /proc/sys/net/ipv4/ip_forward\nup sysctl -w net.ipv4.ip_forward=1"),
     ("/etc/tmpfiles.d/a.conf", "d /mnt/vm 0755 root root"),
+    ("/run/tmpfiles.d/static-nodes.conf", "c! /dev/net/tun 0600 - - - 10:200"),
     ("/etc/ssh/sshd_config", "Subsystem sftp /usr/lib/openssh/sftp-server -l INFO"),
     ("/srv/alice/.bashrc", "[ -z \"$PS1\" ] && return\nEDITOR=/usr/bin/vim.basic"),
 ];
