@@ -31,14 +31,19 @@ pub fn block_devices(min_bytes: u64) -> Vec<PathBuf> {
 pub fn medium_ids(path: &Path) -> Vec<String> {
     let Ok(meta) = fs::metadata(path) else { return Vec::new() };
     if meta.file_type().is_block_device() {
-        return device_ids(Path::new(&format!(
-            "/sys/dev/block/{}:{}",
-            libc::major(meta.rdev()),
-            libc::minor(meta.rdev())
-        )));
+        return device_ids(&sysfs_folder(&meta));
     }
     let created = meta.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
     Vec::from_iter(created.map(|time| format!("file created at {}", time.as_nanos())))
+}
+
+fn sysfs_folder(device: &Metadata) -> PathBuf {
+    format!("/sys/dev/block/{}:{}", libc::major(device.rdev()), libc::minor(device.rdev())).into()
+}
+
+/// Returns true for a write-protected device. Linux opens one for writing, and refuses only the writes.
+pub(crate) fn is_write_protected(device: &Metadata) -> bool {
+    fs::read_to_string(sysfs_folder(device).join("ro")).is_ok_and(|flag| flag.trim() == "1")
 }
 
 /// Returns the marks of the device with this folder in sysfs.

@@ -2,7 +2,7 @@
 
 use crate::{
     buffer::{ALIGN, BufferPool},
-    devices::check_not_multipath,
+    devices::{check_not_multipath, is_write_protected},
     error::{DiskError, DiskErrorKind},
 };
 use holdfast_types::BLOCK_BYTES;
@@ -25,8 +25,11 @@ use std::{
 /// Minimum alignment for passing a buffer to the kernel without copying. A lower alignment would split blocks
 /// into many small I/O segments.
 const MEMORY_ALIGN_MIN: usize = 512;
-/// Maximum time to wait for udev to release a device.
-const UDEV_PROBE_MAX: Duration = Duration::from_secs(1);
+/// Time for which a busy device is tried again, and the same while udev is at work.
+const BUSY_WAIT: Duration = Duration::from_secs(1);
+const UDEV_WAIT: Duration = Duration::from_secs(30);
+/// The file that exists while udev has events to handle.
+const UDEV_QUEUE: &str = "/run/udev/queue";
 const LOCK_RETRY: Duration = Duration::from_millis(20);
 
 /// A disk that this process holds exclusively. Dropping the value releases the disk.
@@ -49,15 +52,11 @@ impl OpenDisk {
         }
         // Refuse a file without write permission, even though root could write to it. The permission was
         // removed deliberately.
-        if meta.permissions().readonly() {
+        if meta.permissions().readonly() || device && is_write_protected(&meta) {
             return Err(fail(DiskErrorKind::ReadOnly));
         }
-        let file = open_file(path, device)?;
-        match lock(&file, device) {
-            Ok(()) => {}
-            Err(TryLockError::WouldBlock) => return Err(fail(DiskErrorKind::Busy)),
-            Err(TryLockError::Error(e)) => return Err(DiskError::os(path, "lock it", e)),
-        }
+        let file = when_free(device, || open_file(path, device))?;
+        when_free(device, || lock(&file, path))?;
         // The metadata of a block device does not contain its size, so seek to the end.
         let size = (&file).seek(SeekFrom::End(0)).map_err(|e| DiskError::os(path, "find its size", e))?;
         let size = size - size % BLOCK_BYTES as u64;
@@ -119,18 +118,26 @@ pub(crate) fn read_at(file: &File, offset: u64, len: usize) -> io::Result<Vec<u8
     Ok(blocks.as_ref().to_vec())
 }
 
-/// Locks the disk. udev briefly locks a device whenever a writer has closed it, so a device is tried several
-/// times.
-fn lock(file: &File, device: bool) -> Result<(), TryLockError> {
-    let deadline = Instant::now() + UDEV_PROBE_MAX;
+/// Repeats an attempt while a device is busy, because udev takes it at boot and whenever a writer has closed it.
+fn when_free<T>(device: bool, attempt: impl Fn() -> Result<T, DiskError>) -> Result<T, DiskError> {
+    let began = Instant::now();
     loop {
-        match file.try_lock() {
-            Err(TryLockError::WouldBlock) if device && Instant::now() < deadline => {
+        let may_wait =
+            device && began.elapsed() < if Path::new(UDEV_QUEUE).exists() { UDEV_WAIT } else { BUSY_WAIT };
+        match attempt() {
+            Err(error) if may_wait && matches!(error.kind, DiskErrorKind::Busy) => {
                 std::thread::sleep(LOCK_RETRY)
             }
             result => return result,
         }
     }
+}
+
+fn lock(file: &File, path: &Path) -> Result<(), DiskError> {
+    file.try_lock().map_err(|error| match error {
+        TryLockError::WouldBlock => DiskError::new(path, DiskErrorKind::Busy),
+        TryLockError::Error(e) => DiskError::os(path, "lock it", e),
+    })
 }
 
 fn open_file(path: &Path, device: bool) -> Result<File, DiskError> {
