@@ -99,7 +99,8 @@ for program in "${PROGRAMS[@]}"; do
     # Keep function names for backtraces. Strip file names and line numbers, which are three quarters of the size.
     strip --strip-debug -o "$tree/usr/bin/$program" "$release/$program"
 done
-install -m 644 packaging/holdfast*.service packaging/holdfast.socket "$tree/usr/lib/systemd/system/"
+install -m 644 packaging/*.{service,socket,slice} "$tree/usr/lib/systemd/system/"
+install -D -t "$tree/usr/lib/holdfast" packaging/remove-devices
 install -m 644 packaging/60-holdfast.rules "$tree/usr/lib/udev/rules.d/"
 install -m 644 -D packaging/needrestart.conf "$tree/etc/needrestart/conf.d/holdfast.conf"
 echo /etc/needrestart/conf.d/holdfast.conf >"$tree/DEBIAN/conffiles"

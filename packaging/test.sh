@@ -56,6 +56,7 @@ manual_links_work() {
 failed_repeatedly() { [ "$(inside systemctl show -P NRestarts holdfast.service)" -ge 10 ]; }
 idle() { [ "$(inside systemctl is-enabled holdfast.service)" = "${1:-disabled}" ] && not inside systemctl is-active holdfast.{service,socket}; }
 daemon() { inside systemctl show -P MainPID holdfast.service; }
+socket_since() { inside systemctl show -P InvocationID holdfast.socket; }
 volume_has_it() { inside sh -c "cd /var/tmp && rm -f read && nbdcopy nbd://127.0.0.1/demo read && cmp -n $WRITTEN_BYTES written read"; }
 restarted() { [ "$(daemon)" != "$1" ] && inside systemctl is-active holdfast.service; }
 unit() { inside systemctl show -P MainPID 'holdfast-vm-web-*.service'; }
@@ -77,7 +78,7 @@ guest_said() { grep -r --include=console.log "$1" "$root$DATA/vms"; }
 purged_with_a_word() { apt inside purge holdfast | tee /dev/stderr | grep "stays in $DATA"; }
 
 test_release() {
-    local old machine
+    local old machine opened
     mkdir "$root"
     tar -xf "$(base "$1")" --numeric-owner -C "$root"
     cp "$package" "$root/"
@@ -106,7 +107,8 @@ test_release() {
     check "a cluster is made" inside holdfast init --addr 127.0.0.1 --disk $DATA/disk0:1G
     check "the daemon recovers by itself" until_it_does inside holdfast status
     check "the socket unit has survived the failures" inside systemctl is-active holdfast.socket
-    check "the units stop" inside systemctl stop holdfast.socket holdfast.service
+    check "the daemon stops" inside systemctl stop holdfast.service
+    check "its sockets close with it" until_it_does not inside systemctl is-active holdfast.socket
     check "its units start" inside systemctl enable --now holdfast.socket holdfast.service
     check "the daemon answers" until_it_does inside holdfast status
     check "the guard has started with it" until_it_does inside holdfast guard changes /etc/passwd
@@ -123,9 +125,10 @@ test_release() {
     check "it runs" until_it_does runs
     check "it is a unit with a user of its own" has_a_user_of_its_own
 
-    old=$(daemon) machine=$(unit)
+    old=$(daemon) machine=$(unit) opened=$(socket_since)
     check "an upgrade goes through under a running daemon" install inside
     check "the daemon was restarted by it" restarted "$old"
+    check "its sockets stayed open" [ "$(socket_since)" = "$opened" ]
     check "the volume has what was written" volume_has_it
     check "the virtual machine has gone on" goes_on "$machine"
 

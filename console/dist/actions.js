@@ -542,6 +542,26 @@ export const creations = [
             },
         }),
     },
+    {
+        type: "cluster-test", label: "Test the cluster…", role: "admin",
+        run: () => openDialog({
+            title: "Test the cluster", verb: "Start the test",
+            about: "The test measures disks and links, migrates a temporary VM through all hosts, and sends a test notification. It takes a few minutes, and changes no existing VM.",
+            fields: [
+                { name: "image", label: "Image", kind: "choice", options: all("image").filter((image) => !image.task).map((image) => image.name), required: true },
+                { name: "memory", label: "Memory", kind: "size", value: "1G" }, { name: "uefi", label: "Boot with UEFI", kind: "check", isRare: true },
+            ],
+            act: (values) => callApi("POST", "/cluster-test", values).then(() => "the results appear on the page Hosts"),
+        }),
+    },
+    {
+        type: "cpu", label: "Update CPU baseline…", role: "admin",
+        run: () => openDialog({
+            title: "Update the CPU baseline", verb: "Update",
+            about: "The baseline becomes the best model that all hosts can run now, which may be an older one. Running guests keep their CPU until they are stopped and started.",
+            act: () => callApi("POST", "/cpus/update").then(() => "the baseline is updated"),
+        }),
+    },
     ...targetCreations,
     policyCreation,
     target("mail", "Add mail target…", [

@@ -1,6 +1,6 @@
 import { bytes, exactBytes } from "./format.js";
 import { all } from "./store.js";
-export const NEW_SETTINGS = { cpus: 2, memory: 2 * 2 ** 30, uefi: false, windows: false, boot: ["disk", "cdrom"], cdroms: [], high_availability: true, priority: 0 };
+export const NEW_SETTINGS = { cpus: 2, memory: 2 * 2 ** 30, uefi: false, windows: false, boot: ["disk", "cdrom"], cdroms: [], high_availability: true, priority: 0, cpu: "cluster", physical_block_size: 4096 };
 const BOOT_ORDERS = ["disk,cdrom", "cdrom,disk", "network,disk", "disk,network", "disk"];
 const bootText = (order) => order.replace("cdrom", "CD-ROM").replaceAll(",", ", then ");
 export const busField = (value = "virtio") => ({ name: "bus", label: "Disk bus", kind: "choice", options: ["virtio", "sata"], value, hint: "virtio is fast; sata needs no extra driver" });
@@ -12,6 +12,8 @@ export function settingFields(now, isRare = false) {
     return [
         { name: "cpus", label: "CPUs", kind: "number", value: now.cpus },
         { name: "memory", label: "Memory", kind: "size", value: exactBytes(now.memory) },
+        { name: "cpu", label: "CPU model", value: now.cpu, hint: "cluster migrates to all hosts; host has all features; or a model from a host's page", isRare },
+        { name: "physical_block_size", label: "Physical block size", kind: "choice", options: ["4096", "512"], value: String(now.physical_block_size), isRare },
         { name: "cdrom", label: "CD-ROM", kind: "choice", options: media, value: now.cdroms[0], isRare },
         { name: "second_cdrom", label: "Second CD-ROM", kind: "choice", options: media, value: now.cdroms[1], isRare },
         { name: "boot", label: "Boot order", kind: "choice", options: orders, value: now.boot.join(), isRare },
@@ -22,11 +24,11 @@ export function settingFields(now, isRare = false) {
     ];
 }
 /** Converts the values of `settingFields` to the API's format, and keeps all others. */
-export const withSettings = ({ cdrom, second_cdrom, boot, ...rest }) => ({ ...rest, cdroms: [cdrom, second_cdrom].filter(Boolean), boot: String(boot).split(",") });
+export const withSettings = ({ cdrom, second_cdrom, boot, physical_block_size, ...rest }) => ({ ...rest, cdroms: [cdrom, second_cdrom].filter(Boolean), boot: String(boot).split(","), physical_block_size: Number(physical_block_size) });
 /** Returns the values that differ from `now`. An unchanged CD-ROM must not be sent, because it would be inserted again. */
 export const changedSettings = (now, values) => Object.fromEntries(Object.entries(withSettings(values)).filter(([name, value]) => String(value) !== String(now[name])));
 export const settingFacts = (it) => [
-    ["CPUs", it.cpus], ["Memory", bytes(it.memory)],
+    ["CPUs", it.cpus], ["CPU model", it.cpu], ["Memory", bytes(it.memory)], ["Physical block size", it.physical_block_size],
     ["If its host fails", it.high_availability ? "restarts on another host" : "waits for the host"], ["Priority", it.priority],
     ["Boots with", it.uefi ? "UEFI" : "BIOS"], ["Boot order", bootText(it.boot.join())], ["Guest", it.windows ? "Windows" : undefined], ["CD-ROMs", it.cdroms.join(", ")],
 ];

@@ -100,7 +100,7 @@ export type ChangeInterface = { allow?: (Allowance)[]; deny?: (Allowance)[]; dow
 export type ChangeNode = { failure_domain: string; };
 
 /** A request to reconfigure a virtual machine. Omitted fields stay unchanged. */
-export type ChangeVm = { boot?: (BootDevice)[] | null; cdroms?: (string)[] | null; cpus?: number | null; high_availability?: boolean | null; memory?: number | null; priority?: number | null; uefi?: boolean | null; upgrade_hardware?: boolean; windows?: boolean | null; };
+export type ChangeVm = { boot?: (BootDevice)[] | null; cdroms?: (string)[] | null; cpu?: string | null; cpus?: number | null; high_availability?: boolean | null; memory?: number | null; physical_block_size?: number | null; priority?: number | null; uefi?: boolean | null; upgrade_hardware?: boolean; windows?: boolean | null; };
 
 /** A request to change a disk of a virtual machine. Omitted fields stay unchanged. */
 export type ChangeVmDisk = { boot_first?: boolean; bus?: DiskBus | null; };
@@ -121,13 +121,19 @@ export type Claim = { at_ms: number; evidence: (Evidence)[]; text: string; };
 export type CloudInit = { password_hash?: string | null; ssh_keys?: (string)[]; user?: string | null; user_data?: string | null; };
 
 /** The type of a problem. Scripts, mutes and rules can rely on these codes: new codes may be added, but existing ones never change their meaning. */
-export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "copies-differ" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-missing" | "backup-unverified" | "backup-prune-failed" | "vm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "node-stuck" | "node-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "management-address-unusable" | "node-expelled" | "io-waiting" | "vm-frozen" | "vm-down" | "host-quarantined";
+export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "copies-differ" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-missing" | "backup-unverified" | "backup-prune-failed" | "vm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-unusable" | "cpu-below-baseline" | "clock-unsynchronised" | "data-threads-missing" | "smart-unreadable" | "disk-hot" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "node-stuck" | "node-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "management-address-unusable" | "node-expelled" | "io-waiting" | "vm-frozen" | "vm-down" | "failover-unconfirmed" | "host-quarantined";
 
 /** The move of a segment's copy to an emptier disk. */
 export type CopyMove = { from: DiskFill; max_bytes: number; running: boolean; segment: number; to: DiskFill; volume: string; };
 
 /** State of a segment's copy. */
 export type CopyState = "in-sync" | "unavailable" | "resyncing" | "behind";
+
+/** The CPU that virtual machines with the setting `cluster` get at their next start. */
+export type CpuBaseline = { after_update?: string | null; flags: (string)[]; limited_by: (string)[]; model: string; vendor: string; };
+
+/** The CPUs of the cluster. */
+export type Cpus = { baselines: (CpuBaseline)[]; hosts: (HostHardware)[]; };
 
 /** A request to create an API token. */
 export type CreateApiToken = { days?: number | null; name: string; role?: Role; };
@@ -157,7 +163,7 @@ export type CreatePool = { name: string; };
 export type CreateSnapshot = { description?: string | null; name?: string | null; };
 
 /** A request to create a virtual machine. */
-export type CreateVm = { boot?: (BootDevice)[] | null; cdroms?: (string)[] | null; cloud_init?: CloudInit | null; copies?: number | null; cpus?: number | null; disk_bus?: DiskBus; disk_size?: number | null; disks?: (CreateDisk)[]; full_copy?: boolean; high_availability?: boolean | null; image?: string | null; interfaces?: (CreateInterface)[] | null; memory?: number | null; name: string; networks?: (string)[]; overcommit?: boolean; pool?: string | null; priority?: number | null; stopped?: boolean; uefi?: boolean | null; uuid?: string | null; windows?: boolean | null; };
+export type CreateVm = { boot?: (BootDevice)[] | null; cdroms?: (string)[] | null; cloud_init?: CloudInit | null; copies?: number | null; cpu?: string | null; cpus?: number | null; disk_bus?: DiskBus; disk_size?: number | null; disks?: (CreateDisk)[]; full_copy?: boolean; high_availability?: boolean | null; image?: string | null; interfaces?: (CreateInterface)[] | null; memory?: number | null; name: string; networks?: (string)[]; overcommit?: boolean; physical_block_size?: number | null; pool?: string | null; priority?: number | null; stopped?: boolean; uefi?: boolean | null; uuid?: string | null; windows?: boolean | null; };
 
 /** A request to create a volume. */
 export type CreateVolume = { copies?: number | null; name: string; pool?: string | null; size: number; };
@@ -181,7 +187,7 @@ export type DiagnosisSummary = { headline: string; lines: number; main_cause?: n
 export type Disarm = { seconds: number; };
 
 /** A disk. */
-export type Disk = { copies: number; evacuation?: Evacuation | null; free: number; id: string; incarnation: number; node: number; path: string; pool: string; size: number; state: DiskState; };
+export type Disk = { copies: number; evacuation?: Evacuation | null; free: number; id: string; incarnation: number; node: number; path: string; pool: string; size: number; smart?: Smart | null; state: DiskState; };
 
 /** The bus through which a guest sees a disk. */
 export type DiskBus = "virtio" | "sata";
@@ -217,7 +223,7 @@ export type Events = { items: (Event)[]; next: string; unreachable_nodes: (numbe
 export type Evidence = { at_ms: number; node: number; node_name: string; source: Source; text: string; };
 
 /** An explanation of what happened to a virtual machine, volume or node, and why. The field names match the report of `holdfast diagnose`. */
-export type Explanation = { at_ms?: number | null; causes: (Claim)[]; contradictions: (Claim)[]; headline: string; missing_evidence: (MissingEvidence)[]; timeline: (Claim)[]; verdict: Verdict; };
+export type Explanation = { at_ms?: number | null; causes: (Claim)[]; contradictions: (Claim)[]; headline: string; missing_evidence: (MissingEvidence)[]; timeline: (Claim)[]; verdict: Verdict2; };
 
 /** A secret that the operator must change. */
 export type ExposedSecret = { advice: string; what: string; };
@@ -254,6 +260,9 @@ export type HolderType = "clone" | "snapshot" | "bin-entry";
 
 /** An open finding of a host's guard. */
 export type HostFinding = { advice: string; id: string; severity: Severity; since_ms?: number | null; text: string; };
+
+/** A host's hardware for virtual machines. */
+export type HostHardware = { below_baseline?: string | null; cpus: number; kvm: boolean; memory: number; models: (string)[]; name: string; processor: string; qemu: string; };
 
 /** The predicted effect of a host failure. */
 export type HostLoss = { node: number; vms: (VmRelocation)[]; };
@@ -337,7 +346,7 @@ export type NewBackupTarget = { append_only: boolean; backups: number; bytes_per
 export type Node = { address: string; copies: number; disks: number; failure_domain?: string | null; fault?: string | null; guard?: Guard | null; id: number; incarnation: number; leader: boolean; maintenance: boolean; name: string; owned_segments: number; quarantine_reason?: string | null; state: NodeState; voter: boolean; };
 
 /** A node with its disks. */
-export type NodeDetail = { address: string; api?: string | null; attached: (Disk)[]; copies: number; disks: number; failure_domain?: string | null; fault?: string | null; guard?: Guard | null; id: number; incarnation: number; iscsi?: string | null; leader: boolean; maintenance: boolean; name: string; nbd?: string | null; owned_segments: number; quarantine_reason?: string | null; sessions: (Session)[]; state: NodeState; voter: boolean; };
+export type NodeDetail = { address: string; api?: string | null; attached: (Disk)[]; copies: number; disks: number; failure_domain?: string | null; fault?: string | null; guard?: Guard | null; hardware?: HostHardware | null; id: number; incarnation: number; iscsi?: string | null; leader: boolean; maintenance: boolean; name: string; nbd?: string | null; owned_segments: number; quarantine_reason?: string | null; sessions: (Session)[]; state: NodeState; voter: boolean; };
 
 /** A page of a list. */
 export type NodeList = { items: (Node)[]; next?: string | null; revision: number; total: number; };
@@ -465,6 +474,9 @@ export type SetTarget = { min_severity?: Severity | null; via: Via; };
 /** The severity of a problem, based on its impact. */
 export type Severity = "info" | "warning" | "critical";
 
+/** A drive's report on itself (SMART). */
+export type Smart = { celsius?: number | null; model: string; outdated: boolean; serial: string; warnings: (string)[]; wear_percent?: number | null; };
+
 /** A read-only state of a volume, or of all disks of a virtual machine at one instant. */
 export type Snapshot = { clones: (string)[]; created_ms: number; description?: string | null; detached: (string)[]; doubtful: boolean; frozen: boolean; kind: SnapshotKind; missing: (string)[]; name: string; reads_origin: boolean; usage?: SpaceUsage | null; volumes: (string)[]; };
 
@@ -504,6 +516,15 @@ export type TaskList = { items: (Task)[]; next?: string | null; revision: number
 /** The state of a task. */
 export type TaskState = "running" | "done" | "failed";
 
+/** A request to test the cluster. */
+export type TestCluster = { image: string; memory?: number | null; uefi?: boolean; };
+
+/** The results of a test so far. It is also the `result` of the test's task. */
+export type TestReport = { rows: (TestRow)[]; step?: string | null; };
+
+/** The result of one check. */
+export type TestRow = { advice: string; check: string; result: string; subject: string; verdict: Verdict; };
+
 /** A newly created join token. */
 export type Token = { command: string; expires_ms: number; token: string; };
 
@@ -522,8 +543,11 @@ export type TrustStatus = { authority?: string | null; cluster_name: string; nod
 /** The unit of a chart's data points. */
 export type Unit = "per-second" | "bytes-per-second" | "bytes" | "milliseconds" | "percent";
 
+/** The outcome of a check. */
+export type Verdict = "ok" | "skipped" | "warning" | "failed";
+
 /** Whether a cause is known. */
-export type Verdict = "cause-found" | "nothing-conclusive";
+export type Verdict2 = "cause-found" | "nothing-conclusive";
 
 /** A request to read a backup back. */
 export type VerifyBackup = { backup?: string | null; };
@@ -532,10 +556,10 @@ export type VerifyBackup = { backup?: string | null; };
 export type Via = { mail: { from: string; password?: string; server: string; to: (string)[]; user?: string; }; } | { webhook: { secret?: string; url: string; }; } | { chat: { url: string; }; } | { alertmanager: { url: string; }; };
 
 /** A virtual machine. */
-export type Vm = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cpus: number; created_ms: number; disks: (VmDisk)[]; ended?: VmEnded | null; generation: number; generation_id: string; high_availability: boolean; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; node?: number | null; pending_config?: VmSettings | null; priority: number; reason?: string | null; revision: string; start_failed?: boolean; starts_on?: number | null; state: VmState; task?: number | null; uefi: boolean; uuid: string; windows: boolean; };
+export type Vm = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cpu?: string; cpus: number; created_ms: number; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; generation: number; generation_id: string; high_availability: boolean; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; node?: number | null; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; start_failed?: boolean; starts_on?: number | null; state: VmState; task?: number | null; uefi: boolean; uuid: string; windows: boolean; };
 
 /** A virtual machine after one of its disks was detached. */
-export type VmAfterDetach = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cpus: number; created_ms: number; deleted?: Deleted | null; disks: (VmDisk)[]; ended?: VmEnded | null; generation: number; generation_id: string; high_availability: boolean; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; node?: number | null; pending_config?: VmSettings | null; priority: number; reason?: string | null; revision: string; start_failed?: boolean; starts_on?: number | null; state: VmState; task?: number | null; uefi: boolean; uuid: string; windows: boolean; };
+export type VmAfterDetach = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cpu?: string; cpus: number; created_ms: number; deleted?: Deleted | null; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; generation: number; generation_id: string; high_availability: boolean; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; node?: number | null; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; start_failed?: boolean; starts_on?: number | null; state: VmState; task?: number | null; uefi: boolean; uuid: string; windows: boolean; };
 
 /** A disk of a virtual machine. */
 export type VmDisk = { attaching: boolean; bus: DiskBus; detaching: boolean; outlives_vm: boolean; pending_bus?: DiskBus | null; read_only: boolean; size: number; volume: string; };
@@ -553,7 +577,7 @@ export type VmList = { items: (Vm)[]; next?: string | null; revision: number; to
 export type VmRelocation = { reason?: string | null; task?: number | null; to?: number | null; vm: string; };
 
 /** The settings of a virtual machine. */
-export type VmSettings = { boot: (BootDevice)[]; cdroms: (string)[]; cpus: number; high_availability: boolean; memory: number; priority: number; uefi: boolean; windows: boolean; };
+export type VmSettings = { boot: (BootDevice)[]; cdroms: (string)[]; cpu?: string; cpus: number; high_availability: boolean; memory: number; physical_block_size?: number; priority: number; uefi: boolean; windows: boolean; };
 
 /** The current state of a virtual machine. */
 export type VmState = "creating" | "stopped" | "pending" | "starting" | "running" | "paused" | "frozen" | "shutting-down" | "unknown";

@@ -134,13 +134,9 @@ impl Cluster {
             folder: Some(folder),
         };
         for i in 0..options.nodes {
-            cluster.add_node(&options.disk, options.disk_dirs.get(i).map(PathBuf::as_path));
+            cluster.set_up_node(&options.disk, options.disk_dirs.get(i).map(PathBuf::as_path));
         }
-        until("every disk is in the map", LIMIT, || {
-            let disks = cluster.json(1, &["disk", "ls"]);
-            let ready = disks.as_array().map(|all| all.iter().filter(|d| d["state"] != "preparing").count());
-            ready == Some(options.nodes)
-        });
+        (1..=options.nodes).for_each(|n| cluster.wait_joined(n));
         let copies = options.copies.unwrap_or(options.nodes.min(3)).to_string();
         let create = ["volume", "create", VOLUME, "--size", &options.volume, "--copies", &copies];
         // If the test host stalls for seconds, the request times out with an unknown outcome. Retry in that
@@ -162,6 +158,20 @@ impl Cluster {
 
     /// Adds and starts a node, and returns its ID. The first node runs `init`, the others `join`.
     pub fn add_node(&mut self, size: &str, disk_dir: Option<&Path>) -> usize {
+        let n = self.set_up_node(size, disk_dir);
+        self.wait_joined(n);
+        n
+    }
+
+    /// Waits until a new node has its disk, and reports its hardware. It votes by then, if a vote is free.
+    fn wait_joined(&self, n: usize) {
+        let has_joined = |node: Value| node["hardware"].is_object() && node["disks"] == 1;
+        until("the node has joined", LIMIT, || {
+            self.try_json(n, &["node", "show", &n.to_string()]).is_some_and(has_joined)
+        });
+    }
+
+    fn set_up_node(&mut self, size: &str, disk_dir: Option<&Path>) -> usize {
         let n = self.nodes.len() + 1;
         let dir = self.folder.as_ref().expect("taken in drop only").path().join(format!("node{n}"));
         let disk = disk_dir.unwrap_or(&dir).join(format!("disk{n}.img"));

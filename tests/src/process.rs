@@ -129,6 +129,7 @@ impl Daemon {
             None => Command::new(program),
         };
         command.args(["node", "run", "--dir"]).arg(dir).stdin(Stdio::null()).stdout(log).stderr(errors);
+        command.env("HOLDFAST_DEMO", "true");
         // Turn off openraft's log. It reports every lost connection, and that noise hides the cause of a test
         // failure.
         command.env("HOLDFAST_LOG", "info,openraft=off");

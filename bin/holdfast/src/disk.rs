@@ -212,16 +212,33 @@ pub fn rows(disks: &[disks::Disk]) -> Vec<[String; 8]> {
 }
 
 fn text(d: &disks::Disk) -> String {
-    format!(
-        "disk         {}\nnode         {}\npath         {}\nstate        {}\nincarnation  {}\npool         {}\nsize         {}\nfree         {}\ncopies       {}",
-        d.id,
-        d.node,
-        output::printable(&d.path),
-        output::api_name(&d.state),
-        d.incarnation,
-        d.pool,
-        show(d.size),
-        show(d.free),
-        d.copies
-    )
+    let mut rows = vec![
+        ("disk", d.id.clone()),
+        ("node", d.node.to_string()),
+        ("path", d.path.clone()),
+        ("state", output::api_name(&d.state)),
+        ("incarnation", d.incarnation.to_string()),
+        ("pool", d.pool.clone()),
+        ("size", show(d.size)),
+        ("free", show(d.free)),
+        ("copies", d.copies.to_string()),
+    ];
+    match &d.smart {
+        None => rows.push(("smart", "unknown; it needs smartmontools, and a drive that answers it".into())),
+        Some(smart) => rows.extend([
+            ("model", smart.model.clone()),
+            ("serial", smart.serial.clone()),
+            ("wear", output::or_dash(smart.wear_percent.map(|used| format!("{used} %")))),
+            ("temperature", output::or_dash(smart.celsius.map(|celsius| format!("{celsius} °C")))),
+            (
+                "smart",
+                match (smart.warnings.is_empty(), smart.outdated) {
+                    (false, _) => smart.warnings.join(", "),
+                    (true, true) => "no longer readable".into(),
+                    (true, false) => "no failure announced".into(),
+                },
+            ),
+        ]),
+    }
+    output::fields(13, &rows)
 }

@@ -11,8 +11,10 @@ mod backup;
 mod bin;
 mod certificate;
 mod chap;
+mod cluster;
 mod config;
 mod console;
+mod cpu;
 mod diagnose;
 mod disk;
 mod events;
@@ -94,6 +96,10 @@ enum Command {
     #[command(subcommand)]
     Certificate(certificate::Certificate),
     Status(status::Status),
+    #[command(subcommand)]
+    Cluster(cluster::Cluster),
+    #[command(subcommand)]
+    Cpu(cpu::Cpu),
     #[command(subcommand)]
     Node(node::Node),
     #[command(subcommand)]
@@ -204,6 +210,8 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Console(c) => c.run(&context),
         Command::Certificate(c) => c.run(&context),
         Command::Status(c) => c.run(&context),
+        Command::Cluster(c) => c.run(&context),
+        Command::Cpu(c) => c.run(&context),
         Command::Node(c) => c.run(&context),
         Command::Disk(c) => c.run(&context),
         Command::Pool(c) => c.run(&context),

@@ -54,6 +54,9 @@ sockets.")]
         /// disables scrubbing
         #[arg(long, value_name = "SECONDS", default_value_t = SCRUB_EVERY_SECONDS, env = "HOLDFAST_SCRUB_EVERY")]
         scrub_every: u64,
+        /// Do not warn if KVM or time synchronisation is missing; a node with a loopback address never does
+        #[arg(long, env = "HOLDFAST_DEMO")]
+        demo: bool,
         /// Socket on which this host's guard serves its findings
         #[arg(long, value_name = "PATH", default_value = guard::DEFAULT_SOCKET, env = guard::SOCKET_VARIABLE)]
         guard_socket: PathBuf,
@@ -202,7 +205,7 @@ domains. The copies of volumes are not placed by them.")]
 impl Node {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
-            Node::Run { log_format, replace_after, evacuate_after, scrub_every, guard_socket } => {
+            Node::Run { log_format, replace_after, evacuate_after, scrub_every, demo, guard_socket } => {
                 let _log = log::start(log_format)?;
                 let options = RunOptions {
                     dir: context.dir().path().to_owned(),
@@ -210,6 +213,7 @@ impl Node {
                     evacuate_after: Duration::from_secs(evacuate_after),
                     scrub_every: Duration::from_secs(scrub_every),
                     guard_socket,
+                    is_demo: demo,
                 };
                 holdfast_node::run(&options).map_err(Failure::Daemon)
             }
@@ -329,6 +333,16 @@ fn text(detail: &nodes::NodeDetail) -> String {
         n.owned_segments
     );
     text.push_str(if n.voter { "voter    yes\n" } else { "voter    no\n" });
+    if let Some(host) = &detail.hardware {
+        let guests = match (host.qemu.as_str(), host.kvm) {
+            ("", _) => "none, because QEMU is not installed".into(),
+            (qemu, true) => format!("KVM, QEMU {qemu}"),
+            (qemu, false) => format!("emulated without KVM, QEMU {qemu}"),
+        };
+        let (cpu, memory) =
+            (format!("{} x {}", host.cpus, host.processor), holdfast_api::size::show(host.memory));
+        text += &(output::fields(9, &[("cpu", cpu), ("memory", memory), ("guests", guests)]) + "\n");
+    }
     text.extend(n.failure_domain.iter().map(|name| format!("domain   {name}\n")));
     text.extend(n.fault.iter().map(|fault| format!("fault    {fault}\n")));
     if let Some(guard) = &n.guard {

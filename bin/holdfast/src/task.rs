@@ -66,7 +66,9 @@ impl Task {
             Task::Wait { id } => {
                 let client = context.client()?;
                 let task = context.block_on(follow(&client, id, context.json()))?;
-                if context.json() {
+                if let Some(report) = crate::cluster::report_of(&task) {
+                    crate::cluster::show(context, report, None)
+                } else if context.json() {
                     output::json(&task)
                 } else {
                     output::line(&format!("Task {id} is done."))
@@ -84,17 +86,22 @@ impl Task {
     }
 }
 
+/// Returns a task when it ends, or after a short wait.
+pub async fn poll(client: &Client, id: u64) -> Result<tasks::Task, ApiError> {
+    let task = client.query(&TASK, id, &Wait { wait_ms: POLL_INTERVAL_MS }).await;
+    task.map_err(|error| match error.kind {
+        ErrorKind::Unknown | ErrorKind::Unreachable => {
+            error.hint(format!("task {id} may continue; run `holdfast task wait {id}` on any node"))
+        }
+        _ => error,
+    })
+}
+
 /// Shows a task's progress until it finishes. Returns an error if the task fails.
 pub async fn follow(client: &Client, id: u64, quiet: bool) -> Result<tasks::Task, Failure> {
     let bar = output::progress(0, quiet);
     let task = loop {
-        let task = client.query(&TASK, id, &Wait { wait_ms: POLL_INTERVAL_MS }).await;
-        let task = task.map_err(|error| match error.kind {
-            ErrorKind::Unknown | ErrorKind::Unreachable => {
-                error.hint(format!("task {id} may continue; run `holdfast task wait {id}` on any node"))
-            }
-            _ => error,
-        })?;
+        let task = poll(client, id).await?;
         if task.state != TaskState::Running {
             break task;
         }

@@ -563,7 +563,9 @@ fn print_state(vm: &vms::Vm, json: bool) -> Result<(), Failure> {
     }
     let on = vm.node.map(|node| format!(" on node {node}")).unwrap_or_default();
     let why = vm.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-    output::line(&format!("Virtual machine {} is {}{on}{why}.", vm.name, state_text(vm.state)))
+    let is_slow = vm.emulated && vm.state == vms::VmState::Running;
+    let slow = if is_slow { " That host has no KVM, so the guest is emulated and slow." } else { "" };
+    output::line(&format!("Virtual machine {} is {}{on}{why}.{slow}", vm.name, state_text(vm.state)))
 }
 
 /// Formats a VM state for display.
@@ -604,7 +606,7 @@ fn text(context: &Context, vm: &vms::Vm) -> String {
     rows.extend(vm.reason.clone().map(|reason| ("reason", reason)));
     rows.extend(vm.node.map(|node| ("node", host_text(context, node))));
     rows.extend(vm.image.clone().map(|image| ("image", image)));
-    rows.extend(settings::rows(&vm.settings));
+    rows.extend(settings::rows(vm));
     rows.extend(
         vm.changing_cdroms.then(|| ("cdrom", "changing (once the VM runs, and its QEMU answers)".into())),
     );

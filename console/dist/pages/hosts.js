@@ -4,6 +4,7 @@ import { Buttons, Creations, BulkActions, ActionMenu } from "../actions.js";
 import { useAnswer } from "../answer.js";
 import { Charts } from "../charts.js";
 import { bytes } from "../format.js";
+import { ClusterTest, CpuModels } from "../hardware.js";
 import { History } from "../history.js";
 import { Age, Facts, NotFound, Section, SeverityMark, State, Text, UsageBar } from "../parts.js";
 import { all, cluster, one } from "../store.js";
@@ -15,8 +16,11 @@ const file = (path) => path.split("/").at(-1) ?? path;
 const diskState = (disk) => (one("node", disk.node)?.state === "down" ? "unknown" : disk.state);
 /** Shows a disk's usage and state in its host's row. */
 export const DiskMark = ({ of: disk }) => (_jsxs("span", { class: `disk ${diskState(disk)}`, title: `${disk.path}: ${diskState(disk)}, ${bytes(disk.free)} of ${bytes(disk.size)} free`, children: [diskState(disk) !== "ok" && _jsx(State, { of: diskState(disk) }), file(disk.path), " ", _jsx(UsageBar, { free: disk.free, size: disk.size })] }));
+/** Describes a drive from its SMART data. */
+const drive = ({ smart }) => !smart ? "" : [`${smart.model} ${smart.serial}`, smart.wear_percent != null && `${smart.wear_percent} % worn`, smart.celsius != null && `${smart.celsius} °C`, ...smart.warnings].filter(Boolean).join(", ");
 const memory = (node) => all("vm").filter((vm) => vm.node === node.id).reduce((sum, vm) => sum + vm.memory, 0);
-export const Hosts = () => (_jsx(Table, { title: "Hosts", rows: all("node"), id: (node) => node.id, sort: "host", empty: "No hosts.", tools: _jsx(Creations, { of: "node" }), many: (nodes) => _jsx(BulkActions, { of: "node", them: nodes, name: (node) => node.name }), act: (node) => _jsx(ActionMenu, { of: "node", it: node, name: node.name }), columns: [
+export const Hosts = () => _jsxs(_Fragment, { children: [_jsx(HostTable, {}), _jsx(CpuModels, {}), _jsx(ClusterTest, {})] });
+const HostTable = () => (_jsx(Table, { title: "Hosts", rows: all("node"), id: (node) => node.id, sort: "host", empty: "No hosts.", tools: _jsx(Creations, { of: "node" }), many: (nodes) => _jsx(BulkActions, { of: "node", them: nodes, name: (node) => node.name }), act: (node) => _jsx(ActionMenu, { of: "node", it: node, name: node.name }), columns: [
         { title: "Host", by: (node) => node.name, show: (node) => _jsx("a", { href: `/hosts/${node.id}`, children: node.name }) },
         { title: "State", by: (node) => node.state, show: hostState, pick: true },
         { title: "VMs", by: (node) => all("vm").filter((vm) => vm.node === node.id).length, right: true, wide: true },
@@ -51,6 +55,7 @@ export function Host({ id }) {
                     ["Node ID", node.id], ["Address", node.address], ["API and console", detail.is?.api], ["iSCSI", detail.is?.iscsi], ["NBD", detail.is?.nbd],
                     ["Owns", `${node.owned_segments} segments`], ["Copies", node.copies], ["Initiators", detail.is?.sessions.length],
                     ["Votes", node.voter ? "yes" : "no"], ["Failure domain", node.failure_domain], ["Fault", node.fault],
+                    ["Processor", detail.is?.hardware?.processor], ["CPU models", detail.is?.hardware?.models.join(", ")],
                     ["If it fails", node.state === "up" && loss.is && failover(loss.is)],
                 ] }), _jsx(Section, { title: "Disks", tools: cluster.value?.answered_by === node.id && _jsx(Creations, { of: "disk" }), children: _jsx(Table, { rows: disks, id: (disk) => disk.id, empty: "No disks.", sort: "path", act: (disk) => _jsx(ActionMenu, { of: "disk", it: disk, name: file(disk.path) }), columns: [
                         { title: "Path", by: (disk) => disk.path },
@@ -59,6 +64,7 @@ export function Host({ id }) {
                         { title: "Free", by: (disk) => disk.free, show: (disk) => bytes(disk.free), right: true, wide: true },
                         { title: "Size", by: (disk) => disk.size, show: (disk) => bytes(disk.size), right: true, wide: true },
                         { title: "Copies", by: (disk) => disk.copies, right: true, wide: true },
+                        { title: "Drive", by: drive, wide: true },
                         { title: "Pool", by: (disk) => disk.pool, wide: true },
                         { title: "ID", by: (disk) => disk.id, show: (disk) => _jsx("code", { children: disk.id.slice(0, 8) }), wide: true },
                     ] }) }), _jsx(Section, { title: "Guard", children: _jsx(Guard, { of: node }) }), _jsx(Section, { title: "VMs", children: _jsx(Table, { rows: all("vm").filter((vm) => vm.node === node.id), id: (vm) => vm.name, empty: "No VMs run on this host.", sort: "vm", columns: machineColumns.filter((column) => column !== hostColumn), act: (vm) => _jsx(ActionMenu, { of: "vm", it: vm, name: vm.name }) }) }), _jsx(Charts, { of: `node:${node.id}` }), _jsx(History, { type: "node", id: String(node.id), again: node.state })] }));

@@ -74,7 +74,7 @@ export function Machine({ name }) {
     return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page one", children: [_jsx("h1", { children: vm.name }), _jsx(State, { of: vm.state }), _jsx(Buttons, { of: "vm", it: vm })] }), vm.reason && _jsx("p", { class: "reason", children: _jsx(Text, { of: vm.reason }) }), _jsx(Facts, { of: [
                     ["Host", vm.node && _jsx("a", { href: `/hosts/${vm.node}`, children: nodeName(vm.node) })],
                     ["Migrating to", vm.migration_target && nodeName(vm.migration_target)],
-                    ...settingFacts(vm), ["CD-ROM change", vm.changing_cdroms ? "not in effect yet" : undefined], ["At next start", next && pendingText(vm, next)], ["Image", vm.image],
+                    ...settingFacts(vm), ["Running CPU", vm.running_cpu && `${vm.running_cpu}${vm.emulated ? ", emulated without KVM" : ""}`], ["CD-ROM change", vm.changing_cdroms ? "not in effect yet" : undefined], ["At next start", next && pendingText(vm, next)], ["Image", vm.image],
                     ["Clone of", origins.length > 0 && origins.map((origin) => _jsx("div", { children: _jsx(Origin, { of: origin }) }, origin))],
                     ["Created", _jsx(Age, { at: vm.created_ms })],
                     ["Last stopped", ended && `${time(ended.at_ms)} on ${nodeName(ended.node)}: ${ended.cause.replaceAll("-", " ")}${ended.reason && ended.reason !== ended.cause ? ` (${ended.reason})` : ""}`],

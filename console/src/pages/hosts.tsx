@@ -3,6 +3,7 @@ import { Buttons, Creations, BulkActions, ActionMenu } from "../actions.js";
 import { useAnswer } from "../answer.js";
 import { Charts } from "../charts.js";
 import { bytes } from "../format.js";
+import { ClusterTest, CpuModels } from "../hardware.js";
 import { History } from "../history.js";
 import { Age, Facts, NotFound, Section, SeverityMark, State, Text, UsageBar } from "../parts.js";
 import { type Objects, all, cluster, one } from "../store.js";
@@ -31,9 +32,15 @@ export const DiskMark = ({ of: disk }: { of: Disk }) => (
   </span>
 );
 
+/** Describes a drive from its SMART data. */
+const drive = ({ smart }: Disk) =>
+  !smart ? "" : [`${smart.model} ${smart.serial}`, smart.wear_percent != null && `${smart.wear_percent} % worn`, smart.celsius != null && `${smart.celsius} °C`, ...smart.warnings].filter(Boolean).join(", ");
+
 const memory = (node: Node) => all("vm").filter((vm) => vm.node === node.id).reduce((sum, vm) => sum + vm.memory, 0);
 
-export const Hosts = () => (
+export const Hosts = () => <><HostTable /><CpuModels /><ClusterTest /></>;
+
+const HostTable = () => (
   <Table title="Hosts" rows={all("node")} id={(node) => node.id} sort="host" empty="No hosts."
     tools={<Creations of="node" />}
     many={(nodes) => <BulkActions of="node" them={nodes} name={(node) => node.name} />}
@@ -104,6 +111,7 @@ export function Host({ id }: { id: string }) {
         ["Node ID", node.id], ["Address", node.address], ["API and console", detail.is?.api], ["iSCSI", detail.is?.iscsi], ["NBD", detail.is?.nbd],
         ["Owns", `${node.owned_segments} segments`], ["Copies", node.copies], ["Initiators", detail.is?.sessions.length],
         ["Votes", node.voter ? "yes" : "no"], ["Failure domain", node.failure_domain], ["Fault", node.fault],
+        ["Processor", detail.is?.hardware?.processor], ["CPU models", detail.is?.hardware?.models.join(", ")],
         ["If it fails", node.state === "up" && loss.is && failover(loss.is)],
       ]} />
       <Section title="Disks" tools={cluster.value?.answered_by === node.id && <Creations of="disk" />}>
@@ -116,6 +124,7 @@ export function Host({ id }: { id: string }) {
             { title: "Free", by: (disk) => disk.free, show: (disk) => bytes(disk.free), right: true, wide: true },
             { title: "Size", by: (disk) => disk.size, show: (disk) => bytes(disk.size), right: true, wide: true },
             { title: "Copies", by: (disk) => disk.copies, right: true, wide: true },
+            { title: "Drive", by: drive, wide: true },
             { title: "Pool", by: (disk) => disk.pool, wide: true },
             { title: "ID", by: (disk) => disk.id, show: (disk) => <code>{disk.id.slice(0, 8)}</code>, wide: true },
           ]} />

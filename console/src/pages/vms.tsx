@@ -120,7 +120,7 @@ export function Machine({ name }: { name: string }) {
       <Facts of={[
         ["Host", vm.node && <a href={`/hosts/${vm.node}`}>{nodeName(vm.node)}</a>],
         ["Migrating to", vm.migration_target && nodeName(vm.migration_target)],
-        ...settingFacts(vm), ["CD-ROM change", vm.changing_cdroms ? "not in effect yet" : undefined], ["At next start", next && pendingText(vm, next)], ["Image", vm.image],
+        ...settingFacts(vm), ["Running CPU", vm.running_cpu && `${vm.running_cpu}${vm.emulated ? ", emulated without KVM" : ""}`], ["CD-ROM change", vm.changing_cdroms ? "not in effect yet" : undefined], ["At next start", next && pendingText(vm, next)], ["Image", vm.image],
         ["Clone of", origins.length > 0 && origins.map((origin) => <div key={origin}><Origin of={origin} /></div>)],
         ["Created", <Age at={vm.created_ms} />],
         ["Last stopped", ended && `${time(ended.at_ms)} on ${nodeName(ended.node)}: ${ended.cause.replaceAll("-", " ")}${ended.reason && ended.reason !== ended.cause ? ` (${ended.reason})` : ""}`],

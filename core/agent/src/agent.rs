@@ -75,6 +75,14 @@ impl Agent {
         Self { node, host, isolation: Isolation::default(), histories: BTreeMap::new() }
     }
 
+    pub fn host(&self) -> HostFeatures {
+        self.host
+    }
+
+    pub fn set_host(&mut self, host: HostFeatures) {
+        self.host = host;
+    }
+
     /// Returns the steps to begin now. `contact` has the heartbeats that are younger than
     /// [`crate::HEARTBEAT_TIMEOUT`].
     ///

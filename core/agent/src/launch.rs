@@ -50,6 +50,7 @@ pub fn launch(map: &ClusterMap, host: &HostFeatures, vm: &Vm, process: ProcessId
         serial: format!("vol{}", disk.volume),
         read_only: disk.read_only,
         bus: disk.bus,
+        physical_block_size: Some(vm.spec.settings.physical_block_size),
     };
     let interface = |interface: &Growing<Interface>| {
         launch_interface(map, host, ProcessId(process), interface.slot, interface)
@@ -79,6 +80,7 @@ pub fn launch(map: &ClusterMap, host: &HostFeatures, vm: &Vm, process: ProcessId
         kvm: host.kvm,
         windows: spec.settings.windows,
         vhost: host.vhost,
+        cpu: vm.cpu.model.clone().map(|model| (model, vm.cpu.flags.iter().cloned().collect())),
     };
     Launch { boot: boot_order(&spec.settings.boot, &launch), ..launch }
 }

@@ -315,9 +315,42 @@ codes! {
     }
     HostWithoutKvm = "host-without-kvm", Warning after 60 s, Healthy {
         title: "A host has no KVM",
-        impact: "The host starts no VMs, because it would emulate them, which is many times slower.",
-        advice: "enable VT-x or AMD-V in the host's firmware, check that /dev/kvm exists, and restart its \
-            daemon",
+        impact: "Emulated guests are many times slower. The host starts none while another host has KVM.",
+        advice: "enable VT-x or AMD-V in the host's firmware, and check that /dev/kvm exists",
+    }
+    HostUnusable = "host-unusable", Warning after 60 s, Healthy {
+        title: "A host's QEMU cannot run guests",
+        impact: "The host serves its disks, but starts no VMs.",
+        advice: "repair QEMU on that host, or remove it if the host should only store data",
+    }
+    CpuBelowBaseline = "cpu-below-baseline", Warning after 60 s, Healthy {
+        title: "A host cannot run the cluster's CPU model",
+        impact: "Guests with that model cannot migrate to the host. It starts only the VMs that no other host can take, \
+            and gives them an older model.",
+        advice: "update its microcode and kernel, or lower the baseline with `holdfast cpu update` and restart the VMs",
+    }
+    // A clock needs some minutes to synchronise after a boot.
+    ClockUnsynchronised = "clock-unsynchronised", Warning after 600 s, Healthy {
+        title: "A host's clock follows no time server",
+        impact: "The clock drifts. Events get wrong times, and so do schedules and guests.",
+        advice: "run chrony or systemd-timesyncd there, and check with `timedatectl` that it reaches a server",
+        is_leader_only: true,
+    }
+    DataThreadsMissing = "data-threads-missing", Warning after 60 s, Healthy {
+        title: "A node's new disks share the data threads of its older ones",
+        impact: "The disks work, but the node cannot use their full speed.",
+        advice: "run `systemctl restart holdfast` on that host; its guests keep running",
+        is_leader_only: true,
+    }
+    SmartUnreadable = "smart-unreadable", Warning after 600 s, Healthy {
+        title: "A drive no longer reports its health",
+        impact: "A failure that the drive announces would go unnoticed.",
+        advice: "run `smartctl --health` for that device on its host",
+    }
+    DiskHot = "disk-hot", Warning after 60 s, Healthy {
+        title: "A disk warns of its temperature",
+        impact: "The disk may slow down, and ages faster.",
+        advice: "check the cooling of its host",
     }
     HostFileDamaged = "host-file-damaged", Critical after 0 s, Degraded {
         title: "A configuration file of a host is damaged",

@@ -59,7 +59,7 @@ pub use bin::command::*;
 pub use bin::record::BinEntry;
 pub use command::{Command, CommandOf, CommandResult, NoBatch, ResultOf, SingleCommand, SingleResult};
 pub use disks::command::*;
-pub use disks::failing::{DAMAGE_MEMORY_DAYS, DiskWear, FAILING_EXTENTS, Symptom};
+pub use disks::failing::{DAMAGE_MEMORY_DAYS, DiskWear, FAILING_EXTENTS, Smart, Symptom};
 pub use disks::record::*;
 pub use disks::shortage::{MAX_RECLAIMABLE, Reclaimable, RecoveryPoint, SHORTAGE_PERCENT};
 pub use error::{CommandError, NameFault, ProposeError, VmResource};
@@ -75,6 +75,7 @@ pub use map::ClusterMap;
 pub use networks::command::*;
 pub use networks::record::{MAX_DEVICE_BYTES, Network, USER_NETWORK};
 pub use nodes::command::*;
+pub use nodes::cpu::{GuestCpu, HostCpu};
 pub use nodes::leases::{FormerLeases, RESTART_WITHIN, TAKEOVER_SECONDS};
 pub use nodes::record::*;
 pub use nodes::service::{

@@ -114,6 +114,8 @@ pub struct ClusterMap {
     pub differences: BTreeMap<SegmentId, Growing<crate::Difference>>,
     /// The takeover time, if an operator has set it. See [`ClusterMap::takeover_time`].
     pub takeover_seconds: Option<u64>,
+    /// The CPU that guests get by default, by vendor. See [`ClusterMap::cpu_baseline`].
+    pub cpu_baselines: BTreeMap<String, crate::GuestCpu>,
 }
 
 /// Encodes each record of a table as a [`Growing`] one, so that it can gain fields.

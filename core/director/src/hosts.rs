@@ -39,6 +39,7 @@ pub(crate) struct HostLoad<'a> {
     /// True if the node is up and not in maintenance.
     is_available: bool,
     is_quarantined: bool,
+    meets_cpu_baseline: bool,
     /// Memory of the VMs that run on this host or are migrating to it.
     assigned_mib: u64,
 }
@@ -63,6 +64,7 @@ impl<'a> HostIndex<'a> {
             capabilities,
             is_available: index.is_available(*node),
             is_quarantined: map.quarantine_reason(*node).is_some(),
+            meets_cpu_baseline: map.meets_cpu_baseline(&capabilities.cpu).is_ok(),
             assigned_mib: 0,
         });
         index.hosts = hosts.collect();
@@ -104,8 +106,8 @@ impl<'a> HostIndex<'a> {
     }
 
     /// Returns the best of the `candidates` that is eligible. Avoids the host on which the last start was
-    /// `refused`. Then prefers a sound network, a host that is not quarantined, the most copies of the VM's disks, and
-    /// the most free memory.
+    /// `refused`. Then prefers a sound network, a host that is not quarantined, one that runs the CPU baseline, the most
+    /// copies of the VM's disks, and the most free memory.
     pub(crate) fn best<'b>(
         &self,
         vm: &Vm,
@@ -122,6 +124,7 @@ impl<'a> HostIndex<'a> {
                 Some(host.node) != refused,
                 network(host.node),
                 !host.is_quarantined,
+                host.meets_cpu_baseline,
                 copies,
                 host.free_mib(),
                 host.node,
@@ -141,6 +144,7 @@ impl<'a> HostIndex<'a> {
             PendingReason::Uefi { .. } => "UEFI",
             PendingReason::NoKvm { .. } => "KVM",
             PendingReason::OldQemu { .. } => "its virtual hardware",
+            PendingReason::CpuModel { .. } => "its CPU model",
             _ => "its networks",
         });
         if let Some(requirement) = first_missing.filter(|_| missing().all(|missing| missing.is_some())) {
@@ -160,6 +164,10 @@ impl<'a> HostIndex<'a> {
         }
         if let Some(needs) = vm.kept_hardware().filter(|kept| !has_hardware(host.capabilities, kept)) {
             return Some(PendingReason::OldQemu { node, needs: needs.into() });
+        }
+        let model = &vm.settings_at_start().cpu;
+        if !host.capabilities.cpu.offers(model) {
+            return Some(PendingReason::CpuModel { node, model: model.clone() });
         }
         self.missing_requirement(vm, host)
     }

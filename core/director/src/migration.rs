@@ -1,7 +1,7 @@
 //! Chooses live migration targets and evacuates hosts in maintenance.
 //!
 //! A guest keeps the virtual hardware that it was started with. The target's QEMU must support that hardware,
-//! and with KVM the target must have the same CPU model. Both conditions are checked before a migration
+//! and its CPU must have the guest's flags. Both conditions are checked before a migration
 //! starts.
 
 use crate::network_faults::NetworkRank;
@@ -52,13 +52,8 @@ pub enum Obstacle {
         /// The QEMU version that started the VM.
         needs: String,
     },
-    /// The source and target hosts have different CPU models.
-    Processor {
-        /// CPU model of the target host.
-        has: String,
-        /// CPU model of the source host.
-        needs: String,
-    },
+    /// The host cannot give the guest its CPU, for the given reason.
+    Cpu(String),
 }
 
 impl fmt::Display for Obstacle {
@@ -77,9 +72,7 @@ impl fmt::Display for Obstacle {
             Obstacle::Qemu { has, needs } => {
                 write!(f, "it has QEMU {has}, but the VM was started with {needs}")
             }
-            Obstacle::Processor { has, needs } => {
-                write!(f, "the VM runs on {needs}, but the host has {has}")
-            }
+            Obstacle::Cpu(why) => write!(f, "it {why}"),
         }
     }
 }
@@ -116,10 +109,7 @@ impl HostIndex<'_> {
         if let Some(needs) = vm.hardware.as_ref().filter(|needs| !has_hardware(host, needs)) {
             return Err(Obstacle::Qemu { has: host.qemu.clone(), needs: needs.clone() });
         }
-        let own = source.and_then(|source| map.host(source));
-        if let Some(own) = own.filter(|own| processor(own) != processor(host)) {
-            return Err(Obstacle::Processor { has: processor(host), needs: processor(own) });
-        }
+        host.cpu.can_run(&vm.cpu).map_err(Obstacle::Cpu)?;
         let (free, needs) = (load.free_mib(), needed_mib(vm.spec.settings.memory_mib()));
         if free < needs {
             return Err(Obstacle::Memory { free, needs });
@@ -165,14 +155,6 @@ pub(crate) fn has_hardware(host: &HostCapabilities, hardware: &str) -> bool {
         (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
     };
     version(&host.qemu) >= version(hardware)
-}
-
-/// Describes the CPU that a host's guests see. The features of an emulated CPU depend on the QEMU version.
-fn processor(host: &HostCapabilities) -> String {
-    match host.kvm {
-        true => host.processor.clone(),
-        false => format!("a CPU emulated by QEMU {}", host.qemu),
-    }
 }
 
 /// Builds the command that starts a migration. Returns `None` if the VM is not running.

@@ -79,10 +79,12 @@ pub enum PendingReason {
     NoKvm { node: NodeId },
     /// The VM keeps the virtual hardware of QEMU version `needs`, and all eligible hosts have an older version.
     OldQemu { node: NodeId, needs: String },
+    /// No eligible host can run the CPU model that the VM names.
+    CpuModel { node: NodeId, model: String },
 }
 
 /// Message for a host without UEFI firmware for guests.
-pub(crate) const NO_UEFI: &str = "it has no UEFI for guests: apt-get install ovmf, then restart its daemon";
+pub(crate) const NO_UEFI: &str = "it has no UEFI for guests: apt-get install ovmf";
 
 impl PendingReason {
     /// Words the reason, with the hosts' names from `map`.
@@ -113,6 +115,10 @@ impl PendingReason {
             PendingReason::NoKvm { node } => {
                 format!("no host with KVM can take it, and {} would have to emulate it", name_of(node))
             }
+            PendingReason::CpuModel { node, model } => format!(
+                "{} cannot run its CPU model {model}; `holdfast vm set VM --cpu cluster` lets it start",
+                name_of(node)
+            ),
             PendingReason::OldQemu { node, needs } => format!(
                 "it keeps the virtual hardware of QEMU {needs}, but {} has an older QEMU: upgrade it, \
                  or run `holdfast vm set VM --upgrade-hardware`",

@@ -29,6 +29,8 @@ pub enum ClusterAction {
     HostConfirmedOff { node: NodeId },
     QuarantineEnded { node: NodeId },
     TaskCancelled { task: u64 },
+    CpuBaselinesSet { models: alloc::vec::Vec<String> },
+    TestStarted { task: u64 },
 }
 
 impl ClusterAction {
@@ -106,6 +108,12 @@ impl ClusterAction {
             }
             Self::QuarantineEnded { node } => {
                 info("node-changed", format!("the quarantine of node {node} was ended")).about("node", node)
+            }
+            Self::CpuBaselinesSet { models } => {
+                info("cpu-baseline-set", format!("the CPU baseline was set to {}", models.join(" and ")))
+            }
+            Self::TestStarted { task } => {
+                info("cluster-test-started", format!("a test of the cluster was started as task {task}"))
             }
             Self::TaskCancelled { task } => info("task-cancelled", format!("task {task} was cancelled")),
         }

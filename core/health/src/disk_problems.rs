@@ -7,7 +7,8 @@ use alloc::vec::Vec;
 use holdfast_alarm::{Code, ObjectType, Problem, Subject};
 use holdfast_cluster::{
     ClusterMap, DAMAGE_MEMORY_DAYS, Disk, DiskState, ExpiredOutages, FAILING_EXTENTS, NodeState, Reclaimable,
-    ReplacementReason, Symptom, Unplaced, Waiting, plan_replacements, segments_to_salvage, unmovable_copies,
+    ReplacementReason, Smart, Symptom, Unplaced, Waiting, plan_replacements, segments_to_salvage,
+    unmovable_copies,
 };
 use holdfast_types::Size;
 
@@ -48,7 +49,22 @@ pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
         .values()
         .filter(|disk| !disk.reclaimable.is_empty())
         .filter_map(|disk| short_of_space(map, disk));
-    state.chain(slow).chain(short).chain(map.disks.values().filter_map(|disk| failing(map, disk)))
+    let hot = map.disks.values().filter_map(|disk| {
+        let smart = disk.wear.smart.as_ref().filter(|smart| smart.is_hot && disk.serves())?;
+        let degrees = smart.celsius.map(|celsius| format!(" ({celsius} °C)")).unwrap_or_default();
+        Some(problem(Code::DiskHot, disk, format!("warns of its temperature{degrees}")))
+    });
+    let unread = map
+        .disks
+        .values()
+        .filter(|disk| disk.serves() && disk.wear.smart.as_ref().is_some_and(|it| it.is_outdated));
+    let unread = unread.map(|disk| problem(Code::SmartUnreadable, disk, "no longer answers smartctl".into()));
+    state
+        .chain(slow)
+        .chain(short)
+        .chain(hot)
+        .chain(unread)
+        .chain(map.disks.values().filter_map(|disk| failing(map, disk)))
 }
 
 /// Returns the problem of a disk on which deleting snapshots or entries of the bin would free needed space.
@@ -69,6 +85,10 @@ fn short_of_space(map: &ClusterMap, disk: &Disk) -> Option<Problem> {
 fn failing(map: &ClusterMap, disk: &Disk) -> Option<Problem> {
     let why = match map.symptom(disk.id).filter(|_| disk.serves())? {
         Symptom::Damage => format!("had damage in {FAILING_EXTENTS} places within {DAMAGE_MEMORY_DAYS} days"),
+        Symptom::Warning => {
+            let Smart { model, serial, warnings, .. } = disk.wear.smart.clone()?;
+            format!("({model}, serial number {serial}) reports \"{}\"", Vec::from_iter(warnings).join(", "))
+        }
         Symptom::Slowness => "was slow for a long time".into(),
     };
     let id = disk.id;

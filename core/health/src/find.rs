@@ -202,6 +202,9 @@ fn node(map: &ClusterMap, node: &holdfast_cluster::Node) -> Option<Problem> {
         }
         (_, Some(fault)) if fault.is_minor() => (Code::NodeStuck, format!("gets no new VMs: {fault}")),
         (_, Some(fault)) => (Code::NodeStuck, format!("does not serve: {fault}")),
+        (NodeState::Down, None) if node.incarnation.0 == 0 => {
+            (Code::NodeDown, "has joined, but does not answer yet".into())
+        }
         (NodeState::Down, None) => (Code::NodeDown, "does not answer".into()),
         (NodeState::Up, None) if crashes < CRASH_LOOP_STARTS => return None,
         (NodeState::Up, None) => {
@@ -212,6 +215,9 @@ fn node(map: &ClusterMap, node: &holdfast_cluster::Node) -> Option<Problem> {
     let mut problem = Problem::new(code, Subject::new(ObjectType::Node, node.id), what);
     if map.is_lost(node.id) {
         problem.advice = lost_node_advice(map, node.id);
+    } else if node.capabilities.is_none() && map.disks_of(node.id).next().is_none() {
+        problem.advice =
+            "start its daemon and read its log, or undo its `join` with `holdfast node rm NODE`".into();
     } else if code == Code::NodeDown && map.volume_needing_node(node.id).is_some() {
         problem.advice = "check its host; if it is permanently lost, add a replacement host and run `holdfast node lost NODE`".into();
     }
@@ -435,11 +441,14 @@ mod tests {
     #[test]
     fn a_host_without_kvm_is_reported_only_beside_one_with_it() {
         let mut map = map(&[NodeState::Up, NodeState::Up]);
-        for (first, expected) in
-            [(false, None), (true, Some("node 2 has no KVM, and starts no virtual machines"))]
-        {
+        for (first, expects_kvm, expected) in [
+            (false, false, None),
+            (false, true, Some("node 1 has no KVM, so its guests are emulated and slow")),
+            (true, false, Some("node 2 has no KVM, and starts no virtual machines")),
+        ] {
             for (node, kvm) in [(1, first), (2, false)] {
-                let host = HostCapabilities { kvm, qemu: "7.2".into(), ..HostCapabilities::default() };
+                let host =
+                    HostCapabilities { kvm, expects_kvm, qemu: "7.2".into(), ..HostCapabilities::default() };
                 map.nodes.get_mut(&NodeId(node)).unwrap().capabilities = Some(host.into());
             }
             let found = problems(&HealthFacts::from_map(&map, NodeId(1)));

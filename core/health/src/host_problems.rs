@@ -33,9 +33,14 @@ pub struct HostFacts {
     pub certificate_ends: UnixSeconds,
     /// The API and metrics addresses on which the node cannot listen, with the errors.
     pub management_error: Option<String>,
+    /// True if the host's clock should follow a time server, but does not.
+    pub lacks_time_server: bool,
+    /// Number of data threads that a restart of the daemon would add.
+    pub missing_shards: u8,
 }
 
-pub(crate) fn hosts(hosts: &[HostFacts], now: UnixSeconds) -> Vec<Problem> {
+/// Returns the problems that follow from the hosts' reports.
+pub fn hosts(hosts: &[HostFacts], now: UnixSeconds) -> Vec<Problem> {
     let of = |node| Subject::new(ObjectType::Node, node);
     let right = median_clock(hosts);
     let clocks = hosts.iter().filter(|host| host.clock_ms.abs_diff(right) > MAX_CLOCK_SKEW_MS).map(|host| {
@@ -57,7 +62,21 @@ pub(crate) fn hosts(hosts: &[HostFacts], now: UnixSeconds) -> Vec<Problem> {
         let what = format!("node {} cannot listen on {}", host.node, host.management_error.as_ref()?);
         Some(Problem::new(Code::ManagementAddressUnusable, of(host.node), what))
     });
-    clocks.chain(ends).chain(listeners).collect()
+    let drifting = hosts.iter().filter(|host| host.lacks_time_server).map(|HostFacts { node, .. }| {
+        Problem::new(
+            Code::ClockUnsynchronised,
+            of(*node),
+            format!("the clock of node {node} follows no time server"),
+        )
+    });
+    let threads = hosts.iter().filter(|host| host.missing_shards > 0).map(
+        |HostFacts { node, missing_shards, .. }| {
+            let what =
+                format!("node {node} lacks {missing_shards} of the data threads that its disks could use");
+            Problem::new(Code::DataThreadsMissing, of(*node), what)
+        },
+    );
+    clocks.chain(drifting).chain(threads).chain(ends).chain(listeners).collect()
 }
 
 /// Reports a certificate that expires soon. A short-lived certificate is reported in the last quarter of its life.
@@ -154,6 +173,8 @@ mod tests {
     fn a_wrong_clock_and_an_expiring_certificate_are_reported() {
         let host = |node, clock_ms, days| HostFacts {
             management_error: None,
+            lacks_time_server: false,
+            missing_shards: 0,
             node: NodeId(node),
             clock_ms,
             certificate_ends: UnixSeconds(days * DAY_SECONDS),
@@ -174,6 +195,13 @@ mod tests {
         assert_eq!(said(&asked), ["the clock of node 1 is 60 s ahead of that of the others"]);
         assert_eq!(said(&asked[..2]), ["the clock of node 2 is 60 s behind that of the others"]);
         assert_eq!(said(&asked[..1]), Vec::<String>::new());
+        assert_eq!(
+            said(&[HostFacts { lacks_time_server: true, missing_shards: 2, ..host(1, 0, 300) }]),
+            [
+                "the clock of node 1 follows no time server",
+                "node 1 lacks 2 of the data threads that its disks could use"
+            ]
+        );
         let ends =
             ["the certificate of node 1 expires within a day", "the certificate of node 2 expires in 1 day"];
         assert_eq!(said(&[host(1, 0, 0), host(2, 0, 1)]), ends);

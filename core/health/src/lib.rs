@@ -24,6 +24,7 @@ pub use disk_problems::unplaced_problems;
 pub use find::{HealthFacts, Isolation, health, problems};
 pub use guard_problems::witness_findings;
 pub use holdfast_alarm::Health;
-pub use host_problems::{HostFacts, SpaceHistory};
+pub use host_problems::{HostFacts, SpaceHistory, hosts as host_problems};
 pub use path_problems::format_packet_loss;
 pub use segments::{SegmentHealth, UnhealthySegments};
+pub use vm_problems::unfit_hosts;

@@ -12,7 +12,7 @@ pub(crate) fn check_vms(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> {
     let hosts = HostIndex::new(map);
     let mut found: Vec<Problem> = map.vms.values().filter_map(|vm| check_vm(map, &hosts, vm, now)).collect();
     found.extend(map.vms.values().filter_map(|vm| stall(map, vm)));
-    found.extend(hosts_without_kvm(map));
+    found.extend(unfit_hosts(map));
     if map.disarmed_until > now {
         let what = format!("high availability is disarmed for another {} s", map.disarmed_until.0 - now.0);
         found.push(Problem::new(Code::HaDisarmed, Subject::cluster(), what));
@@ -29,12 +29,27 @@ fn quarantine(map: &ClusterMap, Node { id, name, .. }: &Node) -> Option<Problem>
     Some(Problem::new(Code::HostQuarantined, Subject::new(ObjectType::Node, id), summary).advice(advice))
 }
 
-/// Returns a problem for each host that has QEMU but no KVM, if other hosts have KVM.
-fn hosts_without_kvm(map: &ClusterMap) -> impl Iterator<Item = Problem> {
-    let is_expected = has_kvm(map);
-    map.hosts().filter(move |(_, host)| is_expected && !host.kvm && !host.qemu.is_empty()).map(|(node, _)| {
-        let what = format!("node {node} has no KVM, and starts no virtual machines");
-        Problem::new(Code::HostWithoutKvm, Subject::new(ObjectType::Node, node), what)
+/// Returns a problem for each host that has QEMU, but cannot run guests as the others do.
+pub fn unfit_hosts(map: &ClusterMap) -> impl Iterator<Item = Problem> {
+    let others_have_kvm = has_kvm(map);
+    map.members().filter_map(move |Node { id, capabilities, .. }| {
+        let host = capabilities.as_ref().filter(|host| !host.qemu.is_empty())?;
+        let (code, what) = match host.kvm {
+            _ if !host.lacks.is_empty() => {
+                (Code::HostUnusable, format!("starts no virtual machines: {}", host.lacks))
+            }
+            false if others_have_kvm => {
+                (Code::HostWithoutKvm, "has no KVM, and starts no virtual machines".into())
+            }
+            false if host.expects_kvm => {
+                (Code::HostWithoutKvm, "has no KVM, so its guests are emulated and slow".into())
+            }
+            _ => (
+                Code::CpuBelowBaseline,
+                format!("is below the baseline: it {}", map.meets_cpu_baseline(&host.cpu).err()?),
+            ),
+        };
+        Some(Problem::new(code, Subject::new(ObjectType::Node, id), format!("node {id} {what}")))
     })
 }
 

@@ -11,6 +11,12 @@ use serde::{Deserialize, Serialize};
 
 /// Number of CD-ROM drives that every VM has.
 pub const CDROM_DRIVES: usize = 2;
+/// The CPU setting that selects the cluster's baseline.
+pub const CLUSTER_CPU: &str = "cluster";
+/// The CPU setting that gives a guest all features of its host.
+pub const HOST_CPU: &str = "host";
+/// The physical block sizes that a guest can be told, in bytes.
+pub const PHYSICAL_BLOCK_SIZES: [u16; 2] = [512, 4096];
 const MIB: u64 = 1 << 20;
 const DEFAULT_BOOT: [BootDevice; 2] = [BootDevice::Disk, BootDevice::Cdrom];
 
@@ -34,6 +40,21 @@ pub struct VmSettings {
     pub high_availability: bool,
     /// Start priority. If the cluster cannot run all virtual machines, those with higher values are started first.
     pub priority: u8,
+    /// The CPU model: `cluster`, `host`, or the name of a model.
+    #[serde(default = "cluster_cpu")]
+    pub cpu: String,
+    /// The physical block size that the disks announce, in bytes. Their logical blocks always have 512 bytes.
+    #[serde(default = "former_block_size")]
+    pub physical_block_size: u16,
+}
+
+fn cluster_cpu() -> String {
+    CLUSTER_CPU.into()
+}
+
+/// Returns the physical block size of a VM whose backup states none.
+fn former_block_size() -> u16 {
+    PHYSICAL_BLOCK_SIZES[0]
 }
 
 /// Values for some settings. The others stay unchanged, or have their defaults in a new virtual machine.
@@ -57,6 +78,11 @@ pub struct VmSettingsPatch {
     pub high_availability: Option<bool>,
     /// Start priority; initially 0. If not all virtual machines fit, those with higher values are started first.
     pub priority: Option<u8>,
+    /// The CPU model: initially `cluster`, which all hosts can run. `host` migrates only between equal CPUs. Takes effect
+    /// at the next start.
+    pub cpu: Option<String>,
+    /// The physical block size that the disks announce: 512, or initially 4096. Takes effect at the next start.
+    pub physical_block_size: Option<u16>,
 }
 
 impl Default for VmSettings {
@@ -70,6 +96,8 @@ impl Default for VmSettings {
             cdroms: Vec::new(),
             high_availability: true,
             priority: 0,
+            cpu: cluster_cpu(),
+            physical_block_size: PHYSICAL_BLOCK_SIZES[1],
         }
     }
 }
@@ -91,6 +119,8 @@ impl VmSettings {
             cdroms: patch.cdroms.as_ref().unwrap_or(&self.cdroms).clone(),
             high_availability: patch.high_availability.unwrap_or(self.high_availability),
             priority: patch.priority.unwrap_or(self.priority),
+            cpu: patch.cpu.as_ref().unwrap_or(&self.cpu).clone(),
+            physical_block_size: patch.physical_block_size.unwrap_or(self.physical_block_size),
         }
     }
 

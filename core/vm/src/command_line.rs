@@ -37,6 +37,9 @@ pub const AGENT: &str = "agent.sock";
 /// The NBD socket on which the daemon serves this process's disks, and no others.
 pub const DISKS: &str = "disks.sock";
 
+/// The flag that no named CPU model gets. It only speeds up 16-bit programs, and hosts that are VMs themselves may lack it.
+pub const UNUSED_CPU_FLAG: &str = "vme";
+
 /// QEMU's open and reconnect timeout for disks, in effect infinite. During a storage outage the guest waits
 /// and sees no errors.
 const DISK_TIMEOUT_SECONDS: u32 = 10 * 365 * 24 * 3600;
@@ -171,6 +174,9 @@ pub fn disk_device(disk: &LaunchDisk, boot_index: Option<usize>) -> Value {
         "werror": "stop",
         "rerror": "stop",
     });
+    if let Some(bytes) = disk.physical_block_size {
+        device["physical_block_size"] = bytes.into();
+    }
     if disk.bus == DiskBus::Virtio {
         device["iothread"] = DISK_THREAD.into();
     }
@@ -235,6 +241,21 @@ fn key_value_options(kind: &str, options: &Value) -> String {
     options.fold(kind.to_owned(), |all, (key, given)| format!("{all},{key}={}", text(given)))
 }
 
+fn cpu(launch: &Launch) -> String {
+    let model = match &launch.cpu {
+        // Without `enforce`, QEMU would drop the flags that the host lacks, and only warn.
+        Some((model, flags)) => flags
+            .iter()
+            .fold(format!("{},enforce=on,{UNUSED_CPU_FLAG}=off", escape_commas(model)), |all, flag| {
+                format!("{all},{flag}=on")
+            }),
+        None if launch.kvm => "host".into(),
+        // Turn off five-level page tables (`la57`): emulating them is slow and has no benefit.
+        None => "max,la57=off".into(),
+    };
+    if launch.kvm && launch.windows { format!("{model},{HYPER_V}") } else { model }
+}
+
 /// Returns the 1-based position of `device` in the boot order.
 fn boot_index(launch: &Launch, device: Boot) -> Option<usize> {
     match device {
@@ -286,14 +307,8 @@ impl Arguments {
             machine.push_str(",pflash0=firmware,pflash1=variables");
         }
         self.add("-machine", machine);
-        if launch.kvm {
-            self.add("-accel", "kvm");
-            self.add("-cpu", if launch.windows { format!("host,{HYPER_V}") } else { "host".into() });
-        } else {
-            self.add("-accel", "tcg,thread=multi");
-            // Turn off five-level page tables (`la57`): emulating them is slow and has no benefit.
-            self.add("-cpu", "max,la57=off");
-        }
+        self.add("-accel", if launch.kvm { "kvm" } else { "tcg,thread=multi" });
+        self.add("-cpu", cpu(launch));
         self.add("-smp", format!("{}", launch.cpus));
         // Without KVM, add 8 KiB so that the memory size is not a multiple of 256 KiB. At those sizes, QEMU
         // before 9.0 loses writes by emulated CPUs during migration (see QEMU commit 03bfc2188f06).

@@ -42,6 +42,9 @@ pub struct Launch {
     pub windows: bool,
     /// True if the host's kernel moves the packets of virtio interfaces on taps (vhost-net).
     pub vhost: bool,
+    /// QEMU's CPU model, and the flags to add to it. `None` gives the guest all features of the host.
+    #[serde(default)]
+    pub cpu: Option<(String, Vec<String>)>,
 }
 
 /// The firmware that a guest boots with.
@@ -71,6 +74,9 @@ pub struct LaunchDisk {
     pub serial: String,
     pub read_only: bool,
     pub bus: DiskBus,
+    /// The physical block size in bytes. `None` leaves QEMU's 512.
+    #[serde(default)]
+    pub physical_block_size: Option<u16>,
 }
 
 /// The content of a CD-ROM drive.

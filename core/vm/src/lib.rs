@@ -31,9 +31,9 @@ mod user_data;
 
 pub use address_filter::{AddressFilter, Cidr};
 pub use command_line::{
-    AGENT, CONSOLE, CONSOLE_LOG, DISKS, HOST_MONITOR, INTERFACE_PORTS, MONITOR, SCREEN, VARIABLES, cdrom_id,
-    cdrom_node, cdrom_node_name, command_line, connection_name, connection_node, disk_device, disk_id,
-    disk_node, interface_device, interface_id, netdev, netdev_id, node_name,
+    AGENT, CONSOLE, CONSOLE_LOG, DISKS, HOST_MONITOR, INTERFACE_PORTS, MONITOR, SCREEN, UNUSED_CPU_FLAG,
+    VARIABLES, cdrom_id, cdrom_node, cdrom_node_name, command_line, connection_name, connection_node,
+    disk_device, disk_id, disk_node, interface_device, interface_id, netdev, netdev_id, node_name,
 };
 pub use devices::DeviceChange;
 pub use event::Event;

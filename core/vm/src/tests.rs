@@ -20,7 +20,14 @@ fn small() -> Launch {
 
 fn disk(slot: u8, export: &str) -> LaunchDisk {
     let serial = format!("serial-{slot}");
-    LaunchDisk { slot, export: export.into(), serial, read_only: false, bus: DiskBus::Virtio }
+    LaunchDisk {
+        slot,
+        export: export.into(),
+        serial,
+        read_only: false,
+        bus: DiskBus::Virtio,
+        physical_block_size: Some(4096),
+    }
 }
 
 /// Returns a VM with every kind of device, and with names that need escaping for QEMU.
@@ -55,6 +62,7 @@ fn large() -> Launch {
         boot: vec![Boot::Cdrom(0), Boot::Interface(1), Boot::Disk(0)],
         incoming: true,
         kvm: true,
+        cpu: Some(("EPYC-v2".into(), ["ssbd".into()].into())),
         vhost: true,
         ..small()
     }

@@ -57,6 +57,25 @@ pub struct Disk {
     pub copies: u64,
     /// The disk's evacuation; null if none was requested.
     pub evacuation: Option<Evacuation>,
+    /// The drive's last report on itself; null for a file, or if `smartctl` is missing or cannot read it.
+    pub smart: Option<Smart>,
+}
+
+/// A drive's report on itself (SMART).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Smart {
+    /// The drive's model.
+    pub model: String,
+    /// The drive's serial number.
+    pub serial: String,
+    /// The used share of the rated endurance, which may exceed 100; null if the drive does not say.
+    pub wear_percent: Option<u8>,
+    /// The temperature in degrees Celsius, within 2 degrees; null if the drive does not say.
+    pub celsius: Option<i16>,
+    /// True if the last attempt to read the drive has failed.
+    pub outdated: bool,
+    /// The warnings by which the drive has announced its failure.
+    pub warnings: Vec<String>,
 }
 
 /// The state of a disk's evacuation.

@@ -107,6 +107,8 @@ pub struct NodeDetail {
     pub iscsi: Option<SocketAddr>,
     /// Listen address for NBD.
     pub nbd: Option<SocketAddr>,
+    /// The host's hardware; null until the node has reported it.
+    pub hardware: Option<crate::cpu::HostHardware>,
     /// The node's disks.
     pub attached: Vec<Disk>,
     /// Sessions of the initiators logged in to this node.

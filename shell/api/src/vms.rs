@@ -8,7 +8,9 @@ use holdfast_network::{Allowance, Rate};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use holdfast_settings::{BootDevice, DiskBus, InterfaceModel, VmSettings, VmSettingsPatch};
+pub use holdfast_settings::{
+    BootDevice, DiskBus, HOST_CPU, InterfaceModel, PHYSICAL_BLOCK_SIZES, VmSettings, VmSettingsPatch,
+};
 
 /// The current state of a virtual machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
@@ -58,6 +60,11 @@ pub struct Vm {
     pub generation: u64,
     #[serde(flatten)]
     pub settings: VmSettings,
+    /// The CPU model that the running guest sees.
+    pub running_cpu: Option<String>,
+    /// True if the guest runs without KVM, and therefore many times slower.
+    #[serde(default)]
+    pub emulated: bool,
     /// The image that the virtual machine was created from.
     pub image: Option<String>,
     /// Attached disks, in boot order.

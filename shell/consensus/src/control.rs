@@ -538,7 +538,7 @@ impl Control {
             },
             Request::Map { than } => self.lead_map(than).await,
             Request::MapChunk { version, offset } => self.following.chunk(version, offset),
-            Request::AddMember { node, address } => self.lead_add_member(node, address).await,
+            Request::AddMember { node, address, votes } => self.lead_add_member(node, address, votes).await,
             Request::RemoveMember { node } => self.lead_remove_member(node).await,
             Request::Append(_)
             | Request::Vote(_)
@@ -592,7 +592,9 @@ pub(crate) fn stopped() -> Response {
 fn copy_of(request: &Request) -> Request {
     match request {
         Request::Propose(command) => Request::Propose(command.clone()),
-        Request::AddMember { node, address } => Request::AddMember { node: *node, address: address.clone() },
+        Request::AddMember { node, address, votes } => {
+            Request::AddMember { node: *node, address: address.clone(), votes: *votes }
+        }
         Request::RemoveMember { node } => Request::RemoveMember { node: *node },
         Request::Map { than } => Request::Map { than: *than },
         Request::MapChunk { version, offset } => Request::MapChunk { version: *version, offset: *offset },

@@ -49,8 +49,15 @@ impl Control {
     /// Adds a running node to the Raft group. It catches up as a learner, then becomes a voter if there are
     /// fewer than `MAX_VOTERS`. A node that lost its Raft state is removed first. Safe to retry.
     pub fn add_voter(&self, node: NodeId, address: String) -> BoxFuture<'_, Result<(), MembershipError>> {
-        async move { self.change_members(node, Request::AddMember { node: raft_id(node), address }).await }
-            .boxed()
+        async move {
+            self.change_members(node, Request::AddMember { node: raft_id(node), address, votes: true }).await
+        }
+        .boxed()
+    }
+
+    /// Works like [`Control::add_voter`], but gives the node no vote.
+    pub fn add_learner(&self, node: NodeId, address: String) -> BoxFuture<'_, Result<(), MembershipError>> {
+        self.change_members(node, Request::AddMember { node: raft_id(node), address, votes: false }).boxed()
     }
 
     /// Removes a node from the Raft group. Safe to retry.
@@ -168,8 +175,8 @@ impl Control {
         .boxed()
     }
 
-    pub(crate) async fn lead_add_member(&self, node: u64, address: String) -> Response {
-        timeout(JOIN_TIMEOUT, self.add_member(node, address)).await.unwrap_or(Response::Unknown)
+    pub(crate) async fn lead_add_member(&self, node: u64, address: String, votes: bool) -> Response {
+        timeout(JOIN_TIMEOUT, self.add_member(node, address, votes)).await.unwrap_or(Response::Unknown)
     }
 
     pub(crate) async fn lead_remove_member(&self, node: u64) -> Response {
@@ -208,7 +215,7 @@ impl Control {
         self.peers.group.reversions()
     }
 
-    async fn add_member(&self, node: u64, address: String) -> Response {
+    async fn add_member(&self, node: u64, address: String, votes: bool) -> Response {
         let forgets = self.peers_with_lost_state().borrow().contains(&node_id(node));
         if self.is_in_newest_voter_set(node) && !forgets {
             return self.lead_end_joint().await;
@@ -237,7 +244,7 @@ impl Control {
         if let Err(e) = self.raft.add_learner(node, BasicNode::new(address), true).await {
             return member_answer(Err(e));
         }
-        if self.metrics().voters.len() >= MAX_VOTERS {
+        if !votes || self.metrics().voters.len() >= MAX_VOTERS {
             return self.lead_end_joint().await;
         }
         let voter = ChangeMembers::AddVoterIds(BTreeSet::from([node]));

@@ -36,6 +36,8 @@ pub(crate) enum Request {
     AddMember {
         node: u64,
         address: String,
+        /// False to leave the node a learner.
+        votes: bool,
     },
     /// Asks the leader to remove a node from the group.
     RemoveMember {

@@ -263,10 +263,7 @@ impl Notifier {
         }
         self.hosts_polled_at = Some(Instant::now());
         let map = self.services.map();
-        let (nodes, begun) = (map.nodes.keys().copied().collect(), unix_ms());
-        let read = |node, answer| host_facts(node, answer, begun);
-        let asked =
-            self.services.peers.ask_nodes(&map, nodes, HOST_POLL_TIMEOUT, |_| NodeRequest::Host, read).await;
+        let asked = ask_hosts(&self.services, &map).await;
         // Keep the last facts about a host that is up but late. Its alarms would otherwise end and begin again.
         let is_up = |node: &NodeId| map.is_responsive(*node);
         let mut hosts = self.services.alarms.hosts.lock().unwrap_or_else(|e| e.into_inner());
@@ -306,13 +303,34 @@ fn for_target(message: &Message, min_severity: holdfast_alarm::Severity) -> Opti
     (!alarms.is_empty() || message.kind == MessageKind::Test).then(|| Message { alarms, ..message.clone() })
 }
 
+/// Asks each host for the state of its clock, its certificate and its threads.
+pub async fn ask_hosts(
+    shared: &Shared,
+    map: &holdfast_cluster::ClusterMap,
+) -> crate::peers::Answers<HostFacts> {
+    let (nodes, begun) = (map.nodes.keys().copied().collect(), unix_ms());
+    let read = |node, answer| host_facts(node, answer, begun);
+    shared.peers.ask_nodes(map, nodes, HOST_POLL_TIMEOUT, |_| NodeRequest::Host, read).await
+}
+
 /// Reads a host's answer, which has just arrived, to a request that was sent at `begun`.
 fn host_facts(node: NodeId, answer: NodeAnswer, begun: u64) -> Option<HostFacts> {
-    let NodeAnswer::Host { clock_ms, certificate_ends, management_error } = answer else { return None };
+    let NodeAnswer::Host { clock_ms, certificate_ends, management_error, lacks_time_server, missing_shards } =
+        answer
+    else {
+        return None;
+    };
     // Assume that the host read its clock halfway through the round trip.
     let between = begun.midpoint(unix_ms());
     let clock_ms = i64::try_from(clock_ms).ok()?.checked_sub(i64::try_from(between).ok()?)?;
-    Some(HostFacts { node, clock_ms, certificate_ends: UnixSeconds(certificate_ends), management_error })
+    Some(HostFacts {
+        node,
+        clock_ms,
+        certificate_ends: UnixSeconds(certificate_ends),
+        management_error,
+        lacks_time_server,
+        missing_shards,
+    })
 }
 
 fn log(shared: &Shared, book: &AlarmRegistry, change: &AlarmChange) {

@@ -324,6 +324,12 @@ pub struct Config {
 }
 
 impl Config {
+    /// Returns the number of data threads with which a node that has so many disks starts on this host.
+    pub fn shards_for(&self, disks: usize) -> u8 {
+        let processors = std::thread::available_parallelism().map_or(1, usize::from);
+        self.shards.unwrap_or(holdfast_engine::shards::default_count(disks, processors))
+    }
+
     /// Creates a configuration with default values for all optional settings.
     pub fn new(address: IpAddr) -> Self {
         let local = local_address(address);
@@ -508,6 +514,8 @@ pub struct RunOptions {
     pub scrub_every: std::time::Duration,
     /// The socket on which this host's guard serves its summary. It need not exist.
     pub guard_socket: PathBuf,
+    /// See [`crate::Shared::is_demo`].
+    pub is_demo: bool,
 }
 
 #[cfg(test)]

@@ -3,7 +3,6 @@
 use crate::Shared;
 use crate::diagnose::{at_argument, bundle, sibling_program};
 use holdfast_api::diagnosis::LogBundle;
-use holdfast_bridges::program;
 use serde::{Deserialize, Serialize};
 use std::process::Stdio;
 use std::time::Duration;
@@ -47,8 +46,9 @@ pub(super) async fn collect(shared: &Shared, request: LogRequest) -> Result<LogB
 /// Runs the program, and returns its output. The exit code 1 only says that it has found no cause.
 pub async fn run(mut command: Command, deadline: Instant) -> Result<Vec<u8>, String> {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let child =
-        program::spawn(&mut command).await.map_err(|error| format!("cannot start {PROGRAM}: {error}"))?;
+    let child = crate::unit::spawn_job("diagnosis", &mut command)
+        .await
+        .map_err(|error| format!("cannot start {PROGRAM}: {error}"))?;
     if let Some(id) = child.id() {
         // The work is right without these, and the child may have exited already.
         _ = rustix::process::setpriority_process(rustix::process::Pid::from_raw(id as i32), NICE);

@@ -74,10 +74,14 @@ pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
                 let Some(entry) = map.nodes.get(node) else { continue };
                 // Skip nodes that do not reply, because adding a voter that is not running could cost the
                 // group its quorum.
-                if !node_requests::is_responsive(&shared, *node).await {
-                    continue;
-                }
-                match shared.control.add_voter(*node, entry.address.clone()).await {
+                let Some(report) = node_requests::fetch_report(&shared, *node).await else { continue };
+                // The daemon of a new node may yet exit because of its disks.
+                let added = match report.is_new {
+                    true if group.learners.contains(node) => continue,
+                    true => shared.control.add_learner(*node, entry.address.clone()),
+                    false => shared.control.add_voter(*node, entry.address.clone()),
+                };
+                match added.await {
                     Ok(()) => drop(strangers.remove(node)),
                     Err(MembershipError::OtherGroup { .. }) => {
                         if strangers.insert(*node) {
@@ -110,6 +114,12 @@ pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
             goes_on.context("consensus has ended")?;
         }
     }
+}
+
+/// Returns true if a vote is free for this node, which does not have it yet.
+pub(crate) fn awaits_vote(shared: &Shared) -> bool {
+    let voters = shared.control.metrics().voters;
+    voters.len() < MAX_VOTERS && !voters.contains(&shared.node)
 }
 
 async fn swap_voter(shared: &Shared, planner: &mut VoterPlanner) {

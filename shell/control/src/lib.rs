@@ -27,6 +27,7 @@ pub mod host_paths;
 pub mod liveness;
 pub mod login_links;
 mod management;
+pub mod measurements;
 pub mod members;
 pub mod network_check;
 pub mod new_disk;
@@ -43,9 +44,11 @@ mod replies;
 pub mod scrub;
 pub mod services;
 pub mod sessions;
+pub mod smart;
 pub mod snapshots;
 mod space;
 pub mod trust;
+pub mod unit;
 pub mod usage;
 pub mod view;
 pub mod vms;
@@ -92,6 +95,11 @@ impl Shared {
     /// Returns this node's copy of the cluster map, which may be stale.
     pub fn map(&self) -> Arc<ClusterMap> {
         self.control.map().borrow().clone()
+    }
+
+    /// Returns true if the node serves no real work, and so needs neither KVM nor time synchronisation.
+    pub fn is_demo(&self) -> bool {
+        self.options.is_demo || self.config.address.is_loopback()
     }
 
     /// Reads or writes the data directory on a blocking thread, because its disk may hang.

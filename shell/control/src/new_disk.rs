@@ -126,6 +126,11 @@ pub enum RefusedReason {
          start the daemon again"
     )]
     UsedSinceSetup,
+    /// The daemon's unit cannot write in this folder.
+    #[error(
+        "is below {0}, which holdfast.service makes read-only (ProtectHome, ProtectSystem); use a folder such as /srv"
+    )]
+    Protected(&'static str),
     /// The file exists with a different size.
     #[error("exists with {have}, not {want}; omit the size to use it as it is")]
     OtherSize {
@@ -167,8 +172,17 @@ pub struct ClaimedDisk {
 impl DiskSpec {
     /// Locks and checks the disk, and writes nothing. Accepts a disk with data only if `wipe` is set.
     pub fn claim(&self, wipe: bool) -> Result<ClaimedDisk, DiskRefused> {
+        if crate::unit::is_inside() {
+            self.check_for_unit()?;
+        }
         let existing = self.lock_and_check(wipe).map_err(|reason| self.refused(reason))?;
         Ok(ClaimedDisk { spec: self.clone(), existing })
+    }
+
+    /// Checks that the packaged unit would let the daemon write the disk.
+    pub fn check_for_unit(&self) -> Result<(), DiskRefused> {
+        crate::unit::protected_folder(&self.path)
+            .map_or(Ok(()), |folder| Err(self.refused(RefusedReason::Protected(folder))))
     }
 
     fn refused(&self, reason: impl Into<RefusedReason>) -> DiskRefused {
@@ -230,6 +244,8 @@ impl ClaimedDisk {
                 fs::create_dir_all(parent).map_err(|e| spec.refused(e))?;
             }
             holdfast_disk::create_file(&path, size, progress).map_err(unusable)?;
+            // Only opening the file shows whether its file system suits the daemon.
+            self.spec.claim(false).inspect_err(|_| _ = fs::remove_file(&path))?;
         }
         Ok(path)
     }

@@ -8,8 +8,8 @@ use crate::preparing::{self, PreparingDisk};
 use crate::services::Services;
 use crate::vms::{self, ProcessReport, guest_agent};
 use crate::{
-    Shared, admin, diagnosis, fences, guard, members, network_check, recorder, sessions, snapshots, unix_ms,
-    why,
+    Shared, admin, diagnosis, fences, guard, measurements, members, network_check, recorder, sessions,
+    snapshots, unix_ms, why,
 };
 use bytes::Bytes;
 use holdfast_api::ApiError;
@@ -43,6 +43,7 @@ pub async fn work_for_peers(
                 }
                 PeerWork::Stream(accepted) => match accepted.purpose {
                     Purpose::Memory => vms::migration::receive(services, accepted.stream).await,
+                    Purpose::Throughput => _ = measurements::receive(accepted.stream).await,
                     which => vms::console::serve(services, accepted.stream, which).await,
                 },
             }
@@ -101,6 +102,10 @@ pub enum NodeRequest {
     OpenLoginLink { proof: String },
     /// Tests whether the node can open the repository of a backup target.
     OpenBackupTarget { name: String },
+    /// Requests the counters of the node's disks, and of its clients' reads from one volume.
+    Counters { volume: Option<holdfast_types::VolumeId> },
+    /// Measures the link from the node to another one.
+    MeasureLink { to: NodeId },
 }
 
 /// The reply to a [`NodeRequest`].
@@ -133,6 +138,8 @@ pub enum NodeAnswer {
         clock_ms: u64,
         certificate_ends: u64,
         management_error: Option<String>,
+        lacks_time_server: bool,
+        missing_shards: u8,
     },
     /// The announcement was proposed. Its sender learns the outcome from the leader.
     Announced,
@@ -145,6 +152,8 @@ pub enum NodeAnswer {
     LoginLink(Result<crate::login_links::ConsoleUser, ApiError>),
     /// The bundle, or an error message.
     Logs(Result<holdfast_api::diagnosis::LogBundle, String>),
+    Counters(Option<measurements::Counters>),
+    Link(Result<measurements::Link, String>),
     NotUnderstood,
 }
 
@@ -159,6 +168,8 @@ pub struct NodeReport {
     pub vms: Vec<ProcessReport>,
     /// Progress of the node's tasks, by task ID.
     pub tasks: Vec<(u64, Progress)>,
+    /// See [`Services::is_new`].
+    pub is_new: bool,
 }
 
 /// A resync of a segment that the reporting node owns.
@@ -210,7 +221,10 @@ pub async fn handle_request(services: &Arc<Services>, request: Bytes) -> Bytes {
         Ok(NodeRequest::Host) => {
             let ends = services.identity.expires_at().and_then(|ends| ends.duration_since(UNIX_EPOCH).ok());
             let certificate_ends = ends.map_or(u64::MAX, |ends| ends.as_secs());
+            let shards = services.config.shards_for(services.map().disks_of(services.node).count());
             NodeAnswer::Host {
+                lacks_time_server: !services.is_demo() && !holdfast_probes::is_clock_synchronised(),
+                missing_shards: shards.saturating_sub(services.engine.shards),
                 management_error: services.management.error(),
                 clock_ms: unix_ms(),
                 certificate_ends,
@@ -236,6 +250,12 @@ pub async fn handle_request(services: &Arc<Services>, request: Bytes) -> Bytes {
         Ok(NodeRequest::Network(request)) => {
             NodeAnswer::Network(network_check::serve(services, request).await)
         }
+        Ok(NodeRequest::Counters { volume }) => {
+            NodeAnswer::Counters(measurements::counters(services, volume).await)
+        }
+        Ok(NodeRequest::MeasureLink { to }) => {
+            NodeAnswer::Link(measurements::link(services, to).await.map_err(|error| error.to_string()))
+        }
         Err(_) => NodeAnswer::NotUnderstood,
     };
     serde_json::to_vec(&answer).unwrap_or_default().into()
@@ -249,9 +269,9 @@ pub fn refusal_reply() -> Bytes {
 async fn report(services: &Services) -> NodeReport {
     let (preparing, vms) = (preparing::local_disks(services).await, services.vms.report().await);
     let tasks = services.vms.task_progress();
-    let api = Some(services.config.api_address());
+    let (api, is_new) = (Some(services.config.api_address()), *services.is_new.borrow());
     let Some(status) = services.data.status().await else {
-        return NodeReport { api, preparing, vms, tasks, ..NodeReport::default() };
+        return NodeReport { api, preparing, vms, tasks, is_new, ..NodeReport::default() };
     };
     let map = services.map();
     let session = |s: &holdfast_engine::route::sessions::SessionStatus| Session {
@@ -286,6 +306,7 @@ async fn report(services: &Services) -> NodeReport {
         preparing,
         vms,
         tasks,
+        is_new,
     }
 }
 
@@ -307,11 +328,11 @@ pub async fn is_initiator_alive(shared: &Arc<Shared>, target: FenceTarget) -> Op
     }
 }
 
-/// Returns true if the node's daemon replies to a request, even if the map shows the node as down.
-pub async fn is_responsive(shared: &Arc<Shared>, node: NodeId) -> bool {
+/// Returns the report of a node whose daemon replies, even if the map shows the node as down.
+pub async fn fetch_report(shared: &Arc<Shared>, node: NodeId) -> Option<NodeReport> {
     let answer =
         tokio::time::timeout(REPORT_TIMEOUT, shared.peers.call_node(node, &NodeRequest::Report)).await;
-    matches!(answer, Ok(Ok(NodeAnswer::Report(_))))
+    if let Ok(Ok(NodeAnswer::Report(report))) = answer { Some(report) } else { None }
 }
 
 /// Answers this node's requests to itself. A request is cancelled when its caller stops waiting.

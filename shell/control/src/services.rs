@@ -16,6 +16,8 @@ pub struct Services {
     shared: Arc<Shared>,
     /// This node's disks and the nonces with which they were opened.
     pub disks: tokio::sync::Mutex<LocalDisks>,
+    /// True until the first start after `init` or `join` has opened all disks.
+    pub is_new: tokio::sync::watch::Sender<bool>,
     /// Notified when this node receives a stop request.
     stop: Notify,
     /// The guards of other hosts that this node witnesses.
@@ -55,6 +57,7 @@ impl Services {
         Arc::new(Self {
             shared: Arc::new(shared),
             disks: Default::default(),
+            is_new: Default::default(),
             stop: Default::default(),
             witnesses: Default::default(),
             management: Default::default(),

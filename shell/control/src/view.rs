@@ -164,6 +164,18 @@ fn disk_with(
         free: disk.free,
         copies,
         evacuation,
+        smart: disk.wear.smart.clone().map(
+            |holdfast_cluster::Smart {
+                 model, serial, wear_percent, celsius, warnings, is_outdated, ..
+             }| disks::Smart {
+                model,
+                serial,
+                wear_percent,
+                celsius,
+                outdated: is_outdated,
+                warnings: warnings.into_iter().collect(),
+            },
+        ),
     }
 }
 

@@ -2,9 +2,9 @@
 
 use crate::diagnose::sibling_program;
 use crate::services::Services;
+use crate::unit;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::{Error, ErrorKind as BackupError};
-use holdfast_bridges::program;
 use holdfast_cluster::{ClusterMap, TaskId};
 use holdfast_engine::Input;
 use holdfast_types::{SnapshotId, VolumeId};
@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
+use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -54,7 +55,7 @@ pub(super) async fn start_backup_worker(services: &Services, input: impl Into<St
 }
 
 async fn start(services: &Services, command: &mut Command) -> io::Result<Child> {
-    program::spawn(command.current_dir(services.dir.vms()).stdout(Stdio::piped())).await
+    unit::spawn_job("worker", command.current_dir(services.dir.vms()).stdout(Stdio::piped())).await
 }
 
 /// Runs a job and returns its result. Its progress becomes that of `task`. Dropping the future kills the process.
@@ -81,8 +82,13 @@ pub(super) async fn outcome<T: DeserializeOwned>(
     };
     let child = start_backup_worker(services, Stdio::piped()).await.map_err(failed)?;
     converse(services, child, job, limit, task).await.map_err(|error| {
-        failed(error)
-            .hint(format!("see this node's log; if you have replaced {BACKUP_PROGRAM}, restart the daemon"))
+        let next = match error.kind() {
+            io::ErrorKind::OutOfMemory => {
+                format!("if `journalctl -k` confirms that, raise MemoryMax of {}", unit::JOBS)
+            }
+            _ => format!("see this node's log; if you have replaced {BACKUP_PROGRAM}, restart the daemon"),
+        };
+        failed(error).hint(next)
     })
 }
 
@@ -140,7 +146,12 @@ async fn converse<T: DeserializeOwned>(
             Report::Done(Err(error)) => return Ok(Err(error)),
         }
     }
-    Err(io::Error::other(child.wait().await?.to_string()))
+    Err(match child.wait().await? {
+        status if status.signal() == Some(rustix::process::Signal::KILL.as_raw()) => {
+            io::Error::new(io::ErrorKind::OutOfMemory, "it was killed (SIGKILL), probably for lack of memory")
+        }
+        status => io::Error::other(status.to_string()),
+    })
 }
 
 /// Returns the NBD export of a snapshot. The name includes the ID, so it never opens another snapshot.

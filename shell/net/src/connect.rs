@@ -148,7 +148,11 @@ pub(crate) async fn connect_over(
     hello: Hello,
 ) -> Result<NodeStream, ConnectError> {
     let attempt = Attempt { node: to, address };
-    timeout(CONNECT_TIMEOUT, attempt.handshake(identity, socket, hello))
+    // Nothing repeats these connections, and a host that starts a guest for them is busy.
+    let is_single =
+        matches!(hello.purpose, Purpose::Console | Purpose::Memory | Purpose::Screen | Purpose::Throughput);
+    let limit = if is_single { crate::listen::HANDSHAKE_TIMEOUT } else { CONNECT_TIMEOUT };
+    timeout(limit, attempt.handshake(identity, socket, hello))
         .await
         .map_err(|_| attempt.timed_out(ConnectStage::Handshake))?
 }

@@ -38,10 +38,12 @@ pub enum Purpose {
     Memory,
     /// The screen of a VM.
     Screen,
+    /// Zeros that measure the speed of a link.
+    Throughput,
 }
 
 impl Purpose {
-    pub const ALL: [Purpose; 8] = [
+    pub const ALL: [Purpose; 9] = [
         Purpose::Data,
         Purpose::Bulk,
         Purpose::Control,
@@ -50,6 +52,7 @@ impl Purpose {
         Purpose::Console,
         Purpose::Memory,
         Purpose::Screen,
+        Purpose::Throughput,
     ];
 
     /// Returns the address for this purpose, given a node's main address. `Data` and `Bulk` use a separate
@@ -69,6 +72,7 @@ impl Purpose {
             Purpose::Console => 6,
             Purpose::Memory => 7,
             Purpose::Screen => 8,
+            Purpose::Throughput => 9,
         }
     }
     pub(crate) fn from_code(code: u8) -> Option<Self> {
@@ -87,6 +91,7 @@ impl fmt::Display for Purpose {
             Purpose::Console => "console",
             Purpose::Memory => "memory",
             Purpose::Screen => "screen",
+            Purpose::Throughput => "throughput",
         })
     }
 }

@@ -13,6 +13,8 @@ pub struct Delivery {
     /// Data packets sent and lost. A retransmission counts as a loss, unless the peer reported it as a
     /// duplicate (D-SACK).
     pub packets: Packets,
+    /// The MTU of the path, in bytes.
+    pub mtu: u32,
     acknowledged_bytes: u64,
     is_waiting: bool,
 }
@@ -29,6 +31,7 @@ pub(crate) fn delivery(socket: &TcpStream) -> io::Result<Delivery> {
     let lost = info.tcpi_total_retrans.saturating_sub(info.tcpi_dsack_dups);
     Ok(Delivery {
         packets: Packets { sent: info.tcpi_data_segs_out, lost },
+        mtu: info.tcpi_pmtu,
         acknowledged_bytes: info.tcpi_bytes_acked,
         // Data stays unsent if this host's own firewall drops it, or the route is gone.
         is_waiting: info.tcpi_unacked > 0 || info.tcpi_notsent_bytes > 0,

@@ -89,6 +89,7 @@ pub async fn run(
     });
     tasks.spawn(renew_certificate(services.shared()));
     tasks.spawn(disk_reports::report(services.clone()));
+    tasks.spawn(holdfast_control::smart::report(services.shared()));
     tasks.spawn(usage::record(services.clone(), record));
     tasks.spawn(refusals::report(services.shared()));
     tasks.spawn(refusals::report_browsers(services.clone()));
@@ -169,6 +170,7 @@ async fn start_up(services: Arc<Services>, liveness: Liveness, had_forgotten: bo
         let opened = async {
             disk_reports::wait_until_opened(&services).await;
             started.send_replace(true);
+            services.is_new.send_replace(false);
         };
         tokio::join!(opened, sessions::end_abandoned_sessions(services.shared()));
         Ok(())

@@ -91,7 +91,7 @@ async fn run_node(
     let cache_bytes = (holdfast_qemu::host_memory_mib() << 20) * config.metadata_cache_percent / 100;
     let engine = EngineConfig {
         node,
-        shards: config.shards.unwrap_or_else(|| default_shards(&dir)),
+        shards: config.shards_for(disk_count(&dir)),
         owner: OwnerConfig { reads: config.reads, ..OwnerConfig::default() },
         replica: ReplicaConfig::default(),
         store: StoreConfig {
@@ -130,19 +130,17 @@ async fn run_node(
     } else if let Some(damage) = services.control.damage() {
         services.events.raft_state_repaired(damage);
     }
+    services.is_new.send_replace(services.dir.load_bootstrap()?.is_some());
     members::init_roster(&services).await?;
     *services.disks.lock().await = LocalDisks::load(&services)?;
     control::run(services, reports, own_requests, listener, liveness).await
 }
 
-/// Returns the number of shards for the disks that the node has now. Opening the disks reports an unreadable list.
-fn default_shards(dir: &DataDir) -> u8 {
+/// Returns the number of disks that the node has now. Opening the disks reports an unreadable list.
+fn disk_count(dir: &DataDir) -> usize {
     let listed = dir.load_disks().map_or(0, |disks| disks.len());
     let first = dir.load_bootstrap().ok().flatten().map_or(0, |bootstrap| bootstrap.disks.len());
-    holdfast_engine::shards::default_count(
-        listed.max(first),
-        std::thread::available_parallelism().map_or(1, usize::from),
-    )
+    listed.max(first)
 }
 
 /// Starts this node's member of the Raft group.

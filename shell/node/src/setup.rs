@@ -82,6 +82,8 @@ pub enum SetupError {
     /// The address is unspecified or multicast, so other nodes cannot reach it.
     #[error("address {address} cannot be reached by other nodes; use an address of this host")]
     Address { address: IpAddr },
+    #[error("this host does not have the address {address}; `ip address` lists those that it has")]
+    ForeignAddress { address: IpAddr },
     /// The management address is unspecified or multicast, so no link can name it.
     #[error("management address {address} must be one address of this host")]
     ManagementAddress { address: IpAddr },
@@ -141,6 +143,7 @@ impl SetupError {
             SetupError::Name { .. }
             | SetupError::NumberAsName(_)
             | SetupError::Address { .. }
+            | SetupError::ForeignAddress { .. }
             | SetupError::ManagementAddress { .. } => 2,
             SetupError::Refused(e) => e.kind.exit_code(),
             _ => 1,
@@ -356,11 +359,19 @@ fn check(options: &SetupOptions) -> Result<(DataDir, Vec<ClaimedDisk>), SetupErr
     if let Some(address) = options.management_address.filter(|ip| ip.is_unspecified() || ip.is_multicast()) {
         return Err(SetupError::ManagementAddress { address });
     }
+    if std::net::UdpSocket::bind((options.address, 0))
+        .is_err_and(|e| e.kind() == io::ErrorKind::AddrNotAvailable)
+    {
+        return Err(SetupError::ForeignAddress { address: options.address });
+    }
     let path = std::path::absolute(&options.dir)
         .map_err(|source| SetupError::Io { path: options.dir.clone(), source })?;
     let dir = DataDir::new(path);
     if dir.config_file().exists() {
         return Err(SetupError::InUse { dir: dir.path().into() });
+    }
+    if dir.path() == Path::new(holdfast_control::unit::DATA_DIR) {
+        options.disks.iter().try_for_each(DiskSpec::check_for_unit)?;
     }
     let claimed = options.disks.iter().map(|spec| spec.claim(options.wipe)).collect::<Result<_, _>>()?;
     Ok((dir, claimed))

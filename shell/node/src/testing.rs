@@ -38,6 +38,7 @@ impl TestNode {
         };
         let address = setup::init(&options, "lab", &mut |_, _| {}).unwrap().token.address;
         let options = RunOptions {
+            is_demo: true,
             guard_socket: options.dir.join("guard.sock"),
             dir: options.dir,
             replace_after: Duration::from_secs(600),

@@ -3,12 +3,14 @@
 //!
 //! A check that lacks a privilege or a program logs that once, and finds nothing.
 
+mod clock;
 mod host;
 mod pings;
 mod survey;
 mod sys;
 mod taps;
 
+pub use clock::is_clock_synchronised;
 pub use host::{HostProbes, Situation};
 pub use taps::ProbedNetwork;
 

@@ -1,9 +1,12 @@
 //! Detects this host's ability to run VMs by inspecting the host, without any configuration.
 
+use crate::cpu::{self, CpuSupport};
+use crate::memory::memory_mib;
 use crate::unit;
 use holdfast_vm::Version;
 use std::path::Path;
 use std::process::Command;
+use std::time::SystemTime;
 
 /// The QEMU executable.
 pub const PROGRAM: &str = "qemu-system-x86_64";
@@ -15,7 +18,7 @@ pub const UEFI_VARIABLES: &str = "/usr/share/OVMF/OVMF_VARS_4M.fd";
 const MIN_VERSION: Version = Version { major: 7, minor: 1, micro: 0 };
 
 /// The virtualisation features and resources of this host.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Hypervisor {
     /// QEMU's version, or `None` if QEMU is not installed.
     pub qemu: Option<Version>,
@@ -26,52 +29,85 @@ pub struct Hypervisor {
     pub vhost: bool,
     /// The CPU model name.
     pub processor: String,
+    pub cpu: CpuSupport,
+    /// QEMU's error, if it could not tell which CPUs it offers.
+    pub probe_error: Option<String>,
+    /// The modification time of QEMU's program.
+    pub installed: Option<SystemTime>,
     /// True if each QEMU process runs in its own systemd unit.
     pub systemd: bool,
     /// True if systemd can block a process's access to the host's loopback, where services trust every
     /// client.
     pub guards_loopback: bool,
     pub cpus: u32,
-    /// Total memory of the host.
+    /// The memory that the host and its VMs share.
     pub memory_mib: u64,
     /// True if UEFI firmware for guests is installed.
     pub uefi: bool,
 }
 
 impl Hypervisor {
-    /// Inspects this host. Blocks while it runs QEMU to get its version.
+    /// Inspects this host. Blocks while it runs QEMU.
     pub fn detect() -> Self {
-        let output = Command::new(PROGRAM).arg("--version").output();
-        let processor = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         // Use systemd if the daemon is root and systemd is running. sd_booted(3) detects it by the same
         // directory.
         let systemd = rustix::process::geteuid().is_root() && Path::new("/run/systemd/system").is_dir();
+        let processor = model(&std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default());
+        Self { processor, systemd, guards_loopback: systemd && unit::guards_loopback(), ..Self::default() }
+            .refreshed()
+    }
+
+    /// Looks again at what an operator can change under a running daemon. Runs QEMU only if it or KVM has changed.
+    #[must_use]
+    pub fn refreshed(&self) -> Self {
         let kvm = has_kvm();
-        Self {
-            qemu: output.ok().and_then(|o| version(&String::from_utf8_lossy(&o.stdout))),
+        let mut host = Self {
             kvm,
             vhost: kvm && opens("/dev/vhost-net"),
-            processor: model(&processor),
-            systemd,
-            guards_loopback: systemd && unit::guards_loopback(),
+            installed: std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())
+                .find_map(|folder| folder.join(PROGRAM).metadata().ok()?.modified().ok()),
             cpus: std::thread::available_parallelism()
                 .map_or(1, |n| u32::try_from(n.get()).unwrap_or(u32::MAX)),
-            memory_mib: host_memory_mib(),
+            memory_mib: memory_mib(self.systemd.then_some(unit::SLICE)),
             uefi: [UEFI_CODE, UEFI_VARIABLES].iter().all(|file| Path::new(file).exists()),
+            ..self.clone()
+        };
+        if host.installed.is_none() {
+            (host.qemu, host.cpu, host.probe_error) = Default::default();
+        } else if (host.kvm, host.installed) != (self.kvm, self.installed) || self.probe_error.is_some() {
+            host.probe_error = host.ask_qemu().err().map(|error| error.to_string());
         }
+        host
+    }
+
+    /// Keeps the earlier answers if QEMU fails, so that the host still counts for the CPU baseline.
+    fn ask_qemu(&mut self) -> std::io::Result<()> {
+        let output = limited_qemu().arg("--version").output()?;
+        self.qemu = version(&String::from_utf8_lossy(&output.stdout)).or(self.qemu);
+        self.cpu = cpu::probe(self.kvm)?;
+        Ok(())
     }
 
     /// Returns a one-line, human-readable reason if this host cannot run VMs.
     pub fn unavailable_reason(&self) -> Option<String> {
         match self.qemu {
-            None => Some(format!("{PROGRAM} is not installed: apt-get install qemu-system-x86")),
+            None if self.probe_error.is_none() => {
+                Some(format!("{PROGRAM} is not installed: apt-get install qemu-system-x86"))
+            }
             Some(version) if version < MIN_VERSION => Some(format!(
                 "QEMU {version} is too old: {}.{} or later is required",
                 MIN_VERSION.major, MIN_VERSION.minor
             )),
-            Some(_) => None,
+            _ => self.probe_error.as_ref().map(|why| format!("QEMU does not start: {why}")),
         }
     }
+}
+
+/// Returns a command for a QEMU that is killed if it hangs.
+pub(crate) fn limited_qemu() -> Command {
+    let mut command = Command::new("timeout");
+    command.args(["--signal=KILL", "60", PROGRAM]);
+    command
 }
 
 /// Returns true if this process can run ordinary guests with KVM.
@@ -109,16 +145,6 @@ fn model(cpuinfo: &str) -> String {
     line.and_then(|l| l.split_once(':')).map(|(_, model)| model.trim().to_owned()).unwrap_or_default()
 }
 
-/// Returns this host's memory, or zero if the kernel does not report it.
-pub fn host_memory_mib() -> u64 {
-    total_kib(&std::fs::read_to_string("/proc/meminfo").unwrap_or_default()) >> 10
-}
-
-fn total_kib(meminfo: &str) -> u64 {
-    let line = meminfo.lines().find_map(|l| l.strip_prefix("MemTotal:"));
-    line.and_then(|l| l.split_whitespace().next()).and_then(|n| n.parse().ok()).unwrap_or(0)
-}
-
 /// Returns the kernel's unique ID for the current boot.
 pub fn boot_id() -> String {
     std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().into()
@@ -130,17 +156,7 @@ mod tests {
 
     #[test]
     fn a_host_that_cannot_run_vms_says_what_to_do() {
-        let host = |qemu| Hypervisor {
-            qemu,
-            kvm: false,
-            vhost: false,
-            processor: String::new(),
-            systemd: false,
-            guards_loopback: false,
-            cpus: 1,
-            memory_mib: 1,
-            uefi: false,
-        };
+        let host = |qemu| Hypervisor { qemu, ..Hypervisor::default() };
         let old = version("QEMU emulator version 6.2.0 (Debian 1:6.2+dfsg-2ubuntu6)\nCopyright");
         assert!(host(None).unavailable_reason().unwrap().ends_with("apt-get install qemu-system-x86"));
         assert_eq!(

@@ -14,11 +14,13 @@
 
 mod agent;
 mod console;
+mod cpu;
 mod devices;
 mod disk_sockets;
 mod grow;
 mod host;
 mod load;
+mod memory;
 mod migration;
 mod monitor;
 mod power_button;
@@ -34,9 +36,11 @@ mod variables;
 
 pub use agent::{AgentError, GuestInterface};
 pub use console::Console;
+pub use cpu::CpuSupport;
 pub use disk_sockets::{DiskSockets, TRUSTED_SOCKET};
-pub use host::{Hypervisor, PROGRAM, UEFI_CODE, UEFI_VARIABLES, boot_id, has_kvm, host_memory_mib};
+pub use host::{Hypervisor, PROGRAM, UEFI_CODE, UEFI_VARIABLES, boot_id, has_kvm};
 pub use load::Load;
+pub use memory::host_memory_mib;
 pub use monitor::CommandError;
 pub use power_button::shut_down_guest;
 pub use process::Process;

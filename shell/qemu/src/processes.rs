@@ -49,7 +49,7 @@ pub enum StartError {
 #[derive(Debug)]
 pub struct Processes {
     dir: PathBuf,
-    host: Hypervisor,
+    host: Mutex<Arc<Hypervisor>>,
     sockets: Arc<DiskSockets>,
     bridges: Arc<Bridges>,
     known: Mutex<BTreeMap<u64, Arc<Process>>>,
@@ -76,7 +76,7 @@ impl Processes {
         DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
         let filters =
             Mutex::new(Filters { wanted: Arc::new(AddressFilter::closed()), applied: BTreeMap::new() });
-        Ok(Self { dir, host, sockets, bridges, known: Mutex::default(), filters })
+        Ok(Self { dir, host: Mutex::new(host.into()), sockets, bridges, known: Mutex::default(), filters })
     }
 
     /// Sets the address filter for new processes. Before the first call, they can reach no address.
@@ -86,7 +86,7 @@ impl Processes {
 
     /// Gives the current address filter to the running processes that lack it. The next call retries any failure.
     pub async fn update_filters(&self) {
-        if !self.host.guards_loopback {
+        if !self.host().guards_loopback {
             return;
         }
         let wanted = Arc::clone(&self.filters().wanted);
@@ -104,8 +104,12 @@ impl Processes {
         self.filters().applied.retain(|process, _| self.get(*process).is_some());
     }
 
-    pub fn host(&self) -> &Hypervisor {
-        &self.host
+    pub fn host(&self) -> Arc<Hypervisor> {
+        self.host.lock().unwrap_or_else(|e| e.into_inner()).clone()
+    }
+
+    pub fn set_host(&self, host: Hypervisor) {
+        *self.host.lock().unwrap_or_else(|e| e.into_inner()) = host.into();
     }
 
     pub(crate) fn bridges(&self) -> &Bridges {
@@ -124,7 +128,7 @@ impl Processes {
     /// Starts a process. On return the guest is running, or still [`Lifecycle::Starting`] if its disks do not
     /// respond yet.
     pub async fn start(&self, mut launch: Launch) -> Result<Arc<Process>, StartError> {
-        if let Some(reason) = self.host.unavailable_reason() {
+        if let Some(reason) = self.host().unavailable_reason() {
             return Err(StartError::HypervisorUnavailable(reason));
         }
         // Only the monitor can take a link down, and a migrating guest brings its links' states along.
@@ -142,7 +146,7 @@ impl Processes {
         let system = match self.begin(&launch, &folder, &filter).await {
             Ok(system) => system,
             Err(e) => {
-                if self.host.systemd {
+                if self.host().systemd {
                     unit::cancel_start(number).await;
                 }
                 self.sockets.close(number);
@@ -153,7 +157,7 @@ impl Processes {
         };
         let process = Process::supervised(launch, Arc::clone(&folder), system);
         self.lock().insert(number, Arc::clone(&process));
-        if self.host.guards_loopback {
+        if self.host().guards_loopback {
             self.filters().applied.entry(number).or_insert(filter);
         }
         if let Ok(Lifecycle::Ended(ending)) = timeout(STARTUP_WAIT, process.settled()).await {
@@ -173,7 +177,7 @@ impl Processes {
         self.open_disk_socket(launch.process, folder).await?;
         variables::fetch(launch, folder).await?;
         self.connect_taps(&launch.interfaces).await.map_err(StartError::Network)?;
-        match self.host.systemd {
+        match self.host().systemd {
             true => unit::start(launch, folder, filter).await,
             false => {
                 let (launch, folder) = (launch.clone(), Arc::clone(folder));
@@ -206,7 +210,7 @@ impl Processes {
             let process = self.find(number).await.inspect_err(|error| {
                 tracing::error!(process = number, %error, "cannot use the directory of a VM process");
             });
-            if self.host.systemd && !process.as_ref().is_ok_and(|process| process.pid().is_some()) {
+            if self.host().systemd && !process.as_ref().is_ok_and(|process| process.pid().is_some()) {
                 unit::cancel_start(number).await;
             }
             if let Ok(process) = process {

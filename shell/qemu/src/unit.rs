@@ -21,8 +21,10 @@ const DAEMON: &str = "holdfast.service";
 /// Maximum length of the VM name within a unit name.
 const MAX_NAME_IN_UNIT: usize = 100;
 /// The path inside a unit's sandbox where QEMU's working directory is mounted. The mount is needed because
-/// only root can access the real path.
-const SANDBOX_MOUNT_DIR: &str = "/mnt";
+/// only root can access the real path. Nobody mounts a share there, which could hang.
+const SANDBOX_MOUNT_DIR: &str = "/run/holdfast-vm";
+/// The control group in which systemd puts the units.
+pub(crate) const SLICE: &str = "system.slice";
 /// The file that lists systemd-resolved's upstream DNS servers. QEMU's unit uses it as `/etc/resolv.conf`,
 /// because the local resolver listens only on the loopback, which the unit may not reach.
 const NAME_SERVERS: &str = "/run/systemd/resolve/resolv.conf";

@@ -20,6 +20,8 @@ pub enum VolumeJob {
     MeasureRollback(Vec<VolumeRollback>),
     /// Reads extents of one segment. Result: those that hold only zeros, in the same order, as `Vec<ExtentIndex>`.
     FindZeros { export: String, segment: u32, extents: Vec<ExtentIndex> },
+    /// Overwrites the first blocks of these exports, one after the other. Result: `()`.
+    WriteTestData(Vec<String>),
 }
 
 /// The work of one `holdfast-backup-worker`.

@@ -19,7 +19,7 @@ pub use rollback::overwrite;
 
 use holdfast_api::tasks::Progress;
 use holdfast_backup_core::{Error, ErrorKind};
-use holdfast_types::{EXTENT_BYTES, ExtentIndex, SEGMENT_BYTES};
+use holdfast_types::{BLOCK_BYTES, EXTENT_BYTES, ExtentIndex, SEGMENT_BYTES};
 use rustix::event::{PollFd, PollFlags, poll};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -27,6 +27,7 @@ use std::io::{self, Write};
 
 /// The worker's scheduling priority, below that of the daemon and the guests.
 const NICENESS: i32 = 10;
+const TEST_BLOCKS: u64 = 32;
 
 /// Executes the job on the standard input, and reports its result. The working directory must be that of the VMs.
 pub fn run<J: DeserializeOwned>(execute: impl FnOnce(J) -> Result<Value, Error>) -> io::Result<()> {
@@ -52,11 +53,19 @@ pub fn execute_on_volumes(job: VolumeJob) -> Result<Value, Error> {
     let result = match job {
         VolumeJob::Rollback(volumes) => rollback::run(&volumes).map(|()| Value::Null),
         VolumeJob::MeasureRollback(volumes) => rollback::measure(&volumes).map(|bytes| json!(bytes)),
+        VolumeJob::WriteTestData(exports) => {
+            exports.iter().try_for_each(|export| write_test_data(export)).map(|()| Value::Null)
+        }
         VolumeJob::FindZeros { export, segment, extents } => {
             find_zeros(&export, segment, &extents).map(|found| json!(found))
         }
     };
     result.map_err(volume_error)
+}
+
+fn write_test_data(export: &str) -> io::Result<()> {
+    let mut volume = Nbd::connect(export)?;
+    (0..TEST_BLOCKS).try_for_each(|block| volume.write(block * BLOCK_BYTES as u64, &[0xa5; BLOCK_BYTES]))
 }
 
 fn find_zeros(export: &str, segment: u32, extents: &[ExtentIndex]) -> io::Result<Vec<ExtentIndex>> {

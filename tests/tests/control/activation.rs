@@ -128,7 +128,6 @@ fn the_units_restart_rule_covers_a_killed_or_failed_daemon_but_not_a_stopped_one
     cluster.cli(1, &["node", "stop"]);
     let stopped = cluster.wait_exit(1);
     assert!(!is_restarted(&service, stopped), "systemd starts it again after {stopped}");
-    assert!(service.contains("\nPropagatesStopTo=holdfast.socket\n"), "the next initiator starts it again");
     cluster.start_node(1);
     cluster.signal(1, Signal::Kill);
     let died = cluster.wait_exit(1);

@@ -27,3 +27,24 @@ fn votes_spread_over_the_failure_domains_and_leave_a_dead_node() {
         cluster.try_cli(8, &["node", "set", "8", "--failure-domain", ""]).is_ok()
     });
 }
+
+#[test]
+fn a_second_node_whose_daemon_exits_at_its_first_start_gets_no_vote() {
+    let cluster = Cluster::start(1);
+    let (program, dir) = (
+        holdfast_tests::process::binary().to_string_lossy(),
+        cluster.folder().join("second").display().to_string(),
+    );
+    let token = cluster.json(1, &["token", "create"])["token"].as_str().expect("a token").to_owned();
+    let (address, disk) = (format!("{}0", cluster.address(1)), format!("{dir}/disk"));
+    holdfast_tests::succeed(
+        &program,
+        &["join", &token, "--dir", &dir, "--addr", &address, "--disk", &format!("{disk}:1G")],
+    );
+    std::fs::remove_file(&disk).expect("`join` has made the disk");
+    let said = holdfast_tests::command::run(&program, &["node", "run", "--dir", &dir])
+        .expect_err("it lacks its disk");
+    assert!(said.contains("does not exist"), "{said}");
+    cluster.run(1, "volume create later --size 1M --copies 1");
+    assert_eq!(cluster.json(1, &["node", "show", "2"])["voter"], false);
+}

@@ -139,6 +139,7 @@ fn commands_without_a_daemon_or_with_a_wrong_address_say_so() {
         refused(&["init", "--dir", &dir, "--addr", address, "--disk", &spec]);
     }
     refused(&["init", "--dir", &dir, "--addr", "127.200.0.1", "--disk", &format!("{dir}/d.img:900T")]);
+    refused(&["init", "--dir", &dir, "--addr", "203.0.113.77", "--disk", &format!("{dir}/d.img:1G")]);
     refused(&["init", "--dir", &dir, "--addr", "127.200.0.1", "--disk", "/proc/nonexistent/d.img:1G"]);
     refused(&["status", "--node", "127.200.0.99", "--token-file", &spec]);
 }

@@ -148,6 +148,7 @@ const HOST_RESETS: &[&str] = &[
 const UNSAFE_ALLOWED: &[&str] = &[
     "shell/disk/",
     "shell/net/src/tcp_info.rs",
+    "shell/probes/src/clock.rs",
     "shell/probes/src/sys.rs",
     "tools/guard/src/sensors/sys.rs",
     "tests/src/libiscsi.rs",

@@ -1,6 +1,7 @@
 //! Tests of virtual machines, with real daemons and QEMU guests.
 
 mod cancelled;
+mod cluster_test;
 mod lifecycle;
 mod migration;
 mod networks;

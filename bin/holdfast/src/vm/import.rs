@@ -184,6 +184,10 @@ fn read(text: &str, networks: &[Network], given: &[String]) -> Result<(CreateVm,
         boot: Some(boot),
         uefi: Some(uefi),
         windows: Some(windows),
+        cpu: matches!(attribute(domain, "cpu", "mode"), Some("host-passthrough" | "maximum"))
+            .then(|| holdfast_api::vms::HOST_CPU.into()),
+        // Some databases refuse a disk whose block size has changed.
+        physical_block_size: Some(holdfast_api::vms::PHYSICAL_BLOCK_SIZES[0]),
         ..VmSettingsPatch::default()
     };
     let request = CreateVm {

@@ -3,7 +3,7 @@
 use crate::{output, value};
 use clap::{Args, ValueEnum};
 use holdfast_api::size::show;
-use holdfast_api::vms::{BootDevice, VmSettings, VmSettingsPatch};
+use holdfast_api::vms::{BootDevice, Vm, VmSettings, VmSettingsPatch};
 
 /// A type of boot device.
 #[derive(Clone, Copy, ValueEnum)]
@@ -22,6 +22,12 @@ pub struct SettingFlags {
     /// Number of CPUs; initially 1
     #[arg(long)]
     cpus: Option<u16>,
+    /// CPU model: cluster (initially; all hosts run it), host (migrates only between equal CPUs), or one from `holdfast cpu show`
+    #[arg(long, value_name = "MODEL")]
+    cpu: Option<String>,
+    /// Physical block size that the disks announce: 4096 (initially), or 512 for databases that were made on such disks
+    #[arg(long, value_name = "BYTES")]
+    physical_block_size: Option<u16>,
     /// Memory size; initially 1G
     #[arg(long, value_parser = value::memory)]
     memory: Option<u64>,
@@ -75,6 +81,8 @@ impl SettingFlags {
             cdroms: (self.no_cdrom || !self.cdrom.is_empty()).then(|| self.cdrom.clone()),
             high_availability: switch(self.ha, self.no_ha),
             priority: self.priority,
+            cpu: self.cpu.clone(),
+            physical_block_size: self.physical_block_size,
         }
     }
 }
@@ -88,7 +96,11 @@ fn boot_order_text(settings: &VmSettings) -> String {
 }
 
 /// Returns the rows of `vm show`.
-pub(super) fn rows(settings: &VmSettings) -> Vec<(&'static str, String)> {
+pub(super) fn rows(vm: &Vm) -> Vec<(&'static str, String)> {
+    let settings = &vm.settings;
+    let running =
+        vm.running_cpu.as_ref().filter(|model| **model != settings.cpu).map(|model| format!(" ({model})"));
+    let emulated = if vm.emulated { ", emulated without KVM" } else { "" };
     let firmware = if settings.uefi { ", with UEFI" } else { "" };
     let ha = match settings.high_availability {
         true => "on (restarts on another node if its node fails)",
@@ -96,6 +108,8 @@ pub(super) fn rows(settings: &VmSettings) -> Vec<(&'static str, String)> {
     };
     let mut rows = vec![
         ("size", format!("{}, {} of memory", cpus_text(settings), show(settings.memory))),
+        ("cpu", format!("{}{}{emulated}", settings.cpu, running.unwrap_or_default())),
+        ("blocks", format!("{} bytes", settings.physical_block_size)),
         ("boots", format!("from {}{firmware}", boot_order_text(settings))),
         ("ha", ha.into()),
     ];
@@ -109,6 +123,11 @@ pub(super) fn rows(settings: &VmSettings) -> Vec<(&'static str, String)> {
 pub(super) fn pending_text(now: &VmSettings, next: &VmSettings) -> String {
     let all = [
         (next.cpus != now.cpus, cpus_text(next)),
+        (next.cpu != now.cpu, format!("CPU model {}", next.cpu)),
+        (
+            next.physical_block_size != now.physical_block_size,
+            format!("physical blocks of {} bytes", next.physical_block_size),
+        ),
         (next.memory != now.memory, format!("{} of memory", show(next.memory))),
         (next.uefi != now.uefi, if next.uefi { "UEFI" } else { "BIOS" }.into()),
         (next.boot != now.boot, format!("boots from {}", boot_order_text(next))),

@@ -104,7 +104,10 @@ impl ClusterMap {
         let own = self
             .backup_states(subject)
             .filter_map(|(target, state)| Some((OWN_SCHEDULE, target, state.schedule.as_deref()?)));
-        let policies = self.backup_policies.iter().filter(move |(_, policy)| policy.covers(subject));
+        let is_temporary =
+            matches!(subject, Subject::Vm(id) if self.vms.get(&id).is_some_and(|vm| vm.is_temporary));
+        let policies =
+            self.backup_policies.iter().filter(move |(_, policy)| !is_temporary && policy.covers(subject));
         let policies =
             policies.map(|(name, policy)| (name.as_str(), policy.target.as_str(), &*policy.schedule));
         own.chain(policies).map(move |(name, target, schedule)| {

@@ -20,6 +20,7 @@ pub(crate) fn add(map: &mut ClusterMap, subject: Subject, now: UnixSeconds) -> O
             let vm = vms::find(map, id)?;
             if vm.run.is_some()
                 || vm.creation_task.is_some()
+                || vm.is_temporary
                 || vm.spec.disks.iter().all(|disk| disk.outlives_vm)
             {
                 // The VM either cannot be deleted yet, or has no data of its own to keep.

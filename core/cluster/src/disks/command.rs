@@ -46,6 +46,8 @@ pub enum DiskCommand {
     Remove { disk: DiskId },
     /// Reports the path at which a node has found its disk. A missing disk is being opened now, and keeps its copies.
     Found { disk: DiskId, path: String },
+    /// Reports what the drive says of itself.
+    ReportSmart { disk: DiskId, report: crate::Smart },
 }
 
 impl DiskCommand {
@@ -77,6 +79,7 @@ impl DiskCommand {
             Self::EvacuateFailing { disk } => wear::evacuate(map, disk),
             Self::Lost { disk, accept_loss } => lost::disk(map, disk, accept_loss),
             Self::Remove { disk } => disks::remove(map, disk),
+            Self::ReportSmart { disk, report } => wear::report_smart(map, disk, report),
             Self::Found { disk, path } => disks::found(map, disk, path),
         }
     }

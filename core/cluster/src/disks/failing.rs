@@ -3,7 +3,7 @@
 
 use crate::volumes::space::Room;
 use crate::{ClusterMap, Disk, DiskState, UnixSeconds};
-use alloc::{collections::BTreeMap, vec::Vec};
+use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use holdfast_types::{DiskId, ExtentIndex, NodeId, SegmentId};
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 pub const FAILING_EXTENTS: usize = 16;
 /// Time for which a damaged extent counts. It spans several scrubs.
 pub const DAMAGE_MEMORY_DAYS: u64 = 30;
+/// The smallest change of a temperature that is reported, in kelvins.
+const TEMPERATURE_STEP: u16 = 3;
 /// An automatic evacuation must leave `size / RESERVE_FRACTION` free on its targets.
 const RESERVE_FRACTION: u64 = 10;
 
@@ -21,8 +23,39 @@ pub struct DiskWear {
     pub damaged: BTreeMap<(SegmentId, ExtentIndex), UnixSeconds>,
     /// True if the disk was evacuated because it stayed slow.
     pub stayed_slow: bool,
-    /// True if an operator has cancelled the evacuation. The disk never counts as failing again.
+    /// True if an operator has cancelled the evacuation. Only a new warning of its own makes the disk count as failing again.
     pub is_kept: bool,
+    /// The drive's last report on itself.
+    pub smart: Option<Smart>,
+}
+
+/// A drive's report on itself (SMART).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Smart {
+    pub model: String,
+    pub serial: String,
+    /// The used share of the drive's rated endurance. It may exceed 100.
+    pub wear_percent: Option<u8>,
+    pub celsius: Option<i16>,
+    pub is_hot: bool,
+    /// True if the last attempt to read the drive has failed.
+    pub is_outdated: bool,
+    /// The warnings by which the drive has announced its failure. It can withdraw them only if an operator keeps it.
+    pub warnings: alloc::collections::BTreeSet<String>,
+}
+
+impl Smart {
+    /// Returns the report to store in `wear`, or `None` if too little has changed for an entry in the log.
+    pub fn news_after(mut self, wear: &DiskWear) -> Option<Smart> {
+        let Some(known) = wear.smart.as_ref().filter(|known| known.serial == self.serial) else {
+            return Some(self);
+        };
+        self.warnings.extend(known.warnings.iter().filter(|_| !wear.is_kept).cloned());
+        let is_near =
+            self.celsius.zip(known.celsius).is_some_and(|(now, then)| now.abs_diff(then) < TEMPERATURE_STEP);
+        let compared = Smart { celsius: if is_near { known.celsius } else { self.celsius }, ..self.clone() };
+        (compared != *known).then_some(self)
+    }
 }
 
 /// The reason why a disk counts as failing.
@@ -30,6 +63,8 @@ pub struct DiskWear {
 pub enum Symptom {
     Damage,
     Slowness,
+    /// The drive has announced its failure.
+    Warning,
 }
 
 impl ClusterMap {
@@ -37,7 +72,9 @@ impl ClusterMap {
     pub fn symptom(&self, disk: DiskId) -> Option<Symptom> {
         let wear = &self.disks.get(&disk).filter(|d| !d.wear.is_kept)?.wear;
         let damage = (wear.damaged.len() >= FAILING_EXTENTS).then_some(Symptom::Damage);
-        damage.or(wear.stayed_slow.then_some(Symptom::Slowness))
+        let warning =
+            wear.smart.as_ref().filter(|smart| !smart.warnings.is_empty()).map(|_| Symptom::Warning);
+        warning.or(damage).or(wear.stayed_slow.then_some(Symptom::Slowness))
     }
 
     /// Returns true if more damage on this disk can still change a decision.

@@ -67,6 +67,8 @@ pub enum NodeCommand {
     ConfirmOff { node: NodeId },
     /// Lets the host's resets so far count no more.
     EndQuarantine { node: NodeId },
+    /// Sets the CPU baselines to the best that all hosts can run now.
+    UpdateCpuBaselines,
 }
 
 impl NodeCommand {
@@ -107,6 +109,10 @@ impl NodeCommand {
             Self::EndQuarantine { node } => {
                 let resets = map.host(node).map(|host| host.resets.clone()).unwrap_or_default();
                 set(&mut nodes::find(map, node)?.forgiven_resets, resets)
+            }
+            Self::UpdateCpuBaselines => {
+                let common = map.common_cpus();
+                set(&mut map.cpu_baselines, common)
             }
             Self::Remove { node } => nodes::remove(map, node),
         }

@@ -2,6 +2,7 @@
 
 pub(crate) mod apply;
 pub(crate) mod command;
+pub(crate) mod cpu;
 pub(crate) mod expel;
 pub(crate) mod leases;
 pub(crate) mod record;

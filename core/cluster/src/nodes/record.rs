@@ -106,7 +106,7 @@ impl NodeState {
 pub struct HostCapabilities {
     pub cpus: u32,
     pub memory_mib: u32,
-    /// The installed QEMU version.
+    /// The installed QEMU version, which is `unknown` if QEMU does not start. Empty without QEMU.
     pub qemu: String,
     /// True if KVM is available. Otherwise QEMU emulates the CPU.
     pub kvm: bool,
@@ -114,8 +114,9 @@ pub struct HostCapabilities {
     pub lacks: String,
     /// The times of the host's unexpected reboots within the last [`QUARANTINE_SECONDS`].
     pub resets: Vec<UnixSeconds>,
-    /// The CPU model. A KVM guest cannot migrate to a different model.
-    pub processor: String,
+    pub cpu: crate::HostCpu,
+    /// False in a demo, where emulation is no fault.
+    pub expects_kvm: bool,
     /// The IDs of the networks that guests can connect to on this host.
     pub networks: Vec<u64>,
     /// The reason why each other network is unavailable, by its ID.

@@ -5,8 +5,8 @@ use crate::apply::{Changed, Outcome, check_limit, check_text};
 use crate::snapshots::apply::rollback;
 use crate::vms::apply::migration;
 use crate::{
-    ClusterMap, CommandError, ENDED_TASKS, MAX_ANSWER_BYTES, MAX_TASKS, NewTask, SingleResult, Task, TaskId,
-    TaskWork, access, backups, images, vms,
+    ClusterMap, CommandError, ENDED_TASKS, MAX_ANSWER_BYTES, MAX_TASKS, NewDisk, NewTask, NewVm,
+    SingleResult, Subject, Task, TaskId, TaskWork, access, backups, images, vms, volumes,
 };
 use alloc::{string::String, vec::Vec};
 use holdfast_types::{UnixSeconds, VmId};
@@ -39,6 +39,7 @@ pub(crate) fn begin(
         result: None,
         claim: None,
         is_by_admin,
+        temporary: Vec::new(),
     };
     map.tasks.insert(id, task.into());
     Ok(id)
@@ -65,6 +66,7 @@ pub(crate) fn end(map: &mut ClusterMap, id: TaskId, error: Option<String>, now: 
     let error = error.map(|text| text.chars().take(crate::MAX_TEXT_BYTES).collect());
     let task = task.make_mut();
     (task.ended, task.error, task.claim) = (Some(now), error, None);
+    core::mem::take(&mut task.temporary).into_iter().for_each(|subject| delete_temporary(map, subject, now));
     let made: Vec<VmId> =
         map.vms.values().filter(|vm| vm.creation_task == Some(id)).map(|vm| vm.id).collect();
     for vm in made {
@@ -90,6 +92,62 @@ pub(crate) fn end(map: &mut ClusterMap, id: TaskId, error: Option<String>, now: 
     }
     forget_oldest(map);
     Ok((SingleResult::Done, Changed::Yes))
+}
+
+fn running(map: &mut ClusterMap, id: TaskId) -> Result<&mut Task, CommandError> {
+    Ok(map
+        .tasks
+        .get_mut(&id)
+        .filter(|task| task.ended.is_none())
+        .ok_or(CommandError::NoSuchTask(id))?
+        .make_mut())
+}
+
+pub(crate) fn report(map: &mut ClusterMap, id: TaskId, result: String) -> Outcome {
+    check_text("result", &result, MAX_ANSWER_BYTES)?;
+    crate::apply::set(&mut running(map, id)?.result, Some(result))
+}
+
+pub(crate) fn create_vm(map: &mut ClusterMap, id: TaskId, new: &NewVm) -> Outcome {
+    running(map, id)?;
+    let outcome = vms::create(map, new)?;
+    if let (SingleResult::Vm(vm), Changed::Yes) = outcome {
+        vms::change(map, vm, |vm| vm.is_temporary = true);
+        running(map, id)?.temporary.push(Subject::Vm(vm));
+    }
+    Ok(outcome)
+}
+
+pub(crate) fn create_volume(map: &mut ClusterMap, id: TaskId, new: &NewDisk) -> Outcome {
+    let created = running(map, id)?.started;
+    let volume = vms::create_derived_volume(map, &new.name, new, None, created)?;
+    // Nobody else may write the volume, because it will vanish.
+    vms::reserve_for_task(map, volume);
+    running(map, id)?.temporary.push(Subject::Volume(volume));
+    Ok((SingleResult::Volume(volume), Changed::Yes))
+}
+
+/// Deletes a task's VM or volume, and ends the tasks that work on it. Hosts stop a process that has no VM.
+fn delete_temporary(map: &mut ClusterMap, subject: Subject, now: UnixSeconds) {
+    let tasks =
+        map.tasks.values().filter(|task| task.ended.is_none() && task.work.subject() == Some(subject));
+    // These calls fail only for what is gone already.
+    for task in Vec::from_iter(tasks.map(|task| task.id)) {
+        let _ = end(map, task, Some("cancelled".into()), now);
+    }
+    match subject {
+        Subject::Vm(vm) => {
+            vms::assign_disks(map, vm, None);
+            vms::delete_with_disks(map, vm);
+        }
+        Subject::Volume(volume)
+            if volumes::check_unattached(map, volume).is_ok()
+                && map.volumes.get(&volume).is_some_and(|it| !it.is_hidden()) =>
+        {
+            _ = volumes::delete_unused(map, volume)
+        }
+        Subject::Volume(_) => {}
+    }
 }
 
 /// Marks the VM as fully created. Drops its first-boot configuration from the map, because the

@@ -2,7 +2,7 @@
 
 use crate::apply::{Changed, Outcome};
 use crate::volumes::apply::space;
-use crate::{ClusterMap, NewTask, SingleResult, SpaceNeed, TaskId, TaskWork, tasks};
+use crate::{ClusterMap, NewDisk, NewTask, NewVm, SingleResult, SpaceNeed, TaskId, TaskWork, tasks};
 use alloc::string::String;
 use holdfast_types::{Growing, UnixSeconds};
 use serde::{Deserialize, Serialize};
@@ -19,11 +19,17 @@ pub enum TaskCommand {
     Done { task: TaskId, result: String, now: UnixSeconds },
     /// Ends a task. With an `error`, the VM or image that the task was creating is deleted.
     End { task: TaskId, error: Option<String>, now: UnixSeconds },
+    /// Records the result so far of a running task.
+    Report { task: TaskId, result: String },
+    /// Creates a VM that lasts as long as the running task. Returns `Vm`.
+    CreateVm { task: TaskId, vm: Growing<NewVm> },
+    /// Creates a volume that lasts as long as the running task. Returns `Volume`.
+    CreateVolume { task: TaskId, volume: Growing<NewDisk> },
 }
 
 impl TaskCommand {
     pub(crate) fn is_idempotent(&self) -> bool {
-        !matches!(self, Self::Begin { .. })
+        !matches!(self, Self::Begin { .. } | Self::CreateVolume { .. })
     }
 
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
@@ -32,6 +38,9 @@ impl TaskCommand {
                 tasks::begin(map, &task, work, now).map(|id| (SingleResult::Task(id), Changed::Yes))
             }
             Self::ClaimSpace { task, need } => space::claim(map, task, need),
+            Self::Report { task, result } => tasks::report(map, task, result),
+            Self::CreateVm { task, vm } => tasks::create_vm(map, task, &vm),
+            Self::CreateVolume { task, volume } => tasks::create_volume(map, task, &volume),
             Self::Done { task, result, now } => tasks::done(map, task, result, now),
             Self::End { task, error, now } => tasks::end(map, task, error, now),
         }

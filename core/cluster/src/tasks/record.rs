@@ -35,6 +35,8 @@ pub struct Task {
     pub claim: Option<Growing<SpaceNeed>>,
     /// True if an admin started the task. Only an admin may then cancel it.
     pub is_by_admin: bool,
+    /// The VMs and volumes that are deleted when the task ends, however it ends.
+    pub temporary: alloc::vec::Vec<Subject>,
 }
 
 /// The operation that a task performs.
@@ -54,6 +56,8 @@ pub enum TaskWork {
     Backup(BackupJob),
     /// The task copies the blocks that a clone inherits.
     Flatten(VolumeId),
+    /// The task tests the hosts, disks and links.
+    TestCluster,
 }
 
 impl TaskWork {
@@ -67,7 +71,7 @@ impl TaskWork {
             Self::Backup(BackupJob { work: BackupWork::Restore { ref volumes, .. }, .. }) => {
                 volumes.first().map(|(volume, _)| Subject::Volume(*volume))
             }
-            Self::CreateImage | Self::Backup(_) => None,
+            Self::CreateImage | Self::Backup(_) | Self::TestCluster => None,
         }
     }
 }
@@ -76,6 +80,11 @@ impl TaskWork {
 const CHECK_VALID_SECONDS: u64 = 24 * 3600;
 
 impl crate::ClusterMap {
+    /// Returns the test of the cluster that is running, if any.
+    pub fn cluster_test(&self) -> Option<&Growing<Task>> {
+        self.tasks.values().find(|task| task.ended.is_none() && task.work == TaskWork::TestCluster)
+    }
+
     /// Returns the result of the volume's last check, if that is recent.
     pub fn recent_check(&self, volume: VolumeId, now: UnixSeconds) -> Option<&str> {
         let last = self

@@ -65,6 +65,10 @@ pub struct Vm {
     pub insertions: u64,
     /// The identities that disks have kept from a backup. See [`crate::ClusterMap::disk_identity`].
     pub restored_disks: alloc::collections::BTreeMap<VolumeId, String>,
+    /// The CPU of the last start. The guest keeps it across migrations.
+    pub cpu: crate::GuestCpu,
+    /// True if the VM is one of a task's [`crate::Task::temporary`] objects. No backup policy covers it.
+    pub is_temporary: bool,
 }
 
 /// The reason why a guest makes no progress although its process exists.

@@ -160,3 +160,29 @@ fn a_cancelled_evacuation_is_not_started_again() {
     assert_eq!((rig.step(DAY).commands, rig.evacuating(2 * DAY)), (vec![], vec![]));
     assert_eq!(rig.map.symptom(disk), None);
 }
+
+#[test]
+fn a_drives_warning_stays_until_an_operator_keeps_the_disk_and_a_new_one_counts_again() {
+    use holdfast_cluster::{Smart, Symptom};
+    let mut map = crate::common::cluster(3, 3, 3);
+    let disk = *map.disks.keys().next().unwrap();
+    let report = |warning: Option<&str>| {
+        let report = Smart { warnings: warning.into_iter().map(String::from).collect(), ..Smart::default() };
+        DiskCommand::ReportSmart { disk, report }
+    };
+    let keep = DiskCommand::Evacuate { disk, on: false };
+    let fails = [
+        report(None),
+        report(Some("a")),
+        report(None),
+        keep,
+        report(Some("a")),
+        report(None),
+        report(Some("a")),
+    ]
+    .map(|command| {
+        must_apply(&mut map, Command::Disk(command));
+        map.symptom(disk) == Some(Symptom::Warning)
+    });
+    assert_eq!(fails, [false, true, true, false, false, false, true]);
+}

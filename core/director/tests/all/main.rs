@@ -2,6 +2,7 @@
 
 mod clocks;
 mod common;
+mod cpus;
 mod damage;
 mod disks;
 mod ha;

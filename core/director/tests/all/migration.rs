@@ -34,22 +34,14 @@ fn only_a_host_with_the_hardware_that_a_guest_sees_can_take_it() {
     assert_eq!((obstacle(&map, 1), obstacle(&map, 2)), (Some(Obstacle::SameHost), None));
     facts(&mut map, 2, |host| host.qemu = "7.1.0".into());
     assert_eq!(obstacle(&map, 2).unwrap().to_string(), "it has QEMU 7.1.0, but the VM was started with 7.2");
-    [1, 2, 3].into_iter().for_each(|node| {
-        facts(&mut map, node, |host| {
-            (host.kvm, host.qemu, host.processor) = (true, "10.0.2".into(), "EPYC 9354".into());
-        });
-    });
+    facts(&mut map, 2, |host| host.qemu = "10.0.2".into());
     assert_eq!(obstacle(&map, 2), None, "a later QEMU has it, too");
-    facts(&mut map, 2, |host| host.processor = "EPYC 7302".into());
-    assert_eq!(
-        obstacle(&map, 2).unwrap().to_string(),
-        "the VM runs on EPYC 9354, but the host has EPYC 7302"
-    );
+    facts(&mut map, 2, |host| host.cpu.flags = ["avx".into()].into());
     assert_eq!(HostIndex::new(&map).migration_target(&map.vms[&VmId(1)]), Ok(NodeId(3)));
     facts(&mut map, 3, |host| host.memory_mib = 400);
     assert_eq!(
         HostIndex::new(&map).migration_target(&map.vms[&VmId(1)]).unwrap_err(),
-        "node 2: the VM runs on EPYC 9354, but the host has EPYC 7302; node 3: it has 200 MiB of memory free, but the VM needs 532"
+        "node 2: it would add the CPU flags avx to a guest with `--cpu host`; node 3: it has 200 MiB of memory free, but the VM needs 532"
     );
 }
 

@@ -131,7 +131,7 @@ async fn accept(
                 tokio::spawn(rpc::serve(accepted.node, accepted.stream, control.clone(), work.clone()));
             }
             // If the control thread is too far behind, close the connection. Its user sees an error.
-            Purpose::Console | Purpose::Screen | Purpose::Memory => {
+            Purpose::Console | Purpose::Screen | Purpose::Memory | Purpose::Throughput => {
                 drop(work.try_send(PeerWork::Stream(Box::new(accepted))));
             }
             // These connections do not belong here: the data thread's own listener handles `Data` and `Bulk`,

@@ -17,7 +17,7 @@ const MAX_REPORTED_ADDRESSES: usize = 64;
 /// Sets the first filter, and returns the addresses that this host reports. Both are updated until the receiver is
 /// dropped.
 pub(super) async fn start(services: Arc<Services>, driver: Arc<Driver>) -> watch::Receiver<Vec<String>> {
-    if !driver.features.guards_loopback {
+    if !driver.processes.host().guards_loopback {
         tracing::info!(
             "systemd cannot filter addresses here, so guests on the network `user` have no outside access"
         );

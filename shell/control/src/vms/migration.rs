@@ -20,7 +20,7 @@ use holdfast_types::ProcessId;
 use holdfast_vm::{Event, Lifecycle, MemoryTransfer, PauseReason};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, copy_bidirectional};
+use tokio::io::AsyncReadExt;
 use tokio::sync::{Mutex, broadcast};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -89,12 +89,9 @@ impl Source<'_> {
     }
 
     async fn send_memory(&self) -> Result<(), String> {
-        let mut stream = self.stream.lock().await.take().ok_or("the target is not connected")?;
-        let mut memory = self.process.send_memory().await.map_err(|e| e.to_string())?;
-        self.carrier.lock().await.spawn(async move {
-            // Forward the guest's memory from QEMU to the target node until either side closes the connection.
-            let _ = copy_bidirectional(&mut memory, &mut stream).await;
-        });
+        let stream = self.stream.lock().await.take().ok_or("the target is not connected")?;
+        let memory = self.process.send_memory().await.map_err(|e| e.to_string())?;
+        self.carrier.lock().await.spawn(remote::carry(stream, memory));
         Ok(())
     }
 

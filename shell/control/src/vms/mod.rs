@@ -28,10 +28,10 @@ use crate::{RETRY_DELAY, unix_seconds};
 use holdfast_agent::{Agent, HostFeatures, LocalProcess, PLAN_INTERVAL};
 use holdfast_api::tasks::Progress;
 use holdfast_bridges::{BridgeStatus, Bridges, Drops};
-use holdfast_cluster::{ClusterMap, Command, HostCapabilities as Facts, NodeCommand, TaskId};
+use holdfast_cluster::{ClusterMap, Command, HostCapabilities as Facts, HostCpu, NodeCommand, TaskId};
 use holdfast_consensus::blocking;
 use holdfast_health::GuestState;
-use holdfast_qemu::{GuestInterface, Hypervisor, Process, Processes, UEFI_CODE};
+use holdfast_qemu::{CpuSupport, GuestInterface, Hypervisor, Process, Processes, UEFI_CODE};
 use holdfast_types::{ProcessId, Time};
 use holdfast_vm::{Launch, LaunchInterface, Lifecycle, Medium, PauseReason};
 use serde::{Deserialize, Serialize};
@@ -47,6 +47,8 @@ use tokio::time::timeout;
 const ADDRESS_TIMEOUT: Duration = Duration::from_millis(300);
 /// Time in which QEMU must accept a reset.
 const RESET_TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval between two looks at KVM, QEMU and the memory.
+const HOST_INTERVAL: Duration = Duration::from_secs(15);
 /// Delay between attempts to open an unusable VM directory.
 const DIRECTORY_RETRY_DELAY: Duration = Duration::from_secs(10);
 
@@ -72,7 +74,6 @@ pub struct LocalVms {
 struct Driver {
     agent: Mutex<Agent>,
     processes: Processes,
-    features: HostFeatures,
     began: Instant,
 }
 
@@ -290,28 +291,23 @@ pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
             }
         }
     };
-    let features = HostFeatures {
-        kvm: host.kvm,
-        vhost: host.vhost,
-        guards_loopback: host.guards_loopback,
-        uefi_code: UEFI_CODE,
-    };
-    let agent = Mutex::new(Agent::new(services.node, features));
-    let driver = services
-        .vms
-        .driver
-        .get_or_init(|| Arc::new(Driver { agent, processes, features, began: Instant::now() }));
+    let agent = Mutex::new(Agent::new(services.node, features(&host)));
+    let driver =
+        services.vms.driver.get_or_init(|| Arc::new(Driver { agent, processes, began: Instant::now() }));
     images::remove_temporary_files(&services).await;
     // Wait for the latest map before starting any VM. A stale map may assign this node a VM that already runs
     // elsewhere.
     services.wait_for_newest_map().await;
     let addresses = isolation::start(services.clone(), driver.clone()).await;
+    tokio::spawn(watch_host(driver.clone()));
     let mut maps = services.control.map();
     loop {
         let map = maps.borrow_and_update().clone();
         let known = map.host(services.node);
-        let facts = host_capabilities(&services, &host, &resets, addresses.borrow().clone(), &map);
-        if known.is_none_or(|known| **known != facts) {
+        let facts =
+            host_capabilities(&services, &driver.processes.host(), &resets, addresses.borrow().clone(), &map);
+        // A new node gets no VMs before its vote, because the leases of a cluster of two rest on both votes.
+        if known.map_or_else(|| !crate::group::awaits_vote(&services), |known| **known != facts) {
             let command =
                 Command::Node(NodeCommand::SetCapabilities { node: services.node, facts: facts.into() });
             if let Err(error) = services.control.propose(command).await {
@@ -326,6 +322,26 @@ pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
             () = services.vms.changed.notified() => {}
             () = tokio::time::sleep(Duration::from_nanos(PLAN_INTERVAL.0)) => {}
         }
+    }
+}
+
+fn features(host: &Hypervisor) -> HostFeatures {
+    HostFeatures {
+        kvm: host.kvm,
+        vhost: host.vhost,
+        guards_loopback: host.guards_loopback,
+        uefi_code: UEFI_CODE,
+    }
+}
+
+/// Follows the changes of KVM, QEMU and the memory.
+async fn watch_host(driver: Arc<Driver>) {
+    loop {
+        tokio::time::sleep(HOST_INTERVAL).await;
+        let before = driver.processes.host();
+        let host = blocking(move || before.refreshed()).await;
+        driver.agent().set_host(features(&host));
+        driver.processes.set_host(host);
     }
 }
 
@@ -357,14 +373,20 @@ fn host_capabilities(
         let known = map.host(services.node).map(|known| Facts::clone(known)).unwrap_or_default();
         BridgeStatus { networks: known.networks, missing: known.network_errors, switch_fault: None }
     });
+    let CpuSupport { vendor, models, flags } = host.cpu.clone();
     Facts {
         cpus: host.cpus,
         memory_mib: u32::try_from(host.memory_mib).unwrap_or(u32::MAX),
-        qemu: host.qemu.map(|version| version.to_string()).unwrap_or_default(),
+        qemu: host
+            .qemu
+            .map(|version| version.to_string())
+            .or(host.installed.map(|_| "unknown".into()))
+            .unwrap_or_default(),
         kvm: host.kvm,
         resets: boots::recent(resets, unix_seconds().0),
         lacks: host.unavailable_reason().unwrap_or_default(),
-        processor: host.processor.clone(),
+        cpu: HostCpu { name: host.processor.clone(), vendor, models, flags },
+        expects_kvm: !services.is_demo(),
         networks,
         network_errors: missing,
         uefi: host.uefi,

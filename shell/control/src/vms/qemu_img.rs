@@ -265,7 +265,9 @@ fn has_parser_id(uid_map: &str) -> bool {
 /// Starts a command, and closes the daemon's copies of its connections.
 async fn spawn(mut command: Command) -> Result<Child, String> {
     let name = command.as_std().get_program().display().to_string();
-    program::spawn(&mut command).await.map_err(|error| not_installed(&format!("{name}: {error}")))
+    crate::unit::spawn_job("import", &mut command)
+        .await
+        .map_err(|error| not_installed(&format!("{name}: {error}")))
 }
 
 fn not_installed(why: &str) -> String {

@@ -7,7 +7,10 @@ use crate::Shared;
 use holdfast_net::{ConnectError, NodeStream, Purpose, dial};
 use holdfast_types::{NodeId, ProcessId};
 use std::net::SocketAddr;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy_bidirectional};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy_bidirectional_with_sizes};
+
+/// Size of the buffer for each direction. A migration pays for each system call.
+const BUFFER_BYTES: usize = 128 << 10;
 
 /// Connects to a process on another node. Returns `None` if that node hangs up because it has no such
 /// process.
@@ -28,8 +31,13 @@ pub(super) async fn connect(
 
 /// Sends the client one byte to confirm that the requested VM process exists. Then copies data in both
 /// directions until the connection ends.
-pub(super) async fn proxy(mut stream: NodeStream, mut process: impl AsyncRead + AsyncWrite + Unpin) {
+pub(super) async fn proxy(mut stream: NodeStream, process: impl AsyncRead + AsyncWrite + Unpin) {
     if stream.write_u8(1).await.is_ok() && stream.flush().await.is_ok() {
-        let _ = copy_bidirectional(&mut stream, &mut process).await;
+        carry(stream, process).await;
     }
+}
+
+/// Copies data in both directions until either side closes its connection.
+pub(super) async fn carry(mut stream: NodeStream, mut process: impl AsyncRead + AsyncWrite + Unpin) {
+    let _ = copy_bidirectional_with_sizes(&mut stream, &mut process, BUFFER_BYTES, BUFFER_BYTES).await;
 }

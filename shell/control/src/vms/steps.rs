@@ -82,7 +82,8 @@ async fn start(services: &Arc<Services>, driver: &Driver, map: &ClusterMap, step
         return report(services, &Step { action, ..step.clone() }).await;
     }
     tracing::info!(vm = vm.name, process = step.process.0, "starting a VM");
-    let started = driver.processes.start(launch(map, &driver.features, vm, step.process)).await;
+    let host = driver.agent().host();
+    let started = driver.processes.start(launch(map, &host, vm, step.process)).await;
     outcome_of(started.inspect(|process| watch_process(services, process)))
 }
 

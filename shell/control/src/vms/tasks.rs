@@ -18,7 +18,8 @@ pub(super) fn start_assigned(services: &Arc<Services>, map: &Arc<ClusterMap>) {
         task.ended.is_none() && task.node == services.node && Some(task.run) == run
     };
     for task in map.tasks.values().filter(is_mine) {
-        if services.vms.begin_task(task.id) {
+        // The API's handler executes a test, because the test makes the requests that an operator would.
+        if task.work != TaskWork::TestCluster && services.vms.begin_task(task.id) {
             tokio::spawn(execute(services.clone(), map.clone(), task.id, task.work.clone()));
         }
     }
@@ -27,6 +28,7 @@ pub(super) fn start_assigned(services: &Arc<Services>, map: &Arc<ClusterMap>) {
 async fn execute(services: Arc<Services>, map: Arc<ClusterMap>, task: TaskId, work: TaskWork) {
     let logs_success = matches!(work, TaskWork::Rollback(_) | TaskWork::Backup(_));
     let done = match work {
+        TaskWork::TestCluster => return,
         TaskWork::Check(volume) => check::volume(&services, volume, task).await,
         TaskWork::Rollback(subject) => {
             until_ended(&services, task, rollback::execute(&services, subject, task))

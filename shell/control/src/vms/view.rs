@@ -61,6 +61,8 @@ pub fn vm(
         generation_id: uuid_text(vm.generation_id),
         settings: VmSettings::clone(&vm.spec.settings),
         image: vm.image.clone(),
+        running_cpu: vm.run.map(|_| vm.cpu.name().into()),
+        emulated: vm.run.and_then(|run| map.host(run.node)).is_some_and(|host| !host.kvm),
         disks: vm.spec.disks.iter().map(|d| disk(d)).collect(),
         changing_cdroms: !vm.ejecting.is_empty()
             || process.is_some_and(|process| !has_cdroms(map, vm, &process.plugged.cdroms)),

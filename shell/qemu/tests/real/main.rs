@@ -308,6 +308,7 @@ impl Storage {
             serial: "volume".into(),
             read_only: false,
             bus: holdfast_vm::DiskBus::Virtio,
+            physical_block_size: Some(4096),
         }
     }
 

@@ -205,7 +205,7 @@ impl Context {
     }
 
     /// Sends a test notification to the target.
-    async fn test_alarm_target(self, name: String) -> Result<(), ApiError> {
+    pub(super) async fn test_alarm_target(self, name: String) -> Result<(), ApiError> {
         let map = self.newest_map().await;
         let book = map.alarms.as_ref().ok_or_else(|| ApiError::not_found(ObjectType::AlarmTarget, &name))?;
         let target =

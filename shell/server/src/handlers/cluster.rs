@@ -2,18 +2,37 @@
 
 use crate::context::Context;
 use crate::routes::Routes;
-use holdfast_api::ApiError;
 use holdfast_api::cluster::{STATUS, Status};
+use holdfast_api::{ApiError, ErrorKind};
 use holdfast_control::{health, view};
 use holdfast_health::SegmentHealth;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Time for which the status waits for a new node's admission.
+const JOIN_WAIT: Duration = Duration::from_secs(15);
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes.on(&STATUS, |ask| ask.node.status())
 }
 
 impl Context {
+    /// Waits until a new node has started in the map. Before that, its map describes no cluster, or calls it dead.
+    async fn wait_until_joined(&self) -> Result<(), ApiError> {
+        let (services, mut maps) = (&self.services, self.services.control.map());
+        let joined =
+            maps.wait_for(|map| map.nodes.get(&services.node).is_some_and(|node| node.incarnation.0 > 0));
+        if !*services.is_new.borrow() || timeout(JOIN_WAIT, joined).await.is_ok() {
+            return Ok(());
+        }
+        services.check_membership()?;
+        Err(ApiError::new(ErrorKind::Unavailable, "this node is still joining its cluster")
+            .hint("try again; if this lasts, check that the other nodes run, and reach this host's ports 7400 and 7401"))
+    }
+
     /// Returns the state of the cluster.
-    async fn status(self) -> Result<Status, ApiError> {
+    pub(super) async fn status(self) -> Result<Status, ApiError> {
+        self.wait_until_joined().await?;
         let services = &self.services;
         // Skip the linearizable read if this node has no quorum or cannot write its Raft state, because
         // the read would only wait.

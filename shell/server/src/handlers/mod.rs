@@ -10,6 +10,8 @@ pub(crate) mod certificate;
 mod chap;
 mod clones;
 mod cluster;
+mod cluster_test;
+mod cpu;
 mod diagnosis;
 mod disks;
 mod events;
@@ -44,6 +46,8 @@ use crate::routes::Routes;
 pub(crate) fn routes() -> Routes {
     let nouns = [
         cluster::routes,
+        cluster_test::routes,
+        cpu::routes,
         nodes::routes,
         expel::routes,
         disks::routes,

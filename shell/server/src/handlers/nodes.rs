@@ -92,6 +92,7 @@ impl Context {
             api,
             iscsi: here.map(|c| c.iscsi_address()),
             nbd: here.map(|c| c.nbd_address()),
+            hardware: super::cpu::hardware(&map, entry),
             attached: view::disks(&map, map.disks_of(id)).collect(),
             sessions,
         })

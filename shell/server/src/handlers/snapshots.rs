@@ -193,7 +193,7 @@ impl Context {
     }
 
     /// Returns when the snapshot is complete.
-    async fn create_snapshot(
+    pub(super) async fn create_snapshot(
         self,
         of: SubjectType,
         name: String,

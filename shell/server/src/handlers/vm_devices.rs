@@ -119,6 +119,7 @@ impl Context {
         if let Some(memory) = settings.memory {
             fits_a_host(&map, memory)?;
         }
+        super::vms::check_hardware(&map, &settings)?;
         let mut given = stated(&settings);
         if upgrade_hardware {
             given += if given.is_empty() { "the newest hardware" } else { ", the newest hardware" };

@@ -10,13 +10,14 @@ use holdfast_api::size::show;
 use holdfast_api::tasks::{Progress, Task};
 use holdfast_api::vms::{
     CREATE_VM, CloudInit, CreateDisk, CreateInterface, CreateVm, DELETE_VM, DeleteVm, FREEZE_VM, FreezeVm,
-    Frozen, MIGRATE_VM, MigrateVm, THAW_VM, VM, VM_CONSOLE, VM_SCREEN, VMS, Vm, VmAction, action_endpoint,
+    Frozen, MIGRATE_VM, MigrateVm, PHYSICAL_BLOCK_SIZES, THAW_VM, VM, VM_CONSOLE, VM_SCREEN, VMS, Vm,
+    VmAction, action_endpoint,
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     ClusterMap, Command, CommandError, CommandResult, DEFAULT_POOL, DesiredState, DiskContent, Interface,
-    NewDisk, NewVm, ObjectType, SingleCommand, Subject, USER_NETWORK, VmCommand, VmExit, VmExitKind,
-    VmSettings, VmSpec, VmStall,
+    NewDisk, NewVm, ObjectType, SingleCommand, Subject, TaskCommand, TaskId, USER_NETWORK, VmCommand, VmExit,
+    VmExitKind, VmSettings, VmSettingsPatch, VmSpec, VmStall,
 };
 use holdfast_control::node_requests::{NodeAnswer, NodeRequest};
 use holdfast_control::rejection::{rejected, unexpected_result};
@@ -53,7 +54,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .fold(routes, act)
         .on(&VMS, |ask| ask.node.vms(ask.query))
         .on(&VM, |ask| ask.node.vm(ask.path))
-        .on(&CREATE_VM, |ask| ask.node.create_vm(ask.body))
+        .on(&CREATE_VM, |ask| ask.node.create_vm(ask.body, None))
         .on(&DELETE_VM, |ask| ask.node.delete_vm(ask.path, ask.query))
         .on(&MIGRATE_VM, |ask| ask.node.migrate_vm(ask.path, ask.body))
         .on(&FREEZE_VM, |ask| ask.node.freeze_vm(ask.path, ask.body))
@@ -99,10 +100,12 @@ impl Context {
         Ok(view::vm(map, &HostIndex::new(map), vm, &reports, unix_seconds(), has_majority))
     }
 
-    async fn create_vm(self, request: CreateVm) -> Result<Task, ApiError> {
+    /// Creates a VM. With an `owner`, it lasts only as long as that task.
+    pub(super) async fn create_vm(self, request: CreateVm, owner: Option<TaskId>) -> Result<Task, ApiError> {
         let map = self.newest_map().await;
         let settings = VmSettings::default().patched(&request.settings);
         fits_a_host(&map, settings.memory)?;
+        check_hardware(&map, &request.settings)?;
         let uuid = request.uuid.as_deref().map(parse_uuid).transpose()?.unwrap_or_else(new_uuid);
         if let Some(other) = map.vms.values().find(|vm| vm.uuid == uuid) {
             let what = format!("virtual machine {} already has this UUID", other.name);
@@ -143,9 +146,15 @@ impl Context {
             created: unix_seconds(),
             checked_after: None,
         };
-        let created = match request.overcommit {
-            true => self.propose_volume(Command::Vm(VmCommand::Create(new.into())), &pool).await?,
-            false => self.create_within_capacity(new, &pool).await?,
+        let created = match owner {
+            Some(task) => {
+                self.propose_volume(Command::Task(TaskCommand::CreateVm { task, vm: new.into() }), &pool)
+                    .await?
+            }
+            None if request.overcommit => {
+                self.propose_volume(Command::Vm(VmCommand::Create(new.into())), &pool).await?
+            }
+            None => self.create_within_capacity(new, &pool).await?,
         };
         if self.caller().dry_run {
             let map = self.newest_map().await;
@@ -263,7 +272,7 @@ impl Context {
         Some(self.newest_map().await.vms.get(&vm)?.run?.process)
     }
 
-    async fn act(&self, name: String, action: VmAction) -> Result<Vm, ApiError> {
+    pub(super) async fn act(&self, name: String, action: VmAction) -> Result<Vm, ApiError> {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, &name)?;
         let wanted = match action {
@@ -299,7 +308,7 @@ impl Context {
         self.show_vm(&map, &name).await
     }
 
-    async fn migrate(&self, name: &str, request: MigrateVm) -> Result<Task, ApiError> {
+    pub(super) async fn migrate(&self, name: &str, request: MigrateVm) -> Result<Task, ApiError> {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, name)?;
         let refused = |why: String, next: &str| ApiError::new(ErrorKind::Refused, why).hint(next);
@@ -440,6 +449,25 @@ fn check_cloud_init(given: &CloudInit) -> Result<(), ApiError> {
     }
 }
 
+/// Rejects a CPU model or a block size with which no host could start the VM.
+pub(super) fn check_hardware(map: &ClusterMap, given: &VmSettingsPatch) -> Result<(), ApiError> {
+    if let Some(model) =
+        given.cpu.as_ref().filter(|model| !map.hosts().any(|(_, host)| host.cpu.offers(model)))
+    {
+        return Err(ApiError::new(ErrorKind::Invalid, format!("no host can run the CPU model {model:?}"))
+            .field("cpu")
+            .hint("use cluster, host, or a model that `holdfast cpu show` lists"));
+    }
+    match given.physical_block_size.filter(|bytes| !PHYSICAL_BLOCK_SIZES.contains(bytes)) {
+        Some(bytes) => {
+            Err(ApiError::new(ErrorKind::Invalid, format!("a physical block cannot have {bytes} bytes"))
+                .field("physical_block_size")
+                .hint("use 512 or 4096"))
+        }
+        None => Ok(()),
+    }
+}
+
 /// Rejects a VM that no host could run, because it would stay pending forever.
 pub(super) fn fits_a_host(map: &ClusterMap, memory: u64) -> Result<(), ApiError> {
     let Some(largest) = map.hosts().map(|(_, host)| usable_mib(host) << 20).max() else {
@@ -450,8 +478,9 @@ pub(super) fn fits_a_host(map: &ClusterMap, memory: u64) -> Result<(), ApiError>
         map.hosts().next().filter(|_| map.hosts().all(|(_, host)| !host.lacks.is_empty()))
     {
         let what = format!("no host can run virtual machines: {}", host.lacks);
-        return Err(ApiError::new(ErrorKind::Refused, what)
-            .hint("if software is missing, install it on each host and restart the daemon"));
+        return Err(
+            ApiError::new(ErrorKind::Refused, what).hint("if software is missing, install it on each host")
+        );
     }
     if needed_mib(u32::try_from(memory >> 20).unwrap_or(u32::MAX)) << 20 > largest {
         let what = format!(
@@ -466,7 +495,11 @@ pub(super) fn fits_a_host(map: &ClusterMap, memory: u64) -> Result<(), ApiError>
 
 /// Returns the size of a disk that starts as an image, and the image's volume. Fails if the image is missing,
 /// unfinished or larger than the requested size.
-fn size_by_image(map: &ClusterMap, name: &str, size: Option<u64>) -> Result<(u64, VolumeId), ApiError> {
+pub(super) fn size_by_image(
+    map: &ClusterMap,
+    name: &str,
+    size: Option<u64>,
+) -> Result<(u64, VolumeId), ApiError> {
     let image = map.images.get(name).ok_or_else(|| ApiError::not_found(ObjectType::Image, name))?;
     if image.creation_task.is_some() {
         return Err(rejected(CommandError::ImageUnfinished { name: image.name.clone() }));
@@ -511,8 +544,7 @@ pub(super) async fn uefi_variables(vm: &str, pool: &str, copies: u8) -> Result<N
     let file = tokio::fs::metadata(UEFI_VARIABLES).await;
     file.map(|file| NewDisk { size: volume_bytes(file.len()), ..disk }).map_err(|_| {
         let what = "this host has no UEFI firmware for virtual machines";
-        ApiError::new(ErrorKind::Refused, what)
-            .hint("apt-get install ovmf on each host, then restart its daemon")
+        ApiError::new(ErrorKind::Refused, what).hint("apt-get install ovmf on each host")
     })
 }
 

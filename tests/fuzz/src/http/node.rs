@@ -67,6 +67,7 @@ impl Node {
         let admin = DataDir::new(&dir).load_admin_token().expect("the node has a token");
         let address = (options.address, options.ports.api).into();
         let options = RunOptions {
+            is_demo: true,
             guard_socket: dir.join("guard.sock"),
             dir,
             replace_after: Duration::from_secs(600),

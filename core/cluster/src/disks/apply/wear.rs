@@ -2,7 +2,7 @@
 
 use super::find;
 use crate::apply::{Changed, Outcome};
-use crate::{ClusterMap, CommandError, DAMAGE_MEMORY_DAYS, SingleResult, UnixSeconds};
+use crate::{ClusterMap, CommandError, DAMAGE_MEMORY_DAYS, SingleResult, Smart, UnixSeconds};
 use holdfast_types::{DiskId, ExtentIndex, SegmentId};
 
 pub(crate) fn report_damage(
@@ -22,6 +22,17 @@ pub(crate) fn report_damage(
     damaged.retain(|_, found| now.0.saturating_sub(found.0) < DAMAGE_MEMORY_DAYS * 24 * 3600);
     damaged.entry(place).or_insert(now);
     Ok((SingleResult::Done, if *damaged == before { Changed::No } else { Changed::Yes }))
+}
+
+pub(crate) fn report_smart(map: &mut ClusterMap, disk: DiskId, report: Smart) -> Outcome {
+    let wear = &mut find(map, disk)?.wear;
+    let Some(report) = report.news_after(wear) else {
+        return Ok((SingleResult::Done, Changed::No));
+    };
+    let wear = wear.make_mut();
+    wear.is_kept &= report.warnings.is_subset(&wear.smart.take().unwrap_or_default().warnings);
+    wear.smart = Some(report);
+    Ok((SingleResult::Done, Changed::Yes))
 }
 
 /// Starts the evacuation. Checks the rules again, because an operator may have acted since the leader decided.

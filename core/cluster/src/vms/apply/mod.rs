@@ -67,6 +67,9 @@ fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
         spec.volumes().for_each(|volume| reserve_for_task(map, volume));
     }
     map.last_vm = id.0;
+    if map.vms.is_empty() {
+        map.cpu_baselines.clear();
+    }
     let mut vm = Vm {
         id,
         name: new.name.clone(),
@@ -214,7 +217,10 @@ pub(crate) fn start(
     let process = ProcessId(map.version + 1);
     let generation = assign_disks(map, id, Some(process));
     let hardware = map.host(node).map(|host| hardware(&host.qemu));
+    let settings = find(map, id)?.spec.settings.clone();
+    let cpu = map.assign_cpu(node, &settings.cpu);
     change(map, id, |vm| {
+        vm.cpu = cpu;
         vm.run = Some(VmRun { process, node, generation, since: now, loading_memory: false });
         vm.hardware = vm.kept_hardware().map(String::from).or(hardware);
         (vm.is_stopping, vm.stall, vm.upgrades_hardware) = (false, None, false);

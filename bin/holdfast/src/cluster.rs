@@ -1,0 +1,103 @@
+//! `holdfast cluster`.
+
+use crate::failure::Failure;
+use crate::global::Context;
+use crate::{output, task, value};
+use clap::Subcommand;
+use holdfast_api::cluster_test::{TEST_CLUSTER, TestCluster, TestReport, TestRow, Verdict};
+use holdfast_api::tasks::{CANCEL_TASK, Task, TaskState};
+use holdfast_api::{ApiError, Client, ErrorKind};
+use std::io::Write;
+
+/// Act on the cluster as a whole
+#[derive(Subcommand)]
+pub enum Cluster {
+    /// Prove hosts, disks, links, live migration, rollback and notifications on your hardware
+    #[command(after_help = "Examples:
+  holdfast cluster test debian-13
+  holdfast --json cluster test debian-13 | jq '.rows[] | select(.verdict != \"ok\")'
+
+The test takes a few minutes. It touches no existing VM, and deletes its temporary VM and volumes, also if
+you interrupt it. The exit code is 1 if a check failed.")]
+    Test {
+        /// Image from `holdfast image ls` for the temporary VM, which gets no network
+        #[arg(value_parser = value::name)]
+        image: String,
+        /// Memory of the temporary VM; by default 1G
+        #[arg(long, value_parser = value::memory)]
+        memory: Option<u64>,
+        /// Boot the image with UEFI instead of BIOS
+        #[arg(long)]
+        uefi: bool,
+    },
+}
+
+impl Cluster {
+    pub fn run(self, context: &Context) -> Result<(), Failure> {
+        let Cluster::Test { image, memory, uefi } = self;
+        let (client, id) =
+            (context.client()?, context.send(&TEST_CLUSTER, (), &TestCluster { image, memory, uefi })?.id);
+        let task = context.block_on(async {
+            tokio::select! {
+                task = follow(&client, id, context.json()) => task,
+                Ok(()) = tokio::signal::ctrl_c() => Ok(client.ask(&CANCEL_TASK, id).await?),
+            }
+        })?;
+        show(context, report_of(&task).unwrap_or_default(), task.error)
+    }
+}
+
+/// Prints the report of a test that has ended, and fails unless the cluster has passed.
+pub fn show(context: &Context, report: TestReport, error: Option<String>) -> Result<(), Failure> {
+    output::done(context.json(), &report, &text(&report))?;
+    let (what, next) = match error {
+        Some(error) => (format!("the test did not end: {error}"), "its temporary VM and volumes are deleted"),
+        None if report.rows.iter().any(|row| row.verdict == Verdict::Failed) => {
+            ("the cluster did not pass its test".into(), "take the next steps, and test again")
+        }
+        None => return Ok(()),
+    };
+    Err(ApiError::new(ErrorKind::Refused, what).hint(next).into())
+}
+
+/// Returns `None` unless the task is a test that has begun.
+pub fn report_of(task: &Task) -> Option<TestReport> {
+    task.result.clone().and_then(|result| serde_json::from_value(result).ok())
+}
+
+/// Names each step on the standard error, until the task has ended.
+async fn follow(client: &Client, id: u64, quiet: bool) -> Result<Task, Failure> {
+    let mut shown = String::new();
+    loop {
+        let task = task::poll(client, id).await?;
+        if task.state != TaskState::Running {
+            return Ok(task);
+        }
+        if let Some(step) =
+            report_of(&task).and_then(|report| report.step).filter(|step| !quiet && *step != shown)
+        {
+            writeln!(std::io::stderr(), "Task {id} is {}.", output::printable(&step))
+                .map_err(Failure::Output)?;
+            shown = step;
+        }
+    }
+}
+
+fn text(report: &TestReport) -> String {
+    let row = |TestRow { check, subject, verdict, result, advice }| {
+        [
+            check,
+            subject,
+            output::api_name(&verdict),
+            result,
+            if advice.is_empty() { "none".into() } else { advice },
+        ]
+    };
+    let table = output::table_text(
+        ["CHECK", "SUBJECT", "VERDICT", "RESULT", "NEXT STEP"],
+        report.rows.iter().cloned().map(row).collect(),
+    );
+    let [ok, warnings, failed, skipped] = [Verdict::Ok, Verdict::Warning, Verdict::Failed, Verdict::Skipped]
+        .map(|verdict| report.rows.iter().filter(|row| row.verdict == verdict).count());
+    format!("{table}\n\n{ok} ok, {warnings} with a warning, {failed} failed, {skipped} skipped")
+}

@@ -1,0 +1,185 @@
+//! The checks with a temporary VM: its start, its migration through all hosts, and a rollback.
+
+use super::hardware::copies_in;
+use super::{Finding, POLL_INTERVAL, Test, in_time};
+use holdfast_api::cluster_test::Verdict::{Failed, Skipped};
+use holdfast_api::snapshots::{CreateSnapshot, Rollback, SubjectType};
+use holdfast_api::tasks::Task;
+use holdfast_api::vms::{CreateDisk, CreateVm, MigrateVm, VmAction, VmSettingsPatch, VmState};
+use holdfast_cluster::{Subject, TaskId, Vm};
+use holdfast_control::measurements::{has_test_data, write_test_data};
+use holdfast_types::{EXTENT_BYTES, Growing, NodeId};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The bytes that a guest has read when it loads a system. Firmware that finds none reads far less.
+const BOOT_BYTES: u64 = 4 << 20;
+const BOOT_TIMEOUT: Duration = Duration::from_secs(120);
+const SNAPSHOT: &str = "before-test-data";
+
+impl Test {
+    pub(super) async fn check_guest(&mut self) {
+        let (map, image) = (self.begin("starting a virtual machine").await, self.request.image.clone());
+        let (first, model) = match in_time(self.start()).await {
+            Ok(started) => started,
+            Err(finding) => {
+                self.add("vm", &image, finding);
+                for check in ["migration", "rollback"] {
+                    self.add(
+                        check,
+                        &image,
+                        Finding::new(Skipped, "the VM did not start", "repeat the test when it does"),
+                    );
+                }
+                return;
+            }
+        };
+        self.add(
+            "vm",
+            &image,
+            Finding::ok(format!("runs on {} as {model}, and reads its disk", map.host_name(first))),
+        );
+        let others = map.members().filter(|node| {
+            node.id != first && node.capabilities.as_ref().is_none_or(|host| !host.qemu.is_empty())
+        });
+        let mut from = first;
+        for to in Vec::from_iter(others.map(|node| node.id).chain([first])) {
+            if from == to {
+                continue;
+            }
+            let way = format!("{} to {}", map.host_name(from), map.host_name(to));
+            let map = self.begin(&format!("migrating from {way}")).await;
+            let vendors = map
+                .host(from)
+                .zip(map.host(to))
+                .filter(|(a, b)| a.kvm && b.kvm && a.cpu.vendor != b.cpu.vendor);
+            let finding = if map.is_in_maintenance(to) {
+                Finding::new(Skipped, "the host is in maintenance", "repeat the test afterwards")
+            } else if vendors.is_some() {
+                Finding::new(
+                    Skipped,
+                    "no guest migrates between vendors of CPUs",
+                    "repeat the test with the hosts of the first vendor in maintenance",
+                )
+            } else {
+                in_time(self.migrate(to)).await.inspect(|_| from = to).unwrap_or_else(|failure| failure)
+            };
+            self.add("migration", &way, finding);
+        }
+        self.begin("taking a snapshot and rolling back").await;
+        let finding = in_time(self.roll_back()).await.unwrap_or_else(|failure| failure);
+        self.add("rollback", &image, finding);
+    }
+
+    /// Returns the temporary VM. Another VM may have taken its name, if an operator has deleted it.
+    async fn vm(&self) -> Result<Growing<Vm>, Finding> {
+        let vm = self.node.newest_map().await.vm_named(&self.name()).filter(|vm| vm.is_temporary).cloned();
+        vm.ok_or_else(|| Finding::new(Failed, "somebody deleted the VM", "repeat the test"))
+    }
+
+    async fn finish(&self, task: Task) -> Result<(), Finding> {
+        self.node.end_of_task(TaskId(task.id)).await.map_or(Ok(()), |error| Err(Finding::failed(error)))
+    }
+
+    /// Waits until the guest runs, and returns its host. A guest that had to be started again has failed.
+    async fn wait_until_running(&self) -> Result<NodeId, Finding> {
+        loop {
+            let name = self.vm().await?.name.clone();
+            let vm = self.node.show_vm(&self.node.services.map(), &name).await?;
+            match (vm.state, vm.node, &vm.ended) {
+                (.., Some(ended)) => {
+                    return Err(Finding::failed(format!(
+                        "the guest has ended ({}): {}",
+                        ended.cause, ended.reason
+                    )));
+                }
+                (VmState::Running, Some(node), _) => return Ok(NodeId(node)),
+                (_, Some(node), _) if !self.node.services.map().is_responsive(NodeId(node)) => {
+                    return Err(Finding::silent());
+                }
+                _ if vm.is_blocked() || vm.state == VmState::Stopped => {
+                    return Err(Finding::failed(vm.reason.unwrap_or("somebody stopped the VM".into())));
+                }
+                _ => sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    /// Returns the VM's host and CPU model once its guest loads a system.
+    async fn start(&self) -> Result<(NodeId, String), Finding> {
+        let map = self.node.services.map();
+        let source = map.images.get(&self.request.image).and_then(|image| map.volumes.get(&image.volume));
+        let (memory, uefi) = (self.request.memory, Some(self.request.uefi));
+        let request = CreateVm {
+            name: self.name(),
+            image: Some(self.request.image.clone()),
+            pool: source.map(|volume| volume.pool.clone()),
+            copies: source.map(|volume| volume.copies.min(copies_in(&map, &volume.pool))),
+            settings: VmSettingsPatch {
+                memory,
+                uefi,
+                high_availability: Some(false),
+                ..VmSettingsPatch::default()
+            },
+            disks: vec![CreateDisk { size: Some(EXTENT_BYTES as u64), ..CreateDisk::default() }],
+            // The image may have the address of a running machine.
+            interfaces: Some(Vec::new()),
+            ..CreateVm::default()
+        };
+        self.finish(self.node.clone().create_vm(request, Some(self.task)).await?).await?;
+        let deadline = Instant::now() + BOOT_TIMEOUT;
+        loop {
+            let (node, vm) = (self.wait_until_running().await?, self.vm().await?);
+            let counters = self.counters([node].into(), vm.spec.volumes().next()).await;
+            if counters.values().any(|it| it.read_bytes >= BOOT_BYTES) {
+                return Ok((node, vm.cpu.name().into()));
+            } else if Instant::now() >= deadline {
+                return Err(Finding::new(
+                    Failed,
+                    "the guest runs, but loads no system",
+                    "use a bootable image, and --uefi if it needs that",
+                ));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn migrate(&self, to: NodeId) -> Result<Finding, Finding> {
+        let (began, request) = (Instant::now(), MigrateVm { node: Some(to.to_string()) });
+        // The request's own hint is about the options of `vm migrate`.
+        let task = self
+            .node
+            .migrate(&self.vm().await?.name, request)
+            .await
+            .map_err(|error| Finding::failed(error.message))?;
+        self.finish(task).await?;
+        match self.wait_until_running().await? == to {
+            true => Ok(Finding::ok(format!("took {:.1} s", began.elapsed().as_secs_f64()))),
+            false => Err(Finding::failed("the guest runs on another host")),
+        }
+    }
+
+    /// Takes a snapshot of the running VM, changes its empty second disk, and checks that a rollback undoes that.
+    async fn roll_back(&self) -> Result<Finding, Finding> {
+        let (vm, node) = (self.vm().await?, &self.node);
+        let own = vm.spec.disks.iter().find(|disk| disk.slot == 1 && !disk.outlives_vm);
+        let disk = own.ok_or_else(|| Finding::failed("somebody removed the VM's second disk"))?.volume;
+        let snapshot = CreateSnapshot { name: Some(SNAPSHOT.into()), description: None };
+        node.clone().create_snapshot(SubjectType::Vm, vm.name.clone(), snapshot).await?;
+        node.act(vm.name.clone(), VmAction::Stop).await?;
+        node.wait_for_exit(vm.id, "stopped by the test").await?;
+        write_test_data(&node.services, &[disk]).await?;
+        let was_written = has_test_data(&node.services, disk).await?;
+        // The sessions of the test itself may not have ended yet, and no other client needs these disks.
+        let request = Rollback { force: true, ..Rollback::default() };
+        self.finish(node.begin_rollback(Subject::Vm(vm.id), SNAPSHOT, request).await?).await?;
+        match was_written && !has_test_data(&node.services, disk).await? {
+            true => Ok(Finding::ok("the disk returned to its snapshot")),
+            false => Err(Finding::new(
+                Failed,
+                "the disk has wrong data",
+                "keep `holdfast collect -o FILE`, and report this",
+            )),
+        }
+    }
+}

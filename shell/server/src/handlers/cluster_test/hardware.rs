@@ -1,0 +1,272 @@
+//! The checks of hosts, disks and links.
+
+use super::{Finding, POLL_INTERVAL, Test, in_time};
+use holdfast_alarm::{Code, Problem};
+use holdfast_api::cluster_test::Verdict::{Failed, Skipped, Warning};
+use holdfast_api::network_check::{NetworkCheck, NetworkState};
+use holdfast_cluster::{ClusterMap, Command, CommandResult, Disk, DiskState, NewDisk, Node, TaskCommand};
+use holdfast_control::measurements::{self, Counters, LINK_TIMEOUT, Link};
+use holdfast_control::network_check::fetch_table;
+use holdfast_control::node_requests::{NodeAnswer, NodeRequest};
+use holdfast_control::rejection::unexpected_result;
+use holdfast_control::{alarms, unix_seconds};
+use holdfast_types::{EXTENT_BYTES, NodeId, VolumeId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The flush time above which a disk is probably no SSD with power-loss protection.
+const GOOD_FLUSH_MICROS: u64 = 2000;
+/// The speed that a sound link of 1 Gbit/s reaches.
+const GOOD_BITS_PER_SECOND: u64 = 800_000_000;
+/// The share of lost packets that TCP's own search for the link's speed does not explain.
+const MAX_LOSS_PER_CENT: f64 = 1.0;
+/// Number of volumes for each disk after which the test stops trying to place data on all disks.
+const VOLUMES_PER_DISK: usize = 4;
+const COUNTERS_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for which the test waits for the results of the network checks.
+const NETWORK_WAIT: Duration = Duration::from_secs(45);
+
+impl Test {
+    pub(super) async fn check_hosts(&mut self) {
+        let map = self.begin("checking KVM and the clocks").await;
+        let hosts = alarms::ask_hosts(&self.node.services, &map).await.answered;
+        let mut problems =
+            holdfast_health::host_problems(&Vec::from_iter(hosts.values().cloned()), unix_seconds());
+        problems.extend(holdfast_health::unfit_hosts(&map));
+        let problem = |node: &Node, codes: &[Code]| {
+            problems.iter().find(|it| codes.contains(&it.code) && it.subject.nodes().eq([node.id]))
+        };
+        for node in map.members() {
+            let found = problem(node, &[Code::HostUnusable, Code::HostWithoutKvm, Code::CpuBelowBaseline]);
+            self.add(
+                "kvm",
+                &node.name,
+                if hosts.contains_key(&node.id) { judge_kvm(node, found) } else { Finding::silent() },
+            );
+        }
+        for node in map.members() {
+            let finding =
+                match (hosts.get(&node.id), problem(node, &[Code::ClockSkew, Code::ClockUnsynchronised])) {
+                    (None, _) => Finding::silent(),
+                    (_, Some(problem)) => Finding::of_problem(
+                        if problem.code == Code::ClockSkew { Failed } else { Warning },
+                        problem,
+                    ),
+                    (Some(host), None) => Finding::ok(format!("{:+} ms", host.clock_ms)),
+                };
+            self.add("clock", &node.name, finding);
+        }
+    }
+
+    pub(super) async fn counters(
+        &self,
+        nodes: BTreeSet<NodeId>,
+        volume: Option<VolumeId>,
+    ) -> BTreeMap<NodeId, Counters> {
+        let read = |_, answer| if let NodeAnswer::Counters(counters) = answer { counters } else { None };
+        let services = &self.node.services;
+        services
+            .peers
+            .ask_nodes(&services.map(), nodes, COUNTERS_TIMEOUT, |_| NodeRequest::Counters { volume }, read)
+            .await
+            .answered
+    }
+
+    pub(super) async fn check_disks(&mut self) {
+        let map = self.begin("measuring the disks").await;
+        let nodes = BTreeSet::from_iter(map.members().map(|node| node.id));
+        let before = self.counters(nodes.clone(), None).await;
+        for pool in map.pools.keys() {
+            if let Err(finding) = in_time(self.write_to_pool(&map, pool)).await {
+                self.add("disk", &format!("pool {pool}"), finding);
+            }
+        }
+        let after = self.counters(nodes, None).await;
+        let mut disks = Vec::from_iter(map.disks.values());
+        disks.sort_by_key(|disk| (disk.node, &disk.path));
+        for disk in disks {
+            let of = |all: &BTreeMap<NodeId, Counters>| {
+                all.get(&disk.node)?.flushes.get(&disk.id.to_string()).copied()
+            };
+            let mean = |(then, now): ((u64, u64), (u64, u64))| {
+                now.1.checked_sub(then.1)?.checked_div(now.0.checked_sub(then.0)?)
+            };
+            let finding = match after.contains_key(&disk.node) {
+                true => judge_disk(disk, of(&before).zip(of(&after)).and_then(mean)),
+                false => Finding::silent(),
+            };
+            self.add("disk", &format!("{} {}", map.host_name(disk.node), disk.path), finding);
+        }
+    }
+
+    /// Creates small volumes until each disk that takes new data has a copy, and writes to them.
+    async fn write_to_pool(&self, map: &ClusterMap, pool: &str) -> Result<(), Finding> {
+        let mut left = Vec::from_iter(disks_for_new_data(map, pool));
+        let (copies, mut volumes) = (copies_in(map, pool), Vec::new());
+        for number in 1..=left.len() * VOLUMES_PER_DISK {
+            let name = format!("{}-{pool}-{number}", self.name());
+            let volume =
+                NewDisk { name, size: EXTENT_BYTES as u64, copies, pool: pool.into(), ..NewDisk::default() }
+                    .into();
+            let created = self
+                .node
+                .propose(Command::Task(TaskCommand::CreateVolume { task: self.task, volume }))
+                .await?;
+            let CommandResult::Volume(volume) = created else { return Err(unexpected_result().into()) };
+            let (map, before) = (self.node.newest_map().await, left.len());
+            left.retain(|disk| {
+                map.segments_of(volume).all(|it| it.members.iter().all(|copy| copy.disk != disk.id))
+            });
+            volumes.extend((left.len() < before).then_some(volume));
+            if left.is_empty() {
+                break;
+            }
+        }
+        Ok(measurements::write_test_data(&self.node.services, &volumes).await?)
+    }
+
+    /// Measures a ring of links, one at a time, so that each host sends once and receives once.
+    pub(super) async fn check_links(&mut self) {
+        let map = self.begin("measuring the links").await;
+        let nodes = Vec::from_iter(map.members().filter(|node| node.state.is_responsive()));
+        if nodes.len() < 2 {
+            return;
+        }
+        for (from, to) in nodes.iter().zip(nodes.iter().cycle().skip(1)) {
+            let read = |_, answer| if let NodeAnswer::Link(link) = answer { Some(link) } else { None };
+            let request = |_| NodeRequest::MeasureLink { to: to.id };
+            let mut asked = self
+                .node
+                .services
+                .peers
+                .ask_nodes(&map, [from.id].into(), 2 * LINK_TIMEOUT, request, read)
+                .await;
+            let finding = match asked.answered.remove(&from.id) {
+                Some(Ok(link)) => judge_link(link),
+                Some(Err(why)) => Finding::new(Failed, why, "run `holdfast network check`"),
+                None => Finding::silent(),
+            };
+            self.add("link", &format!("{} to {}", from.name, to.name), finding);
+        }
+        self.check_networks().await;
+    }
+
+    /// Adds the results of the network checks, which send packets of the full MTU between all hosts.
+    async fn check_networks(&mut self) {
+        let is_in = |check: &NetworkCheck, state| {
+            check
+                .hosts
+                .iter()
+                .flat_map(|host| host.networks.iter().chain([&host.storage]))
+                .any(|it| it.state == state)
+        };
+        let deadline = Instant::now() + NETWORK_WAIT;
+        let check = loop {
+            let check = fetch_table(&self.node.services)
+                .await
+                .filter(|check| check.round > 0 && !is_in(check, NetworkState::Checking));
+            if check.is_some() || Instant::now() >= deadline {
+                break check;
+            }
+            sleep(POLL_INTERVAL).await;
+        };
+        let advice = "run `holdfast network check`";
+        let findings = match check {
+            Some(check) if !check.faults.is_empty() => {
+                check.faults.iter().map(|fault| Finding::of_problem(Failed, fault)).collect()
+            }
+            Some(check) if is_in(&check, NetworkState::Missing) => {
+                vec![Finding::new(Warning, "a host lacks a network for guests", advice)]
+            }
+            Some(check) if !is_in(&check, NetworkState::Untested) => {
+                vec![Finding::ok("packets of the full MTU arrive")]
+            }
+            _ => vec![Finding::new(Skipped, "not every network has a result", advice)],
+        };
+        findings.into_iter().for_each(|finding| self.add("networks", "all hosts", finding));
+    }
+}
+
+fn disks_for_new_data<'a>(map: &'a ClusterMap, pool: &str) -> impl Iterator<Item = &'a Disk> {
+    map.disks.values().filter(move |disk| {
+        disk.pool == pool
+            && disk.state == DiskState::Ok
+            && !disk.is_evacuating
+            && map.is_responsive(disk.node)
+    })
+}
+
+/// Returns the usual number of copies, or as many as the pool can take now.
+pub(super) fn copies_in(map: &ClusterMap, pool: &str) -> u8 {
+    let hosts = BTreeSet::from_iter(disks_for_new_data(map, pool).map(|disk| disk.node)).len();
+    hosts.clamp(1, crate::context::default_copies(map).into()) as u8
+}
+
+fn judge_kvm(node: &Node, problem: Option<&Problem>) -> Finding {
+    match (&node.capabilities, problem) {
+        (_, Some(problem)) => Finding::of_problem(Failed, problem),
+        (None, _) => {
+            Finding::new(Failed, "the node is still preparing its disks", "repeat the test in a minute")
+        }
+        (Some(host), _) if host.qemu.is_empty() => Finding::new(
+            Skipped,
+            "QEMU is not installed",
+            "install qemu-system-x86, unless the host only stores data",
+        ),
+        (Some(host), _) if !host.kvm => {
+            Finding::new(Warning, "guests are emulated", "use hosts with KVM for real work")
+        }
+        (Some(host), _) => {
+            Finding::ok(format!("QEMU {}, {}", host.qemu, host.cpu.models.first().unwrap_or(&host.cpu.name)))
+        }
+    }
+}
+
+fn judge_disk(disk: &Disk, flush_micros: Option<u64>) -> Finding {
+    let Some(micros) = flush_micros else {
+        return match disk.serves() {
+            true => Finding::new(
+                Skipped,
+                "the disk received no test data",
+                "see its state and free space in `holdfast disk ls`",
+            ),
+            false => Finding::new(Failed, "the disk is out of service", "see `holdfast status`"),
+        };
+    };
+    let result = format!("a flush takes {:.2} ms", micros as f64 / 1000.0);
+    match &disk.wear.smart {
+        Some(smart) if !smart.warnings.is_empty() && !disk.wear.is_kept => {
+            Finding::new(Failed, result + ", and the drive announces its failure", "replace it")
+        }
+        Some(smart) if smart.is_hot => {
+            Finding::new(Warning, result + ", and the drive is too hot", "check the cooling")
+        }
+        Some(smart) if smart.wear_percent >= Some(100) => {
+            Finding::new(Warning, result + ", and the drive is worn out", "plan its replacement")
+        }
+        smart if smart.as_ref().is_none_or(|it| it.is_outdated) && micros <= GOOD_FLUSH_MICROS => {
+            Finding::new(
+                Warning,
+                result + ", and SMART is unknown",
+                "use whole drives, and install smartmontools",
+            )
+        }
+        _ if micros > GOOD_FLUSH_MICROS => {
+            Finding::new(Warning, result, "each write waits for this; prefer SSDs with power-loss protection")
+        }
+        _ => Finding::ok(result),
+    }
+}
+
+fn judge_link(Link { bits_per_second, packets, mtu }: Link) -> Finding {
+    let loss = f64::from(packets.lost) * 100.0 / f64::from(packets.sent.max(1));
+    let result = format!("{} Mbit/s, {loss:.2} % lost, MTU {mtu}", bits_per_second / 1_000_000);
+    if loss > MAX_LOSS_PER_CENT {
+        Finding::new(Warning, result, "check the cables, and the error counters of cards and switches")
+    } else if bits_per_second < GOOD_BITS_PER_SECOND {
+        Finding::new(Warning, result, "check the link's speed with ethtool, and the load of both hosts")
+    } else {
+        Finding::ok(result)
+    }
+}

@@ -1,0 +1,286 @@
+//! The test of a cluster (docs/decisions/0104). It runs as a task, which owns its temporary VM and volumes. The command
+//! that ends the task deletes them, so a cancellation or the loss of this host leaves nothing behind.
+
+mod guest;
+mod hardware;
+
+use super::vms::{fits_a_host, size_by_image};
+use crate::context::Context;
+use crate::routes::Routes;
+use holdfast_alarm::{Problem, Severity};
+use holdfast_api::cluster_test::{CLUSTER_TEST, TEST_CLUSTER, TestCluster, TestReport, TestRow, Verdict};
+use holdfast_api::tasks::Task;
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_cluster::{
+    ClusterMap, Command, CommandResult, DesiredState, MAX_ANSWER_BYTES, TaskCommand, TaskId, TaskWork,
+};
+use holdfast_control::rejection::unexpected_result;
+use holdfast_control::unix_seconds;
+use holdfast_director::HostIndex;
+use holdfast_director::vms::PendingReason;
+use holdfast_events::ClusterAction;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Interval between two looks at something that the test waits for.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Time for a step. A migration gives up sooner by itself.
+const STEP_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+/// Number of hosts from which a cluster survives the loss of one.
+const SAFE_HOSTS: usize = 3;
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&TEST_CLUSTER, |ask| ask.node.test_cluster(ask.body))
+        .on(&CLUSTER_TEST, |ask| ask.node.last_cluster_test())
+}
+
+impl Context {
+    async fn test_cluster(self, request: TestCluster) -> Result<Task, ApiError> {
+        let map = self.confirmed_map().await?;
+        size_by_image(&map, &request.image, None)?;
+        request.memory.iter().try_for_each(|memory| fits_a_host(&map, *memory))?;
+        if let Some(TaskId(id)) = map.cluster_test().map(|task| task.id) {
+            return Err(ApiError::new(
+                ErrorKind::Conflict,
+                format!("task {id} is testing the cluster already"),
+            )
+            .hint(format!("wait for it, or run `holdfast task cancel {id}`")));
+        }
+        // Continue even if the client goes away, so that no task is left without its work.
+        let begun = tokio::spawn(async move {
+            let task = self.new_task(&map, "test the cluster".into()).into();
+            let begin = TaskCommand::Begin { task, work: TaskWork::TestCluster, now: unix_seconds() };
+            let CommandResult::Task(task) = self.propose(Command::Task(begin)).await? else {
+                return Err(unexpected_result());
+            };
+            self.audit(ClusterAction::TestStarted { task: task.0 });
+            tokio::spawn(Test { node: self.clone(), task, request, rows: Vec::new() }.run());
+            self.show_new_task(task).await
+        });
+        begun.await.map_err(|_| unexpected_result())?
+    }
+
+    async fn last_cluster_test(self) -> Result<TestReport, ApiError> {
+        let map = self.services.map();
+        let task = map.tasks.values().rfind(|task| task.work == TaskWork::TestCluster);
+        Ok(task.and_then(|task| serde_json::from_str(task.result.as_ref()?).ok()).unwrap_or_default())
+    }
+
+    /// Waits until a VM finds no host with enough memory, although it did not lack one at first. Returns its name.
+    async fn vm_without_memory(&self) -> String {
+        let waiting = || {
+            let map = self.services.map();
+            let hosts = std::cell::LazyCell::new(|| HostIndex::new(&map));
+            let vms = map.vms.values().filter(|vm| vm.wanted == DesiredState::Running && !vm.is_temporary);
+            let vms = vms.filter(|vm| vm.run.is_none_or(|run| !map.is_responsive(run.node)));
+            let vms =
+                vms.filter(|vm| matches!(hosts.place(vm, unix_seconds()), Err(PendingReason::NoHost { .. })));
+            BTreeSet::from_iter(vms.map(|vm| vm.name.clone()))
+        };
+        let at_first = waiting();
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            if let Some(name) = waiting().difference(&at_first).next() {
+                return name.clone();
+            }
+        }
+    }
+
+    /// Waits until a task has ended, and returns its error.
+    async fn end_of_task(&self, id: TaskId) -> Option<String> {
+        let has_ended = |map: &Arc<ClusterMap>| {
+            map.last_task >= id.0 && map.tasks.get(&id).is_none_or(|task| task.ended.is_some())
+        };
+        self.services.control.map().wait_for(has_ended).await.ok()?.tasks.get(&id)?.error.clone()
+    }
+}
+
+/// A check's verdict, result and advice.
+struct Finding(Verdict, String, String);
+
+impl Finding {
+    fn ok(result: impl Into<String>) -> Self {
+        Self::new(Verdict::Ok, result, "")
+    }
+
+    fn new(verdict: Verdict, result: impl Into<String>, advice: &str) -> Self {
+        Self(verdict, result.into(), advice.into())
+    }
+
+    fn of_problem(verdict: Verdict, problem: &Problem) -> Self {
+        let advice = Some(problem.advice.as_str()).filter(|advice| !advice.is_empty());
+        Self::new(verdict, &problem.summary, advice.unwrap_or("see `holdfast status`"))
+    }
+
+    fn silent() -> Self {
+        Self::failed("the host does not answer")
+    }
+
+    fn failed(result: impl Into<String>) -> Self {
+        Self::new(Verdict::Failed, result, "see `holdfast status` and `holdfast events`")
+    }
+}
+
+impl From<ApiError> for Finding {
+    fn from(error: ApiError) -> Self {
+        Self::new(
+            Verdict::Failed,
+            error.message,
+            error.hint.as_deref().unwrap_or("see `holdfast status` and `holdfast events`"),
+        )
+    }
+}
+
+/// Fails a step that takes too long.
+async fn in_time<T>(step: impl Future<Output = Result<T, Finding>>) -> Result<T, Finding> {
+    let late = format!("it did not end within {} minutes", STEP_TIMEOUT.as_secs() / 60);
+    tokio::time::timeout(STEP_TIMEOUT, step)
+        .await
+        .map_err(|_| Finding::new(Verdict::Failed, late, "see `holdfast status`"))?
+}
+
+/// A running test.
+struct Test {
+    node: Context,
+    task: TaskId,
+    request: TestCluster,
+    rows: Vec<TestRow>,
+}
+
+impl Test {
+    async fn run(mut self) {
+        let (node, task) = (self.node.clone(), self.task);
+        let steps = async {
+            self.check_hosts().await;
+            self.check_disks().await;
+            self.check_links().await;
+            self.check_guest().await;
+            self.check_notifications().await;
+            self.check_health().await;
+        };
+        let error = tokio::select! {
+            _ = node.end_of_task(task) => return,
+            name = node.vm_without_memory() => Some(format!("it has made room for virtual machine {name}")),
+            () = Box::pin(steps) => None,
+        };
+        let done = match error {
+            None => TaskCommand::Done { task, result: encode(None, self.rows), now: unix_seconds() },
+            error => TaskCommand::End { task, error, now: unix_seconds() },
+        };
+        if let Err(error) = node.services.propose_until_done(Command::Task(done)).await {
+            tracing::warn!(%error, task = task.0, "cannot report a finished test to the control plane");
+        }
+    }
+
+    /// Publishes the results so far and the next step, and returns the map for that step.
+    async fn begin(&self, step: &str) -> Arc<ClusterMap> {
+        let result = encode(Some(step.into()), self.rows.clone());
+        // The next report repeats these results.
+        let _ = self.node.propose(Command::Task(TaskCommand::Report { task: self.task, result })).await;
+        self.node.newest_map().await
+    }
+
+    fn add(&mut self, check: &str, subject: &str, Finding(verdict, result, advice): Finding) {
+        self.rows.push(TestRow { check: check.into(), subject: subject.into(), verdict, result, advice });
+    }
+
+    /// Returns the name of the temporary VM, with which the names of the temporary volumes begin.
+    fn name(&self) -> String {
+        format!("cluster-test-{}", self.task.0)
+    }
+
+    async fn check_notifications(&mut self) {
+        let map = self.begin("sending a test notification").await;
+        let targets = Vec::from_iter(map.alarms.iter().flat_map(|book| book.targets.keys()));
+        if targets.is_empty() {
+            let advice = "add one with `holdfast alarm target mail`";
+            self.add(
+                "notification",
+                "cluster",
+                Finding::new(Verdict::Warning, "alarms have no target, so nobody is told", advice),
+            );
+        }
+        for target in targets {
+            let sent = self.node.clone().test_alarm_target(target.clone()).await;
+            let host = map.host_name(self.node.services.node);
+            self.add(
+                "notification",
+                target,
+                sent.map_or_else(Finding::from, |()| Finding::ok(format!("accepted from {host}"))),
+            );
+        }
+    }
+
+    /// Adds the cluster's problems that have no row yet.
+    async fn check_health(&mut self) {
+        let hosts = self.begin("checking the health").await.members().count();
+        let problems = match self.node.clone().status().await {
+            Ok(status) => status.whole.problems,
+            Err(error) => return self.add("health", "cluster", error.into()),
+        };
+        let mut findings = Vec::new();
+        if hosts < SAFE_HOSTS {
+            findings.push(Finding::new(
+                Verdict::Warning,
+                "the cluster would not survive the loss of a host",
+                "use three hosts or more",
+            ));
+        }
+        for problem in problems
+            .iter()
+            .filter(|it| it.severity > Severity::Info && self.rows.iter().all(|row| row.result != it.summary))
+        {
+            let verdict =
+                if problem.severity == Severity::Critical { Verdict::Failed } else { Verdict::Warning };
+            findings.push(Finding::of_problem(verdict, problem));
+        }
+        if findings.is_empty() {
+            findings.push(Finding::ok("no further problem"));
+        }
+        findings.into_iter().for_each(|finding| self.add("health", "cluster", finding));
+    }
+}
+
+/// Encodes a report so that it fits into a task. If necessary, equal outcomes share a row, the best ones first.
+fn encode(step: Option<String>, rows: Vec<TestRow>) -> String {
+    let mut report = TestReport { step, rows };
+    // Serialising strings and lists cannot fail.
+    let json = |report: &TestReport| serde_json::to_string(report).unwrap_or_default();
+    for verdict in [Verdict::Ok, Verdict::Skipped, Verdict::Warning, Verdict::Failed] {
+        if json(&report).len() <= MAX_ANSWER_BYTES {
+            break;
+        }
+        let mut others: BTreeMap<String, usize> = BTreeMap::new();
+        report.rows.retain(|row| {
+            row.verdict != verdict
+                || *others.entry(row.check.clone()).and_modify(|count| *count += 1).or_default() == 0
+        });
+        for row in report.rows.iter_mut().filter(|row| row.verdict == verdict && others[&row.check] > 0) {
+            row.subject += &format!(" and {} more", others[&row.check]);
+        }
+    }
+    json(&report)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_report_of_800_disks_fits_and_keeps_each_failure() {
+        let row = |number: usize| TestRow {
+            check: "disk".into(),
+            subject: format!("disk {number}"),
+            verdict: if number % 400 == 7 { Verdict::Failed } else { Verdict::Ok },
+            result: "x".repeat(40),
+            advice: String::new(),
+        };
+        let report: TestReport = serde_json::from_str(&encode(None, (0..800).map(row).collect())).unwrap();
+        assert_eq!(
+            Vec::from_iter(report.rows.iter().map(|row| &row.subject)),
+            ["disk 0 and 797 more", "disk 7", "disk 407"]
+        );
+    }
+}

@@ -1,0 +1,67 @@
+//! API handlers for the hosts' CPUs and their baselines.
+
+use crate::context::Context;
+use crate::routes::Routes;
+use holdfast_api::ApiError;
+use holdfast_api::cpu::{CPUS, CpuBaseline, Cpus, HostHardware, UPDATE_CPU_BASELINES};
+use holdfast_cluster::{ClusterMap, Command, GuestCpu, HostCpu, Node, NodeCommand};
+use holdfast_events::ClusterAction;
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes.on(&CPUS, |ask| ask.node.cpus()).on(&UPDATE_CPU_BASELINES, |ask| ask.node.update_cpu_baselines())
+}
+
+impl Context {
+    async fn cpus(self) -> Result<Cpus, ApiError> {
+        Ok(show(&self.services.map()))
+    }
+
+    async fn update_cpu_baselines(self) -> Result<Cpus, ApiError> {
+        self.propose(Command::Node(NodeCommand::UpdateCpuBaselines)).await?;
+        let cpus = show(&*self.newest_map().await);
+        self.audit(ClusterAction::CpuBaselinesSet {
+            models: cpus.baselines.iter().map(|it| it.model.clone()).collect(),
+        });
+        Ok(cpus)
+    }
+}
+
+fn show(map: &ClusterMap) -> Cpus {
+    Cpus {
+        baselines: map.common_cpus().values().map(|common| baseline(map, common)).collect(),
+        hosts: map.members().filter_map(|node| hardware(map, node)).collect(),
+    }
+}
+
+fn baseline(map: &ClusterMap, common: &GuestCpu) -> CpuBaseline {
+    let current = map.cpu_baseline(&common.vendor).unwrap_or(common);
+    let hosts = map
+        .members()
+        .filter(|node| !map.is_lost(node.id))
+        .filter_map(|node| Some((&node.name, &node.capabilities.as_ref()?.cpu)));
+    let hosts = hosts.filter(|(_, cpu)| cpu.vendor == common.vendor);
+    let limits = |cpu: &HostCpu| {
+        hosts.clone().filter_map(|(_, other)| other.models.first()).any(|best| !cpu.offers(best))
+    };
+    CpuBaseline {
+        vendor: common.vendor.clone(),
+        model: current.name().into(),
+        flags: current.flags.iter().cloned().collect(),
+        after_update: (current != common).then(|| common.name().into()),
+        limited_by: hosts.clone().filter(|(_, cpu)| limits(cpu)).map(|(name, _)| name.clone()).collect(),
+    }
+}
+
+pub(super) fn hardware(map: &ClusterMap, node: &Node) -> Option<HostHardware> {
+    let host = node.capabilities.as_ref()?;
+    Some(HostHardware {
+        name: node.name.clone(),
+        processor: host.cpu.name.clone(),
+        cpus: host.cpus,
+        memory: u64::from(host.memory_mib) << 20,
+        kvm: host.kvm,
+        qemu: host.qemu.clone(),
+        models: host.cpu.models.clone(),
+        below_baseline: map.meets_cpu_baseline(&host.cpu).err(),
+    })
+}
