@@ -28,6 +28,7 @@ readonly BROWSER=chromium-headless-shell # the name of both the Debian package a
 readonly TEST_PACKAGES="libiscsi-dev fuse3 systemd iproute2 nftables openssl ethtool procps libxml2-utils cron"
 readonly SCENARIO_PACKAGES="systemd-container openvswitch-switch isolinux genisoimage python3-aiosmtpd prometheus faketime restic rclone openssh-server"
 readonly INCIDENT_PACKAGES="qemu-utils libiscsi-dev fuse3 e2fsprogs iproute2 nftables ethtool openvswitch-switch procps cron"
+readonly LAB_PACKAGES="python3 qemu-utils iproute2 openssh-client dnsmasq-base e2fsprogs fdisk"
 readonly PACKAGE_TEST_PACKAGES="mmdebstrap debian-archive-keyring systemd-container procps"
 
 # The suites of `./x test SUITE`, which are too long for CI. The columns are the name, the options with their defaults, the
@@ -47,6 +48,7 @@ guard-soak   |                            |guard_soak       |the surveys of the 
 console      |                            |console_rules    |the web console                     |the design rules of the console with 1,000 volumes (needs Node.js)
 upgrade      |--from BINARY               |upgrade          |a format on the wire or in the map  |a rolling upgrade from an earlier version while a client writes
 package      |                            |                 |the package, its units or programs  |installing, using, upgrading and removing the package on Debian 12 and 13
+lab          |                            |                 |packaging, QEMU, disks or networks  |the first two days of a cluster on the servers of ./x lab, by the manual
 services     |                            |                 |the packages that ./x installs      |that ./x starts and enables no service on a clean Debian
 '
 
@@ -84,6 +86,15 @@ The incident:
     --hosts N        number of hosts, 3 to 7 (default: 5)
     --outage S       seconds without the storage network, at least until cron's next minute (default: 120)
     --logs FILE      save the logs of all hosts in this tar.gz file
+
+The lab: three emulated Debian servers with KVM, called alpha, beta and gamma. It needs two idle cores and 8 GiB.
+  lab              build the package, boot new servers, and install a cluster on them by the manual
+  lab ssh SERVER [COMMAND]      log in as root
+  lab off SERVER, lab on SERVER cut and restore the power
+  lab pull SERVER CARD, lab plug SERVER CARD   pull or plug a cable: eth0 and eth1 are a bond, and eth2 is for guests
+  lab play STEP    play one step of ./x test lab; tests/lab/story.py lists them
+  lab messages     show the notifications that have arrived
+  lab down         end the lab
 
 Development:
   test             lint, and run the unit tests, the simulator and the scenarios for the README's promises
@@ -752,16 +763,12 @@ has_other_node() {
 
 # Removes the taps, bridges and filters of bridged networks. A daemon leaves them for its guests, and makes them again.
 remove_network_devices() {
-    local devices name
+    local devices
     [ "$(id -u)" = 0 ] || return 0
     devices=$(sed -nE 's/^ *(hf[bvp]-[0-9a-f-]+|hft[0-9a-f]+-[0-9a-f]):.*/\1/p' /proc/self/net/dev)
     [ -n "$devices" ] || return 0
     if has_other_node; then say "These network devices were kept, because another node may use them: ${devices//$'\n'/ }"; return; fi
-    for name in $devices; do
-        if command -v ovs-vsctl >/dev/null; then ovs-vsctl --timeout=5 --if-exists del-port "$name" 2>/dev/null || true; fi
-        ip link delete "$name"
-    done
-    for name in $(nft list tables 2>/dev/null | sed -n 's/^table netdev \(holdfast-hf.*\)/\1/p'); do nft delete table netdev "$name"; done
+    packaging/remove-devices
 }
 
 stop_cluster() {
@@ -1166,6 +1173,8 @@ suite_package() {
     as_root packaging/test.sh "$(target_dir)" "$(target_dir)"/package/holdfast_*.deb
 }
 
+suite_lab() { lab test; }
+
 suite_services() {
     # shellcheck disable=SC2086 # a list of words
     install_packages $PACKAGE_TEST_PACKAGES
@@ -1173,6 +1182,17 @@ suite_services() {
 }
 
 # ---- other commands for the source tree ------------------------------------------------------------------
+
+lab() {
+    if [[ ${1:-up} = @(up|test) ]]; then
+        make_package
+        # shellcheck disable=SC2086 # lists of words
+        install_packages $PACKAGE_TEST_PACKAGES $VM_PACKAGES $LAB_PACKAGES
+        make_image
+        as_root tests/lab/images.sh "$(target_dir)/lab"
+    fi
+    as_root python3 -B tests/lab/lab.py "$(target_dir)" "${@:-up}"
+}
 
 # Replays the incident on simulated hosts.
 incident() {
@@ -1290,7 +1310,7 @@ fuzz() {
 verb=${1:-help}
 [ $# = 0 ] || shift
 case $verb in
-up | down | clean | status | intrude | lint | bench | sim | scale | fuzz | incident) "$verb" "$@" ;;
+up | down | clean | status | intrude | lint | bench | sim | scale | fuzz | incident | lab) "$verb" "$@" ;;
 package) make_package "$@" ;;
 dependencies) [ $# = 0 ] || bad "dependencies takes no arguments"; install_all_packages ;;
 backup-worker) run_backup_worker ;;

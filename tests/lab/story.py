@@ -1,0 +1,254 @@
+"""The first two days of a cluster. Each step returns the codes of the notifications that it may cause."""
+import re
+from pathlib import Path
+
+from checks import manual, manual_file, messages, on_all, wait_until_healthy, wait_until_told
+from servers import SERVERS, SSH, Failed, require, run, until
+
+ALPHA, BETA, GAMMA = SERVERS
+PACKAGE = {"./holdfast_VERSION_amd64.deb": "/mnt/lab/holdfast_*.deb"}
+START = "systemctl enable --now holdfast.socket holdfast.service"
+RUN_VM = "holdfast vm run debian-13 web --cpus 2 --memory 4G --disk 40G --user admin --ssh-key ~/.ssh/id_ed25519.pub"
+JOBS = "systemctl set-property system-holdfast-jobs.slice MemoryMax=16G"
+
+
+def refusal(command):
+    try:
+        said = command()
+    except Failed as failure:
+        return str(failure)
+    raise Failed(f"a command should have failed, but said: {said}")
+
+
+def accept_finding(server, place):
+    """Accepts the guard's only finding, which must be about a file that the operator has written."""
+    report = server.run("holdfast guard check || [ $? = 1 ]")
+    findings = re.findall(r"^(?:warning|critical) (\w+) (.*)", report, re.MULTILINE)
+    require(len(findings) == 1 and place in findings[0][1], f"the guard of {server.name} says:\n{report}")
+    own = {"3dd7fbda cc03bb0a": findings[0][0], "our backup scripts": "the lab"}
+    manual(server, "holdfast guard accept 3dd7fbda cc03bb0a --reason 'our backup scripts'", own)
+
+
+def host_of_web(asked=ALPHA):
+    vm = until("web runs", lambda: (vm := asked.ask("vm show web"))["state"] == "running" and vm)
+    return SERVERS[vm["node"] - 1]
+
+
+def last_block(server, volume):
+    """Returns the generation and the count that the tiny guest last wrote, after it has verified its disk."""
+    dump = server.run(f"qemu-io -r -f raw -c 'read -v {(32 << 20) - 4096} 64' nbd://127.0.0.1/{volume}")
+    text = bytes.fromhex("".join(line[10:58] for line in dump.splitlines()[:4])).decode()
+    found = re.match(r"web (\d+) (\d+)\nwrong 0\nboot verified", text)
+    require(found, f"the guest says {text!r}")
+    return int(found[1]), int(found[2])
+
+
+def goes_on(before, booted_again=False, asked=ALPHA):
+    """Checks that the guest writes, and has lost no write."""
+    def later(than):
+        return until("the guest writes", lambda: (now := last_block(asked, "web")) > than and now)
+
+    now = later(later((before[0] + 1, 0) if booted_again else before))
+    require((now[0] != before[0]) == booted_again and now[1] > before[1], f"the guest was at {before}, and is at {now}")
+
+
+def install():
+    """The package is installed, and three servers become a cluster."""
+    on_all(lambda server: server.wait_until_booted())
+    on_all(lambda server: manual(server, "apt install ./holdfast_VERSION_amd64.deb", PACKAGE, "y\n"))
+    for disk, reason in ("~/disk:1G", "ProtectHome"), ("/dev/vda", "is in use"):
+        said = refusal(lambda: ALPHA.run(f"holdfast init --addr 10.0.2.1 --disk {disk}"))
+        require(reason in said, said)
+    for server in SERVERS:
+        if server is ALPHA:
+            manual(server, "holdfast init --addr 192.0.2.1 --disk /dev/sdb --name lab", {"sdb": "nvme0n1"})
+        else:
+            token = re.search(r"holdfast join (\S+)", manual(ALPHA, "holdfast token create"))[1]
+            own = {"sdb": "nvme0n1", "192.0.2.2": f"192.0.2.{server.number}", "TOKEN": token}
+            manual(server, "holdfast join TOKEN --addr 192.0.2.2 --disk /dev/sdb", own)
+        manual(server, START)
+        status = manual(server, "holdfast status")
+        require(re.match(rf"cluster +lab .* {server.name} ", status, re.DOTALL) and "has joined" not in status, f"the first status is wrong:\n{status}")
+        until("the node votes", lambda: server.ask(f"node show {server.name}")["voter"])
+    manual(ALPHA, "holdfast ha set --takeover 45s")
+    on_all(lambda server: accept_finding(server, "authorized_keys"))
+
+
+def configure():
+    """The cluster gets second disks, notifications, and networks on Open vSwitch and on a VLAN of the bond."""
+    for server in SERVERS:
+        manual(server, "holdfast disk add /dev/sdc", {"sdc": "nvme1n1"})
+        server.run("ovs-vsctl add-br br0 -- add-port br0 eth2")
+    manual(ALPHA, "holdfast network add lan --bridge br0")
+    manual(ALPHA, "holdfast network add dmz --uplink eth1 --vlan 20", {"eth1": "bond0"})
+    manual(ALPHA, "holdfast image add windows server.vhdx", {"windows server.vhdx": "tiny /mnt/lab/tiny.img"})
+    until("the first alarms have ended", lambda: all(alarm["ended_ms"] for alarm in ALPHA.ask("alarm ls")))
+    manual(ALPHA, "(umask 077; head -c 24 /dev/urandom | base64 >secret)")
+    manual(ALPHA, "holdfast alarm target webhook pager https://pager.example.org/holdfast --secret-file secret --min-severity critical",
+           {"https://pager.example.org": "http://198.51.100.254", "critical": "warning"})
+    on_all(lambda server: manual(server, "holdfast alarm test"))
+    require([message["kind"] for message in messages()] == ["test"] * 3, messages())
+
+
+def prove():
+    """The cluster's own test migrates a guest through three kinds of CPUs."""
+    print(manual(ALPHA, "holdfast cpu show"))
+    require("gamma" in ALPHA.ask("cpu show")["baselines"][0]["limited_by"], "the oldest CPU does not limit the baseline")
+    table = manual(ALPHA, "holdfast cluster test debian-13", {"debian-13": "tiny --memory 128M"})
+    print(table)
+    for check, count in ("kvm", 3), ("clock", 3), ("networks", 1), ("migration", 3), ("rollback", 1), ("notification", 1):
+        require(len(re.findall(rf"^{check} .*  ok  ", table, re.MULTILINE)) == count, f"{check} did not pass {count} times")
+    require("cluster-test" not in ALPHA.run("holdfast vm ls; holdfast volume ls; holdfast bin ls"), "the test has left something")
+
+
+def debian_guest():
+    """A Debian guest runs cloud-init under KVM and vhost-net, and its user logs in before and after a migration."""
+    manual(ALPHA, "holdfast image add windows server.vhdx", {"windows server.vhdx": "debian /mnt/lab/debian.img"})
+    manual(ALPHA, RUN_VM, {"debian-13": "debian", "--cpus 2 --memory 4G --disk 40G": "--memory 256M --network lan", "~/.ssh": "/mnt/lab"})
+    host_of_web().run("ps -eLo comm | grep ^vhost-")
+    mac = ALPHA.ask("vm show web")["interfaces"][0]["mac"]
+    address = until("the guest asks for an address", lambda: re.search(rf"{mac} (\S+)", Path("leases").read_text()), 900)[1]
+    facts = "cat /proc/sys/kernel/{hostname,random/boot_id} /sys/block/vda/queue/physical_block_size; systemd-detect-virt"
+    before = until("the user logs in", lambda: run(SSH + [f"admin@{address}", facts]), 900)
+    require(re.fullmatch(r"web\n\S+\n4096\nkvm\n", before), before)
+    manual(ALPHA, "holdfast vm migrate web")
+    require(run(SSH + [f"admin@{address}", facts]) == before, "the guest has booted again")
+    # This guest needs minutes for each boot. The later steps use one that boots sooner, and verifies its disk.
+    ALPHA.run("holdfast vm rm web --force --now --yes; holdfast image rm debian --yes")
+
+
+def multipath():
+    """open-iscsi and multipathd keep a volume through the loss of each of two paths."""
+    manual(ALPHA, "holdfast volume create demo --size 40G", {"40G": "64M"})
+    manual(ALPHA, "(umask 077; od -An -N8 -tx8 /dev/urandom | tr -d ' ' >chap-secret)")
+    manual(ALPHA, "holdfast chap set --user vmhost --secret-file chap-secret")
+    for server in ALPHA, BETA:
+        server.run("cat >>/var/lib/holdfast/holdfast.toml", manual_file('[listen]\n    iscsi = "0.0.0.0"').replace("0.0.0.0", f"10.0.2.{server.number}"))
+        manual(server, "holdfast config check")
+        manual(server, "systemctl restart holdfast")
+        wait_until_healthy()
+    chap = manual_file("node.session.auth.authmethod").replace("SECRET", ALPHA.run("cat chap-secret").strip())
+    GAMMA.run("cat >>/etc/iscsi/iscsid.conf", manual_file("# /etc/iscsi/iscsid.conf").replace("= -1", "= 5") + chap)
+    GAMMA.run("cat >/etc/multipath.conf", manual_file("# /etc/multipath.conf"))
+    manual(GAMMA, "ln -s /dev/null /etc/udev/rules.d/60-holdfast.rules")
+    manual(GAMMA, "systemctl restart multipathd")
+    for portal in {}, {"192.0.2.1": "192.0.2.2"}:
+        manual(GAMMA, "iscsiadm -m discovery -t sendtargets -p 192.0.2.1", portal)
+        manual(GAMMA, "iscsiadm -m node -T iqn.2026-11.io.holdfast:demo -p 192.0.2.1 --login", portal)
+    for server in ALPHA, BETA:
+        until("both paths work", lambda: GAMMA.run("multipath -ll").count("active ready running") == 2)
+        server.run("nft 'add table inet cut; add chain inet cut in { type filter hook input priority 0; }; add rule inet cut in tcp dport 3260 drop'")
+        GAMMA.run("head -c 1M /dev/urandom >data; dd if=data of=/dev/dm-0 bs=64K oflag=direct; dd if=/dev/dm-0 bs=1M count=1 iflag=direct | cmp - data")
+        until("multipathd has noticed", lambda: "failed" in GAMMA.run("multipath -ll"))
+        server.run("nft delete table inet cut")
+    GAMMA.run("multipath -F; iscsiadm -m node --logout; iscsiadm -m node -o delete")
+
+
+def cables():
+    """A guest runs on while its host's bond loses one cable, and then the other."""
+    manual(ALPHA, "holdfast vm run debian-13 db --network user --network lan", {"debian-13 db": "tiny web --memory 128M --disk 32M", "user": "dmz"})
+    before, known, host = until("the guest writes", lambda: last_block(ALPHA, "web")), len(messages()), host_of_web()
+    for card in "eth0", "eth1":
+        host.set_cable(card, False)
+        wait_until_told(known, "bond-degraded")
+        goes_on(before)
+        host.set_cable(card, True)
+        until("the link is back", lambda: host.run("grep -c 'MII Status: up' /proc/net/bonding/bond0") == "3\n")
+    return {"bond-degraded"}
+
+
+def upgrade():
+    """A newer package is installed under the running guest, and the clients' sockets stay open."""
+    run(["sh", "-ec", "rm -rf next; dpkg-deb -R share/holdfast_*.deb next; sed -i '/^Version:/s/$/+1/' next/DEBIAN/control; "
+         "dpkg-deb -Znone -b next share/next.deb; rm -r next"])
+    before, host = last_block(ALPHA, "web"), host_of_web()
+    units = "systemctl show -P InvocationID holdfast.socket holdfast.service"
+    old = host.run(units).split()
+    manual(host, "apt install ./holdfast_VERSION_amd64.deb", dict.fromkeys(PACKAGE, "/mnt/lab/next.deb"), "y\n")
+    require([a == b for a, b in zip(old, host.run(units).split())] == [True, False], "only the daemon should have restarted")
+    wait_until_healthy()
+    goes_on(before)
+
+
+def maintenance():
+    """The guest's host is drained, and reboots with its disks in another order."""
+    before, host = last_block(ALPHA, "web"), host_of_web()
+    disks = lambda: {it["id"]: it for it in ALPHA.ask("disk ls") if it["node"] == host.number}
+    old = disks()
+    manual(ALPHA, "holdfast node maintenance on beta", {"beta": host.name})
+    require(host_of_web() is not host, "the guest has not left")
+    manual(host, "systemctl stop holdfast")
+    host.run("systemd-run --on-active=1 --timer-property=AccuracySec=1 systemctl reboot")
+    until("the host has shut down", lambda: not host.pid())
+    host.power_on(disks="ba")
+    host.wait_until_booted()
+    manual(ALPHA, "holdfast node maintenance off beta", {"beta": host.name})
+    wait_until_healthy()
+    for disk, now in disks().items():
+        require(now["path"] != old[disk]["path"] and now["incarnation"] == old[disk]["incarnation"], f"{old[disk]} is now {now}")
+    goes_on(before)
+
+
+def power_cut():
+    """The guest's host loses its power, and the guest restarts elsewhere."""
+    before, known, host = last_block(ALPHA, "web"), len(messages()), host_of_web()
+    other = SERVERS[host.number % 3]
+    host.power_off()
+    wait_until_told(known, "node-down")
+    goes_on(before, booted_again=True, asked=other)
+    require(host.name in manual(other, "holdfast why web"), "`why` does not name the host")
+    host.power_on()
+    host.wait_until_booted()
+    return {"node-down", "vm-down"}
+
+
+def blackout():
+    """All servers lose their power, and get it back."""
+    before = last_block(ALPHA, "web")
+    on_all(lambda server: server.power_off())
+    on_all(lambda server: server.power_on())
+    on_all(lambda server: server.wait_until_booted())
+    goes_on(before, booted_again=True)
+    return {"node-down", "vm-down", "no-quorum"}
+
+
+def backup():
+    """The kernel kills a backup worker for lack of memory. The next backup restores."""
+    manual(ALPHA, "holdfast backup target add /mnt/backup/holdfast")
+    before = last_block(ALPHA, "web")
+    on_all(lambda server: manual(server, JOBS, {"set-property": "set-property --runtime", "16G": "16M"}))
+    said = refusal(lambda: manual(ALPHA, "holdfast backup now web"))
+    require("lack of memory" in said, said)
+    require(re.search(r"Killed process \d+", "".join(on_all(lambda server: server.run("dmesg")))), "no kernel has killed a process")
+    on_all(lambda server: server.run("systemctl set-property --runtime system-holdfast-jobs.slice MemoryMax=25%"))
+    manual(ALPHA, "holdfast backup now web")
+    manual(ALPHA, "holdfast vm shutdown web")
+    manual(ALPHA, "holdfast backup restore web --as web-restored")
+    require(before < last_block(ALPHA, "web-restored") < last_block(ALPHA, "web"), "the restored disk is of another time")
+    return {"backup-failed"}
+
+
+def failing_disk():
+    """An NVMe disk warns that its reliability is degraded, and is evacuated."""
+    known, disk = len(messages()), max((it for it in ALPHA.ask("disk ls") if it["node"] == BETA.number), key=lambda it: it["copies"])
+    serial = disk["smart"]["serial"]
+    BETA.monitor("qom-set", path=f"/machine/peripheral/nvme-{serial[-1]}", property="smart_critical_warning", value=4)
+    summary = wait_until_told(known, "disk-failing")
+    require(serial in summary and "reliability degraded" in summary, summary)
+    until("the disk is evacuated", lambda: ALPHA.ask(f"disk show {disk['id']}")["state"] == "evacuated")
+    print(manual(ALPHA, "holdfast disk show 3fa2", {"3fa2": disk["id"]}))
+    manual(ALPHA, "holdfast disk rm 3fa2", {"3fa2": disk["id"]})
+    return {"disk-failing"}
+
+
+def removal():
+    """Removing the package leaves no device, filter, port or unit. The node returns with its data."""
+    manual(GAMMA, "apt remove holdfast", stdin="y\n")
+    left = GAMMA.run("ip -brief link; nft list tables; ovs-vsctl show; systemctl list-units --no-legend --type=service,socket,scope 'holdfast*'")
+    require(not re.search(r"hf[btvp]|holdfast", left), left)
+    manual(GAMMA, "apt install ./holdfast_VERSION_amd64.deb", PACKAGE, "y\n")
+    manual(GAMMA, START)
+
+
+INSTALLATION = [install, configure]
+TWO_DAYS = [prove, debian_guest, multipath, cables, upgrade, maintenance, power_cut, blackout, backup, failing_disk, removal]
