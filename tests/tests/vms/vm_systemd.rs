@@ -31,6 +31,7 @@ fn a_guest_cannot_reach_the_hosts_and_leaves_in_order_when_its_host_shuts_down()
     isolated(|| {
         let mut cluster = Cluster::with(Options { hosts: true, ..Options::new(2) });
         let mut host = SystemdHost::join(&mut cluster);
+        check_sockets_close_only_with_a_stop(&cluster, &host);
         cluster.add_image();
         cluster.run_vm("web", &["--disk", "64M"]);
         until("the VM runs under systemd", LIMIT, || {
@@ -41,6 +42,18 @@ fn a_guest_cannot_reach_the_hosts_and_leaves_in_order_when_its_host_shuts_down()
         check_only_own_disk_socket_is_visible(&host);
         check_shutdown(&cluster, &mut host);
     });
+}
+
+fn check_sockets_close_only_with_a_stop(cluster: &Cluster, host: &SystemdHost) {
+    let socket = |property| host.succeed(&["systemctl", "show", "-P", property, "holdfast.socket"]);
+    let opened = socket("InvocationID");
+    host.succeed(&["systemctl", "restart", "holdfast.service"]);
+    host.succeed(&["holdfast", "node", "ls"]);
+    assert_eq!((socket("InvocationID"), socket("ActiveState").trim()), (opened, "active"));
+    host.succeed(&["systemctl", "stop", "holdfast.service"]);
+    until("the sockets close", LIMIT, || socket("ActiveState").trim() == "inactive");
+    host.succeed(&["systemctl", "start", "holdfast.service"]);
+    cluster.wait_healthy();
 }
 
 /// Returns true if the guest can open a TCP connection.
@@ -104,7 +117,16 @@ fn check_hosts_are_closed(cluster: &Cluster, host: &SystemdHost) {
 
 fn check_only_own_disk_socket_is_visible(host: &SystemdHost) {
     let pid = host.succeed(&["systemctl", "show", "--value", "--property=MainPID", &host.unit_of("web")]);
-    let sockets = host.succeed(&["nsenter", "--mount", "--target", pid.trim(), "find", "/mnt", "-type", "s"]);
+    let sockets = host.succeed(&[
+        "nsenter",
+        "--mount",
+        "--target",
+        pid.trim(),
+        "find",
+        "/run/holdfast-vm",
+        "-type",
+        "s",
+    ]);
     assert!(sockets.contains("/vm/disks.sock") && !sockets.contains("nbd.sock"), "{sockets}");
 }
 
