@@ -167,7 +167,7 @@ impl Cluster {
     fn wait_joined(&self, n: usize) {
         let has_joined = |node: Value| node["hardware"].is_object() && node["disks"] == 1;
         until("the node has joined", LIMIT, || {
-            self.try_json(n, &["node", "show", &n.to_string()]).is_some_and(has_joined)
+            self.try_json(n, &["node", "show", &format!("node-{n}")]).is_some_and(has_joined)
         });
     }
 
