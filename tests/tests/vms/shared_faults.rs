@@ -196,7 +196,7 @@ fn a_guest_without_ha_is_not_frozen_and_leaves_its_absent_host_only_on_an_operat
     cluster.run(other, "vm set web --ha");
     cluster.wait_alarm(other, "failover-unconfirmed", "holdfast node confirm-off");
     assert!(cluster.has_running_qemu(home) && !guest.has_moved(&cluster));
-    assert!(cluster.run(other, "status").contains("so virtual machine web is waiting"));
+    assert!(cluster.run(other, "status").contains("!! virtual machine web is waiting"));
     cluster.signal_vms(home, Signal::Kill);
     cluster.run(other, &format!("node confirm-off {home} --yes"));
     wait_for_writes(&cluster, other);
