@@ -115,7 +115,7 @@ pub async fn start(options: DataOptions) -> anyhow::Result<(DataHandle, mpsc::Un
     let (mailboxes, mail) = Mailboxes::new(shards);
     let (reports, receive_reports) = mpsc::unbounded_channel();
     let handle = DataHandle::new(Dispatcher::new(node, shards), mailboxes.clone());
-    let peer_socket = Listener::bind_socket(options.peer_address).await?;
+    let peer_socket = Listener::bind_socket(options.peer_address)?;
     let quota = Quota::new(options.max_initiators);
     let setup = Arc::new(shard::Setup {
         options,

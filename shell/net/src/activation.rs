@@ -7,7 +7,7 @@
 
 use crate::ListenError;
 use listenfd::ListenFd;
-use rustix::net::sockopt::set_socket_reuseport;
+use rustix::net::sockopt::{set_ip_freebind, set_socket_reuseport};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 
@@ -86,7 +86,9 @@ fn covers(bound: SocketAddr, address: SocketAddr) -> bool {
 ///
 /// Linux allows the overlap only if both sockets have SO_REUSEPORT. It then passes each connection to the
 /// socket with the more specific address, so local clients still wait in systemd's socket during a restart.
-fn bind_beside(address: SocketAddr, others: &[TcpListener]) -> io::Result<TcpListener> {
+///
+/// The host need not have the address yet. A bond or a switch may come up late, and must not end the daemon.
+pub(crate) fn bind_beside(address: SocketAddr, others: &[TcpListener]) -> io::Result<TcpListener> {
     let socket = match address {
         SocketAddr::V4(_) => tokio::net::TcpSocket::new_v4()?,
         SocketAddr::V6(_) => tokio::net::TcpSocket::new_v6()?,
@@ -96,7 +98,15 @@ fn bind_beside(address: SocketAddr, others: &[TcpListener]) -> io::Result<TcpLis
         set_socket_reuseport(other, true)?;
         socket.set_reuseport(true)?;
     }
-    socket.bind(address)?;
+    match socket.bind(address) {
+        Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
+            tracing::warn!(%address, "this host lacks an address of holdfast.toml; it is served as soon as it appears");
+            // The option applies to IPv6 too.
+            set_ip_freebind(&socket, true)?;
+            socket.bind(address)?;
+        }
+        bound => bound?,
+    }
     socket.listen(BACKLOG)?.into_std()
 }
 

@@ -73,21 +73,14 @@ pub struct Listener {
 impl Listener {
     /// Listens on `address` and counts rejected connections in `refusals`. Must be called inside a tokio
     /// runtime.
-    pub async fn bind(
-        address: SocketAddr,
-        identity: &Identity,
-        refusals: &Refusals,
-    ) -> Result<Self, ListenError> {
-        Self::new(Self::bind_socket(address).await?, identity, refusals)
+    pub fn bind(address: SocketAddr, identity: &Identity, refusals: &Refusals) -> Result<Self, ListenError> {
+        Self::new(Self::bind_socket(address)?, identity, refusals)
             .map_err(|source| ListenError { address, source })
     }
 
     /// Returns a listening socket, whose duplicates several runtimes can pass to [`Self::new`].
-    pub async fn bind_socket(address: SocketAddr) -> Result<std::net::TcpListener, ListenError> {
-        TcpListener::bind(address)
-            .await
-            .and_then(TcpListener::into_std)
-            .map_err(|source| ListenError { address, source })
+    pub fn bind_socket(address: SocketAddr) -> Result<std::net::TcpListener, ListenError> {
+        crate::activation::bind_beside(address, &[]).map_err(|source| ListenError { address, source })
     }
 
     /// Accepts on a socket from [`Self::bind_socket`]. Must be called inside a tokio runtime.

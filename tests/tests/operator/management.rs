@@ -163,6 +163,22 @@ fn a_missing_management_address_is_an_alarm_until_it_appears() {
 }
 
 #[test]
+fn a_daemon_starts_before_its_host_has_its_address() {
+    isolated(|| {
+        let mut cluster = Cluster::with(Options { hosts: true, ..Options::new(3) });
+        let address = format!("{}/24", hosts::address(3));
+        cluster.kill(3);
+        cluster.hosts().ip(3, &["address", "delete", &address, "dev", "net"]);
+        cluster.start_node(3);
+        cluster.wait_down(1, 3);
+        cluster.hosts().ip(3, &["address", "add", &address, "dev", "net"]);
+        cluster.wait_healthy();
+        assert!(cluster.is_running(3));
+        until("the network checks pass", LIMIT, || cluster.try_cli(1, &["network", "check"]).is_ok());
+    });
+}
+
+#[test]
 fn every_node_serves_the_certificate_and_its_renewal() {
     let mut cluster = Cluster::start(2);
     let company = Company::new(&cluster);

@@ -77,7 +77,7 @@ impl Liveness {
         identity: Identity,
         refusals: Refusals,
     ) -> anyhow::Result<Listener> {
-        Ok(self.0.spawn(async move { Listener::bind(address, &identity, &refusals).await }).await??)
+        Ok(self.0.spawn(async move { Listener::bind(address, &identity, &refusals) }).await??)
     }
 
     /// Creates a client whose connections run on the liveness thread, whichever thread sends a request.

@@ -27,7 +27,7 @@ async fn cluster(count: u16) -> Vec<Node> {
         let folder = tempfile::tempdir().unwrap();
         let identity = Identity::create(folder.path(), &authority, NodeId(n)).unwrap();
         let address = "127.0.0.1:0".parse().unwrap();
-        let listener = Listener::bind(address, &identity, &Refusals::default()).await.unwrap();
+        let listener = Listener::bind(address, &identity, &Refusals::default()).unwrap();
         nodes.push(Node { identity, listener, _folder: folder });
     }
     let addresses = nodes.iter().map(|n| (n.identity.node(), n.listener.address())).collect();

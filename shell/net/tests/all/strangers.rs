@@ -60,7 +60,7 @@ fn yesterday() -> Validity {
 /// Starts a listener and returns it with its table of refusals.
 async fn listen(identity: &Identity) -> (Listener, Refusals) {
     let refusals = Refusals::default();
-    let listener = Listener::bind("127.0.0.1:0".parse().unwrap(), identity, &refusals).await.unwrap();
+    let listener = Listener::bind("127.0.0.1:0".parse().unwrap(), identity, &refusals).unwrap();
     (listener, refusals)
 }
 
