@@ -168,6 +168,15 @@ mod tests {
     }
 
     #[test]
+    fn qemu_is_asked_again_only_after_a_change_or_a_failure() {
+        let known = Hypervisor { cpu: CpuSupport::default(), ..Hypervisor::default().refreshed() };
+        let replaced = Hypervisor { installed: Some(SystemTime::UNIX_EPOCH), ..known.clone() };
+        let failed = Hypervisor { probe_error: Some("a library is missing".into()), ..known.clone() };
+        let is_asked = |host: Hypervisor| !host.refreshed().cpu.models.is_empty();
+        assert_eq!([known, replaced, failed].map(is_asked), [false, true, true]);
+    }
+
+    #[test]
     fn virtualization_support_is_read_from_the_cpu_flags() {
         assert!(has_hardware_virtualisation("processor\t: 0\nflags\t\t: fpu vme svm lahf_lm\nflags\t: fpu"));
         assert!(!has_hardware_virtualisation("processor\t: 0\nflags\t\t: fpu vme hypervisor"));

@@ -45,5 +45,5 @@ pub use monitor::CommandError;
 pub use power_button::shut_down_guest;
 pub use process::Process;
 pub use processes::{Processes, StartError};
-pub use unit::{guest_resolv_conf, is_host_shutting_down};
+pub use unit::{DAEMON_UNIT, guest_resolv_conf, is_host_shutting_down};
 pub use variables::volume_bytes;

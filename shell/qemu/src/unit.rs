@@ -13,16 +13,22 @@ use crate::system::SystemProcess;
 
 use holdfast_bridges::program;
 use holdfast_vm::{AddressFilter, CONSOLE_LOG, Launch, command_line, uuid_text};
+use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 use tokio::process::Command;
 
 /// The daemon's own unit.
-const DAEMON: &str = "holdfast.service";
+pub const DAEMON_UNIT: &str = "holdfast.service";
 /// Maximum length of the VM name within a unit name.
 const MAX_NAME_IN_UNIT: usize = 100;
 /// The path inside a unit's sandbox where QEMU's working directory is mounted. The mount is needed because
-/// only root can access the real path. Nobody mounts a share there, which could hang.
+/// only root can access the real path.
 const SANDBOX_MOUNT_DIR: &str = "/run/holdfast-vm";
+/// The empty folder that is the root of every sandbox. Under the host's root, systemd would visit each of the host's
+/// mounts to make it read-only, and a share that hangs could block the start.
+const SANDBOX_ROOT: &str = "/run/holdfast-vm-root";
+/// The host's folders that a sandbox has, besides those of the kernel. A hyphen marks one that may be missing.
+const SYSTEM_FOLDERS: &str = "/etc /usr -/bin -/lib -/lib64 -/opt";
 /// The control group in which systemd puts the units.
 pub(crate) const SLICE: &str = "system.slice";
 /// The file that lists systemd-resolved's upstream DNS servers. QEMU's unit uses it as `/etc/resolv.conf`,
@@ -45,7 +51,12 @@ pub(crate) async fn start(
     filter: &AddressFilter,
 ) -> Result<SystemProcess, StartError> {
     let to_share = Arc::clone(folder);
-    blocking(move || to_share.share()).await?;
+    blocking(move || {
+        std::fs::create_dir_all(SANDBOX_ROOT)?;
+        std::fs::set_permissions(SANDBOX_ROOT, PermissionsExt::from_mode(0o755))?;
+        to_share.share()
+    })
+    .await?;
     let output = program::output(Command::new("systemd-run").args(arguments(launch, folder, filter))).await?;
     let (folder, uuid) = (Arc::clone(folder), uuid_text(launch.uuid));
     blocking(move || {
@@ -109,7 +120,7 @@ pub async fn is_host_shutting_down() -> bool {
 /// `91 shutdown.target start waiting`.
 fn has_shutdown_job(jobs: &str) -> bool {
     let mut jobs = jobs.lines().map(|line| line.split_whitespace().skip(1).take(2).collect::<Vec<_>>());
-    jobs.any(|job| job == ["shutdown.target", "start"] || job == [DAEMON, "stop"])
+    jobs.any(|job| job == ["shutdown.target", "start"] || job == [DAEMON_UNIT, "stop"])
 }
 
 /// Tests whether systemd can block access to the host's loopback, by sending a packet from a unit. A real
@@ -145,6 +156,9 @@ fn arguments(launch: &Launch, folder: &ProcessDir, filter: &AddressFilter) -> Ve
         // The unit gets its own user, which cannot gain privileges. Everything except a private `/tmp` is
         // read-only.
         "DynamicUser=yes".into(),
+        format!("RootDirectory={SANDBOX_ROOT}"),
+        "MountAPIVFS=yes".into(),
+        format!("BindReadOnlyPaths={SYSTEM_FOLDERS}"),
         format!("TemporaryFileSystem={SANDBOX_MOUNT_DIR}:ro"),
         format!("BindPaths={path}:{SANDBOX_MOUNT_DIR}/vm"),
         format!("BindReadOnlyPaths=-{NAME_SERVERS}:/etc/resolv.conf"),
@@ -162,7 +176,7 @@ fn arguments(launch: &Launch, folder: &ProcessDir, filter: &AddressFilter) -> Ve
         "LimitNOFILE=65536".into(),
         // `After=` stops the VM before the daemon. It only sets the order, so the VM survives an exit of the
         // daemon.
-        format!("After={DAEMON}"),
+        format!("After={DAEMON_UNIT}"),
         "ExecStop=-holdfast vm power-button .".into(),
         format!("TimeoutStopSec={SHUTDOWN_SECONDS}"),
         // Kill a guest that has not shut down in time. On SIGTERM, QEMU would wait for disks that may be
@@ -171,6 +185,10 @@ fn arguments(launch: &Launch, folder: &ProcessDir, filter: &AddressFilter) -> Ve
         "SuccessExitStatus=SIGKILL".into(),
     ];
     properties.extend(filter_properties(filter));
+    // The file is often a link into a folder of the program that manages the network.
+    let resolver = std::fs::canonicalize("/etc/resolv.conf").unwrap_or_default();
+    let folder = resolver.parent().filter(|folder| !folder.starts_with("/etc"));
+    properties.extend(folder.map(|folder| format!("BindReadOnlyPaths=-{}", folder.display())));
     // Any guest may get a tap while it runs. A unit with an unknown group would not start.
     let has_group = |groups: String| groups.lines().any(|line| line.split(':').next() == Some(GROUP));
     if launch.kvm || std::fs::read_to_string("/etc/group").is_ok_and(has_group) {

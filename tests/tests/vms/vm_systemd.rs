@@ -128,6 +128,8 @@ fn check_only_own_disk_socket_is_visible(host: &SystemdHost) {
         "s",
     ]);
     assert!(sockets.contains("/vm/disks.sock") && !sockets.contains("nbd.sock"), "{sockets}");
+    // The sandbox lacks the host's other folders, in which a share could hang.
+    assert_eq!(host.succeed(&["nsenter", "--mount", "--target", pid.trim(), "ls", "/var"]), "tmp\n");
 }
 
 fn check_shutdown(cluster: &Cluster, host: &mut SystemdHost) {
