@@ -103,6 +103,16 @@ impl Tree {
         path: &HostPath,
         work: impl FnOnce(&Root, &HostPath) -> io::Result<T> + Send + 'static,
     ) -> io::Result<Option<T>> {
+        self.attempt_within(TIMEOUT, path, work)
+    }
+
+    /// Does the same as [`Tree::attempt`], with this time for each step.
+    pub fn attempt_within<T: Send + 'static>(
+        &self,
+        timeout: Duration,
+        path: &HostPath,
+        work: impl FnOnce(&Root, &HostPath) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<Option<T>> {
         let mut hanging = self.hanging.borrow_mut();
         hanging.retain(|_, has_ended| !has_ended());
         if hanging.contains_key(path) {
@@ -110,7 +120,7 @@ impl Tree {
         }
         let (owned, worker) = (path.clone(), self.worker.take().map_or_else(Worker::new, Ok)?);
         let mut job = self.start_on(&worker, move |root| work(root, &owned));
-        let result = job.finish(TIMEOUT, || {});
+        let result = job.finish(timeout, || {});
         self.worker.set(result.is_ok().then_some(worker));
         existing(
             result

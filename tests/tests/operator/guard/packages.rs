@@ -1,6 +1,8 @@
 //! Tests how programs, modes, links and scripts are judged, with packages that the real dpkg installs.
 
+use holdfast_powercut::PowerCut;
 use holdfast_tests::guard::{GuardedTree, lineage};
+use holdfast_tests::hosts::isolated;
 use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
 
@@ -188,4 +190,24 @@ fn no_advice_gives_access_back_or_restores_the_file_of_a_purged_package() {
             .to_string()
             .contains("as it was")
     );
+}
+
+#[test]
+fn a_database_that_has_stalled_is_read_again() {
+    isolated(|| {
+        let mut tree = GuardedTree::new();
+        install(&tree, 1);
+        tree.shell("mv var/lib/dpkg/info ..; mkdir var/lib/dpkg/info ../backing");
+        let power = PowerCut::mount(&tree.path("/var/lib/dpkg/info"), &tree.folder().join("backing"))
+            .expect("FUSE mounts");
+        tree.shell("cp ../info/tool.* var/lib/dpkg/info");
+        tree.watch();
+        let hung = power.hang();
+        tree.shell("sed -i 's/^Version: 1/Version: 2/' var/lib/dpkg/status");
+        until("the guard gives up", LIMIT, || {
+            tree.ask("\"summary\"").contains("dpkg/status: its file system does not answer")
+        });
+        drop(hung);
+        until("the upgrade is recorded", LIMIT, || !tree.changes("/var/lib/dpkg/status").is_empty());
+    });
 }

@@ -92,12 +92,13 @@ impl Host {
     pub fn open(root: &Path, state: Option<State>) -> Result<Host, Error> {
         let tree = Tree::open(root).map_err(|source| Error::Root { root: root.into(), source })?;
         let is_new = state.as_ref().map(State::has_baseline).transpose()? != Some(true);
+        let empty = tree.attempt(&HostPath::new("/"), |root, _| Ok(Database::empty(root)));
         let mut host = Host {
             root: root.into(),
             tree,
             state,
             is_new,
-            database: Arc::default(),
+            database: Arc::new(empty.ok().flatten().unwrap_or_default()),
             stamp: None,
             locked_since: None,
             accounts: Vec::new(),
@@ -172,6 +173,11 @@ impl Host {
         self.locked_since.is_some_and(|since| since.elapsed() < MAX_INSTALL_TIME)
     }
 
+    /// Returns false if the last reading of the package database has failed.
+    pub fn can_read_packages(&self) -> bool {
+        !self.not_checked.contains_key(packages::STATUS)
+    }
+
     /// Makes the next refresh read the package database, although its status file is the same.
     pub fn distrust_packages(&mut self) {
         self.stamp = None;
@@ -197,10 +203,14 @@ impl Host {
         let stored =
             self.unsaved_ledger.clone().or_else(|| self.load("the record of packages", State::ledger));
         let mut ledger = stored.clone().unwrap_or_default();
-        let job = self.tree.start(move |root| Ok((Database::load(root, &mut ledger)?, ledger)));
-        let loaded = job.and_then(|mut job| job.finish(STALL_TIMEOUT, || {})).flatten();
-        self.stamp = Some(stamp);
-        let Some((database, ledger)) = self.checked(packages::STATUS, loaded) else { return false };
+        let loaded =
+            self.tree.attempt_within(STALL_TIMEOUT, &HostPath::new(packages::STATUS), move |root, _| {
+                Ok((Database::load(root, &mut ledger)?, ledger))
+            });
+        // A reading that has stalled is repeated when it has ended. Any other error would only recur.
+        self.stamp =
+            Some(stamp).filter(|_| !loaded.as_ref().is_err_and(|e| e.kind() == io::ErrorKind::TimedOut));
+        let Some((database, ledger)) = self.checked(packages::STATUS, loaded).flatten() else { return false };
         // A package's lists and its version do not change at the same moment.
         let is_settled = self.tree.attempt(&HostPath::new(packages::STATUS), move |root, _| {
             Ok(!packages::is_locked(root) && packages::stamp(root)? == stamp)

@@ -120,13 +120,15 @@ fn md5sums(root: &Root, package: &Package) -> Vec<(HostPath, Md5)> {
 }
 
 impl Database {
+    /// Returns a database without packages, which gives each file the same path as the full one does.
+    pub fn empty(root: &Root) -> Database {
+        let is_merged = |top: &&str| root.link(&HostPath::new(top)).is_some();
+        Database { merged: MERGED_FOLDERS.into_iter().filter(is_merged).collect(), ..Database::default() }
+    }
+
     /// Reads the database, and adds the packages of new versions to the ledger.
     pub fn load(root: &Root, ledger: &mut Ledger) -> io::Result<Database> {
-        let is_merged = |top: &&str| root.link(&HostPath::new(top)).is_some();
-        let mut database = Database {
-            merged: MERGED_FOLDERS.into_iter().filter(is_merged).collect(),
-            ..Database::default()
-        };
+        let mut database = Database::empty(root);
         database.read_diversions(root);
         let mut seals = BTreeMap::new();
         for mut package in status::parse(&root.bytes(&HostPath::new(STATUS), MAX_FILE_BYTES)?) {
@@ -181,6 +183,7 @@ impl Database {
         for (path, md5, is_obsolete) in
             files.chain(conffiles.into_iter().map(|it| (it.path, it.md5, Some(it.is_obsolete))))
         {
+            root.step();
             let mut shipped = if is_obsolete.is_some() { Shipped::Conffile(md5) } else { Shipped::File(md5) };
             if !seal.has(path.as_str(), &md5) {
                 let list =
@@ -198,6 +201,7 @@ impl Database {
             }
         }
         for path in lines(&list).map(raw_path) {
+            root.step();
             let key = self.keys.hash_one(self.installed_path(package, path.clone()));
             // A name matters only for a link, and only if its target is explained too.
             self.entries.entry(key).or_insert((Shipped::Listed, self.packages.len() as u32));

@@ -383,7 +383,9 @@ impl Watch {
             // The scan renews the marks.
             self.next_scan = now;
         }
+        let could_read = self.host.can_read_packages();
         self.refresh_packages();
+        self.is_stale |= could_read != self.host.can_read_packages();
         self.pending.forget_exited(now, |pid| self.table.is_running(pid));
         self.installers.retain(|pid, seen| {
             *seen = if self.table.is_running(*pid) { now } else { *seen };
