@@ -41,6 +41,11 @@ fn sysfs_folder(device: &Metadata) -> PathBuf {
     format!("/sys/dev/block/{}:{}", libc::major(device.rdev()), libc::minor(device.rdev())).into()
 }
 
+/// Opens the file behind a loop device.
+pub(crate) fn backing_file(device: &Metadata) -> Option<fs::File> {
+    fs::File::open(fs::read_to_string(sysfs_folder(device).join("loop/backing_file")).ok()?.trim_end()).ok()
+}
+
 /// Returns true for a write-protected device. Linux opens one for writing, and refuses only the writes.
 pub(crate) fn is_write_protected(device: &Metadata) -> bool {
     fs::read_to_string(sysfs_folder(device).join("ro")).is_ok_and(|flag| flag.trim() == "1")

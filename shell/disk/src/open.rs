@@ -2,7 +2,7 @@
 
 use crate::{
     buffer::{ALIGN, BufferPool},
-    devices::{check_not_multipath, is_write_protected},
+    devices::{backing_file, check_not_multipath, is_write_protected},
     error::{DiskError, DiskErrorKind},
 };
 use holdfast_types::BLOCK_BYTES;
@@ -36,6 +36,8 @@ const LOCK_RETRY: Duration = Duration::from_millis(20);
 #[derive(Debug)]
 pub struct OpenDisk {
     file: File,
+    /// The file behind a loop device. Its lock keeps it from becoming a second disk.
+    _backing: Option<File>,
     size: u64,
     memory_align: usize,
 }
@@ -55,12 +57,20 @@ impl OpenDisk {
         if meta.permissions().readonly() || device && is_write_protected(&meta) {
             return Err(fail(DiskErrorKind::ReadOnly));
         }
-        let file = when_free(device, || open_file(path, device))?;
-        when_free(device, || lock(&file, path))?;
+        let patience = || match device {
+            true if Path::new(UDEV_QUEUE).exists() => UDEV_WAIT,
+            true => BUSY_WAIT,
+            false => Duration::ZERO,
+        };
+        let file = when_free(patience, || open_file(path, device))?;
+        when_free(patience, || locked(file.try_lock(), path))?;
+        let backing = device.then(|| backing_file(&meta)).flatten();
+        // Several loop devices may use different parts of one file.
+        backing.iter().try_for_each(|file| locked(file.try_lock_shared(), path))?;
         // The metadata of a block device does not contain its size, so seek to the end.
         let size = (&file).seek(SeekFrom::End(0)).map_err(|e| DiskError::os(path, "find its size", e))?;
         let size = size - size % BLOCK_BYTES as u64;
-        Ok(OpenDisk { file, size, memory_align: memory_align(path) })
+        Ok(OpenDisk { file, _backing: backing, size, memory_align: memory_align(path) })
     }
 
     /// Reads the first `len` bytes, a multiple of the block size.
@@ -119,11 +129,13 @@ pub(crate) fn read_at(file: &File, offset: u64, len: usize) -> io::Result<Vec<u8
 }
 
 /// Repeats an attempt while a device is busy, because udev takes it at boot and whenever a writer has closed it.
-fn when_free<T>(device: bool, attempt: impl Fn() -> Result<T, DiskError>) -> Result<T, DiskError> {
+fn when_free<T>(
+    patience: impl Fn() -> Duration,
+    attempt: impl Fn() -> Result<T, DiskError>,
+) -> Result<T, DiskError> {
     let began = Instant::now();
     loop {
-        let may_wait =
-            device && began.elapsed() < if Path::new(UDEV_QUEUE).exists() { UDEV_WAIT } else { BUSY_WAIT };
+        let may_wait = began.elapsed() < patience();
         match attempt() {
             Err(error) if may_wait && matches!(error.kind, DiskErrorKind::Busy) => {
                 std::thread::sleep(LOCK_RETRY)
@@ -133,8 +145,8 @@ fn when_free<T>(device: bool, attempt: impl Fn() -> Result<T, DiskError>) -> Res
     }
 }
 
-fn lock(file: &File, path: &Path) -> Result<(), DiskError> {
-    file.try_lock().map_err(|error| match error {
+fn locked(attempt: Result<(), TryLockError>, path: &Path) -> Result<(), DiskError> {
+    attempt.map_err(|error| match error {
         TryLockError::WouldBlock => DiskError::new(path, DiskErrorKind::Busy),
         TryLockError::Error(e) => DiskError::os(path, "lock it", e),
     })

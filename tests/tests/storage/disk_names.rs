@@ -160,3 +160,34 @@ fn a_disk_that_somebody_has_partitioned_is_left_alone() {
     cluster.wait_event("disk-refused", &disk, "has been given to another use (dos)");
     assert!(succeed("wipefs", &[&cluster.disk(1).to_string_lossy()]).contains("dos"));
 }
+
+/// Runs a script in a mount namespace. `$1` is an empty file, `$2` its loop device, and `init` sets up a node.
+fn with_loop_device(script: &str) -> String {
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("the folder is writable");
+    let file = folder.path().join("disk");
+    File::create(&file).and_then(|it| it.set_len(1 << 30)).expect("the folder is writable");
+    let (device, program) = (LoopDevice::on(&file), holdfast_tests::process::binary());
+    let script = format!(
+        r#"dir=$1.node; init() {{ "$0" init --addr 127.200.0.1 --dir "$dir" "$@" 2>&1; }}; {script}"#
+    );
+    succeed(
+        "unshare",
+        &["--mount", "sh", "-ec", &script, &program.to_string_lossy(), &file.to_string_lossy(), &device.0],
+    )
+}
+
+#[test]
+fn a_loop_device_and_its_file_never_become_two_disks() {
+    let said = with_loop_device(r#"! init --disk "$1" --disk "$2" && ! init --disk "$2" --disk "$1""#);
+    assert_eq!(said.matches("is in use").count(), 2, "{said}");
+}
+
+#[test]
+fn a_locked_device_is_awaited_only_while_udev_is_at_work() {
+    // The sleep inherits the lock, and stands for a slow rule of udev.
+    let said = with_loop_device(
+        r#"mount -t tmpfs run /run; exec 9<"$2"; flock --shared 9; ! init --disk "$2"
+        mkdir /run/udev; touch /run/udev/queue; sleep 3 & exec 9<&-; init --disk "$2""#,
+    );
+    assert_eq!(said.matches("is in use").count(), 1, "{said}");
+}
