@@ -515,9 +515,14 @@ impl Cluster {
     /// Returns true if every node is up and every copy is in sync, according to the first node that responds.
     /// A problem of something else, such as a pending VM or a full disk, may still lower the cluster's health.
     pub fn is_healthy(&self) -> bool {
-        const FAULTS: &str = "address- blocks- control- copies-d copies-missing data- disk-slow io- mtu- node-down \
-            node-rejected node-st packets- path- writes-";
-        let is_fault = |code: &str| FAULTS.split(' ').any(|prefix| code.starts_with(prefix));
+        use holdfast_alarm::Code::{self, *};
+        let nodes = [NodeDown, NodeRejected, NodeStopping, NodeStopped, NodeStuck, AddressDuplicate];
+        let control = [ControlSlow, ControlStateLost, ControlWriteFailed, ControlWritesSlow];
+        let links = [MtuMismatch, PacketsLost, PathBroken, PathOneWay];
+        let copies = [BlocksUnreadable, CopiesDamaged, CopiesDiffer, CopiesMissing, DataLost];
+        let writes = [DiskSlow, IoWaiting, WritesBlocked, WritesInDoubt];
+        let faults = [&nodes[..], &control, &links, &copies, &writes].concat();
+        let is_fault = |word| Code::named(word).is_some_and(|code| faults.contains(&code));
         let status = self.query_any(&["status"]);
         let mut codes =
             status["problems"].as_array().into_iter().flatten().filter_map(|it| it["code"].as_str());

@@ -64,7 +64,7 @@ impl<'a> Causes<'a> {
 
     /// Returns the ID of the alarm at the start of the chain that leads to this active alarm.
     pub fn of(&self, effect: &Alarm) -> Option<u64> {
-        first_cause(effect, self.0.iter().copied()).filter(|_| effect.is_active()).map(|cause| cause.id)
+        effect.is_active().then(|| first_cause(effect, self.0.iter().copied()))?.map(|cause| cause.id)
     }
 }
 

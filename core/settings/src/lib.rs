@@ -16,7 +16,10 @@ pub const CLUSTER_CPU: &str = "cluster";
 /// The CPU setting that gives a guest all features of its host.
 pub const HOST_CPU: &str = "host";
 /// The physical block sizes that a guest can be told, in bytes.
-pub const PHYSICAL_BLOCK_SIZES: [u16; 2] = [512, 4096];
+pub const PHYSICAL_BLOCK_SIZES: [u16; 2] = [QEMU_BLOCK_SIZE, STORE_BLOCK_SIZE];
+/// The size that QEMU tells a guest by default, and that an imported guest therefore knows.
+pub const QEMU_BLOCK_SIZE: u16 = 512;
+const STORE_BLOCK_SIZE: u16 = 4096;
 const MIB: u64 = 1 << 20;
 const DEFAULT_BOOT: [BootDevice; 2] = [BootDevice::Disk, BootDevice::Cdrom];
 
@@ -54,7 +57,7 @@ fn cluster_cpu() -> String {
 
 /// Returns the physical block size of a VM whose backup states none.
 fn former_block_size() -> u16 {
-    PHYSICAL_BLOCK_SIZES[0]
+    QEMU_BLOCK_SIZE
 }
 
 /// Values for some settings. The others stay unchanged, or have their defaults in a new virtual machine.
@@ -97,7 +100,7 @@ impl Default for VmSettings {
             high_availability: true,
             priority: 0,
             cpu: cluster_cpu(),
-            physical_block_size: PHYSICAL_BLOCK_SIZES[1],
+            physical_block_size: STORE_BLOCK_SIZE,
         }
     }
 }

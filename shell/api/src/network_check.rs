@@ -18,6 +18,25 @@ pub struct NetworkCheck {
     pub faults: Vec<Problem>,
 }
 
+impl NetworkCheck {
+    /// Returns true if some network of some host is in this state.
+    pub fn has(&self, state: NetworkState) -> bool {
+        self.hosts.iter().flat_map(HostNetworks::results).any(|result| result.state == state)
+    }
+
+    /// Returns true if every network has a result on every host that has it. A network on a single host needs none.
+    pub fn is_complete(&self) -> bool {
+        (0..=self.networks.len()).all(|column| {
+            let states = self.hosts.iter().filter_map(|host| Some(host.results().nth(column)?.state));
+            let states = Vec::from_iter(states.filter(|state| *state != NetworkState::Missing));
+            states.len() < 2
+                || !states
+                    .iter()
+                    .any(|state| matches!(state, NetworkState::Checking | NetworkState::Untested))
+        })
+    }
+}
+
 /// The state of one host's networks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HostNetworks {
@@ -29,6 +48,13 @@ pub struct HostNetworks {
     pub storage: NetworkResult,
     /// The guest networks, in the order of their names in the check.
     pub networks: Vec<NetworkResult>,
+}
+
+impl HostNetworks {
+    /// Returns the result of the storage network, and then those of the guest networks.
+    pub fn results(&self) -> impl Iterator<Item = &NetworkResult> {
+        [&self.storage].into_iter().chain(&self.networks)
+    }
 }
 
 /// The result for one network on one host.

@@ -9,7 +9,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use holdfast_settings::{
-    BootDevice, DiskBus, HOST_CPU, InterfaceModel, PHYSICAL_BLOCK_SIZES, VmSettings, VmSettingsPatch,
+    BootDevice, DiskBus, HOST_CPU, InterfaceModel, PHYSICAL_BLOCK_SIZES, QEMU_BLOCK_SIZE, VmSettings,
+    VmSettingsPatch,
 };
 
 /// The current state of a virtual machine.

@@ -122,14 +122,21 @@ pub(crate) fn awaits_vote(shared: &Shared) -> bool {
     voters.len() < MAX_VOTERS && !voters.contains(&shared.node)
 }
 
-async fn swap_voter(shared: &Shared, planner: &mut VoterPlanner) {
-    let (group, candidates) = (shared.control.metrics(), shared.control.voter_candidates());
-    let swap =
-        planner.plan(holdfast_data::boot_time(), &shared.map(), shared.node, &group.voters, &candidates);
-    if let Some(swap) = swap.filter(|_| group.is_leader && !group.joint)
-        && shared.control.swap_voter(swap).await
+async fn swap_voter(shared: &Arc<Shared>, planner: &mut VoterPlanner) {
+    let (group, mut candidates) = (shared.control.metrics(), shared.control.voter_candidates());
+    while let Some(swap) =
+        planner.plan(holdfast_data::boot_time(), &shared.map(), shared.node, &group.voters, &candidates)
+        && group.is_leader
+        && !group.joint
     {
-        shared.events.record(MemberEvent::VoterReplaced { from: swap.from, to: swap.to });
+        if node_requests::fetch_report(shared, swap.to).await.is_none_or(|report| report.is_new) {
+            candidates.retain(|node| *node != swap.to);
+            continue;
+        }
+        if shared.control.swap_voter(swap).await {
+            shared.events.record(MemberEvent::VoterReplaced { from: swap.from, to: swap.to });
+        }
+        return;
     }
 }
 

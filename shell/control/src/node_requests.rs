@@ -23,6 +23,7 @@ use holdfast_net::{Purpose, Roster};
 use holdfast_types::{Duration as Pace, GatewayId, Lsn, NodeId, ProcessId, SegmentKey, SessionId};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::UNIX_EPOCH;
 use tokio::sync::mpsc;
 
@@ -269,7 +270,7 @@ pub fn refusal_reply() -> Bytes {
 async fn report(services: &Services) -> NodeReport {
     let (preparing, vms) = (preparing::local_disks(services).await, services.vms.report().await);
     let tasks = services.vms.task_progress();
-    let (api, is_new) = (Some(services.config.api_address()), *services.is_new.borrow());
+    let (api, is_new) = (Some(services.config.api_address()), services.is_new.load(Ordering::Relaxed));
     let Some(status) = services.data.status().await else {
         return NodeReport { api, preparing, vms, tasks, is_new, ..NodeReport::default() };
     };

@@ -17,7 +17,7 @@ pub struct Services {
     /// This node's disks and the nonces with which they were opened.
     pub disks: tokio::sync::Mutex<LocalDisks>,
     /// True until the first start after `init` or `join` has opened all disks.
-    pub is_new: tokio::sync::watch::Sender<bool>,
+    pub is_new: std::sync::atomic::AtomicBool,
     /// Notified when this node receives a stop request.
     stop: Notify,
     /// The guards of other hosts that this node witnesses.

@@ -1,14 +1,12 @@
 //! The daemon's place in systemd: the folders that its unit protects, and the units of its jobs.
 
 use holdfast_bridges::program;
+use holdfast_qemu::DAEMON_UNIT;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
 use tokio::process::{Child, Command};
 
-const DAEMON: &str = "holdfast.service";
-/// The data directory that the unit names.
-pub const DATA_DIR: &str = "/var/lib/holdfast";
 /// The slice that limits the memory of all jobs together.
 pub(crate) const JOBS: &str = "system-holdfast-jobs.slice";
 /// The folders that `ProtectHome` and `ProtectSystem` make read-only (systemd.exec(5)).
@@ -18,13 +16,15 @@ const SCOPE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Returns true if this process runs in the packaged unit.
 pub fn is_inside() -> bool {
     let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    groups.lines().any(|line| line.rsplit('/').next() == Some(DAEMON))
+    groups.lines().any(|line| line.rsplit('/').next() == Some(DAEMON_UNIT))
 }
 
 /// Returns the protected folder to which `path` leads, if any. The path need not exist.
 pub(crate) fn protected_folder(path: &Path) -> Option<&'static str> {
     let real = std::path::absolute(path).ok()?.ancestors().find_map(|path| path.canonicalize().ok())?;
-    PROTECTED.into_iter().find(|folder| real.starts_with(folder))
+    // Inside the unit, the kernel knows which folders the operator has opened with `ReadWritePaths`.
+    let is_open = || is_inside() && rustix::fs::access(&real, rustix::fs::Access::WRITE_OK).is_ok();
+    PROTECTED.into_iter().find(|folder| real.starts_with(folder) && !is_open())
 }
 
 /// Starts a program that may need much memory, and moves it into a scope of its own, which ends with the daemon.
@@ -36,7 +36,8 @@ pub(crate) async fn spawn_job(kind: &str, command: &mut Command) -> io::Result<C
         let call = format!(
             "call org.freedesktop.systemd1 /org/freedesktop/systemd1 org.freedesktop.systemd1.Manager \
              StartTransientUnit ssa(sv)a(sa(sv)) holdfast-{kind}-{pid}.scope fail 6 PIDs au 1 {pid} Slice s {JOBS} \
-             BindsTo as 1 {DAEMON} After as 1 {DAEMON} TimeoutStopUSec t 2000000 CollectMode s inactive-or-failed 0"
+             BindsTo as 1 {DAEMON_UNIT} After as 1 {DAEMON_UNIT} \
+             TimeoutStopUSec t 2000000 CollectMode s inactive-or-failed 0"
         );
         if let Err(error) =
             program::run_within(SCOPE_TIMEOUT, "busctl", &Vec::from_iter(call.split(' '))).await

@@ -31,6 +31,7 @@ use holdfast_net::Listener;
 use holdfast_server::listen;
 use holdfast_types::ProcessIncarnation;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio::sync::mpsc;
 
 /// Maximum number of director events queued for logging.
@@ -170,7 +171,7 @@ async fn start_up(services: Arc<Services>, liveness: Liveness, had_forgotten: bo
         let opened = async {
             disk_reports::wait_until_opened(&services).await;
             started.send_replace(true);
-            services.is_new.send_replace(false);
+            services.is_new.store(false, Ordering::Relaxed);
         };
         tokio::join!(opened, sessions::end_abandoned_sessions(services.shared()));
         Ok(())

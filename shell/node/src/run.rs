@@ -34,6 +34,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// Time for which an ending daemon waits for its blocking tasks, whose disk may hang.
 const EXIT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
@@ -130,7 +131,7 @@ async fn run_node(
     } else if let Some(damage) = services.control.damage() {
         services.events.raft_state_repaired(damage);
     }
-    services.is_new.send_replace(services.dir.load_bootstrap()?.is_some());
+    services.is_new.store(services.dir.load_bootstrap()?.is_some(), Ordering::Relaxed);
     members::init_roster(&services).await?;
     *services.disks.lock().await = LocalDisks::load(&services)?;
     control::run(services, reports, own_requests, listener, liveness).await

@@ -24,11 +24,14 @@ use holdfast_types::{ClusterId, NodeId};
 use std::collections::BTreeMap;
 use std::fs::DirBuilder;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use thiserror::Error;
+
+/// Time within which a program of this host accepts a connection.
+const PORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Options for `init` and `join`.
 #[derive(Clone, Debug)]
@@ -45,6 +48,8 @@ pub struct SetupOptions {
     pub disks: Vec<DiskSpec>,
     /// True to overwrite existing data on the disks.
     pub wipe: bool,
+    /// True if the packaged unit will run the daemon.
+    pub is_for_unit: bool,
 }
 
 /// The result of `init`.
@@ -84,6 +89,10 @@ pub enum SetupError {
     Address { address: IpAddr },
     #[error("this host does not have the address {address}; `ip address` lists those that it has")]
     ForeignAddress { address: IpAddr },
+    #[error(
+        "another node or program listens at {address}; `ss -ltnp` names it; stop it, or use another address"
+    )]
+    PortTaken { address: SocketAddr },
     /// The management address is unspecified or multicast, so no link can name it.
     #[error("management address {address} must be one address of this host")]
     ManagementAddress { address: IpAddr },
@@ -370,10 +379,14 @@ fn check(options: &SetupOptions) -> Result<(DataDir, Vec<ClaimedDisk>), SetupErr
     if dir.config_file().exists() {
         return Err(SetupError::InUse { dir: dir.path().into() });
     }
-    if dir.path() == Path::new(holdfast_control::unit::DATA_DIR) {
+    if options.is_for_unit {
         options.disks.iter().try_for_each(DiskSpec::check_for_unit)?;
     }
     let claimed = options.disks.iter().map(|spec| spec.claim(options.wipe)).collect::<Result<_, _>>()?;
+    let address = config(options).node_address();
+    if TcpStream::connect_timeout(&address, PORT_TIMEOUT).is_ok() {
+        return Err(SetupError::PortTaken { address });
+    }
     Ok((dir, claimed))
 }
 

@@ -35,6 +35,7 @@ impl TestNode {
             ports: Ports { node, api: node + 2, metrics: node + 3, iscsi: node + 4, nbd: node + 5 },
             disks: Vec::new(),
             wipe: false,
+            is_for_unit: false,
         };
         let address = setup::init(&options, "lab", &mut |_, _| {}).unwrap().token.address;
         let options = RunOptions {

@@ -39,6 +39,7 @@ pub async fn serve(services: Arc<Services>) -> anyhow::Result<()> {
         certificate::follow_map(&services),
         serve_tls(config.api_address(), router.clone()),
         joins,
+        Box::pin(node.clone().run_cluster_tests()),
         http::serve_unix(unix, http::router(node, Access::Socket)),
         metrics,
     );

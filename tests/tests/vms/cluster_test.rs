@@ -29,6 +29,7 @@ fn a_cluster_passes_its_test_and_an_interrupted_test_leaves_nothing() {
     let mut cluster = Cluster::start(3);
     cluster.add_image();
     let report = cluster.json(1, &["cluster", "test", "tiny", "--uefi", "--memory", "256M"]);
+    assert_eq!(cluster.request(1, "GET", "/v1/cluster-test").as_ref(), Some(&report));
     let rows = report["rows"].as_array().expect("rows");
     for (check, text, count) in [
         ("disk", "a flush takes", 3),

@@ -34,7 +34,7 @@ impl Check {
         let mut first = check.round;
         while !self.no_wait
             && began.elapsed() < MAX_WAIT
-            && (check.round < first + FRESH_ROUNDS || has(&check, NetworkState::Checking))
+            && (check.round < first + FRESH_ROUNDS || check.has(NetworkState::Checking))
         {
             std::thread::sleep(POLL_INTERVAL);
             check = fetch()?;
@@ -42,26 +42,8 @@ impl Check {
             first = first.min(check.round);
         }
         output::done(context.json(), &check, &text(&check))?;
-        if check.faults.is_empty() && is_complete(&check) { Ok(()) } else { Err(Failure::NetworkFaults) }
+        if check.faults.is_empty() && check.is_complete() { Ok(()) } else { Err(Failure::NetworkFaults) }
     }
-}
-
-/// Returns true if every network has a result on every host that has it. A network on a single host needs none.
-fn is_complete(check: &NetworkCheck) -> bool {
-    (0..=check.networks.len()).all(|column| {
-        let states = check.hosts.iter().filter_map(|host| Some(results(host).nth(column)?.state));
-        let states = Vec::from_iter(states.filter(|state| *state != NetworkState::Missing));
-        states.len() < 2
-            || !states.iter().any(|state| matches!(state, NetworkState::Checking | NetworkState::Untested))
-    })
-}
-
-fn results(host: &HostNetworks) -> impl Iterator<Item = &NetworkResult> {
-    [&host.storage].into_iter().chain(&host.networks)
-}
-
-fn has(check: &NetworkCheck, state: NetworkState) -> bool {
-    check.hosts.iter().flat_map(results).any(|result| result.state == state)
 }
 
 fn text(check: &NetworkCheck) -> String {
@@ -71,7 +53,7 @@ fn text(check: &NetworkCheck) -> String {
     let titles = Vec::from_iter(["STORAGE"].into_iter().chain(check.networks.iter().map(String::as_str)));
     let mut parts = Vec::from_iter(titles.chunks(MAX_COLUMNS).enumerate().map(|(page, titles)| {
         let row = |host: &HostNetworks| {
-            let cells = results(host).skip(page * MAX_COLUMNS).take(MAX_COLUMNS).map(word);
+            let cells = host.results().skip(page * MAX_COLUMNS).take(MAX_COLUMNS).map(word);
             Vec::from_iter([host.node.to_string(), host.name.clone()].into_iter().chain(cells))
         };
         output::matrix_text(
@@ -90,12 +72,12 @@ fn text(check: &NetworkCheck) -> String {
         ),
         (NetworkState::Missing, "missing: the host lacks the bridge; `holdfast network show NAME` says why."),
     ];
-    parts.extend(notes.into_iter().filter(|(state, _)| has(check, *state)).map(|(_, note)| note.into()));
+    parts.extend(notes.into_iter().filter(|(state, _)| check.has(*state)).map(|(_, note)| note.into()));
     parts.extend(check.faults.iter().map(|fault| {
         let [summary, advice] = [&fault.summary, &fault.advice].map(|text| output::printable(text));
         format!("{}: {summary}\n  next: {advice}", fault.code.entry().word)
     }));
-    let verdict = if is_complete(check) { "No faults found." } else { "The check is incomplete." };
+    let verdict = if check.is_complete() { "No faults found." } else { "The check is incomplete." };
     parts.extend(check.faults.is_empty().then(|| verdict.into()));
     parts.join("\n\n")
 }

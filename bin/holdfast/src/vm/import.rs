@@ -187,7 +187,7 @@ fn read(text: &str, networks: &[Network], given: &[String]) -> Result<(CreateVm,
         cpu: matches!(attribute(domain, "cpu", "mode"), Some("host-passthrough" | "maximum"))
             .then(|| holdfast_api::vms::HOST_CPU.into()),
         // Some databases refuse a disk whose block size has changed.
-        physical_block_size: Some(holdfast_api::vms::PHYSICAL_BLOCK_SIZES[0]),
+        physical_block_size: Some(holdfast_api::vms::QEMU_BLOCK_SIZE),
         ..VmSettingsPatch::default()
     };
     let request = CreateVm {

@@ -100,21 +100,25 @@ fn common(cpus: &[&HostCpu]) -> Option<GuestCpu> {
 }
 
 impl ClusterMap {
-    /// Returns the CPUs of the members that can run some model, by vendor.
-    fn cpus(&self) -> BTreeMap<&str, Vec<&HostCpu>> {
-        let mut all: BTreeMap<&str, Vec<_>> = BTreeMap::new();
-        let cpus = self
-            .members()
+    /// Returns the names and CPUs of the hosts that count for a baseline: the members that can run some model.
+    pub fn host_cpus(&self) -> impl Iterator<Item = (&str, &HostCpu)> {
+        self.members()
             .filter(|node| !self.is_lost(node.id))
-            .filter_map(|node| Some(&node.capabilities.as_ref()?.cpu));
-        cpus.filter(|cpu| !cpu.models.is_empty())
-            .for_each(|cpu| all.entry(&cpu.vendor).or_default().push(cpu));
-        all
+            .filter_map(|node| Some((node.name.as_str(), &node.capabilities.as_ref()?.cpu)))
+            .filter(|(_, cpu)| !cpu.models.is_empty())
+    }
+
+    fn cpus_of(&self, vendor: &str) -> Vec<&HostCpu> {
+        self.host_cpus().map(|(_, cpu)| cpu).filter(|cpu| cpu.vendor == vendor).collect()
     }
 
     /// Returns for each vendor the best CPU that all its hosts can run now.
     pub fn common_cpus(&self) -> BTreeMap<String, GuestCpu> {
-        self.cpus().into_iter().filter_map(|(vendor, cpus)| Some((vendor.into(), common(&cpus)?))).collect()
+        let vendors = BTreeSet::from_iter(self.host_cpus().map(|(_, cpu)| &cpu.vendor));
+        vendors
+            .into_iter()
+            .filter_map(|vendor| Some((vendor.clone(), common(&self.cpus_of(vendor))?)))
+            .collect()
     }
 
     /// Returns a vendor's baseline, if it is fixed. In a cluster without VMs, it follows the hosts.
@@ -133,14 +137,17 @@ impl ClusterMap {
     pub(crate) fn assign_cpu(&mut self, node: NodeId, setting: &str) -> GuestCpu {
         let host = self.host(node).cloned().unwrap_or_default();
         let cpu = &host.cpu;
-        let mut peers = self.cpus().remove(cpu.vendor.as_str()).unwrap_or_default();
         let named = match setting {
             HOST_CPU => None,
             CLUSTER_CPU => {
                 let runs = |guest: &GuestCpu| cpu.can_run(guest).is_ok();
-                self.cpu_baseline(&cpu.vendor).cloned().filter(runs).or_else(|| common(&peers).filter(runs))
+                self.cpu_baseline(&cpu.vendor)
+                    .cloned()
+                    .filter(runs)
+                    .or_else(|| common(&self.cpus_of(&cpu.vendor)).filter(runs))
             }
             model => {
+                let mut peers = self.cpus_of(&cpu.vendor);
                 peers.retain(|peer| peer.offers(model));
                 Some(with_flags(&cpu.vendor, model, &peers))
             }

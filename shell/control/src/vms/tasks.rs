@@ -18,7 +18,7 @@ pub(super) fn start_assigned(services: &Arc<Services>, map: &Arc<ClusterMap>) {
         task.ended.is_none() && task.node == services.node && Some(task.run) == run
     };
     for task in map.tasks.values().filter(is_mine) {
-        // The API's handler executes a test, because the test makes the requests that an operator would.
+        // The API's server executes a test, because the test makes the requests that an operator would.
         if task.work != TaskWork::TestCluster && services.vms.begin_task(task.id) {
             tokio::spawn(execute(services.clone(), map.clone(), task.id, task.work.clone()));
         }

@@ -10,11 +10,12 @@ fn options(dir: &Path, disks: &[&str]) -> SetupOptions {
     SetupOptions {
         management_address: None,
         dir: dir.into(),
-        address: "127.0.0.1".parse().unwrap(),
+        address: "127.200.0.1".parse().unwrap(),
         name: "alpha".into(),
         ports: Ports::default(),
         disks: disks.iter().map(|d| d.parse().unwrap()).collect(),
         wipe: false,
+        is_for_unit: false,
     }
 }
 
@@ -39,7 +40,7 @@ fn init_leaves_everything_that_the_first_run_needs() {
     let done = init_in(&options(&path, &[disk.to_str().unwrap()])).unwrap();
     let dir = DataDir::new(&path);
     let config = dir.load_config().unwrap();
-    assert_eq!(config, Config::new("127.0.0.1".parse().unwrap()));
+    assert_eq!(config, Config::new("127.200.0.1".parse().unwrap()));
     let identity = Identity::load(&dir.identity()).unwrap();
     assert_eq!((identity.node(), identity.cluster()), (NodeId(1), done.cluster));
     let pin = identity.pin();
@@ -138,6 +139,15 @@ fn bad_names_and_addresses_are_refused_before_anything_is_made() {
     assert!(!good.dir.exists());
 }
 
+#[test]
+fn a_taken_port_is_refused() {
+    let (folder, other) =
+        (tempfile::tempdir().unwrap(), std::net::TcpListener::bind("127.200.0.1:0").unwrap());
+    let ports = Ports { node: other.local_addr().unwrap().port(), ..Ports::default() };
+    let refused = init_in(&SetupOptions { ports, ..options(folder.path(), &[]) });
+    assert!(matches!(refused, Err(SetupError::PortTaken { .. })));
+}
+
 #[tokio::test]
 async fn a_host_joins_with_a_token_once() {
     let first = TestNode::start().await;
@@ -167,7 +177,7 @@ async fn a_host_joins_with_a_token_once() {
     assert_eq!(members.members[&NodeId(2)].key, identity.key());
     let three = SetupOptions {
         name: "gamma".into(),
-        address: [127, 0, 0, 3].into(),
+        address: [127, 200, 0, 3].into(),
         dir: folder.path().join("three"),
         ..two
     };

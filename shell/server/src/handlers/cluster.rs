@@ -6,6 +6,7 @@ use holdfast_api::cluster::{STATUS, Status};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_control::{health, view};
 use holdfast_health::SegmentHealth;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -22,7 +23,7 @@ impl Context {
         let (services, mut maps) = (&self.services, self.services.control.map());
         let joined =
             maps.wait_for(|map| map.nodes.get(&services.node).is_some_and(|node| node.incarnation.0 > 0));
-        if !*services.is_new.borrow() || timeout(JOIN_WAIT, joined).await.is_ok() {
+        if !services.is_new.load(Ordering::Relaxed) || timeout(JOIN_WAIT, joined).await.is_ok() {
             return Ok(());
         }
         services.check_membership()?;

@@ -35,20 +35,15 @@ fn show(map: &ClusterMap) -> Cpus {
 
 fn baseline(map: &ClusterMap, common: &GuestCpu) -> CpuBaseline {
     let current = map.cpu_baseline(&common.vendor).unwrap_or(common);
-    let hosts = map
-        .members()
-        .filter(|node| !map.is_lost(node.id))
-        .filter_map(|node| Some((&node.name, &node.capabilities.as_ref()?.cpu)));
-    let hosts = hosts.filter(|(_, cpu)| cpu.vendor == common.vendor);
-    let limits = |cpu: &HostCpu| {
-        hosts.clone().filter_map(|(_, other)| other.models.first()).any(|best| !cpu.offers(best))
-    };
+    let hosts = || map.host_cpus().filter(|(_, cpu)| cpu.vendor == common.vendor);
+    let limits =
+        |cpu: &HostCpu| hosts().filter_map(|(_, other)| other.models.first()).any(|best| !cpu.offers(best));
     CpuBaseline {
         vendor: common.vendor.clone(),
         model: current.name().into(),
         flags: current.flags.iter().cloned().collect(),
         after_update: (current != common).then(|| common.name().into()),
-        limited_by: hosts.clone().filter(|(_, cpu)| limits(cpu)).map(|(name, _)| name.clone()).collect(),
+        limited_by: hosts().filter(|(_, cpu)| limits(cpu)).map(|(name, _)| name.into()).collect(),
     }
 }
 

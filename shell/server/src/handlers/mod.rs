@@ -10,7 +10,7 @@ pub(crate) mod certificate;
 mod chap;
 mod clones;
 mod cluster;
-mod cluster_test;
+pub(crate) mod cluster_test;
 mod cpu;
 mod diagnosis;
 mod disks;

@@ -62,6 +62,7 @@ impl Node {
             ports: Ports::default(),
             disks: vec![DiskSpec { path: dir.with_extension("img"), size: Some(1 << 30) }],
             wipe: false,
+            is_for_unit: false,
         };
         setup::init(&options, "fuzz", &mut |_, _| {}).expect("a cluster can be created");
         let admin = DataDir::new(&dir).load_admin_token().expect("the node has a token");

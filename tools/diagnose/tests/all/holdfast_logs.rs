@@ -104,3 +104,18 @@ fn nodes_that_declare_each_other_dead_at_once_have_lost_their_network() {
         );
     }
 }
+
+#[test]
+fn a_power_off_explains_a_dead_node() {
+    let seen = report(&[
+        (
+            "n2/var/log/syslog",
+            "2026-11-24T22:39:45.000000+00:00 n2 systemd-logind[512]: System is powering down.\n",
+        ),
+        (
+            "n1/var/lib/holdfast/daemon.log",
+            "2026-11-24T22:39:49.999000Z  INFO holdfast_consensus::director: failure detector node=2 liveness=Dead\n",
+        ),
+    ]);
+    assert_eq!(seen.causes[0].id, "admin-reboot");
+}

@@ -3,7 +3,7 @@
 use super::{Finding, POLL_INTERVAL, Test, in_time};
 use holdfast_alarm::{Code, Problem};
 use holdfast_api::cluster_test::Verdict::{Failed, Skipped, Warning};
-use holdfast_api::network_check::{NetworkCheck, NetworkState};
+use holdfast_api::network_check::NetworkState;
 use holdfast_cluster::{ClusterMap, Command, CommandResult, Disk, DiskState, NewDisk, Node, TaskCommand};
 use holdfast_control::measurements::{self, Counters, LINK_TIMEOUT, Link};
 use holdfast_control::network_check::fetch_table;
@@ -93,7 +93,7 @@ impl Test {
                 now.1.checked_sub(then.1)?.checked_div(now.0.checked_sub(then.0)?)
             };
             let finding = match after.contains_key(&disk.node) {
-                true => judge_disk(disk, of(&before).zip(of(&after)).and_then(mean)),
+                true => judge_disk(&map, disk, of(&before).zip(of(&after)).and_then(mean)),
                 false => Finding::silent(),
             };
             self.add("disk", &format!("{} {}", map.host_name(disk.node), disk.path), finding);
@@ -154,18 +154,11 @@ impl Test {
 
     /// Adds the results of the network checks, which send packets of the full MTU between all hosts.
     async fn check_networks(&mut self) {
-        let is_in = |check: &NetworkCheck, state| {
-            check
-                .hosts
-                .iter()
-                .flat_map(|host| host.networks.iter().chain([&host.storage]))
-                .any(|it| it.state == state)
-        };
         let deadline = Instant::now() + NETWORK_WAIT;
         let check = loop {
             let check = fetch_table(&self.node.services)
                 .await
-                .filter(|check| check.round > 0 && !is_in(check, NetworkState::Checking));
+                .filter(|check| check.round > 0 && !check.has(NetworkState::Checking));
             if check.is_some() || Instant::now() >= deadline {
                 break check;
             }
@@ -176,10 +169,10 @@ impl Test {
             Some(check) if !check.faults.is_empty() => {
                 check.faults.iter().map(|fault| Finding::of_problem(Failed, fault)).collect()
             }
-            Some(check) if is_in(&check, NetworkState::Missing) => {
+            Some(check) if check.has(NetworkState::Missing) => {
                 vec![Finding::new(Warning, "a host lacks a network for guests", advice)]
             }
-            Some(check) if !is_in(&check, NetworkState::Untested) => {
+            Some(check) if check.is_complete() => {
                 vec![Finding::ok("packets of the full MTU arrive")]
             }
             _ => vec![Finding::new(Skipped, "not every network has a result", advice)],
@@ -223,7 +216,7 @@ fn judge_kvm(node: &Node, problem: Option<&Problem>) -> Finding {
     }
 }
 
-fn judge_disk(disk: &Disk, flush_micros: Option<u64>) -> Finding {
+fn judge_disk(map: &ClusterMap, disk: &Disk, flush_micros: Option<u64>) -> Finding {
     let Some(micros) = flush_micros else {
         return match disk.serves() {
             true => Finding::new(
@@ -236,8 +229,8 @@ fn judge_disk(disk: &Disk, flush_micros: Option<u64>) -> Finding {
     };
     let result = format!("a flush takes {:.2} ms", micros as f64 / 1000.0);
     match &disk.wear.smart {
-        Some(smart) if !smart.warnings.is_empty() && !disk.wear.is_kept => {
-            Finding::new(Failed, result + ", and the drive announces its failure", "replace it")
+        _ if map.symptom(disk.id).is_some() => {
+            Finding::new(Failed, result + ", and the drive is failing", "replace it")
         }
         Some(smart) if smart.is_hot => {
             Finding::new(Warning, result + ", and the drive is too hot", "check the cooling")

@@ -14,13 +14,14 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     ClusterMap, Command, CommandResult, DesiredState, MAX_ANSWER_BYTES, TaskCommand, TaskId, TaskWork,
 };
+use holdfast_control::access::Caller;
 use holdfast_control::rejection::unexpected_result;
 use holdfast_control::unix_seconds;
 use holdfast_director::HostIndex;
 use holdfast_director::vms::PendingReason;
 use holdfast_events::ClusterAction;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// Interval between two looks at something that the test waits for.
@@ -29,6 +30,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const STEP_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// Number of hosts from which a cluster survives the loss of one.
 const SAFE_HOSTS: usize = 3;
+
+/// The last request for a test at this node, with its caller.
+#[derive(Default)]
+pub(crate) struct TestOrder(Mutex<Option<(Caller, TestCluster)>>);
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
@@ -48,18 +53,30 @@ impl Context {
             )
             .hint(format!("wait for it, or run `holdfast task cancel {id}`")));
         }
-        // Continue even if the client goes away, so that no task is left without its work.
-        let begun = tokio::spawn(async move {
-            let task = self.new_task(&map, "test the cluster".into()).into();
-            let begin = TaskCommand::Begin { task, work: TaskWork::TestCluster, now: unix_seconds() };
-            let CommandResult::Task(task) = self.propose(Command::Task(begin)).await? else {
-                return Err(unexpected_result());
-            };
-            self.audit(ClusterAction::TestStarted { task: task.0 });
-            tokio::spawn(Test { node: self.clone(), task, request, rows: Vec::new() }.run());
-            self.show_new_task(task).await
-        });
-        begun.await.map_err(|_| unexpected_result())?
+        let order = (self.caller().clone(), request);
+        *self.server.test_order.0.lock().unwrap_or_else(|e| e.into_inner()) = Some(order);
+        let task = self.new_task(&map, "test the cluster".into()).into();
+        let begin = TaskCommand::Begin { task, work: TaskWork::TestCluster, now: unix_seconds() };
+        let CommandResult::Task(task) = self.propose(Command::Task(begin)).await? else {
+            return Err(unexpected_result());
+        };
+        self.show_new_task(task).await
+    }
+
+    /// Runs each test that the map assigns to this node, also if its request was never answered.
+    pub(crate) async fn run_cluster_tests(self) {
+        let mut maps = self.services.control.map();
+        while maps.changed().await.is_ok() {
+            let own = maps.borrow().cluster_test().filter(|it| it.node == self.services.node).map(|it| it.id);
+            let Some(task) = own else { continue };
+            // A task without an order belongs to an earlier daemon, and the leader ends it.
+            let order = self.server.test_order.0.lock().unwrap_or_else(|e| e.into_inner()).clone();
+            let Some((caller, request)) = order else { continue };
+            let node = self.with_caller(caller);
+            node.audit(ClusterAction::TestStarted { task: task.0 });
+            Test { node, task, request, rows: Vec::new(), reported: Vec::new() }.run().await;
+            self.end_of_task(task).await;
+        }
     }
 
     async fn last_cluster_test(self) -> Result<TestReport, ApiError> {
@@ -98,7 +115,13 @@ impl Context {
 }
 
 /// A check's verdict, result and advice.
-struct Finding(Verdict, String, String);
+struct Finding {
+    verdict: Verdict,
+    result: String,
+    advice: String,
+    /// The cluster's problem that the finding repeats.
+    problem: Option<Box<Problem>>,
+}
 
 impl Finding {
     fn ok(result: impl Into<String>) -> Self {
@@ -106,12 +129,13 @@ impl Finding {
     }
 
     fn new(verdict: Verdict, result: impl Into<String>, advice: &str) -> Self {
-        Self(verdict, result.into(), advice.into())
+        Self { verdict, result: result.into(), advice: advice.into(), problem: None }
     }
 
     fn of_problem(verdict: Verdict, problem: &Problem) -> Self {
         let advice = Some(problem.advice.as_str()).filter(|advice| !advice.is_empty());
-        Self::new(verdict, &problem.summary, advice.unwrap_or("see `holdfast status`"))
+        let advice = advice.unwrap_or("see `holdfast status`");
+        Self { problem: Some(problem.clone().into()), ..Self::new(verdict, &problem.summary, advice) }
     }
 
     fn silent() -> Self {
@@ -147,6 +171,8 @@ struct Test {
     task: TaskId,
     request: TestCluster,
     rows: Vec<TestRow>,
+    /// The problems that have a row.
+    reported: Vec<Problem>,
 }
 
 impl Test {
@@ -182,7 +208,8 @@ impl Test {
         self.node.newest_map().await
     }
 
-    fn add(&mut self, check: &str, subject: &str, Finding(verdict, result, advice): Finding) {
+    fn add(&mut self, check: &str, subject: &str, Finding { verdict, result, advice, problem }: Finding) {
+        self.reported.extend(problem.map(|it| *it));
         self.rows.push(TestRow { check: check.into(), subject: subject.into(), verdict, result, advice });
     }
 
@@ -228,10 +255,9 @@ impl Test {
                 "use three hosts or more",
             ));
         }
-        for problem in problems
-            .iter()
-            .filter(|it| it.severity > Severity::Info && self.rows.iter().all(|row| row.result != it.summary))
-        {
+        for problem in problems.iter().filter(|it| {
+            it.severity > Severity::Info && self.reported.iter().all(|known| known.key() != it.key())
+        }) {
             let verdict =
                 if problem.severity == Severity::Critical { Verdict::Failed } else { Verdict::Warning };
             findings.push(Finding::of_problem(verdict, problem));
