@@ -765,7 +765,7 @@ has_other_node() {
 remove_network_devices() {
     local devices
     [ "$(id -u)" = 0 ] || return 0
-    devices=$(sed -nE 's/^ *(hf[bvp]-[0-9a-f-]+|hft[0-9a-f]+-[0-9a-f]):.*/\1/p' /proc/self/net/dev)
+    devices=$(packaging/remove-devices --list)
     [ -n "$devices" ] || return 0
     if has_other_node; then say "These network devices were kept, because another node may use them: ${devices//$'\n'/ }"; return; fi
     packaging/remove-devices
@@ -1185,7 +1185,8 @@ suite_services() {
 
 lab() {
     if [[ ${1:-up} = @(up|test) ]]; then
-        make_package
+        # Packing with xz takes over a minute.
+        PACKAGE_COMPRESSION=none make_package
         # shellcheck disable=SC2086 # lists of words
         install_packages $PACKAGE_TEST_PACKAGES $VM_PACKAGES $LAB_PACKAGES
         make_image

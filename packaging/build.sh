@@ -128,5 +128,5 @@ sed -e "s|@VERSION@|$version|; s|@ARCHITECTURE@|$architecture|; s|@MAINTAINER@|$
 mkdir -p "$out"
 package=$out/holdfast_${version}_$architecture.deb
 rm -f "$out"/holdfast_*.deb
-dpkg-deb --root-owner-group -Zxz --build "$tree" "$package" >/dev/null
+dpkg-deb --root-owner-group -Z"${PACKAGE_COMPRESSION:-xz}" --build "$tree" "$package" >/dev/null
 echo "$package"

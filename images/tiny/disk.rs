@@ -8,6 +8,8 @@
 //! before the next starts. COUNT therefore determines the content of every slot, even after a crash or on
 //! another host.
 //!
+//! `PAUSE_SECONDS=N` on the kernel's command line adds a pause after each count, for hosts that are very slow.
+//!
 //! The witness never stops. It continues after a wrong block, and reports and retries after an I/O error.
 //!
 //! `make.sh` compiles this file. Run its tests with
@@ -329,6 +331,8 @@ fn first_disk() -> PathBuf {
 fn watch(path: &Path, name: String, generation: String) -> ! {
     let disk = insist("open", || Disk::open(path));
     let mut witness = Witness::start(disk, name, generation);
+    let pause =
+        Duration::from_secs(std::env::var("PAUSE_SECONDS").map_or(0, |text| text.parse().unwrap_or(0)));
     let mut began = Instant::now();
     loop {
         witness.tick();
@@ -337,7 +341,8 @@ fn watch(path: &Path, name: String, generation: String) -> ! {
         if took > STILL {
             log(&format!("disk: stood still for {} ms", took.as_millis()));
         }
-        began += took;
+        sleep(pause);
+        began += took + pause;
     }
 }
 

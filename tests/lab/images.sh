@@ -24,13 +24,13 @@ unpack() {
     rm -f "$root"/etc/{hostname,resolv.conf,apt/sources.list,apt/apt.conf.d/99mmdebstrap}
     echo '127.0.0.1 localhost' >"$root/etc/hosts"
     systemctl --root "$root" --quiet enable systemd-networkd
-    systemctl --root "$root" --quiet mask systemd-networkd-wait-online.service e2scrub_reap.service getty@.service apt-daily{,-upgrade}.timer
+    systemctl --root "$root" --quiet mask e2scrub_reap.service getty@.service apt-daily{,-upgrade}.timer
 }
 
 make_server() {
     unpack "$SERVER"
     [ -e "$out/id_ed25519" ] || ssh-keygen -q -t ed25519 -N '' -C lab -f "$out/id_ed25519"
-    install -D -m 600 "$out/id_ed25519.pub" "$root$(echo ~root)"/.ssh/authorized_keys
+    chroot "$root" sh -ec 'umask 077; cd ~root; mkdir -p .ssh; cat >.ssh/authorized_keys' <"$out/id_ed25519.pub"
     mkdir -p "$root"/mnt/{backup,lab}
     cat >"$root/etc/fstab" <<END
 /dev/vda / ext4 defaults 0 0
@@ -42,7 +42,7 @@ END
     printf '[NetDev]\nName=bond0\nKind=bond\n[Bond]\nMode=active-backup\nMIIMonitorSec=100ms\n' >"$network/bond0.netdev"
     printf '[NetDev]\nName=storage\nKind=vlan\n[VLAN]\nId=10\n' >"$network/storage.netdev"
     printf '[Match]\nName=eth0 eth1\n[Network]\nBond=bond0\n' >"$network/members.network"
-    printf '[Match]\nName=eth2\n[Network]\nLinkLocalAddressing=no\nKeepMaster=yes\n' >"$network/guests.network"
+    printf '[Match]\nName=eth2\n[Link]\nRequiredForOnline=no\n[Network]\nLinkLocalAddressing=no\nKeepMaster=yes\n' >"$network/guests.network"
     for n in 1 2 3; do
         printf '[Match]\nName=bond0\nKernelCommandLine=lab.server=%s\n[Network]\nAddress=198.51.100.%s/24\nVLAN=storage\n' $n $n >"$network/bond0-$n.network"
         printf '[Match]\nName=storage\nKernelCommandLine=lab.server=%s\n[Network]\nAddress=10.0.2.%s/24\n' $n $n >"$network/storage-$n.network"
@@ -59,6 +59,7 @@ END
 
 make_guest() {
     unpack "$GUEST"
+    systemctl --root "$root" --quiet mask systemd-networkd-wait-online.service
     # An RSA key takes minutes on an emulated CPU.
     printf 'datasource_list: [NoCloud]\nssh_genkeytypes: [ed25519]\nsystem_info: {network: {renderers: [networkd]}}\n' >"$root/etc/cloud/cloud.cfg.d/90-lab.cfg"
     chroot "$root" mktirfs -o /initrd -m no -M no --include-modules=virtio_pci,virtio_blk "$(ls "$root/lib/modules")"

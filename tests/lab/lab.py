@@ -50,6 +50,9 @@ def boot(target):
         os.mkdir(folder)
     for file in [*target.glob("package/*.deb"), target / "images/tiny.img", "../debian.img", "../id_ed25519.pub"]:
         run(["cp", file, "share"])
+    # At its usual pace, this guest's writes leave an emulated server no time for anything else.
+    mcopy = ["env", "MTOOLS_SKIP_CHECK=1", "mcopy", "-o", "-i", "share/tiny.img"]
+    run(mcopy + ["-", "::syslinux.cfg"], run(mcopy + ["::syslinux.cfg", "-"]).replace("APPEND", "APPEND PAUSE_SECONDS=1"))
     Path("messages.jsonl").touch()
     servers.build()
     with open("services.log", "w") as log:

@@ -42,16 +42,17 @@ def run(line, stdin=""):
     return done.stdout
 
 
-def until(what, check, seconds=300):
+def until(what, check, seconds=600):
     """Repeats a check until it returns something. Each look costs a server much time, so they are rare."""
     deadline, why = time.monotonic() + seconds, ""
     while time.monotonic() < deadline:
+        began = time.monotonic()
         try:
             if result := check():
                 return result
         except Failed as failure:
             why = f": {failure}"
-        time.sleep(3)
+        time.sleep(min(3 + 3 * (time.monotonic() - began), 10))
     raise Failed(f"waited {seconds} s in vain until {what}{why}")
 
 
@@ -90,7 +91,8 @@ class Server:
         name = self.name
         require(not self.pid(), f"{name} is on already")
         self.hang_up()
-        line = f"""qemu-system-x86_64 -daemonize -pidfile {name}.pid -nodefaults -display none -no-reboot
+        # The emulator searches a large table after each switch of tasks, which huge pages make faster.
+        line = f"""env GLIBC_TUNABLES=glibc.malloc.hugetlb=1 qemu-system-x86_64 -daemonize -pidfile {name}.pid -nodefaults -display none -no-reboot
             -accel tcg -machine q35 -cpu {self.cpu},+svm,+npt,check=off -m 2G -kernel ../vmlinuz -initrd ../initrd
             -chardev file,id=log,path={name}.log,append=on -serial chardev:log -qmp unix:{name}.qmp,server=on,wait=off
             -drive file={name}.qcow2,if=virtio,cache=unsafe -device virtio-rng-pci
@@ -113,7 +115,7 @@ class Server:
         subprocess.run(self.ssh + ["-O", "exit"], capture_output=True)
 
     def wait_until_booted(self):
-        until(f"{self.name} has booted", lambda: self.run("systemctl is-system-running || :").strip() in ("running", "degraded"), 600)
+        until(f"{self.name} has booted", lambda: self.run("systemctl is-system-running || :").strip() in ("running", "degraded"))
 
     def monitor(self, command, **arguments):
         require(self.pid(), f"{self.name} is off")

@@ -10,6 +10,9 @@ PACKAGE = {"./holdfast_VERSION_amd64.deb": "/mnt/lab/holdfast_*.deb"}
 START = "systemctl enable --now holdfast.socket holdfast.service"
 RUN_VM = "holdfast vm run debian-13 web --cpus 2 --memory 4G --disk 40G --user admin --ssh-key ~/.ssh/id_ed25519.pub"
 JOBS = "systemctl set-property system-holdfast-jobs.slice MemoryMax=16G"
+# The server of this file system never answers, and further mounts lie below it.
+HANG_MNT = ("exec 3<>/dev/fuse; mount -c -n -i -t fuse -o fd=3,rootmode=40000,user_id=0,group_id=0,allow_other hung /mnt; "
+            "sleep infinity >/dev/null 2>&1 </dev/null & echo $! >hung.pid")
 
 
 def refusal(command):
@@ -20,17 +23,17 @@ def refusal(command):
     raise Failed(f"a command should have failed, but said: {said}")
 
 
-def accept_finding(server, place):
-    """Accepts the guard's only finding, which must be about a file that the operator has written."""
-    report = server.run("holdfast guard check || [ $? = 1 ]")
+def accept_finding(place):
+    """Accepts the guards' only finding, which must be about a file that the operator has written on all servers."""
+    report = ALPHA.run("holdfast guard check || [ $? = 1 ]")
     findings = re.findall(r"^(?:warning|critical) (\w+) (.*)", report, re.MULTILINE)
-    require(len(findings) == 1 and place in findings[0][1], f"the guard of {server.name} says:\n{report}")
+    require(len(findings) == 1 and place in findings[0][1], f"the guard says:\n{report}")
     own = {"3dd7fbda cc03bb0a": findings[0][0], "our backup scripts": "the lab"}
-    manual(server, "holdfast guard accept 3dd7fbda cc03bb0a --reason 'our backup scripts'", own)
+    on_all(lambda server: manual(server, "holdfast guard accept 3dd7fbda cc03bb0a --reason 'our backup scripts'", own))
 
 
-def host_of_web(asked=ALPHA):
-    vm = until("web runs", lambda: (vm := asked.ask("vm show web"))["state"] == "running" and vm)
+def host_of(name):
+    vm = until(f"{name} runs", lambda: (vm := ALPHA.ask(f"vm show {name}"))["state"] == "running" and vm)
     return SERVERS[vm["node"] - 1]
 
 
@@ -71,7 +74,7 @@ def install():
         require(re.match(rf"cluster +lab .* {server.name} ", status, re.DOTALL) and "has joined" not in status, f"the first status is wrong:\n{status}")
         until("the node votes", lambda: server.ask(f"node show {server.name}")["voter"])
     manual(ALPHA, "holdfast ha set --takeover 45s")
-    on_all(lambda server: accept_finding(server, "authorized_keys"))
+    accept_finding("authorized_keys")
 
 
 def configure():
@@ -101,20 +104,93 @@ def prove():
     require("cluster-test" not in ALPHA.run("holdfast vm ls; holdfast volume ls; holdfast bin ls"), "the test has left something")
 
 
-def debian_guest():
-    """A Debian guest runs cloud-init under KVM and vhost-net, and its user logs in before and after a migration."""
-    manual(ALPHA, "holdfast image add windows server.vhdx", {"windows server.vhdx": "debian /mnt/lab/debian.img"})
-    manual(ALPHA, RUN_VM, {"debian-13": "debian", "--cpus 2 --memory 4G --disk 40G": "--memory 256M --network lan", "~/.ssh": "/mnt/lab"})
-    host_of_web().run("ps -eLo comm | grep ^vhost-")
-    mac = ALPHA.ask("vm show web")["interfaces"][0]["mac"]
-    address = until("the guest asks for an address", lambda: re.search(rf"{mac} (\S+)", Path("leases").read_text()), 900)[1]
-    facts = "cat /proc/sys/kernel/{hostname,random/boot_id} /sys/block/vda/queue/physical_block_size; systemd-detect-virt"
-    before = until("the user logs in", lambda: run(SSH + [f"admin@{address}", facts]), 900)
-    require(re.fullmatch(r"web\n\S+\n4096\nkvm\n", before), before)
-    manual(ALPHA, "holdfast vm migrate web")
-    require(run(SSH + [f"admin@{address}", facts]) == before, "the guest has booted again")
-    # This guest needs minutes for each boot. The later steps use one that boots sooner, and verifies its disk.
-    ALPHA.run("holdfast vm rm web --force --now --yes; holdfast image rm debian --yes")
+def cables():
+    """A guest runs on while its host's bond loses one cable, and then the other."""
+    manual(ALPHA, "holdfast vm run debian-13 db --network user --network lan", {"debian-13 db": "tiny web --memory 128M --disk 32M", "user": "dmz"})
+    before, host = until("the guest writes", lambda: last_block(ALPHA, "web")), host_of("web")
+    for card in "eth0", "eth1":
+        known = len(messages())
+        host.set_cable(card, False)
+        # The second fault begins before the alarm of the first has ended.
+        if card == "eth0":
+            wait_until_told(known, "bond-degraded")
+        until(f"the status names {card}", lambda: any(it["code"] == "bond-degraded" and card in it["summary"] for it in ALPHA.ask("status")["problems"]))
+        goes_on(before)
+        host.set_cable(card, True)
+        until("the link is back", lambda: host.run("grep -c 'MII Status: up' /proc/net/bonding/bond0") == "3\n")
+    return {"bond-degraded"}
+
+
+def upgrade():
+    """A newer package is installed under the running guest, and the clients' sockets stay open."""
+    run(["sh", "-ec", "rm -rf next; dpkg-deb -R share/holdfast_*.deb next; sed -i '/^Version:/s/$/+1/' next/DEBIAN/control; "
+         "dpkg-deb -Znone -b next share/next.deb; rm -r next"])
+    before, host = last_block(ALPHA, "web"), host_of("web")
+    units = "systemctl show -P InvocationID holdfast.socket holdfast.service"
+    old = host.run(units).split()
+    manual(host, "apt install ./holdfast_VERSION_amd64.deb", dict.fromkeys(PACKAGE, "/mnt/lab/next.deb"), "y\n")
+    require([a == b for a, b in zip(old, host.run(units).split())] == [True, False], "only the daemon should have restarted")
+    wait_until_healthy()
+    goes_on(before)
+
+
+def maintenance():
+    """The guest's host is drained, and reboots with its disks in another order."""
+    before, host = last_block(ALPHA, "web"), host_of("web")
+    disks = lambda: {it["id"]: it for it in ALPHA.ask("disk ls") if it["node"] == host.number}
+    old = disks()
+    manual(ALPHA, "holdfast node maintenance on beta", {"beta": host.name})
+    require(host_of("web") is not host, "the guest has not left")
+    manual(host, "systemctl stop holdfast")
+    host.run("systemd-run --on-active=1 --timer-property=AccuracySec=1 systemctl reboot")
+    until("the host has shut down", lambda: not host.pid())
+    host.power_on(disks="ba")
+    host.wait_until_booted()
+    manual(ALPHA, "holdfast node maintenance off beta", {"beta": host.name})
+    wait_until_healthy()
+    for disk, now in disks().items():
+        require(now["path"] != old[disk]["path"] and now["incarnation"] == old[disk]["incarnation"], f"{old[disk]} is now {now}")
+    goes_on(before)
+
+
+def power_cut():
+    """The guest's host loses its power, and the guest restarts elsewhere, although a share on /mnt hangs there."""
+    before, known, host = last_block(ALPHA, "web"), len(messages()), host_of("web")
+    other = SERVERS[host.number % 3]
+    on_all(lambda server: server.run(HANG_MNT))
+    host.power_off()
+    wait_until_told(known, "node-down")
+    goes_on(before, booted_again=True, asked=other)
+    require(host.name in manual(other, "holdfast why web"), "`why` does not name the host")
+    on_all(lambda server: server is host or server.run("kill $(cat hung.pid); umount --lazy --no-canonicalize /mnt"))
+    host.power_on()
+    host.wait_until_booted()
+    return {"node-down", "vm-down"}
+
+
+def blackout():
+    """All servers lose their power, and get it back."""
+    before = last_block(ALPHA, "web")
+    on_all(lambda server: server.power_off())
+    on_all(lambda server: server.power_on())
+    on_all(lambda server: server.wait_until_booted())
+    goes_on(before, booted_again=True)
+    return {"node-down", "vm-down", "no-quorum"}
+
+
+def backup():
+    """The kernel kills a backup worker for lack of memory. The next backup restores."""
+    manual(ALPHA, "holdfast backup target add /mnt/backup/holdfast")
+    before = last_block(ALPHA, "web")
+    on_all(lambda server: manual(server, JOBS, {"set-property": "set-property --runtime", "16G": "16M"}))
+    said = refusal(lambda: manual(ALPHA, "holdfast backup now web"))
+    require("lack of memory" in said, said)
+    require(re.search(r"Killed process \d+", "".join(on_all(lambda server: server.run("dmesg")))), "no kernel has killed a process")
+    on_all(lambda server: server.run("systemctl set-property --runtime system-holdfast-jobs.slice MemoryMax=25%"))
+    manual(ALPHA, "holdfast backup now web")
+    manual(ALPHA, "holdfast vm shutdown web")
+    manual(ALPHA, "holdfast backup restore web --as web-restored")
+    require(before < last_block(ALPHA, "web-restored") < last_block(ALPHA, "web"), "the restored disk is of another time")
 
 
 def multipath():
@@ -144,88 +220,20 @@ def multipath():
     GAMMA.run("multipath -F; iscsiadm -m node --logout; iscsiadm -m node -o delete")
 
 
-def cables():
-    """A guest runs on while its host's bond loses one cable, and then the other."""
-    manual(ALPHA, "holdfast vm run debian-13 db --network user --network lan", {"debian-13 db": "tiny web --memory 128M --disk 32M", "user": "dmz"})
-    before, known, host = until("the guest writes", lambda: last_block(ALPHA, "web")), len(messages()), host_of_web()
-    for card in "eth0", "eth1":
-        host.set_cable(card, False)
-        wait_until_told(known, "bond-degraded")
-        goes_on(before)
-        host.set_cable(card, True)
-        until("the link is back", lambda: host.run("grep -c 'MII Status: up' /proc/net/bonding/bond0") == "3\n")
-    return {"bond-degraded"}
-
-
-def upgrade():
-    """A newer package is installed under the running guest, and the clients' sockets stay open."""
-    run(["sh", "-ec", "rm -rf next; dpkg-deb -R share/holdfast_*.deb next; sed -i '/^Version:/s/$/+1/' next/DEBIAN/control; "
-         "dpkg-deb -Znone -b next share/next.deb; rm -r next"])
-    before, host = last_block(ALPHA, "web"), host_of_web()
-    units = "systemctl show -P InvocationID holdfast.socket holdfast.service"
-    old = host.run(units).split()
-    manual(host, "apt install ./holdfast_VERSION_amd64.deb", dict.fromkeys(PACKAGE, "/mnt/lab/next.deb"), "y\n")
-    require([a == b for a, b in zip(old, host.run(units).split())] == [True, False], "only the daemon should have restarted")
-    wait_until_healthy()
-    goes_on(before)
-
-
-def maintenance():
-    """The guest's host is drained, and reboots with its disks in another order."""
-    before, host = last_block(ALPHA, "web"), host_of_web()
-    disks = lambda: {it["id"]: it for it in ALPHA.ask("disk ls") if it["node"] == host.number}
-    old = disks()
-    manual(ALPHA, "holdfast node maintenance on beta", {"beta": host.name})
-    require(host_of_web() is not host, "the guest has not left")
-    manual(host, "systemctl stop holdfast")
-    host.run("systemd-run --on-active=1 --timer-property=AccuracySec=1 systemctl reboot")
-    until("the host has shut down", lambda: not host.pid())
-    host.power_on(disks="ba")
-    host.wait_until_booted()
-    manual(ALPHA, "holdfast node maintenance off beta", {"beta": host.name})
-    wait_until_healthy()
-    for disk, now in disks().items():
-        require(now["path"] != old[disk]["path"] and now["incarnation"] == old[disk]["incarnation"], f"{old[disk]} is now {now}")
-    goes_on(before)
-
-
-def power_cut():
-    """The guest's host loses its power, and the guest restarts elsewhere."""
-    before, known, host = last_block(ALPHA, "web"), len(messages()), host_of_web()
-    other = SERVERS[host.number % 3]
-    host.power_off()
-    wait_until_told(known, "node-down")
-    goes_on(before, booted_again=True, asked=other)
-    require(host.name in manual(other, "holdfast why web"), "`why` does not name the host")
-    host.power_on()
-    host.wait_until_booted()
-    return {"node-down", "vm-down"}
-
-
-def blackout():
-    """All servers lose their power, and get it back."""
-    before = last_block(ALPHA, "web")
-    on_all(lambda server: server.power_off())
-    on_all(lambda server: server.power_on())
-    on_all(lambda server: server.wait_until_booted())
-    goes_on(before, booted_again=True)
-    return {"node-down", "vm-down", "no-quorum"}
-
-
-def backup():
-    """The kernel kills a backup worker for lack of memory. The next backup restores."""
-    manual(ALPHA, "holdfast backup target add /mnt/backup/holdfast")
-    before = last_block(ALPHA, "web")
-    on_all(lambda server: manual(server, JOBS, {"set-property": "set-property --runtime", "16G": "16M"}))
-    said = refusal(lambda: manual(ALPHA, "holdfast backup now web"))
-    require("lack of memory" in said, said)
-    require(re.search(r"Killed process \d+", "".join(on_all(lambda server: server.run("dmesg")))), "no kernel has killed a process")
-    on_all(lambda server: server.run("systemctl set-property --runtime system-holdfast-jobs.slice MemoryMax=25%"))
-    manual(ALPHA, "holdfast backup now web")
-    manual(ALPHA, "holdfast vm shutdown web")
-    manual(ALPHA, "holdfast backup restore web --as web-restored")
-    require(before < last_block(ALPHA, "web-restored") < last_block(ALPHA, "web"), "the restored disk is of another time")
-    return {"backup-failed"}
+def debian_guest():
+    """A Debian guest runs cloud-init under KVM and vhost-net, and its user logs in before and after a migration."""
+    manual(ALPHA, "holdfast image add windows server.vhdx", {"windows server.vhdx": "debian /mnt/lab/debian.img"})
+    manual(ALPHA, RUN_VM, {"debian-13 web": "debian mail", "--cpus 2 --memory 4G --disk 40G": "--memory 256M --network lan", "~/.ssh": "/mnt/lab"})
+    host_of("mail").run("ps -eLo comm | grep ^vhost-")
+    mac = ALPHA.ask("vm show mail")["interfaces"][0]["mac"]
+    address = until("the guest asks for an address", lambda: re.search(rf"{mac} (\S+)", Path("leases").read_text()), 900)[1]
+    facts = "cat /proc/sys/kernel/{hostname,random/boot_id} /sys/block/vda/queue/physical_block_size; systemd-detect-virt"
+    before = until("the user logs in", lambda: run(SSH + [f"admin@{address}", facts]), 900)
+    require(re.fullmatch(r"mail\n\S+\n4096\nkvm\n", before), before)
+    manual(ALPHA, "holdfast vm migrate web", {"web": "mail"})
+    require(run(SSH + [f"admin@{address}", facts]) == before, "the guest has booted again")
+    # This guest needs minutes for each boot. The other steps use one that boots sooner, and verifies its disk.
+    ALPHA.run("holdfast vm rm mail --force --now --yes; holdfast image rm debian --yes")
 
 
 def failing_disk():
@@ -251,4 +259,4 @@ def removal():
 
 
 INSTALLATION = [install, configure]
-TWO_DAYS = [prove, debian_guest, multipath, cables, upgrade, maintenance, power_cut, blackout, backup, failing_disk, removal]
+TWO_DAYS = [prove, cables, upgrade, maintenance, power_cut, blackout, backup, multipath, debian_guest, failing_disk, removal]
