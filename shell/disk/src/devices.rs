@@ -10,6 +10,8 @@ use std::time::UNIX_EPOCH;
 
 /// The folder in which udev keeps the properties of each device.
 const UDEV_DATA: &str = "/run/udev/data";
+/// The attribute that names the file behind a loop device.
+const BACKING_FILE: &str = "loop/backing_file";
 
 /// Returns the block devices and partitions that have at least `min_bytes`.
 pub fn block_devices(min_bytes: u64) -> Vec<PathBuf> {
@@ -41,25 +43,33 @@ fn sysfs_folder(device: &Metadata) -> PathBuf {
     format!("/sys/dev/block/{}:{}", libc::major(device.rdev()), libc::minor(device.rdev())).into()
 }
 
-/// Opens the file behind a loop device.
-pub(crate) fn backing_file(device: &Metadata) -> Option<fs::File> {
-    fs::File::open(fs::read_to_string(sysfs_folder(device).join("loop/backing_file")).ok()?.trim_end()).ok()
+/// Returns an attribute of the device with this folder in sysfs.
+fn attribute(folder: &Path, name: &str) -> Option<String> {
+    Some(fs::read_to_string(folder.join(name)).ok()?.trim().to_owned()).filter(|value| !value.is_empty())
+}
+
+/// Returns the file behind a loop device or one of its partitions, and the offset in bytes at which the device begins.
+pub(crate) fn backing_file(device: &Metadata) -> Option<(PathBuf, u64)> {
+    let number = |folder: &Path, name| attribute(folder, name)?.parse::<u64>().ok();
+    let mut folder = sysfs_folder(device);
+    let start = number(&folder, "start");
+    folder.extend(start.map(|_| ".."));
+    let offset = number(&folder, "loop/offset")? + start.unwrap_or(0) * SECTOR_BYTES as u64;
+    Some((attribute(&folder, BACKING_FILE)?.into(), offset))
 }
 
 /// Returns true for a write-protected device. Linux opens one for writing, and refuses only the writes.
 pub(crate) fn is_write_protected(device: &Metadata) -> bool {
-    fs::read_to_string(sysfs_folder(device).join("ro")).is_ok_and(|flag| flag.trim() == "1")
+    attribute(&sysfs_folder(device), "ro").is_some_and(|flag| flag == "1")
 }
 
 /// Returns the marks of the device with this folder in sysfs.
 fn device_ids(folder: &Path) -> Vec<String> {
-    let read = |name| {
-        Some(fs::read_to_string(folder.join(name)).ok()?.trim().to_owned()).filter(|id| !id.is_empty())
-    };
+    let read = |name| attribute(folder, name);
     if let Some(number) = read("partition") {
         return device_ids(&folder.join("..")).iter().map(|id| format!("{id}, partition {number}")).collect();
     }
-    match read("loop/backing_file") {
+    match read(BACKING_FILE) {
         Some(file) => medium_ids(Path::new(&file)),
         None => ["wwid", "device/wwid", "serial", "device/serial", "dm/uuid", "md/uuid"]
             .into_iter()

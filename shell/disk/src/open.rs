@@ -36,8 +36,8 @@ const LOCK_RETRY: Duration = Duration::from_millis(20);
 #[derive(Debug)]
 pub struct OpenDisk {
     file: File,
-    /// The file behind a loop device. Its lock keeps it from becoming a second disk.
-    _backing: Option<File>,
+    /// The files behind a loop device. Their locks keep its bytes from becoming a second disk.
+    _backing: Vec<File>,
     size: u64,
     memory_align: usize,
 }
@@ -57,19 +57,12 @@ impl OpenDisk {
         if meta.permissions().readonly() || device && is_write_protected(&meta) {
             return Err(fail(DiskErrorKind::ReadOnly));
         }
-        let patience = || match device {
-            true if Path::new(UDEV_QUEUE).exists() => UDEV_WAIT,
-            true => BUSY_WAIT,
-            false => Duration::ZERO,
-        };
-        let file = when_free(patience, || open_file(path, device))?;
-        when_free(patience, || locked(file.try_lock(), path))?;
-        let backing = device.then(|| backing_file(&meta)).flatten();
-        // Several loop devices may use different parts of one file.
-        backing.iter().try_for_each(|file| locked(file.try_lock_shared(), path))?;
+        let file = when_free(device, || open_file(path, device))?;
+        when_free(device, || locked(file.try_lock(), path))?;
         // The metadata of a block device does not contain its size, so seek to the end.
         let size = (&file).seek(SeekFrom::End(0)).map_err(|e| DiskError::os(path, "find its size", e))?;
         let size = size - size % BLOCK_BYTES as u64;
+        let backing = when_free(device, || lock_backing_files(path, meta.clone(), size))?;
         Ok(OpenDisk { file, _backing: backing, size, memory_align: memory_align(path) })
     }
 
@@ -129,19 +122,54 @@ pub(crate) fn read_at(file: &File, offset: u64, len: usize) -> io::Result<Vec<u8
 }
 
 /// Repeats an attempt while a device is busy, because udev takes it at boot and whenever a writer has closed it.
-fn when_free<T>(
-    patience: impl Fn() -> Duration,
-    attempt: impl Fn() -> Result<T, DiskError>,
-) -> Result<T, DiskError> {
+fn when_free<T>(is_device: bool, attempt: impl Fn() -> Result<T, DiskError>) -> Result<T, DiskError> {
     let began = Instant::now();
     loop {
-        let may_wait = began.elapsed() < patience();
+        let waited = began.elapsed();
+        let may_wait =
+            is_device && (waited < BUSY_WAIT || waited < UDEV_WAIT && Path::new(UDEV_QUEUE).exists());
         match attempt() {
             Err(error) if may_wait && matches!(error.kind, DiskErrorKind::Busy) => {
                 std::thread::sleep(LOCK_RETRY)
             }
             result => return result,
         }
+    }
+}
+
+/// Locks the `size` bytes of a loop device in its file, and in the next file if that is a loop device too. Several
+/// devices may use different parts of one file.
+fn lock_backing_files(path: &Path, mut meta: Metadata, size: u64) -> Result<Vec<File>, DiskError> {
+    let (mut files, mut start) = (Vec::new(), 0);
+    // A file that was deleted, or lies outside of this mount namespace, cannot be opened.
+    while meta.file_type().is_block_device()
+        && let Some((backing, offset)) = backing_file(&meta)
+        && let Ok(file) = File::open(backing)
+    {
+        start += offset;
+        locked(file.try_lock_shared().and_then(|()| lock_range(&file, start, size)), path)?;
+        meta = file.metadata().map_err(|e| DiskError::os(path, "read the metadata of its file", e))?;
+        files.push(file);
+    }
+    Ok(files)
+}
+
+/// Locks bytes of a file that is open only for reading, and so permits only a shared lock. The lock is taken first,
+/// and then the kernel is asked for other holders (fcntl(2), "Open file description locks").
+fn lock_range(file: &File, start: u64, len: u64) -> Result<(), TryLockError> {
+    let call = |command, kind: libc::c_int| {
+        let (l_type, l_whence) = (kind as libc::c_short, libc::SEEK_SET as libc::c_short);
+        let mut range = libc::flock { l_type, l_whence, l_start: start as i64, l_len: len as i64, l_pid: 0 };
+        // SAFETY: both commands take a pointer to one `flock`, which outlives the call.
+        match unsafe { libc::fcntl(file.as_raw_fd(), command, &raw mut range) } {
+            0 => Ok(libc::c_int::from(range.l_type)),
+            _ => Err(TryLockError::Error(io::Error::last_os_error())),
+        }
+    };
+    call(libc::F_OFD_SETLK, libc::F_RDLCK)?;
+    match call(libc::F_OFD_GETLK, libc::F_WRLCK)? {
+        libc::F_UNLCK => Ok(()),
+        _ => Err(TryLockError::WouldBlock),
     }
 }
 

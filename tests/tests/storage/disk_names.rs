@@ -183,6 +183,30 @@ fn a_loop_device_and_its_file_never_become_two_disks() {
 }
 
 #[test]
+fn loop_devices_become_two_disks_only_on_different_bytes_of_their_file() {
+    let said = with_loop_device(
+        r#"truncate -s 3G "$1"; trap 'losetup --detach $nested $first $second $third' EXIT
+        on() { losetup --find --show --sizelimit 1G --offset "$@"; }
+        first=$(on 0 "$1"); second=$(on 1023M "$1"); third=$(on 1G "$1"); nested=$(on 0 $third)
+        for pair in "$2 $first" "$first $second" "$nested $second" "$nested $1"; do init $(printf -- '--disk %s ' $pair) || :; done
+        init --disk $first --disk $nested"#,
+    );
+    assert_eq!(said.matches("is in use").count(), 4, "{said}");
+}
+
+#[test]
+fn a_partition_of_a_loop_device_and_its_file_never_become_two_disks() {
+    let said = with_loop_device(
+        r#"truncate -s 3G "$1"; trap 'losetup --detach $whole $over' EXIT
+        whole=$(losetup --find --show --partscan "$1"); addpart $whole 1 $((2 << 20)) $((2 << 20))
+        mknod "$1.part" b $(tr : ' ' <"/sys/class/block/${whole#/dev/}p1/dev")
+        over=$(losetup --find --show --offset 1G "$1")
+        init --disk "$1.part" --disk "$1" || init --disk "$1.part" --disk $over || init --disk "$1.part" --disk "$2""#,
+    );
+    assert_eq!(said.matches("is in use").count(), 2, "{said}");
+}
+
+#[test]
 fn a_locked_device_is_awaited_only_while_udev_is_at_work() {
     // The sleep inherits the lock, and stands for a slow rule of udev.
     let said = with_loop_device(
