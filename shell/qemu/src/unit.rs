@@ -14,6 +14,7 @@ use crate::system::SystemProcess;
 use holdfast_bridges::program;
 use holdfast_vm::{AddressFilter, CONSOLE_LOG, Launch, command_line, uuid_text};
 use std::os::unix::fs::PermissionsExt;
+use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use tokio::process::Command;
 
@@ -28,7 +29,7 @@ const SANDBOX_MOUNT_DIR: &str = "/run/holdfast-vm";
 /// mounts to make it read-only, and a share that hangs could block the start.
 const SANDBOX_ROOT: &str = "/run/holdfast-vm-root";
 /// The host's folders that a sandbox has, besides those of the kernel. A hyphen marks one that may be missing.
-const SYSTEM_FOLDERS: &str = "/etc /usr -/bin -/lib -/lib64 -/opt";
+const SYSTEM_FOLDERS: &str = "/etc /usr -/bin -/lib -/lib64";
 /// The control group in which systemd puts the units.
 pub(crate) const SLICE: &str = "system.slice";
 /// The file that lists systemd-resolved's upstream DNS servers. QEMU's unit uses it as `/etc/resolv.conf`,
@@ -40,6 +41,8 @@ const NO_LOOPBACK: &str = "--property=IPAddressDeny=localhost";
 pub(crate) const GROUP: &str = "kvm";
 /// Time that a guest gets to shut down at host shutdown.
 const SHUTDOWN_SECONDS: u32 = 60;
+/// Number of symbolic links in a row that are followed.
+const MAX_LINKS: usize = 8;
 const JOB_QUERY_ATTEMPTS: usize = 5;
 /// Number of subnets that safely fit into the kernel's limit for one argument of a program.
 const SUBNETS_PER_ARGUMENT: usize = 1000;
@@ -50,14 +53,15 @@ pub(crate) async fn start(
     folder: &Arc<ProcessDir>,
     filter: &AddressFilter,
 ) -> Result<SystemProcess, StartError> {
-    let to_share = Arc::clone(folder);
-    blocking(move || {
+    let (to_share, kvm) = (Arc::clone(folder), launch.kvm);
+    let host = blocking(move || {
         std::fs::create_dir_all(SANDBOX_ROOT)?;
         std::fs::set_permissions(SANDBOX_ROOT, PermissionsExt::from_mode(0o755))?;
-        to_share.share()
+        to_share.share().map(|()| host_properties(kvm))
     })
     .await?;
-    let output = program::output(Command::new("systemd-run").args(arguments(launch, folder, filter))).await?;
+    let output =
+        program::output(Command::new("systemd-run").args(arguments(launch, folder, filter, host))).await?;
     let (folder, uuid) = (Arc::clone(folder), uuid_text(launch.uuid));
     blocking(move || {
         // Look for the new process. If it has already exited, report the reason from QEMU's log.
@@ -142,8 +146,40 @@ fn sanitise_name(name: &str) -> String {
     name.chars().take(MAX_NAME_IN_UNIT).map(plain).collect()
 }
 
+/// Returns the folders into which a chain of symbolic links leads, as the links spell them. `resolv.conf` is often a
+/// link into a folder of the program that manages the network, and that program may not have written the file yet.
+fn linked_folders(link: &Path) -> impl Iterator<Item = PathBuf> {
+    let follow = |link: &PathBuf| {
+        let (target, mut path) = (std::fs::read_link(link).ok()?, link.parent()?.to_owned());
+        // systemd refuses a path with `..`.
+        for part in target.components().filter(|part| *part != Component::CurDir) {
+            if part == Component::ParentDir { _ = path.pop() } else { path.push(part) }
+        }
+        Some(path)
+    };
+    let targets = std::iter::successors(Some(link.to_owned()), follow).skip(1).take(MAX_LINKS);
+    // The host's root and its `/run` hold much else, so of them only the file is taken.
+    targets.map(|target| match target.parent() {
+        Some(folder) if folder.file_name().is_some_and(|name| name != "run") => folder.to_owned(),
+        _ => target,
+    })
+}
+
+/// Returns the properties that depend on this host's files. Blocks while it reads them.
+fn host_properties(kvm: bool) -> Vec<String> {
+    let folders = linked_folders(Path::new("/etc/resolv.conf")).filter(|folder| !folder.starts_with("/etc"));
+    let mut properties =
+        Vec::from_iter(folders.map(|folder| format!("BindReadOnlyPaths=-{}", folder.display())));
+    // Any guest may get a tap while it runs. A unit with an unknown group would not start.
+    let has_group = |groups: String| groups.lines().any(|line| line.split(':').next() == Some(GROUP));
+    if kvm || std::fs::read_to_string("/etc/group").is_ok_and(has_group) {
+        properties.push(format!("SupplementaryGroups={GROUP}"));
+    }
+    properties
+}
+
 /// Returns the arguments for `systemd-run`.
-fn arguments(launch: &Launch, folder: &ProcessDir, filter: &AddressFilter) -> Vec<String> {
+fn arguments(launch: &Launch, folder: &ProcessDir, filter: &AddressFilter, host: Vec<String>) -> Vec<String> {
     let path = folder.path().display();
     let mut arguments = vec![
         format!("--unit={}", name(launch)),
@@ -185,15 +221,7 @@ fn arguments(launch: &Launch, folder: &ProcessDir, filter: &AddressFilter) -> Ve
         "SuccessExitStatus=SIGKILL".into(),
     ];
     properties.extend(filter_properties(filter));
-    // The file is often a link into a folder of the program that manages the network.
-    let resolver = std::fs::canonicalize("/etc/resolv.conf").unwrap_or_default();
-    let folder = resolver.parent().filter(|folder| !folder.starts_with("/etc"));
-    properties.extend(folder.map(|folder| format!("BindReadOnlyPaths=-{}", folder.display())));
-    // Any guest may get a tap while it runs. A unit with an unknown group would not start.
-    let has_group = |groups: String| groups.lines().any(|line| line.split(':').next() == Some(GROUP));
-    if launch.kvm || std::fs::read_to_string("/etc/group").is_ok_and(has_group) {
-        properties.push(format!("SupplementaryGroups={GROUP}"));
-    }
+    properties.extend(host);
     arguments.extend(properties.into_iter().map(|p| format!("--property={p}")));
     arguments.extend(["--".into(), PROGRAM.into()]);
     // Escape `$`, which systemd would expand.
@@ -204,6 +232,24 @@ fn arguments(launch: &Launch, folder: &ProcessDir, filter: &AddressFilter) -> Ve
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_folder_of_a_dangling_chain_of_links_is_named_as_its_link_spells_it() {
+        let root = tempfile::tempdir().unwrap();
+        let at = |path| root.path().join(path);
+        ["etc", "var", "run/manager"].into_iter().for_each(|it| std::fs::create_dir_all(at(it)).unwrap());
+        for (link, target) in [
+            ("var/run", at("run")),
+            ("etc/resolv.conf", "../var/run/manager/resolv.conf".into()),
+            ("run/manager/resolv.conf", at("run/later/resolv.conf")),
+        ] {
+            std::os::unix::fs::symlink(target, at(link)).unwrap();
+        }
+        assert_eq!(
+            Vec::from_iter(linked_folders(&at("etc/resolv.conf"))),
+            ["var/run/manager", "run/later"].map(at)
+        );
+    }
 
     #[test]
     fn only_host_shutdown_and_daemon_stop_are_shutdown_jobs() {

@@ -24,6 +24,13 @@ const SERVICE_PORT: u16 = 7000;
 const FAREWELL_BLOCK: u64 = (64 << 20) / 4096 - 2;
 /// Half the time for which the VMs of a stopped daemon are left alone.
 const AT_ONCE: Duration = Duration::from_secs(30);
+/// A script that covers mounts with file systems whose server never answers.
+const HANG_SHARES: &str = "mknod /dev/fuse c 10 229
+    for share in /home /mnt /opt; do
+        mkdir -p $share/below; mount -t tmpfs below $share/below; exec {fd}<>/dev/fuse
+        mount -c -n -i -t fuse -o fd=$fd,rootmode=40000,user_id=0,group_id=0,allow_other hung $share
+    done
+    sleep infinity >/dev/null 2>&1 </dev/null & echo $! >/run/hung.pid";
 
 /// The promises share one guest, because booting it is the most expensive step.
 #[test]
@@ -31,6 +38,10 @@ fn a_guest_cannot_reach_the_hosts_and_leaves_in_order_when_its_host_shuts_down()
     isolated(|| {
         let mut cluster = Cluster::with(Options { hosts: true, ..Options::new(2) });
         let mut host = SystemdHost::join(&mut cluster);
+        check_disk_needs_a_writable_folder(&host);
+        // From here on, no unit may wait for these shares.
+        host.succeed(&["bash", "-ec", HANG_SHARES]);
+        host.succeed(&["systemctl", "restart", "holdfast-guard.service"]);
         check_sockets_close_only_with_a_stop(&cluster, &host);
         cluster.add_image();
         cluster.run_vm("web", &["--disk", "64M"]);
@@ -40,8 +51,20 @@ fn a_guest_cannot_reach_the_hosts_and_leaves_in_order_when_its_host_shuts_down()
         });
         check_hosts_are_closed(&cluster, &host);
         check_only_own_disk_socket_is_visible(&host);
+        host.succeed(&["sh", "-c", "kill $(cat /run/hung.pid)"]);
         check_shutdown(&cluster, &mut host);
     });
+}
+
+fn check_disk_needs_a_writable_folder(host: &SystemdHost) {
+    let add = || host.run(&["holdfast", "disk", "add", "/etc/disks/second:1G"]);
+    host.succeed(&["mkdir", "-p", "/etc/disks", "/etc/systemd/system/holdfast.service.d"]);
+    assert!(add().is_err_and(|said| said.contains("ReadOnlyPaths")));
+    let open =
+        "printf '[Service]\\nReadWritePaths=/etc/disks' >/etc/systemd/system/holdfast.service.d/disks.conf
+        systemctl daemon-reload; systemctl restart holdfast.service";
+    host.succeed(&["sh", "-ec", open]);
+    until("the disk is added", LIMIT, || add().is_ok());
 }
 
 fn check_sockets_close_only_with_a_stop(cluster: &Cluster, host: &SystemdHost) {
