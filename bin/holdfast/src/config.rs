@@ -27,6 +27,7 @@ impl ConfigCommand {
             ConfigCommand::Check => {
                 let config = context.dir().load_config()?;
                 config.check_accounts()?;
+                config.check_address()?;
                 output::raw(render(&config).as_bytes())
             }
         }

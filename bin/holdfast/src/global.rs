@@ -63,6 +63,10 @@ impl Context {
     pub fn dir(&self) -> DataDir {
         DataDir::new(self.global.dir.clone())
     }
+    /// Returns true if the data directory is that of the packaged unit.
+    pub fn is_for_unit(&self) -> bool {
+        self.global.dir == Path::new(DEFAULT_DIR)
+    }
     /// Returns a client for the node that the options select.
     pub fn client(&self) -> Result<Client, Failure> {
         self.select_node().map(|client| if self.is_dry_run { client.dry_run() } else { client })
@@ -71,7 +75,14 @@ impl Context {
     fn select_node(&self) -> Result<Client, Failure> {
         let Some(remote) = &self.global.node else {
             let socket = self.dir().api_socket();
-            if self.global.dir == Path::new(DEFAULT_DIR) {
+            if self.is_for_unit() {
+                // A daemon that waits for its address cannot say so itself.
+                if let Ok(config) = self.dir().load_config()
+                    && let Err(missing) = config.check_address()
+                    && UnixStream::connect(&socket).is_err()
+                {
+                    return Err(missing.into());
+                }
                 wait_for_starting_service(&socket);
             }
             return Ok(Client::unix(&socket));

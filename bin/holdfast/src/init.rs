@@ -36,7 +36,7 @@ impl SetupArguments {
     /// Converts the arguments into the node crate's setup options.
     pub fn options(&self, context: &Context) -> SetupOptions {
         SetupOptions {
-            is_for_unit: context.dir().path() == std::path::Path::new(holdfast_grammar::DEFAULT_DIR),
+            is_for_unit: context.is_for_unit(),
             dir: context.dir().path().to_owned(),
             address: self.addr,
             management_address: self.management_addr,

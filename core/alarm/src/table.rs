@@ -466,9 +466,9 @@ codes! {
         impact: "Browsers and scripts reject an expired certificate. Storage and VMs are not affected.",
         advice: "install a renewed certificate with `holdfast certificate set`",
     }
-    ManagementAddressUnusable = "management-address-unusable", Warning after 60 s, Healthy {
-        title: "A node cannot listen on its API or metrics port",
-        impact: "The node's remote API and console, or its metrics, are unavailable. Storage and VMs are not affected.",
+    AddressUnusable = "address-unusable", Warning after 60 s, Healthy {
+        title: "A node cannot listen on one of its addresses",
+        impact: "Clients of this address cannot reach the node. Its VMs and local clients are not affected.",
         advice: "free the port, give the host this address, or correct `[listen]` in holdfast.toml",
         is_leader_only: true,
     }

@@ -31,8 +31,8 @@ pub struct HostFacts {
     pub clock_ms: i64,
     /// Expiry time of the node's certificate.
     pub certificate_ends: UnixSeconds,
-    /// The API and metrics addresses on which the node cannot listen, with the errors.
-    pub management_error: Option<String>,
+    /// The addresses on which the node cannot listen, with the reasons.
+    pub listen_error: Option<String>,
     /// True if the host's clock should follow a time server, but does not.
     pub lacks_time_server: bool,
     /// Number of data threads that a restart of the daemon would add.
@@ -59,8 +59,8 @@ pub fn hosts(hosts: &[HostFacts], now: UnixSeconds) -> Vec<Problem> {
         },
     );
     let listeners = hosts.iter().filter_map(|host| {
-        let what = format!("node {} cannot listen on {}", host.node, host.management_error.as_ref()?);
-        Some(Problem::new(Code::ManagementAddressUnusable, of(host.node), what))
+        let what = format!("node {} cannot listen on {}", host.node, host.listen_error.as_ref()?);
+        Some(Problem::new(Code::AddressUnusable, of(host.node), what))
     });
     let drifting = hosts.iter().filter(|host| host.lacks_time_server).map(|HostFacts { node, .. }| {
         Problem::new(
@@ -172,7 +172,7 @@ mod tests {
     #[test]
     fn a_wrong_clock_and_an_expiring_certificate_are_reported() {
         let host = |node, clock_ms, days| HostFacts {
-            management_error: None,
+            listen_error: None,
             lacks_time_server: false,
             missing_shards: 0,
             node: NodeId(node),

@@ -315,7 +315,7 @@ pub async fn ask_hosts(
 
 /// Reads a host's answer, which has just arrived, to a request that was sent at `begun`.
 fn host_facts(node: NodeId, answer: NodeAnswer, begun: u64) -> Option<HostFacts> {
-    let NodeAnswer::Host { clock_ms, certificate_ends, management_error, lacks_time_server, missing_shards } =
+    let NodeAnswer::Host { clock_ms, certificate_ends, listen_error, lacks_time_server, missing_shards } =
         answer
     else {
         return None;
@@ -327,7 +327,7 @@ fn host_facts(node: NodeId, answer: NodeAnswer, begun: u64) -> Option<HostFacts>
         node,
         clock_ms,
         certificate_ends: UnixSeconds(certificate_ends),
-        management_error,
+        listen_error,
         lacks_time_server,
         missing_shards,
     })

@@ -260,6 +260,11 @@ pub enum ConfigError {
         "[listen] in holdfast.toml names the account {account:?}, which this host lacks; correct or remove it"
     )]
     UnknownAccount { account: String },
+    #[error(
+        "this host lacks {address}, the node's address in holdfast.toml, and the daemon waits for it; bring the network \
+         up, or correct the file and restart the daemon"
+    )]
+    MissingAddress { address: IpAddr },
     /// `admin.token` does not contain a valid token.
     #[error("{path}: not an admin token; copy the file from another node")]
     AdminToken { path: PathBuf },
@@ -382,6 +387,13 @@ impl Config {
         let mut accounts = self.local_users.iter().chain(&self.metrics_users);
         let unknown = accounts.find(|account| holdfast_net::local_users::user_id(account).is_none());
         unknown.map_or(Ok(()), |account| Err(ConfigError::UnknownAccount { account: account.clone() }))
+    }
+    /// Fails if this host lacks the node's address.
+    pub fn check_address(&self) -> Result<(), ConfigError> {
+        match holdfast_net::listen::host_lacks(self.address) {
+            true => Err(ConfigError::MissingAddress { address: self.address }),
+            false => Ok(()),
+        }
     }
     /// Returns true if other hosts can reach iSCSI, in which case CHAP is required.
     pub fn iscsi_needs_chap(&self) -> bool {

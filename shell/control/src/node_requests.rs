@@ -138,7 +138,7 @@ pub enum NodeAnswer {
     Host {
         clock_ms: u64,
         certificate_ends: u64,
-        management_error: Option<String>,
+        listen_error: Option<String>,
         lacks_time_server: bool,
         missing_shards: u8,
     },
@@ -226,7 +226,7 @@ pub async fn handle_request(services: &Arc<Services>, request: Bytes) -> Bytes {
             NodeAnswer::Host {
                 lacks_time_server: !services.is_demo() && !holdfast_probes::is_clock_synchronised(),
                 missing_shards: shards.saturating_sub(services.engine.shards),
-                management_error: services.management.error(),
+                listen_error: services.listeners.error(&services.config),
                 clock_ms: unix_ms(),
                 certificate_ends,
             }

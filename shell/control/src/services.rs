@@ -3,8 +3,8 @@
 use crate::access::AcceptedTokens;
 use crate::disks::LocalDisks;
 use crate::guard::witness::Witnesses;
+use crate::listeners::Listeners;
 use crate::login_links::Links;
-use crate::management::ManagementListeners;
 use crate::{
     Shared, alarms, disk_reports, disk_search, guard, health, network_check, preparing, scrub, vms, worker,
 };
@@ -22,7 +22,7 @@ pub struct Services {
     stop: Notify,
     /// The guards of other hosts that this node witnesses.
     pub(crate) witnesses: Witnesses,
-    pub management: ManagementListeners,
+    pub listeners: Listeners,
     /// Scrub counters for the metrics page.
     pub scrubbed: scrub::ScrubCounters,
     /// The tokens that the API accepts.
@@ -60,7 +60,7 @@ impl Services {
             is_new: Default::default(),
             stop: Default::default(),
             witnesses: Default::default(),
-            management: Default::default(),
+            listeners: Default::default(),
             scrubbed: Default::default(),
             accepted,
             links: Default::default(),

@@ -88,7 +88,7 @@ fn covers(bound: SocketAddr, address: SocketAddr) -> bool {
 /// socket with the more specific address, so local clients still wait in systemd's socket during a restart.
 ///
 /// The host need not have the address yet. A bond or a switch may come up late, and must not end the daemon.
-pub(crate) fn bind_beside(address: SocketAddr, others: &[TcpListener]) -> io::Result<TcpListener> {
+pub fn bind_beside(address: SocketAddr, others: &[TcpListener]) -> io::Result<TcpListener> {
     let socket = match address {
         SocketAddr::V4(_) => tokio::net::TcpSocket::new_v4()?,
         SocketAddr::V6(_) => tokio::net::TcpSocket::new_v6()?,

@@ -36,9 +36,13 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Returns the advice for an error in binding `port`.
 pub fn bind_advice(port: u16) -> String {
-    format!(
-        "the host must have the address, and the port must be free; `ss -tuanpe sport = :{port}` shows its owner"
-    )
+    format!("the port must be free; `ss -tuanpe sport = :{port}` shows its owner")
+}
+
+/// Returns true if no socket can be bound to `address`, because it is none of this host's.
+pub fn host_lacks(address: std::net::IpAddr) -> bool {
+    std::net::UdpSocket::bind((address, 0))
+        .is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
 }
 
 /// An error in binding a listening socket.

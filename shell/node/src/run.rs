@@ -8,7 +8,7 @@ use crate::{control, files};
 use anyhow::Context;
 use holdfast_consensus::{Control, ControlConfig, Timings};
 use holdfast_control::access::AcceptedTokens;
-use holdfast_control::config::{DataDir, RunOptions};
+use holdfast_control::config::{Config, DataDir, RunOptions};
 use holdfast_control::disks::{LocalDisks, fresh_nonce};
 use holdfast_control::event_log::EventLog;
 use holdfast_control::events::Events;
@@ -38,6 +38,7 @@ use std::sync::atomic::Ordering;
 
 /// Time for which an ending daemon waits for its blocking tasks, whose disk may hang.
 const EXIT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
+const ADDRESS_POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(250);
 
 /// Runs a node until it receives a stop request or a termination signal.
 pub fn run(options: &RunOptions) -> anyhow::Result<()> {
@@ -86,6 +87,7 @@ async fn run_node(
              holdfast.toml"
         );
     }
+    wait_for_address(&config).await;
     let refusals = Refusals::default();
     let listener = liveness.listen(config.node_address(), identity.clone(), refusals.clone()).await?;
     let peer_address = data_address(config.node_address())?;
@@ -135,6 +137,17 @@ async fn run_node(
     members::init_roster(&services).await?;
     *services.disks.lock().await = LocalDisks::load(&services)?;
     control::run(services, reports, own_requests, listener, liveness).await
+}
+
+/// Waits until the host has the node's address. A late bond or switch must not end the daemon. Until then the daemon
+/// talks to no other node: nobody could reach it, and it may run on a copy of the real host.
+async fn wait_for_address(config: &Config) {
+    if let Err(error) = config.check_address() {
+        tracing::warn!("{error}");
+    }
+    while config.check_address().is_err() {
+        tokio::time::sleep(ADDRESS_POLL_INTERVAL).await;
+    }
 }
 
 /// Returns the number of disks that the node has now. Opening the disks reports an unreadable list.

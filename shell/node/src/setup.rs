@@ -368,9 +368,7 @@ fn check(options: &SetupOptions) -> Result<(DataDir, Vec<ClaimedDisk>), SetupErr
     if let Some(address) = options.management_address.filter(|ip| ip.is_unspecified() || ip.is_multicast()) {
         return Err(SetupError::ManagementAddress { address });
     }
-    if std::net::UdpSocket::bind((options.address, 0))
-        .is_err_and(|e| e.kind() == io::ErrorKind::AddrNotAvailable)
-    {
+    if holdfast_net::listen::host_lacks(options.address) {
         return Err(SetupError::ForeignAddress { address: options.address });
     }
     let path = std::path::absolute(&options.dir)

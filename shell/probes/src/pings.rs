@@ -24,13 +24,7 @@ pub(crate) async fn run(
     mut round: u64,
     peers: impl Fn() -> BTreeMap<NodeId, SocketAddr>,
 ) -> io::Result<()> {
-    let socket = loop {
-        match UdpSocket::bind(address).await {
-            // The host may get its address after the daemon has started.
-            Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => sleep(ROUND).await,
-            bound => break bound?,
-        }
-    };
+    let socket = UdpSocket::bind(address).await?;
     // Fragments would hide a small MTU.
     match address {
         SocketAddr::V4(_) => sockopt::set_ip_mtu_discover(&socket, Ipv4PathMtuDiscovery::DO)?,

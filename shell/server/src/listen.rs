@@ -23,7 +23,7 @@ pub async fn serve(services: Arc<Services>) -> anyhow::Result<()> {
     let tls = services.identity.api_acceptor()?;
     let router = http::router(node.clone(), Access::Token(services.accepted.clone()));
     let serve_tls = |address, router| {
-        let (bound, tls) = (services.management.bind(address), tls.clone());
+        let (bound, tls) = (services.listeners.bind(address), tls.clone());
         async move { http::serve_tls(bound.await, tls, router).await }
     };
     let joins = async {
@@ -32,7 +32,7 @@ pub async fn serve(services: Arc<Services>) -> anyhow::Result<()> {
         }
     };
     let metrics = async {
-        let page = services.management.bind(config.metrics_address()).await;
+        let page = services.listeners.bind(config.metrics_address()).await;
         http::serve_metrics(page, http::metrics_router(node_metrics::make(&services)), readers).await;
     };
     tokio::join!(

@@ -155,23 +155,40 @@ fn a_missing_management_address_is_an_alarm_until_it_appears() {
         remove_address(&cluster, 1);
         cluster.kill(1);
         cluster.start_node(1);
-        let code = "management-address-unusable";
-        cluster.wait_alarm(1, code, "node 1 cannot listen on 192.0.2.1:7402");
+        let code = "address-unusable";
+        cluster.wait_alarm(1, code, "node 1 cannot listen on 192.0.2.1, because its host lacks");
         cluster.hosts().ip(1, &["address", "add", "192.0.2.1/24", "dev", "net"]);
         cluster.wait_healthy();
     });
 }
 
 #[test]
-fn a_daemon_starts_before_its_host_has_its_address() {
+fn the_status_names_a_mistyped_address_for_clients() {
+    let mut cluster = Cluster::start(1);
+    cluster.kill(1);
+    cluster.readdress(1, cluster.address(1).into(), "[listen]\nnbd = \"192.0.2.99\"\n");
+    cluster.start_node(1);
+    until("the status has the problem", LIMIT, || {
+        let status = cluster.try_json(1, &["status"]).unwrap_or_default();
+        status["problems"].to_string().contains("cannot listen on 192.0.2.99, because its host lacks")
+    });
+}
+
+#[test]
+fn a_daemon_waits_for_its_address_and_meanwhile_talks_to_nobody() {
     isolated(|| {
         let mut cluster = Cluster::with(Options { hosts: true, ..Options::new(3) });
-        let address = format!("{}/24", hosts::address(3));
+        let [address, other] = [3, 33].map(|host| format!("{}/24", hosts::address(host)));
         cluster.kill(3);
+        // With the other address, a copy of this host could take the place of the real one.
         cluster.hosts().ip(3, &["address", "delete", &address, "dev", "net"]);
-        cluster.start_node(3);
+        cluster.hosts().ip(3, &["address", "add", &other, "dev", "net"]);
+        cluster.spawn(3);
+        until("the daemon names the address", LIMIT, || cluster.log_tail(3).contains("this host lacks"));
         cluster.wait_down(1, 3);
+        cluster.hosts().ip(3, &["address", "delete", &other, "dev", "net"]);
         cluster.hosts().ip(3, &["address", "add", &address, "dev", "net"]);
+        cluster.wait_responsive(3);
         cluster.wait_healthy();
         assert!(cluster.is_running(3));
         until("the network checks pass", LIMIT, || cluster.try_cli(1, &["network", "check"]).is_ok());

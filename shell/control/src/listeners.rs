@@ -1,0 +1,56 @@
+//! Tells on which of its addresses a node cannot listen, and binds the ports of the API and the metrics page.
+//!
+//! A socket for clients is bound even if the host lacks its address, and works as soon as the address appears. A taken port of
+//! the API or the metrics page never stops the daemon: the node retries.
+
+use crate::config::Config;
+use holdfast_net::activation::bind_beside;
+use holdfast_net::listen::{bind_advice, host_lacks};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::net::TcpListener;
+
+const BIND_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// The sockets that the node could not bind yet.
+#[derive(Default)]
+pub struct Listeners {
+    errors: Mutex<BTreeMap<SocketAddr, String>>,
+}
+
+impl Listeners {
+    /// Returns the addresses on which the node cannot listen now, each with the reason.
+    pub fn error(&self, config: &Config) -> Option<String> {
+        let missing = [config.api, config.iscsi, config.nbd].into_iter().filter(|it| host_lacks(*it));
+        let missing = BTreeSet::from_iter(missing);
+        let missing = missing.iter().map(|address| format!("{address}, because its host lacks this address"));
+        missing.chain(self.errors().values().cloned()).reduce(|all, next| format!("{all}, and on {next}"))
+    }
+
+    fn errors(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, String>> {
+        self.errors.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits until the port is free, and listens on it.
+    pub async fn bind(&self, address: SocketAddr) -> TcpListener {
+        loop {
+            match bind_beside(address, &[]).and_then(TcpListener::from_std) {
+                Ok(listener) => {
+                    if self.errors().remove(&address).is_some() {
+                        tracing::info!(%address, "the node listens now");
+                    }
+                    return listener;
+                }
+                Err(error) => {
+                    let error = format!("{address}: {error} ({})", bind_advice(address.port()));
+                    if self.errors().insert(address, error.clone()).is_none() {
+                        tracing::warn!(%error, "cannot listen; retrying");
+                    }
+                }
+            }
+            tokio::time::sleep(BIND_RETRY_DELAY).await;
+        }
+    }
+}
