@@ -16,6 +16,8 @@ pub struct Services {
     shared: Arc<Shared>,
     /// This node's disks and the nonces with which they were opened.
     pub disks: tokio::sync::Mutex<LocalDisks>,
+    /// The incarnation of this daemon, once it has registered. Until then, the map has that of an earlier daemon.
+    pub incarnation: tokio::sync::watch::Sender<Option<holdfast_types::ProcessIncarnation>>,
     /// True until the first start after `init` or `join` has opened all disks.
     pub is_new: std::sync::atomic::AtomicBool,
     /// Notified when this node receives a stop request.
@@ -60,6 +62,7 @@ impl Services {
             is_new: Default::default(),
             stop: Default::default(),
             witnesses: Default::default(),
+            incarnation: Default::default(),
             listeners: Default::default(),
             scrubbed: Default::default(),
             accepted,

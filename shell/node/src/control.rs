@@ -154,6 +154,7 @@ async fn start_up(services: Arc<Services>, liveness: Liveness, had_forgotten: bo
     let CommandResult::Incarnation(incarnation) = registered else {
         anyhow::bail!("unexpected response from the control plane: expected a process incarnation");
     };
+    services.incarnation.send_replace(Some(incarnation));
     let (started, has_started) = tokio::sync::watch::channel(false);
     let storage = async {
         // Give the engine the latest map before opening the disks, because opening needs the cluster ID. With a

@@ -2,7 +2,6 @@
 //!
 //! Any node can serve a request, because proposals are forwarded to the leader.
 
-use crate::handlers::cluster_test::TestOrder;
 use crate::handlers::joining::JoinLookup;
 use crate::handlers::vms::Creations;
 use crate::handlers::watch::WatchState;
@@ -43,7 +42,6 @@ pub(crate) struct ServerState {
     pub(crate) creations: Creations,
     pub(crate) watched: WatchState,
     pub(crate) quotas: Quotas,
-    pub(crate) test_order: TestOrder,
 }
 
 impl Context {

@@ -56,8 +56,18 @@ pub enum TaskWork {
     Backup(BackupJob),
     /// The task copies the blocks that a clone inherits.
     Flatten(VolumeId),
-    /// The task tests the hosts, disks and links.
-    TestCluster,
+    /// The task tests the hosts, disks and links, and boots this guest.
+    TestCluster(TestGuest),
+}
+
+/// The temporary VM of a cluster's test.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TestGuest {
+    /// The name of the image from which it boots.
+    pub image: String,
+    /// Its memory in bytes. `None` selects the default of a new VM.
+    pub memory: Option<u64>,
+    pub uefi: bool,
 }
 
 impl TaskWork {
@@ -71,8 +81,13 @@ impl TaskWork {
             Self::Backup(BackupJob { work: BackupWork::Restore { ref volumes, .. }, .. }) => {
                 volumes.first().map(|(volume, _)| Subject::Volume(*volume))
             }
-            Self::CreateImage | Self::Backup(_) | Self::TestCluster => None,
+            Self::CreateImage | Self::Backup(_) | Self::TestCluster(_) => None,
         }
+    }
+
+    /// Returns the guest, if the task tests the cluster.
+    pub fn test_guest(&self) -> Option<&TestGuest> {
+        if let Self::TestCluster(guest) = self { Some(guest) } else { None }
     }
 }
 
@@ -82,7 +97,7 @@ const CHECK_VALID_SECONDS: u64 = 24 * 3600;
 impl crate::ClusterMap {
     /// Returns the test of the cluster that is running, if any.
     pub fn cluster_test(&self) -> Option<&Growing<Task>> {
-        self.tasks.values().find(|task| task.ended.is_none() && task.work == TaskWork::TestCluster)
+        self.tasks.values().find(|task| task.ended.is_none() && task.work.test_guest().is_some())
     }
 
     /// Returns the result of the volume's last check, if that is recent.

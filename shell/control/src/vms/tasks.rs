@@ -13,13 +13,13 @@ use std::sync::Arc;
 
 /// Starts each task that the map assigns to this daemon incarnation, exactly once.
 pub(super) fn start_assigned(services: &Arc<Services>, map: &Arc<ClusterMap>) {
-    let run = map.nodes.get(&services.node).map(|n| n.incarnation);
+    let run = *services.incarnation.borrow();
     let is_mine = |task: &&Growing<holdfast_cluster::Task>| {
         task.ended.is_none() && task.node == services.node && Some(task.run) == run
     };
     for task in map.tasks.values().filter(is_mine) {
         // The API's server executes a test, because the test makes the requests that an operator would.
-        if task.work != TaskWork::TestCluster && services.vms.begin_task(task.id) {
+        if task.work.test_guest().is_none() && services.vms.begin_task(task.id) {
             tokio::spawn(execute(services.clone(), map.clone(), task.id, task.work.clone()));
         }
     }
@@ -28,7 +28,7 @@ pub(super) fn start_assigned(services: &Arc<Services>, map: &Arc<ClusterMap>) {
 async fn execute(services: Arc<Services>, map: Arc<ClusterMap>, task: TaskId, work: TaskWork) {
     let logs_success = matches!(work, TaskWork::Rollback(_) | TaskWork::Backup(_));
     let done = match work {
-        TaskWork::TestCluster => return,
+        TaskWork::TestCluster(_) => return,
         TaskWork::Check(volume) => check::volume(&services, volume, task).await,
         TaskWork::Rollback(subject) => {
             until_ended(&services, task, rollback::execute(&services, subject, task))

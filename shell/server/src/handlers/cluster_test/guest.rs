@@ -19,7 +19,7 @@ const SNAPSHOT: &str = "before-test-data";
 
 impl Test {
     pub(super) async fn check_guest(&mut self) {
-        let (map, image) = (self.begin("starting a virtual machine").await, self.request.image.clone());
+        let (map, image) = (self.begin("starting a virtual machine").await, self.guest.image.clone());
         let (first, model) = match in_time(self.start()).await {
             Ok(started) => started,
             Err(finding) => {
@@ -108,11 +108,11 @@ impl Test {
     /// Returns the VM's host and CPU model once its guest loads a system.
     async fn start(&self) -> Result<(NodeId, String), Finding> {
         let map = self.node.services.map();
-        let source = map.images.get(&self.request.image).and_then(|image| map.volumes.get(&image.volume));
-        let (memory, uefi) = (self.request.memory, Some(self.request.uefi));
+        let source = map.images.get(&self.guest.image).and_then(|image| map.volumes.get(&image.volume));
+        let (memory, uefi) = (self.guest.memory, Some(self.guest.uefi));
         let request = CreateVm {
             name: self.name(),
-            image: Some(self.request.image.clone()),
+            image: Some(self.guest.image.clone()),
             pool: source.map(|volume| volume.pool.clone()),
             copies: source.map(|volume| volume.copies.min(copies_in(&map, &volume.pool))),
             settings: VmSettingsPatch {

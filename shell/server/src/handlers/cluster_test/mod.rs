@@ -9,10 +9,12 @@ use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_alarm::{Problem, Severity};
 use holdfast_api::cluster_test::{CLUSTER_TEST, TEST_CLUSTER, TestCluster, TestReport, TestRow, Verdict};
+use holdfast_api::endpoint::Role;
 use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     ClusterMap, Command, CommandResult, DesiredState, MAX_ANSWER_BYTES, TaskCommand, TaskId, TaskWork,
+    TestGuest,
 };
 use holdfast_control::access::Caller;
 use holdfast_control::rejection::unexpected_result;
@@ -21,7 +23,7 @@ use holdfast_director::HostIndex;
 use holdfast_director::vms::PendingReason;
 use holdfast_events::ClusterAction;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Interval between two looks at something that the test waits for.
@@ -30,10 +32,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const STEP_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// Number of hosts from which a cluster survives the loss of one.
 const SAFE_HOSTS: usize = 3;
-
-/// The last request for a test at this node, with its caller.
-#[derive(Default)]
-pub(crate) struct TestOrder(Mutex<Option<(Caller, TestCluster)>>);
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
@@ -53,35 +51,39 @@ impl Context {
             )
             .hint(format!("wait for it, or run `holdfast task cancel {id}`")));
         }
-        let order = (self.caller().clone(), request);
-        *self.server.test_order.0.lock().unwrap_or_else(|e| e.into_inner()) = Some(order);
+        let TestCluster { image, memory, uefi } = request;
+        let work = TaskWork::TestCluster(TestGuest { image, memory, uefi });
         let task = self.new_task(&map, "test the cluster".into()).into();
-        let begin = TaskCommand::Begin { task, work: TaskWork::TestCluster, now: unix_seconds() };
+        let begin = TaskCommand::Begin { task, work, now: unix_seconds() };
         let CommandResult::Task(task) = self.propose(Command::Task(begin)).await? else {
             return Err(unexpected_result());
         };
+        self.audit(ClusterAction::TestStarted { task: task.0 });
         self.show_new_task(task).await
     }
 
-    /// Runs each test that the map assigns to this node, also if its request was never answered.
+    /// Runs each test that the map assigns to this daemon, also if its request was never answered.
     pub(crate) async fn run_cluster_tests(self) {
+        let mut incarnation = self.services.incarnation.subscribe();
+        let Ok(run) = incarnation.wait_for(Option::is_some).await.map(|run| *run) else { return };
+        let own_test = |map: &ClusterMap| {
+            let task =
+                map.cluster_test().filter(|it| it.node == self.services.node && Some(it.run) == run)?;
+            Some((task.id, task.actor.clone()?, task.work.test_guest()?.clone()))
+        };
         let mut maps = self.services.control.map();
-        while maps.changed().await.is_ok() {
-            let own = maps.borrow().cluster_test().filter(|it| it.node == self.services.node).map(|it| it.id);
-            let Some(task) = own else { continue };
-            // A task without an order belongs to an earlier daemon, and the leader ends it.
-            let order = self.server.test_order.0.lock().unwrap_or_else(|e| e.into_inner()).clone();
-            let Some((caller, request)) = order else { continue };
-            let node = self.with_caller(caller);
-            node.audit(ClusterAction::TestStarted { task: task.0 });
-            Test { node, task, request, rows: Vec::new(), reported: Vec::new() }.run().await;
+        while let Ok(Some((task, who, guest))) =
+            maps.wait_for(|map| own_test(map).is_some()).await.map(|map| own_test(&map))
+        {
+            let node = self.with_caller(Caller { who, role: Role::Admin, ..Caller::default() });
+            Test { node, task, guest, rows: Vec::new(), reported: Vec::new() }.run().await;
             self.end_of_task(task).await;
         }
     }
 
     async fn last_cluster_test(self) -> Result<TestReport, ApiError> {
         let map = self.services.map();
-        let task = map.tasks.values().rfind(|task| task.work == TaskWork::TestCluster);
+        let task = map.tasks.values().rfind(|task| task.work.test_guest().is_some());
         Ok(task.and_then(|task| serde_json::from_str(task.result.as_ref()?).ok()).unwrap_or_default())
     }
 
@@ -169,7 +171,7 @@ async fn in_time<T>(step: impl Future<Output = Result<T, Finding>>) -> Result<T,
 struct Test {
     node: Context,
     task: TaskId,
-    request: TestCluster,
+    guest: TestGuest,
     rows: Vec<TestRow>,
     /// The problems that have a row.
     reported: Vec<Problem>,
