@@ -7,6 +7,8 @@ use holdfast_vm::{ExitReason, Lifecycle, PauseReason};
 
 /// Exit reason for a VM whose host has no record of its process.
 pub(crate) const PROCESS_LOST: &str = "its process no longer exists on its host";
+/// Exit reason for the target of a migration that was given up.
+const TARGET_HUNG: &str = "QEMU did not answer, and was stopped; it may have waited for its disks";
 
 /// The role that the map gives a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +58,9 @@ impl Case<'_> {
             }
             // A new process would lack the guest's memory.
             (Some(Outgoing | Loading), None, _) => Action::ReportExit(VmExitKind::Lost, PROCESS_LOST.into()),
+            (Some(Incoming | Loading), Some(Ended(ExitReason::Stopped)), Running) if self.is_unresponsive => {
+                Action::ReportExit(VmExitKind::Stopped, TARGET_HUNG.into())
+            }
             (Some(_), Some(Ended(reason)), _) => Action::ReportExit(exit_kind(reason), reason.to_string()),
             (Some(_), Some(_), Stopped) => Action::Stop,
 
