@@ -173,11 +173,6 @@ impl Host {
         self.locked_since.is_some_and(|since| since.elapsed() < MAX_INSTALL_TIME)
     }
 
-    /// Returns false if the last reading of the package database has failed.
-    pub fn can_read_packages(&self) -> bool {
-        !self.not_checked.contains_key(packages::STATUS)
-    }
-
     /// Makes the next refresh read the package database, although its status file is the same.
     pub fn distrust_packages(&mut self) {
         self.stamp = None;

@@ -96,6 +96,8 @@ struct Watch {
     unsaved_mark: Option<Watching>,
     /// True if something has changed since the findings were published.
     is_stale: bool,
+    /// The things that the host could not check at the last recording.
+    not_checked: Vec<String>,
 }
 
 /// Watches the host that `open` returns, until SIGTERM or SIGINT arrives.
@@ -168,6 +170,7 @@ impl Watch {
                 socket: std::path::absolute(socket).unwrap_or_default(),
             }),
             is_stale: true,
+            not_checked: Vec::new(),
         };
         let was_interrupted = watch.state.watching().is_ok_and(|mark| mark.is_some());
         let start = match (watch.state.has_baseline(), was_interrupted) {
@@ -383,9 +386,7 @@ impl Watch {
             // The scan renews the marks.
             self.next_scan = now;
         }
-        let could_read = self.host.can_read_packages();
         self.refresh_packages();
-        self.is_stale |= could_read != self.host.can_read_packages();
         self.pending.forget_exited(now, |pid| self.table.is_running(pid));
         self.installers.retain(|pid, seen| {
             *seen = if self.table.is_running(*pid) { now } else { *seen };
@@ -488,7 +489,7 @@ impl Watch {
         due.sort_by_cached_key(|path| (!self.pending.has_writer(path.as_str()), !is_required(path)));
         // Under the lock, no restore can come between reading a file and storing it.
         let lock = (!due.is_empty() || !self.is_saved() && now >= self.next_save).then(|| self.state.lock());
-        let (not_checked, until) = (self.host.not_checked(), clock() + limit);
+        let until = clock() + limit;
         for path in due.into_iter().take_while(|_| clock() < until) {
             self.record_file(now, &path);
         }
@@ -496,7 +497,8 @@ impl Watch {
             self.mark(&path.split().0, Role::Folder);
             self.pending.touch(now, path.as_str());
         }
-        self.is_stale |= not_checked != self.host.not_checked();
+        let before = std::mem::replace(&mut self.not_checked, self.host.not_checked());
+        self.is_stale |= before != self.not_checked;
         self.publish();
         if let Some(lock) = lock.filter(|_| !self.is_saved() && now >= self.next_save) {
             self.save(lock, clock() + limit);
