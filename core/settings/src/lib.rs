@@ -19,7 +19,8 @@ pub const HOST_CPU: &str = "host";
 pub const PHYSICAL_BLOCK_SIZES: [u16; 2] = [QEMU_BLOCK_SIZE, STORE_BLOCK_SIZE];
 /// The size that QEMU tells a guest by default, and that an imported guest therefore knows.
 pub const QEMU_BLOCK_SIZE: u16 = 512;
-const STORE_BLOCK_SIZE: u16 = 4096;
+/// The size that a new guest is told.
+pub const STORE_BLOCK_SIZE: u16 = 4096;
 const MIB: u64 = 1 << 20;
 const DEFAULT_BOOT: [BootDevice; 2] = [BootDevice::Disk, BootDevice::Cdrom];
 

@@ -5,3 +5,6 @@ pub(crate) mod command;
 pub(crate) mod record;
 
 pub(crate) use apply::*;
+
+// A new guest is told the size of the store's blocks, because smaller writes cost more.
+const _: () = assert!(holdfast_settings::STORE_BLOCK_SIZE as usize == holdfast_types::BLOCK_BYTES);

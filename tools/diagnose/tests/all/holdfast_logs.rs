@@ -117,5 +117,7 @@ fn a_power_off_explains_a_dead_node() {
             "2026-11-24T22:39:49.999000Z  INFO holdfast_consensus::director: failure detector node=2 liveness=Dead\n",
         ),
     ]);
-    assert_eq!(seen.causes[0].id, "admin-reboot");
+    let (cause, death) = (&seen.causes[0], seen.facts.iter().find(|f| f.rule == "holdfast.node-dead"));
+    assert_eq!(cause.id, "admin-reboot");
+    assert!(cause.explains.contains(&death.expect("a dead node").id), "{cause:?}");
 }
