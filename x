@@ -28,7 +28,7 @@ readonly BROWSER=chromium-headless-shell # the name of both the Debian package a
 readonly TEST_PACKAGES="libiscsi-dev fuse3 systemd iproute2 nftables openssl ethtool procps libxml2-utils cron"
 readonly SCENARIO_PACKAGES="systemd-container openvswitch-switch isolinux genisoimage python3-aiosmtpd prometheus faketime restic rclone openssh-server"
 readonly INCIDENT_PACKAGES="qemu-utils libiscsi-dev fuse3 e2fsprogs iproute2 nftables ethtool openvswitch-switch procps cron"
-readonly LAB_PACKAGES="python3 qemu-utils iproute2 openssh-client dnsmasq-base e2fsprogs fdisk"
+readonly LAB_PACKAGES="python3 qemu-utils iproute2 openssh-client dnsmasq-base e2fsprogs fdisk faketime"
 readonly PACKAGE_TEST_PACKAGES="mmdebstrap debian-archive-keyring systemd-container procps"
 
 # The suites of `./x test SUITE`, which are too long for CI. The columns are the name, the options with their defaults, the
@@ -88,6 +88,7 @@ The incident:
     --logs FILE      save the logs of all hosts in this tar.gz file
 
 The lab: three emulated Debian servers with KVM, called alpha, beta and gamma. It needs two idle cores and 8 GiB.
+The servers' clocks have a third of the real speed.
   lab              build the package, boot new servers, and install a cluster on them by the manual
   lab ssh SERVER [COMMAND]      log in as root
   lab off SERVER, lab on SERVER cut and restore the power

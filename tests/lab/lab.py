@@ -56,7 +56,7 @@ def boot(target):
     Path("messages.jsonl").touch()
     servers.build()
     with open("services.log", "w") as log:
-        subprocess.Popen([sys.executable, HERE / "services.py"], stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
+        subprocess.Popen([sys.executable, "-B", HERE / "services.py"], stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
     run("dnsmasq --conf-file=/dev/null --pid-file --user=root --port=0 --interface=guests --no-ping "
         "--dhcp-range=203.0.113.10,203.0.113.99,infinite".split() + [f"--dhcp-leasefile={Path.cwd()}/leases"])
     for server in SERVERS:

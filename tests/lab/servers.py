@@ -21,6 +21,9 @@ SSH = ["ssh", "-F/dev/null", "-i../id_ed25519", "-oBatchMode=yes", "-oStrictHost
 KERNEL = ("root=/dev/vda rw console=ttyS0 quiet net.ifnames=0 mitigations=off no_timer_check cryptomgr.notests "
           "norandmaps tsc=reliable nowatchdog kvm.halt_poll_ns=0 systemd.default_timeout_start_sec=300")
 LIMIT_SECONDS = 900
+# The servers' clocks run this many times slower than this machine's, so the servers seem that much faster
+# (docs/decisions/0106).
+SLOWDOWN = 3
 
 
 class Failed(Exception):
@@ -54,6 +57,11 @@ def until(what, check, seconds=600):
             why = f": {failure}"
         time.sleep(min(3 + 3 * (time.monotonic() - began), 10))
     raise Failed(f"waited {seconds} s in vain until {what}{why}")
+
+
+def clock_lag():
+    """Returns the seconds by which the lab's time is behind this machine's."""
+    return (time.time() - Path("began").stat().st_mtime) * (1 - 1 / SLOWDOWN)
 
 
 def kill(pid):
@@ -104,7 +112,8 @@ class Server:
         for disk in disks:
             line += f""" -drive file={name}-{disk}.img,format=raw,if=none,id={disk},cache=unsafe
                 -device nvme,id=nvme-{disk},drive={disk},serial={name}-{disk},logical_block_size=4096,physical_block_size=4096"""
-        run(line.split() + ["-append", f"{KERNEL} systemd.hostname={name} lab.server={self.number}"])
+        slow = ["env", "LD_PRELOAD=/usr/$LIB/faketime/libfaketimeMT.so.1", f"FAKETIME=-{clock_lag():.3f} x{1 / SLOWDOWN}"]
+        run(slow + line.split() + ["-append", f"{KERNEL} systemd.hostname={name} lab.server={self.number}"])
 
     def power_off(self):
         if pid := self.pid():
@@ -142,6 +151,7 @@ SERVERS = [Server(1, "alpha", "EPYC"), Server(2, "beta", "Opteron_G5,+xsaveopt")
 
 
 def build():
+    Path("began").touch()
     run("ip link set lo up".split())
     for switch, address in SWITCHES.items():
         for line in f"link add {switch} up type bridge", f"address add {address} dev {switch}":

@@ -5,6 +5,8 @@ import struct
 import threading
 import time
 
+from servers import clock_lag
+
 SECONDS_FROM_1900_TO_1970 = 2208988800
 
 
@@ -22,7 +24,7 @@ def serve_time():
     server.bind(("", 123))
     while True:
         request, client = server.recvfrom(48)
-        now = int((time.time() + SECONDS_FROM_1900_TO_1970) * 2**32) % 2**64
+        now = int((time.time() - clock_lag() + SECONDS_FROM_1900_TO_1970) * 2**32) % 2**64
         server.sendto(struct.pack("!BBbbII4sQ8sQQ", 0x24, 1, 6, -20, 0, 0, b"LOCL", now, request[40:], now, now), client)
 
 

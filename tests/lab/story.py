@@ -59,7 +59,7 @@ def install():
     """The package is installed, and three servers become a cluster."""
     on_all(lambda server: server.wait_until_booted())
     on_all(lambda server: manual(server, "apt install ./holdfast_VERSION_amd64.deb", PACKAGE, "y\n"))
-    for disk, reason in ("~/disk:1G", "ProtectHome"), ("/dev/vda", "is in use"):
+    for disk, reason in ("~/disk:1G", "ReadOnlyPaths"), ("/dev/vda", "is in use"):
         said = refusal(lambda: ALPHA.run(f"holdfast init --addr 10.0.2.1 --disk {disk}"))
         require(reason in said, said)
     for server in SERVERS:
@@ -107,14 +107,15 @@ def prove():
 def cables():
     """A guest runs on while its host's bond loses one cable, and then the other."""
     manual(ALPHA, "holdfast vm run debian-13 db --network user --network lan", {"debian-13 db": "tiny web --memory 128M --disk 32M", "user": "dmz"})
-    before, host = until("the guest writes", lambda: last_block(ALPHA, "web")), host_of("web")
-    for card in "eth0", "eth1":
-        known = len(messages())
+    until("the guest writes", lambda: last_block(ALPHA, "web"))
+    host = host_of("web")
+    for card, other in ("eth0", "eth1"), ("eth1", "eth0"):
+        known, before = len(messages()), last_block(ALPHA, "web")
         host.set_cable(card, False)
         # The second fault begins before the alarm of the first has ended.
         if card == "eth0":
             wait_until_told(known, "bond-degraded")
-        until(f"the status names {card}", lambda: any(it["code"] == "bond-degraded" and card in it["summary"] for it in ALPHA.ask("status")["problems"]))
+        until(f"the status says that only {other} is left", lambda: any(f"only {other} left" in it["summary"] for it in ALPHA.ask("status")["problems"]))
         goes_on(before)
         host.set_cable(card, True)
         until("the link is back", lambda: host.run("grep -c 'MII Status: up' /proc/net/bonding/bond0") == "3\n")
@@ -175,7 +176,8 @@ def blackout():
     on_all(lambda server: server.power_on())
     on_all(lambda server: server.wait_until_booted())
     goes_on(before, booted_again=True)
-    return {"node-down", "vm-down", "no-quorum"}
+    # The servers boot at different speeds, so each of these can be true for a while.
+    return {"node-down", "vm-down", "no-quorum", "writes-blocked"}
 
 
 def backup():
