@@ -62,10 +62,12 @@ pub(super) async fn check_local(
     segment: SegmentKey,
     pace: Pace,
 ) -> Option<SegmentCheckResult> {
+    let mut findings = Vec::new();
     let report = loop {
         let (number, wait) = shared.replies.checks.expect();
         shared.data.input(Input::Check { number, segment, pace });
         let report = wait.await.ok()??;
+        findings = merge(findings, block_findings(&shared.map(), segment, &report));
         let Some(command) = verdict_command(&shared.map(), segment, &report) else { break report };
         // The in-sync set has changed during the check, so a copy that was not compared may be wrong too.
         let result = shared.propose_until_done(Command::Copy(command)).await;
@@ -77,6 +79,13 @@ pub(super) async fn check_local(
     if let Some(unreadable) = report.has_unreadable_block() {
         disk_reports::report_unreadable(shared, segment.segment, unreadable).await;
     }
+    let skipped = report.skipped.iter().map(|r| r.node).collect();
+    let (unsettled, unlisted) = (report.unsettled, report.unlisted());
+    Some(SegmentCheckResult { bytes: report.bytes, skipped, unsettled, findings, unlisted })
+}
+
+/// Returns a finding for each copy of a block that is damaged, or differs from the others.
+fn block_findings(map: &ClusterMap, segment: SegmentKey, report: &Comparison) -> Vec<CheckFinding> {
     let start = u64::from(segment.segment.index) * SEGMENT_BYTES;
     let mut findings = Vec::new();
     for difference in &report.differences {
@@ -84,7 +93,7 @@ pub(super) async fn check_local(
         let place = difference
             .snapshots
             .as_ref()
-            .map(|range| in_snapshots(&shared.map(), segment.segment.volume, range))
+            .map(|range| in_snapshots(map, segment.segment.volume, range))
             .unwrap_or_default();
         for (replica, digest) in &difference.copies {
             let what = match digest.content {
@@ -109,9 +118,18 @@ pub(super) async fn check_local(
             });
         }
     }
-    let skipped = report.skipped.iter().map(|r| r.node).collect();
-    let (unsettled, unlisted) = (report.unsettled, report.unlisted());
-    Some(SegmentCheckResult { bytes: report.bytes, skipped, unsettled, findings, unlisted })
+    findings
+}
+
+/// Merges the findings of two passes over one segment. The later pass no longer sees what the earlier one has repaired,
+/// or has had rebuilt. Where it still finds a fault, its finding replaces the earlier one.
+fn merge(mut earlier: Vec<CheckFinding>, later: Vec<CheckFinding>) -> Vec<CheckFinding> {
+    earlier.retain(|old| {
+        !later.iter().any(|new| new.offset == old.offset && (new.disk == old.disk || !old.repaired))
+    });
+    earlier.extend(later);
+    earlier.sort_by_key(|finding| finding.offset);
+    earlier
 }
 
 /// Returns the command that tells the control plane whether the copies differ, unless that changes nothing.
@@ -168,11 +186,13 @@ pub(super) async fn volume(services: &Arc<Services>, id: VolumeId, task: TaskId)
     let total = segments.len() as u32;
     let mut report = CheckReport { volume: volume.name.clone(), segments: total, ..Default::default() };
     let (mut skipped, mut behind, mut until) = (BTreeSet::new(), BTreeSet::new(), None);
+    let mut earlier = Vec::new();
     while let Some(info) = segments.front() {
         if services.map().tasks.get(&task).is_none_or(|task| task.ended.is_some()) {
             return Err("cancelled".into());
         }
         let mut checked = check_segment(services, info).await.map_err(|e| e.to_string())?;
+        checked.findings = merge(std::mem::take(&mut earlier), checked.findings);
         // Fetch the latest map the first time that a node's copy is skipped, to decide whether to wait for
         // it. The local map may still show the node as down, although the user has already seen it come back.
         let map = match checked.skipped.is_subset(&skipped) {
@@ -185,6 +205,7 @@ pub(super) async fn volume(services: &Arc<Services>, id: VolumeId, task: TaskId)
         let deadline = || Instant::now() + WAIT_FOR_COPIES;
         let is_worth_waiting = is_stuck || !worth_waiting(&map, &checked.skipped).is_empty();
         if is_worth_waiting && Instant::now() < *until.get_or_insert_with(deadline) {
+            earlier = checked.findings;
             sleep(RETRY_DELAY).await;
             continue;
         }
@@ -195,8 +216,11 @@ pub(super) async fn volume(services: &Arc<Services>, id: VolumeId, task: TaskId)
             checked.findings.splice(..0, segment_findings(current, volume.size, problem));
         }
         let is_in_doubt = |map: &ClusterMap| map.differences.contains_key(&info.key.segment);
-        if checked.findings.is_empty() && is_in_doubt(&map) && is_in_doubt(&*services.newest_map().await) {
-            checked.findings = segment_findings(current, volume.size, STILL_IN_DOUBT);
+        if checked.findings.iter().all(|it| it.repaired)
+            && is_in_doubt(&map)
+            && is_in_doubt(&*services.newest_map().await)
+        {
+            checked.findings.splice(..0, segment_findings(current, volume.size, STILL_IN_DOUBT));
         }
         behind.extend(current.members.iter().filter(|m| !current.active.set.contains(m)).map(|m| m.node));
         segments.pop_front();
@@ -310,6 +334,19 @@ mod tests {
             map.nodes.insert(id, node);
         }
         map
+    }
+
+    #[test]
+    fn a_second_pass_hides_nothing_that_the_first_has_mended() {
+        let at = |offset, disk: &str, repaired| CheckFinding {
+            offset,
+            disk: disk.into(),
+            repaired,
+            ..Default::default()
+        };
+        let (rebuilt, repaired, minority) = (at(0, "a", false), at(4096, "a", true), at(4096, "c", false));
+        let first = vec![rebuilt.clone(), repaired.clone(), at(4096, "b", false), minority.clone()];
+        assert_eq!(merge(first, vec![minority.clone()]), [rebuilt, repaired, minority]);
     }
 
     #[test]

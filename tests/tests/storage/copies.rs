@@ -34,9 +34,15 @@ fn a_volume_that_began_on_one_host_becomes_safe_under_writes_and_can_give_its_co
 
     let refusal = |line: &str| cluster.refused(2, &line.split(' ').collect::<Vec<_>>());
     assert!(refusal("volume set demo --copies 1").contains("--yes"));
-    cluster.run(2, "volume rm clone --yes --disconnect");
+    // Each change now needs both remaining nodes, so a busy one can leave the outcome of a request unknown.
+    until("the clone is in the bin", LIMIT, || {
+        cluster.try_cli(2, &["volume", "rm", "clone", "--yes", "--disconnect"]).is_ok()
+            || cluster.run(2, "bin ls").contains("clone")
+    });
     assert!(refusal("volume set base --copies 2 --yes").contains("is the origin of clone 'clone~"));
-    cluster.run(2, "volume set demo --copies 1 --yes");
+    until("the copies are lowered", LIMIT, || {
+        cluster.try_cli(2, &["volume", "set", VOLUME, "--copies", "1", "--yes"]).is_ok()
+    });
     until(
         "one copy is left",
         LIMIT,
