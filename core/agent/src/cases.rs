@@ -7,8 +7,6 @@ use holdfast_vm::{ExitReason, Lifecycle, PauseReason};
 
 /// Exit reason for a VM whose host has no record of its process.
 pub(crate) const PROCESS_LOST: &str = "its process no longer exists on its host";
-/// Exit reason for the target of a migration that was given up.
-const TARGET_HUNG: &str = "QEMU did not answer, and was stopped; it may have waited for its disks";
 
 /// The role that the map gives a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,9 +56,6 @@ impl Case<'_> {
             }
             // A new process would lack the guest's memory.
             (Some(Outgoing | Loading), None, _) => Action::ReportExit(VmExitKind::Lost, PROCESS_LOST.into()),
-            (Some(Incoming | Loading), Some(Ended(ExitReason::Stopped)), Running) if self.is_unresponsive => {
-                Action::ReportExit(VmExitKind::Stopped, TARGET_HUNG.into())
-            }
             (Some(_), Some(Ended(reason)), _) => Action::ReportExit(exit_kind(reason), reason.to_string()),
             (Some(_), Some(_), Stopped) => Action::Stop,
 
@@ -87,7 +82,7 @@ impl Case<'_> {
 
 fn exit_kind(reason: &ExitReason) -> VmExitKind {
     match reason {
-        ExitReason::Stopped => VmExitKind::Stopped,
+        ExitReason::Stopped | ExitReason::Hung => VmExitKind::Stopped,
         ExitReason::ShutDownByGuest => VmExitKind::ShutDown,
         ExitReason::GuestPanicked => VmExitKind::Panicked,
         ExitReason::HostRestarted => VmExitKind::Lost,

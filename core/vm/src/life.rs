@@ -54,6 +54,8 @@ pub enum ExitReason {
     ShutDownByGuest,
     /// Holdfast stopped the process.
     Stopped,
+    /// Holdfast stopped a process that no longer answered.
+    Hung,
     GuestPanicked,
     /// The process ended with its host, as in a power cut.
     HostRestarted,
@@ -116,8 +118,8 @@ pub enum ProcessInput<'a> {
     Status(RunState),
     /// QEMU sent an event.
     Event(&'a Event),
-    /// The daemon is about to terminate the process.
-    StopAsked,
+    /// The daemon is about to terminate the process, for this reason.
+    StopAsked(ExitReason),
     /// The process has exited.
     Gone {
         /// A description of the exit, from the operating system and QEMU's log.
@@ -141,7 +143,7 @@ impl Lifecycle {
             (_, ProcessInput::GoneWithHost) => Self::Ended(ExitReason::Stopped),
             (Self::Stopping(ending), ProcessInput::Gone { .. }) => Self::Ended(ending),
             (Self::Stopping(ending), _) => Self::Stopping(ending),
-            (_, ProcessInput::StopAsked) => Self::Stopping(ExitReason::Stopped),
+            (_, ProcessInput::StopAsked(reason)) => Self::Stopping(reason.clone()),
             (_, ProcessInput::Gone { how }) => Self::Ended(ExitReason::Crashed { how: (*how).into() }),
             (life, ProcessInput::Status(state)) => life.after_status(*state),
             (life, ProcessInput::Event(event)) => life.after_event(event),
@@ -205,6 +207,9 @@ impl fmt::Display for ExitReason {
         match self {
             Self::ShutDownByGuest => f.write_str("the guest powered off"),
             Self::Stopped => f.write_str("stopped"),
+            Self::Hung => {
+                f.write_str("QEMU did not answer, and was stopped; it may have waited for its disks")
+            }
             Self::GuestPanicked => f.write_str("the guest kernel panicked"),
             Self::HostRestarted => f.write_str("its host was reset or lost power"),
             Self::Crashed { how } => f.write_str(how),
