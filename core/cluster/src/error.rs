@@ -170,7 +170,7 @@ pub enum CommandError {
     #[error("backup target {name} is used by {used_by}")]
     BackupTargetUsed { name: String, used_by: String },
     #[error("task {} is doing the same already", .0.0)]
-    BackupRuns(crate::TaskId),
+    TaskRuns(crate::TaskId),
     #[error("backup target {name} is not pruned while it has damage")]
     BackupTargetDamaged { name: String },
     #[error("backup target {target} already has this location or this repository")]

@@ -193,7 +193,7 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         }
         E::SnapshotPending { .. } => (Conflict, "try again in a moment"),
         E::SnapshotGone => (NotFound, "try again; `holdfast status` shows whether the volume can be written"),
-        E::RollbackRuns { .. } | E::BackupRuns(_) | E::BackupIsRead(_) => {
+        E::RollbackRuns { .. } | E::TaskRuns(_) | E::BackupIsRead(_) => {
             (Conflict, "`holdfast task ls` shows the progress")
         }
         E::RollbackUnfinished { name } => {

@@ -86,6 +86,11 @@ impl Services {
         self.shared.clone()
     }
 
+    /// Returns true if the task has not ended, and is assigned to this daemon.
+    pub fn executes(&self, task: &holdfast_cluster::Task) -> bool {
+        task.ended.is_none() && task.node == self.node && Some(task.run) == *self.incarnation.borrow()
+    }
+
     pub(crate) fn request_stop(&self) {
         self.stop.notify_one();
     }

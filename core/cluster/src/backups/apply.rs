@@ -119,7 +119,7 @@ fn set_target(map: &mut ClusterMap, name: String, new: &BackupTarget) -> Outcome
     let (target, new) = (target.make_mut(), new.clone());
     if target.location != new.location {
         // The new place may have an incomplete copy, so no check of the old place counts.
-        checking.map_or(Ok(()), |task| Err(CommandError::BackupRuns(task)))?;
+        checking.map_or(Ok(()), |task| Err(CommandError::TaskRuns(task)))?;
         target.verified = None;
         target.integrity.make_mut().withdraw_all();
         target.damage.iter_mut().for_each(|damage| damage.make_mut().is_located = false);
@@ -196,7 +196,7 @@ fn begin(map: &mut ClusterMap, job: BackupJob, task: &NewTask, now: UnixSeconds)
         return Err(CommandError::BackupTargetDamaged { name: job.target });
     }
     if let Some(task) = map.conflicting_task(&job) {
-        return Err(CommandError::BackupRuns(task));
+        return Err(CommandError::TaskRuns(task));
     }
     let task = tasks::begin(map, task, TaskWork::Backup(job), now)?;
     Ok((SingleResult::Task(task), Changed::Yes))

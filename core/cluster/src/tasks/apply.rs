@@ -22,6 +22,9 @@ pub(crate) fn begin(
     now: UnixSeconds,
 ) -> Result<TaskId, CommandError> {
     check_task_limit(map)?;
+    if let Some(running) = work.test_guest().and_then(|_| map.cluster_test()) {
+        return Err(CommandError::TaskRuns(running.id));
+    }
     new.actor.iter().try_for_each(|actor| access::check_requester(actor))?;
     map.last_task += 1;
     let id = TaskId(map.last_task);

@@ -152,7 +152,7 @@ fn a_running_backup_sees_at_most_one_pruning() {
     let backup = begin(&mut map, store.clone()).expect("a backup");
     let pruning = begin(&mut map, BackupWork::Prune).expect("the first pruning only marks its data");
     end(&mut map, pruning);
-    assert_eq!(begin(&mut map, BackupWork::Prune), Err(CommandError::BackupRuns(backup)));
+    assert_eq!(begin(&mut map, BackupWork::Prune), Err(CommandError::TaskRuns(backup)));
     end(&mut map, backup);
     begin(&mut map, store).expect("the next backup");
     begin(&mut map, BackupWork::Prune).expect("later backups do not starve the pruning");

@@ -8,16 +8,12 @@ use crate::{Shared, backups, check, space, unix_seconds};
 use holdfast_api::ApiError;
 use holdfast_api::endpoint::Role;
 use holdfast_cluster::{ClusterMap, Command, NewTask, TaskCommand, TaskId, TaskWork};
-use holdfast_types::{Growing, NodeId};
+use holdfast_types::NodeId;
 use std::sync::Arc;
 
 /// Starts each task that the map assigns to this daemon incarnation, exactly once.
 pub(super) fn start_assigned(services: &Arc<Services>, map: &Arc<ClusterMap>) {
-    let run = *services.incarnation.borrow();
-    let is_mine = |task: &&Growing<holdfast_cluster::Task>| {
-        task.ended.is_none() && task.node == services.node && Some(task.run) == run
-    };
-    for task in map.tasks.values().filter(is_mine) {
+    for task in map.tasks.values().filter(|task| services.executes(task)) {
         // The API's server executes a test, because the test makes the requests that an operator would.
         if task.work.test_guest().is_none() && services.vms.begin_task(task.id) {
             tokio::spawn(execute(services.clone(), map.clone(), task.id, task.work.clone()));
@@ -95,6 +91,7 @@ async fn until_ended<T>(
 
 /// Returns a task for the current daemon of `node`. Without a caller, the cluster itself starts the task.
 pub fn local_task(node: NodeId, caller: Option<&Caller>, map: &ClusterMap, what: String) -> NewTask {
+    // The map can show this daemon's registration before the answer has set `Services::incarnation`.
     let run = map.nodes.get(&node).map(|n| n.incarnation).unwrap_or_default();
     let actor = caller.map(|caller| caller.who.clone());
     let is_by_admin = caller.is_some_and(|caller| caller.role == Role::Admin);

@@ -84,3 +84,14 @@ fn a_check_task_keeps_its_first_result() {
         (Some("ops"), Some("{}"), Some(NOW))
     );
 }
+
+#[test]
+fn only_one_test_of_the_cluster_runs_at_a_time() {
+    let mut map = cluster(1);
+    let work = TaskWork::TestCluster(crate::TestGuest { image: "tiny".into(), memory: None, uefi: false });
+    let begin = Command::Task(TaskCommand::Begin { task: NewTask::default().into(), work, now: NOW });
+    ok(&mut map, begin.clone());
+    assert_eq!(apply(&mut map, begin.clone()), Err(CommandError::TaskRuns(TaskId(1))));
+    ok(&mut map, Command::Task(TaskCommand::End { task: TaskId(1), error: None, now: NOW }));
+    ok(&mut map, begin);
+}

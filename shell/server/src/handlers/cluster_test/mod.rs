@@ -8,10 +8,10 @@ use super::vms::{fits_a_host, size_by_image};
 use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_alarm::{Problem, Severity};
+use holdfast_api::ApiError;
 use holdfast_api::cluster_test::{CLUSTER_TEST, TEST_CLUSTER, TestCluster, TestReport, TestRow, Verdict};
 use holdfast_api::endpoint::Role;
 use holdfast_api::tasks::Task;
-use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     ClusterMap, Command, CommandResult, DesiredState, MAX_ANSWER_BYTES, TaskCommand, TaskId, TaskWork,
     TestGuest,
@@ -44,13 +44,6 @@ impl Context {
         let map = self.confirmed_map().await?;
         size_by_image(&map, &request.image, None)?;
         request.memory.iter().try_for_each(|memory| fits_a_host(&map, *memory))?;
-        if let Some(TaskId(id)) = map.cluster_test().map(|task| task.id) {
-            return Err(ApiError::new(
-                ErrorKind::Conflict,
-                format!("task {id} is testing the cluster already"),
-            )
-            .hint(format!("wait for it, or run `holdfast task cancel {id}`")));
-        }
         let TestCluster { image, memory, uefi } = request;
         let work = TaskWork::TestCluster(TestGuest { image, memory, uefi });
         let task = self.new_task(&map, "test the cluster".into()).into();
@@ -64,11 +57,9 @@ impl Context {
 
     /// Runs each test that the map assigns to this daemon, also if its request was never answered.
     pub(crate) async fn run_cluster_tests(self) {
-        let mut incarnation = self.services.incarnation.subscribe();
-        let Ok(run) = incarnation.wait_for(Option::is_some).await.map(|run| *run) else { return };
+        drop(self.services.incarnation.subscribe().wait_for(Option::is_some).await);
         let own_test = |map: &ClusterMap| {
-            let task =
-                map.cluster_test().filter(|it| it.node == self.services.node && Some(it.run) == run)?;
+            let task = map.cluster_test().filter(|task| self.services.executes(task))?;
             Some((task.id, task.actor.clone()?, task.work.test_guest()?.clone()))
         };
         let mut maps = self.services.control.map();
