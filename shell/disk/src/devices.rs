@@ -16,12 +16,12 @@ const BACKING_FILE: &str = "loop/backing_file";
 /// Returns the block devices and partitions that have at least `min_bytes`.
 pub fn block_devices(min_bytes: u64) -> Vec<PathBuf> {
     let path_of = |entry: fs::DirEntry| {
-        let read = |name| fs::read_to_string(entry.path().join(name)).ok();
-        let sectors: u64 = read("size")?.trim().parse().ok()?;
+        let read = |name| attribute(&entry.path(), name);
+        let sectors: u64 = read("size")?.parse().ok()?;
         // The number of a device-mapper device changes at boot, but its name does not.
         let path = match read("dm/name") {
-            Some(name) => Path::new("/dev/mapper").join(name.trim()),
-            None => Path::new("/dev").join(entry.file_name().to_string_lossy().replace('!', "/")),
+            Some(name) => Path::new("/dev/mapper").join(name),
+            None => node_of(&entry.path())?,
         };
         (sectors >= min_bytes / SECTOR_BYTES as u64).then_some(path)
     };
@@ -48,14 +48,19 @@ fn attribute(folder: &Path, name: &str) -> Option<String> {
     Some(fs::read_to_string(folder.join(name)).ok()?.trim().to_owned()).filter(|value| !value.is_empty())
 }
 
-/// Returns the file behind a loop device or one of its partitions, and the offset in bytes at which the device begins.
-pub(crate) fn backing_file(device: &Metadata) -> Option<(PathBuf, u64)> {
-    let number = |folder: &Path, name| attribute(folder, name)?.parse::<u64>().ok();
-    let mut folder = sysfs_folder(device);
-    let start = number(&folder, "start");
-    folder.extend(start.map(|_| ".."));
-    let offset = number(&folder, "loop/offset")? + start.unwrap_or(0) * SECTOR_BYTES as u64;
-    Some((attribute(&folder, BACKING_FILE)?.into(), offset))
+/// Returns the device of a partition or the file of a loop device, and the offset in bytes at which `device` begins there.
+pub(crate) fn underlying(device: &Metadata) -> Option<(PathBuf, u64)> {
+    let folder = sysfs_folder(device);
+    let number = |name| attribute(&folder, name)?.parse::<u64>().ok();
+    match number("start") {
+        Some(sector) => Some((node_of(folder.canonicalize().ok()?.parent()?)?, sector * SECTOR_BYTES as u64)),
+        None => Some((attribute(&folder, BACKING_FILE)?.into(), number("loop/offset")?)),
+    }
+}
+
+/// Returns the path in `/dev` of the device with this folder in sysfs.
+fn node_of(folder: &Path) -> Option<PathBuf> {
+    Some(Path::new("/dev").join(folder.file_name()?.to_string_lossy().replace('!', "/")))
 }
 
 /// Returns true for a write-protected device. Linux opens one for writing, and refuses only the writes.

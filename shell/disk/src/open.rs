@@ -2,7 +2,7 @@
 
 use crate::{
     buffer::{ALIGN, BufferPool},
-    devices::{backing_file, check_not_multipath, is_write_protected},
+    devices::{check_not_multipath, is_write_protected, underlying},
     error::{DiskError, DiskErrorKind},
 };
 use holdfast_types::BLOCK_BYTES;
@@ -36,7 +36,7 @@ const LOCK_RETRY: Duration = Duration::from_millis(20);
 #[derive(Debug)]
 pub struct OpenDisk {
     file: File,
-    /// The files behind a loop device. Their locks keep its bytes from becoming a second disk.
+    /// A device, and the devices and files below it. Their locks keep its bytes from becoming a second disk.
     _backing: Vec<File>,
     size: u64,
     memory_align: usize,
@@ -62,7 +62,7 @@ impl OpenDisk {
         // The metadata of a block device does not contain its size, so seek to the end.
         let size = (&file).seek(SeekFrom::End(0)).map_err(|e| DiskError::os(path, "find its size", e))?;
         let size = size - size % BLOCK_BYTES as u64;
-        let backing = when_free(device, || lock_backing_files(path, meta.clone(), size))?;
+        let backing = if device { when_free(device, || lock_bytes(path, size))? } else { Vec::new() };
         Ok(OpenDisk { file, _backing: backing, size, memory_align: memory_align(path) })
     }
 
@@ -137,18 +137,22 @@ fn when_free<T>(is_device: bool, attempt: impl Fn() -> Result<T, DiskError>) -> 
     }
 }
 
-/// Locks the `size` bytes of a loop device in its file, and in the next file if that is a loop device too. Several
-/// devices may use different parts of one file.
-fn lock_backing_files(path: &Path, mut meta: Metadata, size: u64) -> Result<Vec<File>, DiskError> {
-    let (mut files, mut start) = (Vec::new(), 0);
+/// Locks the `size` bytes of a device on each level below it: a partition lies in a device, and a loop device in a file
+/// or another device. Several disks may use different parts of one level.
+fn lock_bytes(path: &Path, size: u64) -> Result<Vec<File>, DiskError> {
+    let (mut files, mut next) = (Vec::new(), Some((path.to_owned(), 0)));
     // A file that was deleted, or lies outside of this mount namespace, cannot be opened.
-    while meta.file_type().is_block_device()
-        && let Some((backing, offset)) = backing_file(&meta)
-        && let Ok(file) = File::open(backing)
+    while let Some((level, start)) = next.take()
+        && let Ok(file) = File::open(level)
     {
-        start += offset;
-        locked(file.try_lock_shared().and_then(|()| lock_range(&file, start, size)), path)?;
-        meta = file.metadata().map_err(|e| DiskError::os(path, "read the metadata of its file", e))?;
+        let meta = file.metadata().map_err(|e| DiskError::os(path, "read the metadata of its file", e))?;
+        locked(lock_range(&file, start, size), path)?;
+        if meta.is_file() {
+            // A file that is a disk itself has only this kind of lock.
+            locked(file.try_lock_shared(), path)?;
+        } else {
+            next = underlying(&meta).map(|(below, offset)| (below, start + offset));
+        }
         files.push(file);
     }
     Ok(files)

@@ -207,6 +207,19 @@ fn a_partition_of_a_loop_device_and_its_file_never_become_two_disks() {
 }
 
 #[test]
+fn a_partition_and_a_loop_device_on_its_device_never_become_two_disks() {
+    // Without its file, the partitioned device stands for a drive.
+    let said = with_loop_device(
+        r#"truncate -s 3G "$1.drive"; trap 'losetup --detach $over $whole' EXIT
+        whole=$(losetup --find --show --partscan "$1.drive"); rm "$1.drive"; addpart $whole 1 $((2 << 20)) $((2 << 20))
+        mknod "$1.part" b $(tr : ' ' <"/sys/class/block/${whole#/dev/}p1/dev")
+        over=$(losetup --find --show --offset 1G $whole)
+        init --disk "$1.part" --disk $over || init --disk $whole --disk $over || init --disk "$1.part""#,
+    );
+    assert_eq!(said.matches("is in use").count(), 2, "{said}");
+}
+
+#[test]
 fn a_locked_device_is_awaited_only_while_udev_is_at_work() {
     // The sleep inherits the lock, and stands for a slow rule of udev.
     let said = with_loop_device(
