@@ -218,3 +218,26 @@ fn a_full_state_disk_does_not_keep_a_file_damaged() {
         assert_eq!((tree.read(CRONTAB), tree.read(copy.as_str().expect("a path"))), (good.into(), bad));
     });
 }
+
+#[test]
+fn a_repair_waits_for_a_busy_disk() {
+    isolated(|| {
+        let tree = GuardedTree::new();
+        let (job, good) = ("/etc/cron.d/job", "# good\n");
+        tree.write(job, good);
+        tree.baseline();
+        tree.write(job, [0; 7]);
+        tree.shell("mkdir ../backing");
+        let busy = tree.path("/etc/cron.d");
+        let power = PowerCut::mount(&busy, &tree.folder().join("backing")).expect("FUSE mounts");
+        tree.write(job, [0; 7]);
+        let hung = power.hang();
+        let mut repair = tree.command(&["repair"]).stderr(Stdio::piped()).spawn().expect("the guard starts");
+        let mut log = BufReader::new(repair.stderr.take().expect("a pipe")).lines().map_while(Result::ok);
+        assert!(log.any(|line| line.contains("tries again")));
+        succeed("umount", &["--lazy", "--no-canonicalize", &busy.to_string_lossy()]);
+        drop(hung);
+        assert!(repair.wait().expect("the repair ends").success());
+        assert_eq!(tree.read(job), good.as_bytes());
+    });
+}

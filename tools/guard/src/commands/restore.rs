@@ -15,6 +15,10 @@ use serde::Serialize;
 use serde_json::json;
 use std::io::{IsTerminal, stdin};
 use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+/// Time for which the repair waits for the system disk of a booting host. cron and the guard wait meanwhile.
+const BUSY_DISK_WAIT: Duration = Duration::from_secs(120);
 
 /// A version with its content.
 struct Choice {
@@ -109,6 +113,23 @@ pub fn repair(options: &Options<'_>) -> Result<ExitCode, Error> {
     Ok(ExitCode::from(u8::from(!failures.is_empty())))
 }
 
+/// Examines all files, and begins anew if the system disk was too busy. Returns false if it stays so.
+fn examine_patiently(host: &mut Host) -> bool {
+    let deadline = Instant::now() + BUSY_DISK_WAIT;
+    loop {
+        let stalls = host.tree().system_stalls();
+        host.refresh_packages();
+        host.refresh_accounts();
+        host.examine_all(Default::default());
+        let is_complete = host.tree().system_stalls() == stalls;
+        if is_complete || Instant::now() >= deadline {
+            return is_complete;
+        }
+        output::log("the system disk does not answer; the repair tries again");
+        std::thread::sleep(crate::tree::TIMEOUT);
+    }
+}
+
 fn repair_files(
     mut host: Host,
     state: &State,
@@ -116,7 +137,9 @@ fn repair_files(
     failures: &mut Vec<String>,
 ) {
     let after_crash = state.watching().ok().flatten().is_some_and(|mark| mark.boot_id != watch::boot_id());
-    host.examine_all(Default::default());
+    if !examine_patiently(&mut host) {
+        failures.extend(host.not_checked().iter().map(|line| format!("Not checked: {line}")));
+    }
     let damaged =
         host.files().filter(|(path, file)| !is_vendor(path) && host.judge().needs_repair(file, after_crash));
     for (path, file) in Vec::from_iter(damaged.map(|(path, file)| (path.clone(), file.clone()))) {

@@ -202,9 +202,10 @@ impl Host {
             self.tree.attempt_within(STALL_TIMEOUT, &HostPath::new(packages::STATUS), move |root, _| {
                 Ok((Database::load(root, &mut ledger)?, ledger))
             });
-        // A reading that has stalled is repeated when it has ended. Any other error would only recur.
-        self.stamp =
-            Some(stamp).filter(|_| !loaded.as_ref().is_err_and(|e| e.kind() == io::ErrorKind::TimedOut));
+        // The file system may recover. An error in the content would only recur.
+        let may_pass =
+            |error: &io::Error| error.kind() == io::ErrorKind::TimedOut || error.raw_os_error().is_some();
+        self.stamp = Some(stamp).filter(|_| !loaded.as_ref().is_err_and(may_pass));
         let Some((database, ledger)) = self.checked(packages::STATUS, loaded).flatten() else { return false };
         // A package's lists and its version do not change at the same moment.
         let is_settled = self.tree.attempt(&HostPath::new(packages::STATUS), move |root, _| {

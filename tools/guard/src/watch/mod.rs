@@ -96,7 +96,7 @@ struct Watch {
     unsaved_mark: Option<Watching>,
     /// True if something has changed since the findings were published.
     is_stale: bool,
-    /// The things that the host could not check at the last recording.
+    /// The things that the host could not check when the findings were last published.
     not_checked: Vec<String>,
 }
 
@@ -497,8 +497,6 @@ impl Watch {
             self.mark(&path.split().0, Role::Folder);
             self.pending.touch(now, path.as_str());
         }
-        let before = std::mem::replace(&mut self.not_checked, self.host.not_checked());
-        self.is_stale |= before != self.not_checked;
         self.publish();
         if let Some(lock) = lock.filter(|_| !self.is_saved() && now >= self.next_save) {
             self.save(lock, clock() + limit);
@@ -542,12 +540,14 @@ impl Watch {
     fn publish(&mut self) {
         self.published.confirm();
         self.host.take_news().into_iter().for_each(|(owner, record)| self.journal.add(owner, record));
+        let before = std::mem::replace(&mut self.not_checked, self.host.not_checked());
+        self.is_stale |= before != self.not_checked;
         if !std::mem::take(&mut self.is_stale) {
             return;
         }
         let (findings, limits) =
             (self.host.findings(), self.limits.iter().map(|(name, why)| format!("{name}: {why}")));
-        let summary = summarise(&findings, limits.chain(self.host.not_checked()).collect());
+        let summary = summarise(&findings, limits.chain(self.not_checked.clone()).collect());
         self.published.set(summary, self.host.activity().clone());
         self.published.set_raised_links(self.host.links().raised());
         let logged = std::mem::take(&mut self.logged);
