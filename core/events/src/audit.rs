@@ -31,6 +31,7 @@ pub enum ClusterAction {
     TaskCancelled { task: u64 },
     CpuBaselinesSet { models: alloc::vec::Vec<String> },
     TestStarted { task: u64 },
+    OutcomeUnknown { request: String },
 }
 
 impl ClusterAction {
@@ -114,6 +115,9 @@ impl ClusterAction {
             }
             Self::TestStarted { task } => {
                 info("cluster-test-started", format!("a test of the cluster was started as task {task}"))
+            }
+            Self::OutcomeUnknown { request } => {
+                info("outcome-unknown", format!("the request {request} may or may not have been carried out"))
             }
             Self::TaskCancelled { task } => info("task-cancelled", format!("task {task} was cancelled")),
         }

@@ -161,6 +161,7 @@ async fn serve(
     match handler {
         Handler::Reply(prepare) => {
             let work = request.admit(operation, prepare(node.clone(), &request))?;
+            let work = request.audit_unknown_outcome(&node, work);
             let reply = match request.idempotency_key(operation)? {
                 Some(key) => return execute_once(operation, &node, key, request.hash(), work, ticket).await,
                 None if needs_turn => ticket.run(work, Duration::ZERO).await?,
@@ -245,6 +246,21 @@ impl RawRequest {
         let work = work?;
         sizes::check(self.head.uri.path(), parse(&self.body)?)?;
         Ok(work)
+    }
+
+    /// Logs the author of a change whose outcome is unknown. A handler logs only the changes that it saw succeed.
+    fn audit_unknown_outcome(&self, node: &Context, work: Work<Reply>) -> Work<Reply> {
+        if self.caller.role <= Role::Viewer || self.head.method.is_safe() {
+            return work;
+        }
+        let (node, request) = (node.clone(), format!("{} {}", self.head.method, self.head.uri.path()));
+        Box::pin(async move {
+            work.await.inspect_err(|error| {
+                if error.kind == ErrorKind::Unknown {
+                    node.audit(holdfast_events::ClusterAction::OutcomeUnknown { request });
+                }
+            })
+        })
     }
 
     /// Returns the key of a POST that changes something. Strangers and viewers cannot make the cluster store a response.
