@@ -6,7 +6,7 @@ use clap::Args;
 use holdfast_api::Client;
 use holdfast_api::endpoint::{Empty, Endpoint, PathParams};
 use holdfast_api::list::{List, ListQuery};
-use holdfast_control::config::DataDir;
+use holdfast_control::config::{Config, DataDir};
 use holdfast_grammar::{DEFAULT_DIR, DIR_VARIABLE};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -75,14 +75,9 @@ impl Context {
     fn select_node(&self) -> Result<Client, Failure> {
         let Some(remote) = &self.global.node else {
             let socket = self.dir().api_socket();
-            if self.is_for_unit() {
+            if self.is_for_unit() && is_closed(&socket) {
                 // A daemon that waits for its address cannot say so itself.
-                if let Ok(config) = self.dir().load_config()
-                    && let Err(missing) = config.check_address()
-                    && UnixStream::connect(&socket).is_err()
-                {
-                    return Err(missing.into());
-                }
+                self.dir().load_config().iter().try_for_each(Config::check_address)?;
                 wait_for_starting_service(&socket);
             }
             return Ok(Client::unix(&socket));
@@ -143,6 +138,11 @@ impl Context {
     }
 }
 
+/// Returns true if no daemon listens on the socket.
+fn is_closed(socket: &Path) -> bool {
+    UnixStream::connect(socket).is_err_and(|error| matches!(error.kind(), NotFound | ConnectionRefused))
+}
+
 /// Waits while holdfast.service runs but does not listen yet, because `systemctl start` returns before that.
 fn wait_for_starting_service(socket: &Path) {
     let is_active = || {
@@ -150,9 +150,8 @@ fn wait_for_starting_service(socket: &Path) {
         systemctl.args(["is-active", "--quiet", "holdfast.service"]).stderr(Stdio::null());
         systemctl.status().is_ok_and(|status| status.success())
     };
-    let is_closed = |error: std::io::Error| matches!(error.kind(), NotFound | ConnectionRefused);
     let deadline = Instant::now() + SERVICE_START_TIMEOUT;
-    while UnixStream::connect(socket).is_err_and(is_closed) && Instant::now() < deadline && is_active() {
+    while is_closed(socket) && Instant::now() < deadline && is_active() {
         std::thread::sleep(SERVICE_POLL_INTERVAL);
     }
 }

@@ -261,8 +261,8 @@ pub enum ConfigError {
     )]
     UnknownAccount { account: String },
     #[error(
-        "this host lacks {address}, the node's address in holdfast.toml, and the daemon waits for it; bring the network \
-         up, or correct the file and restart the daemon"
+        "this host lacks {address}, the node's address in holdfast.toml, without which the daemon serves nothing; \
+         bring the network up, or correct the file and restart the daemon"
     )]
     MissingAddress { address: IpAddr },
     /// `admin.token` does not contain a valid token.

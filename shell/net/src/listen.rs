@@ -39,10 +39,16 @@ pub fn bind_advice(port: u16) -> String {
     format!("the port must be free; `ss -tuanpe sport = :{port}` shows its owner")
 }
 
-/// Returns true if no socket can be bound to `address`, because it is none of this host's.
+/// Returns true if `address` is none of this host's, or cannot be bound yet.
 pub fn host_lacks(address: std::net::IpAddr) -> bool {
-    std::net::UdpSocket::bind((address, 0))
-        .is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
+    match std::net::UdpSocket::bind((address, 0)) {
+        Err(error) => error.kind() == io::ErrorKind::AddrNotAvailable,
+        // With `ip_nonlocal_bind`, as beside keepalived, any address can be bound.
+        Ok(_) => {
+            let address = address.to_canonical();
+            !address.is_unspecified() && crate::netlink::is_local((address, 0).into()).is_ok_and(|is| !is)
+        }
+    }
 }
 
 /// An error in binding a listening socket.

@@ -116,10 +116,14 @@ impl HostProbes {
         lock(&self.pinger).set_key(key);
     }
 
-    /// Pings the other nodes for ever, unless the socket cannot be opened. `first_round` must differ at each start.
+    /// Pings the other nodes for ever, as soon as the socket can be opened. `first_round` must differ at each start.
     pub async fn ping(&self, first_round: u64, peers: impl Fn() -> BTreeMap<NodeId, SocketAddr>) {
-        if let Err(error) = pings::run(self.address, &self.pinger, first_round, peers).await {
-            tracing::warn!(%error, address = %self.address, "the network checks cannot open their UDP port; `ss -uanpe` shows its owner");
+        let mut logged = None;
+        while let Err(error) = pings::run(self.address, &self.pinger, first_round, &peers).await {
+            if logged.replace(error.kind()) != Some(error.kind()) {
+                tracing::warn!(%error, address = %self.address, "the network checks wait for their UDP port; `ss -uanpe` shows its owner");
+            }
+            tokio::time::sleep(pings::ROUND).await;
         }
     }
 

@@ -11,7 +11,7 @@ use std::sync::Mutex;
 use tokio::net::UdpSocket;
 use tokio::time::{Duration, Instant, sleep, sleep_until, timeout_at};
 
-const ROUND: Duration = Duration::from_secs(3);
+pub(crate) const ROUND: Duration = Duration::from_secs(3);
 /// Maximum number of datagrams that are read in one round, so that a flood cannot occupy the thread.
 const MAX_DATAGRAMS: usize = 4096;
 /// Number of pings that are sent without a pause. The socket's buffer holds as many jumbo frames.

@@ -3,7 +3,8 @@
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::hosts::{self, isolated};
 use holdfast_tests::post::WebServer;
-use holdfast_tests::wait::LIMIT;
+use holdfast_tests::process::Signal;
+use holdfast_tests::wait::{LIMIT, assert_in_time};
 use holdfast_tests::{command, succeed, until};
 
 pub const NAME: &str = "hf.example.org";
@@ -179,13 +180,20 @@ fn a_daemon_waits_for_its_address_and_meanwhile_talks_to_nobody() {
     isolated(|| {
         let mut cluster = Cluster::with(Options { hosts: true, ..Options::new(3) });
         let [address, other] = [3, 33].map(|host| format!("{}/24", hosts::address(host)));
+        let incarnation = |cluster: &Cluster| {
+            cluster.json(1, &["node", "show", "3"])["incarnation"].as_u64().expect("a number")
+        };
+        let before = incarnation(&cluster);
         cluster.kill(3);
         // With the other address, a copy of this host could take the place of the real one.
         cluster.hosts().ip(3, &["address", "delete", &address, "dev", "net"]);
         cluster.hosts().ip(3, &["address", "add", &other, "dev", "net"]);
+        succeed("ip", &["netns", "exec", &hosts::name(3), "sysctl", "net.ipv4.ip_nonlocal_bind=1"]);
         cluster.spawn(3);
         until("the daemon names the address", LIMIT, || cluster.log_tail(3).contains("this host lacks"));
         cluster.wait_down(1, 3);
+        cluster.wait_alarm(1, "node-down", "");
+        assert_eq!(incarnation(&cluster), before, "the daemon has registered");
         cluster.hosts().ip(3, &["address", "delete", &other, "dev", "net"]);
         cluster.hosts().ip(3, &["address", "add", &address, "dev", "net"]);
         cluster.wait_responsive(3);
@@ -316,4 +324,16 @@ fn an_expiring_certificate_sends_an_alarm_that_links_to_its_name() {
     company.issue("renewed", EC, "-1d");
     company.install(&cluster, "renewed");
     cluster.wait_healthy();
+}
+
+#[test]
+fn a_change_with_an_unknown_outcome_has_an_author() {
+    let mut cluster = Cluster::start(2);
+    let leader = cluster.leader();
+    cluster.signal(3 - leader, Signal::Stop);
+    let said = cluster.try_cli(leader, &["pool", "create", "fast"]).expect_err("no majority answers");
+    assert_in_time(said.contains("may or may not"), "the leader stepped down before the request");
+    cluster.signal(3 - leader, Signal::Cont);
+    cluster.wait_event("outcome-unknown", "POST /v1/pools", "");
+    assert_eq!(cluster.events("outcome-unknown")[0]["actor"], "operator");
 }
