@@ -59,7 +59,7 @@ def install():
     """The package is installed, and three servers become a cluster."""
     on_all(lambda server: server.wait_until_booted())
     on_all(lambda server: manual(server, "apt install ./holdfast_VERSION_amd64.deb", PACKAGE, "y\n"))
-    for disk, reason in ("~/disk:1G", "ReadOnlyPaths"), ("/dev/vda", "is in use"):
+    for disk, reason in ("/etc/disk:1G", "ProtectSystem"), ("/dev/vda", "is in use"):
         said = refusal(lambda: ALPHA.run(f"holdfast init --addr 10.0.2.1 --disk {disk}"))
         require(reason in said, said)
     for server in SERVERS:
@@ -115,7 +115,8 @@ def cables():
         # The second fault begins before the alarm of the first has ended.
         if card == "eth0":
             wait_until_told(known, "bond-degraded")
-        until(f"the status says that only {other} is left", lambda: any(f"only {other} left" in it["summary"] for it in ALPHA.ask("status")["problems"]))
+        is_cable = lambda problem: problem["code"] == "bond-degraded" and f"only {other} left" in problem["summary"]
+        until(f"the status says that only {other} is left", lambda: any(map(is_cable, ALPHA.ask("status")["problems"])))
         goes_on(before)
         host.set_cable(card, True)
         until("the link is back", lambda: host.run("grep -c 'MII Status: up' /proc/net/bonding/bond0") == "3\n")

@@ -128,7 +128,7 @@ pub enum RefusedReason {
     UsedSinceSetup,
     /// The daemon's unit cannot write in this folder.
     #[error(
-        "is below {0}, which holdfast.service makes read-only (ProtectSystem, ReadOnlyPaths); use a folder such as /srv"
+        "is below {0}, which holdfast.service makes read-only (ProtectSystem); use a folder such as /srv"
     )]
     Protected(&'static str),
     /// The file exists with a different size.

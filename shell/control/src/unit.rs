@@ -9,8 +9,8 @@ use tokio::process::{Child, Command};
 
 /// The slice that limits the memory of all jobs together.
 pub(crate) const JOBS: &str = "system-holdfast-jobs.slice";
-/// The folders that `ReadOnlyPaths` and `ProtectSystem` make read-only (systemd.exec(5)).
-const PROTECTED: [&str; 5] = ["/root", "/usr", "/boot", "/efi", "/etc"];
+/// The folders that `ProtectSystem` makes read-only (systemd.exec(5)).
+const PROTECTED: [&str; 4] = ["/usr", "/boot", "/efi", "/etc"];
 const SCOPE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns true if this process runs in the packaged unit.

@@ -84,10 +84,13 @@ impl Processes {
         self.filters().wanted = Arc::new(filter);
     }
 
-    /// Gives the current address filter to the running processes that lack it. The next call retries any failure.
+    /// Gives the current name servers and address filter to the running processes. The next call retries any failure.
     pub async fn update_filters(&self) {
         if !self.host().guards_loopback {
             return;
+        }
+        if let Err(error) = blocking(unit::prepare_root).await {
+            tracing::warn!(%error, "cannot update the name servers of VMs");
         }
         let wanted = Arc::clone(&self.filters().wanted);
         for process in self.all() {

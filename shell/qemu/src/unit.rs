@@ -11,10 +11,12 @@ use crate::process_dir::{ProcessDir, QEMU_LOG, blocking};
 use crate::processes::StartError;
 use crate::system::SystemProcess;
 
+use holdfast_atomic as atomic;
 use holdfast_bridges::program;
 use holdfast_vm::{AddressFilter, CONSOLE_LOG, Launch, command_line, uuid_text};
+use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Component, Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use tokio::process::Command;
 
@@ -25,11 +27,11 @@ const MAX_NAME_IN_UNIT: usize = 100;
 /// The path inside a unit's sandbox where QEMU's working directory is mounted. The mount is needed because
 /// only root can access the real path.
 const SANDBOX_MOUNT_DIR: &str = "/run/holdfast-vm";
-/// The empty folder that is the root of every sandbox. Under the host's root, systemd would visit each of the host's
+/// The folder that is the root of every sandbox. Under the host's root, systemd would visit each of the host's
 /// mounts to make it read-only, and a share that hangs could block the start.
 const SANDBOX_ROOT: &str = "/run/holdfast-vm-root";
-/// The host's folders that a sandbox has, besides those of the kernel. A hyphen marks one that may be missing.
-const SYSTEM_FOLDERS: &str = "/etc /usr -/bin -/lib -/lib64";
+/// The host's files that a sandbox has, besides those of the kernel. A hyphen marks one that may be missing.
+const SYSTEM_FILES: &str = "/usr -/bin -/lib -/lib64 -/etc/alternatives -/etc/ld.so.cache -/etc/localtime";
 /// The control group in which systemd puts the units.
 pub(crate) const SLICE: &str = "system.slice";
 /// The file that lists systemd-resolved's upstream DNS servers. QEMU's unit uses it as `/etc/resolv.conf`,
@@ -41,8 +43,6 @@ const NO_LOOPBACK: &str = "--property=IPAddressDeny=localhost";
 pub(crate) const GROUP: &str = "kvm";
 /// Time that a guest gets to shut down at host shutdown.
 const SHUTDOWN_SECONDS: u32 = 60;
-/// Number of symbolic links in a row that are followed.
-const MAX_LINKS: usize = 8;
 const JOB_QUERY_ATTEMPTS: usize = 5;
 /// Number of subnets that safely fit into the kernel's limit for one argument of a program.
 const SUBNETS_PER_ARGUMENT: usize = 1000;
@@ -54,14 +54,14 @@ pub(crate) async fn start(
     filter: &AddressFilter,
 ) -> Result<SystemProcess, StartError> {
     let (to_share, kvm) = (Arc::clone(folder), launch.kvm);
-    let host = blocking(move || {
-        std::fs::create_dir_all(SANDBOX_ROOT)?;
-        std::fs::set_permissions(SANDBOX_ROOT, PermissionsExt::from_mode(0o755))?;
-        to_share.share().map(|()| host_properties(kvm))
+    let in_group = blocking(move || {
+        prepare_root()?;
+        to_share.share().map(|()| kvm || has_group())
     })
     .await?;
     let output =
-        program::output(Command::new("systemd-run").args(arguments(launch, folder, filter, host))).await?;
+        program::output(Command::new("systemd-run").args(arguments(launch, folder, filter, in_group)))
+            .await?;
     let (folder, uuid) = (Arc::clone(folder), uuid_text(launch.uuid));
     blocking(move || {
         // Look for the new process. If it has already exited, report the reason from QEMU's log.
@@ -146,40 +146,32 @@ fn sanitise_name(name: &str) -> String {
     name.chars().take(MAX_NAME_IN_UNIT).map(plain).collect()
 }
 
-/// Returns the folders into which a chain of symbolic links leads, as the links spell them. `resolv.conf` is often a
-/// link into a folder of the program that manages the network, and that program may not have written the file yet.
-fn linked_folders(link: &Path) -> impl Iterator<Item = PathBuf> {
-    let follow = |link: &PathBuf| {
-        let (target, mut path) = (std::fs::read_link(link).ok()?, link.parent()?.to_owned());
-        // systemd refuses a path with `..`.
-        for part in target.components().filter(|part| *part != Component::CurDir) {
-            if part == Component::ParentDir { _ = path.pop() } else { path.push(part) }
-        }
-        Some(path)
-    };
-    let targets = std::iter::successors(Some(link.to_owned()), follow).skip(1).take(MAX_LINKS);
-    // The host's root and its `/run` hold much else, so of them only the file is taken.
-    targets.map(|target| match target.parent() {
-        Some(folder) if folder.file_name().is_some_and(|name| name != "run") => folder.to_owned(),
-        _ => target,
+/// Makes the sandboxes' root, or brings its `resolv.conf` up to date. That file is a copy, because a mount would not
+/// follow the programs that replace the host's file, its links or its folder.
+pub(crate) fn prepare_root() -> std::io::Result<()> {
+    let (etc, name, wanted) = (Path::new(SANDBOX_ROOT).join("etc"), "resolv.conf", guest_resolv_conf());
+    if std::fs::read_to_string(etc.join(name)).is_ok_and(|text| text == wanted) {
+        return Ok(());
+    }
+    std::fs::create_dir_all(&etc)?;
+    // The daemon's umask would keep QEMU's user out.
+    for folder in [Path::new(SANDBOX_ROOT), &etc] {
+        std::fs::set_permissions(folder, PermissionsExt::from_mode(0o755))?;
+    }
+    atomic::replace(&std::fs::File::open(etc)?, name.as_ref(), atomic::PUBLIC, |mut file| {
+        file.set_permissions(PermissionsExt::from_mode(atomic::PUBLIC))?;
+        file.write_all(wanted.as_bytes())
     })
 }
 
-/// Returns the properties that depend on this host's files. Blocks while it reads them.
-fn host_properties(kvm: bool) -> Vec<String> {
-    let folders = linked_folders(Path::new("/etc/resolv.conf")).filter(|folder| !folder.starts_with("/etc"));
-    let mut properties =
-        Vec::from_iter(folders.map(|folder| format!("BindReadOnlyPaths=-{}", folder.display())));
-    // Any guest may get a tap while it runs. A unit with an unknown group would not start.
-    let has_group = |groups: String| groups.lines().any(|line| line.split(':').next() == Some(GROUP));
-    if kvm || std::fs::read_to_string("/etc/group").is_ok_and(has_group) {
-        properties.push(format!("SupplementaryGroups={GROUP}"));
-    }
-    properties
+/// Returns true if the host has [`GROUP`].
+fn has_group() -> bool {
+    let groups = std::fs::read_to_string("/etc/group").unwrap_or_default();
+    groups.lines().any(|line| line.split(':').next() == Some(GROUP))
 }
 
 /// Returns the arguments for `systemd-run`.
-fn arguments(launch: &Launch, folder: &ProcessDir, filter: &AddressFilter, host: Vec<String>) -> Vec<String> {
+fn arguments(launch: &Launch, folder: &ProcessDir, filter: &AddressFilter, in_group: bool) -> Vec<String> {
     let path = folder.path().display();
     let mut arguments = vec![
         format!("--unit={}", name(launch)),
@@ -189,15 +181,14 @@ fn arguments(launch: &Launch, folder: &ProcessDir, filter: &AddressFilter, host:
         "--quiet".into(),
     ];
     let mut properties = vec![
-        // The unit gets its own user, which cannot gain privileges. Everything except a private `/tmp` is
-        // read-only.
+        // The unit gets its own user, which cannot gain privileges. It can write only in its directory, and in a
+        // private `/tmp` and `/run`.
         "DynamicUser=yes".into(),
         format!("RootDirectory={SANDBOX_ROOT}"),
         "MountAPIVFS=yes".into(),
-        format!("BindReadOnlyPaths={SYSTEM_FOLDERS}"),
-        format!("TemporaryFileSystem={SANDBOX_MOUNT_DIR}:ro"),
+        format!("BindReadOnlyPaths={SYSTEM_FILES}"),
+        format!("TemporaryFileSystem={SANDBOX_MOUNT_DIR}:ro /dev/shm:ro"),
         format!("BindPaths={path}:{SANDBOX_MOUNT_DIR}/vm"),
-        format!("BindReadOnlyPaths=-{NAME_SERVERS}:/etc/resolv.conf"),
         format!("WorkingDirectory={SANDBOX_MOUNT_DIR}/vm"),
         format!("StandardOutput=append:{path}/{QEMU_LOG}"),
         format!("StandardError=append:{path}/{QEMU_LOG}"),
@@ -221,7 +212,8 @@ fn arguments(launch: &Launch, folder: &ProcessDir, filter: &AddressFilter, host:
         "SuccessExitStatus=SIGKILL".into(),
     ];
     properties.extend(filter_properties(filter));
-    properties.extend(host);
+    // Any guest may get a tap while it runs. A unit with an unknown group would not start.
+    properties.extend(in_group.then(|| format!("SupplementaryGroups={GROUP}")));
     arguments.extend(properties.into_iter().map(|p| format!("--property={p}")));
     arguments.extend(["--".into(), PROGRAM.into()]);
     // Escape `$`, which systemd would expand.
@@ -232,24 +224,6 @@ fn arguments(launch: &Launch, folder: &ProcessDir, filter: &AddressFilter, host:
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn each_folder_of_a_dangling_chain_of_links_is_named_as_its_link_spells_it() {
-        let root = tempfile::tempdir().unwrap();
-        let at = |path| root.path().join(path);
-        ["etc", "var", "run/manager"].into_iter().for_each(|it| std::fs::create_dir_all(at(it)).unwrap());
-        for (link, target) in [
-            ("var/run", at("run")),
-            ("etc/resolv.conf", "../var/run/manager/resolv.conf".into()),
-            ("run/manager/resolv.conf", at("run/later/resolv.conf")),
-        ] {
-            std::os::unix::fs::symlink(target, at(link)).unwrap();
-        }
-        assert_eq!(
-            Vec::from_iter(linked_folders(&at("etc/resolv.conf"))),
-            ["var/run/manager", "run/later"].map(at)
-        );
-    }
 
     #[test]
     fn only_host_shutdown_and_daemon_stop_are_shutdown_jobs() {

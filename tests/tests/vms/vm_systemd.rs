@@ -26,7 +26,7 @@ const FAREWELL_BLOCK: u64 = (64 << 20) / 4096 - 2;
 const AT_ONCE: Duration = Duration::from_secs(30);
 /// A script that covers mounts with file systems whose server never answers.
 const HANG_SHARES: &str = "mknod /dev/fuse c 10 229
-    for share in /home /mnt /opt; do
+    for share in /home /mnt /opt /root; do
         mkdir -p $share/below; mount -t tmpfs below $share/below; exec {fd}<>/dev/fuse
         mount -c -n -i -t fuse -o fd=$fd,rootmode=40000,user_id=0,group_id=0,allow_other hung $share
     done
@@ -51,6 +51,7 @@ fn a_guest_cannot_reach_the_hosts_and_leaves_in_order_when_its_host_shuts_down()
         });
         check_hosts_are_closed(&cluster, &host);
         check_only_own_disk_socket_is_visible(&host);
+        check_name_servers_follow_the_host(&host);
         host.succeed(&["sh", "-c", "kill $(cat /run/hung.pid)"]);
         check_shutdown(&cluster, &mut host);
     });
@@ -59,7 +60,7 @@ fn a_guest_cannot_reach_the_hosts_and_leaves_in_order_when_its_host_shuts_down()
 fn check_disk_needs_a_writable_folder(host: &SystemdHost) {
     let add = || host.run(&["holdfast", "disk", "add", "/etc/disks/second:1G"]);
     host.succeed(&["mkdir", "-p", "/etc/disks", "/etc/systemd/system/holdfast.service.d"]);
-    assert!(add().is_err_and(|said| said.contains("ReadOnlyPaths")));
+    assert!(add().is_err_and(|said| said.contains("ProtectSystem")));
     let open =
         "printf '[Service]\\nReadWritePaths=/etc/disks' >/etc/systemd/system/holdfast.service.d/disks.conf
         systemctl daemon-reload; systemctl restart holdfast.service";
@@ -138,21 +139,42 @@ fn check_hosts_are_closed(cluster: &Cluster, host: &SystemdHost) {
     }
 }
 
-fn check_only_own_disk_socket_is_visible(host: &SystemdHost) {
+/// Runs a script as another user than root, with the files that the guest's QEMU sees.
+fn in_sandbox(host: &SystemdHost, script: &str) -> String {
     let pid = host.succeed(&["systemctl", "show", "--value", "--property=MainPID", &host.unit_of("web")]);
-    let sockets = host.succeed(&[
+    host.succeed(&[
         "nsenter",
         "--mount",
+        "--setuid=1",
+        "--setgid=1",
         "--target",
         pid.trim(),
-        "find",
-        "/run/holdfast-vm",
-        "-type",
-        "s",
-    ]);
+        "bash",
+        "-c",
+        script,
+    ])
+}
+
+fn check_name_servers_follow_the_host(host: &SystemdHost) {
+    for server in ["nameserver 198.51.100.1", "nameserver 198.51.100.2"] {
+        let replace = format!(
+            "rm -rf /run/systemd/resolve; mkdir /run/systemd/resolve; cd /run/systemd/resolve
+            echo {server} >resolv.conf; echo nameserver 127.0.0.53 >stub; ln -sf $PWD/stub /etc/resolv.conf"
+        );
+        host.succeed(&["sh", "-ec", &replace]);
+        until("QEMU has the new name server", LIMIT, || {
+            in_sandbox(host, "cat /etc/resolv.conf").trim() == server
+        });
+    }
+}
+
+fn check_only_own_disk_socket_is_visible(host: &SystemdHost) {
+    let sockets = in_sandbox(host, "find /run/holdfast-vm -type s");
     assert!(sockets.contains("/vm/disks.sock") && !sockets.contains("nbd.sock"), "{sockets}");
     // The sandbox lacks the host's other folders, in which a share could hang.
-    assert_eq!(host.succeed(&["nsenter", "--mount", "--target", pid.trim(), "ls", "/var"]), "tmp\n");
+    assert_eq!(in_sandbox(host, "ls /var"), "tmp\n");
+    host.succeed(&["touch", "/etc/of-host", "/dev/shm/of-host"]);
+    assert_eq!(in_sandbox(host, "find /etc /dev/shm -name of-host"), "");
 }
 
 fn check_shutdown(cluster: &Cluster, host: &mut SystemdHost) {
