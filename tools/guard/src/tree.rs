@@ -117,8 +117,11 @@ impl Tree {
     ) -> io::Result<Option<T>> {
         let mut hanging = self.hanging.borrow_mut();
         hanging.retain(|_, has_ended| !has_ended());
-        let count_stall =
-            || self.system_stalls.update(|count| count + usize::from(path.is_within_any(&["/etc", "/var"])));
+        let count_stall = || {
+            self.system_stalls.update(|count| {
+                count + usize::from(path.is_within_any(&["/etc", "/var/spool/cron", crate::packages::FOLDER]))
+            })
+        };
         if hanging.contains_key(path) {
             count_stall();
             return Err(Job::<T>::stalled());

@@ -211,3 +211,14 @@ fn a_database_that_has_stalled_is_read_again() {
         until("the upgrade is recorded", LIMIT, || !tree.changes("/var/lib/dpkg/status").is_empty());
     });
 }
+
+#[test]
+fn checksums_that_could_not_be_read_at_first_do_not_count_as_forged() {
+    let tree = GuardedTree::new();
+    install(&tree, 1);
+    tree.shell("cd var/lib/dpkg/info; mv tool.md5sums away; mkdir tool.md5sums");
+    tree.baseline();
+    tree.shell("cd var/lib/dpkg/info; rmdir tool.md5sums; mv away tool.md5sums");
+    let findings = tree.findings();
+    assert!(findings.iter().all(|it| it["code"] != "package-database-changed"), "{findings:?}");
+}

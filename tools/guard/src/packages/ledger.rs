@@ -30,13 +30,19 @@ pub struct Ledger {
 /// The entries of a package that are trusted.
 pub struct Seal {
     version: String,
-    is_installed: bool,
+    /// True if the package is configured, and all its entries were read.
+    is_complete: bool,
     /// True if this version is not recorded yet, so that every entry is taken as it is.
     is_new: bool,
     hashes: BTreeSet<[u8; HASH_BYTES]>,
 }
 
 impl Seal {
+    /// Leaves the recording of a new version to a later reading. A recorded version stays as it is.
+    pub fn postpone(&mut self) {
+        self.is_complete = false;
+    }
+
     /// Returns true if the entry is trusted.
     pub fn has(&mut self, name: &str, content: &[u8]) -> bool {
         let hash = Sha256::new().chain_update(name).chain_update([0]).chain_update(content).finalize();
@@ -53,7 +59,7 @@ impl Ledger {
         let hashes = bytes.as_chunks().0.iter().copied().collect();
         Seal {
             version: package.version.clone(),
-            is_installed: package.is_installed,
+            is_complete: package.is_installed,
             is_new: record.is_none(),
             hashes,
         }
@@ -66,7 +72,7 @@ impl Ledger {
             actions.entry("purged").or_default().push(name);
         }
         // The checksums of configuration files change once more when the package is configured.
-        for (name, seal) in seals.into_iter().filter(|(_, seal)| seal.is_new && seal.is_installed) {
+        for (name, seal) in seals.into_iter().filter(|(_, seal)| seal.is_new && seal.is_complete) {
             let text = format!("{name} {}", seal.version);
             let hashes = hex::encode(Vec::from_iter(seal.hashes.into_iter().flatten()));
             let before = self.packages.insert(name, Record { version: seal.version, hashes });

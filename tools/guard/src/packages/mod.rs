@@ -100,6 +100,11 @@ fn read(root: &Root, path: &HostPath) -> Vec<u8> {
     root.bytes(path, MAX_FILE_BYTES).unwrap_or_default()
 }
 
+/// Reads a file whose entries the ledger records. If that fails, its true content must not count as forged later.
+fn read_sealed(root: &Root, path: &HostPath, seal: &mut Seal) -> Vec<u8> {
+    root.bytes(path, MAX_FILE_BYTES).inspect_err(|_| seal.postpone()).unwrap_or_default()
+}
+
 fn raw_path(bytes: &[u8]) -> HostPath {
     HostPath::of_raw(Path::new(OsStr::from_bytes(bytes)))
 }
@@ -114,9 +119,9 @@ fn parse_md5(text: &[u8]) -> Option<Md5> {
 }
 
 /// Returns the paths and checksums that a package lists, before any diversion.
-fn md5sums(root: &Root, package: &Package) -> Vec<(HostPath, Md5)> {
+fn md5sums(content: &[u8]) -> Vec<(HostPath, Md5)> {
     let entry = |line: &[u8]| Some((raw_path(line.get(34..)?), parse_md5(&line[..32])?));
-    lines(&read(root, &info(package, "md5sums"))).filter_map(entry).collect()
+    lines(content).filter_map(entry).collect()
 }
 
 impl Database {
@@ -170,11 +175,13 @@ impl Database {
 
     fn add(&mut self, root: &Root, package: &mut Package, seal: &mut Seal) {
         let conffiles = std::mem::take(&mut package.conffiles);
-        let (sums, list) = (md5sums(root, package), read(root, &info(package, "list")));
+        let (sums, list) = (
+            md5sums(&read_sealed(root, &info(package, "md5sums"), seal)),
+            read(root, &info(package, "list")),
+        );
         let mut forged = BTreeMap::<HostPath, Vec<u8>>::new();
         for name in SCRIPTS {
-            let script = read(root, &info(package, name));
-
+            let script = read_sealed(root, &info(package, name), seal);
             if !script.is_empty() && !seal.has(name, &script) {
                 forged.insert(info(package, name), script);
             }
@@ -247,7 +254,10 @@ impl Database {
 
     /// Returns the installed paths of a package's files, except for its configuration files.
     pub fn files(&self, root: &Root, package: &Package) -> Vec<HostPath> {
-        md5sums(root, package).into_iter().map(|(path, _)| self.installed_path(package, path)).collect()
+        md5sums(&read(root, &info(package, "md5sums")))
+            .into_iter()
+            .map(|(path, _)| self.installed_path(package, path))
+            .collect()
     }
 
     pub fn shipped(&self, path: &HostPath) -> Option<Shipped> {
