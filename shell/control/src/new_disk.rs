@@ -131,6 +131,10 @@ pub enum RefusedReason {
         "is below {0}, which holdfast.service makes read-only (ProtectSystem); use a folder such as /srv"
     )]
     Protected(&'static str),
+    #[error("is below {0}, which a reboot empties; use a folder such as /srv")]
+    Volatile(&'static str),
+    #[error("is a loop device whose file was deleted, so a reboot would lose its data; use another disk")]
+    FileDeleted,
     /// The file exists with a different size.
     #[error("exists with {have}, not {want}; omit the size to use it as it is")]
     OtherSize {
@@ -179,10 +183,11 @@ impl DiskSpec {
         Ok(ClaimedDisk { spec: self.clone(), existing })
     }
 
-    /// Checks that the packaged unit would let the daemon write the disk.
+    /// Checks that the packaged unit would let the daemon write the disk, and would find it after a reboot.
     pub fn check_for_unit(&self) -> Result<(), DiskRefused> {
-        crate::unit::protected_folder(&self.path)
-            .map_or(Ok(()), |folder| Err(self.refused(RefusedReason::Protected(folder))))
+        let protected = crate::unit::protected_folder(&self.path).map(RefusedReason::Protected);
+        let volatile = || crate::unit::volatile_folder(&self.path).map(RefusedReason::Volatile);
+        protected.or_else(volatile).map_or(Ok(()), |reason| Err(self.refused(reason)))
     }
 
     fn refused(&self, reason: impl Into<RefusedReason>) -> DiskRefused {
@@ -200,6 +205,9 @@ impl DiskSpec {
             Err(DiskErrorKind::Busy) => return Err(RefusedReason::InUse),
             Err(other) => return Err(RefusedReason::Unusable(other)),
         };
+        if disk.has_deleted_file() {
+            return Err(RefusedReason::FileDeleted);
+        }
         let have = disk.size();
         if let Some(want) = self.size.filter(|s| *s != have) {
             return Err(RefusedReason::OtherSize { have: size::show(have), want: size::show(want) });

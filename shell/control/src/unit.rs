@@ -3,7 +3,8 @@
 use holdfast_bridges::program;
 use holdfast_qemu::DAEMON_UNIT;
 use std::io;
-use std::path::Path;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::process::{Child, Command};
 
@@ -11,6 +12,8 @@ use tokio::process::{Child, Command};
 pub(crate) const JOBS: &str = "system-holdfast-jobs.slice";
 /// The folders that `ProtectSystem` makes read-only (systemd.exec(5)).
 const PROTECTED: [&str; 4] = ["/usr", "/boot", "/efi", "/etc"];
+/// The folders that systemd empties at boot (file-hierarchy(7)).
+const VOLATILE: [&str; 3] = ["/tmp", "/run", "/dev/shm"];
 const SCOPE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns true if this process runs in the packaged unit.
@@ -21,13 +24,25 @@ pub fn is_inside() -> bool {
 
 /// Returns the protected folder to which `path` leads, if any. The path need not exist.
 pub(crate) fn protected_folder(path: &Path) -> Option<&'static str> {
-    let real = std::path::absolute(path).ok()?.ancestors().find_map(|path| path.canonicalize().ok())?;
+    let real = existing_part(path)?;
     // Inside the unit, the kernel knows which folders the operator has opened with `ReadWritePaths`.
     let is_open = || is_inside() && rustix::fs::access(&real, rustix::fs::Access::WRITE_OK).is_ok();
     PROTECTED.into_iter().find(|folder| real.starts_with(folder) && !is_open())
 }
 
-/// Starts a program that may need much memory, and moves it into a scope of its own, which ends with the daemon.
+/// Returns the folder to which `path` leads, if a boot empties it. The path need not exist.
+pub(crate) fn volatile_folder(path: &Path) -> Option<&'static str> {
+    let (real, device) = (existing_part(path)?, |path: &Path| path.metadata().ok().map(|it| it.dev()));
+    // A drive may be mounted below such a folder.
+    VOLATILE.into_iter().find(|folder| real.starts_with(folder) && device(&real) == device(Path::new(folder)))
+}
+
+/// Returns the longest part of `path` that exists, without links.
+fn existing_part(path: &Path) -> Option<PathBuf> {
+    std::path::absolute(path).ok()?.ancestors().find_map(|path| path.canonicalize().ok())
+}
+
+/// Starts a program that may hang or need much memory, and moves it into a scope of its own, which ends with the daemon.
 ///
 /// `systemd-run` cannot do this, because jobs run from open descriptors and under Landlock.
 pub(crate) async fn spawn_job(kind: &str, command: &mut Command) -> io::Result<Child> {

@@ -37,7 +37,7 @@ const LOCK_RETRY: Duration = Duration::from_millis(20);
 pub struct OpenDisk {
     file: File,
     /// A device, and the devices and files below it. Their locks keep its bytes from becoming a second disk.
-    _backing: Vec<File>,
+    levels: Vec<File>,
     size: u64,
     memory_align: usize,
 }
@@ -62,8 +62,14 @@ impl OpenDisk {
         // The metadata of a block device does not contain its size, so seek to the end.
         let size = (&file).seek(SeekFrom::End(0)).map_err(|e| DiskError::os(path, "find its size", e))?;
         let size = size - size % BLOCK_BYTES as u64;
-        let backing = if device { when_free(device, || lock_bytes(path, size))? } else { Vec::new() };
-        Ok(OpenDisk { file, _backing: backing, size, memory_align: memory_align(path) })
+        let levels = if device { when_free(device, || lock_bytes(path, size))? } else { Vec::new() };
+        Ok(OpenDisk { file, levels, size, memory_align: memory_align(path) })
+    }
+
+    /// Returns true for a loop device whose file has lost its name. Its bytes are not locked in that file.
+    pub fn has_deleted_file(&self) -> bool {
+        let lowest = self.levels.last().and_then(|level| level.metadata().ok());
+        lowest.and_then(|meta| underlying(&meta)).is_some_and(|(file, _)| is_deleted(&file))
     }
 
     /// Reads the first `len` bytes, a multiple of the block size.
@@ -143,6 +149,7 @@ fn lock_bytes(path: &Path, size: u64) -> Result<Vec<File>, DiskError> {
     let (mut files, mut next) = (Vec::new(), Some((path.to_owned(), 0)));
     // A file that was deleted, or lies outside of this mount namespace, cannot be opened.
     while let Some((level, start)) = next.take()
+        && !is_deleted(&level)
         && let Ok(file) = File::open(level)
     {
         let meta = file.metadata().map_err(|e| DiskError::os(path, "read the metadata of its file", e))?;
@@ -156,6 +163,11 @@ fn lock_bytes(path: &Path, size: u64) -> Result<Vec<File>, DiskError> {
         files.push(file);
     }
     Ok(files)
+}
+
+/// Returns true if the kernel has marked this path as that of a deleted file (proc_pid_maps(5)).
+fn is_deleted(path: &Path) -> bool {
+    path.as_os_str().as_bytes().ends_with(b" (deleted)")
 }
 
 /// Locks bytes of a file that is open only for reading, and so permits only a shared lock. The lock is taken first,

@@ -208,15 +208,22 @@ fn a_partition_of_a_loop_device_and_its_file_never_become_two_disks() {
 
 #[test]
 fn a_partition_and_a_loop_device_on_its_device_never_become_two_disks() {
-    // Without its file, the partitioned device stands for a drive.
+    // With its file in another namespace, the partitioned device stands for a drive.
     let said = with_loop_device(
-        r#"truncate -s 3G "$1.drive"; trap 'losetup --detach $over $whole' EXIT
-        whole=$(losetup --find --show --partscan "$1.drive"); rm "$1.drive"; addpart $whole 1 $((2 << 20)) $((2 << 20))
+        r#"mkdir "$1.d"; trap 'losetup --detach $over $whole' EXIT
+        whole=$(unshare -m sh -ec 'mount -t tmpfs t "$0"; cd "$0"; truncate -s 3G d; losetup --find --show --partscan d' "$1.d")
+        addpart $whole 1 $((2 << 20)) $((2 << 20))
         mknod "$1.part" b $(tr : ' ' <"/sys/class/block/${whole#/dev/}p1/dev")
         over=$(losetup --find --show --offset 1G $whole)
         init --disk "$1.part" --disk $over || init --disk $whole --disk $over || init --disk "$1.part""#,
     );
     assert_eq!(said.matches("is in use").count(), 2, "{said}");
+}
+
+#[test]
+fn a_loop_device_whose_file_was_deleted_is_refused() {
+    let said = with_loop_device(r#"rm "$1"; mkfifo "$1 (deleted)"; ! init --disk "$2""#);
+    assert!(said.contains("whose file was deleted"), "{said}");
 }
 
 #[test]
