@@ -12,8 +12,12 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
 
 const SSH_FOLDER: &str = "/etc/holdfast";
+/// Time for which a share may wake its disks, or be mounted on demand.
+const SHARE_TIMEOUT: Duration = Duration::from_secs(30);
 const DEVICES: &str = "/dev";
 /// The permission bits that let other accounts replace the entries of a folder.
 const WRITABLE_BY_OTHERS: u32 = 0o022;
@@ -37,6 +41,7 @@ impl HostPaths {
             return Err(invalid(format!("{path:?} is not an absolute path of a file on the node's host")));
         }
         let place = if caller.is_at_socket { None } else { Some(self.locate(path)?) };
+        check_responsive(path).await?;
         let whole = PathBuf::from(path);
         let open = move || {
             // `O_PATH` has no effect on a pipe or a device. Opening a watchdog would arm it.
@@ -108,6 +113,7 @@ impl HostPaths {
             return Ok(());
         }
         let (folder, rest) = self.locate(path)?;
+        check_responsive(path).await?;
         match blocking(move || is_protected(&folder, &rest)).await {
             true => Ok(()),
             false => Err(only_at_socket(format!(
@@ -138,6 +144,21 @@ impl HostPaths {
                 .hint("run the command on that host without --node, or add the folder to paths.allowed in its holdfast.toml")
         })
     }
+}
+
+/// Fails if the file system of `path` hangs. A job looks first, because a thread that waits for a share may not end
+/// even on SIGKILL, and the daemon could then not be restarted.
+async fn check_responsive(path: &str) -> Result<(), ApiError> {
+    let mut look = tokio::process::Command::new("/bin/sh");
+    // The job begins when `wait` closes its input. It has left the daemon's unit by then.
+    look.args(["-c", r#"read -r _; exec stat --file-system -- "$1""#, "sh", path]);
+    look.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+    // The caller's own access reports any other error.
+    let Ok(mut job) = crate::unit::spawn_job("path", &mut look).await else { return Ok(()) };
+    tokio::time::timeout(SHARE_TIMEOUT, job.wait()).await.map(drop).map_err(|_| {
+        ApiError::new(ErrorKind::Refused, format!("the file system of {path} does not answer"))
+            .hint("check the server of that share, and try again")
+    })
 }
 
 /// Returns the refusal of an `action` that needs the Unix socket.

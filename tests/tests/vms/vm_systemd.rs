@@ -42,6 +42,7 @@ fn a_guest_cannot_reach_the_hosts_and_leaves_in_order_when_its_host_shuts_down()
         // From here on, no unit may wait for these shares.
         host.succeed(&["bash", "-ec", HANG_SHARES]);
         host.succeed(&["systemctl", "restart", "holdfast-guard.service"]);
+        check_no_thread_waits_for_a_share(&host);
         check_sockets_close_only_with_a_stop(&cluster, &host);
         cluster.add_image();
         cluster.run_vm("web", &["--disk", "64M"]);
@@ -61,11 +62,21 @@ fn check_disk_needs_a_writable_folder(host: &SystemdHost) {
     let add = || host.run(&["holdfast", "disk", "add", "/etc/disks/second:1G"]);
     host.succeed(&["mkdir", "-p", "/etc/disks", "/etc/systemd/system/holdfast.service.d"]);
     assert!(add().is_err_and(|said| said.contains("ProtectSystem")));
+    let volatile = host.run(&["holdfast", "disk", "add", "/tmp/second:1G"]);
+    assert!(volatile.is_err_and(|said| said.contains("a reboot empties")));
     let open =
         "printf '[Service]\\nReadWritePaths=/etc/disks' >/etc/systemd/system/holdfast.service.d/disks.conf
         systemctl daemon-reload; systemctl restart holdfast.service";
     host.succeed(&["sh", "-ec", open]);
     until("the disk is added", LIMIT, || add().is_ok());
+}
+
+/// Leaves a request waiting for a share. The next restart must not wait for it.
+fn check_no_thread_waits_for_a_share(host: &SystemdHost) {
+    host.succeed(&["sh", "-c", "exec >/dev/null 2>&1; holdfast image add late /mnt/late.img &"]);
+    until("a job waits in the daemon's place", LIMIT, || {
+        host.run(&["pgrep", "-f", "^stat .*late.img"]).is_ok()
+    });
 }
 
 fn check_sockets_close_only_with_a_stop(cluster: &Cluster, host: &SystemdHost) {
