@@ -28,6 +28,11 @@ impl ConfigCommand {
                 let config = context.dir().load_config()?;
                 config.check_accounts()?;
                 config.check_address()?;
+                for address in config.missing_listen_addresses() {
+                    output::line(&format!(
+                        "# Warning: this host lacks {address} of [listen], so no client reaches it there."
+                    ))?;
+                }
                 output::raw(render(&config).as_bytes())
             }
         }

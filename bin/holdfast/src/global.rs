@@ -3,9 +3,9 @@
 use crate::failure::Failure;
 use crate::remote::Remote;
 use clap::Args;
-use holdfast_api::Client;
 use holdfast_api::endpoint::{Empty, Endpoint, PathParams};
 use holdfast_api::list::{List, ListQuery};
+use holdfast_api::{ApiError, Client, ErrorKind};
 use holdfast_control::config::{Config, DataDir};
 use holdfast_grammar::{DEFAULT_DIR, DIR_VARIABLE};
 use serde::Serialize;
@@ -78,7 +78,7 @@ impl Context {
             if self.is_for_unit() && is_closed(&socket) {
                 // A daemon that waits for its address cannot say so itself.
                 self.dir().load_config().iter().try_for_each(Config::check_address)?;
-                wait_for_starting_service(&socket);
+                wait_for_starting_service(&socket)?;
             }
             return Ok(Client::unix(&socket));
         };
@@ -144,16 +144,26 @@ fn is_closed(socket: &Path) -> bool {
 }
 
 /// Waits while holdfast.service runs but does not listen yet, because `systemctl start` returns before that.
-fn wait_for_starting_service(socket: &Path) {
+fn wait_for_starting_service(socket: &Path) -> Result<(), ApiError> {
     let is_active = || {
         let mut systemctl = Command::new("systemctl");
         systemctl.args(["is-active", "--quiet", "holdfast.service"]).stderr(Stdio::null());
         systemctl.status().is_ok_and(|status| status.success())
     };
     let deadline = Instant::now() + SERVICE_START_TIMEOUT;
-    while is_closed(socket) && Instant::now() < deadline && is_active() {
+    while is_closed(socket) && is_active() {
+        if Instant::now() >= deadline {
+            return Err(ApiError::new(
+                ErrorKind::Unreachable,
+                "holdfast.service runs, but does not answer yet",
+            )
+            .hint(
+                "see `journalctl -u holdfast -e`; a changed holdfast.toml needs `systemctl restart holdfast`",
+            ));
+        }
         std::thread::sleep(SERVICE_POLL_INTERVAL);
     }
+    Ok(())
 }
 
 /// Runs `work` to its end. It takes no type parameter, so that the runtime is compiled only once.

@@ -278,8 +278,9 @@ fn changed(context: &Context, volume: &volumes::Volume, what: &str) -> Result<()
         return output::json(volume);
     }
     let (name, size, copies) = (&volume.name, show(volume.size), volume.copies);
+    let noun = if copies == 1 { "copy" } else { "copies" };
     output::line(&format!(
-        "Volume {name} {what}: {size}, {copies} copies. `holdfast volume show {name}` lists its URLs."
+        "Volume {name} {what}: {size}, {copies} {noun}. `holdfast volume show {name}` lists its URLs."
     ))
 }
 

@@ -279,6 +279,11 @@ pub enum ConfigError {
     Io { path: PathBuf, source: io::Error },
 }
 
+/// Returns false for an address on which no node can listen. A link-local IPv6 address would need its interface.
+pub fn is_usable(address: IpAddr) -> bool {
+    !address.is_multicast() && !matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
+}
+
 /// The TCP ports on which a node listens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ports {
@@ -394,6 +399,13 @@ impl Config {
             true => Err(ConfigError::MissingAddress { address: self.address }),
             false => Ok(()),
         }
+    }
+    /// Returns the addresses for clients that this host lacks.
+    pub fn missing_listen_addresses(&self) -> std::collections::BTreeSet<IpAddr> {
+        [self.api, self.iscsi, self.nbd]
+            .into_iter()
+            .filter(|it| holdfast_net::listen::host_lacks(*it))
+            .collect()
     }
     /// Returns true if other hosts can reach iSCSI, in which case CHAP is required.
     pub fn iscsi_needs_chap(&self) -> bool {

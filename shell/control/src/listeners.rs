@@ -5,8 +5,8 @@
 
 use crate::config::Config;
 use holdfast_net::activation::bind_beside;
-use holdfast_net::listen::{bind_advice, host_lacks};
-use std::collections::{BTreeMap, BTreeSet};
+use holdfast_net::listen::bind_advice;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -23,8 +23,7 @@ pub struct Listeners {
 impl Listeners {
     /// Returns the addresses on which the node cannot listen now, each with the reason.
     pub fn error(&self, config: &Config) -> Option<String> {
-        let missing = [config.api, config.iscsi, config.nbd].into_iter().filter(|it| host_lacks(*it));
-        let missing = BTreeSet::from_iter(missing);
+        let missing = config.missing_listen_addresses();
         let missing = missing.iter().map(|address| format!("{address}, because its host lacks this address"));
         missing.chain(self.errors().values().cloned()).reduce(|all, next| format!("{all}, and on {next}"))
     }

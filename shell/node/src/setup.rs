@@ -362,10 +362,11 @@ fn check(options: &SetupOptions) -> Result<(DataDir, Vec<ClaimedDisk>), SetupErr
     if let Ok(number) = options.name.parse() {
         return Err(SetupError::NumberAsName(number));
     }
-    if options.address.is_unspecified() || options.address.is_multicast() {
+    let is_unfit = |ip: &std::net::IpAddr| ip.is_unspecified() || !holdfast_control::config::is_usable(*ip);
+    if is_unfit(&options.address) {
         return Err(SetupError::Address { address: options.address });
     }
-    if let Some(address) = options.management_address.filter(|ip| ip.is_unspecified() || ip.is_multicast()) {
+    if let Some(address) = options.management_address.filter(is_unfit) {
         return Err(SetupError::ManagementAddress { address });
     }
     if holdfast_net::listen::host_lacks(options.address) {

@@ -9,7 +9,6 @@ use holdfast_replication::ReadCheck;
 use holdfast_types::{Duration, NodeId};
 use serde::Deserialize;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::path::PathBuf;
 use toml::Spanned;
 
@@ -149,15 +148,21 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
         let text = value.as_ref();
         let wrong =
             || at(value.span(), format!("{key} {text:?} is not an IP address, like 192.0.2.1 or ::1"));
-        text.parse::<IpAddr>().map_err(|_| wrong())
+        match text.parse().map_err(|_| wrong())? {
+            ip if super::is_usable(ip) => Ok(ip),
+            ip => Err(at(
+                value.span(),
+                format!("{key} {ip} is a link-local or multicast address; use another one"),
+            )),
+        }
     };
     let address = ip("address", &file.address)?;
-    if address.is_unspecified() || address.is_multicast() {
+    if address.is_unspecified() {
         let reason = format!("address {address} cannot be reached by other nodes");
         return Err(at(file.address.span(), reason));
     }
     let api = file.listen.api.as_ref().map_or(Ok(address), |value| match ip("listen.api", value)? {
-        api if api.is_unspecified() || api.is_multicast() => {
+        api if api.is_unspecified() => {
             Err(at(value.span(), format!("listen.api {api} must be one address of this host")))
         }
         api => Ok(api),

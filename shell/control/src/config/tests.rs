@@ -165,3 +165,12 @@ fn names_are_short_lower_case_words() {
         assert!(!is_valid_name(bad), "{bad}");
     }
 }
+
+#[test]
+fn an_address_that_cannot_be_bound_is_a_mistake() {
+    for line in ["nbd='fe80::3'", "iscsi='ff02::1'", "api='fe80::3'"] {
+        assert!(
+            mistake(&format!("address='192.0.2.1'\n[listen]\n{line}")).contains("link-local or multicast")
+        );
+    }
+}

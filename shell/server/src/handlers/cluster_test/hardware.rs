@@ -227,7 +227,9 @@ fn judge_disk(map: &ClusterMap, disk: &Disk, flush_micros: Option<u64>) -> Findi
             false => Finding::new(Failed, "the disk is out of service", "see `holdfast status`"),
         };
     };
-    let result = format!("a flush takes {:.2} ms", micros as f64 / 1000.0);
+    let lacks_smart = disk.wear.smart.as_ref().is_none_or(|it| it.is_outdated);
+    let unknown = if lacks_smart { ", and SMART is unknown" } else { "" };
+    let result = format!("a flush takes {:.2} ms{unknown}", micros as f64 / 1000.0);
     match &disk.wear.smart {
         _ if map.symptom(disk.id).is_some() => {
             Finding::new(Failed, result + ", and the drive is failing", "replace it")
@@ -238,15 +240,11 @@ fn judge_disk(map: &ClusterMap, disk: &Disk, flush_micros: Option<u64>) -> Findi
         Some(smart) if smart.wear_percent >= Some(100) => {
             Finding::new(Warning, result + ", and the drive is worn out", "plan its replacement")
         }
-        smart if smart.as_ref().is_none_or(|it| it.is_outdated) && micros <= GOOD_FLUSH_MICROS => {
-            Finding::new(
-                Warning,
-                result + ", and SMART is unknown",
-                "use whole drives, and install smartmontools",
-            )
-        }
         _ if micros > GOOD_FLUSH_MICROS => {
             Finding::new(Warning, result, "each write waits for this; prefer SSDs with power-loss protection")
+        }
+        _ if lacks_smart => {
+            Finding::new(Warning, result, "use whole drives, and check that smartctl reads them")
         }
         _ => Finding::ok(result),
     }
