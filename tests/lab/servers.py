@@ -113,7 +113,9 @@ class Server:
             line += f""" -drive file={name}-{disk}.img,format=raw,if=none,id={disk},cache=unsafe
                 -device nvme,id=nvme-{disk},drive={disk},serial={name}-{disk},logical_block_size=4096,physical_block_size=4096"""
         slow = ["env", "LD_PRELOAD=/usr/$LIB/faketime/libfaketimeMT.so.1", f"FAKETIME=-{clock_lag():.3f} x{1 / SLOWDOWN}"]
-        run(slow + line.split() + ["-append", f"{KERNEL} systemd.hostname={name} lab.server={self.number}"])
+        # libfaketime leaves its files behind when the power is cut.
+        private = ["unshare", "--mount", "sh", "-ec", 'mount -t tmpfs shm /dev/shm; exec "$@"', "sh"]
+        run(private + slow + line.split() + ["-append", f"{KERNEL} systemd.hostname={name} lab.server={self.number}"])
 
     def power_off(self):
         if pid := self.pid():
