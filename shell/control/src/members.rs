@@ -7,14 +7,16 @@
 //! after `holdfast recover --follow` has discarded its Raft state.
 
 use crate::Shared;
-use crate::liveness::rpc::RpcKind;
+use crate::liveness::Liveness;
+use crate::liveness::rpc::{RpcClient, RpcKind};
 use crate::node_requests::{NodeAnswer, NodeRequest};
 use anyhow::Context;
 use futures::future::join_all;
+use futures::stream::{FuturesUnordered, StreamExt};
 use holdfast_cluster::{ClusterMap, Command, NodeCommand};
 use holdfast_consensus::blocking;
 use holdfast_events::NodeEvent;
-use holdfast_net::{Member, MovedNodes, Roster};
+use holdfast_net::{Identity, Member, MovedNodes, Roster};
 use holdfast_types::{KeyHash, NodeId};
 use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
@@ -25,6 +27,8 @@ use tokio::time::{sleep, timeout};
 
 /// Timeout for a request to another member.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time for which a starting daemon waits to hear whether its node runs already.
+const DUPLICATE_TIMEOUT: Duration = Duration::from_secs(2);
 const SAVE_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Minimum delay between rounds of roster requests.
 const QUERY_INTERVAL: Duration = Duration::from_millis(200);
@@ -202,11 +206,47 @@ async fn fetch_roster(shared: &Shared, node: NodeId, address: &str) -> Option<Ro
 
 /// Sends a request to a member of the roster, which the map may not list.
 async fn ask(shared: &Shared, node: NodeId, address: &str, request: &NodeRequest) -> Option<NodeAnswer> {
+    timeout(QUERY_TIMEOUT, send(shared.peers.rpc(), node, address, request)).await.ok()?
+}
+
+async fn send(rpc: &RpcClient, node: NodeId, address: &str, request: &NodeRequest) -> Option<NodeAnswer> {
     let request = serde_json::to_vec(request).ok()?;
-    let answer =
-        timeout(QUERY_TIMEOUT, shared.peers.rpc().request(node, address, RpcKind::Node, request.into()))
-            .await;
-    serde_json::from_slice(&answer.ok()?.ok()?).ok()
+    serde_json::from_slice(&rpc.request(node, address, RpcKind::Node, request.into()).await.ok()?).ok()
+}
+
+/// Returns a member that reaches another daemon of this node. Call this before this daemon listens.
+///
+/// The first answer decides, and silence counts as "no", because neither a dead host nor a lost majority may hold up
+/// a start.
+pub async fn find_duplicate(dir: &crate::config::DataDir, liveness: &Liveness) -> Option<NodeId> {
+    // The saved roster may list revoked keys, so the daemon's own identity must not get it.
+    let (identity, roster) = (Identity::load(&dir.identity()).ok()?, dir.load_members().ok()??);
+    identity.members().set(roster.clone());
+    let me = identity.node();
+    let (rpc, request) = (&liveness.rpc_client(identity), &NodeRequest::Reach { node: me });
+    let others = roster.members.iter().filter(|(node, _)| **node != me);
+    let mut answers: FuturesUnordered<_> = others
+        .map(|(node, member)| async move { (*node, send(rpc, *node, &member.address, request).await) })
+        .collect();
+    let first = async {
+        loop {
+            if let (node, Some(NodeAnswer::Reached(is_reached))) = answers.next().await? {
+                return is_reached.then_some(node);
+            }
+        }
+    };
+    timeout(DUPLICATE_TIMEOUT, first).await.ok()?
+}
+
+/// Returns true if a daemon of `node` answers this one.
+pub(crate) async fn reaches(shared: &Shared, node: NodeId) -> bool {
+    let (map, request) = (shared.map(), |_| NodeRequest::Members);
+    shared
+        .peers
+        .ask_nodes(&map, [node].into(), DUPLICATE_TIMEOUT, request, |_, _| Some(()))
+        .await
+        .silent
+        .is_empty()
 }
 
 /// Renews this node's certificate before it expires.

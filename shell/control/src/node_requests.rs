@@ -69,6 +69,8 @@ pub enum NodeRequest {
     Stop,
     /// Requests the cluster members according to the node's map.
     Members,
+    /// Asks whether a daemon of `node` answers the receiver.
+    Reach { node: NodeId },
     /// Requests the current admin token.
     AdminToken,
     /// Requests the authority that a trust reset has created.
@@ -121,6 +123,7 @@ pub enum NodeAnswer {
     IsThere(Option<bool>),
     Stopping,
     Members(Roster),
+    Reached(bool),
     /// The current admin token. `None` if the node does not have it.
     AdminToken(Option<String>),
     /// `None` if the node does not have the current authority.
@@ -232,6 +235,7 @@ pub async fn handle_request(services: &Arc<Services>, request: Bytes) -> Bytes {
             }
         }
         Ok(NodeRequest::Members) => NodeAnswer::Members(members::roster(&services.map())),
+        Ok(NodeRequest::Reach { node }) => NodeAnswer::Reached(members::reaches(services, node).await),
         Ok(NodeRequest::Announce(announcement)) => {
             let _ = services.control.propose(announcement.command()).await;
             NodeAnswer::Announced

@@ -88,6 +88,7 @@ async fn run_node(
         );
     }
     wait_for_address(&config).await;
+    stay_out_if_duplicate(&dir, &liveness).await;
     let refusals = Refusals::default();
     let listener = liveness.listen(config.node_address(), identity.clone(), refusals.clone()).await?;
     let peer_address = data_address(config.node_address())?;
@@ -147,6 +148,18 @@ async fn wait_for_address(config: &Config) {
     }
     while config.check_address().is_err() {
         tokio::time::sleep(ADDRESS_POLL_INTERVAL).await;
+    }
+}
+
+/// Never returns if the node runs elsewhere. After an exit or with retries, a copy of a host would take the real
+/// one's place at its next restart.
+async fn stay_out_if_duplicate(dir: &DataDir, liveness: &Liveness) {
+    if let Some(member) = members::find_duplicate(dir, liveness).await {
+        tracing::error!(
+            "node {member} reaches another daemon of this node, so this host is a copy and serves nothing; to move \
+             the node here, stop the other daemon and restart this one"
+        );
+        std::future::pending().await
     }
 }
 

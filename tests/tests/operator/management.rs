@@ -3,7 +3,7 @@
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::hosts::{self, isolated};
 use holdfast_tests::post::WebServer;
-use holdfast_tests::process::Signal;
+use holdfast_tests::process::{Daemon, Signal, binary};
 use holdfast_tests::wait::{LIMIT, assert_in_time};
 use holdfast_tests::{command, succeed, until};
 
@@ -168,6 +168,7 @@ fn the_status_names_a_mistyped_address_for_clients() {
     let mut cluster = Cluster::start(1);
     cluster.kill(1);
     cluster.readdress(1, cluster.address(1).into(), "[listen]\nnbd = \"192.0.2.99\"\n");
+    assert!(cluster.run(1, "config check").contains("this host lacks 192.0.2.99"));
     cluster.start_node(1);
     until("the status has the problem", LIMIT, || {
         let status = cluster.try_json(1, &["status"]).unwrap_or_default();
@@ -336,4 +337,26 @@ fn a_change_with_an_unknown_outcome_has_an_author() {
     cluster.signal(3 - leader, Signal::Cont);
     cluster.wait_event("outcome-unknown", "POST /v1/pools", "");
     assert_eq!(cluster.events("outcome-unknown")[0]["actor"], "operator");
+}
+
+#[test]
+fn a_copy_of_a_host_stays_out_while_the_real_one_runs() {
+    isolated(|| {
+        let mut cluster = Cluster::start(2);
+        let (copy, log) = (cluster.folder().join("copy"), cluster.folder().join("copy.log"));
+        let script = r#"mkdir "$1"; tar -C "$0" --exclude='*.img' -c . | tar -C "$1" -xp
+            sed -i "s/$2/127.0.0.99/" "$1/holdfast.toml""#;
+        succeed(
+            "sh",
+            &["-ec", script, &cluster.dir(2).to_string_lossy(), &copy.to_string_lossy(), cluster.address(2)],
+        );
+        let _daemon = Daemon::start(binary(), &copy, &log, &[], None);
+        until("the copy says why it serves nothing", LIMIT, || {
+            std::fs::read_to_string(&log).is_ok_and(|text| text.contains("this host is a copy"))
+        });
+        assert!(cluster.is_running(2));
+        cluster.kill(2);
+        cluster.start_node(2);
+        cluster.wait_healthy();
+    });
 }
