@@ -112,9 +112,10 @@ impl SystemdHost {
         let members = std::fs::read_to_string(self.group.join("payload/init.scope/cgroup.procs"));
         let members = members.unwrap_or_default();
         let init = members.lines().next().ok_or("systemd does not run in the container")?;
+        // The test runner's search paths name folders that may hang in the container.
         run(
-            "nsenter",
-            &[&["--all", "--target", init, "env", "-i", "PATH=/usr/sbin:/usr/bin"], command].concat(),
+            "env",
+            &[&["-i", "PATH=/usr/sbin:/usr/bin", "nsenter", "--all", "--target", init], command].concat(),
         )
     }
 

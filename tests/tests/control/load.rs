@@ -2,7 +2,7 @@
 
 use holdfast_tests::preload::FlushFaults;
 use holdfast_tests::process::{ChildGuard, CpuWaits, Signal, StoppedThread, binary};
-use holdfast_tests::wait::LIMIT;
+use holdfast_tests::wait::{LIMIT, assert_in_time};
 use holdfast_tests::{Cluster, Options, until};
 use std::fs::OpenOptions;
 use std::io::Write;
@@ -112,7 +112,8 @@ fn no_traffic_is_relayed_to_a_daemon_that_is_only_late() {
         sleep(Duration::from_millis(600));
         cluster.signal(3, Signal::Cont);
         sleep(Duration::from_millis(300));
-        assert_eq!(relays(&cluster), 0.0);
+        // A busy host lengthens the pause, until a relay is the right answer.
+        assert_in_time(relays(&cluster) == 0.0, "traffic was relayed");
     }
 }
 

@@ -88,7 +88,9 @@ fn check_relay(cut: Cut) {
     assert!(cluster.metric(third, "holdfast_relays") > 0.0, "node {third} carries nothing");
     let (low, high) = (owner.min(other), owner.max(other));
     let line = format!("nodes {low} and {high} cannot reach each other directly");
-    let says = |p: &Value| p["summary"].as_str().is_some_and(|p| p.starts_with(&line));
+    // Once the network checks have found the cause, their problem takes the place of that line.
+    let names_cause = |p: &Value| matches!(cut, Cut::Large) && p["code"] == "mtu-mismatch";
+    let says = |p: &Value| names_cause(p) || p["summary"].as_str().is_some_and(|p| p.starts_with(&line));
     until("the third node's status tells of the two", LIMIT, || {
         cluster.json(third, &["status"])["problems"].as_array().is_some_and(|p| p.iter().any(says))
     });
