@@ -239,7 +239,8 @@ impl core::fmt::Display for VmResource {
     }
 }
 
-fn copies_text(copies: u8) -> String {
+/// Returns a number of copies with its noun, for messages.
+pub fn copies_text(copies: u8) -> String {
     if copies == 1 { "1 copy".into() } else { format!("{copies} copies") }
 }
 

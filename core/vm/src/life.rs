@@ -118,8 +118,8 @@ pub enum ProcessInput<'a> {
     Status(RunState),
     /// QEMU sent an event.
     Event(&'a Event),
-    /// The daemon is about to terminate the process, for this reason.
-    StopAsked(ExitReason),
+    /// The daemon is about to terminate the process.
+    StopAsked { is_unresponsive: bool },
     /// The process has exited.
     Gone {
         /// A description of the exit, from the operating system and QEMU's log.
@@ -143,7 +143,8 @@ impl Lifecycle {
             (_, ProcessInput::GoneWithHost) => Self::Ended(ExitReason::Stopped),
             (Self::Stopping(ending), ProcessInput::Gone { .. }) => Self::Ended(ending),
             (Self::Stopping(ending), _) => Self::Stopping(ending),
-            (_, ProcessInput::StopAsked(reason)) => Self::Stopping(reason.clone()),
+            (_, ProcessInput::StopAsked { is_unresponsive: false }) => Self::Stopping(ExitReason::Stopped),
+            (_, ProcessInput::StopAsked { is_unresponsive: true }) => Self::Stopping(ExitReason::Hung),
             (_, ProcessInput::Gone { how }) => Self::Ended(ExitReason::Crashed { how: (*how).into() }),
             (life, ProcessInput::Status(state)) => life.after_status(*state),
             (life, ProcessInput::Event(event)) => life.after_event(event),

@@ -207,7 +207,8 @@ fn every_state_transition_matches_the_snapshot() {
     let mut facts: Vec<ProcessInput<'_>> = states.into_iter().map(ProcessInput::Status).collect();
     facts.extend(events.iter().map(ProcessInput::Event));
     facts.extend([
-        ProcessInput::StopAsked(ExitReason::Stopped),
+        ProcessInput::StopAsked { is_unresponsive: false },
+        ProcessInput::StopAsked { is_unresponsive: true },
         ProcessInput::Gone { how: "signal 9" },
         ProcessInput::GoneWithHost,
     ]);

@@ -280,8 +280,13 @@ pub enum ConfigError {
 }
 
 /// Returns false for an address on which no node can listen. A link-local IPv6 address would need its interface.
-pub fn is_usable(address: IpAddr) -> bool {
+fn is_usable(address: IpAddr) -> bool {
     !address.is_multicast() && !matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
+}
+
+/// Returns true if others can connect to `address`, as they must to a node's own address and its management address.
+pub fn names_one_host(address: IpAddr) -> bool {
+    is_usable(address) && !address.is_unspecified()
 }
 
 /// The TCP ports on which a node listens.

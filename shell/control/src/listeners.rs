@@ -1,12 +1,13 @@
-//! Tells on which of its addresses a node cannot listen, and binds the ports of the API and the metrics page.
+//! Tells on which of its addresses a node cannot listen, and binds the ports of the API, the metrics page and the pings.
 //!
 //! A socket for clients is bound even if the host lacks its address, and works as soon as the address appears. A taken port of
-//! the API or the metrics page never stops the daemon: the node retries.
+//! these three never stops the daemon: the node retries.
 
 use crate::config::Config;
 use holdfast_net::activation::bind_beside;
 use holdfast_net::listen::bind_advice;
 use std::collections::BTreeMap;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -34,8 +35,13 @@ impl Listeners {
 
     /// Waits until the port is free, and listens on it.
     pub async fn bind(&self, address: SocketAddr) -> TcpListener {
+        self.bind_with(address, |address| bind_beside(address, &[]).and_then(TcpListener::from_std)).await
+    }
+
+    /// Works like [`Self::bind`] for the kind of socket that `open` makes.
+    pub(crate) async fn bind_with<T>(&self, address: SocketAddr, open: fn(SocketAddr) -> io::Result<T>) -> T {
         loop {
-            match bind_beside(address, &[]).and_then(TcpListener::from_std) {
+            match open(address) {
                 Ok(listener) => {
                     if self.errors().remove(&address).is_some() {
                         tracing::info!(%address, "the node listens now");

@@ -4,16 +4,15 @@ use crate::node_requests::{NodeAnswer, NodeRequest};
 use crate::peers::REPORT_TIMEOUT;
 use crate::services::Services;
 use crate::{Shared, guard, health, unix_ms, unix_seconds, view};
-use holdfast_alarm::{Alarm, Code, ObjectType, Problem};
+use holdfast_alarm::{Alarm, Code, Problem};
 use holdfast_api::network_check::{HostNetworks, NetworkCheck, NetworkState};
-use holdfast_cluster::{ClusterMap, Network, Node, NodeState, Vm};
+use holdfast_cluster::{ClusterMap, Network, Node, NodeState};
 use holdfast_health::SegmentHealth;
 use holdfast_net::{Authority, pin};
 use holdfast_netcheck::{CellState, GuestNetwork, HostReport, Judge, Key, Order, Scope, Topology};
 use holdfast_network::Vlans;
 use holdfast_probes::{HostProbes, ProbedNetwork, Situation};
 use holdfast_types::NodeId;
-use holdfast_why::NetworkAlarm;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -120,7 +119,12 @@ async fn probe(services: &Services) {
             sleep(LOOK_INTERVAL).await;
         }
     };
-    tokio::join!(probes.ping(unix_ms(), peers), look);
+    let ping = async {
+        let socket =
+            services.listeners.bind_with(services.config.node_address(), holdfast_probes::ping_socket).await;
+        probes.ping(socket, unix_ms(), peers).await;
+    };
+    tokio::join!(ping, look);
 }
 
 fn situation(map: &ClusterMap, me: NodeId) -> Situation {
@@ -250,30 +254,6 @@ fn table(services: &Services) -> NetworkCheck {
     };
     let hosts = map.members().map(host).collect();
     NetworkCheck { round: judge.rounds(), networks: map.networks.keys().cloned().collect(), hosts, faults }
-}
-
-/// Returns the alarms about the networks of these hosts. With a VM, the guest networks of other VMs are left out.
-pub fn alarms_of(map: &ClusterMap, hosts: &[NodeId], vm: Option<&Vm>) -> Vec<NetworkAlarm> {
-    let is_foreign = |name: &str| {
-        map.networks.contains_key(name)
-            && vm.is_some_and(|vm| vm.spec.interfaces.iter().all(|it| it.network != name))
-    };
-    let applies = |Alarm { subject, .. }: &Alarm| match subject.object_type {
-        ObjectType::Cluster => true,
-        ObjectType::Network => !is_foreign(&subject.id),
-        _ => {
-            subject.nodes().any(|node| hosts.contains(&node)) && !subject.link_name().is_some_and(is_foreign)
-        }
-    };
-    let all = map.alarms.iter().flat_map(|registry| registry.alarms.values());
-    let found =
-        all.filter(|alarm| alarm.code.is_network_fault() && applies(alarm)).map(|alarm| NetworkAlarm {
-            id: alarm.id,
-            summary: alarm.summary.clone(),
-            since_ms: alarm.since.as_millis(),
-            ended_ms: alarm.ended.map(|ended| ended.as_millis()),
-        });
-    found.collect()
 }
 
 /// Asks the leader for the state of every network. Returns `None` if it does not answer.

@@ -15,7 +15,8 @@ use holdfast_atomic as atomic;
 use holdfast_cluster::{DEFAULT_POOL, Format};
 use holdfast_consensus::StoppedControl;
 use holdfast_control::config::{
-    Bootstrap, BootstrapMode, Config, ConfigError, DataDir, LocalDisk, MAX_NAME, Ports, is_valid_name, render,
+    Bootstrap, BootstrapMode, Config, ConfigError, DataDir, LocalDisk, MAX_NAME, Ports, is_valid_name,
+    names_one_host, render,
 };
 use holdfast_control::new_disk::{ClaimedDisk, DiskRefused, DiskSpec, new_disk_id, random_u128};
 use holdfast_net::ca::AuthorityPemError;
@@ -362,11 +363,10 @@ fn check(options: &SetupOptions) -> Result<(DataDir, Vec<ClaimedDisk>), SetupErr
     if let Ok(number) = options.name.parse() {
         return Err(SetupError::NumberAsName(number));
     }
-    let is_unfit = |ip: &std::net::IpAddr| ip.is_unspecified() || !holdfast_control::config::is_usable(*ip);
-    if is_unfit(&options.address) {
+    if !names_one_host(options.address) {
         return Err(SetupError::Address { address: options.address });
     }
-    if let Some(address) = options.management_address.filter(is_unfit) {
+    if let Some(address) = options.management_address.filter(|address| !names_one_host(*address)) {
         return Err(SetupError::ManagementAddress { address });
     }
     if holdfast_net::listen::host_lacks(options.address) {

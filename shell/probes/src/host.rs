@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
+use tokio::net::UdpSocket;
 
 /// The knowledge of the daemon that a look at the devices needs.
 #[derive(Clone, Debug)]
@@ -116,15 +117,14 @@ impl HostProbes {
         lock(&self.pinger).set_key(key);
     }
 
-    /// Pings the other nodes for ever, as soon as the socket can be opened. `first_round` must differ at each start.
-    pub async fn ping(&self, first_round: u64, peers: impl Fn() -> BTreeMap<NodeId, SocketAddr>) {
-        let mut logged = None;
-        while let Err(error) = pings::run(self.address, &self.pinger, first_round, &peers).await {
-            if logged.replace(error.kind()) != Some(error.kind()) {
-                tracing::warn!(%error, address = %self.address, "the network checks wait for their UDP port; `ss -uanpe` shows its owner");
-            }
-            tokio::time::sleep(pings::ROUND).await;
-        }
+    /// Pings the other nodes for ever. `first_round` must differ at each start.
+    pub async fn ping(
+        &self,
+        socket: UdpSocket,
+        first_round: u64,
+        peers: impl Fn() -> BTreeMap<NodeId, SocketAddr>,
+    ) {
+        pings::run(socket, self.address, &self.pinger, first_round, peers).await;
     }
 
     /// Looks at the devices and maintains the taps. Awaits the guard's `authors` only if a port may have been raised.

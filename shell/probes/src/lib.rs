@@ -12,6 +12,7 @@ mod taps;
 
 pub use clock::is_clock_synchronised;
 pub use host::{HostProbes, Situation};
+pub use pings::ping_socket;
 pub use taps::ProbedNetwork;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -11,26 +11,34 @@ use std::sync::Mutex;
 use tokio::net::UdpSocket;
 use tokio::time::{Duration, Instant, sleep, sleep_until, timeout_at};
 
-pub(crate) const ROUND: Duration = Duration::from_secs(3);
+const ROUND: Duration = Duration::from_secs(3);
 /// Maximum number of datagrams that are read in one round, so that a flood cannot occupy the thread.
 const MAX_DATAGRAMS: usize = 4096;
 /// Number of pings that are sent without a pause. The socket's buffer holds as many jumbo frames.
 const BURST: usize = 8;
 
-/// Pings the `peers` and answers them. Returns only if the socket cannot be opened.
-pub(crate) async fn run(
-    address: SocketAddr,
-    pinger: &Mutex<Pinger>,
-    mut round: u64,
-    peers: impl Fn() -> BTreeMap<NodeId, SocketAddr>,
-) -> io::Result<()> {
-    let socket = UdpSocket::bind(address).await?;
+/// Opens the socket for [`crate::HostProbes::ping`].
+pub fn ping_socket(address: SocketAddr) -> io::Result<UdpSocket> {
+    let socket = std::net::UdpSocket::bind(address)?;
     // Fragments would hide a small MTU.
     match address {
         SocketAddr::V4(_) => sockopt::set_ip_mtu_discover(&socket, Ipv4PathMtuDiscovery::DO)?,
         SocketAddr::V6(_) => sockopt::set_ipv6_mtu_discover(&socket, Ipv6PathMtuDiscovery::DO)?,
     }
-    socket.writable().await?;
+    socket.set_nonblocking(true)?;
+    UdpSocket::from_std(socket)
+}
+
+/// Pings the `peers` and answers them for ever.
+pub(crate) async fn run(
+    socket: UdpSocket,
+    address: SocketAddr,
+    pinger: &Mutex<Pinger>,
+    mut round: u64,
+    peers: impl Fn() -> BTreeMap<NodeId, SocketAddr>,
+) {
+    // This fails only while the runtime shuts down.
+    let _ = socket.writable().await;
     loop {
         round = round.wrapping_add(1);
         let peers = peers();

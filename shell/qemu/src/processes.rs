@@ -59,6 +59,8 @@ pub struct Processes {
 #[derive(Debug)]
 struct Filters {
     wanted: Arc<AddressFilter>,
+    /// The resolver configuration whose name servers `wanted` lets through.
+    resolv_conf: String,
     /// The filter of each process's unit. It is unknown for an adopted process.
     applied: BTreeMap<u64, Arc<AddressFilter>>,
 }
@@ -74,14 +76,18 @@ impl Processes {
     ) -> io::Result<Self> {
         // The process directories may be world-writable, so their parent must be private.
         DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
-        let filters =
-            Mutex::new(Filters { wanted: Arc::new(AddressFilter::closed()), applied: BTreeMap::new() });
+        let filters = Mutex::new(Filters {
+            wanted: Arc::new(AddressFilter::closed()),
+            resolv_conf: String::new(),
+            applied: BTreeMap::new(),
+        });
         Ok(Self { dir, host: Mutex::new(host.into()), sockets, bridges, known: Mutex::default(), filters })
     }
 
-    /// Sets the address filter for new processes. Before the first call, they can reach no address.
-    pub fn set_filter(&self, filter: AddressFilter) {
-        self.filters().wanted = Arc::new(filter);
+    /// Sets the address filter and the name servers for new processes. Before the first call, they can reach no address.
+    pub fn set_filter(&self, filter: AddressFilter, resolv_conf: String) {
+        let mut filters = self.filters();
+        (filters.wanted, filters.resolv_conf) = (Arc::new(filter), resolv_conf);
     }
 
     /// Gives the current name servers and address filter to the running processes. The next call retries any failure.
@@ -89,7 +95,8 @@ impl Processes {
         if !self.host().guards_loopback {
             return;
         }
-        if let Err(error) = blocking(unit::prepare_root).await {
+        let resolv_conf = self.filters().resolv_conf.clone();
+        if let Err(error) = blocking(move || unit::prepare_root(&resolv_conf)).await {
             tracing::warn!(%error, "cannot update the name servers of VMs");
         }
         let wanted = Arc::clone(&self.filters().wanted);
@@ -181,7 +188,10 @@ impl Processes {
         variables::fetch(launch, folder).await?;
         self.connect_taps(&launch.interfaces).await.map_err(StartError::Network)?;
         match self.host().systemd {
-            true => unit::start(launch, folder, filter).await,
+            true => {
+                let resolv_conf = self.filters().resolv_conf.clone();
+                unit::start(launch, folder, filter, resolv_conf).await
+            }
             false => {
                 let (launch, folder) = (launch.clone(), Arc::clone(folder));
                 blocking(move || spawn::in_a_session(&launch, &folder)).await

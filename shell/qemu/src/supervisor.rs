@@ -9,7 +9,7 @@ use crate::process_dir::{ProcessDir, SCREENSHOT, blocking, read_last_error};
 use crate::system::SystemProcess;
 use crate::unit::is_host_shutting_down;
 use crate::variables::VariableSaver;
-use holdfast_vm::{Event, ExitReason, Lifecycle, ProcessInput, needs_status_query};
+use holdfast_vm::{Event, Lifecycle, ProcessInput, needs_status_query};
 use std::sync::Arc;
 use tokio::sync::{Notify, broadcast, mpsc, watch};
 use tokio::time::{Duration, Instant, Interval, MissedTickBehavior, interval, sleep_until};
@@ -51,8 +51,8 @@ impl Supervisor {
                     kill_at = Some(Instant::now() + QUIT_TIMEOUT);
                 }
                 () = self.stop.notified() => {
-                    let reason = if *self.is_unresponsive.borrow() { ExitReason::Hung } else { ExitReason::Stopped };
-                    self.update_state(&ProcessInput::StopAsked(reason), &mut monitor, &mut kill_at);
+                    let asked = ProcessInput::StopAsked { is_unresponsive: *self.is_unresponsive.borrow() };
+                    self.update_state(&asked, &mut monitor, &mut kill_at);
                 }
                 order = self.orders.recv(), if monitor.has_capacity() => match order {
                     Some(order) => monitor.submit(order),

@@ -52,10 +52,11 @@ pub(crate) async fn start(
     launch: &Launch,
     folder: &Arc<ProcessDir>,
     filter: &AddressFilter,
+    resolv_conf: String,
 ) -> Result<SystemProcess, StartError> {
     let (to_share, kvm) = (Arc::clone(folder), launch.kvm);
     let in_group = blocking(move || {
-        prepare_root()?;
+        prepare_root(&resolv_conf)?;
         to_share.share().map(|()| kvm || has_group())
     })
     .await?;
@@ -148,9 +149,9 @@ fn sanitise_name(name: &str) -> String {
 
 /// Makes the sandboxes' root, or brings its `resolv.conf` up to date. That file is a copy, because a mount would not
 /// follow the programs that replace the host's file, its links or its folder.
-pub(crate) fn prepare_root() -> std::io::Result<()> {
-    let (etc, name, wanted) = (Path::new(SANDBOX_ROOT).join("etc"), "resolv.conf", guest_resolv_conf());
-    if std::fs::read_to_string(etc.join(name)).is_ok_and(|text| text == wanted) {
+pub(crate) fn prepare_root(resolv_conf: &str) -> std::io::Result<()> {
+    let (etc, name) = (Path::new(SANDBOX_ROOT).join("etc"), "resolv.conf");
+    if std::fs::read_to_string(etc.join(name)).is_ok_and(|text| text == resolv_conf) {
         return Ok(());
     }
     std::fs::create_dir_all(&etc)?;
@@ -160,7 +161,7 @@ pub(crate) fn prepare_root() -> std::io::Result<()> {
     }
     atomic::replace(&std::fs::File::open(etc)?, name.as_ref(), atomic::PUBLIC, |mut file| {
         file.set_permissions(PermissionsExt::from_mode(atomic::PUBLIC))?;
-        file.write_all(wanted.as_bytes())
+        file.write_all(resolv_conf.as_bytes())
     })
 }
 

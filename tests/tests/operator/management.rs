@@ -164,15 +164,19 @@ fn a_missing_management_address_is_an_alarm_until_it_appears() {
 }
 
 #[test]
-fn the_status_names_a_mistyped_address_for_clients() {
+fn the_status_names_a_mistyped_address_for_clients_and_a_taken_port_for_pings() {
     let mut cluster = Cluster::start(1);
     cluster.kill(1);
     cluster.readdress(1, cluster.address(1).into(), "[listen]\nnbd = \"192.0.2.99\"\n");
     assert!(cluster.run(1, "config check").contains("this host lacks 192.0.2.99"));
+    let pings = format!("{}:7400", cluster.address(1));
+    let _taken = std::net::UdpSocket::bind(&pings).expect("the port is free");
     cluster.start_node(1);
-    until("the status has the problem", LIMIT, || {
+    until("the status has both problems", LIMIT, || {
         let status = cluster.try_json(1, &["status"]).unwrap_or_default();
-        status["problems"].to_string().contains("cannot listen on 192.0.2.99, because its host lacks")
+        let problems = status["problems"].to_string();
+        problems.contains("cannot listen on 192.0.2.99, because its host lacks")
+            && problems.contains(&format!("on {pings}"))
     });
 }
 

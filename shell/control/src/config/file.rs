@@ -156,17 +156,12 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
             )),
         }
     };
-    let address = ip("address", &file.address)?;
-    if address.is_unspecified() {
-        let reason = format!("address {address} cannot be reached by other nodes");
-        return Err(at(file.address.span(), reason));
-    }
-    let api = file.listen.api.as_ref().map_or(Ok(address), |value| match ip("listen.api", value)? {
-        api if api.is_unspecified() => {
-            Err(at(value.span(), format!("listen.api {api} must be one address of this host")))
-        }
-        api => Ok(api),
-    })?;
+    let host = |key: &str, value: &Spanned<String>| match ip(key, value)? {
+        ip if super::names_one_host(ip) => Ok(ip),
+        ip => Err(at(value.span(), format!("{key} {ip} must be one address of this host"))),
+    };
+    let address = host("address", &file.address)?;
+    let api = file.listen.api.as_ref().map_or(Ok(address), |value| host("listen.api", value))?;
     let reads = match file.reads.as_ref().map(|value| (value.as_ref().as_str(), value.span())) {
         None | Some(("lease", _)) => ReadCheck::Lease,
         Some(("quorum", _)) => ReadCheck::Quorum,

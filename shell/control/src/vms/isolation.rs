@@ -49,7 +49,7 @@ async fn refresh(services: &Services, driver: &Driver, reported: &watch::Sender<
     hosts.extend(map.nodes.values().filter_map(|node| Cidr::parse(&node.address)));
     let others = map.hosts().flat_map(|(_, host)| host.addresses.iter().take(MAX_REPORTED_ADDRESSES));
     hosts.extend(others.filter_map(|address| Cidr::parse(address)));
-    driver.processes.set_filter(AddressFilter::new(&hosts, &resolv_conf));
+    driver.processes.set_filter(AddressFilter::new(&hosts, &resolv_conf), resolv_conf);
 }
 
 /// Returns this host's addresses, and the resolver configuration of its guests.

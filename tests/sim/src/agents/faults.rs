@@ -6,7 +6,6 @@ use holdfast_cluster::{Command, DesiredState, NodeCommand, NodeFault, VmCommand}
 use holdfast_director::{HostIndex, migration};
 use holdfast_procedures::stop::PlannedStop;
 use holdfast_types::{NodeId, Time, VmId};
-use holdfast_vm::ExitReason;
 
 impl Simulation {
     pub(super) fn inject_faults(&mut self) {
@@ -47,7 +46,7 @@ impl Simulation {
                 "has a QEMU that hangs"
             }
             (7, Some(qemu)) if qemu.is_unresponsive(now) => {
-                qemu.end(ExitReason::Stopped);
+                qemu.stop(now);
                 "resets a VM"
             }
             (8, _) if cluster.rng.one_in(3) => {

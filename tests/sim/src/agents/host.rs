@@ -14,7 +14,7 @@ use holdfast_director::{NodeObservation, PROBE_INTERVAL, Probes, ServiceMonitor}
 use holdfast_health::{ClientWatch, GuestState};
 use holdfast_liveness::Liveness;
 use holdfast_types::{Duration, NodeId, ProcessId, ProcessIncarnation, Time, VmId};
-use holdfast_vm::{ExitReason, Launch, Lifecycle, PauseReason};
+use holdfast_vm::{ExitReason, Launch, Lifecycle, PauseReason, ProcessInput};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -67,6 +67,13 @@ impl Qemu {
     pub fn end(&mut self, reason: ExitReason) {
         if self.life.is_alive() {
             (self.life, self.hangs_since) = (Lifecycle::Ended(reason), None);
+        }
+    }
+
+    pub fn stop(&mut self, now: Time) {
+        let asked = ProcessInput::StopAsked { is_unresponsive: self.is_unresponsive(now) };
+        if let Lifecycle::Stopping(reason) = self.life.clone().after(&asked) {
+            self.end(reason);
         }
     }
 
@@ -390,7 +397,7 @@ impl Host {
                 );
             }
             (Action::Forget, ..) => drop(self.processes.remove(&step.process)),
-            (Action::Stop, Some(qemu), _) => qemu.end(ExitReason::Stopped),
+            (Action::Stop, Some(qemu), _) => qemu.stop(cluster.now),
             (Action::ReportStall(stall), ..) => cluster.counts.stalls += u64::from(stall.is_some()),
             (Action::ReportLoaded | Action::ReportExit(..) | Action::ReportDetached(_), ..) => {}
             (_, Some(qemu), _) if !qemu.answers() => return Ok(Some(Outcome::TimedOut)),
