@@ -148,6 +148,9 @@ enum Command {
     /// Move or measure the data of one rollback or flattening; the daemon runs this
     #[command(hide = true, after_help = "Examples:\n  holdfast worker < job.json")]
     Worker,
+    /// Open or read a file on a share that may hang; the daemon runs this
+    #[command(hide = true, after_help = "Examples:\n  holdfast path-job < question.json")]
+    PathJob,
     /// Freeze the guests whose virtual machines another host may restart; the daemon runs this
     #[command(hide = true, after_help = "Examples:\n  holdfast watchdog /var/lib/holdfast/vms")]
     Watchdog {
@@ -238,6 +241,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
             let _log = log::start(log::LogFormat::Text)?;
             holdfast_control::watchdog::run(&folder).map_err(|error| Failure::Daemon(error.into()))
         }
+        Command::PathJob => holdfast_control::path_job::run().map_err(|error| Failure::Daemon(error.into())),
         Command::Worker => holdfast_worker::run(holdfast_worker::execute_on_volumes)
             .map_err(|error| Failure::Daemon(error.into())),
         Command::Completions { shell } => {

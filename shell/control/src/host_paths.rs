@@ -4,23 +4,28 @@
 //! socket and `[paths]` in this host's configuration do.
 
 use crate::access::Caller;
+use crate::path_job::{self, HeldFile};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_consensus::blocking;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
+use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
-use std::process::Stdio;
-use std::time::Duration;
 
 const SSH_FOLDER: &str = "/etc/holdfast";
-/// Time for which a share may wake its disks, or be mounted on demand.
-const SHARE_TIMEOUT: Duration = Duration::from_secs(30);
 const DEVICES: &str = "/dev";
 /// The permission bits that let other accounts replace the entries of a folder.
 const WRITABLE_BY_OTHERS: u32 = 0o022;
+
+/// A path below an allowed folder.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Place {
+    pub(crate) folder: PathBuf,
+    pub(crate) rest: PathBuf,
+}
 
 /// The folders that this host's operator has opened to the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,47 +40,13 @@ impl HostPaths {
     }
 
     /// Opens a file or a block device for reading.
-    pub(crate) async fn open(&self, caller: &Caller, path: &str) -> Result<File, ApiError> {
-        let invalid = |what: String| ApiError::new(ErrorKind::Invalid, what);
+    pub(crate) async fn open(&self, caller: &Caller, path: &str) -> Result<HeldFile, ApiError> {
         if !Path::new(path).is_absolute() {
-            return Err(invalid(format!("{path:?} is not an absolute path of a file on the node's host")));
+            let what = format!("{path:?} is not an absolute path of a file on the node's host");
+            return Err(ApiError::new(ErrorKind::Invalid, what));
         }
         let place = if caller.is_at_socket { None } else { Some(self.locate(path)?) };
-        check_responsive(path).await?;
-        let whole = PathBuf::from(path);
-        let open = move || {
-            // `O_PATH` has no effect on a pipe or a device. Opening a watchdog would arm it.
-            let (flags, mode) = (OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
-            let found = File::from(match &place {
-                None => rustix::fs::open(&whole, flags, mode)?,
-                Some((folder, rest)) => {
-                    let inside = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
-                    match rustix::fs::openat2(
-                        rustix::fs::open(folder, flags, mode)?,
-                        rest,
-                        flags,
-                        mode,
-                        inside,
-                    ) {
-                        Err(rustix::io::Errno::XDEV) => return Ok(None),
-                        found => found?,
-                    }
-                }
-            });
-            match found.metadata()?.file_type() {
-                // Another host can create a device file on a share.
-                kind if kind.is_block_device() && place.is_some() => Ok(None),
-                kind if kind.is_block_device() || kind.is_file() => {
-                    File::open(descriptor_path(&found)).map(Some)
-                }
-                _ => Err(io::Error::other("it is neither a file nor a block device")),
-            }
-        };
-        let opened = blocking(open).await.map_err(|error| {
-            invalid(format!("{path}: {error}"))
-                .hint("the file must be on the host of the node that receives the request")
-        })?;
-        opened.ok_or_else(|| only_at_socket(format!("read {path}, which leads out of its folder")))
+        HeldFile::open(path, place).await
     }
 
     /// Fails unless the caller may turn `path` into a disk. Without `wipe`, claiming it refuses a disk with data.
@@ -112,9 +83,7 @@ impl HostPaths {
         if caller.is_at_socket {
             return Ok(());
         }
-        let (folder, rest) = self.locate(path)?;
-        check_responsive(path).await?;
-        match blocking(move || is_protected(&folder, &rest)).await {
+        match path_job::is_protected(path, self.locate(path)?).await? {
             true => Ok(()),
             false => Err(only_at_socket(format!(
                 "write {path}, because it contains a link or other accounts can change it"
@@ -137,8 +106,10 @@ impl HostPaths {
     }
 
     /// Splits `path` into an allowed folder and the rest. It reads no file, so a refusal reveals nothing.
-    fn locate(&self, path: &str) -> Result<(PathBuf, PathBuf), ApiError> {
-        let split = |folder: &PathBuf| Some((folder.clone(), below(folder, path.as_ref())?.to_owned()));
+    fn locate(&self, path: &str) -> Result<Place, ApiError> {
+        let split = |folder: &PathBuf| {
+            Some(Place { folder: folder.clone(), rest: below(folder, path.as_ref())?.to_owned() })
+        };
         self.allowed.iter().find_map(split).ok_or_else(|| {
             only_at_socket(format!("use {path}"))
                 .hint("run the command on that host without --node, or add the folder to paths.allowed in its holdfast.toml")
@@ -146,19 +117,33 @@ impl HostPaths {
     }
 }
 
-/// Fails if the file system of `path` hangs. A job looks first, because a thread that waits for a share may not end
-/// even on SIGKILL, and the daemon could then not be restarted.
-async fn check_responsive(path: &str) -> Result<(), ApiError> {
-    let mut look = tokio::process::Command::new("/bin/sh");
-    // The job begins when `wait` closes its input. It has left the daemon's unit by then.
-    look.args(["-c", r#"read -r _; exec stat --file-system -- "$1""#, "sh", path]);
-    look.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-    // The caller's own access reports any other error.
-    let Ok(mut job) = crate::unit::spawn_job("path", &mut look).await else { return Ok(()) };
-    tokio::time::timeout(SHARE_TIMEOUT, job.wait()).await.map(drop).map_err(|_| {
-        ApiError::new(ErrorKind::Refused, format!("the file system of {path} does not answer"))
-            .hint("check the server of that share, and try again")
-    })
+/// Opens the file of a [`HeldFile`]. Only its job may call this.
+pub(crate) fn open_file(path: &str, place: Option<&Place>) -> Result<File, ApiError> {
+    let open = || {
+        // `O_PATH` has no effect on a pipe or a device. Opening a watchdog would arm it.
+        let (flags, mode) = (OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
+        let found = File::from(match place {
+            None => rustix::fs::open(path, flags, mode)?,
+            Some(Place { folder, rest }) => {
+                let inside = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
+                match rustix::fs::openat2(rustix::fs::open(folder, flags, mode)?, rest, flags, mode, inside) {
+                    Err(rustix::io::Errno::XDEV) => return Ok(None),
+                    found => found?,
+                }
+            }
+        });
+        match found.metadata()?.file_type() {
+            // Another host can create a device file on a share.
+            kind if kind.is_block_device() && place.is_some() => Ok(None),
+            kind if kind.is_block_device() || kind.is_file() => File::open(descriptor_path(&found)).map(Some),
+            _ => Err(io::Error::other("it is neither a file nor a block device")),
+        }
+    };
+    let opened = open().map_err(|error| {
+        ApiError::new(ErrorKind::Invalid, format!("{path}: {error}"))
+            .hint("the file must be on the host of the node that receives the request")
+    })?;
+    opened.ok_or_else(|| only_at_socket(format!("read {path}, which leads out of its folder")))
 }
 
 /// Returns the refusal of an `action` that needs the Unix socket.
@@ -167,7 +152,7 @@ pub(crate) fn only_at_socket(action: String) -> ApiError {
         .hint("run the command on that host without --node")
 }
 
-/// Returns a path by which the daemon and its children reach an open file, whatever has become of its name.
+/// Returns a path by which the daemon and its jobs reach a file that this process has open.
 pub(crate) fn descriptor_path(file: &File) -> String {
     format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd())
 }
@@ -179,7 +164,7 @@ fn below<'a>(folder: &Path, path: &'a Path) -> Option<&'a Path> {
 }
 
 /// Returns true if `rest` has no links, and only root and the daemon can change its existing parts and `folder`.
-fn is_protected(folder: &Path, rest: &Path) -> bool {
+pub(crate) fn is_protected(folder: &Path, rest: &Path) -> bool {
     let is_ours = |found: fs::Metadata| {
         (found.is_dir() || found.is_file())
             && [0, rustix::process::geteuid().as_raw()].contains(&found.uid())

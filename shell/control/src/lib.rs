@@ -32,6 +32,7 @@ pub mod members;
 pub mod network_check;
 pub mod new_disk;
 pub mod node_requests;
+pub mod path_job;
 pub mod peers;
 pub mod preparing;
 pub mod procedures;
@@ -55,6 +56,8 @@ pub mod vms;
 pub mod watchdog;
 pub mod why;
 pub mod worker;
+
+pub use holdfast_cluster::copies_text;
 
 use config::{Config, DataDir, RunOptions};
 use events::Events;

@@ -54,6 +54,13 @@ pub(super) async fn start_backup_worker(services: &Services, input: impl Into<St
     })
 }
 
+/// Returns a subcommand of the daemon's own program.
+pub(crate) fn own_command(name: &str) -> Command {
+    let mut command = Command::new(OWN_PROGRAM);
+    command.arg0("holdfast").arg(name);
+    command
+}
+
 async fn start(services: &Services, command: &mut Command) -> io::Result<Child> {
     unit::spawn_job("worker", command.current_dir(services.dir.vms()).stdout(Stdio::piped())).await
 }
@@ -64,8 +71,7 @@ pub(super) async fn run<T: DeserializeOwned>(
     job: &VolumeJob,
     task: Option<TaskId>,
 ) -> Result<T, ApiError> {
-    let child =
-        start(services, Command::new(OWN_PROGRAM).arg0("holdfast").arg("worker").stdin(Stdio::piped())).await;
+    let child = start(services, own_command("worker").stdin(Stdio::piped())).await;
     let result = converse(services, child.map_err(failed)?, job, STALL_TIMEOUT, task).await;
     result.map_err(failed)?.map_err(api_error)
 }

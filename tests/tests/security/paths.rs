@@ -1,13 +1,16 @@
 //! A token gives no right to a host's files, and neither does an image or a backup repository.
 
+use holdfast_powercut::PowerCut;
 use holdfast_tests::cluster::VOLUME;
 use holdfast_tests::hosts::isolated;
-use holdfast_tests::process::binary;
-use holdfast_tests::{Cluster, succeed};
+use holdfast_tests::process::{ChildGuard, Signal, binary};
+use holdfast_tests::wait::LIMIT;
+use holdfast_tests::{Cluster, succeed, until};
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
 
 const REFUSAL: &str = "a request over the network cannot";
 
@@ -162,4 +165,25 @@ fn a_token_imports_nothing_from_a_hosts_other_addresses() {
         succeed("ip", &["address", "add", "192.0.2.7/32", "dev", "lo"]);
         assert_refused(with_token(&Cluster::start(1), "image add a http://192.0.2.7/"), REFUSAL);
     });
+}
+
+#[test]
+fn a_daemon_can_be_restarted_while_an_import_waits_for_a_share() {
+    let mut cluster = Cluster::start(1);
+    let [mount, backing] = ["share", "backing"].map(|name| cluster.folder().join(name));
+    shell(&cluster, "mkdir share backing; truncate -s 1M backing/late.img");
+    let share = PowerCut::mount(&mount, &backing).expect("FUSE mounts (package fuse3, as root)");
+    // The server takes each request before it hangs, so not even SIGKILL ends the wait.
+    let _hang = share.hang();
+    let mut add = Command::new(binary());
+    add.args(["image", "add", "late"]).arg(mount.join("late.img")).arg("--dir").arg(cluster.dir(1));
+    let _client = ChildGuard::spawn_quiet(&mut add);
+    let daemon = cluster.pid(1).to_string();
+    until("the daemon or one of its jobs waits for the share", LIMIT, || {
+        succeed("ps", &["-Lo", "wchan:32", "--pid", &daemon, "--ppid", &daemon])
+            .contains("request_wait_answer")
+    });
+    cluster.signal(1, Signal::Kill);
+    until("the daemon has ended", LIMIT, || !cluster.is_running(1));
+    cluster.start_node(1);
 }

@@ -75,7 +75,7 @@ fn check_disk_needs_a_writable_folder(host: &SystemdHost) {
 fn check_no_thread_waits_for_a_share(host: &SystemdHost) {
     host.succeed(&["sh", "-c", "exec >/dev/null 2>&1; holdfast image add late /mnt/late.img &"]);
     until("a job waits in the daemon's place", LIMIT, || {
-        host.run(&["pgrep", "-f", "^stat .*late.img"]).is_ok()
+        host.run(&["pgrep", "-f", "^holdfast path-job"]).is_ok()
     });
 }
 

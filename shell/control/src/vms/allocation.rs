@@ -8,10 +8,10 @@ use crate::{Shared, space};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, CommandError, SpaceNeed, TaskId};
 use holdfast_types::{EXTENT_BYTES, VolumeId};
-use serde::Deserialize;
-use std::io::{self, SeekFrom};
+use serde::{Deserialize, Serialize};
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom};
 use std::ops::Range;
-use tokio::io::{AsyncReadExt, AsyncSeekExt};
 
 /// A file or an NBD export that is copied to a new volume.
 pub(super) struct Import<'a> {
@@ -31,8 +31,8 @@ impl<'a> Import<'a> {
 }
 
 /// An entry in the output of `qemu-img map`.
-#[derive(Deserialize)]
-struct Run {
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Run {
     start: u64,
     length: u64,
     zero: bool,
@@ -86,10 +86,8 @@ async fn measure(shared: &Shared, map: &ClusterMap, imports: &[Import<'_>]) -> R
     if map.check_space(&need(&allocated)).is_err() {
         // A block device or a preallocated file may hold mostly zeros, which are not copied. Only reading tells.
         for (import, runs) in imports.iter().zip(&mut allocated) {
-            if let Some(file) = import.file {
-                *runs = without_zeros(file, std::mem::take(runs))
-                    .await
-                    .map_err(|e| format!("cannot read the image: {e}"))?;
+            if let Some(image) = import.file {
+                *runs = image.file().without_zeros(std::mem::take(runs)).await.map_err(|e| e.to_string())?;
             }
         }
     }
@@ -110,20 +108,21 @@ async fn allocated_runs(shared: &Shared, import: &Import<'_>) -> Result<Vec<Run>
 }
 
 /// Returns the parts of the runs that may hold anything but zeros. Compressed runs are not read, and count in full.
-async fn without_zeros(image: &ImageFile, runs: Vec<Run>) -> io::Result<Vec<Run>> {
-    let (mut file, zeros) = (image.reader().await?, vec![0; EXTENT_BYTES]);
+/// Only a job may call this.
+pub(crate) fn without_zeros(path: &str, runs: Vec<Run>) -> io::Result<Vec<Run>> {
+    let (mut file, zeros) = (File::open(path)?, vec![0; EXTENT_BYTES]);
     let (mut found, mut data) = (Vec::new(), Vec::with_capacity(EXTENT_BYTES));
     for run in runs {
         let Some(offset) = run.offset else {
             found.push(run);
             continue;
         };
-        file.seek(SeekFrom::Start(offset)).await?;
+        file.seek(SeekFrom::Start(offset))?;
         let Range { mut start, end } = run.range();
         while start < end {
             let length = (start + 1).next_multiple_of(EXTENT_BYTES as u64).min(end) - start;
             data.clear();
-            (&mut file).take(length).read_to_end(&mut data).await?;
+            (&mut file).take(length).read_to_end(&mut data)?;
             found.extend((data != zeros[..data.len()]).then_some(Run {
                 start,
                 length,

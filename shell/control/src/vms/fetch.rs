@@ -3,7 +3,7 @@
 //! Downloads use curl(1). Verification uses sha256sum(1) and sha512sum(1).
 
 use super::image_file::check_not_foreign;
-use super::images::last_stderr_line;
+use super::images::{last_line, last_stderr_line};
 use crate::curl::{Curl, without_secrets};
 use crate::host_paths::only_at_socket;
 use holdfast_api::size::show;
@@ -306,16 +306,20 @@ async fn check_space(file: &Path, bytes: u64) -> Result<(), String> {
 }
 
 /// Verifies a file against `checksum`, if there is one.
-pub(super) async fn verify(file: std::fs::File, checksum: Option<&str>) -> Result<(), String> {
+pub(super) async fn verify(path: &str, checksum: Option<&str>) -> Result<(), String> {
     let Some((kind, wanted)) = checksum.and_then(|sum| sum.split_once(':')) else { return Ok(()) };
     let program = match kind {
         "sha256" => "sha256sum",
         "sha512" => "sha512sum",
         _ => return Err(format!("unknown kind of checksum {kind:?}; use sha256 or sha512")),
     };
-    let output = holdfast_bridges::program::unlimited_output(Command::new(program).stdin(file))
-        .await
-        .map_err(|e| e.to_string())?;
+    let mut command = Command::new(program);
+    command.args(["--", path]).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let run = async { crate::unit::spawn_job("import", &mut command).await?.wait_with_output().await };
+    let output = run.await.map_err(|e| format!("cannot run {program}: {e}"))?;
+    if !output.status.success() {
+        return Err(format!("cannot read the image: {}", last_line(&output.stderr)));
+    }
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     let found = said.split_whitespace().next().unwrap_or_default();
     match found == wanted {
@@ -343,7 +347,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_checksum_in_the_map_cannot_name_a_program() {
-        let error = verify(tempfile::tempfile().unwrap(), Some("/usr/bin/md5:0")).await.unwrap_err();
+        let error = verify("/dev/null", Some("/usr/bin/md5:0")).await.unwrap_err();
         assert!(error.contains("unknown kind"), "{error}");
     }
 

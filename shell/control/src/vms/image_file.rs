@@ -2,14 +2,11 @@
 
 use super::qemu_img::{self, Medium, PROGRAM, RAW};
 use crate::Shared;
-use crate::host_paths::descriptor_path;
+use crate::path_job::HeldFile;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_consensus::blocking;
 use holdfast_vm::ForeignFile;
 use serde::Deserialize;
-use std::fs::File;
-use std::io;
-use tokio::io::{AsyncReadExt, AsyncSeekExt};
 
 /// Supported formats of source files.
 const FORMATS: [&str; 5] = ["raw", "qcow2", "vmdk", "vhdx", "vpc"];
@@ -68,7 +65,7 @@ struct Mapping {
 
 /// An open disk image that can be used as a source.
 pub(super) struct ImageFile {
-    file: File,
+    file: HeldFile,
     medium: Medium,
     format: String,
     virtual_size: u64,
@@ -82,22 +79,16 @@ impl ImageFile {
     pub(super) async fn probe(
         shared: &Shared,
         path: &str,
-        file: File,
+        file: HeldFile,
         format: Option<&str>,
         may_be_in_use: bool,
     ) -> Result<Self, ApiError> {
         let invalid = |what: String| ApiError::new(ErrorKind::Invalid, what);
-        let unreadable = |error: io::Error| invalid(format!("{path}: {error}"));
-        let mut head = Vec::new();
-        let reader = tokio::fs::File::from(file.try_clone().map_err(unreadable)?);
-        reader.take(ForeignFile::HEAD_BYTES as u64).read_to_end(&mut head).await.map_err(unreadable)?;
         match format {
             Some(format) => check_format(path, format)?,
-            None => check_not_foreign(path, &head)?,
+            None => check_not_foreign(path, &file.opened.head)?,
         }
-        let name = path.to_owned();
-        let describe = move || Medium::file(&name, &file, may_be_in_use).map(|medium| (file, medium));
-        let (file, medium) = blocking(describe).await.map_err(unreadable)?;
+        let medium = Medium::file(path, &file.opened.path, file.opened.is_device, may_be_in_use);
         let info = qemu_img::query(shared, "info", &medium, format).await;
         let info = info.map_err(|why| {
             invalid(why).hint("the file may be damaged or truncated, or a guest still uses it")
@@ -132,9 +123,8 @@ impl ImageFile {
         self.virtual_size
     }
 
-    /// Returns a reader of the same file, with a position of its own.
-    pub(super) async fn reader(&self) -> io::Result<tokio::fs::File> {
-        tokio::fs::File::open(descriptor_path(&self.file)).await
+    pub(super) fn file(&self) -> &HeldFile {
+        &self.file
     }
 
     /// Fails if the image refers to data beyond the end of its file. `qemu-img` would copy zeros in its place.
@@ -145,9 +135,7 @@ impl ImageFile {
         let ends =
             mappings.iter().filter(|m| m.data).filter_map(|m| Some(m.offset?.saturating_add(m.length)));
         let needed = ends.max().unwrap_or(0);
-        // The metadata of a block device has no length.
-        let mut file = self.reader().await.map_err(|e| e.to_string())?;
-        let length = file.seek(io::SeekFrom::End(0)).await.map_err(|e| e.to_string())?;
+        let length = self.file.opened.length;
         if length < needed {
             return Err(format!("it is truncated to {length} of at least {needed} bytes"));
         }

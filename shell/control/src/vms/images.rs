@@ -11,13 +11,14 @@ use super::image_file::ImageFile;
 use super::qemu_img::{self, Medium, RAW};
 use super::sources::{Offers, Source};
 use crate::curl::without_secrets;
+use crate::path_job::HeldFile;
 use crate::services::Services;
 use crate::{Shared, space};
 use holdfast_api::tasks::Progress;
 use holdfast_cluster::{ClusterMap, DiskContent, TaskId, Volume};
 use holdfast_types::{ProcessId, VolumeId};
 use holdfast_vm::Seed;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use tokio::io::AsyncReadExt;
 use tokio::process::Child;
 
@@ -165,25 +166,20 @@ async fn import(
 ) -> Result<(), String> {
     let (url, may_be_local) = match source {
         Source::File(image) => {
-            fetch::verify(image.reader().await.map_err(|e| e.to_string())?.into_std().await, checksum)
-                .await?;
+            fetch::verify(&image.file().opened.path, checksum).await?;
             return convert(services, task, image.medium(), image.format(), volume).await;
         }
         Source::Url { url, may_be_local } => (url, *may_be_local),
     };
     let path = temporary_file(services, task);
     fetch::fetch(url, may_be_local, &path, |progress| services.vms.set_progress(task, progress)).await?;
-    fetch::verify(open(&path).await?, checksum).await?;
+    let file = HeldFile::open(&path.to_string_lossy(), None).await.map_err(|e| e.to_string())?;
+    fetch::verify(&file.opened.path, checksum).await?;
     // Only the first bytes were probed so far. Validate the complete file.
-    let image = ImageFile::probe(services, &without_secrets(url), open(&path).await?, None, false).await;
+    let image = ImageFile::probe(services, &without_secrets(url), file, None, false).await;
     let image = image.map_err(|e| e.to_string())?;
     allocation::claim(services, task, &[Import::of_file(&image, volume.id)]).await?;
     convert(services, task, image.medium(), image.format(), volume).await
-}
-
-/// Opens a temporary file, which only the daemon can change.
-async fn open(path: &Path) -> Result<std::fs::File, String> {
-    Ok(tokio::fs::File::open(path).await.map_err(|e| format!("{}: {e}", path.display()))?.into_std().await)
 }
 
 /// Writes the cloud-init seed disk.
@@ -193,8 +189,9 @@ async fn write_seed(services: &Services, task: TaskId, seed: &str, volume: &Targ
     let path = temporary_file(services, task);
     let name = path.to_string_lossy();
     tokio::fs::write(&path, image).await.map_err(|e| format!("{name}: {e}"))?;
-    let file = open(&path).await?;
-    let medium = Medium::file(&name, &file, false).map_err(|e| format!("{name}: {e}"))?;
+    // `qemu-img` has another working directory.
+    let whole = std::path::absolute(&path).map_err(|e| format!("{name}: {e}"))?;
+    let medium = Medium::file(&name, &whole.to_string_lossy(), false, false);
     convert(services, task, &medium, RAW, volume).await
 }
 

@@ -15,7 +15,6 @@ use serde_json::{Value, json};
 use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::FileTypeExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -73,17 +72,17 @@ impl Medium {
         Self { options: json!({ "driver": "nbd", "server": server, "export": name }), name }
     }
 
-    /// Describes a file, which must stay open. `may_be_in_use` permits one that a running guest has locked.
-    pub(super) fn file(name: &str, file: &File, may_be_in_use: bool) -> io::Result<Self> {
-        let driver = if file.metadata()?.file_type().is_block_device() { "host_device" } else { "file" };
-        let mut options = json!({ "driver": driver, "filename": descriptor_path(file) });
+    /// Describes the file at `path`. `may_be_in_use` permits one that a running guest has locked.
+    pub(super) fn file(name: &str, path: &str, is_device: bool, may_be_in_use: bool) -> Self {
+        let driver = if is_device { "host_device" } else { "file" };
+        let mut options = json!({ "driver": driver, "filename": path });
         if may_be_in_use {
             options["locking"] = "off".into();
         } else {
             // Only this filter makes `qemu-nbd` lock a raw file against writers.
             options = json!({ "driver": "blkdebug", "unshare-child-perms": ["write"], "image": options });
         }
-        Ok(Self { name: name.into(), options })
+        Self { name: name.into(), options }
     }
 
     fn inherited(&self, descriptor: &str) -> Self {
