@@ -13,6 +13,7 @@ use holdfast_api::volumes::{
     RESOLVE_VOLUME, ResizeVolume, ResolveVolume, SALVAGE_VOLUME, SET_VM_COPIES, SET_VOLUME_COPIES, SetCopies,
     VOLUME, VOLUMES,
 };
+use holdfast_control::copies_text;
 use std::io::{self, BufRead, IsTerminal, Write};
 
 /// Create, resize, snapshot, check and delete volumes
@@ -224,7 +225,7 @@ impl Volume {
             }
             Volume::Set { name, copies, yes } => {
                 let changed = set_copies(context, SubjectType::Volume, &name, copies, yes)?;
-                output::done(context.json(), &changed, &copies_text(&changed, copies))
+                output::done(context.json(), &changed, &changed_copies_text(&changed, copies))
             }
             Volume::Snapshot(take) => take.run(context, SubjectType::Volume),
             Volume::Snapshots(list) => list.run(context, SubjectType::Volume),
@@ -277,10 +278,9 @@ fn changed(context: &Context, volume: &volumes::Volume, what: &str) -> Result<()
     if context.json() {
         return output::json(volume);
     }
-    let (name, size, copies) = (&volume.name, show(volume.size), volume.copies);
-    let noun = if copies == 1 { "copy" } else { "copies" };
+    let (name, size, copies) = (&volume.name, show(volume.size), copies_text(volume.copies));
     output::line(&format!(
-        "Volume {name} {what}: {size}, {copies} {noun}. `holdfast volume show {name}` lists its URLs."
+        "Volume {name} {what}: {size}, {copies}. `holdfast volume show {name}` lists its URLs."
     ))
 }
 
@@ -307,7 +307,7 @@ pub fn set_copies(
     }
 }
 
-pub fn copies_text(changed: &ChangedCopies, copies: u8) -> String {
+pub fn changed_copies_text(changed: &ChangedCopies, copies: u8) -> String {
     match &changed.volumes[..] {
         [] => format!("The number of copies is {copies} already."),
         volumes @ [first, ..] => format!(

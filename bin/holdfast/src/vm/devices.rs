@@ -49,7 +49,7 @@ impl Set {
         match (vm, self.copies.map(set).transpose()?.zip(self.copies)) {
             (Some(vm), _) => show(context, &vm),
             (None, Some((changed, copies))) => {
-                output::done(context.json(), &changed, &volume::copies_text(&changed, copies))
+                output::done(context.json(), &changed, &volume::changed_copies_text(&changed, copies))
             }
             (None, None) => Err(ApiError::new(ErrorKind::Invalid, "no setting was given")
                 .hint("`holdfast vm set --help` lists them")
