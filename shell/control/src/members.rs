@@ -16,7 +16,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use holdfast_cluster::{ClusterMap, Command, NodeCommand};
 use holdfast_consensus::blocking;
 use holdfast_events::NodeEvent;
-use holdfast_net::{Identity, Member, MovedNodes, Roster};
+use holdfast_net::{Identity, Member, MovedNodes, Purpose, Roster};
 use holdfast_types::{KeyHash, NodeId};
 use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
@@ -27,7 +27,7 @@ use tokio::time::{sleep, timeout};
 
 /// Timeout for a request to another member.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
-/// Time for which a starting daemon waits to hear whether its node runs already.
+/// Time for which a starting daemon waits to hear whether its node runs already, and then for the proof.
 const DUPLICATE_TIMEOUT: Duration = Duration::from_secs(2);
 const SAVE_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Minimum delay between rounds of roster requests.
@@ -214,28 +214,40 @@ async fn send(rpc: &RpcClient, node: NodeId, address: &str, request: &NodeReques
     serde_json::from_slice(&rpc.request(node, address, RpcKind::Node, request.into()).await.ok()?).ok()
 }
 
-/// Returns a member that reaches another daemon of this node. Call this before this daemon listens.
+/// Returns a member through which another daemon of this node answers. Call this before this daemon listens.
 ///
-/// The first answer decides, and silence counts as "no", because neither a dead host nor a lost majority may hold up
-/// a start.
+/// A member's word is no proof, because the saved roster may list an expelled host. The other daemon must show in a
+/// handshake that it has this node's key (docs/decisions/0110).
 pub async fn find_duplicate(dir: &crate::config::DataDir, liveness: &Liveness) -> Option<NodeId> {
     // The saved roster may list revoked keys, so the daemon's own identity must not get it.
     let (identity, roster) = (Identity::load(&dir.identity()).ok()?, dir.load_members().ok()??);
     identity.members().set(roster.clone());
     let me = identity.node();
-    let (rpc, request) = (&liveness.rpc_client(identity), &NodeRequest::Reach { node: me });
+    let address = roster.members.get(&me)?.address.parse().ok()?;
+    if !is_said_to_run(&liveness.rpc_client(identity.clone()), &roster, me).await {
+        return None;
+    }
+    // A relay finds a node by its ID, wherever it runs now.
+    let proof = holdfast_net::dial_relayed(&identity, me, address, Purpose::Control);
+    timeout(DUPLICATE_TIMEOUT, proof).await.ok()?.ok()?.route.relay
+}
+
+/// Asks the other members whether they reach a daemon of `me`. The first answer decides, and silence counts as "no",
+/// because neither a dead host nor a lost majority may hold up a start.
+async fn is_said_to_run(rpc: &RpcClient, roster: &Roster, me: NodeId) -> bool {
+    let request = &NodeRequest::Reach { node: me };
     let others = roster.members.iter().filter(|(node, _)| **node != me);
-    let mut answers: FuturesUnordered<_> = others
-        .map(|(node, member)| async move { (*node, send(rpc, *node, &member.address, request).await) })
-        .collect();
+    let mut answers: FuturesUnordered<_> =
+        others.map(|(node, member)| send(rpc, *node, &member.address, request)).collect();
     let first = async {
-        loop {
-            if let (node, Some(NodeAnswer::Reached(is_reached))) = answers.next().await? {
-                return is_reached.then_some(node);
+        while let Some(answer) = answers.next().await {
+            if let Some(NodeAnswer::Reached(is_reached)) = answer {
+                return is_reached;
             }
         }
+        false
     };
-    timeout(DUPLICATE_TIMEOUT, first).await.ok()?
+    timeout(DUPLICATE_TIMEOUT, first).await.unwrap_or(false)
 }
 
 /// Returns true if a daemon of `node` answers this one.

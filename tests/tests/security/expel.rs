@@ -1,7 +1,8 @@
 //! Tests that an expelled host loses all access at once, and that the cluster loses no write.
 
+use holdfast_net::{FrameReader, FrameWriter, Identity, Listener, Refusals};
 use holdfast_tests::vms::HeartbeatReader;
-use holdfast_tests::wait::LIMIT;
+use holdfast_tests::wait::{LIMIT, assert_in_time};
 use holdfast_tests::writer::{WritePlan, Writer};
 use holdfast_tests::{Cluster, until};
 use std::fs;
@@ -112,4 +113,27 @@ fn an_expulsion_risks_neither_the_majority_nor_a_last_copy_unasked() {
     }
     cluster.start_node(bad);
     until("the node knows it", LIMIT, || cluster.refused(bad, &["token", "create"]).contains("was removed"));
+}
+
+/// A node that was off during an expulsion still takes the expelled host for a member.
+#[tokio::test]
+async fn a_host_cannot_keep_a_daemon_out_by_saying_that_it_runs_already() {
+    let mut cluster = Cluster::start(2);
+    cluster.kill_all();
+    let liar = Identity::load(&cluster.dir(1).join("identity")).expect("the host has its keys");
+    let file = fs::read(cluster.dir(1).join("members.json")).expect("the roster is saved");
+    let mut saved: serde_json::Value = serde_json::from_slice(&file).expect("JSON");
+    liar.members().set(serde_json::from_value(saved["content"].take()).expect("a roster"));
+    let address = format!("{}:7400", cluster.address(1)).parse().expect("an address");
+    let listener = Listener::bind(address, &liar, &Refusals::default()).expect("the port is free");
+    cluster.spawn(2);
+    let asker = tokio::time::timeout(LIMIT, listener.accept()).await.expect("[timeout] the daemon connects");
+    let (read, write) = asker.stream.into_split();
+    let question = FrameReader::new(read).read().await.ok().flatten().expect("[timeout] the daemon asks");
+    assert_in_time(question.payload.starts_with(br#"{"Reach""#), "the daemon gave up its first question");
+    let mut writer = FrameWriter::new(write);
+    writer.queue(question.header.slice(..8), vec![r#"{"Reached":true}"#.into()]).expect("a small frame");
+    writer.flush().await.expect("[timeout] the daemon waits for the answer");
+    drop(listener);
+    cluster.wait_responsive(2);
 }
