@@ -109,6 +109,24 @@ impl GuardedTree {
         self.json(&["check"])["findings"].as_array().expect("a list").clone()
     }
 
+    /// Returns the level and the path of each finding, sorted.
+    pub fn levels(&self) -> Vec<String> {
+        let mut levels = Vec::from_iter(
+            self.findings().iter().map(|it| format!("{} {}", it["level"], it["path"]).replace('"', "")),
+        );
+        levels.sort();
+        levels
+    }
+
+    /// Accepts the open findings that have one of these levels, and returns their number.
+    pub fn accept_all(&self, levels: &[&str]) -> usize {
+        let findings = self.findings();
+        let chosen = findings.iter().filter(|it| levels.iter().any(|level| it["level"] == *level));
+        let ids = Vec::from_iter(chosen.filter_map(|it| it["id"].as_str()));
+        self.json(&[&["accept", "--reason", "ours"], &ids[..]].concat());
+        ids.len()
+    }
+
     /// Waits until the history has a finding with this code and path, and returns it.
     pub fn wait_finding(&self, code: &str, path: &str) -> Value {
         let is_it =

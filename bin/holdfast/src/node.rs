@@ -357,6 +357,10 @@ fn text(detail: &nodes::NodeDetail) -> String {
         for finding in &guard.findings {
             text.push_str(&format!("  {} {} {}\n", finding.severity, finding.id, finding.text));
         }
+        for approval in &guard.approvals {
+            let until = output::time(approval.until_ms);
+            text.push_str(&format!("  approval {} until {until}: {}\n", approval.id, approval.text));
+        }
         text.extend(guard.not_checked.iter().map(|what| format!("  not checked: {what}\n")));
     }
     if let Some(reason) = &n.quarantine_reason {

@@ -2,7 +2,7 @@
 //!
 //! A summary holds no file content, because a command line may contain a secret.
 
-use crate::{Code, Severity};
+use crate::{Approval, Code, MAX_APPROVALS, Severity};
 use alloc::string::String;
 use alloc::vec::Vec;
 use holdfast_types::{NodeId, UnixSeconds};
@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 pub const MAX_GUARD_FINDINGS: usize = 12;
 /// Maximum number of further findings whose IDs a summary holds.
 pub const MAX_UNLISTED_FINDINGS: usize = 500;
+/// Maximum number of other hosts' approvals that a summary confirms.
+const MAX_CONFIRMED_APPROVALS: usize = 128;
 const MAX_ID_BYTES: usize = 16;
 const MAX_LIMITS: usize = 8;
 /// Maximum length of each text in a summary.
@@ -30,6 +32,10 @@ pub struct GuardSummary {
     pub unlisted: Vec<String>,
     /// The things that the guard cannot see, each with the reason.
     pub not_checked: Vec<String>,
+    /// The approvals that were given on this host, including those that have just ended.
+    pub approvals: Vec<Approval>,
+    /// The IDs of the other hosts' approvals that this guard applies, and that nobody has ended.
+    pub confirmed_approvals: Vec<String>,
 }
 
 /// An open finding on a host.
@@ -69,6 +75,9 @@ impl GuardSummary {
         self.findings.truncate(MAX_GUARD_FINDINGS);
         self.unlisted.truncate(MAX_UNLISTED_FINDINGS);
         self.not_checked.truncate(MAX_LIMITS);
+        self.approvals.retain(Approval::is_valid);
+        self.approvals.truncate(MAX_APPROVALS);
+        self.confirmed_approvals.truncate(MAX_CONFIRMED_APPROVALS);
         let cut = |text: &mut String, bytes| {
             text.retain(|c| !c.is_control());
             text.truncate(text.floor_char_boundary(bytes));
@@ -77,7 +86,7 @@ impl GuardSummary {
             cut(id, MAX_ID_BYTES);
             [text, advice].into_iter().for_each(|text| cut(text, MAX_TEXT_BYTES));
         }
-        self.unlisted.iter_mut().for_each(|id| cut(id, MAX_ID_BYTES));
+        self.unlisted.iter_mut().chain(&mut self.confirmed_approvals).for_each(|id| cut(id, MAX_ID_BYTES));
         self.not_checked.iter_mut().for_each(|text| cut(text, MAX_TEXT_BYTES));
         self
     }

@@ -14,6 +14,7 @@ extern crate alloc;
 #[cfg(test)]
 extern crate std;
 
+mod approval;
 mod causes;
 mod code;
 mod code_name;
@@ -26,6 +27,9 @@ mod problem;
 mod registry;
 mod table;
 
+pub use approval::{
+    Approval, ApprovedCommand, Login, MAX_APPROVAL_SECONDS, MAX_APPROVAL_TEXT_BYTES, MAX_APPROVALS,
+};
 pub use causes::Causes;
 pub use code::{CodeInfo, Health};
 pub use code_name::UnknownCode;

@@ -385,7 +385,7 @@ codes! {
         family: Guard,
     }
     GuardOverruled = "guard-overruled", Warning after 0 s, Healthy {
-        title: "Somebody has accepted a finding, or has reduced notifications",
+        title: "Somebody has accepted or approved a change, or has reduced notifications",
         impact: "You are no longer told about it. This is a notice, and never an open alarm.",
         advice: "if none of your operators did this, treat it as a break-in",
     }

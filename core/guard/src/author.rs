@@ -1,14 +1,17 @@
-//! The author of a change: a process with all its parents.
+//! The author of a change: a process with all its parents, and the login of the person who started it.
 
+use crate::Actor;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
+use holdfast_alarm::Login;
 use serde::{Deserialize, Serialize};
 
 /// Programs that start scheduled jobs.
 const SCHEDULERS: [&str; 4] = ["/sbin/cron", "/sbin/crond", "/sbin/anacron", "/sbin/atd"];
 const INSTALLERS: [&str; 1] = ["/usr/bin/dpkg"];
 const LOGIN_SERVERS: [&str; 2] = ["/usr/sbin/sshd", "/usr/lib/openssh/sshd-session"];
+const CONSOLE_LOGINS: [&str; 2] = ["/usr/bin/login", "/bin/login"];
 /// Length to which the kernel cuts a process's name (TASK_COMM_LEN, without the NUL).
 const NAME_BYTES: usize = 15;
 
@@ -20,12 +23,26 @@ pub struct Process {
     pub name: String,
     /// The path of the binary, which is the interpreter of a script. Empty if it is unknown.
     pub program: String,
+    /// The start of the program, in milliseconds since the boot. It tells two processes with one ID apart.
+    pub started_ms: u64,
 }
 
 impl Process {
     /// Returns true if the binary is one of these. An upgrade may have replaced it meanwhile.
     fn runs(&self, programs: &[&str]) -> bool {
         programs.contains(&self.program.trim_end_matches(" (deleted)"))
+    }
+
+    pub fn is_sshd(&self) -> bool {
+        self.runs(&LOGIN_SERVERS)
+    }
+
+    fn lets_people_in(&self) -> bool {
+        self.is_sshd() || self.runs(&CONSOLE_LOGINS)
+    }
+
+    fn is_scheduler(&self) -> bool {
+        SCHEDULERS.iter().any(|scheduler| self.program.trim_end_matches(" (deleted)").ends_with(scheduler))
     }
 }
 
@@ -47,10 +64,12 @@ pub struct Author {
     pub certainty: Certainty,
     /// The process itself, followed by its parents. Empty if the author is unknown.
     pub processes: Vec<Process>,
+    /// `None` for a service or a scheduled job, and for a login that the logs do not show.
+    pub login: Option<Login>,
 }
 
 impl Author {
-    pub const UNKNOWN: Author = Author { certainty: Certainty::Unknown, processes: Vec::new() };
+    pub const UNKNOWN: Author = Author { certainty: Certainty::Unknown, processes: Vec::new(), login: None };
 
     /// Lowers the certainty to [`Certainty::Probable`].
     #[must_use]
@@ -63,11 +82,32 @@ impl Author {
 
     /// Returns the processes below the nearest scheduler. Empty if no scheduled job made the change.
     pub(crate) fn job(&self) -> &[Process] {
-        let is_scheduler = |process: &Process| {
-            let program = process.program.trim_end_matches(" (deleted)");
-            SCHEDULERS.iter().any(|scheduler| program.ends_with(scheduler))
-        };
-        &self.processes[..self.processes.iter().position(is_scheduler).unwrap_or(0)]
+        &self.processes[..self.processes.iter().position(Process::is_scheduler).unwrap_or(0)]
+    }
+
+    /// Returns the processes below the nearest sshd, console login or scheduler. The person who has started such a
+    /// server is not the author of what it runs for others.
+    pub(crate) fn session(&self) -> &[Process] {
+        let server = self.processes.iter().position(|it| it.lets_people_in() || it.is_scheduler());
+        &self.processes[..server.unwrap_or(self.processes.len())]
+    }
+
+    /// Returns the processes of sshd or login(1) that have let this author in, the nearest first.
+    pub fn entrance(&self) -> &[Process] {
+        let above = &self.processes[self.session().len()..];
+        &above[..above.iter().take_while(|process| process.lets_people_in()).count()]
+    }
+
+    /// Returns false for a login that is not known to have used an ssh key.
+    pub fn can_be_approved(&self) -> bool {
+        self.entrance().is_empty() || self.login.as_ref().is_some_and(|login| login.key.is_some())
+    }
+
+    pub(crate) fn actor(&self) -> Option<Actor> {
+        // All services descend from the init process, which is the last one of a lineage.
+        let below_init = self.session().len().min(self.processes.len().saturating_sub(1));
+        let first = self.entrance().first().or(self.processes[..below_init].last());
+        self.login.clone().map(Actor::Login).or(first.cloned().map(Actor::Process))
     }
 
     /// Returns true if a scheduled job made the change while it ran the program or script at `path`. The kernel
@@ -84,7 +124,7 @@ impl Author {
     }
 
     pub(crate) fn is_remote(&self) -> bool {
-        self.processes.iter().any(|process| process.runs(&LOGIN_SERVERS))
+        self.processes.iter().any(Process::is_sshd)
     }
 
     pub(crate) fn descends_from(&self, pid: u32) -> bool {
@@ -94,7 +134,8 @@ impl Author {
     /// Returns true if both authors ran the same programs, with whatever process IDs.
     pub(crate) fn is_like(&self, other: &Author) -> bool {
         let is_same = |(a, b): (&Process, &Process)| a.name == b.name && a.program == b.program;
-        self.processes.len() == other.processes.len()
+        self.login == other.login
+            && self.processes.len() == other.processes.len()
             && self.processes.iter().zip(&other.processes).all(is_same)
     }
 
@@ -103,17 +144,19 @@ impl Author {
         let pairs = self.processes.iter().rev().zip(other.processes.iter().rev());
         let shared = pairs.take_while(|(a, b)| a == b).count();
         self.processes.drain(..self.processes.len() - shared);
+        self.login.take_if(|login| Some(&*login) != other.login.as_ref());
         if shared == 0 { Author::UNKNOWN } else { self.inferred() }
     }
 }
 
-/// Formats the lineage as in `sed < cron.sh < sh < cron`.
+/// Formats the lineage as in `sed < cron.sh < sh < cron`, followed by the login.
 impl fmt::Display for Author {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.processes.is_empty() {
             return f.write_str("an unknown process");
         }
         f.write_str(&Vec::from_iter(self.processes.iter().map(|process| &*process.name)).join(" < "))?;
-        f.write_str(if self.certainty == Certainty::Seen { "" } else { " (probably)" })
+        f.write_str(if self.certainty == Certainty::Seen { "" } else { " (probably)" })?;
+        self.login.iter().try_for_each(|login| write!(f, ", logged in as {login}"))
     }
 }

@@ -1,6 +1,6 @@
 //! Facts, which the grammars extract from files, and findings, which are the facts that nothing explains.
 
-use crate::{Acceptance, Author};
+use crate::{Acceptance, Actor, Author};
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
@@ -144,6 +144,8 @@ pub struct Fact {
     pub level: Level,
     /// Line number, starting at 1.
     pub line: Option<u64>,
+    /// True if the rest of the file keeps its meaning without this line.
+    pub stands_alone: bool,
     /// A description without secrets. It leaves the host.
     pub text: String,
     /// The line as it is written. It never leaves the host.
@@ -164,6 +166,7 @@ impl Fact {
             fingerprint,
             level,
             line: None,
+            stands_alone: false,
             text,
             quote: None,
             programs: Vec::new(),
@@ -242,6 +245,12 @@ impl Finding {
         )
     }
 
+    /// Returns the person or the process behind the finding, if all its authors have the same one.
+    pub fn actor(&self) -> Option<Actor> {
+        let (first, others) = self.authors.split_first()?;
+        first.actor().filter(|actor| others.iter().all(|other| other.actor().as_ref() == Some(actor)))
+    }
+
     /// Returns true if the finding stands for this fact of its file.
     pub fn covers(&self, fact: &Fact) -> bool {
         self.fact.fingerprint == fact.fingerprint || self.covers.contains(&fact.fingerprint)
@@ -257,28 +266,10 @@ impl Finding {
             is_critical: self.fact.level == Level::Critical,
             version: self.version,
             covers: self.covers.clone(),
+            login: if let Some(Actor::Login(login)) = self.actor() { Some(login) } else { None },
+            approval: None,
         }
     }
-}
-
-/// Returns the findings that `guard accept --since` covers. A critical finding, a change that the guard did not see
-/// happen, a running process and the file of an ordinary user need a look of their own.
-pub fn routine_since(findings: &[Finding], time: UnixSeconds) -> Vec<&Finding> {
-    let recent = findings.iter().filter(|f| {
-        f.fact.level < Level::Critical
-            && f.since >= Some(time)
-            && f.owner == 0
-            && f.fact.code.alarm() != Code::HostSuspicious
-    });
-    let (mut routine, mut unseen): (Vec<_>, Vec<_>) = recent.partition(|finding| !finding.authors.is_empty());
-    // A script is watched only once something runs it, so its first version has no author.
-    while let Some(at) = unseen.iter().position(|script| {
-        script.version == 1
-            && routine.iter().any(|job| job.path != script.path && job.fact.programs.contains(&script.path))
-    }) {
-        routine.push(unseen.remove(at));
-    }
-    routine
 }
 
 /// Returns the findings above a note in the form that the cluster stores.

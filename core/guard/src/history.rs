@@ -45,6 +45,8 @@ pub enum Source {
     Restored(u32),
     /// The guard restored this earlier version at boot.
     Repaired(u32),
+    /// The file was damaged or empty at boot, and the repair left it so.
+    Unrepaired,
 }
 
 /// A state of a file that is to be recorded.
@@ -72,6 +74,8 @@ pub struct Version {
     /// True if the file was read while it was being written.
     pub is_partial: bool,
     pub(crate) collided: bool,
+    /// True if the content is new, and the authors were only seen to touch the file.
+    pub(crate) is_indirect: bool,
     /// True if a package has shipped this content.
     pub(crate) is_packaged: bool,
     pub(crate) facts: BTreeMap<Fingerprint, FindingCode>,
@@ -85,7 +89,7 @@ impl Version {
         self.collided || self.facts.values().any(|code| code.is_damage())
     }
 
-    pub(crate) fn is_whole(&self) -> bool {
+    pub fn is_whole(&self) -> bool {
         !self.is_partial && !self.is_damaged()
     }
 
@@ -113,6 +117,10 @@ impl FileHistory {
         self.0.iter().any(|version| version.stock.contains(fact))
     }
 
+    pub(crate) fn last_whole(&self) -> Option<&Version> {
+        self.0.iter().rfind(|version| version.is_whole())
+    }
+
     /// Returns the last repair at boot, unless an operator has restored a version since.
     pub(crate) fn last_repair(&self) -> Option<&Version> {
         let last = self
@@ -126,7 +134,8 @@ impl FileHistory {
     pub fn record(&mut self, Change { at, source, file, facts, writers }: Change<'_>) {
         let Writers { mut authors, is_partial, collided, is_indirect } = writers;
         let before = self.0.last().and_then(|last| last.file.as_ref());
-        if is_indirect && before.map(|file| &file.sha256) != file.map(|file| &file.sha256) {
+        let is_indirect = is_indirect && before.map(|file| &file.sha256) != file.map(|file| &file.sha256);
+        if is_indirect {
             authors = authors.into_iter().map(Author::inferred).collect();
         }
         let is_installed = |fact: &Fact| {
@@ -148,6 +157,9 @@ impl FileHistory {
                 if is_same_write && !authors.is_empty() {
                     (last.authors, last.is_partial, last.collided) = (authors, is_partial, collided);
                 }
+                if source == Source::Unrepaired && last.is_partial {
+                    (last.source, last.is_partial) = (source, false);
+                }
                 // A later version of Holdfast may read the same content differently.
                 (last.facts, last.stock) = (facts, stock);
             }
@@ -161,6 +173,7 @@ impl FileHistory {
                     authors,
                     is_partial,
                     collided,
+                    is_indirect,
                     is_packaged: false,
                     facts,
                     stock,
@@ -179,15 +192,20 @@ impl FileHistory {
         self.0.retain(|version| version.number != number);
     }
 
-    /// Drops old versions. The first one stays, and so do `keep`, the last packaged or repaired one, and those that brought the
-    /// facts of the present one.
+    /// Drops old versions. The first one stays, and so do `keep`, the last whole, packaged or repaired one, and those
+    /// that brought the facts of the present one.
     pub fn trim(&mut self, keep: impl IntoIterator<Item = u32>) {
         let Some(present) = self.0.last() else { return };
         let origins =
             present.facts.keys().flat_map(|fact| self.origin(fact)).flat_map(|origin| self.moment(origin));
         let packaged = self.0.iter().rfind(|version| version.is_packaged);
         let recent = self.0.iter().rev().take(RECENT_VERSIONS);
-        let kept = origins.chain(packaged).chain(self.last_repair()).chain(recent).chain(self.0.first());
+        let kept = origins
+            .chain(packaged)
+            .chain(self.last_repair())
+            .chain(self.last_whole())
+            .chain(recent)
+            .chain(self.0.first());
         let kept: BTreeSet<u32> = kept.map(|version| version.number).chain(keep).collect();
         self.0.retain(|version| kept.contains(&version.number));
     }

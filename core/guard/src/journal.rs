@@ -3,11 +3,12 @@
 //! An entry holds no file content and no argument of a command.
 
 use crate::budget::DailyBudget;
-use crate::{Accepted, Finding, Fingerprint};
-use alloc::collections::BTreeMap;
+use crate::{Accepted, Finding, Fingerprint, SharedApprovals, approval_key};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use holdfast_alarm::Approval;
 use holdfast_types::{Time, UnixSeconds};
 use serde::{Deserialize, Serialize};
 
@@ -22,7 +23,7 @@ const ROOT_BYTES_PER_DAY: u64 = 3 << 20;
 const USER_BYTES_PER_DAY: u64 = 512 << 10;
 
 /// A request on the guard's socket, as one line of JSON.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum GuardRequest {
     /// The answer is a `GuardSummary`.
@@ -33,6 +34,10 @@ pub enum GuardRequest {
     Activity,
     /// The answer is a list of `RaisedLink`.
     RaisedLinks,
+    /// The node tells the cluster's approvals. The answer is a `GuardSummary`.
+    Exchange(SharedApprovals),
+    /// The answer is the progress of this host's approvals. Its shape is private to the guard's program.
+    Approvals,
 }
 
 /// The type of a journal entry.
@@ -49,20 +54,27 @@ pub enum RecordKind {
     Acceptance {
         key: Fingerprint,
         is_critical: bool,
+        /// The key of the approval that has covered the finding.
+        approval: Option<Fingerprint>,
     },
     Withdrawal(Fingerprint),
+    /// An operator has approved planned work. The value is the approval's key.
+    Approval(Fingerprint),
 }
 
 impl RecordKind {
-    /// Returns the kind's number in an entry's hash, and its value.
-    fn parts(&self) -> (u8, Option<&Fingerprint>) {
+    /// Returns the kind's number in an entry's hash, and its values.
+    fn parts(&self) -> (u8, [Option<&Fingerprint>; 2]) {
         match self {
-            RecordKind::Start(history) => (0, Some(history)),
-            RecordKind::Guard => (1, None),
-            RecordKind::Change => (2, None),
-            RecordKind::Finding => (3, None),
-            RecordKind::Acceptance { key, is_critical } => (4 + u8::from(*is_critical), Some(key)),
-            RecordKind::Withdrawal(key) => (6, Some(key)),
+            RecordKind::Start(history) => (0, [Some(history), None]),
+            RecordKind::Guard => (1, [None; 2]),
+            RecordKind::Change => (2, [None; 2]),
+            RecordKind::Finding => (3, [None; 2]),
+            RecordKind::Acceptance { key, is_critical, approval } => {
+                (4 + u8::from(*is_critical), [Some(key), approval.as_ref()])
+            }
+            RecordKind::Withdrawal(key) => (6, [Some(key), None]),
+            RecordKind::Approval(key) => (7, [Some(key), None]),
         }
     }
 }
@@ -117,7 +129,7 @@ impl Entry {
     /// Returns true if the entry is as a guard writes it. It may come from a damaged file or a hostile host.
     pub fn is_intact(&self) -> bool {
         let Record { kind, at, path, text } = &self.record;
-        self.previous.iter().chain(kind.parts().1).all(Fingerprint::is_well_formed)
+        self.previous.iter().chain(kind.parts().1.into_iter().flatten()).all(Fingerprint::is_well_formed)
             && self.number < u64::MAX
             && self.record == Record::new(kind.clone(), *at, path, text)
             && self.hash == hash(self.number, self.previous.as_ref(), &self.record)
@@ -133,10 +145,19 @@ fn hash(
     previous: Option<&Fingerprint>,
     Record { kind, at, path, text }: &Record,
 ) -> Fingerprint {
-    let (tag, key) = kind.parts();
-    let [previous, key] = [previous, key].map(|part| part.map_or(&[][..], Fingerprint::as_bytes));
+    let (tag, [key, approval]) = kind.parts();
+    let [previous, key, approval] =
+        [previous, key, approval].map(|part| part.map_or(&[][..], Fingerprint::as_bytes));
     let (number, at) = (number.to_le_bytes(), at.0.to_le_bytes());
-    Fingerprint::of(&[&number, previous, &[tag], key, &at, path.as_bytes(), text.as_bytes()])
+    Fingerprint::of(&[
+        &number,
+        previous,
+        &[tag],
+        &[key, approval].concat(),
+        &at,
+        path.as_bytes(),
+        text.as_bytes(),
+    ])
 }
 
 /// Decides which records enter the journal.
@@ -146,21 +167,24 @@ pub struct JournalPolicy {
     budgets: [(DailyBudget, u64); 2],
     /// The acceptances that the journal has and has not withdrawn, by their keys.
     acceptances: BTreeMap<Fingerprint, Record>,
+    /// The keys of the approvals that the journal has.
+    approvals: BTreeSet<Fingerprint>,
 }
 
 impl JournalPolicy {
     /// Continues a journal with these entries. An acceptance whose entry has been dropped is written again.
     pub fn new(entries: &[Entry]) -> JournalPolicy {
-        let mut acceptances = BTreeMap::new();
+        let (mut acceptances, mut approvals) = (BTreeMap::new(), BTreeSet::new());
         for Entry { record, .. } in entries {
             match &record.kind {
-                RecordKind::Acceptance { key, .. } => acceptances.insert(key.clone(), record.clone()),
-                RecordKind::Withdrawal(key) => acceptances.remove(key),
-                _ => None,
-            };
+                RecordKind::Acceptance { key, .. } => _ = acceptances.insert(key.clone(), record.clone()),
+                RecordKind::Withdrawal(key) => _ = acceptances.remove(key),
+                RecordKind::Approval(key) => _ = approvals.insert(key.clone()),
+                _ => {}
+            }
         }
         let budgets = [USER_BYTES_PER_DAY, ROOT_BYTES_PER_DAY].map(|bytes| (DailyBudget::new(bytes), 0));
-        JournalPolicy { budgets, acceptances }
+        JournalPolicy { budgets, acceptances, approvals }
     }
 
     /// Returns the records to write for a change or a finding whose cause belongs to the user `owner`.
@@ -187,6 +211,23 @@ impl JournalPolicy {
         *left_out > 0 && budget.is_spent(now)
     }
 
+    /// Returns a record for each of this host's approvals that is new.
+    pub fn follow_approvals(&mut self, at: UnixSeconds, approvals: &[Approval]) -> Vec<Record> {
+        let before = core::mem::replace(&mut self.approvals, approvals.iter().map(approval_key).collect());
+        let record = |(key, approval): (Fingerprint, &Approval)| {
+            let (id, minutes, approver) = (key.id(), approval.seconds.div_ceil(60), &approval.approver);
+            let text =
+                format!("approval {id} covers, for at most {minutes} min, {approval}; given by {approver}");
+            Record::new(RecordKind::Approval(key), at, "/", &text)
+        };
+        approvals
+            .iter()
+            .map(|it| (approval_key(it), it))
+            .filter(|(key, _)| !before.contains(key))
+            .map(record)
+            .collect()
+    }
+
     /// Returns a record for each acceptance that has come or gone, however the list was changed.
     pub fn follow_acceptances(&mut self, at: UnixSeconds, accepted: &Accepted) -> Vec<Record> {
         let present = BTreeMap::from_iter(accepted.iter().map(|(fact, acceptance)| {
@@ -198,7 +239,11 @@ impl JournalPolicy {
                 &version,
                 &acceptance.at.0.to_le_bytes(),
             ]);
-            let kind = RecordKind::Acceptance { key: key.clone(), is_critical: acceptance.is_critical };
+            let kind = RecordKind::Acceptance {
+                key: key.clone(),
+                is_critical: acceptance.is_critical,
+                approval: acceptance.approval.clone(),
+            };
             (key, Record::new(kind, at, &acceptance.path, &acceptance.describe(fact)))
         }));
         let before = core::mem::replace(&mut self.acceptances, present);

@@ -4,6 +4,7 @@
 //! - [`PendingWrites`] and [`LinkAuthors`] join changes of files and network interfaces to their authors.
 //! - [`FileHistory`] and [`LinkLog`] keep those changes within bounds.
 //! - [`Judge`] turns the facts about files into findings, and chooses the version to restore.
+//! - [`Window`] says which changes are planned work, and [`stories`] groups the others by their authors.
 //! - [`ObservedProcess`] and [`FloodMeter`] judge what the host is doing now.
 //! - [`JournalPolicy`] fills the chain of [`Entry`], and [`Witness`] follows it on another host.
 //!
@@ -12,6 +13,7 @@
 #![forbid(unsafe_code)]
 extern crate alloc;
 
+mod approval;
 mod author;
 mod budget;
 mod finding;
@@ -23,12 +25,15 @@ mod links;
 mod logins;
 mod losses;
 mod processes;
+mod repair;
+mod story;
 mod verdict;
 mod witness;
 mod writes;
 
+pub use approval::{SharedApprovals, Window, approval_key, approving_host, is_needed};
 pub use author::{Author, Certainty, Process};
-pub use finding::{Condition, Fact, Finding, FindingCode, Fingerprint, Level, routine_since, summarise};
+pub use finding::{Condition, Fact, Finding, FindingCode, Fingerprint, Level, summarise};
 pub use floods::{Flood, FloodMeter, SentCounters};
 pub use history::{Change, FileHistory, FileState, Source, Version};
 pub use journal::{Entry, GuardRequest, JournalPolicy, PAGE_ENTRIES, Record, RecordKind};
@@ -37,6 +42,8 @@ pub use links::{LinkAuthors, LinkChange, LinkLog, RaisedLink};
 pub use logins::{BURST_SECONDS, LoginAttempt, logins_after_failures};
 pub use losses::Losses;
 pub use processes::{Listener, ObservedProcess, Origin};
+pub use repair::Doubt;
+pub use story::{Actor, stories};
 pub use verdict::{Acceptance, Accepted, ExaminedFile, Judge};
 pub use witness::{JournalReply, Notice, WITNESSES, Witness, WitnessMemory, overrulings, witnesses_of};
 pub use writes::{PendingWrites, Write, Writers};

@@ -60,16 +60,17 @@ pub struct RunningProcess {
 struct Execution {
     pid: u32,
     name: String,
+    started_ms: u64,
     program: OnceCell<String>,
     parent: Option<Rc<Execution>>,
 }
 
 impl Execution {
-    fn new(pid: u32, name: String, mut parent: Option<Rc<Execution>>) -> Execution {
+    fn new(pid: u32, name: String, started_ms: u64, mut parent: Option<Rc<Execution>>) -> Execution {
         if let Some(execution) = parent.take_if(|execution| execution.chain().count() >= MAX_DEPTH) {
             parent = execution.parent.clone();
         }
-        Execution { pid, name, program: OnceCell::new(), parent }
+        Execution { pid, name, started_ms, program: OnceCell::new(), parent }
     }
 
     fn chain(&self) -> impl Iterator<Item = &Execution> {
@@ -118,7 +119,8 @@ impl ProcessTable {
                 let replaced = before
                     .as_ref()
                     .and_then(|entry| if entry.execution.pid == pid { Some(at) } else { entry.replaced });
-                let execution = Rc::new(Execution::new(pid, name, before.map(|entry| entry.execution)));
+                let execution =
+                    Rc::new(Execution::new(pid, name, at.0 / 1_000_000, before.map(|entry| entry.execution)));
                 self.entries.insert(pid, Entry { execution, exited: None, replaced });
             }
             ProcessEvent::Mapped { pid, path } => {
@@ -157,10 +159,11 @@ impl ProcessTable {
             return;
         }
         let execution = match self.execution(parent) {
-            Some(parent) if parent.runs(&process) => parent,
+            // The log names a login by the ID of its own sshd.
+            Some(parent) if parent.runs(&process) && !process.is_sshd() => parent,
             parent => Rc::new(Execution {
                 program: process.program.into(),
-                ..Execution::new(process.pid, process.name, parent)
+                ..Execution::new(process.pid, process.name, process.started_ms, parent)
             }),
         };
         self.entries.insert(process.pid, Entry { execution, exited: None, replaced: None });
@@ -184,9 +187,13 @@ impl ProcessTable {
             pid: execution.pid,
             name: execution.name.clone(),
             program: execution.program.get().cloned().unwrap_or_default(),
+            started_ms: execution.started_ms,
         };
-        let author =
-            Author { certainty: Certainty::Seen, processes: entry.execution.chain().map(process).collect() };
+        let author = Author {
+            certainty: Certainty::Seen,
+            processes: entry.execution.chain().map(process).collect(),
+            login: None,
+        };
         if self.lost.is_some() || entry.replaced >= Some(self.settled) { author.inferred() } else { author }
     }
 

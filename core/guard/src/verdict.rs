@@ -6,18 +6,21 @@
 //! 2. The fact is damage: a finding, unless the package manager has removed the file.
 //! 3. The file equals its package's checksum: silent.
 //! 4. A packaged version or template of the file had the same effect, or the package manager was seen to add it: silent.
-//! 5. Otherwise a finding. It is critical if the job has changed the host, or if its author logged in after a burst of
-//!    failures.
+//! 5. Otherwise a finding. It is critical if the job has changed the host, if its author logged in after a burst of
+//!    failures, or if a stranger has added both access and code.
 
+use crate::repair::is_empty;
+use crate::story::rank_stories;
 use crate::{
     Author, Condition, Fact, FileHistory, FileState, Finding, FindingCode, Fingerprint, Level, LinkChange,
-    LinkLog, Source, Version,
+    LinkLog, Source, Version, Window, approval_key,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
+use holdfast_alarm::Login;
 use holdfast_types::UnixSeconds;
 use serde::{Deserialize, Serialize};
 
@@ -42,11 +45,17 @@ pub struct Acceptance {
     pub(crate) version: u32,
     /// The facts of a finding that joins several lines.
     pub(crate) covers: Vec<Fingerprint>,
+    /// The login that made the change.
+    pub(crate) login: Option<Login>,
+    /// The key of the approval under which the guard has accepted the finding by itself.
+    pub approval: Option<Fingerprint>,
 }
 
 impl Acceptance {
     pub fn describe(&self, fact: &Fingerprint) -> String {
-        format!("accepted {} ({}): {}", fact.id(), self.text, self.reason)
+        let under =
+            String::from_iter(self.approval.iter().map(|key| format!(" under the approval {}", key.id())));
+        format!("accepted {} ({}){under}: {}", fact.id(), self.text, self.reason)
     }
 }
 
@@ -105,6 +114,48 @@ pub struct Judge<'a> {
 impl Judge<'_> {
     /// Returns the findings of a host, the most severe first.
     pub fn findings(&self, files: &[&ExaminedFile]) -> Vec<Finding> {
+        let mut findings = self.single_findings(files);
+        rank_stories(&mut findings, self.accepted);
+        findings.sort_by_key(|finding| Reverse(finding.fact.level));
+        findings
+    }
+
+    /// Returns the acceptances for the changes of files that an approval covers. Damage and critical findings stay open.
+    pub fn approved(&self, files: &[&ExaminedFile], windows: &[Window<'_>]) -> Accepted {
+        let acceptance = |finding: Finding| {
+            let file = files.iter().find(|file| file.path == finding.path)?;
+            let origin = file.history.origin(finding.covers.first().unwrap_or(&finding.fact.fingerprint))?;
+            let Window { approval, .. } =
+                windows.iter().find(|it| it.is_in_force(self.now) && self.is_work_of(it, file, origin))?;
+            let acceptance = finding.acceptance(self.now, approval.reason.clone());
+            Some((
+                finding.fact.fingerprint,
+                Acceptance { approval: Some(approval_key(approval)), ..acceptance },
+            ))
+        };
+        let is_routine = |it: &Finding| it.fact.level < Level::Critical && !it.fact.code.is_damage();
+        self.single_findings(files).into_iter().filter(is_routine).filter_map(acceptance).collect()
+    }
+
+    /// Returns true if the new effects of a version are the approved author's alone. An edit can give a stranger's
+    /// effect a new identity, as in a script, so a stranger's open effect must not have vanished on the way.
+    fn is_work_of(&self, window: &Window<'_>, file: &ExaminedFile, origin: &Version) -> bool {
+        let is_covered = |it: &Version| {
+            !it.is_indirect
+                && !it.authors.is_empty()
+                && it.authors.iter().all(|author| window.covers(it.at, author))
+        };
+        let has_vanished_effect = |version: &Version| {
+            let mut vanished = version.facts.iter().filter(|(fact, _)| !origin.facts.contains_key(fact));
+            vanished.any(|(fact, code)| !code.is_damage() && self.is_open(file, fact, *code))
+        };
+        let earlier = file.history.versions().iter().rev().filter(|version| version.number < origin.number);
+        let mut sources = earlier.take_while(|version| !version.is_whole() || has_vanished_effect(version));
+        is_covered(origin) && sources.all(|version| is_covered(version) || !has_vanished_effect(version))
+    }
+
+    /// Returns the findings of a host, each ranked without regard to its author's other findings.
+    fn single_findings(&self, files: &[&ExaminedFile]) -> Vec<Finding> {
         let mut findings: Vec<Finding> = files.iter().flat_map(|file| self.file_findings(file)).collect();
         // Few changes are made by jobs, so each finding is compared with only those.
         let changes = files
@@ -117,7 +168,6 @@ impl Judge<'_> {
         let conditions = Vec::from_iter(self.condition_findings());
         findings.iter_mut().for_each(|finding| add_login(finding, &conditions));
         findings.extend(conditions.into_iter().chain(self.link_findings()));
-        findings.sort_by_key(|finding| Reverse(finding.fact.level));
         findings
     }
 
@@ -147,7 +197,7 @@ impl Judge<'_> {
         groups.into_iter().map(|(facts, origin)| Self::finding(file, facts, origin, can_restore)).collect()
     }
 
-    fn is_open(&self, file: &ExaminedFile, fact: &Fingerprint, code: FindingCode) -> bool {
+    pub(crate) fn is_open(&self, file: &ExaminedFile, fact: &Fingerprint, code: FindingCode) -> bool {
         match self.accepted.get(fact) {
             Some(accepted) => {
                 let mut versions = file.history.versions().iter();
@@ -191,6 +241,12 @@ impl Judge<'_> {
             _ if fact.remedy.is_some() => remedy(&fact),
             (_, true) if matches!(source, Some(Source::Repaired(_))) => {
                 format!("see `holdfast guard changes {path} --diff`, and then {accept}")
+            }
+            (_, true) if source == Some(Source::Unrepaired) => {
+                format!(
+                    "choose a version from `holdfast guard changes {path} --diff`, and run `holdfast guard restore {path} \
+                     --version N`; if the file shall stay as it is, run {accept}"
+                )
             }
             (true, true) => format!("run `holdfast guard restore {path}`"),
             (false, true) => {
@@ -291,7 +347,14 @@ impl Judge<'_> {
     /// Returns the newest whole version without an open finding, apart from the present state. The last valid
     /// version is not good enough, because it may hold an intruder's line.
     pub fn good_version<'a>(&self, file: &'a ExaminedFile) -> Option<&'a Version> {
-        self.newest_whole(file, &BTreeMap::new())
+        let is_good = |version: &&Version| {
+            version.is_whole() && !version.facts.iter().any(|(fact, code)| self.is_open(file, fact, *code))
+        };
+        let mut earlier =
+            file.history.versions().iter().rev().skip_while(|version| version.file == file.file);
+        // The versions before a removal or an emptying were switched off on purpose.
+        let good = earlier.find(is_good).filter(|version| version.file != file.file);
+        good.filter(|version| version.file.as_ref().is_some_and(|state| state.size > 0 && !state.is_large))
     }
 
     /// Returns true if the file is missing or empty, or has a finding that a restore would end.
@@ -307,45 +370,6 @@ impl Judge<'_> {
     pub fn is_damaged(&self, file: &ExaminedFile) -> bool {
         file.file.as_ref().is_none_or(|state| state.size == 0)
             || self.file_findings(file).iter().any(|finding| finding.fact.code.is_damage())
-    }
-
-    /// Returns true if the file may be restored at boot without asking: it has NUL bytes, or a crash has emptied it.
-    pub fn needs_repair(&self, file: &ExaminedFile, after_crash: bool) -> bool {
-        let is_empty = |file: &Option<FileState>| file.as_ref().is_some_and(|state| state.size == 0);
-        if is_empty(&file.file) {
-            // Somebody meant it if the guard saw a writer leave the file empty.
-            let last = file.history.versions().last();
-            return after_crash
-                && last.is_some_and(|last| last.is_partial || last.file.is_some() && !is_empty(&last.file));
-        }
-        file.facts.iter().any(|fact| {
-            fact.code == FindingCode::FileDamaged && self.is_open(file, &fact.fingerprint, fact.code)
-        })
-    }
-
-    /// Returns the version that replaces a damaged file at boot. If every version has findings, it may have those
-    /// that the host had from the start.
-    pub fn repair_version<'a>(&self, file: &'a ExaminedFile) -> Option<&'a Version> {
-        let first = file.history.versions().first().filter(|first| first.source == Source::Baseline);
-        self.good_version(file).or_else(|| self.newest_whole(file, &first?.facts))
-    }
-
-    fn newest_whole<'a>(
-        &self,
-        file: &'a ExaminedFile,
-        tolerated: &BTreeMap<Fingerprint, FindingCode>,
-    ) -> Option<&'a Version> {
-        let is_good = |version: &&Version| {
-            let is_open = |(fact, code): (&Fingerprint, &FindingCode)| {
-                !tolerated.contains_key(fact) && self.is_open(file, fact, *code)
-            };
-            version.is_whole() && !version.facts.iter().any(is_open)
-        };
-        let mut earlier =
-            file.history.versions().iter().rev().skip_while(|version| version.file == file.file);
-        // The versions before a removal or an emptying were switched off on purpose.
-        let good = earlier.find(is_good).filter(|version| version.file != file.file);
-        good.filter(|version| version.file.as_ref().is_some_and(|state| state.size > 0 && !state.is_large))
     }
 }
 
@@ -401,14 +425,25 @@ fn recorded_facts(file: &ExaminedFile) -> impl Iterator<Item = (Fact, Option<&Ve
         fact(
             FindingCode::FileDamaged,
             repair,
-            "the file was damaged at boot, and an earlier version replaced it".into(),
+            "the file was damaged at boot, and its last whole version replaced it, without any line that had a finding".into(),
         )
     });
     let present = file.history.versions().last().filter(|last| last.file == file.file);
-    let collision =
-        present.filter(|present| present.collided && !file.facts.iter().any(|fact| fact.code.is_damage()));
-    let text = "two programs wrote the file at once, so a change may be lost";
-    repair.into_iter().chain(collision.map(|present| fact(FindingCode::WritersCollide, present, text.into())))
+    let hidden_damage =
+        present.filter(|_| !file.facts.iter().any(|fact| fact.code.is_damage())).and_then(|present| {
+            let (code, text) = if present.source == Source::Unrepaired && is_empty(file.file.as_ref()) {
+                (
+                    FindingCode::FileDamaged,
+                    "the file was empty after an unclean shutdown, and the guard has left it so",
+                )
+            } else if present.collided {
+                (FindingCode::WritersCollide, "two programs wrote the file at once, so a change may be lost")
+            } else {
+                return None;
+            };
+            Some(fact(code, present, text.into()))
+        });
+    repair.into_iter().chain(hidden_damage)
 }
 
 fn event(file: &ExaminedFile, version: &Version) -> Fingerprint {

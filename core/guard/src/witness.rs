@@ -2,7 +2,7 @@
 
 use crate::budget::DailyBudget;
 use crate::{Entry, Fingerprint, PAGE_ENTRIES, RecordKind};
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -30,6 +30,7 @@ const RECENT_SECONDS: u64 = 600;
 const MAX_NOTICES: usize = 100;
 const MAX_DELIVERED_KEYS: usize = 1000;
 const MAX_KNOWN_ACCEPTANCES: usize = 10_000;
+const MAX_KNOWN_APPROVALS: usize = 1000;
 const MAX_NAMED_ACCEPTANCES: usize = 10;
 const STOPPED: &str = "guard-stopped";
 const REWRITTEN: &str = "journal-rewritten";
@@ -69,6 +70,8 @@ pub struct Notice {
     /// The identities of the events. Both witnesses compute the same ones.
     pub keys: Vec<Fingerprint>,
     pub problem: Problem,
+    /// The approval that the host cites for these acceptances. They need no message if that approval was announced.
+    pub approval: Option<Fingerprint>,
 }
 
 /// The part of a witness's knowledge that survives a restart.
@@ -82,6 +85,8 @@ pub struct WitnessMemory {
     history: Option<Fingerprint>,
     /// The keys of the acceptances that are in force.
     acceptances: BTreeSet<Fingerprint>,
+    /// The keys of the last approvals for which this witness has made a notice.
+    approvals: VecDeque<Fingerprint>,
     /// The start of a silence that has exceeded its limit.
     stopped: Option<UnixSeconds>,
     /// The time and the description of a rewrite that nobody has acknowledged.
@@ -195,9 +200,10 @@ impl Witness {
             return Vec::new();
         }
         self.budget.spend(now, page.iter().map(|entry| entry.record.bytes()).sum());
-        let mut accepted = Vec::new();
+        let mut accepted = BTreeMap::<_, Vec<_>>::new();
         for entry in &page {
             let memory = &mut self.memory;
+            let is_news = memory.has_caught_up || at.0.abs_diff(entry.record.at.0) < RECENT_SECONDS;
             match &entry.record.kind {
                 RecordKind::Start(history) => {
                     let is_other =
@@ -210,20 +216,21 @@ impl Witness {
                         );
                     }
                 }
-                RecordKind::Acceptance { key, .. } if !memory.acceptances.contains(key) => {
+                RecordKind::Acceptance { key, is_critical, approval }
+                    if !memory.acceptances.contains(key) =>
+                {
                     memory
                         .acceptances
                         .extend((memory.acceptances.len() < MAX_KNOWN_ACCEPTANCES).then(|| key.clone()));
-                    accepted.extend(
-                        (memory.has_caught_up || at.0.abs_diff(entry.record.at.0) < RECENT_SECONDS)
-                            .then_some(entry),
-                    );
+                    let approval = approval.clone().filter(|_| !is_critical);
+                    accepted.entry(approval).or_default().extend(is_news.then_some(entry));
                 }
+                RecordKind::Approval(key) if is_news => self.announce_approval(key, entry),
                 RecordKind::Withdrawal(key) => _ = memory.acceptances.remove(key),
                 _ => {}
             }
         }
-        self.announce_acceptances(&accepted);
+        accepted.into_iter().for_each(|(approval, entries)| self.announce_acceptances(&entries, approval));
         self.memory.head = page.last().cloned().or(self.memory.head.take());
         self.memory.has_caught_up |= is_last;
         page
@@ -238,7 +245,19 @@ impl Witness {
         self.memory.rewritten = Some((at, text));
     }
 
-    fn announce_acceptances(&mut self, accepted: &[&Entry]) {
+    fn announce_approval(&mut self, key: &Fingerprint, entry: &Entry) {
+        let subject = Subject::new(ObjectType::Finding, format!("approval-{}", key.id()));
+        let problem =
+            Problem::new(Code::GuardOverruled, subject, format!("node {}: {}", self.host, entry.record.text));
+        let notice = Notice { keys: [entry.hash().clone()].into(), problem, approval: None };
+        self.queue(notice.clone());
+        // A full queue has dropped the notice.
+        let WitnessMemory { approvals, undelivered, .. } = &mut self.memory;
+        approvals.extend(undelivered.contains(&notice).then(|| key.clone()));
+        approvals.drain(..approvals.len().saturating_sub(MAX_KNOWN_APPROVALS));
+    }
+
+    fn announce_acceptances(&mut self, accepted: &[&Entry], approval: Option<Fingerprint>) {
         let Some(last) = accepted.last() else { return };
         let named = accepted.iter().take(MAX_NAMED_ACCEPTANCES);
         let mut lines = Vec::from_iter(named.map(|it| format!("{}: {}", it.record.path, it.record.text)));
@@ -254,7 +273,7 @@ impl Witness {
         {
             problem.severity = Severity::Critical;
         }
-        self.queue(Notice { keys, problem });
+        self.queue(Notice { keys, problem, approval });
     }
 
     /// Queues the notice of a finding.
@@ -265,6 +284,7 @@ impl Witness {
         let summary = format!("node {}: {}", self.host, finding.text);
         let problem = Problem::new(finding.alarm, Subject::new(ObjectType::Finding, &finding.id), summary);
         self.queue(Notice {
+            approval: None,
             keys: [Fingerprint::of(&[finding.id.as_bytes(), place])].into(),
             problem: Problem { since_ms: finding.since.map(UnixSeconds::as_millis), ..problem }
                 .advice(format!("on node {}: {}", self.host, finding.advice)),
@@ -275,7 +295,8 @@ impl Witness {
         // A flood of acceptances must not displace a graver notice.
         let undelivered = &mut self.memory.undelivered;
         undelivered.push(notice);
-        undelivered.sort_by_key(|notice| notice.problem.code == Code::GuardOverruled);
+        undelivered
+            .sort_by_key(|notice| (notice.problem.code == Code::GuardOverruled, notice.approval.is_some()));
         undelivered.truncate(MAX_NOTICES);
     }
 
@@ -297,6 +318,11 @@ impl Witness {
     pub fn has_delivered(&self, keys: &[Fingerprint]) -> bool {
         keys.iter()
             .all(|key| self.delivered.iter().any(|(known, until)| known == key && self.last_reply < *until))
+    }
+
+    /// Returns true if this witness has found an approval in the journal, and has made its notice.
+    pub fn has_witnessed(&self, approval: &Fingerprint) -> bool {
+        self.memory.approvals.contains(approval)
     }
 
     /// Ends the finding about a rewrite once its alarm is acknowledged. Nothing else can end it.

@@ -59,8 +59,9 @@ impl Pending {
     fn add(&mut self, author: Author) {
         if !self.authors.contains(&author) {
             if self.authors.len() == MAX_AUTHORS {
-                // The first and the last writers tell the most.
-                self.authors.remove(MAX_AUTHORS / 2);
+                // The first and the last writers tell the most. A stranger among the others must leave a trace.
+                let dropped = self.authors.remove(MAX_AUTHORS / 2);
+                self.authors[1] = dropped.common_ancestor(&self.authors[1]);
             }
             self.authors.push(author);
         }

@@ -10,7 +10,7 @@ fn at(milliseconds: u64) -> Time {
 /// Returns a table with cron as process 1.
 fn table() -> ProcessTable {
     let mut table = ProcessTable::default();
-    let process = Process { pid: 1, name: "cron".into(), program: "/usr/sbin/cron".into() };
+    let process = Process { pid: 1, name: "cron".into(), program: "/usr/sbin/cron".into(), started_ms: 0 };
     table.align(at(0), vec![RunningProcess { process, parent: 0, local_threads: vec![1] }]);
     table
 }
@@ -147,13 +147,22 @@ fn a_flood_of_versions_erases_neither_the_good_one_nor_the_intruders_name() {
 }
 
 #[test]
-fn a_repair_tolerates_only_the_findings_that_the_host_had_from_the_start() {
+fn a_repair_starts_from_the_last_whole_version_and_only_after_a_recorded_write() {
     let mut file = ExaminedFile::default();
-    for facts in [&[job("own")][..], &[job("own")], &[job("own"), job("foreign")], &[job("foreign")]] {
-        record(&mut file, facts, Writers::default());
-    }
-    assert_eq!(with_judge(|judge| judge.good_version(&file).map(|version| version.number)), None);
-    assert_eq!(with_judge(|judge| judge.repair_version(&file).map(|version| version.number)), Some(2));
+    [&[][..], &[job("open")], &[job("open")]]
+        .iter()
+        .for_each(|facts| record(&mut file, facts, Writers::default()));
+    let start = |file: &ExaminedFile, changed| {
+        let emptied = ExaminedFile { file: Some(FileState::default()), ..file.clone() };
+        emptied.repair_version(UnixSeconds(changed), false).map(|version| version.number)
+    };
+    // The clock of a rescue system may be behind.
+    assert_eq!(
+        [119, 121, 0].map(|at| start(&file, at)),
+        [Ok(3), Err(Doubt::EmptiedUnseen), Err(Doubt::EmptiedUnseen)]
+    );
+    record(&mut file, &[], Writers { collided: true, ..Writers::default() });
+    assert_eq!(start(&file, 180), Err(Doubt::LaterEdits));
 }
 
 #[test]
@@ -221,4 +230,44 @@ fn only_a_burst_from_the_same_address_makes_a_login_suspicious() {
     attempts.extend(["clumsy", "a", "a"].map(|address| attempt(30, address, Some("root"))));
     attempts.push(attempt(30 + BURST_SECONDS, "late", Some("root")));
     assert_eq!(logins_after_failures(&attempts), [(&attempt(30, "a", Some("root")), 20)]);
+}
+
+#[test]
+fn an_approved_command_covers_neither_a_server_that_it_started_nor_a_crowd_with_a_stranger() {
+    let (mut table, mut pending) = (table(), PendingWrites::default());
+    start(&mut table, at(5), 2, 1, "holdfast-guard");
+    let command = Some(holdfast_alarm::ApprovedCommand { pid: 2, started_ms: 5 });
+    let (reason, approver, from) = ("planned".into(), String::new(), UnixSeconds(10));
+    let approval =
+        &holdfast_alarm::Approval { reason, approver, login: None, command, from, seconds: 60, ended: None };
+    let covers =
+        |is_own, second, author: &Author| Window { approval, is_own }.covers(UnixSeconds(second), author);
+    let own = start(&mut table, at(6), 3, 2, "sed");
+    assert_eq!(
+        [(true, 10), (false, 10), (true, 9), (true, 71)].map(|(is_own, at)| covers(is_own, at, &own)),
+        [true, false, false, false]
+    );
+    start(&mut table, at(6), 4, 2, "../sbin/cron");
+    assert!(!covers(true, 10, &start(&mut table, at(7), 5, 4, "job")));
+    for pid in 10..20 {
+        pending.note(
+            at(8),
+            "/f",
+            Write::Replaced,
+            pid,
+            &start(&mut table, at(8), pid, if pid == 14 { 1 } else { 2 }, "sed"),
+        );
+    }
+    assert!(
+        !pending
+            .take(at(200), "/f")
+            .expect("it is due")
+            .authors
+            .iter()
+            .all(|author| covers(true, 10, author))
+    );
+    assert_ne!(
+        approval_key(approval),
+        approval_key(&holdfast_alarm::Approval { from: UnixSeconds(99), ..approval.clone() })
+    );
 }

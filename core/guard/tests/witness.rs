@@ -145,7 +145,11 @@ fn only_a_new_witness_skips_old_acceptances() {
     let (mut journal, mut witness) = (Vec::new(), new_witness());
     let accept = |journal: &mut Vec<Entry>| {
         let key = Fingerprint::of(&[&journal.len().to_le_bytes()]);
-        extend(journal, 1, &record(RecordKind::Acceptance { key, is_critical: false }, "backdated"));
+        extend(
+            journal,
+            1,
+            &record(RecordKind::Acceptance { key, is_critical: false, approval: None }, "backdated"),
+        );
     };
     (0..300).for_each(|_| accept(&mut journal));
     (0..3).for_each(|round| _ = fetch(&mut witness, round, &journal));

@@ -78,6 +78,19 @@ pub struct Guard {
     pub not_checked: Vec<String>,
     /// The IDs of the running nodes that keep a copy of the guard's journal.
     pub witnesses: Vec<u16>,
+    /// The approvals of planned work that were given on this host, and have not ended.
+    pub approvals: Vec<HostApproval>,
+}
+
+/// An approval of planned work, from `holdfast guard expect`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct HostApproval {
+    /// Approval ID.
+    pub id: String,
+    /// A description of the covered changes, with the reason.
+    pub text: String,
+    /// The time at which the approval ends at the latest.
+    pub until_ms: u64,
 }
 
 /// An open finding of a host's guard.

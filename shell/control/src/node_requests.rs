@@ -99,6 +99,8 @@ pub enum NodeRequest {
     Logs(diagnosis::LogRequest),
     /// Asks another witness of a host whether it has sent a notice.
     HasDelivered { host: NodeId, keys: Vec<Fingerprint> },
+    /// Asks a witness of a host whether it has made the notice of an approval that was given there.
+    HasWitnessed { host: NodeId, approval: Fingerprint },
     /// Takes a step of the network checks.
     Network(network_check::CheckRequest),
     /// Redeems a login link that the node has created.
@@ -151,6 +153,7 @@ pub enum NodeAnswer {
     /// `None` if the guard does not answer.
     Journal(Option<Vec<Entry>>),
     HasDelivered(bool),
+    HasWitnessed(bool),
     BackupTargetOpened(Result<(), ApiError>),
     Network(Option<network_check::CheckReply>),
     LoginLink(Result<crate::login_links::ConsoleUser, ApiError>),
@@ -246,6 +249,9 @@ pub async fn handle_request(services: &Arc<Services>, request: Bytes) -> Bytes {
         Ok(NodeRequest::Journal { from }) => NodeAnswer::Journal(guard::journal(services, from).await),
         Ok(NodeRequest::HasDelivered { host, keys }) => {
             NodeAnswer::HasDelivered(services.witnesses.has_delivered(host, &keys))
+        }
+        Ok(NodeRequest::HasWitnessed { host, approval }) => {
+            NodeAnswer::HasWitnessed(services.witnesses.has_witnessed(host, &approval))
         }
         Ok(NodeRequest::Logs(request)) => NodeAnswer::Logs(diagnosis::collect(services, request).await),
         Ok(NodeRequest::OpenLoginLink { proof }) => NodeAnswer::LoginLink(services.links.open(&proof)),

@@ -106,7 +106,15 @@ fn guard(map: &ClusterMap, host: NodeId, summary: &holdfast_alarm::GuardSummary)
             advice: finding.advice,
             since_ms: finding.since.map(|since| since.as_millis()),
         });
+    let open =
+        summary.approvals.iter().filter(|it| it.ended.is_none() && it.until() >= crate::unix_seconds());
+    let approvals = open.map(|approval| api_nodes::HostApproval {
+        id: holdfast_guard_core::approval_key(approval).id().into(),
+        text: approval.to_string(),
+        until_ms: approval.until().as_millis(),
+    });
     api_nodes::Guard {
+        approvals: approvals.collect(),
         running: summary.is_running,
         findings: findings.collect(),
         total: summary.total + witnessed.len() as u32,

@@ -1,7 +1,7 @@
 //! The argument definitions of `holdfast guard`.
 
 use crate::NODE_OPTIONS;
-use clap::{Arg, ArgAction, ArgGroup, Command, value_parser};
+use clap::{Arg, ArgAction, Command, value_parser};
 use std::path::PathBuf;
 
 /// Name of the program that implements `guard`.
@@ -27,7 +27,7 @@ pub fn command() -> Command {
             "The guard's history [default: {DEFAULT_STATE} for this host, and none for another ROOT; without a ROOT, ${STATE_VARIABLE} comes first]"
         )))
         .args(NODE_OPTIONS.map(|(id, long)| path(id, "VALUE").long(long).global(true).hide(true)))
-        .subcommands([check(), changes(), restore(), accept(), quarantine(), baseline(), watch(), repair()])
+        .subcommands([check(), changes(), restore(), accept(), expect(), quarantine(), baseline(), watch(), repair()])
 }
 
 fn path(id: &'static str, value_name: &'static str) -> Arg {
@@ -103,10 +103,14 @@ The replaced content stays in the history as a version of its own.",
 fn accept() -> Command {
     Command::new("accept")
         .about("Mark findings as intended, so that they are not reported again")
-        .arg(Arg::new("id").value_name("ID").num_args(1..).help("IDs of findings, as `check` lists them"))
-        .arg(since("All changes to root's files in the last 90s, 30m, 2h or 7d, but nothing critical"))
-        .arg(flag("undo", "Withdraw the acceptances of these IDs").conflicts_with_all(["since", "reason"]))
-        .group(ArgGroup::new("findings").args(["id", "since"]).required(true))
+        .arg(
+            Arg::new("id")
+                .value_name("ID")
+                .num_args(1..)
+                .required(true)
+                .help("IDs of findings, as `check` lists them"),
+        )
+        .arg(flag("undo", "Withdraw the acceptances of these IDs").conflicts_with("reason"))
         .arg(
             Arg::new("reason")
                 .long("reason")
@@ -118,8 +122,46 @@ fn accept() -> Command {
         .after_help(
             "Examples:
   holdfast guard accept 7f3a02c1 --reason 'nightly report, ticket 4711'
-  holdfast guard accept --since 1h --reason 'Ansible run'
   holdfast guard accept 7f3a02c1 --undo",
+        )
+}
+
+fn expect() -> Command {
+    let term = |name: &'static str, value_name, help| {
+        Arg::new(name).long(name).value_name(value_name).requires("reason").help(help)
+    };
+    Command::new("expect")
+        .about("Approve planned work beforehand, once for the cluster; without options, list the approvals")
+        .arg(Arg::new("reason").long("reason").value_name("TEXT").help("What the work is; the notice shows it"))
+        .arg(term("for", "TIME", "How long the approval lasts at most, up to 8h [default: 1h]").value_parser(crate::duration))
+        .arg(term("key", "KEY", "Approve the logins with this ssh key instead of your own: a .pub file, or SHA256:...").requires("from"))
+        .arg(term("from", "ADDRESS", "With --key: the address of the ssh client").value_parser(value_parser!(std::net::IpAddr)).requires("key"))
+        .arg(term("account", "NAME", "With --key: the account that logs in [default: root]").requires("key"))
+        .arg(
+            Arg::new("end")
+                .long("end")
+                .value_name("ID")
+                .num_args(0..=1)
+                .conflicts_with_all(["reason", "for", "key", "from", "account", "command"])
+                .help("End an approval that was given on this host [default: those for your own login]"),
+        )
+        .arg(
+            path("command", "COMMAND")
+                .value_parser(value_parser!(std::ffi::OsString))
+                .num_args(1..)
+                .last(true)
+                .requires("reason")
+                .help("Run this command, approve its changes on this host, and end the approval with it"),
+        )
+        .after_help(
+            "Examples:
+  holdfast guard expect --reason 'ticket 4711' --for 30m
+  holdfast guard expect --end
+  holdfast guard expect --reason 'monitoring agent' -- ./install.sh
+  holdfast guard expect --reason 'Ansible run' --key id_ed25519.pub --from 192.0.2.1 -- ansible-playbook site.yml
+
+Without --key and a COMMAND, this approves your present ssh login: its account, key and address, on all hosts.
+A login with a password is never covered, and critical findings stay open. The exit code is that of the COMMAND.",
         )
 }
 
@@ -169,7 +211,8 @@ fn repair() -> Command {
             "Examples:
   holdfast guard repair
 
-This restores only files with NUL bytes, and files that an unclean shutdown left empty. It never
-restores accounts, passwords or login rules, because an old version may give access back.",
+This restores the last whole version of a file that has NUL bytes, or that a power cut left empty. A
+crontab loses its lines with an open finding. In doubt, the file stays as it is and has a finding.
+Accounts, passwords and login rules are never restored, because an old version may give access back.",
         )
 }

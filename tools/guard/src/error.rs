@@ -1,6 +1,8 @@
 //! The reasons why a command of the guard fails.
 
 use crate::path::HostPath;
+use holdfast_alarm::{Login, MAX_APPROVAL_SECONDS, MAX_APPROVAL_TEXT_BYTES, MAX_APPROVALS};
+use holdfast_guard_core::Doubt;
 use std::io;
 use std::path::PathBuf;
 
@@ -61,9 +63,7 @@ pub enum Error {
         "the ID {id} matches {count} open findings, so nothing was done; `holdfast guard check` lists them"
     )]
     UnclearId { id: String, count: usize },
-    #[error(
-        "the programs were not checked, because dpkg or apt holds its lock; check again when it has ended"
-    )]
+    #[error("the programs were not checked, because dpkg is at work; check again when it has ended")]
     Installing,
     #[error("{0} is not damaged, and an old version may give access back; edit it, or choose a --version")]
     MayGiveAccess(HostPath),
@@ -90,6 +90,36 @@ pub enum Error {
     NotAcceptable(String),
     #[error("--reason is empty; say why the change is intended")]
     NoReason,
+    #[error("{path} is damaged or empty, and was not repaired, because {doubt}; see `holdfast guard check`")]
+    NotRepaired { path: HostPath, doubt: Doubt },
+    #[error(
+        "you are logged in as {0}, and approvals need an ssh key; log in with one, or accept the findings by their IDs"
+    )]
+    LoginWithoutKey(Login),
+    #[error("the guard cannot tell whether you logged in with an ssh key: {0}")]
+    LoginUnknown(String),
+    #[error(
+        "this process belongs to no ssh login, perhaps because of tmux or cron; give a command after --, or --key and --from"
+    )]
+    NoLogin,
+    #[error(
+        "--key {0} is neither a file with one public key nor a fingerprint; `ssh-keygen -l -f FILE` prints SHA256:..."
+    )]
+    NoKey(String),
+    #[error("an approval lasts at most {} hours, and its reason and account have at most {MAX_APPROVAL_TEXT_BYTES} printable bytes", MAX_APPROVAL_SECONDS / 3600)]
+    ApprovalTooLong,
+    #[error(
+        "this host has {MAX_APPROVALS} approvals that are open or have just ended; end some with --end ID, and wait 2 minutes"
+    )]
+    TooManyApprovals,
+    #[error(
+        "no such approval is open on this host; it has expired, or must be ended on the host that gave it. `holdfast guard expect` lists the approvals"
+    )]
+    NoApproval,
+    #[error("no watching guard answers, and an approval needs one; see `systemctl status holdfast-guard`")]
+    NotWatching,
+    #[error("cannot run {program}: {source}")]
+    Command { program: PathBuf, source: io::Error },
 }
 
 fn rights(error: &io::Error) -> &'static str {

@@ -1,8 +1,8 @@
 //! `holdfast-guard`, which implements `holdfast guard` (docs/manual/guard.md). It reads the host and keeps its
 //! history; `core/guard` decides.
 //!
-//! The guard never kills a process, runs no program but journalctl, and writes a host's file only to restore or to
-//! quarantine it.
+//! The guard never kills a process, runs no program but journalctl and the command of `expect`, and writes a host's file
+//! only to restore or to quarantine it.
 
 mod activity;
 mod commands;
@@ -12,6 +12,7 @@ mod facts;
 mod host;
 mod inventory;
 mod job;
+mod logins;
 mod output;
 mod packages;
 mod path;
@@ -33,7 +34,7 @@ const FAILED: u8 = 2;
 
 fn main() -> ExitCode {
     // The history holds copies of files that only root may read.
-    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
+    let umask = rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
     let matches = arguments();
     let Some((name, arguments)) = matches.subcommand() else { return ExitCode::from(FAILED) };
     // A witness keeps the journals in its node's directory.
@@ -41,7 +42,7 @@ fn main() -> ExitCode {
     let refused = Vec::from_iter(NODE_OPTIONS.into_iter().filter(|(id, _)| !(reads_copy && *id == "dir")));
     let result = match given_option(arguments, &refused) {
         Some(option) => Err(Error::NodeOption(option)),
-        None => commands::run(name, arguments),
+        None => commands::run(name, arguments, umask),
     };
     result.unwrap_or_else(|error| {
         output::failure(&error, arguments.get_flag("json"));

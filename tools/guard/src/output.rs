@@ -66,6 +66,7 @@ pub fn change(path: &HostPath, before: Option<&Version>, version: &Version) -> S
         (Source::Baseline, ..) => "first seen".into(),
         (Source::Restored(number), ..) => format!("restored from version {number}"),
         (Source::Repaired(number), ..) => format!("repaired at boot from version {number}"),
+        (Source::Unrepaired, ..) => "found so at boot, and not repaired".into(),
         (Source::Installed, _, None) => "removed by a package".into(),
         (Source::Installed, ..) => "written by a package".into(),
         (Source::Changed, _, None) => "removed".into(),

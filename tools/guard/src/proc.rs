@@ -123,6 +123,11 @@ pub fn user(pid: u32) -> Option<u32> {
     str::from_utf8(line).ok()?.split_whitespace().next()?.parse().ok()
 }
 
+/// Returns the user whose login a process belongs to (pam_loginuid(8)).
+pub fn login_user(pid: u32) -> Option<u32> {
+    fs::read_to_string(path(pid, "loginuid")).ok()?.parse().ok().filter(|uid| *uid != u32::MAX)
+}
+
 /// Returns the first words of a command line, after the program's name.
 pub fn arguments(folder: &Path) -> Vec<Vec<u8>> {
     let mut line = Vec::new();
@@ -160,13 +165,22 @@ impl Stat {
     pub fn process(&self) -> Process {
         // A kernel thread has no program.
         let exe = fs::read_link(path(self.id.pid, "exe")).unwrap_or_default();
-        Process { pid: self.id.pid, name: self.name.clone(), program: program(exe.as_os_str().as_bytes()) }
+        Process {
+            pid: self.id.pid,
+            name: self.name.clone(),
+            program: program(exe.as_os_str().as_bytes()),
+            started_ms: self.id.start * (1000 / TICKS_PER_SECOND),
+        }
     }
 }
 
 /// Returns a process with its present parents, which lack those that have exited.
 pub fn author(pid: u32) -> Author {
-    Author { certainty: Certainty::Seen, processes: ancestry(pid).map(|stat| stat.process()).collect() }
+    Author {
+        certainty: Certainty::Seen,
+        processes: ancestry(pid).map(|stat| stat.process()).collect(),
+        login: None,
+    }
 }
 
 /// Returns the network sockets of the process with this folder. The flag is true if the list is complete.

@@ -4,10 +4,11 @@
 use crate::activity::Activity;
 use crate::job::Job;
 use crate::state::State;
-use holdfast_alarm::GuardSummary;
-use holdfast_guard_core::{GuardRequest, RaisedLink};
+use holdfast_alarm::{Approval, GuardSummary};
+use holdfast_guard_core::{GuardRequest, RaisedLink, SharedApprovals};
 use holdfast_journal::Journal;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::fs::FileTypeExt;
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -18,10 +19,24 @@ use std::time::{Duration, Instant};
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Time without progress after which the guard stops answering. Its summary would otherwise hide that it hangs.
 const STALE_AFTER: Duration = Duration::from_secs(10);
-const MAX_REQUEST_BYTES: u64 = 256;
+const MAX_REQUEST_BYTES: u64 = 4 << 20;
+
+/// The answer to [`GuardRequest::Approvals`].
+#[derive(Serialize, Deserialize)]
+pub struct ApprovalProgress {
+    /// This host's approvals, as its guard applies them.
+    pub own: Vec<Approval>,
+    /// `None` if no daemon has spoken to the guard lately.
+    pub cluster: Option<SharedApprovals>,
+    /// True if the guard has judged and stored all changes that it has seen.
+    pub is_idle: bool,
+}
 
 #[derive(Default)]
 struct Answers {
+    /// The cluster's approvals, with the time when the daemon told them.
+    shared: Option<(Instant, SharedApprovals)>,
+    is_idle: bool,
     summary: GuardSummary,
     activity: Activity,
     raised_links: Vec<RaisedLink>,
@@ -50,6 +65,15 @@ impl Published {
 
     pub fn set_journal(&self, journal: Option<Journal>) {
         self.lock().journal = journal;
+    }
+
+    pub fn set_idle(&self, is_idle: bool) {
+        self.lock().is_idle = is_idle;
+    }
+
+    /// Returns the last word of the daemon. It stays valid while the daemon restarts.
+    pub fn shared_approvals(&self) -> SharedApprovals {
+        self.lock().shared.as_ref().map(|(_, shared)| shared.clone()).unwrap_or_default()
     }
 
     /// Declares that the guard is at work.
@@ -81,10 +105,23 @@ impl Published {
         stream.set_read_timeout(Some(TIMEOUT))?;
         stream.set_write_timeout(Some(TIMEOUT))?;
         BufReader::new((&stream).take(MAX_REQUEST_BYTES)).read_line(&mut line)?;
-        let answers = self.lock();
+        let mut answers = self.lock();
         let json = match (serde_json::from_str(&line)?, &answers.journal) {
             _ if answers.confirmed.is_none_or(|at| at.elapsed() >= STALE_AFTER) => return Ok(()),
             (GuardRequest::Summary, _) => serde_json::to_vec(&answers.summary)?,
+            (GuardRequest::Exchange(shared), _) => {
+                answers.shared = Some((Instant::now(), shared));
+                serde_json::to_vec(&answers.summary)?
+            }
+            (GuardRequest::Approvals, _) => serde_json::to_vec(&ApprovalProgress {
+                own: answers.summary.approvals.clone(),
+                cluster: answers
+                    .shared
+                    .clone()
+                    .filter(|(at, _)| at.elapsed() < STALE_AFTER)
+                    .map(|(_, shared)| shared),
+                is_idle: answers.is_idle,
+            })?,
             (GuardRequest::Activity, _) => serde_json::to_vec(&answers.activity)?,
             (GuardRequest::RaisedLinks, _) => serde_json::to_vec(&answers.raised_links)?,
             (GuardRequest::Journal { from }, Some(journal)) => serde_json::to_vec(journal.page(from))?,

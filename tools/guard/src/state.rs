@@ -7,6 +7,7 @@ use crate::packages::Ledger;
 use crate::path::{HostPath, escape, unescape};
 use crate::tree::{HostFile, MAX_CONTENT_BYTES, sha256};
 use crate::{exposure, inventory};
+use holdfast_alarm::Approval;
 use holdfast_atomic::{self as atomic, CheckedError, PRIVATE};
 use holdfast_guard_core::{Accepted, FileHistory, FileState, Fingerprint, LinkLog};
 use serde::de::DeserializeOwned;
@@ -18,9 +19,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-const FORMAT: u32 = 3;
+const FORMAT: u32 = 4;
 const HOST: &str = "host.json";
 const ACCEPTED: &str = "accepted.json";
+const APPROVALS: &str = "approvals.json";
 const LINKS: &str = "links.json";
 const PACKAGES: &str = "packages.json";
 const INVENTORY: &str = "inventory.json";
@@ -148,6 +150,20 @@ impl State {
 
     pub fn set_accepted(&self, accepted: &Accepted) -> io::Result<()> {
         save(&self.0.join(ACCEPTED), accepted)
+    }
+
+    /// Returns the approvals that were given on this host, and are still needed.
+    pub fn approvals(&self) -> io::Result<Vec<Approval>> {
+        let mut approvals: Vec<Approval> = load(&self.0.join(APPROVALS))?.unwrap_or_default();
+        approvals.retain(|approval| holdfast_guard_core::is_needed(approval, crate::host::now()));
+        Ok(approvals)
+    }
+
+    /// Changes the approvals under the lock, and returns the result of `change`.
+    pub fn change_approvals<T>(&self, change: impl FnOnce(&mut Vec<Approval>) -> T) -> io::Result<T> {
+        let (_lock, mut approvals) = (self.lock()?, self.approvals()?);
+        let result = change(&mut approvals);
+        save(&self.0.join(APPROVALS), &approvals).map(|()| result)
     }
 
     pub fn links(&self) -> io::Result<LinkLog> {

@@ -67,7 +67,6 @@ pub struct Tree {
     worker: Cell<Option<Worker>>,
     /// Tests for the end of the calls that have timed out. A path is not tried again while its call hangs.
     hanging: RefCell<BTreeMap<HostPath, Box<dyn FnMut() -> bool>>>,
-    system_stalls: Cell<usize>,
 }
 
 impl Tree {
@@ -78,7 +77,6 @@ impl Tree {
             hashes: Hashes::default(),
             worker: Cell::new(None),
             hanging: RefCell::default(),
-            system_stalls: Cell::default(),
         })
     }
 
@@ -117,29 +115,17 @@ impl Tree {
     ) -> io::Result<Option<T>> {
         let mut hanging = self.hanging.borrow_mut();
         hanging.retain(|_, has_ended| !has_ended());
-        let count_stall = || {
-            self.system_stalls.update(|count| {
-                count + usize::from(path.is_within_any(&["/etc", "/var/spool/cron", crate::packages::FOLDER]))
-            })
-        };
         if hanging.contains_key(path) {
-            count_stall();
             return Err(Job::<T>::stalled());
         }
         let (owned, worker) = (path.clone(), self.worker.take().map_or_else(Worker::new, Ok)?);
         let mut job = self.start_on(&worker, move |root| work(root, &owned));
-        let result = job.finish(timeout, || {}).inspect_err(|_| count_stall());
+        let result = job.finish(timeout, || {});
         self.worker.set(result.is_ok().then_some(worker));
         existing(
             result
                 .inspect_err(|_| _ = hanging.insert(path.clone(), Box::new(move || job.poll().is_some())))?,
         )
-    }
-
-    /// Returns the number of attempts that have timed out so far within the host's own folders. Those are no shares, so
-    /// their disk is probably only busy.
-    pub fn system_stalls(&self) -> usize {
-        self.system_stalls.get()
     }
 
     /// Returns a descriptor that only names a file or folder (O_PATH).

@@ -5,12 +5,12 @@
 mod notices;
 pub(crate) mod witness;
 
-use crate::Shared;
 use crate::services::Services;
+use crate::{Shared, unix_seconds};
 use holdfast_alarm::{GuardFinding, GuardSummary};
 use holdfast_cluster::{Command, NodeCommand};
 use holdfast_events::AlarmEvent;
-use holdfast_guard_core::{Entry, GuardRequest, RaisedLink};
+use holdfast_guard_core::{Entry, GuardRequest, RaisedLink, SharedApprovals};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,7 +55,9 @@ async fn follow(shared: &Shared, latest: &watch::Sender<Option<GuardSummary>>) {
         sleep(POLL_INTERVAL).await;
         let in_map = || shared.map().guard(shared.node).map(|summary| GuardSummary::clone(summary));
         let known = latest.borrow().clone().or_else(in_map);
-        if let Some(summary) = ask(shared, GuardRequest::Summary).await.map(GuardSummary::bounded) {
+        if let Some(summary) =
+            ask(shared, GuardRequest::Exchange(approvals(shared))).await.map(GuardSummary::bounded)
+        {
             answered = Instant::now();
             log_changes(shared, &known.unwrap_or_default(), &summary);
             latest.send_replace(Some(summary));
@@ -64,6 +66,12 @@ async fn follow(shared: &Shared, latest: &watch::Sender<Option<GuardSummary>>) {
             latest.send_replace(known.map(|known| GuardSummary { is_running: false, ..known }));
         }
     }
+}
+
+fn approvals(shared: &Shared) -> SharedApprovals {
+    let map = shared.map();
+    let guards = map.guards().map(|(node, summary)| (*node, map.is_responsive(*node), &**summary));
+    SharedApprovals::collect(unix_seconds(), shared.node, &Vec::from_iter(guards))
 }
 
 async fn publish(shared: &Shared, mut latest: watch::Receiver<Option<GuardSummary>>) {

@@ -4,10 +4,10 @@
 use super::witness::{TICK_INTERVAL, running_witnesses};
 use crate::node_requests::{NodeAnswer, NodeRequest};
 use crate::services::Services;
-use crate::{Shared, alarms};
+use crate::{Shared, alarms, unix_seconds};
 use holdfast_alarm::NotificationTarget;
 use holdfast_events::AlarmEvent;
-use holdfast_guard_core::{Notice, WITNESSES, overrulings};
+use holdfast_guard_core::{Notice, WITNESSES, approving_host, overrulings};
 use holdfast_types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,6 +16,8 @@ use tokio::time::{Instant, sleep};
 
 /// Time that the second witness leaves to the first, so that operators get one message.
 const FIRST_WITNESS_TIME: Duration = Duration::from_secs(15);
+/// Time within which the witnesses of another host have fetched an approval that is already in use.
+const APPROVAL_TIME: Duration = Duration::from_secs(20);
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 /// Number of attempts to reach a target while another one has the notice, or after the target was removed.
@@ -38,19 +40,25 @@ pub(super) async fn deliver(services: &Arc<Services>) {
         let notices = services.witnesses.undelivered();
         deliveries.retain(|known, _| notices.iter().any(|(_, notice)| identity(notice) == *known));
         for (host, notice) in notices {
+            if is_approved(services, host, &notice).await {
+                services.witnesses.delivered(host, &notice);
+                continue;
+            }
             let map = services.map();
             let witnesses = running_witnesses(&map, host);
             let delivery = deliveries.entry(identity(&notice)).or_insert_with(|| {
-                services.events.record(AlarmEvent::Witnessed { host, problem: notice.problem.clone() });
                 let delay = if witnesses.first() == Some(&services.node) {
                     Duration::ZERO
                 } else {
                     FIRST_WITNESS_TIME
                 };
+                let delay = delay + notice.approval.as_ref().map_or(Duration::ZERO, |_| APPROVAL_TIME);
                 Delivery { next_try: Instant::now() + delay, tries: 0, told: BTreeSet::new() }
             });
             if Instant::now() < delivery.next_try {
                 continue;
+            } else if delivery.tries == 0 {
+                services.events.record(AlarmEvent::Witnessed { host, problem: notice.problem.clone() });
             }
             let targets = map.alarms.iter().flat_map(|registry| registry.targets.values());
             let targets = Vec::from_iter(targets.map(|target| NotificationTarget::clone(target)));
@@ -62,6 +70,22 @@ pub(super) async fn deliver(services: &Arc<Services>) {
             }
         }
     }
+}
+
+/// Returns true if a notice is about acceptances under an approval that has its own notice. The word of `host` does not
+/// count, because its root may be the intruder.
+async fn is_approved(services: &Arc<Services>, host: NodeId, notice: &Notice) -> bool {
+    let Some(key) = &notice.approval else { return false };
+    let (map, now, own) = (services.map(), unix_seconds(), services.guard.summary());
+    if approving_host(now, key, host, own.iter().map(|summary| (services.node, summary))).is_some() {
+        return true;
+    }
+    let guards = map.guards().map(|(node, summary)| (*node, &**summary));
+    let Some(origin) = approving_host(now, key, host, guards) else { return false };
+    let witnesses = running_witnesses(&map, origin).into_iter().filter(|node| *node != host).collect();
+    let request = |_| NodeRequest::HasWitnessed { host: origin, approval: key.clone() };
+    let read = |_, answer| matches!(answer, NodeAnswer::HasWitnessed(true)).then_some(());
+    !services.peers.ask_nodes(&map, witnesses, ASK_TIMEOUT, request, read).await.answered.is_empty()
 }
 
 /// Returns true if one of the other witnesses has delivered a notice.

@@ -63,6 +63,10 @@ impl Witnesses {
     pub(crate) fn has_delivered(&self, host: NodeId, keys: &[Fingerprint]) -> bool {
         self.lock().get(&host).is_some_and(|it| it.witness.has_delivered(keys))
     }
+
+    pub(crate) fn has_witnessed(&self, host: NodeId, approval: &Fingerprint) -> bool {
+        self.lock().get(&host).is_some_and(|it| it.witness.has_witnessed(approval))
+    }
 }
 
 fn members(map: &ClusterMap) -> Vec<(NodeId, bool)> {

@@ -54,7 +54,7 @@ fn each_finding_is_one_alarm_and_is_notified_without_its_secrets() {
     assert!(cluster.metrics_page(node).contains("holdfast_guard_findings 2\n"));
 
     let guard = || cluster.json(leader, &["node", "show", &node.to_string()])["guard"].clone();
-    tree.json(&["accept", "--since", "1h", "--reason", "ours"]);
+    tree.accept_all(&["warning"]);
     until("the accepted finding is closed", LIMIT, || guard()["total"] == 1);
     tree.signal("KILL");
     until("the cluster knows that the guard is gone", LIMIT, || guard()["running"] == false);

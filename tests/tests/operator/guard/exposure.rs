@@ -20,14 +20,14 @@ fn hash(method: &str, password: &str) -> String {
 }
 
 /// Runs a script with the tree's /etc, in which sshd finds its key, its accounts and its configuration.
-fn with_etc(tree: &GuardedTree, script: &str) -> Command {
+pub fn with_etc(tree: &GuardedTree, script: &str) -> Command {
     let mut command = Command::new("unshare");
     let start = "mount --bind \"$0\" /etc; mount -t tmpfs run /run; mkdir /run/sshd";
     command.args(["--mount", "sh", "-ec", &format!("{start}; {script}")]).arg(tree.path("/etc"));
     command
 }
 
-fn ssh_host() -> GuardedTree {
+pub fn ssh_host() -> GuardedTree {
     let tree = GuardedTree::new();
     tree.write("/etc/passwd", "root:x:0:0::/:/bin/sh\nsshd:x:101:101::/run/sshd:/bin/false\n");
     tree.write("/etc/shadow", format!("root:{}:19000::::::\n", hash("-1", "correct horse")));

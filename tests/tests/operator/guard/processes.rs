@@ -192,3 +192,35 @@ fn a_flood_is_reported_with_its_sender() {
         assert_eq!(tree.findings().len(), 2, "a flood stays a finding after its end");
     });
 }
+
+#[test]
+fn a_waiting_package_manager_hides_no_process_and_its_pause_is_listed() {
+    let tree = tree_with_programs();
+    let is_paused = || tree.json(&["check"])["not_checked"].to_string().contains("dpkg is at work");
+    let find = |path: &str| {
+        plant(&tree, path);
+        let process = start(&tree, &format!("exec -a cat .{path}"));
+        until("the watching guard reports the process", LIMIT, || tree.log().contains(path));
+        process
+    };
+    // apt holds this lock while it waits at its question.
+    let lock =
+        std::fs::File::create(tree.path("/var/lib/dpkg/lock-frontend")).expect("the tree can be written");
+    rustix::fs::fcntl_lock(&lock, rustix::fs::FlockOperation::LockExclusive).expect("it is free");
+    let _first = find("/tmp/first");
+    assert!(!is_paused());
+    drop(lock);
+
+    tree.write(
+        "/../asks/DEBIAN/control",
+        "Package: asks\nVersion: 1\nArchitecture: all\nMaintainer: a\nDescription: a\n",
+    );
+    tree.write("/../asks/DEBIAN/postinst", "#!/bin/sh\nread answer\n");
+    tree.shell("mkdir var/lib/dpkg/updates; chmod -R 755 ../asks; dpkg-deb -b ../asks ../asks.deb");
+    let _dpkg = start(&tree, "exec dpkg --root=. --log=../dpkg.log --force-script-chrootless -i ../asks.deb");
+    until("the cluster would learn of the pause", LIMIT, || {
+        tree.ask(r#""summary""#).contains("dpkg is at work")
+    });
+    let _second = find("/tmp/second");
+    assert!(is_paused());
+}

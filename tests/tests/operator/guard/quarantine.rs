@@ -93,6 +93,12 @@ fn an_undo_is_exact_after_a_quarantine_that_ran_out_of_space_on_another_file_sys
         let (id, before) = (id_of(&tree, "autostart-unexplained", CRONTAB), listing(&tree));
         assert!(tree.refused(&["quarantine", &id, "--yes"]).contains("is incomplete"));
         assert_ne!(listing(&tree), before);
+        let listed = tree.json(&["quarantine"])["quarantines"][0].take();
+        assert!(listed["remarks"].to_string().contains("/opt/payload is not in quarantine"), "{listed}");
+        assert!(
+            listed["files"][0]["path"] == CRONTAB && !listed["files"].to_string().contains("payload"),
+            "{listed}"
+        );
         tree.json(&["quarantine", &id, "--undo"]);
         assert_eq!(listing(&tree), before);
 
@@ -232,4 +238,21 @@ fn accepted_files_are_never_quarantined() {
         assert_eq!((frozen, tree.path("/opt/server").exists()), ([false, true], true));
         tree.json(&["quarantine", &id, "--undo"]);
     });
+}
+
+#[test]
+fn a_quarantine_leaves_no_file_that_means_something_else() {
+    let tree = GuardedTree::new();
+    let (drop_in, appended, block) =
+        ("/etc/systemd/system/ssh.service.d/override.conf", "/etc/profile", "/etc/bash.bashrc");
+    [appended, block].iter().for_each(|path| tree.write(path, "umask 022\n"));
+    tree.write(drop_in, "[Service]\nExecStart=\nExecStart=/usr/sbin/sshd -D -e\n");
+    tree.baseline();
+    tree.write(appended, "umask 022\n/opt/a\n");
+    tree.write(block, "umask 022\nif true; then\n/opt/a\nfi\n");
+    tree.baseline();
+    let id = |path| id_of(&tree, "autostart-unexplained", path);
+    [drop_in, appended].iter().for_each(|path| _ = tree.json(&["quarantine", &id(path), "--yes"]));
+    assert_eq!((tree.path(drop_in).exists(), tree.read(appended)), (false, b"umask 022\n".into()));
+    assert!(tree.refused(&["quarantine", &id(block), "--yes"]).contains("may mean something else"));
 }

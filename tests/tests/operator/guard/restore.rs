@@ -124,24 +124,30 @@ fn a_restore_survives_a_power_cut() {
 fn a_repair_takes_only_what_a_crash_has_damaged_and_never_credentials() {
     isolated(|| {
         let mut tree = GuardedTree::new();
-        let files = ["/etc/hosts", "/etc/fstab", "/etc/hostname", "/etc/cron.d/typo"];
+        let files = ["/etc/hosts", "/etc/fstab", "/etc/hostname", "/etc/cron.d/typo", "/etc/cron.d/off"];
         files.iter().for_each(|path| tree.write(path, "# good\n"));
         let good = infect(&tree);
         tree.watch();
         tree.write("/etc/hostname", "");
         tree.wait_finding("file-damaged", "/etc/hostname");
         tree.signal("KILL");
-        tree.write("/etc/hosts", "");
+        // A rescue system empties two files, in a later second than any that the guard has recorded.
+        tree.shell("now=$(date +%s); until : >etc/hosts >etc/cron.d/off; [ $(stat -c %Z etc/hosts) -gt $now ]; do sleep 0.1; done");
         tree.write("/etc/passwd", [0; 30]);
         tree.write("/etc/cron.d/typo", "61 * * * * root true\n");
         let repair = || tree.json(&["repair"])["repaired"].to_string();
 
         // Only a reboot makes the guard's death a crash of the host.
-        assert_eq!(repair(), r#"[{"path":"/etc/crontab","restored":1}]"#);
+        assert_eq!(repair(), r#"[{"left_out":[4],"path":"/etc/crontab","restored":2}]"#);
         simulate_reboot(tree.folder());
-        assert_eq!(repair(), r#"[{"path":"/etc/hosts","restored":1}]"#);
+        assert_eq!(repair(), "[]");
+        assert!(
+            tree.wait_finding("file-damaged", "/etc/cron.d/off")["text"]
+                .to_string()
+                .contains("has left it so")
+        );
         assert!(tree.json(&["repair"])["not_repaired"][0].to_string().contains("/etc/passwd"));
-        assert_eq!((tree.read(CRONTAB), tree.read("/etc/hosts")), (good.into(), b"# good\n".into()));
+        assert_eq!((tree.read(CRONTAB), tree.read("/etc/hosts")), (good.into(), Vec::new()));
         tree.shell("chmod 600 etc/crontab");
         tree.baseline();
         let told = tree.wait_finding("file-damaged", CRONTAB);
@@ -239,5 +245,55 @@ fn a_repair_waits_for_a_busy_disk() {
         drop(hung);
         assert!(repair.wait().expect("the repair ends").success());
         assert_eq!(tree.read(job), good.as_bytes());
+    });
+}
+
+/// A real ext4 loses the data of files that were rewritten just before the power failed.
+#[test]
+fn a_repair_after_a_power_cut_brings_back_neither_an_open_finding_nor_an_old_version() {
+    isolated(|| {
+        let mut tree = GuardedTree::new();
+        let [image, cut, disk] =
+            ["image", "cut", "disk"].map(|name| tree.folder().join(name).display().to_string());
+        tree.shell(&format!("truncate -s 16M {image}; mkfs.ext4 -q {image}; mkdir {disk}; mount -o loop,noauto_da_alloc {image} {disk}"));
+        tree.root = disk.clone().into();
+        tree.populate();
+        let stanza = |last: u8, hook| format!("iface bond0 inet static\n address 192.0.2.{last}/24\n{hook}");
+        let (ours, infected) = ("@daily root rm -rf $CACHE/\n", [STOCK_CRONTAB, FOREIGN_LINE].concat());
+        // Each file has its first content, its last one, and the one after the repair.
+        let files: [(&str, &str, &str, &str); 5] = [
+            ("/etc/cron.d/clean", ours, &format!("CACHE=/var/cache/a\n{ours}"), ""),
+            ("/etc/hosts", "# old\n", "# new\n", "# new\n"),
+            (CRONTAB, &infected, &format!("{infected}# new\n"), &format!("{STOCK_CRONTAB}# new\n")),
+            ("/etc/ld.so.preload", "/opt/a.so\n", "/opt/a.so\n/opt/b.so\n", ""),
+            ("/etc/network/interfaces", &stanza(10, ""), &stanza(20, " post-up /opt/tune\n"), ""),
+        ];
+        files.iter().for_each(|(path, first, ..)| tree.write(path, first));
+        tree.watch();
+        assert_eq!(tree.accept_all(&["warning"]), 1);
+        succeed("sync", &["-f", &disk]);
+        files.iter().for_each(|(path, _, last, _)| tree.write(path, last));
+        // The flush of another file commits the truncations. The copy is the disk at the moment of the cut.
+        tree.shell(&format!("echo >other; sync other; cp {image} {cut}"));
+        files.iter().for_each(|(path, ..)| {
+            until("the write is recorded", LIMIT, || {
+                !tree.changes(path).iter().all(|it| it["version"].is_null())
+            })
+        });
+        tree.signal("KILL");
+        succeed("mount", &["-o", "loop", &cut, &disk]);
+        simulate_reboot(tree.folder());
+        holdfast_tests::wait::assert_in_time(
+            files.iter().all(|(path, ..)| tree.read(path).is_empty()),
+            "another test has flushed the files",
+        );
+
+        tree.json(&["repair"]);
+        let findings = tree.findings();
+        for (path, .., repaired) in files {
+            assert_eq!(String::from_utf8_lossy(&tree.read(path)), repaired, "{path}");
+            assert!(findings.iter().any(|it| it["path"] == path && it["code"] == "file-damaged"), "{path}");
+        }
+        succeed("umount", &[&disk, &disk]);
     });
 }

@@ -130,25 +130,6 @@ fn packages_and_ordinary_administration_cause_no_finding() {
 }
 
 #[test]
-fn accepting_recent_changes_spares_old_and_critical_findings() {
-    let mut tree = GuardedTree::new();
-    tree.write("/etc/cron.d/old", "@daily root /opt/old\n");
-    tree.watch();
-    tree.write("/etc/cron.d/new", "@daily root /opt/new\n");
-    tree.write(CRONTAB, [STOCK_CRONTAB, FOREIGN_LINE].concat());
-    ["/etc/cron.d/new", CRONTAB].iter().for_each(|path| _ = tree.wait_finding(JOB, path));
-    assert!(tree.refused(&["accept", "0123abcd", "--reason", "x"]).contains("matches 0 open findings"));
-    tree.json(&["accept", "--since", "1h", "--reason", "Ansible"]);
-    assert_eq!(
-        Vec::from_iter(tree.findings().iter().map(|found| &found["path"])),
-        [CRONTAB, "/etc/cron.d/old"]
-    );
-    assert!(
-        tree.changes("/etc/cron.d/new").iter().any(|change| change["text"].to_string().contains("Ansible"))
-    );
-}
-
-#[test]
 fn the_guard_continues_without_rights_and_on_a_full_disk() {
     isolated(|| {
         let mut tree = GuardedTree::new();

@@ -12,7 +12,7 @@ use holdfast_tests::{record_measurement, succeed, until, wait_for};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
-fn start() -> (Cluster, WebServer) {
+pub fn start() -> (Cluster, WebServer) {
     let cluster = Cluster::start(3);
     let web = WebServer::start(cluster.address(1));
     cluster.cli(1, &["alarm", "target", "webhook", "pager", &web.url()]);
@@ -20,7 +20,7 @@ fn start() -> (Cluster, WebServer) {
 }
 
 /// Returns the nodes that have sent a notice with these words.
-fn senders(web: &WebServer, words: &str) -> Vec<usize> {
+pub fn senders(web: &WebServer, words: &str) -> Vec<usize> {
     let posts = web.posts().into_iter().filter(|post| post.body.contains(words));
     let notices = posts
         .filter_map(|post| serde_json::from_str::<Value>(&post.body).ok())
@@ -32,7 +32,7 @@ fn witnesses(host: usize) -> [usize; 2] {
     [[2, 3], [1, 3], [2, 1]][host - 1]
 }
 
-fn wait_copied(cluster: &Cluster, host: usize, words: &str) {
+pub fn wait_copied(cluster: &Cluster, host: usize, words: &str) {
     for witness in witnesses(host) {
         until(&format!("node {witness} has {words}"), LIMIT, || {
             cluster

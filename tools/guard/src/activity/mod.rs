@@ -29,6 +29,8 @@ pub struct Request {
     pub database: Arc<Database>,
     /// The files that jobs and units run. They have findings of their own, or are accepted.
     pub followed: BTreeSet<HostPath>,
+    /// True if the package database may lack the programs that dpkg has just installed.
+    pub is_installing: bool,
 }
 
 /// A finding about processes.
@@ -74,12 +76,11 @@ impl Activity {
     }
 
     /// Gives the new findings the parents that their processes had when they started.
-    pub fn name_authors(&mut self, author: impl Fn(u32) -> Author) {
-        for Suspect { condition, processes, needs_author, .. } in &mut self.suspects {
-            let known =
-                processes.first().map(|first| author(first.pid)).filter(|it| !it.processes.is_empty());
-            if let Some(known) = known.filter(|_| std::mem::take(needs_author)) {
-                condition.authors = vec![known];
+    pub fn name_authors(&mut self, mut author: impl FnMut(u32) -> Author) {
+        for suspect in self.suspects.iter_mut().filter(|suspect| suspect.needs_author) {
+            let known = suspect.processes.first().map(|first| author(first.pid));
+            if let Some(known) = known.filter(|it| !it.processes.is_empty()) {
+                (suspect.condition.authors, suspect.needs_author) = (vec![known], false);
             }
         }
     }
@@ -111,7 +112,9 @@ pub fn survey(root: &Root, request: &Request, mut last: Activity) -> Activity {
             listeners: listeners(&program, origin, || &ports),
             quarantine: None,
         };
-        if origin == Origin::Interpreter {
+        if request.is_installing && !is_known(stat.id) && programs.may_be_installed(&program, &process) {
+            continue;
+        } else if origin == Origin::Interpreter {
             let is_explained = || programs.is_service(&program) || programs.runs_explained_script(&program);
             if process.listeners.is_empty() || !process.listeners.contains(&Listener::Input) && is_explained()
             {

@@ -7,7 +7,7 @@ use crate::packages::{self, Shipped};
 use crate::path::{HostPath, unescape};
 use crate::proc::{self, ProcessId, TICKS_PER_SECOND};
 use crate::tree::Root;
-use holdfast_guard_core::Origin;
+use holdfast_guard_core::{Listener, ObservedProcess, Origin};
 use rustix::time::{ClockId, clock_gettime};
 use sha2::{Digest, Sha256};
 use std::ffi::OsStr;
@@ -159,6 +159,20 @@ impl<'a> Programs<'a> {
             () if is_packaged => Some(Origin::Disguised),
             () if self.request.database.packages.is_empty() || is_started_by_holdfast() => None,
             () => Some(Origin::Unpackaged),
+        }
+    }
+
+    /// Returns true if the package that dpkg is installing may explain a process.
+    pub fn may_be_installed(&self, program: &Program, process: &ObservedProcess) -> bool {
+        let is_for_packages = |path: &HostPath| {
+            path.is_within_any(&["/usr", "/opt", packages::FOLDER]) && !path.is_within_any(&["/usr/local"])
+        };
+        match process.origin {
+            Origin::Interpreter => {
+                !process.listeners.contains(&Listener::Input)
+                    && self.script(program).is_some_and(|it| is_for_packages(&it))
+            }
+            _ => program.is_roots && is_for_packages(&program.path),
         }
     }
 

@@ -5,11 +5,7 @@ use crate::error::Error;
 use crate::host::now;
 use crate::output;
 use crate::state::State;
-use holdfast_evidence::text::printable;
-use holdfast_guard_core::routine_since;
 use serde_json::json;
-
-const MAX_REASON_CHARS: usize = 500;
 
 pub fn run(options: &Options<'_>) -> Result<(), Error> {
     let state = options.history()?;
@@ -20,11 +16,7 @@ pub fn run(options: &Options<'_>) -> Result<(), Error> {
         let _lock = lock()?;
         return undo(options, &state, &ids);
     }
-    let reason = options.arguments.get_one::<String>("reason").map(|reason| reason.trim());
-    let reason = printable(
-        reason.filter(|text| !text.is_empty()).ok_or(Error::NoReason)?.as_bytes(),
-        MAX_REASON_CHARS,
-    );
+    let reason = options.reason()?;
     let mut host = options.host(Some(&state))?;
     super::examine(&mut host);
     let (findings, _lock) = (host.findings(), lock()?);
@@ -34,10 +26,7 @@ pub fn run(options: &Options<'_>) -> Result<(), Error> {
             return Err(Error::NotAcceptable((*id).into()));
         }
     }
-    let chosen = match options.since() {
-        Some(since) => routine_since(&findings, since),
-        None => findings.iter().filter(|finding| ids.contains(&finding.id())).collect(),
-    };
+    let chosen = Vec::from_iter(findings.iter().filter(|finding| ids.contains(&finding.id())));
     accepted.extend(chosen.iter().map(|f| (f.fact.fingerprint.clone(), f.acceptance(now(), reason.clone()))));
     state.set_accepted(&accepted).map_err(|error| state.error(error))?;
     let open = findings.len() - chosen.len();

@@ -7,7 +7,7 @@ use crate::path::{HostPath, escape};
 use crate::state::State;
 use crate::{output, socket};
 use holdfast_alarm::GuardSummary;
-use holdfast_guard_core::{Finding, GuardRequest, Level};
+use holdfast_guard_core::{Author, Finding, GuardRequest, Level, stories};
 use serde_json::{Value, json};
 use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
@@ -32,7 +32,7 @@ pub fn run(options: &Options<'_>) -> Result<ExitCode, Error> {
         output::json(&json!({ "findings": findings, "not_checked": not_checked }));
     } else {
         output::line(format!("{name}: {}.", headline(&findings, host.files().count())));
-        findings.iter().for_each(print);
+        print_stories(&findings);
         if !findings.is_empty() && (options.path("root").is_some() || options.path("state").is_some()) {
             let [root, state] = [Some(host.root()), state.as_ref().map(State::folder)]
                 .map(|path| path.map_or("DIR".into(), |path| escape(path.as_os_str().as_bytes())));
@@ -95,14 +95,37 @@ fn headline(findings: &[Finding], files: usize) -> String {
     }
 }
 
+fn print_stories(findings: &[Finding]) {
+    let stories = stories(findings);
+    for (actor, story) in &stories {
+        let count = output::count(story.len(), "finding");
+        match actor {
+            Some(actor) => output::line(format!("\n== {count} by {actor}")),
+            None if stories.len() > 1 => output::line(format!("\n== {count} without one known author")),
+            None => {}
+        }
+        story.iter().copied().for_each(print);
+    }
+    if findings.iter().any(|it| it.fact.level == Level::Critical && !it.fact.code.is_damage()) {
+        output::line(
+            "\nIf you cannot explain a critical finding, follow \"After a break-in\" in the manual (break-in.md).",
+        );
+    }
+}
+
 fn print(finding: &Finding) {
     let Finding { fact, since, authors, details, advice, .. } = finding;
     let (level, code) = (fact.level, output::name(fact.code));
     output::line(format!("\n{level} {} {code}  {}", finding.id(), finding.place()));
     let lines = fact.quote.iter().chain([&fact.text]).cloned();
     let lines = lines.chain(since.map(|since| format!("since {}", output::time(since))));
-    let lines =
-        lines.chain(authors.iter().map(|author| format!("by {author}"))).chain(details.iter().cloned());
+    let by = |author: &Author| {
+        // The heading of a story names its login.
+        let login = author.login.clone().filter(|_| finding.actor().is_none());
+        let pid = String::from_iter(author.processes.first().map(|it| format!(" (process {})", it.pid)));
+        format!("by {}{pid}", Author { login, ..author.clone() })
+    };
+    let lines = lines.chain(authors.iter().map(by)).chain(details.iter().cloned());
     lines.chain([format!("next: {advice}")]).for_each(|line| output::line(format!("    {line}")));
 }
 
@@ -126,6 +149,7 @@ fn to_json(finding: &Finding, host: &str) -> Value {
         "since": since.map(output::time),
         "author": authors.first(),
         "other_authors": authors.get(1..).unwrap_or_default(),
+        "story": finding.actor().map(|actor| actor.to_string()),
         "details": details,
         "hosts": [host],
         "advice": advice,

@@ -3,7 +3,9 @@
 mod accept;
 mod changes;
 mod check;
+mod expect;
 mod quarantine;
+mod repair;
 mod restore;
 
 use crate::error::Error;
@@ -21,19 +23,23 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+const MAX_REASON_CHARS: usize = 500;
+
 /// The options that several subcommands have.
 struct Options<'a> {
     arguments: &'a ArgMatches,
     json: bool,
 }
 
-pub fn run(name: &str, arguments: &ArgMatches) -> Result<ExitCode, Error> {
+/// Runs a subcommand. `umask` is the caller's, which the command of `expect` must get.
+pub fn run(name: &str, arguments: &ArgMatches, umask: rustix::fs::Mode) -> Result<ExitCode, Error> {
     let options = Options { arguments, json: arguments.get_flag("json") };
     match name {
         "check" => return check::run(&options),
         "changes" => changes::run(&options)?,
         "restore" => restore::run(&options)?,
-        "repair" => return restore::repair(&options),
+        "repair" => return repair::run(&options),
+        "expect" => return expect::run(&options, umask),
         "accept" => accept::run(&options)?,
         "quarantine" => quarantine::run(&options)?,
         "baseline" => baseline(&options)?,
@@ -49,6 +55,12 @@ impl Options<'_> {
 
     fn host_path(&self) -> Option<HostPath> {
         self.path("path").map(HostPath::new)
+    }
+
+    fn reason(&self) -> Result<String, Error> {
+        let reason = self.arguments.get_one::<String>("reason").map(|reason| reason.trim());
+        let reason = reason.filter(|text| !text.is_empty()).ok_or(Error::NoReason)?;
+        Ok(holdfast_evidence::text::printable(reason.as_bytes(), MAX_REASON_CHARS))
     }
 
     fn since(&self) -> Option<UnixSeconds> {

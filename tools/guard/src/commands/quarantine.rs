@@ -2,7 +2,8 @@
 
 use super::Options;
 use crate::error::Error;
-use crate::quarantine::{Plan, Quarantine, Record};
+use crate::host::Host;
+use crate::quarantine::{Contents, Plan, Quarantine, Record};
 use crate::state::State;
 use crate::{output, proc};
 use serde_json::{Value, json};
@@ -54,10 +55,10 @@ fn begin(options: &Options<'_>, state: &State, id: &str) -> Result<(), Error> {
     let _lock = state.lock().map_err(|error| state.error(error))?;
     let quarantine = Quarantine::begin(&host, state, &plan).map_err(|source| Error::Quarantine { source })?;
     match options.json {
-        true => output::json(&to_json(&quarantine)),
+        true => output::json(&to_json(&host, &quarantine)),
         false => output::line(format!(
             "\nIn quarantine: {}. The evidence is in {}.\nTo take it back: holdfast guard quarantine {id} --undo\n\n{ADVICE}",
-            contents(quarantine.record()),
+            describe(&quarantine.contents(&host)),
             quarantine.folder().display()
         )),
     }
@@ -99,27 +100,41 @@ fn undo(options: &Options<'_>, state: &State, id: &str) -> Result<(), Error> {
 }
 
 fn list(options: &Options<'_>, state: &State) -> Result<(), Error> {
+    let host = options.host(Some(state))?;
     let all = Quarantine::all(state).map_err(|error| state.error(error))?;
     if options.json {
-        output::json(&json!({ "quarantines": Vec::from_iter(all.iter().map(to_json)) }));
+        output::json(&json!({ "quarantines": Vec::from_iter(all.iter().map(|it| to_json(&host, it))) }));
     } else if all.is_empty() {
         output::line("Nothing is in quarantine.");
     }
     for quarantine in all.iter().filter(|_| !options.json) {
-        let record @ Record { id, at, finding, .. } = quarantine.record();
+        let Record { id, at, finding, .. } = quarantine.record();
         output::line(format!("{}  {id}  {finding}", output::time(*at)));
-        output::line(format!("    {} in {}", contents(record), quarantine.folder().display()));
+        output::line(format!(
+            "    {}. The evidence is in {}.",
+            describe(&quarantine.contents(&host)),
+            quarantine.folder().display()
+        ));
     }
     Ok(())
 }
 
-fn contents(Record { files, processes, .. }: &Record) -> String {
+fn describe(Contents { files, processes, remarks }: &Contents<'_>) -> String {
     let plural = if processes.len() == 1 { "" } else { "es" };
-    format!("{} process{plural} and {}", processes.len(), output::count(files.len(), "file"))
+    let remarks = String::from_iter(remarks.iter().map(|remark| format!("; {remark}")));
+    format!("{} process{plural} and {}{remarks}", processes.len(), output::count(files.len(), "file"))
 }
 
-fn to_json(quarantine: &Quarantine) -> Value {
-    let Record { id, at, finding, files, processes } = quarantine.record();
-    let folder = quarantine.folder().display().to_string();
-    json!({ "id": id, "at": output::time(*at), "finding": finding, "files": files, "processes": processes, "folder": folder })
+fn to_json(host: &Host, quarantine: &Quarantine) -> Value {
+    let (Record { id, at, finding, .. }, Contents { files, processes, remarks }) =
+        (quarantine.record(), quarantine.contents(host));
+    json!({
+        "id": id,
+        "at": output::time(*at),
+        "finding": finding,
+        "files": files,
+        "processes": processes,
+        "remarks": remarks,
+        "folder": quarantine.folder().display().to_string(),
+    })
 }

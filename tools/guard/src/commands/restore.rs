@@ -1,24 +1,16 @@
-//! `holdfast guard restore`, and `holdfast guard repair`, which restores at boot without asking.
-//!
-//! Both record the present content before they replace it, and read the file back afterwards.
+//! `holdfast guard restore`. It records the present content before it replaces it, and reads the file back afterwards.
 
 use super::Options;
 use crate::error::Error;
 use crate::host::{Host, now};
+use crate::output;
 use crate::path::HostPath;
-use crate::places::is_vendor;
 use crate::state::State;
 use crate::tree::{HostFile, is_no_file};
-use crate::{output, watch};
 use holdfast_guard_core::{ExaminedFile, FileState, Source, Version, Writers};
 use serde::Serialize;
 use serde_json::json;
 use std::io::{IsTerminal, stdin};
-use std::process::ExitCode;
-use std::time::{Duration, Instant};
-
-/// Time for which the repair waits for the system disk of a booting host. cron and the guard wait meanwhile.
-const BUSY_DISK_WAIT: Duration = Duration::from_secs(120);
 
 /// A version with its content.
 struct Choice {
@@ -30,7 +22,7 @@ struct Choice {
 /// The place in which a replaced state is kept.
 #[derive(Serialize)]
 #[serde(untagged)]
-enum Kept {
+pub enum Kept {
     Version(u32),
     File(String),
 }
@@ -75,7 +67,14 @@ pub fn run(options: &Options<'_>) -> Result<(), Error> {
     if !options.arguments.get_flag("yes") && (options.json || !confirm()) {
         return Err(Error::NotConfirmed);
     }
-    let kept = replace(&mut host, &state, &path, file.file.as_ref(), &choice, Source::Restored(number))?;
+    let kept = replace(
+        &mut host,
+        &state,
+        &path,
+        file.file.as_ref(),
+        (&choice.file, &choice.content),
+        Source::Restored(number),
+    )?;
     let place = match &kept {
         Kept::Version(number) => format!("version {number} of the history"),
         Kept::File(path) => format!("{path}, because the history cannot be written"),
@@ -87,79 +86,6 @@ pub fn run(options: &Options<'_>) -> Result<(), Error> {
         false => output::line(format!("Restored version {number}. The replaced state is kept as {place}.")),
     }
     Ok(())
-}
-
-pub fn repair(options: &Options<'_>) -> Result<ExitCode, Error> {
-    let (mut repaired, mut failures) = (Vec::new(), Vec::new());
-    match options.history() {
-        Ok(state) => repair_files(options.host(Some(&state))?, &state, &mut repaired, &mut failures),
-        // A host's first boot with the guard has nothing to restore from.
-        Err(Error::NoHistory(_)) => {}
-        Err(error) => return Err(error),
-    }
-    if options.json {
-        let repaired =
-            repaired.iter().map(|(path, number)| json!({ "path": path.as_str(), "restored": number }));
-        output::json(&json!({ "repaired": Vec::from_iter(repaired), "not_repaired": failures }));
-    } else {
-        repaired
-            .iter()
-            .for_each(|(path, number)| output::line(format!("Repaired {path} from version {number}.")));
-        failures.iter().for_each(output::line);
-        if repaired.is_empty() && failures.is_empty() {
-            output::line("No file needs a repair.");
-        }
-    }
-    Ok(ExitCode::from(u8::from(!failures.is_empty())))
-}
-
-/// Examines all files, and begins anew if the system disk was too busy. Returns false if it stays so.
-fn examine_patiently(host: &mut Host) -> bool {
-    let deadline = Instant::now() + BUSY_DISK_WAIT;
-    loop {
-        let stalls = host.tree().system_stalls();
-        host.refresh_packages();
-        host.refresh_accounts();
-        host.examine_all(Default::default());
-        let is_complete = host.tree().system_stalls() == stalls;
-        if is_complete || Instant::now() >= deadline {
-            return is_complete;
-        }
-        output::log("the system disk does not answer; the repair tries again");
-        std::thread::sleep(crate::tree::TIMEOUT);
-    }
-}
-
-fn repair_files(
-    mut host: Host,
-    state: &State,
-    repaired: &mut Vec<(HostPath, u32)>,
-    failures: &mut Vec<String>,
-) {
-    let after_crash = state.watching().ok().flatten().is_some_and(|mark| mark.boot_id != watch::boot_id());
-    if !examine_patiently(&mut host) {
-        failures.extend(host.not_checked().iter().map(|line| format!("Not checked: {line}")));
-    }
-    let damaged =
-        host.files().filter(|(path, file)| !is_vendor(path) && host.judge().needs_repair(file, after_crash));
-    for (path, file) in Vec::from_iter(damaged.map(|(path, file)| (path.clone(), file.clone()))) {
-        if host.homes().place(&path).is_none_or(|place| place.is_secret) {
-            failures.push(format!(
-                "{path} is damaged, but an old version may give access back; see `holdfast guard check`"
-            ));
-            continue;
-        }
-        let choice = choose(state, &path, &file, |file| host.judge().repair_version(file));
-        let result = choice.ok_or_else(|| Error::NoGoodVersion(path.clone())).and_then(|choice| {
-            let number = choice.version.number;
-            replace(&mut host, state, &path, file.file.as_ref(), &choice, Source::Repaired(number))
-                .map(|_| number)
-        });
-        match result {
-            Ok(number) => repaired.push((path, number)),
-            Err(error) => failures.push(error.to_string()),
-        }
-    }
 }
 
 /// Returns the version that `pick` selects among those whose content is intact.
@@ -189,7 +115,7 @@ fn confirm() -> bool {
     }
 }
 
-fn read(host: &Host, path: &HostPath) -> Result<Option<HostFile>, Error> {
+pub fn read(host: &Host, path: &HostPath) -> Result<Option<HostFile>, Error> {
     match host.tree().read(path) {
         Err(error) if is_no_file(&error) => Ok(None),
         read => read.map_err(|source| Error::Read { path: path.clone(), source }),
@@ -197,12 +123,12 @@ fn read(host: &Host, path: &HostPath) -> Result<Option<HostFile>, Error> {
 }
 
 /// Replaces the file if it is still as `expected`, and keeps the replaced state.
-fn replace(
+pub fn replace(
     host: &mut Host,
     state: &State,
     path: &HostPath,
     expected: Option<&FileState>,
-    choice: &Choice,
+    (attributes, new): (&FileState, &[u8]),
     source: Source,
 ) -> Result<Kept, Error> {
     let _lock = state.lock().map_err(|error| state.error(error))?;
@@ -230,8 +156,8 @@ fn replace(
     };
     // The flushes above took time.
     read_unchanged(host)?;
-    host.tree().replace(path, &choice.file, &choice.content).map_err(failed)?;
-    let restored = read(host, path)?.filter(|file| file.state.sha256 == choice.file.sha256);
+    host.tree().replace(path, attributes, new).map_err(failed)?;
+    let restored = read(host, path)?.filter(|file| file.content.as_deref() == Some(new));
     host.record(
         path,
         Some(&restored.ok_or_else(|| Error::ChangedAgain(path.clone()))?),

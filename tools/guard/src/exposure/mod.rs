@@ -1,12 +1,12 @@
 //! Finds out how easily a host can be entered, and whether somebody has guessed a password.
 
-mod logins;
 mod passwords;
 mod ports;
 mod sshd;
 
 use crate::facts::accounts::is_usable;
 use crate::host::now;
+use crate::logins::sshd_log;
 use crate::tree::Root;
 use holdfast_guard_core::{
     Condition, Fact, FindingCode, Fingerprint, Level, LoginAttempt, logins_after_failures,
@@ -69,7 +69,7 @@ pub fn survey(root: &Root, request: &Request, last: Memory) -> Exposure {
         exposure.add(FindingCode::RootPasswordLogin, level, file.as_str(), text.into(), "", remedy);
     }
     if let Some(seconds) = request.log_seconds {
-        match logins::read(root, &request.real_root, seconds) {
+        match sshd_log::attempts(root, &request.real_root, seconds) {
             Ok(attempts) => exposure.memory.note(&attempts),
             Err(error) => exposure.not_checked.push(format!("logins: {error}")),
         }

@@ -3,7 +3,7 @@
 //! A new account is no effect by itself. Its password, its key and its rights are.
 
 use super::shell::{self, Use};
-use super::{Effect, Line, Source, all_lines, fingerprint, lines_of, readings};
+use super::{Effect, Line, Source, all_lines, fingerprint, readings};
 use crate::path::{HostPath, escape};
 use holdfast_guard_core::{FindingCode, Level};
 
@@ -55,6 +55,16 @@ const STOCK_SUDOERS: [&str; 4] = [
     "#includedir /etc/sudoers.d",
 ];
 
+/// Splits a file as the C library does (fgetpwent(3)). White space at the end of a line belongs to the last field, and
+/// a line ends at a NUL byte.
+fn entries(content: &[u8]) -> impl Iterator<Item = Line> {
+    (1..).zip(content.split(|byte| *byte == b'\n')).filter_map(|(number, line)| {
+        let line = line.split(|byte| *byte == 0).next()?.trim_ascii_start();
+        let text = str::from_utf8(line).map_or_else(|_| escape(line), str::to_owned);
+        (!text.is_empty() && !text.starts_with('#')).then_some(Line { number, text })
+    })
+}
+
 /// A line of /etc/passwd.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Account {
@@ -68,7 +78,7 @@ pub struct Account {
 
 impl Account {
     pub fn all(content: &[u8]) -> Vec<Account> {
-        lines_of(content).filter_map(|line| Account::parse(&line)).collect()
+        entries(content).filter_map(|line| Account::parse(&line)).collect()
     }
 
     fn parse(line: &Line) -> Option<Account> {
@@ -84,6 +94,13 @@ impl Account {
     pub fn has_shell(&self) -> bool {
         !["/usr/sbin/nologin", "/sbin/nologin", "/bin/false", "/usr/bin/false", "/bin/sync"]
             .contains(&self.shell.as_str())
+    }
+
+    /// Returns true for an account of Debian's base system other than root, and for a service's account without a shell.
+    pub fn is_never_for_logins(&self) -> bool {
+        (1..100).contains(&self.uid)
+            || self.uid == NOBODY
+            || self.uid != 0 && !self.is_person() && !self.has_shell()
     }
 
     fn is_person(&self) -> bool {
@@ -108,7 +125,7 @@ fn is_nis(line: &Line) -> bool {
 
 pub fn passwd(source: &Source<'_>) -> Vec<Effect> {
     let mut effects = Vec::new();
-    for line in lines_of(source.content) {
+    for line in entries(source.content) {
         let Some(account) = Account::parse(&line) else {
             effects.push(if is_nis(&line) { line.effect() } else { invalid(&line) });
             continue;
@@ -129,12 +146,17 @@ pub fn passwd(source: &Source<'_>) -> Vec<Effect> {
         let was_locked = source.history.has_stock(&fingerprint(source.path, &locked.identity));
         if !account.has_shell() {
             effects.push(locked);
+        } else if !shell.bytes().all(|byte| byte.is_ascii_graphic()) {
+            effects.push(
+                effect("has a shell whose name is disguised with an invisible character", shell)
+                    .at(Level::Critical),
+            );
         } else if !shell.is_empty() && !shell::is_system_folder(HostPath::new(shell).split().0.as_str()) {
             effects.push(Effect {
                 uses: vec![Use::Read(shell.clone())],
                 ..effect("has an unusual program as its shell", shell)
             });
-        } else if (1..100).contains(uid) || *uid == NOBODY || was_locked && !account.is_person() {
+        } else if account.is_never_for_logins() || was_locked && !account.is_person() {
             effects.push(effect("belongs to a service, but has a login shell", ""));
         }
     }
@@ -157,12 +179,12 @@ pub fn shadow(source: &Source<'_>) -> Vec<Effect> {
         is_usable(hash)
             .then(|| Effect { is_stock, ..effect.saying(format!("the account {name} has a new password")) })
     };
-    lines_of(source.content).filter(|line| !is_nis(line)).filter_map(effect).collect()
+    entries(source.content).filter(|line| !is_nis(line)).filter_map(effect).collect()
 }
 
 pub fn group(source: &Source<'_>) -> Vec<Effect> {
     let (mut effects, is_shadow) = (Vec::new(), source.path.split().1 == "gshadow");
-    for line in lines_of(source.content).filter(|line| !is_nis(line)) {
+    for line in entries(source.content).filter(|line| !is_nis(line)) {
         let (name, password, third, members) = match Vec::from_iter(line.text.split(':'))[..] {
             [name, password, third] => (name, password, third, ""),
             [name, password, third, members, ..] => (name, password, third, members),

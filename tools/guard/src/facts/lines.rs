@@ -74,7 +74,7 @@ pub fn has_any(line: &str, words: &[&str]) -> bool {
 /// Makes an effect of a line in which any path may be a program.
 fn naming(line: &Line) -> Effect {
     let text = line.text.replace(['=', '"', '|', '^', ','], ";");
-    line.effect().running(&text)
+    line.effect().running(&text).critical_if(shell::executed_download(&line.text).is_some())
 }
 
 /// Returns the lines for which `is_effect` holds.
@@ -231,7 +231,19 @@ pub fn service_hook(line: &str) -> bool {
 }
 
 /// udev(7)
-pub fn udev(line: &str) -> bool {
+pub fn udev(source: &Source<'_>) -> Vec<Effect> {
+    let mut effects = matching(source.content, is_udev_effect);
+    for Effect { identity, uses, .. } in &mut effects {
+        // udev looks for a program without a path in its own folder.
+        let values =
+            identity.split(',').filter(|pair| is_udev_effect(pair)).filter_map(|pair| pair.split('"').nth(1));
+        let names = values.filter_map(|value| value.split(' ').next()).filter(|name| !name.contains('/'));
+        uses.extend(names.map(|name| shell::Use::Run(format!("/lib/udev/{name}"))));
+    }
+    effects
+}
+
+fn is_udev_effect(line: &str) -> bool {
     let line = line.replace([' ', '\t'], "");
     let opens_disk = has_any(&line, &["block", "\"sd", "\"nvme", "\"vd", "\"mem"])
         && (line.contains("666\"") || line.contains("OWNER"));

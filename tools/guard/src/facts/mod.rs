@@ -80,6 +80,8 @@ pub struct Effect {
     /// The files that it may run or read. A path may begin with `~`.
     uses: Vec<Use>,
     is_stock: bool,
+    /// True if other lines depend on this one, although the lines of its place usually stand alone.
+    affects_others: bool,
 }
 
 impl Line {
@@ -101,7 +103,11 @@ impl Effect {
     /// Adds the shell command that the effect runs.
     fn running(mut self, command: &str) -> Effect {
         self.uses.extend(shell::uses(command));
-        Effect { level: shell::suspicion(command).map(|_| Level::Critical).or(self.level), ..self }
+        self.critical_if(shell::suspicion(command).is_some())
+    }
+
+    fn critical_if(self, is_critical: bool) -> Effect {
+        if is_critical { self.at(Level::Critical) } else { self }
     }
 
     fn saying(self, text: String) -> Effect {
@@ -116,6 +122,12 @@ impl Effect {
 /// Splits a file into lines. Some readers end a line at a carriage return or a NUL, so this function does too.
 pub fn lines_of(content: &[u8]) -> impl Iterator<Item = Line> {
     all_lines(content).filter(|line| !line.text.starts_with('#'))
+}
+
+/// Returns a content without the lines that have these numbers.
+pub fn without_lines(content: &[u8], lines: &[u64]) -> Vec<u8> {
+    let all = (1..).zip(content.split_inclusive(|byte| *byte == b'\n'));
+    all.filter(|(number, _)| !lines.contains(number)).flat_map(|(_, line)| line).copied().collect()
 }
 
 fn all_lines(content: &[u8]) -> impl Iterator<Item = Line> {
@@ -178,7 +190,11 @@ pub fn of(
         );
     } else if let Some(by) = run_by {
         let code = host.homes.place(by).map_or(FindingCode::AutostartUnexplained, |place| place.code);
-        let effect = whole_file(source, file).saying(format!("{by} runs or reads this file"));
+        let is_hidden = programs::hides_among_helpers(host.database, path, file);
+        let why = if is_hidden { ", which hides among the helper programs of a package" } else { "" };
+        let effect = whole_file(source, file)
+            .saying(format!("{by} runs or reads this file{why}"))
+            .critical_if(is_hidden);
         facts.push(fact(source, code, effect, &mut lookups(file)));
     }
     facts
@@ -242,10 +258,11 @@ fn read(source: Source<'_>, place: &Place, file: &HostFile) -> Vec<Fact> {
         let is_open = !is_packaged && !effect.is_stock;
         let quote = effect.line.filter(|_| is_open && !is_private).and_then(quote);
         effect.uses.retain(|_| is_open);
+        let stands_alone = place.has_single_lines && !effect.affects_others;
         let fact = fact(source, place.code, effect, &mut lookups);
         // An earlier version of the whole file may give access back, or lack the accounts of packages.
         let remedy = (place.is_secret && is_open && !fact.code.is_damage()).then(|| REVOKE.into());
-        Fact { quote, remedy, ..fact }
+        Fact { quote, remedy, stands_alone, ..fact }
     };
     own.drain(..).map(convert).collect()
 }
@@ -321,6 +338,7 @@ fn whole_file(source: Source<'_>, file: &HostFile) -> Effect {
             .collect(),
         ..Effect::default()
     }
+    .critical_if(code.iter().flatten().any(|line| shell::executed_download(line).is_some()))
 }
 
 fn fingerprint(path: &HostPath, identity: &str) -> Fingerprint {

@@ -214,6 +214,16 @@ pub fn facts(host: Context<'_>, path: &HostPath, file: &HostFile, is_read: bool)
     of_content.into_iter().chain(of_mode).collect()
 }
 
+/// Returns true for an unpackaged program in a folder in which packages keep their helpers. Administrators put their own
+/// programs elsewhere.
+pub fn hides_among_helpers(database: &Database, path: &HostPath, file: &HostFile) -> bool {
+    path.is_within_any(&["/usr/lib", "/usr/libexec", "/lib"])
+        && file.state.mode & 0o111 != 0
+        && file.target.is_none()
+        && database.shipped(path).is_none()
+        && database.shipped(&path.split().0).is_some()
+}
+
 fn is_binary(file: &HostFile) -> bool {
     file.content.as_ref().is_none_or(|content| content.starts_with(b"\x7fELF"))
 }
@@ -248,6 +258,13 @@ fn unpackaged(host: Context<'_>, path: &HostPath, file: &HostFile, is_code: bool
             (Level::Warning, "this file takes the place of a packaged one with the same name")
         }
         () if is_alternative => return None,
+        () if file.target.is_some()
+            && is_territory(path)
+            && database.shipped(path).is_some()
+            && name.contains(".so") =>
+        {
+            (Level::Critical, "a package's link to a library leads to a file that no package has shipped")
+        }
         () if is_territory(path) || folder.as_str() == "/etc/alternatives" => {
             (Level::Warning, "no package has shipped this program or library")
         }

@@ -14,6 +14,7 @@ const WRAPPERS: [&str; 9] = ["nice", "ionice", "nohup", "setsid", "env", "exec",
 /// Programs that read their argument as code. A version may follow the name.
 const INTERPRETERS: [&str; 11] =
     [".", "source", "sh", "bash", "dash", "zsh", "python", "perl", "ruby", "php", "node"];
+const DOWNLOADERS: [&str; 3] = ["curl", "wget", "lwp-request"];
 const KEYWORDS: [&str; 9] = ["if", "then", "else", "elif", "fi", "do", "done", "esac", "!"];
 /// Commands that run nothing, as long as their line has no redirection and no substitution.
 const HARMLESS_COMMANDS: [&str; 15] = [
@@ -185,8 +186,34 @@ pub fn uses(line: &str) -> Vec<Use> {
     uses
 }
 
-/// Returns a program of the line together with the reason why no administrator would keep it at its path.
+/// Returns the program whose download a line hands to an interpreter as code.
+pub fn executed_download(line: &str) -> Option<String> {
+    let words = line.split(|c: char| c.is_whitespace() || "\"'();|&`=".contains(c));
+    let program = words.into_iter().find(|word| DOWNLOADERS.contains(&base_name(word)))?;
+    let (before, after) = line.split_once(program)?;
+    let reads_code = |stage: &str| {
+        let words =
+            stage.split([';', '&', ')', '>', '"', '\'', '#']).next().unwrap_or_default().split_whitespace();
+        let mut words =
+            words.skip_while(|word| WRAPPERS.contains(word) || word.starts_with('-') || word.contains('='));
+        // An interpreter with a script of its own reads the download as data.
+        words.next().is_some_and(is_interpreter)
+            && words
+                .next()
+                .is_none_or(|word| ["-", "-x", "-e", "1", "2"].contains(&word) || word.starts_with("-s"))
+    };
+    let is_piped = after.replace("||", ";").split('|').skip(1).any(reads_code);
+    let outside = ["$(", "<(", "`"].iter().find_map(|opening| before.trim_end().strip_suffix(opening));
+    let receiver =
+        outside.and_then(|text| text.split([' ', '"', '\'', '=']).rfind(|word| !["", "-c"].contains(word)));
+    (is_piped || receiver.is_some_and(|word| word == "eval" || is_interpreter(word))).then(|| program.into())
+}
+
+/// Returns a program of the line together with the reason why no administrator would run it in this way.
 pub fn suspicion(line: &str) -> Option<(String, &'static str)> {
+    if let Some(program) = executed_download(line) {
+        return Some((program, ", and executes the download"));
+    }
     programs(line).filter(|word| word.starts_with('/')).find_map(|word| {
         let path = HostPath::new(&word);
         let is_disguised = path.as_str().starts_with("/etc/cron.")

@@ -94,7 +94,9 @@ fn for_each_account(source: &Source<'_>, file: &str) -> Vec<String> {
 pub fn keys(source: &Source<'_>) -> Vec<Effect> {
     let home = source.host.homes.of(source.path);
     let owners = source.host.accounts.iter().filter(|account| Some(&account.home) == home.as_ref());
-    let owner = owners.min_by_key(|account| account.uid).map_or("every new account", |account| &account.name);
+    let owner = owners.min_by_key(|account| account.uid);
+    let is_for_system = owner.is_some_and(super::Account::is_never_for_logins);
+    let owner = owner.map_or("every new account", |account| &account.name);
     let effect = |line: Line| {
         let words = line.words();
         // The options come before the key, and a comment after it. Every key begins with the length of its type.
@@ -105,5 +107,5 @@ pub fn keys(source: &Source<'_>) -> Vec<Effect> {
             line.effect_of(if line.text.contains('"') { line.text.clone() } else { words[..=at].join(" ") });
         effect.saying(format!("the ssh key ...{name} may log in as {owner}"))
     };
-    lines_of(source.content).map(effect).collect()
+    lines_of(source.content).map(|line| effect(line).critical_if(is_for_system)).collect()
 }

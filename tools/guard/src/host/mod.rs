@@ -17,7 +17,7 @@ use crate::state::State;
 use crate::tree::{HostFile, Tree, is_no_file};
 use holdfast_guard_core::{
     Accepted, Author, Change, Condition, ExaminedFile, FileHistory, FileState, Finding, Judge, LinkLog,
-    Record, RecordKind, Source, Writers,
+    Record, RecordKind, Source, Window, Writers,
 };
 use holdfast_types::UnixSeconds;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +26,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+const WAITING_FOR_DPKG: &str = "the checksums of programs, the processes from /usr and /opt, and changes of root's files \
+                                without an author: dpkg is at work, and they are judged when it has ended";
 const PASSWD: &str = "/etc/passwd";
 /// Maximum number of files that are watched because an effect runs or reads them.
 const MAX_FOLLOWED: usize = 2000;
@@ -61,7 +63,7 @@ pub struct Host {
     database: Arc<Database>,
     /// The status file from which `database` was read. `None` if it must be read again.
     stamp: Option<Stamp>,
-    /// The time since which the package manager has held its lock.
+    /// The time since which the package manager has been at work.
     locked_since: Option<Instant>,
     accounts: Vec<Account>,
     homes: Homes,
@@ -85,7 +87,7 @@ pub struct Host {
     /// True while the first histories are written, which are flushed together.
     has_unflushed_files: bool,
     /// The reason why something could not be looked at, by its name.
-    not_checked: BTreeMap<String, String>,
+    not_checked: BTreeMap<String, io::Error>,
 }
 
 impl Host {
@@ -141,7 +143,7 @@ impl Host {
     /// Returns the value, or notes why `name` was not checked.
     fn checked<T>(&mut self, name: &str, result: io::Result<T>) -> Option<T> {
         self.not_checked.remove(name);
-        result.map_err(|error| self.not_checked.insert(name.into(), error.to_string())).ok()
+        result.map_err(|error| self.not_checked.insert(name.into(), error)).ok()
     }
 
     fn load<T>(&mut self, name: &str, read: impl FnOnce(&State) -> io::Result<T>) -> Option<T> {
@@ -181,8 +183,9 @@ impl Host {
     /// Reads the package database again if it has changed and dpkg has ended. Returns true if it did.
     pub fn refresh_packages(&mut self) -> bool {
         // dpkg writes the status before it gives up the lock, so the lock is looked at first.
-        let look = self.tree.attempt(&HostPath::new(packages::STATUS), |root, _| {
-            Ok((packages::is_locked(root), packages::stamp(root)))
+        let has_begun = self.locked_since.is_some();
+        let look = self.tree.attempt(&HostPath::new(packages::STATUS), move |root, _| {
+            Ok((packages::is_at_work(root, has_begun), packages::stamp(root)))
         });
         let (is_locked, stamp) = look
             .and_then(|look| look.ok_or(io::ErrorKind::NotFound.into()))
@@ -209,7 +212,7 @@ impl Host {
         let Some((database, ledger)) = self.checked(packages::STATUS, loaded).flatten() else { return false };
         // A package's lists and its version do not change at the same moment.
         let is_settled = self.tree.attempt(&HostPath::new(packages::STATUS), move |root, _| {
-            Ok(!packages::is_locked(root) && packages::stamp(root)? == stamp)
+            Ok(!packages::is_at_work(root, false) && packages::stamp(root)? == stamp)
         });
         if !is_settled.is_ok_and(|is| is == Some(true))
             && self.locked_since.is_none()
@@ -257,7 +260,9 @@ impl Host {
         let is_folder_error =
             |name: &String| name.strip_suffix('/').is_some_and(|name| HostPath::new(name).is_within(folder));
         self.not_checked.retain(|name, _| !is_folder_error(name));
-        self.not_checked.extend(found.errors.iter().map(|(path, why)| (format!("{path}/"), why.clone())));
+        self.not_checked.extend(
+            std::mem::take(&mut found.errors).into_iter().map(|(path, why)| (format!("{path}/"), why)),
+        );
         let stored =
             (self.files.is_empty() && !self.is_new).then(|| self.load("the list of histories", State::paths));
         let known = self
@@ -402,9 +407,8 @@ impl Host {
         });
         examined.history.note_package(examined.package_md5.as_deref());
         examined.drop_explained();
-        let restorable = [self.judge().good_version(&examined), self.judge().repair_version(&examined)];
-        let keep = restorable.map(|version| version.map(|version| version.number));
-        examined.history.trim(keep.into_iter().flatten());
+        let good = self.judge().good_version(&examined).map(|version| version.number);
+        examined.history.trim(good);
         if examined.history.versions().is_empty() {
             return false;
         }
@@ -554,6 +558,21 @@ impl Host {
         self.judge().findings(&Vec::from_iter(self.files.values()))
     }
 
+    /// Returns the acceptances of the findings that these approvals cover.
+    pub fn approved(&self, windows: &[Window<'_>]) -> Accepted {
+        self.judge().approved(&Vec::from_iter(self.files.values()), windows)
+    }
+
+    pub fn account_name(&self, uid: u32) -> String {
+        self.accounts.iter().find(|it| it.uid == uid).map_or(format!("user {uid}"), |it| it.name.clone())
+    }
+
+    /// Returns the paths whose file systems did not answer the last look.
+    pub fn timed_out(&self) -> impl Iterator<Item = HostPath> {
+        let late = self.not_checked.iter().filter(|(_, error)| error.kind() == io::ErrorKind::TimedOut);
+        late.map(|(name, _)| HostPath::new(name))
+    }
+
     /// Returns the facts about an examined file that no package explains.
     pub fn examined(&self, path: &HostPath) -> Option<&ExaminedFile> {
         self.files.get(path)
@@ -583,6 +602,11 @@ impl Host {
         let of_inventory = self.inventory.not_checked.iter().map(|(path, why)| format!("{path}: {why}"));
         let named = self.not_checked.iter().map(|(name, why)| format!("{name}: {why}"));
         let of_surveys = self.exposure.not_checked.iter().chain(&self.activity.not_checked).cloned();
-        named.chain(large).chain(of_inventory).chain(of_surveys).collect()
+        let of_packages = self
+            .is_installing()
+            .then(|| WAITING_FOR_DPKG.into())
+            .into_iter()
+            .chain(self.database.not_checked.clone());
+        of_packages.chain(named).chain(large).chain(of_inventory).chain(of_surveys).collect()
     }
 }

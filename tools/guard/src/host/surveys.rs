@@ -76,7 +76,12 @@ impl Host {
 
     pub fn activity_request(&self) -> activity::Request {
         let followed = self.followed.keys().cloned().collect();
-        activity::Request { real_root: self.root.clone(), database: self.database.clone(), followed }
+        activity::Request {
+            real_root: self.root.clone(),
+            database: self.database.clone(),
+            followed,
+            is_installing: self.is_installing(),
+        }
     }
 
     pub fn start_activity(&self) -> io::Result<Job<Activity>> {
@@ -125,7 +130,7 @@ impl Host {
             .as_ref()
             .and_then(|state| socket::ask(state, GuardRequest::Activity))
             .unwrap_or_default();
-        if self.is_live() && !self.is_installing() {
+        if self.is_live() {
             let result = self.start_activity().and_then(|mut job| job.finish(STALL_TIMEOUT, || {}));
             self.set_activity(result);
         }
@@ -135,11 +140,9 @@ impl Host {
     /// Takes the inventory and surveys the exposure, and waits for both. Returns the files that need a closer look.
     pub fn survey(&mut self, progress: impl Fn()) -> BTreeSet<HostPath> {
         let exposure = self.start_exposure(self.is_live(), Some(LOG_SECONDS), || {});
-        let inventory = match self.is_installing() {
-            true => Err(io::Error::other("dpkg or apt is at work; check again when it has ended")),
-            false => self.start_inventory(INVENTORY_THREADS, || {}),
-        };
-        let suspects = self.set_inventory(inventory.and_then(|mut job| job.finish(STALL_TIMEOUT, &progress)));
+        let inventory = (!self.is_installing())
+            .then(|| self.start_inventory(INVENTORY_THREADS, || {})?.finish(STALL_TIMEOUT, &progress));
+        let suspects = inventory.map(|result| self.set_inventory(result)).unwrap_or_default();
         self.set_exposure(exposure.and_then(|mut job| job.finish(STALL_TIMEOUT, || {})));
         suspects
     }

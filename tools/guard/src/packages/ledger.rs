@@ -17,6 +17,8 @@ struct Record {
     version: String,
     /// The hashes of the package's checksums and scripts, in hexadecimal and without separators.
     hashes: String,
+    /// The parts of this version that could never be read, such as `md5sums`.
+    unread: BTreeSet<String>,
 }
 
 /// The record of every package as it was first seen in its present version.
@@ -30,24 +32,31 @@ pub struct Ledger {
 /// The entries of a package that are trusted.
 pub struct Seal {
     version: String,
-    /// True if the package is configured, and all its entries were read.
-    is_complete: bool,
+    /// True if the package is configured.
+    is_installed: bool,
+    /// The parts that no earlier reading has recorded, and those that this reading leaves so.
+    unread_before: BTreeSet<String>,
+    unread: BTreeSet<String>,
     /// True if this version is not recorded yet, so that every entry is taken as it is.
     is_new: bool,
     hashes: BTreeSet<[u8; HASH_BYTES]>,
 }
 
 impl Seal {
-    /// Leaves the recording of a new version to a later reading. A recorded version stays as it is.
-    pub fn postpone(&mut self) {
-        self.is_complete = false;
+    fn is_unrecorded(&self, part: &str) -> bool {
+        self.is_new || self.unread_before.contains(part)
     }
 
-    /// Returns true if the entry is trusted.
-    pub fn has(&mut self, name: &str, content: &[u8]) -> bool {
+    /// Leaves the recording of a part to a later reading. A recorded part stays as it is.
+    pub fn postpone(&mut self, part: &str) {
+        self.unread.extend(self.is_unrecorded(part).then(|| part.into()));
+    }
+
+    /// Returns true if an entry of this part is trusted.
+    pub fn has(&mut self, part: &str, name: &str, content: &[u8]) -> bool {
         let hash = Sha256::new().chain_update(name).chain_update([0]).chain_update(content).finalize();
         let hash = std::array::from_fn(|at| hash[at]);
-        self.hashes.extend(self.is_new.then_some(hash));
+        self.hashes.extend(self.is_unrecorded(part).then_some(hash));
         self.hashes.contains(&hash)
     }
 }
@@ -59,7 +68,9 @@ impl Ledger {
         let hashes = bytes.as_chunks().0.iter().copied().collect();
         Seal {
             version: package.version.clone(),
-            is_complete: package.is_installed,
+            is_installed: package.is_installed,
+            unread_before: record.map(|record| record.unread.clone()).unwrap_or_default(),
+            unread: BTreeSet::new(),
             is_new: record.is_none(),
             hashes,
         }
@@ -72,11 +83,17 @@ impl Ledger {
             actions.entry("purged").or_default().push(name);
         }
         // The checksums of configuration files change once more when the package is configured.
-        for (name, seal) in seals.into_iter().filter(|(_, seal)| seal.is_new && seal.is_complete) {
+        for (name, seal) in seals.into_iter().filter(|(_, seal)| seal.is_installed) {
             let text = format!("{name} {}", seal.version);
             let hashes = hex::encode(Vec::from_iter(seal.hashes.into_iter().flatten()));
-            let before = self.packages.insert(name, Record { version: seal.version, hashes });
-            actions.entry(if before.is_some() { "upgraded" } else { "installed" }).or_default().push(text);
+            let before =
+                self.packages.insert(name, Record { version: seal.version, hashes, unread: seal.unread });
+            if seal.is_new {
+                actions
+                    .entry(if before.is_some() { "upgraded" } else { "installed" })
+                    .or_default()
+                    .push(text);
+            }
         }
         let describe = |(action, names): (&&str, &Vec<String>)| match names.split_at_checked(MAX_NAMED) {
             Some((named, rest @ [_, ..])) => format!("{action} {} and {} more", named.join(", "), rest.len()),

@@ -28,6 +28,7 @@ const SCRIPTS: [&str; 5] = ["preinst", "postinst", "prerm", "postrm", "config"];
 /// The status of a host with 5,000 packages has about 5 MB.
 const MAX_FILE_BYTES: u64 = 32 << 20;
 const MAX_ENTRIES: usize = 2_000_000;
+const MAX_NOT_CHECKED: usize = 5;
 const MAX_TEMPLATES: usize = 20_000;
 /// Endings of the many files in /usr/share that are no templates.
 const DATA_ENDINGS: [&str; 14] = [
@@ -72,10 +73,20 @@ pub struct Database {
     merged: Vec<&'static str>,
     /// The changes of the database itself.
     pub conditions: Vec<Condition>,
+    /// Some of the files of the database that could not be read, each with the reason.
+    pub not_checked: Vec<String>,
 }
 
-/// Returns true if dpkg or apt holds a lock. The guard looks at the locks, and never takes them.
-pub fn is_locked(root: &Root) -> bool {
+/// Returns true from dpkg's first change until dpkg and apt have given up their locks. An apt that downloads, or waits at
+/// its question, holds the locks too, but the database is still true. dpkg keeps a file in `updates` while it runs.
+pub fn is_at_work(root: &Root, has_begun: bool) -> bool {
+    is_locked(root)
+        && (has_begun
+            || root.list(&HostPath::new(FOLDER).join(b"updates")).is_ok_and(|files| !files.is_empty()))
+}
+
+/// Looks at the locks, and never takes them.
+fn is_locked(root: &Root) -> bool {
     LOCKS.iter().filter_map(|lock| root.open_regular(&HostPath::new(lock)).ok()).any(|lock| {
         fcntl_getlk(lock, &Flock::from(FlockType::WriteLock)).is_ok_and(|holder| holder.is_some())
     })
@@ -98,11 +109,6 @@ fn info(package: &Package, kind: &str) -> HostPath {
 /// Reads a file of the database. Anything else at its path counts as empty, so that it cannot blind the guard.
 fn read(root: &Root, path: &HostPath) -> Vec<u8> {
     root.bytes(path, MAX_FILE_BYTES).unwrap_or_default()
-}
-
-/// Reads a file whose entries the ledger records. If that fails, its true content must not count as forged later.
-fn read_sealed(root: &Root, path: &HostPath, seal: &mut Seal) -> Vec<u8> {
-    root.bytes(path, MAX_FILE_BYTES).inspect_err(|_| seal.postpone()).unwrap_or_default()
 }
 
 fn raw_path(bytes: &[u8]) -> HostPath {
@@ -173,16 +179,25 @@ impl Database {
         self.conditions.push(Condition::new(path.as_str(), fact, &remedy));
     }
 
+    /// Reads a file whose entries the ledger records. If that fails, its true content must not count as forged later.
+    fn read_sealed(&mut self, root: &Root, package: &Package, part: &str, seal: &mut Seal) -> Vec<u8> {
+        let path = info(package, part);
+        root.bytes(&path, MAX_FILE_BYTES).unwrap_or_else(|error| {
+            seal.postpone(part);
+            self.not_checked
+                .extend((self.not_checked.len() < MAX_NOT_CHECKED).then(|| format!("{path}: {error}")));
+            Vec::new()
+        })
+    }
+
     fn add(&mut self, root: &Root, package: &mut Package, seal: &mut Seal) {
         let conffiles = std::mem::take(&mut package.conffiles);
-        let (sums, list) = (
-            md5sums(&read_sealed(root, &info(package, "md5sums"), seal)),
-            read(root, &info(package, "list")),
-        );
+        let (sums, list) =
+            (md5sums(&self.read_sealed(root, package, "md5sums", seal)), read(root, &info(package, "list")));
         let mut forged = BTreeMap::<HostPath, Vec<u8>>::new();
         for name in SCRIPTS {
-            let script = read_sealed(root, &info(package, name), seal);
-            if !script.is_empty() && !seal.has(name, &script) {
+            let script = self.read_sealed(root, package, name, seal);
+            if !script.is_empty() && !seal.has(name, name, &script) {
                 forged.insert(info(package, name), script);
             }
         }
@@ -192,7 +207,7 @@ impl Database {
         {
             root.step();
             let mut shipped = if is_obsolete.is_some() { Shipped::Conffile(md5) } else { Shipped::File(md5) };
-            if !seal.has(path.as_str(), &md5) {
+            if !seal.has(if is_obsolete.is_some() { "status" } else { "md5sums" }, path.as_str(), &md5) {
                 let list =
                     if is_obsolete.is_some() { HostPath::new(STATUS) } else { info(package, "md5sums") };
                 forged.entry(list).or_default().extend(path.as_str().bytes().chain(md5));

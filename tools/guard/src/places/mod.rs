@@ -101,6 +101,8 @@ pub struct Place {
     pub is_secret: bool,
     /// True if a link to another file of the place only enables that file.
     pub links_enable: bool,
+    /// True if no line depends on another one, so that a line can be taken out.
+    pub has_single_lines: bool,
 }
 
 impl Place {
@@ -177,7 +179,7 @@ pub struct Found {
     /// The folders on the way, each with a flag that is true if it holds a place's files itself.
     pub folders: BTreeMap<HostPath, bool>,
     /// The folders that could not be searched, with the reason.
-    pub errors: BTreeMap<HostPath, String>,
+    pub errors: BTreeMap<HostPath, std::io::Error>,
 }
 
 /// The home folders of a host, each with a flag that is true if an account with a login shell has it.
@@ -244,7 +246,7 @@ impl Homes {
             let entries = match self.entries(tree, &folder, &mut found) {
                 Ok(entries) => entries,
                 Err(error) => {
-                    found.errors.insert(folder, error.to_string());
+                    found.errors.insert(folder, error);
                     continue;
                 }
             };
@@ -257,7 +259,7 @@ impl Homes {
                     && *counts.entry(home.clone()).and_modify(|count| *count += 1).or_default()
                         > MAX_HOME_PATHS
                 {
-                    found.errors.insert(home, "it has too many files to look at all".into());
+                    found.errors.insert(home, std::io::Error::other("it has too many files to look at all"));
                     break;
                 }
                 if !is_vendor(&path) && self.place(&path).is_some() {
@@ -300,7 +302,9 @@ impl Homes {
             let (listed, is_complete) = tree.list(folder)?;
             entries.extend(listed);
             if !is_complete {
-                found.errors.insert(folder.clone(), "it has too many files to look at all".into());
+                found
+                    .errors
+                    .insert(folder.clone(), std::io::Error::other("it has too many files to look at all"));
             }
         }
         Ok(entries)

@@ -27,7 +27,16 @@ pub const REQUIRED: &[&str] = &[
 /// Makes a place from which code runs.
 const fn runs(paths: &'static str, grammar: Grammar, text: &'static str) -> Place {
     let (code, names) = (FindingCode::AutostartUnexplained, Names::All);
-    Place { paths, grammar, text, code, names, is_secret: false, links_enable: false }
+    Place {
+        paths,
+        grammar,
+        text,
+        code,
+        names,
+        is_secret: false,
+        links_enable: false,
+        has_single_lines: false,
+    }
 }
 
 /// Makes a place that grants access.
@@ -40,6 +49,10 @@ impl Place {
         Place { names, ..self }
     }
 
+    const fn single_lines(self) -> Place {
+        Place { has_single_lines: true, ..self }
+    }
+
     const fn with_links(self) -> Place {
         Place { links_enable: true, ..self }
     }
@@ -48,8 +61,8 @@ impl Place {
 #[rustfmt::skip]
 pub static PLACES: &[Place] = &[
     // Scheduled jobs
-    runs("/etc/crontab /etc/cron.d/*", SystemCrontab, "cron runs jobs from this file").names(RunParts),
-    runs("/var/spool/cron/crontabs/*", UserCrontab, "cron runs jobs from this file"),
+    runs("/etc/crontab /etc/cron.d/*", SystemCrontab, "cron runs jobs from this file").single_lines().names(RunParts),
+    runs("/var/spool/cron/crontabs/*", UserCrontab, "cron runs jobs from this file").single_lines(),
     runs("/etc/cron.{hourly,daily,weekly,monthly,yearly}/*", Program, "cron runs this program as root").names(RunParts),
     runs("/etc/anacrontab", Lines(lines::anacron), "anacron runs a command as root"),
     runs("/var/spool/cron/atjobs/*", Content, "atd will run this job").names(NoBackups),
@@ -89,16 +102,16 @@ pub static PLACES: &[Place] = &[
         Lines(lines::service_hook), "a service runs a command"),
 
     // Devices and the kernel
-    runs("/{etc,run,usr/lib,usr/local/lib}/udev/rules.d/*.rules", Lines(lines::udev), "udev runs a command as root, or opens a disk to users"),
+    runs("/{etc,run,usr/lib,usr/local/lib}/udev/rules.d/*.rules", Parsed(lines::udev), "udev runs a command as root, or opens a disk to users"),
     runs("/{etc,run,usr/lib,usr/local/lib}/modprobe.d/*.conf", Lines(lines::modprobe), "modprobe runs a command as root"),
     runs("/etc/modules /etc/initramfs-tools/modules /{etc,usr/lib,usr/local/lib}/modules-load.d/*.conf",
-        Parsed(lines::modules), "the kernel loads a module that no package has shipped").with_links(),
-    runs("/etc/sysctl.conf /{etc,usr/lib,usr/local/lib}/sysctl.d/*.conf", Lines(lines::sysctl), "the kernel runs a program as root").with_links(),
+        Parsed(lines::modules), "the kernel loads a module that no package has shipped").single_lines().with_links(),
+    runs("/etc/sysctl.conf /{etc,usr/lib,usr/local/lib}/sysctl.d/*.conf", Lines(lines::sysctl), "the kernel runs a program as root").single_lines().with_links(),
     runs("/{etc,usr/lib,usr/local/lib}/binfmt.d/*.conf /etc/request-key.conf /etc/request-key.d/*.conf",
         Lines(|_| true), "the kernel runs a helper program"),
 
     // The loader and the environment
-    runs("/etc/ld.so.preload", Parsed(lines::preload), "every program loads a library"),
+    runs("/etc/ld.so.preload", Parsed(lines::preload), "every program loads a library").single_lines(),
     runs("/etc/ld.so.conf /etc/ld.so.conf.d/*.conf", Lines(lines::library_path), "programs load libraries from an unusual folder"),
     runs("/etc/nsswitch.conf", Lines(lines::nsswitch), "programs look up accounts or names with an unusual library"),
     runs("/etc/environment /{etc,usr/lib}/environment.d/*.conf ~/.config/environment.d/*.conf
@@ -135,7 +148,7 @@ pub static PLACES: &[Place] = &[
             /{etc,usr/lib}/userdb/*.{user,group}",
         Content, "this file grants rights"),
     grants("/etc/ssh/sshd_config /etc/ssh/sshd_config.d/*.conf", Parsed(ssh::server), "sshd grants access or runs a command"),
-    grants("~/.ssh/authorized_keys{,2}", Parsed(ssh::keys), "an ssh key may log in"),
+    grants("~/.ssh/authorized_keys{,2}", Parsed(ssh::keys), "an ssh key may log in").single_lines(),
     grants("/{etc,usr/lib}/pam.d/*", Parsed(pam::effects), "PAM runs other code or lets somebody in").names(WithoutDot),
     grants("/usr/share/pam-configs/* /etc/security/namespace.init", Content, "PAM uses this file").names(NoBackups),
 

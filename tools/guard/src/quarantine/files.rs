@@ -1,6 +1,7 @@
 //! Moves files and lines into a quarantine, and back. No step follows a symbolic link.
 
 use crate::error::write_hint;
+use crate::facts::without_lines;
 use crate::path::HostPath;
 use crate::tree::{MAX_CONTENT_BYTES, Root, Tree, existing, set_attributes, sha256, xattrs};
 use holdfast_atomic::{self as atomic, PRIVATE};
@@ -30,7 +31,7 @@ pub struct FileStep {
 pub struct Edit {
     pub lines: Vec<u64>,
     before: String,
-    after: String,
+    pub after: String,
 }
 
 /// The state of a step, as the files show it.
@@ -59,20 +60,12 @@ struct Entry {
 }
 
 impl Edit {
-    /// Plans the removal of lines. If the file's reader joins lines at a backslash, each goes with its continuation.
-    pub fn new(content: &[u8], mut lines: Vec<u64>, joins_lines: bool) -> Edit {
-        for (number, line) in (1..).zip(content.split(|byte| *byte == b'\n')).filter(|_| joins_lines) {
-            lines.extend((lines.contains(&number) && line.ends_with(b"\\")).then_some(number + 1));
-        }
+    /// Plans the removal of lines.
+    pub fn new(content: &[u8], mut lines: Vec<u64>) -> Edit {
         lines.sort_unstable();
         lines.dedup();
-        Edit { before: sha256(content), after: sha256(&without(content, &lines)), lines }
+        Edit { before: sha256(content), after: sha256(&without_lines(content, &lines)), lines }
     }
-}
-
-fn without(content: &[u8], lines: &[u64]) -> Vec<u8> {
-    let all = (1..).zip(content.split_inclusive(|byte| *byte == b'\n'));
-    all.filter(|(number, _)| !lines.contains(number)).flat_map(|(_, line)| line).copied().collect()
 }
 
 impl FileStep {
@@ -106,7 +99,7 @@ impl FileStep {
             }
             kept.write(&original, &about, true, |mut to| to.write_all(&content))?;
             // Cron reads a file again only if it has a new time.
-            file.write(&original, &about, false, |mut to| to.write_all(&without(&content, &edit.lines)))
+            file.write(&original, &about, false, |mut to| to.write_all(&without_lines(&content, &edit.lines)))
         })
     }
 

@@ -43,6 +43,15 @@ pub struct Quarantine {
     record: Record,
 }
 
+/// The present state of a quarantine's steps.
+#[derive(Default)]
+pub struct Contents<'a> {
+    pub files: Vec<&'a FileStep>,
+    pub processes: Vec<&'a FrozenProcess>,
+    /// A sentence for each step that was never taken, or whose result is gone.
+    pub remarks: Vec<String>,
+}
+
 impl Quarantine {
     /// Returns the quarantines of a host, the oldest first.
     pub fn all(state: &State) -> io::Result<Vec<Quarantine>> {
@@ -65,6 +74,32 @@ impl Quarantine {
 
     pub fn folder(&self) -> &Path {
         &self.folder
+    }
+
+    /// Looks at the files and the processes, because the record holds only the plan.
+    pub fn contents(&self, host: &Host) -> Contents<'_> {
+        let mut contents = Contents::default();
+        for (at, step) in self.record.files.iter().enumerate() {
+            let progress = step.progress(host.tree(), &self.kept(at));
+            contents.files.extend(matches!(progress, Ok(Progress::Taken)).then_some(step));
+            contents.remarks.extend(match progress {
+                Ok(Progress::Taken) => None,
+                Ok(Progress::AsBefore) => Some(format!("{} is not in quarantine", step.path)),
+                Ok(Progress::Conflict) => {
+                    Some(format!("{} has changed since, and the quarantine has its earlier state", step.path))
+                }
+                Err(error) => Some(error.to_string()),
+            });
+        }
+        for process in &self.record.processes {
+            match holder_of(process.id.pid).as_ref() == Some(&self.record.id) {
+                true => contents.processes.push(process),
+                false => {
+                    contents.remarks.push(format!("process {} has ended, or is not frozen", process.id.pid))
+                }
+            }
+        }
+        contents
     }
 
     /// Carries out a plan. The caller holds the state's lock.
@@ -127,7 +162,8 @@ impl Quarantine {
         })
     }
 
-    /// Puts the files back, and then lets the processes run. The caller holds the state's lock.
+    /// Puts the files back, and then lets the processes run. Returns the record with the files that were put back. The
+    /// caller holds the state's lock.
     pub fn undo(self, host: &Host) -> Result<(Record, Thawed), Error> {
         let failed = |source| Error::Undo { source };
         let mut due = Vec::new();
@@ -147,6 +183,7 @@ impl Quarantine {
         };
         // Only copies are left.
         fs::remove_dir_all(&self.folder).map_err(failed)?;
-        Ok((self.record, thawed))
+        let files = due.into_iter().map(|(step, _)| step.clone()).collect();
+        Ok((Record { files, ..self.record }, thawed))
     }
 }

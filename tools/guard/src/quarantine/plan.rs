@@ -7,12 +7,13 @@ use super::files::{Edit, FileStep};
 use super::holder_of;
 use crate::activity::Suspect;
 use crate::activity::programs::{FileId, Programs, file_id};
+use crate::facts::{lines_of, without_lines};
 use crate::host::Host;
 use crate::path::HostPath;
-use crate::places::is_required;
+use crate::places::{Names, is_required};
 use crate::proc::{self, ProcessId};
 use crate::tree::TIMEOUT;
-use holdfast_guard_core::{Fact, Finding, FindingCode, Level, Origin};
+use holdfast_guard_core::{ExaminedFile, Fact, Finding, FindingCode, Level, Origin, Source};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::iter::successors;
@@ -197,14 +198,15 @@ impl Planner<'_> {
             }
             (Some(lines), None, Some(content)) => {
                 check_folder(host, path)?;
-                let is_crontab = host.homes().place(path).is_some_and(|place| place.grammar.is_crontab());
-                let edit = Edit::new(content, lines, !is_crontab && !has_keys(path));
-                if others.iter().any(|fact| {
-                    self.is_accepted(fact) && fact.line.is_some_and(|it| edit.lines.contains(&it))
-                }) {
+                let is_on_these_lines = |fact: &Fact| fact.line.is_some_and(|line| lines.contains(&line));
+                if others.iter().any(|fact| self.is_accepted(fact) && is_on_these_lines(fact)) {
                     return refusal(format!("it shares a line with something that is accepted; edit {path}"));
                 }
-                self.plan.files.push(FileStep { path: path.to_string(), edit: Some(edit) });
+                let edit = match covered.iter().all(|fact| fact.stands_alone) {
+                    true => Some(Edit::new(content, lines)),
+                    false => self.edit_of_dependent_lines(examined, content, lines, chosen_by)?,
+                };
+                self.plan.files.push(FileStep { path: path.to_string(), edit });
             }
             _ => {
                 self.check_move(path, chosen_by)?;
@@ -214,6 +216,34 @@ impl Planner<'_> {
         }
         self.add_programs(path, if chosen_by == 0 { self.controller(path) } else { chosen_by });
         Ok(())
+    }
+
+    /// Chooses how lines leave a file whose other lines may depend on them. Returns `None` to move the whole file. An
+    /// edit must give an earlier version, because nobody knows what any other rest means.
+    fn edit_of_dependent_lines(
+        &self,
+        file: &ExaminedFile,
+        content: &[u8],
+        lines: Vec<u64>,
+        controller: u32,
+    ) -> io::Result<Option<Edit>> {
+        let (path, versions) = (HostPath::new(&file.path), file.history.versions());
+        let is_unit = self.host.homes().place(&path).is_some_and(|place| place.names == Names::Units);
+        let is_new_file =
+            matches!(versions, [only] if only.source == Source::Changed && only.file == file.file);
+        let has_nothing_else = lines_of(&without_lines(content, &lines)).next().is_none();
+        if (is_unit || is_new_file || has_nothing_else) && self.check_move(&path, controller).is_ok() {
+            return Ok(None);
+        }
+        let edit = Edit::new(content, lines);
+        let mut whole =
+            versions.iter().filter(|version| version.is_whole()).flat_map(|version| &version.file);
+        match whole.any(|earlier| earlier.sha256 == edit.after) {
+            true => Ok(Some(edit)),
+            false => refusal(format!(
+                "the rest of {path} may mean something else without these lines; edit the file, or see `holdfast guard restore`"
+            )),
+        }
     }
 
     /// Adds the unexplained scripts and programs that the finding's file runs, and those that they run.

@@ -5,6 +5,7 @@ pub mod files;
 pub mod links;
 pub mod processes;
 pub mod sys;
+pub mod writers;
 
 use holdfast_types::Time;
 use rustix::time::{ClockId, clock_gettime};

@@ -50,6 +50,10 @@ impl JournalWriter {
         self.waiting.extend(self.policy.follow_acceptances(host::now(), accepted));
     }
 
+    pub fn add_approvals(&mut self, approvals: &[holdfast_alarm::Approval]) {
+        self.waiting.extend(self.policy.follow_approvals(host::now(), approvals));
+    }
+
     /// Stores the waiting records. Fails also while changes of root's files are too many to record.
     pub fn flush(&mut self, published: &Published) -> io::Result<()> {
         let journal = match self.journal.take().filter(|journal| !journal.is_stale()) {

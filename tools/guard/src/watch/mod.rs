@@ -3,12 +3,14 @@
 //! The guard goes on without any sensor that the kernel refuses, and if its history stops taking writes. It says so
 //! in its log and under "not checked". Findings are published before they are stored, so no alarm waits for a disk.
 
+mod approvals;
 mod canary;
 mod journal;
 mod surveys;
 
 use crate::error::Error;
 use crate::host::{self, Host};
+use crate::logins::Logins;
 use crate::output;
 use crate::packages;
 use crate::path::HostPath;
@@ -17,12 +19,15 @@ use crate::sensors::clock;
 use crate::sensors::files::{FileEvent, FileSensor, Role};
 use crate::sensors::links::{LinkEvent, LinkSensor};
 use crate::sensors::processes::{PerfRecord, ProcessSensor};
+use crate::sensors::writers::WriterSensor;
 use crate::socket::Published;
 use crate::state::{State, Watching};
+use crate::tree::HostFile;
+use approvals::Approvals;
 use canary::Canary;
 use holdfast_guard_core::{
     Author, Fingerprint, Level, LinkAuthors, Losses, PendingWrites, ProcessEvent, ProcessTable, Record,
-    Source, Write, summarise,
+    Source, Write, Writers, summarise,
 };
 use holdfast_types::{Duration, Time};
 use journal::JournalWriter;
@@ -58,6 +63,7 @@ const MAX_SEARCHES: usize = 4;
 /// Maximum number of new folders that are searched at once. A scan finds the rest, so a user's flood stalls nothing.
 const SEARCHES_PER_TICK: u32 = 50;
 const JOURNAL_LIMIT: &str = "new entries of the journal";
+const LOGINS_LIMIT: &str = "the logins of some authors";
 const HISTORY_LIMIT: &str = "new versions and their authors";
 
 pub fn boot_id() -> String {
@@ -70,7 +76,10 @@ struct Watch {
     files: Option<FileSensor>,
     processes: Option<ProcessSensor>,
     links: Option<LinkSensor>,
+    writers: Option<WriterSensor>,
     table: ProcessTable,
+    logins: Logins,
+    approvals: Approvals,
     pending: PendingWrites,
     link_authors: LinkAuthors,
     published: Published,
@@ -147,6 +156,9 @@ impl Watch {
             files: None,
             processes: None,
             links: None,
+            writers: None,
+            logins: Logins::default(),
+            approvals: Approvals::default(),
             table: ProcessTable::default(),
             pending: PendingWrites::default(),
             link_authors: LinkAuthors::default(),
@@ -179,6 +191,7 @@ impl Watch {
             (_, false) => "the guard started",
         };
         watch.journal.add_acceptances(watch.host.judge().accepted);
+        watch.refresh_approvals();
         watch.processes = watch.available("the parents of authors (perf events)", ProcessSensor::open());
         if let Some(sensor) = &mut watch.processes {
             let sampling = sensor.sample_links();
@@ -212,6 +225,7 @@ impl Watch {
 
     /// Returns the value, or notes why the guard lacks `name`.
     fn available<T>(&mut self, name: &'static str, result: io::Result<T>) -> Option<T> {
+        self.is_stale |= result.is_ok() && self.limits.remove(name).is_some();
         result.map_err(|error| self.limit(name, error.to_string())).ok()
     }
 
@@ -253,8 +267,12 @@ impl Watch {
         let began = clock();
         let file_events = self.files.as_ref().map(FileSensor::read).unwrap_or_default();
         let link_events = self.links.as_ref().map(LinkSensor::read).unwrap_or_default();
+        let closed = self.writers.as_mut().map(WriterSensor::read).unwrap_or_default();
         let now = clock();
         self.read_processes(now);
+        if let Some(sensor) = &mut self.writers {
+            closed.iter().for_each(|(about, pid)| sensor.note(about, self.table.author(*pid)));
+        }
         for event in file_events {
             match event {
                 FileEvent::Touched { path, .. } if self.canary.takes_event(&path) => {}
@@ -271,7 +289,8 @@ impl Watch {
         for event in link_events {
             match event {
                 LinkEvent::Switched { link, is_up } => {
-                    self.host.record_link(link, is_up, author.clone());
+                    let author = self.logins.identify(&self.host, author.clone());
+                    self.host.record_link(link, is_up, author);
                     self.is_stale = true;
                 }
                 LinkEvent::Lost => self.lost("some interface changes"),
@@ -375,12 +394,18 @@ impl Watch {
         files
     }
 
-    fn tick(&mut self, now: Time) {
-        self.searches_left = SEARCHES_PER_TICK;
+    fn refresh_accepted(&mut self) {
         if self.host.refresh_accepted() {
             self.journal.add_acceptances(self.host.judge().accepted);
             self.is_stale = true;
         }
+    }
+
+    fn tick(&mut self, now: Time) {
+        self.searches_left = SEARCHES_PER_TICK;
+        self.refresh_accepted();
+        self.refresh_approvals();
+        self.available(LOGINS_LIMIT, self.logins.failure().map_or(Ok(()), |why| Err(io::Error::other(why))));
         for name in self.canary.advance(now, self.files.as_mut(), self.processes.is_some()) {
             self.lost(name);
             // The scan renews the marks.
@@ -413,7 +438,9 @@ impl Watch {
                 now + SHORT_SCAN_INTERVAL + Duration(POLL_TIME_PER_LINK.0 * self.symbolic_links.len() as u64);
             self.symbolic_links.iter().for_each(|path| self.pending.touch(now, path.as_str()));
         }
-        self.is_stale |= self.surveys.advance_activity(now, &mut self.host, |pid| self.table.author(pid));
+        self.is_stale |= self.surveys.advance_activity(now, &mut self.host, |host, pid| {
+            self.logins.identify(host, self.table.author(pid))
+        });
         if self.host.lacks_activity() {
             self.losses.note(now, "processes and listeners");
         }
@@ -433,6 +460,24 @@ impl Watch {
         }
     }
 
+    /// Adds the logins to the writers of a file, and those writers that only the [`WriterSensor`] has seen.
+    fn complete(&mut self, path: &HostPath, file: Option<&HostFile>, mut writers: Writers) -> Writers {
+        let known = self.host.examined(path).and_then(|known| known.file.as_ref());
+        // The writer of a link's target has not made the link.
+        let is_new = file.is_some_and(|it| {
+            it.target.is_none() && known.is_none_or(|known| known.sha256 != it.state.sha256)
+        });
+        if let Some(sensor) = self.writers.as_ref().filter(|_| writers.is_indirect && is_new)
+            && let Ok(Some(about)) = self.host.tree().metadata(path)
+            && let seen @ [_, ..] = sensor.writers(&about)
+        {
+            (writers.authors, writers.is_indirect) = (seen.to_vec(), false);
+        }
+        let authors =
+            writers.authors.into_iter().map(|author| self.logins.identify(&self.host, author)).collect();
+        Writers { authors, ..writers }
+    }
+
     /// Reads a file that is due, and records it with its writers.
     fn record_file(&mut self, now: Time, path: &HostPath) {
         self.mark(path, Role::File);
@@ -440,6 +485,7 @@ impl Watch {
         let file = self.host.read(path);
         self.read_events();
         let (Some(writers), Some(file)) = (self.pending.take(read_at, path.as_str()), file) else { return };
+        let writers = self.complete(path, file.as_ref(), writers);
         // A link that only enables its target has no content, and the target has a mark of its own.
         let is_polled = match &file {
             Some(file) => file.target.is_some() && file.content.is_some(),
@@ -466,7 +512,13 @@ impl Watch {
         if source == Source::Changed && !is_known {
             // The database is read after the file, so it is either complete or locked.
             self.refresh_packages();
-            if !is_seen && self.host.is_installing() {
+            let is_in_home = self
+                .host
+                .homes()
+                .of(path)
+                .is_some_and(|home| !home.is_within_any(&["/etc", "/usr"]) && home.as_str() != "/");
+            let may_be_packaged = !is_in_home && file.as_ref().is_none_or(|file| file.state.uid == 0);
+            if !is_seen && may_be_packaged && self.host.is_installing() {
                 return;
             }
         }
@@ -488,7 +540,10 @@ impl Watch {
         // Neither a scan nor a flooded folder must delay the single files.
         due.sort_by_cached_key(|path| (!self.pending.has_writer(path.as_str()), !is_required(path)));
         // Under the lock, no restore can come between reading a file and storing it.
-        let lock = (!due.is_empty() || !self.is_saved() && now >= self.next_save).then(|| self.state.lock());
+        let is_approving = !self.approvals.windows().is_empty();
+        let may_write =
+            !due.is_empty() || !self.is_saved() && now >= self.next_save || is_approving && self.is_stale;
+        let lock = may_write.then(|| self.state.lock());
         let until = clock() + limit;
         for path in due.into_iter().take_while(|_| clock() < until) {
             self.record_file(now, &path);
@@ -497,10 +552,14 @@ impl Watch {
             self.mark(&path.split().0, Role::Folder);
             self.pending.touch(now, path.as_str());
         }
+        if is_approving && self.is_stale && matches!(lock, Some(Ok(_))) {
+            self.accept_approved();
+        }
         self.publish();
         if let Some(lock) = lock.filter(|_| !self.is_saved() && now >= self.next_save) {
             self.save(lock, clock() + limit);
         }
+        self.published.set_idle(self.pending.next_due().is_none() && self.is_saved());
         if now >= self.next_flush {
             self.flush_journal(clock());
         }
@@ -548,7 +607,7 @@ impl Watch {
         let (findings, limits) =
             (self.host.findings(), self.limits.iter().map(|(name, why)| format!("{name}: {why}")));
         let summary = summarise(&findings, limits.chain(self.not_checked.clone()).collect());
-        self.published.set(summary, self.host.activity().clone());
+        self.published.set(self.approvals.add_to(summary), self.host.activity().clone());
         self.published.set_raised_links(self.host.links().raised());
         let logged = std::mem::take(&mut self.logged);
         for finding in findings {
@@ -564,7 +623,8 @@ impl Watch {
     /// Records the pending changes, so that their authors are not lost, and marks the stop as orderly.
     fn stop(mut self, sender: Option<u32>) -> Result<(), Error> {
         self.read_events();
-        let by = sender.map_or(Author::UNKNOWN, |pid| self.table.author(pid));
+        let by =
+            sender.map_or(Author::UNKNOWN, |pid| self.logins.identify(&self.host, self.table.author(pid)));
         self.record(clock() + SCAN_INTERVAL, SCAN_INTERVAL);
         self.journal.note(&format!("the guard was stopped by {by}"));
         self.flush_journal(clock());

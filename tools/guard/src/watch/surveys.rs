@@ -31,6 +31,8 @@ pub struct Surveys {
     inventory: Option<Job<Inventory>>,
     exposure: Option<Job<Exposure>>,
     activity: Option<Job<Activity>>,
+    /// True if dpkg was at work when the survey of the activity began.
+    was_installing: bool,
     next_activity: Time,
     earliest_inventory: Time,
     next_inventory: Time,
@@ -61,6 +63,7 @@ impl Surveys {
             inventory: None,
             exposure: None,
             activity: None,
+            was_installing: false,
             next_activity: now,
             earliest_inventory: first,
             next_inventory: first,
@@ -80,14 +83,21 @@ impl Surveys {
     }
 
     /// Surveys the activity if that is due. `author` gives a process's recorded lineage. Returns true if there is news.
-    pub fn advance_activity(&mut self, now: Time, host: &mut Host, author: impl Fn(u32) -> Author) -> bool {
-        // While dpkg is at work, its database lacks the programs that it starts.
-        if let Some(mut result) = result(&mut self.activity).filter(|_| !host.is_installing()) {
-            _ = result.as_mut().map(|activity| activity.name_authors(author));
+    pub fn advance_activity(
+        &mut self,
+        now: Time,
+        host: &mut Host,
+        mut author: impl FnMut(&Host, u32) -> Author,
+    ) -> bool {
+        // dpkg may have begun during the survey, whose verdicts would then be too early.
+        if let Some(mut result) =
+            result(&mut self.activity).filter(|_| self.was_installing || !host.is_installing())
+        {
+            _ = result.as_mut().map(|activity| activity.name_authors(|pid| author(host, pid)));
             return host.set_activity(result);
         }
-        if self.activity.is_none() && now >= self.next_activity && !host.is_installing() {
-            self.next_activity = now + ACTIVITY_INTERVAL;
+        if self.activity.is_none() && now >= self.next_activity {
+            (self.next_activity, self.was_installing) = (now + ACTIVITY_INTERVAL, host.is_installing());
             match host.start_activity() {
                 Ok(job) => self.activity = Some(job),
                 Err(error) => return host.set_activity(Err(error)),

@@ -1,0 +1,110 @@
+//! Decides which changes an approval of planned work covers, and how the hosts share approvals (docs/decisions/0107).
+
+use crate::{Author, Fingerprint};
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use holdfast_alarm::{Approval, GuardSummary};
+use holdfast_types::{NodeId, UnixSeconds};
+use serde::{Deserialize, Serialize};
+
+/// Time after an approval's end within which a guard still accepts the changes that it recorded before that end.
+const GUARD_GRACE_SECONDS: u64 = 60;
+/// Time after an approval's end within which a witness still takes such an acceptance without a notice.
+const WITNESS_GRACE_SECONDS: u64 = 120;
+
+/// Returns the identity of an approval. It depends on all terms, so an announced approval cannot be widened or renewed.
+pub fn approval_key(approval: &Approval) -> Fingerprint {
+    let Approval { approver, command, from, seconds, .. } = approval;
+    let (pid, started_ms) = command.map_or((0, 0), |it| (it.pid, it.started_ms));
+    let terms = format!("{} {seconds} {pid} {started_ms} {approval}", from.0);
+    Fingerprint::of(&[terms.as_bytes(), approver.as_bytes()])
+}
+
+/// Returns true until no guard and no witness needs an approval any more.
+pub fn is_needed(approval: &Approval, now: UnixSeconds) -> bool {
+    // The clock of the approving host may be a little ahead.
+    let start = approval.from.0.saturating_sub(WITNESS_GRACE_SECONDS);
+    approval.is_valid() && (start..=approval.until().0.saturating_add(WITNESS_GRACE_SECONDS)).contains(&now.0)
+}
+
+/// An approval as one host's guard applies it.
+#[derive(Clone, Copy, Debug)]
+pub struct Window<'a> {
+    pub approval: &'a Approval,
+    /// True if the approval was given on this host. Its command means nothing on another one.
+    pub is_own: bool,
+}
+
+impl Window<'_> {
+    /// Returns true while the guard may accept findings under this approval.
+    pub fn is_in_force(&self, now: UnixSeconds) -> bool {
+        is_needed(self.approval, now) && now.0 <= self.approval.until().0.saturating_add(GUARD_GRACE_SECONDS)
+    }
+
+    /// Returns true if the approval covers a change that this author made at this time.
+    pub fn covers(&self, at: UnixSeconds, author: &Author) -> bool {
+        let Approval { login, command, from, .. } = self.approval;
+        let is_login = login.is_some() && *login == author.login;
+        let is_command = command.filter(|_| self.is_own).is_some_and(|command| {
+            author.session().iter().any(|it| it.pid == command.pid && it.started_ms >= command.started_ms)
+        });
+        (*from..=self.approval.until()).contains(&at) && author.can_be_approved() && (is_login || is_command)
+    }
+}
+
+/// The approvals of a cluster, as a node tells them to its guard.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SharedApprovals {
+    /// The approvals of other hosts that apply here.
+    pub foreign: Vec<Approval>,
+    /// This host's approvals as the cluster has them, each with the nodes whose guards have not confirmed that state.
+    pub own: Vec<(Approval, Vec<NodeId>)>,
+}
+
+impl SharedApprovals {
+    /// Collects the approvals for `node`. Each guard comes with its node, and a flag that is true if that node is up.
+    pub fn collect(
+        now: UnixSeconds,
+        node: NodeId,
+        guards: &[(NodeId, bool, &GuardSummary)],
+    ) -> SharedApprovals {
+        let mut shared = SharedApprovals::default();
+        for (host, _, summary) in guards {
+            for approval in summary.approvals.iter().filter(|it| it.login.is_some() && is_needed(it, now)) {
+                if *host != node {
+                    shared.foreign.push(approval.clone());
+                    continue;
+                }
+                let id = String::from(approval_key(approval).id());
+                let running = guards
+                    .iter()
+                    .filter(|(other, is_up, guard)| *other != node && *is_up && guard.is_running);
+                let behind = running
+                    .filter(|(.., it)| it.confirmed_approvals.contains(&id) != approval.ended.is_none());
+                shared.own.push((approval.clone(), behind.map(|(other, ..)| *other).collect()));
+            }
+        }
+        shared
+    }
+
+    /// Returns the value of [`GuardSummary::confirmed_approvals`].
+    pub fn confirmed(&self) -> Vec<String> {
+        self.foreign.iter().filter(|it| it.ended.is_none()).map(|it| approval_key(it).id().into()).collect()
+    }
+}
+
+/// Returns the host that offers the approval under which `host` claims to have accepted findings. Returns `None` if
+/// no such approval applies to `host` now.
+pub fn approving_host<'a>(
+    now: UnixSeconds,
+    key: &Fingerprint,
+    host: NodeId,
+    mut guards: impl Iterator<Item = (NodeId, &'a GuardSummary)>,
+) -> Option<NodeId> {
+    let offers = |(origin, summary): &(NodeId, &GuardSummary)| {
+        let mut applicable = summary.approvals.iter().filter(|it| *origin == host || it.login.is_some());
+        applicable.any(|it| is_needed(it, now) && approval_key(it) == *key)
+    };
+    guards.find(offers).map(|(origin, _)| origin)
+}

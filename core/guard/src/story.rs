@@ -1,0 +1,78 @@
+//! Groups findings by the person or the process behind them, and ranks them by what that author did in all.
+
+use crate::{Accepted, Finding, FindingCode, Level, Process};
+use alloc::format;
+use alloc::vec::Vec;
+use core::fmt;
+use holdfast_alarm::Login;
+
+/// Time within which new access and new code count as one deed.
+const ONE_DEED_SECONDS: u64 = 3600;
+
+/// The one who is behind a finding.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Actor {
+    /// A person. All connections of one account with one key from one address count as one.
+    Login(Login),
+    /// The first process of a service, of a scheduled job, or of a login about which nothing is known.
+    Process(Process),
+}
+
+impl fmt::Display for Actor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Actor::Login(login) => write!(f, "the login of {login}"),
+            Actor::Process(Process { name, pid, .. }) => write!(f, "{name} (process {pid}) and its children"),
+        }
+    }
+}
+
+/// Groups findings by their actors. The stories keep the order of their first findings, and each story is in the order
+/// of time. The findings without an actor are one group, which keeps its order.
+pub fn stories(findings: &[Finding]) -> Vec<(Option<Actor>, Vec<&Finding>)> {
+    let mut stories: Vec<(Option<Actor>, Vec<&Finding>)> = Vec::new();
+    for (actor, finding) in findings.iter().map(|finding| (finding.actor(), finding)) {
+        match stories.iter_mut().find(|(known, _)| *known == actor) {
+            Some((_, story)) => story.push(finding),
+            None => stories.push((actor, [finding].into())),
+        }
+    }
+    for (_, story) in stories.iter_mut().filter(|(actor, _)| actor.is_some()) {
+        story.sort_by_key(|finding| finding.since);
+    }
+    stories
+}
+
+/// Makes the findings critical by which one stranger has added both a way in and code that runs. A login with a key
+/// whose earlier work was accepted on this host is no stranger.
+pub(crate) fn rank_stories(findings: &mut [Finding], accepted: &Accepted) {
+    use FindingCode::{AccessUnexplained, AutostartUnexplained, ListenerUnexplained, ProgramChanged};
+    let is_colleague = |actor: &Actor| match actor {
+        Actor::Login(login) => {
+            login.key.is_some() && accepted.values().any(|it| it.login.as_ref() == Some(login))
+        }
+        Actor::Process(_) => false,
+    };
+    let deeds = |codes: &[FindingCode]| {
+        let chosen = findings
+            .iter()
+            .enumerate()
+            .filter(|(_, it)| it.fact.level > Level::Note && codes.contains(&it.fact.code));
+        let deeds = chosen.filter_map(|(at, it)| Some((at, it.actor()?, it.since?)));
+        Vec::from_iter(deeds.filter(|(_, actor, _)| !is_colleague(actor)))
+    };
+    let (access, code) =
+        (deeds(&[AccessUnexplained]), deeds(&[AutostartUnexplained, ProgramChanged, ListenerUnexplained]));
+    for (deeds, others, what) in [(&access, &code, "code that runs"), (&code, &access, "a way in")] {
+        for (at, actor, since) in deeds {
+            let other = others
+                .iter()
+                .find(|(_, by, then)| by == actor && then.0.abs_diff(since.0) <= ONE_DEED_SECONDS);
+            if let Some((other, ..)) = other {
+                let detail = format!("the same author also added {what}, in {}", findings[*other].path);
+                findings[*at].fact.level = Level::Critical;
+                findings[*at].details.push(detail);
+            }
+        }
+    }
+}

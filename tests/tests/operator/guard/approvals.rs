@@ -1,0 +1,198 @@
+//! Tests of `guard expect` and of the logins behind changes, with the real Ansible, sshd and journald.
+
+use super::exposure::{ssh_host, with_etc};
+use super::witnesses::{senders, start, wait_copied};
+use holdfast_tests::guard::GuardedTree;
+use holdfast_tests::hosts::isolated;
+use holdfast_tests::process::{ChildGuard, binary};
+use holdfast_tests::until;
+use holdfast_tests::wait::LIMIT;
+use serde_json::json;
+use std::io::Write;
+use std::net::TcpStream;
+use std::process::{Command, Stdio};
+
+const SSH: &str = "-F none -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o LogLevel=ERROR";
+const JOB: &str = "autostart-unexplained";
+
+/// The recipe of the manual, with a new colleague, a job and its script. `STRANGERS` runs in the middle.
+const PLAYBOOK: &str = r##"
+- hosts: all
+  gather_facts: false
+  tasks:
+    - command: holdfast guard expect --reason 'Ansible run' --for 30m
+      run_once: true
+    - copy: { dest: /var/local/bob/.ssh/, src: authorized_keys, owner: "1000", mode: "600" }
+    - lineinfile: { path: /etc/passwd, line: "bob:x:1000:1000::/var/local/bob:/bin/sh" }
+    - raw: STRANGERS
+      delegate_to: localhost
+      run_once: true
+    - copy: { dest: /var/local/report, content: "#!/bin/sh\ntrue\n", mode: "755" }
+    - lineinfile: { path: /etc/cron.d/report, line: "@daily root /var/local/report", create: true, mode: "644" }
+    - command: holdfast guard expect --end
+      run_once: true
+"##;
+
+/// Starts journald and sshd on 127.0.0.N. Their logins see the tree's /etc and /var/local.
+fn serve(tree: &GuardedTree, number: usize, keys: &str) -> ChildGuard {
+    let (programs, state) = (binary().with_file_name(""), tree.state.display());
+    tree.write("/etc/machine-id", "0123456789abcdef0123456789abcdef\n");
+    tree.write("/etc/systemd/journald.conf", "[Journal]\nStorage=volatile\nReadKMsg=no\nAudit=\n");
+    tree.write("/etc/ssh/keys", keys);
+    tree.write(
+        "/etc/ssh/test.conf",
+        format!(
+            "ListenAddress 127.0.0.{number}\nPermitRootLogin yes\nAuthorizedKeysFile /etc/ssh/keys\nStrictModes no\n\
+             KexAlgorithms curve25519-sha256\nSubsystem sftp internal-sftp\nSetEnv PATH={}:/usr/bin HOLDFAST_GUARD_STATE={state}\n",
+            programs.display()
+        ),
+    );
+    tree.shell("mkdir -p var/local run/log etc/cron.d etc/sudoers.d");
+    let script = "mkdir /run/log /run/systemd /run/dev; mount --bind $0/../run/log /run/log; mount --bind $0/../var/local /var/local
+        cp -a /dev/null /dev/urandom /run/dev; ln -s /run/systemd/journal/dev-log /run/dev/log; mount --bind /run/dev /dev
+        setpriv --pdeathsig KILL /lib/systemd/systemd-journald &
+        until [ -S /dev/log ]; do sleep 0.1; done; exec /usr/sbin/sshd -D -f /etc/ssh/test.conf";
+    let sshd = ChildGuard::spawn_quiet(&mut with_etc(tree, script));
+    until("sshd listens", LIMIT, || TcpStream::connect(format!("127.0.0.{number}:22")).is_ok());
+    sshd
+}
+
+#[test]
+fn one_approval_covers_a_playbook_on_three_hosts_and_no_stranger() {
+    isolated(|| {
+        let ((cluster, web), desk) = (start(), GuardedTree::new());
+        desk.write("/ask", "#!/bin/sh\necho correct horse\n");
+        let keys = desk.shell("chmod +x ask; for key in admin other; do ssh-keygen -q -t ed25519 -N '' -f $key; done; cat *.pub");
+        let fingerprint = |key| desk.shell(&format!("ssh-keygen -lf {key}.pub | cut -d' ' -f2 | tr -d '\n'"));
+        let hosts = [1, 2, 3].map(|node| {
+            let mut tree = ssh_host();
+            let sshd = serve(&tree, node, &keys);
+            tree.socket = cluster.dir(node).join("guard.sock");
+            tree.watch();
+            (tree, sshd)
+        });
+        (1..=3).for_each(|host| wait_copied(&cluster, host, "the guard started"));
+        let by_password = format!(
+            "SSH_ASKPASS=$PWD/ask SSH_ASKPASS_REQUIRE=force ssh {SSH} -o PubkeyAuthentication=no root@127.0.0.2"
+        );
+        let job = |name| format!("'echo @daily root /opt/{name} >/etc/cron.d/{name}'");
+        let rule = "'; echo bob ALL=ALL >>/etc/sudoers.d/rule'";
+        let strangers = [
+            format!("ssh {SSH} -i other root@127.0.0.2 {} {rule}", job("key")),
+            format!("ssh {SSH} -i admin -b 127.0.0.9 root@127.0.0.2 {}", job("address")),
+            format!("{by_password} {}", job("password")),
+            format!("{} node show 1 --dir {} >shown", binary().display(), cluster.dir(3).display()),
+        ];
+        desk.write("/strangers", strangers.join("\n"));
+        desk.write("/authorized_keys", "ssh-ed25519 AAAAinert bob\n");
+        desk.write("/site.yml", PLAYBOOK.replace("STRANGERS", "cd {{ playbook_dir }}; sh -e strangers"));
+        desk.write(
+            "/ansible.cfg",
+            format!(
+                "[defaults]\nhome=ansible\nremote_tmp=/var/local/tmp\ninterpreter_python=/usr/bin/python3\ntimeout=120\ninternal_poll_interval=0.05\n\
+                 [ssh_connection]\npipelining=true\nusetty=false\ncontrol_path_dir=/run\nssh_args={SSH} -o ControlMaster=auto -o ControlPersist=10\n"
+            ),
+        );
+        desk.shell("LC_ALL=C.UTF-8 ansible-playbook -i 127.0.0.1,127.0.0.2,127.0.0.3 -u root --private-key admin site.yml </dev/null");
+        assert!(desk.shell("cat shown").contains("on all hosts: Ansible run"));
+
+        let [first, second, third] = hosts.each_ref().map(|(tree, _)| tree);
+        assert_eq!([first.levels(), third.levels()], [[""; 0]; 2]);
+        assert_eq!(
+            second.levels(),
+            [
+                "critical /etc/cron.d/key",
+                "critical /etc/sudoers.d/rule",
+                "warning /etc/cron.d/address",
+                "warning /etc/cron.d/password"
+            ]
+        );
+        let login = |path| second.wait_finding(JOB, path)["author"]["login"].take();
+        assert_eq!(
+            login("/etc/cron.d/address"),
+            json!({ "account": "root", "address": "127.0.0.9", "key": fingerprint("admin") })
+        );
+        assert_eq!(
+            login("/etc/cron.d/password"),
+            json!({ "account": "root", "address": "127.0.0.1", "key": null })
+        );
+        let story = format!(
+            "== 2 findings by the login of root from 127.0.0.1 with the key {}",
+            fingerprint("other")
+        );
+        assert!(String::from_utf8_lossy(&second.run(&["check"]).stdout).contains(&story));
+        let refused =
+            desk.shell(&format!("! {by_password} holdfast guard expect --reason mine -- true 2>&1"));
+        assert!(refused.contains("approvals need an ssh key"), "{refused}");
+
+        // The approval has ended. Its author is known by now, so the same deed as the stranger's is not critical.
+        desk.shell(&format!("ssh {SSH} -i admin root@127.0.0.3 {} {rule}", job("late")));
+        third.wait_finding("access-unexplained", "/etc/sudoers.d/rule");
+        assert_eq!(third.levels(), ["warning /etc/cron.d/late", "warning /etc/sudoers.d/rule"]);
+
+        // Root tells its own guard of an approval that no witness has seen.
+        let from: u64 = desk.shell("date +%s").trim().parse().expect("a number");
+        let login = json!({ "account": "root", "address": "127.0.0.1", "key": fingerprint("admin") });
+        let forged = json!({ "reason": "forged", "approver": "", "login": login, "from": from - 600, "seconds": 3600 });
+        until("the guard uses the forged approval", LIMIT, || {
+            third.ask(&json!({ "exchange": { "foreign": [forged], "own": [] } }).to_string());
+            third.log().contains("forged")
+        });
+        until("a witness announces its use", LIMIT, || !senders(&web, "forged").is_empty());
+        for host in 1..=3 {
+            wait_copied(&cluster, host, "may log in as bob) under the approval");
+        }
+        assert_eq!(senders(&web, "Ansible run"), [2]);
+        assert!(
+            web.posts().iter().all(|post| !post.body.contains("report") && !post.body.contains("as bob"))
+        );
+    });
+}
+
+#[test]
+fn the_approval_of_a_command_covers_only_that_commands_own_ordinary_changes() {
+    let mut tree = GuardedTree::new();
+    tree.write("/etc/cron.d/old", "@daily root /opt/old\n");
+    tree.shell("mkdir opt etc/cron.daily");
+    tree.watch();
+    assert!(tree.refused(&["accept", "0123abcd", "--reason", "x"]).contains("matches 0 open findings"));
+    assert!(
+        tree.refused(&["expect", "--reason", "x", "--key", "none", "--from", "::1"])
+            .contains("neither a file")
+    );
+    let expect = |script: &str| {
+        let mut command = Command::new(binary());
+        command.args(["guard", "expect", "--reason", "planned", "--", "sh", "-ec", script]);
+        command.env("HOLDFAST_GUARD_STATE", &tree.state).current_dir(&tree.root).stdin(Stdio::piped());
+        ChildGuard(command.spawn().expect("holdfast runs"))
+    };
+    let mut work = expect(
+        "umask >began; read line; echo true | tee -a opt/own opt/shared etc/cron.daily/edited; chmod +x opt/*
+        echo '@daily root /opt/own; /opt/shared; /opt/planted' >>etc/cron.d/both; echo '@daily root /tmp/a' >etc/cron.d/grave; exit 7",
+    );
+    until("the work has begun", LIMIT, || tree.path("/began").exists());
+    tree.shell(
+        "echo false | tee opt/shared opt/planted etc/cron.daily/edited; chmod +x etc/cron.daily/edited
+        echo '@daily root /opt/stranger' >etc/cron.d/both",
+    );
+    ["/etc/cron.d/both", "/etc/cron.daily/edited"].iter().for_each(|path| _ = tree.wait_finding(JOB, path));
+    writeln!(work.0.stdin.as_ref().expect("it is piped")).expect("the command reads");
+    assert_eq!(
+        (work.0.wait().expect("it ends").code(), tree.shell("cat began")),
+        (Some(7), tree.shell("umask"))
+    );
+    let warnings =
+        ["/etc/cron.d/both", "/etc/cron.d/old", "/etc/cron.daily/edited", "/opt/planted", "/opt/shared"];
+    assert_eq!(
+        tree.levels(),
+        [&["critical /etc/cron.d/grave".into()], &warnings.map(|path| format!("warning {path}"))[..]]
+            .concat()
+    );
+    assert_eq!(tree.wait_finding(JOB, "/etc/cron.d/both")["line"], 1);
+    assert!(tree.changes("/opt/own").iter().any(|change| change["text"].to_string().contains("planned")));
+
+    let (killed, is_open) = (expect("read line"), || tree.json(&["expect"])["approvals"] != json!([]));
+    until("the approval is open", LIMIT, is_open);
+    drop(killed);
+    until("the approval has ended with its process", LIMIT, || !is_open());
+}

@@ -1,0 +1,122 @@
+//! `holdfast guard repair`, which restores damaged files at boot without asking. `core/guard` decides what it may write.
+
+use super::Options;
+use super::restore::{read, replace};
+use crate::error::Error;
+use crate::facts::without_lines;
+use crate::host::Host;
+use crate::path::HostPath;
+use crate::places::is_vendor;
+use crate::state::State;
+use crate::tree::HostFile;
+use crate::{output, packages, watch};
+use holdfast_guard_core::{Doubt, ExaminedFile, Source, Writers};
+use holdfast_types::UnixSeconds;
+use serde::Serialize;
+use serde_json::json;
+use std::os::unix::fs::MetadataExt;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+/// Time for which the repair waits for the system disk of a booting host. cron and the guard wait meanwhile.
+const BUSY_DISK_WAIT: Duration = Duration::from_secs(120);
+/// The folders that are no shares, so that their disk is probably only busy if it does not answer.
+const SYSTEM_DISK_FOLDERS: [&str; 3] = ["/etc", "/var/spool/cron", packages::FOLDER];
+
+#[derive(Serialize)]
+struct Repaired {
+    path: String,
+    restored: u32,
+    /// The numbers of the version's lines that had an open finding.
+    left_out: Vec<u64>,
+}
+
+pub fn run(options: &Options<'_>) -> Result<ExitCode, Error> {
+    let (repaired, failures) = match options.history() {
+        Ok(state) => repair_files(options.host(Some(&state))?, &state),
+        // A host's first boot with the guard has nothing to restore from.
+        Err(Error::NoHistory(_)) => Default::default(),
+        Err(error) => return Err(error),
+    };
+    if options.json {
+        output::json(&json!({ "repaired": repaired, "not_repaired": failures }));
+    } else if repaired.is_empty() && failures.is_empty() {
+        output::line("No file needs a repair.");
+    } else {
+        for Repaired { path, restored, left_out } in &repaired {
+            let without = format!(", without {} with an open finding", output::count(left_out.len(), "line"));
+            output::line(format!(
+                "Repaired {path} from version {restored}{}.",
+                if left_out.is_empty() { "" } else { &without }
+            ));
+        }
+        failures.iter().for_each(output::line);
+    }
+    Ok(ExitCode::from(u8::from(!failures.is_empty())))
+}
+
+/// Examines all files, and begins anew if the system disk was too busy. Returns false if it stays so.
+fn examine_patiently(host: &mut Host) -> bool {
+    let deadline = Instant::now() + BUSY_DISK_WAIT;
+    loop {
+        host.refresh_packages();
+        host.refresh_accounts();
+        host.examine_all(Default::default());
+        let is_complete = !host.timed_out().any(|path| path.is_within_any(&SYSTEM_DISK_FOLDERS));
+        if is_complete || Instant::now() >= deadline {
+            return is_complete;
+        }
+        output::log("the system disk does not answer; the repair tries again");
+        std::thread::sleep(crate::tree::TIMEOUT);
+    }
+}
+
+/// Returns the repairs, and a sentence for each failure.
+fn repair_files(mut host: Host, state: &State) -> (Vec<Repaired>, Vec<String>) {
+    let (mut repaired, mut failures) = (Vec::new(), Vec::new());
+    let after_crash = state.watching().ok().flatten().is_some_and(|mark| mark.boot_id != watch::boot_id());
+    if !examine_patiently(&mut host) {
+        failures.extend(host.not_checked().iter().map(|line| format!("Not checked: {line}")));
+    }
+    let damaged =
+        host.files().filter(|(path, file)| !is_vendor(path) && host.judge().needs_repair(file, after_crash));
+    for (path, file) in Vec::from_iter(damaged.map(|(path, file)| (path.clone(), file.clone()))) {
+        match repair(&mut host, state, &path, &file) {
+            Ok(done) => repaired.push(done),
+            Err(error) => {
+                let unrecorded = record_unrepaired(&mut host, state, &path).err();
+                failures.extend([error].iter().chain(&unrecorded).map(Error::to_string));
+            }
+        }
+    }
+    (repaired, failures)
+}
+
+fn repair(host: &mut Host, state: &State, path: &HostPath, file: &ExaminedFile) -> Result<Repaired, Error> {
+    let doubt = |doubt| Error::NotRepaired { path: path.clone(), doubt };
+    let place =
+        host.homes().place(path).filter(|place| !place.is_secret).ok_or(doubt(Doubt::GrantsAccess))?;
+    // Without the acceptances, every job of the operator would be left out.
+    state.accepted().map_err(|error| state.error(error))?;
+    let about = host.tree().metadata(path).map_err(|source| Error::Read { path: path.clone(), source })?;
+    let changed = UnixSeconds(about.map_or(0, |about| about.ctime() as u64));
+    let version = file.repair_version(changed, place.grammar.is_crontab()).map_err(doubt)?;
+    let stored = version.file.as_ref().and_then(|about| Some((about, state.content(path, about)?)));
+    let (attributes, content) = stored.ok_or(doubt(Doubt::NoVersion))?;
+    let whole = HostFile { state: attributes.clone(), content: Some(content.clone()), target: None };
+    let whole = host.examine(path, Some(&whole)).clone();
+    let left_out = host.judge().lines_to_leave_out(&whole).map_err(doubt)?;
+    let content = without_lines(&content, &left_out);
+    if content.is_empty() {
+        return Err(doubt(Doubt::OpenFinding));
+    }
+    replace(host, state, path, file.file.as_ref(), (attributes, &content), Source::Repaired(version.number))?;
+    Ok(Repaired { path: path.to_string(), restored: version.number, left_out })
+}
+
+/// Gives an empty file the version that raises the alarm.
+fn record_unrepaired(host: &mut Host, state: &State, path: &HostPath) -> Result<(), Error> {
+    let (_lock, present) = (state.lock().map_err(|error| state.error(error))?, read(host, path)?);
+    host.record(path, present.as_ref(), Source::Unrepaired, Writers::default());
+    host.save(|| true).map_err(|error| state.error(error))
+}

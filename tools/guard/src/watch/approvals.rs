@@ -1,0 +1,86 @@
+//! Follows the approvals of this host and of its cluster, and accepts the findings that they cover.
+
+use super::Watch;
+use crate::host::now;
+use crate::sensors::writers::WriterSensor;
+use crate::{output, proc};
+use holdfast_alarm::{Approval, ApprovedCommand, GuardSummary};
+use holdfast_guard_core::{Fingerprint, SharedApprovals, Window};
+use std::collections::BTreeSet;
+use std::io;
+
+const APPROVALS_LIMIT: &str = "the approvals of planned work";
+const ACCEPTANCES_LIMIT: &str = "the acceptance of approved changes";
+const WRITERS_LIMIT: &str = "the authors of new scripts (fanotify)";
+
+/// The approvals that the guard applies.
+#[derive(Default)]
+pub struct Approvals {
+    own: Vec<Approval>,
+    shared: SharedApprovals,
+    /// The findings that were accepted, each with the key of its approval. An operator's undo must last.
+    used: BTreeSet<(Fingerprint, Option<Fingerprint>)>,
+}
+
+impl Approvals {
+    /// Returns the approvals that are in force.
+    pub fn windows(&self) -> Vec<Window<'_>> {
+        let own = self.own.iter().map(|approval| Window { approval, is_own: true });
+        let foreign = self.shared.foreign.iter().map(|approval| Window { approval, is_own: false });
+        own.chain(foreign).filter(|window| window.is_in_force(now())).collect()
+    }
+
+    pub fn add_to(&self, summary: GuardSummary) -> GuardSummary {
+        GuardSummary { approvals: self.own.clone(), confirmed_approvals: self.shared.confirmed(), ..summary }
+    }
+}
+
+/// Returns true if the `expect` of an approval was killed before it could end that approval.
+fn is_abandoned(approval: &Approval) -> bool {
+    let runs = |it: ApprovedCommand| {
+        proc::stat(it.pid).is_some_and(|stat| stat.process().started_ms == it.started_ms)
+    };
+    approval.ended.is_none() && !approval.command.is_none_or(runs)
+}
+
+impl Watch {
+    pub(super) fn refresh_approvals(&mut self) {
+        let own = self.state.approvals().and_then(|own| match own.iter().any(is_abandoned) {
+            false => Ok(own),
+            true => self.state.change_approvals(|own| {
+                own.iter_mut().filter(|it| is_abandoned(it)).for_each(|it| it.ended = Some(now()));
+                own.clone()
+            }),
+        });
+        let (own, shared) =
+            (self.available(APPROVALS_LIMIT, own).unwrap_or_default(), self.published.shared_approvals());
+        self.is_stale |= own != self.approvals.own || shared.foreign != self.approvals.shared.foreign;
+        self.is_stale |= self.limits.contains_key(ACCEPTANCES_LIMIT);
+        self.journal.add_approvals(&own);
+        (self.approvals.own, self.approvals.shared) = (own, shared);
+        if self.approvals.windows().is_empty() {
+            (self.writers, self.approvals.used) = (None, BTreeSet::new());
+            self.available(ACCEPTANCES_LIMIT, Ok(()));
+        } else if self.writers.is_none() {
+            self.writers = self.available(WRITERS_LIMIT, WriterSensor::open(self.host.tree()));
+        }
+    }
+
+    /// Accepts the covered findings before anybody sees them. The caller holds the state's lock.
+    pub(super) fn accept_approved(&mut self) {
+        let mut new = self.host.approved(&self.approvals.windows());
+        new.retain(|fact, it| !self.approvals.used.contains(&(fact.clone(), it.approval.clone())));
+        if new.is_empty() {
+            return;
+        }
+        let stored: io::Result<()> = self.state.accepted().and_then(|mut accepted| {
+            accepted.extend(new.clone());
+            self.state.set_accepted(&accepted)
+        });
+        if self.available(ACCEPTANCES_LIMIT, stored).is_some() {
+            new.iter().for_each(|(fact, it)| output::log(format!("{}: {}", it.path, it.describe(fact))));
+            self.approvals.used.extend(new.into_iter().map(|(fact, it)| (fact, it.approval)));
+            self.refresh_accepted();
+        }
+    }
+}
