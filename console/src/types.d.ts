@@ -178,7 +178,7 @@ export type Deleted = { bin_entry?: number | null; held_by: (Holder)[]; };
 export type DiagnosedCause = { confidence: string; is_break_in: boolean; title: string; };
 
 /** The diagnosis of the logs of all nodes that answer. */
-export type Diagnosis = { causes: (DiagnosedCause)[]; lines: (QuotedLine)[]; missing_evidence: (MissingFile)[]; other_moments: (OtherMoment)[]; recommendations: (Recommendation)[]; silent_nodes?: (string)[]; summary: DiagnosisSummary; };
+export type Diagnosis = { causes: (DiagnosedCause)[]; conclusion?: Explanation | null; lines: (QuotedLine)[]; missing_evidence: (MissingFile)[]; other_moments: (OtherMoment)[]; recommendations: (Recommendation)[]; silent_nodes?: (string)[]; summary: DiagnosisSummary; };
 
 /** The verdict of a diagnosis. */
 export type DiagnosisSummary = { headline: string; lines: number; main_cause?: number | null; outcome?: string | null; verdict: string; };
@@ -222,8 +222,8 @@ export type Events = { items: (Event)[]; next: string; unreachable_nodes: (numbe
 /** A record from one host. */
 export type Evidence = { at_ms: number; node: number; node_name: string; source: Source; text: string; };
 
-/** An explanation of what happened to a virtual machine, volume or node, and why. The field names match the report of `holdfast diagnose`. */
-export type Explanation = { at_ms?: number | null; causes: (Claim)[]; contradictions: (Claim)[]; headline: string; missing_evidence: (MissingEvidence)[]; timeline: (Claim)[]; verdict: Verdict2; };
+/** An explanation of what happened to a virtual machine, volume, node or cluster, and why. The field names match the report of `holdfast diagnose`. */
+export type Explanation = { advice: (string)[]; at_ms?: number | null; causes: (Claim)[]; contradictions: (Claim)[]; headline: string; missing_evidence: (MissingEvidence)[]; other_faults: (string)[]; timeline: (Claim)[]; verdict: Verdict2; };
 
 /** A secret that the operator must change. */
 export type ExposedSecret = { advice: string; what: string; };
@@ -238,7 +238,7 @@ export type FreezeVm = { seconds: number; };
 export type Frozen = { file_systems: number; };
 
 /** The state of a host's guard, which reports damaged files and unexplained changes. */
-export type Guard = { findings: (HostFinding)[]; not_checked: (string)[]; running: boolean; total: number; witnesses: (number)[]; };
+export type Guard = { approvals: (HostApproval)[]; findings: (HostFinding)[]; not_checked: (string)[]; running: boolean; total: number; witnesses: (number)[]; };
 
 /** The current state of high availability. */
 export type HaStatus = { disarmed_until_ms?: number | null; failure_loses_majority: boolean; takeover_seconds: number; unprotected_vms: (HostLoss)[]; };
@@ -257,6 +257,9 @@ export type Holder = { name: string; type: HolderType; };
 
 /** The kind of object that holds space. It tells how to release the space. */
 export type HolderType = "clone" | "snapshot" | "bin-entry";
+
+/** An approval of planned work, from `holdfast guard expect`. */
+export type HostApproval = { id: string; text: string; until_ms: number; };
 
 /** An open finding of a host's guard. */
 export type HostFinding = { advice: string; id: string; severity: Severity; since_ms?: number | null; text: string; };

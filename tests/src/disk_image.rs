@@ -71,6 +71,18 @@ impl DiskImage {
         self.flip_bit_at(self.offset_in_journal(content), content);
     }
 
+    /// Flips a bit in the header of the journal batch that holds this content.
+    pub fn flip_bit_in_batch_header(&self, content: &[u8]) {
+        let (end, mut header) = (self.find_offsets(0, content)[0], None);
+        self.each_block(HEADER, |offset, block| {
+            if offset < end && block.starts_with(b"HFJOURNL") {
+                header = Some((offset, block.to_vec()));
+            }
+        });
+        let (offset, block) = header.expect("the journal has a batch");
+        self.flip_bit_at(offset, &block);
+    }
+
     /// Flips a bit in the newest metadata page of `extent` in the first segment, wherever that page is
     /// stored. The daemon may be running if it is not using the page.
     pub fn flip_bit_in_page(&self, extent: u32) {

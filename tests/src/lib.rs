@@ -8,6 +8,7 @@ pub mod browser;
 pub mod cluster;
 pub mod command;
 pub mod deaths;
+pub mod diagnosis;
 pub mod disk_image;
 pub mod guard;
 pub mod guest;

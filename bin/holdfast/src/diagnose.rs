@@ -1,4 +1,4 @@
-//! `holdfast diagnose --cluster`: fetches the logs of the nodes, and runs the analyser on them.
+//! `holdfast diagnose --cluster`: fetches the conclusion of `why` and the nodes' logs, and runs the analyser on them.
 
 use crate::failure::Failure;
 use crate::global::Context;
@@ -8,7 +8,8 @@ use clap::{ArgMatches, Command, value_parser};
 use futures::StreamExt;
 use holdfast_api::diagnosis::{IncidentQuery, LOGS};
 use holdfast_api::nodes::NODES;
-use holdfast_control::diagnose::ClusterLogs;
+use holdfast_api::why::{ClusterWhyQuery, WHY_CLUSTER};
+use holdfast_control::diagnose::{ClusterLogs, time_argument};
 use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -23,11 +24,18 @@ pub fn for_cluster(command: Command) -> Command {
         .mut_arg("token_file", |file| file.value_parser(value_parser!(PathBuf)))
         .mut_arg("node", |node| node.value_parser(Remote::parse))
         .mut_arg("at", |at| at.value_parser(value::time))
+        .mut_arg("since", |since| since.value_parser(time_or_day))
+        .mut_arg("until", |until| until.value_parser(time_or_day))
+}
+
+fn time_or_day(text: &str) -> Result<u64, String> {
+    value::time(text).or_else(|_| value::time(&format!("{text}T00:00")))
 }
 
 /// Returns the analyser's exit code. `arguments` were parsed as [`for_cluster`] says.
 pub fn run(context: &Context, arguments: &ArgMatches) -> Result<ExitCode, Failure> {
-    let at_ms = arguments.get_one::<u64>("at").copied();
+    let [at_ms, since_ms, until_ms] =
+        ["at", "since", "until"].map(|name| arguments.get_one::<u64>(name).copied());
     let client = context.client()?;
     let logs = context.block_on(async {
         let nodes = client.all_pages(&NODES, ()).await?;
@@ -37,6 +45,13 @@ pub fn run(context: &Context, arguments: &ArgMatches) -> Result<ExitCode, Failur
         let (mut answers, mut logs) =
             (answers.buffer_unordered(NODES_AT_ONCE).enumerate(), ClusterLogs::default());
         let mut errors = Vec::new();
+        // The conclusion is about all hosts. If it fails, the logs are still worth reading.
+        if !arguments.contains_id("host") {
+            match client.query(&WHY_CLUSTER, (), &ClusterWhyQuery { at_ms, since_ms, until_ms }).await {
+                Ok(conclusion) => logs.conclude(&conclusion).map_err(Failure::Runtime)?,
+                Err(error) => errors.push(error),
+            }
+        }
         progress(&format!("Collecting the logs of {} nodes", nodes.len()));
         while let Some((done, (name, bundle))) = answers.next().await {
             logs.add(name, bundle.map_err(|error| errors.push(error)).ok()).map_err(Failure::Runtime)?;
@@ -49,7 +64,9 @@ pub fn run(context: &Context, arguments: &ArgMatches) -> Result<ExitCode, Failur
         errors.iter().for_each(|error| _ = writeln!(std::io::stderr(), "holdfast: {error}"));
         Ok(logs)
     })?;
-    forward::run(holdfast_grammar::PROGRAM, &logs.arguments(at_ms))
+    let mut more = logs.arguments(at_ms);
+    more.extend(time_argument("since", since_ms).into_iter().chain(time_argument("until", until_ms)));
+    forward::run(holdfast_grammar::PROGRAM, &more)
 }
 
 /// Replaces the last line of a terminal.

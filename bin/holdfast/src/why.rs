@@ -4,11 +4,14 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, value};
 use clap::Args;
-use holdfast_api::why::{Claim, Evidence, Explanation, WHY, WhyQuery, format_utc};
+use holdfast_api::why::{
+    Claim, ClusterWhyQuery, Evidence, Explanation, WHY, WHY_CLUSTER, WhyQuery, format_utc,
+};
 
-/// Explain what happened to a virtual machine, a node or a volume, and why
+/// Explain what happened to the cluster, a virtual machine, a node or a volume, and why
 #[derive(Args)]
 #[command(after_help = "Examples:
+  holdfast why
   holdfast why web
   holdfast why web --at 03:12
   holdfast why node:2 --at '2026-12-20 03:12'
@@ -17,9 +20,9 @@ use holdfast_api::why::{Claim, Evidence, Explanation, WHY, WhyQuery, format_utc}
 A virtual machine and its disk have the same name; `volume:web` selects the volume. Times are in
 UTC.")]
 pub struct Why {
-    /// Name of the node, virtual machine or volume
+    /// Name of the node, virtual machine or volume [default: the cluster's most important fault]
     #[arg(value_name = "NODE|VM|VOLUME")]
-    object: String,
+    object: Option<String>,
     /// Time of the incident [default: the latest significant event]
     #[arg(long, value_name = "TIME", value_parser = value::time)]
     at: Option<u64>,
@@ -27,8 +30,12 @@ pub struct Why {
 
 impl Why {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
-        let query = WhyQuery { at_ms: self.at };
-        let account = context.query(&WHY, &self.object, &query)?;
+        let account = match &self.object {
+            Some(object) => context.query(&WHY, object, &WhyQuery { at_ms: self.at })?,
+            None => {
+                context.query(&WHY_CLUSTER, (), &ClusterWhyQuery { at_ms: self.at, ..Default::default() })?
+            }
+        };
         if context.json() { output::json(&account) } else { output::line(text(&account).trim_end()) }
     }
 }
@@ -38,10 +45,12 @@ fn text(account: &Explanation) -> String {
     let mut text = format!("{}\n", output::printable(&account.headline));
     let missing = account.missing_evidence.iter().map(|m| format!("{}: {}", m.description, m.would_show));
     let sections = [
+        ("other faults", account.other_faults.clone()),
         ("what happened", claims(&account.timeline, &[])),
         ("why", claims(&account.causes, &account.timeline)),
         ("conflicting evidence", claims(&account.contradictions, &[])),
         ("missing evidence", missing.collect()),
+        ("what to do", account.advice.clone()),
     ];
     for (title, lines) in sections.into_iter().filter(|(_, lines)| !lines.is_empty()) {
         text += &format!("\n{title}\n");

@@ -43,7 +43,7 @@ export function Diagnosis() {
   );
 }
 
-function Report({ of: { summary, causes, lines, other_moments, missing_evidence, recommendations, silent_nodes = [] } }: { of: api.Diagnosis }) {
+function Report({ of: { summary, conclusion, causes, lines, other_moments, missing_evidence, recommendations, silent_nodes = [] } }: { of: api.Diagnosis }) {
   const shown = lines.filter((line) => line.rank <= SHOWN);
   const main = causes[(summary.main_cause ?? 0) - 1];
   return (
@@ -51,8 +51,11 @@ function Report({ of: { summary, causes, lines, other_moments, missing_evidence,
       {causes.filter((cause) => cause.is_break_in).map((cause) => <p key={cause.title}><State of="critical">Act first: {cause.title}</State></p>)}
       {summary.outcome && <h2>{summary.outcome}</h2>}
       {!main?.is_break_in && <h2>{main ? `Cause (${main.confidence}): ${main.title}` : capitalised(summary.headline)}</h2>}
+      {conclusion?.other_faults.map((fault) => <p key={fault}>Also: <Text of={fault} /></p>)}
+      {conclusion && causes.filter((cause) => !cause.is_break_in).slice(0, 2).map((cause) => <p key={cause.title}>In the logs ({cause.confidence}): {cause.title}</p>)}
       {silent_nodes.length > 0 && <p><State of="warning">No logs came from {silent_nodes.join(", ")}</State></p>}
       <p class="dim">{count(summary.lines, "line")} read</p>
+      <List title="Evidence" of={(conclusion?.causes ?? []).flatMap((claim) => claim.evidence).map((it) => <><time>{time(it.at_ms)}</time> {it.node_name} <samp>{it.text}</samp></>)} />
       {shown.length > 0 && (
         <Section title="Timeline">
           <Lanes of={shown} />

@@ -2,7 +2,7 @@
 import { Buttons, Creations, BulkActions, ActionMenu } from "../actions.js";
 import { useAnswer } from "../answer.js";
 import { Charts } from "../charts.js";
-import { bytes } from "../format.js";
+import { bytes, time } from "../format.js";
 import { ClusterTest, CpuModels } from "../hardware.js";
 import { History } from "../history.js";
 import { Age, Facts, NotFound, Section, SeverityMark, State, Text, UsageBar } from "../parts.js";
@@ -87,6 +87,7 @@ function Guard({ of: { guard, name } }: { of: Node }) {
         </ul>
       )}
       {unlisted > 0 && <p class="dim"><Text of={`${unlisted} more: run \`holdfast guard check\` on this host.`} /></p>}
+      {guard.approvals.map(({ id, text, until_ms }) => <p key={id}><b>Planned work</b> is approved until {time(until_ms)} for {text} <code>{id}</code></p>)}
       {guard.not_checked.map((what) => <p key={what} class="dim">Not checked: {what}</p>)}
       <p class="dim"><Text of={`Witnessed by ${witnesses.join(" and ") || "nobody"}. To read this host's journal there, run \`holdfast guard changes --host ${name}\`.`} /></p>
     </>

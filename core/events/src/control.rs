@@ -1,8 +1,9 @@
 //! The control plane: its database, its members and its leader.
 
-use crate::entry::{Entry, error, info, warning};
+use crate::entry::{Entry, Hosts, error, info, warning};
 use alloc::{format, string::String, string::ToString, vec::Vec};
 use core::time::Duration;
+use holdfast_alarm::{Code, ObjectType};
 use holdfast_types::NodeId;
 
 /// Explanation and advice for a node that has lost its Raft state.
@@ -47,22 +48,26 @@ pub enum DatabaseEvent {
 }
 
 impl DatabaseEvent {
-    pub(crate) fn describe(self) -> Entry {
+    pub(crate) fn describe(self, hosts: &Hosts) -> Entry {
         match self {
             Self::Missing => error("control-state-lost", RAFT_STATE_LOST)
-                .because("the control plane database is missing or empty"),
+                .because("the control plane database is missing or empty")
+                .sign_of(Code::ControlStateLost, ObjectType::Node, hosts.own()),
             Self::Damaged { damage, saved_as } => error("control-state-lost", RAFT_STATE_LOST)
-                .because(format!("the control plane database is damaged ({damage}), saved as {saved_as}")),
+                .because(format!("the control plane database is damaged ({damage}), saved as {saved_as}"))
+                .sign_of(Code::ControlStateLost, ObjectType::Node, hosts.own()),
             Self::Repaired { damage, saved_as } => warning(
                 "control-state-repaired",
                 "the control plane database was repaired from its second file; nothing was lost",
             )
-            .because(format!("one file is damaged ({damage}), saved as {saved_as}")),
+            .because(format!("one file is damaged ({damage}), saved as {saved_as}"))
+            .sign_of(Code::ControlStateLost, ObjectType::Node, hosts.own()),
             Self::WriteFailed { reason } => error(
                 "control-write-failed",
                 "cannot write the control plane database; this node continues with its last known state",
             )
-            .because(reason),
+            .because(reason)
+            .sign_of(Code::ControlWriteFailed, ObjectType::Node, hosts.own()),
             Self::WriteRecovered { after } => info(
                 "control-write-recovered",
                 format!("the control plane database is writable again after {} ms", after.as_millis()),
@@ -75,7 +80,8 @@ impl DatabaseEvent {
                 "its disk lost flushed writes, or the host or the database was restored to an earlier \
                  state; the changes are sent again, but changes lost on two nodes at once may be \
                  unrecoverable",
-            ),
+            )
+            .sign_of(Code::ControlStateLost, ObjectType::Node, node),
         }
     }
 }

@@ -7,7 +7,7 @@ use alloc::{
     string::{String, ToString},
 };
 use core::fmt::{self, Display};
-use holdfast_alarm::Severity;
+use holdfast_alarm::{Code, ObjectType, Severity, Subject};
 use holdfast_types::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -118,6 +118,15 @@ impl Entry {
     pub fn about(mut self, key: &str, value: impl Display) -> Self {
         self.subjects.insert(key.into(), value.to_string());
         self
+    }
+
+    pub(crate) fn with_clue(self, clue: Clue) -> Self {
+        Self { clue: Some(clue), ..self }
+    }
+
+    /// Marks the entry as a [`Clue::Fault`].
+    pub(crate) fn sign_of(self, code: Code, object_type: ObjectType, id: impl Display) -> Self {
+        self.with_clue(Clue::Fault { code, subject: Subject::new(object_type, id) })
     }
 
     pub(crate) fn because(self, reason: impl Into<String>) -> Self {

@@ -25,12 +25,15 @@ pub use storage::{CopyEvent, DiskEvent, DiskRecovery, RebuildCause, StallEvent};
 pub use vm::{Exit, PowerRequest, VmEvent};
 
 use alloc::string::String;
+use holdfast_alarm::{Code, Subject};
 use serde::{Deserialize, Serialize};
 
 /// An event of any family.
 #[derive(Clone, Debug)]
 pub enum Event {
-    Clue(Clue),
+    Vm { name: String, event: VmEvent },
+    Node(NodeEvent),
+    Stall(StallEvent),
     Cluster(ClusterAction),
     Volume(VolumeAction),
     Snapshot(SnapshotAction),
@@ -51,23 +54,35 @@ pub enum Event {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Clue {
-    Vm { name: String, event: VmEvent },
+    Vm {
+        name: String,
+        event: VmEvent,
+    },
     Node(NodeEvent),
     Stall(StallEvent),
+    /// A fault that the event's texts describe. If it lasts or gets worse, it becomes the problem `code`.
+    Fault {
+        code: Code,
+        subject: Subject,
+    },
 }
 
 impl Event {
     /// Words the event for the log.
     pub fn describe(self, hosts: &Hosts) -> Entry {
         let entry = match self {
-            Self::Clue(clue) => Entry { clue: Some(clue.clone()), ..clue.describe(hosts) },
+            Self::Vm { name, event } => {
+                event.clone().describe(&name, hosts).about("vm", &name).with_clue(Clue::Vm { name, event })
+            }
+            Self::Node(event) => event.clone().describe(hosts).with_clue(Clue::Node(event)),
+            Self::Stall(event) => event.clone().describe().with_clue(Clue::Stall(event)),
             Self::Cluster(event) => event.describe(),
             Self::Volume(event) => event.describe(),
             Self::Snapshot(event) => event.describe(),
             Self::Backup(event) => event.describe(),
             Self::Access(event) => event.describe(),
             Self::Alarm(event) => event.describe(hosts),
-            Self::Database(event) => event.describe().by("control"),
+            Self::Database(event) => event.describe(hosts).by("control"),
             Self::Member(event) => event.describe(),
             Self::Leader(event) => event.describe().by("control"),
             Self::Disk(event) => event.describe(),
@@ -76,16 +91,6 @@ impl Event {
             Self::Connection(event) => event.describe(),
         };
         Entry { node_name: hosts.own_name(), ..entry }
-    }
-}
-
-impl Clue {
-    fn describe(self, hosts: &Hosts) -> Entry {
-        match self {
-            Self::Vm { name, event } => event.describe(&name, hosts).about("vm", name),
-            Self::Node(event) => event.describe(hosts),
-            Self::Stall(event) => event.describe(),
-        }
     }
 }
 
@@ -100,8 +105,8 @@ macro_rules! event_from {
 }
 
 event_from! {
-    NodeEvent => |event| Self::Clue(Clue::Node(event)),
-    StallEvent => |event| Self::Clue(Clue::Stall(event)),
+    NodeEvent => Self::Node,
+    StallEvent => Self::Stall,
     ClusterAction => Self::Cluster,
     VolumeAction => Self::Volume,
     SnapshotAction => Self::Snapshot,

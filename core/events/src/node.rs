@@ -36,6 +36,8 @@ pub enum NodeEvent {
         run: u64,
     },
     Stopped,
+    /// The daemon has received SIGCONT. A process cannot notice the signal that suspends it.
+    Continued,
     Judged {
         node: NodeId,
         liveness: Liveness,
@@ -59,6 +61,9 @@ impl NodeEvent {
             }
             Self::Stopped => {
                 info("node-stopped", "daemon stops").because("on request").about("node", hosts.own())
+            }
+            Self::Continued => {
+                info("daemon-continued", "the daemon received SIGCONT").about("node", hosts.own())
             }
             Self::Judged { node, liveness } => {
                 let word = liveness.word();

@@ -2,7 +2,7 @@
 
 use crate::entry::{Entry, EventLevel, error, info, warning};
 use alloc::{format, string::String, string::ToString, vec::Vec};
-use holdfast_alarm::{Code, Problem};
+use holdfast_alarm::{Code, ObjectType, Problem};
 use holdfast_types::{DiskId, NodeId, SegmentId, VolumeId};
 use serde::{Deserialize, Serialize};
 
@@ -78,11 +78,12 @@ impl DiskRecovery {
         }
         if self.regressed {
             error("disk-regressed", message)
+                .sign_of(Code::DiskFailing, ObjectType::Disk, disk)
                 .because("the disk has reverted to an earlier state; its copies are rebuilt from other disks")
         } else if places.is_empty() {
             info("disk-opened", message)
         } else {
-            warning("disk-opened", message).because(
+            warning("disk-opened", message).sign_of(Code::DiskFailing, ObjectType::Disk, disk).because(
                 "power failed during a write, or the disk is failing: check the kernel log and `smartctl`",
             )
         }
@@ -104,7 +105,8 @@ pub enum DiskEvent {
     SpeedRecovered { disk: DiskId, report: String },
     BackingFull { disk: DiskId, report: String },
     BackingRecovered { disk: DiskId, report: String },
-    Faulty { disk: DiskId, report: String },
+    Damaged { disk: DiskId, report: String },
+    Failed { disk: DiskId, report: String },
 }
 
 impl DiskEvent {
@@ -112,7 +114,7 @@ impl DiskEvent {
         match self {
             Self::Opened { disk, recovery } => recovery.describe(disk).by("disk"),
             Self::Refused { disk, reason } => {
-                error("disk-refused", format!("disk {disk} is not used")).by("disk").because(reason)
+                error("disk-refused", format!("disk {disk} is not used")).by("disk").because(reason).sign_of(Code::DiskMissing, ObjectType::Disk, disk)
             }
             Self::Skipped { disk, path } => {
                 info("disk-skipped", format!("disk {disk} at {path} is not opened")).by("disk").because(
@@ -142,10 +144,11 @@ impl DiskEvent {
             ),
             Self::SpeedRecovered { disk, report } => info("disk-speed-recovered", report).on_disk(disk),
             Self::BackingFull { disk, report } => {
-                error("backing-full", report).on_disk(disk).because("free some space there; no data is lost")
+                error("backing-full", report).sign_of(Code::DiskFull, ObjectType::Disk, disk).on_disk(disk).because("free some space there; no data is lost")
             }
             Self::BackingRecovered { disk, report } => info("backing-space-recovered", report).on_disk(disk),
-            Self::Faulty { disk, report } => error("store", report).on_disk(disk),
+            Self::Damaged { disk, report } => error("store", report).sign_of(Code::DiskFailing, ObjectType::Disk, disk).on_disk(disk),
+            Self::Failed { disk, report } => error("store", report).sign_of(Code::DiskFailed, ObjectType::Disk, disk).on_disk(disk),
         }
     }
 }
@@ -168,6 +171,12 @@ pub enum CopyEvent {
     Replication {
         segment: SegmentId,
         level: EventLevel,
+        report: String,
+    },
+    /// A copy on `disk` has a bad block.
+    BadBlock {
+        segment: SegmentId,
+        disk: DiskId,
         report: String,
     },
     Rebuilding {
@@ -199,6 +208,9 @@ impl CopyEvent {
             Self::Replication { segment, level, report } => {
                 Entry::new(level, "replication", report).by(format!("segment {segment}"))
             }
+            Self::BadBlock { segment, disk, report } => warning("replication", report)
+                .by(format!("segment {segment}"))
+                .sign_of(Code::DiskFailing, ObjectType::Disk, disk),
             Self::Rebuilding { segment, from, to, cause } => {
                 let reason = match cause {
                     RebuildCause::DiskFailed => "its disk has failed",
@@ -240,7 +252,8 @@ impl CopyEvent {
                 Entry::new(level, "scrub-errors", message)
                     .by("scrub")
                     .because("found by the periodic scrub")
-                    .about("volume", volume)
+                    .about("volume", &volume)
+                    .sign_of(Code::BlocksUnreadable, ObjectType::Volume, volume)
             }
         }
     }

@@ -1,7 +1,7 @@
 //! The history of a VM. These texts call every host by its name.
 
+use crate::Event;
 use crate::entry::{Entry, EventLevel, Hosts, info, warning};
-use crate::{Clue, Event};
 use alloc::{format, string::String};
 use core::time::Duration;
 use holdfast_types::NodeId;
@@ -100,7 +100,7 @@ pub enum VmEvent {
 impl VmEvent {
     /// Names the VM to which the event belongs.
     pub fn of(self, vm: &str) -> Event {
-        Event::Clue(Clue::Vm { name: vm.into(), event: self })
+        Event::Vm { name: vm.into(), event: self }
     }
 
     pub(crate) fn describe(self, vm: &str, hosts: &Hosts) -> Entry {

@@ -6,8 +6,8 @@ use alloc::{format, string::String, vec::Vec};
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 
-/// An explanation of what happened to a virtual machine, volume or node, and why. The field names match the
-/// report of `holdfast diagnose`.
+/// An explanation of what happened to a virtual machine, volume, node or cluster, and why. The field names
+/// match the report of `holdfast diagnose`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Explanation {
@@ -25,6 +25,10 @@ pub struct Explanation {
     pub contradictions: Vec<Claim>,
     /// Unavailable evidence that would answer the open questions.
     pub missing_evidence: Vec<MissingEvidence>,
+    /// The cluster's further faults, the most important first. Empty for other objects.
+    pub other_faults: Vec<String>,
+    /// The advice of the alarms that the explanation names.
+    pub advice: Vec<String>,
 }
 
 /// Whether a cause is known.

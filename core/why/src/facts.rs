@@ -23,16 +23,24 @@ pub struct AccountFacts {
     pub asked: (u16, u64),
     /// The records of every node.
     pub hosts: Vec<HostRecords>,
-    /// The active and ended alarms about the object's networks, oldest first.
-    pub network_alarms: Vec<crate::NetworkAlarm>,
+    /// The object's active and ended alarms, oldest first, and then its problems that are no alarms yet.
+    pub problems: Vec<crate::KnownProblem>,
 }
 
-/// The VM, node or volume to explain, with its current state.
+/// The object to explain, with its current state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Object {
     Vm(VmNow),
     Node(NodeNow),
     Volume(VolumeNow),
+    Cluster(Period),
+}
+
+/// Limits on the time in which faults count, in Unix milliseconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Period {
+    pub since_ms: Option<u64>,
+    pub until_ms: Option<u64>,
 }
 
 /// The current state of a VM.
@@ -226,6 +234,10 @@ impl Record {
         self.node == node && matches!(self.clue, Clue::Node(NodeEvent::Stopped))
     }
 
+    pub(crate) fn is_continuation_of(&self, node: u16) -> bool {
+        self.node == node && matches!(self.clue, Clue::Node(NodeEvent::Continued))
+    }
+
     pub(crate) fn evidence(&self, facts: &AccountFacts) -> Evidence {
         let why = if self.reason.is_empty() { String::new() } else { format!(" ({})", self.reason) };
         let text = format!("{}{why}", self.message);
@@ -275,6 +287,15 @@ impl AccountFacts {
         Claim::new(text, [event.evidence(self)].into())
     }
 
+    /// Returns the time that the user asked about, or else the present.
+    pub(crate) fn moment_ms(&self) -> u64 {
+        self.at_ms.unwrap_or(self.asked.1)
+    }
+
+    pub(crate) fn events(&self) -> impl Iterator<Item = &Record> {
+        self.hosts.iter().flat_map(|host| host.events.iter().flatten())
+    }
+
     pub(crate) fn host(&self, node: u16) -> Option<&HostRecords> {
         self.hosts.iter().find(|host| host.node == node)
     }
@@ -293,8 +314,9 @@ impl AccountFacts {
         is_so: impl Fn(&Record) -> bool,
     ) -> Option<&Record> {
         let time = at_ms.saturating_sub(within_ms)..=at_ms;
-        let all = self.hosts.iter().flat_map(|host| host.events.iter().flatten());
-        all.filter(|event| time.contains(&event.at_ms) && is_so(event)).max_by_key(|event| event.at_ms)
+        self.events()
+            .filter(|event| time.contains(&event.at_ms) && is_so(event))
+            .max_by_key(|event| event.at_ms)
     }
 
     /// Returns the earliest matching event at `at_ms` or up to `within_ms` later.
@@ -305,7 +327,8 @@ impl AccountFacts {
         is_so: impl Fn(&Record) -> bool,
     ) -> Option<&Record> {
         let time = at_ms..=at_ms.saturating_add(within_ms);
-        let all = self.hosts.iter().flat_map(|host| host.events.iter().flatten());
-        all.filter(|event| time.contains(&event.at_ms) && is_so(event)).min_by_key(|event| event.at_ms)
+        self.events()
+            .filter(|event| time.contains(&event.at_ms) && is_so(event))
+            .min_by_key(|event| event.at_ms)
     }
 }

@@ -15,13 +15,27 @@ const LOST_WITHIN_MS: u64 = 60_000;
 /// Time range before a host's failure in which kernel messages count as related.
 const KERNEL_LOOKBACK_MS: u64 = 60_000;
 
+/// The kind of a failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    Expelled,
+    Stopped,
+    KernelCrash,
+    Reset,
+    Suspended,
+    Standstill,
+    OutOfMemory,
+    ProcessEnded,
+    CutOff,
+}
+
 /// The conclusion about what happened to a host.
 #[derive(Debug, Default)]
 pub(crate) struct Fate {
     /// The rest of a sentence that starts with the host's name, such as "was reset".
     pub(crate) text: String,
-    /// True if the records show the cause.
-    pub(crate) is_known: bool,
+    /// The cause, if the records show it.
+    pub(crate) cause: Option<Cause>,
     /// Claims about the failure and related observations.
     pub(crate) claims: Vec<Claim>,
     pub(crate) contradictions: Vec<Claim>,
@@ -34,7 +48,12 @@ pub(crate) fn fate(facts: &AccountFacts, node: u16, around_ms: u64) -> Fate {
     let expulsion = facts.after(0, around_ms + SKEW_TOLERANCE_MS, |event| event.is_expulsion_of(node));
     if let Some(event) = expulsion {
         let text = format!("was expelled at {}", format_utc(event.at_ms));
-        return Fate { text, is_known: true, claims: vec![facts.claim(event)], ..Fate::default() };
+        return Fate {
+            text,
+            cause: Some(Cause::Expelled),
+            claims: vec![facts.claim(event)],
+            ..Fate::default()
+        };
     }
     let silences = silences(facts, node, around_ms);
     let heard = silences.iter().map(|(_, silence)| silence.since_ms).max();
@@ -78,9 +97,13 @@ pub(crate) fn was_running(host: &HostRecords, at_ms: u64) -> bool {
 
 /// Returns, for each host, the latest gap in `node`'s heartbeats that began by `around_ms`.
 fn silences(facts: &AccountFacts, node: u16, around_ms: u64) -> Vec<(&HostRecords, Silence)> {
+    // A quick restart leaves no silence. An earlier silence must not stand in for it.
+    let own_gap = facts.host(node).and_then(|host| gap(host.recorded.as_ref()?, Some(around_ms), around_ms));
+    let ran_until_ms = own_gap.map_or(0, |(before, _)| before.to_ms.min(around_ms));
     let of = |host| {
         let all = HostRecords::silences(host)
-            .filter(|s| s.node == node && s.since_ms <= around_ms + SKEW_TOLERANCE_MS);
+            .filter(|s| s.node == node && s.since_ms <= around_ms + SKEW_TOLERANCE_MS)
+            .filter(|s| s.until_ms.is_none_or(|until| until >= ran_until_ms));
         Some((host, *all.max_by_key(|s| s.since_ms)?))
     };
     facts.hosts.iter().filter_map(of).collect()
@@ -113,6 +136,28 @@ fn gap(
     pairs.rev().find(|(before, after)| before.to_ms <= to && after.from_ms >= from)
 }
 
+/// Explains a time in which a daemon lived but did not run. Appends the record that decides to `evidence`.
+fn standstill(
+    facts: &AccountFacts,
+    node: u16,
+    from_ms: u64,
+    to_ms: u64,
+    evidence: &mut Vec<Evidence>,
+) -> (Cause, String) {
+    let time = format!("for {} s at {}", to_ms.saturating_sub(from_ms) / 1000, format_utc(from_ms));
+    let is_signal = |event: &Record| event.is_continuation_of(node);
+    match facts.before(to_ms + SKEW_TOLERANCE_MS, 2 * SKEW_TOLERANCE_MS, is_signal) {
+        Some(signal) => {
+            evidence.push(signal.evidence(facts));
+            (Cause::Suspended, format!("had its daemon suspended by a signal {time}"))
+        }
+        None => (
+            Cause::Standstill,
+            format!("stood still {time}: the host froze, or its daemon got no processor time"),
+        ),
+    }
+}
+
 /// Finds the kernel's out-of-memory kill message for a process, which `is_victim` selects by PID and program.
 pub(crate) fn find_oom_kill(
     host: &HostRecords,
@@ -134,6 +179,10 @@ impl HostRecords {
 }
 
 impl Fate {
+    pub(crate) fn is_known(&self) -> bool {
+        self.cause.is_some()
+    }
+
     /// Handles a host whose records are unavailable, using only the other hosts' observations.
     fn explain_unreachable(&mut self, facts: &AccountFacts, node: u16, heard: Option<u64>, around_ms: u64) {
         let is_dead = |event: &Record| event.is_death_of(node);
@@ -169,7 +218,6 @@ impl Fate {
     ) {
         let (node, name, end) = (host.node, &host.name, before.to_ms);
         let at = format_utc(end);
-        self.is_known = true;
         let mut evidence = vec![
             host.recorder_evidence(
                 end,
@@ -194,7 +242,7 @@ impl Fate {
             find_oom_kill(host, end.saturating_sub(SKEW_TOLERANCE_MS), after.from_ms, |_, program| {
                 program == "holdfast"
             });
-        self.text = match (has_booted, stop, last_words, no_memory) {
+        let (cause, text) = match (has_booted, stop, last_words, no_memory) {
             (_, Some(stop), _, _) => {
                 evidence.push(stop.evidence(facts));
                 let what = if has_booted {
@@ -202,11 +250,11 @@ impl Fate {
                 } else {
                     "had its daemon stopped cleanly"
                 };
-                format!("{what} at {}", format_utc(stop.at_ms))
+                (Cause::Stopped, format!("{what} at {}", format_utc(stop.at_ms)))
             }
             (true, None, Some(words), _) => {
                 evidence.push(host.kernel_evidence(words));
-                format!("went down at {at} because its kernel crashed")
+                (Cause::KernelCrash, format!("went down at {at} because its kernel crashed"))
             }
             (true, None, None, _) => {
                 let what = format!("the log of {name}'s hardware (`ipmitool sel list`)");
@@ -214,24 +262,36 @@ impl Fate {
                     description: what,
                     would_show: "whether it was a reset or a loss of power".into(),
                 });
-                format!("was reset or lost power at {at}")
+                (Cause::Reset, format!("was reset or lost power at {at}"))
             }
             (false, None, _, _) if after.started_ms == before.started_ms => {
-                let seconds = after.from_ms.saturating_sub(end) / 1000;
-                format!("froze for {seconds} s at {at}")
+                standstill(facts, node, end, after.from_ms, &mut evidence)
             }
             (false, None, _, Some(message)) => {
                 evidence.push(host.kernel_evidence(message));
-                format!("lost its daemon at {at}: the kernel killed it because the host ran out of memory")
+                (
+                    Cause::OutOfMemory,
+                    format!(
+                        "lost its daemon at {at}: the kernel killed it because the host ran out of memory"
+                    ),
+                )
             }
             (false, None, _, None) => {
                 let what = format!("`journalctl -u holdfast` on {name}");
                 self.missing
                     .push(MissingEvidence { description: what, would_show: "what ended the daemon".into() });
-                format!("lost its daemon at {at}: it was killed or crashed while the host kept running")
+                (
+                    Cause::ProcessEnded,
+                    format!("lost its daemon at {at}: it was killed or crashed while the host kept running"),
+                )
             }
         };
-        self.claims.push(Claim::new(format!("Host {name} {}.", self.text), evidence));
+        self.conclude(name, (cause, text), evidence);
+    }
+
+    fn conclude(&mut self, name: &str, (cause, text): (Cause, String), evidence: Vec<Evidence>) {
+        self.claims.push(Claim::new(format!("Host {name} {text}."), evidence));
+        (self.cause, self.text) = (Some(cause), text);
     }
 
     /// Handles a host that recorded without a gap. It kept running, but its heartbeats did not arrive.
@@ -243,6 +303,17 @@ impl Fate {
         lost_ms: u64,
     ) {
         let name = &host.name;
+        // A short suspension leaves no gap in the recording.
+        if let Some(end) =
+            facts.after(lost_ms, SKEW_TOLERANCE_MS, |event| event.is_continuation_of(host.node))
+        {
+            let mut evidence = Vec::new();
+            return self.conclude(
+                name,
+                standstill(facts, host.node, lost_ms, end.at_ms, &mut evidence),
+                evidence,
+            );
+        }
         let near = |at: u64| at.abs_diff(lost_ms) <= LOST_WITHIN_MS;
         let links = recorded.links.iter().filter(|link| !link.up && near(link.at_ms));
         let links = links.map(|link| {
@@ -253,11 +324,9 @@ impl Fate {
             host.recorder_evidence(s.since_ms, format!("no heartbeat from {} since then", facts.name(s.node)))
         });
         let evidence: Vec<Evidence> = links.chain(silences).collect();
-        self.is_known = !evidence.is_empty();
-        if self.is_known {
-            self.text = format!("was cut off from the others at {}, but kept running", format_utc(lost_ms));
-            self.claims.push(Claim::new(format!("Host {name} {}.", self.text), evidence));
-            return;
+        if !evidence.is_empty() {
+            let text = format!("was cut off from the others at {}, but kept running", format_utc(lost_ms));
+            return self.conclude(name, (Cause::CutOff, text), evidence);
         }
         self.text = format!("was unreachable for the other nodes at {}", format_utc(lost_ms));
         let evidence = vec![host.recorder_evidence(

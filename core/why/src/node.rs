@@ -25,7 +25,10 @@ pub(crate) fn incident_time(facts: &AccountFacts, node: &NodeNow) -> Option<u64>
 }
 
 pub(crate) fn account(facts: &AccountFacts, node: &NodeNow) -> Explanation {
-    let mut account = outage(facts, node);
+    let mut account = match last(facts, node) {
+        Some(event) => outage(facts, node, event),
+        None => Explanation::nothing(&format!("host {}", facts.name(node.node))),
+    };
     for (at_ms, text) in node.findings.iter().cloned() {
         let claim = format!("The guard reports: {text}");
         let evidence = Evidence {
@@ -45,9 +48,9 @@ pub(crate) fn account(facts: &AccountFacts, node: &NodeNow) -> Explanation {
     account
 }
 
-fn outage(facts: &AccountFacts, node: &NodeNow) -> Explanation {
+/// Explains the outage that `event` belongs to.
+pub(crate) fn outage(facts: &AccountFacts, node: &NodeNow, event: &Record) -> Explanation {
     let (number, name) = (node.node, facts.name(node.node));
-    let Some(event) = last(facts, node) else { return Explanation::nothing(&format!("host {name}")) };
     let is_start = |event: &Record| event.is_start_of(number);
     // Find the daemon start that ended the outage. A host can provide its records of a failure only once its
     // daemon runs again.
@@ -81,12 +84,13 @@ fn outage(facts: &AccountFacts, node: &NodeNow) -> Explanation {
     let mut timeline = fate.claims.clone();
     timeline.extend(lost.into_iter().chain([event]).chain(start).map(|event| facts.claim(event)));
     Explanation {
-        verdict: if fate.is_known { Verdict::CauseFound } else { Verdict::NothingConclusive },
+        verdict: if fate.is_known() { Verdict::CauseFound } else { Verdict::NothingConclusive },
         headline: format!("Host {name} {}; {now}.", fate.text),
         at_ms: Some(event.at_ms),
         timeline,
         causes: fate.claims,
         contradictions: fate.contradictions,
         missing_evidence: fate.missing,
+        ..Explanation::default()
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::answer::{Claim, Evidence, Explanation, MissingEvidence, Source, Verdict, format_utc};
 use crate::facts::{AccountFacts, HostRecords, Record, VmNow};
-use crate::fate::{Fate, explain_last_boot, fate, find_oom_kill, was_running};
+use crate::fate::{Cause, Fate, explain_last_boot, fate, find_oom_kill, was_running};
 use alloc::{format, string::String, vec, vec::Vec};
 use holdfast_events::{Clue, Exit, NodeEvent, PowerRequest, VmEvent};
 
@@ -51,7 +51,7 @@ pub(crate) fn account(facts: &AccountFacts, vm: &VmNow) -> Explanation {
 }
 
 /// Explains an incident. Here and below, the headline lacks its subject: "was reset by command".
-fn explain(facts: &AccountFacts, name: &str, event: &Record) -> Option<Explanation> {
+pub(crate) fn explain(facts: &AccountFacts, name: &str, event: &Record) -> Option<Explanation> {
     Some(match *event.of_vm(name)? {
         VmEvent::Migrated { to, .. } => migrated(facts, name, event, to.0),
         VmEvent::Ended { exit, pid, .. } => ended(facts, name, event, exit, pid),
@@ -88,7 +88,7 @@ fn paused(facts: &AccountFacts, pause: &Record) -> Explanation {
     for host in absent {
         let fate = fate(facts, host.node, pause.at_ms);
         reasons.push(format!("{} {}", host.name, fate.text));
-        if !fate.is_known {
+        if !fate.is_known() {
             account.verdict = Verdict::NothingConclusive;
         }
         account.timeline.extend(fate.claims.clone());
@@ -113,13 +113,14 @@ fn taken_over(facts: &AccountFacts, start: &Record, node: u16, gone: u16) -> Exp
     let mut timeline = fate.claims.clone();
     timeline.push(facts.claim(start));
     Explanation {
-        verdict: if fate.is_known { Verdict::CauseFound } else { Verdict::NothingConclusive },
+        verdict: if fate.is_known() { Verdict::CauseFound } else { Verdict::NothingConclusive },
         headline,
         at_ms: Some(start.at_ms),
         timeline,
         causes: fate.claims,
         contradictions: fate.contradictions,
         missing_evidence: fate.missing,
+        ..Explanation::default()
     }
 }
 
@@ -171,7 +172,7 @@ fn ended(facts: &AccountFacts, name: &str, end: &Record, exit: Exit, pid: Option
         match rebooted.or_else(|| (exit == Exit::Lost).then(|| fate(facts, end.node, end.at_ms))) {
             Some(fate) => (format!("its host, {}, {}", facts.name(end.node), fate.text), fate),
             None => {
-                let mut fate = Fate { is_known: true, ..Fate::default() };
+                let mut fate = Fate { cause: Some(Cause::ProcessEnded), ..Fate::default() };
                 (why_ended(facts, name, exit, pid, end, &mut evidence, &mut fate.missing), fate)
             }
         };
@@ -179,13 +180,14 @@ fn ended(facts: &AccountFacts, name: &str, end: &Record, exit: Exit, pid: Option
     timeline.extend(evidence.iter().map(|e| Claim::new(e.text.clone(), vec![e.clone()])));
     let cause = Claim::new(format!("Virtual machine {name} ended: {why}."), evidence);
     Explanation {
-        verdict: if fate.is_known { Verdict::CauseFound } else { Verdict::NothingConclusive },
+        verdict: if fate.is_known() { Verdict::CauseFound } else { Verdict::NothingConclusive },
         headline: format!("ended at {}: {why}.", format_utc(end.at_ms)),
         at_ms: Some(end.at_ms),
         timeline,
         causes: fate.claims.into_iter().chain([cause]).collect(),
         contradictions: fate.contradictions,
         missing_evidence: fate.missing,
+        ..Explanation::default()
     }
 }
 

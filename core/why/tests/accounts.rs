@@ -1,5 +1,6 @@
 //! Table-driven tests that build accounts from the records of typical incidents.
 
+use holdfast_alarm::{Code, ObjectType, Problem, Subject};
 use holdfast_events::{Clue, Exit, Liveness, NodeEvent, PowerRequest, StallEvent, VmEvent};
 use holdfast_types::{NodeId, SegmentId, VolumeId};
 use holdfast_why::*;
@@ -74,13 +75,8 @@ fn ended_at(seconds: u64, exit: Exit, reason: &str, pid: Option<u32>) -> Record 
 
 /// Builds an account, and asserts that every claim has evidence and that the timeline is sorted.
 fn checked_account(object: Object, hosts: Vec<HostRecords>) -> Explanation {
-    let account = account(&AccountFacts {
-        network_alarms: Vec::new(),
-        object,
-        at_ms: None,
-        asked: (1, at(600)),
-        hosts,
-    });
+    let account =
+        account(&AccountFacts { problems: Vec::new(), object, at_ms: None, asked: (1, at(600)), hosts });
     for claim in account.timeline.iter().chain(&account.causes).chain(&account.contradictions) {
         assert!(!claim.evidence.is_empty(), "{claim:?}");
     }
@@ -125,7 +121,7 @@ fn why_explains_a_vm_whose_host_was_lost() {
         (
             recorded(&[before, stretch(1, 0, 40, 600)]),
             Verdict::CauseFound,
-            "froze for 33 s at 2027-01-15 03:12:07 UTC",
+            "stood still for 33 s at 2027-01-15 03:12:07 UTC: the host froze, or its daemon got no",
         ),
         (
             RecorderHistory {
@@ -409,7 +405,7 @@ fn the_requested_time_selects_the_incident() {
     let late = ended_at(7200, Exit::Panicked, "", None);
     let events = vec![ended(Exit::ShutDown, ""), late];
     let facts = |at_ms| AccountFacts {
-        network_alarms: Vec::new(),
+        problems: Vec::new(),
         object: web("stopped", None),
         at_ms,
         asked: (1, at(600)),
@@ -418,4 +414,64 @@ fn the_requested_time_selects_the_incident() {
     assert_eq!(incident_time(&facts(None)), Some(at(7200)));
     assert_eq!(incident_time(&facts(Some(at(0)))), Some(at(19)), "people name the minute");
     assert_eq!(incident_time(&facts(Some(at(0) - 86_400_000))), None);
+}
+
+/// Builds an alarm about node 1. Its summary is its code.
+fn alarm(code: Code, since: u64, ended: Option<u64>) -> KnownProblem {
+    let problem = Problem::new(code, Subject::new(ObjectType::Node, 1), code.entry().word.into());
+    KnownProblem { problem, alarm: Some(1), since_ms: at(since), ended_ms: ended.map(at) }
+}
+
+/// Asks about the cluster, two hours after `NIGHT`.
+fn of_cluster(hosts: Vec<HostRecords>, problems: Vec<KnownProblem>, seconds: Option<u64>) -> Explanation {
+    let object = Object::Cluster(Period::default());
+    account(&AccountFacts { object, at_ms: seconds.map(at), asked: (2, at(7200)), hosts, problems })
+}
+
+#[test]
+fn a_cause_leads_before_its_effects_and_risks_and_planned_work_never_lead() {
+    use Code::*;
+    let open = |code| alarm(code, 0, None);
+    for (problems, seconds, end) in [
+        (vec![open(BackupMissing), open(HostExposed)], None, "in that time."),
+        (vec![open(NodeStopped), open(CopiesMissing)], None, "in that time."),
+        (vec![open(NodeStopped), open(WritesBlocked)], None, "UTC: writes-blocked."),
+        (vec![open(WritesBlocked), open(DiskFailed)], None, "UTC: disk-failed. Effect: writes-blocked."),
+        (vec![open(NoQuorum), open(NodeDown)], None, "UTC: node-down. Effect: no-quorum."),
+        (vec![alarm(NodeDown, 0, Some(30)), open(VmPending)], None, "UTC: vm-pending."),
+        (vec![open(DiskSlow), alarm(NodeStuck, 7000, Some(7030))], None, "UTC: node-stuck."),
+        (vec![open(DiskSlow), alarm(NodeStuck, 7000, Some(7030))], Some(0), "UTC: disk-slow."),
+        (vec![open(DiskSlow)], Some(3600), "in that time."),
+    ] {
+        let account = of_cluster(hosts(Vec::new(), RecorderHistory::default()), problems, seconds);
+        assert!(account.headline.ends_with(end), "{end} {account:#?}");
+    }
+}
+
+#[test]
+fn an_outage_needs_most_witnesses_and_some_seconds_or_a_start_without_a_stop() {
+    let own = |seconds, happened| event(1, seconds, Clue::Node(happened));
+    let start = |seconds, run| own(seconds, NodeEvent::Started { run });
+    let dead = |by| event(by, 8, DEAD);
+    let alive = |seconds| {
+        event(2, seconds, Clue::Node(NodeEvent::Judged { node: NodeId(1), liveness: Liveness::Alive }))
+    };
+    for (events, started_ms, words) in [
+        (vec![dead(2), alive(40)], 0, "No incident"),
+        (vec![dead(2), dead(3), alive(9)], 0, "No incident"),
+        (vec![dead(2), dead(3), start(40, 1)], 9, "No incident"),
+        (vec![own(7, NodeEvent::Stopped), dead(2), dead(3), start(40, 2)], 9, "No incident"),
+        (vec![start(0, 1), start(40, 2)], 9, "Host kvm1 lost its daemon"),
+        (vec![dead(2), dead(3), alive(40)], 0, "Host kvm1 stood still for 33 s"),
+        (
+            vec![dead(2), dead(3), own(40, NodeEvent::Continued), alive(40)],
+            0,
+            "suspended by a signal for 33 s",
+        ),
+    ] {
+        let stretches = vec![stretch(1, 0, 0, 7), stretch(1, started_ms, 40, 600)];
+        let account =
+            of_cluster(hosts(events, RecorderHistory { stretches, ..Default::default() }), Vec::new(), None);
+        assert!(account.headline.contains(words) && account.other_faults.is_empty(), "{words}: {account:#?}");
+    }
 }

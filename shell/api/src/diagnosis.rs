@@ -3,6 +3,7 @@
 //! A [`Diagnosis`] has the fields of `holdfast diagnose --json` that the console shows, under the same names.
 
 use crate::endpoint::{Empty, Endpoint, Role};
+use crate::why::Explanation;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +26,9 @@ pub struct LogBundle {
 pub struct Diagnosis {
     /// The verdict.
     pub summary: DiagnosisSummary,
+    /// The explanation of `/v1/why`, if it has found a fault. The summary then has its headline.
+    #[serde(default)]
+    pub conclusion: Option<Explanation>,
     /// Causes that rules have found, the most likely first.
     pub causes: Vec<DiagnosedCause>,
     /// The selected lines of all hosts. Those with a time are in its order.

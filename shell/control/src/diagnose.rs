@@ -5,6 +5,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use holdfast_api::diagnosis::LogBundle;
+use holdfast_api::why::Explanation;
 use rustix::fs::{MemfdFlags, memfd_create};
 use std::fs::File;
 use std::io::{self, Write};
@@ -22,19 +23,22 @@ pub fn sibling_program(name: &str) -> PathBuf {
 pub struct ClusterLogs {
     files: Vec<File>,
     silent: Vec<String>,
+    conclusion: Option<File>,
 }
 
 impl ClusterLogs {
     /// Adds the bundle of a node. Without a valid one, the node counts as silent.
     pub fn add(&mut self, node: &str, bundle: Option<LogBundle>) -> io::Result<()> {
         match bundle.and_then(|bundle| STANDARD.decode(bundle.base64).ok()) {
-            Some(bytes) => {
-                let mut file = File::from(memfd_create(node.replace('/', "_"), MemfdFlags::CLOEXEC)?);
-                file.write_all(&bytes)?;
-                self.files.push(file);
-            }
+            Some(bytes) => self.files.push(in_memory(node, &bytes)?),
             None => self.silent.push(node.to_owned()),
         }
+        Ok(())
+    }
+
+    /// Adds the cluster's own explanation, with which the report begins.
+    pub fn conclude(&mut self, conclusion: &Explanation) -> io::Result<()> {
+        self.conclusion = Some(in_memory("conclusion", &serde_json::to_vec(conclusion)?)?);
         Ok(())
     }
 
@@ -50,15 +54,19 @@ impl ClusterLogs {
 
     /// Returns the arguments that give the logs to a child of this process. They are valid while `self` lives.
     pub fn arguments(&self, at_ms: Option<u64>) -> Vec<String> {
-        let files = self
-            .files
-            .iter()
-            .map(|file| format!("--fetched=/proc/{}/fd/{}", std::process::id(), file.as_raw_fd()));
+        let path = |file: &File| format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd());
+        let files = self.files.iter().map(|file| format!("--fetched={}", path(file)));
         files
+            .chain(self.conclusion.iter().map(|file| format!("--conclusion={}", path(file))))
             .chain(self.silent.iter().map(|node| format!("--silent={node}")))
-            .chain(at_argument(at_ms))
+            .chain(time_argument("at", at_ms))
             .collect()
     }
+}
+
+fn in_memory(name: &str, bytes: &[u8]) -> io::Result<File> {
+    let mut file = File::from(memfd_create(name.replace('/', "_"), MemfdFlags::CLOEXEC)?);
+    file.write_all(bytes).map(|()| file)
 }
 
 /// Wraps the output of `holdfast collect`.
@@ -66,8 +74,8 @@ pub(crate) fn bundle(bytes: &[u8]) -> LogBundle {
     LogBundle { base64: STANDARD.encode(bytes) }
 }
 
-/// Formats `--at`. Returns `None` also for a time beyond all dates.
-pub fn at_argument(at_ms: Option<u64>) -> Option<String> {
+/// Formats an option such as `--at`. Returns `None` also for a time beyond all dates.
+pub fn time_argument(option: &str, at_ms: Option<u64>) -> Option<String> {
     let at = time::OffsetDateTime::from_unix_timestamp((at_ms? / 1000) as i64).ok()?;
-    Some(format!("--at={}T{:02}:{:02}:{:02}Z", at.date(), at.hour(), at.minute(), at.second()))
+    Some(format!("--{option}={}T{:02}:{:02}:{:02}Z", at.date(), at.hour(), at.minute(), at.second()))
 }

@@ -1,7 +1,7 @@
 //! Collects this host's logs for other nodes. A child process does the work, so the daemon parses no log.
 
 use crate::Shared;
-use crate::diagnose::{at_argument, bundle, sibling_program};
+use crate::diagnose::{bundle, sibling_program, time_argument};
 use holdfast_api::diagnosis::LogBundle;
 use serde::{Deserialize, Serialize};
 use std::process::Stdio;
@@ -36,7 +36,7 @@ pub(super) async fn collect(shared: &Shared, request: LogRequest) -> Result<LogB
         timeout_at(deadline, COLLECTING.lock()).await.map_err(|_| "it is busy with other collections")?;
     let mut command = Command::new(sibling_program(PROGRAM));
     command.args(["collect", "--output=-", "--max-kib", &request.max_kib.min(MAX_NODE_KIB).to_string()]);
-    command.arg("--dir").arg(shared.dir.path()).args(at_argument(request.at_ms));
+    command.arg("--dir").arg(shared.dir.path()).args(time_argument("at", request.at_ms));
     Some(run(command, deadline).await?)
         .filter(|bytes| bytes.len() <= MAX_NODE_KIB << 10)
         .map(|bytes| bundle(&bytes))

@@ -23,6 +23,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 /// Maximum number of volumes listed in one event.
@@ -103,8 +104,7 @@ impl Events {
     }
 
     /// Logs an event, or only counts it if it repeats a recent event.
-    fn append_unless_repeated(&self, segment: Option<SegmentId>, topic: Topic, event: Event) {
-        let event = self.describe(event);
+    fn append_unless_repeated(&self, segment: Option<SegmentId>, topic: Topic, event: Entry) {
         let first = self.repeats().admit(Instant::now(), segment, topic, event);
         self.append_all(first);
     }
@@ -122,6 +122,15 @@ impl Events {
             let due = self.repeats().take_due(Instant::now());
             self.append_all(due);
         }
+    }
+
+    /// Logs each SIGCONT, which tells a suspended daemon from a frozen host. Runs until the node stops.
+    pub async fn log_continuations(self) -> anyhow::Result<()> {
+        let mut signals = signal(SignalKind::from_raw(rustix::process::Signal::CONT.as_raw()))?;
+        while signals.recv().await.is_some() {
+            self.record(NodeEvent::Continued);
+        }
+        Ok(())
     }
 
     /// Logs that a VM process on this host has exited.
@@ -246,7 +255,7 @@ impl Events {
                 };
                 // A segment that cannot be activated gets another grant every few seconds.
                 match down.is_empty() && up.is_empty() {
-                    true => self.append_unless_repeated(None, Topic::Grants, event.into()),
+                    true => self.append_unless_repeated(None, Topic::Grants, self.describe(event.into())),
                     false => self.record(event),
                 }
             }
@@ -318,11 +327,15 @@ impl Events {
                 StallEvent::Stalled { segment, waited_ms: since.as_millis(), report }.into()
             }
             ReplicationEvent::Resumed => StallEvent::Resumed { segment, report }.into(),
+            ReplicationEvent::BadBlock { replica, .. } => {
+                CopyEvent::BadBlock { segment, disk: replica.disk, report }.into()
+            }
             _ => CopyEvent::Replication { segment, level, report }.into(),
         };
+        let logged = with_change(self.describe(logged), event);
         match Topic::of(event) {
             Some(topic) => self.append_unless_repeated(Some(segment), topic, logged),
-            None => self.record(logged),
+            None => self.append_all([logged]),
         }
     }
 
@@ -370,6 +383,23 @@ fn objects_of_task(map: &ClusterMap, task: TaskId) -> Vec<Object> {
     subject.into_iter().chain(vm.map(|vm| Subject::Vm(vm.id))).map(|it| object_of(map, it)).collect()
 }
 
+/// Adds the words by which scripts and the rules of `diagnose` tell the events of the kind `replication` apart.
+fn with_change(entry: Entry, event: &ReplicationEvent) -> Entry {
+    use ReplicationEvent as E;
+    let (change, replica) = match event {
+        E::Superseded { .. } => return entry.about("change", "superseded"),
+        E::Unreadable { .. } => return entry.about("change", "unreadable"),
+        E::Dropping { replica, .. } => ("dropped", replica),
+        E::OneCopyLeft { replica } => ("last-copy", replica),
+        E::ResyncStarted { replica, .. } | E::ResyncFinished { replica, .. } | E::Adding { replica } => {
+            ("resync", replica)
+        }
+        E::BadBlock { replica, .. } | E::Healed { replica, .. } => ("bad-block", replica),
+        _ => return entry,
+    };
+    entry.about("change", change).about("copy", replica.node)
+}
+
 fn path_change(event: &PathEvent) -> PathChange {
     match event {
         PathEvent::Lossy(node, packets) => {
@@ -409,6 +439,7 @@ fn disk_event(disk: DiskId, event: &StoreEvent) -> Event {
         StoreEvent::DiskKeepsUp { .. } => DiskEvent::SpeedRecovered { disk, report }.into(),
         StoreEvent::BackingFull => DiskEvent::BackingFull { disk, report }.into(),
         StoreEvent::BackingSpaceAvailable => DiskEvent::BackingRecovered { disk, report }.into(),
-        _ => DiskEvent::Faulty { disk, report }.into(),
+        StoreEvent::DiskFailed { .. } => DiskEvent::Failed { disk, report }.into(),
+        _ => DiskEvent::Damaged { disk, report }.into(),
     }
 }

@@ -95,6 +95,7 @@ pub async fn run(
     tasks.spawn(refusals::report(services.shared()));
     tasks.spawn(refusals::report_browsers(services.clone()));
     tasks.spawn(services.events.clone().log_repeats());
+    tasks.spawn(services.events.clone().log_continuations());
     tasks.spawn(scrub::run(services.clone()));
     tasks.spawn(snapshots::schedules::take_snapshots(services.shared()));
     tasks.spawn(snapshots::schedules::start_backup_jobs(services.shared()));

@@ -35,6 +35,7 @@ fn fail_over_from_stuck_thread(thread: &str, name: &str) {
         .expect("a write");
     record_measurement(format!("takeover from a stuck {thread}"), began.elapsed(), Duration::from_secs(15));
     cluster.wait_alarm(other, "node-stuck", &format!("the {thread}"));
+    cluster.wait_diagnosed(other, &[&format!("node-{stuck}"), &format!("the {thread}")]);
     drop(held);
     cluster.wait_healthy();
 }

@@ -97,6 +97,7 @@ fn a_full_data_folder_ends_no_daemon_and_no_session_and_is_written_again_when_th
             reports_problem(&cluster, asked)
         });
         until("it says so itself", LIMIT, || reports_problem(&cluster, victim));
+        cluster.wait_diagnosed(asked, &[&format!("node {victim} {PROBLEM_TEXT}"), "No space left"]);
         wait_more(&writers, 500);
         until("a change is made without it", LIMIT, || {
             cluster.try_cli(asked, &["volume", "create", "without", "--size", "64M"]).is_ok()

@@ -1,8 +1,15 @@
-//! Tests `holdfast diagnose --cluster` and the console's diagnosis, after a node has lost its power.
+//! Tests `holdfast diagnose --cluster` and the console's diagnosis. The tests of other faults check the first line
+//! too, with `wait_diagnosed`.
 
 use holdfast_tests::browser::Browser;
-use holdfast_tests::cluster::Cluster;
-use holdfast_tests::process::binary;
+use holdfast_tests::cluster::{Cluster, VOLUME};
+use holdfast_tests::disk_image::DiskImage;
+use holdfast_tests::hosts::{self, isolated};
+use holdfast_tests::pattern::content;
+use holdfast_tests::process::{Signal, binary};
+use holdfast_tests::wait::{LIMIT, assert_in_time};
+use holdfast_tests::wired::{drop_from, three_hosts};
+use holdfast_tests::{until, wait_for};
 use serde_json::Value;
 use std::process::Command;
 
@@ -56,6 +63,59 @@ fn a_diagnosis_reads_the_nodes_that_answer_and_names_the_others() {
 }
 
 #[test]
+fn an_orderly_restart_is_no_fault_but_a_suspended_daemon_and_a_killed_one_are() {
+    let mut cluster = Cluster::start(3);
+    let console =
+        |cluster: &Cluster| wait_for("a diagnosis", LIMIT, || cluster.request(1, "GET", "/v1/diagnosis"));
+    cluster.stop_node(3);
+    let stopped = cluster.json(1, &["why"]);
+    assert_in_time(stopped["at_ms"].is_null(), stopped);
+    cluster.start_node(3);
+    cluster.wait_healthy();
+    let healthy = console(&cluster);
+    assert_in_time(
+        healthy["conclusion"].is_null() && !healthy["causes"].to_string().contains("Holdfast"),
+        healthy,
+    );
+
+    cluster.signal(2, Signal::Stop);
+    cluster.wait_alarm(1, "node-down", "node-2");
+    let said = cluster.cli(1, &["why", "node-2"]);
+    assert!(said.contains("still down. Open alarm: node 2 (node-2) does not answer"), "{said}");
+    cluster.signal(2, Signal::Cont);
+    cluster.wait_diagnosed(1, &["Host node-2 had its daemon suspended by a signal"]);
+
+    cluster.kill(3);
+    cluster.start_node(3);
+    let killed = ["Host node-3 lost its daemon", "killed or crashed"];
+    cluster.wait_diagnosed(1, &killed);
+    let report = console(&cluster);
+    assert!(report["summary"]["headline"].to_string().contains(killed[0]), "{report:#}");
+    assert_eq!(report["summary"]["verdict"], "cause-found");
+    assert!(report["conclusion"]["other_faults"].to_string().contains("suspended"), "{report:#}");
+}
+
+#[test]
+fn a_path_that_works_in_one_direction_is_named() {
+    isolated(|| {
+        let cluster = three_hosts();
+        drop_from("port2", &format!("ip daddr {}", hosts::address(3)));
+        cluster.wait_diagnosed(1, &["loses all packets on the path from node 2 to node 3"]);
+    });
+}
+
+#[test]
+fn a_flipped_bit_in_the_header_of_a_journal_batch_is_named() {
+    let mut cluster = Cluster::start(1);
+    (0..8).for_each(|block| cluster.fill(VOLUME, block..block + 1, 1));
+    until("the blocks are written back", LIMIT, || DiskImage::open(cluster.disk(1)).holds(&content(7, 1)));
+    cluster.stop_node(1);
+    DiskImage::open(cluster.disk(1)).flip_bit_in_batch_header(&content(3, 1));
+    cluster.start_node(1);
+    cluster.wait_diagnosed(1, &["Host node-1 reported a fault of disk", "the journal's metadata"]);
+}
+
+#[test]
 #[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
 fn an_alarm_in_the_console_leads_to_a_diagnosis_with_a_timeline() {
     let (cluster, dead) = cluster_without_node_3();
@@ -65,7 +125,12 @@ fn an_alarm_in_the_console_leads_to_a_diagnosis_with_a_timeline() {
     browser.evaluate(
         "[...document.querySelectorAll('button')].find((it) => it.textContent === 'Diagnose').click()",
     );
-    browser.wait_text(&[&format!("No logs came from {dead}"), "Timeline", "node 3 is not heard"]);
+    browser.wait_text(&[
+        &format!("No logs came from {dead}"),
+        &format!("Host {dead} became unreachable"),
+        "Timeline",
+        "node 3 is not heard",
+    ]);
     assert_ne!(browser.evaluate("document.querySelectorAll('.lanes circle').length"), 0);
     assert_eq!(browser.errors(), [""; 0]);
 }

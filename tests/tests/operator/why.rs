@@ -35,6 +35,7 @@ fn the_host_that_lost_its_power_is_named_and_the_cause_once_it_is_back() {
         assert_eq!(account["verdict"], "nothing-conclusive", "{account:#}");
         let missing = format!("the flight recorder of node-{home}");
         assert!(account["missing_evidence"].to_string().contains(&missing), "{account:#}");
+        cluster.wait_diagnosed(other, &[&format!("Host node-{home} became unreachable"), "still down"]);
 
         simulate_reboot(cluster.folder());
         cluster.start_node(home);
@@ -55,6 +56,7 @@ fn the_host_that_lost_its_power_is_named_and_the_cause_once_it_is_back() {
             &format!("node:{home}"),
             &[&format!("Host node-{home} {cause}"), "its daemon has been running since"],
         );
+        cluster.wait_diagnosed(other, &[&format!("Host node-{home} {cause}")]);
     });
 }
 
@@ -74,6 +76,7 @@ fn a_partition_is_distinguished_from_a_power_loss() {
         });
         cluster.hosts().heal(home);
         wait_headline(&cluster, "web", &[&format!("its host, node-{home}, was cut off from the others at")]);
+        cluster.wait_diagnosed(home, &[&format!("Host node-{home} was cut off from the others")]);
     });
 }
 
@@ -86,6 +89,7 @@ fn a_qemu_that_was_killed_is_named_with_its_host_and_so_is_a_host_without_memory
     cluster.signal_vms(home, Signal::Kill);
     let killed = format!("its QEMU on node-{home} was killed or crashed");
     wait_headline(&cluster, "web", &[&killed, "started again"]);
+    cluster.wait_diagnosed(1, &["Virtual machine web", &killed]);
 
     let home = cluster.wait_vm_runs("web", None);
     let pids = cluster.vm_pids(home);

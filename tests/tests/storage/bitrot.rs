@@ -89,6 +89,7 @@ fn a_flipped_bit_that_nobody_reads_is_found_by_the_scrub_healed_and_reported() {
         what.contains("volume demo, segment 0: 1 bad block") && what.contains("wrong checksum; 1 repaired")
     );
     assert_eq!(found[0]["level"], "warning");
+    cluster.wait_diagnosed(owner, &["reported a fault", "block", &format!("on node {node}")]);
     let metrics: Vec<f64> = (1..=3).map(|n| cluster.metric(n, "holdfast_scrub_findings_total")).collect();
     assert!(metrics.iter().sum::<f64>() >= 1.0, "{metrics:?}");
     cluster.wait_healthy();
@@ -251,7 +252,8 @@ fn an_unreadable_page_at_startup_costs_a_copy_and_not_the_disk() {
 
 #[test]
 fn a_page_that_is_damaged_in_service_is_repaired_without_client_errors() {
-    check_page_damage(Cluster::start(3), true, flip_bit_in_page);
+    check_page_damage(Cluster::start(3), true, flip_bit_in_page)
+        .wait_diagnosed(1, &["a fault of disk", "metadata page"]);
 }
 
 /// Starts a node with a damaged disk and returns the log line that rejects the disk.
@@ -289,6 +291,7 @@ fn check_disk_refused(damage: impl Fn(&mut Cluster, usize), words: &[&str]) {
     let path = cluster.disk(node).display().to_string();
     let line = format!("disk {path} of node {node} is missing or cannot be used");
     until("status names the disk", LIMIT, || cluster.cli(1, &["status"]).contains(&line));
+    cluster.wait_diagnosed(1, &[&line, words[0]]);
     // The other nodes keep serving I/O.
     client.write(0, &content(0, 2)).expect("a write meanwhile");
     assert_version(0, &client.read(0, BLOCK).expect("a read meanwhile"), 2);
@@ -349,6 +352,7 @@ fn a_full_disk_loses_nothing_and_continues_after_space_is_given_back() {
         cluster.cli(1, &["status"]).contains("is full: writes of new data fail")
     });
     assert_eq!(cluster.events("disk-full").len(), 1);
+    cluster.wait_diagnosed(1, &["of node 1 is full"]);
     let freed: u32 = 128 << 20;
     // Acknowledged data stays readable on a full disk, and freed space is reused.
     verify(&cluster, freed.into()..written);

@@ -52,6 +52,7 @@ fn a_majority_that_was_built_from_a_wrong_copy_decides_nothing_and_an_operator_c
     cluster.wait_healthy();
     assert_eq!(cluster.full_check()["findings"].as_array().map(Vec::len), Some(1));
     cluster.wait_alarm(right, "copies-differ", "holdfast volume resolve demo --keep");
+    cluster.wait_diagnosed(right, &["volume demo has copies that hold different data"]);
     let refusal = cluster.refused(right, &["volume", "set", VOLUME, "--copies", "1", "--yes"]);
     assert!(refusal.contains("the copies of volume 'demo' differ"), "{refusal}");
     cluster.run(right, &format!("volume resolve {VOLUME} --keep node-{right} --yes"));

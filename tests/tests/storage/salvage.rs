@@ -59,6 +59,7 @@ fn a_segment_whose_copies_all_lost_a_page_waits_until_it_is_salvaged() {
     let advice = advice_of_alarm(&cluster, "copies-damaged");
     assert!(advice.contains(&format!("`holdfast volume salvage {VOLUME}`")), "{advice}");
     until("the cluster is stalled", LIMIT, || cluster.query_any(&["status"])["health"] == "stalled");
+    cluster.wait_diagnosed(1, &["volume demo", "damaged metadata and no usable copy"]);
     cluster.cli(1, &["volume", "salvage", VOLUME, "--yes"]);
     cluster.wait_healthy();
     let mut client = connect(&cluster);
@@ -78,6 +79,7 @@ fn a_block_that_no_copy_can_read_is_an_alarm_until_it_is_overwritten() {
         assert_eq!(refused_with(&error), Some(EIO));
     }
     let advice = advice_of_alarm(&cluster, "blocks-unreadable");
+    cluster.wait_diagnosed(1, &["volume demo has blocks that no copy can read"]);
     assert!(advice.contains(&format!("`holdfast volume check {VOLUME}`")), "{advice}");
     let logged = cluster.replication_events("is readable");
     assert!(logged.len() < 5, "repeats are only counted: {logged:?}");

@@ -68,6 +68,7 @@ fn while_an_owners_disk_hangs_other_nodes_serve() {
     let (powered, cluster) = powered();
     let owner = cluster.owner(0);
     hang_under_writes(owner, &powered, &cluster, "the owner", OWNER_GOAL);
+    cluster.wait_diagnosed(owner, &["disk", &format!("node-{owner}"), "does not answer"]);
 }
 
 #[test]

@@ -48,6 +48,7 @@ fn while_an_owners_disk_is_slow_other_nodes_serve() {
     }
     let status = cluster.json(victim, &["status"]);
     assert_in_time(status["health"] == "degraded", format!("{status:#}"));
+    cluster.wait_diagnosed(victim, &[&format!("of node {victim} is slow")]);
     assert_in_time(cluster.metric(victim, "holdfast_disks_slow") == 1.0, "the disk is slow, not silent");
     powered.slow_down(victim, Duration::ZERO);
     until("nobody complains any more", LIMIT, || {
@@ -116,6 +117,7 @@ fn a_leader_whose_data_folder_is_on_a_slow_disk_hands_over_leadership() {
     );
     let line = format!("node {victim} is slow to write its control plane state");
     until("every node names it", LIMIT, || cluster.all_report_problem(&line));
+    cluster.wait_diagnosed(asked, &[&line]);
     let mut times: Vec<Duration> = (0..9).map(|_| change()).filter(|c| c.0).map(|c| c.1).collect();
     times.sort_unstable();
     assert_in_time(times.len() > 5, format!("changes fail: {times:?}"));

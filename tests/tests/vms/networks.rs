@@ -58,12 +58,18 @@ fn guests_on_two_hosts_reach_each_other_and_a_host_without_the_bridge_gets_no_vm
         assert_eq!(cluster.vm("web")["interfaces"][0]["network"], "lan");
         wait_reached(&cluster, "web", "db");
 
+        let began = std::time::SystemTime::now();
         cluster.type_into(
             "db",
             1,
             "ip link set eth0 down; ip link set eth0 address 02:00:00:00:00:09 up; ping -c 1 -W 1 10.9.0.7\n",
         );
         cluster.wait_event("vm-frames-dropped", "db", "--allow mac-spoofing");
+        cluster.wait_diagnosed_since(
+            1,
+            began,
+            &["the filter of virtual machine db has dropped", "--allow mac-spoofing"],
+        );
         let interface = &cluster.vm("db")["interfaces"][0];
         assert!(interface["dropped_frames"]["mac-spoofing"].as_u64() > Some(0), "{interface}");
         cluster.type_into(

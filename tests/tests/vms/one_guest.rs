@@ -40,6 +40,7 @@ fn a_daemon_in_a_crash_loop_loses_its_vm_and_an_alarm_says_why() {
     });
     record_measurement("failover from a crash loop", began.elapsed(), Duration::from_secs(20));
     cluster.wait_alarm(other, "node-crashing", "exits after each start");
+    cluster.wait_diagnosed(other, &[&format!("node-{home}"), "exits after each start"]);
 
     lists.iter().for_each(|path| std::fs::write(path, &whole).expect("written"));
     cluster.start_node(home);

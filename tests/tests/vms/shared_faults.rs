@@ -91,12 +91,14 @@ fn a_guest_outlasts_a_switch_whose_port_returns_late_and_is_shown_as_frozen_mean
             problems.contains("vm-frozen") && problems.contains("io-waiting")
         });
         assert_eq!(cluster.json(home, &["vm", "show", "web"])["state"], "frozen");
+        cluster.wait_diagnosed(home, &["became unreachable", "The same happened to", "Effect:"]);
 
         cluster.hosts().heal(second);
         wait_for_majority(&cluster, second, true);
         assert!(!holds_within(PAST_TAKEOVER, || guest.has_moved(&cluster)));
         cluster.hosts().heal(home);
         guest.assert_continues(&cluster);
+        cluster.wait_diagnosed(home, &["was cut off from the others", "The same happened to"]);
     });
 }
 
@@ -159,6 +161,7 @@ fn a_vm_returns_after_three_power_cuts_and_prefers_a_host_without_quarantine() {
             cluster.run(1, "node ls").matches("quarantined").count() == 3
         });
         assert_eq!(cluster.vm("web")["ended"]["cause"], "lost");
+        cluster.wait_diagnosed(1, &["was reset or lost power", "node-1", "node-2", "node-3"]);
         let spared = cluster.wait_vm_runs("web", None) % 3 + 1;
         for line in [&format!("node end-quarantine {spared}"), "vm stop web", "vm start web"] {
             cluster.run(1, line);

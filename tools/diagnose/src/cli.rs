@@ -19,10 +19,10 @@ use holdfast_grammar::{NODE_OPTIONS, PROGRAM, collect_command, diagnose_command,
 use indicatif::ProgressStyle;
 
 use crate::collect::{Limit, Sources};
-use crate::model::Report;
+use crate::model::{Report, Verdict};
 use crate::report::{Lang, chinese, html, pack, pdf, terminal};
 use crate::window::TimeArg;
-use crate::{Options, analyse, collect};
+use crate::{Options, analyse, collect, conclusion};
 
 /// Runs `diagnose`, with `collect` as an additional subcommand. If the program name in `args` is `holdfast`,
 /// the main binary has forwarded its own command line. `args` is then parsed as `holdfast diagnose ...` or
@@ -212,14 +212,20 @@ fn analyse_and_print(matches: &ArgMatches, bundles: &[PathBuf]) -> ExitCode {
         Err(e) => return fail(&e),
     };
     let lang = if matches.get_one::<String>("lang").is_some_and(|l| l == "zh") { Lang::Zh } else { Lang::En };
-    let report = match with_progress(|progress| analyse(bundles, &options, progress)) {
+    let mut report = match with_progress(|progress| analyse(bundles, &options, progress)) {
         Ok(report) => report,
         Err(e) => return fail(&e.to_string()),
     };
+    if let Some(path) = matches.get_one::<PathBuf>("conclusion") {
+        match conclusion::read(path) {
+            Ok(conclusion) => conclusion::lead_with(&mut report, conclusion),
+            Err(e) => return fail(&format!("cannot read the cluster's conclusion: {e}; ask `holdfast why`")),
+        }
+    }
     if let Err(e) = output(matches, &report, lang) {
         return fail(&e);
     }
-    ExitCode::from(u8::from(report.causes.is_empty()))
+    ExitCode::from(u8::from(report.summary.verdict != Verdict::CauseFound))
 }
 
 fn output(matches: &ArgMatches, report: &Report, lang: Lang) -> Result<(), String> {

@@ -77,19 +77,20 @@ pub fn diagnose_command() -> Command {
                 .long("cluster")
                 .action(ArgAction::SetTrue)
                 .conflicts_with("live")
-                .help("Read the logs of every node that answers; --at is then in UTC"),
+                .help("Read the logs of every node that answers; times are then in UTC"),
         )
-        // `holdfast` passes on the result of --cluster in these two.
+        // `holdfast` passes on the result of --cluster in these three.
+        .arg(Arg::new("conclusion").long("conclusion").value_parser(value_parser!(PathBuf)).hide(true))
         .arg(Arg::new("fetched").long("fetched").action(ArgAction::Append).value_parser(value_parser!(PathBuf)).hide(true))
         .arg(Arg::new("silent").long("silent").value_name("HOST").action(ArgAction::Append).hide(true))
         .arg(Arg::new("at").long("at").value_name("TIME").overrides_with("at").help( "When the incident was noticed, such as 18:14 or 2016-01-07T18:14 [default: the worst moment in the logs]",
         ))
         .arg(
-            Arg::new("since").long("since").value_name("TIME").help(
+            Arg::new("since").long("since").overrides_with("since").value_name("TIME").help(
                 "Only facts from this time on, such as 2016-01-07T18:00:00+08:00",
             ),
         )
-        .arg(Arg::new("until").long("until").value_name("TIME").help("Only facts before this time"))
+        .arg(Arg::new("until").long("until").overrides_with("until").value_name("TIME").help("Only facts before this time"))
         .arg(Arg::new("host").long("host").value_name("NAME").help("Only facts of this host"))
         .arg(
             Arg::new("lang")

@@ -4,8 +4,9 @@ use crate::context::Context;
 use crate::routes::Routes;
 use futures::StreamExt;
 use holdfast_api::diagnosis::{DIAGNOSIS, Diagnosis, IncidentQuery, LOGS, LogBundle};
+use holdfast_api::why::ClusterWhyQuery;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_control::diagnose::{ClusterLogs, at_argument, sibling_program};
+use holdfast_control::diagnose::{ClusterLogs, sibling_program, time_argument};
 use holdfast_control::diagnosis::{LogRequest, MAX_NODE_KIB, PROGRAM, RUN_TIMEOUT, run};
 use holdfast_control::node_requests::{NodeAnswer, NodeRequest};
 use holdfast_control::view;
@@ -63,6 +64,9 @@ impl Context {
         };
         let (mut answers, mut logs) =
             (futures::stream::iter(nodes).map(ask).buffer_unordered(NODES_AT_ONCE), ClusterLogs::default());
+        let conclusion =
+            self.clone().why_cluster(ClusterWhyQuery { at_ms: query.at_ms, ..Default::default() }).await?;
+        logs.conclude(&conclusion).map_err(|error| failed(error.to_string()))?;
         let mut refusal = None;
         while let Some((name, answer)) = answers.next().await {
             let bundle = answer.ok().and_then(|bundle| bundle.map_err(|error| refusal = Some(error)).ok());
@@ -92,7 +96,7 @@ impl Context {
 }
 
 fn check(query: IncidentQuery) -> Result<IncidentQuery, ApiError> {
-    match (query.at_ms, at_argument(query.at_ms)) {
+    match (query.at_ms, time_argument("at", query.at_ms)) {
         (Some(at_ms), None) => Err(ApiError::new(
             ErrorKind::Invalid,
             format!("at_ms={at_ms} is no time in milliseconds since 1970"),

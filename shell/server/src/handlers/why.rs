@@ -3,25 +3,32 @@
 use super::named::Named;
 use crate::context::Context;
 use crate::routes::Routes;
-use holdfast_api::ApiError;
+use holdfast_alarm::{ObjectType, Problem};
 use holdfast_api::cluster::Health;
 use holdfast_api::events::Event;
 use holdfast_api::vms::VmState;
-use holdfast_api::why::{Explanation, WHY, WhyQuery};
+use holdfast_api::why::{ClusterWhyQuery, Explanation, WHY, WHY_CLUSTER, WhyQuery};
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_cluster::ClusterMap;
 use holdfast_control::node_requests::{NodeAnswer, NodeRequest};
 use holdfast_control::why::{HistoryReply, HistoryRequest};
-use holdfast_control::{network_check, unix_seconds, view};
+use holdfast_control::{health, unix_ms, unix_seconds, view};
+use holdfast_health::SegmentHealth;
 use holdfast_types::NodeId;
 use holdfast_why::{
-    AccountFacts, HostRecords, NodeNow, Object, Record, VmNow, VolumeNow, account, incident_time,
+    AccountFacts, HostRecords, KnownProblem, NodeNow, Object, Period, Record, VmNow, VolumeNow, account,
+    incident_time,
 };
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Timeout for a node's reply. A loaded host needs several seconds to read its flight recorder.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn routes(routes: Routes) -> Routes {
-    routes.on(&WHY, |ask| ask.node.why(ask.path, ask.query))
+    routes
+        .on(&WHY, |ask| ask.node.why(ask.path, ask.query))
+        .on(&WHY_CLUSTER, |ask| ask.node.why_cluster(ask.query))
 }
 
 /// Returns `None` for a clue that only another version knows.
@@ -36,9 +43,71 @@ fn decode(event: Event) -> Option<Record> {
     })
 }
 
+/// Returns true if a problem belongs into the account of an object. A node's account lists its guard's findings
+/// instead of their alarms.
+fn concerns(map: &ClusterMap, named: &Named, Problem { code, subject, .. }: &Problem) -> bool {
+    let is_on = |node: NodeId| match subject.object_type {
+        ObjectType::Cluster | ObjectType::Network => code.is_network_fault(),
+        ObjectType::Disk => map.disks_of(node).any(|disk| disk.id.to_string() == subject.id),
+        _ => subject.nodes().any(|own| own == node),
+    };
+    let is = |object_type, name: &str| subject.object_type == object_type && subject.id == name;
+    match named {
+        Named::Node(node) => is_on(*node) && !code.is_from_guard(),
+        Named::Volume(volume) => is(ObjectType::Volume, &volume.name),
+        Named::Vm(vm) => {
+            let mut hosts =
+                vm.run.map(|run| run.node).into_iter().chain(vm.ended.as_ref().map(|ended| ended.node));
+            let mut unused =
+                map.networks.keys().filter(|name| vm.spec.interfaces.iter().all(|it| it.network != **name));
+            let is_foreign =
+                unused.any(|name| is(ObjectType::Network, name) || subject.link_name() == Some(name));
+            is(ObjectType::Vm, &vm.name) || code.is_network_fault() && hosts.any(is_on) && !is_foreign
+        }
+    }
+}
+
+/// Runs `work` beside the control thread, because a large cluster has a million events.
+async fn think<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| ApiError::new(ErrorKind::Internal, format!("the explanation failed: {error}")))
+}
+
 impl Context {
-    async fn account(&self, text: &str, at_ms: Option<u64>) -> Result<Explanation, ApiError> {
-        let object = self.find_object(text).await?;
+    /// Returns all alarms, and then the current problems that have none.
+    fn known_problems(&self, map: &ClusterMap) -> Vec<KnownProblem> {
+        let alone = Some(view::Connectivity::now(&self.services)).filter(view::Connectivity::lost_majority);
+        let current =
+            health::problems(&self.services, map, &SegmentHealth::new(map), alone.as_ref(), Vec::new());
+        let (mut unraised, now_ms) = (BTreeSet::from_iter(current.iter().map(Problem::key)), unix_ms());
+        let mut known = Vec::new();
+        for alarm in map.alarms.iter().flat_map(|registry| registry.alarms.values()) {
+            // An alarm stays active for a while after its problem has ended.
+            let lasts = alarm.is_active() && unraised.remove(&alarm.key());
+            known.push(KnownProblem {
+                problem: alarm.last_problem(),
+                alarm: Some(alarm.id),
+                since_ms: alarm.since.as_millis(),
+                ended_ms: (!lasts).then(|| alarm.ended.map_or(now_ms, |ended| ended.as_millis())),
+            });
+        }
+        known.extend(current.iter().filter(|problem| unraised.contains(&problem.key())).map(|problem| {
+            KnownProblem {
+                problem: problem.clone(),
+                alarm: None,
+                since_ms: problem.since_ms.unwrap_or(now_ms),
+                ended_ms: None,
+            }
+        }));
+        known
+    }
+
+    async fn account(
+        &self,
+        object: Object,
+        problems: Vec<KnownProblem>,
+        at_ms: Option<u64>,
+    ) -> Result<Explanation, ApiError> {
         let map = view::observed_map(&self.services);
         let read = |_, answer| match answer {
             NodeAnswer::Past(HistoryReply::Events(events)) => events,
@@ -56,24 +125,10 @@ impl Context {
             events: events.remove(node).map(|events| events.into_iter().filter_map(decode).collect()),
             recorded: None,
         };
-        let asked = (self.services.node.0, unix_seconds().as_millis());
-        let network_alarms = match self.find_named(&map, text)? {
-            Named::Node(node) => network_check::alarms_of(&map, &[node], None),
-            Named::Vm(vm) => {
-                let hosts =
-                    vm.run.map(|run| run.node).into_iter().chain(vm.ended.as_ref().map(|ended| ended.node));
-                network_check::alarms_of(&map, &Vec::from_iter(hosts), Some(vm))
-            }
-            Named::Volume(_) => Vec::new(),
-        };
-        let mut facts = AccountFacts {
-            object,
-            network_alarms,
-            at_ms,
-            asked,
-            hosts: map.nodes.keys().map(host).collect(),
-        };
-        let Some(around_ms) = incident_time(&facts) else { return Ok(account(&facts)) };
+        let (asked, hosts) = ((self.services.node.0, unix_ms()), map.nodes.keys().map(host).collect());
+        let facts = AccountFacts { object, problems, at_ms, asked, hosts };
+        let (around_ms, mut facts) = think(move || (incident_time(&facts), facts)).await?;
+        let Some(around_ms) = around_ms else { return think(move || account(&facts)).await };
         let read = |_, answer| match answer {
             NodeAnswer::Past(HistoryReply::Recorded(recorded)) => recorded,
             _ => None,
@@ -82,7 +137,7 @@ impl Context {
         let mut recorded =
             self.services.peers.ask_nodes(&map, answering, REPLY_TIMEOUT, request, read).await.answered;
         facts.hosts.iter_mut().for_each(|host| host.recorded = recorded.remove(&NodeId(host.node)));
-        Ok(account(&facts))
+        think(move || account(&facts)).await
     }
 
     async fn find_object(&self, text: &str) -> Result<Object, ApiError> {
@@ -120,6 +175,16 @@ impl Context {
     /// Returns the incident report for a VM, node or volume; the name is looked up in that order. A prefix
     /// selects the type, as in `volume:web`.
     async fn why(self, object: String, query: WhyQuery) -> Result<Explanation, ApiError> {
-        self.account(&object, query.at_ms).await
+        let map = view::observed_map(&self.services);
+        let (named, mut problems) = (self.find_named(&map, &object)?, self.known_problems(&map));
+        problems.retain(|known| concerns(&map, &named, &known.problem));
+        self.account(self.find_object(&object).await?, problems, query.at_ms).await
+    }
+
+    /// Returns the incident report for the fault that matters most in the cluster.
+    pub(super) async fn why_cluster(self, query: ClusterWhyQuery) -> Result<Explanation, ApiError> {
+        let ClusterWhyQuery { at_ms, since_ms, until_ms } = query;
+        let problems = self.known_problems(&view::observed_map(&self.services));
+        self.account(Object::Cluster(Period { since_ms, until_ms }), problems, at_ms).await
     }
 }

@@ -1,12 +1,15 @@
 //! Tests with logs and events recorded from real Holdfast daemons.
 //!
 //! In the first scenario, two of three nodes are killed while a client writes; the logs exist as text and as
-//! JSON. In the second, a node starts with a disk whose superblocks were overwritten.
+//! JSON. In the second, a node starts with a disk whose superblocks were overwritten. The events were given the
+//! subjects and clues that the rules read after they were recorded.
 
 use std::path::Path;
 
 use crate::common::{read, report};
-use holdfast_diagnose::model::Report;
+use holdfast_diagnose::conclusion::lead_with;
+use holdfast_diagnose::model::{Report, Verdict};
+use holdfast_why::Explanation;
 
 fn real(name: &str) -> Report {
     read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/holdfast").join(name))
@@ -80,10 +83,9 @@ fn a_refused_disk_is_read_from_a_log_as_text_and_as_json() {
 fn nodes_that_declare_each_other_dead_at_once_have_lost_their_network() {
     let events = |node: u32, dead: u32, after_ms: u64| {
         let at = 1_795_559_990_000 + after_ms;
-        let messages =
-            [format!("node {dead} is dead"), "2 requests wait, nothing committed for 1000 ms".into()];
-        String::from_iter(messages.map(|message| {
-            format!("0dfa63dc {{\"seq\":1,\"time_ms\":{at},\"node\":{node},\"level\":\"warning\",\"actor\":\"a\",\"kind\":\"k\",\"message\":\"{message}\"}}\n")
+        let subjects = [format!(r#""liveness":"dead","node":"{dead}""#), r#""waited_ms":"1000""#.into()];
+        String::from_iter(subjects.map(|subjects| {
+            format!("0dfa63dc {{\"seq\":1,\"time_ms\":{at},\"node\":{node},\"level\":\"warning\",\"message\":\"any words\",\"subjects\":{{{subjects}}}}}\n")
         }))
     };
     for (first, second, cause) in [
@@ -120,4 +122,40 @@ fn a_power_off_explains_a_dead_node() {
     let (cause, death) = (&seen.causes[0], seen.facts.iter().find(|f| f.rule == "holdfast.node-dead"));
     assert_eq!(cause.id, "admin-reboot");
     assert!(cause.explains.contains(&death.expect("a dead node").id), "{cause:?}");
+}
+
+#[test]
+fn a_line_of_holdfast_has_the_level_that_it_states_whatever_its_words() {
+    for line in [
+        "2026-11-24T23:01:41.314Z  LEVEL holdfast_node::control: TEXT",
+        "2026-11-24T23:01:41.314Z n1 holdfast[7]: 2026-11-24T23:01:41.314Z  LEVEL holdfast_node::control: TEXT",
+        r#"{"seq":1,"time_ms":1795561301314,"node":1,"level":"LEVEL","message":"TEXT"}"#,
+    ] {
+        for (level, text, verdict) in [
+            ("INFO", "cannot use the failed thing", Verdict::NothingNew),
+            ("ERROR", "all is well", Verdict::SomethingFailed),
+        ] {
+            let line = line.replace("LEVEL", level).replace("TEXT", text) + "\n";
+            assert_eq!(report(&[("n1/var/log/holdfast.log", &line)]).summary.verdict, verdict, "{line}");
+        }
+    }
+}
+
+#[test]
+fn the_conclusion_replaces_what_the_rules_make_of_holdfasts_lines() {
+    let mut seen = real("two-nodes-away");
+    lead_with(
+        &mut seen,
+        Explanation { headline: "Host b is away.".into(), at_ms: Some(1), ..Default::default() },
+    );
+    assert_eq!((&*seen.summary.headline, seen.summary.verdict), ("Host b is away", Verdict::SomethingFailed));
+    assert!(seen.causes.is_empty() && seen.recommendations.is_empty(), "{:?}", seen.causes);
+
+    let dead =
+        "2026-11-24T22:39:49Z  INFO holdfast_consensus::director: failure detector node=2 liveness=Dead\n";
+    for (more, is_excused) in [("", true), ("2026-11-24T22:39:50Z ERROR holdfast_node::run: odd\n", false)] {
+        let mut seen = report(&[("n1/var/lib/holdfast/daemon.log", format!("{dead}{more}"))]);
+        lead_with(&mut seen, Explanation::default());
+        assert_eq!(seen.summary.headline.starts_with("The cluster knows no fault"), is_excused);
+    }
 }

@@ -4,7 +4,7 @@
 //! unmodified JSON, including `kind`, `message` and `reason`. Sources: shell/control/src/event_log/files.rs (a checksum
 //! of eight hex digits, a space, JSON), and the tracing-subscriber formats configured in bin/holdfast/src/log.rs.
 
-use super::{Record, record, word};
+use super::{Level, Record, record, word};
 use crate::stamp::{self, Stamp};
 
 const PROGRAM: &[u8] = b"holdfast";
@@ -86,6 +86,16 @@ pub(super) fn json(line: &[u8]) -> Option<Record<'_>> {
     let mut out = record(stamp, line);
     out.program = if target.starts_with(PROGRAM) { PROGRAM } else { &target[..len] };
     Some(out)
+}
+
+impl Record<'_> {
+    /// Returns the level of an event of Holdfast or of a line of its daemon. In a journal, a time may precede the level.
+    pub fn holdfast_level(&self) -> Option<Level> {
+        let message = Some(self.message).filter(|_| self.program == PROGRAM)?;
+        let words = message.split(|byte| *byte == b' ').filter(|word| !word.is_empty());
+        let of_text = words.clone().zip(words.skip(1)).take(2).find(|(level, after)| is_text(level, after));
+        of_text.map_or_else(|| Level::of_message(message), |(level, _)| Level::of_name(level))
+    }
 }
 
 /// Returns true if the text after the timestamp has the form `LEVEL holdfast_node::control: text`.

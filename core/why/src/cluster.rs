@@ -1,0 +1,309 @@
+//! Finds the fault that matters most in a cluster at some time (docs/decisions/0109).
+//!
+//! Outages, events and problems all become faults with a problem code. The table of codes says which fault follows from
+//! which. The remaining faults are ranked without the flight recorders, because the leading fault selects their data.
+
+use crate::alarms::KnownProblem;
+use crate::answer::{Explanation, Verdict, format_utc};
+use crate::facts::{AccountFacts, NodeNow, Period, Record};
+use crate::fate::fate;
+use crate::outages::{self, Outage};
+use crate::{node, vm};
+use alloc::{collections::BTreeSet, format, string::String, vec, vec::Vec};
+use core::cmp::Reverse;
+use holdfast_alarm::{Code, ObjectType, Problem, Severity, Subject};
+use holdfast_events::{Clue, Exit, StallEvent, VmEvent};
+
+/// Times before and after the asked moment in which a fault counts as recent.
+const BEFORE_MS: u64 = 15 * 60_000;
+const AFTER_MS: u64 = 5 * 60_000;
+/// Time that is searched if the user gives none. The flight recorders hold at least this much.
+const DAY_MS: u64 = 86_400_000;
+/// Time by which the records of one incident may lie apart.
+const TOGETHER_MS: u64 = 60_000;
+/// Maximum number of faults that are compared with each other, and of those that follow the headline.
+const MAX_FAULTS: usize = 1_000;
+const MAX_OTHER_FAULTS: usize = 3;
+/// Maximum number of further hosts that a headline names.
+const MAX_NAMED_HOSTS: usize = 5;
+
+/// The record that shows a fault.
+#[derive(Clone, Copy)]
+enum Sign<'a> {
+    Outage(Outage<'a>),
+    Event(&'a Record),
+    Problem(&'a KnownProblem),
+}
+
+struct Fault<'a> {
+    sign: Sign<'a>,
+    code: Code,
+    subject: Subject,
+    severity: Severity,
+    since_ms: u64,
+    ended_ms: Option<u64>,
+}
+
+pub(crate) fn incident_time(facts: &AccountFacts, period: Period) -> Option<u64> {
+    roots(facts, &faults(facts, period)).first().map(|fault| fault.since_ms)
+}
+
+pub(crate) fn account(facts: &AccountFacts, period: Period) -> Explanation {
+    let all = faults(facts, period);
+    let (mut roots, mut accounts) = (roots(facts, &all), Vec::new());
+    while !roots.is_empty() && accounts.len() <= MAX_OTHER_FAULTS {
+        let root = roots.remove(0);
+        let mut account = root.account(facts, &all);
+        root.absorb_alike(facts, &mut roots, &mut account);
+        let effects = all.iter().filter(|it| it.severity == Severity::Critical && root.explains(it));
+        if let Some(effect) =
+            effects.filter_map(Fault::problem).max_by_key(|it| it.problem.code.entry().health)
+        {
+            account.headline += &format!(" Effect: {}.", effect.problem.summary);
+        }
+        accounts.push(account);
+    }
+    let mut accounts = accounts.into_iter();
+    let Some(mut first) = accounts.next() else { return Explanation::nothing("this cluster in that time") };
+    for other in accounts {
+        first.other_faults.push(other.headline);
+        first.timeline.extend(other.timeline);
+        first.advice.extend(other.advice);
+    }
+    first.advice.dedup();
+    first
+}
+
+/// Returns the faults of the asked time, the most important first.
+fn faults(facts: &AccountFacts, period: Period) -> Vec<Fault<'_>> {
+    let (from, to) = match facts.at_ms {
+        Some(at) => (at.saturating_sub(BEFORE_MS), at.saturating_add(AFTER_MS)),
+        None if period.since_ms.is_some() => (0, u64::MAX),
+        None => (period.until_ms.unwrap_or(facts.asked.1).saturating_sub(DAY_MS), u64::MAX),
+    };
+    let (from, to) = (from.max(period.since_ms.unwrap_or(0)), to.min(period.until_ms.unwrap_or(u64::MAX)));
+    let all = outages::find(facts).into_iter().map(Fault::of_outage);
+    let all = all
+        .chain(facts.events().filter_map(Fault::of_event))
+        .chain(facts.problems.iter().map(Fault::of_problem));
+    let mut all = Vec::from_iter(all.filter(|fault| fault.since_ms < to && fault.end_ms() >= from));
+    all.sort_by_key(|fault| fault.rank(facts, fault.severity));
+    // A failing disk logs many events, and one stands for all.
+    let mut seen = BTreeSet::new();
+    all.retain(|it| !matches!(it.sign, Sign::Event(_)) || seen.insert((it.code, it.subject.clone())));
+    all.truncate(MAX_FAULTS);
+    all
+}
+
+/// Returns the faults that follow from no other, the most important first. Each is as severe as its worst effect.
+fn roots<'a>(facts: &AccountFacts, all: &'a [Fault<'a>]) -> Vec<&'a Fault<'a>> {
+    let severity = |root: &Fault| {
+        all.iter().filter(|it| root.explains(it)).map(|it| it.severity).fold(root.severity, Ord::max)
+    };
+    let is_root = |fault: &&Fault| !all.iter().any(|other| other.explains(fault) || other.replaces(fault));
+    // An old warning does not explain why something happened at the asked time.
+    let is_relevant = |fault: &&Fault| match severity(fault) {
+        Severity::Critical => true,
+        Severity::Warning if facts.at_ms.is_none() => true,
+        _ => fault.is_recent(facts),
+    };
+    let mut roots =
+        Vec::from_iter(all.iter().filter(|it| it.is_incident()).filter(is_root).filter(is_relevant));
+    roots.sort_by_cached_key(|root| root.rank(facts, severity(root)));
+    roots
+}
+
+impl<'a> Fault<'a> {
+    fn of_outage(outage: Outage<'a>) -> Self {
+        Self {
+            sign: Sign::Outage(outage),
+            code: Code::NodeDown,
+            subject: Subject::new(ObjectType::Node, outage.node),
+            severity: Severity::Critical,
+            since_ms: outage.event.at_ms,
+            ended_ms: outage.ended_ms,
+        }
+    }
+
+    fn of_event(event: &'a Record) -> Option<Self> {
+        let (code, subject, severity) = match &event.clue {
+            Clue::Fault { code, subject } => (*code, subject.clone(), Severity::Warning),
+            Clue::Stall(StallEvent::DiskSilent { disk, .. }) => {
+                (Code::DiskSilent, Subject::new(ObjectType::Disk, disk), Severity::Warning)
+            }
+            Clue::Vm { name, event } => {
+                let (code, severity) = match event {
+                    // A process without a PID ended during an outage of its node.
+                    VmEvent::Ended { exit: Exit::Crashed, pid: Some(_), .. }
+                    | VmEvent::Ended { exit: Exit::Panicked | Exit::Refused, .. } => {
+                        (Code::VmCrashing, Severity::Critical)
+                    }
+                    VmEvent::FramesDropped { .. } => (Code::NetworkUnreachable, Severity::Info),
+                    _ => return None,
+                };
+                (code, Subject::new(ObjectType::Vm, name), severity)
+            }
+            _ => return None,
+        };
+        let since_ms = event.at_ms;
+        Some(Self { sign: Sign::Event(event), code, subject, severity, since_ms, ended_ms: Some(since_ms) })
+    }
+
+    fn of_problem(known: &'a KnownProblem) -> Self {
+        let KnownProblem { problem: Problem { code, severity, ref subject, .. }, since_ms, ended_ms, .. } =
+            *known;
+        Self { sign: Sign::Problem(known), code, subject: subject.clone(), severity, since_ms, ended_ms }
+    }
+
+    fn problem(&self) -> Option<&'a KnownProblem> {
+        if let Sign::Problem(known) = self.sign { Some(known) } else { None }
+    }
+
+    fn end_ms(&self) -> u64 {
+        self.ended_ms.unwrap_or(u64::MAX)
+    }
+
+    fn is_recent(&self, facts: &AccountFacts) -> bool {
+        self.since_ms >= facts.moment_ms().saturating_sub(BEFORE_MS)
+    }
+
+    /// Returns a key that is least for the most important fault. A fault gets a point for each step of severity, one
+    /// for being recent, and one for lasting at the asked moment. The nearest fault wins a tie.
+    fn rank(&self, facts: &AccountFacts, severity: Severity) -> (Reverse<u8>, u64) {
+        let moment = facts.moment_ms();
+        let lasts = self.since_ms <= moment.saturating_add(TOGETHER_MS) && moment < self.end_ms();
+        (
+            Reverse(severity as u8 + u8::from(self.is_recent(facts)) + u8::from(lasts)),
+            self.since_ms.abs_diff(moment),
+        )
+    }
+
+    /// Returns false for planned states, and for risks such as a missing backup.
+    fn is_incident(&self) -> bool {
+        let (Some(known), code) = (self.problem(), self.code) else { return true };
+        // Every orderly restart has such effects for a moment.
+        let may_pass = known.alarm.is_none() && Code::NodeStopped.explains(code);
+        let does_harm = code.entry().health > holdfast_alarm::Health::Healthy
+            || code.is_network_fault()
+            || code.explains(Code::CopiesMissing)
+            || matches!(code, Code::ClockSkew | Code::DiskFailing);
+        self.severity > Severity::Info && does_harm && !may_pass
+    }
+
+    fn overlaps(&self, other: &Fault) -> bool {
+        self.since_ms.max(other.since_ms) <= self.end_ms().min(other.end_ms()).saturating_add(TOGETHER_MS)
+    }
+
+    /// Returns true if `effect` follows from this fault.
+    fn explains(&self, effect: &Fault) -> bool {
+        // A planned stop excuses nothing critical, and a fault that is over excuses nothing critical that lasts.
+        let is_excusable = effect.severity < Severity::Critical
+            || self.severity > Severity::Info && (self.ended_ms.is_none() || effect.ended_ms.is_some());
+        is_excusable
+            && self.overlaps(effect)
+            && self.since_ms <= effect.since_ms.saturating_add(TOGETHER_MS)
+            && match (self.code, effect.code) {
+                // Notifications list the absent nodes under the lost majority, but they are its cause.
+                (Code::NodeDown, Code::NoQuorum) => true,
+                (Code::NoQuorum, Code::NodeDown) => false,
+                (cause, effect) => cause.explains(effect),
+            }
+    }
+
+    /// Returns true if this is a better record of the same fault as `other`.
+    fn replaces(&self, other: &Fault) -> bool {
+        let [lasts, other_lasts] = [self, other].map(|fault| fault.ended_ms.is_none());
+        self.subject == other.subject
+            && self.overlaps(other)
+            && match (self.sign, other.sign) {
+                (Sign::Outage(_), Sign::Problem(_)) => other.code == self.code && (lasts || !other_lasts),
+                (Sign::Problem(_), Sign::Event(_)) => other.code == self.code,
+                (Sign::Problem(_), Sign::Outage(_)) => match self.code {
+                    // The record of the stop is on the node that does not answer.
+                    Code::NodeStopping | Code::NodeStopped => {
+                        self.since_ms <= other.since_ms + TOGETHER_MS && lasts && other_lasts
+                    }
+                    Code::NodeStuck | Code::NodeCrashing | Code::NodeExpelled => lasts || !other_lasts,
+                    _ => false,
+                },
+                _ => false,
+            }
+    }
+
+    fn account(&self, facts: &AccountFacts, all: &[Fault]) -> Explanation {
+        let mut replaced = all.iter().filter(|other| self.replaces(other));
+        let (headline, claim, advice) = match self.sign {
+            Sign::Outage(Outage { node, event, ended_ms }) => {
+                let now = NodeNow { node, is_up: ended_ms.is_some(), findings: Vec::new() };
+                let advice = replaced.filter_map(|other| other.problem()?.advice()).collect();
+                return Explanation { advice, ..node::outage(facts, &now, event) };
+            }
+            Sign::Event(event) => {
+                if let Some(account) = vm::explain(facts, &self.subject.id, event) {
+                    let headline = format!("Virtual machine {} {}", self.subject.id, account.headline);
+                    return Explanation { headline, ..account };
+                }
+                let (host, at, text) =
+                    (facts.name(event.node), format_utc(event.at_ms), event.evidence(facts).text);
+                (
+                    format!("Host {host} reported a fault of {} at {at}: {text}.", self.subject),
+                    facts.claim(event),
+                    None,
+                )
+            }
+            Sign::Problem(known) => {
+                let (claim, since) = (known.claim(facts), format_utc(self.since_ms));
+                let time = match (known.alarm, self.ended_ms) {
+                    (_, Some(ended)) => format!("Alarm from {since} until {}", format_utc(ended)),
+                    (Some(_), None) => format!("Alarm since {since}"),
+                    (None, None) => "Current problem".into(),
+                };
+                let mut headline = format!("{time}: {}.", known.problem.summary);
+                // The event often has the reason, such as the error of a device.
+                if let Some(event) = replaced.find(|other| matches!(other.sign, Sign::Event(_))) {
+                    headline += &format!(" {}", event.account(facts, all).headline);
+                }
+                (headline, claim, known.advice())
+            }
+        };
+        // An effect whose cause is not among the faults says only what happened.
+        let is_symptom = self.code == Code::NodeDown
+            || Code::NodeDown.explains(self.code) && !self.code.is_network_fault();
+        let is_known = !is_symptom && self.severity > Severity::Info;
+        Explanation {
+            verdict: if is_known { Verdict::CauseFound } else { Verdict::NothingConclusive },
+            headline,
+            at_ms: Some(self.since_ms),
+            timeline: vec![claim.clone()],
+            causes: vec![claim],
+            advice: Vec::from_iter(advice),
+            ..Explanation::default()
+        }
+    }
+
+    /// Moves the outages that have the same time and cause as this one from `roots` into its account.
+    fn absorb_alike(&self, facts: &AccountFacts, roots: &mut Vec<&Fault>, account: &mut Explanation) {
+        let Sign::Outage(own) = self.sign else { return };
+        let (cause, mut nodes) = (fate(facts, own.node, self.since_ms).cause, BTreeSet::new());
+        roots.retain(|other| match other.sign {
+            Sign::Outage(Outage { node, .. }) if other.since_ms.abs_diff(self.since_ms) <= TOGETHER_MS => {
+                let fate = fate(facts, node, other.since_ms);
+                if fate.cause == cause {
+                    nodes.insert(node);
+                    account.timeline.extend(fate.claims);
+                }
+                fate.cause != cause
+            }
+            _ => true,
+        });
+        nodes.remove(&own.node);
+        let mut names: Vec<String> =
+            nodes.iter().take(MAX_NAMED_HOSTS).map(|node| facts.name(*node)).collect();
+        if nodes.len() > names.len() {
+            names.push(format!("and {} more", nodes.len() - names.len()));
+        }
+        if !names.is_empty() {
+            account.headline += &format!(" The same happened to {} within a minute.", names.join(", "));
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Puts the conclusion of `holdfast why` at the top of a report (docs/decisions/0109).
+//!
+//! A daemon has drawn the conclusion from events, alarms and flight recorders. It replaces what the rules make of
+//! Holdfast's own lines. The causes in other logs stay, because they may say what lies behind it.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use holdfast_evidence::text::printable;
+use holdfast_why::Explanation;
+use serde_json::Value;
+
+use crate::facts::id_matches;
+use crate::model::{RecommendationOut, Report, Verdict};
+use crate::rules::Severity;
+use crate::words::Localised;
+
+/// Reads a conclusion, and escapes its control characters. Its texts may quote a kernel or a QEMU.
+pub fn read(path: &Path) -> std::io::Result<Explanation> {
+    fn escape(value: &mut Value) {
+        match value {
+            Value::String(text) => *text = printable(text.as_bytes(), text.len()),
+            Value::Array(items) => items.iter_mut().for_each(escape),
+            Value::Object(fields) => fields.values_mut().for_each(escape),
+            _ => {}
+        }
+    }
+    let mut value = serde_json::from_slice(&std::fs::read(path)?)?;
+    escape(&mut value);
+    Ok(serde_json::from_value(value)?)
+}
+
+/// Makes the conclusion the report's headline, if it has an incident.
+pub fn lead_with(report: &mut Report, conclusion: Explanation) {
+    if conclusion.at_ms.is_none() {
+        return excuse_absences(report);
+    }
+    let own = report.facts.iter().filter(|fact| id_matches("holdfast.*", &fact.rule));
+    let own = BTreeSet::from_iter(own.map(|fact| &fact.id));
+    let are_own = |facts: &[String]| !facts.is_empty() && facts.iter().all(|id| own.contains(id));
+    let summary = &mut report.summary;
+    let has_other_cause =
+        report.causes.iter().any(|it| Some(it.rank) == summary.main_cause && !are_own(&it.roots));
+    summary.verdict = match conclusion.verdict {
+        holdfast_why::Verdict::NothingConclusive if !has_other_cause => Verdict::SomethingFailed,
+        _ => Verdict::CauseFound,
+    };
+    summary.headline = conclusion.headline.trim_end_matches('.').to_owned();
+    summary.headline_zh = summary.headline.clone();
+    (summary.main_cause, summary.outcome) = (None, None);
+    report.causes.retain(|cause| !are_own(&cause.roots));
+    report.causes.iter_mut().zip(1..).for_each(|(cause, rank)| cause.rank = rank);
+    report.contradictions.retain(|doubt| !are_own(&doubt.facts));
+    report.missing_evidence.retain(|missing| !are_own(&missing.facts));
+    report.recommendations.retain(|advice| !are_own(&advice.facts));
+    let advice = conclusion.advice.iter().map(|text| RecommendationOut {
+        urgency: Localised::new("now", &[]),
+        owner: Localised::new("storage", &[]),
+        text: Localised::both(text.clone(), text.clone()),
+        cause: "conclusion".into(),
+        facts: Vec::new(),
+    });
+    report.recommendations.splice(..0, advice);
+    report.conclusion = Some(conclusion);
+}
+
+/// Replaces "something failed" if the only errors say that a node was not heard, and the cluster knows no fault.
+fn excuse_absences(report: &mut Report) {
+    let is_absence =
+        |id: &String| report.facts.iter().any(|it| it.id == *id && it.rule == "holdfast.node-dead");
+    let mut errors = report.lines.iter().filter(|line| line.severity >= Severity::Error).peekable();
+    let has_only_absences =
+        errors.peek().is_some() && errors.all(|line| line.fact.as_ref().is_some_and(is_absence));
+    if has_only_absences && report.summary.verdict == Verdict::SomethingFailed {
+        let text = Localised::new(
+            "The cluster knows no fault at the asked time, by default the last day. An orderly stop also silences a node",
+            &[],
+        );
+        (report.summary.headline, report.summary.headline_zh) = (text.en, text.zh);
+    }
+}
